@@ -34,7 +34,9 @@ func Stream() Operation {
 	}
 }
 
-// streamHandler is the HTTP handler of that endpoint.
+// streamHandler is the HTTP handler of GET /events. It sends two kinds of events, each as a block of SSE lines (a frame):
+//   - Published events come from the field events. They have IDs, so a client can resume after a lost connection.
+//   - Polled events carry the result of a function that is called at an interval. They have no ID, and are sent when the result changes.
 type streamHandler struct {
 	events      *Events
 	topics      map[string]*topic // by the name of the event type
@@ -124,7 +126,7 @@ func (s *streamHandler) sendEvents(ctx context.Context, wanted map[string]*topic
 	frames := fmt.Sprintf("retry: 2000\nid: %d\n\n", lastID) // tells the client to reconnect after 2 s, and where to resume
 	// Each round sends the frames from the previous wait together with any new events, and then waits again.
 	for {
-		events, arrived := s.events.eventsAfter(lastID)
+		events, arrived := s.events.eventsAfter(lastID) // The channel arrived signals the next event.
 		for _, e := range events {
 			lastID = e.id
 			if wanted[e.name] != nil {
@@ -161,10 +163,10 @@ func encodeFrame(name string, data any) string {
 
 // topic is a type of event. For a type whose value is polled, it caches the latest value, so that all streams share one poll.
 type topic struct {
-	Operation
-	mu       sync.Mutex
-	frame    string // the encoded value; empty if the last poll failed
-	nextPoll time.Time
+	Operation // declares the event type: its name (ID), and for a polled type the function poll and its interval
+	mu        sync.Mutex
+	frame     string // the encoded value; empty if the last poll failed
+	nextPoll  time.Time
 }
 
 // watch sends the topic's value to frames at the start and after each change, until ctx ends.

@@ -13,14 +13,16 @@ import (
 // (Prometheus exemplars). loop returns the latest build, in which the exporter looks up routes.
 func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 	settings := func() config.Tracing {
-		t := tm.env.active.Load().config.Tracing
-		if tm.env.private { // The temporary gateway of a command exports no traces.
+		t := tm.env.active.Load().config.Tracing // Read it at each call, because a reload can change it.
+		if tm.env.private {                      // The temporary gateway of a command, such as `headgate explain`, exports no traces.
 			t.Endpoint = ""
 		}
 		return t
 	}
 	tm.traces = tracing.New(tracing.Config{
-		Settings: settings, FetchRecords: tm.plane.control.TakeTraces, Host: tm.env.hostName(), Version: tm.env.base.Version,
+		Settings:     settings,
+		FetchRecords: tm.plane.control.TakeTraces, // drains nginx's queue of spans through its control socket
+		Host:         tm.env.hostName(), Version: tm.env.base.Version,
 		Log: tm.env.log.With("component", "tracing"),
 		Model: func() *model.Model {
 			if r := loop().Result; r != nil {
@@ -30,7 +32,11 @@ func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 		},
 	})
 	tm.metrics.SetExemplars(admin.Exemplars{
-		Enabled: func() bool { t := settings(); return t.Endpoint != "" && t.Exemplars },
+		Enabled: func() bool {
+			t := settings()
+			return t.Endpoint != "" && t.Exemplars
+		},
+		// Find returns an example trace for one bucket of a histogram. The label "ingress" names the route's object, whatever its kind.
 		Find: func(labels map[string]string, bucket int) (admin.Exemplar, bool) {
 			route := traffic.RouteKey{
 				Host: labels["host"], Kind: labels["kind"], Object: labels["ingress"], Service: labels["service"], Port: labels["port"],

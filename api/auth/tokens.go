@@ -11,12 +11,16 @@ import (
 	"headgate/api"
 )
 
+// The Keyring has two lists of entries. Each entry is a credential with the hash of its secret. k.configured has the tokens from
+// headgate.yaml. k.issued has the tokens and login sessions that were created at run time, and k.validIssued returns a copy of that list
+// without the entries that have ended.
+
 var tokenName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
 
 // TokenRequest describes an API token to create. If Seconds is 0, the token is valid until it is revoked.
 type TokenRequest struct {
-	Name string `json:"name"`
-	Grant
+	Name  string `json:"name"`
+	Grant        // the token's Role, and its lifetime in Seconds
 }
 
 // Bearer returns the token in the Authorization header of a request, or "".
@@ -60,6 +64,7 @@ func (k *Keyring) List() []Credential {
 	for _, e := range append(k.validIssued(), k.configured...) {
 		list = append(list, e.Credential)
 	}
+	// The kinds are sorted in descending order, which puts "token" before "session".
 	slices.SortFunc(list, func(a, b Credential) int { return cmp.Or(cmp.Compare(b.Kind, a.Kind), cmp.Compare(a.Name, b.Name)) })
 	return list
 }

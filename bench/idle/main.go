@@ -26,7 +26,7 @@ type options struct {
 
 func main() {
 	opts := options{settle: 30 * time.Second, window: 15 * time.Second, windows: 5}
-	if stage.Quick() {
+	if stage.Quick() { // QUICK=1 in the environment asks for a short run.
 		opts.settle, opts.window, opts.windows = 4*time.Second, 4*time.Second, 3
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
@@ -40,7 +40,8 @@ func main() {
 			if opts.memory {
 				return reportMemory(ctx, out, opts)
 			}
-			return stage.MeasureAndReport(&opts, measure, report)(ctx, s, out)
+			measureThenReport := stage.MeasureAndReport(&opts, measure, report)
+			return measureThenReport(ctx, s, out)
 		},
 	}.Main())
 }

@@ -14,6 +14,7 @@ import (
 // It does not use the resulting proxy configuration, because that also depends on each host's settings and health checks.
 //
 // Each object adds its checksum to one of several buckets. So an update only has to subtract and add the objects that have changed.
+// In a busy cluster, two hosts rarely have exactly the same objects, but most of their buckets agree.
 type digest struct {
 	// fromManifests is set if the objects come from manifests instead of a cluster.
 	fromManifests bool
@@ -24,8 +25,8 @@ type digest struct {
 // update returns the sums of a snapshot and of the other clusters that it uses.
 func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 	if objects.SecretGrants != nil {
-		// Secrets are only read in namespaces that grant access. A host keeps watching such a namespace after its last reference is gone, so
-		// two healthy hosts can have different Secrets.
+		// In this mode, headgate reads Secrets only in namespaces that grant access. A host keeps watching such a namespace after the last
+		// reference to it is gone. Two healthy hosts can therefore have different Secrets, so leave all Secrets out.
 		withoutSecrets := *objects
 		withoutSecrets.Secrets = nil
 		objects = &withoutSecrets
@@ -53,6 +54,7 @@ func (d *digest) update(objects *snapshot.Snapshot) served.Sums {
 	return d.sums
 }
 
+// apply updates the sums for the objects that differ between two snapshots of a cluster. The sums may wrap around, which does no harm.
 func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	for _, kind := range snapshot.Kinds() {
 		if kind.Optional() && kind.Feature != snapshot.GatewayAPI && kind.Feature != snapshot.EdgePolicies {
@@ -65,7 +67,8 @@ func (d *digest) apply(cluster string, old, next *snapshot.Snapshot) {
 	}
 }
 
-// checksum is 0 for an object that other hosts need not have, such as a certificate from ACME or a Secret that is read on demand.
+// checksum identifies the version of an object. It is 0 for an object that other hosts need not have. Examples are a certificate from
+// ACME, which has neither a UID nor a file, and a Secret of another type than TLS, which is only read on demand.
 func (d *digest) checksum(o snapshot.Object) uint32 {
 	if o == nil {
 		return 0

@@ -6,6 +6,7 @@ import (
 )
 
 // encodeTrace writes a route's OpenTelemetry settings into the JSON for nginx. It omits false and empty values.
+// At most one of On and Off is set. If neither is, the global setting decides whether the route is traced.
 func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 	if t == nil {
 		return
@@ -23,21 +24,19 @@ func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 }
 
 // describeTrace turns the fields that encodeTrace wrote into human-readable settings, named after their annotations.
+// read decodes one field of the JSON object f. Settings.Add takes a name, a value and the default value.
 func describeTrace(f fields) filter.Settings {
-	var enabled, trust string
+	var enabled string
 	switch {
 	case read[bool](f, fieldTraceOff):
 		enabled = "false"
 	case read[bool](f, fieldTraceOn):
 		enabled = "true"
 	}
-	if read[bool](f, fieldTraceTrust) {
-		trust = "true"
-	}
 	settings := filter.Settings{}.Add("enable-opentelemetry", enabled, "")
 	// Add the setting only if it is true. The value "false" is implemented by a separate filter (newtrace), which describes itself.
-	if trust != "" {
-		settings = settings.Add("opentelemetry-trust-incoming-span", trust, "")
+	if read[bool](f, fieldTraceTrust) {
+		settings = settings.Add("opentelemetry-trust-incoming-span", "true", "")
 	}
 	return settings.Add("opentelemetry-operation-name", read[string](f, fieldTraceName), "")
 }

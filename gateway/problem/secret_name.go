@@ -7,8 +7,10 @@ import (
 )
 
 var (
+	// objectName matches a Kubernetes name of up to 253 characters.
 	objectName = regexp.MustCompile(`^[a-z0-9]([a-z0-9.-]{0,251}[a-z0-9])?$`)
-	// randomToken matches the generated credentials that are also valid names: a long run of letters and digits, or a UUID.
+	// randomToken matches the generated credentials that are also valid names. Its three alternatives are a run of 32 letters and
+	// digits, a name of 16 or more hexadecimal digits, and a UUID.
 	randomToken = regexp.MustCompile(`[a-z0-9]{32}|^[0-9a-f]{16,}$|^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$`)
 )
 

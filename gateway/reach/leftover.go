@@ -6,6 +6,10 @@ import (
 	"time"
 )
 
+// The Planner decides which kernel routes this host needs to reach the pods. A Route leads to a prefix (To) through a node (Via), for
+// example to 10.244.1.0/24 through 192.0.2.11. It is "on-link" if it needs no tunnel. The planner's input has the options, the current
+// time, and the routes that were observed on the host. This file delays the removal of the routes that a new plan has dropped.
+
 // leftover is an installed IP route to pods that the plan no longer contains, for example because its Node was deleted. It is kept
 // while endpoints depend on it, and then for the drain period, so that open connections can finish.
 type leftover struct {
@@ -55,7 +59,8 @@ func (p *Planner) adoptInstalledRoutes() {
 		return
 	}
 	for _, n := range p.nodeList {
-		// Forget that the host's own routes seemed to work: those probes may have gone through the adopted routes.
+		// Earlier probes may have suggested that the host reaches these pods without any route of headgate. Forget that, because the
+		// probes may in fact have gone through the adopted routes.
 		n.managedPath(ipv4).hostRoutesWorked = false
 		n.managedPath(ipv6).hostRoutesWorked = false
 	}
@@ -63,7 +68,7 @@ func (p *Planner) adoptInstalledRoutes() {
 
 // sweepLeftovers removes the leftovers that are drained or harmful.
 func (p *Planner) sweepLeftovers() {
-	var due prefixMap[*leftover]
+	var due prefixMap[*leftover] // the leftovers to check now, in a map with longest-prefix matching
 	for to, l := range p.leftovers {
 		switch {
 		case p.isHarmful(l.route):
@@ -135,6 +140,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix
 				continue
 			}
 			n := p.nodes[e.Node]
+			// A node's site says how this host reaches the node itself, in one IP family.
 			hasNextHop := n != nil && n.sites[familyOf(podIP)].route.Via.IsValid()
 			if !hasNextHop || n.linkDown {
 				needed[to] = true
@@ -144,6 +150,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix
 	return needed
 }
 
+// listRoutes returns all routes that should be installed: the planned routes and the leftovers, sorted by destination.
 func (p *Planner) listRoutes() []Route {
 	var routes []Route
 	for _, n := range p.nodeList {

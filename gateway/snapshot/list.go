@@ -17,6 +17,7 @@ type Object interface {
 func (m *Meta) Metadata() *Meta { return m }
 
 // List handles the objects of one kind for code that does not know their type.
+// A Snapshot has a field for each kind, such as Ingresses. The List for Ingresses reads and replaces that field in any Snapshot.
 type List interface {
 	// New returns a pointer to an empty API object, to decode into.
 	New() any
@@ -34,6 +35,8 @@ type List interface {
 	EachChange(old, next *Snapshot, change func(key Key, old, next Object))
 }
 
+// pointerTo is a constraint that only *T satisfies, and only if *T is an Object. Go cannot call a method of *T through the type
+// parameter T alone. So the generic code has a second type parameter P with this constraint, and writes P(o) to get an Object.
 type pointerTo[T any] interface {
 	*T
 	Object
@@ -63,14 +66,14 @@ func (converter[API, T, P]) object(o *T) Object {
 	return P(o)
 }
 
-// typedList implements List for a field of Snapshot that is a slice.
+// typedList implements List for a field of Snapshot that is a slice, sorted by key.
 type typedList[API, T any, P pointerTo[T]] struct {
 	converter[API, T, P]
-	field func(*Snapshot) *[]*T
+	field func(*Snapshot) *[]*T // returns the address of the field, such as &s.Ingresses
 }
 
 func listOf[API, T any, P pointerTo[T]](convert func(*API) (*T, error), field func(*Snapshot) *[]*T) List {
-	return typedList[API, T, P]{converter[API, T, P]{convert}, field}
+	return typedList[API, T, P]{converter: converter[API, T, P]{convert: convert}, field: field}
 }
 
 func (l typedList[API, T, P]) All(s *Snapshot) iter.Seq[Object] {
@@ -113,7 +116,10 @@ func (l typedList[API, T, P]) Patch(s *Snapshot, changes map[Key]Object) {
 }
 
 func (l typedList[API, T, P]) EachChange(old, next *Snapshot, change func(Key, Object, Object)) {
-	EachChange(*l.field(old), *l.field(next), l.key, func(key Key, old, next *T) { change(key, l.object(old), l.object(next)) })
+	// The package-level function EachChange compares two sorted slices.
+	EachChange(*l.field(old), *l.field(next), l.key, func(key Key, before, after *T) {
+		change(key, l.object(before), l.object(after))
+	})
 }
 
 func (l typedList[API, T, P]) search(list []*T, key Key) (at int, found bool) {

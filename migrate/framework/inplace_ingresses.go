@@ -6,7 +6,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"headgate/config"
 	"headgate/gateway/annotations"
@@ -23,6 +22,10 @@ const unusedPrefix = "ingress.headgate.io"
 //
 // For example, an Ingress with a basic authentication middleware stays in place, and headgate.yaml attaches an EdgePolicy to it. An
 // Ingress that needs a path rewrite is copied, and so are all other Ingresses of its host.
+//
+// At this point, the converter has already turned every Ingress into routes (Conversion.routes), which behave like the old gateway. The
+// Source of a route is the object from which it was made. An Ingress stays in place if it can do everything that its routes do.
+// Conversion.Adoption collects the result. An installation's From is the input field at which the report shows findings about it.
 type classPlan struct {
 	*Conversion
 	installation *Installation
@@ -154,6 +157,7 @@ func (c *Conversion) chooseRedirectMode(plans []*classPlan) redirectMode {
 			count += len(p.findCopies(mode))
 		}
 		// In a tie, follow the installation, so that an Ingress that is added later is redirected as it would have been.
+		// A "port redirect" is the route for an installation that redirects all of port 80 to HTTPS.
 		matchesInstallation := mode == redirectAlways && slices.ContainsFunc(c.routes, c.isPortRedirect)
 		winsTie := count == fewest && matchesInstallation
 		if i == 0 || count < fewest || winsTie {
@@ -172,6 +176,8 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 			copied[o] = why
 		}
 	}
+	// compareRequests routes sample requests as the old gateway would, and as headgate would with the Ingress. A conflict between the
+	// results is another reason for a copy.
 	for _, o := range p.ingresses {
 		if copied[o] == "" {
 			if why := p.compareRequests(o, mode).conflict; why != "" {
@@ -262,13 +268,15 @@ func (p *classPlan) whyCopied(o *Object) string {
 			policySignatures = append(policySignatures, r.policySignature(rule))
 		}
 	}
-	if len(slices.Compact(policySignatures)) != 1 {
+	allHaveSamePolicies := len(slices.Compact(policySignatures)) == 1
+	if !allHaveSamePolicies {
 		return "its paths do not all have the same policies"
 	}
 	return ""
 }
 
 // servesIngressNginx reports whether the input has Ingresses of ingress-nginx, which the same edge hosts may have to serve.
+// Such an Ingress has the class "nginx", and none of the converted products owns it.
 func (c *Conversion) servesIngressNginx() bool {
 	return slices.ContainsFunc(c.in.Objects("Ingress"), func(o *Object) bool { return c.owners[o] == nil && ClassOf(o) == "nginx" })
 }
@@ -371,7 +379,8 @@ func (p *classPlan) writeClass() {
 	p.Adoption.Classes = append(p.Adoption.Classes, class)
 }
 
-// adoptIngress serves an Ingress in place.
+// adoptIngress serves an Ingress in place. It reports how the Ingress will behave differently, and attaches the policies that the
+// Ingress does not already inherit from its class.
 func (p *classPlan) adoptIngress(o *Object) {
 	p.Adoption.Objects = append(p.Adoption.Objects, o)
 	for _, note := range slices.Sorted(maps.Keys(p.compareRequests(o, p.redirects).notes)) {
@@ -382,6 +391,7 @@ func (p *classPlan) adoptIngress(o *Object) {
 			// whyCopied has checked that all other rules have the same policies.
 			inherited := p.classPolicies()
 			own := slices.DeleteFunc(r.policiesOf(r.Rules[at]), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
+			// If the converted rule fails closed, the Ingress must do so too.
 			p.attachTo(o, attachment{policies: own, closed: r.Rules[at].closed, findings: p.foreignAnnotations(o)})
 			return
 		}
@@ -406,12 +416,9 @@ func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
 	if mode == redirectAlways {
 		c.Set(from, "ingressDefaults.forceSSLRedirect", "true")
 	}
-	for _, pair := range []string{
-		"ingressDefaults.preserveTrailingSlash=true", "hsts.enabled=false", "ingressDefaults.proxyRequestBuffering=false",
-	} {
-		key, value, _ := strings.Cut(pair, "=")
-		c.Set(from, key, value)
-	}
+	c.Set(from, "ingressDefaults.preserveTrailingSlash", "true")
+	c.Set(from, "hsts.enabled", "false")
+	c.Set(from, "ingressDefaults.proxyRequestBuffering", "false")
 	// The converters set the old gateway's body limit for HTTPRoutes. Ingresses have a separate key, so copy the value.
 	maxBodySize := []string{"0"} // no limit
 	if setting := c.settings["httpRouteMaxBodySize"]; setting != nil {

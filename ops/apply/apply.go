@@ -148,7 +148,8 @@ func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, bu
 			found = append(found, p.Line())
 		}
 	}
-	// An Ingress of another class causes no problem, but would be ignored silently. built.Served lists the served objects, sorted.
+	// An Ingress of another class causes no problem, but would be ignored silently. It is reported only if nothing else was found.
+	// built.Served lists the served objects, sorted.
 	for _, o := range pending.Objects {
 		_, isServed := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {
@@ -158,6 +159,7 @@ func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, bu
 	return found
 }
 
+// isMistake reports whether a problem is an error of the manifest's author, and so blocks the change. That includes some warnings.
 func isMistake(p admin.Problem) bool {
 	switch problem.Reason(p.Reason) {
 	case problem.PodsUnreachable, problem.PodsBlocked, problem.PodsSilent, problem.UnresolvedExternalName, problem.AllPeersDown,

@@ -13,9 +13,12 @@ import (
 const hidden = "…"
 
 var (
-	userInfo      = regexp.MustCompile(`//[^/?#\s]*@`)
+	// userInfo matches the credentials in a URL, such as "//user:password@".
+	userInfo = regexp.MustCompile(`//[^/?#\s]*@`)
+	// pathParameter matches a parameter such as ";jsessionid=abc", and captures the part before its value.
 	pathParameter = regexp.MustCompile(`(;[\w.-]+=)[^;/?#\s]+`)
-	// encodedQuery matches the percent-encoded query of a URL that is embedded in a path.
+	// encodedQuery matches the percent-encoded query of a URL that is embedded in a path. It captures the question mark, which is
+	// %3F, or %253F if it was encoded twice.
 	encodedQuery = regexp.MustCompile(`(?i)(%(?:25)*3F)[^?]*`)
 	// queryInText finds the queries of the URLs in a header, such as Link or Refresh.
 	queryInText   = regexp.MustCompile(`\?[^\s>"]+`)
@@ -28,7 +31,8 @@ type parameter struct{ name, value string }
 func splitQuery(query string) (list []parameter) {
 	for part := range strings.SplitSeq(query, "&") {
 		name, value, _ := strings.Cut(part, "=")
-		if strings.Trim(value, "=") == "" || !parameterName.MatchString(name) {
+		hasNoValue := strings.Trim(value, "=") == "" // also true for a base64 token with padding, such as "dG9rZQ=="
+		if hasNoValue || !parameterName.MatchString(name) {
 			name = ""
 			value = part
 		}
@@ -40,6 +44,7 @@ func splitQuery(query string) (list []parameter) {
 }
 
 // hideQuery hides the values of a URL's query and path parameters, its fragment and its password.
+// For example, "/login?token=abc#top" becomes "/login?token=…#…".
 func hideQuery(link string) string {
 	link, _, hasFragment := strings.Cut(link, "#")
 	link, query, hasQuery := strings.Cut(link, "?")
@@ -49,7 +54,11 @@ func hideQuery(link string) string {
 	if hasQuery {
 		var parts []string
 		for _, p := range splitQuery(query) {
-			parts = append(parts, strings.TrimPrefix(p.name+"="+hidden, "="))
+			if p.name == "" {
+				parts = append(parts, hidden)
+			} else {
+				parts = append(parts, p.name+"="+hidden)
+			}
 		}
 		link += "?" + strings.Join(parts, "&")
 	}
@@ -67,7 +76,8 @@ func secretsOf(target string, header http.Header) (s secrets) {
 	_, query, _ := strings.Cut(target, "?")
 	for name, values := range header {
 		if secretHeaders.MatchString(strings.ToLower(name)) {
-			// Split the header into words by treating it as part of the query.
+			// Split the header into words by treating it as part of the query. "Bearer abc" becomes "Bearer&abc", and the
+			// cookies "a=1;b=2" become "a=1&b=2".
 			query += "&" + strings.NewReplacer(";", "&", " ", "&").Replace(strings.Join(values, "&"))
 		}
 	}

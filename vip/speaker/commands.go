@@ -11,6 +11,9 @@ import (
 
 // This file implements the administrator's commands for virtual IPs (VIPs): undrain, stop, move and release. A command may be given on
 // any host of the group. The other hosts (members) learn of a move through a request in this host's published state.
+//
+// For example, host a gets the command to move a VIP from host b to host c. move publishes the request on a. On b, handleMoveRequest
+// then starts the handover to c. The receiver m is the failover state machine of this host, whose name is m.Host.
 
 // pendingRequest is a move request that this host publishes until it expires.
 type pendingRequest struct {
@@ -70,7 +73,8 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 	switch {
 	case vip.state == Active && to == m.Host:
 		m.pin(vip) // the VIP is already here; keep a host with a higher priority from taking it back
-	case vip.state != Active && owner == nil && to == m.Host: // the VIP has no owner who would need a request
+	case vip.state != Active && owner == nil && to == m.Host:
+		// Nothing more to do: this host is a candidate again, and there is no owner to ask for a handover.
 	default:
 		if vip.state == Active {
 			vip.requestMove(to, now)
@@ -79,8 +83,10 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 		// The nonce is a new ID for each request, so that the members handle it only once.
 		m.nonce = hash32(fmt.Sprint(m.bootID, m.nonce))
 		move := request{Nonce: m.nonce, VIP: vip.id, To: hostID(to)}
-		m.moveRequests = append(m.moveRequests, pendingRequest{move, now.Add(moveRequestLifetime)})
-		m.moveRequests = m.moveRequests[max(0, len(m.moveRequests)-maxRequests):] // keep only the newest
+		m.moveRequests = append(m.moveRequests, pendingRequest{request: move, expires: now.Add(moveRequestLifetime)})
+		if excess := len(m.moveRequests) - maxRequests; excess > 0 {
+			m.moveRequests = m.moveRequests[excess:] // drop the oldest requests
+		}
 	}
 	return nil
 }
@@ -94,7 +100,7 @@ func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time
 		case m.draining:
 			return fmt.Errorf("it is draining: undrain it first")
 		}
-		// A release is also reported as an obstacle, but the move undoes it.
+		// obstacle returns the reason why this host cannot own the VIP. A release is such a reason, but the move will undo it.
 		if why := m.obstacle(vip, now); why != "" && !vip.releasedByAdmin {
 			return fmt.Errorf("%s", why)
 		}
@@ -104,7 +110,7 @@ func (m *machine) checkMoveTarget(vip *vipState, to election.Host, now time.Time
 	if peer == nil {
 		return fmt.Errorf("no host of that name is known: write one of %q", append(slices.Sorted(maps.Keys(m.members)), m.Host))
 	}
-	peerEntry := peer.lastMessage.find(vip.id)
+	peerEntry := peer.lastMessage.find(vip.id) // the state that the other host has last published for this VIP
 	switch {
 	case !peer.alive:
 		return fmt.Errorf("nothing is heard of it: %s", peer.downReason)

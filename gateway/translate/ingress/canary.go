@@ -10,9 +10,10 @@ import (
 // annotations have been read. If the Ingress is not a canary, neither step does anything.
 func (in *parser) prepareCanary(reader *annotations.Reader) (complete func()) {
 	effectiveAnnotations, hasAccessControl := reader.OfCanary(in.src.Annotations)
-	if effectiveAnnotations == nil {
+	if effectiveAnnotations == nil { // The Ingress is not a canary.
 		return func() {}
 	}
+	// in.src is the Ingress that is being parsed. Replace it with a copy, so that the original stays unchanged.
 	trimmed := *in.src
 	trimmed.Annotations = effectiveAnnotations
 	trimmed.Spec.TLS = nil

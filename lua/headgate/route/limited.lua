@@ -15,11 +15,13 @@ local _M = {}
 local NONE = {}
 
 -- route.pool identifies the connection pool by the backend's protocol. It is nil for plain HTTP/1.1.
+-- nginx reaches HTTP/2 backends with its gRPC module, so their pools have "_grpc" in the name.
 local function speaks_http2(route)
     return route.pool and find(route.pool, "_grpc", 1, true)
 end
 
---- @tparam table config see init/config.lua
+--- Create the object that chooses these locations and pools.
+-- @tparam table config the settings from nginx.conf; see init/config.lua
 -- @tparam table upstreams the pushed upstreams
 -- @treturn table|nil nil if nginx.conf was written while no upstream had limits
 function _M.new(config, upstreams)
@@ -41,7 +43,8 @@ function _M.new(config, upstreams)
                 return true
             end
         end
-        for _, canary in ipairs(route.steps.canary and route.steps.canary.list or NONE) do
+        local canaries = route.steps.canary and route.steps.canary.list or NONE
+        for _, canary in ipairs(canaries) do
             if has_limits(canary.upstream, stamp) then
                 return true
             end
@@ -60,9 +63,10 @@ function _M.new(config, upstreams)
         return nil
     end
 
-    --- @tparam string|nil profile the name of the route's normal location; nil for "location /"
+    --- Choose the location for a request whose upstream is already known to have a limit.
+    -- @tparam string|nil profile the name of the route's normal location; nil for "location /"
     -- @tparam number length of the request body
-    -- @treturn string|nil the location for a request to an upstream with limits; nil if the normal location should be used
+    -- @treturn string|nil nil if the normal location should be used
     function self.location(route, profile, length)
         if speaks_http2(route) then
             return nil
@@ -77,7 +81,8 @@ function _M.new(config, upstreams)
         return "@headgate_limited"
     end
 
-    --- @treturn string|nil the pool for a request whose connection must not be kept
+    --- Choose the pool without keepalive that has the route's protocol.
+    -- @treturn string|nil nil if the protocol is neither HTTP nor HTTPS, and so has no such pool
     function self.pool(route)
         if not route.pool then
             return "limited_http"
