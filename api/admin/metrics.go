@@ -90,6 +90,9 @@ func formerName(name string) string {
 	return ""
 }
 
+// daemonMetrics declares the main metrics of the daemon. Each has a name, a help text, and a function that reads its value from the
+// Status. A Vec also has label names, and its function calls emit(value, label values...) once for each series. For example,
+// emit(3, "up") gives headgate_health_peers{state="up"} 3.
 func daemonMetrics() metric.Table[Status] {
 	return metric.Table[Status]{
 		metric.GaugeVec("headgate_daemon_version_info",

@@ -74,6 +74,7 @@ func FamilyOf(a netip.Addr) Family {
 	return IPv6
 }
 
+// fromLoadBalancer extracts the load balancer fields of a Service, or returns nil for a Service of another type.
 func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 	if in.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return nil
@@ -86,6 +87,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 		RequireDualStack: policy == corev1.IPFamilyPolicyRequireDualStack,
 		Labels:           maps.Clone(in.Labels), Annotations: maps.Clone(in.Annotations),
 	}
+	// Keep only the annotations of MetalLB and Cilium, and the source ranges.
 	maps.DeleteFunc(out.Annotations, func(name, _ string) bool {
 		prefixes := []string{MetalLBPrefix, OldMetalLBPrefix, ciliumPrefix, oldCiliumPrefix}
 		hasKnownPrefix := slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(name, p) })
@@ -104,7 +106,7 @@ func fromLoadBalancer(in *corev1.Service) *LoadBalancer {
 			out.Status.Direct = append(out.Status.Direct, address)
 		}
 	}
-	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "ingress")
+	out.Status.WrittenByHeadgate = wroteStatus(in.ManagedFields, "ingress") // the list status.loadBalancer.ingress
 	out.Status.OtherWriter = otherStatusWriter(in.ManagedFields)
 	return out
 }

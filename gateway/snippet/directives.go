@@ -19,7 +19,7 @@ const maxListItems = 100
 // translateFunc translates one directive within its enclosing block.
 type translateFunc func(block, directive) error
 
-// directiveKind describes directives that are translated in the same way. The rows of the tables below have these fields in order.
+// directiveKind describes directives that are translated in the same way.
 type directiveKind struct {
 	names            string // separated by spaces
 	usage            string // the syntax for error messages; it ends in "}" for a block
@@ -31,8 +31,7 @@ type directiveKind struct {
 
 func skipDirective(block, directive) error { return nil }
 
-// requestKinds lists the directives that act on requests. Each row has the names, the usage, the minimum and maximum number of
-// arguments, the allowed contexts, the differences from ingress-nginx, and the translation.
+// requestKinds lists the directives that act on requests.
 //
 // Among the contexts, inPaths is the top level of configuration-snippet. inBlocks is http, server, inPaths and location.
 // inScript is server, inPaths, location and if.
@@ -40,44 +39,78 @@ func requestKinds() []directiveKind {
 	const inLocations = inPaths | inLocation
 	return []directiveKind{
 		{
-			"if", "(CONDITION) { … }", 1, 5, inServer | inLocations, "No tests of files. A ban on $request_uri also matches the decoded path.",
-			block.ifDirective,
+			names: "if", usage: "(CONDITION) { … }", minArgs: 1, maxArgs: 5, levels: inServer | inLocations, translate: block.ifDirective,
+			difference: "No tests of files. A ban on $request_uri also matches the decoded path.",
 		},
-		{"location", "[MODIFIER] PATH { … }", 1, 2, inServer | inLocations,
-			"Only within the paths of its Ingress, and also where these are regular expressions. One that sets headers or admits clients passes " +
-				"requests to the backend.", block.location},
-		{"set", "$name VALUE", 2, 2, inScript, "Annotations cannot read the variable. Those of ingress-nginx itself cannot be set.", block.set},
-		{"set_escape_uri", "$name [VALUE]", 1, 2, inScript, "", block.set},
-		{"return", "STATUS [TEXT]", 1, 2, inScript, "", block.returnDirective},
-		{"rewrite", "REGEX TARGET [FLAG]", 2, 3, inScript, "A new path that belongs to another namespace gets 404.", block.rewrite},
-		{"break", "alone", 0, 0, inScript, "", block.breakDirective},
 		{
-			"proxy_pass", "http://upstream_balancer", 1, 1, inLocations | inIf, "Only to upstream_balancer, the backend of the path.",
-			block.proxyPass,
+			names: "location", usage: "[MODIFIER] PATH { … }", minArgs: 1, maxArgs: 2,
+			levels: inServer | inLocations, translate: block.location,
+			difference: "Only within the paths of its Ingress, and also where these are regular expressions. " +
+				"One that sets headers or admits clients passes requests to the backend.",
 		},
-		{"try_files", "FILES =STATUS", 2, maxListItems, inScript,
-			`Only in a location and with a status from 400, which it answers: the gateway has no files. For a single-page application write "` +
-				singlePageAppAdvice + `".`, block.tryFiles},
-		{"proxy_set_header grpc_set_header", "NAME VALUE", 2, 2, inBlocks,
-			"Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.",
-			block.proxySetHeader},
-		{"more_set_input_headers more_clear_input_headers", `"NAME: VALUE"`, 1, maxListItems, anywhere, "", block.moreHeaders},
-		{"auth_request_set", "$name VALUE", 2, 2, inBlocks, "", block.authRequestSet},
-		{"allow deny", "ADDRESS", 1, 1, anywhere | inLimitExcept, "Also valid within if.", block.allowOrDeny},
-		{"limit_except", "METHODS { … }", 1, maxListItems, inLocations, "", block.limitExcept},
-		{"internal", "alone", 0, 0, inLocations, "", block.internal},
 		{
-			"limit_req", "zone=NAME [burst=N] [nodelay]", 1, 3, inBlocks,
-			"Each namespace has its own counters. A request that would wait over a minute is refused.", block.limitReq,
+			names: "set", usage: "$name VALUE", minArgs: 2, maxArgs: 2, levels: inScript, translate: block.set,
+			difference: "Annotations cannot read the variable. Those of ingress-nginx itself cannot be set.",
 		},
-		{"limit_conn", "ZONE NUMBER", 2, 2, inBlocks, "Each namespace has its own counters.", block.limitConn},
-		{"limit_req_status limit_conn_status", "STATUS", 1, 1, inBlocks, "", block.limitStatus},
+		{names: "set_escape_uri", usage: "$name [VALUE]", minArgs: 1, maxArgs: 2, levels: inScript, translate: block.set},
+		{names: "return", usage: "STATUS [TEXT]", minArgs: 1, maxArgs: 2, levels: inScript, translate: block.returnDirective},
+		{
+			names: "rewrite", usage: "REGEX TARGET [FLAG]", minArgs: 2, maxArgs: 3, levels: inScript, translate: block.rewrite,
+			difference: "A new path that belongs to another namespace gets 404.",
+		},
+		{names: "break", usage: "alone", minArgs: 0, maxArgs: 0, levels: inScript, translate: block.breakDirective},
+		{
+			names: "proxy_pass", usage: "http://upstream_balancer", minArgs: 1, maxArgs: 1,
+			levels: inLocations | inIf, translate: block.proxyPass,
+			difference: "Only to upstream_balancer, the backend of the path.",
+		},
+		{
+			names: "try_files", usage: "FILES =STATUS", minArgs: 2, maxArgs: maxListItems, levels: inScript, translate: block.tryFiles,
+			difference: `Only in a location and with a status from 400, which it answers: the gateway has no files. ` +
+				`For a single-page application write "` +
+				singlePageAppAdvice + `".`,
+		},
+		{
+			names: "proxy_set_header grpc_set_header", usage: "NAME VALUE", minArgs: 2, maxArgs: 2,
+			levels: inBlocks, translate: block.proxySetHeader,
+			difference: "Replaces Host and X-Forwarded-* instead of sending a second line. The gateway alone sets Connection and Upgrade.",
+		},
+		{
+			names: "more_set_input_headers more_clear_input_headers", usage: `"NAME: VALUE"`, minArgs: 1, maxArgs: maxListItems,
+			levels: anywhere, translate: block.moreHeaders,
+		},
+		{names: "auth_request_set", usage: "$name VALUE", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: block.authRequestSet},
+		{
+			names: "allow deny", usage: "ADDRESS", minArgs: 1, maxArgs: 1, levels: anywhere | inLimitExcept, translate: block.allowOrDeny,
+			difference: "Also valid within if.",
+		},
+		{
+			names: "limit_except", usage: "METHODS { … }", minArgs: 1, maxArgs: maxListItems,
+			levels: inLocations, translate: block.limitExcept,
+		},
+		{names: "internal", usage: "alone", minArgs: 0, maxArgs: 0, levels: inLocations, translate: block.internal},
+		{
+			names: "limit_req", usage: "zone=NAME [burst=N] [nodelay]", minArgs: 1, maxArgs: 3, levels: inBlocks, translate: block.limitReq,
+			difference: "Each namespace has its own counters. A request that would wait over a minute is refused.",
+		},
+		{
+			names: "limit_conn", usage: "ZONE NUMBER", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: block.limitConn,
+			difference: "Each namespace has its own counters.",
+		},
+		{
+			names: "limit_req_status limit_conn_status", usage: "STATUS", minArgs: 1, maxArgs: 1,
+			levels: inBlocks, translate: block.limitStatus,
+		},
 		// The following definitions are translated when a limit or a variable refers to them.
 		{
-			"limit_req_zone limit_conn_zone", "KEY zone=NAME:SIZE [rate=RATE]", 2, 3, inBlocks, "Also valid in annotations. The size is ignored.",
-			skipDirective,
+			names: "limit_req_zone limit_conn_zone", usage: "KEY zone=NAME:SIZE [rate=RATE]", minArgs: 2, maxArgs: 3,
+			levels: inBlocks, translate: skipDirective,
+			difference: "Also valid in annotations. The size is ignored.",
 		},
-		{"map geo", "VALUE $name { … }", 1, 2, inBlocks, "Also valid in annotations. No include, volatile, ranges or proxy.", skipDirective},
+		{
+			names: "map geo", usage: "VALUE $name { … }", minArgs: 1, maxArgs: 2, levels: inBlocks, translate: skipDirective,
+			difference: "Also valid in annotations. No include, volatile, ranges or proxy.",
+		},
 	}
 }
 
@@ -86,29 +119,54 @@ func requestKinds() []directiveKind {
 func responseKinds() []directiveKind {
 	// flag describes an on/off directive. title names it in the summary that `headgate explain` shows.
 	flag := func(name, title string, set func(block, model.Toggle)) directiveKind {
-		return directiveKind{name, "on|off", 1, 1, anywhere, "", routeWide(toggle(title, set))}
+		return directiveKind{names: name, usage: "on|off", minArgs: 1, maxArgs: 1, levels: anywhere, translate: routeWide(toggle(title, set))}
 	}
 	return []directiveKind{
 		{
-			"add_header", "NAME VALUE [always]", 2, 3, anywhere, "Content-Type and Strict-Transport-Security are replaced, not sent twice.",
-			block.addHeader,
+			names: "add_header", usage: "NAME VALUE [always]", minArgs: 2, maxArgs: 3, levels: anywhere, translate: block.addHeader,
+			difference: "Content-Type and Strict-Transport-Security are replaced, not sent twice.",
 		},
-		{"more_set_headers more_clear_headers", `"NAME: VALUE"`, 1, maxListItems, anywhere, "", block.moreHeaders},
-		{"proxy_hide_header grpc_hide_header fastcgi_hide_header", "NAME", 1, 1, inBlocks, "", block.hideHeader},
-		{"proxy_pass_header", "NAME", 1, 1, inBlocks, "", block.passHeader},
-		{"expires", "TIME", 1, 2, anywhere, "No modified and no time of day.", block.expires},
-		{"default_type", "TYPE", 1, 1, anywhere, "", block.defaultType},
-		{"proxy_cookie_flags", "COOKIE FLAGS", 1, 4, inBlocks, "", block.cookieFlags},
-		{"proxy_redirect", "FROM TO", 1, 2, inBlocks, "One prefix; no regular expression.", routeWide(block.proxyRedirect)},
-		{"error_page", "STATUSES [=STATUS] TARGET", 2, maxListItems, anywhere,
-			"Statuses from 400. A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.",
-			block.errorPage},
-		{"sub_filter", "TEXT REPLACEMENT", 2, 2, inBlocks, "At most 16.", block.subFilter},
-		{"sub_filter_types", "TYPES", 1, maxListItems, inBlocks, "", block.subFilterTypes},
-		{"gzip_types gzip_proxied", "WORDS", 1, maxListItems, inBlocks, "About 60 common media types, or *.", routeWide(block.gzipWords)},
-		{"gzip_comp_level", "NUMBER", 1, 1, inBlocks, "", routeWide(block.gzipLevel)},
-		{"gzip_min_length", "SIZE", 1, 1, inBlocks, "", routeWide(block.gzipMinLength)},
-		{"access_log", "off", 1, maxListItems, anywhere, "Only off.", block.accessLog},
+		{
+			names: "more_set_headers more_clear_headers", usage: `"NAME: VALUE"`, minArgs: 1, maxArgs: maxListItems,
+			levels: anywhere, translate: block.moreHeaders,
+		},
+		{
+			names: "proxy_hide_header grpc_hide_header fastcgi_hide_header", usage: "NAME", minArgs: 1, maxArgs: 1,
+			levels: inBlocks, translate: block.hideHeader,
+		},
+		{names: "proxy_pass_header", usage: "NAME", minArgs: 1, maxArgs: 1, levels: inBlocks, translate: block.passHeader},
+		{
+			names: "expires", usage: "TIME", minArgs: 1, maxArgs: 2, levels: anywhere, translate: block.expires,
+			difference: "No modified and no time of day.",
+		},
+		{names: "default_type", usage: "TYPE", minArgs: 1, maxArgs: 1, levels: anywhere, translate: block.defaultType},
+		{names: "proxy_cookie_flags", usage: "COOKIE FLAGS", minArgs: 1, maxArgs: 4, levels: inBlocks, translate: block.cookieFlags},
+		{
+			names: "proxy_redirect", usage: "FROM TO", minArgs: 1, maxArgs: 2, levels: inBlocks, translate: routeWide(block.proxyRedirect),
+			difference: "One prefix; no regular expression.",
+		},
+		{
+			names: "error_page", usage: "STATUSES [=STATUS] TARGET", minArgs: 2, maxArgs: maxListItems,
+			levels: anywhere, translate: block.errorPage,
+			difference: "Statuses from 400. " +
+				"A page of another Ingress must be in the same namespace, with a plain HTTP backend and no access control.",
+		},
+		{
+			names: "sub_filter", usage: "TEXT REPLACEMENT", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: block.subFilter,
+			difference: "At most 16.",
+		},
+		{names: "sub_filter_types", usage: "TYPES", minArgs: 1, maxArgs: maxListItems, levels: inBlocks, translate: block.subFilterTypes},
+		{
+			names: "gzip_types gzip_proxied", usage: "WORDS", minArgs: 1, maxArgs: maxListItems,
+			levels: inBlocks, translate: routeWide(block.gzipWords),
+			difference: "About 60 common media types, or *.",
+		},
+		{names: "gzip_comp_level", usage: "NUMBER", minArgs: 1, maxArgs: 1, levels: inBlocks, translate: routeWide(block.gzipLevel)},
+		{names: "gzip_min_length", usage: "SIZE", minArgs: 1, maxArgs: 1, levels: inBlocks, translate: routeWide(block.gzipMinLength)},
+		{
+			names: "access_log", usage: "off", minArgs: 1, maxArgs: maxListItems, levels: anywhere, translate: block.accessLog,
+			difference: "Only off.",
+		},
 		flag("gzip", "compression", func(b block, v model.Toggle) { b.Tuning.Gzip = v }),
 		flag("gzip_vary", "Vary with compression", func(b block, v model.Toggle) { b.Tuning.GzipVary = v }),
 		flag("sub_filter_once", "replace only once", func(b block, v model.Toggle) { b.Tuning.ReplaceAll = v == model.ToggleOff }),
@@ -122,10 +180,14 @@ func responseKinds() []directiveKind {
 // annotation, and a title for the summary.
 func settingKinds() []directiveKind {
 	return []directiveKind{
-		{"client_body_timeout send_timeout", "TIME", 1, 1, inBlocks, "At most a day.", routeWide(block.clientTimeout)},
 		{
-			"proxy_buffers", "NUMBER SIZE", 2, 2, inBlocks,
-			"The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.", routeWide(block.buffers),
+			names: "client_body_timeout send_timeout", usage: "TIME", minArgs: 1, maxArgs: 1,
+			levels: inBlocks, translate: routeWide(block.clientTimeout),
+			difference: "At most a day.",
+		},
+		{
+			names: "proxy_buffers", usage: "NUMBER SIZE", minArgs: 2, maxArgs: 2, levels: inBlocks, translate: routeWide(block.buffers),
+			difference: "The size is that of proxy_buffer_size, if that is set. Otherwise it also limits the headers of a response.",
 		},
 		sameAsAnnotation("satisfy", "satisfy", "satisfy"),
 		sameAsAnnotation("client_max_body_size", "proxy-body-size", "request body limit"),
@@ -156,11 +218,13 @@ func settingKinds() []directiveKind {
 // ineffectiveKind lists directives that have no visible effect on clients or backends.
 func ineffectiveKind() directiveKind {
 	return directiveKind{
-		"server_tokens log_not_found etag http2_push http2_push_preload port_in_redirect server_name_in_redirect chunked_transfer_encoding " +
+		names: "server_tokens log_not_found etag http2_push http2_push_preload " +
+			"port_in_redirect server_name_in_redirect chunked_transfer_encoding " +
 			"sendfile tcp_nodelay tcp_nopush gzip_disable gzip_buffers gzip_http_version gzip_static proxy_cache_bypass proxy_no_cache " +
 			"proxy_socket_keepalive grpc_socket_keepalive proxy_ssl_session_reuse proxy_headers_hash_max_size proxy_headers_hash_bucket_size " +
 			"proxy_temp_file_write_size limit_req_log_level limit_conn_log_level",
-		"VALUE", 1, maxListItems, anywhere, "Accepted without a report.", skipDirective,
+		usage: "VALUE", minArgs: 1, maxArgs: maxListItems, levels: anywhere, translate: skipDirective,
+		difference: "Accepted without a report.",
 	}
 }
 

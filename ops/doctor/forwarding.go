@@ -12,6 +12,7 @@ import (
 
 // checkForwarding looks for kernel settings and firewall rules that block TCP and UDP services. The VIP process serves those with
 // forwarding rules in the kernel, so their packets pass the firewall's forward chains.
+// r.warn and r.fail add a line to the report, r.lines. Their first argument is the fix to suggest.
 func (r *checker) checkForwarding(ctx context.Context) {
 	status, _ := vipclient.FetchStatus(ctx, vipclient.PathsOf(r.Config)) // a missing process is reported elsewhere
 	serviceStatus := status.Services
@@ -46,7 +47,8 @@ func (r *checker) checkForwarding(ctx context.Context) {
 		r.warn("let the nodes route the shared addresses to their owner, then write vip.snat: vip",
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
-	if !r.Config.SharesAddresses() { // otherwise, the check of the virtual IP addresses lists these conditions
+	// Report the services' fault conditions. On a host with virtual IPs, the check of those addresses reports them instead.
+	if !r.Config.SharesAddresses() {
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
 	}
 	if len(r.lines) == linesBefore {
@@ -90,6 +92,7 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 		}
 		reportedChains = append(reportedChains, suspects...)
 	}
+	// Warn about the remaining chains with a drop policy, which no finding above has named.
 	dropByDefault = slices.DeleteFunc(dropByDefault, func(c firewall.Chain) bool { return slices.Contains(reportedChains, c) })
 	if len(dropByDefault) > 0 {
 		r.warn(dropByDefault.AllowForwardingCommand(),

@@ -11,6 +11,9 @@ import (
 	"headgate/gateway/problem"
 )
 
+// A listener's spec is the listener as the user wrote it. Its field translated is headgate's form of it, and is nil if the listener is
+// disabled. A parent is an object that has listeners: a Gateway or one of its ListenerSets.
+
 // listenerKey is a map key for finding listeners that conflict. It identifies a port, or a host name on a port.
 type listenerKey struct {
 	udp  bool
@@ -106,6 +109,7 @@ func (g *gateway) findOverlaps() {
 		"the host name overlaps with that of another listener on the port; a client that reuses a connection for the other one "+
 			"gets 421 and connects again")
 	for _, l := range hosts {
+		// Look for a listener with any more general host name on the same port.
 		for name := l.host; name != model.AnyHost; {
 			name = parentWildcard(name)
 			if other := hosts[l.keyFor(name)]; other != nil {

@@ -19,7 +19,7 @@ import (
 // the event loops are paused.
 type tlsChild struct {
 	args   []string
-	needed bool // whether the current table uses TLS at all
+	needed bool // whether the relay's current configuration uses TLS at all
 	// jobSocket is the socket on which connections are sent to the child, or noFD while there is no child. Closing it, as an upgrade does,
 	// tells the child to exit after its last connection.
 	jobSocket int
@@ -65,16 +65,19 @@ func (c *tlsChild) start() error {
 	if err != nil {
 		return err
 	}
-	defer closeFD(pair[1])
-	trySetOption(pair[0], unix.SOL_SOCKET, unix.SO_SNDBUF, 4<<20)
+	relayEnd, childEnd := pair[0], pair[1]
+	defer closeFD(childEnd)
+	const sendBufferBytes = 4 << 20
+	trySetOption(relayEnd, unix.SOL_SOCKET, unix.SO_SNDBUF, sendBufferBytes)
+	const stdout, stderr = 1, 2
 	// Run /proc/self/exe, because the binary on disk may have been replaced by another release.
 	pid, err := syscall.ForkExec("/proc/self/exe", slices.Concat(os.Args[:1], c.args),
-		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(pair[1]), 1, 2}})
+		&syscall.ProcAttr{Env: os.Environ(), Files: []uintptr{uintptr(childEnd), stdout, stderr}})
 	if err != nil {
-		closeFD(pair[0])
+		closeFD(relayEnd)
 		return err
 	}
-	c.jobSocket = pair[0]
+	c.jobSocket = relayEnd
 	c.pids = append(c.pids, pid)
 	return nil
 }
@@ -98,13 +101,15 @@ func (c *tlsChild) sendSocket(fd int, settings *tlsSettings, preface []byte) (in
 	if err != nil {
 		return noFD, err
 	}
-	defer closeFD(pair[1])
-	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), unix.UnixRights(fd, pair[1], int(file.Fd())), nil,
-		unix.MSG_NOSIGNAL); err != nil {
-		closeFD(pair[0])
+	relayEnd, childEnd := pair[0], pair[1]
+	defer closeFD(childEnd)
+	// The message has the hash of the settings and the preface. It carries the TLS socket, the plaintext socket and the settings file.
+	descriptors := unix.UnixRights(fd, childEnd, int(file.Fd()))
+	if err := unix.Sendmsg(c.jobSocket, append(id[:], preface...), descriptors, nil, unix.MSG_NOSIGNAL); err != nil {
+		closeFD(relayEnd)
 		return noFD, fmt.Errorf("the TLS process does not take the connection: %w", err)
 	}
-	return pair[0], nil
+	return relayEnd, nil
 }
 
 // tlsSettings holds the TLS settings of one listener or backend identity. They are passed to the child in an in-memory file (memfd),

@@ -50,11 +50,12 @@ type Conf struct {
 // ReadsKey reports whether the method reads an entry of a Secret.
 func ReadsKey(key string) bool { return key == currentEntry || key == previousEntry }
 
-// Read validates the spec, reports its problems to b, and returns the unresolved settings.
+// Read validates the spec, reports its problems to b, and returns the settings without the keys, which Resolve adds later.
+// b is the policy's block for this method, and names such as ".maxAge" are field paths relative to it.
 func Read(b *filter.Block, spec *Spec) *Conf {
 	age := defaultMaxAge
 	if spec.MaxAge != "" {
-		age = b.Duration(".maxAge", spec.MaxAge, time.Second, 24*time.Hour)
+		age = b.Duration(".maxAge", spec.MaxAge, time.Second, 24*time.Hour) // the lowest and the highest allowed value
 		if spec.Style == "github" {
 			b.Refuse(".maxAge", "the style github signs no time, so the age cannot be checked; remove the field")
 		}
@@ -71,7 +72,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	c.Issuer = secret.String()
 	c.Keys = nil
 	for _, name := range []string{currentEntry, previousEntry} {
-		text, _ := textfile.Decode(secret.Data[name]) // ignore the error, because a key may be binary
+		text, _ := textfile.Decode(secret.Data[name]) // converts to UTF-8; ignore the error, because a key may be binary
 		value := strings.TrimSpace(string(text))
 		if value == "" && name == previousEntry {
 			continue
