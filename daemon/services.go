@@ -17,6 +17,9 @@ import (
 	"headgate/sync/stream/relay"
 )
 
+// This file provides the data of `headgate services`. The apiServer handles the HTTP request, the reporter takes the services from the
+// last build of the routing model, and the dataPlane fetches their traffic counters from the processes that forward them.
+
 // statsTimeout keeps a hanging VIP process or stream process from blocking an API response or a metrics scrape.
 const statsTimeout = 3 * time.Second
 
@@ -29,13 +32,13 @@ func (srv *apiServer) serviceOperations() []api.Operation {
 // servicesPage is one page of the output of `headgate services`.
 type servicesPage struct {
 	services.List
-	Total int `json:"total"`
-	Next  int `json:"next,omitempty"`
+	Total int `json:"total"`          // the number of matching services on all pages
+	Next  int `json:"next,omitempty"` // the offset of the next page
 }
 
 func (srv *apiServer) listServices(ctx context.Context, in api.Narrowing) (servicesPage, error) {
 	list, err := srv.reporter.services(ctx)
-	// The text search covers these fields.
+	// Narrow applies the caller's search text and paging. The callback returns the text of a service that is searched.
 	page := api.Narrow(in, list.Services, func(s services.Service) string {
 		return fmt.Sprintf("%s %s/%s %s %d/%s %s %s %s %s",
 			s.Kind, s.Namespace, s.Name, s.Address, s.Port, s.Protocol, s.ServerName, s.Pool, s.Way, s.State)
@@ -75,7 +78,7 @@ func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {
 
 // observeStreams fetches the counters of all forwarded ports ("streams"), and returns a function that looks them up.
 // A port is forwarded either by the kernel, whose counters come from the VIP process, or by the user-space stream process.
-// The temporary gateway of a command has neither process, so the result is nil there.
+// A "private" gateway, which a command such as `headgate explain` starts temporarily, has neither process, so the result is nil there.
 func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) services.Observer {
 	if dp.env.private || len(m.Streams) == 0 {
 		return nil

@@ -16,6 +16,7 @@ import (
 	"headgate/sync/telemetry/traffic"
 )
 
+// A topic names the channel over which one protocol talks to the other hosts.
 // Hosts of other releases use the same topics, so the names must not change.
 const (
 	replicationTopic gossip.Topic = "records"
@@ -24,7 +25,9 @@ const (
 	filesTopic       gossip.Topic = "files"
 )
 
-// Component always runs, because a reload can add the host to a group. The second result adds up the traffic of all hosts.
+// Component returns the background tasks, message handlers and status of the four protocols. h holds the settings and services that
+// the daemon offers. The component also runs on a single host, because a reload can add that host to a group.
+// The second result adds up the traffic of all hosts.
 func Component(h *component.Host) (component.Component, *traffic.Group) {
 	replicator := replication.New(replication.Config{
 		Host:               h.Name,
@@ -40,6 +43,7 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 		Facts:   func() drift.Facts { return facts(h) }, // everything that should be equal on all hosts
 		Stamp:   func() any { return stampOf(h) },       // a cheap value that changes whenever the facts may have changed
 	})
+	// A host is new if it has just been installed. The temporary ("private") gateway of a command such as `headgate explain` never is.
 	files := missingfiles.New(missingfiles.Config{
 		File:      h.Paths.ExpectedFiles,
 		IsNew:     h.FirstStart && !h.Private && h.Config.InGroup(),
@@ -51,7 +55,7 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 	return component.Component{
 		Name:    "group",
 		Tasks:   []component.Task{{Run: replicator.Run}, {Run: comparer.Run}, {Start: files.Start, Run: files.Run}},
-		CatchUp: files.CatchUp,
+		CatchUp: files.CatchUp, // `headgate status --wait` waits for this function
 		Status: func(s *admin.Status) {
 			if h.InGroup() {
 				s.Group.Compared, s.Group.Differences = comparer.Differences()

@@ -187,6 +187,7 @@ func (p parsedQuery) hostName() string {
 func (p *parsedQuery) parseAddresses(client, address string) error {
 	to, err := netip.ParseAddr(cmp.Or(address, p.urlHost))
 	isPlainIP := err == nil && to.Zone() == ""
+	// Only an explicit address must be an IP. If the URL has a hostname instead, the destination stays unknown (the zero Addr).
 	if address != "" && !isPlainIP {
 		return invalidQuery("address %q: write an IP address, and the port in the URL", address)
 	}
@@ -202,7 +203,7 @@ func (p *parsedQuery) parseAddresses(client, address string) error {
 
 func (p *parsedQuery) parseClientIP(client string) error {
 	if client == "" {
-		p.client = placeholderIP(netip.Addr{})
+		p.client = placeholderIP(netip.Addr{}) // the zero Addr selects IPv4
 		p.clientOmitted = true
 		return nil
 	}

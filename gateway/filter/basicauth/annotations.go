@@ -26,11 +26,16 @@ type satisfyAny bool
 func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[satisfyAny](v)) }
 
 // fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.Guards,
-// a fingerprint that must change whenever the set of admitted clients does.
+// a fingerprint that must change whenever the set of admitted clients does. The fingerprint is a plain string: for example,
+// `satisfy: any` with an IP allow-list (in.Clients) appends " any of <ID of the list>".
 func fromIngress(in *filter.Ingress) {
-	f := Filter{Any: SatisfiesAny(in.Values), External: forwardauth.FromIngress(in), Except: in.NoAuthLocations}
+	f := Filter{
+		Any:      SatisfiesAny(in.Values),
+		External: forwardauth.FromIngress(in), // the authentication server of auth-url, or nil
+		Except:   in.NoAuthLocations,          // path prefixes that need no authentication
+	}
 	if password, enabled := annotations.Lookup[Password](in.Values); enabled {
-		password.Setting = in.Setting("auth-secret")
+		password.Setting = in.Setting("auth-secret") // problems with the Secret are later reported on this annotation
 		f.Password = &password
 	}
 	if f.External == nil && f.Password == nil {
@@ -44,8 +49,8 @@ func fromIngress(in *filter.Ingress) {
 			hasAllowList = ranges.Allow != nil || ranges.Whitelist != nil
 		}
 		if hasAllowList {
-			f.ByAddress = true
-			listID := "all" // in.Clients is nil if the list covers every address
+			f.ByAddress = true // admit the clients on the allow-list without authentication
+			listID := "all"    // in.Clients is nil if the list covers every address
 			if in.Clients != nil {
 				listID = string(in.Clients.ID)
 			}
@@ -61,6 +66,7 @@ func declareAnnotations() []annotations.Annotation {
 	formats := []string{"auth-file", "auth-map"}
 	modes := []string{"all", "any"}
 	// A family is a group of annotations that are parsed into one value. The first argument is the default of that value.
+	// Word accepts one of the listed words, and ParsedBy runs the given parser. Both pass the result to the function that stores it.
 	passwordFamily := annotations.Family(Password{}, []annotations.Of[Password]{{
 		Name: authTypeName,
 		Doc: "Asks clients for the name and password of a user in auth-secret; others get 401. " +
@@ -78,7 +84,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: "The Secret with the users of auth-type. It has type Opaque and is in the namespace of the Ingress. Without " +
 			"auth-type, and while the Secret is missing or has no valid user, the paths return 503.",
 		Values: "name or namespace/name", Default: "none", Example: "basic-auth", Risk: annotations.Medium, Needs: authTypeName,
-		ImpliesRestriction: true,
+		ImpliesRestriction: true, // The paths fail closed if this annotation is set without auth-type.
 		Parse:              annotations.ParsedBy(annotations.ParseRef, func(v *Password, ref claim.Ref) { v.Secret = ref }),
 	}, {
 		Name: "auth-secret-type",

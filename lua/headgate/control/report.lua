@@ -1,6 +1,6 @@
 --- The status report that each nginx worker publishes for GET /v1/state. It contains the configuration revision that the worker
 -- uses and the objects that it could not decode. A worker writes it once a second, and whenever it sees a new revision.
--- Objects are identified by their `pointer`, a key such as "host/shop.example.com".
+-- Objects are identified by a key such as "host/shop.example.com".
 local _M = {}
 local mt = { __index = _M }
 
@@ -26,29 +26,29 @@ function _M.new(deps)
     return setmetatable({
         meta = deps.meta, now = deps.now, encode = deps.encode, leaving = deps.leaving,
         pid = 0, generation = "", revision = 0,
-        errors = {}, -- the error message for each pointer
-        expires_at = {}, -- for each pointer with a temporary error, the time at which the error expires
+        errors = {}, -- the error message for each object key
+        expires_at = {}, -- for each key with a temporary error, the time at which the error expires
     }, mt)
 end
 
 --- Remember that an object cannot be used.
-function _M:failed(pointer, err)
-    self.errors[pointer] = err
-    self.expires_at[pointer] = nil
+function _M:failed(key, err)
+    self.errors[key] = err
+    self.expires_at[key] = nil
 end
 
 --- Record a temporary error for an object that made one request fail. It never replaces a permanent error.
-function _M:request_failed(pointer, err)
-    local has_permanent_error = self.errors[pointer] and not self.expires_at[pointer]
+function _M:request_failed(key, err)
+    local has_permanent_error = self.errors[key] and not self.expires_at[key]
     if not has_permanent_error then
-        self.errors[pointer] = err
-        self.expires_at[pointer] = self.now() + REQUEST_ERROR_SECONDS
+        self.errors[key] = err
+        self.expires_at[key] = self.now() + REQUEST_ERROR_SECONDS
     end
 end
 
 --- Forget the error of an object.
-function _M:fine(pointer)
-    self.errors[pointer], self.expires_at[pointer] = nil, nil
+function _M:clear_error(key)
+    self.errors[key], self.expires_at[key] = nil, nil
 end
 
 --- Store the report in the shared dict under "w/<pid>", and forget the expired errors.
@@ -57,11 +57,11 @@ end
 -- @treturn[2] string error
 function _M:write()
     local errors = {}
-    for pointer, err in pairs(self.errors) do
-        if self.expires_at[pointer] and self.expires_at[pointer] <= self.now() then
-            self:fine(pointer)
+    for key, err in pairs(self.errors) do
+        if self.expires_at[key] and self.expires_at[key] <= self.now() then
+            self:clear_error(key)
         elseif #errors < MAX_ERRORS then
-            errors[#errors + 1] = pointer .. ": " .. err
+            errors[#errors + 1] = key .. ": " .. err
         end
     end
     table.sort(errors)

@@ -14,19 +14,21 @@ local _M = {}
 
 --- Create an HMAC function whose key all workers share. The key survives reloads, because filters use the results as shared cache keys.
 local function new_signer(ngx)
-    local meta, fresh = ngx.shared.headgate_meta, random.bytes(32)
-    meta:safe_add("auth key", fresh) -- the first worker to get here chooses the key
-    return hmac.new(meta:get("auth key") or fresh, ngx.hmac_sha1)
+    local meta = ngx.shared.headgate_meta
+    local new_key = random.bytes(32)
+    meta:safe_add("auth key", new_key) -- the first worker to get here chooses the key
+    return hmac.new(meta:get("auth key") or new_key, ngx.hmac_sha1)
 end
 
---- Make the stores behind pdk.store.
--- @tparam table counters see shared/counters.lua
+--- Create the shared-memory storage from which pdk.store opens the filters' key-value stores.
+-- @tparam table counters the counters that all workers share (shared/counters.lua)
 function _M.new_stores(ngx, counters)
     local shared = ngx.shared
     return store.new({
         entries = shared.headgate_store, index = shared.headgate_store_index,
         -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
         previous = shared.headgate_limits, hash = new_signer(ngx), wall_clock = ngx.now,
+        -- Returns a number that changes whenever the counts of a dead worker have been cleared.
         lost_workers = function() return counters:losses() end,
         overflow_counter = function(kind, namespace)
             return filter_counters.new(shared.headgate_metrics, "store_overflows_total", kind,
@@ -35,7 +37,8 @@ function _M.new_stores(ngx, counters)
     })
 end
 
---- @tparam table deps
+--- Create the `pdk` object.
+-- @tparam table deps
 --   ngx: the nginx API
 --   get: reads an nginx variable
 --   now, random: return monotonic seconds and random numbers
@@ -52,7 +55,8 @@ function _M.new(deps)
     local ngx, config = deps.ngx, deps.config
     local pdk = {
         get = deps.get, now = deps.now, random = deps.random, sign = new_signer(ngx), builtin = deps.builtin,
-        trusts_headers = config.trusts_headers, group = deps.group,
+        trusts_headers = config.trusts_headers, -- whether trusted proxies are configured
+        group = deps.group,
         max_header_bytes = config.max_header_bytes, later = deps.later, defer = deps.defer,
     }
 
@@ -62,7 +66,8 @@ function _M.new(deps)
     local send = deps.send
         or client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
 
-    -- Send an HTTP request to an upstream.
+    -- Send an HTTP request to an upstream; `call` describes the request. The filter must first pass it to r:permit, where `r` is the
+    -- client's request. That method checks whether the call may be sent, and sets call.permitted.
     function pdk.call(upstream, call)
         if not call.permitted then
             return nil, "the call has no permit; see r:permit in docs/internals/pdk.md"
@@ -72,7 +77,7 @@ function _M.new(deps)
 
     local background_mt = request.background_metatable(deps)
 
-    -- Return a substitute for the request object, for use in timers.
+    -- Return a substitute for the request object, for use in timers. The stamp identifies the current version of the configuration.
     function pdk.background()
         return setmetatable({ stamp = deps.state:stamp() }, background_mt)
     end

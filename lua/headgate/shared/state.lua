@@ -36,7 +36,7 @@ local LARGE_OBJECT = 16
 --   counters  the lock-free shared memory; stamp() and set_stamp() access the low 32 bits of the stamp
 --   decode    function(json) returns a value, or nil and an error
 --   report    tells the daemon this worker's revision and which objects are unusable (control/report.lua).
---             report:failed(pointer, err) records the error of an object, and report:fine(pointer) clears it.
+--             report:failed(pointer, err) records the error of an object, and report:clear_error(pointer) clears it.
 --   yield     function() lets other coroutines run
 function _M.new(deps)
     return setmetatable({
@@ -215,7 +215,7 @@ local function load(self, name, stamp)
     local hash = state.dict:get(pointer)
     if not hash then
         note_deleted(self, name)
-        state.report:fine(pointer)
+        state.report:clear_error(pointer)
         return nil
     end
     if self.hashes[name] == shorten_hash(hash) then
@@ -241,7 +241,7 @@ local function load(self, name, stamp)
         state.report:failed(pointer, err or "unusable")
         return cache_value(self, name, previous_value or false)
     end
-    state.report:fine(pointer)
+    state.report:clear_error(pointer)
     self.hashes[name] = shorten_hash(hash)
     return cache_value(self, name, value)
 end
@@ -336,7 +336,7 @@ function _M:sweep()
         for i, name in ipairs(names) do
             if not self.dict:get(objects.prefix .. name) then
                 objects:forget(name)
-                self.report:fine(objects.prefix .. name)
+                self.report:clear_error(objects.prefix .. name)
             end
             if i % SWEPT_PER_YIELD == 0 then
                 self.yield()

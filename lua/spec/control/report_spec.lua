@@ -33,7 +33,7 @@ describe("a worker's status report", function()
         now = 1000
         assert.same({ "host/a: unusable" }, errors())
         report:request_failed("host/a", "slow")
-        report:fine("host/a")
+        report:clear_error("host/a")
         assert.same({}, errors())
     end)
 end)

@@ -149,7 +149,7 @@ function _M.report()
     local report = { errors = {}, written = 0 }
     function report:failed(key, err) self.errors[key] = err end
     report.request_failed = report.failed
-    function report:fine(key) self.errors[key] = nil end
+    function report:clear_error(key) self.errors[key] = nil end
     function report:write() self.written = self.written + 1 end
     return report
 end

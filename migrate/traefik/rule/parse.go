@@ -22,6 +22,7 @@ var ErrTooLarge = fmt.Errorf("it has more than %d alternatives; split it", maxAl
 
 // Parse expands an HTTP or TCP rule into alternatives; a request satisfies the rule if it satisfies any of them. Like Traefik, it
 // parses the rule as a Go expression. It accepts the syntax of both Traefik 2 and 3, which agree wherever a rule is valid in both.
+// For example, Host(`a.test`) && (Path(`/x`) || Path(`/y`)) gives two matches, one for each path.
 func Parse(text string) ([]Match, error) {
 	expr, err := parser.ParseExpr(strings.TrimSpace(text))
 	if err != nil {
@@ -136,7 +137,7 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 		return parseHost(arg), nil
 	case "hostregexp", "hostsniregexp":
 		if templateVariable.MatchString(arg) { // a template of Traefik 2, such as {sub:[a-z]+}.example.com
-			arg = "^" + templateToRegex(arg, "[^.]+") + "$"
+			arg = "^" + templateToRegex(arg, "[^.]+") + "$" // a variable without its own pattern matches one DNS label
 		}
 		return parseHostRegexp(arg)
 	case "path", "pathprefix":
@@ -185,6 +186,7 @@ func parseConditions(matcher string, args []string) ([]Match, error) {
 	if len(args)%2 == 1 {
 		return nil, fmt.Errorf("%s needs a name and a value", matcher)
 	}
+	// An empty value matches any value in a regex and in Traefik 2's Headers. In Header and Query, it matches only the empty value.
 	emptyMatchesAnyValue := baseName == "headers" || isRegex
 	var list []Condition
 	for pair := range slices.Chunk(args, 2) {

@@ -27,7 +27,7 @@ func readSchema(expr ast.Expr) (*snapshot.PluginField, *Error) {
 	}
 	schema := &snapshot.PluginField{Type: "object", Fields: map[string]*snapshot.PluginField{}}
 	for _, field := range table.Fields {
-		name := keyOf(field)
+		name := keyOf(field) // "" unless the field has a string as its key
 		spec, err := readFieldSpec(field.Value)
 		if name == "" || err != nil {
 			err = cmp.Or(err, errors.New("write a name for the field"))
@@ -92,13 +92,16 @@ func evalTable(table *ast.TableExpr) (value any, ok bool) {
 	var list []any
 	entries := map[string]any{}
 	for _, field := range table.Fields {
-		switch value, ok := evalLiteral(field.Value); {
-		case !ok, field.Key != nil && keyOf(field) == "": // The value is no constant, or the key is no string.
+		element, isConstant := evalLiteral(field.Value)
+		switch {
+		case !isConstant:
 			return nil, false
-		case field.Key == nil:
-			list = append(list, value)
+		case field.Key == nil: // a list item
+			list = append(list, element)
+		case keyOf(field) == "": // The key is not a string.
+			return nil, false
 		default:
-			entries[keyOf(field)] = value
+			entries[keyOf(field)] = element
 		}
 	}
 	if len(list) > 0 {

@@ -1,6 +1,6 @@
 // Package programmed determines the Programmed condition of a Gateway: whether the edge hosts that hold its virtual IP addresses
-// (VIPs) have applied it. The host that writes statuses may not be one of them. It then sends a Request to each holder's daemon,
-// through the hosts' VIP processes.
+// (VIPs) have applied it. One host writes the statuses to Kubernetes, and other hosts may hold the VIPs. So the writing host sends a
+// Request to each holder's daemon. The requests travel through the hosts' VIP processes, which know who holds each VIP.
 package programmed
 
 import (
@@ -168,7 +168,7 @@ func (a *Applied) vips(gateway snapshot.Key) (vips []netip.Addr, served bool) {
 	if s == nil {
 		return a.VIPs, false
 	}
-	if s.OnHosts { // The Gateway has no address of its own.
+	if s.OnHosts { // The Gateway has no address of its own, so it is served on all static VIPs.
 		return a.VIPs, true
 	}
 	// Collect the Gateway's static VIPs, and then its addresses from pools.

@@ -40,7 +40,7 @@ func (k Key) Place() string {
 	return fmt.Sprintf("%s %s", k.Transport, k.Address)
 }
 
-// Status is the state of a running relay process.
+// Status is the state of a running relay, the process that proxies the streams. Messages for users call it the stream process.
 type Status struct {
 	PID     int    `json:"pid"`
 	Version string `json:"version"`
@@ -90,6 +90,8 @@ func Absent(err error) bool {
 func IsRunning(dir string) bool { return socket.Holder(filepath.Join(dir, lockFile)) != "" }
 
 func call(ctx context.Context, dir, method, path string, body io.Reader) (Status, error) {
+	const maxErrorBytes, maxStatusBytes = 1024, 64 << 20
+	// The host in the URL is a placeholder, because the client always connects to the relay's Unix socket.
 	request, err := http.NewRequestWithContext(ctx, method, "http://relay"+path, body)
 	if err != nil {
 		return Status{}, err
@@ -100,10 +102,10 @@ func call(ctx context.Context, dir, method, path string, body io.Reader) (Status
 	}
 	defer func() { _ = response.Body.Close() }()
 	if response.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(response.Body, 1024)) // the status is reported even without the body
+		text, _ := io.ReadAll(io.LimitReader(response.Body, maxErrorBytes)) // the status is reported even without the body
 		return Status{}, fmt.Errorf("the stream process answers %s: %q", response.Status, text)
 	}
 	var s Status
-	err = json.NewDecoder(io.LimitReader(response.Body, 64<<20)).Decode(&s)
+	err = json.NewDecoder(io.LimitReader(response.Body, maxStatusBytes)).Decode(&s)
 	return s, err
 }

@@ -39,7 +39,8 @@ type Config struct {
 	Dir, File string
 	// AccessLog returns the path of the access log for streams.
 	AccessLog func() string
-	// Managed is nil if systemd runs the process.
+	// Managed makes the daemon start the process itself. It is nil if systemd runs the process; onDaemonExit and createAccessLog then
+	// do nothing.
 	Managed *Managed
 	Log     *slog.Logger
 }
@@ -108,7 +109,7 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	supervisor.original = nil
 	// A missing table is treated like one from the file: both are always replaced.
 	before := cmp.Or(supervisor.desired, &desiredTable{fromDisk: true})
-	addTLS(&t, m, before.Table)
+	addTLS(&t, m, before.Table)                                     // adds the certificates; if a Secret is broken, its certificate comes from the previous table
 	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)
@@ -164,6 +165,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	if supervisor.settledEmpty == want {
 		return relay.Status{}, nil
 	}
+	// If the process may already have this table, ask it. status.Table is the hash of the table that it serves.
 	if supervisor.sent == want || want.fromDisk {
 		if status, err := relay.FetchStatus(ctx, supervisor.cfg.Dir); err == nil {
 			// A table from the file must not replace the table of a running process, which is at least as new.
@@ -178,6 +180,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	loadedOrNotRunning := err == nil || relay.Absent(err)
 	switch {
 	case want.Empty() && supervisor.stored == want && loadedOrNotRunning:
+		// Neither the file nor a process has any streams left, so later syncs of this table can be skipped.
 		supervisor.settledEmpty = want
 		return status, nil
 	case err == nil || want.Empty():
@@ -185,6 +188,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	case supervisor.cfg.Managed == nil || !relay.Absent(err):
 		return status, err
 	}
+	// The process is needed but not running, and the daemon is responsible for starting it.
 	if err := supervisor.cfg.Managed.start(ctx, supervisor.cfg.Dir); err != nil {
 		return status, err
 	}
@@ -224,7 +228,7 @@ func (supervisor *Supervisor) recordResult(want *desiredTable, status relay.Stat
 	} else if supervisor.failures <= toleratedFailures {
 		return
 	}
-	if supervisor.failures == toleratedFailures+1 {
+	if supervisor.failures == toleratedFailures+1 { // log only once per outage
 		supervisor.cfg.Log.Error("the stream process does not answer", "err", err)
 	}
 	if err != nil {
