@@ -8,21 +8,24 @@ import (
 
 // benchLogin returns the OpenID Connect settings from which the benchmark creates valid session cookies without a real login.
 func benchLogin() session.Login {
+	// Any fixed text will do as the client secret, so the benchmark's first API key is reused.
 	return session.Login{Policy: "default/" + policyName, Issuer: "http://id.default.svc", ClientID: "edge", ClientSecret: apiKey(0)}
 }
 
 // sessionCookie returns the cookie of a user who is logged in at the site's first hostname. scheme is "http" or "https".
 func sessionCookie(scheme string) string {
 	login := benchLogin()
+	longPictureURL := fmt.Sprintf("https://id.example.test/%0300d", 0) // 300 zeros, to make the cookie larger
 	claims := map[string]any{
 		"iss": login.Issuer, "sub": "5f0c1d8e-7b1a-4c57-9d53-2f6f0e0c9a11", "email": "user@example.test", "email_verified": true,
-		"groups": []string{"staff", "engineering", "on-call"}, "picture": fmt.Sprintf("https://id.example.test/%0300d", 0),
+		"groups": []string{"staff", "engineering", "on-call"}, "picture": longPictureURL,
 	}
-	return login.Cookie(scheme, site{}.host(0), claims)
+	return login.Cookie(scheme, site{}.host(0), claims) // every site's first hostname is h0.test
 }
 
-// sessionFeature measures the cost of validating the session cookie of an OpenID Connect login. It may use 15% more CPU time than a
-// route without a login. The identity provider's Service has no endpoints, because an existing session works without the provider.
+// sessionFeature returns the benchmark case that validates the session cookie of an OpenID Connect login.
+// Its budget allows 15% more CPU time than a route without a login.
+// The identity provider's Service has no endpoints, because an existing session works without the provider.
 func sessionFeature() feature {
 	login := benchLogin()
 	return feature{

@@ -9,7 +9,11 @@ import (
 	"headgate/gateway/model"
 )
 
-// firewall holds the validated ModSecurity settings of a profile, which is one nginx location.
+// This file writes the ModSecurity directives of nginx.conf. To prevent injection, the writer accepts only typed values: a literal is
+// a constant, a name is a validated word, a path is a validated file name in quotes, and a join concatenates values without spaces.
+
+// firewall holds the validated ModSecurity settings of a profile, which is one nginx location. A profile p has both the requested
+// settings (p.Firewall, such as Block) and this validated form (p.firewall).
 type firewall struct {
 	module        path
 	rules         []path
@@ -69,10 +73,11 @@ func (c conf) writeFirewallRules(w *writer) {
 	for _, rule := range []literal{
 		"SecAuditEngine Off",
 		"SecRequestBodyAccess On",
-		"SecRequestBodyLimit 13107200",
-		"SecRequestBodyNoFilesLimit 131072",
+		"SecRequestBodyLimit 13107200",      // 12.5 MiB
+		"SecRequestBodyNoFilesLimit 131072", // 128 KiB
 		"SecRequestBodyLimitAction Reject",
 		"SecResponseBodyAccess Off",
+		// Parse XML and JSON bodies according to their Content-Type, and reject a body that cannot be parsed.
 		`SecRule REQUEST_HEADERS:Content-Type "@rx (?i)^[^;]*[/+]xml" "id:200000,phase:1,pass,nolog,ctl:requestBodyProcessor=XML"`,
 		`SecRule REQUEST_HEADERS:Content-Type "@rx (?i)^[^;]*[/+]json" "id:200001,phase:1,pass,nolog,ctl:requestBodyProcessor=JSON"`,
 		`SecRule REQBODY_ERROR|MULTIPART_STRICT_ERROR "!@eq 0" "id:200002,phase:2,log,deny,status:400"`,

@@ -17,6 +17,10 @@ import (
 
 // This file converts Traefik's certificates, TLS options and ACME resolvers. Calling Use on an input field marks it as converted.
 // Close makes the routes that depend on the field reject all requests; Differs and Note only add a finding to the migration report.
+//
+// An installation is one deployment of Traefik, and a scope adds the namespace in which references are resolved. in.get and e.option
+// read Traefik's static configuration, for the installation or for one entry point. Each returns the value, and the input field that
+// it came from. t.Values lists the Helm values, and t.Set writes a key of the generated headgate.yaml.
 
 // routerTLS holds the TLS settings of one router.
 type routerTLS struct {
@@ -95,7 +99,7 @@ func (t *translation) tlsOptionsFor(e *entryPoint, host string, routers []*route
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" && optionsRef.value != "default" {
 		entryPointOption = t.findTLSOption(scope{installation: e.installation}, optionsRef.value, "", optionsRef.from)
 	}
-	usesDefault := host == ""
+	usesDefault := host == "" // the catch-all listener
 	for _, r := range routers {
 		option := entryPointOption
 		if r.tls != nil && r.tls.option.Exists() {
@@ -189,7 +193,8 @@ func (t *translation) configureListenerTLS(
 	}
 	// The default TLSStore provides the default certificate, and further certificates that any host may use.
 	var certsWithoutNames []framework.Field
-	for _, store := range t.defaultSpecs(e.installation, "TLSStore", "tlsStore", "") {
+	const notInFiles = "" // stores are not looked up in configuration files
+	for _, store := range t.defaultSpecs(e.installation, "TLSStore", "tlsStore", notInFiles) {
 		if name := store.Get("defaultCertificate.secretName").Text(); name != "" {
 			t.Gateway(listener.Gateway).DefaultCertificate = snapshot.Key{Namespace: store.Object().Namespace, Name: name}
 		}
@@ -272,7 +277,8 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 			spec.Get(key).Note("the keys below tls in headgate.yaml decide this for all hosts")
 		}
 	}
-	// These options come from a file or from Helm values, whose unread fields are not checked automatically. closeUnread does that.
+	// A field that is never read might restrict access, so its routes must fail closed. That is automatic for a TLSOption object, but not
+	// for options from a file or from Helm values.
 	if spec.Object().Kind != "TLSOption" {
 		spec.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
 		defer closeUnread(spec)
@@ -285,7 +291,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 		authType.Close("only RequireAndVerifyClientCert with secretNames is converted, and only for HTTPS")
 	default:
 		// Name the new Gateway after the CA Secret, and remember which Gateway it was split from.
-		base := listener.Gateway
+		base := listener.Gateway // may be "", so the new name must not begin with the separator
 		listener.Gateway = strings.TrimPrefix(base+"-"+namespace+"-"+secrets[0], "-")
 		t.mtlsGateways[listener.Gateway] = base
 		g := t.Gateway(listener.Gateway)

@@ -3,6 +3,9 @@
 -- The state dict is content-addressed. A "body" is a serialized object, stored under "body/<hash>". A "pointer" maps a name,
 -- such as "host/shop.example.com", to the hash of a body. The records of an update must come in this order:
 -- new bodies, pointers, the commit of the revision number, deletes (of pointers), and drops (of bodies).
+--
+-- The dict also has a checksum, by which the daemon can tell whether nginx holds what it expects. The checksum is the sum of one
+-- CRC-32 for each pointer and body, so each record adjusts it by adding or subtracting a single value.
 local checksum = require "headgate.control.checksum"
 local dict_bytes = require "headgate.shared.dict_bytes"
 local preload_list = require "headgate.listener.preload_list"
@@ -16,6 +19,7 @@ local tonumber = tonumber
 local _M = {}
 local mt = { __index = _M }
 
+-- The name of a pointer begins with its kind, such as "host/".
 local KIND_PREFIX_PATTERN = "^%l+/"
 local KINDS = { host = true, sni = true, upstream = true, cert = true, setting = true }
 _M.KINDS = KINDS
@@ -50,8 +54,12 @@ local function is_pointer(key)
     return slash ~= nil and KINDS[key:sub(1, slash - 1)] == true
 end
 
---- Update the checksum for an entry that is added (sign 1) or removed (sign -1).
--- @tparam string pointer the pointer's key, or "" for a body
+local ADDED, REMOVED = 1, -1
+local NO_POINTER = ""
+
+--- Update the checksum for one entry of the dict.
+-- @tparam number sign ADDED or REMOVED
+-- @tparam string pointer the pointer's key, or NO_POINTER for a body
 -- @tparam string|nil hash nil if the entry does not exist
 local function adjust_checksum(self, sign, pointer, hash)
     if hash then
@@ -62,7 +70,7 @@ end
 local function drop_body(self, hash)
     -- ttl() serves as an existence check that does not copy the body. A missing body leaves the checksum unchanged.
     if self.dict:ttl("body/" .. hash) then
-        adjust_checksum(self, -1, "", hash)
+        adjust_checksum(self, REMOVED, NO_POINTER, hash)
     end
     self.dict:delete("body/" .. hash)
 end
@@ -98,7 +106,7 @@ operations[record.BODY] = function(self, key, value)
     local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data(value), #value)
     if ok then
         self.added[#self.added + 1] = key
-        adjust_checksum(self, 1, "", key)
+        adjust_checksum(self, ADDED, NO_POINTER, key)
         return true
     end
     if err == "exists" then -- the same hash means the same content
@@ -119,14 +127,14 @@ operations[record.POINTER] = function(self, key, value)
     if self.on_replace and previous and previous ~= value then
         self.on_replace(key, previous, value)
     end
-    adjust_checksum(self, -1, key, previous)
+    adjust_checksum(self, REMOVED, key, previous)
     local ok, err = self.dict:safe_set(key, value)
     if not ok then
         -- The failed write may have kept or removed the old value, so add back the value that the dict has now.
-        adjust_checksum(self, 1, key, self.dict:get(key))
+        adjust_checksum(self, ADDED, key, self.dict:get(key))
         return nil, "memory", err
     end
-    adjust_checksum(self, 1, key, value)
+    adjust_checksum(self, ADDED, key, value)
     preload_list.add(self.meta, key) -- maintains the list of certificates that workers load in advance
     self.has_set_pointer = true
     return true
@@ -151,7 +159,7 @@ operations[record.DELETE] = function(self, key)
     if not self.committed or not is_pointer(key) then
         return nil, "record", "a delete before the commit, or of an unknown kind"
     end
-    adjust_checksum(self, -1, key, self.dict:get(key))
+    adjust_checksum(self, REMOVED, key, self.dict:get(key))
     self.dict:delete(key)
     preload_list.remove(self.meta, key)
     self.meta:incr("deletes", 1, 0) -- tells the workers to evict deleted objects from their caches (state.lua)

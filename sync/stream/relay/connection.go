@@ -28,8 +28,8 @@ type flow struct {
 	Local  netip.AddrPort `json:"Local"`
 }
 
-// connState is the state that TCP connections and UDP sessions have in common. The exported fields of all three types are saved as JSON
-// when the relay upgrades its binary.
+// connState is the state that TCP connections and UDP sessions have in common. The relay is headgate's proxy for both protocols.
+// The exported fields of connections and sessions are saved as JSON when the relay upgrades its binary.
 type connState struct {
 	service *service // the route that the connection belongs to, with its counters
 	// backend is nil until one is picked. After an upgrade, it is found again through Upstream.
@@ -43,8 +43,8 @@ type connState struct {
 	Tried []netip.AddrPort `json:"Tried"`
 }
 
-// admit assigns the connection to a service and counts it. It returns served if the source ranges and the connection limit allow it to
-// proceed.
+// admit assigns the connection to a service and counts it. It returns outcomeOK if the source ranges and the connection limit allow it
+// to proceed. Any other outcome ends the connection, and appears in the access log.
 func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	c.service = s
 	s.acquire()
@@ -72,8 +72,8 @@ func (c *connState) mayRetry() bool {
 	return c.service.Retry && len(c.Tried) < maxAttempts && c.backend.hasUntried(c.Tried)
 }
 
-// dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket and the outcome
-// served, or else the reason why no peer is left.
+// dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket and
+// outcomeOK, or else the reason why no peer is left.
 func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	for {
 		if len(c.Tried) > 0 {
@@ -96,10 +96,10 @@ func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 
 // connection is a proxied TCP connection. Front is the client's socket, and Back the peer's. An event loop drives it through these
 // steps: read the preface, TLS handshake with the client, connect, TLS handshake with the peer, and copy. The preface and the
-// handshakes are optional.
+// handshakes are optional. The field Pending of a side holds the bytes that were read from it, but not yet written to the other side.
 type connection struct {
 	connState
-	// Sender is the address that is checked against the source ranges.
+	// Sender is the socket's remote address, which a PROXY header does not change. It is checked against the source ranges.
 	Sender      netip.Addr `json:"Sender"`
 	NeedsHeader bool       `json:"NeedsHeader"` // the PROXY header has not been read yet
 	NeedsName   bool       `json:"NeedsName"`   // the TLS server name (SNI) has not been read yet
@@ -125,7 +125,7 @@ func (c *connection) start(l *loop, s *service) {
 	switch {
 	case result != served:
 		c.end(l, result)
-	case err != nil:
+	case err != nil: // epoll cannot watch another socket.
 		c.end(l, overLimit)
 	case !c.NeedsHeader && !c.NeedsName: // There is no preface to wait for.
 		c.route(l)
@@ -135,8 +135,8 @@ func (c *connection) start(l *loop, s *service) {
 // register adds the connection's sockets and its deadline to an event loop.
 func (c *connection) register(l *loop) error {
 	c.Front.conn, c.Back.conn = c, c
-	l.load.Add(1)
-	l.sweepers[c] = struct{}{}
+	l.load.Add(1)              // the loop's number of connections
+	l.sweepers[c] = struct{}{} // makes the loop call c.sweep periodically
 	err := l.watch(c.Front.FD, socketEvents, &c.Front)
 	if err == nil && c.Back.FD != noFD {
 		err = l.watch(c.Back.FD, socketEvents, &c.Back)
@@ -187,7 +187,7 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 		return badName, err
 	}
 	c.NeedsName = false
-	// Move the connection from the port's placeholder service to the service of its server name.
+	// Until now, the connection was counted in a placeholder service for the whole port. Move it to the service of its server name.
 	c.service.release(served)
 	return c.admit(portListener.services.find(name), c.Sender), nil
 }
@@ -197,7 +197,7 @@ func (c *connection) parsePreface(l *loop) (outcome, error) {
 func (c *connection) route(l *loop) {
 	c.pickBackend()
 	if len(c.service.Certificates) > 0 && len(c.backend.Peers) > 0 {
-		c.beginHandshake(l, &handshake{})
+		c.beginHandshake(l, &handshake{}) // with the client
 		return
 	}
 	c.forward(l)
@@ -207,8 +207,8 @@ func (c *connection) route(l *loop) {
 // the header is sent before the handshake instead.
 func (c *connection) forward(l *loop) {
 	c.Front.count(len(c.Front.Pending), &c.service.bytesIn)
-	c.PeerTLS = c.backend.Identity != "" // Identity names the backend's TLS settings.
-	if !c.PeerTLS && c.backend.SendProxy != 0 {
+	c.PeerTLS = c.backend.Identity != ""        // Identity names the backend's TLS settings.
+	if !c.PeerTLS && c.backend.SendProxy != 0 { // SendProxy is the version of the PROXY protocol, or 0 for none.
 		c.Front.Pending = append(c.proxyHeader(), c.Front.Pending...)
 	}
 	c.connect(l)

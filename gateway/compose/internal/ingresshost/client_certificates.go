@@ -14,10 +14,17 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// This file handles client certificates (mutual TLS) for one host, which an ingressBuild builds from all Ingresses with that hostname.
+// An Entry is one of these Ingresses, and its field Served is the version in use. A candidate is one path of an Ingress.
+// A "requester" is an Ingress that asks for client certificates. ib.handshake.requesters lists them, oldest first.
+//
+// All paths of a host share one TLS handshake. For example, if the Ingress shop/admin requires certificates on shop.example.com, the
+// paths of shop/web on that host require them too.
+
 // readClientCA reads the CA Secret that an Ingress references for client certificates (auth-tls-secret). If the Secret cannot be used,
 // it records a problem and returns nil.
 func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority {
-	key := ingress.Listener.ClientCertificates.Secret.In(ingress.Meta.Namespace)
+	key := ingress.Listener.ClientCertificates.Secret.In(ingress.Meta.Namespace) // In supplies the default namespace.
 	if key.Name == "" {
 		return nil // The annotation parser has already reported this.
 	}
@@ -51,6 +58,7 @@ func (ib *ingressBuild) reportClientCAProblem(ingress *versions.Version, reason 
 	ib.Problems = append(ib.Problems, clientCAProblem(ingress, reason, message))
 }
 
+// clientCAProblem returns a problem for the annotation auth-tls-secret. Its message ends with "until then the paths return 503".
 func clientCAProblem(ingress *versions.Version, reason problem.Reason, message string) problem.Problem {
 	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).Until(problem.PathsClosed)
 }
@@ -65,7 +73,7 @@ func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string 
 		return ""
 	}
 	own := c.Version.Listener.ClientCertificates
-	// A host has only one CA in its TLS handshake. verified holds the Ingresses whose CA is that one.
+	// A host has only one CA in its TLS handshake. An Ingress that names a different or an unusable CA fails closed.
 	if own != nil && !ib.handshake.verified[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
@@ -108,8 +116,8 @@ func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	return nil
 }
 
-// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. That is the case for ACME challenges, and if its
-// Ingress neither requires client certificates nor redirects to HTTPS.
+// servedInCleartext reports whether a path is meant to be reachable over plain HTTP. That is the case for the path prefixes that are
+// never redirected, such as ACME challenges, and if its Ingress neither requires client certificates nor redirects to HTTPS.
 func (ib *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	exempt := func(prefix string) bool { return strings.HasPrefix(c.Path.Value, prefix) }
 	if slices.ContainsFunc(ib.Options.Settings.NoTLSRedirectPrefixes, exempt) {
@@ -118,7 +126,11 @@ func (ib *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	if own := c.Version.Listener.ClientCertificates; own != nil && own.Required() {
 		return false
 	}
-	return !slices.ContainsFunc(r.Inline, func(f model.Inline) bool { _, ok := f.(model.RedirectHTTPS); return ok })
+	isHTTPSRedirect := func(f model.Inline) bool {
+		_, ok := f.(model.RedirectHTTPS)
+		return ok
+	}
+	return !slices.ContainsFunc(r.Inline, isHTTPSRedirect)
 }
 
 // reportUnusableHostCA reports that a path fails because another Ingress of the host requires certificates from an unusable CA. It

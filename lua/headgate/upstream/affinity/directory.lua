@@ -3,6 +3,7 @@
 --
 -- A peer may be a NodePort with a single pod behind it (peer.pod). The first half of its name then comes from the NodePort's address,
 -- and the second half from the pod's address. So the session still finds its pod if headgate later connects to the pod directly.
+-- For example, if the NodePort hashes to "AAAAAAAAaaaaaaaa" and the pod to "BBBBBBBBbbbbbbbb", the session stores "AAAAAAAAbbbbbbbb".
 local sub = string.sub
 
 local _M = {}
@@ -70,7 +71,7 @@ end
 
 --- Find the peer for a name that name() has returned: the peer at the same address, or else the peer with the same pod.
 -- @tparam table peer_lists as for peers()
--- @param name the client's value, as a string or span (ffi/span.lua)
+-- @param name the client's value, as a string or a span (a string-like view of C memory)
 -- @treturn table|nil
 function _M:find(peer_lists, name)
     local peer = self:peers(peer_lists)[name]
