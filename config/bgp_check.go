@@ -12,6 +12,9 @@ import (
 
 // validateBGP validates the bgp section of headgate.yaml: each peer (router), each advertisement of virtual IPs (VIPs) and address
 // pools, and conflicts between entries. Like all checker methods, it records errors with checker.fail and carries on.
+//
+// An advertisement's mode is its key `from`, which says which hosts announce an address: all healthy hosts (All), only the elected
+// owner (Owner), or the host that also responds to ARP for it (ARPOwner).
 func (checker *checker) validateBGP(c *Config) {
 	section := &c.BGP
 	checker.validateASN("bgp.asn", section.ASN)
@@ -49,7 +52,7 @@ func (checker *checker) validateBGP(c *Config) {
 			sharesVIP := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) })
 			sharesPool := slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
 			sharesAddresses := sharesVIP || sharesPool
-			if sharesAddresses && a.mode() != earlier.mode() { // the mode is the key `from`: which hosts announce
+			if sharesAddresses && a.mode() != earlier.mode() {
 				checker.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both",
 					j, earlier.mode())
 			}
@@ -80,6 +83,7 @@ func (checker *checker) validateBGPPeer(key string, p BGPPeer) {
 	}
 	address := p.address()
 	linkLocal := address.Is6() && address.IsLinkLocalUnicast()
+	hasInterfaceZone := interfaceName.MatchString(address.Zone()) // as in fe80::1%eth0
 	hasRoutingOptions := p.Multihop || p.Source != ""
 	switch {
 	case p.Interface != "" && p.Address != "":
@@ -92,7 +96,7 @@ func (checker *checker) validateBGPPeer(key string, p BGPPeer) {
 	case !address.IsValid() || address.IsUnspecified() || address.IsMulticast():
 		checker.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
 	// A link-local address must have an interface as its zone, and any other address must not.
-	case linkLocal != interfaceName.MatchString(address.Zone()):
+	case linkLocal != hasInterfaceZone:
 		checker.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
 			p.Address)
 	}
@@ -181,7 +185,10 @@ func (checker *checker) validateBGPSelection(key string, a BGPAdvertisement, c *
 		requireInRange(checker, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
 	}
 	// An aggregate is one route for several addresses. If only their owner announces it, they must all belong to the same VIP.
-	aggregates := cmp.Or(a.AggregationLength, 32) < 32 || cmp.Or(a.AggregationLengthV6, 128) < 128
+	const ipv4Bits, ipv6Bits = 32, 128 // By default, each address has its own route.
+	ipv4Length := cmp.Or(a.AggregationLength, ipv4Bits)
+	ipv6Length := cmp.Or(a.AggregationLengthV6, ipv6Bits)
+	aggregates := ipv4Length < ipv4Bits || ipv6Length < ipv6Bits
 	selectsOneVIP := len(a.VIPs) == 1 && len(a.Pools) == 0
 	if aggregates && a.mode() == bgpconfig.Owner && !selectsOneVIP {
 		checker.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")

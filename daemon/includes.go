@@ -10,6 +10,7 @@ import (
 	"headgate/sync/nginx/includes"
 )
 
+// includeDirKey is the key of headgate.yaml that names the folder with custom nginx directives.
 const includeDirKey = "proxy.includeDir"
 
 // includedFiles holds the administrator's custom nginx directives from the folder proxy.includeDir, after nginx has tested them.
@@ -31,7 +32,8 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 	lastGoodIsLost := err != nil
 	isNewHost := len(lastGood) == 0 && ct.plane.stateLog.Revision() == 0 // It has never sent anything to nginx.
 	if isNewHost || lastGoodIsLost {
-		// A rejected file may hold access control, and no earlier version can replace it. So AcceptFirst reports it as missing.
+		// A rejected file may hold access control, and no earlier version can replace it. So unlike Accept, AcceptFirst
+		// also lists such a file in Missing, which is logged as an error.
 		return ct.logIncluded(validator.AcceptFirst(ctx))
 	}
 	return ct.logIncluded(validator.Accept(ctx, lastGood))
@@ -41,7 +43,8 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 func (ct *configTranslator) loadIncludesForReload(ctx context.Context, next config.Config) includedFiles {
 	active := ct.env.active.Load()
 	// Take the settings of next that a reload can change, and add the last known values of the ingress-nginx ConfigMap.
-	reloaded := active.configMap.file.Reloaded(next)
+	runningConfig := active.configMap.file // headgate.yaml alone, without the ConfigMap's values
+	reloaded := runningConfig.Reloaded(next)
 	effective := configmap.Restore(reloaded, active.configMap.Kept).Config
 	validator := ct.newIncludeValidator(effective)
 	return ct.logIncluded(validator.Accept(ctx, active.included.LastGood))

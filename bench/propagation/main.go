@@ -27,9 +27,12 @@ type options struct {
 
 func main() {
 	opts := options{events: 300, sizes: []int{3000, 10000}, seed: 1, gateway: gatewayOptions{routes: 5000, churned: 1000}}
-	if stage.Quick() {
-		opts.events, opts.gateway.routes, opts.gateway.churned = 40, 1000, 200
+	if stage.Quick() { // The environment variable QUICK asks for a short run.
+		opts.events = 40
+		opts.gateway.routes = 1000
+		opts.gateway.churned = 200 // the number of routes to add and remove
 	}
+	// Main parses the flags, and calls Run in a new network namespace.
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-propagation", CorePolicy: stage.ShareAllCores,
 		Binaries: []stage.Binary{stage.Headgate(&opts.headgate), stage.Testcluster(&opts.testcluster)},
@@ -41,6 +44,7 @@ func main() {
 			flags.StringVar(&opts.gateway.cpuReportFile, "cpu", "", "with -gateway: a `file` with the output of bench-cpu -gateway, for the report")
 		},
 		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {
+			// MeasureAndReport returns a function that runs the measurement and passes its results to the report function.
 			if opts.gateway.crdDir != "" {
 				return stage.MeasureAndReport(&opts, measureGateway, reportGateway)(ctx, s, out)
 			}

@@ -23,7 +23,7 @@ const (
 	httpPort, httpsPort    = 80, 443
 	kernelPort, streamPort = 5000, 5001 // TCP ports that the kernel and the user-space proxy forward
 
-	plainHosts = 20
+	plainHosts = 20 // Ingresses without a feature, named h0 to h19
 	// previews is the number of short-lived applications that exist at a time, like preview deployments of pull requests.
 	// Clients only use the application of median age, which is certain to be served.
 	previews = 12
@@ -52,6 +52,8 @@ func features() map[string]annotations {
 
 // site manages the Kubernetes objects of the soak test. Each change uses names and addresses that have not been used before, so that
 // an unbounded cache in the gateway shows up as memory growth.
+//
+// The test calls replacePod, replacePreview, addProfile and renewCertificate periodically. Their parameter n counts the calls.
 type site struct {
 	api *cluster.Cluster
 	// names lists the permanent Ingresses. Each has a Service and a TLS Secret of the same name.
@@ -73,10 +75,12 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 		product.Must(t, api.CreateService(t.Context(), name, s.pods[name]...))
 	}
 	s.exposeAsLoadBalancer(t, "kernel", kernelPort, annotations{})
+	// The kernel cannot retry a connection, so this annotation moves the Service to the user-space proxy.
 	s.exposeAsLoadBalancer(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
 	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
 	for _, name := range s.names {
 		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
+		// The Ingress routes the host NAME.test to the Service NAME.
 		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
 		product.Must(t, api.CreateIngress(t.Context(), ingress))
@@ -97,11 +101,13 @@ func withAnnotations(ingress *networkingv1.Ingress, extra annotations) *networki
 
 // exposeAsLoadBalancer turns a Service into a LoadBalancer on a port of the gateways' virtual IP.
 func (s *site) exposeAsLoadBalancer(t testing.TB, name string, port int32, extra annotations) {
-	services, class := s.api.Client.CoreV1().Services(cluster.Namespace), "headgate.io/load-balancer"
+	services := s.api.Client.CoreV1().Services(cluster.Namespace)
+	class := "headgate.io/load-balancer"
 	service, err := services.Get(t.Context(), name, metav1.GetOptions{})
 	product.Must(t, err)
 	extra["headgate.io/allow-shared-ip"] = "web"
-	service.Annotations, service.Spec.Ports[0].Port = extra, port
+	service.Annotations = extra
+	service.Spec.Ports[0].Port = port
 	service.Spec.Type = corev1.ServiceTypeLoadBalancer
 	service.Spec.LoadBalancerClass = &class
 	service.Spec.LoadBalancerIP = viplab.Web4().String()
@@ -126,9 +132,9 @@ func previewName(n int64) string { return fmt.Sprint("preview-", n) }
 
 // addPreview creates a new Service, and an Ingress with a unique regular expression.
 func (s *site) addPreview(t testing.TB) {
-	name, regex := previewName(s.newest.Load()+1), networkingv1.PathTypeImplementationSpecific
+	name := previewName(s.newest.Load() + 1)
 	ingress := withAnnotations(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
-	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = &regex
+	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = new(networkingv1.PathTypeImplementationSpecific)
 	product.Must(t, s.api.CreateService(t.Context(), name, s.nextPodIP()))
 	product.Must(t, s.api.CreateIngress(t.Context(), ingress))
 	s.newest.Add(1)
@@ -152,7 +158,9 @@ func (s *site) deletePreview(ctx context.Context, name string) error {
 // addProfile creates an Ingress with a new combination of proxy settings (a "profile"), which makes both hosts reload nginx.
 func (s *site) addProfile(t testing.TB, n int) {
 	ingress := cluster.Ingress(fmt.Sprint("tuned-", n), "h0", "/")
-	product.Must(t, s.api.CreateIngress(t.Context(), withAnnotations(ingress, annotations{"proxy-buffers-number": strconv.Itoa(5 + n)})))
+	const defaultBuffers = 4
+	uniqueBuffers := strconv.Itoa(defaultBuffers + 1 + n)
+	product.Must(t, s.api.CreateIngress(t.Context(), withAnnotations(ingress, annotations{"proxy-buffers-number": uniqueBuffers})))
 }
 
 // renewCertificate replaces the certificate of one host.
@@ -164,6 +172,7 @@ func (s *site) renewCertificate(t testing.TB, n int) *tls.Certificate {
 	return c
 }
 
+// issueCertificate returns a self-signed certificate for the host NAME.test.
 func issueCertificate(t testing.TB, name string) *tls.Certificate {
 	return product.Issue(t, nil, name, name+".test")
 }

@@ -22,6 +22,10 @@ const (
 // bufferFamily declares the Ingress annotations for the buffering of requests and responses, the HTTP version and the body size.
 // All of them have DefaultIfInvalid: an invalid value only causes a warning, and the default applies. With ClampToMax, a value
 // that is too large is replaced by the maximum instead.
+//
+// Scope: Paths means that an annotation applies to the paths of its own Ingress, and Risk rates the harm that it could do to other
+// tenants. Parse stores a valid value in v.proxying(), which allocates v.Proxying on first use. Buffer sizes are stored in KiB, and
+// the size of the temporary file in MiB.
 func bufferFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-buffering",
@@ -167,5 +171,6 @@ func buffersOf(p *claim.Proxying) (size, number uint16) {
 	if number == 0 {
 		number = defaultBuffers
 	}
+	// BufferKiB gives the size that nginx really uses, such as the default for 0.
 	return model.Profile{BufferSize: size}.BufferKiB(), number
 }

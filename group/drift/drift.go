@@ -3,6 +3,8 @@
 //
 // Each host hashes its items into buckets, and sends a summary with one checksum per bucket to the other hosts. It sends the summary
 // only when it has changed, so an idle group sends nothing. If a bucket keeps differing, the host requests the bucket's item names.
+// For example, the key maxBodySize is an item of the part "configuration". If host b has another value for it, the checksum of one
+// bucket differs, and comparing the items of that bucket reveals the key.
 package drift
 
 import (
@@ -83,7 +85,13 @@ func (d Difference) String() string {
 	return sentence + ": " + items
 }
 
-// mismatch is a bucket whose checksum differs between this host and another member. In the arrays, index 0 is this host.
+// The indexes into the arrays of a mismatch.
+const (
+	ourSide   = 0
+	theirSide = 1
+)
+
+// mismatch is a bucket whose checksum differs between this host (ourSide) and another member (theirSide).
 type mismatch struct {
 	values     [2]string    // the two checksums, or the two versions
 	since      [2]time.Time // when each value last changed
@@ -92,8 +100,8 @@ type mismatch struct {
 }
 
 func (m *mismatch) isPersistent() bool {
-	ours := time.Since(m.since[0])
-	theirs := time.Since(m.since[1])
+	ours := time.Since(m.since[ourSide])
+	theirs := time.Since(m.since[theirSide])
 	return min(ours, theirs) >= settleTime || max(ours, theirs) >= stuckTime
 }
 
@@ -165,7 +173,7 @@ func (c *Comparer) setFacts(f Facts) {
 // runRound sends our summary to each host that lacks it, and fetches the item names of persistent mismatches.
 func (c *Comparer) runRound(ctx context.Context, hosts []string) {
 	var requests sync.WaitGroup
-	defer requests.Wait()
+	defer requests.Wait() // runs after the deferred Unlock below, because the requests need the lock too
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	maps.DeleteFunc(c.others, func(name string, _ *member) bool { return !slices.Contains(hosts, name) })
@@ -204,7 +212,8 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 			if next.values[side] != value || next.since[side].IsZero() {
 				next.values[side] = value
 				next.since[side] = time.Now()
-				next.namesKnown = id.Part == Version // the item names must be fetched again, but a version has none
+				// After a change, the names of the differing items must be fetched again. Only the part Version has no items to fetch.
+				next.namesKnown = id.Part == Version
 			}
 		}
 		if id.Part == Version {
@@ -215,6 +224,7 @@ func (c *Comparer) updateMismatches(m *member, theirs *summary) {
 }
 
 // request either carries the sender's summary and asks for the receiver's, or asks for the items of the bucket List.
+// Requests and responses travel as the Head, the JSON part, of a group.Message.
 type request struct {
 	From    string    `json:"from"`
 	Summary *summary  `json:"summary,omitempty"`
@@ -223,7 +233,7 @@ type request struct {
 
 type response struct {
 	Summary *summary `json:"summary,omitempty"`
-	listing
+	listing          // the names and checksums of the items in the requested bucket
 }
 
 // exchangeSummaries sends our summary to a member, and stores the summary in its response.

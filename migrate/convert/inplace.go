@@ -16,8 +16,12 @@ import (
 )
 
 // With --in-place, headgate "adopts" the Ingress classes and Gateways of the old gateway: it serves their objects unchanged. They
-// start in shadow mode, in which headgate writes no status.
+// start in shadow mode, in which headgate writes no status. Routes that cannot be served unchanged are converted into new objects,
+// the "copies". m.Manifests holds all new objects, and m.Verdicts the report's entry for each of the old routes.
 //
+// The setting followOldGateway makes routes fail closed if somebody later edits access rules of the old gateway that headgate
+// cannot follow.
+
 // hasAdoption reports whether any class or Gateway is adopted.
 func (m *migration) hasAdoption() bool {
 	return m.Adoption != nil && len(m.Adoption.Classes)+len(m.Adoption.Gateways) > 0
@@ -29,7 +33,7 @@ func (m *migration) writeAdoption() error {
 		return nil
 	}
 	m.reportUnusedAddresses()
-	// Derive and WriteList set a key of headgate.yaml. Their second argument tells the user the reason.
+	// The calls on m.configFile each set a key of headgate.yaml. Their second argument becomes a comment above the key.
 	m.configFile.Derive("followOldGateway",
 		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
@@ -128,11 +132,13 @@ func (m *migration) addAdoptedFinding(o *framework.Object, f lint.Finding) {
 	finding := report.Finding{Level: report.NotServed, Subject: f.Field, Message: f.Message}
 	verdict := m.Verdicts[o]
 	hasClosedVerdict := verdict != nil && verdict.Verdict == report.Closed
+	// The converter makes a rule fail closed by referencing a policy that deliberately does not exist.
+	referencesBlockingPolicy := f.Missing.Key.Name == framework.ClosedPolicy
 	switch reason := problem.Reason(f.Reason); {
-	case hasClosedVerdict || f.Missing.Key.Name == framework.ClosedPolicy:
+	case hasClosedVerdict || referencesBlockingPolicy:
 		return // the converter has made it fail closed, and has already reported why
-	// access control that headgate cannot enforce
 	case reason == problem.ForeignAccessControl, reason == problem.MappingNotConfirmed:
+		// The object has access control that headgate cannot enforce, so it fails closed.
 		finding.Level = report.Closed
 	case f.Severity != lint.Error && reason != problem.PolicyNotShared:
 		return // Skip warnings: the converter has already reported any difference in behaviour.

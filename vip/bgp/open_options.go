@@ -38,7 +38,7 @@ func (p *peer) adjustOpenOptions(err error) bool {
 	return false
 }
 
-// longerHoldTime returns the next hold time to try after the router has refused one, or 0 if there is no longer candidate. The
+// longerHoldTime returns the next hold time to try after the router has refused one, or 0 if no candidate is longer. The
 // candidates are the defaults of MetalLB's native mode (90 s) and of FRR (180 s), so a router that has peered with MetalLB accepts one
 // of them.
 func longerHoldTime(refused time.Duration) time.Duration {

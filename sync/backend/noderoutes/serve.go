@@ -21,6 +21,10 @@ const (
 
 // ServeHTTP responds with the observed state of the routes and neighbours. A PUT first replaces the desired state, and waits until it
 // is applied.
+//
+// The daemon decides which routes to pods the host needs. The Reconciler installs them, and runs in the separate VIP process, which
+// also manages the virtual IPs. That process runs at real-time priority, so long lists are decoded and encoded with calls of
+// config.Yield in between, which let it pause.
 func (reconciler *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	var generation uint64 // numbers the desired states; it stays 0 for a GET, which waits for none
 	switch r.Method {

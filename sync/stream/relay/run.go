@@ -37,9 +37,10 @@ type Config struct {
 	Version string
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
-	// Keep, if not nil, is called when Run ends, to store copies of file descriptors by key. If the next process gets them in Kept, it
-	// continues all connections.
+	// Keep, if not nil, is called when Run ends, to store copies of the relay's file descriptors outside the process. The map's values
+	// are the descriptors, and its keys identify them after a restart.
 	Keep func(map[int]int) error
+	// Kept holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
 	Kept map[int]int
 	// Ready, if not nil, is called once the initial Table is loaded.
 	Ready func()
@@ -51,7 +52,9 @@ type Config struct {
 func Capacity() int {
 	limit := unix.Rlimit{Cur: 1024}
 	_ = unix.Getrlimit(unix.RLIMIT_NOFILE, &limit) // cannot fail
-	return int(min(limit.Cur, 1<<20)) * 2 / 5
+	const maxFiles, socketsPerConnection = 1 << 20, 2
+	filesForConnections := int(min(limit.Cur, maxFiles)) * 4 / 5
+	return filesForConnections / socketsPerConnection
 }
 
 // Run serves until ctx ends or Stop is called; then all connections are closed, unless Config.Keep holds them.
@@ -115,7 +118,7 @@ func (r *relay) initState(c Config) (err error) {
 		}
 		r.loadStored(c.TableFile)
 	}
-	// Every loop accepts the TLS connections that nginx hands over.
+	// Every loop accepts the TLS connections that nginx hands over on the socket Intake. EPOLLEXCLUSIVE avoids waking all loops.
 	for _, l := range r.loops {
 		if err := l.watch(r.files.Intake, unix.EPOLLIN|unix.EPOLLEXCLUSIVE, handoverListener(r.files.Intake)); err != nil {
 			return err
@@ -129,7 +132,8 @@ func (r *relay) initState(c Config) (err error) {
 func (r *relay) loadStored(file string) {
 	table, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.listed) > 0 {
-		table, err = []byte("{}"), nil // the daemon deletes the file when the last stream is removed
+		// The daemon deletes the file when the last stream is removed. Load an empty Table, to drop the previous process's streams.
+		table, err = []byte("{}"), nil
 	}
 	if err == nil {
 		err = r.loadTable(table)
@@ -151,11 +155,11 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 		case <-ctx.Done():
 			return
 		case <-second.C:
-			r.repair()
+			r.repair() // retries ports that could not be opened, and restarts a dead TLS child process
 			r.logTLSWarnings()
 			r.access.flush(r.log)
 		case now := <-minute.C:
-			r.removeExpired(now)
+			r.removeExpired(now) // services and session affinity bindings
 		case <-tableLoaded:
 			if onDisk, err := os.Stat(c.Binary); err == nil && !os.SameFile(binary, onDisk) {
 				binary = onDisk                 // Try each new binary only once.

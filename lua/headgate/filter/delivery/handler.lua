@@ -1,6 +1,9 @@
 --- Passes a route's backend policy (model.Delivery in Go) to the load balancer: timeouts, retries, session persistence and backend TLS.
 -- `tries` is the part of the balancer that applies the policy to each attempt. docs/internals/pdk.md describes the hooks and the
 -- request object `r`.
+--
+-- The hook `build` runs once per configuration (conf). For each request, `first` creates the policy, `send` hands it to the balancer,
+-- `header` runs when the response headers are ready, and `log` cleans up.
 local concat, match = table.concat, string.match
 
 local _M = {}
@@ -56,7 +59,7 @@ function _M.new(pdk)
     end
 
     function hooks.build(conf)
-        -- The statuses whose responses are discarded and retried, such as " 500 503 ".
+        -- The statuses whose responses are discarded and retried, such as " 500 503 ". Each has a space on both sides.
         conf.dropped = conf.codes and " " .. concat(conf.codes, " ") .. " "
     end
 
@@ -91,17 +94,18 @@ function _M.new(pdk)
         if not conf.tls then
             return tries.begin(policy)
         end
-        -- The route's default connection pool shows whether the backend speaks HTTP/2.
+        -- A route's default connection pool is the pool for gRPC over TLS if, and only if, its backend speaks HTTP/2.
         local http2 = r.route.pool == "headgate_grpcs_unkept"
         -- tries.secure is tries.begin with TLS. It returns the connection pool for these TLS settings, or nil if they are unusable.
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
-            return r:answer(503, "route-closed")
+            return r:answer(503, "route-closed") -- fail closed; the second argument is the failure reason for logs and metrics
         end
         -- $hg_pool holds the name of the nginx upstream (connection pool), optionally followed by the request's path and query.
-        local current_pool, target = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
+        -- Replace only the name.
+        local current_pool, path_and_query = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
         if current_pool ~= "limited_https" then -- That pool reuses no connections, so it is safe with any TLS settings.
-            ngx.var.hg_pool = pool .. target
+            ngx.var.hg_pool = pool .. path_and_query
         end
     end
 

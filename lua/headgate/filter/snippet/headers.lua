@@ -1,17 +1,19 @@
 --- Applies the header directives of nginx configuration snippets, such as proxy_set_header and more_set_headers. Each directive is a
 -- `rule` (model.HeaderRule in Go): rule.name is the header, rule.key is its name in lower case, and rule.value(r) computes the value
--- for the request `r`.
+-- for the request `r`. r.get(name) reads an nginx variable.
 local normalize_to_dashes = require("headgate.pdk.headers").dashed
 local identity_setter = require("headgate.pdk.credentials").identity_setter
 local set_header = require("headgate.pdk.headers").set
 local text = require "headgate.pdk.text"
 
-local encode, header_variable = text.encode, text.header_variable
+local percent_encode = text.encode
+local header_variable = text.header_variable -- gives the nginx variable of a request header, such as "http_x_user" for X-User
 local lower, match, sub = string.lower, string.match, string.sub
 
 local _M = {}
 
 local EMPTY = {}
+local ALSO_LOOKALIKES = true -- see matching_names
 local CONTROL_CHARS = "[%z\1-\8\10-\31\127]" -- all but the tab
 -- A wildcard rule never removes these headers.
 local FRAMING = {
@@ -23,7 +25,7 @@ local FRAMING = {
 -- removes the header.
 local function value_of(r, rule)
     local value = rule.value(r)
-    return value ~= "" and encode(value, CONTROL_CHARS) or nil
+    return value ~= "" and percent_encode(value, CONTROL_CHARS) or nil
 end
 
 --- Extract the media type from a Content-Type, for example "text/html" from "Text/HTML; charset=utf-8".
@@ -73,13 +75,13 @@ local function applies(r, rule)
 end
 
 --- Apply more_set_input_headers: change a header as if the client had sent that value. Like a client, the rule cannot set identity
--- headers that a policy forwards to the backend.
+-- headers that a policy forwards to the backend, such as the name of the authenticated user.
 function _M.input(r, rule)
     local value = value_of(r, rule)
     if not applies(r, rule) then
         return
     end
-    for _, name in ipairs(matching_names(rule, ngx.req.get_headers, true)) do
+    for _, name in ipairs(matching_names(rule, ngx.req.get_headers, ALSO_LOOKALIKES)) do
         if identity_setter(r.route, lower(name)) ~= "policy" then
             set_header(r, name, value)
             -- Update the snippet's saved copy of $http_NAME too.
@@ -89,6 +91,7 @@ function _M.input(r, rule)
 end
 
 --- Apply proxy_set_header: change a header of the request to the backend. nginx.conf sets some headers from a variable (rule.variable).
+-- That would override a changed header, so the rule changes the variable instead.
 function _M.send(r, rule)
     local value = value_of(r, rule)
     if not rule.variable then
