@@ -27,6 +27,7 @@ type Status struct {
 	// Conditions has the same entries with their codes. Read it through AllConditions, which also covers older releases.
 	Conditions health.List `json:"conditions,omitempty"`
 
+	// The embedded status holds the state of each VIP, and of the other hosts of the group.
 	speaker.Status
 
 	// Detectors has the heartbeat statistics for each other host. This field and the next three are empty on a host without a group.
@@ -38,7 +39,7 @@ type Status struct {
 	DetectorStalls uint64  `json:"detectorStalls"`
 	Counts         []Count `json:"counts"` // state changes of the VIPs
 	Routes         Routes  `json:"routes,omitzero"`
-	// Hook is nil without vip.hook.
+	// Hook is the state of the script that makes a hosting provider route a VIP to its owner. It is nil unless vip.hook is set.
 	Hook *Hook `json:"hook,omitempty"`
 	// Tunnel describes the tunnel over which hosts pass packets to each other. It is nil unless several hosts announce VIPs by BGP.
 	Tunnel *drain.TunnelStatus `json:"tunnel,omitempty"`
@@ -52,7 +53,7 @@ type Status struct {
 	ChangedKeys []string `json:"changedKeys,omitempty"`
 	// ConfigFaults describes the parts of the last valid configuration that the process does not use.
 	ConfigFaults []string `json:"configFaults,omitempty"`
-	// RoutesOnly is true if no VIP was configured when the process started.
+	// RoutesOnly is true if no VIP was configured when the process started, so that it only manages the routes to pods.
 	RoutesOnly bool `json:"routesOnly,omitempty"`
 }
 
@@ -60,8 +61,8 @@ type Status struct {
 // "forwarding") to the previous owner, which keeps serving them (role "keeping").
 type Flow struct {
 	VIP   string    `json:"vip"`
-	Role  string    `json:"role"` // "forwarding" or "keeping"
-	To    string    `json:"to,omitempty"`
+	Role  string    `json:"role"`         // "forwarding" or "keeping"
+	To    string    `json:"to,omitempty"` // the host that gets the forwarded packets
 	Until time.Time `json:"until"`
 }
 
@@ -85,8 +86,8 @@ type Services struct {
 	InKernel  int `json:"inKernel"`
 	Addresses int `json:"addresses"`
 	nat.Totals
-	// Pinned is the number of direct server return flows, in the whole group, that stay on their node although their hash now selects
-	// another node.
+	// Pinned concerns direct server return, where a hash assigns each flow to a node. When the nodes change, existing flows are pinned to
+	// their old node so that they do not break. Pinned counts these flows in the whole group.
 	Pinned int `json:"pinned,omitempty"`
 	// Flushes counts how often another program has removed the nftables rules.
 	Flushes  int                  `json:"flushes"`
@@ -100,8 +101,8 @@ type Services struct {
 	Obstacles []nat.Obstacle `json:"obstacles,omitempty"`
 	// Firewalled is the subset of Problems that are caused by a forward chain of this host's firewall.
 	Firewalled []string `json:"firewalled,omitempty"`
-	// OffLink is the first Service address that is outside all subnets of this host, and for which neither vip.routed nor its pool
-	// specifies how traffic arrives.
+	// OffLink is the first Service address that clients may be unable to reach. Such an address is outside all subnets of this host, and
+	// neither the setting vip.routed nor the address's pool says how its traffic arrives.
 	OffLink string `json:"offLink,omitempty"`
 }
 

@@ -17,6 +17,8 @@ const (
 	echoHeader = "Echo: on"
 )
 
+// backendConf is the backend's nginx.conf. Its four format arguments are the load_module lines, the port, the default response body,
+// and the locations for the workload's paths.
 const backendConf = `daemon off;
 user root;
 worker_processes 1;
@@ -44,6 +46,7 @@ http {
 
 // startBackend starts the nginx behind the proxies under test. If a request of the workload specifies a response size, the backend
 // serves a file of that size. Otherwise it serves 1 KiB from memory.
+// The type side normally describes one of the two compared proxies. The backend reuses it, and backend.site is the workload.
 func startBackend(ctx context.Context, backend side) error {
 	var modules, locations strings.Builder
 	for _, name := range []string{"ndk_http_module.so", "ngx_http_lua_module.so"} {
@@ -52,7 +55,7 @@ func startBackend(ctx context.Context, backend side) error {
 			fmt.Fprintf(&modules, "load_module %s;\n", path)
 		}
 	}
-	files := stringMap{}
+	files := stringMap{} // the content of each file in the backend's folder, by name
 	for i, r := range backend.site.requests {
 		path, _, _ := strings.Cut(r.path, "?")
 		switch name := fmt.Sprint("answer", i); {
@@ -64,7 +67,8 @@ func startBackend(ctx context.Context, backend side) error {
 		}
 	}
 	files["nginx.conf"] = fmt.Sprintf(backendConf, &modules, backendPort, strings.Repeat("x", 1024), &locations)
-	backend.address, backend.opts.nginx = backendAddress, "nginx"
+	backend.address = backendAddress
+	backend.opts.nginx = "nginx" // Always use the installed nginx, whichever binary is being measured.
 	backend.site.workers = 1
 	_, err := startNginx(ctx, backend, files)
 	return err

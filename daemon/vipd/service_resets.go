@@ -14,9 +14,10 @@ import (
 // them, so the clients would hang. It deletes each connection's tracking entry, and then prompts the client to send a packet, so that
 // the client gets a reset.
 func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
-	if s.served.Load().countInKernel() == 0 {
+	if s.served.Load().countInKernel() == 0 { // The kernel currently forwards no service, so there are no such connections.
 		return
 	}
+	// This process has real-time priority, so long loops call yield to let other processes run in between.
 	table, err := conntrack.Open(s.p.throttle.yield)
 	if err != nil {
 		s.log.Warn("connections to a dead node stay open", "err", err)
@@ -34,7 +35,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 		return hangs
 	})
 	for _, flow := range deleted {
-		s.p.throttle.yield() // This process has real-time priority, so let other processes run in between.
+		s.p.throttle.yield()
 		wakeErr := pathprobe.WakeClient(flow.Service, flow.Client)
 		err = cmp.Or(err, wakeErr) // Keep the first error.
 	}
@@ -49,6 +50,6 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 // Only that host may decide, from its own probes, that the node is dead.
 func (s *services) forwardsHere(f conntrack.Flow) bool {
 	_, servedHere := s.Owner(f.Service.Addr())
-	// An address that is no virtual IP belongs to this host alone.
+	// vipOf maps an address to the name of its virtual IP. An address that is not in the map belongs to this host alone.
 	return servedHere || s.served.Load().vipOf[f.Service.Addr()] == ""
 }

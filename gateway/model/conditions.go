@@ -37,8 +37,10 @@ const (
 )
 
 // WholeRegex converts a Gateway API pattern into the regex that the proxy runs, which is case-sensitive and must match the whole text.
+// For example, `/a|/b` becomes `(?-i)(?:/a|/b)\z`. The proxy itself anchors the regex at the start.
 func WholeRegex(pattern string) string {
-	// A pattern with simple syntax and no top-level "|" needs no group. Omit it, so that LiteralStart can find the literal prefix.
+	// A pattern with simple syntax and no top-level "|" needs no group. Omit it, because a group would hide the pattern's literal prefix,
+	// which the router uses to skip regexes that cannot match.
 	if s := shapeOf(pattern); s.plain && !s.alternatives {
 		return caseSensitivePrefix + strings.TrimPrefix(pattern, "^") + `\z`
 	}
@@ -82,7 +84,7 @@ func (c *Conditions) String() string {
 	return strings.Join(parts, ", ")
 }
 
-// Equal reports whether both match the same requests in the same way.
+// Equal reports whether both match the same requests in the same way. A Match is a path, plus the Conditions in its field When.
 func (m Match) Equal(o Match) bool {
 	return m.Path == o.Path && m.Vague == o.Vague && m.When.Equal(o.When)
 }
@@ -94,7 +96,7 @@ type Variant struct {
 	Weight uint32 // with weight 0, only existing sticky sessions reach the route
 }
 
-// Follows reports whether the route belongs to the same rule as the previous route.
+// Follows reports whether the route is a further backend for the same rule and match as the previous route.
 func (v Variant) Follows() bool { return v.Number > 1 }
 
 // String gives "prefix /shop" or "prefix /shop with method GET".

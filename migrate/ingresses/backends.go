@@ -15,6 +15,10 @@ import (
 	"headgate/migrate/framework"
 )
 
+// This file converts the backend of an Ingress path to Gateway API, with its TLS settings, sticky sessions and canaries. A path holds
+// one parsed path, its Settings from annotations, and its Ingress. Findings for the migration report go to t.Notes if they are
+// informational, and to t.Lost if the conversion loses some behaviour.
+
 // maxWeight is the largest backend weight that Gateway API allows.
 const maxWeight = 1_000_000
 
@@ -28,7 +32,6 @@ func (p path) usesProtocol(protocols ...model.Protocol) bool {
 }
 
 // backendPort returns the name and number of a backend's port. One of them may be missing if the Service is not in the input.
-// Throughout this file, findings go to t.Notes if they are informational, and to t.Lost if the conversion loses some behaviour.
 func (t *translation) backendPort(p path) snapshot.ServicePort {
 	b := p.Backend
 	if service := t.services[snapshot.Key{Namespace: p.ingress.Meta.Namespace, Name: b.Service}]; service != nil {
@@ -94,6 +97,7 @@ func (t *translation) addBackendTLSPolicy(p path) {
 			CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
 		},
 	}
+	// Add the policy to the output. It is named after the Service.
 	t.out.Add(t.source(p.ingress), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
 }
 
@@ -147,7 +151,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		}
 		canary := other.ingress.Canary
 		// A canary has its own backend, but the settings of the main path.
-		inherited := path{&claim.Path{Backend: other.Backend, Settings: p.Settings}, other.ingress}
+		inherited := path{Path: &claim.Path{Backend: other.Backend, Settings: p.Settings}, ingress: other.ingress}
 		backend, why := t.convertBackend(inherited)
 		if why != "" {
 			addFinding(&t.Lost, other.ingress, "%s", why)
@@ -159,7 +163,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 		case canary.Header == "": // this canary is not chosen by a header
 		case canary.Value != "":
 			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, canary.Value, backend)
-		case canary.Pattern != "":
+		case canary.Pattern != "": // The annotation's pattern may match anywhere, but a Gateway API pattern must match the whole value.
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, canary.Header, ".*(?:"+canary.Pattern+").*", backend)
 		default:
 			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "always", backend)
@@ -171,7 +175,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
 		}
 		// A canary gets Weight out of Total requests. The first canary's Total is the scale for all weights, and the main backend keeps the
-		// rest.
+		// rest. For example, canaries with 10 of 100 and 50 of 1000 get the weights 10 and 5, and the main backend gets 85.
 		if canary.Weight > 0 {
 			if weightScale == 0 {
 				weightScale = min(canary.Total, maxWeight)

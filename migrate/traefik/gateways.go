@@ -11,12 +11,17 @@ import (
 )
 
 // This file adapts the Gateway API routes that Traefik serves. These routes are copied, but they also depend on Traefik's Middlewares
-// and on the settings of its entry points (listening ports). Calling Close on an input field makes the route reject all requests.
+// and on the settings of its entry points (listening ports). Calling Close on an input field makes the route reject all requests, and
+// Differs only adds a warning to the report.
+//
+// A "step" is one converted middleware. A "branch" is a set of paths, together with the one rewrite or redirect that the middlewares
+// cause for them. For example, stripPrefix /api on a rule for / treats the paths below /api differently, so they are a separate branch.
 
 // gatewayAPIInstallation returns the Traefik installation that has the Gateway API provider enabled, or else the first installation.
 func (t *translation) gatewayAPIInstallation() *installation {
 	if len(t.installations) == 0 {
-		t.addAssumedInstallation("")
+		const noClass = ""
+		t.addAssumedInstallation(noClass) // The input has no Traefik, so assume one with the Helm chart's defaults.
 	}
 	for _, in := range t.installations {
 		if in.get("providers.kubernetesgateway").isTrue() || in.get("providers.kubernetesgateway.enabled").isTrue() {
@@ -49,6 +54,7 @@ func (in *installation) isUnreachable(l gatewayv1.Listener) bool {
 	if exposed != nil {
 		return false
 	}
+	// No exposed entry point has the port. The listener is unreachable if the port belongs to an entry point that is not exposed.
 	return slices.ContainsFunc(in.entryPoints, func(e *entryPoint) bool { return e.containerPort == int(l.Port) })
 }
 
@@ -87,13 +93,13 @@ func (a *routeAdapter) applyEntryPoint(port int, protocol gatewayv1.ProtocolType
 	}
 	redirectRouter := entry.newRedirectRouter()
 	if redirectRouter == nil || protocol != gatewayv1.HTTPProtocolType {
-		a.entryPointSteps = append(a.entryPointSteps,
-			a.resolveMiddlewareNames(a.install, entry.option("http.middlewares").value, entry.option("http.middlewares").from)...)
+		middlewares := entry.option("http.middlewares")
+		a.entryPointSteps = append(a.entryPointSteps, a.resolveMiddlewareNames(a.install, middlewares.value, middlewares.from)...)
 		return nil
 	}
 	if a.redirects[entry] == nil {
 		redirectRule := &framework.Rule{From: []framework.Field{redirectRouter.from}}
-		// The empty match stands for all requests. The redirect treats them alike, so use the first branch (a match and its effect).
+		// The empty match stands for all requests. The redirect treats them alike, so use the first branch.
 		everything := rule.Match{}
 		redirect := redirectRouter.chain(everything).branches(everything, "http", entry.port)[0]
 		applySteps(redirectRule, redirectRouter.steps, redirect, "http")
@@ -174,7 +180,6 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		return
 	}
 	route.Installation = adapter.install.model
-	scheme := "https"
 	// Attach the route anew, only to the listeners that really serve it. Parents and Gateways are parallel lists.
 	parents := route.Parents
 	gateways := route.Gateways
@@ -191,10 +196,12 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		return redirectRoute != nil
 	})
 	// Middlewares are converted for HTTPS, unless the route names a plain HTTP listener.
+	scheme := "https"
 	for i, ref := range route.Parents {
-		if slices.ContainsFunc(route.Gateways[i].ListenersOf(route, ref), func(l gatewayv1.Listener) bool {
+		isNamedHTTPListener := func(l gatewayv1.Listener) bool {
 			return ref.SectionName != nil && *ref.SectionName == l.Name && l.Protocol == gatewayv1.HTTPProtocolType
-		}) {
+		}
+		if slices.ContainsFunc(route.Gateways[i].ListenersOf(route, ref), isNamedHTTPListener) {
 			scheme = "http"
 		}
 	}
@@ -203,8 +210,9 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 		for _, extensionRef := range routeRule.Extensions {
 			if extensionRef.Kind == "Middleware" && strings.HasPrefix(extensionRef.Group, "traefik.") {
 				extensionRef.Field.Use() // Mark the filter as converted.
-				steps = append(steps, t.resolveMiddleware(scope{installation: adapter.install, namespace: route.Source.Namespace}, extensionRef.Name,
-					"", extensionRef.Field, nil)...)
+				routeScope := scope{installation: adapter.install, namespace: route.Source.Namespace}
+				// The reference has no namespace of its own (""), and is not inside a chain middleware (nil).
+				steps = append(steps, t.resolveMiddleware(routeScope, extensionRef.Name, "", extensionRef.Field, nil)...)
 			}
 		}
 		if slices.ContainsFunc(steps, func(st *step) bool { return !st.allowsHosts(route.Hostnames...) }) {
@@ -217,16 +225,16 @@ func (t *translation) adaptGatewayRoute(route *framework.Route) {
 // applyStepsToExistingRule adds converted middlewares to a copied rule. The rule is never split, so a middleware that rewrites or
 // redirects must have the same effect on all its paths. Otherwise the rule fails closed.
 func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme string) {
-	// A branch is a set of paths, together with the one rewrite or redirect that the middlewares cause for them.
-	var singleBranch branch
+	var singleBranch branch // The zero value neither rewrites nor redirects.
 	if slices.ContainsFunc(steps, func(st *step) bool { return st.urlTransform != nil }) {
 		var m rule.Match
-		isSinglePrefix := len(routeRule.Matches) <= 1
+		isSinglePrefix := len(routeRule.Matches) <= 1 // A rule without a path matches the prefix "/".
 		if len(routeRule.Matches) == 1 && routeRule.Matches[0].Path != nil && routeRule.Matches[0].Path.Value != nil {
 			path := routeRule.Matches[0].Path
 			m.Path = rule.NewPath(rule.SegmentPrefix, *path.Value)
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
+		// From[0] is the rule's own field in the input. restricts says that its requests must not fall through to another rule.
 		middlewares := chain{steps: steps, from: routeRule.From[0], restricts: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
 		branches := middlewares.branches(m, scheme, defaultPorts[scheme])

@@ -24,11 +24,12 @@ type Plan struct {
 	// MaxFromLog limits the requests that FromLog adds; 0 means no limit.
 	MaxFromLog int
 
-	rules              []*rule // the hosts and paths of the Ingresses and routes
-	byHost, byUpstream map[string][]*rule
-	requests           []request
-	seen               map[string]bool // the keys of the requests so far, to skip duplicates
-	notes              []string
+	rules      []*rule            // the hosts and paths of the Ingresses and routes
+	byHost     map[string][]*rule // the same rules by their host, which may be a wildcard, or "" for any host
+	byUpstream map[string][]*rule // the same rules by their backend's name in an access log, such as "shop-web-80"
+	requests   []request
+	seen       map[string]bool // the keys of the requests so far, to skip duplicates
+	notes      []string
 }
 
 // request is sent to both gateways. Its target and header may hold secrets.
@@ -97,9 +98,10 @@ func (p *Plan) FromObjects() {
 
 // namesFor returns the concrete hostnames to request for a rule's host, which may be a wildcard or "" for any host.
 func (p *Plan) namesFor(host string) []string {
-	if len(p.Hosts) > 0 {
+	if len(p.Hosts) > 0 { // The user has chosen the hostnames. Keep the names that this host's rules would serve.
 		return slices.DeleteFunc(slices.Clone(p.Hosts), func(name string) bool { return p.matchingRuleHost(name) != host })
 	}
+	// "*.example.com" becomes "headgate-compare.example.com", and "" becomes "headgate-compare.invalid".
 	name := strings.Replace(cmp.Or(host, "*.invalid"), "*", probeLabel, 1)
 	if !hostName.MatchString(name) {
 		p.Note("%q is not a host name, and is not asked", host)
@@ -109,6 +111,7 @@ func (p *Plan) namesFor(host string) []string {
 }
 
 // matchingRuleHost returns the host whose rules apply to a hostname: the name itself, the longest matching wildcard, or "".
+// For a.b.example, it tries a.b.example, then *.b.example, and then *.example.
 func (p *Plan) matchingRuleHost(name string) string {
 	for host := name; ; {
 		if len(p.byHost[host]) > 0 {
@@ -122,6 +125,7 @@ func (p *Plan) matchingRuleHost(name string) string {
 	}
 }
 
+// methodsFor returns the HTTP methods to send for a rule: its own method if that is allowed, or the allowed methods if it has none.
 func (p *Plan) methodsFor(r *rule) []string {
 	switch {
 	case r.method == "":
@@ -140,7 +144,7 @@ func (p *Plan) methodsFor(r *rule) []string {
 func (r *rule) targets() []string {
 	paths := []string{r.path}
 	if r.isRegex {
-		paths = samples(r.path)
+		paths = samples(r.path) // For example, /api/.* gives /api/ and /api/x.
 	} else if !r.exact {
 		paths = append(paths, strings.TrimSuffix(r.path, "/")+"/"+probeLabel)
 	}
@@ -173,7 +177,8 @@ func (p *Plan) objectFor(host, path string) string {
 // add adds a request unless it is a duplicate. A request without a scheme is added for both HTTP and HTTPS.
 func (p *Plan) add(r request) {
 	if r.scheme == "" {
-		for _, r.scheme = range []string{schemeHTTP, schemeHTTPS} {
+		for _, scheme := range []string{schemeHTTP, schemeHTTPS} {
+			r.scheme = scheme
 			p.add(r)
 		}
 		return

@@ -2,6 +2,8 @@
 -- or a pipe that nobody reads would freeze a worker with all of its clients. Here nginx writes to
 -- in-memory queues instead (error_log.lua). Timers forward the lines to the real log. If its reader is too slow,
 -- lines are dropped and counted.
+--
+-- A queue is a file in memory. queue:drain() passes its new lines to the queue's `write` function, and is called every queues.SECONDS.
 local descriptors = require "headgate.ffi.descriptors"
 local queues = require "headgate.init.error_log"
 
@@ -45,10 +47,11 @@ function _M.writer(deps)
     end
 end
 
-local function writer_for(deps, fd, log)
+-- Create a writer for a file descriptor. log_name is "access" or "error", and labels the count of dropped lines.
+local function writer_for(deps, fd, log_name)
     return _M.writer({
         write = function(text) return descriptors.write(fd, text) end, sleep = deps.ngx.sleep,
-        dropped = function(lines) deps.dropped(log, lines) end,
+        dropped = function(lines) deps.dropped(log_name, lines) end,
     })
 end
 
@@ -61,13 +64,15 @@ local function queue_pipes(deps, handled_fds)
     local function forward(_, fd)
         -- divert() returns new descriptors for the original pipe and for the in-memory file.
         local pipe, file = descriptors.divert(fd)
-        handled_fds[fd] = nil
+        handled_fds[fd] = nil -- If nginx reopens its logs, this number may be a new pipe, which must then be handled again.
         if not pipe then
             return
         end
         handled_fds[pipe] = true
         local queue = queues.new({
-            path = "/proc/self/fd/" .. file, verbatim = true, yield = deps.yield,
+            path = "/proc/self/fd/" .. file,
+            verbatim = true, -- Copy the lines unchanged. Only the lines of the error log are cleaned up.
+            yield = deps.yield,
             write = writer_for(deps, pipe, "access"),
         })
         repeat
@@ -105,7 +110,7 @@ function _M.start(deps)
     -- The master and the other workers share the non-blocking flag of stderr, so their messages cannot block either.
     descriptors.set_nonblocking(STDERR)
     queue_pipes(deps, {})
-    -- One worker is enough. After a reload, its successor continues where it stopped.
+    -- All workers share the error log's queue, so only worker 0 drains it. After a reload, the new worker 0 continues at the same position.
     if deps.error_queue and deps.ngx.worker.id() == 0 then
         local queue = queues.new({
             path = deps.error_queue, write = writer_for(deps, STDERR, "error"), yield = deps.yield,

@@ -7,18 +7,24 @@ local band, bnot, bxor, rshift = bit.band, bit.bnot, bit.bxor, bit.rshift
 
 local _M = { POINTS = 160 }
 
-local POLYNOMIAL, RING = 0xEDB88320, 4294967296
+local POLYNOMIAL = 0xEDB88320 -- the standard CRC-32 polynomial, with its bits reversed
+local RING_SIZE = 2 ^ 32
 
 -- The lookup table for CRC-32. nginx's own CRC function is not used, because it would need a new Lua string for each point.
 local CRC_TABLE = {}
 for value = 0, 255 do
     local crc = value
     for _ = 1, 8 do
-        crc = bxor(rshift(crc, 1), band(crc, 1) * POLYNOMIAL)
+        local is_low_bit_set = band(crc, 1) == 1
+        crc = rshift(crc, 1)
+        if is_low_bit_set then
+            crc = bxor(crc, POLYNOMIAL)
+        end
     end
     CRC_TABLE[value] = crc
 end
 
+-- Advance the CRC by one input byte. The caller has already XORed that byte into the low 8 bits of `crc`.
 local function crc_step(crc)
     return bxor(CRC_TABLE[band(crc, 0xFF)], rshift(crc, 8))
 end
@@ -28,9 +34,16 @@ end
 -- @tparam number previous_point 0 for the first point
 -- @treturn number from 0 to 2^32 - 1
 function _M.point(address_crc, previous_point)
-    -- bnot undoes the final inversion of the address's CRC. Then there is one step per byte, and a new final inversion. The modulo
-    -- makes the result unsigned.
-    return bnot(crc_step(crc_step(crc_step(crc_step(bxor(bnot(address_crc), previous_point)))))) % RING
+    -- CRC-32 ends by inverting all bits. Undo that, so that the calculation can continue.
+    local crc = bnot(address_crc)
+    -- Feed in all four bytes at once, and then take one step for each byte.
+    crc = bxor(crc, previous_point)
+    crc = crc_step(crc)
+    crc = crc_step(crc)
+    crc = crc_step(crc)
+    crc = crc_step(crc)
+    -- Invert again to finish. LuaJIT's bit operations return signed numbers, and the modulo makes the result unsigned.
+    return bnot(crc) % RING_SIZE
 end
 
 return _M

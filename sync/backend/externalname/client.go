@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"net"
 	"net/netip"
 	"os"
@@ -42,7 +43,7 @@ const (
 	resolvConfCacheTime = 5 * time.Second
 
 	// unboundedTTL is the starting value in a search for the lowest TTL of several records.
-	unboundedTTL uint32 = 1<<32 - 1
+	unboundedTTL uint32 = math.MaxUint32
 )
 
 // exchanger sends one DNS query to one server over "udp" or "tcp". Tests replace it.
@@ -95,7 +96,8 @@ func resolveLiteral(address netip.Addr) lookupResult {
 		return lookupResult{v4: familyResult{err: errZone}, v6: familyResult{err: errZone}}
 	}
 	address = address.Unmap()
-	records := familyResult{addresses: []netip.Addr{address}, ttl: time.Duration(1<<31-1) * time.Second}
+	const longestTTL = math.MaxInt32 * time.Second // the largest TTL that DNS allows (RFC 2181 section 8)
+	records := familyResult{addresses: []netip.Addr{address}, ttl: longestTTL}
 	if address.Is4() {
 		return lookupResult{v4: records}
 	}
@@ -222,7 +224,7 @@ func (c *client) queryServer(
 	ctx context.Context, name string, qtype uint16, server netip.AddrPort, timeout time.Duration,
 ) (*dns.Msg, error) {
 	question := new(dns.Msg).SetQuestion(name, qtype)
-	question.SetEdns0(udpSize, false)
+	question.SetEdns0(udpSize, false) // false: do not ask for DNSSEC records
 	reply, err := c.exchange(ctx, question, server, timeout)
 	if err == nil && reply.Rcode == dns.RcodeFormatError {
 		// The server does not support EDNS, so retry without it (RFC 6891 section 7).
@@ -326,7 +328,8 @@ func readResolvConf(path string) (serverConfig, error) {
 		return serverConfig{}, fmt.Errorf("reading the resolver configuration: %w", err)
 	}
 	defer file.Close()
-	content, err := io.ReadAll(io.LimitReader(file, 64<<10))
+	const maxFileBytes = 64 << 10
+	content, err := io.ReadAll(io.LimitReader(file, maxFileBytes))
 	if err != nil {
 		return serverConfig{}, fmt.Errorf("reading the resolver configuration: %w", err)
 	}
