@@ -100,9 +100,11 @@ func (v nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string
 	// Render the public server blocks even in a private gateway, because they contain the settings to test.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
-	// Only a private gateway replaces the addresses.
-	for i := 0; v.env.private && i < len(candidate.Listeners); i++ {
-		candidate.Listeners[i].Address = netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(privateTestPort+i))
+	if v.env.private {
+		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+		for i := range candidate.Listeners {
+			candidate.Listeners[i].Address = netip.AddrPortFrom(loopback, uint16(privateTestPort+i))
+		}
 	}
 	return reconcile.FindRejected(ctx, &candidate, layout, v.process.Test)
 }

@@ -61,13 +61,13 @@ func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
 		name string
 		rate float64 // requests per second
 		port uint16
-		url  func(int64) string
+		url  func(requestNumber int64) string
 	}{
 		{"http", 50, httpPort, s.randomURLs("http")},
 		{"https", 10, httpsPort, s.randomURLs("https")},
 		{"HTTP/2", 15, httpsPort, s.randomURLs("https")},
 		{"TCP in the kernel", 5, kernelPort, tcpServiceURL},
-		{"TCP in the stream process", 5, streamPort, tcpServiceURL},
+		{"TCP in the stream process", 5, streamPort, tcpServiceURL}, // the stream process is the user-space TCP proxy
 	} {
 		stats := c.addStats(kind.name)
 		config := load.Config{
@@ -99,6 +99,7 @@ func (c *clients) startWebSockets(ctx context.Context, t testing.TB, p *pair) {
 		stats := c.addStats(fmt.Sprint("WebSockets to port ", port))
 		for range webSocketsPerPort {
 			c.sockets.Go(func() {
+				// Reconnect after a random pause. Wait returns an error once ctx is canceled.
 				for stage.Wait(ctx, randomBelow(time.Second)) == nil {
 					p.runWebSocket(ctx, port, func(err error) { stats.record(t, err) })
 				}
@@ -136,6 +137,7 @@ func validateResponse(response load.Response) error {
 
 func randomBelow[N int | time.Duration](limit N) N { return rand.N(limit) }
 
+// randomChoice returns one of its arguments. Repeating an argument makes it more likely.
 func randomChoice[T any](list ...T) T { return list[randomBelow(len(list))] }
 
 // tcpServiceURL is the URL for the forwarded TCP ports, where the hostname does not matter.
@@ -146,7 +148,8 @@ func (s *site) randomURLs(scheme string) func(int64) string {
 	return func(int64) string {
 		name := randomChoice(s.names...)
 		path := randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
-		// One request in ten goes to a short-lived "preview" application, halfway through its lifetime.
+		// One request in ten goes to a short-lived "preview" application. Previews are numbered, and the test keeps creating new ones and
+		// deleting the oldest. Choose the preview of median age, which is certain to be served.
 		if randomBelow(10) == 0 {
 			name = previewName(s.newest.Load() - previews/2)
 			path = "/api/"

@@ -9,7 +9,8 @@ import (
 	"strings"
 )
 
-// Summary counts the contents of an encoded state. It is used when no model exists yet, for example after a restart, when the daemon
+// Summary counts the contents of an encoded state, the JSON objects that configure nginx's Lua code.
+// It is used when no model exists yet, for example after a restart, when the daemon
 // has loaded the saved state but has not read the cluster.
 type Summary struct {
 	Hosts, Routes, Upstreams, Peers, Certificates int
@@ -30,6 +31,7 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 		// A large host keeps its routes in pages. Hosts may share a page, so cache the number of routes per page.
 		pageRoutes = map[string]int{}
 	)
+	// load returns an object's fields, still as raw JSON. read[T] then decodes one field, or returns the zero value if it is missing.
 	load := func(pointer string) (f fields) {
 		text, err := loadBody(pointers[pointer])
 		if err == nil {
@@ -57,7 +59,7 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 			for _, route := range routes {
 				// source starts with the kind, namespace and name of the object that defines the route.
 				if source := read[[]string](route, fieldSource); len(source) > 2 && source[0] == "Ingress" {
-					owners[Owner{source[1], source[2]}] = true
+					owners[Owner{Namespace: source[1], Name: source[2]}] = true
 				}
 			}
 		case "upstream":

@@ -53,8 +53,8 @@ type Applied struct {
 	Bodies map[string]int
 	// Known is false when Pointers and Bodies may differ from what the dict holds.
 	Known bool
-	// State is the state that Pointers and Bodies reflect, so that Diff only examines what differs from it. With the zero value,
-	// or unless Known is set, Diff examines everything.
+	// State is the encoded configuration that Pointers and Bodies describe. It speeds up Diff, which then examines only the objects that
+	// differ from it. If State is the zero value, or if Known is false, Diff examines every object.
 	State luastate.State
 	// Revision is the number of the last committed push.
 	Revision uint64
@@ -85,11 +85,11 @@ type Desired struct {
 type Plan struct {
 	// Reload lists the reasons, each once, in the order of Reasons.
 	Reload []Reason
-	// StateBytes is the size of the dict to render the configuration with: at least what
-	// Applied and Desired say, and more where the state needs it (reason Resize).
+	// StateBytes is the dict size to write into nginx.conf. It is at least Applied.StateBytes and Desired.StateBytes. It is larger if the
+	// desired state needs more room, and Reload then contains Resize.
 	StateBytes int64
 	Push       bool
-	// Delta is relative to Applied. If a reload recreates the dict, compute it again with Changes.
+	// Delta holds the changes to push, relative to Applied. If a reload recreates the dict, compute it again with Changes.
 	Delta Delta
 }
 
@@ -145,6 +145,7 @@ func reloadReasons(applied Applied, desired Desired, neededBytes int64) []Reason
 // identity for backend connections sets the second result, and any other new profile sets the first. Profiles that are no longer used
 // are ignored, because they cost nothing until the next reload.
 func newProfiles(applied, desired nginxconf.Config) (hasNewProfile, hasNewIdentity bool) {
+	// Profiles maps each profile's name to a hash of its text in nginx.conf, and ProfileList holds the profiles themselves.
 	if maps.Equal(applied.Profiles, desired.Profiles) {
 		return false, false // a shortcut, because Profile.Name is expensive
 	}

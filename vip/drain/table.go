@@ -14,6 +14,9 @@ import (
 
 // These are the nftables objects that keep TCP connections alive after a virtual IP address (VIP) has moved to another host. This
 // package owns the whole table.
+//
+// For example, a VIP moves from edge1 to edge2. edge2 maps the VIP to the "target" edge1, and sends it the packets of connections that
+// edge2 does not know. edge1 lists the VIP as "kept", and goes on serving those connections. Both entries expire at a deadline.
 const (
 	tableName  = "headgate_flows"
 	probeName  = "headgate_flows_probe" // a temporary table for feature tests
@@ -61,7 +64,7 @@ func families() []family { return []family{ipv4(), ipv6()} }
 func ipv4() family {
 	return family{
 		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, addressType: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
-		destination: field{16, 4}, hopLimit: field{8, 1},
+		destination: field{offset: 16, length: 4}, hopLimit: field{offset: 8, length: 1},
 		// Type 3 is "destination unreachable" (RFC 792), which includes "fragmentation needed".
 		icmp: unix.IPPROTO_ICMP, minICMPErrorType: 3, maxICMPErrorType: 3,
 	}
@@ -70,7 +73,7 @@ func ipv4() family {
 func ipv6() family {
 	return family{
 		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, addressType: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
-		destination: field{24, 16}, hopLimit: field{7, 1},
+		destination: field{offset: 24, length: 16}, hopLimit: field{offset: 7, length: 1},
 		// Types 1 to 4 are the error messages of RFC 4443, including "packet too big".
 		icmp: unix.IPPROTO_ICMPV6, minICMPErrorType: 1, maxICMPErrorType: 4,
 	}
@@ -199,7 +202,8 @@ func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now
 	return fam.replaceElements(s, set, keptSetElements(old, now), keptSetElements(kept, now))
 }
 
-// replaceElements deletes the old elements of a set and adds the new ones, in one transaction.
+// replaceElements deletes the old elements of a set and adds the new ones, in one transaction. s is a netlink connection that stays
+// open between calls, because closing one takes 10 to 30 ms.
 func (fam family) replaceElements(s *socket, set *nftables.Set, old, elements []nftables.SetElement) (err error) {
 	conn, err := s.open()
 	if err != nil {
@@ -302,10 +306,11 @@ func (fam family) checkKernelSupport() error {
 		}},
 		{"nftables has no socket expressions (module nft_socket)", func(c *nftables.Conn, t *nftables.Table) error {
 			chain := c.AddChain(&nftables.Chain{Table: t, Name: "probe"})
-			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: onlyListener()})
+			c.AddRule(&nftables.Rule{Table: t, Chain: chain, Exprs: onlyListener()}) // a match that does a socket lookup
 			return nil
 		}},
 		{"nftables cannot send copies of packets (module " + fam.dupModule + ")", func(c *nftables.Conn, t *nftables.Table) error {
+			// The real rules contain dup expressions, so add them, without any targets or kept VIPs.
 			return fam.populateTable(c, t, nil, nil, time.Time{})
 		}},
 	} {

@@ -4,11 +4,13 @@ local ffi = require "ffi"
 local call_head = require "headgate.upstream.call_head"
 
 local C, ffi_string = ffi.C, ffi.string
+-- contains_name(set, pointer, length) looks up a header name without creating a Lua string.
 local contains_name = call_head.among
 local lower, max, tonumber = string.lower, math.max, tonumber
 
 local _M = {}
 
+-- strspn counts the leading bytes that are in a set of characters, and strcspn those that are not. Pointers are indexed from 0.
 -- pcall ignores the error if another module has already declared the function.
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
@@ -76,6 +78,7 @@ end
 -- Append the value of a header line to the list headers[name]. `line` is a pointer, and `colon` is the offset of the colon in it.
 local function store_header(headers, line, colon, line_bytes)
     local name = lower(ffi_string(line, colon))
+    -- The value begins after the colon and any spaces or tabs.
     local from = colon + 1 + tonumber(C.strspn(line + colon + 1, " \t"))
     local value = ffi_string(line + from, line_bytes - from)
     local values = headers[name]
