@@ -69,6 +69,8 @@ func (l Lease) Equal(o Lease) bool {
 
 // request is the state of one object during an allocation.
 type request struct {
+	// Claim is the parsed Service or Gateway. Its field Addresses has the addresses that the object asks for (Wanted), the addresses in
+	// its Kubernetes status (Status), and the manifest field about which problems are reported (Field).
 	*claim.Claim
 	previous Lease
 	held     []model.ServiceAddress // the addresses that the object already uses
@@ -120,6 +122,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		requests[i] = &request{Claim: c, previous: previous[c.Key()]}
 	}
 	// Each pass handles all objects before the next begins, so that a stronger right to an address wins regardless of age.
+	// The later passes call a.choose, which proposes one address per IP family without reserving it. a.grant then reserves the proposal.
 	passes := []func(*request){
 		a.keepCurrent,    // the address that the object already uses
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
@@ -252,6 +255,7 @@ func (a *allocator) assign(r *request) {
 	message := err.Error()
 	p := r.Problem(r.Addresses.Field, problem.AllocationFailed, message)
 	if len(r.held) > 0 {
+		// This appends, for example, "; until then it keeps [192.0.2.20]" to the message.
 		p = p.UntilThen(problem.LastGood, fmt.Sprintf("it keeps %v", Addresses(r.held)))
 	}
 	a.problems = append(a.problems, p)

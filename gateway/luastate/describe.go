@@ -26,15 +26,15 @@ type References struct {
 	// Clients returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
 	// which the rules of a large host are split.
 	Clients func(pointer string) []byte
-	// MaxBody limits request bodies, in bytes, on routes of the default profile that name no limit. DefaultBody is the limit
-	// where no annotation sets one. 0 means no limit.
+	// MaxBody and DefaultBody are limits for request bodies in bytes, where 0 means no limit. MaxBody is in effect for a route of the
+	// default profile whose JSON has no limit of its own. DefaultBody is the configured default, for objects without an annotation.
 	MaxBody, DefaultBody int64
 }
 
 // Describe turns an object that was encoded for nginx into human-readable settings, with secrets redacted.
 // pointer is the object's key, such as "host/shop.example", and body is its JSON. The result is nil if the body cannot be parsed.
 func Describe(pointer string, body []byte, refs References) []Part {
-	var object fields
+	var object fields // a JSON object whose values are still encoded; the function read decodes one of them
 	if json.Unmarshal(body, &object) != nil || object == nil {
 		return nil
 	}
@@ -50,9 +50,12 @@ func Describe(pointer string, body []byte, refs References) []Part {
 	case kind == "cert":
 		return []Part{{Settings: describeCertificate(object)}}
 	case kind == "sni": // maps a hostname to its certificate
-		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), "")}}
+		const noDefault = ""
+		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), noDefault)}}
 	case strings.HasPrefix(pointer, allowListPointer):
-		return []Part{{Settings: describeAllowList(strings.TrimPrefix(pointer, "setting/"), object, "addresses", "all addresses but")}}
+		const allowListLabel, denyListLabel = "addresses", "all addresses but"
+		listName := strings.TrimPrefix(pointer, "setting/")
+		return []Part{{Settings: describeAllowList(listName, object, allowListLabel, denyListLabel)}}
 	case sharedTypeAt(pointer) != nil:
 		// The object is a value that several routes share, such as a large access check. Zero gives the Go type to decode it into.
 		value := decodeAs(sharedTypeAt(pointer).Zero, body)
@@ -74,10 +77,11 @@ func timeText(d time.Duration) string { return filter.Milliseconds(d.Millisecond
 
 // sizeText formats a number of bytes in the syntax of annotations, such as "8m".
 func sizeText(n int64) string {
-	for _, unit := range []struct {
+	units := []struct {
 		bytes int64
 		name  string
-	}{{1 << 30, "g"}, {1 << 20, "m"}, {1 << 10, "k"}} {
+	}{{1 << 30, "g"}, {1 << 20, "m"}, {1 << 10, "k"}}
+	for _, unit := range units {
 		if n > 0 && n%unit.bytes == 0 {
 			return fmt.Sprintf("%d%s", n/unit.bytes, unit.name)
 		}

@@ -8,10 +8,11 @@ import (
 )
 
 // routeGuard decides which IP routes to pods headgate must not add. It is stricter than the deny-list for upstreams, because a route
-// diverts the traffic of the whole host. Here, the setting upstreams.allow only overrides upstreams.deny, and no built-in rule.
+// diverts the traffic of the whole host. For example, a Node whose pod CIDR contains this host's DNS server must not get a route.
+// For routes, the setting upstreams.allow overrides only upstreams.deny, and none of the built-in rules.
 type routeGuard struct {
 	denyList  *DenyList
-	podCIDRs  []netip.Prefix
+	podCIDRs  []netip.Prefix     // the setting reach.podCIDRs; if it is not empty, every route must lie within it
 	networks  []netip.Prefix     // the connected and the reserved networks
 	protected []protectedAddress // sorted by address
 }
@@ -22,10 +23,12 @@ type protectedAddress struct {
 	description Reason
 }
 
+// newRouteGuard collects the networks and addresses to protect from the planner's input and from the cluster's nodes.
 func (p *Planner) newRouteGuard() *routeGuard {
 	host := &p.in.Host
 	list := p.in.Deny
 	g := &routeGuard{denyList: list, podCIDRs: normalizePrefixes(p.in.Options.PodCIDRs)}
+	// These are the unspecified, loopback, link-local, multicast and broadcast addresses.
 	for _, reserved := range []string{
 		"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8",
 	} {
@@ -39,12 +42,14 @@ func (p *Planner) newRouteGuard() *routeGuard {
 			g.protected = append(g.protected, protectedAddress{normalizeAddr(a), what})
 		}
 	}
+	// A Reason is a text for messages. VIP, Own and APIServer are predefined texts, such as "an address of this edge host" for Own.
 	protect(VIP, slices.Collect(maps.Keys(list.vips))...)
-	protect(Own, slices.AppendSeq(slices.Clone(host.Addresses), maps.Keys(list.own))...)
+	protect(Own, host.Addresses...)
+	protect(Own, slices.Collect(maps.Keys(list.own))...)
 	protect("an address of an edge host", slices.Collect(maps.Keys(list.edge))...)
 	protect(APIServer, slices.Collect(maps.Keys(list.apiServers))...)
 	protect("a name server of this host", slices.Concat(host.Resolvers, p.in.Options.Resolvers)...)
-	for _, r := range host.Defaults {
+	for _, r := range host.Defaults { // the default routes; Via is the next hop
 		protect("the default gateway", r.Via)
 	}
 	for _, n := range p.nodeList {

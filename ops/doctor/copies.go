@@ -13,8 +13,8 @@ func (r *checker) checkMigratedCopies() {
 	}
 	for _, route := range r.objects.HTTPRoutes {
 		if route.Annotations[foreign.OriginalsAnnotation] != "" {
-			r.warn("set followOldGateway: true, or detach the copies by removing their annotation "+foreign.OriginalsAnnotation,
-				"copies such as HTTPRoute %s stay open if the access rules of their originals change", route.Key)
+			fix := "set followOldGateway: true, or detach the copies by removing their annotation " + foreign.OriginalsAnnotation
+			r.warn(fix, "copies such as HTTPRoute %s stay open if the access rules of their originals change", route.Key)
 			return
 		}
 	}

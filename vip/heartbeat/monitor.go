@@ -31,6 +31,9 @@ const (
 //   - An incarnation is the random ID that a member's process picks when it starts.
 //   - A challenge is a fresh nonce that a member must echo. Unlike a heartbeat, the response cannot be a replay.
 //   - The verdict on a member is Up, Crashed, Silent (timed out) or Left (shut down).
+//
+// For example, with an interval of 100 ms and 3 misses, a member that stops sending is challenged and reported as Quiet after 200 ms.
+// After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
 type monitor struct {
 	monitorConfig
 	detectors     []Via
@@ -60,13 +63,18 @@ func (c monitorConfig) memberTimeout() time.Duration { return time.Duration(c.mi
 // quietThreshold is the time without packets after which the early warning Quiet is reported. It leaves the caller time to probe the
 // member before memberTimeout, but is long enough that late heartbeats rarely trigger it.
 func (c monitorConfig) quietThreshold() time.Duration {
-	return c.memberTimeout() - min(c.interval, c.memberTimeout()/3)
+	return c.memberTimeout() - c.quietLeadTime()
+}
+
+// quietLeadTime is how long before the verdict Silent the warning Quiet is due.
+func (c monitorConfig) quietLeadTime() time.Duration {
+	return min(c.interval, c.memberTimeout()/3)
 }
 
 // stallThreshold is how late a tick must be to count as a stall of this process. It is at most the gap between quietThreshold and
 // memberTimeout, so an unnoticed stall cannot make a member time out without being challenged first.
 func (c monitorConfig) stallThreshold() time.Duration {
-	return min(c.interval*3/4, c.memberTimeout()-c.quietThreshold())
+	return min(c.interval*3/4, c.quietLeadTime())
 }
 
 type queuedChallenge struct {
@@ -74,6 +82,7 @@ type queuedChallenge struct {
 	nonce [nonceBytes]byte
 }
 
+// member is the monitor's state for one other host. The embedded Member has the host's name and address.
 type member struct {
 	Member
 	incarnation      uint64 // the process whose packets are accepted; 0 if there is none yet
@@ -98,7 +107,7 @@ type member struct {
 	quietReported bool      // Quiet was reported, and no packet has arrived since
 	lastClash     time.Time // when Clash was last reported
 
-	// These counters are described in MemberStatus.
+	// These counters are statistics. A crash or silence is "false" if the same process later turned out to be alive.
 	crashes, silences, falseCrashes, falseSilences, disprovedSuspicions uint64
 }
 
@@ -226,7 +235,9 @@ func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 	if restarted {
 		reason = "a new process of this host"
 		peer.pastIncarnations = append(peer.pastIncarnations, peer.incarnation)
-		peer.pastIncarnations = peer.pastIncarnations[max(0, len(peer.pastIncarnations)-keptIncarnations):]
+		if excess := len(peer.pastIncarnations) - keptIncarnations; excess > 0 {
+			peer.pastIncarnations = peer.pastIncarnations[excess:]
+		}
 	}
 	peer.incarnation = incarnation
 	peer.sessionClosed = false
@@ -265,8 +276,8 @@ func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
 	peer.verdict = Up
 	peer.since = now
 	peer.reason = e.Reason
-	for _, detectorState := range peer.detectors {
-		detectorState.Lost = false
+	for _, detector := range peer.detectors {
+		detector.Lost = false
 	}
 	m.emit(now, peer, e)
 }
@@ -317,7 +328,7 @@ func (m *monitor) nextDeadline() (time.Time, bool) {
 		}
 		at := later(peer.lastHeard().Add(m.memberTimeout()+1), m.graceUntil) // +1 ns, because the timeout must be exceeded
 		if !peer.quietReported {
-			at = at.Add(m.quietThreshold() - m.memberTimeout()) // Quiet is due before Silent
+			at = at.Add(-m.quietLeadTime()) // Quiet is due before Silent
 		}
 		if peer.suspected && peer.crashDeadline.Before(at) {
 			at = peer.crashDeadline
@@ -338,7 +349,8 @@ func (m *monitor) advanceNextTick(now time.Time) bool {
 	// A member whose heartbeats are overdue is challenged several times per interval, which needs extra ticks.
 	nextChallenge := m.lastTick.Add(m.interval / challengesPerInterval)
 	for _, peer := range m.members {
-		if peer.verdict == Up && now.Sub(peer.lastHeard()) > m.quietThreshold() && nextChallenge.Before(at) {
+		isOverdue := peer.verdict == Up && now.Sub(peer.lastHeard()) > m.quietThreshold()
+		if isOverdue && nextChallenge.Before(at) {
 			at = nextChallenge
 		}
 	}
@@ -414,7 +426,7 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 	case memberIdle > m.quietThreshold():
 		m.challenge(now, peer) // its heartbeats may only be late
 		// Quiet precedes Silent by a fixed time, so its grace period ends earlier by the same time.
-		quietGraceUntil := m.graceUntil.Add(m.quietThreshold() - m.memberTimeout())
+		quietGraceUntil := m.graceUntil.Add(-m.quietLeadTime())
 		if !peer.quietReported && !now.Before(quietGraceUntil) {
 			peer.quietReported = true
 			m.emit(now, peer, Event{Kind: Quiet, Reason: fmt.Sprintf("nothing for %v", memberIdle.Round(time.Millisecond))})
@@ -436,8 +448,11 @@ func (m *monitor) checkTimeouts(now time.Time, peer *member) {
 // memberIdle is the time since the last packet on any detector.
 func (m *monitor) checkDetector(now time.Time, peer *member, detector *detectorState, memberIdle time.Duration) {
 	detectorIdle := now.Sub(later(detector.LastReceived, peer.since))
+	detectorTimedOut := detectorIdle > lostMisses*m.interval
+	memberIsAlive := memberIdle <= m.memberTimeout()
+	receivedRecently := !detector.LastReceived.IsZero() && now.Sub(detector.LastReceived) <= m.memberTimeout()
 	switch {
-	case !detector.Lost && detectorIdle > lostMisses*m.interval && memberIdle <= m.memberTimeout():
+	case !detector.Lost && detectorTimedOut && memberIsAlive:
 		detector.Lost = true
 		detector.Losses++
 		reason := "quiet for " + detectorIdle.Round(time.Millisecond).String()
@@ -445,7 +460,7 @@ func (m *monitor) checkDetector(now time.Time, peer *member, detector *detectorS
 			reason = "never heard there"
 		}
 		m.emit(now, peer, Event{Kind: Lost, Detector: detector.Detector, Reason: reason})
-	case detector.Lost && !detector.LastReceived.IsZero() && now.Sub(detector.LastReceived) <= m.memberTimeout():
+	case detector.Lost && receivedRecently:
 		detector.Lost = false
 		detector.Regains++
 		m.emit(now, peer, Event{Kind: Regained, Detector: detector.Detector, Reason: "heard again"})
@@ -576,7 +591,7 @@ func (m *monitor) status() []MemberStatus {
 			Crashes:     peer.crashes, Silences: peer.silences, FalseCrashes: peer.falseCrashes,
 			FalseSilences: peer.falseSilences, DisprovedSuspicions: peer.disprovedSuspicions,
 		}
-		if peer.verdict != 0 {
+		if peer.verdict != 0 { // 0 means that the member has never responded.
 			s.VerdictName = peer.verdict.String()
 		}
 		for _, d := range m.detectors {

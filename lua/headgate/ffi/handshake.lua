@@ -1,5 +1,7 @@
 --- Gives the ssl_client_hello_by_lua phase access to the client's socket, the raw ClientHello and the PROXY protocol header.
 -- TLS passthrough needs them to hand a connection over to another process.
+-- The C types headgate_request and headgate_connection mirror nginx's structs for a request and a connection. layout.lua checks such
+-- declarations against the running nginx, and sets fits.connection if they match. Each parameter `ssl` is a result of current().
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local fits = require("headgate.ffi.layout").fits
@@ -26,7 +28,7 @@ size_t SSL_client_hello_get0_ciphers(void *ssl, const unsigned char **out);
 ]]
 
 local SSL_CTRL_SET_READ_AHEAD = 41
-local CLIENT_HELLO = 1
+local CLIENT_HELLO = 1 -- the type of the handshake message, in its first byte
 -- The sizes of the first fields of a ClientHello (RFC 8446 sections 4 and 4.1.2).
 local HEADER_BYTES, VERSION_BYTES, RANDOM_BYTES = 4, 2, 32
 local MAX_ADDRESS_TEXT = 128
@@ -69,8 +71,9 @@ function _M.socket(ssl)
     return fd >= 0 and fd or nil
 end
 
---- Turn off OpenSSL's read-ahead for future connections of this listener, so that early data behind their ClientHello stays
--- in the socket. Turn it on for the current connection, because nginx expects read-ahead.
+--- Delay OpenSSL's read-ahead until after the ClientHello. With read-ahead, OpenSSL could consume the data that follows the ClientHello,
+-- and the other process would never see that data. So turn read-ahead off in the listener's context, from which future connections
+-- inherit it. Then turn it on for the current connection, whose ClientHello has been read, because nginx expects read-ahead.
 function _M.defer_read_ahead(ssl)
     if _M.socket(ssl) then
         C.SSL_CTX_ctrl(C.SSL_get_SSL_CTX(ssl), SSL_CTRL_SET_READ_AHEAD, 0, nil)
@@ -99,12 +102,14 @@ function _M.client_hello(ssl)
     if message[0] ~= CLIENT_HELLO or ffi_string(message + HEADER_BYTES + VERSION_BYTES, RANDOM_BYTES) ~= random then
         return nil, "this TLS library does not keep the ClientHello"
     end
-    -- Bytes 1 to 3 of the header hold the length of the message body.
-    return ffi_string(message, HEADER_BYTES + message[1] * 65536 + message[2] * 256 + message[3])
+    -- Bytes 1 to 3 of the header hold the length of the message body, in big-endian order.
+    local body_bytes = message[1] * 65536 + message[2] * 256 + message[3]
+    return ffi_string(message, HEADER_BYTES + body_bytes)
 end
 
 --- @treturn string " <source IP> <destination IP> <source port> <destination port>" of the PROXY header, or "" without a header
 function _M.proxy_addresses(ssl)
+    -- The fake connection of this phase has no PROXY header. nginx stores the real connection in the SSL object.
     local c = ffi.cast("headgate_connection *", C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index))
     local proxy_header = c.proxy_protocol
     if proxy_header == nil then

@@ -83,6 +83,7 @@ func configForServer(config *rest.Config, server netip.AddrPort) *rest.Config {
 }
 
 // knownServers remembers the API servers of one cluster for failover, even across a restart. It is safe for concurrent use.
+// For example, the kubeconfig names 10.0.0.1:6443, and the cluster also lists 10.0.0.2:6443. If the first fails, headgate uses the second.
 type knownServers struct {
 	file string // where to save the list, or "" to keep it only in memory
 	log  *slog.Logger
@@ -97,7 +98,7 @@ type storedServers struct {
 	// Cluster is the server URL in the kubeconfig with which the list was read.
 	Cluster string           `json:"cluster"`
 	Servers []netip.AddrPort `json:"servers"`
-	// Authorities verify these servers after a rotation of the cluster's CA.
+	// Authorities are CA certificates that headgate has learned from the cluster. They verify the servers after a rotation of its CA.
 	Authorities learnedAuthorities `json:"authorities,omitzero"`
 }
 
@@ -130,7 +131,7 @@ func (k *knownServers) others(config *rest.Config) []netip.AddrPort {
 }
 
 // add puts the listed servers first, and keeps earlier ones behind them. The cluster stops listing a server while it is down, and that
-// server may be the first to come back.
+// server may be the first to come back. cluster is the server URL in the kubeconfig. If it has changed, the earlier servers are dropped.
 func (k *knownServers) add(cluster string, listed []netip.AddrPort) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -173,7 +174,7 @@ func (k *knownServers) refreshLoop(ctx context.Context, s *session, recheck time
 			// Debug is enough: Health reports a failing server, and `headgate doctor` reports a missing permission.
 			s.log.Debug("the other API servers cannot be listed", "err", err)
 			if !apierrors.IsForbidden(err) {
-				pause = recheck
+				pause = recheck // The error may be temporary, so try again sooner.
 			}
 		} else if len(listed) > 0 {
 			k.add(s.host, listed)

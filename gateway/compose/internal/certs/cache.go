@@ -28,7 +28,7 @@ func (c Cache[T]) GetOrParse(src *snapshot.Secret, parse func(*snapshot.Secret) 
 	return c[src.Key]
 }
 
-// ForgetUnused drops the Secrets that have no users.
+// ForgetUnused drops the Secrets that are no longer referenced. users has the number of references to each Secret.
 func (c Cache[T]) ForgetUnused(users map[snapshot.Key]int) {
 	maps.DeleteFunc(c, func(key snapshot.Key, _ *Parsed[T]) bool { return users[key] == 0 })
 }
@@ -38,6 +38,9 @@ const parallelThreshold = 64
 
 // ParseAhead parses, in parallel, the changed TLS Secrets that served objects reference. It only fills the cache that Read uses, so it
 // does not affect the result of a build. With 5,000 certificates, parsing takes more than a third of the first build.
+//
+// A build computes the proxy's configuration from the Kubernetes objects, and Stage is its step for certificates. Inputs.Entries has an
+// entry for each Ingress or similar object, and Inputs.DirtySecrets has the Secrets that have changed. st.secrets is the Cache.
 func (st *Stage) ParseAhead() {
 	if len(st.Inputs.DirtySecrets) < parallelThreshold {
 		return

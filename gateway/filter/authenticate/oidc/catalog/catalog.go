@@ -1,5 +1,5 @@
 // Package catalog lists the OpenID providers that headgate knows by name, and how each of them differs from a generic provider.
-// The method oidc takes its defaults from this list, and docs/reference/login-providers.md is generated from it.
+// The authentication method "oidc" takes its defaults from this list, and docs/reference/login-providers.md is generated from it.
 //
 // An entry cannot make headgate trust an unverified email address. Only the field trustEmail of a policy does that.
 package catalog
@@ -16,7 +16,8 @@ type Entry struct {
 	// Name is the value of the field provider in a policy. Title is the name in the manual and in messages.
 	Name, Title string
 	// TokenURL and KeysURL recognize the provider by its discovery document. Both patterns must match. In a pattern, * matches any
-	// text, and {issuer} stands for the issuer without a trailing slash.
+	// text, and {issuer} stands for the issuer without a trailing slash. For example, "*/protocol/openid-connect/token" is the TokenURL
+	// of Keycloak.
 	TokenURL, KeysURL string
 
 	// Scopes are requested in addition to openid, unless the policy lists its own. The default is email and profile.
@@ -27,7 +28,8 @@ type Entry struct {
 	Refresh Refresh
 	// OfflineParameters are the query parameters that ask for a refresh token if Refresh is RefreshByParameters.
 	OfflineParameters map[string]string
-	// RecheckAfter replaces DefaultRecheckAfter for a provider that usually cannot confirm a session without showing a page.
+	// RecheckAfter is the time until a "recheck": without a refresh token, headgate verifies a session by a redirect to the provider.
+	// It replaces DefaultRecheckAfter for a provider that usually cannot confirm a session without showing a page.
 	RecheckAfter time.Duration
 	// LoginHint is the claim that is sent as login_hint when a session is rechecked. It is needed for providers where a browser
 	// can be signed in to several accounts.
@@ -58,7 +60,7 @@ const (
 	RefreshHarmful
 )
 
-// DefaultRecheckAfter is the time until a "recheck", which verifies a session without a refresh token by a redirect to the provider.
+// DefaultRecheckAfter is the time after which a session without a refresh token is verified by a redirect to the provider.
 const DefaultRecheckAfter = 5 * time.Minute
 
 // Logout describes a provider's own logout endpoint.
