@@ -19,6 +19,8 @@ const (
 )
 
 // sessionCookieFamily declares the Ingress annotations that configure the cookie for sticky sessions (`affinity: cookie`).
+// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use. NoEffectReason returns the reason
+// why an annotation is ignored, or ""; requiresAffinity gives such a reason if cookie affinity is off.
 func sessionCookieFamily() []Annotation {
 	return []Annotation{{
 		Name: "session-cookie-name",
@@ -143,7 +145,7 @@ func sessionCookieFamily() []Annotation {
 	}}
 }
 
-// CheckCookieName accepts a token (RFC 9110 section 5.6.2) without "$" and "|", which other readers of cookies misread.
+// CheckCookieName accepts a token (RFC 9110 section 5.6.2) without "$" and "|", which some cookie parsers misinterpret.
 func CheckCookieName(value string) error {
 	switch {
 	case value == "":
@@ -153,7 +155,7 @@ func CheckCookieName(value string) error {
 	}
 	for i := range len(value) {
 		c := value[i]
-		letter := c|0x20 >= 'a' && c|0x20 <= 'z' // setting bit 0x20 turns an ASCII letter into lower case
+		letter := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z')
 		digit := c >= '0' && c <= '9'
 		if !letter && !digit && !strings.ContainsRune("!#%&'*+-.^_`~", rune(c)) {
 			return fmt.Errorf("%s holds %q; write letters, digits, \"-\" and \"_\"", problem.Quote(value), value[i:i+1])

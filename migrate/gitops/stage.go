@@ -37,9 +37,12 @@ var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
 // Kustomize has no option to turn remote bases off: it downloads every path that looks like a URL, and runs git. So it must never see
 // a path that the user wrote. The folders are copied as /k0, /k1 and so on, each file gets a name such as f7, and all references are
 // rewritten to these names. A reference to anything outside the input and its repository is reported instead.
+//
+// If the build fails, the routes of its objects "fail closed": the migration makes them reject all requests, because a patch that could
+// not be applied might have restricted access.
 type stage struct {
-	*Files // the input files
-	*build // the deployment that is being built, and its result
+	*Files // the input files; load reads one, and kustomizationIn returns the path of a folder's kustomization, or ""
+	*build // how the folder is deployed (By, Additions, Resources), and the result (files, notes, failure)
 	memory filesys.FileSystem
 	// folders are the copies, in the order of their numbers.
 	folders   []*stagedFolder
@@ -80,7 +83,7 @@ func (s *stage) readFile(file string) ([]byte, bool) {
 	}
 	s.files[file] = true
 	if s.By != byFlux {
-		content = s.substitute(content, nil)
+		content = s.substitute(content, nil) // nil: there are no values from a Flux Kustomization
 	}
 	return content, true
 }
@@ -116,8 +119,9 @@ func whyMissing(name string) string {
 	if !remoteAddress.MatchString(name) {
 		return fmt.Sprintf("the input lacks %s", name)
 	}
-	name, _, _ = strings.Cut(name, "?") // The query and the user info may contain a token.
-	return fmt.Sprintf("%s is remote, and migrate downloads nothing", name[strings.LastIndexByte(name, '@')+1:])
+	name, _, _ = strings.Cut(name, "?")                          // The query and the user info may contain a token.
+	withoutUserInfo := name[strings.LastIndexByte(name, '@')+1:] // the whole name if it has no "@"
+	return fmt.Sprintf("%s is remote, and migrate downloads nothing", withoutUserInfo)
 }
 
 // copyFolder copies a folder with its kustomization, and returns the copy. parent is nil for the folder that is deployed.
@@ -155,7 +159,7 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	s.copyPatches(staged, k)
 	s.copyAllPlugins(staged, k)
 	s.copyConfiguration(staged, k)
-	s.writeAs(staged, "kustomization.yaml", []byte(report.Compact(k)))
+	s.writeAs(staged, "kustomization.yaml", []byte(report.Compact(k))) // JSON is valid YAML
 	return staged
 }
 
@@ -168,12 +172,13 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 	content, _ := s.readFile(staged.file) // kustomizationIn has loaded it
 	k := &types.Kustomization{}
 	if err := k.Unmarshal(content); err != nil {
-		s.fail(staged.file, "%s", withoutContent(err.Error()))
+		s.fail(staged.file, "%s", withoutContent(err.Error())) // Kustomize's full error may quote a Secret.
 		// The build has failed, but its resources are still needed, because they must fail closed. Parse again and ignore unknown fields. If
 		// that fails too, guess the resources.
 		k = &types.Kustomization{}
 		if err := yaml.Unmarshal(content, k); err != nil {
-			resources := slices.Concat(s.resourcesIn(staged.folder, nil), s.guessBases(staged.folder, content))
+			inFolder := s.resourcesIn(staged.folder, nil) // all manifests and kustomizations below the folder; nil excludes none
+			resources := slices.Concat(inFolder, s.guessBases(staged.folder, content))
 			slices.Sort(resources)
 			return &types.Kustomization{Resources: slices.Compact(resources)}, discovered
 		}

@@ -11,6 +11,10 @@ import (
 
 // This file reads the Traefik configuration that a pod gets from ConfigMaps, as mounted files or as environment variables. Configuration
 // that cannot be read might restrict access, so the converted routes then fail closed: they reject all requests.
+//
+// An installation is one deployment of Traefik. Its static configuration is collected in install.options, under keys such as "log.level",
+// and its dynamic configuration in install.files. A framework.Field is one field of an input manifest. Close makes the routes that
+// depend on a field fail closed, and CloseAll does so for all routes. A remedy tells the user how to make the configuration readable.
 
 // closeForUnreadableConfig makes all routes fail closed, because a field refers to configuration that cannot be read.
 func (t *translation) closeForUnreadableConfig(field framework.Field, remedy string) {
@@ -156,7 +160,8 @@ var globalRestriction = regexp.MustCompile(`(?is)clientAuth|entryPoints(\.|\]|:\
 
 // closeIfRestricting searches the raw text of a file that cannot be parsed, and makes all routes fail closed if it may restrict access.
 func (t *translation) closeIfRestricting(file framework.Field) {
-	if text, _ := file.Peek().(string); globalRestriction.MatchString(text) {
+	text, _ := file.Peek().(string) // Peek returns the raw value without marking the field as converted.
+	if globalRestriction.MatchString(text) {
 		t.CloseAll(file, "it may give entry points middlewares, or demand client certificates; write it as plain YAML, and convert again")
 	}
 }

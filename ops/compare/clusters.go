@@ -17,13 +17,14 @@ const noSuchCluster = "no_such_cluster"
 // nonexistent cluster, which must cause a server error. The response stays the same if this client may not use the header, or if it
 // comes from the gateway itself, from its cache, or from a Service that runs only in the main cluster.
 func (r *runner) selectsCluster(ctx context.Context, req request, status int) bool {
-	probe := *r.newGateway
+	probe := *r.newGateway // a copy of the connection settings for the new side of the comparison
 	probe.cluster = noSuchCluster
 	control := r.send(ctx, &probe, req)
 	return control.status >= http.StatusInternalServerError && control.status != status
 }
 
 // untestedObjects lists the Ingresses and routes for which no request has really compared the two clusters.
+// verdicts[i] is the result of comparing the two responses to requests[i].
 func untestedObjects(requests []request, verdicts []*verdict) []string {
 	tested := map[string]bool{}
 	for i, v := range verdicts {
@@ -32,7 +33,7 @@ func untestedObjects(requests []request, verdicts []*verdict) []string {
 			continue
 		}
 		foundDifference := len(v.findings) > 0
-		responseDependedOnCluster := v.status != 0 && !v.clusterHadNoEffect
+		responseDependedOnCluster := v.status != 0 && !v.clusterHadNoEffect // The status 0 means that there was no response.
 		tested[object] = tested[object] || foundDifference || responseDependedOnCluster
 	}
 	objects := slices.Sorted(maps.Keys(tested))

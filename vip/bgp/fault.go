@@ -33,6 +33,7 @@ const (
 )
 
 // connect opens the TCP connection to a peer, and translates a failure into advice for the operator.
+// path is the kernel's route to the peer, and path.source is the local address of the session.
 //
 // With a password (TCP MD5 or TCP-AO), a wrong password and a closed port both look like a timeout, because the router silently drops
 // the signed segments. To tell these cases apart, connect then tries a connection without a password, on which it sends no data.
@@ -40,7 +41,8 @@ func connect(ctx context.Context, p bgpconfig.Peer, path peerPath, password bgpc
 	conn, err := dial(ctx, p, path.source, password, dialTimeout)
 	if isTimeout(err) && password != "" {
 		var probe *net.TCPConn
-		probe, err = dial(ctx, p, path.source, "", probeTimeout)
+		const noPassword = ""
+		probe, err = dial(ctx, p, path.source, noPassword, probeTimeout) // the switch below then classifies this second error
 		if err == nil {
 			_ = probe.Close() // nothing was written
 			return nil, newFault(bgpconfig.WrongPassword,

@@ -76,7 +76,7 @@ func MaxSolveTime(settings config.ACMEDNS) time.Duration {
 func (c *Client) RecordName(ctx context.Context, hostname string) string {
 	name := dns.Fqdn("_acme-challenge." + strings.TrimPrefix(hostname, "*."))
 	if locations, err := c.lookup.locate(ctx, name, maxAliases); err == nil {
-		return locations[0].Name
+		return locations[0].Name // the best location comes first
 	}
 	return name
 }
@@ -91,8 +91,8 @@ type Solver struct {
 // NewSolver returns the Solver for one order.
 func (c *Client) NewSolver() *Solver { return &Solver{client: c} }
 
-// Present adds the TXT record. Below a wildcard CNAME, there are two possible locations: the name itself and the CNAME's target.
-// Present tries them in turn, and returns the first error if both fail.
+// Present adds the TXT record. If a wildcard CNAME such as "*.example.com CNAME home.dyndns.test" covers the record's name, there are
+// two possible locations: the name itself and the CNAME's target. Present tries them in turn, and returns the first error if both fail.
 func (s *Solver) Present(ctx context.Context, c acme.Challenge) error {
 	locations, err := s.client.findLocations(ctx, dns.Fqdn(c.DNS01TXTRecordName()))
 	if err != nil {
@@ -126,7 +126,8 @@ func (r Record) location() string {
 // gets the zone from the provider's API. That helps on a host which reaches the internet only through an HTTP proxy.
 func (c *Client) findLocations(ctx context.Context, name string) ([]Record, error) {
 	locations, err := c.lookup.locate(ctx, name, maxAliases)
-	if _, findsZone := c.provider.(*AcmeSh); err != nil && findsZone && ctx.Err() == nil {
+	_, isAcmeSh := c.provider.(*AcmeSh)
+	if err != nil && isAcmeSh && ctx.Err() == nil {
 		c.log.Warn("the zone of a TXT record was not found; writing the record at its own name", "record", name, "err", err)
 		return []Record{{Name: name}}, nil
 	}
@@ -161,7 +162,7 @@ func (s *Solver) CleanUp(ctx context.Context, _ acme.Challenge) error {
 	return nil
 }
 
-// remove removes a record, and keeps trying for cleanupGrace after ctx has ended.
+// remove removes a record. If ctx ends, the removal is cancelled only after cleanupGrace.
 func (c *Client) remove(ctx context.Context, record Record) error {
 	graceCtx, cancel := grace.After(ctx, cleanupGrace)
 	defer cancel()

@@ -89,7 +89,8 @@ func (l lookup) addresses(ctx context.Context, name string) (found []netip.Addr,
 			if record.Header().Rrtype != recordType { // such as the CNAME records that lead to the addresses
 				continue
 			}
-			if address, err := netip.ParseAddr(dns.Field(record, 1)); err == nil {
+			addressText := dns.Field(record, 1) // Fields are counted from 1, and the address is the only one of an A or AAAA record.
+			if address, err := netip.ParseAddr(addressText); err == nil {
 				found = append(found, address)
 			}
 		}

@@ -19,6 +19,8 @@ const maxTimeout = time.Minute
 
 // Server describes an external authentication server, as configured by the annotation auth-url. The proxy calls it for each
 // request. A 2xx response admits the request, 401 and 403 deny it, and any other response results in 500.
+//
+// The struct is sent to the proxy's Lua code as JSON. The tag `show` says how much of a field may be displayed to users.
 type Server struct {
 	// Upstream, Class, TLS, Host and Target are the resolved URL. Upstream is "" if the URL leads to a route of this gateway itself.
 	// Class then says in which Ingress class to look for that route.
@@ -84,12 +86,13 @@ func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 	s.Target = url.Target
 	if signIn != "" {
 		s.SignIn, err = parseSignIn(signIn)
-		s.SignIn = withReturnAddress(s.SignIn, returnParam)
+		s.SignIn = withReturnAddress(s.SignIn, returnParam) // appends the URL of the original request as a query parameter
 	}
 	return &s, err
 }
 
-// Resolve finds the server for one route, or for a policy.
+// Resolve returns a copy of s in which the URL is resolved to an upstream, and the headers from the ConfigMap are filled in.
+// env looks up Kubernetes objects, and describes the user of the server: one path (env.Path) of an Ingress (env.Claim), or a policy.
 func (s Server) Resolve(env *filter.Env) (*Server, error) {
 	remote, problems, err := env.Remote(s.URL, s.URLSetting)
 	for _, p := range problems {
@@ -117,6 +120,7 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 		}
 	}
 	if s.Cache.Key != "" {
+		// Only an Ingress can set a cache key, so env.Path is not nil. Hash its name, the path's match conditions and all settings.
 		match := &env.Path.Match
 		s.Cache.Scope = filter.Hash(fmt.Appendf(nil, "%s %q %t %t %q %s",
 			env.Claim.Key(), match.Value, match.Exact, match.Regex, match.When, filter.Encode(s)))
@@ -130,7 +134,8 @@ func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
 	if err != nil {
 		return nil, err
 	}
-	// The result also depends on s.Headers. The pointer s.URL stands for them in the cache key, because both are parsed together.
+	// filter.Once runs the function once per version of the ConfigMap and extra cache key. The result also depends on s.Headers, but a
+	// slice cannot be a key. The pointer s.URL is used instead, because it is replaced whenever s.Headers is parsed again.
 	headers, err := filter.Once(env, configMap, s.URL, func() (headers [][2]string, _ error) {
 		for _, name := range slices.Sorted(maps.Keys(configMap.Data)) {
 			header, err := model.ParseTemplateHeader(name, configMap.Data[name])
@@ -148,7 +153,8 @@ func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
 }
 
 // Describe lists the settings for display. Add takes a name, the value and the default. Derived adds a value that users do not set.
-// filter.Number formats a number, or returns its second argument for 0.
+// filter.Number formats a number, or returns its second argument for 0. filter.Either(condition, a, b) returns a if the condition is
+// true, and otherwise b.
 func (s Server) Describe() filter.Settings {
 	var times []string
 	for _, t := range s.Cache.Times {

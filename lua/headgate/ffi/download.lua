@@ -13,13 +13,14 @@ local C = ffi.C
 local _M = {}
 local mt = { __index = _M }
 
+-- __asm__ binds each libc function to a private name, so that it cannot clash with a declaration in another module.
 pcall(ffi.cdef, [[
 int headgate_socket_option(int fd, int level, int name, void *value, uint32_t *length)
     __asm__("getsockopt");
 int headgate_reconnect(int fd, const void *address, uint32_t length) __asm__("connect");
 ]])
 
-local REQUEST = ffi.typeof("headgate_request *")
+local REQUEST = ffi.typeof("headgate_request *") -- our declaration of nginx's ngx_http_request_t
 -- Linux constants. BYTES_RECEIVED is the index of tcpi_bytes_received when struct tcp_info is read as 64-bit words.
 local IPPROTO_TCP, TCP_INFO, BYTES_RECEIVED = 6, 11, 16
 local tcp_info = new_array("uint64_t[?]", BYTES_RECEIVED + 1)

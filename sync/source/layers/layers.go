@@ -14,7 +14,8 @@ import (
 	"headgate/internal/wakeup"
 )
 
-// Source provides snapshots. The cluster watch, the manifest folders, the loss guard and a Stack are sources.
+// Source provides snapshots, each of which holds all Kubernetes objects at one point in time. Examples are the watch of a cluster,
+// the reader of manifest folders, and a Stack.
 type Source interface {
 	// Changed receives a value when a new snapshot is available. It has one receiver.
 	Changed() <-chan struct{}
@@ -25,7 +26,8 @@ type Source interface {
 // Layer adds objects to snapshots. It must be safe for concurrent use. Embed a *Notifier to implement Changed and Version.
 type Layer interface {
 	// Over returns base with the layer's objects added, and does not modify base. complete is false until the layer has loaded its
-	// objects. The proxy receives no updates during that time, so a layer that cannot load must report the fault and return true.
+	// objects. The proxy receives no updates during that time, so a layer that cannot load must report the fault
+	// and return complete = true.
 	Over(base *snapshot.Snapshot) (s *snapshot.Snapshot, complete bool)
 	// Changed receives a value after Version has increased. Only the Stack receives from it.
 	Changed() <-chan struct{}
@@ -33,7 +35,7 @@ type Layer interface {
 	Version() uint64
 }
 
-// Tracker is implemented by a Layer that needs to know what the reconcile loop has read. Previews are not reported.
+// Tracker is implemented by a Layer that needs to know what the reconcile loop has read. Stack.Preview does not call it.
 type Tracker interface {
 	// Track reports that the loop has read the given version of the layer on top of base.
 	Track(base *snapshot.Snapshot, version uint64)

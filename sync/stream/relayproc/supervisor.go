@@ -109,7 +109,8 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 	supervisor.original = nil
 	// A missing table is treated like one from the file: both are always replaced.
 	before := cmp.Or(supervisor.desired, &desiredTable{fromDisk: true})
-	addTLS(&t, m, before.Table)                                     // adds the certificates; if a Secret is broken, its certificate comes from the previous table
+	// Add the certificates. If a Secret is broken, its certificate comes from the previous table.
+	addTLS(&t, m, before.Table)
 	if before.fromDisk || !reflect.DeepEqual(before.requested, t) { // cheaper than encoding: unchanged slices compare by pointer
 		supervisor.desired = newDesiredTable(t)
 		wakeup.Send(supervisor.wake)

@@ -1,4 +1,5 @@
 --- The start of a worker process, and the background work that it does once a second.
+-- The modules in headgate.init.parts create the proxy's long-lived objects. This file starts them, and calls their tick functions.
 local base = require "resty.core.base"
 
 local balancing = require "headgate.init.parts.balancing"
@@ -23,14 +24,14 @@ local ngx = ngx
 local dict = core.dict -- the shared dict that holds the configuration
 local meta = core.meta -- the shared dict for bookkeeping
 local monotonic_now = core.now
-local yield = core.yield
-local worker_report = core.report
-local counters = core.counters
-local state = core.state
-local variables = core.variables
-local peer_registry = balancing.peers
+local yield = core.yield -- lets requests run during a long job
+local worker_report = core.report -- the status that this worker publishes for the daemon
+local counters = core.counters -- the counters that all workers share
+local state = core.state -- this worker's view of the configuration that the daemon has pushed
+local variables = core.variables -- fast access to nginx variables through the FFI
+local peer_registry = balancing.peers -- the runtime state of the backend endpoints
 local upstreams = balancing.upstreams
-local spare_try = balancing.spare_try
+local retry_detector = balancing.spare_try
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
@@ -39,6 +40,7 @@ local _M = {}
 
 local peers_dict = ngx.shared.headgate_peers
 
+-- Tunes the garbage collector. `built` returns how many configuration objects this worker has decoded so far.
 local gc_tuner = heap.new({
     collect = collectgarbage, built = function() return state:decoded() end,
 })
@@ -66,7 +68,7 @@ local function clean_shared_memory()
     if not recorded then
         return
     end
-    counters:reap(worker_report.pid, siblings.new(io.open))
+    counters:reap(worker_report.pid, siblings.new(io.open)) -- the second argument tells which workers are alive
     core.stores:sweep()
     -- After an upgrade, import the OpenID Connect logouts that release 0.3 has recorded.
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
@@ -78,17 +80,17 @@ end
 --- Do the background work that is due once a second.
 local function tick()
     gc_tuner:tick()
-    overload.tick()
-    resources.tick(yield)
+    overload.tick() -- the protection against running out of connections
+    resources.tick(yield) -- reports the use of connections, file descriptors, shared memory and disk space
     if config.listeners ~= 0 then -- the temporary nginx of `headgate explain` has no listeners, and must make no outgoing calls
         filtering.filters.tick()
-        if ngx.worker.id() then -- nginx's cache manager and cache loader make no handshakes
-            certificates.preloader.tick()
+        if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID, and make no TLS handshakes
+            certificates.preloader.tick() -- parses certificates before any client asks for them
         end
     end
     -- config.load grows with each reload. Publish it, so that older workers can tell that they have been replaced.
     load_number.make_current(meta, config.load)
-    -- Drop deleted objects from this worker's caches. Only after a deletion must the balancer look for deleted upstreams.
+    -- Drop deleted objects from this worker's caches. If nothing was deleted, nil spares the registry its search for deleted upstreams.
     local saw_deletion = state:sweep()
     peer_registry:sweep(saw_deletion and upstream_exists or nil, state.yield)
     clean_shared_memory()
@@ -129,7 +131,7 @@ function _M.start()
     end
     gc_tuner:start()
     -- Detect whether this nginx build retries by itself after a dropped keepalive connection.
-    core.timers.later(0, spare_try.tick)
+    core.timers.later(0, retry_detector.tick)
     -- nginx calls the timer one last time, with premature = true, when the worker begins to exit.
     local ok, err = ngx.timer.every(1, function(premature)
         core.timers.recover() -- restarts background jobs that are overdue
@@ -145,7 +147,7 @@ function _M.start()
         end
         metrics:tick(premature)
         core.stores:flush()
-        spare_try.tick()
+        retry_detector.tick()
     end)
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)
@@ -153,8 +155,9 @@ function _M.start()
     balancing.start()
     check_structures()
     overload.start()
-    state:refresh()
+    state:refresh() -- reads the current revision of the configuration
     worker_report:write()
+    -- Send the logs through in-memory queues, so that a stalled log reader cannot block the worker.
     log_output.start({
         ngx = ngx, yield = yield, error_queue = config.error_queue,
         dropped = resources.dropped_lines, later = core.timers.later,
