@@ -17,7 +17,8 @@ import (
 // As in ingress-nginx, auth-tls-secret requires client certificates for the whole hostname, including the paths of other Ingresses.
 // Here the CA Secret of a/api is missing. Paths that would need a certificate must return 503, and all other paths stay open.
 //
-// newIngress takes the name, the age in hours, the path type, the path, and pairs of annotation names and values.
+// newIngress takes the name, the age in hours, the path type, the path, and pairs of annotation names and values. All Ingresses
+// are for the host h.example. servedBy returns the "namespace/name" of the Ingress that serves a path, or else the status.
 func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 	withTLS := func(in *snapshot.Ingress) *snapshot.Ingress {
 		in.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{"h.example"}}}
@@ -42,7 +43,11 @@ func TestClientCertificatesApplyToTheWholeHost(t *testing.T) {
 				newIngress("a/solver", 1, exactPath, "/.well-known/acme-challenge/x"),
 				newIngress("a/api", 3, prefixPath, "/api", c.annotations...))
 			for path, want := range map[string]string{
-				"/api": "503", "/": c.wantRoot, "/clear": "a/clear", "/.well-known/acme-challenge/x": "a/solver", "/older": "b/older",
+				"/api":                          "503", // its CA Secret or its authentication Service is missing
+				"/":                             c.wantRoot,
+				"/clear":                        "a/clear",  // served over plain HTTP, so it needs no certificate
+				"/.well-known/acme-challenge/x": "a/solver", // never redirected to HTTPS
+				"/older":                        "b/older",  // an older Ingress of another namespace is not affected
 			} {
 				if got := servedBy(r, path); got != want {
 					t.Errorf("GET %s: %s, want %s", path, got, want)

@@ -43,6 +43,7 @@ func TestRemoteMetrics(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			r := newTestChecker(t, root)
 			r.Config.Metrics.Remote = c.remote
+			// Only the port of freeAddress can be bound.
 			r.Host.Bind = func(a netip.AddrPort) error {
 				if a.Port() == 9789 {
 					return nil

@@ -17,6 +17,9 @@ import (
 
 // uplink is a test host whose interface has no address of its own, a setup that saves public IP addresses. It has only a default route
 // to a router. Its virtual IP addresses (VIPs) have a prefix length, so that addr.Set adds a route to their subnet.
+//
+// The host and the router are network namespaces. apply makes its arguments the host's only VIPs, so apply() removes them all.
+// connect(t, client, server, ip) opens a TCP connection between two namespaces, and returns the connection's source address.
 type uplink struct {
 	*host
 	router *netns.Namespace
@@ -87,7 +90,7 @@ func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 	ipv4VIP, ipv6VIP := onEth0(publicVIP4), onEth0(publicVIP6)
 	ipv4VIP.Bits, ipv6VIP.Bits = 29, 64
 	for range 2 {
-		u.apply(ipv4VIP, ipv6VIP) // makes these the host's only VIPs
+		u.apply(ipv4VIP, ipv6VIP)
 		u.wantRoutes("with the VIP", netlink.FAMILY_V4, "203.0.113.8/29", "default")
 		u.wantRoutes("with the VIP", netlink.FAMILY_V6, "2001:db8:1::/64")
 		for _, vip := range []netip.Addr{publicVIP4, publicVIP6} {
@@ -97,7 +100,7 @@ func TestAVIPIsTheOnlyAddressOfItsInterface(t *testing.T) {
 			t.Errorf("reached from %s, want %s", from, remoteClient4)
 		}
 		u.apply()
-		u.wantAddresses(iface)
+		u.wantAddresses(iface) // expects no addresses
 		u.wantRoutes("without the VIP", netlink.FAMILY_V4, "default")
 	}
 }
@@ -163,7 +166,7 @@ func TestSubnetRouteStaysWhileConnectionsDrain(t *testing.T) {
 // A host that loses its own address, for example when a DHCP lease expires, cannot respond on a /32 VIP unless it has another route.
 // With arp_ignore=2, even a route is not enough. An empty reason means that the VIP is reachable.
 func TestUnreachableReason(t *testing.T) {
-	h := newHost(t, host4)
+	h := newHost(t, host4) // The host has 192.0.2.2/24, and vip4 is 192.0.2.10.
 	wantReason := func(when, want string) {
 		t.Helper()
 		h.apply(onEth0(vip4))
@@ -198,7 +201,8 @@ func TestLoopbackVIPIsNotUsedInARPRequests(t *testing.T) {
 	u := newUplink(t)
 	u.apply(addr.Address{IP: publicVIP4, Interface: "lo"})
 	err := u.Do(func() error {
-		conn, err := net.Dial("udp", netip.AddrPortFrom(router4.Addr(), 9).String())
+		const discardPort = 9
+		conn, err := net.Dial("udp", netip.AddrPortFrom(router4.Addr(), discardPort).String())
 		if err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 func TestFilesOfRelease04(t *testing.T) {
 	for _, name := range []string{"addresses.json", "flows.json"} {
 		sample := samples.File(t, "../../test/e2e/upgrade/testdata/0.4/run/vip/"+name)
-		samples.Decode[stateFile](t, sample)
+		samples.Decode[stateFile](t, sample) // fails the test if a field of the sample has since been renamed or removed
 		if owned, err := parseState(sample); err != nil || len(owned.list()) != 1 {
 			t.Errorf("%s: got %v, %v; want one address", name, owned, err)
 		}

@@ -39,11 +39,14 @@ func (installedPlugins) Plugin(name string) *snapshot.Plugin {
 	return nil
 }
 
+// newWorld returns a fake cluster in which a block of the policy shop/p is resolved. It has the two plugins, and the Secret "keys" with
+// the entry "main". It records problems in Problems, and the values that are pushed to the proxy separately from routes in Shared.
 func newWorld() *blocktest.World {
 	return &blocktest.World{World: installedPlugins{}, Secrets: map[string]map[string]string{"keys": {"main": "s3cret"}}}
 }
 
-// TestPushedJSON checks the JSON that the proxy receives, with the generated hashes removed.
+// TestPushedJSON checks the JSON that the proxy receives, with the generated hashes removed. "code" and "use" are the names
+// of two shared values: the plugin's source, and this policy's configuration for the plugin.
 func TestPushedJSON(t *testing.T) {
 	w := newWorld()
 	hashes := regexp.MustCompile(`[0-9a-f]{32}`)
@@ -62,21 +65,30 @@ func TestTaskListNamesTheTasks(t *testing.T) {
 	if len(got) != 5 || !slices.IsSortedFunc(got, func(a, b *model.Shared) int { return strings.Compare(a.Name, b.Name) }) {
 		t.Fatalf("with tasks: %v", got)
 	}
-	filtertest.Pushes(t, filter.Encode(got[3].Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
+	taskList := got[3] // Its name, "plugin-tasks", sorts after "keys-1" and the two tasks.
+	filtertest.Pushes(t, filter.Encode(taskList.Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
 }
 
 // Each case expects the plugin's configuration as JSON, followed by the host, the target and the use of TLS for each URL.
+// For example, "api.test / true" is the host api.test with the path "/", over TLS.
 func TestConfigGetsDefaultsSecretsAndEndpoints(t *testing.T) {
-	for entryYAML, want := range map[string]string{
-		`{name: free}`: `{}`,
-		`{name: free, config: {a: [1, keys/main]}}`: `{"a":[1,"keys/main"]}`,
-		`{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: ` +
-			`keys/main}}`: `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
-		`{name: checked, config: {url: ` +
-			`"http://plain.test:81/a?b"}}`: `{"mode":"log","url":"http://plain.test:81/a?b"} plain.test:81 /a?b false`,
-		`{name: checked, config: {url: "https://api.test"}}`: `{"mode":"log","url":"https://api.test"} ` +
-			`api.test / true`,
+	for _, c := range []struct{ entryYAML, want string }{
+		{entryYAML: `{name: free}`, want: `{}`},
+		{entryYAML: `{name: free, config: {a: [1, keys/main]}}`, want: `{"a":[1,"keys/main"]}`},
+		{
+			entryYAML: `{name: checked, config: {rules: [{path: /a}], flags: {x: true}, token: keys/main}}`,
+			want:      `{"flags":{"x":true},"mode":"log","rules":[{"cost":1,"path":"/a"}],"token":"s3cret"}`,
+		},
+		{
+			entryYAML: `{name: checked, config: {url: "http://plain.test:81/a?b"}}`,
+			want:      `{"mode":"log","url":"http://plain.test:81/a?b"} plain.test:81 /a?b false`,
+		},
+		{
+			entryYAML: `{name: checked, config: {url: "https://api.test"}}`,
+			want:      `{"mode":"log","url":"https://api.test"} api.test / true`,
+		},
 	} {
+		entryYAML, want := c.entryYAML, c.want
 		w := newWorld()
 		resolved, err := w.Resolve(t, Kind(), "- "+entryYAML)
 		if err != nil {

@@ -1,8 +1,9 @@
 local fixture = require "spec.support.fixture"
 local rewrite = require "headgate.http.rewrite"
 
+-- Percent-encode everything except letters and digits.
 local function escape(s)
-    return (s:gsub("[^%w]", function(case) return ("%%%02X"):format(case:byte()) end))
+    return (s:gsub("[^%w]", function(char) return ("%%%02X"):format(char:byte()) end))
 end
 
 describe("rewrite", function()
@@ -20,16 +21,18 @@ describe("rewrite", function()
         { "a question mark in a group is data", { "/x/", 1 }, { "a?b" }, "/x/a?b" },
         { "a space in the query", { "/x?a b" }, {}, "/x", "a%20b" },
         {
+            -- fixture.text passes the capture as the proxy does for long input: as a pointer and a length.
             "long groups", { 1, 1, "?", 1 }, { fixture.text(long) },
             "/" .. long .. long, ("a%2F"):rep(100),
         },
         { "an empty query", { "/x?" }, {}, "/x", "" },
     }
     for _, case in ipairs(cases) do
-        it(case[1], function()
-            local path, query = rewrite.build(case[2], case[3], escape)
-            assert.equal(case[4], path)
-            assert.equal(case[5], query)
+        local title, target, captures, expected_path, expected_query = unpack(case)
+        it(title, function()
+            local path, query = rewrite.build(target, captures, escape)
+            assert.equal(expected_path, path)
+            assert.equal(expected_query, query)
         end)
     end
 

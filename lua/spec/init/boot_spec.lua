@@ -3,14 +3,18 @@ local checksum = require "headgate.control.checksum"
 local fixture = require "spec.support.fixture"
 
 -- Simulate an nginx start or reload. `dict` is the shared dict with the configuration, and `meta` holds its revision.
+-- A new dict gets a unique boot ID, which is also stored in `meta`, so that a reload can tell whether the dict has survived.
 -- Return how many boot IDs were generated: 1 if the dict was recognized as new, and 0 otherwise.
 local function start(dict, meta)
-    local ids = { n = 0 }
+    local generated = 0
     assert(boot.start({
         dict = dict, meta = meta, encode = fixture.encode,
-        new_id = function() ids.n = ids.n + 1 return "id" .. tostring({}) end,
+        new_id = function()
+            generated = generated + 1
+            return "id" .. tostring({}) -- the address of a new table serves as a unique value
+        end,
     }))
-    return ids.n
+    return generated
 end
 
 describe("boot", function()
@@ -36,7 +40,7 @@ describe("boot", function()
         local meta = fixture.dict()
         start(fixture.dict(), meta)
         meta:safe_set("revision", 7)
-        meta:safe_set("pusher", "p")
+        meta:safe_set("pusher", "p") -- the ID of the process that sent the last update
         local before = meta:get("boot")
         assert.equal(1, start(fixture.dict(), meta))
         assert.equal(0, meta:get("revision"))

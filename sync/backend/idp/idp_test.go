@@ -104,7 +104,8 @@ func buildModel(t *testing.T, specs []provider.Spec, ca string, known []*snapsho
 }
 
 // runCacheUntil runs a Cache and rebuilds the model after each change, like the daemon. It returns the first provider that satisfies
-// the condition.
+// the condition. The Cache fetches the providers' metadata and keys, and persists them in file. ca is the PEM content of the ConfigMap
+// "ca", which a Spec trusts by setting CA: "ca".
 func runCacheUntil(t *testing.T, file, ca string, condition func(*snapshot.Provider) bool, specs ...provider.Spec) *snapshot.Provider {
 	t.Helper()
 	cache := New(file, slog.New(slog.DiscardHandler))
@@ -144,6 +145,8 @@ func respondWith(body string) http.HandlerFunc {
 	}
 }
 
+// The Cache follows the redirect, and records the final URL of the keys. It drops two entries of the discovery document: the unknown
+// authentication method "future", and the plain HTTP URL for UserInfo.
 func TestDiscoveryAndARedirectToAnotherServer(t *testing.T) {
 	t.Parallel()
 	other := startProvider(t, nil)
@@ -218,6 +221,7 @@ func TestStoredKeysSurviveRestartDuringProviderOutage(t *testing.T) {
 	}
 }
 
+// The Cache starts with a corrupt file and a provider that is down. It must rename the file to *.refused, and retry until it has keys.
 func TestAFailureIsTriedAgainAndADamagedFileSetAside(t *testing.T) {
 	t.Parallel()
 	s := startProvider(t, nil)
@@ -264,6 +268,7 @@ func TestSlowProvidersDelayNoOther(t *testing.T) {
 	}
 }
 
+// The cache lifetime is the response's max-age, limited to the range from minLifetime to maxLifetime. The default is maxLifetime.
 func TestLifetime(t *testing.T) {
 	for header, want := range map[string]time.Duration{
 		"": maxLifetime, "public, max-age=60": time.Minute, "max-age=0": minLifetime, "max-age=86400": maxLifetime, "s-max-age=1": maxLifetime,

@@ -26,6 +26,10 @@ import (
 	"headgate/sync/stream/relaytls"
 )
 
+// The relay is headgate's TCP and UDP proxy. It leaves encryption to a child process, and gets its configuration as a Table of streams.
+// In these tests, sendAndExpect(c, text, want) writes text, and checks that the next bytes received are want. An empty want means that
+// the connection must be closed.
+
 // tlsChildArg is the argument that makes the test binary act as the relay's TLS child process.
 const tlsChildArg = "tls-child"
 
@@ -88,7 +92,9 @@ func (e testEnv) startFakeNginx(id model.ListenerID) Key {
 		}
 		raw, _ := c.SyscallConn()
 		_ = raw.Control(func(fd uintptr) {
-			_, _, _ = link.WriteMsgUnix(slices.Concat([]byte(listenerPrefix+id+"\n"), header, hello), unix.UnixRights(int(fd)), nil)
+			// The message is a line with the listener's ID, followed by the bytes that were already read from the client.
+			message := slices.Concat([]byte(listenerPrefix+id+"\n"), header, hello)
+			_, _, _ = link.WriteMsgUnix(message, unix.UnixRights(int(fd)), nil)
 		})
 		_ = link.Close()
 	})}
@@ -118,14 +124,13 @@ func (e testEnv) dialTLS(listenerKey Key, name string) client {
 	return client{c, bufio.NewReader(c)}
 }
 
-// The route with the most specific server name wins. The first listener terminates TLS, and the second passes it through. In this
-// file, an expected reply of "" means that the connection must be closed.
+// The route with the most specific server name wins. The first listener terminates TLS, and the second passes it through.
 func TestRoutesByServerName(t *testing.T) {
 	env := startRelay(t, 100) // at most 100 connections
 	listenerKey, other := env.startFakeNginx("one"), env.startFakeNginx("two")
 	passthrough := tlsRoute(other, "*", env.startTLSPod(env.newCertificate("pod"), 0))
 	passthrough.Certificates = nil
-	// A pod from startPod sends its name, and then echoes all input.
+	// A pod from startPod sends its name, and then echoes all input. The route for broken.test has no pods.
 	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")),
 		tlsRoute(listenerKey, "*.b.test", env.startPod("narrow")), tlsRoute(listenerKey, "b.test", env.startPod("exact")),
 		tlsRoute(listenerKey, "broken.test"), passthrough)
@@ -154,7 +159,8 @@ func TestRoutesByServerName(t *testing.T) {
 	})
 }
 
-// The relay connects to a TLS backend only if the certificate matches the configured CA and names.
+// The relay connects to a TLS backend only if the certificate matches the configured CA and names. The backend's Identity refers to
+// these settings, a relaytls.Peer. Its Name is sent as the SNI, and the certificate must match Name unless DNSNames or URIs are set.
 func TestPeersAreVerified(t *testing.T) {
 	env := startRelay(t, 100)
 	pod, other := env.newCertificate("db.shop.test"), env.newCertificate("db.shop.test")

@@ -30,6 +30,10 @@ const hostileMarker = "evil"
 // hostileStrings returns strings that look like syntax of YAML, JSON, nginx, Lua, PCRE, HTTP, the shell or file paths.
 // headgate turns Kubernetes objects into a routing model. From the model it renders nginx.conf, and it pushes routes and endpoints to
 // nginx as JSON. The tests in this file check that users' strings remain plain data on that whole path.
+//
+// Responses are written as the status and the name of the backend, such as "200 echo". ingress(name, host, parts...) returns a
+// manifest, in which a part such as prefix("/", "good") routes a path to a Service. serveGoodSite sets up the Service "good" and the
+// host good.test. checkConf fails if nginx.conf does not parse, has a forbidden directive, or contains the marker.
 func hostileStrings() []string {
 	return []string{
 		"evil; } server { listen 1; location / { return 200 evil; } } #",
@@ -63,7 +67,7 @@ func hostileModel(s string) *model.Model {
 		}
 	}
 	closed := route(model.PathExact, "/closed")
-	closed.Unavailable = s
+	closed.Unavailable = s // the reason why this route returns 503
 	key := model.ParseHostKey(s)
 	if key.Listener == "" {
 		key.Name = model.HostName(s) // keep a trailing slash, which ParseHostKey would remove
@@ -153,6 +157,7 @@ func checkPushedState(tb testing.TB, s string) {
 	m := hostileModel(s)
 	m.Settings = testProxySettings()
 	state := luastate.NewEncoder().Encode(m)
+	// Each object has a key (Pointer), such as "host/shop.example", and a JSON body.
 	for _, o := range state.Objects() {
 		if !strings.HasPrefix(o.Pointer, "host/") {
 			if !json.Valid(o.Body) {
@@ -290,6 +295,8 @@ func (p *standaloneProxy) push(m *model.Model) {
 	m.Settings = testProxySettings()
 	keys, err := p.client.Keys(p.t.Context())
 	product.Must(p.t, err)
+	// The proxy stores JSON bodies by their hash, and a pointer from each object's key to such a hash. plan.Changes computes the
+	// difference from that content. It also takes the length of each body, for which a dummy value is enough here.
 	bodies := map[string]int{}
 	for _, b := range keys.Bodies {
 		bodies[b] = 1
@@ -373,7 +380,9 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 			if got := p.get(host, percentEncode(path)); got != want {
 				t.Errorf("%s %q: got %s, want %s", kind, truncate(path, 80), got, want)
 			}
-			if other := path + "x"; kind != model.PathPrefix && !slices.Contains(all, other[1:]) {
+			other := path + "x"
+			otherHasRoute := slices.Contains(all, s+"x")
+			if kind != model.PathPrefix && !otherHasRoute {
 				if got := p.get(host, percentEncode(other)); got != "404" {
 					t.Errorf("%s %q: got %s, want 404", kind, truncate(other, 80), got)
 				}
@@ -472,6 +481,7 @@ func TestHostileManifests(t *testing.T) {
 			}
 			b.WriteString(ingress(fmt.Sprintf("a%d-%d", i, j), fmt.Sprintf("a%d-%d.test", i, j), prefix("/", "good"), annotated(name, s)))
 		}
+		// Finally, use the string as the name of an Ingress, and as the name and content of a Secret.
 		b.WriteString(ingress(s, "n.test", prefix("/"+fmt.Sprint(i), "good")))
 		b.WriteString(product.RawTLSSecret(quote(s), []byte(s), []byte(s)))
 		path := "/" + s
@@ -481,7 +491,7 @@ func TestHostileManifests(t *testing.T) {
 		}
 	}
 	g.Write("evil.yaml", b.String())
-	g.Settle(g.t)
+	g.Settle(g.t) // waits until the manifests are in effect
 	g.expectGet("good.test", "/", "200 good")
 	for _, p := range g.Status(g.t).Problems {
 		if p.Name == "" && strings.HasPrefix(p.Origin, "evil.yaml") {
@@ -503,6 +513,7 @@ func TestHostileManifests(t *testing.T) {
 		if !isValidText(s) {
 			continue
 		}
+		// A hostile path, regex, Service name or TLS entry must not break the valid path of the same Ingress.
 		for _, host := range []string{"p", "r", "s"} {
 			g.expectGet(fmt.Sprintf("%s%d.test", host, i), "/good", "200 good")
 		}
@@ -520,7 +531,7 @@ func TestHostileManifests(t *testing.T) {
 	if n := len(s.Reloads); n != 1 || s.Reloads["first-start"] != 1 {
 		t.Errorf("reloads: %v", s.Reloads)
 	}
-	if len(s.Problems) < 100 {
+	if len(s.Problems) < 100 { // a rough lower bound, because nearly every string is invalid in several places
 		t.Errorf("only %d problems are reported", len(s.Problems))
 	}
 	g.assertStillHealthy(t, "good.test", "200 good")

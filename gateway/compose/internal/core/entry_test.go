@@ -6,14 +6,17 @@ import (
 	"headgate/gateway/claim"
 )
 
-// A kind must disappear from the map with its last object. Result.Shadowed, the objects that another controller still owns, is such a
-// map. The daemon treats a migration as finished, and stops filtering all Ingresses, only when that map is empty.
+// servedKeys.Sorted returns a map from a kind to the keys of its objects. When the last object of a kind is removed, the kind must
+// disappear from the map, instead of staying with an empty list.
+//
+// The daemon relies on this for Result.Shadowed, which lists the objects that another controller still owns during a migration.
+// It treats the migration as finished only when that map is empty.
 func TestAKindWithoutObjectsIsNotListed(t *testing.T) {
 	var keys servedKeys
 	key := claim.Key{Kind: "Ingress"}
-	keys.Set(key, true)
+	keys.Set(key, true) // adds the key
 	before := keys.Sorted()
-	keys.Set(key, false)
+	keys.Set(key, false) // removes it
 	if after := keys.Sorted(); len(before["Ingress"]) != 1 || len(after) != 0 {
 		t.Errorf("with the Ingress: %v; without it: %v", before, after)
 	}
