@@ -28,7 +28,8 @@ func TestParseRangeAndPoolSize(t *testing.T) {
 		"::ffff:192.0.2.1":      "cannot share",
 	} {
 		r, err := ParseRange(text)
-		got, pool := fmt.Sprint(err), Pool{Ranges: []Range{r}, AvoidBuggyIPs: true}
+		pool := Pool{Ranges: []Range{r}, AvoidBuggyIPs: true}
+		got := fmt.Sprint(err)
 		if err == nil {
 			got = fmt.Sprintf("%s has %d", r, pool.Size())
 		}
@@ -40,7 +41,9 @@ func TestParseRangeAndPoolSize(t *testing.T) {
 		}
 		// Iterating from an arbitrary offset must wrap around and yield the whole pool.
 		all := slices.Collect(pool.addresses(snapshot.FamilyOf(r.First), 77))
-		if uint64(len(all)) != pool.Size() || len(slices.DeleteFunc(all, pool.Contains)) > 0 {
+		yielded := uint64(len(all))
+		outsidePool := slices.DeleteFunc(all, pool.Contains)
+		if yielded != pool.Size() || len(outsidePool) > 0 {
 			t.Errorf("%q: the iterator does not yield the addresses of the pool", text)
 		}
 	}

@@ -9,8 +9,10 @@ import (
 	"github.com/prometheus/common/expfmt"
 )
 
+// A Table lists metrics that are all computed from one source value, here the number 7. It provides both the Prometheus collector,
+// which must read that value only once per scrape, and the entries for the reference documentation.
 func TestATableYieldsTheScrapeAndTheReference(t *testing.T) {
-	buckets := NewBuckets(1, 1)
+	buckets := NewBuckets(1, 1) // one bucket, with the upper bound 1
 	buckets.Observe(3)
 	length := Gauge("length", "Length.", func(n float64) float64 { return n })
 	table := Table[float64]{
@@ -43,10 +45,10 @@ func TestATableYieldsTheScrapeAndTheReference(t *testing.T) {
 		}
 	}
 	wantDocs := []Doc{
-		{"length", "gauge", "", "Length."},
-		{"old_length", "gauge", "", "Former name of length."},
-		{"sent_total", "counter", "peer, result", "Sent."},
-		{"wait", "histogram", "", "Wait."},
+		{Name: "length", Kind: "gauge", Help: "Length."},
+		{Name: "old_length", Kind: "gauge", Help: "Former name of length."},
+		{Name: "sent_total", Kind: "counter", Label: "peer, result", Help: "Sent."},
+		{Name: "wait", Kind: "histogram", Help: "Wait."},
 	}
 	if got := table.Docs(); !slices.Equal(got, wantDocs) {
 		t.Errorf("got the docs %v, want %v", got, wantDocs)

@@ -138,7 +138,7 @@ func TestShutdownHasAGracePeriod(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		work func(w http.ResponseWriter, r *http.Request)
-		want string
+		want string // "<response body>, answered <whether the request succeeded>"
 	}{
 		{"a short request", func(w http.ResponseWriter, _ *http.Request) {
 			<-time.After(50 * time.Millisecond)
@@ -213,7 +213,7 @@ func TestDescribeError(t *testing.T) {
 	}
 }
 
-// A script may poll `headgate status` while the daemon starts. That command calls Holder, which shares the lock for a moment.
+// A script may poll `headgate status` while the daemon starts. That command probes the lock file, and holds a shared lock for a moment.
 func TestAcquireLockWaitsForASharedLock(t *testing.T) {
 	path := newSocketPaths(t).lock
 	synctest.Test(t, func(t *testing.T) {

@@ -12,6 +12,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A scene is a simulated cluster, in which an object is named like "Gateway a/edge". Spec creates an object from the fields of its spec.
+// expect runs a build and checks statuses: "web = ok" means that all conditions of the route web are good.
+// webListener is the HTTP listener "web", toEdge is a parentRef to the Gateway edge, and toApp is a rule for the Service app.
+
 // putFromCluster decodes and stores an object as if it came from the API server, so its spec may have fields that headgate does not know.
 func (s scene) putFromCluster(name, spec string) snapshot.Object {
 	s.t.Helper()
@@ -24,6 +28,7 @@ func (s scene) putFromCluster(name, spec string) snapshot.Object {
 	if err != nil {
 		s.t.Fatal(err)
 	}
+	// Put overwrites the metadata, so restore the list of unknown fields afterwards.
 	unknown := object.Metadata().UnknownFields
 	s.Put(name, object)
 	object.Metadata().UnknownFields = unknown
@@ -35,15 +40,15 @@ func (s scene) putFromCluster(name, spec string) snapshot.Object {
 func TestUnknownFieldsOfAGateway(t *testing.T) {
 	const tls = "tls: {certificateRefs: [{name: cert}]}"
 	for name, c := range map[string]struct {
-		listener, spec   string
+		listener, spec   string // extra fields of the HTTPS listener, and of the Gateway's spec
 		closed, reported bool
 	}{
-		"filters of 1.7":           {tls + ", filters: {requests: [{type: ExternalAuth}]}", "", true, true},
-		"empty filters":            {tls + ", filters: {requests: []}", "", false, false},
-		"client validation of 1.2": {"tls: {certificateRefs: [{name: cert}], frontendValidation: {}}", "", true, true},
-		"new client validation":    {tls, "tls: {frontend: {default: {revoked: [a]}}}", true, true},
-		"new limit on routes":      {tls + ", allowedRoutes: {names: [a]}", "", true, true},
-		"new defaults":             {tls + ", idle: 5s", "scale: Auto", false, true},
+		"filters of 1.7":           {listener: tls + ", filters: {requests: [{type: ExternalAuth}]}", closed: true, reported: true},
+		"empty filters":            {listener: tls + ", filters: {requests: []}", closed: false, reported: false},
+		"client validation of 1.2": {listener: "tls: {certificateRefs: [{name: cert}], frontendValidation: {}}", closed: true, reported: true},
+		"new client validation":    {listener: tls, spec: "tls: {frontend: {default: {revoked: [a]}}}", closed: true, reported: true},
+		"new limit on routes":      {listener: tls + ", allowedRoutes: {names: [a]}", closed: true, reported: true},
+		"new defaults":             {listener: tls + ", idle: 5s", spec: "scale: Auto", closed: false, reported: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			s := newScene(t)
@@ -108,6 +113,7 @@ func TestSessionFieldsOfGatewayAPI17(t *testing.T) {
 	}
 }
 
+// The unknown fields are from[0].name in the grant, and validation.pins in the policy.
 func TestUnknownFieldsOfGrantsAndBackendTLSFailClosed(t *testing.T) {
 	kind, _ := snapshot.KindNamed("ReferenceGrant")
 	if grant, err := kind.DecodeFromCluster([]byte(`{"spec": {"from": [{"name": "one"}]}}`)); grant != nil || err == nil {
@@ -118,5 +124,6 @@ func TestUnknownFieldsOfGrantsAndBackendTLSFailClosed(t *testing.T) {
 	s.Spec("HTTPRoute a/web", toEdge, toApp)
 	s.putFromCluster("BackendTLSPolicy a/tls",
 		`targetRefs: [{group: "", kind: Service, name: app}], validation: {hostname: app.example, wellKnownCACertificates: System, pins: [a]}`)
-	s.expect("tls = edge !Accepted:Invalid", "upstreams =") // the policy is invalid, and the route has no backend
+	// For the Gateway edge, the policy's condition Accepted is false with the reason Invalid. No upstream is left for the route.
+	s.expect("tls = edge !Accepted:Invalid", "upstreams =")
 }

@@ -21,11 +21,17 @@ func endpointsByUpstream(m *model.Model) map[model.UpstreamID][]netip.AddrPort {
 	return all
 }
 
-// A dual-stack Service gets one upstream for each protocol and IP family.
-//
-// In this file, applyLoadBalancer takes a name, annotations and spec fields. expect takes the served ports, followed by a fragment of
-// each expected problem. "x .1:53" means that Service x is served on 192.0.2.1:53. A Service has port 25 by default, and is in
-// namespace a. expectPrinted compares a value, as fmt prints it, with a string.
+// The tests in this file use a simulated cluster. newCluster takes its address pools, and newLAN has the pool 192.0.2.1-192.0.2.3.
+//   - applyLoadBalancer takes a name, annotations and spec fields. By default, a Service has port 25 and is in namespace a.
+//   - applyEndpointSlice takes the names of the slice and of its Service, the ports and the endpoints.
+//   - set stores an object, or deletes it if the object is nil.
+//   - settle builds until the statuses stop changing. restart simulates a restart of the daemon with c.options.
+//   - expect settles, and returns the model. It takes the served ports, followed by a fragment of each expected problem. "x .1:53"
+//     means that x is served on 192.0.2.1:53 over TCP. UDP ports end in "/udp", and ports without a backend in " refused".
+//   - expectPrinted compares a value, as fmt prints it, with a string.
+
+// A dual-stack Service gets one upstream for each protocol and IP family. For example, "a/x/53#udp4" is UDP port 53 of the Service a/x
+// over IPv4.
 func TestUpstreams(t *testing.T) {
 	c := newCluster(t, pool("lan", "192.0.2.1", "2001:db8::1"))
 	const spec = "ipFamilies: [IPv4, IPv6], sessionAffinity: ClientIP, ports: [{name: t, port: 53}, {name: u, port: 53, protocol: UDP}]"
@@ -46,6 +52,7 @@ func TestUpstreams(t *testing.T) {
 	c.applyEndpointSlice("x6", "x", ports, "{addresses: ['2001:db8::1']}") // the load balancer's own address
 	after := c.expect(streams, "leads back to the gateway")
 	c.expectPrinted(endpointsByUpstream(after), "map[a/x/53#tcp4:[10.0.0.1:1 10.0.0.2:1] a/x/53#udp4:[10.0.0.1:2 10.0.0.2:2]]")
+	// Only the endpoints have changed, so the builder must reuse the slice of streams.
 	if &before.Streams[0] != &after.Streams[0] {
 		t.Error("equal streams are in a new list")
 	}
@@ -69,6 +76,7 @@ func TestLocalTrafficPolicyGetsAWarning(t *testing.T) {
 func TestSourceRanges(t *testing.T) {
 	c := newLAN(t)
 	const annotation = snapshot.SourceRangesAnnotation + ": "
+	// The spec field wins over the annotation. Its ranges are normalized, and adjacent or nested ranges are merged.
 	c.applyLoadBalancer("x", annotation+"0.0.0.0/0",
 		"loadBalancerSourceRanges: [' 10.0.1.7/24', 10.0.2.0/24, 10.0.3.0/24, 10.0.3.8/32, '::/0']")
 	c.expectPrinted(c.expect("x .1:25").Streams[0].Sources, "[10.0.1.0/24 10.0.2.0/23 ::/0]")
@@ -102,6 +110,7 @@ func TestStreamAnnotations(t *testing.T) {
 }
 
 // This tests the tcp-services and udp-services ConfigMaps. Port 22 is reserved for the edge host, and nginx uses port 80.
+// The ConfigMaps are named n/tcp and n/udp, so "tcp 0.0.0.0:1" means that the ConfigMap tcp serves port 1 on all IPv4 addresses.
 func TestPortMaps(t *testing.T) {
 	c := newCluster(t)
 	c.apply("Service", "db", "", "spec: {ports: [{name: sql, port: 5}, {name: dns, port: 6, protocol: UDP}]}")
@@ -119,12 +128,14 @@ func TestPortMaps(t *testing.T) {
 	c.expect("tcp 0.0.0.0:1, tcp 0.0.0.0:2 refused", "need port 22 themselves", "has no TCP port 6; write one of sql (5)",
 		"serves http on port 80", `"x" is not a port`)
 
+	// The entry for port 1 now lacks a namespace, so its last good value applies. Port 22 can be served on a virtual IP address.
 	applyTCPServices("'1': 'db:5', '22': 'a/db:5'")
 	c.apply("ConfigMap", "n/udp", "", "data: {'80': 'a/db:dns'}")
 	c.options.VIPs = addresses("192.0.2.10")
 	c.restart()
 	const served = "tcp 0.0.0.0:1, udp 0.0.0.0:80/udp, tcp .10:22"
 	c.expect(served, "its last good value holds")
+	// An unreadable ConfigMap keeps its ports, even with a new builder. A deleted ConfigMap loses them.
 	c.set("ConfigMap", "n/tcp", &snapshot.ConfigMap{Meta: snapshot.Meta{Key: keyOf("n/tcp")}, Unreadable: "forbidden"})
 	c.builder = c.builder.Renew(c.options)
 	c.expect(served, "forbidden")

@@ -4,7 +4,7 @@ local ffi = require "ffi"
 local call_head = require "headgate.upstream.call_head"
 
 local C, ffi_string = ffi.C, ffi.string
--- contains_name(set, pointer, length) looks up a header name without creating a Lua string.
+-- contains_name(set, pointer, length) looks up a header name. It creates a Lua string only if the set has a name of that length.
 local contains_name = call_head.among
 local lower, max, tonumber = string.lower, math.max, tonumber
 

@@ -7,10 +7,12 @@ import (
 	"testing"
 )
 
+// utf16LE encodes ASCII text as little-endian UTF-16, by adding a zero byte after each character.
 func utf16LE(ascii string) string { return strings.Join(strings.Split(ascii, ""), "\x00") + "\x00" }
 
 // Whatever the encoding, line endings or separators, every document of a file must either be read or cause a fault. In the expected
-// strings, "@f:18" means that the object starts at line 18 of the file "f".
+// strings, "@f:18" means that the object starts at line 18 of the file "f". ingress returns a manifest of 16 lines, and the constant
+// service is the manifest of the Service "web". NEL, LS and PS are Unicode's other line breaks, and BOM is the byte order mark.
 func TestNoDocumentIsDropped(t *testing.T) {
 	a, b := ingress("a", "a.test"), ingress("b", "b.test")
 	both := a + "---\n" + b
@@ -38,6 +40,7 @@ func TestNoDocumentIsDropped(t *testing.T) {
 		"Secret default/b @f:1", "Secret default/c @f:2")
 	expectSnapshot(t, snapshotOf(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
 	expectSnapshot(t, snapshotOf(t, service+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
+	// Each of these files is invalid, and must yield exactly one fault.
 	for text, want := range map[string]string{
 		"# two\n" + secret("a") + "\n" + secret("b"):                "write --- between documents",
 		"  " + strings.ReplaceAll(service, "\n", "\n  ") + "\n" + a: "write --- between documents",
@@ -75,11 +78,13 @@ func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	for _, text := range texts {
 		text = insertSecrets.Replace(text)
 		faults := Parse("f", []byte(text)).Faults
+		// A list of numbers is exempt from this check, because the JSON decoder may read it as bytes.
 		if len(faults) == 0 && !strings.Contains(text, "password: [737373]") {
 			t.Errorf("%q has no fault", text)
 		}
 		for _, f := range faults {
 			message := fmt.Sprint(f)
+			// Search for "unter2", because a parser may consume the first letter, for example as the escape \h.
 			if strings.Contains(message, "unter2") || strings.Contains(message, "737373") || strings.Contains(message, "^") {
 				t.Errorf("%q: %s", text, message)
 			}
@@ -115,6 +120,7 @@ func TestSizeLimitsApplyToExpandedAliases(t *testing.T) {
 			t.Errorf("%s: %d KiB of input took %d MiB", c.name, len(c.text)>>10, used>>20)
 		}
 	}
+	// Each of these seven documents expands to about 2.5 MiB. The last one exceeds the limit for the whole file.
 	text := []byte(strings.Repeat(configMap(100<<10, 25), 7))
 	reader, refused := newYAMLReader(text), 0
 	for _, p := range splitDocuments(text) {

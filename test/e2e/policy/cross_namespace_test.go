@@ -25,7 +25,9 @@ func (s *site) grantTo(other *site, group, kind string) {
 // an ExternalName Service. The guest must not be able to set identity headers in any way, unless it uses the owner's policy or the
 // owner creates a ReferenceGrant.
 //
-// Each Ingress is given as its name, path, policies and annotations. The result "web" means that the backend responded.
+// In these tests, applyIngress takes a name, a path, the policies ("" for none), and pairs of an annotation and its value.
+// awaitResponse(request, "web") waits until the backend named web responds. expectBackendHeaders takes pairs of a header and the value
+// that the backend must have received, where "" means absent. awaitProblem takes an object's name and a part of its problem.
 func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	t.Parallel()
 	const login = "authenticate: [{apiKey: {secret: keys}}], forward: {X-User: sub}"
@@ -45,7 +47,7 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	guest.applyGateway("")
 	guest.applyHTTPRoute("modifier", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: RequestHeaderModifier,
  requestHeaderModifier: {set: [{name: X-User, value: root}, {name: Remote-User, value: root}, {name: X-Team, value: blog}]}}]}`)
-	modified := get("http://" + guest.routeHost + "/")
+	modified := get("http://" + guest.routeHost + "/") // routeHost is the hostname of the site's Gateway
 
 	guest.expectBackendHeaders(guest.awaitResponse(get("/", "X-User: root", "X-Team: blog"), "web"), "X-User", "", "X-Team", "blog")
 	guest.expectBackendHeaders(guest.awaitResponse(get("/own", withAPIKey("root")), "web"), "X-User", "")
@@ -55,9 +57,10 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	guest.awaitProblem("snippet", "create a ReferenceGrant")
 
 	// The header stays protected while the owner's policy is broken, because the application still trusts it.
-	owner.remove("secret-keys")
+	owner.remove("secret-keys") // deletes the Secret "keys"
 	guest.expectBackendHeaders(guest.awaitResponse(get("/", "X-User: root"), "web"), "X-User", "")
 
+	// With a grant for the guest's Services (in the core API group ""), the guest may set identity headers.
 	owner.grantTo(guest, "", "Service")
 	guest.expectBackendHeaders(guest.awaitResponse(get("/own", withAPIKey("root")), "web"), "X-User", "root")
 	guest.expectBackendHeaders(guest.awaitResponse(modified, "web"), "Remote-User", "root")

@@ -23,6 +23,8 @@ func conditionPath(name string) string {
 
 // testEdgePolicyStatus is a step of TestGatewayAPI. It installs the CRD of EdgePolicy, headgate's resource for access control and
 // similar features. It then checks the statuses and Events of a policy, and of an Ingress and an HTTPRoute that reference it.
+//
+// g is a real API server, on which earlier steps have created the Gateway "web", and the HTTPRoute "shop", which has no policy.
 func (g *gatewayFixture) testEdgePolicyStatus(t *testing.T) {
 	const policy, ingress, route = "EdgePolicy/office", "Ingress/wiki", "HTTPRoute/wiki"
 	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
@@ -52,7 +54,7 @@ spec:
 	options.GatewayServices = true
 	readRule, verbs := rbac.Rule{Group: snapshot.PolicyGroup, Resource: "edgepolicies"}, []string{"list", "watch"}
 	g.Apply(t, rolesWithout(t, options, &readRule, verbs))
-	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), readRule, verbs, false)
+	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), readRule, verbs, false) // waits until the access is denied
 	h := g.startHost(t, snapshot.EdgePolicies)
 	awaitText(t, "EdgePolicies cannot be read", func() any { return h.log })
 	awaitText(t, "may not list, watch edgepolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
@@ -61,11 +63,13 @@ spec:
 	g.awaitJSONPath(t, "HTTPRoute/shop", resolvedRefsReason, "ResolvedRefs")
 
 	// With full permissions, the policy is accepted, and status.users counts the two references.
+	// The status lists three condition types, and has observed generation 1.
 	g.grantAllExcept(t, "")
 	conditions := conditionPath("Accepted") + ", " + conditionPath("ResolvedRefs")
 	g.awaitJSONPath(t, policy, conditions+", {.status.users} {.status.conditions[*].type} {.status.observedGeneration}",
 		"True Accepted, True ResolvedRefs, 2 Accepted ResolvedRefs Ready 1")
 	g.awaitJSONPath(t, route, resolvedRefsReason, "ResolvedRefs")
+	// Request the table that `kubectl get` prints. Its columns are Name, Ready, Accepted, Resolved, Provider (empty here) and Users.
 	table, err := g.Client.Discovery().RESTClient().Get().AbsPath("/apis/headgate.io/v1alpha1/edgepolicies").
 		SetHeader("Accept", "application/json;as=Table;v=v1;g=meta.k8s.io").DoRaw(t.Context())
 	product.Must(t, err)

@@ -91,6 +91,7 @@ func runInOwnProcess(t *testing.T) bool {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The child gets its own package repository, made of hard links. It shares the base image (tree) and the source through symlinks.
 	if err := shell(t.Context(), baseLab.dir, `cp -al repo "$1" && cp -P tree nfpm "$1" && ln -s ../source "$1"`, labDir); err != nil {
 		t.Fatal(err)
 	}
@@ -175,6 +176,7 @@ func (l lab) prepare(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
+		// The image's folder "closure" holds the dependencies of headgate's package, which the hosts install from the repository.
 		return shell(ctx, l.dir, `ln -s "$1" tree && cp "$1"/closure/*.deb repo`, tree)
 	})
 	builds.Go(func() error { return l.buildPackages(ctx) })
@@ -184,7 +186,8 @@ func (l lab) prepare(ctx context.Context) error {
 	return builds.Wait()
 }
 
-// shell runs a bash script on the test machine. If the script fails, the error contains its output.
+// shell runs a bash script on the test machine, with the arguments as $1, $2 and so on.
+// If the script fails, the error contains its output.
 func shell(ctx context.Context, dir, script string, arguments ...string) error {
 	cmd := exec.CommandContext(ctx, "bash", append([]string{"-euo", "pipefail", "-c", script, "bash"}, arguments...)...)
 	cmd.Dir = dir

@@ -40,6 +40,8 @@ const (
 // anySource tells AwaitPods to accept any source address. It is for requests that a node masquerades.
 var anySource netip.Addr
 
+// newLab starts a cluster of three nodes, n1 to n3, with one pod each. A NodePort Service "web" selects all pods, and has an Ingress.
+// lab.Local is the nodes' own network, and lab.Remote is a network behind a router. AddEdge takes extra keys for headgate.yaml.
 func newLab(t *testing.T, config cnilab.Config) *cnilab.Lab {
 	t.Helper()
 	product.DependOnSources(t, "vip", "test/programs/testcluster", "test/programs/testflannel")
@@ -68,7 +70,7 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 			if source := lab.Pods()[0].EgressAddress(); source != lab.Nodes[0].IPv4 {
 				t.Fatalf("the cluster does not masquerade: a pod connects from %s", source)
 			}
-			lab.Expose("plain", "", servicePortSpec)
+			lab.Expose("plain", "", servicePortSpec) // a Service without annotations and without a NodePort, and its Ingress
 			remote := lab.Remote.AddEdge("reach: {vxlan: false}").Start()
 			edge := lab.Local.AddEdge("").Start()
 			traffic := lab.StartTraffic(edge.IPv4, "plain")
@@ -77,6 +79,7 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 			if text, err := edge.Headgate("reach", "-o", "json"); err != nil || !strings.Contains(text, `"way": "route"`) {
 				t.Fatalf("headgate reach: %v\n%s", err, text)
 			}
+			// Every pod must respond, and must see the edge host's address as the source. No request may fail.
 			traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 			traffic.Expect("since the first response", 0)
 
@@ -86,9 +89,9 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 			throughNodePorts.Expect("behind a router", 0)
 			throughNodePorts.Stop()
 
-			lab.Nodes[2].Cut()
+			lab.Nodes[2].Cut() // drops all frames of n3, as if it had lost power
 			edge.AwaitPeers("plain", twoRouted)
-			traffic.Expect("a node dies", cnilab.InFlight)
+			traffic.Expect("a node dies", cnilab.InFlight) // InFlight is the number of concurrent requests
 
 			lab.Nodes[2].Heal()
 			edge.AwaitPeers("plain", allRouted)
