@@ -78,7 +78,7 @@ func TestErrorMessagesDoNotLeakSecretValues(t *testing.T) {
 	for _, text := range texts {
 		text = insertSecrets.Replace(text)
 		faults := Parse("f", []byte(text)).Faults
-		// A list of numbers is exempt from this check, because the JSON decoder may read it as bytes.
+		// Every text must cause a fault, except for the list of numbers, which is only checked for leaks.
 		if len(faults) == 0 && !strings.Contains(text, "password: [737373]") {
 			t.Errorf("%q has no fault", text)
 		}
