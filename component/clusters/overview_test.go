@@ -19,10 +19,11 @@ func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 		"red is not used at present": {Record{Shares: Shares{"blue": {Weight: 100}, "red": {}}}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			host := newEdgeHost(t, "late", greenPod)
-			c.record.Number = 1 // makes the record newer than the host's own
-			host.adopt(c.record)
-			problems := strings.Join(host.states()[0].Problems, "\n")
+			host := newEdgeHost(t, "late", greenPod) // the host's name, and the endpoints in the cluster green
+			c.record.Number = 1                      // makes the record newer than the host's own
+			host.adopt(c.record)                     // as if another host had sent it
+			firstClusterStatus := host.states()[0]
+			problems := strings.Join(firstClusterStatus.Problems, "\n")
 			if strings.Contains(problems, "the group uses cluster red") != c.reported {
 				t.Errorf("%s: the problems are %q", name, problems)
 			}

@@ -33,6 +33,9 @@ var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 
 // fakeDaemon is a Daemon that has applied a folder of manifests. Its responses go through the real HTTP handler and JSON encoding. The
 // tests edit the manifests and check what Compare reports.
+//
+// The daemon pushes its routing state to nginx as JSON objects. A pointer is the key of such an object, such as "host/shop.test".
+// state.State holds the objects, and state.Answer is the response to GET /v1/applied: their hashes, and the inputs of the last build.
 type fakeDaemon struct {
 	t               *testing.T
 	state           DaemonState
@@ -97,7 +100,7 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 		Pointers: map[string]string{}, Bodies: map[string]int{}, Options: Options{Options: options}, Layout: layout,
 		StateDir: c.StateDir, LastGood: filepath.Join(c.StateDir, "last-good.json"),
 	}
-	// A pointer is the name of a pushed object, such as "host/shop.test". Record the hash and the size of each object.
+	// Record the hash and the size of each object.
 	for _, o := range state.Objects() {
 		applied.Pointers[o.Pointer] = o.Hash
 		applied.Bodies[o.Hash] = len(o.Body)
@@ -155,6 +158,7 @@ func compareManifests(t *testing.T, d *fakeDaemon, text string) diffreport.Repor
 }
 
 // formatReport renders the changes and problems of a report as text, so that a test can match several lines with one string.
+// "+" marks an addition, "~" an edit and "-" a removal. The details of an object are indented below it.
 func formatReport(r diffreport.Report) string {
 	var lines []string
 	signs := map[diffreport.Action]string{diffreport.Add: "+ ", diffreport.Edit: "~ ", diffreport.Remove: "- "}
@@ -289,6 +293,7 @@ func TestReloadReasons(t *testing.T) {
 		plan.FirstStart: {func(d *fakeDaemon) { d.state.Answer.Config = nginxconf.Config{} }, ""},
 		plan.LuaVersion: {func(d *fakeDaemon) { d.state.Answer.LuaBuild = "old" }, ""},
 		plan.NewProfile: {func(d *fakeDaemon) {
+			// A profile is a set of proxy settings with its own location in nginx.conf. Ask for one that the running file lacks.
 			p := model.Profile{Buffering: true}
 			d.state.Answer.Layout.KeepProfiles = []model.Profile{p}
 		}, nginxconf.ProfileName(model.Profile{Buffering: true})},
@@ -369,6 +374,7 @@ func TestObjectChangedDuringComparison(t *testing.T) {
 // TestManyChanges checks that all changes are listed, but that only a limited number of objects is fetched from the daemon for details.
 func TestManyChanges(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
+	// The daemon has these hosts and the manifests do not, so each is reported as removed.
 	for i := range 2 * maxFetchedObjects {
 		d.state.Answer.Pointers[fmt.Sprintf("host/%d.test", i)] = "a hash"
 	}

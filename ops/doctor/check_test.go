@@ -140,6 +140,7 @@ func FuzzParseSockets(f *testing.F) {
 	})
 }
 
+// An existing socket on [::] is assumed to cover IPv4 too. A socket on 0.0.0.0 does not block the proxy's IPv6-only socket on [::].
 func TestAddressesConflict(t *testing.T) {
 	for _, c := range []struct {
 		toBind, inUse string
@@ -334,6 +335,7 @@ func TestChoiceOfProxyBinaryIsExplained(t *testing.T) {
 	expectFindings(t, r, "fail "+nginx+" runs (PID 700), but "+openResty+" should… -> systemctl restart headgate-proxy headgate")
 }
 
+// An nginx without HTTP/3 causes a warning only if the configuration enables HTTP/3.
 func TestProxyLacksFeatures(t *testing.T) {
 	r := newTestChecker(t, "")
 	old := nginxproc.Installation{Binary: "/usr/sbin/nginx", Version: "1.22.1"}
@@ -615,7 +617,7 @@ func TestNameServers(t *testing.T) {
 	expectFindings(t, r, "warn …/etc/resolv.conf names no server")
 }
 
-// Each error in the configuration file becomes a failure whose fix names the line.
+// Each error in the configuration file becomes a failure whose fix names the line. One warning says that all other checks were skipped.
 func TestInvalidConfigReport(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
 	if err := os.WriteFile(file, []byte("typo: 1\nlog: {level: loud}\n"), 0o600); err != nil {
@@ -635,6 +637,7 @@ func TestInvalidConfigReport(t *testing.T) {
 	}
 }
 
+// Line breaks and control characters in a message are replaced. fail and warn take the fix first, and then the message.
 func TestEachFindingIsOneLine(t *testing.T) {
 	var r checker
 	r.area = "proxy"
@@ -669,6 +672,7 @@ func TestEveryAreaIsLookedAt(t *testing.T) {
 	}
 }
 
+// A virtual IP must lie in a subnet of its interface. Link-local and /32 addresses do not count as subnets.
 func TestSubnet(t *testing.T) {
 	subnets := []netip.Prefix{
 		netip.MustParsePrefix("10.0.0.5/24"), netip.MustParsePrefix("fe80::1/64"), netip.MustParsePrefix("192.0.2.10/32"),
@@ -782,11 +786,11 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 	_ = closedListener.Close()
 	defer func() { _ = l.Close() }()
 	// Each pod is given as its address, its node and its Service.
+	oneUnreachable := "warn 1 of 2 pods are not reached: " + closed.String() + " of a/c on node n2… -> route the pods' network"
 	for want, pods := range map[string][]pod{
 		"ok there is no ready pod": nil,
 		"ok all of 2 pods":         {{open, "n1", "a/b"}, {open, "n2", "a/b"}},
-		"warn 1 of 2 pods are not reached: " + closed.String() +
-			" of a/c on node n2… -> route the pods' network": {{open, "n1", "a/b"}, {closed, "n2", "a/c"}},
+		oneUnreachable:             {{open, "n1", "a/b"}, {closed, "n2", "a/c"}},
 		"fail no pod is reached from this host… -> route the pods' network": {{closed, "n2", "a/c"}},
 	} {
 		r := newTestChecker(t, "")

@@ -10,13 +10,15 @@ import (
 // because the real size applies to the whole machine.
 func TestASmallOrFullTableIsAnObstacle(t *testing.T) {
 	for _, c := range []struct{ capacity, used, wantFix string }{
-		{"65536", "10", "sysctl -w net.netfilter.nf_conntrack_max=1048576"},
-		{"1000000", "800000", "sysctl -w net.netfilter.nf_conntrack_max=2000000"},
+		{"65536", "10", "sysctl -w net.netfilter.nf_conntrack_max=1048576"},       // too small
+		{"1000000", "800000", "sysctl -w net.netfilter.nf_conntrack_max=2000000"}, // more than three quarters full, so double it
 		{"262144", "100000", ""},
 		{"", "", ""}, // the kernel module is not loaded
 	} {
-		found := settingObstacles(func(key string) string { return map[string]string{"max": c.capacity, "count": c.used}[key] })
-		if (len(found) == 0) != (c.wantFix == "") || !strings.Contains(fmt.Sprint(found), c.wantFix) {
+		sysctls := map[string]string{"max": c.capacity, "count": c.used} // nf_conntrack_max and nf_conntrack_count
+		found := settingObstacles(func(key string) string { return sysctls[key] })
+		gotObstacle, wantObstacle := len(found) > 0, c.wantFix != ""
+		if gotObstacle != wantObstacle || !strings.Contains(fmt.Sprint(found), c.wantFix) {
 			t.Errorf("%q of %q entries: got %v, want %q", c.used, c.capacity, found, c.wantFix)
 		}
 	}

@@ -18,12 +18,12 @@ func TestPushedJSON(t *testing.T) {
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
-		"auth-tls-match-cn":                     filtertest.Match,
-		"auth-tls-secret":                       `[\s\pZ]*([a-z0-9-]+/)?[a-z0-9.-]+[\s\pZ]*`,
+		"auth-tls-match-cn":                     filtertest.Match,                            // one line without control characters
+		"auth-tls-secret":                       `[\s\pZ]*([a-z0-9-]+/)?[a-z0-9.-]+[\s\pZ]*`, // "name" or "namespace/name"
 		"auth-tls-verify-client":                `on|off|optional|optional_no_ca`,
 		"auth-tls-verify-depth":                 filtertest.Number,
 		"auth-tls-pass-certificate-to-upstream": filtertest.Boolean,
-		"auth-tls-error-page":                   `[ \n]*(https?:/)?/[!#%-~]*[ \n]*`,
+		"auth-tls-error-page":                   `[ \n]*(https?:/)?/[!#%-~]*[ \n]*`, // a URL or path in printable ASCII, without " and $
 	}
 	for _, a := range Kind().Annotations {
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)

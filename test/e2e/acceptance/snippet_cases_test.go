@@ -40,7 +40,9 @@ func snippetCases(t *testing.T) []snippetCase {
 		text, err := os.ReadFile(file)
 		product.Must(t, err)
 		for line := range strings.Lines(string(text)) {
-			if id, _, _ := strings.Cut(line, "\t"); line[0] != '#' && id != "id" {
+			id, _, _ := strings.Cut(line, "\t")
+			isCommentOrHeading := line[0] == '#' || id == "id"
+			if !isCommentOrHeading {
 				cases = append(cases, readSnippetCase(strings.ToLower(id), strings.TrimSpace(line)))
 			}
 		}
@@ -49,7 +51,16 @@ func snippetCases(t *testing.T) []snippetCase {
 }
 
 // readSnippetCase parses a row. Its columns are: the ID, the snippet kinds, the path and other annotations, the snippets,
-// the requests, and the assertions. " || " separates the entries of the last two.
+// the requests, and the assertions. " || " separates the entries of the last two. For example, with one column per line:
+//
+//	S22
+//	configuration-snippet
+//	/ Prefix
+//	return 302 https://new.example.test$request_uri;
+//	GET /a?b=1
+//	status 302 && no backend
+//
+// Further columns hold remarks. If the last column is "nginx", the case also runs against plain nginx.
 func readSnippetCase(id, line string) snippetCase {
 	line = strings.NewReplacer("app.example.test", id+".test", `\\`, `\`, `\n`, "\n").Replace(line)
 	cells := strings.Split(line, "\t")
@@ -71,11 +82,12 @@ func readSnippetCase(id, line string) snippetCase {
 	return c
 }
 
+// manifest returns one Ingress for each host of the case. http-snippet and main-snippet are left out, because they go into the ConfigMap.
 func (c snippetCase) manifest() string {
 	const prefix = "nginx.ingress.kubernetes.io/"
 	all := map[string]string{}
 	for kind, text := range c.snippets {
-		if strings.Contains(kind, "/") {
+		if strings.Contains(kind, "/") { // The kind is a full annotation name with its own prefix.
 			all[kind] = text
 		} else if kind != "http-snippet" && kind != "main-snippet" {
 			all[prefix+kind] = text
@@ -110,6 +122,7 @@ func takeLast(server backendServer) *backend.Request {
 
 // respondWithPage serves a small HTML page. The request header X-Want-Header adds response headers, and X-Want-Status sets the status,
 // optionally only for one path. The status is not changed for authentication subrequests, which have X-Sent-From.
+// Examples are "X-Want-Header: A: 1 ++ B: 2" and "X-Want-Status: 404 /missing".
 func respondWithPage(w http.ResponseWriter, r *http.Request) {
 	for line := range strings.SplitSeq("X-Powered-By: demo ++ X-Auth-User: ann ++ "+r.Header.Get("X-Want-Header"), " ++ ") {
 		if name, value, ok := strings.Cut(line, ": "); ok {
@@ -151,6 +164,7 @@ func sendCase(t *testing.T, address, host, written string) httpclient.Response {
 	return got.Must(t)
 }
 
+// hasLine reports whether h has the header "Name: value". If line is only a name, any value matches.
 func hasLine(h http.Header, line string) bool {
 	name, value, withValue := strings.Cut(line, ": ")
 	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
@@ -212,13 +226,16 @@ func TestSnippetCases(t *testing.T) {
 	manifests = append(manifests,
 		fmt.Sprintf("{apiVersion: v1, kind: ConfigMap, metadata: {name: s60}, data: {http-snippet: %q, main-snippet: %q}}",
 			httpSnippet, mainSnippet))
-	empty := map[string]string{"case.yaml": entries{}.asConfigMap("s60")} // apply replaces it
+	// Start with an empty ConfigMap, which g.apply replaces below. Trusting loopback lets X-Forwarded-For set the client IP.
+	empty := map[string]string{"case.yaml": entries{}.asConfigMap("s60")}
 	g := startWithFiles(t, empty, trustLoopbackProxies+"compat: {ingressNginx: {configMap: default/s60}}\n")
 	app := g.startBackend("app", httptest.NewServer, respondWithPage)
 	auth := g.startBackend("auth", httptest.NewServer, respondWithPage)
 	all := join(append(manifests, g.service("app"), g.service("auth"))...)
 	g.apply(all)
 	var problems map[string]string
+	// Wait until nginx has checked the regular expressions (the case bad-regex has a problem), the ConfigMap has been read (s60), and
+	// the variable that it defines is known (s46 has no problem).
 	g.await("the problems are reported", func() bool {
 		problems = g.problemMessages()
 		return problems["bad-regex"] != "" && strings.Contains(problems["s60"], "main-snippet") && problems["s46"] == ""
@@ -252,8 +269,9 @@ func TestSnippetCases(t *testing.T) {
 
 	cases = slices.DeleteFunc(cases, func(c snippetCase) bool { return !c.asNginx || len(c.otherAnnotations) > 0 })
 	plain := g.startPlainNginx(httpSnippet, cases)
+	skipHeadgateAssertions := func(string, string) bool { return true }
 	for _, c := range cases {
-		t.Run("nginx/"+c.id, func(t *testing.T) { c.run(t, plain, app, auth, func(string, string) bool { return true }) })
+		t.Run("nginx/"+c.id, func(t *testing.T) { c.run(t, plain, app, auth, skipHeadgateAssertions) })
 	}
 }
 
@@ -302,7 +320,7 @@ func TestSnippetCasesAreComplete(t *testing.T) {
 			t.Errorf("no case has directive %s", d.Name)
 		}
 	}
-	for _, a := range snippet.Typed() {
+	for _, a := range snippet.Typed() { // the headgate.io annotations that are converted into directives
 		if !strings.Contains(all, snippet.TypedPrefix+a.Name+":") {
 			t.Errorf("no case has annotation %s", a.Name)
 		}
