@@ -5,6 +5,9 @@ import (
 	"time"
 )
 
+// The VIP process has real-time priority, so long work could keep nginx off the CPU. Its loops therefore call the throttle's yield,
+// which sleeps for pauseLength (1 ms) once the process has run for maxRunTime (3 ms).
+
 // fakeProcess simulates the clocks of a process that has a core to itself.
 type fakeProcess struct {
 	now        time.Duration
@@ -25,7 +28,9 @@ func (p *fakeProcess) idle(d time.Duration) {
 }
 
 func (p *fakeProcess) work(d time.Duration) {
-	p.now, p.used, p.sincePause = p.now+d, p.used+d, p.sincePause+d
+	p.now += d
+	p.used += d
+	p.sincePause += d
 	p.longestRun = max(p.longestRun, p.sincePause)
 }
 
@@ -55,5 +60,7 @@ func TestThrottleDoesNotPauseNeedlessly(t *testing.T) {
 		proc.work(2 * time.Millisecond)
 		proc.idle(pauseLength)
 	}
-	newThrottle(false).yield()
+	// Without real-time priority, the throttle is nil. Its yield must return without panicking.
+	const hasRealTimePriority = false
+	newThrottle(hasRealTimePriority).yield()
 }

@@ -69,11 +69,13 @@ func (n *network) withLock(f func()) {
 	f()
 }
 
+// Members implements group.Channel. It returns the names of the other hosts.
 func (h *host) Members(context.Context) ([]string, error) {
 	names := slices.Collect(maps.Keys(h.net.hosts))
 	return slices.DeleteFunc(names, func(name string) bool { return name == h.name }), nil
 }
 
+// Call implements group.Channel. It passes the message directly to the recipient's HTTP handler, unless either host has a fault.
 func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err error) {
 	h.net.withLock(func() {
 		h.net.messages++
@@ -106,11 +108,13 @@ func (h *host) receivedCount(key string) (n uint32) {
 	return n
 }
 
-func (h *host) TakeRecords(context.Context) (records []byte, _ uint64, _ error) {
+// TakeRecords implements Proxy. It hands over the queued records, and never reports any as dropped.
+func (h *host) TakeRecords(context.Context) (records []byte, dropped uint64, _ error) {
 	h.net.withLock(func() { records, h.queue = h.queue, nil })
 	return records, 0, nil
 }
 
+// PutRecords implements Proxy. It applies the records that another host has sent.
 func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 	h.net.withLock(func() {
 		for _, r := range parseRecords(records) {
@@ -131,7 +135,7 @@ func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (record
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
 			if key > cursor && len(records) < group.MaxBodyBytes-100 {
-				quota := &record{kind: kindQuota, key: key, a: h.localQuotas[key], b: 1}
+				quota := &record{kind: kindQuota, key: key, a: h.localQuotas[key], b: 1} // The fake proxy ignores the end of the period.
 				records = quota.appendTo(records)
 				next = key
 			}
@@ -144,23 +148,24 @@ func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (record
 // 33 messages a second. An idle group must send nothing.
 func TestMessageRateIsBoundedWithSixteenHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := newNetwork(t, 16)
+		const hostCount, requestsPerHost, seconds = 16, 50, 5
+		n := newNetwork(t, hostCount)
 		if got := n.advance(time.Minute); got != 0 {
 			t.Errorf("an idle group sends %d messages", got)
 		}
 		messages := 0
-		for range 50 {
+		for range requestsPerHost {
 			for _, h := range n.hosts {
 				h.recordUsage(kindRate, "client", 1)
 			}
 			messages += n.advance(time.Second / 10)
 		}
-		if perHost := messages / 16 / 5; perHost > 34 {
+		if perHost := messages / hostCount / seconds; perHost > 34 {
 			t.Errorf("a host sends %d messages a second", perHost)
 		}
 		n.advance(time.Second)
 		for _, h := range n.hosts {
-			if got := h.receivedCount("client"); got != 15*50 {
+			if got := h.receivedCount("client"); got != (hostCount-1)*requestsPerHost {
 				t.Errorf("%s knows of %d requests", h.name, got)
 			}
 		}
@@ -196,7 +201,7 @@ func TestAPartitionLosesRatesButNoQuotas(t *testing.T) {
 			t.Errorf("a reports %v as lagging, want only c", got)
 		}
 		n.withLock(func() { clear(n.faults) })
-		n.advance(11 * time.Second)
+		n.advance(11 * time.Second) // long enough for the hosts to retry, and for c to catch up
 		if c.receivedCount("rate") != 0 || c.receivedCount("quota") != 7 {
 			t.Errorf("c has received %v, want only the quota of 7", c.received)
 		}
@@ -230,7 +235,7 @@ func TestOlderReleaseIsRarelyRetried(t *testing.T) {
 }
 
 // Host a has far more records than fit into a message, and 1000 more quotas than fit into its queue.
-// The heaviest client must be sent first. The dropped quotas must still arrive, because b pulls them.
+// The heaviest client must be sent first. The dropped quotas must still arrive, because b then fetches a's full list of quotas.
 func TestQueueOverflowPrioritizesHeavyClientsAndRecoversQuotas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork(t, 2)

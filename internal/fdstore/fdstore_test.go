@@ -49,7 +49,7 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	// O_WRONLY is 1) must therefore equal key&1.
 	var pipeEnds [2]int
 	must(t, unix.Pipe2(pipeEnds[:], unix.O_CLOEXEC))
-	stored := map[int]int{}
+	stored := map[int]int{}                       // the file descriptors by key
 	for key := -2; key < 3*fdsPerMessage; key++ { // includes negative keys, and needs several messages
 		stored[key] = pipeEnds[key&1]
 	}
@@ -59,7 +59,7 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 	taken, err := unloadCarriers(expectNotification("FDSTORE=1"))
 	must(t, err)
 	defer closeAll(slices.Collect(maps.Values(taken)))
-	expectNotification("FDSTOREREMOVE=1")
+	expectNotification("FDSTOREREMOVE=1") // unloadCarriers must tell systemd to drop its copies of the carriers.
 	for key := range stored {
 		fd, found := taken[key]
 		if !found {
@@ -77,16 +77,17 @@ func TestDescriptorsKeepTheirKeys(t *testing.T) {
 func TestFullCarrierReturnsUnsentKeys(t *testing.T) {
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	must(t, err)
-	must(t, unix.SetsockoptInt(pair[1], unix.SOL_SOCKET, unix.SO_SNDBUF, 1))
+	receiver, sender := pair[0], pair[1]
+	must(t, unix.SetsockoptInt(sender, unix.SOL_SOCKET, unix.SO_SNDBUF, 1)) // The kernel raises 1 to its minimum size.
 	stored, taken := map[int]int{}, map[int]int{}
 	for key := range 8 * fdsPerMessage {
 		stored[key] = unix.Stderr
 	}
-	unsentKeys, err := fillCarrier(pair[1], slices.Sorted(maps.Keys(stored)), stored)
+	unsentKeys, err := fillCarrier(sender, slices.Sorted(maps.Keys(stored)), stored)
 	must(t, err)
-	closeAll(pair[1:])
-	must(t, drainCarrier(pair[0], taken))
-	closeAll(append(slices.Collect(maps.Values(taken)), pair[0]))
+	closeAll([]int{sender})
+	must(t, drainCarrier(receiver, taken))
+	closeAll(append(slices.Collect(maps.Values(taken)), receiver))
 	if len(taken) == 0 || len(unsentKeys) == 0 {
 		t.Fatalf("%d descriptors were sent and %d were not, want some of each", len(taken), len(unsentKeys))
 	}

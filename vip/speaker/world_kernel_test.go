@@ -10,6 +10,10 @@ import (
 )
 
 // This file gives the simulated hosts of world_test.go a fake kernel, whose addresses expire, and a fake ARP layer (the interface Wire).
+//
+// Each simHost runs the real state machine (a machine) that decides who owns a virtual IP. h.kernel holds the host's configured
+// addresses, and h.off is true while it is powered off. h.sim.after schedules a function in simulated time, and h.sim.chance(h.sim.loss)
+// decides at random whether a packet is lost. h.deliver passes an event to the host's process, which is identified by h.boot.
 
 // probeEvery is the time between the two packets of an ARP probe.
 const probeEvery = 20 * time.Millisecond
@@ -33,7 +37,7 @@ func (h *simHost) reaches(other *simHost) bool {
 	return isOnline(h) && isOnline(other) && h.l2To[other.index] // l2To is false during a partition.
 }
 
-// Apply implements Kernel.
+// Apply implements Kernel. It makes desired the host's only addresses, and renews their lifetime. Tests set applyErr to make it fail.
 func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 	if h.applyErr != nil && len(desired) > 0 {
 		return h.applyErr
@@ -45,12 +49,13 @@ func (h *simHost) Apply(desired []Address, lifetime time.Duration) error {
 	}
 	for _, a := range desired {
 		// A real kernel removes an expired address up to 300 ms late.
-		h.kernel[a.IP] = simAddress{a, h.kernelNow() + lifetime + h.sim.randomDuration(0, 300*time.Millisecond)}
+		lateness := h.sim.randomDuration(0, 300*time.Millisecond)
+		h.kernel[a.IP] = simAddress{address: a, expires: h.kernelNow() + lifetime + lateness}
 	}
 	return nil
 }
 
-// Held implements Kernel.
+// Held implements Kernel. It returns the addresses that have not expired.
 func (h *simHost) Held() ([]Address, error) {
 	var held []Address
 	for ip, a := range h.kernel {
@@ -61,6 +66,7 @@ func (h *simHost) Held() ([]Address, error) {
 	return held, nil
 }
 
+// errNoLink is an error that tests put into linkErr, to simulate a missing interface.
 var errNoLink = errors.New("no such interface")
 
 // Link implements Kernel.
@@ -87,6 +93,7 @@ func (h *simHost) Announce(a Address) error {
 	return nil
 }
 
+// receiveAnnouncement reports another host's gratuitous ARP to the state machine, if this host is watching that address.
 func (h *simHost) receiveAnnouncement(c Conflict) {
 	if slices.ContainsFunc(h.watch, func(a Address) bool { return a.IP == c.IP }) {
 		h.deliver(h.boot, func(m *machine) { m.handleConflict(h.clock(), c) })
@@ -117,7 +124,8 @@ func (h *simHost) simulateProbe(p probe) {
 		h.sim.after(time.Duration(n)*probeEvery, func() {
 			for _, a := range p.addresses {
 				if h.sim.foreign[a.IP] && h.linkUp { // A machine outside the group uses the address.
-					response := probeResponse{a, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}}
+					foreignMAC := net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}
+					response := probeResponse{a, foreignMAC}
 					h.sim.after(time.Millisecond, func() { finish([]probeResponse{response}) })
 				}
 				for _, other := range h.sim.hosts {

@@ -32,16 +32,22 @@ var expiredHeaders = []string{"Cache-Control: max-age=10", "Age: 20"}
 
 // cacheSite is the fixture for tests of the response cache. It has its own daemon, because the tests fill the cache and kill nginx.
 // The origin returns a different body for every request, so equal bodies prove that a response came from the cache.
+//
+// The query controls the origin's response. For example, /a?status=404&size=9000&chunked returns 404 with about 9000 bytes and no
+// Content-Length, and "endless" repeats the body for ever. origin.failures maps a path to the error status that the origin returns
+// instead, or to hangUp, which closes the connection without a response.
 type cacheSite struct {
 	*daemon
 	origin *cacheOrigin
 	ca     *tls.Certificate
 }
 
+// client returns a client for http://<host>.test, which the Ingress of the same name serves.
 func (s *cacheSite) client(t *testing.T, host string) cacheClient {
 	return cacheClient{site: &site{daemon: s.daemon, t: t}, base: "http://" + host + ".test"}
 }
 
+// cachePolicy returns an EdgePolicy in the namespace "default", which the namespace "other" may use too.
 func cachePolicy(name, spec string) string {
 	return fmt.Sprintf("apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: %s}\nspec: {shareWith: [other], %s}", name, spec)
 }
@@ -68,6 +74,7 @@ spec:
 		metadata, tlsHosts, host, service)
 }
 
+// cacheRoutes serves rules.test through Gateway API, with the policy "stale" on the Gateway. Its format argument is the HTTP port.
 const cacheRoutes = `apiVersion: gateway.networking.k8s.io/v1
 kind: Gateway
 metadata: {name: edge, annotations: {headgate.io/policies: stale}}
@@ -88,26 +95,42 @@ spec:
 
 func newCacheSite(t *testing.T) *cacheSite {
 	s := &cacheSite{daemon: newDaemon(t, cacheSettings), origin: newCacheOrigin(t), ca: product.Issue(t, nil, "ca")}
-	product.DependOnSources(t)
+	product.DependOnSources(t) // Discard the cached test result when headgate's sources change.
 	originAddress := s.origin.address()
 	httpPort := s.HTTP[strings.LastIndex(s.HTTP, ":")+1:]
 	const password = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=" // the hash of "password"
-	s.Write("site.yaml", product.Class("edge"), product.Service{Name: "web"}.At(originAddress),
+	s.Write("site.yaml", product.Class("edge"),
+		// All Services lead to the same origin.
+		product.Service{Name: "web"}.At(originAddress),
 		product.Service{Name: "next"}.At(originAddress),
 		product.Service{Name: "web", Namespace: "other"}.At(originAddress),
 		product.Service{Name: "counted", Annotations: `headgate.io/max-requests: "50"`}.At(originAddress),
-		cachePolicy("plain", "cache: {ttl: 1h}"), cachePolicy("short", "cache: {ttl: 1s}"), cachePolicy("disabled", "cache: {disabled: true}"),
-		cachePolicy("stale", "cache: {ttl: 1h, staleIfError: 1h}"), cachePolicy("updating", "cache: {stale: 1h}"),
+
+		// These policies differ only in their cache settings.
+		cachePolicy("plain", "cache: {ttl: 1h}"),
+		cachePolicy("short", "cache: {ttl: 1s}"),
+		cachePolicy("disabled", "cache: {disabled: true}"),
+		cachePolicy("stale", "cache: {ttl: 1h, staleIfError: 1h}"),
+		cachePolicy("updating", "cache: {stale: 1h}"),
+
+		// pages.test combines the cache with an error page, and breaker.test with a circuit breaker.
 		cachePolicy("pages", "cache: {ttl: 1h, stale: 1h}, pages: {configMap: pages}"), cacheIngress("pages", "web", "pages"),
 		"apiVersion: v1\nkind: ConfigMap\nmetadata: {name: pages}\ndata: {404.html: gone}",
 		cachePolicy("breaker", "cache: {staleIfError: 1h}, breaker: {failures: 50%, minRequests: 2, window: 1m, pause: 10m}"),
 		cacheIngress("breaker", "web", "breaker"),
+
+		// The users ann and bob have API keys and passwords. The CA verifies client certificates.
 		cachePolicy("keys", "cache: {ttl: 1h}, authenticate: [{apiKey: {secret: keys, from: X-Badge}}]"),
 		"apiVersion: v1\nkind: Secret\nmetadata: {name: keys}\nstringData: {ann: key-of-ann-0123456789, bob: key-of-bob-0123456789}",
 		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: \"ann:%s\\nbob:%[1]s\"}", password),
 		fmt.Sprintf("apiVersion: v1\nkind: Secret\nmetadata: {name: ca}\nstringData: {ca.crt: %q}", product.CertificatePEM(s.ca)),
-		cacheIngress("plain", "web", "plain"), cacheIngress("short", "web", "short"), cacheIngress("stale", "scaled", "stale"),
-		cacheIngress("updating", "counted", "updating"), cacheIngress("keys", "web", "keys"),
+
+		// The arguments are the name and host, the Service, the policy, and any annotations.
+		cacheIngress("plain", "web", "plain"),
+		cacheIngress("short", "web", "short"),
+		cacheIngress("stale", "scaled", "stale"),
+		cacheIngress("updating", "counted", "updating"),
+		cacheIngress("keys", "web", "keys"),
 		cacheIngress("live", "web", "plain", "proxy-read-timeout: '3600'"),
 		cacheIngress("other, namespace: other", "web", "default/plain"),
 		cacheIngress("basic", "web", "plain", "auth-type: basic", "auth-secret: users"),
@@ -118,7 +141,7 @@ func newCacheSite(t *testing.T) *cacheSite {
 		fmt.Sprintf(cacheRoutes, httpPort))
 	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At(originAddress))
 	s.Start()
-	s.Settle(t)
+	s.Settle(t) // waits until nginx serves everything that was written
 	// The cache space is divided among the namespaces that use it. Use both now, so that their shares do not change during the tests.
 	s.client(t, "plain").fetch("/")
 	s.client(t, "other").fetch("/")
@@ -150,7 +173,7 @@ func TestCache(t *testing.T) {
 // purges the cache without a reload, and a POST purges one URL.
 func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 	manifests := product.Read(t, "testdata/cached-shop.yaml")
-	generation := s.Status(t).Proxy.Generation
+	generation := s.Status(t).Proxy.Generation // changes with each reload of nginx
 	s.Write("cached-shop.yaml", manifests)
 	s.Settle(t)
 	c := s.client(t, "shop")
@@ -164,6 +187,7 @@ func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 	if got := c.fetch("/", "Range: bytes=1-3"); got.Header.Get(cacheStatusHeader) != "HIT" || got.Body != first[1:4] {
 		t.Errorf("a range: %+v", got)
 	}
+	// There were five hits: two in expectMissThenHit, one with the ignored cookies, the HEAD request and the range request.
 	product.Mentions(t, `headgate_proxy_cache_requests_total{policy="default/site",result="HIT"} 5`, func() string {
 		return c.send(httpclient.Request{URL: "http://" + s.Metrics + "/metrics", Via: http.DefaultTransport}).Body
 	})
@@ -202,6 +226,7 @@ func (s *cacheSite) testLifetimes(t *testing.T) {
 		t.Errorf("revalidation changed the body from %q to %q", first, second)
 	}
 	c.expectCacheStatus("REVALIDATED", checked)
+	// A client's conditional request gets a 304, but the proxy must still store the response, and revalidate it for the next client.
 	renewed := withResponseHeaders("/renewed", append(expiredHeaders, `ETag: "1"`)...)
 	if got := c.fetch(renewed, `If-None-Match: "1"`); got.Status != http.StatusNotModified {
 		t.Errorf("%+v", got)
@@ -215,7 +240,7 @@ func (s *cacheSite) testUncacheableResponses(t *testing.T) {
 		withResponseHeaders("/a", "Set-Cookie: a=b"), withResponseHeaders("/a", "Cache-Control: max-age=60", "Cache-Control: private"),
 		withResponseHeaders("/a", "Cache-Control: no-store"),
 		withResponseHeaders("/a", "Cache-Control: private", "X-Accel-Expires: 60"), withResponseHeaders("/a", "Vary: Accept", "Vary: *"),
-		"/a?size=70000",
+		"/a?size=70000", // larger than the limit of 64 KiB
 		withResponseHeaders("/a", "Content-Type: text/event-stream") + "&chunked&size=9000",
 	} {
 		// The proxy remembers that the URL is not cacheable, so later requests bypass the cache instead of waiting for each other.
@@ -247,10 +272,11 @@ func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 		"external": {"X-Badge: ann", "X-Badge: bob"},
 	} {
 		c := s.client(t, host)
-		first := c.expectMissThenHit("/me", users[0])
-		c.expectMissThenHit("/me", users[1])
-		c.expectMissThenHit("/me?token=key-of-ann", users[0])
-		if again := c.expectCacheStatus("HIT", "/me", users[0]); again != first {
+		ann, bob := users[0], users[1] // the header with each user's credentials
+		first := c.expectMissThenHit("/me", ann)
+		c.expectMissThenHit("/me", bob)
+		c.expectMissThenHit("/me?token=key-of-ann", ann) // A credential in the URL must not reach the disk either.
+		if again := c.expectCacheStatus("HIT", "/me", ann); again != first {
 			t.Errorf("%s: %q, and then %q", host, first, again)
 		}
 		if got := c.fetch("/me", basic("ann:wrong")); got.Status != http.StatusUnauthorized {
@@ -275,6 +301,8 @@ func (s *cacheSite) testSeparatesUsers(t *testing.T) {
 	})
 }
 
+// Requests get separate cache entries if they differ in the canary, the CORS origin, a header that Vary names, or only in the last
+// character of a very long path.
 func (s *cacheSite) testSeparatesVariants(t *testing.T) {
 	split, cors, c := s.client(t, "split"), s.client(t, "cors"), s.client(t, "plain")
 	split.expectMissThenHit("/", "X-Canary: always")
@@ -355,7 +383,7 @@ func (s *cacheSite) testStaleIfError(t *testing.T) {
 			t.Errorf("failure %d after the stale-if-error period: %+v, want the origin's error page", failure, got)
 		}
 	}
-	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At())
+	s.Write("scaled.yaml", product.Service{Name: "scaled"}.At()) // scales the Service to zero endpoints
 	s.Settle(t)
 	if c.expectCacheStatus("STALE", expiredURL) != stored || c.expectCacheStatus("HIT", "/fresh") != fresh {
 		t.Error("the cached responses changed when the Service lost its endpoints")
@@ -407,6 +435,7 @@ func (s *cacheSite) testHTTPRouteRules(t *testing.T) {
 	}
 }
 
+// walkCache calls visit with the path of each cache file on disk.
 func (s *cacheSite) walkCache(t *testing.T, visit func(string, fs.FileInfo)) {
 	files, err := filepath.Glob(filepath.Join(s.StateDir, "bodies", "cache*", "*"))
 	product.Must(t, err)
@@ -430,6 +459,7 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	for i := range 3 * cacheSpace / 2 / size { // 1.5 times the whole cache space
 		greedy.expectCacheStatus("MISS", fmt.Sprintf("/%d?size=%d", i, size))
 	}
+	// The proxy aborts an endless response before it fills the disk, and remembers that its URL is not cacheable.
 	const endless = "/?endless&chunked&size=10000"
 	if got := greedy.send(get(greedy.base + endless)); !errors.Is(got.Err, io.ErrUnexpectedEOF) {
 		t.Errorf("an endless response: %v after %d bytes", got.Err, len(got.Body))
@@ -438,7 +468,7 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	product.Eventually(t, func() error {
 		var used int64
 		s.walkCache(t, func(_ string, info fs.FileInfo) {
-			if info.Size() >= size {
+			if info.Size() >= size { // Only the greedy namespace has files this large.
 				used += info.Size()
 			}
 		})
@@ -452,6 +482,7 @@ func (s *cacheSite) testDiskSpacePerNamespace(t *testing.T) {
 	}
 }
 
+// After nginx's master is killed, its children must end, including the cache manager. The new nginx must find the cached response.
 func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	c := s.client(t, "plain")
 	master := s.Status(t).Proxy.MasterPID

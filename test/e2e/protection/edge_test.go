@@ -17,6 +17,12 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The tests of this package generate random routes and access control from a seed, and check that no request reaches a backend that it
+// should not reach. This file runs the gateway for them.
+//
+// A filter is one feature that a test can turn on, such as a login. The package-level list filters has all of them. A filter's field
+// setting is its line of headgate.yaml, or "" if it cannot be configured there. where(list, keep) selects elements of a list.
+
 // waitTimeout is long, because the machine may be busy.
 const waitTimeout = 2 * time.Minute
 
@@ -55,6 +61,7 @@ func settingsOf(seed uint64) settings {
 	return s
 }
 
+// String returns the settings as lines of headgate.yaml.
 func (s settings) String() string {
 	text := ""
 	if s.trustsProxy {
@@ -101,6 +108,7 @@ metrics: {listen: ""}
 dashboard: {listen: ""}
 `
 
+// commonObjects exist in every test: the classes, and the Gateway to which the HTTPRoutes of markerManifests attach.
 const commonObjects = `{apiVersion: networking.k8s.io/v1, kind: IngressClass, metadata: {name: headgate},
     spec: {controller: headgate.io/ingress}}
 ---
@@ -127,6 +135,7 @@ const markerManifests = `{apiVersion: networking.k8s.io/v1, kind: Ingress, metad
 
 // testGateway is the daemon with its nginx, and the folder or API server from which it reads objects. The tests treat it as a black box.
 type testGateway struct {
+	// source provides write, which replaces named groups of manifests, and setting, its own line of headgate.yaml.
 	source
 	t           *testing.T
 	dir         string
@@ -135,6 +144,8 @@ type testGateway struct {
 	markerCount int
 }
 
+// newTestGateway writes the configuration and the common objects, but does not start the daemon. It also installs two Lua plugins:
+// "pass" requires a password in the header X-Pass, and "move" rewrites the path.
 func newTestGateway(t *testing.T, kind sourceKind, s settings) *testGateway {
 	t.Helper()
 	g := &testGateway{t: t, dir: product.PublicDir(t)}
@@ -165,6 +176,7 @@ func newTestGateway(t *testing.T, kind sourceKind, s settings) *testGateway {
 
 func (g *testGateway) path(name string) string { return filepath.Join(g.dir, name) }
 
+// tail returns the last 3000 bytes of a log.
 func tail(text string) string { return text[max(0, len(text)-3000):] }
 
 func (g *testGateway) start() {
@@ -199,8 +211,13 @@ func (g *testGateway) restartProxy() {
 	})
 }
 
-const adminSocket, controlSocket = "run/admin/admin.sock", "run/proxy/control.sock"
+const (
+	adminSocket   = "run/admin/admin.sock"   // the daemon's API
+	controlSocket = "run/proxy/control.sock" // the API of the Lua code in nginx
+)
 
+// proxyState is the response of the control socket. A Generation identifies a version of nginx.conf, and a worker is Leaving once it
+// has stopped accepting connections.
 type proxyState struct {
 	MasterPID  int
 	Generation string
@@ -210,6 +227,7 @@ type proxyState struct {
 	}
 }
 
+// status is the part of the daemon's status that these tests read.
 type status struct {
 	Ready    bool
 	Problems []struct{ Kind, Namespace, Name, Reason, Message string }

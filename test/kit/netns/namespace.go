@@ -95,6 +95,7 @@ func unshare() (kernel.NsHandle, error) {
 func (n *Namespace) Do(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
+		// t.Fatal ends a goroutine without returning from f. Detect that, because the caller would otherwise wait for ever.
 		finished := false
 		defer func() {
 			if !finished {
@@ -129,8 +130,12 @@ func (n *Namespace) Dial(ctx context.Context, network, address string) (conn net
 // Shell runs a script in the namespace, and returns its output. The error has the script and the output, too.
 func (n *Namespace) Shell(script string) (string, error) {
 	var out []byte
-	//nolint:noctx // scripts of tests are short
-	if err := n.Do(func() (err error) { out, err = exec.Command("sh", "-ec", script).CombinedOutput(); return err }); err != nil {
+	err := n.Do(func() (err error) {
+		//nolint:noctx // scripts of tests are short
+		out, err = exec.Command("sh", "-ec", script).CombinedOutput()
+		return err
+	})
+	if err != nil {
 		return string(out), fmt.Errorf("%s: %w\n%s", script, err, out)
 	}
 	return string(out), nil

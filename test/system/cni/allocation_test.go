@@ -18,6 +18,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The lab of these tests is a cluster of three nodes with one pod each. Its edge hosts, which run headgate, are on the LAN lab.Local,
+// where IPv4(150) is 10.50.0.150. lab.Expose(name, annotations, spec) creates a Service for all three pods. fastProbes is a line of
+// headgate.yaml that speeds the tests up, and AwaitPeers("web", allRouted) waits until an edge host has IP routes to all pods.
+
 // sharedPoolSettings returns a function that generates the configuration for each of two edge hosts.
 // The hosts share a pool, from which LoadBalancer Services and Gateways get their virtual IP addresses (VIPs).
 func sharedPoolSettings(t *testing.T) func(host string) string {
@@ -38,7 +42,8 @@ loadBalancer: {withoutClass: true, directReturn: true, pools: [{name: lan, addre
 // must get one, after the Lease has moved to another host and after an outage of the API server.
 func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, IPTables: true})
-	poolSettings, services := sharedPoolSettings(t), lab.API.Client.CoreV1().Services("default")
+	poolSettings := sharedPoolSettings(t)
+	services := lab.API.Client.CoreV1().Services("default")
 	var names []string // names[i] is the Service that must have the address 10.50.0.(150+i)
 	addService := func(name string) {
 		lab.Expose(name, "", "type: LoadBalancer, "+servicePortSpec)
@@ -55,7 +60,9 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		lab.Await(func() error {
 			text, err := edge.Headgate("services")
 			for i, name := range names {
-				if !regexp.MustCompile(fmt.Sprintf(`default/%s +%s .* 3/3 .* serving`, name, lab.Local.IPv4(150+i))).MatchString(text) {
+				// The Service's row must show its address, and all three endpoints as usable.
+				wantRow := fmt.Sprintf(`default/%s +%s .* 3/3 .* serving`, name, lab.Local.IPv4(150+i))
+				if !regexp.MustCompile(wantRow).MatchString(text) {
 					return fmt.Errorf("%s does not serve %s: %s (%w)", edge.Name, name, text, err)
 				}
 			}
@@ -73,12 +80,15 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	addService("first")
+	// The first host starts alone, so it takes the Lease. The second host starts later, and at first without a pool.
 	second := lab.Local.AddEdge(fastProbes)
 	first := lab.Local.AddEdge(fastProbes + poolSettings("first")).Start()
 	awaitAllServedBy(first)
 	second.Start().AwaitPeers("web", allRouted)
 	second.Reload(poolSettings("second")) // adding the first pool to a running host needs no restart
 	awaitAllServedBy(second)
+
+	// Test direct server return with a further Service on the pool's last address. That check needs the pods to serve UDP on port 5353.
 	for _, p := range lab.Pods() {
 		p.ServeUDP(5353)
 	}
@@ -90,8 +100,10 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		}
 		return nil
 	})
-	checkDirectReturn(t, lab, second, "", "10.50.0.159")
+	const noAnnotations = ""
+	checkDirectReturn(t, lab, second, noAnnotations, "10.50.0.159")
 
+	// Stop both processes of the first host. The second host must take the Lease, and allocate an address for a new Service.
 	first.VIP.Stop(syscall.SIGTERM)
 	first.Daemon.Stop(syscall.SIGTERM)
 	addService("second")
@@ -117,6 +129,7 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	lab.Expose("first", "", "type: LoadBalancer, "+servicePortSpec)
 	awaitAllServedBy(second)
 
+	// A daemon that crashes and restarts while the API server is down must keep serving all addresses.
 	lab.API.Kill(t)
 	second.Daemon.Stop(syscall.SIGKILL)
 	second.StartDaemon()
