@@ -26,7 +26,10 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		for i, id := range []model.UpstreamID{"a", "b", "empty", ""} {
 			stream.Backends = append(stream.Backends, model.StreamBackend{Upstream: id, Weight: weights[i]})
 		}
-		upstreams := sorted.Of(upstream("a", 1, 2), upstream("b", 2, podsOfB), upstream("empty", 3, 0))
+		// Each backend's pods listen on a different port, so the port in a slot tells which backend owns the slot.
+		const portOfA, portOfB, portOfEmpty = 1, 2, 3
+		const podsOfA, noPods = 2, 0
+		upstreams := sorted.Of(upstream("a", portOfA, podsOfA), upstream("b", portOfB, podsOfB), upstream("empty", portOfEmpty, noPods))
 		return Plan(&model.Model{Streams: []*model.Stream{stream}, Upstreams: upstreams}).Services[key]
 	}
 	baseWeights := [4]uint32{69, 1, 10, 20}
@@ -35,7 +38,7 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		weights [4]uint32
 		want    [3]int // the number of slots by port: 0 for an empty slot, 1 for "a", 2 for "b"
 	}{
-		{weights: baseWeights, want: [3]int{306, baseSlotsOfA, 11}},
+		{weights: baseWeights, want: [3]int{306, baseSlotsOfA, 11}}, // 10% + 20% empty, 69% and 1%
 		{weights: [4]uint32{1_000_000, 1, 1, 1}, want: [3]int{2, 1018, 1}},
 		{weights: [4]uint32{1, 1, 1, 1_000_000}, want: [3]int{1019, 1, 1}},
 	} {
@@ -69,7 +72,7 @@ func TestSlotsAreDividedByBackendWeightNotByPodCount(t *testing.T) {
 		t.Error("a peer that was removed from Service.Peers still has slots")
 	}
 
-	service.Shares[0].Weight = 0
+	service.Shares[0].Weight = 0 // A share is one weighted backend of the service.
 	if service.Validate() == nil {
 		t.Error("a share without weight is accepted")
 	}

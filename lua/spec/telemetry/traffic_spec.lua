@@ -1,3 +1,4 @@
+-- Tests the per-route traffic statistics, which each worker puts into a queue in shared memory for the daemon.
 local ffi = require "ffi"
 
 local fixture = require "spec.support.fixture"
@@ -9,24 +10,30 @@ describe("traffic", function()
     -- Each request sends 100 bytes and takes 20 ms. In the result, `timed` counts the requests in the duration bucket from 10 to 25 ms.
     -- The request with status 101 is a tunnel, which has no duration.
     local function queued_statistics(free_queue_bytes)
-        local dict, queue, handover = fixture.dict(), fixture.dict(), fixture.handover()
+        local dict, queue = fixture.dict(), fixture.dict() -- fake shared dicts
+        local handover = fixture.handover() -- tells the collector the label of the current request's route
         local function always(value) return function() return value end end
         queue.free_space = always(free_queue_bytes)
         metrics.prepare(dict)
+        -- `age` returns the duration of a request. `get`, `fields` and `numbers` replace the functions that read its data from nginx.
         local collector = metrics.new({
             dict = dict, get = always("GET"), handover = handover, age = always(0.02),
             fields = { bytes_sent = always(100), response_time = always(0) },
             numbers = { whole = always(100), seconds = always(0) },
             traffic = traffic.new({ dict = queue, now = always(1000.5) }),
         })
-        for i, status in ipairs({ 399, 400, 499, 500, 101 }) do
-            handover.set_label(i < 4 and "a" or "b")
-            collector:count(status)
+        local function count_requests(route, statuses)
+            for _, status in ipairs(statuses) do
+                handover.set_label(route)
+                collector:count(status)
+            end
         end
+        count_requests("a", { 399, 400, 499 })
+        count_requests("b", { 500, 101 })
         collector:flush()
         collector:flush() -- has nothing to report
         -- The queued item is a sequence of C structs, each followed by its route's label.
-        local item = queue:rpop("items/1")
+        local item = queue:rpop("items/1") -- the key of the queue's list
         local record = ffi.new("headgate_traffic")
         local by_route = {}
         while item ~= "" do
@@ -53,6 +60,6 @@ describe("traffic", function()
         local SUM_LABEL = "\1"
         assert.same({
             [SUM_LABEL] = { second = 1000, requests = 5, status_4xx = 2, status_5xx = 1, sent = 500, timed = 4 },
-        }, queued_statistics(1e6))
+        }, queued_statistics(1e6)) -- the queue counts as nearly full below 4 MiB of free space
     end)
 end)

@@ -3,7 +3,7 @@ local affinity = require "headgate.upstream.affinity"
 local crowd = require "spec.support.crowd"
 local fixture = require "spec.support.fixture"
 
-local random = crowd.random()
+local random = crowd.random() -- like math.random, but with a fixed seed
 
 -- A fake MD5, with the right length of 32 hex digits.
 local function md5(text)
@@ -12,13 +12,14 @@ end
 
 --- Create a fake gateway with one upstream, whose affinity settings are `config`. The session cookie is named "s".
 -- Tests can change these fields: now (the clock), jumped (how far the wall clock has jumped), var (nginx variables),
--- known (the peers by address) and values (the shared dict's contents). `sets` counts the writes to the dict.
+-- known (the peers by address) and values (the shared dict's contents). `sets` counts the writes to the dict, and `key` is the
+-- hash key that the load-balancing algorithm got last. Setting `blocked` on a peer makes it unavailable, as an ejection does.
 local function new_gateway(config)
     local gateway = { var = {}, now = 1000, jumped = 0, turn = 0, dict = nil, known = {} }
     local ngx = {
         var = gateway.var, time = function() return gateway.now end,
         http_time = function(t) return "<" .. t .. ">" end,
-        hmac_sha1 = function(key, text)
+        hmac_sha1 = function(key, text) -- a fake with the right length of 20 bytes
             local h = ("%08x"):format(fixture.crc32(key .. text))
             return h .. h .. h:sub(1, 4)
         end,
@@ -39,7 +40,8 @@ local function new_gateway(config)
         end,
     }
 
-    local function list(addresses)
+    -- Return the peer for each address. A peer keeps its table across updates.
+    local function peers_at(addresses)
         local out = {}
         for i, a in ipairs(addresses) do
             gateway.known[a] = gateway.known[a] or { address = a, weight = 1 }
@@ -50,7 +52,7 @@ local function new_gateway(config)
 
     --- Replace the upstream's peers with these addresses.
     function gateway.push(ready, draining)
-        local runtime = { ready = list(ready), draining = list(draining or {}) }
+        local runtime = { ready = peers_at(ready), draining = peers_at(draining or {}) }
         local upstream = { id = "d/a/80", runtime = runtime }
         upstream.affinity = affinity.new(config, upstream, {
             previous = gateway.upstream and gateway.upstream.affinity, ngx = ngx, random = random,
@@ -76,7 +78,7 @@ local function new_gateway(config)
     end
 
     --- Send one request, and retry while the picked peer is in the set `failing`. Returns the peer's address.
-    -- It also updates client.peer, client.cookie, and client.set, which is the response's Set-Cookie header.
+    -- It also updates client.peer, client.cookie, and client.set_cookie, which is the response's Set-Cookie header.
     function gateway.request(client, failing)
         gateway.var.cookie_s = client.cookie
         gateway.var.headgate_cookie = nil -- the affinity module writes the Set-Cookie header here
@@ -92,9 +94,9 @@ local function new_gateway(config)
                 ctx.tried[peer.address] = true
             end
         until not dead
-        client.set = gateway.var.headgate_cookie
-        if client.set then
-            client.cookie = client.set:match("^s=([^;]+)")
+        client.set_cookie = gateway.var.headgate_cookie
+        if client.set_cookie then
+            client.cookie = client.set_cookie:match("^s=([^;]+)")
         end
         client.peer = peer and peer.address
         return client.peer
@@ -103,6 +105,7 @@ local function new_gateway(config)
     return gateway
 end
 
+-- Create clients with the IPs 10.1.0.1, 10.1.0.2 and so on. An address has four raw bytes, like nginx's $binary_remote_addr.
 local function new_clients(n)
     local out = {}
     for i = 1, n do
@@ -196,7 +199,7 @@ for name, config in pairs(MODES) do
             for _ = 1, 3 do
                 assert_nobody_moves(gateway, clients)
                 for _, client in ipairs(clients) do
-                    assert.is_nil(client.set) -- the cookie is set once
+                    assert.is_nil(client.set_cookie) -- the cookie is set once
                 end
             end
         end)
@@ -214,7 +217,7 @@ for name, config in pairs(MODES) do
                 end
             end
             for _, address in ipairs(pods(4)) do
-                assert.is_true((moved_to[address] or 0) > 5, address)
+                assert.is_true((moved_to[address] or 0) > 5, address) -- about 100 / 4
             end
             assert_nobody_moves(gateway, clients)
         end)
@@ -248,7 +251,7 @@ for name, config in pairs(MODES) do
             local count, moved = request_from_each(gateway, clients)
             assert.is_nil(count["10.0.0.1:80"])
             assert.is_nil(count["10.0.0.4:80"])
-            assert.is_true(moved > 50)
+            assert.is_true(moved > 50) -- about 300 / 3
             gateway.known["10.0.0.1:80"].blocked = false
             request_from_each(gateway, clients)
             assert.same(before, peers_of(clients))
@@ -276,7 +279,7 @@ for name, config in pairs(MODES) do
             for _ = 1, 60 do
                 local ready, draining, state_of = {}, {}, {}
                 for i = 1, 8 do
-                    local kind = random(4)
+                    local kind = random(4) -- 1 and 2: ready, 3: draining, 4: absent; the first peer is always ready
                     if kind <= 2 or i == 1 then
                         ready[#ready + 1] = "10.0.0." .. i .. ":80"
                         state_of[ready[#ready]] = "ready"
@@ -317,7 +320,7 @@ describe("affinity balanced", function()
         gateway.push(pods(3))
         local client = { cookie = "1700000000.123.456.789|5f4dcc3b5aa765d61d8327deb882cf99" }
         local first = gateway.request(client)
-        assert.is_nil(client.set)
+        assert.is_nil(client.set_cookie)
         assert.equal(first, gateway.request(client))
         for _ = 1, 500 do
             local bytes = {}
@@ -327,9 +330,9 @@ describe("affinity balanced", function()
             client.cookie = table.concat(bytes)
             local sent = client.cookie
             assert.is_string(gateway.request(client))
-            if client.set then
-                assert.is_nil(client.set:find(sent, 1, true))
-                assert.is_truthy(client.set:match("^s=%x+; Path=/; HttpOnly$"))
+            if client.set_cookie then
+                assert.is_nil(client.set_cookie:find(sent, 1, true))
+                assert.is_truthy(client.set_cookie:match("^s=%x+; Path=/; HttpOnly$"))
             end
         end
     end)
@@ -342,7 +345,7 @@ describe("affinity persistent", function()
         local count = assert_nobody_moves(gateway, clients)
         assert.same({ ["10.0.0.1:80"] = 50, ["10.0.0.2:80"] = 50 }, count)
         local fresh = request_from_each(gateway, new_clients(100))
-        assert.equal(20, fresh["10.0.0.5:80"])
+        assert.equal(20, fresh["10.0.0.5:80"]) -- round robin spreads the 100 new sessions over all 5 peers
     end)
 
     it("hides the peer's address behind a keyed hash", function()
@@ -364,7 +367,7 @@ describe("affinity persistent", function()
         for _, value in ipairs({ "x", ("y"):rep(128), "\0", "10.0.0.1:80" }) do
             local client = { cookie = value }
             assert.is_string(gateway.request(client))
-            assert.is_truthy(client.set)
+            assert.is_truthy(client.set_cookie)
             assert.are_not.equal(value, client.cookie)
         end
     end)
@@ -377,6 +380,8 @@ describe("affinity persistent", function()
     end)
 end)
 
+-- A binding is the entry in the shared dict that ties a client IP to its peer. The timeout tests bind all clients to two peers, and then
+-- add four more. The new peer 10.0.0.6 gets requests only after the bindings have expired.
 describe("affinity by address", function()
     it("ends when the client was idle for the timeout, and not before", function()
         local gateway, clients = gateway_with_sessions(MODES.address, 2, 60)
@@ -478,6 +483,7 @@ describe("affinity", function()
                 local gateway = new_gateway(config)
                 gateway.push(pods(3))
                 request_from_each(gateway, new_clients(10))
+                -- Switch the mode in place, because the gateway keeps a reference to this table.
                 for k in pairs(from) do config[k] = nil end
                 for k, v in pairs(to) do config[k] = v end
                 gateway.push(pods(4))

@@ -24,7 +24,7 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 	must(os.Mkdir(folder, 0o700))
 	write("a.yaml", service)
 	write("b.yaml", "")
-	env := newTestEnv(t, Config{Folders: []string{folder}})
+	env := newTestEnv(t, Config{Folders: []string{folder}}) // env.source reads the folder, and env.now is a fake clock
 	// scanAndExpect scans the folder and checks the fault that this scan reports; "" means none.
 	scanAndExpect := func(step, want string) {
 		t.Helper()

@@ -23,14 +23,17 @@ import (
 )
 
 // failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case
-// gets its own Ingress, Service and hostname.
+// gets its own Ingress, Service and hostname: for example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
+//
+// A sender sends the requests of a case. sendGETs(path, count, headers...) sends ordinary requests. sendRaw(method, text) writes the
+// request line and the Host header, followed by text, which may be malformed.
 type failureCase struct {
 	reason failure.Reason // empty for a request that must count as a success
 	status int
 	// name defaults to the reason. Set it if several cases have the same reason.
 	name string
 
-	annotations []string // "key=value" annotations of the Ingress
+	annotations []string // "key=value" annotations of the Ingress; a key without a slash gets the ingress-nginx prefix
 	service     product.Service
 	handler     http.HandlerFunc // the backend's handler; nil echoes the request
 	endpoints   []string         // if not nil, the Service gets these addresses and no backend starts
@@ -71,8 +74,10 @@ func gatewayCases() []failureCase {
 		}
 	}
 	return []failureCase{
+		// Without its class, the Ingress is not served.
 		{reason: "unknown-host", status: 404, edit: [2]string{"  ingressClassName: edge\n", ""}, unrouted: true},
 		{reason: "no-route", status: 404, send: sendGETs("/other", 1), unrouted: true},
+		// The Service has no port 99, so the route fails closed.
 		{reason: "route-closed", status: 503, edit: [2]string{"number: 80", "number: 99"}},
 		{
 			reason: "regex-failed", status: 503, annotations: annotate("use-regex=true"), unrouted: true,
@@ -101,6 +106,7 @@ func gatewayCases() []failureCase {
 			edit: withTLS("client-certificate"), send: overTLS("client-certificate.test"),
 		},
 		{
+			// The TLS handshake is for another host, which asks for no client certificate.
 			reason: "misdirected", status: 421, annotations: annotate("auth-tls-secret=default/ca"),
 			edit: withTLS("misdirected"), send: overTLS("no-route.test"), unrouted: true,
 		},
@@ -119,7 +125,7 @@ func gatewayCases() []failureCase {
 		{
 			reason: "no-body-space", status: 507, annotations: annotate("proxy-body-size=100m", "proxy-request-buffering=on"),
 			send: func(t *testing.T, s *testGateway, host string) {
-				for range 3 {
+				for range 3 { // together, the announced bodies exceed the gateway's bodySpace of 16 MiB
 					sendRaw("POST", "Content-Length: 9000000\r\nConnection: close\r\n\r\n")(t, s, host)
 				}
 			},
@@ -149,10 +155,12 @@ func backendCases() []failureCase {
 			annotations: annotate("backend-protocol=HTTPS"),
 		},
 		{
+			// The client gets the status of the Service that serves the error page, but the original reason must be recorded.
 			name: "error-page", reason: "connection-refused", status: 403, endpoints: refusingEndpoints,
 			annotations: annotate("custom-http-errors=502", "default-backend=auth-403"),
 		},
 		{reason: "endpoint-unreachable", status: 502, endpoints: []string{"192.0.2.1:80"}}, // the test's namespace has no route there
+		// The gateway speaks TLS to a backend that expects plain HTTP.
 		{reason: "endpoint-tls-failed", status: 502, annotations: annotate("backend-protocol=HTTPS")},
 		{reason: "endpoint-closed", status: 502, handler: writeAndClose("")},
 		{reason: "endpoint-timeout", status: 504, annotations: annotate(shortReadTimeout), handler: hang},
@@ -236,7 +244,10 @@ func (c failureCase) install(t *testing.T, s *testGateway) {
 		c.endpoints = []string{startBackend(t, c.handler)}
 	}
 	c.service.Name = c.id()
-	s.Write(c.id()+".yaml", strings.Replace(ingress(c.id(), c.annotations...), c.edit[0], c.edit[1], 1), c.service.At(c.endpoints...))
+	oldText, newText := c.edit[0], c.edit[1]
+	ingressYAML := strings.Replace(ingress(c.id(), c.annotations...), oldText, newText, 1)
+	serviceYAML := c.service.At(c.endpoints...)
+	s.Write(c.id()+".yaml", ingressYAML, serviceYAML)
 }
 
 // installSharedObjects writes the Services and Secrets that the cases refer to by name.
@@ -265,7 +276,7 @@ func TestReasonsOfTheBackend(t *testing.T) { runFailureCases(t, backendCases()) 
 // runFailureCases sends the requests of all cases to one gateway in parallel, and then checks the reason recorded for each case.
 func runFailureCases(t *testing.T, cases []failureCase) {
 	t.Parallel()
-	collector := (&backend.Backend{Handler: respondWith(200)}).Start(t)
+	collector := (&backend.Backend{Handler: respondWith(200)}).Start(t) // receives the gateway's traces
 	s := newTestGateway(t, `
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2, bodySpace: 16MiB}
 clientBodyTimeout: 2s
@@ -298,7 +309,7 @@ tracing: {endpoint: "http://`+collector.Address+`", share: 100%}`)
 			}
 		})
 	}
-	if strings.Contains(s.Log.String(), secretQuery) {
+	if strings.Contains(s.Log.String(), secretQuery) { // sendGETs appends this query to every request
 		t.Error("the daemon has logged a query string")
 	}
 }

@@ -10,6 +10,12 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is a test fixture with its own namespace and Gateway address on a shared daemon. Its method apply writes a named manifest file
+// for that namespace, and replaces $ADDRESS with the site's address. The tests also use these helpers:
+//   - ruleWithFilters(prefix, filters...) is an HTTPRoute rule that sends a path prefix through the filters to the Service web.
+//   - awaitWithCertificate(request, "web", "listener") waits until the backend web responds, and the gateway presents the certificate
+//     with the common name "listener".
+
 const challengePrefix = "/.well-known/acme-challenge/"
 
 // applySolverIngress applies the temporary Ingress that cert-manager creates to solve an ACME HTTP-01 challenge. The Ingress routes
@@ -34,7 +40,10 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 	for _, address := range []string{"the hosts' addresses", "a VIP"} {
 		t.Run(address, func(t *testing.T) {
 			edge := newSite(t)
-			shop, stranger, host, addresses := newSite(t), newSite(t), edge.namespace+".solver.test", "{value: $ADDRESS}"
+			shop := newSite(t)
+			stranger := newSite(t)
+			host := edge.namespace + ".solver.test"
+			addresses := "{value: $ADDRESS}" // the Gateway's spec.addresses
 			if address != "a VIP" {
 				edge.address, addresses = hostAddress, ""
 			}
@@ -50,6 +59,7 @@ func TestACMESolverIsServedOnHostOfHTTPRoute(t *testing.T) {
 			    spec: {parentRefs: [{name: edge, namespace: `+edge.namespace+`}],
   rules: [`+ruleWithFilters("/", "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {}}}")+
 				`, `+ruleWithFilters("/open")+`]}}`)
+			// Each namespace gets a solver. Its token, which is also the name of its backend, says whose namespace that is.
 			edge.applySolverIngress(host, "gateway")
 			shop.applySolverIngress(host, "route")
 			stranger.applySolverIngress(host, "stranger")

@@ -9,6 +9,15 @@ import (
 	"headgate/test/kit/session"
 )
 
+// The randomized tests generate routes, send requests, and compare each outcome with a prediction. This file adds EdgePolicies to them.
+// It uses these terms:
+//   - A filter is a feature that a generated object can get, with its YAML and its expected behaviour. A check is a filter that
+//     restricts access, and a scene is the set of objects that can affect one request.
+//   - A credential is one of none, right, wrong and revoked. The field password of a request holds it, whatever the method.
+//   - office is the client IP that the allow-lists admit.
+//
+// For example, the block "apiKey" stores the key 0123456789abcdef-right, so only a request with the credential right may reach a backend.
+
 // policyBlock is one kind of access control in an EdgePolicy, for the randomized tests. Each generated scenario (a world) with
 // policies uses one block, in the policy "guard" of both its namespaces.
 type policyBlock struct {
@@ -41,6 +50,7 @@ var blocks = []policyBlock{
 	{name: "jwt", spec: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]", admits: hasRightPassword,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
 		header:  func(c credential) string { return "X-Token: " + tokenOf(c) }},
+	// The fake authentication server admits the clients that have a session for the realm in the URL's path, here "two".
 	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
 	{
 		name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightPassword,
@@ -49,6 +59,7 @@ var blocks = []policyBlock{
 			clientSecret + "}}\n---\n" +
 			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}",
 	},
+	// The wrong and revoked credentials send a valid trial key, whose plan allows only one request per month.
 	{name: "limits", admits: hasRightPassword, quota: 1,
 		spec: `authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: trial, claims: {plan: trial}}}],
   limits: [{requests: 1000000, per: day}, {requests: 1, per: month, by: plan, claims: {plan: [trial]}}]`,
@@ -60,6 +71,7 @@ var blocks = []policyBlock{
 		}},
 	{name: "plugin", spec: "plugins: [{name: pass, config: {word: " + string(right) + "}}]", admits: hasRightPassword,
 		header: func(c credential) string { return "X-Pass: " + string(c) }},
+	// The wrong and revoked credentials authenticate as eve, but only ann is allowed.
 	{name: "claims", admits: hasRightPassword,
 		spec: `authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [ann]}}], forward: {X-User: sub}`,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, " +
@@ -69,10 +81,12 @@ var blocks = []policyBlock{
 		}},
 	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightPassword, header: signatureOfNoBody,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
+	// The right token has only the claim iss. The other tokens add an invalid aud or exp, which must be checked although it is optional.
 	{name: "optionalClaims", admits: hasRightPassword,
 		spec:    "authenticate: [{jwt: {issuer: app, audiences: [shop], optionalClaims: [aud, exp, sub], secret: issuer, from: X-Token}}]",
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
 		header:  func(c credential) string { return "X-Token: " + bareTokenOf(c) }},
+	// All tokens have an unverified email address. It counts only for the audience staff, and the wrong token is for the audience shop.
 	{name: "trustEmail", admits: hasRightPassword,
 		spec: `authenticate: [{jwt: {issuer: app, audiences: [staff], secret: issuer, from: X-Token, trustEmail: true}},
     {jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}],
@@ -94,16 +108,17 @@ func (w *world) withinQuota(req request, got outcome) bool {
 	if w.block == nil || req.password == right || req.password == none {
 		return false
 	}
-	if len(got.arrivalsAt(roleBackend, roleErrorPage)) == 0 {
+	if len(got.arrivalsAt(roleBackend, roleErrorPage)) == 0 { // neither a backend nor a server of error pages has received the request
 		return false
 	}
 	w.quotaUsed++
 	return w.quotaUsed <= w.block.quota*len(w.namespaces)
 }
 
+// passPlugin is the source of the plugin "pass", which the block "plugin" uses.
 const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
-// A request's field password also selects the credential for the other methods, such as the right or wrong API key.
+// hasRightPassword reports whether a request carries the valid credential, be it a password, an API key or a token.
 func hasRightPassword(v checkInput) bool { return v.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
@@ -126,7 +141,7 @@ func loginCookies(w *world, req request) string {
 	return "Cookie: " + strings.Join(cookies, "; ")
 }
 
-// policySeeds is the start of the range of seeds whose worlds use policies.
+// policySeeds is the start of the range of seeds whose worlds use policies. It lies above the range that starts at focusedSeeds.
 const policySeeds = 2 * focusedSeeds
 
 // exceptedPath is the path that the permissive variant of a policy exempts from its check.
@@ -135,6 +150,7 @@ const exceptedPath = "/admin/pub"
 // usePolicy adds the policy "guard" to both namespaces of the world, and adds filters that reference it from an object or a rule.
 func (w *world) usePolicy(b *policyBlock) {
 	w.block = b
+	// Some worlds pad all paths to test the handling of long paths, so the exempt path must be padded in the same way.
 	named := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, except: w.lengthen(exceptedPath), often: true}
 	onObject := named
 	onObject.on = []kind{ingress, httpRoute, gateway}
@@ -158,6 +174,7 @@ func (w *world) policySpec(o *object) string {
 	return "spec: {" + fields + "}"
 }
 
+// referencesPolicy reports whether a filter attaches an EdgePolicy. Only such filters have a path in the field except.
 func referencesPolicy(f *filter) bool { return f.except != "" }
 
 // excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.

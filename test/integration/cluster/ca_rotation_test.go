@@ -66,6 +66,7 @@ clusters: [{name: c, cluster: {server: %q, certificate-authority: ca.crt, tls-se
 func TestCARotation(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
+	// With a nil issuer and no hostnames, Issue creates a self-signed CA.
 	oldCA, newCA, otherCA := product.Issue(t, nil, "old"), product.Issue(t, nil, "new"), product.Issue(t, nil, "other")
 	publishCABundle := func(authorities ...*tls.Certificate) {
 		cluster.Apply(t, fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {name: kube-root-ca.crt, namespace: headgate-system}\n"+
@@ -92,6 +93,7 @@ func TestCARotation(t *testing.T) {
 		return strings.Contains(string(content), text)
 	}
 
+	// The watcher (a kubewatch.Source) accepts a bundle only if it includes the CA that is in use.
 	publishCABundle(otherCA)
 	source, logs := startSource(t, config)
 	awaitHealth(source, "a bundle without the present CA is refused", func(kubewatch.Health) bool {
@@ -103,6 +105,7 @@ func TestCARotation(t *testing.T) {
 	publishCABundle(oldCA)
 	awaitHealth(source, "the bundle is stored", func(h kubewatch.Health) bool { return serversFileContains("CERTIFICATE") && !h.CARotated })
 
+	// Rotate the CA: publish both CAs, and then switch the server's certificate. h.Listed is when the watcher last began to list objects.
 	published := time.Now()
 	publishCABundle(oldCA, newCA)
 	awaitHealth(source, "the new CA is trusted", func(h kubewatch.Health) bool { return h.CARotated && h.Listed.After(published) })
@@ -112,7 +115,7 @@ func TestCARotation(t *testing.T) {
 	awaitHealth(source, "the cluster is read with the new CA", func(h kubewatch.Health) bool { return h.Healthy && h.Listed.After(switched) })
 
 	// After a restart, the watcher trusts the new CA from the saved file.
-	config.SaveServers = false
+	config.SaveServers = false // the further watchers only read the file
 	restarted, _ := startSource(t, config)
 	awaitFirstSnapshot(t, restarted)
 	config.Kubeconfig = server.writeKubeconfig(t, otherCA)

@@ -90,7 +90,8 @@ func New(t testing.TB, c Config) *Lab {
 	l := &Lab{config: c, dir: dir, keyFile: filepath.Join(dir, "gossip.key")}
 	l.WriteKey(t, l.keyFile)
 	if c.Switch {
-		l.Switch = netns.NewSwitch(t, 1)
+		const seed = 1 // makes the switch drop the same frames in each run
+		l.Switch = netns.NewSwitch(t, seed)
 	} else {
 		l.LAN = netns.NewLAN(t)
 	}
@@ -134,7 +135,7 @@ func Address6(n int) netip.Addr { return netip.MustParseAddr(fmt.Sprintf("2001:d
 func (l *Lab) connect(t testing.TB, n *netns.Namespace, number int) {
 	t.Helper()
 	if l.Router != nil {
-		defer l.routeThroughRouter(t, n, number)
+		defer l.routeThroughRouter(t, n, number) // deferred, because routes need the interface that is created below
 	}
 	if l.config.Subnets {
 		l.Router.Connect(t, n, number)
@@ -285,6 +286,7 @@ func sleepPollInterval() {
 }
 
 // checkSettled returns the owner of the first VIP, or the reason why the hosts have not settled yet.
+// In a lab without VIPs, the first host stands in for the owner.
 func (l *Lab) checkSettled() (*Host, string) {
 	ownersByVIP := map[string][]string{}
 	running := 0
@@ -313,7 +315,9 @@ func (l *Lab) checkSettled() (*Host, string) {
 		for _, v := range status.VIPs {
 			servingHosts := v.ServingHosts()
 			reportedByOthers, reported := ownersByVIP[v.Name]
-			if len(servingHosts) == 0 || v.Successor != "" || reported && !slices.Equal(reportedByOthers, servingHosts) {
+			isMoving := v.Successor != ""
+			hostsDisagree := reported && !slices.Equal(reportedByOthers, servingHosts)
+			if len(servingHosts) == 0 || isMoving || hostsDisagree {
 				return nil, fmt.Sprintf("%s says that %s is at %q (going to %q), another one %q",
 					h.Name, v.Name, servingHosts, v.Successor, reportedByOthers)
 			}
