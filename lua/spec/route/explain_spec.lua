@@ -6,18 +6,23 @@ local router = require "headgate.route.router"
 local function new_recorder(host, upstreams)
     local published = {}
     local real_router = router.new({
-        hosts = { get = function(_, name)
-            if name == "broken" then
-                return nil, true
-            end
-            return name == host.name and host or nil
-        end, held = function() end },
+        hosts = {
+            -- get() returns the host, or nil. A second result of true means that the host exists, but cannot be decoded.
+            get = function(_, name)
+                if name == "broken" then
+                    return nil, true
+                end
+                return name == host.name and host or nil
+            end,
+            held = function() end, -- looks in the worker's cache, which is always empty here
+        },
         re_find = function(path, pattern) return path:find(pattern) end,
     })
     local recorder = explain.watch({
         router = real_router,
         upstreams = { get = function(_, id) return upstreams[id] end },
-        publish = function(record) published[#published + 1] = record end, revision = function() return 7 end,
+        publish = function(record) published[#published + 1] = record end,
+        revision = function() return 7 end, -- an arbitrary number, which every record must repeat
     })
     return recorder, function() return published[#published] end
 end
@@ -38,6 +43,7 @@ describe("explain", function()
     it("forwards each lookup and records its result", function()
         local recorder, last_record = new_recorder(HOST, { u = { count = 2, kind = "round_robin" } })
         assert.equal(HOST, recorder.router:host("h", 7))
+        -- `name` is the requested hostname, and `host` names the host that was found for it.
         assert.same({ revision = 7, name = "h", host = "h" }, last_record())
         assert.equal(HOST[1], recorder.router:match(HOST, "/e"))
         assert.same({
@@ -69,7 +75,7 @@ describe("explain", function()
 
     it("records the regular expression that matched", function()
         local host = router.build_host({
-            name = "r", regex = { { "^/a", 1 } },
+            name = "r", regex = { { "^/a", 1 } }, -- the pattern leads to route 1
             routes = { { backends = { "u" }, source = {} } },
         })
         local recorder, last_record = new_recorder(host, {})
@@ -86,7 +92,7 @@ describe("explain", function()
         local recorder = explain.watch({
             router = {
                 host = function() return HOST end,
-                match = function() return nil, nil, "match limit" end,
+                match = function() return nil, nil, "match limit" end, -- no route, no captures, and an error
             },
             upstreams = {}, publish = function(record) published = record end,
             revision = function() return 1 end,
@@ -99,7 +105,8 @@ describe("explain", function()
 
     it("takes addresses from the PROXY protocol", function()
         -- `headgate explain` sends the addresses of its simulated connection in a PROXY protocol header. The scheme "forwarded" means
-        -- that the gateway is behind a trusted proxy. Whether the simulated client is trusted then replaces $headgate_trusted.
+        -- that the gateway is behind a trusted proxy. Only then does the phase overwrite $headgate_trusted with
+        -- $headgate_explain_trusted, which says whether the simulated client is trusted. run() returns the resulting nginx variables.
         local function run(scheme, address)
             local var = {
                 proxy_protocol_server_addr = address, headgate_trusted = "0",
@@ -119,6 +126,7 @@ describe("explain", function()
     end)
 
     it("echoes the request", function()
+        -- The echo handler takes the place of the backend. It reports the request that it has received in a response header.
         local sent
         local ngx = { var = { request = "GET / HTTP/1.1", http_host = "h" }, header = {} }
         ngx.exit = function(status) ngx.exit_status = status end

@@ -3,8 +3,10 @@ local redirect = require "headgate.http.redirect"
 local request = require "headgate.pdk.request"
 
 --- Run a request through two fake filters, "a" and "b". route.steps holds the configuration of the filters that the route uses.
--- { stop = "limit" } makes a filter end the request in its limit hook. { early = true } lets it run during routing, without a log hook.
--- @treturn string the calls in order, where "forward" means that the request was passed to the backend
+-- A filter has hooks, which the runner calls at fixed points of a request. A hook returns true if it has responded itself.
+-- { stop = "limit" } makes a filter do that in its limit hook. { early = true } lets it run during routing, without a log hook.
+-- @treturn string the calls in order. "a.limit" is the limit hook of filter a, "forward" means that the request was passed to the backend,
+--   and "503" is a response from the runner itself. Reported errors appear with their text.
 local function run(route)
     local calls, kinds = {}, {}
     local function record_call(what) calls[#calls + 1] = what end
@@ -19,14 +21,20 @@ local function run(route)
     end
     local runner = filters.new({
         metatable = request.metatable({}),
-        kinds = kinds, place = function() return 1 end, state = { stamp = function() end },
+        kinds = kinds,
+        place = function() return 1 end, -- identifies the current request; there is only one
+        state = { stamp = function() end }, -- the version of the configuration, which does not matter here
         report = { failed = function(_, _, why) record_call(why) end },
     })
+    -- These fakes replace the functions that the router offers to the runner.
     local phase = {
         write_head = function() end,
-        answer = record_call, forward = function() record_call("forward") end, clients = { get = function() end },
+        answer = record_call, -- responds with a status
+        forward = function() record_call("forward") end,
+        clients = { get = function() end }, -- the IP allow-lists by name; there are none
     }
     local r = { host = { name = "h" }, route = route, phase = phase }
+    -- begin() returns false if the filters cannot run at all. run_early() returns false if they must wait for a later nginx phase.
     if runner.begin(r) and not runner.run_early(r) then
         runner.run()
     end
@@ -44,6 +52,7 @@ describe("filters", function()
     it("runs during routing only if all filters are early", function()
         assert.equal("a.first a.limit a.access a.choose forward a.send",
             run({ steps = { a = { early = true } } }))
+        -- Here only b is early. The calls of the log hooks show that the filters have not run during routing.
         assert.equal("a.first a.log b.log",
             run({ steps = { a = { stop = "first" }, b = { early = true } } }))
     end)
@@ -64,6 +73,7 @@ end)
 
 describe("use-port-in-redirects", function()
     it("writes port 443, too", function()
+        -- The arguments are the route's settings, the hostname, the request URI, and the HTTPS port, which defaults to 443.
         assert.equal("https://h:443/a", redirect.location({ withPort = true }, "h", "/a"))
         assert.equal("https://h:8443/a", redirect.location({ withPort = true }, "h", "/a", 8443))
     end)

@@ -25,7 +25,7 @@ describe("hash key", function()
             return ({ http_x = "1" })[name]
         end)
         assert.equal("a-1-", key:read())
-        assert.equal("a-1-", key:read())
+        assert.equal("a-1-", key:read()) -- a second read must not keep anything from the first
     end)
 
     it("is nil when the request has none of the values", function()
@@ -41,6 +41,7 @@ describe("hash key", function()
     end)
 
     it("returns a long key in full, without creating a Lua string", function()
+        -- A long key is returned as an FFI object (cdata), which tostring() converts to its text.
         local var = { http_x = ("a"):rep(200) .. "b" }
         local alone = build_key({ { "header", "x" } }, var)
         local joined = build_key({ { "header", "x" }, { "literal", "-" } }, var)

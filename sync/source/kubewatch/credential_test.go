@@ -67,6 +67,7 @@ func FuzzTokenLifetime(f *testing.F) {
 func TestWhichCredentialIsExpiring(t *testing.T) {
 	const day = 24 * time.Hour
 	now := time.Unix(1795932000, 0)
+	// token returns a JWT that was issued age ago, and expires after left.
 	token := func(age, left time.Duration) string {
 		return jwt(fmt.Sprintf(`{"iat":%d,"exp":%d}`, now.Add(-age).Unix(), now.Add(left).Unix()))
 	}
@@ -89,7 +90,7 @@ func TestWhichCredentialIsExpiring(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		config rest.Config
-		want   string // the kind that is expiring
+		want   string // the kind of credential that is expiring, or "" if none is
 	}{
 		"31 days left":                   {rest.Config{BearerToken: token(day, 31*day)}, ""},
 		"29 days left":                   {rest.Config{BearerToken: token(day, 29*day)}, "token"},

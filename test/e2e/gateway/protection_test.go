@@ -13,7 +13,7 @@ import (
 
 // This file checks that access control fails closed: a typo, an invalid edit or a conflict must not expose a protected path. A path
 // that fails closed returns 503 or 500, and a path with working authentication returns 401.
-//
+
 // In these annotations, "$/" stands for "nginx.ingress.kubernetes.io/".
 const (
 	basicAuth       = "$/auth-type: basic\n    $/auth-secret: staff"
@@ -29,7 +29,8 @@ type protectionCase struct {
 	objects []string
 	edit    []string // if set, replaces objects
 	// wantBefore and want apply before and after the edit. Each has the form "URL -> status or name of the backend".
-	// A URL that begins with "/" is relative to HOST.
+	// A URL that begins with "/" is relative to HOST. For example, "/admin -> 401" expects that status, and "/ -> web" expects a
+	// response from the backend web. A method may precede the URL, and " | Header: value" may follow it.
 	wantBefore, want []string
 	problems         []string // strings that `headgate status` must print
 }
@@ -78,24 +79,31 @@ func inOtherNamespace(text string) string {
 
 // manifestMistakeCases covers mistakes that only manifest files can contain, because no API server validates them.
 func manifestMistakeCases() []protectionCase {
-	public, admin := ingressYAML("site", 2020, "", "/"), ingressYAML("admin", 2021, basicAuth, "/admin")
-	root, open, guarded := httpRouteYAML("r", 2020, "/"), httpRouteYAML("r", 2020, "/", "/admin"), httpRouteYAML("r", 2020, "/", "!/admin")
+	public := ingressYAML("site", 2020, "", "/")
+	admin := ingressYAML("admin", 2021, basicAuth, "/admin")
+	root := httpRouteYAML("r", 2020, "/")
+	open := httpRouteYAML("r", 2020, "/", "/admin")
+	guarded := httpRouteYAML("r", 2020, "/", "!/admin")
 	users := "apiVersion: v1\nkind: Secret\nmetadata: {name: CASE}\nstringData: {auth: \"ann:{PLAIN}pw\\neve:{PLAIN}pw\"}\n"
 	adminWithOwnUsers := replace(admin, "secret: staff", "secret: CASE")
 	grant := "apiVersion: gateway.networking.k8s.io/v1\nkind: ReferenceGrant\nmetadata: {name: CASE, namespace: other}\n" +
 		"spec: {from: [{group: gateway.networking.k8s.io, kind: HTTPRoute, namespace: default}], to: [{group: '', kind: Service}]}\n"
 	crossNamespaceRoute := replace(root, "name: web", "name: web, namespace: other")
 	cases := []protectionCase{{
+		// An invalid edit adds authentication, so the public version must not stay in service.
 		name: "edit", objects: []string{public}, edit: []string{ingressYAML("site", 2020, basicAuth+"\n    "+unquotedBoolean, "/")},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 503"}, problems: []string{"Ingress default/CASE-site", "ClosedForProtection"},
 	}, {
+		// The allow-list is written as a YAML list instead of a string. It must still keep the client out.
 		name: "ranges", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/allowlist-source-range: [192.0.2.0/24]", "/")},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 403"},
 	}, {
+		// These invalid edits do not change any access control, so the last good versions stay in service.
 		name: "harmless", objects: []string{public, admin},
 		edit: []string{ingressYAML("site", 2020, unquotedBoolean, "/"), replace(admin, "pathType", "pathtype")},
 		want: []string{"/ -> web", "/admin -> 401"},
 	}, {
+		// An invalid Ingress without access control is ignored, so its path goes to the other Ingress.
 		name: "unprotected", objects: []string{public, ingressYAML("new", 2021, unquotedBoolean, "/new next")}, want: []string{"/new -> web"},
 	}, {
 		// The next two edits remove the user eve, but are invalid. The old Secret must not let her in.
@@ -107,10 +115,11 @@ func manifestMistakeCases() []protectionCase {
 		edit:       []string{replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers + "\tx"},
 		wantBefore: []string{"/admin" + asEve + " -> web"}, want: []string{"/admin" + asEve + " -> 503"},
 	}, {
+		// A syntax error elsewhere in the file does not lock eve out, because the Secret is unchanged.
 		name: "user-kept", objects: []string{users, adminWithOwnUsers}, edit: []string{users, adminWithOwnUsers, "a: [\n"},
 		want: []string{"/admin" + asEve + " -> web"},
 	}, {
-		// The next cases define the same object more than once.
+		// The next cases define the same object more than once. The first definition is served, except where a later one is stricter.
 		name: "twice", objects: []string{public, ingressYAML("site", 2020, "", "/"), users, users, adminWithOwnUsers},
 		want: []string{"/ -> web", "/admin" + asEve + " -> web"},
 	}, {
@@ -127,11 +136,14 @@ func manifestMistakeCases() []protectionCase {
 		name: "second-users", objects: []string{users, replace(users, `\neve:{PLAIN}pw`, ""), adminWithOwnUsers},
 		want: []string{"/admin" + asEve + " -> 503"},
 	}, {
+		// The edit tries to limit the ReferenceGrant to another Service, but misspells "name". The old grant must no longer apply.
 		name: "grant", objects: []string{grant, crossNamespaceRoute},
 		edit:       []string{replace(grant, "kind: Service", "kind: Service, nam: next"), crossNamespaceRoute},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 500"},
 	}}
-	// Each mistake is a list of old and new strings that corrupts the manifest of the protected Ingress.
+	// Each mistake is a list of old and new strings that corrupts the manifest of the protected Ingress. For example,
+	// {"kind: Ingress", "kind: Ingres"} misspells the kind. The mistakes are typos, wrong indentation, non-breaking spaces (\u00a0), and
+	// leftovers of editors (":wq"), terminals ("\x1b[0m") and templates. None of them may let the public Ingress serve /admin.
 	for i, mistake := range [][]string{
 		{"annotations:\n", "annotations:\n    nginx.ingress.kubernetes.io/ssl-redirect: false\n"}, {"annotations:", "annotation:"},
 		{"  annotations:", "annotations:"},
@@ -154,6 +166,7 @@ func manifestMistakeCases() []protectionCase {
 		{"auth-type:", "auth-type\u00a0:", "auth-secret:", "auth-secret\u00a0:"},
 		{`"/admin"`, "/admin\u00a0"}, {"  rules:", "  {{- if .x }}\n  rules:"},
 		{"- path:", "- prefix:"}, {"auth-type", "Auth_Type", "auth-secret", "auth_secret"},
+		// The last three indent the whole manifest, and put it into a malformed list.
 		{"apiVersion", "kind: List\napiVersion: v1\nitems:\n- apiVersion", "\n", "\n  ", "basic", `"basic`},
 		{"apiVersion", "kind: List\napiVersion: v1\nitem:\n- apiVersion", "\n", "\n  "}, {"apiVersion", "- apiVersion", "\n", "\n  "},
 	} {
@@ -169,7 +182,8 @@ func manifestMistakeCases() []protectionCase {
 		{"  hostnames: [HOST]\n", "", "    backendRefs", "    hostnames: [HOST]\n    backendRefs"}, {"[HOST]", "[HOST"},
 		{"namespace: default}", "namespace: default, port: http}"},
 	} {
-		want, added := []string{"/admin -> 500", "/ -> web"}, replace(httpRouteYAML("new", 2021, "!/admin"), mistake...)
+		want := []string{"/admin -> 500", "/ -> web"}
+		added := replace(httpRouteYAML("new", 2021, "!/admin"), mistake...)
 		cases = append(cases,
 			protectionCase{name: fmt.Sprint("route-", i), objects: []string{open}, edit: []string{replace(guarded, mistake...)}, want: want},
 			protectionCase{name: fmt.Sprint("new-route-", i), objects: []string{root}, edit: []string{root, added}, want: want})
@@ -180,13 +194,17 @@ func manifestMistakeCases() []protectionCase {
 // lastGoodVersionCases covers invalid objects. The gateway normally keeps serving the last good version of such an object, but must
 // not do so for paths that the new version would have protected.
 func lastGoodVersionCases() []protectionCase {
-	public, regex := ingressYAML("site", 2020, "", "/"), basicAuth+"\n    $/use-regex: 'true'"
-	lockedSite, broken := ingressYAML("site", 2020, basicAuth, "/"), basicAuth+"\n    "+invalidRewrite
+	public := ingressYAML("site", 2020, "", "/")
+	regex := basicAuth + "\n    $/use-regex: 'true'"
+	lockedSite := ingressYAML("site", 2020, basicAuth, "/")
+	broken := basicAuth + "\n    " + invalidRewrite
 	return []protectionCase{{
+		// The edit protects /billing too, but also adds the invalid regex "/v(1".
 		name: "path", objects: []string{public, ingressYAML("admin", 2021, regex, "/admin")},
 		edit:       []string{public, ingressYAML("admin", 2021, regex, "/admin", "/billing", "/v(1")},
 		wantBefore: []string{"/billing -> web"}, want: []string{"/billing -> 503", "/admin -> 401", "/ -> web"},
 	}, {
+		// The invalid edit adds the host b and the alias c. Neither may fall through to the public wildcard.
 		name:    "host",
 		objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, basicAuth, "a.HOST/")},
 		edit: []string{
@@ -194,16 +212,19 @@ func lastGoodVersionCases() []protectionCase {
 		},
 		want: []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
 	}, {
+		// The invalid edit removes /news from the public paths of a protected site.
 		name: "exception", objects: []string{lockedSite, ingressYAML("open", 2021, "", "/help", "/news")},
 		edit:       []string{lockedSite, ingressYAML("open", 2021, invalidRewrite, "/help")},
 		wantBefore: []string{"/news -> web"}, want: []string{"/news -> 503", "/help -> web", "/ -> 401"},
 		problems: []string{"by a rule of its last good version"},
 	}, {
+		// The invalid edit moves a public Ingress away from the host a, where the wildcard would then protect /admin.
 		name:    "left-host",
 		objects: []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, "", "a.HOST/")},
 		edit:    []string{ingressYAML("site", 2020, basicAuth, "*.HOST/admin"), ingressYAML("open", 2021, invalidRewrite, "b.HOST/")},
 		want:    []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
+		// The next two cases repeat the previous two with HTTPRoutes.
 		name:    "route-exception",
 		objects: []string{httpRouteYAML("site", 2020, "!/"), httpRouteYAML("open", 2021, "/help", "/news")},
 		edit: []string{
@@ -221,11 +242,13 @@ func lastGoodVersionCases() []protectionCase {
 		},
 		want: []string{"a.HOST:PORT/admin -> 503", "a.HOST:PORT/ -> web"},
 	}, {
+		// The redirect lacks a scheme. It would have kept clients from the backend, so the path fails closed. An empty value is no redirect.
 		name: "redirect", objects: []string{public}, edit: []string{ingressYAML("site", 2020, "$/permanent-redirect: new.example.test", "/")},
 		wantBefore: []string{"/ -> web"}, want: []string{"/ -> 503"},
 	}, {
 		name: "no-redirect", objects: []string{ingressYAML("site", 2020, `$/permanent-redirect: ""`, "/")}, want: []string{"/ -> web"},
 	}, {
+		// The remaining cases have access control that cannot work: no CA, a hostname with a port, and no auth-type.
 		name: "no-ca", objects: []string{ingressYAML("site", 2020, `$/auth-tls-verify-client: "on"`, "/")}, want: []string{"/ -> 503"},
 	}, {
 		name:    "route-host",
@@ -239,13 +262,15 @@ func lastGoodVersionCases() []protectionCase {
 
 // conflictCases covers protected rules whose requests go to another, older object.
 func conflictCases() []protectionCase {
-	public, admin := ingressYAML("site", 2020, "", "/", "/admin/help"), httpRouteYAML("r", 2021, "!/admin", "/admin/news")
+	public := ingressYAML("site", 2020, "", "/", "/admin/help")
+	admin := httpRouteYAML("r", 2021, "!/admin", "/admin/news")
 	errorPagesFrom := "\n    $/custom-http-errors: '401,403'\n    $/default-backend: "
 	return []protectionCase{{
+		// The older Ingress keeps the host. Only the requests that the route would have protected fail closed.
 		name: "route-loses", objects: []string{public, admin}, problems: []string{`HTTPRoute default/CASE-r restricts access to "/admin"`},
 		want: []string{
 			"/admin -> 503", "/admin/x -> 503", "/admin/help -> web", "/admin/news -> web", "/administrator -> web", "/ -> web",
-			"HOST:8401/admin -> web",
+			"HOST:8401/admin -> web", // The route's Gateway does not listen on this port.
 		},
 	}, {
 		name:    "conditions",
@@ -268,11 +293,13 @@ func conflictCases() []protectionCase {
 				`so that check is not in force`,
 		},
 	}, {
+		// The winner has authentication of its own, so it keeps serving.
 		name: "other-check", objects: []string{ingressYAML("site", 2020, basicAuth, "/"), admin}, want: []string{"/admin -> 401"},
 	}, {
 		name: "same-path", objects: []string{ingressYAML("site", 2020, "", "/", "/admin"), ingressYAML("admin", 2021, basicAuth, "/admin")},
 		want: []string{"/admin -> 503", "/ -> web"},
 	}, {
+		// Between two HTTPRoutes with the same match, the older one wins, and the conflict is only reported.
 		name: "same-match", objects: []string{httpRouteYAML("old", 2020, "/admin"), httpRouteYAML("new", 2021, "!/admin")},
 		want:     []string{"/admin -> web"},
 		problems: []string{"but HTTPRoute default/CASE-old gets those requests, so that check is not in force"},
@@ -284,6 +311,7 @@ func conflictCases() []protectionCase {
 		name: "error-page", objects: []string{ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"next", "/ next", "/api")},
 		want: []string{"/ -> 401", "DELETE HOST:PORT/api?id=7 -> 401"},
 	}, {
+		// The Service "drafted" is the backend of a protected Ingress that is invalid, which counts too.
 		name: "drafted", want: []string{"/ -> 401"}, objects: []string{
 			ingressYAML("shop", 2020, basicAuth+errorPagesFrom+"drafted", "/"),
 			replace(ingressYAML("app", 2021, basicAuth, "a.HOST/ drafted"), "ImplementationSpecific", "prefix"),
@@ -318,14 +346,16 @@ func TestAccessControlFailsClosed(t *testing.T) {
 ---
 {kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
     listeners: [{name: http, port: 8400, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}]}}`)
-	(&site{daemon: s.daemon, t: t, namespace: "other"}).startEchoBackends("web")
+	otherNamespace := &site{daemon: s.daemon, t: t, namespace: "other"}
+	otherNamespace.startEchoBackends("web")
 
 	var before, want, problems []string
 	cases := slices.Concat(manifestMistakeCases(), lastGoodVersionCases(), conflictCases())
 	for _, c := range cases {
 		s.applyVerbatim(c.name, []byte(strings.Join(c.expandPlaceholders(c.objects), "---\n")))
-		before, want, problems = append(before, c.expandPlaceholders(c.wantBefore)...), append(want, c.expandPlaceholders(c.want)...),
-			append(problems, c.expandPlaceholders(c.problems)...)
+		before = append(before, c.expandPlaceholders(c.wantBefore)...)
+		want = append(want, c.expandPlaceholders(c.want)...)
+		problems = append(problems, c.expandPlaceholders(c.problems)...)
 	}
 	s.awaitResults(before...)
 	for _, c := range cases {
@@ -334,6 +364,7 @@ func TestAccessControlFailsClosed(t *testing.T) {
 		}
 	}
 	s.awaitResults(want...)
+	// awaitVerbatimOutput repeats a headgate command until it prints all the texts.
 	s.awaitVerbatimOutput("status", problems...)
 	s.awaitVerbatimOutput("explain http://route-loses.test:8400/admin", "HTTPRoute", "restricts access to this request")
 	s.awaitVerbatimOutput("check", "Ingress default/same-path-site", "Ingress default/no-type-site", "Ingress default/redirect-site",
@@ -351,7 +382,7 @@ func TestDefaultAllowListAppliesToTLSAndTCPRoutes(t *testing.T) {
 	s := newSite(t)
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8402"], https: []}
 ingressDefaults: {allowlistSourceRange: [192.0.2.0/24]}`)
-	s.startGreeter("plain", nil)
+	s.startGreeter("plain", nil) // a TCP backend without a certificate, which greets each client with its name
 	s.applyTLSSecret("edge", product.Issue(s.t, nil, "edge", "*.sni.test"))
 	s.applyGateway(`{name: db, port: 8403, protocol: TLS, tls: {mode: Terminate, certificateRefs: [{name: edge}]}}`,
 		`{name: tcp, port: 8404, protocol: TCP}`)

@@ -24,17 +24,19 @@ var siteCount atomic.Int32
 // site is the fixture of one test. It has its own Kubernetes namespace and Gateway IP address, so that tests can share a daemon. Its
 // methods write manifests into the folder that the daemon watches, start backends and send requests.
 type site struct {
-	*daemon
+	*daemon            // a `headgate run` process with its nginx
 	t                  *testing.T
 	namespace, address string
 }
 
 func newSite(t *testing.T) *site {
 	t.Helper()
-	product.DependOnSources(t)
+	product.DependOnSources(t) // invalidates Go's cached test result when headgate's source changes
 	// Starting above 100 gives all namespaces three digits. They then sort in order of creation, and none is a prefix of another.
 	n := 100 + siteCount.Add(1)
-	return &site{daemon: sharedDaemon, t: t, namespace: fmt.Sprintf("test-%d", n), address: fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)}
+	// Use 200 addresses of each /24, from 10.244.128.0/24 upwards. The first site is "test-101", with the address 10.244.128.102.
+	address := fmt.Sprintf("10.244.%d.%d", 128+n/200, 1+n%200)
+	return &site{daemon: sharedDaemon, t: t, namespace: fmt.Sprintf("test-%d", n), address: address}
 }
 
 // apply creates or replaces a manifest file, and removes it when the test ends. The namespace of each object defaults to the site's
@@ -42,7 +44,8 @@ func newSite(t *testing.T) *site {
 func (s *site) apply(file, manifests string) {
 	s.t.Helper()
 	var all []byte
-	for text := range strings.SplitSeq(strings.NewReplacer("$NAMESPACE", s.namespace, "$ADDRESS", s.address).Replace(manifests), "\n---\n") {
+	manifests = strings.NewReplacer("$NAMESPACE", s.namespace, "$ADDRESS", s.address).Replace(manifests)
+	for text := range strings.SplitSeq(manifests, "\n---\n") {
 		object := map[string]any{"apiVersion": "gateway.networking.k8s.io/v1"}
 		product.Must(s.t, yaml.Unmarshal([]byte(text), &object))
 		meta, ok := object["metadata"].(map[string]any)
@@ -64,7 +67,7 @@ func (s *site) applyVerbatim(file string, text []byte) {
 	s.t.Helper()
 	name := s.namespace + "-" + file + ".yaml"
 	product.Replace(s.t, s.Path("manifests/"+name), string(text))
-	s.edits.Add(1)
+	s.edits.Add(1) // makes the next request wait until the proxy serves this change
 	s.t.Cleanup(func() { _ = os.Remove(s.Path("manifests/" + name)) })
 }
 

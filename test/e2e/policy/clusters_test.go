@@ -19,6 +19,11 @@ upstreamKeepAlive: {timeout: 5s}`
 // A client in clusterTestNetworks can send a test request to a specific cluster with these headers.
 const toBlue, toGreen = "Headgate-Cluster: blue", "Headgate-Cluster: green"
 
+// Each subtest gets a site, which has its own namespace and hostname, and an echo backend named "web". The subtests use these helpers:
+//   - applyIngress(name, path, policies, annotations...) routes a path to "web". The annotations alternate between names and values.
+//   - get(url, headers...) builds a request. expectResponse sends it once, and expects a status or the name of the echo backend.
+//     awaitResponse repeats the request until it gets that result.
+//   - Output(args...) runs a headgate command, and returns what it has printed.
 func TestSeveralClusters(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, clusterSettings)
@@ -30,6 +35,7 @@ func TestSeveralClusters(t *testing.T) {
 	t.Run("a shift", func(t *testing.T) { testClusterDrainsAfterShift(d.addSite(t)) })
 }
 
+// A test request neither reads nor fills the response cache. cacheOrigin numbers its responses, so equal bodies prove a cache hit.
 func testClusterHeaderBypassesCache(s *site) {
 	s.startBackend("web", &cacheOrigin{})
 	s.applyPolicy("cached", "cache: {ttl: 1h}")
@@ -40,6 +46,7 @@ func testClusterHeaderBypassesCache(s *site) {
 	stored := c.expectMissThenHit("/")
 	c.expectCacheStatus("BYPASS", "/", toBlue)
 	s.expectResponse(get(c.base+"/", toGreen), "503")
+	// Connect from a client IP outside clusterTestNetworks. The gateway must then ignore the header.
 	c.via = s.transport("127.0.0.2")
 	if got := c.expectCacheStatus("HIT", "/", toGreen); got != stored {
 		s.t.Errorf("a client outside the test networks got %q, want %q", got, stored)
@@ -80,6 +87,7 @@ func testClusterHeaderEjectsNoEndpoint(s *site) {
 	}))
 	s.applyIngress("web", "/", "")
 	s.awaitResponse(get("/"), "200")
+	// ejects sends a series of failing requests, and reports whether the endpoint is ejected afterwards.
 	ejects := func(header ...string) bool {
 		for range 5 {
 			s.expectResponse(get("/broken", header...), "502")
@@ -92,6 +100,7 @@ func testClusterHeaderEjectsNoEndpoint(s *site) {
 	product.Until(s.t, "other failed requests eject the endpoint", func() bool { return ejects() })
 }
 
+// An annotation can keep the traffic of a Service in the home cluster. `headgate explain` must name that annotation as the reason.
 func testExplainShowsHomeOnlyService(s *site) {
 	s.apply("service-web", product.Service{Name: "web", Annotations: "headgate.io/clusters: home"}.At("127.0.0.1:9"))
 	s.applyIngress("web", "/", "")
@@ -110,8 +119,9 @@ func testClusterDrainsAfterShift(s *site) {
 		}
 	}
 	s.startBackend("web", &cacheOrigin{})
-	s.applyGateway("")
-	s.applyHTTPRoute("web", "", "{backendRefs: [{name: web, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}}")
+	const noPolicies = ""
+	s.applyGateway(noPolicies)
+	s.applyHTTPRoute("web", noPolicies, "{backendRefs: [{name: web, port: 80}], sessionPersistence: {type: Header, sessionName: X-Session}}")
 	url := "http://" + s.routeHost + "/"
 	session := "X-Session: " + s.awaitResponse(get(url), "200").Header.Get("X-Session")
 	s.expectResponse(get(url, session), "200")

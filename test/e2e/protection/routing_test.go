@@ -8,9 +8,18 @@ import (
 	"sync"
 )
 
-// This file is a reference model of the gateway's routing, which the randomized tests compare with the real gateway. An object with a
-// mistake is invalid, so the gateway may still serve its last good version. A lower age means an older object.
+// This file is a reference model of the gateway's routing, which the randomized tests compare with the real gateway.
+// Where the manual allows several results, the model returns all of them. The empty choice{} stands for "no rule matches".
 //
+// An object is one version of a generated Ingress, route or Gateway. These members matter here:
+//   - age is the order of creation, so a lower number means an older object. The older object wins a conflict.
+//   - mistake, if set, makes the object invalid. The gateway may then still serve an earlier version, one of versions().
+//   - permissive means, for a Gateway, that it accepts routes from all namespaces.
+//   - has(f) reports whether the object uses a feature, such as alias. hasChecks() reports whether it has access control.
+//
+// A rule has a path, and the match type exact, regex, prefix or fallback (the default backend). It may also require a method, or the
+// header X-Beta (beta). The helper where filters a slice, and ifElse is a conditional expression.
+
 // scene holds the gateway's settings and all objects that can affect a request, sorted from oldest to newest.
 type scene struct {
 	settings
@@ -32,6 +41,7 @@ type loser struct {
 	surely bool // it is at least as specific as the winner, so it would certainly have got the request
 }
 
+// find returns the objects of a kind that satisfy keep, oldest first. It skips the objects of other controllers.
 func (s scene) find(k kind, keep func(*object) bool) []*object {
 	return where(s.objects, func(o *object) bool { return o.kind == k && !o.otherClass && keep(o) })
 }
@@ -43,7 +53,7 @@ func (s scene) ingressesOf(name string) []*object {
 // route returns the rule that wins a request. If the manual allows several results, it returns all of them.
 func (s scene) route(req request, path string) []choice {
 	gateways := s.find(gateway, func(o *object) bool { return covers(req.host)(o.hosts[0]) })
-	if req.port == streamPort {
+	if req.port == streamPort { // This port serves only TLSRoutes.
 		tlsRoutes := s.find(tlsRoute, func(*object) bool { return true })
 		if len(gateways) > 0 && len(tlsRoutes) > 0 {
 			oldest := tlsRoutes[0]
@@ -90,7 +100,7 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	if len(routesOf("")) > 0 {
 		byRoute = append(byRoute, routeRules(req, path, gw, routesOf(req.host), routesOf(gw.hosts[0]), routesOf("")))
 	}
-	rivals := routesOf(name)
+	rivals := routesOf(name) // the HTTPRoutes that compete with the Ingresses for the same hostname, oldest first
 	lacksHost := func(o *object) bool { return !slices.Contains(o.hosts, name) }
 	routeContestsAlias := isAlias && len(routesOf(req.host)) > 0
 	routeContestsWildcard := !isAlias && name != req.host && len(routesOf(req.host, "")) > 0
@@ -112,7 +122,7 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias:
 		return markUnsure(byIngress)
-	case rivals[0].age > s.ingressesOf(name)[0].age:
+	case rivals[0].age > s.ingressesOf(name)[0].age: // The oldest Ingress is older than all routes, so the Ingresses keep the host.
 		return addLosers(byIngress, []choice{routeRules(req, path, gw, rivals)})
 	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
@@ -120,6 +130,7 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 	case req.port == httpsPort && slices.ContainsFunc(s.ingressesOf(name), func(o *object) bool { return o.has(hostCertificate) }):
 		byRoute = markUnsure(byRoute) // an Ingress that has lost its host still affects the TLS handshake
 	}
+	// A route is older than all Ingresses, so the routes get the host.
 	return addLosers(byRoute, byIngress)
 }
 
@@ -150,7 +161,12 @@ func (s scene) ingressHost(host string) (name string, isAlias bool) {
 	}
 	for _, o := range s.find(ingress, func(o *object) bool { return !o.canary && o.has(alias) && o.hosts[0] != "" }) {
 		// The generated server-alias is always the name "c" in the Ingress's domain.
-		if _, domain, _ := strings.Cut(o.hosts[0], "."); host == "c."+domain && s.ingressesOf(o.hosts[0])[0].namespace == o.namespace {
+		_, domain, _ := strings.Cut(o.hosts[0], ".")
+		if host != "c."+domain {
+			continue
+		}
+		// Only the namespace of a host's oldest Ingress may give that host an alias.
+		if oldest := s.ingressesOf(o.hosts[0])[0]; oldest.namespace == o.namespace {
 			return o.hosts[0], true
 		}
 	}
@@ -169,7 +185,7 @@ func (c choice) withLosers(others []choice) choice {
 		usesRegex := func(c choice) bool {
 			return c.match == regex || slices.ContainsFunc(c.neighbours, (*object).enablesRegex)
 		}
-		order := cmp.Compare(l.rank(), c.rank())
+		order := cmp.Compare(l.rank(), c.rank()) // positive if the loser is more specific than the winner
 		plain := !usesRegex(c) && !usesRegex(l)
 		if plain && order < 0 && l.match != fallback {
 			continue // a less specific loser does not affect the winner
@@ -180,6 +196,7 @@ func (c choice) withLosers(others []choice) choice {
 		if c.path == "/" && c.match == prefix && l.path != "/" {
 			specific = true // Any other path is more specific than the prefix "/".
 		}
+		// If the losing API had several possible results, none of them is certain. Clip keeps append from changing other copies of c.
 		c.losers = append(slices.Clip(c.losers), loser{choice: l, surely: specific && len(others) == 1})
 		c.losers = append(c.losers, asUncertain(l.losers)...)
 	}
@@ -188,7 +205,7 @@ func (c choice) withLosers(others []choice) choice {
 
 func asUncertain(losers []loser) (all []loser) {
 	for _, l := range losers {
-		all = append(all, loser{l.choice, false})
+		all = append(all, loser{choice: l.choice, surely: false})
 	}
 	return all
 }
@@ -196,7 +213,9 @@ func asUncertain(losers []loser) (all []loser) {
 // rank returns a rule's precedence: exact paths beat regular expressions, prefixes and the default backend, in that order. Within one
 // type, the longer path wins. The specifications leave regular expressions open, so their position follows the manual.
 func (r rule) rank() int {
-	return 1000*slices.Index([]match{fallback, prefix, regex, exact}, r.match) + len(r.path)
+	const typeWeight = 1000 // more than the length of any path, so the type always counts first
+	typeRank := slices.Index([]match{fallback, prefix, regex, exact}, r.match)
+	return typeWeight*typeRank + len(r.path)
 }
 
 func (r rule) matchesPlainly(path string) bool {
@@ -233,7 +252,7 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 				}
 				c := choice{object: o, rule: r, neighbours: []*object{gw}}
 				switch {
-				case gw.forbidsPath(o.namespace, r.path):
+				case gw.forbidsPath(o.namespace, r.path): // The Gateway has delegated only other path prefixes to this namespace.
 					refused = append(refused, c)
 				case best.object == nil || score(r) > score(best.rule):
 					best = c
@@ -244,6 +263,7 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 			break
 		}
 	}
+	// A refused rule may still make a winner in its own namespace fail closed, so record it as a loser.
 	return best.withRefusedRules(refused)
 }
 
@@ -259,17 +279,20 @@ func (s scene) routeIngresses(name, path string) []choice {
 	if len(regexEnablers) == 0 {
 		return choices
 	}
-	certainEnablers := where(regexEnablers, func(t *object) bool {
-		return s.isValid(t) && !slices.ContainsFunc(all, func(o *object) bool {
-			return o.age < t.age && (o.namespace != t.namespace || o.sharesPath(t))
-		})
+	certainEnablers := where(regexEnablers, func(enabler *object) bool {
+		mayWinConflict := func(o *object) bool {
+			return o.age < enabler.age && (o.namespace != enabler.namespace || o.sharesPath(enabler))
+		}
+		return s.isValid(enabler) && !slices.ContainsFunc(all, mayWinConflict)
 	})
 	if len(certainEnablers) < len(regexEnablers) {
 		choices = append(choices, routePaths(all, certainEnablers, path)...)
 	}
 	// Older paths of other namespaces keep their requests, and may also be matched as regular expressions.
-	for _, t := range regexEnablers {
-		if older := where(all, func(o *object) bool { return o.namespace != t.namespace && o.age < t.age }); len(older) > 0 {
+	for _, enabler := range regexEnablers {
+		older := where(all, func(o *object) bool { return o.namespace != enabler.namespace && o.age < enabler.age })
+		if len(older) > 0 {
+			// Pass the older Ingresses as their own enablers, so that all of their paths count as regular expressions.
 			choices = append(choices, where(routePaths(older, older, path), func(c choice) bool { return c.object != nil })...)
 		}
 	}
@@ -315,7 +338,8 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 		choices = append(choices, highestRanked(rest, length)...)
 	}
 	// It is unspecified whether a protected Exact "/" also takes the other paths from a default backend that is protected but invalid.
-	if path != "/" && slices.ContainsFunc(patterns, func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }) {
+	isInvalidProtectedFallback := func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }
+	if path != "/" && slices.ContainsFunc(patterns, isInvalidProtectedFallback) {
 		for i, c := range choices {
 			if c.match == exact && c.path == "/" {
 				choices[i].unsure = true
@@ -324,9 +348,10 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	}
 	// A regular expression can lose a conflict to an older literal path with the same text. Then no rule may match the request.
 	for _, c := range highestRanked(patterns, length) {
-		if slices.ContainsFunc(all, func(o *object) bool {
+		hasSameLiteralPath := func(o *object) bool {
 			return !usesRegex(o) && slices.ContainsFunc(o.rules, func(r rule) bool { return r.path == c.path })
-		}) {
+		}
+		if slices.ContainsFunc(all, hasSameLiteralPath) {
 			return append(choices, choice{})
 		}
 	}
@@ -344,7 +369,7 @@ func highestRanked(matching []choice, rank func(rule) int) (winners []choice) {
 		i := slices.IndexFunc(winners, func(w choice) bool { return w.path == c.path && (w.match == c.match || c.match == fallback) })
 		switch {
 		case i >= 0:
-			winners[i].losers = append(winners[i].losers, loser{c, winners[i].match == c.match})
+			winners[i].losers = append(winners[i].losers, loser{choice: c, surely: winners[i].match == c.match})
 		case rank(c.rule) == rank(matching[0].rule):
 			winners = append(winners, c)
 		}
