@@ -12,7 +12,7 @@ import (
 // Where the manual allows several results, the model returns all of them. The empty choice{} stands for "no rule matches".
 //
 // An object is one version of a generated Ingress, route or Gateway. These members matter here:
-//   - age is the order of creation, so a lower number means an older object. The older object wins a conflict.
+//   - creationOrder is lower for an older object. The older object wins a conflict.
 //   - mistake, if set, makes the object invalid. The gateway may then still serve an earlier version, one of versions().
 //   - permissive means, for a Gateway, that it accepts routes from all namespaces.
 //   - has(f) reports whether the object uses a feature, such as alias. hasChecks() reports whether it has access control.
