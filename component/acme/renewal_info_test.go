@@ -13,6 +13,7 @@ func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 		"a time after the expiry is moved forward":  {suggested: 100 * day, want: 81 * day},
 	} {
 		t.Run(name, func(t *testing.T) {
+			// simulate provides a Manager and a fake CA on a fake clock, which env.advance moves forward.
 			simulate(t, func(t *testing.T, env *testEnv) {
 				began := time.Now()
 				env.settings.CA = directoryWithARI
@@ -20,7 +21,8 @@ func TestTheCACannotPostponeARenewalIntoTheLastTenth(t *testing.T) {
 				env.start()
 				env.requestNames("shop", "shop.example.com") // the namespace and the host name
 				env.advance(time.Hour)
-				if got := env.store.Get("shop.example.com").State.RenewAt.Sub(began); (got - c.want).Abs() > time.Hour {
+				renewAt := env.store.Get("shop.example.com").State.RenewAt
+				if got := renewAt.Sub(began); (got - c.want).Abs() > time.Hour {
 					t.Errorf("the renewal is planned after %s, want %s", got, c.want)
 				}
 			})

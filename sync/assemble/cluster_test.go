@@ -11,6 +11,8 @@ import (
 	"headgate/vip/grade"
 )
 
+// ClusterHealth converts the state of the connection to the API server into the form that `headgate status` shows. "/k" is the path of
+// the kubeconfig. Missing RBAC rules or a damaged kubeconfig count as unhealthy, even if the connection works.
 func TestClusterHealth(t *testing.T) {
 	since := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
@@ -34,7 +36,7 @@ func TestClusterHealth(t *testing.T) {
 
 // TestOnlyTheConnectionInUseSetsTheGrade covers a host whose kubeconfig was replaced. The host reads the cluster with the previous
 // kubeconfig until the new one works, which can take many seconds in a large cluster. Its health grade must stay Current meanwhile,
-// because a worse grade would move its virtual IP addresses to another host.
+// because a worse grade would move its virtual IP addresses to another host. The grade is Stale only if the connection in use fails.
 func TestOnlyTheConnectionInUseSetsTheGrade(t *testing.T) {
 	const damaged = "the kubeconfig is not YAML"
 	for name, c := range map[string]struct {

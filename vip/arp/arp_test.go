@@ -49,6 +49,8 @@ func newLab(t *testing.T) *lab {
 	return l
 }
 
+// openLink opens an arp.Link in a namespace. A Link announces addresses and probes for their owners. It reports a conflict when another
+// machine announces an address that was passed to Watch.
 func openLink(t *testing.T, n *netns.Namespace) *arp.Link {
 	t.Helper()
 	var link *arp.Link
@@ -111,8 +113,8 @@ func TestAnnouncementUpdatesNeighbourCache(t *testing.T) {
 	netns.Eventually(t, waitTimeout, "the client knows us", func() bool { return l.clientResolvesTo(l.local) })
 }
 
-// probeForOwner probes until a host responds, and returns that host's hardware address. It retries because, on a busy machine, a
-// probe's 2 × 20 ms can pass before the reply is read.
+// probeForOwner probes until a host responds, and returns that host's hardware address. It retries because a probe sends only
+// two requests, and waits 20 ms for each. On a busy machine, that time can pass before the reply is read.
 func probeForOwner(t *testing.T, link *arp.Link, ip netip.Addr) string {
 	t.Helper()
 	var ownerMAC net.HardwareAddr
@@ -153,7 +155,8 @@ func (l *lab) expectRequests(count int) <-chan error {
 				heard <- err
 				return
 			}
-			if n >= 42 && [4]byte(frame[38:42]) == vip.As4() { // the target IP address of the ARP packet
+			const targetIPStart, targetIPEnd = 38, 42 // the position of the ARP target address in an Ethernet frame
+			if n >= targetIPEnd && [4]byte(frame[targetIPStart:targetIPEnd]) == vip.As4() {
 				count--
 			}
 		}

@@ -19,7 +19,8 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft", "iptables"))
 	const (
 		// The two placeholders are the chain's hook and its rule.
-		nftSetup       = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
+		nftSetup = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
+		// headgate sets the conntrack mark bit 0x10000000 on every connection that it forwards.
 		allowForwarded = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
 	)
 	anyClient, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
@@ -27,10 +28,9 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 		{From: anyClient, Protocol: "tcp", Port: 81}, {From: anyClient, Protocol: "tcp", Port: 80}, {From: host, Protocol: "udp", Port: 7946},
 	}
 	for setup, want := range map[string]string{
-		"true": "",
-		fmt.Sprintf(nftSetup, "forward", "tcp dport 25 drop"): "",
-		fmt.Sprintf(nftSetup,
-			"forward", "counter reject"): "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
+		"true": "", // no firewall
+		fmt.Sprintf(nftSetup, "forward", "tcp dport 25 drop"):                               "",
+		fmt.Sprintf(nftSetup, "forward", "counter reject"):                                  "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
 		fmt.Sprintf(nftSetup, "forward", "ct status dnat accept; add rule inet f c reject"): "",
 		fmt.Sprintf(nftSetup, "input", "tcp dport 80 ip saddr 192.0.2.7 reject"):            "",
 		fmt.Sprintf(nftSetup, "input", "tcp dport 80 drop"): "nft insert rule inet f c tcp dport 80-81 accept " +
@@ -54,8 +54,11 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 				return fmt.Errorf("%w: %s", err, out)
 			}
 			all, err := Read(t.Context())
-			// cut off the advice after the command
-			got, _, _ := strings.Cut(all.OpenCommand(openings)+all.DroppingByDefault(Forward).AllowForwardingCommand(), ", and ")
+			// Each case blocks either input or forwarding, so at least one of the two suggestions is empty.
+			openPorts := all.OpenCommand(openings)
+			allowForwarding := all.DroppingByDefault(Forward).AllowForwardingCommand()
+			// A suggestion has the form "<command>, and <advice>". Keep only the command.
+			got, _, _ := strings.Cut(openPorts+allowForwarding, ", and ")
 			if err != nil || got != want {
 				return fmt.Errorf("got %q (%w), want %q", got, err, want)
 			}

@@ -11,7 +11,9 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// Each case is the cache block of the EdgePolicy shop/p in YAML, with the JSON that the proxy receives.
+// Each case is the cache block of the EdgePolicy shop/p in YAML, with the JSON that the proxy receives, or "" for no filter.
+// Times become seconds, staleIfError defaults to stale, and header names are lower-cased, sorted and deduplicated.
+// A blocktest.World is a fake cluster in which a policy block is parsed and encoded.
 func TestPushedJSON(t *testing.T) {
 	const (
 		fullYAML = "{ttl: 5m, stale: 1h, keyHeaders: [X-B, Accept-Language, x-b], ignoreCookies: [_ga*], version: 2}"

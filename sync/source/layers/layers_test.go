@@ -8,6 +8,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A Stack takes a snapshot of Kubernetes objects from a source, and passes it through layers, each of which may modify it (Over).
+// The source and the layers signal their changes through a Notifier. The Stack calls a layer's Track method when it has applied the layer
+// to a snapshot that will be served, but not for a preview.
+
 type fakeSource struct {
 	*Notifier
 	current *snapshot.Snapshot
@@ -81,7 +85,7 @@ func TestTheStackIsIncompleteWhileAnyPartLoads(t *testing.T) {
 func TestPreviewsAreNotTracked(t *testing.T) {
 	stack, source, lower, upper := newFakes()
 	all := trace(stack.Preview(source.current))
-	above := trace(stack.PreviewAbove(lower, source.current))
+	above := trace(stack.PreviewAbove(lower, source.current)) // applies only the layers above lower
 	if all != "ab" || above != "b" || upper.tracked != 0 {
 		t.Errorf("got %q and %q, tracked %d times", all, above, upper.tracked)
 	}

@@ -44,6 +44,7 @@ func newEnvironment(t *testing.T) *environment {
 	if out, err := ip.CombinedOutput(); err != nil {
 		t.Fatalf("ip: %v: %s", err, out)
 	}
+	// Issue takes the issuer (nil for self-signed), the common name and the hostnames.
 	ca := product.Issue(t, nil, "ca")
 	w := &environment{certificates: map[string]*tls.Certificate{
 		"ca": ca, "client": product.Issue(t, ca, "client"), "backend": product.Issue(t, ca, "backend", "backend.example.test"),
@@ -55,7 +56,7 @@ func newEnvironment(t *testing.T) *environment {
 		listen(t, ":8080"), tls.NewListener(listen(t, ":8443"), secure),
 		listen(t, externalAddress+":80"), tls.NewListener(listen(t, externalAddress+":443"), secure),
 	} {
-		go w.accept(l)
+		go w.accept(l) // runs a mock server on the listener
 	}
 	grpc := &http.Server{Handler: http.HandlerFunc(serveGRPC), Protocols: &http.Protocols{}}
 	grpc.Protocols.SetUnencryptedHTTP2(true)
@@ -84,7 +85,7 @@ func serveDNS(out dns.ResponseWriter, query *dns.Msg) {
 	if strings.HasPrefix(q.Name, "ext.") {
 		address = externalAddress
 	}
-	if labels := dns.SplitDomainName(q.Name); len(labels) > 2 && labels[2] == "svc" {
+	if labels := dns.SplitDomainName(q.Name); len(labels) > 2 && labels[2] == "svc" { // such as web.shop.svc.cluster.local
 		reply.Rcode = dns.RcodeNameError
 	} else if q.Qtype == dns.TypeA {
 		reply.Answer = []dns.RR{

@@ -17,6 +17,10 @@ import (
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // scenario is one subtest. It runs against its own site: a route with two pods, configured by options.
+//
+// The route is an Ingress if the options have Ingress annotations, and otherwise an HTTPRoute. rule holds fields of the HTTPRoute's
+// rule, policy is the spec of its EdgePolicy, and service holds annotations of the Service. With drains, the pod of a session starts to
+// terminate once the session has begun.
 type scenario struct {
 	options
 	run func(*site)
@@ -34,9 +38,10 @@ const (
 
 // scenarios returns all scenarios by subtest name.
 func scenarios() map[string]scenario {
+	const persistentIngress = stickyIngress + ", " + nginxPrefix + "affinity-mode: persistent"
 	all := map[string]scenario{
 		"pause-balanced":   {options{ingress: stickyIngress}, pausedPodKeepsItsSessions},
-		"pause-persistent": {options{ingress: stickyIngress + ", " + nginxPrefix + "affinity-mode: persistent"}, pausedPodKeepsItsSessions},
+		"pause-persistent": {options{ingress: persistentIngress}, pausedPodKeepsItsSessions},
 		"pause-client-ip":  {options{serviceSpec: "sessionAffinity: ClientIP"}, pausedPodKeepsItsSessions},
 		"pause-repeated":   {options{}, repeatedPausesCauseNoBackOff},
 		"pause-endless":    {options{rule: sessions}, sessionsLeaveAPodThatStaysSilent},
@@ -47,15 +52,19 @@ func scenarios() map[string]scenario {
 		"dropped-headers":    {options{}, explainNamesTheSettingForDroppedHeaders},
 		"early-headers":      {options{}, headersArriveBeforeTheBody},
 
+		// The pods never respond. An HTTPRoute tries once plus its configured retries, and an Ingress tries each of the two pods.
 		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, timedOutRequestIsAttempted(1)},
 		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, timedOutRequestIsAttempted(3)},
 		"slow-ingress": {options{ingress: nginxPrefix + `proxy-read-timeout: "2"`}, timedOutRequestIsAttempted(2)},
 		"keepalive":    {options{}, idleConnectionIsNotReused},
 
+		// These scenarios check the HTTP/2 flow-control window of uploads.
 		"window":         {options{}, largeWindowsAreLimited},
 		"window-filters": {options{rule: sessions, service: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
 		"window-ingress": {options{ingress: unlimitedBodySize}, uploadGetsALargeWindow},
 
+		// The upload is larger than the gateway's disk space for bodies, so it is streamed to the pod. It gets 413 if the Ingress keeps the
+		// default size limit, and 507 if the route insists on buffering.
 		"large-ingress": {options{ingress: unlimitedBodySize}, largeUploadGetsStatus(200)},
 		"large-filters": {
 			options{ingress: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, service: limits}, largeUploadGetsStatus(200),

@@ -20,11 +20,13 @@ const signedVersion = "999.0.0"
 // It covers an unsigned package from a local file, and a signed package from a URL.
 func TestAnsibleInstallsTheRPM(t *testing.T) {
 	skipUnlessVariants(t, "TestAnsibleSetsUpAndUpgradesTwoHosts")
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t) { // true in the parent process, after a child process has run the rest of the test
 		return
 	}
+	// The lab is a working folder with the packages of an earlier release (oldVersion) and of the working tree (newVersion).
 	l := currentLab()
-	target := newRPMHost(t, l, "edge11", 31)
+	const lastOctetOfIP = 31
+	target := newRPMHost(t, l, "edge11", lastOctetOfIP)
 	ansible := newControlNode(t, l, target.host)
 	ansible.writeJSON(t, "install.json", []any{map[string]any{"hosts": "edge", "gather_facts": false, "tasks": []any{
 		map[string]any{"ansible.builtin.include_role": map[string]any{"name": "headgate.edge.edge", "tasks_from": "install-RedHat"}},
@@ -78,6 +80,7 @@ func (l lab) buildSignedPackages(t *testing.T) (signed lab, publicKey string) {
 		t.Fatal(err)
 	}
 	signed = l.rebuild(t, signedVersion, fmt.Sprintf("export SIGNING_KEY=%q NFPM_PASSPHRASE=open-sesame", filepath.Join(home, "secret.asc")))
+	// A deb is an ar archive. Its member _gpgorigin is a signature over the other three members.
 	err = shell(t.Context(), home,
 		`ar x "$1" && cat debian-binary control.tar.gz data.tar.gz | gpg --homedir . --no-autostart --verify _gpgorigin -`,
 		signed.deb(signedVersion))

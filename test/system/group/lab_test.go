@@ -50,6 +50,7 @@ type lab struct {
 func newLab(t *testing.T, hostCount int) *lab {
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
+	// The test process has two IP addresses in the lab's network, and runs one pod on each.
 	for _, lastOctet := range []byte{hosts.Ours, hosts.Second} {
 		pod := l.Listen(lastOctet, podPort)
 		l.pods = append(l.pods, pod.Addr().String())
@@ -62,14 +63,16 @@ func newLab(t *testing.T, hostCount int) *lab {
 		product.TLSSecret("site", product.Issue(t, nil, "site", "*.example.com")),
 		rateLimitedIngress("quota", fmt.Sprintf("{requests: %d, per: month, scope: group}", quota)),
 		rateLimitedIngress("rate", "{requests: 2, per: minute, scope: group}"),
-		rateLimitedIngress("own", "{requests: 2, per: month}"),
+		rateLimitedIngress("own", "{requests: 2, per: month}"), // without a scope
 		ingress("annotated", "app", `limit-rpm: "1"`, `limit-burst-multiplier: "1"`),
 		ingress("cookie", "app", "affinity: cookie"),
 		ingress("persistent", "app", "affinity: cookie", "affinity-mode: persistent"),
 		ingress("hash", "app", "upstream-hash-by: $remote_addr"))
 	for _, h := range l.hosts {
 		h.Await(t, "it knows the others", func(s admin.Status) bool {
-			return s.Group.Compared == hostCount-1 && len(s.Group.Replication.Behind) == 0
+			allOthersHaveReported := s.Group.Compared == hostCount-1
+			noHostLags := len(s.Group.Replication.Behind) == 0
+			return allOthersHaveReported && noHostLags
 		})
 	}
 	return l
@@ -144,7 +147,8 @@ func (c *client) useQuota(server netip.Addr, requests int) (used int) {
 		if err != nil || response.Status != http.StatusOK {
 			c.t.Fatalf("%s answers %s, %v", server, response, response.Header)
 		}
-		c.quotaRequests, used = c.quotaRequests+1, quota-remaining
+		c.quotaRequests++
+		used = quota - remaining
 	}
 	return used
 }

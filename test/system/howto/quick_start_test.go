@@ -42,6 +42,7 @@ func TestQuickStartHasAtMostTenCommands(t *testing.T) {
 // As with k3s, the administrator's kubeconfig has a loopback address, which the second host cannot reach.
 // The EndpointSlice "kubernetes" lists an address of the API server that both hosts can use.
 func followQuickStart(t *testing.T) {
+	// h runs shell commands as the administrator would. edge1 is 192.0.2.11, edge2 is 192.0.2.12, and gatewayAddress is their virtual IP.
 	h := newHost(t)
 	defer func() {
 		if t.Failed() {
@@ -53,7 +54,7 @@ func followQuickStart(t *testing.T) {
 	h.writeFile(".kube/config", product.Read(t, h.cluster.KubeconfigPath))
 	listener, err := net.Listen("tcp", "192.0.2.11:6443")
 	product.Must(t, err)
-	h.cluster.Relay(t, listener)
+	h.cluster.Relay(t, listener) // forwards the listener's connections to the API server
 	h.cluster.Apply(t, `
 apiVersion: discovery.k8s.io/v1
 kind: EndpointSlice
@@ -62,12 +63,13 @@ addressType: IPv4
 ports: [{name: https, port: 6443}]
 endpoints: [{addresses: [192.0.2.11]}]
 `)
-	h.mustRun(`source "$TESTDATA/quick-start.sh"`)
+	h.mustRun(`source "$TESTDATA/quick-start.sh"`) // sets up the guide's prerequisites: the second host, an application and a package
 	h.startCA()
 	for _, command := range quickStartCommands(t) {
 		h.mustRun(command)
 	}
 
+	// product.Mentions waits until the function's result contains the text.
 	for _, address := range []string{gatewayAddress, "192.0.2.11", "192.0.2.12"} {
 		product.Mentions(t, "issuer: CN=Pebble", func() string {
 			output, _ := h.run("curl -sv --max-time 5 --resolve shop.example.com:443:" + address + " https://shop.example.com/")
@@ -83,5 +85,5 @@ endpoints: [{addresses: [192.0.2.11]}]
 			return output
 		})
 	}
-	h.followDMZ()
+	h.followDMZ() // tests the guide docs/operations/dmz.md, which needs these two running hosts
 }

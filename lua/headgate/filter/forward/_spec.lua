@@ -15,6 +15,7 @@ describe("forward", function()
         local hooks = forward.new({})
         local conf = { list = { new_policy() } }
         hooks.build(conf, {})
+        -- The second argument is a fake request: it is not exempt from the policy, and its user has the given claim.
         hooks.access(conf, {
             exempt = function() end, claims_of = function() return { sub = value } end,
         })
@@ -26,7 +27,7 @@ describe("forward", function()
         for _, policy in ipairs({ new_policy(), new_policy({ { path = "/a" } }) }) do
             local result = run_filter({ forward = { list = { policy } } },
                 { sent = { ["x-user"] = "root", other = "1" } })
-            assert.equal("main", result.backend)
+            assert.equal("main", result.backend) -- the request reached the route's backend
             assert.same({ other = "1" }, result.sent)
         end
     end)
@@ -35,8 +36,9 @@ describe("forward", function()
         assert.equal("Zoë O'Neil", header_for("Zoë O'Neil"))
         assert.equal("%20root%20", header_for(" root "))
         assert.equal("a%0D%0AX-Admin: 1", header_for("a\r\nX-Admin: 1"))
+        -- A list is joined with commas. Commas inside an element are escaped, and a nested list is left out.
         assert.equal("a%2Cadmin,%20admin,7", header_for({ "a,admin", " admin", { "x" }, 7 }))
-        assert.equal("1234567890123456", header_for(fixture.decode("1234567890123456")))
+        assert.equal("1234567890123456", header_for(fixture.decode("1234567890123456"))) -- a JSON number keeps all its digits
         assert.is_nil(header_for(2 ^ 53)) -- a number this large may have been rounded
         assert.is_nil(header_for(""))
         assert.is_nil(header_for({ a = "b" }))

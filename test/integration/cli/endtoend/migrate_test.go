@@ -88,7 +88,8 @@ spec:
 func runMigrate(outDir string, args ...string) (report ingressnginx.Report, _ error) {
 	cmd := exec.Command(product.Binary(), append([]string{"migrate", "ingress-nginx", "-o", "json", "--out", outDir}, args...)...)
 	text, err := cmd.CombinedOutput()
-	if json.Unmarshal(text, &report) != nil || (err == nil) != report.Ready() || strings.Contains(string(text), "hunter2") {
+	exitedWithZero := err == nil // expected exactly if the report says that no manual changes are needed
+	if json.Unmarshal(text, &report) != nil || exitedWithZero != report.Ready() || strings.Contains(string(text), "hunter2") {
 		return report, fmt.Errorf("exit code %d:\n%s", cmd.ProcessState.ExitCode(), text)
 	}
 	return report, nil
@@ -103,9 +104,10 @@ func TestMigrateFromACluster(t *testing.T) {
 	limitedKubeconfig, outDir := cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), t.TempDir()
 	report, err := runMigrate(outDir, "--kubeconfig", cluster.KubeconfigPath, "--set", "kubeconfig="+limitedKubeconfig)
 	product.Must(t, err)
-	// Expect no findings. "alike" means that headgate serves the Ingress in the same way as ingress-nginx.
-	if got := fmt.Sprint(report.Findings,
-		report.Ingresses); got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
+	// Expect no general findings. Each Ingress prints as its namespace, name, hosts, verdict and findings; its other fields are empty.
+	// The verdict "alike" means that headgate serves the Ingress in the same way as ingress-nginx.
+	got := fmt.Sprint(report.Findings, report.Ingresses)
+	if got != "[] [{ shop admin  [admin.test] alike []} { shop web  [web.test] alike []}]" {
 		t.Errorf("got %s", got)
 	}
 
@@ -113,6 +115,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	g := &gateway{product.NewGateway(t, "manifests: []\n"+product.Read(t, filepath.Join(outDir, "headgate.yaml"))), t}
 	g.Start()
 	t.Cleanup(g.stop)
+	// The client is on loopback. The ConfigMap's source range rejects it. The Ingress admin has its own range, but wants a password.
 	g.awaitStatusCode("http://web.test/", http.StatusForbidden)
 	g.awaitStatusCode("http://admin.test/", http.StatusUnauthorized)
 
@@ -135,6 +138,7 @@ func TestMigrateFromACluster(t *testing.T) {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}
+	// The cutover scales ingress-nginx to 0 replicas, stops its status updates, and gives up its load balancer. The rollback undoes that.
 	runSteps(report.Plan, "0 --update-status=false ClusterIP")
 	runSteps(report.WayBack, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
@@ -146,9 +150,8 @@ func TestMigrateFromACluster(t *testing.T) {
 		report, err = runMigrate(outDir, "--force", "--kubeconfig", limitedKubeconfig, file)
 		return err
 	})
-	if report.Summary.Alike != 2 || !slices.ContainsFunc(report.Findings, func(f ingressnginx.Finding) bool {
-		return f.Subject == "networkpolicies"
-	}) {
+	isAboutNetworkPolicies := func(f ingressnginx.Finding) bool { return f.Subject == "networkpolicies" }
+	if report.Summary.Alike != 2 || !slices.ContainsFunc(report.Findings, isAboutNetworkPolicies) {
 		t.Errorf("got %v and %v", report.Summary, report.Findings)
 	}
 }
