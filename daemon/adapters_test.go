@@ -34,9 +34,10 @@ func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.
 // A panic leaves the incremental builder's caches half updated. The next build must start from scratch, so that it includes the second
 // Ingress. Later builds must be incremental again.
 func TestBuilderIsRenewedAfterAPanic(t *testing.T) {
-	world := composetest.NewWorld()
+	world := composetest.NewWorld() // a fake cluster, to which world.Spec adds objects
 	world.Options.Sources[0] = fragileSource{world.Options.Sources[0]}
 	log := slog.New(slog.DiscardHandler)
+	// loopBuilder wraps the Builder, which turns Kubernetes objects into routes. Its other dependencies are stubs here.
 	builder := &loopBuilder{
 		Builder:    compose.New(world.Options),
 		options:    world.Options,

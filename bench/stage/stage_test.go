@@ -17,7 +17,8 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// A Stage owns the child processes and the temporary folder of a benchmark.
+// A Stage owns the child processes and the temporary folder of a benchmark. Start takes a name, an optional function that lists
+// descendants outside the process group (nil in these tests), and the command line.
 func TestCloseStopsProcessesAndRemovesTheFolder(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
@@ -156,7 +157,8 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	if resident := afterShared.Resident(); resident < 2*size {
 		t.Errorf("%d bytes are resident, want both mappings", resident)
 	}
-	if _, err := stage.MemoryOf(1 << 30); err == nil {
+	const impossiblePID = 1 << 30
+	if _, err := stage.MemoryOf(impossiblePID); err == nil {
 		t.Error("a process that is not there has memory")
 	}
 }

@@ -11,6 +11,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Apply merges headgate.yaml with the ConfigMaps of a snapshot. Its last two arguments are the last good values, which are empty on a
+// new host, and an optional function that verifies values. Restore uses only the saved values, as the daemon does at startup.
+
 // configWithClass returns a headgate configuration with two ingress-nginx ConfigMaps. The IngressClass "internal" has its own
 // ConfigMap, edge/internal. All other classes use edge/common.
 func configWithClass() config.Config {
@@ -127,9 +130,9 @@ func TestAClassLosesTheClientIPUnlessItsProxiesAreTrusted(t *testing.T) {
 		wantLost      bool
 	}{
 		{nil, trustForwardedFor, true},
-		{trustProxies("use-forwarded-headers", "10.1.0.0/24"), trustForwardedFor, true},
-		{trustProxies("use-proxy-protocol", "10.1.0.0/16"), trustForwardedFor, true},
-		{trustProxies("enable-real-ip", "10.0.0.0/8"), trustForwardedFor, false},
+		{trustProxies("use-forwarded-headers", "10.1.0.0/24"), trustForwardedFor, true}, // only a part of the network
+		{trustProxies("use-proxy-protocol", "10.1.0.0/16"), trustForwardedFor, true},    // not the header
+		{trustProxies("enable-real-ip", "10.0.0.0/8"), trustForwardedFor, false},        // the header, from a larger network
 		{trustForwardedFor, nil, false},
 	} {
 		common := Apply(configWithClass(), snapshotWithClass(c.common, c.class), Kept{}, nil).Config

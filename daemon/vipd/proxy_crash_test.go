@@ -23,6 +23,8 @@ func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 		"no worker survives":      {[]error{io.EOF, io.EOF, io.EOF}, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
+			// The check needs no fake proxy (nil), because p.state, which queries nginx, is replaced below.
+			// hung is the diagnosis for a late response, which does not occur here.
 			p := newTestProxyCheck(nil, hung)
 			requests := 0
 			p.state = func(context.Context) (luapush.State, error) {
@@ -32,7 +34,8 @@ func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 				}
 				return healthyProxyState(), nil
 			}
-			if got := p.checkOnce(t.Context(), func() bool { return false }); got.Ready != c.wantReady {
+			noEarlierProbeOverdue := func() bool { return false }
+			if got := p.checkOnce(t.Context(), noEarlierProbeOverdue); got.Ready != c.wantReady {
 				t.Errorf("%s: got %+v", name, got)
 			}
 		})

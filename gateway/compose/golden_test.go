@@ -32,7 +32,7 @@ func TestGoldens(t *testing.T) {
 			}
 			// A case is a sequence of steps, and Run returns one result for each step. With nil, it does not shuffle the objects.
 			for i, r := range c.Run(nil) {
-				dir := c.Steps[i].Dir
+				dir := c.Steps[i].Dir // the prefix of the step's file names in the txtar archive
 				compareOrUpdateGolden(t, c, dir+"model", composetest.Dump(r))
 				compareOrUpdateGolden(t, c, dir+"problems", composetest.Problems(r))
 				checkEffects(t, r.Problems)

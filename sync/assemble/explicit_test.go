@@ -28,11 +28,11 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 	} {
 		fixture := newAdoptionFixture(t)
 		// Each object serves the hostname "<name>.test".
-		fixture.applyRoute("route", "{"+toWeb+"}")
+		fixture.applyRoute("route", "{"+toWeb+"}") // an HTTPRoute with one rule, for the Service web
 		fixture.applyIngress("ingress", "")
 		fixture.applyIngress("streamed", `nginx.ingress.kubernetes.io/proxy-request-buffering: "off"`)
 		fixture.extraConfig = settings
-		fixture.restartWithPolicies()
+		fixture.restartWithPolicies() // loads headgate.yaml again, with extraConfig and without any policies
 		served := map[model.HostName]flags{}
 		for _, host := range fixture.Build().Model.Hosts {
 			for _, route := range host.Routes {
@@ -48,7 +48,8 @@ func TestExplicitDefaultsReachTheRoutes(t *testing.T) {
 }
 
 // TestReloadNoticesExplicitDefaultRetries checks that adding or removing the retry conditions changes nginx.conf, even if they are set
-// to their default value, "error timeout".
+// to their default value, "error timeout". The reason is that Gateway API routes are retried after a timeout only if the key is set.
+// a.Reloaded(b) is the configuration of a daemon that has started with a and then reloaded b.
 func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	load := func(overrides ...config.Override) config.Config {
 		c, err := config.Load(os.DevNull, overrides, config.SourceOptional)
@@ -79,13 +80,16 @@ func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	}
 }
 
+// A value in the ingress-nginx ConfigMap also counts as explicit, even if it is the default of 60 seconds.
 func TestConfigMapSetsAnExplicitDefault(t *testing.T) {
 	settings := &snapshot.ConfigMap{Data: map[string]string{"proxy-read-timeout": "60"}}
 	settings.Namespace = "edge"
 	settings.Name = "settings"
 	fileConfig := config.Default()
 	fileConfig.Compat.IngressNginx.ConfigMap = "edge/settings"
-	applied := configmap.Apply(fileConfig, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, configmap.Kept{}, nil)
+	var noLastGoodValues configmap.Kept
+	var noVerification configmap.Verify
+	applied := configmap.Apply(fileConfig, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, noLastGoodValues, noVerification)
 	if !assemble.BuildOptions(applied.Config).Defaults.ExplicitReadTimeout {
 		t.Error("the read timeout of the ConfigMap counts as unset")
 	}

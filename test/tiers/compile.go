@@ -11,6 +11,7 @@ import (
 )
 
 // compileAll brings the test binaries of the jobs up to date. It returns the compile failures, keyed by job name.
+// A job either runs the tests of one Go package, or calls make.
 //
 // Each go command loads and hashes all dependencies of its packages, which often takes longer than the tests do. So one command
 // builds many packages. Only if it fails is each package built alone, to find out which one is broken.
@@ -42,7 +43,8 @@ func compileBatches(jobs []job) [][]job {
 			continue // this job runs make, and has nothing to compile
 		}
 		conflicts := func(other job) bool { return other.race != j.race || defaultBinaryName(other) == defaultBinaryName(j) }
-		if i := slices.IndexFunc(batches, func(batch []job) bool { return !slices.ContainsFunc(batch, conflicts) }); i >= 0 {
+		acceptsJob := func(batch []job) bool { return !slices.ContainsFunc(batch, conflicts) }
+		if i := slices.IndexFunc(batches, acceptsJob); i >= 0 {
 			batches[i] = append(batches[i], j)
 		} else {
 			batches = append(batches, []job{j})

@@ -69,14 +69,18 @@ func TestBothEndsNeedTheKey(t *testing.T) {
 // fixedOwner reports the host named "owner" as the owner of every address.
 type fixedOwner struct{ Edge }
 
-func (fixedOwner) Owner(netip.Addr) (string, bool) { return "owner", false }
+func (fixedOwner) Owner(netip.Addr) (host string, forwardedByThisHost bool) { return "owner", false }
 
+// Gateway hosts copy their conntrack entries (flows) to each other, so that connections survive a failover. A receiver writes the
+// records of one sending host into this host's kernel.
+//
 // Two hosts send conntrack records for one service address. Both may add flows, but only the address's owner may replace or delete them.
 func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 	netns.Require(t)
 	var table *conntrack.Table
 	err := netns.New(t).Do(func() (err error) {
-		table, err = conntrack.Open(func() {})
+		neverYield := func() {}
+		table, err = conntrack.Open(neverYield)
 		return err
 	})
 	if err != nil {
@@ -105,9 +109,11 @@ func TestOnlyTheOwnerReplacesCopies(t *testing.T) {
 		{owner, "CPE", 37, []byte{37}}, // a snapshot removes the flows that it does not list
 		{owner, "DD?", 37, nil},
 	} {
+		clientNumber, backendNumber := step.flow/10, step.flow%10
+		// The service has the address 192.0.2.100, which is also the source address towards the backend.
 		f := conntrack.Flow{
-			Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(step.flow/10, 20000), Service: address(100, 80)},
-			Peer: address(step.flow%10, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
+			Key:  conntrack.Key{Protocol: unix.IPPROTO_TCP, Client: address(clientNumber, 20000), Service: address(100, 80)},
+			Peer: address(backendNumber, 8080), Source: address(100, 20000), TimeoutSeconds: 3600,
 		}
 		for _, op := range []byte(step.ops) {
 			record := [recordBytes]byte(appendRecord(nil, op, f))

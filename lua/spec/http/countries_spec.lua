@@ -12,9 +12,14 @@ describe("the GeoIP lookup", function()
     --- Build a database file in which 192.0.2.0/24 and 2001:db8::100/120 belong to the country. It consists of a magic string, the numbers
     -- of IPv4 and IPv6 ranges, a 20-byte ID, the first address of each range, and the country code of each range ("\0\0" for none).
     local function database_for(country)
-        return "HGC1" .. pack_uint32(3, 3) .. country:rep(10) .. pack_uint32(0, 0xc0000200, 0xc0000300)
-            .. pack_uint32(0, 0, 0, 0, 0x20010db8, 0, 0, 0x100, 0x20010db8, 0, 0, 0x200)
-            .. ("\0\0" .. country .. "\0\0"):rep(2)
+        local id = country:rep(10) -- differs between databases, like the content hash in a real file
+        local header = "HGC1" .. pack_uint32(3, 3) .. id
+        local ipv4_starts = pack_uint32(0, 0xc0000200, 0xc0000300) -- 0.0.0.0, 192.0.2.0 and 192.0.3.0
+        local ipv6_starts = pack_uint32(0, 0, 0, 0) -- ::
+            .. pack_uint32(0x20010db8, 0, 0, 0x100) -- 2001:db8::100
+            .. pack_uint32(0x20010db8, 0, 0, 0x200) -- 2001:db8::200
+        local codes = "\0\0" .. country .. "\0\0" -- in each family, only the middle range has a country
+        return header .. ipv4_starts .. ipv6_starts .. codes .. codes
     end
 
     local function replace_database(content)
@@ -31,12 +36,14 @@ describe("the GeoIP lookup", function()
 
     it("finds both ends of a range, in both families", function()
         replace_database(database_for("DE"))
-        local find, ipv6_prefix = new_finder(), "\32\1\13\184" .. ("\0"):rep(10)
+        local find = new_finder()
+        local ipv6_prefix = "\32\1\13\184" .. ("\0"):rep(10) -- the first 14 bytes of 2001:db8::
         -- The keys are binary addresses. false means that the address belongs to no country.
         for address, want in pairs({
             ["\0\0\0\0"] = false, ["\192\0\1\255"] = false, ["\192\0\2\0"] = "DE",
             ["\192\0\2\255"] = "DE", ["\192\0\3\0"] = false, ["\255\255\255\255"] = false,
-            [("\0"):rep(10) .. "\255\255\192\0\2\1"] = "DE", ["unix:"] = false,
+            [("\0"):rep(10) .. "\255\255\192\0\2\1"] = "DE", -- ::ffff:192.0.2.1
+            ["unix:"] = false, -- a client on a Unix socket
             [ipv6_prefix .. "\0\255"] = false, [ipv6_prefix .. "\1\0"] = "DE", [ipv6_prefix .. "\1\255"] = "DE",
             [ipv6_prefix .. "\2\0"] = false, [("\255"):rep(16)] = false,
         }) do
@@ -47,12 +54,12 @@ describe("the GeoIP lookup", function()
     it("returns nil without a valid database, reloads a new one, and ignores a damaged update", function()
         local find, client = new_finder(), "\192\0\2\1"
         assert.is_nil(find(client))
-        replace_database(database_for("DE"):sub(1, -2))
+        replace_database(database_for("DE"):sub(1, -2)) -- the last byte is missing
         assert.is_nil(find(client))
         replace_database(database_for("DE"))
         assert.equal("DE", find(client))
         replace_database(database_for("AT"))
-        time = 1
+        time = 1 -- once a database is loaded, the file is checked only once a second
         assert.equal("AT", find(client))
         replace_database("damaged")
         time = 2

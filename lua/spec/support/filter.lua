@@ -48,7 +48,8 @@ local function fake_nginx(options, result)
     }
 end
 
---- @tparam table steps the route's filter configuration by filter name, as the daemon sends it, for example { cors = {...} }
+--- Run a request, by default GET http://a.test/a/b from 192.0.2.1, on a route whose backend is "main".
+-- @tparam table steps the route's filter configuration by filter name, as the daemon sends it, for example { cors = {...} }
 -- @tparam table|nil options
 --   var: nginx variables
 --   sent: the request headers
@@ -73,13 +74,18 @@ return function(steps, options)
     local objects = { get = function(_, name) return (options.objects or {})[name] end }
     -- Fake the dependencies of the PDK. They read from `options`, and record their effects in `result`.
     local deps = {
-        ngx = ngx, get = fixture.reader(options.var), body = function() return 0 end,
+        ngx = ngx,
+        get = fixture.reader(options.var), -- reads an nginx variable
+        body = function() return 0 end, -- the length of the request body
         now = function() return 1 end, random = function() return 0.5 end, re = options.re,
+        -- Gives the failure reason for logs and metrics.
         settle_reason = function() return options.var.headgate_reason or "application-5xx" end,
-        config = { streaming = {} }, upstreams = objects, clients = objects,
-        state = { stamp = noop, kind = function() return objects end },
-        handover = fixture.handover(), counters = fixture.counters(),
-        later = function(...) return ngx.timer.at(...) end, defer = identity,
+        config = { streaming = {} }, upstreams = objects, clients = objects, -- `clients` looks up IP lists
+        state = { stamp = noop, kind = function() return objects end }, -- the configuration from the daemon; stamp is its version
+        handover = fixture.handover(), -- its function place() identifies the current request
+        counters = fixture.counters(),
+        later = function(...) return ngx.timer.at(...) end,
+        defer = identity, -- would register a cleanup for the end of the request
         builtin = options.builtin or {}, country = function() return options.country end,
         append = function(out, name) out:put(options.var[name] or "") end,
         find_header = function(name)
@@ -121,6 +127,7 @@ return function(steps, options)
             result.status = status
         end,
         set = function(name, value) options.var[name] = tostring(value) end,
+        -- Only the last argument, the request, matters here. A filter may have chosen another backend for it.
         forward = function(_, _, _, _, _, _, r) result.backend = r.backend or "main" end,
         lack_backend = function()
             result.status = 503

@@ -1,5 +1,6 @@
 -- Tests how nginx's 32 keepalive pools for TLS backends are assigned. An "owner" is one set of TLS settings. Two owners must never use
 -- the same backend address in the same pool, or one could reuse a connection that was verified with the other's settings.
+-- allocator:take(owner, upstream) returns a lease, whose name is the pool that the owner may use for the upstream's addresses.
 local pools = require "headgate.upstream.policy.pools"
 
 describe("pools for pushed TLS", function()
@@ -11,6 +12,7 @@ describe("pools for pushed TLS", function()
         return { id = address, ready = { { address = address } }, draining = {} }
     end
 
+    -- Take a lease for each of 32 owners, and check that each gets a different keepalive pool.
     local function occupy_all_pools(upstream)
         local leases, names = {}, { [NO_KEEPALIVE_POOL] = true }
         for i = 1, 32 do
@@ -32,7 +34,7 @@ describe("pools for pushed TLS", function()
         assert.equal(leases[7].name, allocator:take("owner 7", upstream_with("a")).name)
         local other = allocator:take("late", upstream_with("b"))
         assert.not_equal(NO_KEEPALIVE_POOL, other.name)
-        assert.is_false(pools.claim(other, "a"))
+        assert.is_false(pools.claim(other, "a")) -- the lease cannot reserve "a" too, because another owner has it in that pool
     end)
 
     it("gives an address to another owner only after the last connection has timed out", function()
@@ -45,7 +47,8 @@ describe("pools for pushed TLS", function()
         assert.equal(NO_KEEPALIVE_POOL, pool_at_time(1000))
         assert.equal(NO_KEEPALIVE_POOL, pool_at_time(2000))
         allocator:release(leases[3])
-        -- The lease is free after 65 idle seconds. That is measured at the previous sweep, so it takes one more call.
+        -- A released lease expires after 65 idle seconds, here at 2065. Each call below sweeps the leases, but compares them with the
+        -- time of the previous sweep. So the call at 2080 still uses 2060, and only the call at 2100 frees the pool.
         assert.equal(NO_KEEPALIVE_POOL, pool_at_time(2060))
         assert.equal(NO_KEEPALIVE_POOL, pool_at_time(2080))
         assert.equal(leases[3].name, pool_at_time(2100))

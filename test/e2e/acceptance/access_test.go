@@ -19,6 +19,7 @@ const trustLoopbackProxies = "useForwardedHeaders: true\ntrustedProxies: [127.0.
 
 // IP allow-lists and deny-lists work as in ingress-nginx, and an invalid list fails closed with 503.
 // An expected response is a status, optionally followed by the backend that responded, as in "200 echo".
+// ingress takes the name, host, path, path type and Service. annotations takes names and values, without the ingress-nginx prefix.
 func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
@@ -50,11 +51,11 @@ func TestSourceRanges(t *testing.T) {
 		"behind the redirect to https": {
 			[]string{allow, "10.0.0.0/8", "force-ssl-redirect", "true"}, map[string]string{"10.0.0.1": "308", "11.0.0.1": "308"},
 		},
-		"a profile of its own": {
+		"a profile of its own": { // The body size makes nginx handle the route in a separate location.
 			[]string{allow, "10.0.0.0/8", "proxy-body-size", "20m"}, map[string]string{"10.0.0.1": "200 echo", "11.0.0.1": "403"},
 		},
 	}
-	for n, name := range seed.Keys(t, cases) {
+	for n, name := range seed.Keys(t, cases) { // the names in a shuffled, but reproducible, order
 		g.subtest(name, func(*testing.T) {
 			c := cases[name]
 			// Each case uses a new Ingress name, so that an invalid case cannot fall back to the previous case's version.
@@ -95,7 +96,7 @@ func TestSourceRangesKeepClosed(t *testing.T) {
 	for _, name := range []string{allow, white, deny} {
 		apply("/", allow, "10.0.0.0/9")
 		expectResponses("200 echo", "403")
-		pairs := []string{name, "10.0.0.0/9, 10.128.0/16"}
+		pairs := []string{name, "10.0.0.0/9, 10.128.0/16"} // The second network lacks an octet.
 		if name != allow {
 			pairs = append(pairs, allow, "10.0.0.0/9")
 		}
@@ -120,6 +121,7 @@ func TestSourceRangesOfConnections(t *testing.T) {
 	g := startGateway(t, "")
 	g.echoes["rpc"] = startGRPC(t, "rpc", nil)
 	manifests := []string{g.service("echo"), g.service("rpc")}
+	// The test client connects from loopback, so the hosts with "in" allow it, and the hosts with "out" do not.
 	for host, list := range map[string]string{"in": "127.0.0.0/8", "out": "10.0.0.0/8, ::/0"} {
 		pairs := []string{"allowlist-source-range", list}
 		manifests = append(manifests,
@@ -139,7 +141,8 @@ func TestSourceRangesOfConnections(t *testing.T) {
 	}
 	g.expectResponse("http://rewrite-out.test/new/x", "404")
 	for host, want := range map[string]int{"rpc-in.test": http.StatusOK, "rpc-out.test": http.StatusForbidden} {
-		if res := g.callGRPC(host, "\x00\x00\x00\x00\x05hello"); res.Expect(want) != nil {
+		const grpcMessage = "\x00\x00\x00\x00\x05hello" // a compression flag, a 4-byte length and the payload
+		if res := g.callGRPC(host, grpcMessage); res.Expect(want) != nil {
 			g.t.Errorf("gRPC call to %s: got %+v, want %d", host, res, want)
 		}
 	}
@@ -189,13 +192,18 @@ func TestExplainSourceRanges(t *testing.T) {
 			g := startGateway(t, extra)
 			g.apply(join(g.service("echo"),
 				ingress("guarded", "guarded.test", "/", "Prefix", "echo", annotations("allowlist-source-range", "10.0.0.0/8, 2001:db8::/32"))))
+			// For a client on loopback, the result depends on whether it is a trusted proxy.
+			wantForAllowedHeader, wantForDeniedHeader := "!127.0.0.9", "!127.0.0.9"
+			if extra == trustLoopbackProxies {
+				wantForAllowedHeader, wantForDeniedHeader = "", "!11.0.0.1"
+			}
 			// If want is "!address", that address must be rejected. Any other value means that the request is allowed.
 			for _, c := range []struct{ client, header, want string }{
 				{"10.0.0.1", "", "10.0.0.1"}, {"11.0.0.1", "", "!11.0.0.1"}, {"2001:db8::1", "", ""}, {"2001:db9::1", "", "!2001:db9::1"},
-				{"", "", "!192.0.2.1"},
+				{"", "", "!192.0.2.1"},                              // the command's default client
 				{"11.0.0.1", forwardedFor("10.0.0.1"), "!11.0.0.1"}, // the header of an untrusted client is ignored
-				{"127.0.0.9", forwardedFor("10.0.0.1"), map[string]string{"": "!127.0.0.9", trustLoopbackProxies: ""}[extra]},
-				{"127.0.0.9", forwardedFor("10.0.0.1, 11.0.0.1"), map[string]string{"": "!127.0.0.9", trustLoopbackProxies: "!11.0.0.1"}[extra]},
+				{"127.0.0.9", forwardedFor("10.0.0.1"), wantForAllowedHeader},
+				{"127.0.0.9", forwardedFor("10.0.0.1, 11.0.0.1"), wantForDeniedHeader},
 			} {
 				args := []string{"explain", "http://guarded.test/"}
 				if c.client != "" {

@@ -43,7 +43,7 @@ func TestTheLifeOfACluster(t *testing.T) {
 	}
 	needs.OrSkip(t, kubelab.Cgroups())
 	product.Must(t, kubelab.Download(t.Context(), *kubernetesRelease))
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t) { // true in the parent, after a child process with its own network namespace has run the test
 		return
 	}
 	s := newClusterSite(t)
@@ -71,9 +71,11 @@ func TestTheLifeOfACluster(t *testing.T) {
 	}
 }
 
+// newClusterSite boots the cluster and the hosts, and deploys the application "shop". headgate is not installed yet.
+// All machines are in 10.77.0.0/24, and the numbers passed to newHost are the last octets of their addresses.
 func newClusterSite(t *testing.T) *clusterSite {
 	s := &clusterSite{root: t, lab: currentLab()}
-	s.lab.indexRepository(t)
+	s.lab.indexRepository(t) // writes the index of the local apt repository
 	product.Must(t, makeBridge())
 	// The test network treats pod addresses as local by default. Here they must be routed to the real nodes.
 	kubelab.Shell(t, "ip route delete local 10.244.0.0/16 dev lo")
@@ -87,6 +89,7 @@ func newClusterSite(t *testing.T) *clusterSite {
 	s.workstation.write(t, "/etc/hosts", hostsFile)
 	s.workstation.write(t, "/root/.kube/config", s.cluster.Kubeconfig())
 	s.workstation.write(t, "/root/.curlrc", "insecure\n") // quickStart checks the issuer instead
+	// Copy the headgate package and kubectl into the workstation's file system.
 	product.Must(t, shell(t.Context(), s.workstation.root, `cp "$1" root && cp "$2" usr/bin`,
 		s.lab.deb(newVersion), kubelab.Program(*kubernetesRelease, "kubectl")))
 	s.runOnWorkstation(t, "mkdir -p .ssh; ssh-keygen -q -t ed25519 -N '' -f .ssh/id_ed25519; ssh-keyscan edge1 edge2 >.ssh/known_hosts")
@@ -108,14 +111,15 @@ const letsEncryptHost = "acme-v02.api.letsencrypt.org"
 // It returns the root certificate of that HTTPS server.
 func startFakeLetsEncrypt(t *testing.T) string {
 	pebble.DisableDelays()
-	pebble.ServeNames(t, serverAddress+":53", applicationVIP)
-	ca := pebble.New(serverAddress+":53", 0)
+	pebble.ServeNames(t, serverAddress+":53", applicationVIP) // a DNS server for Pebble, which resolves every name to the VIP
+	const noShortLivedProfile = 0
+	ca := pebble.New(serverAddress+":53", noShortLivedProfile)
 	root := product.Issue(t, nil, "Test CA")
 	certificate := product.Issue(t, root, letsEncryptHost, letsEncryptHost)
 	listener, err := tls.Listen("tcp", serverAddress+":443", &tls.Config{Certificates: []tls.Certificate{*certificate}})
 	product.Must(t, err)
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		r.URL.Path = strings.Replace(r.URL.Path, "/directory", "/dir", 1)
+		r.URL.Path = strings.Replace(r.URL.Path, "/directory", "/dir", 1) // Pebble has its ACME directory at another path.
 		ca.Handler.ServeHTTP(w, r)
 	})}
 	go func() { _ = server.Serve(listener) }() // until Close
@@ -149,7 +153,7 @@ func (s *clusterSite) awaitOnEdges(t *testing.T, script, text string) {
 	for _, edge := range s.edges {
 		product.Within(t, 2*time.Minute, func() error {
 			if out := scriptOutput(t, edge, script); !strings.Contains(out, text) {
-				time.Sleep(time.Second) // each attempt starts a unit, and takes CPU time from the cluster
+				time.Sleep(time.Second) // each attempt starts a systemd unit, and takes CPU time from the cluster
 				return fmt.Errorf("%s: %s does not print %q:\n%s", edge.name, script, text, out)
 			}
 			return nil
@@ -226,6 +230,7 @@ func (s *clusterSite) quickStart(t *testing.T) {
 	blocks, _ := markdown.Split(product.Read(t, s.lab.source()+"/docs/start/quick-start.md"))
 	s.runOnWorkstation(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
 	s.awaitShop(t)
+	// Wait until the shop presents a certificate from the fake Let's Encrypt.
 	product.Mentions(t, "Pebble", func() string {
 		return visitShop(t, applicationVIP).Must(t).TLS.PeerCertificates[0].Issuer.CommonName
 	})

@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 		runWhoamiPod()
 	}
 	acmesh.Download()
-	apiserver.Main(m, product.Headgate, "testprovider")
+	apiserver.Main(m, product.Headgate, "testprovider") // builds these programs, and runs the tests in a network namespace
 }
 
 // TestPages runs the commands of the quick start and of every guide in docs/howto, and compares their output with the page.
@@ -88,6 +88,7 @@ func TestPages(t *testing.T) {
 // rerunIsolated runs one subtest again in new namespaces. There a page can use port 443 and /etc/headgate without
 // touching this machine, and every process ends with the test.
 func rerunIsolated(t *testing.T, name string) {
+	// Only the child process reads these folders, so tell Go's test cache about them.
 	product.DependOnSources(t, "docs/howto", "docs/start", "docs/operations", "test/system/howto/testdata")
 	self, err := os.Executable()
 	product.Must(t, err)
@@ -104,6 +105,7 @@ func rerunIsolated(t *testing.T, name string) {
 	t.Logf("%s", output)
 }
 
+// Setup scripts and the setup functions in the map fixtures are named after their guide. readPage fails if that guide does not exist.
 func TestEveryFixtureBelongsToAPage(t *testing.T) {
 	scripts, err := filepath.Glob("testdata/*/*.sh")
 	product.Must(t, err)
@@ -118,7 +120,9 @@ func TestEveryFixtureBelongsToAPage(t *testing.T) {
 func TestPagesOnOneClusterHaveTheSamePrerequisites(t *testing.T) {
 	prerequisites := func(name string) []string {
 		return slices.DeleteFunc(readPage(t, name+".md").Prerequisites, func(link string) bool {
-			return strings.HasPrefix(link, "../") && !strings.HasPrefix(link, "../start/first-") // background reading, not setup steps
+			// Only other guides and the pages start/first-* have setup steps.
+			isBackgroundReading := strings.HasPrefix(link, "../") && !strings.HasPrefix(link, "../start/first-")
+			return isBackgroundReading
 		})
 	}
 	for _, group := range sharedClusters {
