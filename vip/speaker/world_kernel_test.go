@@ -66,7 +66,7 @@ func (h *simHost) Held() ([]Address, error) {
 	return held, nil
 }
 
-// errNoLink is an error that tests put into linkErr, to simulate a missing interface.
+// errNoLink is an error that tests put into linkErr or applyErr, to simulate a missing interface.
 var errNoLink = errors.New("no such interface")
 
 // Link implements Kernel.

@@ -11,6 +11,9 @@ import (
 
 // These tests write manifests into a temporary folder and scan it synchronously. Snapshots are compared as text, with a line for each
 // object, such as "Service default/web @a.yaml:1", and a line for each fault or warning.
+//
+// The constant service is the manifest of that Service. ingress(name, host) returns a manifest of 16 lines, so a second document in the
+// same file starts at line 18. env.scan returns the current snapshot, and env.changed consumes the source's change signal.
 
 func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	env := newTestEnv(t, Config{})
@@ -43,11 +46,12 @@ func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	}
 }
 
+// The same Ingress is defined four times. The order of the folders decides first, then the file name, and then the position in the file.
 func TestFirstDefinitionOfAnObjectWins(t *testing.T) {
 	second := t.TempDir()
 	first := t.TempDir()
 	env := newTestEnv(t, Config{Folders: []string{first, second}})
-	env.folder = second
+	env.folder = second // the folder that env.write uses
 	env.write("a.yaml", ingress("a", "second.test"))
 	env.folder = first
 	env.write("b.yaml", ingress("a", "b.test"))
@@ -61,6 +65,7 @@ func TestFirstDefinitionOfAnObjectWins(t *testing.T) {
 		fault(inFolder(first, "a.yaml:18")), fault(inFolder(first, "b.yaml:1")), fault(inFolder(second, "a.yaml:1")))
 }
 
+// a.YAML and b.yaml.txt are probably meant to be read, so they cause a warning. c.txt and d.yaml.off are ignored silently.
 func TestWrongFileExtensionsCauseAWarning(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	for _, name := range []string{"a.YAML", "b.yaml.txt", "c.txt", "d.yaml.off"} {
@@ -129,6 +134,7 @@ func TestHealth(t *testing.T) {
 	scanAndExpect("back", true, env.now, "", "level=INFO")
 }
 
+// A symbolic link is a fault if it leads out of the folder, nowhere, or to a folder. Hidden files, backups and other files are not read.
 func TestLinksStayInTheFolder(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	outside := filepath.Join(t.TempDir(), "outside.yaml")
@@ -185,6 +191,7 @@ func TestLimits(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.write("long.yaml", "a: "+strings.Repeat("x", maxObjectBytes))
+	// Each line repeats the previous line nine times through YAML aliases, so this small file expands to 9^8 entries.
 	env.write("bomb.yaml", "a: &a [x,x,x,x,x,x,x,x,x]\nb: &b [*a,*a,*a,*a,*a,*a,*a,*a,*a]\nc: &c [*b,*b,*b,*b,*b,*b,*b,*b,*b]\n"+
 		"d: &d [*c,*c,*c,*c,*c,*c,*c,*c,*c]\ne: &e [*d,*d,*d,*d,*d,*d,*d,*d,*d]\nf: &f [*e,*e,*e,*e,*e,*e,*e,*e,*e]\n"+
 		"g: &g [*f,*f,*f,*f,*f,*f,*f,*f,*f]\nh: [*g,*g,*g,*g,*g,*g,*g,*g,*g]\n")

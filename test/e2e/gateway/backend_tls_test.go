@@ -17,6 +17,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is the fixture of one test: its own namespace and Gateway address on a shared daemon. applyGateway creates the Gateway "edge"
+// with an HTTP listener, and applyCABundle writes a ConfigMap with CA certificates. product.Issue(t, issuer, name, hosts...) creates a
+// certificate, which is a CA if it has no hosts, and self-signed if the issuer is nil.
+
 // startTLSPod starts an HTTPS backend whose certificate is signed by ca. Its response body is "<protocol> <SNI name>", followed by the
 // common name of the client certificate, if any. The response header From holds the connection's source address. The backend stores
 // each request path in receivedPaths.
@@ -33,7 +37,8 @@ func (s *site) startTLSPod(ca *tls.Certificate, receivedPaths *sync.Map) net.Add
 		}
 	}))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{*certificate}, ClientAuth: tls.RequestClientCert}
-	server.EnableHTTP2, server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	server.EnableHTTP2 = true
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError) // Failed handshakes are expected.
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
 	return server.Listener.Addr()
@@ -52,6 +57,7 @@ func routeToService(name string) string {
  rules: [{matches: [{path: {value: /%[1]s}}], backendRefs: [{name: %[1]s, port: 80}]}]}}`+"\n---\n", name)
 }
 
+// trustCA begins a validation that trusts the certificates in the ConfigMap "ca".
 const trustCA = `caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}], `
 
 // Each case has its own Service and policy, but all Services point to the same pod. The test therefore also fails if a keep-alive
@@ -64,21 +70,27 @@ func TestBackendTLSPolicy(t *testing.T) {
 	pod := s.startTLSPod(ca, &receivedPaths)
 	s.applyGateway()
 	s.applyCABundle("ca", ca)
-	const withSANs, http2Port = trustCA + "hostname: sni.test, subjectAltNames: ", "appProtocol: kubernetes.io/h2c"
+	const withSANs = trustCA + "hostname: sni.test, subjectAltNames: "
+	const http2Port = "appProtocol: kubernetes.io/h2c"
 	// portFields is extra YAML for the Service's port. An empty validation means that the Service has no policy. An empty wantBody means
 	// that the request must not reach the pod.
 	type policyCase struct{ name, portFields, validation, wantStatus, wantBody string }
 	cases := []policyCase{
+		// Without a policy, an HTTPS backend is not verified, and gets no SNI name.
 		{"unverified", "appProtocol: https", "", "200", "HTTP/1.1 "},
+		// The hostname is sent as the SNI name, and matches the pod's certificate.
 		{"name", "", trustCA + "hostname: pod.shop.test", "200", "HTTP/1.1 pod.shop.test"},
 		{"h2", http2Port, trustCA + "hostname: pod.shop.test", "200", "HTTP/2.0 pod.shop.test"},
+		// With subjectAltNames, the certificate must match one of them instead of the hostname.
 		{"dns", "", withSANs + "[{type: Hostname, hostname: no.test}, {type: Hostname, hostname: pod.shop.test}]", "200", "HTTP/1.1 sni.test"},
 		{"below", "", withSANs + `[{type: Hostname, hostname: "*.shop.test"}]`, "200", "HTTP/1.1 sni.test"},
 		{"uri", "", withSANs + `[{type: URI, uri: "spiffe://cluster/shop"}]`, "200", "HTTP/1.1 sni.test"},
+		// Verification fails for a mere prefix of the URI, another name, two labels below a wildcard, and a CA that the system lacks.
 		{"other-uri", "", trustCA + `hostname: pod.shop.test, subjectAltNames: [{type: URI, uri: "spiffe://cluster/sho"}]`, "502", ""},
 		{"other-name", http2Port, trustCA + "hostname: shop.test", "502", ""},
 		{"too-deep", "appProtocol: https", trustCA + "hostname: a.b.pods.test", "502", ""},
 		{"system", "", "wellKnownCACertificates: System, hostname: pod.shop.test", "502", ""},
+		// A policy whose CA cannot be loaded fails closed.
 		{"no-ca", "appProtocol: https", `caCertificateRefs: [{group: "", kind: Secret, name: none}], hostname: pod.shop.test`, "500", ""},
 	}
 	for i := range 34 { // more policies than the proxy has connection pools
@@ -108,7 +120,10 @@ func TestBackendTLSPolicy(t *testing.T) {
 	for range 2 {
 		for _, c := range cases {
 			got := s.awaitResponse(httpclient.Request{URL: "http://a.test/" + c.name, Via: sameWorker}, c.wantStatus)
-			if _, sent := receivedPaths.Load("/" + c.name); sent != (c.wantBody != "") || sent && got.Body != c.wantBody {
+			_, sent := receivedPaths.Load("/" + c.name)
+			wantSent := c.wantBody != ""
+			hasWrongBody := sent && got.Body != c.wantBody
+			if sent != wantSent || hasWrongBody {
 				t.Errorf("%s: sent %t, got %q, want %q", c.name, sent, got.Body, c.wantBody)
 			}
 		}
@@ -124,7 +139,7 @@ func TestBackendTLSPolicy(t *testing.T) {
 // certificate. It returns 500 until the certificate's Secret exists.
 func TestClientCertificateOfEachGateway(t *testing.T) {
 	t.Parallel()
-	s, withClientCert := newSite(t), newSite(t)
+	s, withClientCert := newSite(t), newSite(t) // The second site only provides an address for the Gateway "known", and a client for it.
 	var receivedPaths sync.Map
 	ca := product.Issue(s.t, nil, "ca")
 	s.applyService("pod", s.startTLSPod(ca, &receivedPaths))

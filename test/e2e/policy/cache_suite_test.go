@@ -39,9 +39,12 @@ metadata: {name: suite, annotations: {headgate.io/policies: suite}}
 spec: {ingressClassName: edge, rules: [{http: {paths: [{path: /, pathType: Prefix,
     backend: {service: {name: suite, port: {number: 80}}}}]}}]}`
 
+// suiteCommand returns the command for one of the suite's scripts. They read their options from npm's environment variables.
 func suiteCommand(script string, env ...string) *exec.Cmd {
 	cmd := exec.Command("node", "--no-warnings", script)
-	cmd.Dir, cmd.Env, cmd.Stderr = *cacheSuite, append(os.Environ(), env...), os.Stderr
+	cmd.Dir = *cacheSuite
+	cmd.Env = append(os.Environ(), env...)
+	cmd.Stderr = os.Stderr
 	return cmd
 }
 
@@ -63,7 +66,7 @@ func startServerProcess(t *testing.T, cmd *exec.Cmd, address string) {
 
 // runCacheSuite runs the suite against the cache at address. failures maps the name of every case to its error, or to "" if it passed.
 func runCacheSuite(t *testing.T, address string) (failures map[string]string, passed int) {
-	var results map[string]any
+	var results map[string]any // by case: true if it has passed, or else a description of the failure
 	text, err := suiteCommand("cli.mjs", "npm_config_base=http://"+address, "npm_package_config_id=").Output()
 	if err == nil {
 		err = json.Unmarshal(text, &results)
@@ -73,9 +76,11 @@ func runCacheSuite(t *testing.T, address string) (failures map[string]string, pa
 	}
 	failures = map[string]string{}
 	for name, result := range results {
-		failures[name] = fmt.Sprint(result)
 		if result == true {
-			failures[name], passed = "", passed+1
+			failures[name] = ""
+			passed++
+		} else {
+			failures[name] = fmt.Sprint(result)
 		}
 	}
 	return failures, passed
@@ -87,6 +92,7 @@ func TestCacheSuite(t *testing.T) {
 	if *cacheSuite == "" {
 		t.Skip("make test-cache-suite installs and runs it")
 	}
+	// Start the suite's origin server, and then both caches in front of it.
 	origin, plainAddress, dir := product.FreeAddress(t), product.FreeAddress(t), product.PublicDir(t)
 	_, port, _ := net.SplitHostPort(origin)
 	startServerProcess(t,

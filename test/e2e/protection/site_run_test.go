@@ -7,13 +7,22 @@ import (
 	"time"
 )
 
+// This file runs randomized tests of access control. A plan gives the seed, and the number of scenarios in its field worlds. A call is
+// one generated request. The oracle is a model of the documented behaviour. It compares each response, and the servers that the request
+// has reached (its arrivals), with what the scenario allows. Each difference is a violation. A tally counts named events of a run.
+
 // drawSites generates the sites of a test run. A site is a random scenario in which three namespaces share one hostname. drawSites
 // also returns the gateway's settings, which apply the sites' host-level policies.
 func (p plan) drawSites() (sites []*site, s settings) {
 	s = settingsOf(p.seed)
-	for number := ifElse(p.alone, p.worlds-1, 0); number < p.worlds; number++ {
+	firstNumber := 0
+	if p.alone { // Run only the last site.
+		firstNumber = p.worlds - 1
+	}
+	for number := firstNumber; number < p.worlds; number++ {
 		drawn := newSite(p.seed, number, p.source)
 		sites = append(sites, drawn)
+		// A site may have a policy that headgate.yaml applies to all its namespaces. For site 3, their names start with "w3-".
 		if drawn.configured != nil {
 			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", drawn.configured, number))
 		}
@@ -67,15 +76,22 @@ func (s *site) verify(r *testRun, status status, deadline time.Time) {
 		}
 		s.reported = append(s.reported, name)
 		r.failed[s.world] = true
-		r.seen["sites with the finding "+name]++
-		r.report(s.world, v, ifElse(r.seen["sites with the finding "+name] <= *details, s.describe(v, status), ""))
+		counter := "sites with the finding " + name
+		r.seen[counter]++
+		// The flag -details says how many failures of each kind are printed with their full description.
+		description := s.describe(v, status)
+		if r.seen[counter] > *details {
+			description = ""
+		}
+		r.report(s.world, v, description)
 	}
 }
 
 // describe returns the details of a failure: the request, the servers that it reached, and the site's generated objects.
 func (s *site) describe(v violation, status status) string {
 	var text strings.Builder
-	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", ""), v.statusText)
+	rawRequest := strings.ReplaceAll(strings.TrimSpace(v.text(v.id)), "\r", "")
+	fmt.Fprintf(&text, "\nfrom %s:\n%s\nresponse: %s\n", v.client, rawRequest, v.statusText)
 	for _, a := range v.arrivals {
 		fmt.Fprintf(&text, "reached: %s\n", a)
 	}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"os"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -40,7 +41,7 @@ type rawRequestCase struct {
 	raw  string
 	// wants lists the acceptable outcomes, each as "RESPONSES → BACKEND REQUESTS". For example, "200 one → one /x" means that the client
 	// got a 200 from the backend "one", which received a request for /x. "400 → " means that no backend received anything, and "closed"
-	// that the connection ended without a response.
+	// that the connection ended without a response. "waits" means that the gateway sent nothing before the timeout.
 	wants []string
 	// responseCount is the number of responses to read. The default is 1.
 	responseCount int
@@ -78,17 +79,18 @@ func (g *gateway) observeOutcome(t *testing.T, testCase rawRequestCase) string {
 	open := true
 	for range max(1, testCase.responseCount) {
 		response, err := readResponse(r, testCase.method)
+		open = err == nil && !response.closesConnection
 		switch {
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			got, open = append(got, "waits"), false
+			got = append(got, "waits")
 		case err != nil && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)):
-			got, open = append(got, "closed"), false
+			got = append(got, "closed")
 		case err != nil && strings.Contains(err.Error(), "malformed"):
-			got, open = append(got, "no answer of HTTP/1"), false
+			got = append(got, "no answer of HTTP/1")
 		case err != nil:
-			got, open = append(got, err.Error()), false
+			got = append(got, err.Error())
 		default:
-			got, open = append(got, response.String()), !response.closesConnection
+			got = append(got, response.String())
 			for name := range response.header {
 				if strings.HasPrefix(name, "X-Headgate") {
 					t.Errorf("the response leaks an internal header: %s", name)
@@ -123,7 +125,7 @@ func (g *gateway) backendRequests(sentinelSent bool) []string {
 		}
 		for _, s := range g.backends[name].takeRequests() {
 			if name == "sentinel" && sentinelSent && s.target() == "/sentinel" {
-				sentinelSent = false
+				sentinelSent = false // Omit it only once, so that a duplicate shows up in the outcome.
 				continue
 			}
 			list = append(list, name+" "+shortenTarget(s.target()))
@@ -140,7 +142,7 @@ func smugglingCases() []rawRequestCase {
 	const head = "POST /x HTTP/1.1\r\nHost: one.test\r\n"
 	const inner = "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
 	body := func(s string) string { return fmt.Sprintf("Content-Length: %d\r\n\r\n%s", len(s), s) }
-	const chunkedInner = "0\r\n\r\n" + inner
+	const chunkedInner = "0\r\n\r\n" + inner // the end of a chunked body, followed by the hidden request
 	refused := []string{"400 → ", "501 → ", "closed → "}
 	return []rawRequestCase{
 		{name: "a request in the body", raw: head + body(inner), wants: []string{"200 one → one /x"}, method: "POST"},
@@ -456,19 +458,20 @@ func targetCases() []rawRequestCase {
 	}
 }
 
+// headerCases have oversized or malformed headers, and headers with which a client tries to steer the gateway.
 func headerCases() []rawRequestCase {
 	newCase := func(name string, wants []string, headers ...string) rawRequestCase {
 		return rawRequestCase{name: name, raw: rawGet("/", append([]string{"Host: one.test", "Connection: close"}, headers...)...), wants: wants}
 	}
 	served := []string{"200 one → one /"}
 	refused := []string{"400 → ", "closed → "}
-	tooLarge := []string{"400 → ", "431 → ", "494 → ", "closed → "}
+	tooLarge := []string{"400 → ", "431 → ", "494 → ", "closed → "} // 494 is nginx's own status for a header that is too large.
 	return []rawRequestCase{
 		newCase("a header of 7 KiB", served, "X: "+strings.Repeat("x", 7<<10)),
 		newCase("a header of 64 KiB", tooLarge, "X: "+strings.Repeat("x", 64<<10)),
 		newCase("a header name of 64 KiB", tooLarge, strings.Repeat("x", 64<<10)+": x"),
-		newCase("a thousand headers", append(tooLarge, served...), strings.Split(strings.Repeat("X: y\x00", 1000), "\x00")[:1000]...),
-		newCase("ten thousand headers", tooLarge, strings.Split(strings.Repeat("X: y\x00", 10000), "\x00")[:10000]...),
+		newCase("a thousand headers", append(tooLarge, served...), slices.Repeat([]string{"X: y"}, 1000)...),
+		newCase("ten thousand headers", tooLarge, slices.Repeat([]string{"X: y"}, 10000)...),
 		newCase("a NUL in a value", refused, "X: a\x00b"),
 		newCase("a NUL in a name", refused, "X\x00: a"),
 		newCase("no name", append(refused, served...), ": a"),
@@ -480,11 +483,12 @@ func headerCases() []rawRequestCase {
 		newCase("a range", served, "Range: bytes="+strings.Repeat("0-,", 1000)),
 		newCase("many X-Forwarded-For", served, "X-Forwarded-For: "+strings.Repeat("1.2.3.4, ", 500), "X-Forwarded-For: not an address"),
 		newCase("a long X-Request-ID", served, "X-Request-ID: "+strings.Repeat("x", 4000)),
+		// The next two cases imitate headgate's internal headers, which must have no effect when a client sends them.
 		newCase("a policy of ours", served, "X-Headgate-Policy: 1,1,1,1", "Headgate-Upstream: default/admin/80"),
 		newCase("an explanation", served, "X-Headgate-Explain: 1", "X-Headgate-Sent: 1"),
 		{name: "a PROXY header", raw: "PROXY TCP4 10.0.0.1 10.0.0.2 1 2\r\n" + rawGet("/", "Host: one.test"), wants: refused},
 		{
-			name: "a PROXY header in bytes",
+			name: "a PROXY header in bytes", // version 2 of the PROXY protocol: its signature, and 12 bytes of addresses and ports
 			raw:  "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c" + strings.Repeat("\x7f", 12) + rawGet("/", "Host: one.test"), wants: refused,
 		},
 		newCase("Accept-Encoding and TE", served, "TE: trailers, deflate", "Trailer: Host"),
@@ -507,9 +511,10 @@ func upgradeCases() []rawRequestCase {
 	}
 }
 
+// TestHTTP1 sends each raw request to a real gateway, and checks both the client's response and what the backends have received.
 func TestHTTP1(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, "")
+	g := startGateway(t, "") // with no additional settings
 	serveTestSite(t, g)
 	defer g.assertStillHealthy(t, "one.test", "200 one")
 	for group, probes := range map[string][]rawRequestCase{

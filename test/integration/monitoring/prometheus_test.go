@@ -20,6 +20,9 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// A host is the gateway under test, which is named Edge_1. h.runCLI(t, 0, ...) runs a headgate command, expects the exit code 0, and
+// returns its output. h.configure writes headgate.yaml; its arguments are YAML for metrics.remote, for metrics, and for the top level.
+
 // prometheus is a running Prometheus server that scrapes the gateway under test.
 type prometheus struct {
 	address string
@@ -41,6 +44,7 @@ func startPrometheus(t *testing.T, h *host) *prometheus {
 	return p
 }
 
+// callAPI requests a path of Prometheus's HTTP API, and decodes the response's field "data" into data.
 func (p *prometheus) callAPI(path string, data any) error {
 	return httpclient.Get(context.Background(), "http://"+p.address+"/api/v1/"+path).Decode(&struct{ Data any }{data})
 }
@@ -48,7 +52,7 @@ func (p *prometheus) callAPI(path string, data any) error {
 // awaitData waits until each PromQL query returns a number. Meanwhile, it sends requests to the gateway, so that rates have data.
 func (p *prometheus) awaitData(t *testing.T, queries ...string) {
 	t.Helper()
-	type series struct{ Value [2]any }
+	type series struct{ Value [2]any } // the timestamp, and the sample as a string
 	for _, query := range queries {
 		product.Eventually(t, func() error {
 			var response struct{ Result []series }
@@ -70,6 +74,7 @@ func (h *host) request(t *testing.T, path string) {
 	h.HTTPClient().Get(t.Context(), "http://shop.test"+path).Must(t)
 }
 
+// ingress returns an Ingress in the namespace team that routes <name>.test to a Service. spec holds further fields, with a final comma.
 func ingress(name, annotations, spec, service string) string {
 	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: team, annotations: {%s}},
  spec: {ingressClassName: edge, %s rules: [{host: %[1]s.test,
@@ -105,6 +110,7 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 		ingress("broken", "", "", "missing"))
 	h.Start()
 	h.Settle(t)
+	// Also export the metrics under ingress-nginx's names. Turning on gzip causes the reload of nginx.
 	h.configure("allow: [127.0.0.0/8]", "ingressNginx: true", vipSettings+"gzip: {enabled: true}")
 	h.runCLI(t, 0, "reload")
 	h.Settle(t)
@@ -117,6 +123,8 @@ func startBusyHost(t *testing.T) (*host, *viplab.Host) {
 	return h, vip
 }
 
+// TestPrometheus checks the shipped dashboard and alert rules against a real Prometheus. A query such as `x == 1` has data only if the
+// comparison holds, so awaitData also serves as an assertion. The four units are the daemon, nginx, and the VIP and stream processes.
 func TestPrometheus(t *testing.T) {
 	t.Parallel()
 	h, vip := startBusyHost(t)
@@ -139,6 +147,7 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	t.Run("each rule is evaluated, and the broken Ingress is noticed", func(t *testing.T) {
+		// The only critical alert that may fire is HeadgateManyErrors, because awaitData keeps requesting /fail.
 		p.awaitData(t, `ALERTS{alertname="HeadgateObjectsWithProblems"}`, `absent(ALERTS{severity="critical",alertname!="HeadgateManyErrors"})`)
 		product.Eventually(t, func() error {
 			var response struct {
@@ -179,14 +188,17 @@ func TestPrometheus(t *testing.T) {
 	})
 
 	t.Run("on loopback, only the path of the whole host repeats the VIP process", func(t *testing.T) {
-		if strings.Contains(get(t, 200, nil, "http://"+h.Metrics+"/metrics", ""), "headgate_vip_active") {
+		// scrape uses the default HTTP client (nil), and sends no token ("").
+		scrape := func(path string) string { return get(t, http.StatusOK, nil, "http://"+h.Metrics+path, "") }
+		if strings.Contains(scrape("/metrics"), "headgate_vip_active") {
 			t.Error("a Prometheus that scrapes both processes would count each VIP twice")
 		}
-		product.Mentions(t, "headgate_vip_active", func() string { return get(t, 200, nil, "http://"+h.Metrics+"/metrics/host", "") })
+		product.Mentions(t, "headgate_vip_active", func() string { return scrape("/metrics/host") })
 	})
 
 	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {
 		vip.StopVIP(t)
+		// "and on ()" requires all parts to have data at the same time, whatever their labels.
 		p.awaitData(t, `ALERTS{alertname="HeadgateUnitDown",unit="vip"}`,
 			`sum(headgate_unit_up) == 3 and on () headgate_proxy_workers and on () headgate_service_open_connections and on () `+
 				`absent(headgate_vip_active)`)

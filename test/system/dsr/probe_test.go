@@ -27,17 +27,21 @@ func addSourceGuard(t *testing.T, node, edge *netns.Namespace, edgeNumber int) {
 }
 
 // TestProbes runs the probes with which an edge host checks whether DSR to a node works. It uses real kernels, but no headgate process.
+//
+// There are three probes. Connects opens an ordinary TCP connection to a pod. Answers checks that a node responds for the Service's
+// address, which needs kube-proxy's rules. Delivers checks that a packet with a given source address reaches the node.
 func TestProbes(t *testing.T) {
 	t.Parallel()
 	const healthy, withIPVS, withoutRules, filtered = 50, 51, 52, 53 // four nodes, by the last part of their addresses
 	lab := viplab.New(t, viplab.Config{})
 	nodes := addNodes(t, lab, healthy, withIPVS, withoutRules, filtered)
-	edge := lab.Join(t, 1)
+	const edgeNumber, clientNumber = 1, 222 // also the last parts of addresses
+	edge := lab.Join(t, edgeNumber)
 	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv4, 32))
 	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv6, 128))
 	useIPVS(t, nodes[withIPVS].Namespace, withIPVS)
 	shell(t, nodes[withoutRules].Namespace, "nft flush ruleset")
-	addSourceGuard(t, nodes[filtered].Namespace, edge, 1)
+	addSourceGuard(t, nodes[filtered].Namespace, edge, edgeNumber)
 
 	var prober pathprobe.Prober
 	// expectProbe retries a probe that should succeed, because a busy machine can delay it.
@@ -60,7 +64,7 @@ func TestProbes(t *testing.T) {
 		})
 	}
 	for _, address := range []func(int) netip.Addr{viplab.Address4, viplab.Address6} {
-		edgeIP, clientIP := address(1), address(222)
+		edgeIP, clientIP := address(edgeNumber), address(clientNumber)
 		service := netip.AddrPortFrom(serviceIPv6, servicePort)
 		if edgeIP.Is4() {
 			service = netip.AddrPortFrom(serviceIPv4, servicePort)
@@ -82,6 +86,10 @@ func TestProbes(t *testing.T) {
 
 // testBrokenDSRPath checks the reaction to failed probes. A node without kube-proxy's rules must get no flows.
 // If a switch filters source addresses on the way to all nodes, the services must fall back to NAT.
+//
+// The lab has the edge hosts a (number 1) and b, and the nodes 50 to 53. dsrServices(50, 51) returns a TCP and a UDP service for each IP
+// family, with pods on those two nodes. A Verdict is the result of a service's probes: LeftOut lists the nodes that fail them, and
+// Fallback is set if the service uses NAT instead.
 func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b, nodes := startTwoHosts(t, viplab.Config{Proxy: proxy})
 	awaitFault := func(text string, isExpected func(forward.Verdict) bool) {
@@ -97,23 +105,26 @@ func testBrokenDSRPath(t *testing.T, proxy *viplab.Proxy) {
 			return nil
 		})
 	}
+	const flowsPerService = 20
+
+	// Node 51 loses kube-proxy's rules, so all flows must go to node 50.
 	shell(t, nodes[51].Namespace, "nft flush ruleset")
 	lab.Serve(t, dsrServices(50, 51)...)
 	lab.MoveAllVIPs(t, a)
 	steerClientTo(t, lab, a)
 	awaitFault("check kube-proxy", func(verdict forward.Verdict) bool { return len(verdict.LeftOut) == 1 && !verdict.Fallback })
-	if slices.ContainsFunc(openFlows(t, lab.Client, 20, dsrServices()...), func(f *viplab.Flow) bool {
-		return nodeOf(f) != 50 || !podSeesClient(f)
-	}) {
+	flows := openFlows(t, lab.Client, flowsPerService, dsrServices()...)
+	if slices.ContainsFunc(flows, func(f *viplab.Flow) bool { return nodeOf(f) != 50 || !podSeesClient(f) }) {
 		t.Error("the remaining node does not get all flows by direct return")
 	}
 
+	// The pods move to the nodes 52 and 53, which both drop packets from host a that have a client's source address.
 	for _, n := range []int{52, 53} {
 		addSourceGuard(t, nodes[n].Namespace, a.Namespace, 1)
 	}
 	lab.Serve(t, dsrServices(52, 53)...)
 	awaitFault("source address filtering", func(verdict forward.Verdict) bool { return verdict.Fallback })
-	for _, f := range openFlows(t, lab.Client, 20, dsrServices()...) {
+	for _, f := range openFlows(t, lab.Client, flowsPerService, dsrServices()...) {
 		if from := f.Source.Addr(); from != viplab.Address4(1) && from != viplab.Address6(1) {
 			t.Fatalf("a pod sees %s instead of the edge host, whose packets kube-proxy accepts in every mode", from)
 		}
