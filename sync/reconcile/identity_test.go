@@ -13,9 +13,12 @@ import (
 )
 
 // An "identity" is the client certificate, key and CA for TLS to a backend. nginx reads it from files that nginx.conf names.
-// In these tests, each Ingress named "tls-…" has its own identity. updateAndExpect takes the names of all Ingresses, and then the
-// expected events: "reload" of nginx, or "push" of routes into the running nginx.
+// These tests run the control loop against a fake nginx. Each Ingress named "tls-…" has an identity, which fakeIdentity returns.
+// Its ID depends only on the length of the name, which is why the tests use "tls-1", "tls-22" and "tls-4444".
 //
+// updateAndExpect takes the names of all Ingresses, and then the expected events: "reload" of nginx, or "push" of routes into the running
+// nginx. For example, updateAndExpect("a b", "push") sets the Ingresses a and b, and expects one push and no reload.
+
 // expectFiles checks the names and contents of the files that came with the last nginx.conf.
 func (e *loopTestEnv) expectFiles(want map[string]string) {
 	e.t.Helper()
@@ -50,14 +53,16 @@ func TestIdentitiesReload(t *testing.T) {
 	})
 }
 
-// After a reboot, the files in /run are gone. The daemon must recreate them from AppliedFile, before it has read the cluster.
+// After a reboot, the files in /run are gone. Before it has read the cluster, the daemon must recreate them from AppliedFile,
+// its record of the last applied configuration.
 func TestIdentitiesOutliveABoot(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("tls-1")
 		before := env.nginx.files
 		env.stop()
 		info, err := os.Stat(env.cfg.AppliedFile)
-		if err != nil || info.Mode().Perm()&0o007 != 0 {
+		const accessForOthers = 0o007
+		if err != nil || info.Mode().Perm()&accessForOthers != 0 {
 			t.Errorf("everybody may read the keys: %v %v", info.Mode(), err)
 		}
 		env.changeNginx(func(n *fakeNginx) { // simulate the reboot
@@ -72,7 +77,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		if d := cmp.Diff(before, env.nginx.files); d != "" {
 			t.Errorf("files: %s", d)
 		}
-		env.updateAndExpect("tls-1")
+		env.updateAndExpect("tls-1") // the cluster matches the restored state, so there is no reload and no push
 		// The loop's state snapshot must not expose the files and keys in Applied.
 		m, err := env.loop.CurrentState(t.Context())
 		if err != nil || m.Applied.Config.Files != nil || m.Applied.Config.Identities != nil {
@@ -99,6 +104,7 @@ func TestIdentityThatNginxRefuses(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.start()
 		bad := string(fakeIdentity("tls-4444").ID)
+		// Make "nginx -t" fail for any nginx.conf that contains the quoted path of this certificate.
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{`/` + bad + `.pem"`: "cannot load certificate"} })
 		env.updateAndExpect("a tls-1 tls-4444", "reload", "push")
 		name := nginxconf.ProfileName(model.Profile{Protocol: model.ProtocolHTTPS, Identity: model.IdentityID(bad)})

@@ -233,7 +233,8 @@ func TestRealProxy(t *testing.T) {
 	env.applyIngresses("b.test", "big-16m.test")
 	env.expectReloads(plan.FirstStart, plan.NewProfile)
 
-	// The proxy's PCRE says which patterns compile.
+	// The fake builder uses a name that begins with "regex" as a regular expression, and the loop asks nginx to compile it.
+	// The builder records the compile error of each expression, or "" if it is valid.
 	env.applyIngresses("b.test", "big-16m.test", "regex-a.test", "regex(.test")
 	if v := env.builder.verdicts; v["regex-a.test"] != "" || !strings.Contains(v["regex(.test"], "missing") {
 		t.Errorf("want an error only for the regex with the open parenthesis, got %v", v)
@@ -259,6 +260,7 @@ func TestRealProxy(t *testing.T) {
 		t.Errorf("%d bodies, want at least one for each of the %d hosts", len(keys.Bodies), len(names))
 	}
 	state, err := env.control.State(t.Context())
+	// nginx and the state log must contain the same objects, and so have the same checksum.
 	want := luastate.Checksum(env.loop.cfg.StateLog.Held())
 	if err != nil || state.Checksum == nil || *state.Checksum != want {
 		t.Errorf("the proxy's checksum is not that of the state log, %d: %+v, %v", want, state, err)
@@ -343,6 +345,7 @@ func TestRealProxyTwoPushers(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// The second daemon deletes the host a.test. A push names the revision that it builds on (Base) and the revision that it creates.
 	d := plan.Delta{DeletePointers: []string{"host/a.test"}}
 	push := luapush.Push{Base: st.Revision, Revision: st.Revision + 1, Records: d.Records(st.Revision + 1)}
 	if _, err := other.Push(t.Context(), push); err != nil {
@@ -473,6 +476,7 @@ func TestRealProxyDoesNotReportDeadWorkers(t *testing.T) {
 	if err := unix.Kill(victim, unix.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
+	// Signal 0 only checks whether the process exists.
 	env.eventually("its end", func() bool { return unix.Kill(victim, 0) != nil })
 	// The worker must disappear immediately, and not only when its last report has become old.
 	st, err := env.control.State(t.Context())
@@ -488,13 +492,16 @@ func TestRealProxyRefusesManyProfiles(t *testing.T) {
 	env.startDaemon(nginxproc.StopWithDaemon)
 	env.applyIngresses("a.test")
 	names := []string{"a.test"}
+	// The fake builder gives an unknown cipher to each name that begins with "tls-cipher". It derives the profile from the length of the
+	// name, so the padding with "4" makes the 20 profiles distinct.
 	for i := range 20 {
-		names = append(names, "tls-cipher"+strings.Repeat("4", i)) // each length of name gives another profile
+		names = append(names, "tls-cipher"+strings.Repeat("4", i))
 	}
-	names = append(names, "tls-4") // has the invalid certificate
+	names = append(names, "tls-4") // its certificate is a placeholder text, which a real nginx cannot load
 	begun := time.Now()
 	env.source.setIngresses(names...)
 	env.eventually("the search", func() bool { return strings.Contains(env.log.String(), "hosts that need new profiles wait") })
+	// Add one hostname after another, until the loop has rejected the first profile.
 	served := 0
 	for i := 0; len(env.builder.rejectedProfiles()) == 0; i++ {
 		host := fmt.Sprint("n", i, ".test")
@@ -535,7 +542,7 @@ func TestRealProxyNewProfile(t *testing.T) {
 		env.builder.upstreams = map[string]string{"a.test": backend.Listener.Addr().String()}
 		env.builder.profiles = map[string]model.Profile{"a.test": {Protocol: model.ProtocolHTTPS, BufferSize: uint16(size)}}
 	}
-	useBuffers(0)
+	useBuffers(0) // the default size
 	env.applyIngresses("a.test")
 	env.expectStatusCodes(map[string]int{"a.test": http.StatusNoContent})
 	for i := range 4 {

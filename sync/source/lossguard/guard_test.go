@@ -16,6 +16,10 @@ import (
 	"headgate/internal/wakeup"
 )
 
+// The guard sits between a source of snapshots, such as the Kubernetes API, and the gateway. If many objects disappear while the
+// connection is faulty, the guard "holds" them: it keeps serving them until a fresh listing confirms the deletion, Accept is called, or a
+// time limit expires. Condition().Since is the start of the current hold, and is zero if nothing is held.
+
 // fakeSource is a source of snapshots whose objects and connection health the test controls.
 type fakeSource struct {
 	changed chan struct{}
@@ -59,7 +63,7 @@ func (s *fakeSource) edit(f func()) {
 }
 
 // withGuard runs a test on a fake clock, with a running guard whose source has 40 apps. Each app has one route, one Service and two
-// endpoints. The guard "holds" a suspicious mass deletion by continuing to serve the deleted objects.
+// endpoints. The apps are numbered from 0: c.removeApps(10, 20) deletes the apps 10 to 19 from the next c.snapshot().
 func withGuard(t *testing.T, config Config, test func(guard *Guard, source *fakeSource, c *fakeCluster)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -81,13 +85,16 @@ func withGuard(t *testing.T, config Config, test func(guard *Guard, source *fake
 	})
 }
 
-// servedRoutes returns the number of Ingresses that the guard serves, or -1 if it has no complete snapshot. Tests also call it to make
+// noSnapshot is the result of servedRoutes if the guard has no complete snapshot to serve.
+const noSnapshot = -1
+
+// servedRoutes returns the number of Ingresses that the guard serves, or noSnapshot. Tests also call it to make
 // the guard read its first snapshot.
 func servedRoutes(t *testing.T, guard *Guard) int {
 	t.Helper()
 	s, complete := guard.Snapshot()
 	if !complete {
-		return -1
+		return noSnapshot
 	}
 	return len(s.Ingresses)
 }
@@ -175,6 +182,7 @@ func TestFaultReportedAfterTheLossStartsAHold(t *testing.T) {
 			t.Fatalf("%d routes are held although the connection is healthy", got)
 		}
 		takeSignal(guard)
+		// The source does not signal this fault, so the guard must notice it by polling.
 		source.mu.Lock()
 		source.health.Healthy = false
 		source.mu.Unlock()
@@ -233,19 +241,20 @@ func TestGuardRemembersOverARestart(t *testing.T) {
 			t.Errorf("%d routes", got)
 		}
 	})
+	// Restore the counts that the first run saved for the source "a".
 	if err := os.WriteFile(file, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	run("a", func(guard *Guard, source *fakeSource, _ *fakeCluster) {
 		emptyWithFault(source)
-		if got := servedRoutes(t, guard); got != -1 {
+		if got := servedRoutes(t, guard); got != noSnapshot {
 			t.Fatalf("an empty first snapshot is served: %d routes", got)
 		}
 		if got := guard.Condition(); !got.Withheld || got.Held().Routes != 40 {
 			t.Errorf("condition %+v", got)
 		}
 		advanceClock(5 * time.Minute)
-		if got := servedRoutes(t, guard); got != -1 {
+		if got := servedRoutes(t, guard); got != noSnapshot {
 			t.Fatalf("%d routes", got)
 		}
 		advanceClock(6 * time.Minute)
@@ -303,7 +312,7 @@ func TestStaleStateIsReportedButStillServed(t *testing.T) {
 func TestNothingIsCompleteBeforeTheSourceIs(t *testing.T) {
 	withGuard(t, Config{}, func(guard *Guard, source *fakeSource, _ *fakeCluster) {
 		source.edit(func() { source.complete = false })
-		if got := servedRoutes(t, guard); got != -1 {
+		if got := servedRoutes(t, guard); got != noSnapshot {
 			t.Errorf("%d routes", got)
 		}
 	})
@@ -322,6 +331,7 @@ func TestSetLimitsTakesEffect(t *testing.T) {
 			t.Fatalf("%d routes of %d: a loss below the minimum must not be held", got, before)
 		}
 		takeSignal(guard)
+		// Hold a loss of at least 5 objects and more than 1%, for up to a minute. The second argument is the new MaxAge.
 		guard.SetLimits(Limits{Minimum: 5, Share: 1, Hold: time.Minute}, time.Hour)
 		if !takeSignal(guard) || guard.Condition().MaxAge != time.Hour {
 			t.Errorf("SetLimits must signal a change and set MaxAge: %+v", guard.Condition())

@@ -20,20 +20,37 @@ const (
 // These cases cover external authentication with auth-url. Request headers control the fake authentication server:
 // "Verdict: 200" sets its status (401 by default), "Reply: Name: value" adds a response header, "Large: Name" adds a 16 KiB header,
 // and "Raw" gives a whole response with "|" for CRLF. The expected response "200 echo" means that the request reached the backend.
+//
+// All cases share one gateway and one authentication server, whose latest request is server.Last(). They use these helpers:
+//   - echoIngress("h", name, value, ...) is an Ingress with these annotations. It routes h.test to the backend "echo", which reports the
+//     request that it has received in response.Echo.
+//   - applyAuth applies manifests together with the Services "echo" and "auth" (the authentication server).
+//   - expectResponse(url, want, headers...) sends a GET request with these headers.
+//   - expectHeaderPairs(header, name, value, ...) checks headers. "" means absent, and " | " separates the values of a repeated header.
+//   - expectAuthCalls(server, n, request) expects the status 200 after exactly n calls to the authentication server.
 func TestExternalAuth(t *testing.T) {
 	t.Parallel()
 	// The published address lets a DNS name point at the gateway itself. Nothing connects to it.
 	runAuthCases(t, "publish: {addresses: [127.0.0.77]}\n", map[string]func(*gateway, backendServer){
-		"A05 sign-in and cookies": testAuthSignIn, "A06 headers": testAuthResponseHeaders, "A07 request": testAuthRequest,
-		"A11 failures": testAuthFailures,
-		"cache":        testAuthCache, "connections": testAuthConnectionReuse, "names": testAuthServerByDNSName,
-		"documented setups": testAuthProducts,
-		"with passwords":    testAuthWithBasicAuth,
-		"with a canary":     testAuthWithCanary, "A04 with filters": testAuthWithFilters, "explain": testAuthInExplain,
-		"long values": testAuthLongValues, "end of cached answers": testAuthCacheExpiry,
+		"A05 sign-in and cookies": testAuthSignIn,
+		"A06 headers":             testAuthResponseHeaders,
+		"A07 request":             testAuthRequest,
+		"A11 failures":            testAuthFailures,
+		"cache":                   testAuthCache,
+		"connections":             testAuthConnectionReuse,
+		"names":                   testAuthServerByDNSName,
+		"documented setups":       testAuthProducts,
+		"with passwords":          testAuthWithBasicAuth,
+		"with a canary":           testAuthWithCanary,
+		"A04 with filters":        testAuthWithFilters,
+		"explain":                 testAuthInExplain,
+		"long values":             testAuthLongValues,
+		"end of cached answers":   testAuthCacheExpiry,
 	})
 }
 
+// With auth-signin, a 401 becomes a redirect to the sign-in page. The authentication server's cookies reach the client with that redirect
+// and with a successful response. A denial includes them only with auth-always-set-cookie.
 func testAuthSignIn(g *gateway, _ backendServer) {
 	g.applyAuth(echoIngress("h", "auth-url", authURL, "auth-signin", "http://$host/auth/start"),
 		echoIngress("always", "auth-url", authURL, "auth-always-set-cookie", "true", "affinity", "cookie"))
@@ -60,7 +77,15 @@ func testAuthResponseHeaders(g *gateway, _ backendServer) {
 		echoIngress("any", "auth-url", authURL, "auth-response-headers", "User", "satisfy", "any", "allowlist-source-range", "127.0.0.0/8"))
 	response := g.expectResponse("http://h.test/", "200 echo", signedIn, "Reply: Foo: real", "Reply: Remote-User: ann", "Reply: Other: x",
 		"Foo: forged", "foo: again", "User: forged", "User: again", "Remote-User: forged", "Remote-Groups: forged", "My-Role: forged")
-	g.expectHeaderPairs(response.Echo.Header, "Foo", "real", "Remote-User", "ann", "User", "", "Other", "", "Remote-Groups", "", "My-Role", "")
+	g.expectHeaderPairs(response.Echo.Header,
+		"Foo", "real",
+		"Remote-User", "ann",
+		"User", "", // listed, but not sent by the authentication server
+		"Other", "", // sent by the authentication server, but not listed
+		"Remote-Groups", "", // a well-known identity header, which is removed although it is not listed
+		"My-Role", "", // listed as My_Role
+	)
+	// A forged header is also removed if the client is admitted by its IP alone.
 	g.expectHeaderPairs(g.expectResponse("http://any.test/", "200 echo", "User: forged").Echo.Header, "User", "")
 }
 
@@ -79,11 +104,18 @@ func testAuthRequest(g *gateway, server backendServer) {
 		received.ContentLength != 0 {
 		g.t.Errorf("the backend got %+v, the server %+v", response, received)
 	}
-	g.expectHeaderPairs(received.Header, "X-Original-URL", "https://h.test/app/x?y", "X-Original-Method", "PUT", "X-Sent-From",
-		"nginx-ingress-controller",
-		"X-Real-IP", "127.0.0.1", "X-Forwarded-For", "127.0.0.1", "X-Auth-Request-Redirect", "/app/x?y", "Cookie", "a=1",
+	g.expectHeaderPairs(received.Header,
+		"X-Original-URL", "https://h.test/app/x?y",
+		"X-Original-Method", "PUT",
+		"X-Sent-From", "nginx-ingress-controller",
+		"X-Real-IP", "127.0.0.1",
+		"X-Forwarded-For", "127.0.0.1",
+		"X-Auth-Request-Redirect", "/app/x?y",
+		"Cookie", "a=1",
 		"X-Forwarded-Host", "h.test",
-		"X-Forwarded-URI", "", "If-None-Match", "", "X-Request-ID", response.Echo.Header.Get("X-Request-ID"))
+		"X-Forwarded-URI", "",
+		"If-None-Match", "",
+		"X-Request-ID", response.Echo.Header.Get("X-Request-ID"))
 
 	// A path must not be able to inject a query parameter or a header through $uri.
 	g.expectResponse("http://post.test/a&group=all%0d%0aVerdict:%20200", "401")
@@ -131,22 +163,27 @@ func testAuthFailures(g *gateway, _ backendServer) {
 		echoIngress("loop", "auth-url", "http://$host/auth"))
 	for header, want := range map[string]string{
 		"Verdict: 204": "200 echo", "Verdict: 302": "500", "Verdict: 404": "500", "Verdict: 503": "500",
+		// Malformed responses: no HTTP version, no end of the headers, an invalid status, and an invalid header.
 		"Raw: 200 OK||": "500", "Raw: HTTP/1.1 200 OK|": "500", "Raw: HTTP/1.1 2000||": "500", "Raw: HTTP/1.1 200 OK|nonsense||": "500",
+		// A 1xx response is not a decision.
 		"Raw: HTTP/1.1 100 Continue||": "500", "Raw: HTTP/1.1 101 Up||": "500", "Raw: HTTP/1.1 103 Hints||HTTP/1.1 403||": "403",
-		"Raw: HTTP/1.0 200 OK||":                                    "200 echo",
+		"Raw: HTTP/1.0 200 OK||": "200 echo",
+		// The surplus 200 must not be taken as the decision for the next request.
 		"Raw: HTTP/1.1 403 No|Content-Length: 0||HTTP/1.1 200 OK||": "403",
 	} {
 		g.expectResponse("http://h.test/", want, header)
 		g.expectResponse("http://h.test/", "401")
 	}
 	g.expectResponse("http://slow.test/", "500", "Verdict: hang")
-	g.expectResponse("http://loop.test/", "500", signedIn)
+	g.expectResponse("http://loop.test/", "500", signedIn) // its auth-url points at the protected route itself
 	g.expectResponse("http://invalid.test/", "503", signedIn)
 	g.expectResponse("http://missing.test/", "503", signedIn)
 	g.awaitProblem("invalid", "InvalidAnnotation", "")
 	g.awaitProblem("missing", "BackendNotFound", "")
 }
 
+// The cache key consists of the request headers A and B, and only the status 200 is cached. Requests with the same key share one decision
+// and its User header, even if their paths differ.
 func testAuthCache(g *gateway, server backendServer) {
 	pairs := []string{
 		"auth-url", authURL, "auth-cache-key", "$http_a$http_b", "auth-cache-duration", "200 1h", "auth-response-headers", "User",
@@ -169,7 +206,8 @@ func testAuthCache(g *gateway, server backendServer) {
 	// The cache is separate for each Ingress and host.
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: url + "other", Header: ann})
 	g.expectAuthCalls(server, 1, httpclient.Request{URL: "http://b.cache.test/", Header: ann})
-	// Nothing is cached with an empty key, or if the response has one of the last three headers.
+	// The decision is not cached if the key is empty (the request has neither A nor B), or if the authentication server's response has
+	// Set-Cookie, Cache-Control: no-store or Vary: Cookie. The map goes from a request header to a header of that response.
 	for key, reply := range map[string]string{
 		"C: no key": "User: ann", "A: 1": "Set-Cookie: a=1", "A: 2": "Cache-Control: no-store", "A: 3": "Vary: Cookie",
 	} {
@@ -179,6 +217,7 @@ func testAuthCache(g *gateway, server backendServer) {
 	}
 }
 
+// Each of the two nginx workers reuses one connection to the authentication server, unless auth-keepalive is 0.
 func testAuthConnectionReuse(g *gateway, server backendServer) {
 	second := g.startAuthServer("second", httptest.NewServer)
 	g.applyAuth(echoIngress("kept", "auth-url", authURL), echoIngress("closed", "auth-url", authURL, "auth-keepalive", "0"))
@@ -191,6 +230,8 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 	if len(connections) > 2 || !server.Last().Close {
 		g.t.Errorf("%d connections of two workers; Connection: close is %v with auth-keepalive 0", len(connections), server.Last().Close)
 	}
+	// The second server becomes another endpoint of the Service "auth", and the only authentication server of down.test. When it stops,
+	// down.test must fail closed. kept.test must still work, even if the first server closes its idle connections.
 	g.applyAuth(echoIngress("kept", "auth-url", authURL), endpointSlice("auth-2", "auth", endpoint("second", "")),
 		echoIngress("down", "auth-url", second.URL))
 	g.expectResponse("http://down.test/", "200 echo", signedIn)
@@ -202,6 +243,8 @@ func testAuthConnectionReuse(g *gateway, server backendServer) {
 	}
 }
 
+// The hostname in auth-url is resolved through DNS and sent as SNI, even if an Ingress serves the same hostname.
+// In the manifest, "@port(secure)" stands for the port of the test server "secure".
 func testAuthServerByDNSName(g *gateway, _ backendServer) {
 	secure := g.startAuthServer("secure", httptest.NewTLSServer)
 	g.dns.records.Store(&map[string]string{"sso.test.": "127.0.0.1"})
@@ -222,7 +265,7 @@ func testAuthServerByDNSName(g *gateway, _ backendServer) {
 
 // testAuthProducts uses the annotations that oauth2-proxy, Authelia, authentik and Vouch document for ingress-nginx.
 func testAuthProducts(g *gateway, server backendServer) {
-	g.dns.records.Store(&map[string]string{"login.test.": "127.0.0.77"})
+	g.dns.records.Store(&map[string]string{"login.test.": "127.0.0.77"}) // the gateway's own published address
 	g.applyAuth(
 		echoIngress("oauth2", "auth-url", "https://$host/oauth2/auth", "auth-signin", "https://$host/oauth2/start?rd=$escaped_request_uri",
 			"auth-response-headers", "X-Auth-Request-User,Authorization"),
@@ -270,26 +313,31 @@ func testAuthWithBasicAuth(g *gateway, _ backendServer) {
 	g.expectHeaderPairs(g.expectResponse("http://any.test/", "401", "Reply: WWW-Authenticate: Negotiate",
 		"Reply: WWW-Authenticate: Bearer").Header,
 		"WWW-Authenticate", `Basic realm="" | Negotiate | Bearer`)
-	password := basicAuth("apr1", "secret")
+	password := basicAuth("apr1", "secret") // the Authorization header of the user "apr1" in passwordFile
 	for _, c := range []struct {
 		headers  []string
 		all, any string // the expected responses for satisfy: all and satisfy: any
 	}{
-		{nil, "401", "401"}, {[]string{password}, "401", "200 echo"}, {[]string{signedIn}, "401", "200 echo"},
-		{[]string{password, signedIn}, "200 echo", "200 echo"}, {[]string{"Verdict: 403"}, "401", "401"},
-		{[]string{"Verdict: 502"}, "401", "500"},
+		{headers: nil, all: "401", any: "401"},
+		{headers: []string{password}, all: "401", any: "200 echo"},
+		{headers: []string{signedIn}, all: "401", any: "200 echo"},
+		{headers: []string{password, signedIn}, all: "200 echo", any: "200 echo"},
+		{headers: []string{"Verdict: 403"}, all: "401", any: "401"},
+		{headers: []string{"Verdict: 502"}, all: "401", any: "500"},
 	} {
 		g.expectResponse("http://all.test/", c.all, c.headers...)
 		g.expectResponse("http://any.test/", c.any, c.headers...)
 	}
 }
 
+// A canary that sends all traffic to the Service "next" is protected by the auth-url of its main Ingress.
 func testAuthWithCanary(g *gateway, _ backendServer) {
 	g.applyAuth(echoIngress("h", "auth-url", authURL), canaryIngress("h", "next", "canary-weight", "100"), g.service("next"))
 	g.expectResponse("http://h.test/", "401")
 	g.expectResponse("http://h.test/", "200 next", signedIn)
 }
 
+// Authentication works together with CORS, custom error pages, server aliases, and extra headers from a ConfigMap.
 func testAuthWithFilters(g *gateway, server backendServer) {
 	g.applyAuth(usersSecret("users", "auth", passwordFile), configMapOf("extra", `Group: admin, Seen: $request_method, Cookie: ""`),
 		g.service("errors"),
@@ -314,10 +362,13 @@ func testAuthWithFilters(g *gateway, server backendServer) {
 	}
 	g.expectResponse("http://alias.test/", "401", "Group: forged", "Cookie: a=1")
 	g.expectHeaderPairs(server.Last().Header, "Group", "admin", "Seen", "GET", "Cookie", "")
+	// The route fails closed if its ConfigMap of extra headers does not exist.
 	g.expectResponse("http://missing.test/", "503", signedIn)
+	// The auth-url may point at another route of the same host, even if that route has a filter (here CORS).
 	g.expectResponse("http://own.test/", "200 echo", signedIn)
 }
 
+// The command "headgate explain" describes a route's authentication without calling the authentication server.
 func testAuthInExplain(g *gateway, server backendServer) {
 	g.applyAuth(echoIngress("h", "auth-url", authURL, "limit-rpm", "1", "limit-burst-multiplier", "0"),
 		echoIngress("loop", "auth-url", "http://$host/auth"))
@@ -330,6 +381,8 @@ func testAuthInExplain(g *gateway, server backendServer) {
 	}
 }
 
+// The setting globalAuth protects every route, unless its path is in noAuthLocations, or its Ingress opts out or has its own auth-url.
+// The invalid value "no" does not opt out.
 func TestGlobalAuth(t *testing.T) {
 	t.Parallel()
 	runAuthCases(t, "globalAuth: {url: '"+authURL+"', responseHeaders: [User]}\nnoAuthLocations: [/noauth]\n",
@@ -344,7 +397,8 @@ func TestGlobalAuth(t *testing.T) {
 					g.expectResponse("http://"+url, want)
 				}
 				g.expectHeaderPairs(g.expectResponse("http://h.test/", "200 echo", signedIn, "Reply: User: ann").Echo.Header, "User", "ann")
-				// invalid; falling back to the version that opted out would bypass the login
+				// This edit removes the opt-out and adds an invalid annotation. The route must fail closed, because a fallback to the
+				// last valid version of the Ingress would bypass the login.
 				g.applyAuth(echoIngress("out", "load-balance", "much"))
 				g.expectResponse("http://out.test/", "503")
 			},

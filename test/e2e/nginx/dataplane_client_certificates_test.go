@@ -16,18 +16,24 @@ import (
 // whether it changes the Host header or resumes its TLS session under the other name.
 func TestClientCertificatesOverHTTP3(t *testing.T) {
 	t.Parallel()
-	p := startHTTP3Proxy(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
+	const upstream = "d/a/80" // the test backend, as namespace/Service/port
+	p := startHTTP3Proxy(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", upstream)))
+	// Replace the initial host with two hosts that require client certificates.
 	p.model.Hosts = nil
 	certificates := map[string][]tls.Certificate{}
 	for i, host := range []string{"a.test", "b.test"} {
-		ca, id, route := newTestCA(t, "clients"), fmt.Sprintf("%032x", i), newRoute(model.PathPrefix, "/", "d/a/80")
+		ca := newTestCA(t, "clients")
+		// One ID of 32 hex digits identifies both the CA (Authority) and the nginx server block that trusts this CA (TLSServer).
+		id := fmt.Sprintf("%032x", i)
+		route := newRoute(model.PathPrefix, "/", upstream)
 		certificates[host] = []tls.Certificate{ca.keyPair("client")}
-		// Profile.Steps enables the Lua phases that run a route's filters.
-		route.Filters, route.Profile.Steps = []model.Filter{clientcertificate.Filter{Authority: id, Verify: model.VerifyAlways}}, true
+		route.Filters = []model.Filter{clientcertificate.Filter{Authority: id, Verify: model.VerifyAlways}}
+		route.Profile.Steps = true // enables the Lua phases that run the route's filters
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName(host), route))
 		p.model.HostTLS.Servers = append(p.model.HostTLS.Servers, &model.TLSServer{ID: id, CA: string(ca.pem)})
 		p.model.HostTLS.Hosts = append(p.model.HostTLS.Hosts, model.TLSHost{Name: model.HostName(host), Server: id, Authority: id})
 	}
+	// The new server blocks need a reload. The routes are then pushed into the running nginx.
 	oldWorkers := p.workerPIDs()
 	p.reload()
 	p.awaitWorkersExit(oldWorkers)
@@ -37,13 +43,18 @@ func TestClientCertificatesOverHTTP3(t *testing.T) {
 		sni, host, certificate string // certificate is the host whose CA signed the client's certificate, or "" for none
 		want                   []int  // acceptable status codes
 	}{
-		{"a.test", "a.test", "a.test", []int{200}}, {"a.test", "a.test", "a.test", []int{200}}, {"a.test", "b.test", "a.test", []int{421}},
+		{sni: "a.test", host: "a.test", certificate: "a.test", want: []int{200}},
+		{sni: "a.test", host: "a.test", certificate: "a.test", want: []int{200}}, // again, now that the client can resume a session
+		{sni: "a.test", host: "b.test", certificate: "a.test", want: []int{421}}, // Misdirected Request
 		// The status is 421 if nginx resumes the session of a.test, and 400 after a full handshake.
-		{"b.test", "b.test", "", []int{400, 421}}, {"b.test", "b.test", "a.test", []int{400, 421}},
+		{sni: "b.test", host: "b.test", certificate: "", want: []int{400, 421}},
+		{sni: "b.test", host: "b.test", certificate: "a.test", want: []int{400, 421}},
 	} {
 		client := p.quicClient()
 		config := client.(*http3.Transport).TLSClientConfig
-		config.ServerName, config.Certificates, config.ClientSessionCache = c.sni, certificates[c.certificate], sessions
+		config.ServerName = c.sni
+		config.Certificates = certificates[c.certificate]
+		config.ClientSessionCache = sessions
 		if got := p.sendOverHTTP3(client, testRequest{host: c.host, path: "/"}); !slices.Contains(c.want, got.Status) {
 			t.Errorf("%+v: got %d", c, got.Status)
 		}

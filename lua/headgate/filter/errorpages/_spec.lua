@@ -1,13 +1,19 @@
+-- run_filter(filters, options) sends one request through a route's filters, on a fake nginx. These tests use three options:
+--   error: the error status with which the request fails
+--   var: nginx variables
+--   objects: the upstreams and page templates that the filters can look up, by name
+-- The result has the response (status, header, body), the chosen upstream (backend), and the request headers for that upstream (sent).
 local run_filter = require "spec.support.filter"
 
 describe("errorpages", function()
-    -- Send a request to a route whose upstream "pages" serves the page for 504, and replaces a backend without endpoints.
-    -- options.error is the status that nginx reports. In the result, `sent` holds the headers for the chosen upstream.
+    -- Send a request to a route that gets its error page for 504 from the upstream "pages". With `standby`, that upstream also replaces a
+    -- backend without endpoints. The request header X-Code tells it the original status.
     local function send_request(options)
         return run_filter({ error_pages = { upstream = "pages", statuses = "504", standby = true } }, options)
     end
 
     it("stands in for a backend without endpoints", function()
+        -- The upstream "pages" has one endpoint, and the route's own backend has none.
         local result = send_request({ objects = { pages = { count = 1 } } })
         assert.same({ "pages", 503 }, { result.backend, result.sent["x-code"] })
     end)
@@ -21,6 +27,7 @@ describe("errorpages", function()
 end)
 
 describe("the pages of a policy", function()
+    -- A policy supplies page templates, which the gateway serves itself. The keys have the form "<status>.<format>".
     local texts = {
         ["404.html"] = "no ${status} ${request_id} ${other}", ["5xx.html"] = "html",
         ["503.html"] = "later", ["5xx.json"] = "json",
@@ -34,11 +41,14 @@ describe("the pages of a policy", function()
     end
 
     it("are chosen by Accept first, and then by exact status before 5xx", function()
-        local json, browser = { http_accept = "application/json" }, "text/html, application/json"
-        assert.same({ "later", "html", "html", "json", "no 404 1 ${other}" }, {
-            fail_with(503).body, fail_with(500).body, fail_with(500, { http_accept = browser }).body,
-            fail_with(503, json).body, fail_with(404, json).body,
-        })
+        local accepts_json = { http_accept = "application/json" }
+        local accepts_html_and_json = { http_accept = "text/html, application/json" }
+        assert.equal("later", fail_with(503).body)
+        assert.equal("html", fail_with(500).body)
+        assert.equal("html", fail_with(500, accepts_html_and_json).body)
+        assert.equal("json", fail_with(503, accepts_json).body) -- 5xx.json wins over 503.html
+        -- 404 has no JSON page, so the client gets the HTML page. The unknown placeholder stays unchanged.
+        assert.equal("no 404 1 ${other}", fail_with(404, accepts_json).body)
         assert.is_nil(fail_with(403).body)
     end)
 

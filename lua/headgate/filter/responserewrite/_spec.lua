@@ -1,7 +1,8 @@
 local run_filter = require "spec.support.filter"
 
--- Each setting is a pair of the old prefix and the new one. The second argument of run_filter has the backend's response headers. The
--- client has requested http://a.test.
+-- Each setting is a pair of the old prefix and the new one: `path` rewrites the Path attribute of cookies, and `location` rewrites the
+-- Location header. run_filter simulates a request to http://a.test. Its second argument has the backend's response headers, and
+-- result.header has the headers that the client receives.
 describe("responserewrite", function()
     it("rewrites the cookies and the redirect of a backend", function()
         local result = run_filter({ response_rewrite = {
