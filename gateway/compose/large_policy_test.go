@@ -23,6 +23,7 @@ func TestALargePolicyIsPushedOnce(t *testing.T) {
 	for host := range 1000 {
 		rules = append(rules, fmt.Sprintf("{host: h%d.example, http: {paths: [{path: /, pathType: Prefix, backend: %s}]}}", host, appPort))
 	}
+	// w is a fake cluster with the Service a/app, to which appPort refers. Add the policy, and an Ingress that references it.
 	w := newPolicyWorld(t)
 	w.Spec("EdgePolicy a/large", "allow: [{claims: {"+strings.Join(claims, ", ")+"}}]")
 	w.putWithPolicies("Ingress a/many", "large", "ingressClassName: headgate, rules: ["+strings.Join(rules, ", ")+"]")
@@ -31,6 +32,7 @@ func TestALargePolicyIsPushedOnce(t *testing.T) {
 	for _, object := range luastate.NewEncoder().Encode(w.Build().Model).Objects() {
 		size += len(object.Body)
 		copies += bytes.Count(object.Body, fmt.Appendf(nil, "value-00-%091d", 0))
+		// A route refers to the separately stored values by a name that starts with "check-allow-".
 		references += bytes.Count(object.Body, []byte(`"stored":"check-allow-`))
 	}
 	if copies != 1 {

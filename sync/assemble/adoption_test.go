@@ -142,6 +142,7 @@ const suggestedEntryPattern = `add (\{use: .*\}) to policies`
 func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"shop/vpn", officeOnly)
+	// In annotations, Traefik calls the Middleware shop/vpn "shop-vpn@kubernetescrd".
 	a.applyIngress("old", middlewaresAnnotation+": shop-vpn@kubernetescrd")
 	a.restartWithPolicies()
 	a.expectRoutes("old/=closed")
@@ -179,7 +180,7 @@ func TestReplacedMiddlewareLifecycle(t *testing.T) {
 	a.expectRoutes(open...)
 }
 
-// The chain shop/all contains zip, a Middleware that does not exist yet, and the chain edge/inner. That inner chain contains edge/vpn
+// The chain shop/all contains shop/zip, the chain edge/inner, and shop/missing, which does not exist yet. The inner chain contains edge/vpn
 // and refers back to shop/all. Changing the access rules anywhere in the chains must close the route.
 func TestFingerprintOfAChainCoversItsMiddlewares(t *testing.T) {
 	a := newAdoptionFixture(t)
@@ -296,6 +297,7 @@ func TestReplacingAKongPluginOnAService(t *testing.T) {
 }
 
 // TestPolicyTargets lists, for each target, the routes that the policy must protect. "#" selects a rule or a listener.
+// Routes are separated by spaces, and written as the object's name and the path: "route/api" is /api of the HTTPRoute named "route".
 func TestPolicyTargets(t *testing.T) {
 	for target, protected := range map[string]string{
 		"Ingress/shop/ingress":      "ingress/",
@@ -314,6 +316,7 @@ func TestPolicyTargets(t *testing.T) {
 			a := newAdoptionFixture(t)
 			a.applyIngress("ingress", "")
 			a.applyRoute("route", "{name: api, matches: [{path: {value: /api}}], backendRefs: [{name: api, port: 80}]}", "{"+toWeb+"}")
+			// states returns the arguments for expectRoutes. The protected routes have the given state, and the others have no policy.
 			states := func(ifProtected string) (want []string) {
 				for _, path := range []string{"ingress/", "route/", "route/api"} {
 					if slices.Contains(strings.Fields(protected), path) {
@@ -326,7 +329,7 @@ func TestPolicyTargets(t *testing.T) {
 			}
 			a.restartWithPolicies("{use: shop/office, targets: ['" + target + "']}")
 			a.expectRoutes(states("office")...)
-			a.Put("EdgePolicy shop/office", nil)
+			a.Put("EdgePolicy shop/office", nil) // Without the policy, the same routes must fail closed.
 			a.expectRoutes(states("closed")...)
 		})
 	}
@@ -359,8 +362,9 @@ func TestOnlyTheNamedGatewayIsServed(t *testing.T) {
 func TestAnAdoptedClass(t *testing.T) {
 	a := newAdoptionFixture(t)
 	a.Spec(middleware+"edge/sso", officeOnly)
-	a.extraConfig = "ingressClasses: [{name: us, shadow: true, policies: [" + a.replacementEntry("use: shop/second,", "Middleware/edge/sso") +
-		"]}]\n"
+	// The policy "second" replaces this Middleware for every Ingress of the class.
+	classEntry := a.replacementEntry("use: shop/second,", "Middleware/edge/sso")
+	a.extraConfig = "ingressClasses: [{name: us, shadow: true, policies: [" + classEntry + "]}]\n"
 	a.applyIngress("public", "traefik.ingress.kubernetes.io/router.entrypoints: websecure")
 	// A custom Traefik entry point may be a private port, so it counts as access control and needs its own entry.
 	a.applyIngress("private", "traefik.ingress.kubernetes.io/router.entrypoints: internal")

@@ -11,7 +11,8 @@ import (
 )
 
 // testKeyring returns a keyring with one key per secret. Each secret is repeated to reach the minimum key length. In the tests, seal
-// encodes and signs a heartbeat packet, and open verifies and decodes it.
+// encodes and signs a heartbeat packet, and open verifies and decodes it. A keyring is a slice, and ring[0] is the key that signs.
+// A packet names its channel, such as UDP or Ethernet (overLink). open rejects a packet that has arrived on another channel.
 func testKeyring(t testing.TB, secrets ...string) keyring {
 	t.Helper()
 	list := make([][]byte, 0, len(secrets))
@@ -25,6 +26,7 @@ func testKeyring(t testing.TB, secrets ...string) keyring {
 	return ring
 }
 
+// largestPacket returns a packet whose host names and state have their maximum lengths. The numbers in it are arbitrary.
 func largestPacket() packet {
 	return packet{
 		kind: kindResponse, channel: overLink, incarnation: 1<<63 + 7, counter: 42, nonce: [nonceBytes]byte{1, 2, 3},
@@ -83,7 +85,7 @@ func TestRejectionReasons(t *testing.T) {
 	ours, theirs := testKeyring(t, "k"), testKeyring(t, "x")
 	p := packet{kind: kindHeartbeat, channel: overUDP, counter: 1, from: "alpha"}
 	forged := ours[0].seal(p)
-	forged[len(forged)-1] ^= 1
+	forged[len(forged)-1] ^= 1 // flips a bit of the HMAC
 	for name, c := range map[string]struct {
 		bytes      []byte
 		receivedOn channel
@@ -159,8 +161,8 @@ func FuzzOpen(f *testing.F) {
 
 // FuzzFrames reads length-prefixed frames from arbitrary bytes. readFrame must never panic or return an oversized frame.
 func FuzzFrames(f *testing.F) {
-	f.Add([]byte{0, 1, 'x', 0, 0})
-	f.Add([]byte{0xff, 0xff})
+	f.Add([]byte{0, 1, 'x', 0, 0}) // the frame "x" and an empty frame, each after a two-byte length
+	f.Add([]byte{0xff, 0xff})      // a length that is too large
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r := bytes.NewReader(b)
 		for {

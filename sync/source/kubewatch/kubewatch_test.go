@@ -37,6 +37,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A Source watches a cluster with client-go's informers. Each Kubernetes object passes through three parts, which are tested here:
+// objectCache makes a "trimmed" copy with only the fields that headgate reads, handler receives the informer's events, and tables stores
+// the copies and builds snapshots from them. An object that headgate cannot use appears in the snapshot as a "fault".
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // After random puts and removes, the snapshot must hold exactly the remaining objects, sorted. An earlier snapshot must not change.
@@ -116,7 +120,7 @@ func TestObjectCacheReturnsSamePointerForSameVersion(t *testing.T) {
 	if convert(t, objects, &corev1.Service{ObjectMeta: objectMeta("web", "u2", "6")}) != other {
 		t.Error("dropping an older version must not forget the newer one")
 	}
-	objects.retain(func(objectID) bool { return false })
+	objects.retain(func(objectID) bool { return false }) // keep nothing
 	if len(objects.known) != 0 {
 		t.Errorf("%d objects are left in the cache, want 0", len(objects.known))
 	}
@@ -139,8 +143,9 @@ func TestHandlerAppliesInformerEvents(t *testing.T) {
 		}
 		return list
 	}
-	h.OnAdd(web, true)
-	h.OnAdd(api, true)
+	const isInInitialList = true
+	h.OnAdd(web, isInInitialList)
+	h.OnAdd(api, isInInitialList)
 	if got := names(); !slices.Equal(got, []string{"api", "web"}) || changes != 2 {
 		t.Errorf("%v after %d changes, want api and web after 2", got, changes)
 	}
@@ -190,6 +195,7 @@ func TestFQDNEndpointSliceIsReportedAsFault(t *testing.T) {
 	}
 }
 
+// parseResourceRead recognizes the requests that list or watch a collection, so that headgate can name a missing RBAC permission.
 func TestParseResourceRead(t *testing.T) {
 	for _, c := range []struct {
 		method, url string
@@ -252,6 +258,7 @@ func TestHealthIsLoggedOnlyWhenItChanges(t *testing.T) {
 			t.Errorf("two failures in a row must count as an outage: %+v", c)
 		}
 		recordPolls(refused, nil)
+		// Each of the two outages must be logged once: "retrying" at the start, and the other message after the server had been healthy.
 		for _, line := range []string{"retrying", "what was read last stays"} {
 			if n := strings.Count(log.String(), line); n != 1 {
 				t.Errorf("%q was logged %d times:\n%s", line, n, log.String())
@@ -366,6 +373,7 @@ func writeFile(t *testing.T, path, content string) {
 	}
 }
 
+// An error about a kubeconfig must name the file, and must never quote a credential. Every credential in the cases is "secret-token".
 func TestLoadKubeconfig(t *testing.T) {
 	folder := t.TempDir()
 	path := filepath.Join(folder, "kubeconfig")
@@ -598,7 +606,7 @@ func expectVersion(t *testing.T, versions <-chan string, want string) {
 func TestClientGoLogLevelsAreLowered(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(demotingHandler{slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})})
-	log.Log(t.Context(), slog.Level(-4), "verbose")
+	log.Log(t.Context(), slog.LevelDebug, "verbose")
 	log.Info("info")
 	log.With("a", 1).WithGroup("g").Error("error", "b", 2)
 	got := out.String()

@@ -18,6 +18,12 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Each test runs its own gateway. startGateway takes additional lines of headgate.yaml. The other helpers are:
+//   - ingress(name, host, path, pathType, service) returns the manifest of an Ingress, and join combines manifests.
+//   - g.service(name) returns the manifests of a Service that leads to an echo backend of that name.
+//   - g.expectResponse(url, want, headers...) sends a GET request. "200 echo" expects status 200 from the backend named echo.
+//   - g.await(description, condition, values...) polls the condition, and prints the values if it times out.
+
 // loopingService returns an ExternalName Service that points at the gateway's own HTTP port.
 func (g *gateway) loopingService(name string) string {
 	_, port, _ := net.SplitHostPort(g.HTTP)
@@ -57,8 +63,12 @@ func TestSilentGRPCStream(t *testing.T) {
 		Protocols: new(http.Protocols), ReadHeaderTimeout: 10 * time.Second,
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "application/grpc")
+			// Echo each message. The test sends "one" and "two", which have three bytes each.
 			message := make([]byte, 3)
-			for _, err := io.ReadFull(r.Body, message); err == nil; _, err = io.ReadFull(r.Body, message) {
+			for {
+				if _, err := io.ReadFull(r.Body, message); err != nil {
+					return
+				}
 				_, _ = w.Write(message)
 				_ = http.NewResponseController(w).Flush()
 			}
@@ -95,6 +105,7 @@ func TestSilentGRPCStream(t *testing.T) {
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
+	// Send only one of the two announced bytes. nginx may respond with 408, or just close the connection.
 	_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: plain.test\r\nContent-Length: 2\r\n\r\nx")
 	if end, _ := io.ReadAll(conn); len(end) > 0 && !strings.HasPrefix(string(end), "HTTP/1.1 408 ") {
 		t.Errorf("a client that pauses in an upload gets %q", end)
@@ -111,6 +122,7 @@ func TestPortBehindOthers(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "useForwardedHeaders: true\ntrustedProxies: [127.0.0.0/8]\n")
 	g.apply(join(ingress("a", "port.test", "/", "Prefix", "echo"), g.service("echo")))
+	// The first request uses TLS itself, and its header is only a placeholder. The second comes from a proxy that has terminated TLS.
 	for url, header := range map[string]string{"https://port.test/": "X-Any: 1", "http://port.test/": "X-Forwarded-Proto: https"} {
 		if a := g.expectResponse(url, "200 echo", header); a.Echo.Header.Get("X-Forwarded-Port") != "443" {
 			t.Errorf("%s with %s: port %q", url, header, a.Echo.Header.Get("X-Forwarded-Port"))
@@ -121,6 +133,7 @@ func TestPortBehindOthers(t *testing.T) {
 // While the gateway starts, requests for a configured host may fail to connect or get 503. They must never get 404.
 func TestFirstRequests(t *testing.T) {
 	t.Parallel()
+	// Do not use startGateway, because the manifests must exist before the gateway starts.
 	g := &gateway{Gateway: product.NewGateway(t, ""), owner: t, t: t, echoes: map[string]*backend.Backend{}}
 	g.Write("first.yaml", join(ingress("a", "first.test", "/", "Prefix", "echo"), g.service("echo")))
 	g.Start()

@@ -22,6 +22,7 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 	t.Parallel()
 	ca := newTestCA(t, "former")
 	secure := &tls.Config{Certificates: []tls.Certificate{ca.keyPair("a.internal")}}
+	// An Identity holds the TLS settings for connections to a backend. This one verifies the backend's certificate.
 	tlsIdentity := &model.Identity{ID: "0123456789ab", CA: ca.pem, Verify: true, Name: "a.internal", ServerName: true}
 	for name, c := range map[string]struct {
 		backendTLS    *tls.Config
@@ -41,10 +42,11 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 		"TLS": {backendTLS: nil, before: model.Profile{}, after: model.Profile{Protocol: model.ProtocolHTTPS}, wantStatus: 503},
 	} {
 		t.Run(name, func(t *testing.T) {
-			peer := startRecordingBackend(t, c.backendTLS, nil)
-			route := routeWithProfile("/", "d/a/80", c.before)
+			peer := startRecordingBackend(t, c.backendTLS, nil) // Without a handler, the backend echoes each request.
+			const upstreamID = "d/a/80"
+			route := routeWithProfile("/", upstreamID, c.before)
 			p := startProxyWithModel(t, defaultSettings(), model.Model{
-				Identities: []*model.Identity{tlsIdentity}, Upstreams: sorted.Of(upstreamAt("d/a/80", peer.address)),
+				Identities: []*model.Identity{tlsIdentity}, Upstreams: sorted.Of(upstreamAt(upstreamID, peer.address)),
 				Hosts: []*model.Host{newHost("a.test", route)},
 			})
 			for _, pid := range p.workerPIDs() { // make every worker load the old route
@@ -53,6 +55,7 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 			conn, err := p.dial(t.Context(), p.http)
 			product.Must(t, err)
 			defer conn.Close()
+			// Start a request, but hold back the empty line that ends its headers.
 			if _, err := io.WriteString(conn, "GET / HTTP/1.1\r\nHost: a.test\r\n"); err != nil {
 				t.Fatal(err)
 			}
@@ -60,10 +63,10 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 			requestsBefore := len(peer.recorded())
 			newVersion := *route
 			newVersion.Profile = c.after
-			p.layout.KeepProfiles = []model.Profile{c.before}
+			p.layout.KeepProfiles = []model.Profile{c.before} // The new nginx.conf must serve the old route until the push.
 			p.model.Hosts = []*model.Host{newHost("a.test", &newVersion)}
 			p.reload()
-			p.push()
+			p.push() // sends the new route to the workers
 			product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
 			if _, err := io.WriteString(conn, "\r\n"); err != nil {
 				t.Fatal(err)
@@ -74,7 +77,10 @@ func TestOldWorkerUsesPreviousProfileAfterReload(t *testing.T) {
 			if response.StatusCode != c.wantStatus {
 				t.Errorf("got status %d, want %d", response.StatusCode, c.wantStatus)
 			}
-			if got := len(peer.recorded()) - requestsBefore; (got == 1) != (c.wantStatus == http.StatusOK) {
+			got := len(peer.recorded()) - requestsBefore
+			reachedBackend := got == 1
+			shouldReachBackend := c.wantStatus == http.StatusOK
+			if reachedBackend != shouldReachBackend {
 				t.Errorf("the peer got %d requests", got)
 			}
 		})
