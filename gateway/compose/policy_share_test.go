@@ -20,7 +20,7 @@ func TestPolicyMemoryIsLimitedPerNamespace(t *testing.T) {
 		}
 	}
 	b := New(Options{})
-	b.state.PolicyBytes = attach.RangeBytes
+	b.state.PolicyBytes = attach.RangeBytes // Set each namespace's quota to the size of one IP range.
 	all := []*snapshot.EdgePolicy{
 		policy("n", "a", 1, 1), // the youngest of its namespace
 		policy("n", "b", 2, 2),

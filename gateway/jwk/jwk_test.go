@@ -27,7 +27,8 @@ func must[T any](value T, err error) T {
 
 // rsaKey returns a fake RSA public key of the given size. The parser does not check that the modulus is genuine.
 func rsaKey(bits uint) *rsa.PublicKey {
-	return &rsa.PublicKey{N: new(big.Int).SetBit(big.NewInt(1), int(bits-1), 1), E: 65537}
+	modulus := new(big.Int).SetBit(big.NewInt(1), int(bits-1), 1) // 2^(bits-1) + 1, the smallest odd number with that many bits
+	return &rsa.PublicKey{N: modulus, E: 65537}
 }
 
 func jwkSet(keys ...any) []byte { return must(json.Marshal(map[string]any{"keys": keys})) }
@@ -44,13 +45,20 @@ func describeKeys(keys []Key) (all []string) {
 // padding and a malformed x5t.
 func TestProviderSetSkipsUnusableKeys(t *testing.T) {
 	ecKey := must(ecdsa.GenerateKey(elliptic.P384(), rand.Reader))
+	// x is the public key: 32 arbitrary bytes in base64, with the padding "=" that a JWK should not have.
 	padded := map[string]any{"kty": "OKP", "crv": "Ed25519", "kid": "a", "x": strings.Repeat("Zm9v", 10) + "Zm8=", "x5t": "not a hash"}
 	keys, err := FromProviderSet(jwkSet(
-		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"}, jose.JSONWebKey{KeyID: "b", Key: ecKey.Public(), Use: "sig"}, padded,
-		jose.JSONWebKey{KeyID: "short", Key: rsaKey(1024)}, jose.JSONWebKey{KeyID: "encrypts", Key: rsaKey(2048), Use: "enc"},
-		jose.JSONWebKey{KeyID: "confused", Key: rsaKey(2048), Algorithm: "HS256"}, jose.JSONWebKey{KeyID: "private", Key: ecKey},
-		// the last three are no keys of a known type
-		jose.JSONWebKey{KeyID: "secret", Key: make([]byte, 32)}, map[string]any{"kty": "future"}, 7, nil,
+		jose.JSONWebKey{KeyID: "c", Key: rsaKey(2048), Algorithm: "PS256"},
+		jose.JSONWebKey{KeyID: "b", Key: ecKey.Public(), Use: "sig"},
+		padded,
+		// These keys must not verify signatures.
+		jose.JSONWebKey{KeyID: "short", Key: rsaKey(1024)},
+		jose.JSONWebKey{KeyID: "encrypts", Key: rsaKey(2048), Use: "enc"},
+		jose.JSONWebKey{KeyID: "confused", Key: rsaKey(2048), Algorithm: "HS256"}, // an RSA key with an HMAC algorithm
+		jose.JSONWebKey{KeyID: "private", Key: ecKey},
+		jose.JSONWebKey{KeyID: "secret", Key: make([]byte, 32)}, // an HMAC secret, which a provider must not publish
+		// These entries are not keys of any known type.
+		map[string]any{"kty": "future"}, 7, nil,
 	))
 	if want := []string{"a:OKPEd25519", "b:ECP-384", "c:RSA"}; err != nil || !slices.Equal(describeKeys(keys), want) {
 		t.Errorf("got %q, %v; want %q", describeKeys(keys), err, want)

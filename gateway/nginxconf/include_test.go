@@ -10,6 +10,8 @@ import (
 )
 
 // renderWithIncludes renders a test case with one included file in each nginx context, and parses the result.
+// A goldenCase is a routing model, with an optional change to the layout (the host's paths and modules). goldenCases returns the cases
+// of the package's golden-file tests.
 func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 	t.Helper()
 	layout := testLayout()
@@ -32,6 +34,8 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 }
 
 // caseWithFilters returns a test case with the kinds of locations that only routes with filters need.
+// Each profile (set of proxy settings) becomes a location. Steps means that Lua filters run there. The other values are arbitrary, and
+// only serve to make the locations contain as many different directives as possible.
 func caseWithFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{
@@ -70,7 +74,11 @@ func TestIncludesCannotClashWithLaterLocations(t *testing.T) {
 				t.Errorf("%s: a header of the file would replace those of location %s", c.name, location.Args)
 			}
 			for _, d := range location.Block {
-				if !slices.Contains(repeatable, d.Name) && checkDirective(LocationContext, d) == nil {
+				if slices.Contains(repeatable, d.Name) {
+					continue
+				}
+				allowedInIncludes := checkDirective(LocationContext, d) == nil
+				if allowedInIncludes {
 					t.Errorf("%s: %s is not reserved in locations; add it to directiveRules", c.name, d.Name)
 				}
 			}

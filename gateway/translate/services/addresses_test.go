@@ -17,15 +17,22 @@ import (
 	"headgate/gateway/translate/services"
 )
 
-// These tests cover the allocation of addresses to LoadBalancer Services. applyLoadBalancer takes a name, annotations and spec fields.
-// expect takes the served ports, followed by a fragment of each expected problem. "x .1:25" means that Service x is served on
-// 192.0.2.1:25.
-// newLAN has the pool 192.0.2.1 to 192.0.2.3, and headgate's loadBalancerClass is "us". A lease is the allocation for one Service.
+// These tests cover the allocation of addresses to LoadBalancer Services. They use a fake cluster c:
+//   - newLAN has the pool "lan" with 192.0.2.1 to 192.0.2.3. headgate serves the loadBalancerClass "us", and Services without a class.
+//   - The gateway serves HTTP on port 80, and the ConfigMap n/tcp maps further TCP ports to Services, as in ingress-nginx.
+//   - c.apply(kind, name, metadata, body) creates or updates an object. The name "x" means a/x, and "/x" has no namespace.
+//   - c.applyLoadBalancer(name, annotations, spec) applies a Service, which has port 25 unless spec lists ports.
+//   - c.build computes the result once. c.settle also writes the statuses, until nothing changes. c.restart applies changed c.options.
+//   - c.expect settles, and checks the served ports and a fragment of each problem. "x .1:25" means that x is served on 192.0.2.1:25.
+//
+// A lease is the allocation for one Service. Its addresses are first Assigned, and are Served once they are in the Service's status.
+
 func TestAnAddressIsServedOnceItIsInTheStatus(t *testing.T) {
 	c := newLAN(t)
 	c.applyLoadBalancer("x", "", "")
 	r := c.build()
-	// The address is assigned from the pool lan, but nothing is served yet. expectPrinted compares the output of fmt.Sprint.
+	// The address is assigned from the pool lan, but nothing is served yet. expectPrinted compares the output of fmt.Sprint,
+	// which shows an address as {IP pool interface}. The interface is empty here.
 	c.expectPrinted(r.Leases[0].Assigned, "[{192.0.2.1 lan }]")
 	c.expectPrinted(r.Model.Streams, "[]")
 	c.expectPrinted(r.Model.ServiceAddresses, "[]")
@@ -42,7 +49,7 @@ func TestAssignedAddressesAreStable(t *testing.T) {
 	}
 	c.applyLoadBalancer("s", "", "loadBalancerIP: 192.0.2.1")
 	c.expect("s .1:25, p .2:25, q .3:25", "r: no IPv4 address is free in pool lan")
-	c.apply("Service", "s", "", "spec: {type: ClusterIP}")
+	c.apply("Service", "s", "", "spec: {type: ClusterIP}") // frees 192.0.2.1 for r
 	const all = "r .1:25, p .2:25, q .3:25"
 	c.expect(all)
 	for annotation, problem := range map[string]string{
@@ -74,6 +81,7 @@ func TestOtherControllers(t *testing.T) {
 	c.writeStatus("theirs", snapshot.AddressStatus{Addresses: addresses("192.0.2.1")})
 	for name, status := range map[string]snapshot.AddressStatus{
 		"cloud": {HasHostname: true}, "k3s": {Addresses: addresses("192.0.2.2")}, "adopted": {Addresses: addresses("192.0.2.7")},
+		// Another installation of headgate has written this status.
 		"twin": {Addresses: addresses("198.51.100.1"), WrittenByHeadgate: true},
 	} {
 		c.applyLoadBalancer(name, "", "")
@@ -112,6 +120,8 @@ func TestServicesWithTheSameKeyShareAnAddress(t *testing.T) {
 	c.expect("t .1:53, u .1:53/udp")
 	c.applyLoadBalancer("v", key, "loadBalancerIP: 192.0.2.1, ports: [{port: 53}]")
 	c.expect("t .1:53, u .1:53/udp", "v: port 53/tcp of 192.0.2.1 belongs to Service a/t")
+	// v no longer asks for the shared address, and gets its own. u drops its key and asks for t's port. It keeps the address, but gets
+	// two problems, and only its free port is served.
 	c.applyLoadBalancer("v", key, "ports: [{port: 53}]")
 	c.applyLoadBalancer("u", "", "ports: [{port: 53}, {port: 54}]")
 	c.expect("t .1:53, u .1:54, v .2:53", "u: 192.0.2.1 belongs to Service a/t", "u: tcp://192.0.2.1:53 belongs to Service a/t")
@@ -173,8 +183,9 @@ func TestAddressesOfTheEdge(t *testing.T) {
 	c.expectPrinted(served.ServiceAddresses, "[{192.0.2.3 lan }]")
 
 	// A Service is recreated while its old address is still configured on this host. It must get that address again.
-	c.builder.RefuseAddresses(addresses("192.0.2.1", "192.0.2.2", "192.0.2.3"), nil, nil)
-	c.set("Service", "any", nil)
+	localAddresses := addresses("192.0.2.1", "192.0.2.2", "192.0.2.3")
+	c.builder.RefuseAddresses(localAddresses, nil, nil) // replaces OwnAddresses; there are no API servers or other edge hosts
+	c.set("Service", "any", nil)                        // deletes the Service
 	c.settle()
 	c.applyLoadBalancer("any", "", "loadBalancerIP: 192.0.2.3, ports: [{port: 80}]")
 	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)

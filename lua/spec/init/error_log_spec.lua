@@ -31,6 +31,7 @@ describe("the error log queue", function()
         .. "while connecting to upstream, client: 192.0.2.1, server: , "
 
     it("removes query strings from all fields", function()
+        -- Each key is the end of a message from nginx, and its value is the same text after cleaning.
         for message, want in pairs({
             ['request: "GET /a?token=x HTTP/1.1", upstream: "http://10.0.0.1:80/b?token=x", '
                 .. 'host: "a.test", referrer: "https://b.test/?token=x"']
@@ -38,10 +39,13 @@ describe("the error log queue", function()
                 .. 'host: "a.test", referrer: "https://b.test/"',
             ['request: "GET /a HTTP/2.0", host: "a.test:8443"']
                 = 'request: "GET /a HTTP/2.0", host: "a.test:8443"',
+            -- The query contains a quote.
             ['request: "GET /a?x="&token=x HTTP/1.1", host: "a.test"']
                 = 'request: "GET /a HTTP/1.1", host: "a.test"',
+            -- The query imitates the start of the next field. The token must still disappear.
             ['request: "GET /a?x", host: "y?token=x HTTP/1.1", host: "a.test"']
                 = 'request: "GET /a", host: "y"',
+            -- nginx has truncated the line.
             ['request: "GET /a?token=x']
                 = 'request: "GET /a',
             ['request: "GET /a?token=x HTTP/1.1", subrequest: "/b", upstream: "fastcgi://[::1]:9"']
@@ -59,7 +63,7 @@ describe("the error log queue", function()
         append_to_queue("ee\nfour\n")
         assert.equal("three\nfour\n", drain_queue())
         assert.equal("", drain_queue())
-        -- A new reader, as after a reload, must find nothing to write.
+        -- A new reader, as after a reload, must find nothing to write. Its write function is Lua's `error`, so any call fails the test.
         local second_reader = error_log.new({ path = path, yield = function() end, write = error })
         second_reader:drain()
         append_to_queue("five\n")

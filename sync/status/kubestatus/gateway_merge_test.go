@@ -13,7 +13,8 @@ import (
 // Several controllers share the list status.parents of a route. When headgate (the controller a/a) merges its entry, the entries of
 // other controllers (b/b) must stay unchanged.
 func TestEntriesOfOthersAreKept(t *testing.T) {
-	const theirs, ours = `{"controllerName":"b/b","future":1}`, `{"parentRef":{"name":"web"},"controllerName":"a/a","conditions":[]}`
+	const theirs = `{"controllerName":"b/b","future":1}` // "future" stands for a field that this release does not know
+	const ours = `{"parentRef":{"name":"web"},"controllerName":"a/a","conditions":[]}`
 	parents := func(entries string) (s *gatewayStatus) {
 		if err := json.Unmarshal([]byte(`{"parents":[`+entries+`]}`), &s); err != nil {
 			t.Fatal(err)
@@ -22,12 +23,17 @@ func TestEntriesOfOthersAreKept(t *testing.T) {
 	}
 	// have is the existing list, and patch the expected merge patch. "{}" means no change.
 	for name, c := range map[string]struct{ have, patch string }{
-		"with unknown fields":      {theirs, `{"parents":[` + theirs + "," + ours + `]}`},
-		"between two of ours":      {ours + "," + theirs + "," + ours, `{"parents":[` + ours + "," + theirs + `]}`},
-		"in a full list":           {strings.Repeat(theirs+",", maxParents-1) + theirs, "{}"},
+		"with unknown fields": {theirs, `{"parents":[` + theirs + "," + ours + `]}`},
+		// Our duplicate entry is removed.
+		"between two of ours": {ours + "," + theirs + "," + ours, `{"parents":[` + ours + "," + theirs + `]}`},
+		// The list has its maximum length, and no other entry is dropped to make room for ours.
+		"in a full list": {strings.Repeat(theirs+",", maxParents-1) + theirs, "{}"},
+		// The API server has added the default kind to our parentRef, which does not count as a difference.
 		"beside a defaulted entry": {theirs + "," + strings.Replace(ours, `"name"`, `"kind":"Gateway","name"`, 1), "{}"},
 	} {
-		patch, err := json.Marshal(statusMerger{controllers: []string{"a/a"}}.changedFields(parents(c.have), parents(ours)))
+		merger := statusMerger{controllers: []string{"a/a"}}
+		existing, desired := parents(c.have), parents(ours)
+		patch, err := json.Marshal(merger.changedFields(existing, desired))
 		if err != nil || string(patch) != c.patch {
 			t.Errorf("%s: %s (%v), want %s", name, patch, err, c.patch)
 		}

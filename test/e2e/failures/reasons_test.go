@@ -23,7 +23,8 @@ import (
 )
 
 // failureCase describes one way to make a request fail, and the reason and HTTP status that the gateway must record for it. Each case
-// gets its own Ingress, Service and hostname: for example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
+// gets its own Ingress, Service and hostname.
+// For example, the Ingress of the case no-route sends no-route.test/app to the Service no-route.
 //
 // A sender sends the requests of a case. sendGETs(path, count, headers...) sends ordinary requests. sendRaw(method, text) writes the
 // request line and the Host header, followed by text, which may be malformed.

@@ -23,7 +23,11 @@ import (
 
 // When headgate serves several clusters, one of them is the "home" cluster: routes are read from it, and statuses are written to it.
 // The other clusters only contribute endpoints. This file tests making another cluster the home.
+// The daemon keeps a "stored copy" of the home's objects on disk, so that it can restart while the home is down.
 //
+// product.Mentions(t, text, read) waits until the result of read contains text. gateway.Settle waits until nginx serves all changes,
+// and returns the gateway's status. Service.At returns the manifests of a Service with the given endpoints.
+
 // homeIngress is the template of an Ingress for shop.test/NAME. Its arguments are the name and the annotations.
 const homeIngress = `---
 apiVersion: networking.k8s.io/v1
@@ -94,6 +98,7 @@ func (e homeEdge) awaitResponse(path, want string) {
 	})
 }
 
+// expectCommand runs `headgate <line>`, and checks its exit code and a part of its output.
 func (e homeEdge) expectCommand(line string, wantCode int, wantText string) {
 	e.t.Helper()
 	cmd := e.Command(strings.Fields(line)...)
@@ -109,7 +114,9 @@ func (e homeEdge) keepSession(cookie, pod string) (stop func()) {
 	var running sync.WaitGroup
 	running.Go(func() {
 		for {
-			if result, renewed := e.get("/cart", cookie); result != pod || renewed != "" && renewed != cookie {
+			result, renewed := e.get("/cart", cookie)
+			cookieChanged := renewed != "" && renewed != cookie
+			if result != pod || cookieChanged {
 				e.t.Errorf("the session %s got the response %q and the cookie %q, want %q", cookie, result, renewed, pod)
 				return
 			}
@@ -161,6 +168,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	for _, c := range []*apiserver.Cluster{blue, green} {
 		c.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways")
 	}
+	// Only blue's Service db asks for a fixed address. Green's must inherit that address when green becomes the home.
 	site := homeBasics + product.Class("headgate") + fmt.Sprintf(homeIngress, "cart", sticky)
 	web := product.Service{Name: "web"}
 	blue.Apply(t, site+fmt.Sprintf(homeIngress, "admin", password)+web.At(startNamedPod(t, "blue", "10.244.71.1"))+
@@ -236,5 +244,6 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	}
 	gateway.Start()
 	gateway.Settle(t)
-	gateway.keepSession(cookie, "green-2")() // stopping at once still checks one request
+	stop = gateway.keepSession(cookie, "green-2")
+	stop() // stopping at once still checks one request
 }

@@ -23,6 +23,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These tests run the cluster watcher (source) against a real API server. The watcher publishes the objects as snapshots, and
+// awaitSnapshot waits for a snapshot that passes a check. A feature is a group of optional kinds that are watched together.
+// ConfigMaps and most Secrets are read only by name: Want requests them, and reports whether they have been fetched.
+//
+// newConfig(kubeconfig, namespaces, defaultCertificate) returns headgate's default configuration with these settings.
+// runDoctor returns the lines of `headgate doctor` by area, such as "rbac".
+
 // sampleOf returns the snapshot's object of this kind that is named "sample". testdata/kinds.yaml has one for each kind.
 func sampleOf(kind snapshot.Kind, s *snapshot.Snapshot) snapshot.Object {
 	if kind.Namespaced {
@@ -64,7 +71,8 @@ func TestEveryKindIsRead(t *testing.T) {
 		}
 		return nil
 	})
-	fromAPI := awaitSnapshot(t, source, hasUnreadCauses(func(snapshot.Kind) snapshot.Cause { return "" }))
+	allKindsAreReadable := hasUnreadCauses(func(snapshot.Kind) snapshot.Cause { return "" })
+	fromAPI := awaitSnapshot(t, source, allKindsAreReadable)
 
 	folder, err := manifests.New(manifests.Config{Folders: []string{"testdata"}, StateDir: t.TempDir()})
 	product.Must(t, err)
@@ -90,6 +98,7 @@ func TestEveryKindIsRead(t *testing.T) {
 			t.Fatal(err)
 		}
 		cluster.Apply(t, "apiVersion: v1\nkind: Node\nmetadata: {name: then}") // once this Node is seen, the heartbeat has been processed too
+		// Compare the pointers: the watcher must reuse the object of the Node "sample".
 		if s := awaitSnapshot(t, source, hasNodes("sample then")); s.Nodes[0] != fromAPI.Nodes[0] {
 			t.Errorf("the node is another object: %+v", s.Nodes[0])
 		}
@@ -188,7 +197,8 @@ func TestOptionalKindsComeAndGo(t *testing.T) {
 
 	// After the role is removed and the watcher reconnects, it keeps the objects that it has already read.
 	product.Must(t, cluster.Client.RbacV1().ClusterRoles().Delete(t.Context(), "headgate-optional", metav1.DeleteOptions{}))
-	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
+	const wantAllowed = false
+	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, wantAllowed)
 	source.Relist()
 	withoutRole := awaitCauses(snapshot.Forbidden, snapshot.Forbidden)
 	if err := hasNodes("sample")(withoutRole); err != nil {
@@ -217,6 +227,7 @@ func TestCalicosV3CRDsUnderOlderRoles(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	options := rbac.From(newConfig("", nil, ""))
+	// Imitate the roles of an older release, which lack the rule for that API group.
 	roles := slices.DeleteFunc(strings.Split(string(rbac.YAML(options, "test")), "\n"), func(line string) bool {
 		return strings.Contains(line, "[projectcalico.org]")
 	})
@@ -242,7 +253,8 @@ spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 1500, versio
 		t.Error("an aggregated API server that is down is taken for the CRDs")
 	}
 	cluster.Delete(t, aggregated)
-	// Imitate the aggregated server: install BlockAffinities without IPAMBlocks, the resource that RequiredSibling names.
+	// headgate recognizes the real CRDs by a second resource in the group, IPAMBlocks (RequiredSibling), which the aggregated server lacks.
+	// Imitate that server by installing only BlockAffinities.
 	mirror := v3
 	mirror.RequiredSibling = ""
 	cluster.Install(t, mirror)

@@ -41,14 +41,16 @@ func hasSecrets(want ...string) func(*snapshot.Snapshot) error {
 }
 
 // namedSecretsAreRead checks that, with the shipped roles, the watcher always reads TLS Secrets, but reads an Opaque Secret only while
-// it is requested by name through Want.
+// it is requested by name through Want. Want also reports whether the requested Secrets have been fetched.
+// The watcher (source) publishes the cluster's objects as snapshots. The shipped roles are those in packaging/rbac.yaml.
+// shared_test.go runs this function as a subtest.
 func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, genericSecret(shop, "peers", "Opaque", "one")+genericSecret(shop, "private", "Opaque", "no")+
 		genericSecret(shop, "usual", "kubernetes.io/tls", "tls"))
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: applyShippedRoles(t, cluster)})
 	s := awaitFirstSnapshot(t, source)
-	const tlsSecret = "usual kubernetes.io/tls tls"
+	const tlsSecret = "usual kubernetes.io/tls tls" // the Secret named "usual", whose ca.crt is "tls"
 	if err := hasSecrets(tlsSecret)(s); err != nil {
 		t.Error(err)
 	}
@@ -91,6 +93,7 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 	}
 
 	// A relist uses a new connection, which must read the requested Secrets before it replaces the old connection.
+	// The first snapshot exists by now, so awaitFirstSnapshot simply returns the current one.
 	before, listed := awaitFirstSnapshot(t, source), source.Health().Listed
 	source.Relist()
 	product.Eventually(t, func() error {
@@ -105,7 +108,9 @@ func namedSecretsAreRead(t *testing.T, cluster *apiserver.Cluster) {
 
 	source.Want(nil)
 	awaitSnapshot(t, source, hasSecrets(tlsSecret))
-	if strings.Contains(log.String(), "no filter reads") || strings.Contains(log.String(), "refuses") {
+	loggedPassword := strings.Contains(log.String(), "no filter reads") // the beginning of the value in genericSecret
+	loggedPermissionError := strings.Contains(log.String(), "refuses")
+	if loggedPassword || loggedPermissionError {
 		t.Error("the log contains a secret value or a permission error")
 	}
 }

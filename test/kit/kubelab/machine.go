@@ -21,9 +21,9 @@ func Address(last int) string { return fmt.Sprint("10.77.0.", last) }
 // Machine is a simulated computer: a network namespace that is connected to the Bridge. It is powered off at first.
 type Machine struct {
 	Name, Address, HardwareAddress string
-	// Host is nil while the machine is off.
+	// Host holds the network namespace, and runs programs in it. It is nil while the machine is off.
 	Host *labhost.Host
-	// NewHost is labhost.New, unless the caller replaces it with labhost.NewEdge.
+	// NewHost is labhost.New, unless the caller replaces it with labhost.NewEdge, which adds the sysctls of headgate's packages.
 	NewHost func(testing.TB, string) *labhost.Host
 
 	t         testing.TB
@@ -53,6 +53,7 @@ func (m *Machine) PowerOn() {
 	m.Host = m.NewHost(m.t, m.Name)
 	m.Host.LogDir = m.logs
 	holder := m.Run("cable", "sleep", "infinity") // a temporary process, whose PID identifies the namespace to `ip`
+	// Plug in the cable: a veth pair, with one end named after the machine on the bridge, and the other end as eth0 in the machine.
 	Shell(m.t, fmt.Sprintf("ip link add %[1]s type veth peer name eth0 address %s netns %d; ip link set %[1]s master %[4]s up",
 		m.Name, m.HardwareAddress, holder.PID(), Bridge))
 	m.Stop("cable", syscall.SIGKILL)
@@ -80,6 +81,7 @@ func (m *Machine) Run(name string, argv ...string) *labhost.Process {
 
 // Supervise is Run for a program that is restarted when it fails, as Kubernetes' components expect.
 func (m *Machine) Supervise(name string, argv ...string) {
+	// The shell takes name as $0, and argv as "$@".
 	m.Run(name, append([]string{"sh", "-c", `until "$@"; do sleep 1; done`, name}, argv...)...)
 }
 

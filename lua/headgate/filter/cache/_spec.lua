@@ -1,3 +1,5 @@
+-- Tests the parts of the response cache: how long a response stays fresh, which queries carry secrets, which URL a write invalidates,
+-- when the disk has room, and how the cache is divided among namespaces.
 local buffer = require "string.buffer"
 local fixture = require "spec.support.fixture"
 local freshness = require "headgate.filter.cache.freshness"
@@ -12,7 +14,7 @@ describe("freshness", function()
 
     --- Return { seconds of freshness left, stale-while-revalidate, stale-if-error }, or nil if the response is not stored.
     -- response.control is Cache-Control, `coding` is Content-Encoding, and `accepted` is the request's Accept-Encoding. Pass {} as
-    -- conf for a policy without defaults.
+    -- conf for a policy without defaults. `validator` stands for an ETag, and `head` marks the response to a HEAD request.
     local function lifetimes(response, conf)
         response.status = response.status or 200
         response.age = response.age or 0
@@ -50,7 +52,7 @@ describe("freshness", function()
     it("stores an already stale response only if it can be revalidated", function()
         for _, control in ipairs({ "no-cache", "max-age=0", "max-age=x", "no-cache,max-age=9" }) do
             assert.is_nil(lifetimes({ control = control }))
-            assert.same({ -1, 0, 0 }, lifetimes({ control = control, validator = "x" })) -- -1 means stale; a validator is an ETag
+            assert.same({ -1, 0, 0 }, lifetimes({ control = control, validator = "x" })) -- -1: stale from the start
         end
         assert.is_nil(lifetimes({ expires = 0 }))
     end)
@@ -108,6 +110,7 @@ describe("query", function()
 end)
 
 describe("location", function()
+    -- Resolve the Location header of a response to a request for shop.test/a/b/c?d.
     local function resolve(reference, authority)
         return location.resolve(reference, authority or "shop.test", "/a/b/c?d")
     end
@@ -137,20 +140,22 @@ end)
 describe("store", function()
     local MIB, GIB = 2 ^ 20, 2 ^ 30
     local RESERVE_IN_USE = -1
-    --- Report whether a cacheable response is stored.
+    --- Report whether a cacheable response is stored. The cache normally leaves a part of the disk free, which is called the reserve.
     -- @tparam number|nil length its Content-Length
     -- @tparam number spare the free bytes beyond the disk's reserve; negative if the reserve is in use
     -- @tparam number available all free bytes of the disk
     local function is_stored(length, spare, available)
         local kept = false
-        store.new({
+        -- The store calls cache.keep to make nginx store the response.
+        local response_store = store.new({
             ngx = { status = 200, header = {}, time = os.time }, now = os.time,
             get = function(name) return ({ upstream_http_content_length = length })[name] end,
             cache = {
                 space = 4 * GIB, free = function() return spare, available end,
                 watch = function() return true end, keep = function() kept = true end,
             },
-        }).on_response({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
+        })
+        response_store.on_response({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
         return kept
     end
 
@@ -182,6 +187,8 @@ describe("zones", function()
         return sum
     end
 
+    -- Return the zone map of another nginx worker. zone_map:of(namespace, url_hash) returns the zone of a URL, and registers a new
+    -- namespace. The numbers from 1 to URLS serve as the hashes.
     local function new_worker()
         return zones.new({ dict = dict, now = function() return now end, crc32 = hash })
     end
