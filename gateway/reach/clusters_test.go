@@ -20,11 +20,14 @@ import (
 // w.expect(routes, peers) runs the planner until it is stable, and then compares; expectNow only compares. The prefixes "10.244." and
 // "10.50.0." are left out, so "1.0/24>21" is a route to 10.244.1.0/24 via 10.50.0.21. allRoutes and allPods are blue's.
 // w.settle also runs until the planner is stable, and w.step runs one round. w.web is the home cluster's backend, and w.others holds
-// the backends of the other clusters.
+// the backends of the other clusters. A backend is a Service port, and its peers are the addresses that get its requests.
+// w.replan only computes a new plan, without installing its routes.
+
+// greenNodePorts is the abbreviated list of peers if green is reached through the NodePort 31000 of its three nodes.
 const greenNodePorts = "21:31000 22:31000 23:31000"
 
 // withGreen starts with blue alone, and then adds green with the same node names and the pod network 10.<network>.0.0/16. So 244
-// overlaps blue, and 245 does not. It returns green's backend.
+// overlaps blue, and 245 does not. share is green's part of the traffic, so Share{} means none. It returns green's backend.
 func withGreen(t *testing.T, network int, share snapshot.Share) (*world, *reach.Backend) {
 	t.Helper()
 	w := newWorld(t)
@@ -54,7 +57,7 @@ func (w *world) addCompanion() *reach.Backend {
 	green := new(*w.others[0])
 	green.Companion = true
 	green.NodePort = 31000
-	green.Local = true
+	green.Local = true // externalTrafficPolicy: Local
 	w.others = []*reach.Backend{green}
 	return green
 }
@@ -72,6 +75,7 @@ func (w *world) expectPeersOf(b *reach.Backend, want string) {
 
 // makeGreenTheHome turns w.web into green's backend, and w.others[0] into blue's.
 func (w *world) makeGreenTheHome() {
+	// Outside the home cluster, node names have the cluster as a prefix, as in "green/n1". The home's qualifier is "".
 	renamed := func(b reach.Backend, qualifier string) reach.Backend {
 		b.Cluster = qualifier
 		b.Endpoints = slices.Clone(b.Endpoints)
@@ -99,7 +103,7 @@ func TestClustersWithOwnPodNetworksBothGetRoutes(t *testing.T) {
 
 func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 	w, green := withGreen(t, 244, snapshot.Share{})
-	for range 8 {
+	for range 8 { // Check after each round, because even a brief use would send green's requests to blue's pods.
 		w.step()
 		w.expectNow(allRoutes, allPods)
 		w.expectPeersOf(green, "")
@@ -117,6 +121,7 @@ func TestAnOverlappingClusterNeverUsesItsPodAddresses(t *testing.T) {
 	w.expectPeersOf(green, greenNodePorts) // even with all its nodes dead, green never falls back to addresses of blue's pods
 }
 
+// An endpoint of green has an address in the pod CIDR of blue's n1. It must get neither requests nor a /32 route, whatever node it names.
 func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
 	for _, node := range []string{"green/n1", "green/deleted", ""} {
 		w, green := withGreen(t, 245, snapshot.Share{})
@@ -129,6 +134,7 @@ func TestAnAddressInAnotherClustersBlockIsNotUsed(t *testing.T) {
 	}
 }
 
+// A firewall drops all packets to the node of green's only pod. The fallback must be the NodePorts of green's other nodes, not blue's.
 func TestSpareNodesAreOfTheSameCluster(t *testing.T) {
 	w, green := withGreen(t, 244, snapshot.Share{Weight: 1})
 	green.NodePort = 31000
@@ -220,6 +226,7 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 	}
 }
 
+// A node of green has its own address in a pod CIDR of blue. Blue must keep that route, and green's node must not be used.
 func TestANodeOfAnotherClusterCannotRemoveARouteOfTheHome(t *testing.T) {
 	w, green := withGreen(t, 245, snapshot.Share{})
 	w.cluster.Clusters[1].Objects.Nodes[0].InternalIPs = []netip.Addr{ip("10.244.1.77")}

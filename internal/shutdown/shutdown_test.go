@@ -41,14 +41,16 @@ func TestStagesStopInOrder(t *testing.T) {
 				}
 			}
 			triggerFailure := make(chan struct{})
-			StartStage(firstStage, g, cancelSecondStage, newTask("quick", nil), newTask("slow", releaseSlowTask), func(ctx context.Context) error {
+			failOnTrigger := func(ctx context.Context) error {
 				select {
 				case <-triggerFailure:
 					return c.fail
 				case <-ctx.Done():
 					return nil
 				}
-			})
+			}
+			// StartStage runs the tasks in g, and calls its third argument when all of them have returned.
+			StartStage(firstStage, g, cancelSecondStage, newTask("quick", nil), newTask("slow", releaseSlowTask), failOnTrigger)
 			StartStage(secondStage, g, func() {}, newTask("last", nil))
 			if c.fail == nil {
 				cancel()

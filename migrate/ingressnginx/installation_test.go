@@ -41,7 +41,7 @@ func TestPrivateControllerBlocksAllClients(t *testing.T) {
 			opts := testOptions()
 			opts.Set = c.overrides
 			manifests := strings.NewReplacer("SERVICE", c.service, " HOSTPORT", c.hostPort).Replace(controllerBehindService)
-			in.AddFile("controller.yaml", []byte(manifests), "edge")
+			in.AddFile("controller.yaml", []byte(manifests), "edge") // The last argument is the objects' namespace.
 			result, err := Migrate(in, opts)
 			if err != nil {
 				t.Fatal(err)

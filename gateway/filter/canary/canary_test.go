@@ -8,7 +8,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for the filter.
+// TestPushedJSON checks the JSON that the proxy receives for the filter. The values are arbitrary. From becomes "source": the
+// kind, namespace and name of the canary's object, followed by its Service and port.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Session: "route", List: []Canary{{
 		CanaryRule: claim.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
@@ -29,7 +30,7 @@ func TestHostileValues(t *testing.T) {
 		"affinity-canary-behavior": `sticky|legacy`,
 		"canary-by-header":         `[ \n]*[A-Za-z0-9_-]+[ \n]*`,
 		"canary-by-cookie":         `[ \n]*` + filtertest.Token + `[ \n]*`,
-		"canary-by-header-value":   filtertest.Match,
+		"canary-by-header-value":   filtertest.Match, // one line without control characters
 		"canary-by-header-pattern": filtertest.Match,
 	}
 	for _, a := range Kind().Annotations {

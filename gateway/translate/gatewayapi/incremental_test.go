@@ -23,14 +23,16 @@ import (
 // namespace a or b. The templates share a few short names, so that the objects often refer to each other or conflict.
 func randomEdits() [][2]string {
 	const (
-		host      = "<x.example|y.example|'*.example'>"
-		from      = "{namespaces: {from: <All|All|All|Same|Selector>, selector: {matchLabels: {team: red}}}}"
-		secret    = "{name: cert, namespace: <a|b>}"
-		ca        = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
+		host   = "<x.example|y.example|'*.example'>"
+		from   = "{namespaces: {from: <All|All|All|Same|Selector>, selector: {matchLabels: {team: red}}}}"
+		secret = "{name: cert, namespace: <a|b>}"
+		ca     = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
+		// The listener "one" is HTTP. The listener "two" is either TCP, UDP or SCTP, or else HTTPS or TLS with a certificate.
 		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from +
 			"}, {name: two, allowedRoutes: " + from +
 			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host +
 			", tls: {certificateRefs: [" + secret + "]}>}]"
+		// A parent is a Gateway or a ListenerSet, optionally narrowed to a listener or a port.
 		parent = "{<name: <g|h>, namespace: a|name: g, namespace: <a|b>|kind: ListenerSet, name: s, namespace: <a|b>><||, " +
 			"sectionName: one|, port: 443>}"
 		parents          = "useDefaultGateways: <None|None|All>, parentRefs: [" + parent + "<|, " + parent + ">]"
@@ -125,7 +127,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 	comparedHosts := 0
 	acmeBySeed := []claim.ACME{{On: true}, {On: true, Namespaces: []string{"b"}}, {On: true, Wildcards: []string{"*.example"}}, {}}
 	for seed := range uint64(4) {
-		s := newScene(t)
+		s := newScene(t) // a fake cluster with an incremental builder
 		rng := rand.New(rand.NewPCG(seed, 0))
 		s.Origin = "" // The objects come from a cluster.
 		if seed%2 == 1 {
@@ -133,7 +135,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		}
 		s.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 		s.UseACME(acmeBySeed[seed])
-		if seed == 3 {
+		if seed == 3 { // The configuration applies the EdgePolicy a/q to the namespace b.
 			s.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "a", Name: "q"}, Namespaces: []string{"b"}}}
 		}
 		if seed == 1 || seed == 2 { // without pools, Gateways share the edge host's addresses with the Ingresses
@@ -188,6 +190,7 @@ func sceneWithRoutes(t testing.TB, routes int) (s scene, edit func(route, versio
 	return s, edit
 }
 
+// A build must reuse the statuses and hosts that an edit does not affect. All comparisons here are of pointers.
 func TestUnchangedResultsKeepTheirPointers(t *testing.T) {
 	s, edit := sceneWithRoutes(t, 2)
 	first := s.Build()

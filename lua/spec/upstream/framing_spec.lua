@@ -7,16 +7,18 @@ describe("framing", function()
     -- response is allowed. It also asserts that exactly the rejected responses are logged.
     local function exit_code_for(status, upgrade)
         local code, logged = nil, false
-        framing.new({
+        local variables = { headgate_upgrade = upgrade }
+        local check_response = framing.new({
             ngx = {
                 var = {},
                 ERR = 4, ERROR = -1, log = function() logged = true end,
                 exit = function(c) code = c end,
             },
             status = function() return status end,
-            handover = fixture.handover(),
-            get = function(name) return ({ headgate_upgrade = upgrade })[name] end,
-        })()
+            handover = fixture.handover(), -- names the request's upstream for the log message
+            get = function(name) return variables[name] end,
+        })
+        check_response()
         assert.equal(code ~= nil, logged)
         return code
     end

@@ -29,7 +29,7 @@ var stubPackages = [][3]string{
 type rpmHost struct{ *host }
 
 func TestTheRPMOnAHost(t *testing.T) {
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t) { // true in the parent, after a child process with its own network namespace has run the test
 		return
 	}
 	startBackend(t)
@@ -45,7 +45,7 @@ func TestTheRPMOnAHost(t *testing.T) {
 
 // TestUpgradeOfTheRPM upgrades from an earlier release to the working tree's version, downgrades, and upgrades again.
 func TestUpgradeOfTheRPM(t *testing.T) {
-	skipUnlessVariants(t, "TestUpgradeOfAPair")
+	skipUnlessVariants(t, "TestUpgradeOfAPair") // This test repeats that one with another package format, so it needs -variants.
 	if runInOwnProcess(t) {
 		return
 	}
@@ -62,6 +62,7 @@ func TestUpgradeOfTheRPM(t *testing.T) {
 	})
 }
 
+// newRPMHost boots a host with the address 10.77.0.<lastOctet>, and points its dnf at the test repository.
 func newRPMHost(t *testing.T, l lab, name string, lastOctet int) *rpmHost {
 	t.Helper()
 	l.indexRepository(t)
@@ -81,15 +82,17 @@ func (l lab) createYumRepository(t *testing.T) {
 	t.Helper()
 	dir := t.TempDir()
 	for _, stub := range stubPackages {
+		name, version, provides := stub[0], stub[1], stub[2]
 		nfpmConfig := fmt.Sprintf("{name: %s, version: %s, arch: noarch, maintainer: headgate developers, description: a stand-in, "+
-			"provides: [%q]}\n", stub[0], stub[1], stub[2])
-		if stub[2] == "" {
+			"provides: [%q]}\n", name, version, provides)
+		if provides == "" {
 			nfpmConfig = strings.Replace(nfpmConfig, `, provides: [""]`, "", 1)
 		}
-		if err := os.WriteFile(filepath.Join(dir, stub[0]+".yaml"), []byte(nfpmConfig), 0o600); err != nil {
+		if err := os.WriteFile(filepath.Join(dir, name+".yaml"), []byte(nfpmConfig), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
+	// Link headgate's rpms into rpm/, build each stub in $1 with the packaging tool nfpm ($2), and write the index.
 	const script = `mkdir rpm; ln *.rpm rpm; for f in "$1"/*.yaml; do "$2" package -f "$f" -p rpm -t rpm; done; createrepo_c --quiet rpm`
 	if err := shell(t.Context(), l.repository(), script, dir, l.nfpm()); err != nil {
 		t.Fatal(err)
@@ -153,7 +156,8 @@ func (r *rpmHost) testStart(t *testing.T) {
 
 // changeVersion runs a dnf command that replaces the package, under load. nginx must keep running, and headgate.yaml must stay unchanged.
 func (r *rpmHost) changeVersion(t *testing.T, command, version string) {
-	defer r.expectConfigUnchanged(t)()
+	checkConfigUnchanged := r.expectConfigUnchanged(t) // records the file's current state
+	defer checkConfigUnchanged()
 	assertNoLossDuring(t, r.address, "dnf "+command, func() {
 		proxy := r.mainPID(t, "headgate-proxy")
 		r.dnf(t, command)
@@ -171,6 +175,7 @@ func (r *rpmHost) changeVersion(t *testing.T, command, version string) {
 
 // testNginxUpgrade replaces nginx's binary during a dnf transaction. The daemon must start the new binary, but only after the transaction.
 func (r *rpmHost) testNginxUpgrade(t *testing.T) {
+	// Build a package whose install script swaps the binary for a copy, and then checks that the daemon waits for dnf.
 	r.write(t,
 		"/root/update.sh", "cp -a /usr/sbin/nginx /usr/sbin/nginx.new && mv /usr/sbin/nginx.new /usr/sbin/nginx && "+checkUpdatePendingScript)
 	r.write(t, "/root/update.yaml", "{name: update, version: 1.0.0, arch: noarch, scripts: {preinstall: update.sh}}")

@@ -20,6 +20,8 @@ import (
 //   - "theirs" has an address from another controller, so headgate must leave its status alone.
 //   - "nodes" requests a fixed address, and is reached through NodePorts.
 //   - "clash" requests the address of "dns", and must wait until that address is free.
+//
+// All Services select the same three pods. The edge host is 10.50.0.101, and the router is 10.50.0.1.
 func TestLoadBalancers(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	pods, services := lab.Pods(), lab.API.Client.CoreV1().Services("default")
@@ -87,6 +89,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 		lab.Client.AwaitResponsesFrom("udp", address+":53", pods...)
 	}
 	lab.Client.AwaitResponsesFrom("tcp", "10.50.0.101:5432", pods...) // the port from the ingress-nginx ConfigMap "tcp"
+	// The columns are the Service, address, port, ready and total pods, forwarding method, open and total connections, and state.
 	awaitOutput(`default/dns +10.50.0.102 +80/tcp +3/3 +kernel +\d+ +[1-9]\d+ +serving`, "services")
 	awaitOutput(`^BACKEND +routed to default/dns/53#udp6`, "explain", "udp://[fd00:50::200]:53")
 	awaitMatch(`headgate_service_connections_total\{address="10.50.0.102".*"udp"\} [1-9]`, func() (string, error) {
@@ -97,6 +100,7 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 		return events.String(), err
 	})
 
+	// Test direct server return, in which the pods see the client IP, with a Service on these two addresses.
 	checkDirectReturn(t, lab, edge, "headgate.io/direct-return: 'true'", "10.50.0.109", "fd00:50::209")
 
 	pods[0].SetReady(corev1.ConditionFalse)
@@ -110,9 +114,9 @@ loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [10.50.0.101-1
 	lab.Router.AwaitResponsesFrom("tcp", "10.50.0.102:80", pods[1:]...)
 	awaitMatch(`"denied": [1-9]`, func() (string, error) {
 		if response, err := lab.Client.RequestPod("tcp", "10.50.0.102:80"); err == nil {
-			return "an answer of " + response.Pod, nil
+			return "an answer of " + response.Pod, nil // does not match, so the test keeps waiting
 		}
 		return edge.Headgate("services", "default/clash", "-o", "json")
 	})
-	awaitStatus("theirs", "10.50.0.99 VIP")
+	awaitStatus("theirs", "10.50.0.99 VIP") // unchanged; VIP is the API server's default ipMode
 }

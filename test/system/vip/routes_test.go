@@ -17,13 +17,16 @@ import (
 // fakeDaemon returns a client that takes the place of headgate's daemon. The daemon tells a host's VIP process, which manages the
 // virtual IP addresses (VIPs), which routes to pods it must install and whether the cluster's nodes are reachable.
 func fakeDaemon(t *testing.T, h *viplab.Host) *noderoutes.Client {
-	client, ended := noderoutes.NewClient(h.Socket(), func() {}, slog.New(slog.DiscardHandler)), make(chan error)
+	ignoreChanges := func() {}
+	client := noderoutes.NewClient(h.Socket(), ignoreChanges, slog.New(slog.DiscardHandler))
+	ended := make(chan error)
 	go func() { ended <- client.Run(t.Context()) }()
 	t.Cleanup(func() { <-ended })
 	return client
 }
 
 // The VIP must move away from a host that cannot reach the nodes, even though preemption is turned off. No request may fail.
+// startPair starts two hosts that share the VIP, and clients that send requests to it.
 func testVIPLeavesHostWithoutNodes(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
@@ -44,10 +47,12 @@ func testVIPLeavesHostWithoutNodes(t *testing.T, proxy *viplab.Proxy) {
 func testReplacingManyRoutes(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
 	owner := lab.AwaitSettled(t)
-	daemon, term := fakeDaemon(t, owner), owner.Status(t).VIPs[0].Term // the term increases with each change of owner
+	daemon := fakeDaemon(t, owner)
+	term := owner.Status(t).VIPs[0].Term // the term increases with each change of owner
 	for round := range 5 {
 		routes := make([]reach.Route, 1000)
 		for i := range routes {
+			// The destinations are 198.18.0.0/26, 198.18.0.64/26 and so on. Each round uses another next hop, so that all routes change.
 			block := netip.PrefixFrom(netip.AddrFrom4([4]byte{198, 18, byte(i / 4), byte(i % 4 * 64)}), 26)
 			routes[i] = reach.Route{To: block, Via: viplab.Address4(50 + round), Interface: viplab.Interface, Source: viplab.Address4(owner.Number)}
 		}
