@@ -23,6 +23,7 @@ const controllerLabels = `controller_class="c",controller_namespace="n",controll
 //	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port
 //
 // "|" stands for a tab. Durations are the sum in milliseconds, followed by the count of each bucket.
+// Requests are counted by method and status: "GET/200=7" means seven GET requests with status 200.
 func translate(t *testing.T, proxy string, status admin.Status, m *model.Model) string {
 	t.Helper()
 	report, err := proxymetrics.Parse([]byte(strings.ReplaceAll(proxy, "|", "\t")))
@@ -54,11 +55,12 @@ func TestTranslate(t *testing.T) {
 headgate_proxy_connections{state="active"} 2
 headgate_proxy_workers 2
 `
+	// Only a.test gets a series for its certificate, and only one. b.test has no certificate. The Secret of c.test is invalid, so the
+	// proxy is told to keep whatever certificate it has.
 	served := &model.Model{
 		Hosts: []*model.Host{
 			{Name: "a.test", Certificate: "shop/tls"}, {Name: "a.test", Certificate: "shop/tls"}, {Name: "b.test"},
 			{Name: "c.test", Certificate: "shop/broken"},
-			// Only a.test gets a series for its certificate, and only one. b.test has no certificate, and that of c.test is broken.
 		},
 		Certificates: []*model.Certificate{{ID: "shop/tls", NotAfter: time.Unix(2e9, 0)}, {ID: "shop/broken", Keep: true}},
 	}
@@ -73,6 +75,7 @@ config_last_reload_successful{…} 1
 config_last_reload_successful_timestamp_seconds{…} 1000
 ssl_expire_time_seconds{…,host="a.test",namespace="shop",secret_name="tls"} 2000000000
 `
+	// "success" is the sum of the reloads for all reasons, 1 + 2. The status has no last reload, so the start time serves as its timestamp.
 	status := admin.Status{Started: time.Unix(1000, 0), Reloads: map[string]uint64{"a": 1, "b": 2}}
 	if diff := cmp.Diff(want, translate(t, proxy, status, served)); diff != "" {
 		t.Error(diff)

@@ -14,6 +14,7 @@ import (
 // their records must encode back to the same bytes. A message is a line of JSON, followed by binary records.
 func TestMessagesOfRelease04(t *testing.T) {
 	const file = "testdata/0.4/records.txt"
+	// First check that the JSON lines decode into the current types, and then check the binary records.
 	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, file)
 	found := map[recordKind]bool{}
 	for _, sample := range slices.Concat(samples.Messages(t, file, "request"), samples.Messages(t, file, "response")) {
@@ -32,7 +33,8 @@ func TestMessagesOfRelease04(t *testing.T) {
 	}
 }
 
-// The sample has a TLS session ticket key and a session affinity binding of a client to a pod. In both, the field a is the TTL in seconds.
+// The sample has a TLS session ticket key and a session affinity binding of a client to a pod. In both, the number is the TTL in seconds.
+// A ticket key has 80 bytes, and begins with its 16-byte name.
 func TestTicketKeyAndBindingOfRelease04(t *testing.T) {
 	const keyName = "0123456789abcdef"
 	want := []record{

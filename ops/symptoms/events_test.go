@@ -29,10 +29,12 @@ func shopFailures(reason failure.Reason, service string, failedRequests, totalRe
 		Host: "shop.test", Kind: "Ingress", Object: "shop/web", Service: service, Port: "80",
 		Reason: reason, Failed: failedRequests, Recent: failedRequests, Requests: totalRequests,
 	}}
-	failure.Rank(list)
+	failure.Rank(list) // fills in the class, the explanation and the advice for the reason
 	return list
 }
 
+// An Event needs at least three recent failures, which must be more than a small share of the requests. Routine failures, such as 401
+// and 404, cause none. An application's 400s count only from 90% of the requests, and the Event then suggests checking the protocol.
 func TestWhichFailuresBecomeEvents(t *testing.T) {
 	web := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "1"}}
 	objects := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}
@@ -43,7 +45,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 	}{
 		"an outage":    {shopFailures("endpoint-timeout", "web", 9, 10), "(Service shop/web, port 80)"},
 		"a rate limit": {shopFailures("rate-limited", "web", 9, 10), "9 of 10 requests"},
-		// no "(Service …)" follows the explanation
+		// The explanation ends with "in time". The period right after it shows that "(Service …)" was left out.
 		"another namespace": {shopFailures("endpoint-timeout", "private/web", 9, 10), "in time. "},
 		"a single failure":  {shopFailures("endpoint-timeout", "web", 1, 1), ""},
 		"a small share":     {shopFailures("endpoint-timeout", "web", 9, 1000), ""},
@@ -74,6 +76,7 @@ func TestWhichFailuresBecomeEvents(t *testing.T) {
 }
 
 func TestAbortedResponsesMarkARouteAsFailing(t *testing.T) {
+	// The failures alone must suffice, so pass neither request statistics nor a lookup for routes that fail closed.
 	list := FailingRoutes(nil, shopFailures("response-aborted", "web", 9, 10), nil)
 	if len(list) != 1 || !strings.Contains(list[0].Message, "response-aborted") || list[0].Remedy != "headgate backends shop/web/80" {
 		t.Errorf("got %+v", list)

@@ -21,7 +21,8 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 		// The two placeholders are the chain's hook and its rule.
 		nftSetup = "nft 'add table inet f; add chain inet f c { type filter hook %s priority 10; }; add rule inet f c %s'"
 		// headgate sets the conntrack mark bit 0x10000000 on every connection that it forwards.
-		allowForwarded = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
+		allowForwarded    = "-I FORWARD -m connmark --mark 0x10000000/0x10000000 -j ACCEPT"
+		nftAllowForwarded = "nft insert rule inet f c ct mark and 0x10000000 != 0 accept"
 	)
 	anyClient, host := netip.IPv4Unspecified(), netip.MustParseAddr("2001:db8::2")
 	openings := []Opening{
@@ -30,7 +31,7 @@ func TestSuggestedCommandsOpenTheFirewall(t *testing.T) {
 	for setup, want := range map[string]string{
 		"true": "", // no firewall
 		fmt.Sprintf(nftSetup, "forward", "tcp dport 25 drop"):                               "",
-		fmt.Sprintf(nftSetup, "forward", "counter reject"):                                  "nft insert rule inet f c ct mark and 0x10000000 != 0 accept",
+		fmt.Sprintf(nftSetup, "forward", "counter reject"):                                  nftAllowForwarded,
 		fmt.Sprintf(nftSetup, "forward", "ct status dnat accept; add rule inet f c reject"): "",
 		fmt.Sprintf(nftSetup, "input", "tcp dport 80 ip saddr 192.0.2.7 reject"):            "",
 		fmt.Sprintf(nftSetup, "input", "tcp dport 80 drop"): "nft insert rule inet f c tcp dport 80-81 accept " +

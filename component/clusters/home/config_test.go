@@ -35,6 +35,7 @@ func TestReloadKeepsTheHome(t *testing.T) {
 		{"the home is removed", "green", configWith("blue", "blue"), "no longer lists it"},
 		{"only the old kubeconfig", "green", configWith("blue"), "write kubeconfig: /green"},
 	} {
+		// isHome tells reloadError whether a kubeconfig leads to the cluster that the daemon currently reads as its home.
 		isHome := func(kubeconfig string) bool { return kubeconfig == homeKubeconfig(before, c.chosen) }
 		_, got := reloadError(before, c.next, clusters.Record{Home: c.chosen}, isHome)
 		unexpectedRefusal := c.want == "" && got != ""
@@ -44,14 +45,16 @@ func TestReloadKeepsTheHome(t *testing.T) {
 	}
 }
 
+// The other hosts of the group have made green the home, as their shared Record says. This host still knows only blue, and must be
+// allowed to add green to its configuration.
 func TestHostCanAddTheHomeThatItsGroupHasChosen(t *testing.T) {
 	before, next := configWith("blue"), configWith("blue", "blue", "green")
 	isBlue := func(kubeconfig string) bool { return kubeconfig == "/blue" }
 	if _, got := reloadError(before, next, clusters.Record{Home: "green"}, isBlue); got != "" {
 		t.Errorf("the reload is refused: %s", got)
 	}
-	// Forgotten is set after a finished migration. The name green then refers to the cluster that this host already reads, so another
-	// cluster must not reuse it.
+	// Forgotten counts removed clusters, so this record is left over from a finished migration. Its home "green" is then the recorded name
+	// of the one remaining cluster, which this host already reads. A newly added cluster must not reuse that name.
 	if _, got := reloadError(before, next, clusters.Record{Home: "green", Forgotten: 1}, isBlue); !strings.Contains(got, "a new name") {
 		t.Errorf("a new cluster has the name of the home, and the refusal is %q", got)
 	}

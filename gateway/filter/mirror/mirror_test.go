@@ -8,13 +8,16 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for the filter. Profiles()[2] is HTTP/2 over TLS.
+// TestPushedJSON checks the JSON that the proxy receives for a filter that mirrors requests. The example sets both kinds of mirror:
+// a URL, as from the annotation mirror-target, and Copies, as from Gateway API. "after" counts the header edits that precede a copy.
 func TestPushedJSON(t *testing.T) {
+	// A profile is the nginx location through which a copy is sent. Its name contains a hash of its settings.
+	http2OverTLS := call.Profiles()[2].Name()
 	f := Filter{
 		Upstream: "shop/new/80", TLS: true, Host: "copy.test", Target: "/", Body: true, Namespace: "shop",
 		Copies: []Copy{{
-			Call:  call.Call{To: call.Target{Upstream: "shop/new/80", Profile: call.Profiles()[2].Name(), HTTP2: new(true), TLS: "backend-tls-abc"}},
-			Share: [2]int32{1, 3},
+			Call:  call.Call{To: call.Target{Upstream: "shop/new/80", Profile: http2OverTLS, HTTP2: new(true), TLS: "backend-tls-abc"}},
+			Share: [2]int32{1, 3}, // one request in three
 		}},
 	}
 	filtertest.Pushes(t, filter.Encode(f),
@@ -26,9 +29,10 @@ func TestPushedJSON(t *testing.T) {
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
+		// The host is followed by a path or a variable. [!-"$-~] is any visible ASCII character except "#".
 		"mirror-target":       filtertest.Spaced(`https?://[a-z0-9.-]+[/$][!-"$-~]*`),
 		"mirror-host":         `[\w.-]+(:[0-9]+)?`,
-		"mirror-request-body": filtertest.Flag,
+		"mirror-request-body": filtertest.Flag, // "on" or "off"
 	}
 	for _, a := range Kind().Annotations {
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)

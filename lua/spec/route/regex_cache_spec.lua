@@ -6,12 +6,19 @@ describe("regex_cache", function()
     local now, compile_count, live_entries, get
 
     before_each(function()
-        now, compile_count, live_entries = 0, 0, setmetatable({}, { __mode = "k" })
-        get = regex_cache.new(function()
+        now = 0 -- in milliseconds
+        compile_count = 0
+        live_entries = setmetatable({}, { __mode = "k" })
+        local function fake_compile()
             local entry = {}
-            compile_count, live_entries[entry] = compile_count + 1, true
+            compile_count = compile_count + 1
+            live_entries[entry] = true
             return entry
-        end, function() return now end)
+        end
+        local function clock()
+            return now
+        end
+        get = regex_cache.new(fake_compile, clock)
     end)
 
     it("evicts nothing as long as no new pattern is added", function()
@@ -27,12 +34,13 @@ describe("regex_cache", function()
             get("lasting", "")
             get("passing " .. i, "")
         end
-        assert.equal(5001, compile_count)
+        assert.equal(5001, compile_count) -- "lasting" was compiled only once
         collectgarbage()
         local count = 0
         for _ in pairs(live_entries) do
             count = count + 1
         end
+        -- The cache keeps the patterns of two periods of 60 s. At one new pattern per second, that is at most about 120.
         assert.is_true(count < 200, count)
     end)
 end)

@@ -5,6 +5,7 @@ local budget = require "headgate.upstream.budget"
 local peers_fixture = require "spec.support.peers_fixture"
 
 describe("retry budget", function()
+    -- A fake clock, whose time in seconds is clock.at, and a fake shared dict.
     local clock, dict
 
     before_each(function()
@@ -13,7 +14,8 @@ describe("retry budget", function()
     end)
 
     local function new_budget(settings)
-        local retry_budget = budget.new({ dict = dict, now = clock.now }, "u", 0, clock.at)
+        local upstream_id, requests_so_far = "u", 0
+        local retry_budget = budget.new({ dict = dict, now = clock.now }, upstream_id, requests_so_far, clock.at)
         retry_budget:configure(settings)
         return retry_budget
     end

@@ -55,15 +55,15 @@ func TestSocketConflicts(t *testing.T) {
 		requested    string
 		wantConflict bool
 	}{
-		{"0.0.0.0:80", false, "127.0.0.1:80", true},
-		{"127.0.0.1:80", false, "0.0.0.0:80", true},
-		{"127.0.0.1:80", false, "127.0.0.2:80", false},
-		{"127.0.0.1:80", false, "127.0.0.1:81", false},
-		{"127.0.0.1:80", false, "[::]:80", false}, // nginx sets IPV6_V6ONLY
-		{"[::]:80", false, "127.0.0.1:80", true},
-		{"[::]:80", true, "127.0.0.1:80", false},
-		{"[::]:80", true, "[::1]:80", true},
-		{"[::1]:80", false, "127.0.0.1:80", false},
+		{existing: "0.0.0.0:80", requested: "127.0.0.1:80", wantConflict: true},
+		{existing: "127.0.0.1:80", requested: "0.0.0.0:80", wantConflict: true},
+		{existing: "127.0.0.1:80", requested: "127.0.0.2:80", wantConflict: false},
+		{existing: "127.0.0.1:80", requested: "127.0.0.1:81", wantConflict: false},
+		{existing: "127.0.0.1:80", requested: "[::]:80", wantConflict: false}, // nginx sets IPV6_V6ONLY
+		{existing: "[::]:80", requested: "127.0.0.1:80", wantConflict: true},
+		{existing: "[::]:80", v6Only: true, requested: "127.0.0.1:80", wantConflict: false},
+		{existing: "[::]:80", v6Only: true, requested: "[::1]:80", wantConflict: true},
+		{existing: "[::1]:80", requested: "127.0.0.1:80", wantConflict: false},
 	} {
 		l := listeningSocket{address: netip.MustParseAddrPort(c.existing), v6Only: c.v6Only}
 		if got := l.conflictsWith(listenAddress{AddrPort: netip.MustParseAddrPort(c.requested)}); got != c.wantConflict {
@@ -145,6 +145,7 @@ func requireTakenByThisProcess(t *testing.T, err error) TakenAddress {
 // If another program occupies the UDP port for HTTP/3, the error must name that program, not the nginx on the same TCP port.
 //
 // This test and the following tests use a real nginx. conf(name, "", "") is a minimal nginx.conf that responds with its name.
+// It listens on env.port over TCP. quicConf also listens on that port over UDP.
 func TestUDPPortIsTaken(t *testing.T) {
 	env := newNginxTestEnv(t)
 	if !env.installation.Features.HTTP3 {
@@ -183,7 +184,7 @@ func TestPortConflictInExternalMode(t *testing.T) {
 	proxy := New(cfg)
 	env.startIndependently(env.conf("one", "", ""))
 	env.eventually("the proxy", func() bool {
-		running, err := proxy.Resume(t.Context())
+		running, err := proxy.Resume(t.Context()) // attaches to the nginx that is already running
 		return running && err == nil
 	})
 	l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0")

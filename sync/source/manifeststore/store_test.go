@@ -44,6 +44,7 @@ func openStore(t *testing.T, dir string) (testStore, *snapshot.Snapshot) {
 var shopRequest = Request{Name: "shop"}
 
 // applyService commits a new version of the manifest "shop", which holds one Service with the given port.
+// Put only prepares the change as a draft, and Commit writes it to disk.
 func applyService(applied testStore, port int) error {
 	draft, err := applied.Put(shopRequest,
 		fmt.Appendf(nil, "{apiVersion: v1, kind: Service, metadata: {name: web}, spec: {ports: [{port: %d}]}}", port))
@@ -53,6 +54,7 @@ func applyService(applied testStore, port int) error {
 	return applied.Commit(draft)
 }
 
+// The store keeps only the newest keptVersions versions of a manifest. The test writes one more, so that version 1 is deleted.
 func TestCreationTimeSurvivesPruningOfTheFirstVersion(t *testing.T) {
 	dir := t.TempDir()
 	applied, _ := openStore(t, dir)
@@ -92,7 +94,8 @@ func TestADamagedVersionIsReportedAndCanBeRolledBack(t *testing.T) {
 	if len(s.Services) != 0 || len(s.Faults) != 1 || !strings.Contains(s.Faults[0].Message, "headgate rollback shop") {
 		t.Fatalf("want no Service and one fault that suggests a rollback, got %+v", s)
 	}
-	draft, err := applied.Rollback(shopRequest, 0)
+	const latestIntactVersion = 0 // Rollback then chooses the version itself.
+	draft, err := applied.Rollback(shopRequest, latestIntactVersion)
 	must(t, err)
 	must(t, applied.Commit(draft))
 	_, s = openStore(t, dir)
@@ -119,6 +122,7 @@ func TestAManifestIsNotServedWhileItsSettingsWaitForAReload(t *testing.T) {
 	// With a canceled context, AwaitServed reports the current state without waiting.
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
+	// Act as the reconcile loop: report that the proxy has the snapshot, but that the Service's settings still wait for an nginx reload.
 	applied.Applied([]problem.Problem{{Object: problem.ObjectOf("Service", &s.Services[0].Meta), Reason: problem.SettingsWait}})
 	if applied.AwaitServed(ended, "shop") || !applied.AwaitServed(ended, "blog") {
 		t.Error("only the manifest shop must wait for the reload")

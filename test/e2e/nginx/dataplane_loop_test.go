@@ -22,6 +22,8 @@ func TestForwardingLoopEndsWith508(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
 	settings.RequestMetrics = true
+	// A profile is a set of nginx proxy settings, here for gRPC over TLS. "d/b/80" is an upstream ID: namespace, Service and port.
+	// The fields http and https of a proxy are its listen addresses, and push sends its model to nginx.
 	grpc := model.Profile{Protocol: model.ProtocolGRPCS}
 	first, second := startProxy(t, settings, grpc), startProxy(t, settings)
 	grpcRoute := routeWithProfile("/grpc", "d/tls/80", grpc)
@@ -88,8 +90,8 @@ func TestChainedGatewaysAppendToCDNLoop(t *testing.T) {
 			t.Errorf("%q: %d %s", sent, got.Status, got.Body)
 		}
 	}
-	if got := p.send(testRequest{host: "a.test", path: "/",
-		header: map[string]string{"CDN-Loop": strings.Repeat("headgate,", 5)}}); got.Status != 508 {
+	afterFiveGateways := testRequest{host: "a.test", path: "/", header: map[string]string{"CDN-Loop": strings.Repeat("headgate,", 5)}}
+	if got := p.send(afterFiveGateways); got.Status != 508 {
 		t.Errorf("status after five gateways: %d", got.Status)
 	}
 }

@@ -38,7 +38,7 @@ func startNXDomainDNS(t *testing.T) string {
 // It has no login page. Instead, a test makes up the authorization code "<nonce> <n>", and gets an ID token for a user who is in the
 // group "staff" and in n other groups.
 type fakeOIDCProvider struct {
-	*keyServer
+	*keyServer // holds the signing key, and serves its public part
 	// lifetimeSeconds is the lifetime of new access tokens. issued numbers the tokens, so that a test can see a refresh.
 	lifetimeSeconds, issued atomic.Int32
 }
@@ -77,6 +77,7 @@ func (p *fakeOIDCProvider) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // startOIDCProvider starts the provider as the Service "id", and stores the gateway's client credentials in the Secret "sso".
+// A site is a test's own namespace and hostname on the gateway. Its backend is named "web".
 func (s *site) startOIDCProvider() *fakeOIDCProvider {
 	p := &fakeOIDCProvider{keyServer: newKeyServer(s.t, "")}
 	p.lifetimeSeconds.Store(3600)
@@ -86,7 +87,7 @@ func (s *site) startOIDCProvider() *fakeOIDCProvider {
 }
 
 // oidcLoginSpec returns the policy YAML for a login at that provider, with extra fields for its oidc block. The issuer's name does not
-// resolve, so the gateway has to use internalURL.
+// resolve, so the gateway has to use internalURL. $NAMESPACE becomes the site's namespace when the policy is applied.
 func oidcLoginSpec(fields string) string {
 	return `authenticate: [{oidc: {issuer: "https://id.example.test", internalURL: "http://id.$NAMESPACE.svc", secret: sso, ` + fields + `}}]`
 }

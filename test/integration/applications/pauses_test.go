@@ -10,6 +10,9 @@ import (
 
 // pausedPodKeepsItsSessions pauses the pod of a sticky session, like a long garbage collection would. New clients must go to the other
 // pod, while the session's requests wait for their own pod. TestApplications runs the scenarios in this file.
+//
+// A site is a route with two pods. s.browser returns a new client, and s.awaitLog waits for a line about a pod in the gateway's log.
+// MustEcho requires a response from a pod, and returns that pod's name and the request that it has seen.
 func pausedPodKeepsItsSessions(s *site) {
 	user, pod := s.beginSession()
 	resume := pod.Pause(s.t)
@@ -19,8 +22,8 @@ func pausedPodKeepsItsSessions(s *site) {
 	waiting = append(waiting, s.getAsync(user, "/during"))
 	for i := range 8 {
 		newClient := s.browser()
-		newClient.From = fmt.Sprint("127.0.1.", i+1)
-		s.get(newClient, "/").MustEcho(s.t) // a response proves that the request avoided the paused pod
+		newClient.From = fmt.Sprint("127.0.1.", i+1) // a new source address, because the affinity may be by client IP
+		s.get(newClient, "/").MustEcho(s.t)          // a response proves that the request avoided the paused pod
 	}
 	resume()
 	s.awaitLog(pod, "is back")

@@ -133,7 +133,7 @@ func writeList(w http.ResponseWriter, r *http.Request, kind string, events []wat
 	list := &unstructured.UnstructuredList{}
 	list.SetKind(kind + "List")
 	list.SetAPIVersion("v1")
-	if parts := strings.Split(r.URL.Path, "/"); parts[1] == "apis" {
+	if parts := strings.Split(r.URL.Path, "/"); parts[1] == "apis" { // In /apis/networking.k8s.io/v1/ingresses, parts[2] is the group.
 		list.SetAPIVersion(parts[2] + "/v1")
 	}
 	list.SetResourceVersion(strconv.Itoa(len(events)))
@@ -153,7 +153,8 @@ func (m *mockAPI) watch(w http.ResponseWriter, r *http.Request, kind string) {
 		if fault == unavailable {
 			return
 		}
-		for ; sent < len(events) && (fault == noFault || fault == notReady); sent++ {
+		deliversEvents := fault == noFault || fault == notReady
+		for ; sent < len(events) && deliversEvents; sent++ {
 			if events[sent].Object.GetKind() == kind {
 				_ = json.NewEncoder(w).Encode(events[sent])
 			}

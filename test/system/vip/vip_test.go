@@ -107,7 +107,8 @@ const (
 )
 
 // failoverLab is a test network with edge hosts. It records which hosts hold the VIP, and which requests of its clients fail.
-// The VIP has an IPv4 and an IPv6 address. The assertions below cover the time since the last call of beginObservation.
+// The VIP has an IPv4 and an IPv6 address, viplab.Web4() and viplab.Web6(). l.Client is the network namespace of the clients.
+// The assertions below cover the time since the last call of beginObservation.
 type failoverLab struct {
 	*viplab.Lab
 	kernel        *viplab.AddressWatcher
@@ -147,9 +148,10 @@ func startPair(t *testing.T, proxy *viplab.Proxy) *failoverLab {
 // startClients starts an IPv4 and an IPv6 client that keep sending requests to the VIP, and begins an observation.
 func (l *failoverLab) startClients(t *testing.T) {
 	t.Helper()
+	const ipv4Interval, ipv6Interval = 2 * time.Millisecond, 4 * time.Millisecond // the time between two requests
 	l.clients = []*viplab.Client{
-		viplab.NewClientWithTimeout(t, l.Client, viplab.Web4(), 2*time.Millisecond, responseTimeout),
-		viplab.NewClientWithTimeout(t, l.Client, viplab.Web6(), 4*time.Millisecond, responseTimeout),
+		viplab.NewClientWithTimeout(t, l.Client, viplab.Web4(), ipv4Interval, responseTimeout),
+		viplab.NewClientWithTimeout(t, l.Client, viplab.Web6(), ipv6Interval, responseTimeout),
 	}
 	l.awaitClientsServed(t)
 	l.beginObservation(t)
@@ -204,8 +206,8 @@ func (l *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 			}
 			return inARow > 10
 		})
-		all = append(all,
-			viplab.Assess(slices.DeleteFunc(attempts, func(attempt viplab.Attempt) bool { return attempt.Began.Before(l.observedSince) })))
+		beganBeforeObservation := func(attempt viplab.Attempt) bool { return attempt.Began.Before(l.observedSince) }
+		all = append(all, viplab.Assess(slices.DeleteFunc(attempts, beganBeforeObservation)))
 	}
 	return all
 }

@@ -23,6 +23,7 @@ func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 	cluster.Apply(t, configMap(""))
 	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "shop", "edge"),
 		"namespaces: [shop]", "status: {enabled: false}", "compat: {ingressNginx: {configMap: default/nginx}}")
+	// awaitCommandOutput runs headgate with args until its output contains text.
 	awaitCommandOutput := func(text string, args ...string) {
 		t.Helper()
 		product.Mentions(t, text, func() string { return g.Output(args...) })
@@ -99,6 +100,7 @@ spec:
 	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "default", "edge"), "status: {enabled: false}")
 	cluster.Apply(t, g.Output("rbac", "--service-account", "default/edge"))
 	check := func() string { return g.Output("check") }
+	// The error about the garbled first line proves that the command has read the Secret. After the repair, no path fails closed.
 	product.Mentions(t, "Secret default/users: line 1", check)
 	cluster.Apply(t, passwordSecret("ann:{PLAIN}example"))
 	product.Mentions(t, "no path is closed", check)
