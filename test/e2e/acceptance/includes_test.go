@@ -35,14 +35,15 @@ func (f includeFixture) reload() string {
 }
 
 // expectDirectivesApply checks that the included directives apply with the given value of $site, on a plain route and on a route with a
-// filter.
-// It also checks that they have not displaced headgate's own request headers.
+// filter. The directives copy $site into the response header X-Site and the request header X-Edge, and deny the user agent "crawler".
+// They must not displace headgate's own directives, which overwrite X-Forwarded-For, remove Proxy and preserve Host.
 func (f includeFixture) expectDirectivesApply(site string) {
 	f.t.Helper()
 	for _, host := range []string{"plain.test", "cors.test"} {
 		f.await("the directives hold on "+host, func() bool {
 			return f.mustRequest(httpclient.Request{URL: "http://" + host + "/"}).Header.Get("X-Site") == site
 		})
+		// Echo is the request as the backend "echo" has received it.
 		got := f.expectResponse("http://"+host+"/", "200 echo", "X-Forwarded-For: 198.51.100.9", "Proxy: evil").Echo
 		if h := got.Header; h.Get("X-Edge") != site || h.Get("X-Forwarded-For") != "127.0.0.1" || h.Get("Proxy") != "" || got.Host != host {
 			f.t.Errorf("the backend of %s got the host %s and %v", host, got.Host, h)
@@ -51,6 +52,7 @@ func (f includeFixture) expectDirectivesApply(site string) {
 	}
 }
 
+// The subfolder of an included file names its nginx context. For example, the directives of server/site.conf go into the server blocks.
 func TestOwnDirectives(t *testing.T) {
 	t.Parallel()
 	dir := product.PublicDir(t)
@@ -97,6 +99,7 @@ func TestOwnDirectives(t *testing.T) {
 	fixture.expectResponse("http://new.test/", "200 echo")
 	fixture.expectDirectivesApply("two")
 
+	// Deleting the folder removes the directives, and also the report of the typo.
 	product.Must(t, os.RemoveAll(dir))
 	fixture.reload()
 	fixture.await("the directives are gone", func() bool {

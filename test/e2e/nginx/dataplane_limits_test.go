@@ -14,6 +14,10 @@ import (
 // This file tests the limits on concurrent requests, for one peer (a backend endpoint) and for a whole upstream. The proxy runs two
 // nginx workers, and the fake peers hold each request open until the test releases it.
 //
+// serveUpstream starts nginx with one route to the given upstream. p.onWorker(pid, f) pauses the other worker while f runs, so that the
+// chosen worker handles all requests. peer.release() responds only to the requests that the peer holds at that moment.
+// A test that kills a worker adds it to p.killedPIDs, so that nginx's alert about it does not fail the test.
+
 // waitInFlight waits until the proxy reports exactly n requests in flight to the peers.
 func (p *testProxy) waitInFlight(n int) {
 	p.t.Helper()
@@ -52,6 +56,7 @@ func TestPeerLimit(t *testing.T) {
 	peers := []*fakePeer{startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerHoldsRequests)}
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(peers...), Limits: model.Limits{PeerRequests: 2}}, nil)
 	var held []<-chan asyncResult
+	// Send two requests through each worker. The four requests fill both peers.
 	for i, w := range append(p.workerPIDs(), p.workerPIDs()...) {
 		p.onWorker(w, func() {
 			held = append(held, p.sendAsync(defaultRequest()))
@@ -128,6 +133,7 @@ func TestQueue(t *testing.T) {
 		if got := p.send(defaultRequest()); got.Status != 503 || got.Header.Get("Retry-After") == "" {
 			t.Errorf("the queue is full: %d, Retry-After %q", got.Status, got.Header.Get("Retry-After"))
 		}
+		// The three accepted requests must reach the peer one at a time.
 		for i := range int64(3) {
 			p.waitHeld(peer, 1)
 			p.eventually("the next request is at the peer", func() error {
@@ -144,6 +150,7 @@ func TestQueue(t *testing.T) {
 		}
 	})
 
+	// Now let a request time out in the queue. Its Retry-After is the queue timeout, rounded up to seconds.
 	short := u
 	short.Limits.QueueTimeout = 1500 * time.Millisecond
 	p.setUpstream(&short)

@@ -20,6 +20,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These tests check how an nginx worker spends its limited number of connections. newEdge(t, 1) creates a gateway with one worker, whose
+// limit (workerConnections) is small enough for a test to reach. sendRaw opens a connection and writes the given bytes. A request without
+// its final empty line, such as "GET / HTTP/1.1\r\n", keeps that connection busy.
+
 // startApplication starts a pod, and returns the manifests that serve it as app.test with these Ingress annotations.
 func startApplication(t *testing.T, annotations string) string {
 	t.Helper()
@@ -92,7 +96,8 @@ func TestIdleClientsGiveWayBeforeFileDescriptorsRunOut(t *testing.T) {
 	e := newEdge(t, 1)
 	e.serve(t, startApplication(t, ""))
 	e.editAndReload(t, filepath.Join(e.RuntimeDir, "nginx.conf"), `worker_rlimit_nofile \d+`, fmt.Sprint("worker_rlimit_nofile ", openFiles))
-	for _, e.client.Protocol = range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
+	for _, protocol := range []httpclient.Protocol{httpclient.HTTP1, httpclient.HTTP2} {
+		e.client.Protocol = protocol
 		for range openFiles {
 			staysOpen := e.client.Transport()
 			t.Cleanup(staysOpen.CloseIdleConnections)
@@ -111,7 +116,9 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 	e.ProxyIsKilled = true // skips the check of the error log, where nginx reports each dropped timer
 	e.serve(t, startApplication(t, "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: app}, data: {auth: "`+encode(users)+`"}}`)
-	// headgate's overload protection would keep the worker from filling up. Disable it by corrupting an FFI declaration that it needs.
+	// headgate's overload protection would keep the worker from filling up. Disable it by corrupting an FFI declaration that it needs:
+	// a longer array shifts the following fields, so the declared struct no longer matches that of nginx.
+	// The Lua directory is the part of lua_package_path before the first "?".
 	luaDir := regexp.MustCompile(`lua_package_path "?([^?]+)`).FindStringSubmatch(e.NginxConf())[1]
 	e.editAndReload(t, filepath.Join(luaDir, "headgate", "ffi", "structures.lua"), `modules\[3\]`, "modules[4]")
 
@@ -121,6 +128,7 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 		for range workerConnections / 8 {
 			slowClients = append(slowClients, e.sendRaw(t, "GET / HTTP/1.1\r\n"))
 		}
+		// When nginx drops a timer, it logs the Lua file that defines the timer's callback.
 		return strings.Contains(product.ErrorLogs(e.Dir), "phases/start.lua")
 	})
 	// Finish the login request now that the worker is full, and wait until nginx logs that it has dropped the timer.
