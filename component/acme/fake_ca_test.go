@@ -40,14 +40,15 @@ const (
 	hangs
 )
 
-// testEnv runs a Manager against an in-memory ACME CA and DNS resolver, with the fake clock of testing/synctest.
+// testEnv runs a Manager, which orders and renews certificates, against an in-memory ACME CA and DNS resolver. It uses the fake clock
+// of testing/synctest. testEnv itself is the CA: it is the HTTP transport for all URLs that start with fake://.
 type testEnv struct {
 	t        *testing.T
 	settings config.ACME
 	dir      string
 	*Manager
 	stop   func()
-	wanted []claim.Order
+	wanted []claim.Order // the hostnames that need a certificate; they are kept across restarts of the Manager
 
 	mu        sync.Mutex // guards the fields below
 	outcomes  map[string]validationOutcome
@@ -55,18 +56,18 @@ type testEnv struct {
 	accounts  map[string]string // the status of each account, keyed by the X coordinate of its public key
 	// refusal, if it is set, is the response to every new order.
 	refusal             *acme.Problem
-	retryAfter          string
+	retryAfter          string                 // the Retry-After header of that response
 	orders              map[string][]time.Time // when each name was ordered
 	validationRequested map[string]bool        // by name
-	chains              map[string][]byte
-	revokedBy           []string // which key signed each revocation: "account" or "certificate"
+	chains              map[string][]byte      // the issued certificates in PEM, by name
+	revokedBy           []string               // which key signed each revocation: "account" or "certificate"
 	// suggestedRenewal is the start of the renewal window that the CA suggests to a client of directoryWithARI.
 	suggestedRenewal time.Time
 }
 
 const gatewayAddress = "192.0.2.1"
 
-// directoryWithARI offers renewal information. It needs its own URL, because acmez caches each directory for the whole process.
+// directoryWithARI offers ACME Renewal Information. It needs its own URL, because acmez caches each directory for the whole process.
 const directoryWithARI = "fake://ca/directory/ari"
 
 // simulate runs a test in a synctest bubble. The test may change env.settings, and then calls env.start.
@@ -191,6 +192,7 @@ type signedRequest struct {
 	CSR                string
 }
 
+// readSigned merges the fields of a JWS's protected header and of its payload into one struct.
 func readSigned(r *http.Request) (s signedRequest) {
 	var jws struct{ Protected, Payload string }
 	if r.Body != nil {
@@ -227,7 +229,8 @@ func (e *testEnv) RoundTrip(r *http.Request) (*http.Response, error) {
 func (e *testEnv) respond(header http.Header, r *http.Request) any {
 	const base = "fake://ca/"
 	request := readSigned(r)
-	resource, name, _ := strings.Cut(r.URL.Path[1:], "/")
+	resource, name, _ := strings.Cut(r.URL.Path[1:], "/") // for example "challenge" and "shop.test"
+	// Most requests name their account by its URL. A request to create or find an account carries the public key instead.
 	account := strings.TrimPrefix(request.KeyID, base+"account/")
 	if resource == "account" {
 		account = request.JWK.X
@@ -289,6 +292,7 @@ func (e *testEnv) respond(header http.Header, r *http.Request) any {
 	return struct{}{}
 }
 
+// authorization returns the state of a name's validation. It is pending until the Manager requests the validation.
 func (e *testEnv) authorization(name string) acme.Authorization {
 	challenge := acme.Challenge{Type: acme.ChallengeTypeHTTP01, URL: "fake://ca/challenge/" + name, Token: "token", Status: acme.StatusPending}
 	refused := &acme.Problem{Type: acme.ProblemTypeConnection, Detail: "connection refused"}
@@ -307,6 +311,7 @@ func (e *testEnv) authorization(name string) acme.Authorization {
 	return acme.Authorization{Identifier: identifier, Status: challenge.Status, Challenges: []acme.Challenge{challenge}}
 }
 
+// sign issues a certificate for 90 days, signed with a throwaway key, and returns it in PEM.
 func (e *testEnv) sign(encodedCSR string) []byte {
 	der, _ := base64.RawURLEncoding.DecodeString(encodedCSR)
 	csr, err := x509.ParseCertificateRequest(der)

@@ -14,11 +14,16 @@ import (
 	"headgate/gateway/nginxconf"
 )
 
+// Diff compares the state of the running nginx (Applied) with the state that it should have (Desired). The resulting plan says whether
+// nginx must be reloaded, and which Delta must be pushed into its shared dict without a reload. StateBytes is the size of that dict.
+
 // newObject returns one entry of nginx's shared dict. There, a pointer (a name such as "host/a") leads to a hash, and the hash to a body.
 func newObject(pointer, hash, body string) *luastate.Object {
 	return &luastate.Object{Pointer: pointer, Hash: hash, Body: []byte(body)}
 }
 
+// baseConfig describes an nginx.conf. Generation identifies the whole file, Globals stands for its global settings, and Profiles maps
+// the name of each profile to the hash of its settings.
 func baseConfig() nginxconf.Config {
 	return nginxconf.Config{
 		Generation: "g1", Globals: "globals",
@@ -217,6 +222,7 @@ func TestRecordOrder(t *testing.T) {
 	for _, r := range d.Records(42) {
 		got = append(got, fmt.Sprintf("%c %s %s", r.Op, r.Key, r.Value))
 	}
+	// Each record is "OPERATION KEY VALUE". The revision has no key, and the deletions have no value.
 	want := []string{"B h data", "P upstream/u h", "P host/a h", "R  42", "D host/b ", "X old "}
 	if diff := cmp.Diff(want, got); diff != "" {
 		t.Error(diff)
@@ -270,6 +276,8 @@ func TestStateBytes(t *testing.T) {
 	}
 }
 
+// The size starts at minBytes, but is at least one page, and doubles until the bodies fit. bodies maps each hash to the body's length.
+// Two bodies of 900,000 bytes, plus the allowance for fragmentation, need more than 2 MiB.
 func TestDictSizeFor(t *testing.T) {
 	pointers := map[string]string{"host/a": "1", "host/b": "2"}
 	for name, tc := range map[string]struct {
@@ -298,7 +306,7 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			slices.Sort(names)
 			var objects []*luastate.Object
 			for _, n := range names {
-				if rapid.IntRange(0, 9).Draw(t, "keep") == 0 {
+				if rapid.IntRange(0, 9).Draw(t, "keep") == 0 { // Sometimes, ask to keep the dict's current value.
 					objects = append(objects, &luastate.Object{Pointer: n, Keep: true})
 					continue
 				}
@@ -316,6 +324,8 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 				t.Fatalf("the two diffs differ (-full +incremental):\n%s", diff)
 			}
 			last = state
+
+			// Apply the delta step by step, in the order of a real push.
 			checkNoDanglingPointer := func(step string) {
 				for n, h := range pointers {
 					if _, ok := bodies[h]; !ok {
@@ -333,6 +343,8 @@ func TestPropertyDeltaLeadsToState(t *testing.T) {
 			checkNoDanglingPointer("deletes")
 			Delta{DeleteBodies: delta.DeleteBodies}.Apply(pointers, bodies)
 			checkNoDanglingPointer("drops")
+
+			// The dict must now have exactly the desired pointers, and no unused body.
 			want := map[string]string{}
 			for _, o := range state.Objects() {
 				if !o.Keep {

@@ -18,6 +18,9 @@ import (
 	"headgate/ops/certfiles"
 )
 
+// certfiles.Read(paths, stdin) looks for certificates and their keys in files and folders. Each of its results has a Source, and either
+// a Chain with its Key, or an error. The tests write several paths as one string, separated by spaces, as on a command line.
+
 func pemBlock(label string, der []byte) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: label, Bytes: der}))
 }
@@ -55,6 +58,7 @@ func inFolder(t *testing.T, files map[string]string) {
 	}
 }
 
+// traefikEntry returns one certificate in the format of Traefik's acme.json.
 func traefikEntry(domain, chain, key string) string {
 	encode := base64.StdEncoding.EncodeToString
 	return fmt.Sprintf(`{"domain": {"main": %q, "sans": ["www.a.test"]}, "certificate": %q, "key": %q, "Store": "default"}`,
@@ -99,7 +103,7 @@ func threeLevelChain(t *testing.T) (root, intermediate, leaf, key string) {
 		{DNSNames: []string{"a.test"}},
 	} {
 		public, private, _ := ed25519.GenerateKey(rand.Reader)
-		if parent == nil {
+		if parent == nil { // The root signs itself.
 			parent, parentKey = template, private
 		}
 		der, err := x509.CreateCertificate(rand.Reader, template, parent, public, parentKey)
@@ -109,7 +113,7 @@ func threeLevelChain(t *testing.T) (root, intermediate, leaf, key string) {
 		certificates = append(certificates, pemBlock("CERTIFICATE", der))
 		parent, parentKey = template, private
 	}
-	keyDER, _ := x509.MarshalPKCS8PrivateKey(parentKey)
+	keyDER, _ := x509.MarshalPKCS8PrivateKey(parentKey) // After the loop, this is the leaf's key.
 	return certificates[0], certificates[1], certificates[2], pemBlock("PRIVATE KEY", keyDER)
 }
 
@@ -133,6 +137,7 @@ func TestTheFilesOfACommercialCA(t *testing.T) {
 
 func TestOneFileWithKeyAndChainFromWindows(t *testing.T) {
 	leaf, key := certificate(t, 60, "a.test")
+	// The file has a byte order mark, the text that OpenSSL adds when it converts a PKCS#12 file, and CRLF line endings.
 	text := "\ufeffBag Attributes\r\n" + strings.ReplaceAll(key+leaf, "\n", "\r\n")
 	found := certfiles.Read([]string{certfiles.Stdin}, strings.NewReader(text))
 	if len(found) != 1 {
@@ -167,12 +172,23 @@ func TestInvalidInputsGiveHelpfulErrors(t *testing.T) {
 	_, otherKey := certificate(t, 60, "a.test")
 	der, _ := pem.Decode([]byte(leaf))
 	inFolder(t, map[string]string{
-		"a.crt": leaf, "a.key": key, "other.key": otherKey, "chain.pem": issuer, "a.der": string(der.Bytes), "empty.json": "",
-		"locked.key": pemBlock("ENCRYPTED PRIVATE KEY", []byte("x")), "cut.key": key[:len(key)/2],
-		"bad.crt": pemBlock("CERTIFICATE", []byte("x")),
-		"v1.json": `{"Account": {}, "Certificates": []}`, "none.json": `{"le": {}}`, "other.json": `{"name": "x"}`,
-		"cut.json": `{"le": {"Certificates": [{"key": "c2VjcmV0`, "texts/notes.txt": "x", "copied/privkey.pem": "-> ../../archive/privkey1.pem",
-		"loop/again": "-> .",
+		// These files are valid, but the cases combine them wrongly.
+		"a.crt": leaf, "a.key": key, "other.key": otherKey, "chain.pem": issuer,
+
+		"a.der":      string(der.Bytes),
+		"locked.key": pemBlock("ENCRYPTED PRIVATE KEY", []byte("x")),
+		"cut.key":    key[:len(key)/2],
+		"bad.crt":    pemBlock("CERTIFICATE", []byte("x")),
+
+		"empty.json": "",
+		"v1.json":    `{"Account": {}, "Certificates": []}`,
+		"none.json":  `{"le": {}}`,
+		"other.json": `{"name": "x"}`,
+		"cut.json":   `{"le": {"Certificates": [{"key": "c2VjcmV0`,
+
+		"texts/notes.txt":    "x",
+		"copied/privkey.pem": "-> ../../archive/privkey1.pem",
+		"loop/again":         "-> .",
 	})
 	for paths, want := range map[string]string{
 		"a.crt other.key": "a.crt: the key in other.key does not belong to this certificate",

@@ -20,14 +20,13 @@ func hostWithLargeCheck(name model.HostName, size int) *model.Host {
 		Rules:  []allow.Rule{{Methods: slices.Repeat([]string{"GET"}, size/len(`"GET",`))}},
 	}}}
 	route := &model.Route{Filters: []model.Filter{check}, Backends: []model.Backend{{Upstream: "shop/web/80", Weight: 1}}}
-	route.Profile.Steps = true
+	route.Profile.Steps = true // The route's nginx location runs Lua filters.
 	return &model.Host{Name: name, Routes: []*model.Route{route}}
 }
 
 // Routes normally refer to a large check by name ("stored"). nginx workers of release 0.3 cannot resolve that, so during an upgrade
 // the checks are copied into the routes. A host gets no copy if it would exceed 1 MiB, or if nginx's shared memory (the dict) has no
-// room.
-// The copying ends when the old workers can no longer receive requests, shortly after HeaderTimeout.
+// room. The copying ends when the old workers can no longer receive requests, shortly after HeaderTimeout.
 func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 	m := &model.Model{Hosts: []*model.Host{
 		hostWithLargeCheck("a.too-large-for-one-host", 1_100_000),
@@ -54,10 +53,13 @@ func TestLargeChecksAreCopiedWhileOldWorkersMayRouteRequests(t *testing.T) {
 		}
 	}
 
+	// Current workers report that they understand stored checks, so nothing is copied.
 	upgraded := luapush.State{LuaBuild: "new", StoredChecks: true}
 	expectCopies(upgraded, 0)
+	// Old workers need copies, but the dict has room for only one of 700,000 bytes.
 	expectCopies(luapush.State{LuaBuild: "old", Dict: luapush.Dict{Capacity: 1_200_000}}, 0, "b.fits")
 	m.Hosts[1] = hostWithLargeCheck("b.fits", 800_000) // still fits, because it replaces the previous copy
+	// After the upgrade, an old worker may still be reading a request's headers for up to an hour, so the copy stays for that long.
 	expectCopies(upgraded, time.Hour, "b.fits")
 	expectCopies(upgraded, 2*time.Hour)
 }

@@ -3,12 +3,20 @@ local quic = require "headgate.listener.quic"
 
 ffi.cdef "int epoll_create1(int flags);"
 
+-- Loading the module under test has already declared socket, epoll_ctl and close.
+local C = ffi.C
+-- Linux constants.
+local EPOLL_CTL_ADD = 1
+local AF_INET = 2
+local SOCK_STREAM, SOCK_DGRAM = 1, 2
+
+-- quic.leave() finds the UDP listeners of the process, and removes them from its epoll instance. Otherwise an exiting worker would keep
+-- taking HTTP/3 packets away from the new worker.
 describe("a worker that exits", function()
     it("stops polling its UDP listeners, and no other socket", function()
-        local C, EPOLL_CTL_ADD, AF_INET, SOCK_STREAM, SOCK_DGRAM = ffi.C, 1, 2, 1, 2
-        local epoll, event = C.epoll_create1(0), ffi.new("char[16]")
-        local sockets = { C.socket(AF_INET, SOCK_DGRAM, 0), C.socket(AF_INET, SOCK_STREAM, 0) }
-        sockets[3] = C.socket(AF_INET, SOCK_DGRAM, 0)
+        local epoll = C.epoll_create1(0)
+        local event = ffi.new("char[16]") -- an empty struct epoll_event
+        local sockets = { C.socket(AF_INET, SOCK_DGRAM, 0), C.socket(AF_INET, SOCK_STREAM, 0), C.socket(AF_INET, SOCK_DGRAM, 0) }
         --- Try to add each socket (UDP, TCP, UDP) to the epoll instance. That succeeds only if the socket is not currently in it.
         local function add_all()
             local added = {}
@@ -19,7 +27,7 @@ describe("a worker that exits", function()
         end
         assert.same({ true, true, true }, add_all())
         quic.leave()
-        assert.same({ true, false, true }, add_all())
+        assert.same({ true, false, true }, add_all()) -- Only the TCP socket was still in the epoll instance.
         for _, fd in ipairs({ epoll, unpack(sockets) }) do
             C.close(fd)
         end

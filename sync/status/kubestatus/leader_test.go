@@ -23,6 +23,7 @@ func (s *freezingServer) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.Method == http.MethodGet {
 		return &http.Response{StatusCode: http.StatusNotFound, Body: http.NoBody}, nil
 	}
+	// Respond to a write with the object that was sent, as an API server does.
 	return &http.Response{StatusCode: http.StatusOK, Header: r.Header, Body: r.Body}, nil
 }
 
@@ -37,6 +38,7 @@ func TestAFrozenAPIServerDoesNotHoldUpTheStop(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// The server freezes after one second. The host is stopped frozenFor plus another second later.
 			time.AfterFunc(time.Second, func() {
 				if _, leads := w.Leader(); !leads {
 					t.Error("the host has not got the Lease")

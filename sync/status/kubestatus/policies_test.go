@@ -13,8 +13,11 @@ import (
 
 // Each key lists the expected status and reason of an EdgePolicy's conditions: Accepted, ResolvedRefs, and then any condition about a
 // login. Served is the version in force, which for an invalid policy can be its last valid version.
+// For example, "[True Accepted False SecretNotFound]" means Accepted=True with the reason Accepted, and ResolvedRefs=False with the
+// reason SecretNotFound. For a login, Provider is the state of the identity provider, and SessionCheck says how deleted users are noticed.
 func TestConditionsOfAPolicy(t *testing.T) {
-	served, fault := &edgepolicy.Policy{}, func(reason problem.Reason) problem.Problem {
+	served := &edgepolicy.Policy{}
+	fault := func(reason problem.Reason) problem.Problem {
 		return problem.Problem{Reason: reason, Message: "why"}
 	}
 	for want, s := range map[string]edgepolicy.Status{
@@ -29,7 +32,7 @@ func TestConditionsOfAPolicy(t *testing.T) {
 			Served: served, Provider: edgepolicy.ProviderFailing, ProviderFault: fault(problem.ProviderUnavailable),
 		},
 	} {
-		s.Object = &snapshot.EdgePolicy{}
+		s.Object = &snapshot.EdgePolicy{} // The policy has no name, so policyStatus finds it under the empty key.
 		var got []string
 		conditions := policyStatus(&Desired{Policies: []*edgepolicy.Status{&s}}, snapshot.Key{}).Conditions
 		for _, c := range conditions[:len(conditions)-1] { // the last one is Ready
@@ -64,6 +67,7 @@ func TestReadySumsUpTheConditionsOfAPolicy(t *testing.T) {
 	}
 }
 
+// When a policy loses its login, merging the new conditions into the old status must drop the two conditions about that login.
 func TestLoginConditionsAreRemovedWithTheLogin(t *testing.T) {
 	conditionsOf := func(s edgepolicy.Status) []metav1.Condition {
 		s.Object, s.Served = &snapshot.EdgePolicy{}, &edgepolicy.Policy{}

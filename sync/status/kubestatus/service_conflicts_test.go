@@ -43,7 +43,7 @@ func (c *writeCounter) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func newCountingWriter(t *testing.T) (*Writer, *writeCounter) {
 	counter := &writeCounter{}
-	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://127.0.0.1", Transport: counter, QPS: -1})
+	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: "http://127.0.0.1", Transport: counter, QPS: -1}) // -1: no rate limit
 	w := newWriter(t)
 	w.config.Client = func() kubernetes.Interface { return client }
 	return w, counter
@@ -60,6 +60,7 @@ func contestedService(version int, status ...corev1.LoadBalancerIngress) Desired
 		Spec:   corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer},
 		Status: corev1.ServiceStatus{LoadBalancer: corev1.LoadBalancerStatus{Ingress: status}},
 	})
+	// An ipam.Lease is the allocation of addresses to one object. It is unrelated to the Kubernetes Lease of the leader election.
 	lease := ipam.Lease{
 		Owner:    claim.Key{Kind: "Service", Key: service.Key},
 		Assigned: []model.ServiceAddress{{Address: netip.MustParseAddr("192.0.2.5")}},
@@ -67,6 +68,9 @@ func contestedService(version int, status ...corev1.LoadBalancerIngress) Desired
 	return Desired{Snapshot: &snapshot.Snapshot{Services: []*snapshot.Service{service}}, Leases: []ipam.Lease{lease}}
 }
 
+// The Writer writes statuses and Events to the cluster. Update gives it the desired state, and writeBatch makes the writes that are due.
+// If another controller keeps clearing a Service's status, the Writer restores it at once only undelayedWrites (3) times. After that, it
+// backs off, and reports the conflict in one Event.
 func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, counter := newCountingWriter(t)
@@ -87,7 +91,8 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 		if counter.statuses != undelayedWrites || len(w.Conflicts()) != 0 {
 			t.Fatalf("a cleared status is not restored at once: %d writes, %v", counter.statuses, w.Conflicts())
 		}
-		simulate(600) // the pauses are 10, 20, 40, 80 and 160 s, and then 5 minutes
+		// Five more writes follow, after pauses of 10, 20, 40, 80 and 160 s. The next pause of 5 minutes ends only after these 600 s.
+		simulate(600)
 		if counter.statuses != undelayedWrites+5 || counter.events != 1 {
 			t.Errorf("%d writes and %d Events, want %d and 1", counter.statuses, counter.events, undelayedWrites+5)
 		}
@@ -95,7 +100,7 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 			t.Errorf("the other controller is not named: %v", c)
 		}
 
-		// The conflict ends once the status has been correct for a minute.
+		// The conflict ends once the status has been correct for a minute. A second Event reports that.
 		simulate(62, corev1.LoadBalancerIngress{IP: "192.0.2.5"})
 		if len(w.Conflicts()) != 0 || counter.events != 2 {
 			t.Errorf("the conflict is not resolved: %v, %d Events", w.Conflicts(), counter.events)
@@ -103,6 +108,8 @@ func TestTheWriterBacksOffFromAnotherController(t *testing.T) {
 	})
 }
 
+// Normally only the leader, which holds a Kubernetes Lease, writes to the cluster. The problem PodsBlocked is an exception, because it
+// may exist on only one host. That host must write its Event itself, and another Event when the problem is gone.
 func TestAHostWithoutTheLeaseWritesOnlyEventsOfBlockedServices(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, counter := newCountingWriter(t)

@@ -17,6 +17,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is the fixture of one test: its own namespace and Gateway address on a shared daemon. serveRules applies an HTTPRoute for
+// shop.test, and starts the main backend "web", which echoes each request in its response. ruleWithFilters routes a path prefix to that
+// backend, and expectResponse(request, "web") checks that it has responded.
+
 // mirrorTo returns a RequestMirror filter that copies requests to the named Service. fields holds further YAML fields of the filter.
 func mirrorTo(name string, fields ...string) string {
 	return fmt.Sprintf(`{type: RequestMirror, requestMirror: {backendRef: {name: %s, port: 80}, %s}}`, name, strings.Join(fields, ", "))
@@ -26,9 +30,11 @@ func mirrorTo(name string, fields ...string) string {
 // expects <name>.test, so any other certHost fails verification.
 func (s *site) startTLSBackend(name, certHost string, handler http.Handler) {
 	s.t.Helper()
-	ca, server := product.Issue(s.t, nil, "authority"), httptest.NewUnstartedServer(handler)
+	ca := product.Issue(s.t, nil, "authority") // self-signed
+	server := httptest.NewUnstartedServer(handler)
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{*product.Issue(s.t, ca, certHost, certHost)}}
-	server.EnableHTTP2, server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	server.EnableHTTP2 = true
+	server.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
 	server.StartTLS()
 	s.t.Cleanup(server.Close)
 	s.applyCABundle(name, ca)
@@ -92,7 +98,8 @@ func TestMirrorFilters(t *testing.T) {
 			if got := mirrored.Method + " " + mirrored.Host + mirrored.URI + " " + mirrored.Proto; got != want {
 				t.Errorf("mirror %s got %s, want %s", name, got, want)
 			}
-			expectHeaders(t, mirrored.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:") // the internal header must be removed
+			// A name without a value must be absent. X-Headgate-Call is an internal header, which the gateway must remove.
+			expectHeaders(t, mirrored.Header, "A: b", "X-Forwarded-Proto: http", "X-Headgate-Call:")
 		}
 	}
 	// A mirror that hangs or does not exist must not block the request, or later requests on the same connection.
@@ -111,7 +118,9 @@ func TestMirrorFilters(t *testing.T) {
 		}
 		return nil
 	})
-	if impostorReached := mirrors["impostor"].Count() > 0; impostorReached || noneCount.Load() > 0 || halfCount.Load() > sent*4/5 {
+	impostorReached := mirrors["impostor"].Count() > 0
+	maxCopies := sent * 4 / 5 // 80%
+	if impostorReached || noneCount.Load() > 0 || halfCount.Load() > maxCopies {
 		t.Errorf("of %d requests, %d went to half and %d to none; the impostor got one: %t",
 			sent, halfCount.Load(), noneCount.Load(), impostorReached)
 	}
@@ -123,7 +132,7 @@ func TestMirrorOfGRPC(t *testing.T) {
 	s.applyGateway("{name: https, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: tls}]}}")
 	s.startBackend("copy", mirrors.add("copy"))
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/shop.Cart/Stream" {
+		if r.URL.Path == "/shop.Cart/Stream" { // Begin the response before reading the request's body.
 			_, _ = w.Write([]byte(" "))
 			_ = http.NewResponseController(w).Flush()
 		}
@@ -136,7 +145,7 @@ func TestMirrorOfGRPC(t *testing.T) {
 	s.awaitResponse(call, "web")
 	transport := s.transport(nil)
 	defer transport.CloseIdleConnections()
-	call.Via = httpclient.WithoutLength(transport)
+	call.Via = httpclient.WithoutLength(transport) // Like a real gRPC client, send no Content-Length.
 	for _, size := range []int{1, 12_000} {
 		call.Body = string(grpcFrame(make([]byte, size)))
 		expectHeaders(t, s.awaitMirroredRequest(mirrors, "copy", call).Header, "Content-Type: application/grpc", "Te: trailers")

@@ -5,6 +5,7 @@ import (
 	"testing"
 )
 
+// Compatibility tests decode a JSON sample from an older release, encode it again, and use lostValues to find what has changed.
 // Each key is a re-encoded form of the sample, and maps to the path of the value that it has lost. An added field is no loss.
 // The ID is 2^53+1, so a detour through float64 would change it.
 func TestLostValues(t *testing.T) {
@@ -15,7 +16,9 @@ func TestLostValues(t *testing.T) {
 		`{"hosts": [{"id": 9007199254740993}], "renamed": null}`:          ".home",
 		`{"hosts": [], "home": null}`:                                     ".hosts",
 	} {
-		if got := strings.Join(lostValues("", sample, firstValue[any](t, []byte(encoded))), " "); got != want {
+		const rootPath = ""
+		reencoded := firstValue[any](t, []byte(encoded))
+		if got := strings.Join(lostValues(rootPath, sample, reencoded), " "); got != want {
 			t.Errorf("%s: lost %q, want %q", encoded, got, want)
 		}
 	}

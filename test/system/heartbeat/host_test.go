@@ -46,8 +46,8 @@ type childConfig struct {
 	Key        []byte
 	Listen     netip.AddrPort
 	Interfaces []string
-	Interval   time.Duration
-	Misses     int
+	Interval   time.Duration // the time between two heartbeats
+	Misses     int           // how many heartbeats in a row must be missing before a host counts as down
 	Members    []heartbeat.Member
 }
 
@@ -56,10 +56,10 @@ type childConfig struct {
 type childMessage struct {
 	Host      string
 	Kind      string
-	Detector  heartbeat.Via
-	Restarted bool
-	Reason    string // the other host runs a new process
-	State     string // the data that the other host has published
+	Detector  heartbeat.Via // the transport that has caused the event: the TCP session, UDP or Ethernet
+	Restarted bool          // the other host runs a new process
+	Reason    string        // a short explanation of the event
+	State     string        // the data that the other host has published
 	At        time.Time
 	Status    []heartbeat.MemberStatus // one entry for each other host
 	Strangers []heartbeat.RejectedSender
@@ -162,6 +162,7 @@ func newHosts(t testing.TB, segment network, names ...string) []*host {
 	return hosts
 }
 
+// address returns the IP address of the host with index i, starting at 10.9.0.1.
 func address(i int) netip.Addr { return netip.AddrFrom4([4]byte{10, 9, 0, byte(i + 1)}) }
 
 // start runs the process; it is killed when the test ends.
@@ -183,13 +184,13 @@ func (h *host) start(t testing.TB) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := h.Start(h.process); err != nil {
+	if err := h.Start(h.process); err != nil { // Namespace.Start runs the process inside the host's network namespace.
 		t.Fatal(err)
 	}
 	go h.read(out)
 	process := h.process
 	t.Cleanup(func() {
-		_ = process.Process.Signal(syscall.SIGCONT)
+		_ = process.Process.Signal(syscall.SIGCONT) // The test may have paused the process.
 		_ = process.Process.Kill()
 		_ = process.Wait()
 	})
@@ -254,6 +255,7 @@ func (h *host) eventsOfKind(kinds ...string) []childMessage {
 	return list
 }
 
+// status asks the child for its status by sending it an empty line, and waits for the response.
 func (h *host) status(t testing.TB) childMessage {
 	t.Helper()
 	if _, err := io.WriteString(h.stdin, "\n"); err != nil {

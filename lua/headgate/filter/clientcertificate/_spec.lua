@@ -1,5 +1,7 @@
 local client_certificate = require "headgate.filter.clientcertificate.handler"
 
+-- nginx verifies a client certificate with the CA bundle that nginx.conf has for the handshake's server name. The filter must make sure
+-- that this was the bundle that the route requires. An old worker may have another bundle, and the Host header may name another server.
 describe("a verified client certificate", function()
     local MISDIRECTED = 421
     local NO_CERTIFICATE = 496 -- a status that only nginx uses
@@ -10,8 +12,8 @@ describe("a verified client certificate", function()
     local function status(authorities, sni, resumed_from)
         local variables = {
             https = "on", host = "a.shop.test", ssl_server_name = sni,
-            -- nginx writes "r" for resumed
-            ssl_client_verify = "SUCCESS", ssl_session_reused = resumed_from ~= nil and "r" or ".",
+            ssl_client_verify = "SUCCESS",
+            ssl_session_reused = resumed_from ~= nil and "r" or ".", -- nginx writes "r" for a resumed session, and "." for a new one.
         }
         _G.ngx = { req = { set_header = function() end } }
         local filter = client_certificate.new({
@@ -20,6 +22,7 @@ describe("a verified client certificate", function()
                 authorities = authorities, session_name = function() return resumed_from or nil end,
             },
         })
+        -- The filter's hook `first` rejects a request by returning r:answer(status). This fake makes that call return the status.
         local r = { host = {}, note = function() end, answer = function(_, code) return code end }
         return filter.first({ authority = "1", verify = "on", subjects = {} }, r) or 200
     end
