@@ -16,6 +16,8 @@ import (
 // After a failed ACME order, a name waits with exponential backoff. These tests check when that backoff ends early. simulate provides a
 // fake CA and a fake clock. setValidation takes the outcome of the CA's validation, the address to which the name resolves, and the name.
 // Calling start again restarts the Manager. "a" is the namespace that requests the names.
+// wantState checks the state of a name, and optionally parts of its error. ordersOf returns the times at which the name was ordered.
+// renewAll implements `renew --all`, and counts the names that it has ordered, left alone as valid, or found to be rate-limited.
 
 const shop, otherAddress = "shop.example.com", "198.51.100.1"
 
@@ -84,7 +86,8 @@ func TestEarlyRetriesKeepToTheLimitOfFailedValidations(t *testing.T) {
 			}
 			env.advance(time.Minute)
 		}
-		// The limit is five failed validations at once, and then one every twelve minutes.
+		// The limit is five failed validations at once, and then one every twelve minutes. Half an hour therefore allows seven orders,
+		// and the sixth must wait for twelve minutes.
 		if orders := env.ordersOf(shop); len(orders) != 7 || orders[5].Sub(orders[0]) < 12*time.Minute {
 			t.Errorf("orders in half an hour: %v, want 7", orders)
 		}
@@ -109,6 +112,7 @@ func TestRotatingAddressesAreNotFollowedForEver(t *testing.T) {
 	})
 }
 
+// If the CA responds with Retry-After, neither a changed setting nor `renew --all` may cause an earlier order.
 func TestNoChangeOverridesRetryAfter(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.refusal = &acme.Problem{Type: acme.ProblemTypeRateLimited, Status: http.StatusTooManyRequests}
@@ -131,6 +135,7 @@ func TestNoChangeOverridesRetryAfter(t *testing.T) {
 func TestAFailureWithoutCircumstancesIsNotRetriedInALoop(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.failThreeTimes(gatewayAddress)
+		// Copy the record with only the fields that release 0.3 knows, and merge it back as if such a host had sent it.
 		stripped := *env.store.Get(shop)
 		s := stripped.State
 		stripped.State = replica.State{

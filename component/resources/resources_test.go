@@ -27,6 +27,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// alerts.yaml must end with one Prometheus alert for each kind of resource that this package monitors, such as conntrack entries.
 func TestAlertRulesMatchTheList(t *testing.T) {
 	const path = "../../docs/operations/alerts.yaml"
 	const marker = "      # The rules below are generated from component/resources/kinds.go.\n"
@@ -63,6 +64,7 @@ func fakeProc(t *testing.T, files map[string]string) string {
 
 // Each case fakes files below /proc, or a report from the proxy, and expects a line in the status. A resource is "ok", "low" or
 // "exhausted", and only an exhausted resource makes the host degraded.
+// A line has the form "STATE KIND (NAME): USED of LIMIT (PERCENT), used by USERS; REMEDY", and each case expects a part of it.
 func TestStates(t *testing.T) {
 	conntrack := func(used string) map[string]string {
 		return map[string]string{"sys/net/netfilter/nf_conntrack_count": used, "sys/net/netfilter/nf_conntrack_max": "1000\n"}
@@ -79,6 +81,7 @@ func TestStates(t *testing.T) {
 		{files: conntrack("749\n"), want: "ok conntrack (table): 749 of 1000 (74%)\n"},
 		{files: conntrack("750\n"), want: "low conntrack (table): 750 of 1000 (75%); raise"},
 		{files: conntrack("995\n"), want: "exhausted conntrack"},
+		// file-nr has the numbers of allocated and of free file handles, and the maximum.
 		{files: map[string]string{"sys/fs/file-nr": "90\t0\t100\n"}, want: "low file-descriptors (system): 90 of 100"},
 		{want: "ok file-descriptors (daemon)"},
 		{
@@ -86,9 +89,11 @@ func TestStates(t *testing.T) {
 			want: "exhausted source-ports (busiest-endpoint): 100 of 100 (100%), used by Service shop/web; add pods",
 		},
 		{
+			// The proxy has refused connections, so the resource counts as exhausted at only 80%.
 			proxy: report("connections", luapush.Usage{Used: 80, Limit: 100, Refused: true, Users: users}),
 			want:  "exhausted connections (x): 80 of 100 (80%), used by Service shop/web (60), client 192.0.2.7 (20); repair",
 		},
+		// Reaching this limit is only "low". The disk is exhausted once the proxy reports it as full.
 		{proxy: report("disk", luapush.Usage{Used: 1 << 30, Limit: 1 << 30}), want: "low disk (x): 1.0 GiB of 1.0 GiB"},
 		{proxy: luapush.Resources{DiskFull: true}, want: "exhausted disk (stateDir)"},
 	} {
@@ -131,6 +136,7 @@ func TestSourcePortsOfRealConnections(t *testing.T) {
 }
 
 // socketRowEnd has the columns of /proc/net/tcp that follow the state, up to the inode.
+// A row begins with "NUMBER: LOCAL_IP:PORT REMOTE_IP:PORT STATE", in hexadecimal. The port 9000 is 36864, an ephemeral port.
 const socketRowEnd = " 00000000:00000000 00:00000000 00000000 0 0 0\n"
 
 func TestPortsInTimeWaitCountUnlessTheyAreReused(t *testing.T) {

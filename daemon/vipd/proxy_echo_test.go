@@ -12,6 +12,12 @@ import (
 	"headgate/vip/speaker"
 )
 
+// proxyCheck is the health check with which the VIP process watches nginx. It polls nginx's full state every 30 ms (statePollInterval).
+// To save CPU time, it can run an "echo session" instead, which pings one worker every 50 ms (echoInterval). A session lasts at most 5 s
+// (maxStatePollInterval).
+//
+// newTestProxyCheck(proxy, cause) builds a check with a timeout of 100 ms. cause is its diagnosis for a late response: hung or starved.
+
 // fakeWorker imitates an nginx worker that responds to echoes, the cheap pings that are sent between two polls of nginx's state. After
 // responsesLeft responses it fails with finalErr, or hangs if finalErr is nil.
 type fakeWorker struct {
@@ -120,16 +126,17 @@ func TestOldLuaIsAskedForEchoesOnce(t *testing.T) {
 // another worker still responds, nginx stays healthy.
 func TestAHungWorker(t *testing.T) {
 	const lastEcho = 2 * echoInterval
+	const noResponse = -1
 	// A poll times out after 100 ms if the workers hang, but only after a second if they merely lack CPU time.
 	for name, c := range map[string]struct {
-		pollDelay    time.Duration // the response time of the other workers; -1 means no response
+		pollDelay    time.Duration // the response time of the other workers
 		cause        stallCause    // hung, or starved of CPU
 		wantFailedAt time.Duration // 0 means that the check never fails
 	}{
-		"all hang":        {-1, hung, lastEcho + statePollInterval + 100*time.Millisecond},
-		"all starve":      {-1, starved, lastEcho + statePollInterval + time.Second},
-		"another answers": {time.Millisecond, hung, 0},
-		"another starves": {500 * time.Millisecond, starved, 0},
+		"all hang":        {pollDelay: noResponse, cause: hung, wantFailedAt: lastEcho + statePollInterval + 100*time.Millisecond},
+		"all starve":      {pollDelay: noResponse, cause: starved, wantFailedAt: lastEcho + statePollInterval + time.Second},
+		"another answers": {pollDelay: time.Millisecond, cause: hung},
+		"another starves": {pollDelay: 500 * time.Millisecond, cause: starved},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -7,7 +7,12 @@ import (
 )
 
 // This file has the invariants that the failover simulation in world_test.go checks after every event. The main invariant is that two
-// hosts own the same virtual IP (VIP) only briefly. These are the limits for such a split brain.
+// hosts own the same virtual IP (VIP) only briefly.
+//
+// A simHost is one simulated host. Its field machine is the real failover state machine, in whose state Active the host owns a VIP. Its
+// field kernel has the IP addresses on its interface. Times such as s.now count from the start of the simulation.
+
+// These are the limits for a split brain, in which two hosts own the same VIP.
 const (
 	// maxSplitWithHeartbeats applies to owners that exchange heartbeats. It allows for a few lost heartbeats.
 	maxSplitWithHeartbeats = 400 * time.Millisecond
@@ -125,14 +130,16 @@ func (h *simHost) serves(v VIP) bool {
 // observe records a state change of a VIP. It fails the test if the host drops a VIP because of its proxy although that helps nobody.
 func (h *simHost) observe(t Transition) {
 	h.sim.addTrace("%s %s: %s → %s: %s, term %d, peer %q %s", h.name, t.VIP, t.From, t.To, t.Reason, t.Term, t.Member, t.Detail)
+	// t.Member names the other host in the transition, if there is one.
 	droppedWithoutSuccessor := t.From == Active && t.Reason == ProxyNotReady && t.Member == ""
 	if droppedWithoutSuccessor {
-		hasSingleOwner := h.vipState(VIP{Name: t.VIP}).Mode != ByAll
+		hasSingleOwner := h.vipState(VIP{Name: t.VIP}).Mode != ByAll // With ByAll, every healthy host announces the VIP.
 		mayServe := h.machine.proxyHealth.Why != MustNotServe
 		if hasSingleOwner && mayServe && !h.givingUpHelps(t.VIP) {
 			h.sim.fail("%s gives %s away because of its proxy, and nobody can take it", h.name, t.VIP)
 		}
 	}
+	// After a handover, the former owner keeps serving its open connections for a while. Record when that ends.
 	if t.From == Active && t.Reason == HandedOver {
 		h.drainDeadlines[t.VIP] = h.clock().Add(h.sim.keepFlows)
 	}

@@ -48,9 +48,10 @@ func FuzzOrigins(f *testing.F) {
 	f.Fuzz(func(t *testing.T, value string) {
 		values, _ := reader.Read(map[string]string{"x/enable-cors": "true", "x/cors-allow-origin": value})
 		in := &filter.Ingress{Values: &values, Filters: &claim.Filters{}}
-		fromIngress(in)
+		fromIngress(in) // appends the CORS filter to in.Filters
+		corsFilter := in.Filters.List[0].(Filter)
 		mayAllowAll := strings.Contains(value, "*") || blank.MatchString(value) // A blank value means the default, "*".
-		for _, entry := range in.Filters.List[0].(Filter).Origins {
+		for _, entry := range corsFilter.Origins {
 			if !harmless.MatchString(entry) {
 				t.Errorf("%.60q gives the unsafe origin %q", value, entry)
 			}

@@ -7,25 +7,28 @@ local state = require "headgate.shared.state"
 -- Limits the Lua heap that each host and upstream takes in a worker (docs/performance.md). A LuaJIT table takes 64 bytes,
 -- plus 24 per hash slot (allocated in powers of two) and 8 per array element. The limits allow an extra field, but no extra table.
 describe("memory", function()
-    local N = 2000
+    local N = 2000 -- the number of objects over which each measurement is averaged
+    local CONFIG_VERSION = 1
     local PATHS = { "", "/api", "/api/v2", "/login", "/static" }
-    local dict_entries, hosts, upstreams, worker_state, peer_registry
+    local dict_entries, object_count, hosts, upstreams, worker_state, peer_registry
 
     -- Store an object as the daemon does: its name points to a hash, and "body/<hash>" holds its JSON.
-    local function store_object(pointer, body)
-        local n = (dict_entries.n or 0) + 1
-        dict_entries.n = n
-        dict_entries[pointer] = fixture.hash(n)
-        dict_entries["body/" .. fixture.hash(n)] = body
+    local function store_object(name, body)
+        object_count = object_count + 1
+        local hash = fixture.hash(object_count) -- a fake hash that is unique for each object
+        dict_entries[name] = hash
+        dict_entries["body/" .. hash] = body
     end
 
     local function route(i)
         return {
             backends = { "shop/s" .. i .. "/80" },
-            source = { "Ingress", "shop", "h" .. i, "s" .. i, "80" },
+            source = { "Ingress", "shop", "h" .. i, "s" .. i, "80" }, -- kind, namespace, name, Service and port
         }
     end
 
+    -- Return a host in the daemon's format. `prefix` maps each path prefix to the index of its route, where "" stands for "/".
+    -- `lengths` lists the lengths of the prefixes, longest first.
     local function host(i, paths)
         local prefix, lengths, routes = {}, {}, {}
         for n, path in ipairs(paths) do
@@ -44,7 +47,8 @@ describe("memory", function()
     end
 
     before_each(function()
-        dict_entries = {}
+        dict_entries, object_count = {}, 0
+        -- Set up one worker with fake shared memory. `hosts` and `upstreams` decode an object at its first get(), and then cache it.
         local proxy = peers_fixture.proxy()
         peer_registry = peers_fixture.worker(proxy)
         worker_state = state.new({
@@ -60,6 +64,7 @@ describe("memory", function()
     end)
 
     --- Call make(i) N times, and return the average growth of the live heap in bytes.
+    -- Each measurement collects twice, because an object with a finalizer is freed only in the second cycle.
     local function retained_bytes_per_call(make)
         collectgarbage()
         collectgarbage()
@@ -77,7 +82,7 @@ describe("memory", function()
             store_object("host/h" .. i .. ".test", fixture.encode(host(i, paths_of(i))))
         end
         return retained_bytes_per_call(function(i)
-            assert(hosts:get("h" .. i .. ".test", 1))
+            assert(hosts:get("h" .. i .. ".test", CONFIG_VERSION))
         end)
     end
 
@@ -98,12 +103,12 @@ describe("memory", function()
             store_object("upstream/shop/s" .. i .. "/80", fixture.encode(upstream(i, endpoint_count)))
         end
         return retained_bytes_per_call(function(i)
-            local loaded = assert(upstreams:get("shop/s" .. i .. "/80", 1))
+            local loaded = assert(upstreams:get("shop/s" .. i .. "/80", CONFIG_VERSION))
             -- Serve one request, so that the upstream allocates its runtime state.
             loaded.runtime:sync_health()
             assert(loaded.runtime:began())
             assert(balancer.pick(loaded, {}))
-            peer_registry:finished("shop/s" .. i .. "/80", 200, function() end)
+            peer_registry:finished("shop/s" .. i .. "/80", 200, function() end) -- the status, and a fake reader of nginx variables
         end)
     end
 

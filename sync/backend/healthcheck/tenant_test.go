@@ -22,6 +22,7 @@ func manyPeers(network, count int) []string {
 // The namespaces aaa and aab each have far more slow endpoints than the concurrency limit allows. The single endpoint of the namespace
 // shop must still be checked on time, although aaa checks the same endpoint.
 // These tests use a fake clock, which script.After advances. Upstream IDs have the form "namespace/service/port".
+// c.Want replaces the set of health checks to run. fake answers them in place of the endpoints (peers), and records their times.
 func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 	withRunningChecker(t, Config{Concurrency: 16}, func(c *Checker, fake fakePeers) {
 		fake.SetDelay(8 * time.Second) // every check takes this long
@@ -34,7 +35,8 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		))
 		script.After(5 * time.Minute)
 		checkTimes := fake.times("10.9.0.1:80")
-		if len(checkTimes) < 14 { // each takes 8 s, and the next one is due 10 s later
+		// Each check takes 8 s, and the next one is due 10 s later. That makes about 16 in five minutes, so 14 leaves some margin.
+		if len(checkTimes) < 14 {
 			t.Errorf("the peer was asked %d times in five minutes, at %v", len(checkTimes), checkTimes)
 		}
 		// The total limit is twice Concurrency. Two busy namespaces get about a third of it each.
@@ -45,7 +47,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 			t.Errorf("delayed namespaces: %s", got)
 		}
 		fake.SetDelay(0)
-		script.After(2 * delayReportDuration)
+		script.After(2 * delayReportDuration) // long enough for the report of a delay to expire
 		if got := c.Delayed(); len(got) > 0 {
 			t.Errorf("delayed although all peers answer at once: %v", got)
 		}
@@ -61,7 +63,7 @@ func TestWaitingChecksAreForgotten(t *testing.T) {
 		if late := c.Stats().Late; late == 0 {
 			t.Error("nothing is late")
 		}
-		c.Want(sorted.List[*compose.Check]{})
+		c.Want(sorted.List[*compose.Check]{}) // remove all checks
 		before := len(fake.AllTimes())
 		script.After(5 * time.Minute)
 		if after := len(fake.AllTimes()); after != before {

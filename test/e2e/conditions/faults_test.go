@@ -15,6 +15,7 @@ import (
 	"headgate/vip/grade"
 )
 
+// TestMain builds headgate, and runs the tests in a network namespace of their own.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // ingress returns an Ingress that routes NAME.test to the Service web. annotations are entries of a YAML flow mapping.
@@ -47,7 +48,7 @@ func awaitOK(t *testing.T, g *product.Gateway) {
 }
 
 // awaitAttention waits until `headgate status` shows a condition as a warning ("needs attention"). The command must still succeed, and
-// the host must keep the best health grade, so that it does not cause a failover.
+// the host must keep the best health grade (grade.Current). Hosts compare their grades, and a worse one could cause a failover.
 func awaitAttention(t *testing.T, g *product.Gateway, code health.Code, message string) {
 	t.Helper()
 	s := g.Await(t, string(code), func(s admin.Status) bool { return s.Conditions.Has(code) })
@@ -75,7 +76,7 @@ func TestStatusReportsFailingRoute(t *testing.T) {
 func TestStatusReportsLostEndpointsAndRoutes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.Write("service.yaml", product.Service{Name: "web"}.At())
+	g.Write("service.yaml", product.Service{Name: "web"}.At()) // the same Service without any endpoint
 	awaitAttention(t, g, health.NoEndpoints, "no route has an endpoint")
 	g.Remove("routes.yaml")
 	awaitAttention(t, g, health.MostRoutesLost, "0 of 2 are left")
@@ -99,8 +100,8 @@ func TestStatusReportsFailingPluginTask(t *testing.T) {
 func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.ProxyIsKilled = true // tells the fixture to expect crash messages from nginx
-	oldGeneration := g.Status(t).Proxy.Generation
+	g.ProxyIsKilled = true                        // tells the fixture to expect crash messages from nginx
+	oldGeneration := g.Status(t).Proxy.Generation // identifies the loaded nginx.conf
 	g.Configure("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 3}")
 	product.Must(t, g.Command("reload").Run())
 	s := g.Await(t, "only the new workers are left", func(s admin.Status) bool {
@@ -138,6 +139,6 @@ func TestDoctorFailsWhileAProcessHangs_Integration(t *testing.T) {
 	g.Await(t, "all workers hang", func(s admin.Status) bool { return s.Conditions.Has(health.ProxyUnreachable) })
 	mustContain(t, g.Output("doctor"), "FAIL  health      the proxy does not answer")
 
-	freeze(t, g.Cmd.Process.Pid)
+	freeze(t, g.Cmd.Process.Pid) // the daemon itself
 	mustContain(t, g.Output("doctor"), "FAIL  health      the daemon runs", "-> systemctl restart headgate")
 }

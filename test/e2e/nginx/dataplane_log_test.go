@@ -17,6 +17,7 @@ import (
 )
 
 // startProxyWithAccessLog starts nginx with an access log. The routes /quiet and /quiet-redirect of a.test have logging turned off.
+// All routes lead to the upstream "d/a/80", whose only endpoint is the returned backend.
 func startProxyWithAccessLog(t *testing.T, format nginxconf.AccessLogFormat) (*testProxy, *testBackend) {
 	t.Helper()
 	pod := startBackend(t, "a")
@@ -63,6 +64,7 @@ func TestJSONAccessLog(t *testing.T) {
 	t.Parallel()
 	p, pod := startProxyWithAccessLog(t, nginxconf.AccessLogJSON)
 	p.send(requestWithSecrets("/login"))
+	// This request has quotes, a backslash, control characters and invalid UTF-8.
 	p.sendRaw("GET /\"\\\x01é?s3cret HTTP/1.1\r\nHost: a.test\r\nUser-Agent: \xff\x00\x1f\"\r\nConnection: close\r\n\r\n")
 	p.sendRaw("GET /old?s3cret\r\n") // HTTP/0.9
 	p.send(testRequest{host: "nobody.test", path: "/", tls: true, http2: true})
@@ -144,6 +146,7 @@ func TestCombinedAccessLog(t *testing.T) {
 	confWithBothLogs := bytes.Replace(conf, []byte("    access_log \""),
 		[]byte("    access_log "+builtinLog+" combined;\n    access_log \""), 1)
 	product.Must(t, os.WriteFile(p.dir+"/nginx.conf", confWithBothLogs, 0o600))
+	// Restart nginx with the edited file, and push the routes to it again.
 	p.kill()
 	p.startNginx()
 	p.push()
@@ -152,12 +155,15 @@ func TestCombinedAccessLog(t *testing.T) {
 		"GET /plain" + versionAndHeaders,
 		"GET /all" + versionAndHeaders + "Referer: http://x.test/y\r\nUser-Agent: a \"b\r\nAuthorization: Basic YTpi\r\n",
 		"GET /empty" + versionAndHeaders + "Referer:\r\n",
-		"GET /q?token=s3cret" + versionAndHeaders + "Referer: http://x.test/y?token=s3cret\r\n", "GET / HTTP/1.0\r\n",
-		"GET /odd\"\\%20" + versionAndHeaders, "GET /?token=s3cret?token=s3cret" + versionAndHeaders,
+		"GET /q?token=s3cret" + versionAndHeaders + "Referer: http://x.test/y?token=s3cret\r\n",
+		"GET / HTTP/1.0\r\n",
+		"GET /odd\"\\%20" + versionAndHeaders,
+		"GET /?token=s3cret?token=s3cret" + versionAndHeaders,
 		"GET /" + strings.Repeat("long/", 1500) + "?token=s3cret" + versionAndHeaders,
 	} {
 		p.sendRaw(request + "\r\n")
 	}
+	// Add two HTTP/0.9 requests, and a line that is not HTTP. With the eight requests above, that makes 11 log lines.
 	p.sendRaw("GET /old\r\n")
 	p.sendRaw("GET /older?token=s3cret\r\n")
 	p.sendRaw("password=s3cret\r\n\r\n")

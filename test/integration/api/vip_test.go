@@ -17,11 +17,13 @@ func TestMovingAndDrainingVIPsThroughAPI(t *testing.T) {
 	netns.Require(t)
 	lab := viplab.New(t, viplab.Config{
 		Binary: product.Binary(), Proxy: viplab.GenerateProxy(t, product.Binary()), Hosts: []string{"a", "b"},
-		VIPs: viplab.Web("nopreempt: true"),
+		VIPs: viplab.Web("nopreempt: true"), // the VIP "web", with the address 192.0.2.100
 	})
 	for _, edge := range lab.Hosts {
 		edge.Settings = append(edge.Settings, "proxyTimeout: 2s") // so that a slow nginx on a busy machine is not considered hung
 	}
+	// h is the daemon whose API is tested. h.callAPI takes the expected status, the route and the body, and uses the admin token "ci".
+	// h.runCLI takes the expected exit code, and runs the command as if the user alice had used sudo.
 	h := newHost(t, standalone).start(t)
 	lab.Start(t)
 	initialOwner := lab.AwaitSettled(t)
@@ -40,7 +42,7 @@ func TestMovingAndDrainingVIPsThroughAPI(t *testing.T) {
 	callUntilOwnerIs("POST /vips/192.0.2.100/move", `{"host": "`+localHost.Name+`"}`, localHost)
 	callUntilOwnerIs("POST /drain", "", initialOwner)
 	assertContains(t, h.callAPI(t, 200, "GET /vips", "").Body, `"draining":true`)
-	h.callAllGetOperations(t)
+	h.callAllGetOperations(t) // Their responses must match the API schema while the host is draining.
 	h.callAPI(t, 200, "POST /undrain", "")
 	h.callAPI(t, 409, "POST /vips/web/move", `{"host": "nobody"}`)
 	h.callAPI(t, 200, "PUT /log-level?process=vip", `{"level": "error"}`)

@@ -16,16 +16,16 @@ import (
 
 // eventOfLastingProblemIsRefreshed checks that a problem's Event does not expire while the problem lasts. The API server deletes old
 // Events, so the leader among the hosts must refresh an old Event, but leave a recent one alone.
-// Expected Events have the form "TYPE REASON COUNT: MESSAGE".
+// Expected Events have the form "TYPE REASON COUNT: MESSAGE", where COUNT is how often the Event was observed. A refresh adds one.
 func eventOfLastingProblemIsRefreshed(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	kubeconfig := applyShippedRoles(t, cluster)
-	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
+	leader := startEdgeHost(t, kubeconfig, "host-1", nil) // nil keeps the default configuration
 	leader.awaitLeadership(t)
 	object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
-	oldProblem, recentProblem := problemOf(object, problem.BackendNotFound, "Service web does not exist"), problemOf(object,
-		problem.Unsupported, "annotation x is not served yet")
+	oldProblem := problemOf(object, problem.BackendNotFound, "Service web does not exist")
+	recentProblem := problemOf(object, problem.Unsupported, "annotation x is not served yet")
 	leader.setProblems(oldProblem, recentProblem)
 	awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: "+oldProblem.Message,
 		"Warning Unsupported 1: "+recentProblem.Message)

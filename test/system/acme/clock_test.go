@@ -25,7 +25,9 @@ import (
 //
 // The manager runs inside the test process with a fake clock, because the real clock is shared by the whole machine.
 func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
-	l := newLab(t, 0)
+	// The lab runs a test CA and a DNS server. The manager solves DNS-01 challenges with dynamic updates (RFC 2136) to that server.
+	const defaultCertificateLifetime = 0
+	l := newLab(t, defaultCertificateLifetime)
 	nameServer := netip.AddrPortFrom(l.Address(servicesIP), 53)
 	settings := config.ACME{
 		Email: "ops@example.com", CA: l.ca.directoryURL, CAFile: l.Path("ca.pem"), Challenge: config.DNS01, OrdersPerNamespace: 10,
@@ -43,14 +45,18 @@ func TestClockJumpsCauseNoExtraOrders(t *testing.T) {
 	components := component.NewSet(log, component.Component{Name: "acme", Tasks: manager.Tasks()})
 	components.Start(t.Context())
 	var running sync.WaitGroup
-	running.Go(func() { _ = components.Runner(component.StopFirst)(t.Context()) })
+	// Run the manager's background tasks as the daemon does, which groups tasks by the order in which it stops them.
+	runTasks := components.Runner(component.StopFirst)
+	running.Go(func() { _ = runTasks(t.Context()) })
 	t.Cleanup(running.Wait)
 	var wanted []claim.Order
 	const decade = 10 * 365 * 24 * time.Hour
 	for i, jump := range []time.Duration{0, decade, -decade, 0} {
 		clockOffset.Store(int64(jump))
 		product.Until(t, "a clock fault is reported only while the clock is wrong", func() bool {
-			return strings.Contains(strings.Join(manager.Faults(), ""), "clock") == (jump != 0)
+			faultIsReported := strings.Contains(strings.Join(manager.Faults(), ""), "clock")
+			clockIsWrong := jump != 0
+			return faultIsReported == clockIsWrong
 		})
 		wanted = append(wanted, claim.Order{Name: model.HostName(fmt.Sprintf("n%d.example.com", i))})
 		manager.Want(slices.Clone(wanted))

@@ -14,6 +14,9 @@ import (
 
 // Edge hosts protect their gossip with a shared key. A host whose key file is damaged must start with the keys of its last run, join
 // its partner, and report the damaged file.
+//
+// The hosts of a lab share the virtual IP address (VIP) "web". StartVIP, StopVIP and KillVIP control a host's headgate-vip process.
+// AwaitSettled waits until the running hosts see each other and agree on the VIP's owner, and returns that owner.
 func testDamagedKeyFile(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	lab.Start(t)
@@ -37,9 +40,10 @@ func testKeyRotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("nopreempt: true")})
 	lab.Start(t)
 	const rounds = 10
-	interrupted, random := 0, seed.Rand(t)
+	interrupted := 0
+	random := seed.Rand(t)
 	for range rounds {
-		lab.beginObservation(t)
+		lab.beginObservation(t) // discards the address changes of earlier rounds
 		owner := lab.AwaitSettled(t)
 		initiator := lab.Hosts[random.IntN(len(lab.Hosts))]
 		ended := make(chan struct{})
@@ -58,8 +62,10 @@ func testKeyRotationInterrupted(t *testing.T, proxy *viplab.Proxy) {
 		initiator.StartVIP(t)
 		lab.AwaitSettled(t)
 		if initiator != owner {
-			lab.assertTakeoversWithoutOverlap(t, "a rotation is interrupted", 0)
+			const wantTakeovers = 0
+			lab.assertTakeoversWithoutOverlap(t, "a rotation is interrupted", wantTakeovers)
 		}
+		// A host with several keys shows that the kill came in the middle of the rotation.
 		for _, h := range lab.Hosts {
 			if len(h.Status(t).Gossip.Keys) > 1 {
 				interrupted++
