@@ -25,9 +25,11 @@ func TestShortenedStatusLineShowsWhyAnUpdateHasFailed(t *testing.T) {
 	if err := os.WriteFile(logPath, []byte(logLine), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	trialError := fmt.Errorf("a trial worker of /usr/local/openresty/nginx/sbin/nginx cannot serve: %w", firstError(logPath, nil))
+	loggedError := firstError(logPath, nil) // nil is the fallback for a log without errors
+	trialError := fmt.Errorf("a trial worker of /usr/local/openresty/nginx/sbin/nginx cannot serve: %w", loggedError)
 	files := []string{folder + "base.lua", folder + "ctx.lua", folder + "regex.lua", folder + "var.lua"}
 
+	// An automatic upgrade stops at the trial's error. A forced upgrade ignores that error and then times out, so rejection gets both.
 	for name, err := range map[string]error{
 		"automatic upgrade": rejection(trialError, ""),
 		"forced upgrade":    rejection(context.DeadlineExceeded, trialError.Error()),

@@ -16,6 +16,7 @@ func TestCookieKey(t *testing.T) {
 	const uid = "6f9619ff-8b86-4d01-b42d-00c04fc964ff"
 	cookie := func(mode, uid string) *model.Cookie {
 		t.Helper()
+		// The Service n/s has no annotations (nil). The Ingress "a" routes to it with cookie affinity.
 		s := snapshotWithOneService(nil, map[string]map[string]string{"a": {"affinity": "cookie", "affinity-mode": mode}})
 		s.Services[0].UID = uid
 		source := ingress.Source{ControllerNames: []string{"us"}, AnnotationPrefix: "nginx.ingress.kubernetes.io"}
@@ -33,10 +34,11 @@ func TestCookieKey(t *testing.T) {
 	if again := cookie("persistent", uid).Key; again != key {
 		t.Errorf("%q, then %q", key, again)
 	}
-	if other := cookie("persistent", uid[:35]+"e").Key; other == key {
+	otherUID := uid[:len(uid)-1] + "e"
+	if other := cookie("persistent", otherUID).Key; other == key {
 		t.Error("two Services have one key")
 	}
-	if k := cookie("balanced", uid).Key; k != "" {
+	if k := cookie("balanced", uid).Key; k != "" { // Only the persistent mode has a key.
 		t.Errorf("a balanced cookie has the key %q", k)
 	}
 	// A Service from a manifest file has no UID, so its "namespace/name" is used instead.

@@ -35,6 +35,9 @@ endpoints: [{addresses: [10.244.1.2], nodeName: n1}]
 
 // An edge host can reach a pod directly over an IP route, through a NodePort, or through the Service's cluster IP. The choice (a
 // reach.Way) depends on the annotation, on the Service, and on whether the node's pods are reachable.
+//
+// For example, "nodeport 10.50.0.11:30080 1s" expects the NodePort of n1, with a Reconnect time of 1 s: the short connect timeout after
+// which the proxy tries a new connection.
 func TestEndpointAddressDependsOnReachability(t *testing.T) {
 	const plain, nodePort = "ports: [{port: 80}]", "type: LoadBalancer, ports: [{port: 80, nodePort: 30080}]"
 	for _, c := range []struct {
@@ -60,7 +63,7 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		{"nodeport", plain, reach.Up, "route 10.244.1.2:80 1s", "port 80 has none"},
 		{"service", plain, reach.Down, "service 10.96.0.9:80 1s", ""},
 		{"service", plain + ", sessionAffinity: ClientIP", reach.Up, "service 10.96.0.9:80 1s", ""},
-		{"NodePort", nodePort, reach.Up, "route 10.244.1.2:80 1s", `"nodeport" or "service"`},
+		{"NodePort", nodePort, reach.Up, "route 10.244.1.2:80 1s", `"nodeport" or "service"`}, // invalid: the value is case-sensitive
 	} {
 		s, err := composetest.Snapshot(fmt.Appendf(nil, siteOnANode, c.mode, c.spec))
 		if err != nil {
@@ -75,7 +78,7 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 			// Both arrays have one element for IPv4 and one for IPv6.
 			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePorts: [2]reach.State{reach.Up, reach.Down},
 		}}}
-		b.UseWays(table, nil)
+		b.UseWays(table, nil) // tells the builder how n1 is reached; nil means that no node has a problem
 		r := b.Build(s, composetest.Now())
 		u := r.Model.Upstreams.Slice()[0]
 		peer := r.Services()[0].Peers[0]

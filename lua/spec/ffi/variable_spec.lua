@@ -12,7 +12,7 @@ describe("variable", function()
     -- The second result lists the names that were read through ngx.var. Its field `direct` counts the FFI reads.
     local function new_reader(values, var_values)
         local reads = { direct = 0 }
-        local keep_alive = {}
+        local keep_alive = {} -- protects the returned C values from garbage collection
         local reader = variable.open({
             var = setmetatable({}, { __index = function(_, name)
                 reads[#reads + 1] = name
@@ -70,8 +70,9 @@ describe("variable", function()
             local value_array = ffi.new("headgate_value[3]")
             value_array[2].bits = bits
             value_array[2].data = ffi.cast("unsigned char *", text)
+            local is_found = bits == #text -- no flag is set
             return variable.open({
-                var = { content_length = bits == #text and text or nil },
+                var = { content_length = is_found and text or nil },
                 get_request = function() end,
                 nginx = {
                     ngx_hash_key = function() return 0 end,
@@ -81,7 +82,7 @@ describe("variable", function()
                 },
             }).body()
         end
-        assert.equal(120, length("120", 3))
+        assert.equal(120, length("120", #"120"))
         assert.equal(0, length("", NOT_FOUND)) -- there is no body
         assert.equal(-1, length("", NOT_FOUND + NO_CACHEABLE)) -- the length is still unknown
     end)
@@ -115,6 +116,7 @@ describe("variable", function()
     end)
 
     it("calls a path plain if nginx has not copied it, and it has no ; or backslash", function()
+        -- nginx copies a path only to normalize it. Equal Lua strings share their memory, which imitates a path that was not copied.
         local function plain(uri, target)
             local values = { uri = uri, request_uri = target or uri }
             local path, is_plain = new_reader(values).path()
@@ -192,6 +194,6 @@ describe("variable", function()
         assert.equal("8", read.get("connections_active"))
         assert.equal("a.test", read.get("host"))
         assert.equal("a.test", read.get("host"))
-        assert.is_true(#reads < reads.direct)
+        assert.is_true(#reads < reads.direct) -- fewer reads went through ngx.var than through the FFI
     end)
 end)

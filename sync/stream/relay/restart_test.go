@@ -13,8 +13,9 @@ import (
 	"headgate/gateway/model"
 )
 
-// The relay is stopped and started several times, while a TCP connection and a UDP session stay open. The test pods reply with their
-// name and echo their input. An empty last argument of sendAndExpect means that the connection must be closed.
+// The relay, headgate's TCP and UDP proxy, is stopped and started several times, while a TCP connection and a UDP session stay open.
+// The test pods reply with their name and echo their input. sendAndExpect takes the text to send and the expected reply. An empty
+// reply means that the connection must be closed.
 func TestARestartKeepsConnections(t *testing.T) {
 	env, config := testEnv{t, t.TempDir()}, Config{MaxConnections: 100}
 	// Imitate systemd's file descriptor store: duplicate the descriptors of the stopping relay, and pass them to the next relay.
@@ -50,12 +51,14 @@ func TestARestartKeepsConnections(t *testing.T) {
 	stop = env.run(config)
 	env.sendAndExpect(connection, "again", "again")
 	env.waitForStatus("the socket is back, and the counters go on", func(got []StreamStatus) bool {
-		return got[0].Active == 2 && got[1].Connections == 1
+		tcpStatus, udpStatus := got[0], got[1]
+		return tcpStatus.Active == 2 && udpStatus.Connections == 1
 	})
 
 	// While the relay is stopped, the daemon changes the stored table (the relay's configuration). During the next stop it deletes the table.
 	stop()
-	config.TableFile, tcp.Peers = filepath.Join(env.dir, "streams.json"), peersAt(env.startPod("b"))
+	config.TableFile = filepath.Join(env.dir, "streams.json")
+	tcp.Peers = peersAt(env.startPod("b"))
 	table, err := json.Marshal(Table{Streams: []Stream{tcp}})
 	env.must(errors.Join(err, os.WriteFile(config.TableFile, table, 0o600)))
 	stop = env.run(config)

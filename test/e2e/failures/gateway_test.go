@@ -60,10 +60,10 @@ loadBalancer: {pools: [{name: gateways, addresses: [10.244.128.1/32]}]}`)
 	client.Get(t.Context(), "https://broken.test:8443/")                 // no-certificate: the listener's Secret is missing
 
 	s.awaitAccessLog(t, logLine{"hang.test", "endpoint-timeout", 504})
-	s.awaitAccessLog(t, logLine{"stall.test", "response-timeout", 200})
+	s.awaitAccessLog(t, logLine{"stall.test", "response-timeout", 200}) // The status was sent before the body stalled.
 	s.awaitAccessLog(t, logLine{"refuse.test", "connection-refused", 502})
 	s.awaitAccessLog(t, logLine{"busy.test", "application-5xx", 503})
-	s.awaitAccessLog(t, logLine{"other-port.test", "no-listener", 444})
+	s.awaitAccessLog(t, logLine{"other-port.test", "no-listener", 444}) // nginx's code for closing without a response
 	for _, reason := range []string{"unknown-server-name", "no-tls-listener", "no-certificate"} {
 		awaitLineContaining(t, s.metrics(t), `headgate_proxy_tls_failures_total{reason="`+reason+`"} 1`)
 	}

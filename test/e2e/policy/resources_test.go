@@ -18,6 +18,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is one namespace with its own hostname and a backend named "web". applyIngress takes the Ingress's name, a path prefix, a
+// comma-separated list of EdgePolicies, and pairs of annotation names and values. An expected response is either a status, such as
+// "503", or the name of the backend that must respond.
+
 // awaitResource waits until the daemon's status lists a matching resource. A resource is anything that can run out, such as
 // connections, disk space or a store in shared memory.
 func (s *site) awaitResource(kind string, matches func(admin.Resource) bool) {
@@ -77,7 +81,9 @@ func TestAFloodEvictsNoStateOfAnotherNamespace_Integration(t *testing.T) {
 	}))
 	quiet.applyPolicy("breaker", "breaker: {minRequests: 1, pause: 1h}")
 	const burst = 10
+	// A client may send one request, plus burst-1 more, before the limit applies.
 	quiet.applyIngress("rate", "/rate", "", "limit-rpm", "1", "limit-burst-multiplier", strconv.Itoa(burst-1))
+	// from is the client IP, or "" for the default.
 	countAdmitted := func(from string) (count int) {
 		for range 2 * burst {
 			if quiet.send(httpclient.Request{URL: "/rate", From: from}).Status == http.StatusOK {
@@ -137,7 +143,7 @@ func bufferedBytes(workers []admin.Worker) (total int64) {
 		links, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", worker.PID))
 		for _, link := range links {
 			target, _ := os.Readlink(link)
-			if info, err := os.Stat(link); err == nil && strings.Contains(target, "/proxy/0") {
+			if info, err := os.Stat(link); err == nil && strings.Contains(target, "/proxy/0") { // nginx numbers the files, with leading zeros
 				total += info.Size()
 			}
 		}

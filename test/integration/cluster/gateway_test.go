@@ -28,6 +28,10 @@ const (
 
 // TestGatewayAPI checks how headgate watches Gateway API objects and writes their statuses. Each step needs the objects of the
 // previous steps, so the test stops at the first failed step.
+//
+// g.manifest("Kind/name", spec) returns an object as YAML, in the API version g.version. g.awaitJSONPath waits until a JSONPath template
+// gives the expected text for an object; missing fields print nothing. g.servingState fakes the proxy's report on which listeners it
+// serves, and its zero value means all of them. Once a host has read the cluster, awaitFirstSnapshot returns its current view.
 func TestGatewayAPI(t *testing.T) {
 	t.Parallel()
 	g := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1beta1"}
@@ -89,11 +93,11 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 		t.Error("routes are served although their policies are unknown")
 	}
 	awaitText(t, "may not list, watch backendtlspolicies", func() any { return runDoctor(t, g.settings)["rbac"] })
-	g.grantAllExcept(t, "")
+	g.grantAllExcept(t, "") // grants everything
 	g.awaitJSONPath(t, "HTTPRoute/shop", "{.status.parents[*]."+acceptedCondition+".status}", "True")
 
 	g.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "backendtlspolicies", "listenersets")
-	g.version = "v1" // v1alpha3 is not served any more
+	g.version = "v1" // The new CRDs no longer serve the old version of BackendTLSPolicy, v1alpha3.
 	g.Apply(t, "apiVersion: v1\nkind: Service\nmetadata: {name: shop}\nspec: {ports: [{port: 443}]}\n"+
 		g.manifest("BackendTLSPolicy/shop",
 			`targetRefs: [{group: "", kind: Service, name: shop}], validation: {hostname: shop.test, wellKnownCACertificates: System}`)+
@@ -133,6 +137,7 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 	}
 	g.Apply(t, g.manifest(route, "parentRefs: [{name: a}, {name: z}]"))
 	g.awaitJSONPath(t, route, parents, "z a")
+	// The GatewayClass got its status in the previous step, so this host must not have logged a write to it.
 	if strings.Contains(host.log.String(), "kind=GatewayClass") {
 		t.Error("a status that was right was written again")
 	}
@@ -141,6 +146,7 @@ func (g *gatewayFixture) testRouteStatus(t *testing.T) {
 // testProgrammedCondition checks that the Programmed conditions of a Gateway and its listeners follow the state of the data plane.
 func (g *gatewayFixture) testProgrammedCondition(t *testing.T) {
 	const gateway = "Gateway/second"
+	// This template gives the reason of the Gateway, a colon, and the reason of each listener, as in "Programmed: Programmed Pending".
 	const programmedReasons = "{.status." + programmedCondition + ".reason}: {.status.listeners[*]." + programmedCondition + ".reason}"
 	g.servingState.Store(&programmed.Response{Pending: "not yet"})
 	host := g.startHost(t)
@@ -197,7 +203,9 @@ func (g *gatewayFixture) testRestartWithoutPermissions(t *testing.T) {
 	host.stop()
 	g.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-gateway-api}\n---\n"+
 		"apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRole\nmetadata: {name: headgate-optional}")
-	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, false)
+	// Wait until the deletion of the roles has taken effect.
+	const wantAllowed = false
+	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rbac.Rule{Resource: "nodes"}, []string{"watch"}, wantAllowed)
 	g.Delete(t, g.manifest("HTTPRoute/third", ""))
 
 	host = g.startHost(t)

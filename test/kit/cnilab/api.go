@@ -25,7 +25,7 @@ func (l *Lab) CloseAPI() { l.must(l.apiPort.Close()) }
 // OpenAPI lets the edge hosts connect to the API server.
 func (l *Lab) OpenAPI() {
 	l.apiPort = &trackingListener{Listener: l.Nodes[0].Listen(l.apiAddress())}
-	l.API.Relay(l.t, l.apiPort)
+	l.API.Relay(l.t, l.apiPort) // forwards each connection to the real API server
 }
 
 // ReplaceAPI puts a server with another CA in the place of the API server, as a rebuild of the cluster does. CloseAPI removes it.
@@ -52,7 +52,7 @@ func (l *Lab) WriteKubeconfig(path string) {
 	l.must(err)
 	for _, cluster := range kubeconfig.Clusters {
 		cluster.Server = "https://" + l.apiAddress()
-		cluster.TLSServerName = "127.0.0.1"
+		cluster.TLSServerName = "127.0.0.1" // The certificate is for the API server's real address, on loopback.
 	}
 	l.must(clientcmd.WriteToFile(*kubeconfig, path))
 }

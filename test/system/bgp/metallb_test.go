@@ -15,7 +15,8 @@ import (
 	"headgate/test/kit/viplab"
 )
 
-// metalLBSite is one edge host, a client and a pod, each on its own link to a router.
+// metalLBSite is one edge host, a client and a pod, each on its own link to a router. The links are numbered 1, 2 and 3 in that
+// order. On link N, the router is 10.0.N.1 with the interface portN, and the other machine is 10.0.N.2 with the interface eth0.
 type metalLBSite struct {
 	router     *viplab.Router
 	host       *netns.Namespace
@@ -50,7 +51,7 @@ func TestMetalLBObjectsConfigureBGP(t *testing.T) {
 	}, {
 		name: "a distant router without ebgpMultiHop", router: viplab.BIRD,
 		prepare: func(_ *testing.T, s metalLBSite) (string, viplab.Neighbor) {
-			distant := viplab.SubnetOf(2).Router4
+			distant := viplab.SubnetOf(2).Router4 // the router's address on the client's link, which is outside the host's subnet
 			return "peerASN: 64500, holdTime: 90s, peerAddress: " + distant.String(), viplab.Neighbor{Address: s.hostSubnet.Host4, Multihop: distant}
 		},
 		wantNextHop: "10.0.1.2/32",
@@ -65,6 +66,7 @@ func TestMetalLBObjectsConfigureBGP(t *testing.T) {
 		settings: `bgp: {asn: 64512, peers: [{name: tor, address: "fe80::1%eth0", asn: 64500, holdTime: 90s}]}`,
 		prepare: func(t *testing.T, s metalLBSite) (string, viplab.Neighbor) {
 			s.router.Namespace.AddAddress(t, "port1", netip.MustParsePrefix("fe80::1/64"))
+			// The host has no interface ens5, so the session must come from the peer "tor" in headgate.yaml.
 			return "peerASN: 64500, interface: ens5", viplab.Neighbor{Port: "port1"}
 		},
 		wantNextHop: "10.0.1.2/32",
@@ -87,8 +89,8 @@ func TestMetalLBObjectsConfigureBGP(t *testing.T) {
 			service := product.Service{Name: "web", Spec: "type: LoadBalancer"}.At(endpoint.String())
 			gateway := site.startHost(t, fmt.Sprintf(metalLBObjects, peerFields, tc.extraObject), service, tc.settings)
 
-			address := netip.MustParseAddr("198.51.100.32")
-			if tc.router == viplab.OpenBGPD { // OpenBGPD does not install its routes in the kernel
+			address := netip.MustParseAddr("198.51.100.32") // the pool's only address
+			if tc.router == viplab.OpenBGPD {               // OpenBGPD does not install its routes in the kernel
 				site.router.Namespace.AddRoute(t, "port1", netip.PrefixFrom(address, 32), site.hostSubnet.Host4)
 			}
 			product.Eventually(t, func() error {
