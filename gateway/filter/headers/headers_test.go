@@ -8,7 +8,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// This test and the next one check the JSON that the proxy receives for each filter.
+// This test and the next one check the JSON that the proxy receives for each filter. The field Set holds {name, value} pairs from
+// annotations. An Edit is {action, name, value}, from Gateway API. "summary" lists the edits without their values, and "id" is their hash.
 func TestPushedRequest(t *testing.T) {
 	f := Request{Set: [][2]string{{"A", "b"}}, Connection: "close", Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
 	filtertest.Pushes(t, filter.Encode(f),
@@ -25,10 +26,13 @@ func TestPushedResponse(t *testing.T) {
 // One rule can expand to 1,024 routes, one for each pair of a match and a backend. To save memory, they must share their edits.
 func TestRoutesShareTheirEdits(t *testing.T) {
 	edits := NewEdits([]Edit{{Set, "A", "b"}})
-	request, response := Request{Edits: edits}.Behind(nil).(Request), Response{Edits: edits}.Behind(nil).(Response)
+	// Merge each filter with the earlier filters of its route, of which there are none. The result must still use the same array.
+	request := Request{Edits: edits}.Behind(nil).(Request)
+	response := Response{Edits: edits}.Behind(nil).(Response)
 	if &request.List[0] != &edits.List[0] || &response.List[0] != &edits.List[0] {
 		t.Error("edits are copied, although no others come before them")
 	}
+	// A filter that implements Resolver is computed again for each route.
 	if _, resolves := filter.Filter(response).(filter.Resolver); resolves {
 		t.Error("each route gets a copy of the filter")
 	}
@@ -37,8 +41,8 @@ func TestRoutesShareTheirEdits(t *testing.T) {
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
-		"custom-headers":          filtertest.Ref,
-		"x-forwarded-prefix":      filtertest.Word,
+		"custom-headers":          filtertest.Ref,  // name or namespace/name
+		"x-forwarded-prefix":      filtertest.Word, // visible ASCII characters
 		"connection-proxy-header": `(?i)close|keep-alive|upgrade`,
 	}
 	for _, a := range slices.Concat(requestAnnotations(), responseAnnotations()) {

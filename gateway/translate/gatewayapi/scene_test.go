@@ -23,6 +23,8 @@ const (
 
 // scene is the fixture of this package's tests: a fake cluster whose objects a test edits and then translates with Build.
 // It starts with headgate's GatewayClass "us", and with a Service "app" and a Secret "cert" in each of the namespaces a and b.
+// The embedded World holds the objects. For example, Spec("Service a/app", "ports: […]") creates or replaces that Service, with the
+// given YAML fields as its spec.
 type scene struct {
 	*composetest.World
 	t testing.TB
@@ -52,8 +54,8 @@ func (s scene) putReferenceGrant(name, fromKind, fromNamespace, to string) {
 }
 
 // formatConditions formats conditions as "Type:Reason", with a leading "!" if they are False. It omits healthy conditions, and returns
-// "ok" if none remain. It also checks observedGeneration, which may be old only in Accepted, while a route falls back to an earlier
-// version.
+// "ok" if none remain. It also checks that each observedGeneration is current. The one exception is the condition Accepted of an
+// invalid route whose earlier version is still served ("Fall Back").
 func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Condition) string {
 	var words []string
 	fallsBack := slices.ContainsFunc(conditions, func(c metav1.Condition) bool {
@@ -68,7 +70,8 @@ func (s scene) formatConditions(meta *snapshot.Meta, conditions []metav1.Conditi
 		case c.Reason == "NoConflicts": // healthy, although the condition is False
 		case c.Status == metav1.ConditionFalse:
 			words = append(words, "!"+c.Type+":"+c.Reason)
-		case c.Reason != c.Type || c.Type == "DefaultGateway": // an ordinary healthy condition repeats its type as the reason
+		// An ordinary healthy condition repeats its type as the reason, and is omitted. DefaultGateway is always listed.
+		case c.Reason != c.Type || c.Type == "DefaultGateway":
 			words = append(words, c.Type+":"+c.Reason)
 		}
 	}

@@ -73,6 +73,7 @@ describe("the disk space for bodies", function()
     end)
 
     it("leaves room for uploads and other namespaces beside buffered responses", function()
+        -- Three large responses use up the namespace's 25 MiB.
         assert.same({ 20, 5, 0 }, { start_response("a", 500), start_response("a", 500), start_response("a", 500) })
         assert.equal(10, start_response("b", 10))
         assert.same({ ["responses of namespace a"] = 25 * MIB }, space:usage().users) -- only the largest user is listed
@@ -101,7 +102,7 @@ describe("the disk space for bodies", function()
         assert.is_false(start_upload("b", 60))
         assert.is_true(start_upload("b", 0.01))
         space:leave()
-        request_id = 1
+        request_id = 1 -- switch back to the first upload, and end it
         space:leave()
         space:leave() -- a second call is harmless
         assert.is_true(start_upload("b", 60))
@@ -111,7 +112,7 @@ describe("the disk space for bodies", function()
         -- fits() reserves space for a body that could be streamed to the backend instead of being buffered.
         assert.is_false(space:fits("a", 51 * MIB))
         assert.is_true(space:fits("a", 50 * MIB))
-        assert.is_true(space:enter("a", 50 * MIB))
+        assert.is_true(space:enter("a", 50 * MIB)) -- the same request, so the space is not reserved twice
         assert.equal(50 * MIB, space:usage().used)
         request_id = request_id + 1
         assert.is_false(space:fits("a", MIB))
@@ -131,11 +132,12 @@ describe("the disk space for bodies", function()
     it("leaves room to other namespaces, however many hosts a namespace has", function()
         --- Begin uploads of 1 MiB to ten hosts of a namespace, and count those that fit.
         local function fill(namespace)
-            local route = { backend = namespace .. "/web/80" }
+            local route = { backend = namespace .. "/web/80" } -- enter() takes the namespace from this ID
             local admitted = 0
             for i = 1, 200 do
                 request_id = request_id + 1
-                if space:enter(namespace .. i % 10, MIB, nil, nil, route) then
+                local host = namespace .. (i % 10)
+                if space:enter(host, MIB, nil, nil, route) then
                     admitted = admitted + 1
                 end
             end
@@ -158,7 +160,7 @@ describe("the disk space for bodies", function()
         assert.is_true(start_upload("d", 16))
         assert.is_true(start_upload("e", 3))
         assert.is_false(start_upload("c", UNKNOWN_LENGTH, 90 * MIB))
-        assert.is_true(start_upload("c", UNKNOWN_LENGTH, 1024))
+        assert.is_true(start_upload("c", UNKNOWN_LENGTH, 1024)) -- the route's size limit of 1 KiB bounds the body
     end)
 
     it("passes a body that exceeds its route's size limit, so that nginx rejects it", function()

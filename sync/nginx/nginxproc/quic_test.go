@@ -16,6 +16,7 @@ import (
 
 // TestQUICListenersAreInherited kills the master of an nginx whose two workers each have a UDP socket for QUIC.
 // The next daemon must start a master that inherits both sockets instead of creating new ones.
+// env provides a folder and a port for a real nginx. Each New stands for one run of the daemon, which supervises that nginx.
 func TestQUICListenersAreInherited(t *testing.T) {
 	env := newNginxTestEnv(t)
 	if !env.installation.Features.HTTP3 {
@@ -35,7 +36,11 @@ func TestQUICListenersAreInherited(t *testing.T) {
 	if err := errors.Join(stop(), unix.Kill(pid, unix.SIGKILL)); err != nil {
 		t.Fatal(err)
 	}
-	env.eventually("the end of the master", func() bool { _, ok := inspect(pid); return !ok })
+	env.eventually("the end of the master", func() bool {
+		_, isRunning := inspect(pid)
+		return !isRunning
+	})
+	// The workers are still running. Resume takes them over, and has to start a new master.
 	secondDaemon := New(env.proxyConfig())
 	env.runInBackground(secondDaemon)
 	if running, err := secondDaemon.Resume(t.Context()); !running || err != nil {
@@ -49,9 +54,10 @@ func TestQUICListenersAreInherited(t *testing.T) {
 // quicConf returns a test configuration with an additional HTTP/3 listener. generation is the configuration's name.
 func (n *nginxTestEnv) quicConf(generation string) Conf {
 	n.t.Helper()
-	return n.conf(generation,
-		"", fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }",
-			n.port, n.path("crt"), n.path("key")))
+	const noInitLua = ""
+	quicServer := fmt.Sprintf("server {\n listen 127.0.0.1:%d quic reuseport;\n ssl_certificate %s; ssl_certificate_key %s; }",
+		n.port, n.path("crt"), n.path("key"))
+	return n.conf(generation, noInitLua, quicServer)
 }
 
 // udpSockets returns the sorted inodes of the UDP sockets on nginx's port.

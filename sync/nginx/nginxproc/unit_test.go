@@ -19,6 +19,10 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
+// These tests cover the commands of nginx's systemd unit, which launch, reload, upgrade and stop its master process.
+// An nginxTestEnv provides a temporary folder and a port for a real nginx. A generation is the name of a configuration, such as "one".
+// env.serves("one") returns a function that reports whether nginx responds with that name.
+
 // daemonizedConf returns a test configuration for an nginx that systemd runs: it has "daemon on" and no pid directive.
 // nginx responds to GET / with generation, and runs initLua when it loads the configuration.
 func (n *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
@@ -32,9 +36,9 @@ func (n *nginxTestEnv) daemonizedConf(generation, initLua string) Conf {
 // newUnitProxy returns a Proxy for one command of nginx's systemd unit. Each command is a new process, so it knows no master yet.
 func (n *nginxTestEnv) newUnitProxy() *Proxy {
 	cfg := n.proxyConfig()
-	cfg.Mode = External
+	cfg.Mode = External // systemd runs nginx, not the daemon
 	cfg.PIDFile = n.path("nginx.pid")
-	cfg.Candidate = n.path("nginx.conf.boot")
+	cfg.Candidate = n.path("nginx.conf.boot") // where a new configuration is tested before it is installed
 	cfg.StopTimeout = 5 * time.Second
 	return New(cfg)
 }

@@ -27,6 +27,9 @@ import (
 //
 // In this file, "200 echo" is an expected status and backend. Request headers control the backend "auth":
 // "Verdict: 200" sets its status (401 by default), and "Reply: Name: value" adds a response header.
+// In a response, Header holds the headers that the client got, and Echo.Header those that the backend "echo" got.
+// echoIngress(name, annotation, value, ...) routes <name>.test to that backend, and ingress takes a name, host, path, path type and
+// Service. g.applyAuth applies manifests together with the Services of both backends. An Ingress named "own" overrides the ConfigMap.
 func startWithConfigMap(t *testing.T, extra string) *gateway {
 	t.Helper()
 	files := map[string]string{"nginx.yaml": entries{}.asConfigMap("nginx")}
@@ -84,7 +87,8 @@ func TestConfigMapRestrictions(t *testing.T) {
 	g.applyAuth(echoIngress("plain"), echoIngress("own", "allowlist-source-range", "192.0.2.0/24", "enable-global-auth", "false"),
 		echoIngress("wide", "configuration-snippet", "allow all; add_header X-Snippet yes;"),
 		ingress("free", "plain.test", "/noauth", "Prefix", "echo"))
-	const plain, own, from = "http://plain.test/", "http://own.test/", "X-Forwarded-For: "
+	const plain, own = "http://plain.test/", "http://own.test/"
+	const from = "X-Forwarded-For: " // sets the client IP, because the test connects from a trusted proxy address
 
 	g.subtest("E08 global-block", func(t *testing.T) {
 		g.setConfigMap(
@@ -100,7 +104,7 @@ func TestConfigMapRestrictions(t *testing.T) {
 		g.expectContains(g.Output("explain", plain, "--client", "192.0.2.7"), "403", "block-cidrs")
 
 		reloads := fmt.Sprint(g.Status(g.t).Reloads)
-		// invalid in PCRE, so the previous value stays
+		// The new block-cidrs applies. The new pattern is invalid in PCRE, so the previous block-user-agents stays in effect.
 		g.setConfigMap(entries{"block-cidrs": "192.0.2.8", "block-user-agents": "~[:alpha:]"})
 		g.expectResponse(plain, "200 echo", from+"192.0.2.7")
 		g.expectResponse(plain, "403", from+"192.0.2.8")
@@ -193,6 +197,7 @@ func TestConfigMapClientAddress(t *testing.T) {
 		g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, "PROXY UNKNOWN\r\n"), forwarded("127.0.0.1", port, "http"))
 		g.expectContains(g.Output("explain", "http://plain.test/"), "default/echo")
 	})
+	// The test connects from 127.0.0.1, which is outside the trusted range, so both kinds of headers are ignored.
 	g.setConfigMap(entries{"use-proxy-protocol": "true", "use-forwarded-headers": "true", "proxy-real-ip-cidr": "192.168.0.0/16"})
 	g.expectHeaderValues(g.requestViaLoadBalancer(g.HTTP, v1+"443\r\n", forwardingHeaders...), forwarded("127.0.0.1", port, "http"))
 	g.setConfigMap(entries{"use-forwarded-headers": "true", "compute-full-forwarded-for": "true"})
@@ -207,7 +212,7 @@ func TestConfigMapHeaders(t *testing.T) {
 	g.startAuthServer("auth", httptest.NewServer)
 	g.applyAuth(echoIngress("plain"), echoIngress("own", "custom-headers", "own"), entries{"X-Frame-Options": "SAMEORIGIN"}.asConfigMap("own"),
 		ingress("replies", "replies.test", "/", "Prefix", "auth"))
-	token := "Authorization: " + strings.Repeat("t", 12<<10)
+	token := "Authorization: " + strings.Repeat("t", 12<<10) // 12 KiB: too large for the default header buffers, but not for 16k
 	g.expectResponse("http://plain.test/", "400", token)
 	const odd = `a"; } \ {` // would break nginx.conf if it were not escaped
 	g.setConfigMap(entries{
@@ -241,6 +246,7 @@ func TestConfigMapCompression(t *testing.T) {
 		"use-gzip": "true", "gzip-level": "5", "gzip-min-length": "1k", "gzip-types": "text/html application/json",
 		"enable-brotli": "true", "brotli-level": "6", "brotli-min-length": "10", "brotli-types": "text/plain",
 	})
+	// The 404 page gets Brotli. The backend's JSON is only listed for gzip, so it stays uncompressed while it is shorter than 1k.
 	g.expectHeaderValues(g.expectResponse("http://unknown.test/", "404", "Accept-Encoding: gzip, br").Header, entries{
 		"Content-Encoding": "br", "Vary": "Accept-Encoding",
 	})
@@ -257,6 +263,7 @@ func TestConfigMapTLS(t *testing.T) {
 	t.Parallel()
 	g := startWithConfigMap(t, "")
 	g.applyAuth(ingress("a", "*.a.test", "/", "Prefix", "echo", tlsSection("a", "*.a.test")), tlsSecret(t, "a", "a", "*.a.test"))
+	// suite makes a handshake with the given server name, and returns the cipher suite or the error message.
 	suite := func(name string) string {
 		conn, err := tls.Dial("tcp", g.HTTPS, &tls.Config{InsecureSkipVerify: true, ServerName: name})
 		if err != nil {
@@ -270,6 +277,7 @@ func TestConfigMapTLS(t *testing.T) {
 	g.setConfigMap(entries{"ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384:ECDHE-ECDSA-AES128-GCM-SHA256"})
 	g.await("TLS 1.3 has OpenSSL's order", func() bool { return suite("www.a.test") == "TLS_AES_256_GCM_SHA384" })
 
+	// Set a valid cipher and then an invalid one. The valid one must stay, and the other keys of the second update must still apply.
 	g.setConfigMap(entries{"ssl-protocols": "TLSv1.2", "ssl-ciphers": "ECDHE-ECDSA-AES256-GCM-SHA384"})
 	g.setConfigMap(entries{
 		"ssl-protocols": "TLSv1.2", "ssl-ciphers": "NO-SUCH-CIPHER", "ssl-reject-handshake": "true",
@@ -302,12 +310,13 @@ func TestConfigMapDefaults(t *testing.T) {
 		return fmt.Sprint(g.mustRequest(httpclient.Request{URL: "http://" + host + "/x", Method: http.MethodPost,
 			Body: strings.Repeat("a", 2000)}).Status)
 	}
-	g.expectResponse("http://a.test/", "302")
+	g.expectResponse("http://a.test/", "302") // app-root redirects
 	g.expectHeaderValues(g.expectResponse("http://a.test/x", "401", large, "Reply: Set-Cookie: a=b; Path=/in").Header,
 		entries{"Set-Cookie": "a=b; Path=/out"})
-	g.expectResponse("http://own.test/x", "502", large)
-	g.expectResponse("http://a.test/x", "200 echo", "Verdict: 404")
-	g.expectResponse("http://own.test/x", "404", "Verdict: 404")
+	g.expectResponse("http://own.test/x", "502", large)             // the response header exceeds this Ingress's buffer of 4k
+	g.expectResponse("http://a.test/x", "200 echo", "Verdict: 404") // the error backend replaces the 404
+	g.expectResponse("http://own.test/x", "404", "Verdict: 404")    // this Ingress intercepts only 418
+	// The 2000 bytes exceed the ConfigMap's 1k. On own.test they reach the backend, which responds with its default 401.
 	g.expectContains(post("a.test")+" "+post("own.test"), "413 401")
 
 	g.subtest("commands see the same settings", func(t *testing.T) {
@@ -391,10 +400,13 @@ func TestConfigMapDirectives(t *testing.T) {
 		{"upstream-keepalive-time", "37m", "keepalive_time 37m"},
 		{"upstream-keepalive-timeout", "38", "keepalive_timeout 38s"},
 	} {
-		data[row[0]], directives = row[1], append(directives, row[2]+";")
+		key, value, directive := row[0], row[1], row[2]
+		data[key] = value
+		directives = append(directives, directive+";")
 	}
 	g.setConfigMap(data)
 	g.expectContains(g.NginxConf(), directives...)
+	// Header names with dots now pass, except for one that a backend could mistake for the gateway's X-Real-IP.
 	g.expectHeaderValues(g.expectResponse("https://plain.test/", "200 echo", "A.B: 1", "X.Real.IP: 1").Echo.Header,
 		entries{"A.B": "1", "X.Real.IP": ""})
 }
@@ -407,5 +419,5 @@ func TestConfigMapOfAClassTurnsBlockingOn(t *testing.T) {
 		"ingressClasses: [{name: edge, addresses: [127.0.0.1], configMap: default/nginx}]")
 	g.apply(join(g.service("echo"), ingress("crs", "crs.test", "/", "Prefix", "echo")))
 	g.expectResponse("http://crs.test/?q=shoes", "200 echo")
-	g.expectResponse("http://crs.test/?"+scriptArgument, "403")
+	g.expectResponse("http://crs.test/?"+scriptArgument, "403") // a query with a script tag, which the Core Rule Set detects
 }

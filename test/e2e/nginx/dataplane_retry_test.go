@@ -15,6 +15,11 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These tests run a real nginx with two workers in front of fake backends ("peers"), which count their requests.
+// serveUpstream(t, upstream, editRoute, profiles...) starts that nginx with one route, which sends a.test to the upstream. editRoute may
+// be nil. A profile is a set of nginx proxy settings, and must be listed if the route uses it. p.onWorker pauses the other worker, so that
+// all requests use the same pool of keep-alive connections.
+
 // withShortTimeouts returns a route option for backends (peers) that never respond. tries is the maximum number of attempts.
 func withShortTimeouts(tries int) func(*model.Route) {
 	return func(r *model.Route) {
@@ -132,9 +137,9 @@ func TestRetryBudget(t *testing.T) {
 		status      int
 		concurrency int // requests at once
 	}{
-		"reset":  {peerResets, 502, 1},
-		"resets": {peerResets, 502, 20},
-		"silent": {peerHangs, 504, 20},
+		"reset":  {behavior: peerResets, status: 502, concurrency: 1},
+		"resets": {behavior: peerResets, status: 502, concurrency: 20},
+		"silent": {behavior: peerHangs, status: 504, concurrency: 20},
 	} {
 		t.Run(name, func(t *testing.T) {
 			peers := []*fakePeer{startFakePeer(t, c.behavior), startFakePeer(t, c.behavior), startFakePeer(t, c.behavior)}
@@ -186,7 +191,10 @@ func TestRetryBudget(t *testing.T) {
 func TestRetryTotal(t *testing.T) {
 	t.Parallel()
 	for total, want := range map[time.Duration]struct{ minAttempts, maxAttempts int64 }{
-		50 * time.Millisecond: {1, 1}, 150 * time.Millisecond: {1, 2}, product.WaitTimeout: {3, 3}, 0: {3, 3},
+		50 * time.Millisecond:  {minAttempts: 1, maxAttempts: 1},
+		150 * time.Millisecond: {minAttempts: 1, maxAttempts: 2},
+		product.WaitTimeout:    {minAttempts: 3, maxAttempts: 3}, // a limit that is never reached
+		0:                      {minAttempts: 3, maxAttempts: 3},
 	} {
 		t.Run(total.String(), func(t *testing.T) {
 			peers := []*fakePeer{startFakePeer(t, peerHangs), startFakePeer(t, peerHangs), startFakePeer(t, peerHangs)}
@@ -253,6 +261,7 @@ func TestManyDroppedConnections(t *testing.T) {
 	p := serveUpstream(t, u, withLongTimeouts(1))
 	p.awaitRetryProbe()
 	p.onWorker(p.workerPIDs()[0], func() {
+		// Fill the keep-alive pool. While the peer holds the requests, each of them needs its own connection.
 		peer.setBehavior(peerHoldsRequests)
 		var held []<-chan asyncResult
 		for range poolSize {
@@ -278,7 +287,7 @@ func TestManyDroppedConnections(t *testing.T) {
 func (p *testProxy) awaitRetryProbe() {
 	p.t.Helper()
 	client := httpclient.Unix(p.dir + "/retry.sock")
-	oneWorker := client.Transport()
+	oneWorker := client.Transport() // reuses its connection, so that every probe reaches the same worker
 	defer oneWorker.CloseIdleConnections()
 	for {
 		r := client.Do(p.t.Context(), httpclient.Request{URL: "http://retry/ask", Via: oneWorker}).Must(p.t)

@@ -24,8 +24,9 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	t.Parallel()
 	lab := hosts.New(t)
 	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", workerConnections)
+	// The site consists of backends on the test's own address (Ours), among them a healthy one and one that never responds (Hung).
 	site := flood.NewSite(t, lab.Address(hosts.Ours).String())
-	pair := lab.Start(2, "")
+	pair := lab.Start(2, "") // two hosts that share the VIP, without extra settings
 	for _, host := range pair {
 		host.Write("site.yaml", site.Manifests())
 		host.Settle(t)
@@ -38,7 +39,10 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	healthChanges := func() int { return strings.Count(owner.VIPLog.String(), "the proxy's health changed") }
 	changesBefore := healthChanges()
 	gateway := edge{owner.Gateway, site}
-	defer gateway.expectUndisturbed(t, client, 5)()
+	// Open WebSockets now. At the end, check that they still work, that a new route takes effect, and that nginx was not reloaded.
+	const webSockets = 5
+	checkUndisturbed := gateway.expectUndisturbed(t, client, webSockets)
+	defer checkUndisturbed()
 
 	gateway.floodHungBackend(t, client, flood.Hung, workerConnections)
 

@@ -1,3 +1,4 @@
+-- run(filters) sends one request through the given filters, on top of a fake nginx.
 local run = require "spec.support.filter"
 
 describe("redirect", function()
