@@ -11,9 +11,15 @@ import (
 func TestGroupWideValuesOmitDefaultsAndPerHostKeys(t *testing.T) {
 	c := Default()
 	// These keys may differ per host.
-	c.Gossip.Host, c.VIP.Priority, c.Proxy.WorkerProcesses, c.StateDir, c.Tracing.CAFile = "edge2", 7, 3, "/srv/state", "/etc/ca.pem"
+	c.Gossip.Host = "edge2"
+	c.VIP.Priority = 7
+	c.Proxy.WorkerProcesses = 3
+	c.StateDir = "/srv/state"
+	c.Tracing.CAFile = "/etc/ca.pem"
 	// These keys are group-wide, but an empty list of namespaces equals the default.
-	c.SSLRedirect, c.VIP.Addresses, c.Namespaces = false, []string{"192.0.2.10"}, []string{}
+	c.SSLRedirect = false
+	c.VIP.Addresses = []string{"192.0.2.10"}
+	c.Namespaces = []string{}
 	if got := slices.Sorted(maps.Keys(c.GroupWideValues())); !slices.Equal(got, []string{"sslRedirect", "vip.addresses"}) {
 		t.Errorf("the keys are %q", got)
 	}

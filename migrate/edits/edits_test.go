@@ -14,25 +14,34 @@ func route(name, annotation, filters string) string {
 	return fmt.Sprintf(format, annotation, name, filters)
 }
 
-// Each case has the three inputs of the merge: the previously generated file, the user's edited file and the newly generated file.
-// Then come the expected output, and the objects whose edits are kept and lost. Usually the user has replaced "not-converted" by the
-// policy "own". In "the take-over", the new run only changes an annotation, so both changes must survive.
+// `headgate migrate` generates a file of objects, which the user may edit. When the command runs again, Merge carries those edits over
+// into the new file, like a three-way merge. In most cases here, the user has replaced the filter "not-converted" by the policy "own".
 func TestKeep(t *testing.T) {
 	const policy = "---\n# mine\nkind: EdgePolicy\nmetadata: {name: own}\n"
 	closed := route("a", "held", "not-converted")
 	open := route("a", "held", "own")
 	other := route("b", "held", "none")
-	for name, c := range map[string]struct{ last, edited, generated, want, kept, lost string }{
-		"no edit":        {closed, closed, other, other, "", ""},
-		"the same input": {closed, open + "# why\n", closed, open + "# why\n", "HTTPRoute a", ""},
+	for name, c := range map[string]struct {
+		last, edited, generated string // the output of the previous run, the user's version of it, and the output of the new run
+		want                    string // the merged file
+		kept, lost              string // the objects whose edits must be reported as kept and as lost
+	}{
+		"no edit":        {last: closed, edited: closed, generated: other, want: other},
+		"the same input": {last: closed, edited: open + "# why\n", generated: closed, want: open + "# why\n", kept: "HTTPRoute a"},
+		// The new run changes only the annotation, and the user has changed only the filter, so both changes survive.
 		"the take-over": {
-			closed, open + policy, route("a", "free", "not-converted"), policy + route("a", "free", "own"), "EdgePolicy own, HTTPRoute a", "",
+			last: closed, edited: open + policy, generated: route("a", "free", "not-converted"),
+			want: policy + route("a", "free", "own"), kept: "EdgePolicy own, HTTPRoute a",
 		},
-		"a removed object":         {closed + other, other, closed + other, other, "HTTPRoute a", ""},
-		"a new check in the input": {closed, open, route("a", "held", "login"), route("a", "held", "login"), "", "HTTPRoute a"},
-		"a route that is gone":     {closed + other, open + other, other, other, "", "HTTPRoute a"},
-		"line ends of Windows":     {closed, strings.ReplaceAll(closed, "\n", "\r\n"), other, other, "", ""},
+		"a removed object": {last: closed + other, edited: other, generated: closed + other, want: other, kept: "HTTPRoute a"},
+		// Both sides have changed the filter, and the new run wins.
+		"a new check in the input": {
+			last: closed, edited: open, generated: route("a", "held", "login"), want: route("a", "held", "login"), lost: "HTTPRoute a",
+		},
+		"a route that is gone": {last: closed + other, edited: open + other, generated: other, want: other, lost: "HTTPRoute a"},
+		"line ends of Windows": {last: closed, edited: strings.ReplaceAll(closed, "\n", "\r\n"), generated: other, want: other},
 	} {
+		// The last argument would list the objects that fail closed for a new reason.
 		got, err := edits.Merge([]byte(c.last), []byte(c.edited), []byte(c.generated), nil)
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)

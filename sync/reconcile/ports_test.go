@@ -15,7 +15,9 @@ import (
 )
 
 // fakeGatewayPort is both a fake Builder and a fake Ports. It simulates a Gateway that asks for the port `wanted`, on a host where a
-// systemd service occupies the port `taken`.
+// systemd service occupies the port `taken` (0 for none).
+//
+// The reconcile loop asks Ports whether a port is free, and tells the Builder with RefusePorts which ports it must leave out.
 type fakeGatewayPort struct {
 	*fakeBuilder
 	wanted, taken atomic.Uint32
@@ -26,7 +28,7 @@ func (p *fakeGatewayPort) RefusePorts(why map[netip.AddrPort]string) { p.refused
 
 func (p *fakeGatewayPort) Free(a netip.AddrPort) bool { return uint32(a.Port()) != p.taken.Load() }
 
-func (p *fakeGatewayPort) Unavailable(a netip.AddrPort) (string, bool) {
+func (p *fakeGatewayPort) Unavailable(a netip.AddrPort) (reason string, heldBySystemdService bool) {
 	if p.Free(a) {
 		return "", false
 	}
@@ -38,7 +40,8 @@ func (p *fakeGatewayPort) InUse(a netip.AddrPort) (string, bool) { return p.Unav
 func (*fakeGatewayPort) UDPInUse([]netip.AddrPort) map[netip.AddrPort]nginxproc.UDPSocket { return nil }
 
 func (p *fakeGatewayPort) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
-	result, address := p.fakeBuilder.Build(s, now), netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))
+	result := p.fakeBuilder.Build(s, now)
+	address := netip.AddrPortFrom(netip.MustParseAddr("192.0.2.1"), uint16(p.wanted.Load()))
 	result.Model.Gateways = &model.Gateways{}
 	if why := p.refused[address]; why != "" {
 		result.RefusedPorts = map[netip.AddrPort]string{address: why}
@@ -58,6 +61,9 @@ func (e *loopTestEnv) addGatewayWithPort(number uint32) *fakeGatewayPort {
 
 // A Gateway must not take the port of a systemd service that may only be restarting. The reload that opens the port comes only after
 // the port has been free for the whole grace period. Until then, Ingresses are still pushed into nginx without a reload.
+//
+// runScenario runs the loop against a fake nginx. updateAndExpect("a b", "push") replaces the Ingresses with a and b, and expects that
+// nginx serves both after exactly one push. expectHostsAndEvents makes the same checks without changing anything.
 func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 	runScenario(t, func(_ *testing.T, env *loopTestEnv) {
 		port := env.addGatewayWithPort(6443)
@@ -72,7 +78,8 @@ func TestAServiceThatRestartsKeepsItsPort(t *testing.T) {
 	})
 }
 
-// Each new port needs a reload. While old workers have long-lived connections, the fifth reload must be postponed.
+// Each new port needs a reload. While old workers have long-lived connections, the fifth reload must be postponed,
+// because one namespace may cause only half of the allowed generations of draining workers.
 // Once those connections have closed, reloads are unlimited.
 func TestNewPortsAreThrottledOnlyWhileConnectionsDrain(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {

@@ -4,7 +4,8 @@ local memory = require "headgate.pdk.memory"
 describe("the per-worker cache of check results", function()
     local now, cache
     before_each(function()
-        now, cache = 0, memory.new(function() return now end)
+        now = 0
+        cache = memory.new(function() return now end)
     end)
 
     it("holds a value until it expires", function()
@@ -25,13 +26,15 @@ describe("the per-worker cache of check results", function()
     end)
 
     it("is bounded by number and size", function()
-        -- One entry too many clears the cache. The size also serves as the version, so that each case starts with an empty cache.
+        -- The cache holds 1 MiB, and charges 256 bytes extra for each entry. So 4,096 empty values fit, or 63 values of 16 KiB.
+        -- One entry too many clears the whole cache.
         for bytes, max_entries in pairs({ [0] = 4096, [16384] = 63 }) do
+            local version = bytes -- differs between the cases, so that each starts with an empty cache
             for i = 1, max_entries + 1 do
-                assert(i == 1 or cache:get("1", bytes))
-                cache:set(tostring(i), bytes, true, 9, bytes)
+                assert(i == 1 or cache:get("1", version)) -- the first entry is still there
+                cache:set(tostring(i), version, true, 9, bytes)
             end
-            assert.is_nil(cache:get("1", bytes))
+            assert.is_nil(cache:get("1", version))
         end
     end)
 end)

@@ -41,6 +41,9 @@ func (p fakePeers) check(ctx context.Context, address netip.AddrPort, _ *policy)
 }
 
 // withRunningChecker calls test while a Checker runs against fakePeers, on the fake clock of synctest.
+//
+// A Checker runs active health checks on endpoints, which the code also calls peers. A probe is the recurring check of one endpoint.
+// The Checker starts the checks that are due every tickInterval (25 ms).
 func withRunningChecker(t *testing.T, config Config, test func(c *Checker, fake fakePeers)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -241,7 +244,7 @@ func TestIdenticalChecksShareAProbe(t *testing.T) {
 		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80"), upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80, n/s/80#1 10.0.0.1:80")
-		if got := len(fake.times("10.0.0.1:80")); got > 8 {
+		if got := len(fake.times("10.0.0.1:80")); got > 8 { // one probe makes about 6 checks in a minute, and two would make 12
 			t.Errorf("asked %d times in a minute", got)
 		}
 		c.Want(sorted.Of(upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
@@ -377,7 +380,7 @@ func TestLocalResourceShortageDoesNotMarkPeersDown(t *testing.T) {
 		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Hour)
 		expectDownPeers(t, c, "")
-		// A void check counts neither as a success nor as a failure.
+		// An inconclusive check counts neither as a success nor as a failure.
 		if got := c.Stats(); got.Inconclusive < 100 || got.Failed != 0 || got.Unknown != 1 {
 			t.Errorf("stats %+v", got)
 		}
@@ -402,6 +405,7 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 			t.Errorf("%d are down", got)
 		}
 	})
+	// The Checker logs at most linesPerWindow changes in each time window, and the failures may fall into two windows.
 	if n := strings.Count(logged.String(), "endpoint is down"); n < linesPerWindow || n > 2*linesPerWindow {
 		t.Errorf("%d lines", n)
 	}
@@ -420,7 +424,7 @@ func TestStalls(t *testing.T) {
 			t.Errorf("nothing stalled at %s", d)
 		}
 	}
-	before := s.total
+	before := s.total // the sum of all stalls so far, which a check notes when it starts
 	if got, want := s.observe(at(4*tickInterval+time.Second)), time.Second-tickInterval; got != want {
 		t.Errorf("missed %s, want %s", got, want)
 	}
@@ -433,13 +437,13 @@ func TestStalls(t *testing.T) {
 	if s.mayExplainTimeout(s.total, time.Second) {
 		t.Error("a stall must not explain the timeout of a check that started after it")
 	}
-	s.pause()
+	s.pause() // the Checker calls this when it stops ticking on purpose
 	if s.observe(at(time.Hour)) != 0 {
 		t.Error("a pause is no stall")
 	}
 }
 
-// After any sequence of Want calls and check results, the verdicts must be sorted and concern only wanted peers, and the statistics
+// After any sequence of configuration changes and check results, the verdicts must be sorted and concern only wanted peers, and the statistics
 // must count each probe once.
 func TestVerdictsFollowAnyHistory(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
@@ -476,9 +480,10 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 						r.Fatalf("a verdict for a peer that is not wanted: %+v", v)
 					}
 				}
-				if !slices.IsSortedFunc(verdicts, func(a, b snapshot.Verdict) int {
+				byUpstreamAndAddress := func(a, b snapshot.Verdict) int {
 					return strings.Compare(a.Upstream+a.Address.String(), b.Upstream+b.Address.String())
-				}) {
+				}
+				if !slices.IsSortedFunc(verdicts, byUpstreamAndAddress) {
 					r.Fatalf("not sorted: %v", verdicts)
 				}
 				if got := c.Stats(); got.Up+got.Down+got.Unknown != len(probes) {

@@ -23,7 +23,8 @@ func TestSessionStaysAfterADroppedConnection(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			pods := []*fakePeer{startFakePeer(t, peerResponds), startFakePeer(t, peerResponds)}
 			upstream.Peers = modelPeers(pods...)
-			p := serveUpstream(t, upstream, withLongTimeouts(3))
+			const maxTries = 3
+			p := serveUpstream(t, upstream, withLongTimeouts(maxTries)) // an nginx that routes a.test to the upstream
 			// Wait until the workers have detected how this nginx version retries on closed connections.
 			p.awaitRetryProbe()
 			// Use a single worker, so that the second request reuses the backend connection of the first.
@@ -38,6 +39,7 @@ func TestSessionStaysAfterADroppedConnection(t *testing.T) {
 					t.Errorf("the second response has the status %d and the headers %v", got.Status, got.Header)
 				}
 			})
+			// A pod does not count the attempt on which it resets the connection.
 			if requests := []int64{pods[0].requests.Load(), pods[1].requests.Load()}; slices.Max(requests) != 2 {
 				t.Errorf("the pods got %v requests, but one of them should get both", requests)
 			}

@@ -13,6 +13,7 @@ import (
 
 // jitShim takes the place of resty.core, which nginx loads before any other Lua code. It turns the compiler on or off, writes one
 // byte to a file for each trace that is compiled, and then loads the real module. The product therefore needs no switch for tests.
+// LuaJIT sends the event "stop" when it has finished a trace. The last three lines search for resty.core without the shim's own folder.
 const jitShim = `
 local folder, mode = %q, %q
 jit[mode]()
@@ -36,7 +37,8 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	)
 	product.DependOnSources(t)
 	recorder := startBackends(t)
-	// A site is a randomly generated set of routes and policies, and a call is a random request to it.
+	// A site is a randomly generated set of routes and policies, and a call is a random request to it. Generate 30 sites, which the
+	// gateway reads from a folder of manifests. where(list, keep) returns the elements for which keep is true.
 	sites, settings := plan{source: folder, seed: siteSeeds, worlds: 30}.drawSites()
 	files := map[string][]document{}
 	var calls []call
@@ -53,7 +55,9 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 			t.Errorf("LuaJIT has compiled %d traces, although it should only interpret", n)
 		}
 	})
-	served := len(where(interpreted, func(o outcome) bool { return len(o.arrivalsAt(roleBackend)) > 0 }))
+	// An outcome holds the response and the "arrivals": the requests that the test's servers received because of the call.
+	reachedBackend := func(o outcome) bool { return len(o.arrivalsAt(roleBackend)) > 0 }
+	served := len(where(interpreted, reachedBackend))
 	if refused := len(interpreted) - served; min(served, refused) < len(calls)/10 {
 		t.Fatalf("%d requests were served and %d refused: the comparison needs both", served, refused)
 	}
@@ -82,7 +86,9 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 
 // isRepeatable reports whether the outcome of a request is independent of earlier requests.
 func (s *site) isRepeatable(c call) bool {
-	return !s.featuresOf(s.routeFor(c.path)).any(func(f *feature) bool { return f == quota || f == cache || f.divertsTo != "" })
+	// Quotas and caches keep state. A feature with divertsTo may reroute the request to another path, whose features are not checked here.
+	mayDependOnHistory := func(f *feature) bool { return f == quota || f == cache || f.divertsTo != "" }
+	return !s.featuresOf(s.routeFor(c.path)).any(mayDependOnHistory)
 }
 
 // verdict summarizes the proxy's decision: the response status and the requests that reached any server. It omits mirrored requests,

@@ -42,10 +42,10 @@ func (g *gateway) awaitLog(offset int, text string) {
 func newGateway(t *testing.T, rate int, settings string) *gateway {
 	t.Helper()
 	g := &gateway{Gateway: product.NewGateway(t, settings), t: t, rate: rate}
-	g.ProxyIsKilled = true
+	g.ProxyIsKilled = true // skips the final check of nginx's error log, which has an alert for each killed worker
 	g.control = luapush.New(luapush.Config{Socket: filepath.Join(g.RuntimeDir, "proxy", "control.sock"), Pusher: "test"})
 	t.Cleanup(func() {
-		g.t = t
+		g.t = t // g.t may still be a subtest that has ended
 		g.Stop()
 		g.control.Close()
 		for _, p := range g.nginxProcesses() {
@@ -66,6 +66,7 @@ func (g *gateway) startDaemon() {
 // isHealthy reports whether the daemon has read all objects and has no error, and whether both nginx and the state log on disk have
 // the latest revision of the configuration.
 func isHealthy(s admin.Status) bool {
+	// LastKnownGood means that nginx still serves a saved configuration. RivalDaemon names a second daemon that pushes to the same nginx.
 	sourceIsCurrent := s.Source.Synced && s.Source.Healthy && !s.LastKnownGood
 	daemonIsReady := s.Ready && s.Error == "" && s.RivalDaemon == ""
 	proxyIsCurrent := s.Proxy.Reachable && s.Revision.Desired == s.Revision.Applied
@@ -259,7 +260,7 @@ func (g *gateway) startNginx() {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	product.Must(g.t, cmd.Start())
 	go func() { _ = cmd.Wait() }() // avoids a zombie
-	g.mustProxyState()
+	g.mustProxyState()             // waits until nginx responds
 }
 
 // awaitListening waits until the gateway responds over HTTP and HTTPS. A successful connection would not be enough, because `nginx -t`

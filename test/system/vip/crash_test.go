@@ -14,6 +14,10 @@ import (
 
 // This file has the scenarios in which processes crash or hang. The "speaker" is headgate's VIP process, which adds the virtual IP
 // address (VIP) to the interface and announces it. The "owner" is the host that holds the VIP, and the proxy is its nginx.
+//
+// Methods such as KillVIP and StartVIP act on a host's speaker. SpawnVIP starts it without waiting. startPair starts two hosts, and
+// clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits until the hosts agree on the owner,
+// and returns it. The assertions cover the time since beginObservation, and their string argument only names the step in messages.
 
 // addressLifetime is the longest time for which the kernel keeps a VIP after the speaker has last refreshed it.
 const addressLifetime = 2500 * time.Millisecond
@@ -48,6 +52,7 @@ func testConnectionsSurviveSpeakerKill(t *testing.T, proxy *viplab.Proxy) {
 		for _, ip := range []netip.Addr{viplab.Web4(), viplab.Web6()} {
 			time.Sleep(addressLifetime) // wait until the hosts have finished the previous move
 			opened := viplab.Open(t, lab.Client, ip, connectionCount)
+			// Drop the client's ACKs, so that the next connections stay half open on the owner.
 			firewall := viplab.AllowOnlySYN(t, lab.Client)
 			halfOpen := viplab.Open(t, lab.Client, ip, connectionCount)
 			firewall.AwaitDrop(t)
@@ -141,6 +146,7 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 	lab.Hosts[0].Settings = append(lab.Hosts[0].Settings, "priority: 150")
 	lab.Start(t)
 	// These clients time out before TCP would retransmit a request, so a lost connection counts as a timeout and not as a refusal.
+	// The last argument is the interval between requests.
 	lab.clients = []*viplab.Client{
 		viplab.NewClient(t, lab.Client, viplab.Web4(), 2*time.Millisecond), viplab.NewClient(t, lab.Client, viplab.Web6(), 4*time.Millisecond),
 	}
@@ -157,6 +163,7 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 		sleepRandomly(random, 300*time.Millisecond)
 		preferred.SpawnVIP(t)
 		sleepRandomly(random, 900*time.Millisecond)
+		// Kill the other speaker only if the preferred one is up again, which it shows by naming an owner.
 		victim := preferred
 		if preferred.Owner() != "" && random.IntN(2) == 0 {
 			victim = other
@@ -184,7 +191,7 @@ func testSpeakerFrozen(t *testing.T, proxy *viplab.Proxy) {
 	lab.beginObservation(t)
 	owner.FreezeVIP(t)
 	lab.awaitSoleOwner(t, other, "the speaker hangs")
-	time.Sleep(7500 * time.Millisecond) // it hangs for 10 s in all
+	time.Sleep(7500 * time.Millisecond) // together with the wait for the address to expire, it hangs for about 10 s
 	if !lab.isSoleOwner(other) {
 		t.Fatalf("meanwhile %v have the VIP", lab.kernel.Holders(viplab.Web4()))
 	}
@@ -214,6 +221,7 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 				if len(status.Degraded) > 0 || status.Stalls > 0 {
 					t.Errorf("%s is degraded: %q, stalled %d times", h.Name, status.Degraded, status.Stalls)
 				}
+				// A timestamp that ignored the clock change would be off by an hour or more.
 				for field, timestamp := range map[string]time.Time{
 					"the start": status.Started, "the VIP's state": status.VIPs[0].Since, "the peer's": status.Members[0].Since,
 					"the last transition":    status.Recent[len(status.Recent)-1].At,
