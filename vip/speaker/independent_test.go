@@ -10,6 +10,7 @@ import (
 
 // The kernel serves an independent virtual IP (VIP) without the HTTP proxy. Two simulated hosts whose proxies are down must still
 // serve such a VIP, keep it stable, and fail over. inEachMode repeats the test for ARP, BGP and ECMP.
+// sim.serving() lists the hosts that serve the VIP, and sim.transitions counts the VIP's state changes on all hosts.
 func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		v.Independent = true
@@ -39,11 +40,15 @@ func TestIndependentVIPNeedsNoProxy(t *testing.T) {
 func TestIndependentVIPMovesOnlyIfItIsImpeded(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		v.Independent = true
-		sim := startGradedGroup(t, 2, v)
+		const hosts = 2
+		sim := startGradedGroup(t, hosts, v) // running hosts that compare their health grades to choose the VIP's owner
 		owner := sim.serving()[0]
 		before := sim.transitions
 		owner.proxyUp = false
-		owner.command(func(m *machine) { m.setGrade(owner.clock(), grade.Healthy().With(grade.Network, "")) })
+		const noDetail = ""
+		networkFault := grade.Healthy().With(grade.Network, noDetail)
+		// command runs the function on the host's state machine.
+		owner.command(func(m *machine) { m.setGrade(owner.clock(), networkFault) })
 		sim.run(3 * time.Minute)
 		if sim.transitions != before {
 			t.Error("the VIP has moved because of the proxy or the grade")

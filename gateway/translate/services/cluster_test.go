@@ -32,7 +32,7 @@ type cluster struct {
 	options compose.Options
 	builder *compose.Builder
 	objects snapshot.Snapshot
-	clock   int64
+	clock   int64 // Unix seconds; advances with each apply, so that objects have distinct creation times
 }
 
 func pool(name string, ranges ...string) ipam.Pool {
@@ -61,6 +61,12 @@ func keyOf(name string) snapshot.Key {
 	return snapshot.Key{Namespace: "a", Name: name}
 }
 
+// newCluster returns a cluster in which headgate serves two sources of ports:
+//   - LoadBalancer Services with the class "us" or without a class. They get addresses from the pools. Because of ByStatus, an address is
+//     served only after it has been written to the Service's status.
+//   - The ConfigMaps n/tcp and n/udp, which are ingress-nginx's tcp-services and udp-services. Both start empty.
+//
+// Port 22 is reserved for the host, and the HTTP listeners use port 80.
 func newCluster(t failer, pools ...ipam.Pool) *cluster {
 	c := &cluster{t: t, options: compose.Options{
 		Sources: []claim.Source{
@@ -140,6 +146,7 @@ func (c *cluster) applyEndpointSlice(slice, service, ports, endpoints string) {
 		fmt.Sprintf("ports: [%s], endpoints: [%s]", ports, endpoints))
 }
 
+// writeStatus sets a Service's load balancer status. It edits a copy, because earlier snapshots share the stored Service.
 func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 	kind, _ := snapshot.KindNamed("Service")
 	s := *kind.Find(&c.objects, keyOf(name)).(*snapshot.Service)
@@ -149,7 +156,7 @@ func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 }
 
 // writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served.
-// It reports whether it wrote.
+// It reports whether it wrote. The lease records which addresses the allocator has assigned to the Service, and which receive traffic.
 func (c *cluster) writeAssignedAddresses(l ipam.Lease) bool {
 	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
 		return false
@@ -158,6 +165,7 @@ func (c *cluster) writeAssignedAddresses(l ipam.Lease) bool {
 	return true
 }
 
+// build runs the Builder once, on a shallow copy of the objects.
 func (c *cluster) build() *compose.Result { return c.builder.Build(new(c.objects), time.Time{}) }
 
 // settle builds and writes statuses until nothing changes.

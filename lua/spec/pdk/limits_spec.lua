@@ -42,10 +42,12 @@ end)
 
 describe("the limit of requests in flight", function()
     it("is shared by all workers, and releases only the requests of a dead worker", function()
+        -- The shared-memory store in which the namespace "shop" counts its requests in flight.
         local store = stores.new():open("requests", "shop")
         local request_id = 0
         local shared = { dict = fixture.dict(), lossless_dict = fixture.dict(), now = os.time } -- fake shared dicts for the counters
         shared.dict.expire = function() end
+        -- Simulate the start of an nginx worker, and return its limiter.
         local function new_worker(pid)
             local counters = assert(shared_counters.open(shared))
             local function is_alive() return true end
@@ -62,7 +64,7 @@ describe("the limit of requests in flight", function()
         end
         local a, b = new_worker(1), new_worker(2)
         assert.same({ true, true, false }, { start_request(a), start_request(b), start_request(a) })
-        a:leave() -- the refused request holds nothing
+        a:leave() -- ends the third request, which was refused and so frees no slot
         assert.is_false(start_request(a))
         -- Worker b dies, which frees its slot. reap() takes the caller's PID, and a function that says which workers are alive.
         a.counters:reap(1, function(pid) return pid == 1 end)
@@ -70,7 +72,7 @@ describe("the limit of requests in flight", function()
         -- The first request ends, which frees another slot.
         request_id = 1
         a:leave()
-        request_id = 100
+        request_id = 100 -- continue with IDs that no earlier request has used
         assert.same({ true, false }, { start_request(a), start_request(a) })
     end)
 end)

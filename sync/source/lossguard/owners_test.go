@@ -28,17 +28,19 @@ func TestAnEndpointOfAnotherPodIsNotHeld(t *testing.T) {
 		listing  *snapshot.Snapshot
 		wantHeld int
 	}{
-		"a pod of another namespace":      {snapshotWithOnePod("payroll", "api", "web-0", "10.244.1.2:8080"), 0},
-		"another pod of the namespace":    {snapshotWithOnePod("shop", "api", "api-0", "10.244.1.2:8080"), 0},
-		"the same pod in another Service": {snapshotWithOnePod("shop", "api", "web-0", "10.244.1.2:8080"), 1},
-		"another port in a host network":  {snapshotWithOnePod("payroll", "api", "api-0", "10.244.1.2:9090"), 1},
+		"a pod of another namespace":      {listing: snapshotWithOnePod("payroll", "api", "web-0", "10.244.1.2:8080"), wantHeld: 0},
+		"another pod of the namespace":    {listing: snapshotWithOnePod("shop", "api", "api-0", "10.244.1.2:8080"), wantHeld: 0},
+		"the same pod in another Service": {listing: snapshotWithOnePod("shop", "api", "web-0", "10.244.1.2:8080"), wantHeld: 1},
+		"another port in a host network":  {listing: snapshotWithOnePod("payroll", "api", "api-0", "10.244.1.2:9090"), wantHeld: 1},
 	} {
 		now := time.Unix(1e9, 0)
+		// A single lost endpoint counts as a mass deletion, and the filter remembers no object counts from a previous run.
 		filter := NewFilter(Limits{Minimum: 1}, Sizes{})
+		// Pass takes the snapshot that the cluster lists, and returns the snapshot to serve.
 		filter.Pass(now, shop, SourceHealth{Healthy: true})
 		// In the second step the other pod disappears too, which must not change the result.
 		for step, listing := range []*snapshot.Snapshot{c.listing, {}} {
-			served := filter.Pass(now, listing, SourceHealth{})
+			served := filter.Pass(now, listing, SourceHealth{Healthy: false})
 			slice := served.EndpointSlices.Find(snapshot.Key{Namespace: "shop", Name: "web"}.SortKey())
 			if got := countEndpoints(slice); got != c.wantHeld {
 				t.Errorf("%s, step %d: %d endpoints are held, want %d", name, step, got, c.wantHeld)

@@ -289,6 +289,7 @@ func TestQueueOutlivesAWorker(t *testing.T) {
 		}
 	}
 	// The peer still holds the killed worker's two requests, because it has not noticed their closed connections.
+	// Two of the three waiting requests take the freed slots. So the peer holds four requests, the proxy counts two, and one still waits.
 	p.waitHeld(peer, 4)
 	p.waitInFlight(2)
 	waitQueued(1)
@@ -325,7 +326,9 @@ func TestReloadKeepsCounting(t *testing.T) {
 	t.Parallel()
 	peer, bad := startFakePeer(t, peerHoldsRequests), startFakePeer(t, peerResets)
 	u := model.Upstream{
-		Peers: modelPeers(peer), Limits: model.Limits{Requests: 2}, Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
+		Peers: modelPeers(peer), Limits: model.Limits{Requests: 2},
+		// One failure ejects a peer. Base, the duration of the ejection, outlasts the test.
+		Ejection: model.Ejection{Failures: 1, Base: product.WaitTimeout},
 	}
 	p := serveUpstream(t, &u, nil)
 	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
@@ -343,6 +346,7 @@ func TestReloadKeepsCounting(t *testing.T) {
 	p.waitInFlight(0)
 	peer.setBehavior(peerResponds)
 
+	// Add the peer that resets connections, and send requests until it has failed once and is ejected.
 	both := u
 	both.Peers = modelPeers(peer, bad)
 	p.setUpstream(&both)

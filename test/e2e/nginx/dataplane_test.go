@@ -27,6 +27,8 @@ import (
 )
 
 // startProxyWithHosts starts nginx with the given hosts, and an echo backend named "a" as the upstream "d/a/80".
+// The echo backend responds with a JSON description of the request. response.Echoed() reports whether the request reached such a backend,
+// and response.Echo is the decoded description. Changes to the routes in p.model take effect with the next p.push().
 func startProxyWithHosts(t *testing.T, settings model.Settings, hosts ...*model.Host) (*testProxy, *testBackend) {
 	t.Helper()
 	echoBackend := startBackend(t, "a")
@@ -149,7 +151,7 @@ func TestRegexHost(t *testing.T) {
 		newRoute(model.PathRegex, "/plain[0-9]+", "d/a/80"),
 		newRoute(model.PathRegex, "/(a+)+$", "d/a/80"),
 	)
-	h.Regex = true
+	h.Regex = true // the paths of this host are regular expressions
 	p, _ := startProxyWithHosts(t, defaultSettings(), h)
 	for _, c := range []struct{ path, want string }{
 		{"/something", "/new/"},
@@ -218,7 +220,7 @@ func TestUnusualRequests(t *testing.T) {
 		{"HTTP/1.1 without Host", "GET / HTTP/1.1" + endOfHeaders, " 400 "},
 		{"two Hosts", "GET / HTTP/1.1\r\nHost: a.test\r\nHost: b.test" + endOfHeaders, " 400 "},
 		{"Host with a slash", "GET / HTTP/1.1\r\nHost: a.test/../b" + endOfHeaders, " 400 "},
-		{"Host with quotes", "GET / HTTP/1.1\r\nHost: \"a\"$host;" + endOfHeaders, " 40"}, // newer nginx refuses it
+		{"Host with quotes", "GET / HTTP/1.1\r\nHost: \"a\"$host;" + endOfHeaders, " 40"}, // 404, or 400 from a newer nginx
 		{"Host of an address", "GET / HTTP/1.1\r\nHost: [::1]:80" + endOfHeaders, " 404 "},
 		{"asterisk", "OPTIONS * HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 400 "},
 		{"CONNECT", "CONNECT a.test:443 HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 40"},
@@ -226,6 +228,7 @@ func TestUnusualRequests(t *testing.T) {
 		{"HEAD", "HEAD / HTTP/1.1\r\nHost: x.test" + endOfHeaders, " 404 "},
 		{"garbage", "\x16\x03\x01\x02\x00\r\n\r\n", "400"},
 		{"space in the target", "GET /a b HTTP/1.1\r\nHost: a.test" + endOfHeaders, " 400 "},
+		// The unknown host gets 404 without reading the body. The body's 36 bytes look like a request, and must be discarded.
 		{"a body that is not awaited", "POST / HTTP/1.1\r\nHost: x.test\r\nContent-Length: 36\r\n\r\nGET /smuggled HTTP/1.1\r\nHost: a.test" +
 			"GET /next HTTP/1.1\r\nHost: a.test" + endOfHeaders, `"uri":"/next"`},
 	} {
@@ -242,6 +245,7 @@ func TestUnusualRequests(t *testing.T) {
 	}
 }
 
+// The redirect to HTTPS drops the request's port and, by default, a trailing slash. An empty location means that no redirect is expected.
 func TestRedirects(t *testing.T) {
 	t.Parallel()
 	redirect := model.RedirectHTTPS{Status: 308}
@@ -383,6 +387,7 @@ func TestRequestHeaders(t *testing.T) {
 }
 
 // BodyClass is the coarse size limit in nginx.conf, and MaxBodyBytes is the route's exact limit.
+// The route "/" has newRoute's limit of 1 MiB.
 func TestBodyLimits(t *testing.T) {
 	t.Parallel()
 	big := newRoute(model.PathPrefix, "/big", "d/a/80")
@@ -392,6 +397,7 @@ func TestBodyLimits(t *testing.T) {
 	unlimited := newRoute(model.PathPrefix, "/open", "d/a/80")
 	unlimited.MaxBodyBytes, unlimited.Profile.BodyClass = 0, model.BodyUnlimited
 	routes := []*model.Route{big, small, unlimited, newRoute(model.PathPrefix, "/", "d/a/80")}
+	// A profile holds those settings of a route that must be in nginx.conf, so nginx needs the profiles at its start.
 	p := startProxy(t, defaultSettings(), big.Profile, unlimited.Profile)
 	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "a")))
 	p.model.Hosts = []*model.Host{newHost("a.test", routes...)}
@@ -402,21 +408,21 @@ func TestBodyLimits(t *testing.T) {
 		chunked bool
 		want    int
 	}{
-		{"/", 1 << 20, false, 200},
-		{"/", 1<<20 + 1, false, 413},
-		{"/", 1 << 20, true, 200},
-		{"/", 3 << 20, true, 413},
-		{"/small", 1000, false, 200},
-		{"/small", 1001, false, 413},
-		{"/big/a%2Fb//c", 2 << 20, false, 200},
-		{"/big", 2<<20 + 1, false, 413},
-		{"/small", 1000, true, 200},
-		{"/small", 1001, true, 413},
-		{"/big", 2 << 20, true, 200},
-		{"/big", 2<<20 + 1, true, 413},
-		{"/big", 17 << 20, true, 413},
-		{"/open", 20 << 20, false, 200},
-		{"/open", 20 << 20, true, 200},
+		{path: "/", size: 1 << 20, want: 200},
+		{path: "/", size: 1<<20 + 1, want: 413},
+		{path: "/", size: 1 << 20, chunked: true, want: 200},
+		{path: "/", size: 3 << 20, chunked: true, want: 413},
+		{path: "/small", size: 1000, want: 200},
+		{path: "/small", size: 1001, want: 413},
+		{path: "/big/a%2Fb//c", size: 2 << 20, want: 200},
+		{path: "/big", size: 2<<20 + 1, want: 413},
+		{path: "/small", size: 1000, chunked: true, want: 200},
+		{path: "/small", size: 1001, chunked: true, want: 413},
+		{path: "/big", size: 2 << 20, chunked: true, want: 200},
+		{path: "/big", size: 2<<20 + 1, chunked: true, want: 413},
+		{path: "/big", size: 17 << 20, chunked: true, want: 413},
+		{path: "/open", size: 20 << 20, want: 200},
+		{path: "/open", size: 20 << 20, chunked: true, want: 200},
 	} {
 		for _, transport := range []struct{ tls, http2 bool }{{tls: false}, {tls: true}, {tls: true, http2: true}} {
 			var body io.Reader = bytes.NewReader(make([]byte, c.size))
@@ -453,6 +459,8 @@ func TestUnavailable(t *testing.T) {
 	}
 }
 
+// The test recognizes each certificate by its common name, the last argument of selfSignedCertificate. "default.invalid" is the
+// certificate in nginx.conf, which nginx presents if neither the host nor the settings provide one.
 func TestCertificatesBySNI(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
@@ -511,7 +519,7 @@ func TestTLSVersions(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t, defaultSettings())
 	for version, wantAccepted := range map[uint16]bool{tls.VersionTLS11: false, tls.VersionTLS12: true, tls.VersionTLS13: true} {
-		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ // the test is about versions
+		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{ // the certificate does not matter here
 			InsecureSkipVerify: true, MinVersion: version, MaxVersion: version,
 		})
 		if (err == nil) != wantAccepted {
@@ -538,6 +546,7 @@ func TestWebSocketOutlivesPushes(t *testing.T) {
 	if err != nil || res.StatusCode != http.StatusSwitchingProtocols {
 		t.Fatalf("%+v, %v", res, err)
 	}
+	// The backend sends each line back, prefixed with its name.
 	echo := func(line string) {
 		t.Helper()
 		if _, err := fmt.Fprintln(conn, line); err != nil {

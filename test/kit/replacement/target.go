@@ -14,6 +14,9 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
+// This file has the HTTP clients of a site, the test environment in which one cluster replaces another behind two gateway hosts.
+// The same application runs in both clusters, and each response names the pod and the cluster that it came from.
+
 // target says how a client reaches the application.
 type target struct {
 	kind    string // the kind of the Kubernetes object that exposes the application
@@ -36,6 +39,7 @@ func (to target) through(host *cnilab.Edge) target {
 	return to
 }
 
+// loadConfig returns the settings with which the load generator sends requests to the target from the site's client machine.
 func (s *site) loadConfig(to target) load.Config {
 	return load.Config{
 		Address: to.address, TLSAddress: to.address, Dial: s.network.Client.Dial, Timeout: cnilab.ClientTimeout,
