@@ -32,6 +32,7 @@ func TestPaths(t *testing.T) {
 }
 
 // A key that looks as if it names a file must have a PathKind, or `headgate backup` would leave the file out.
+// The test walks through all fields of Config, and judges each by its name and by the struct tags that document it.
 func TestEveryKeyThatNamesAFileHasAPathKind(t *testing.T) {
 	notFiles := []string{"NoTLSRedirectLocations", "NoAuthLocations", "Skip", "ProxyCookiePath"} // these hold URL paths
 	suspiciousName := regexp.MustCompile(`(Files?|Dir|Folder|Paths?|Hooks?|Command|Script|Program)$`)

@@ -89,11 +89,12 @@ func TestOwnerDoesNotDependOnCandidateOrder(t *testing.T) {
 		if ownerIndex >= 0 && !list[ownerIndex].Ready {
 			t.Fatalf("the owner %q of %+v is not ready", owner, list)
 		}
-		if again := Owner(p, list, owner); again != owner && !p.NoPreempt && current == "" {
-			// A settled host that has just won an unowned VIP must keep it when the election is repeated.
-			if list[ownerIndex].Settled {
-				t.Fatalf("the first election chose %q, the second %q", owner, again)
-			}
+		// A settled host that has just won an unowned VIP must keep it when the election is repeated, even if preemption is allowed.
+		again := Owner(p, list, owner)
+		wasUnowned := current == ""
+		wasPreempted := again != owner && !p.NoPreempt
+		if wasUnowned && wasPreempted && list[ownerIndex].Settled {
+			t.Fatalf("the first election chose %q, the second %q", owner, again)
 		}
 	})
 }
@@ -150,6 +151,7 @@ func TestSpread(t *testing.T) {
 	}
 }
 
+// Better(vip, a, b) reports whether a ranks before b for that VIP. It must never leave a tie, or hosts could elect different owners.
 func TestBetterIsATotalOrder(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		list := drawCandidates(t)

@@ -23,6 +23,7 @@ local function random_bytes(n)
     return table.concat(pieces)
 end
 
+-- Random records combine these valid and invalid keys and values. fixture.hash(n) is a well-formed hash of 32 hex digits.
 local KEYS = { "host/a", "sni/a", "cert/x/y", "schema", "", "evil/x", fixture.hash(1),
     fixture.hash(2), "host/;}{\"\\$", ("k"):rep(300) }
 local VALUES = { "", "1", "7", fixture.hash(1), fixture.hash(2), "{}", "not json",
@@ -43,13 +44,13 @@ end
 local function corrupt(input)
     local offset = random(0, #input)
     local kind = random(5)
-    if kind == 1 then
+    if kind == 1 then -- truncate
         return input:sub(1, offset)
-    elseif kind == 2 then
+    elseif kind == 2 then -- insert bytes
         return input:sub(1, offset) .. random_bytes(random(4)) .. input:sub(offset + 1)
-    elseif kind == 3 then
+    elseif kind == 3 then -- remove bytes
         return input:sub(1, offset) .. input:sub(offset + random(0, 8))
-    elseif kind == 4 then
+    elseif kind == 4 then -- replace one byte
         return input:sub(1, offset) .. random_bytes(1) .. input:sub(offset + 2)
     end
     return input
@@ -57,8 +58,9 @@ end
 
 -- Encode a batch of the state log: magic, flags, 64-bit revision, length, CRC and payload. `last` marks the end of an update.
 local function encode_batch(payload, last, revision)
-    local head = fixture.u32(last and 1 or 0) .. fixture.u32(0) .. fixture.u32(revision)
-        .. fixture.u32(#payload)
+    local flags = fixture.u32(last and 1 or 0)
+    local revision_64 = fixture.u32(0) .. fixture.u32(revision) -- the high half first
+    local head = flags .. revision_64 .. fixture.u32(#payload)
     return "HGB1" .. head .. fixture.u32(fixture.crc32(head .. payload)) .. payload
 end
 
@@ -116,6 +118,7 @@ describe("hostile input", function()
             if random(2) == 1 then
                 max_bytes = random(4000)
             end
+            -- `dict` holds the bodies and pointers, and `meta` holds bookkeeping such as the revision.
             local dict, meta = fixture.dict(max_bytes), fixture.dict()
             local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
             local input = corrupt(random_records(random(8)))
@@ -138,6 +141,7 @@ describe("hostile input", function()
     end)
 
     it("loads a truncated state log up to its last complete update", function()
+        -- An update begins with the version of its format. The result of load() says whether the state is "empty" or from the "log".
         local schema = fixture.record("B", "schema", "1")
         for _ = 1, ROUNDS / 10 do
             local text = "HGSTATE1" -- the header of a state log
@@ -152,7 +156,7 @@ describe("hostile input", function()
                 revision_by_end_offset[#text] = revision
             end
             local cut = random(0, #text)
-            local want = 0
+            local want = 0 -- the last revision that ends before the cut
             for length, revision in pairs(revision_by_end_offset) do
                 if length <= cut and revision > want then
                     want = revision

@@ -4,15 +4,24 @@
 --   worker:finished(id, status, get)  reports the end of a request, whose nginx variables `get` reads
 --   runtime:sync_health()             applies the changes that other workers and the passing of time have caused
 --   runtime:enter(peer)               counts a request in flight to a peer
---   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry
+--   runtime:failed(address, status, header_time, mark)  reports a failed try before a retry, and returns the new mark
 --   runtime:began(), runtime:retry()  count a request, and ask the retry budget for a retry
 --   worker:sweep(exists, yield)       does the periodic cleanup, and tells the other workers which upstreams were used
 --   unblocked(runtime)                lists the addresses of the peers that may be picked
 --
--- The mark ($headgate_peer) says where a request is counted: "+" for the upstream's limit, or a peer's address.
--- "-" means that a retry was refused. peer.ejected_until is the end of the peer's ejection.
--- A header time of "-" or "- : " means that no response arrived. clock.at is the monotonic time in seconds, and clock.jumped is added
--- to it for the wall clock. "u|b:1" is the shared key of the peer b:1 of the upstream u.
+-- A peer that keeps failing is "ejected": it gets no requests until peer.ejected_until. The first ejection lasts 5 seconds.
+-- "u|b:1" is the key under which the workers share that state for the peer b:1 of the upstream u.
+--
+-- A request's "mark" is the nginx variable $headgate_peer. It says where the request is counted as in flight:
+--   ""     nowhere
+--   "+"    against the upstream's concurrency limit
+--   "a:1"  for that peer
+--   "-"    nowhere, because its retry was refused
+--
+-- nginx's $upstream_* variables have one entry for each try. A header time of "-" or "- : " means that no response arrived.
+--
+-- clock.at is the monotonic time in seconds, and clock.jumped is added to it for the wall clock. A sweep renews the shared state
+-- only once a minute, so several tests first advance the clock by 61 seconds.
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
@@ -25,6 +34,7 @@ local function failed_at(address)
     })
 end
 
+--- Return a reader for the nginx variables of a request that got a response from the peer.
 local function response_from(address, seconds)
     return reader({
         upstream_addr = address, upstream_header_time = seconds or "0.001",
@@ -67,7 +77,7 @@ describe("peers", function()
         assert.equal(first, second)
         assert.equal(b, second.ready[1])
         assert.equal(a, second.draining[1])
-        assert.equal(1, b.weight)
+        assert.equal(1, b.weight) -- The new configuration has no weights, so the default applies.
         -- Another upstream has tables of its own.
         assert.not_equal(b, worker:runtime("v", { peers = { "b:1" } }).ready[1])
     end)
@@ -158,7 +168,7 @@ describe("peers", function()
 
     it("forget old failures even if the wall clock was put back", function()
         local worker = new_worker()
-        assert.equal(1, worker.ejections:failure("u|b:1"))
+        assert.equal(1, worker.ejections:failure("u|b:1")) -- records a failure, and returns the number of failures in a row
         clock.jumped = -86400
         clock.at = clock.at + 599 -- failures are remembered for 600 seconds
         assert.equal(2, worker.ejections:failure("u|b:1"))
@@ -205,6 +215,7 @@ describe("peers", function()
         fail_requests(worker, "a:1")
         assert.same({}, unblocked(runtime))
         assert.is_false(runtime.panic)
+        -- The same holds for a peer that fails its health check. Without backups, that peer is used anyway.
         pushed.down = { "a:1" }
         assert.same({}, unblocked(worker:runtime("v", pushed)))
         pushed.draining = nil
@@ -217,6 +228,7 @@ describe("peers", function()
         assert.same({ "b:1", "c:1" }, unblocked(runtime))
         fail_requests(worker, "b:1")
         assert.same({ "c:1" }, unblocked(runtime))
+        -- Now all peers that are up are ejected. Panic mode uses them again, but not the peer that is down.
         fail_requests(worker, "c:1")
         assert.same({ "b:1", "c:1" }, unblocked(runtime))
         runtime = worker:runtime("w", { peers = { "a:1", "b:1" }, down = { "a:1", "b:1" } })
@@ -254,11 +266,13 @@ describe("peers", function()
         local runtime = worker:runtime("u", FOUR_PEERS)
         for _ = 1, 3 do
             assert.equal("", runtime:failed("a:1", 502, "- : ", ""))
-            runtime:failed("b:1", 503, "0.010 : ", "")
+            runtime:failed("b:1", 503, "0.010 : ", "") -- b:1 has responded, so this does not count towards an ejection.
         end
         assert.same({ "b:1", "c:1", "d:1" }, unblocked(runtime))
     end)
 
+    -- The first try fails, and its retry is refused. The end of that request must not count as a second failure, so it takes two more
+    -- failures to eject the peer.
     it("count a refused retry once", function()
         local worker = new_worker()
         local runtime = worker:runtime("u", FOUR_PEERS)
@@ -285,6 +299,7 @@ describe("peers", function()
         assert.equal(4, #unblocked(other_runtime))
     end)
 
+    -- Each ejection is published as an event. A worker that is more than 256 events behind reads the state of all its peers instead.
     it("are refreshed when a worker has missed many events", function()
         local worker1, worker2 = new_worker(), new_worker()
         worker1:runtime("u", FOUR_PEERS)
@@ -304,6 +319,7 @@ describe("peers", function()
     end)
 
     -- A new peer's `share` of its normal traffic grows from 0.1 to 1 during slowStartMs. Afterwards, share is nil.
+    -- slow_start.record stores the start time of the peers that a configuration change adds.
     describe("in slow start", function()
         local BEFORE_SCALE_UP = { peers = { "a:1", "b:1" }, slowStartMs = 10000 }
         local AFTER_SCALE_UP = { peers = { "a:1", "b:1", "c:1" }, slowStartMs = 10000 }
@@ -363,6 +379,7 @@ describe("peers", function()
             assert.is_true(other_runtime:enter(other_runtime.ready[2]))
             assert.equal(2, worker1.load(runtime.ready[1]))
             assert.equal(3, runtime:describe().inFlight)
+            -- A new worker finds that worker2 is dead, and discards its counts.
             local worker3 = new_worker({ alive = function(pid) return pid ~= worker2.pid end })
             assert.equal(1, worker1.load(runtime.ready[1]))
             assert.equal(0, worker3.load(worker3:runtime("u", LEAST_CONN).ready[2]))
@@ -444,7 +461,7 @@ describe("peers", function()
             assert.is_true(admit(runtime))
         end)
 
-        -- room for two requests, and one more may wait
+        -- There is room for two requests, and one more may wait. proxy.on_wait is called while a request waits in the queue.
         local WITH_QUEUE = { peers = { "a:1", "b:1" }, limits = { peer = 1, queue = 1, queueMs = 200 } }
 
         it("let requests wait for room", function()
@@ -478,7 +495,7 @@ describe("peers", function()
             end
             local before = clock.at
             assert.is_true(admit(runtime))
-            assert.is_true(clock.at - before <= 0.011)
+            assert.is_true(clock.at - before <= 0.011) -- Workers cannot wake each other, so they poll at least every 10 ms.
         end)
 
         it("reject a request after the queue timeout", function()

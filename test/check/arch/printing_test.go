@@ -16,6 +16,7 @@ func TestOnlyCommandsPrint(t *testing.T) {
 	// These two files are exempt, because they interact with the user while a command runs. The first asks the questions of `headgate
 	// init`, and the second reports each object that `headgate bootstrap` applies.
 	const interactive = "ops/setup/terminal.go ops/clustersetup/cluster.go"
+	// inAnyFolder takes a space-separated list of folders or files.
 	mustNotPrint := func(path string) bool {
 		if !isGo(path) || strings.HasSuffix(path, "_test.go") || inAnyFolder(path, interactive) {
 			return false

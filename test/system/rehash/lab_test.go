@@ -25,7 +25,8 @@ import (
 
 const waitTimeout = product.WaitTimeout
 
-// firewallRules is a stateful firewall for the edge hosts. It opens only the ports that the manual requires, and the echo server's.
+// firewallRules is a stateful firewall for the edge hosts. It opens only the ports that the manual requires, and the echo
+// server's port 8443 (proxyPort).
 const firewallRules = `table inet filter {
 	chain input { type filter hook input priority 0; policy drop; ct state invalid drop; ct state established,related accept; iif lo accept
 		meta l4proto ipv6-icmp accept; meta l4proto { tcp, udp } th dport { 7948, 8443 } accept; }
@@ -36,6 +37,7 @@ const firewallRules = `table inet filter {
 const clientNet, podNet, vipNet = 10, 11, 12
 
 // addressesOf returns the IPv4 and the IPv6 address of a machine, such as 10.0.11.2 and fd00:11::2 for network 11 and machine 2.
+// Machine 1 is the router on each network, and the VIP in vipNet. The client and the pod are machine 2, and edge hosts start at 10.
 func addressesOf(network, machine int) []netip.Addr {
 	return []netip.Addr{
 		netip.MustParseAddr(fmt.Sprintf("10.0.%d.%d", network, machine)), netip.MustParseAddr(fmt.Sprintf("fd00:%d::%d", network, machine)),
@@ -59,6 +61,8 @@ type lab struct {
 	rotation       int // how far routeTo rotates the list of next hops
 }
 
+// host is an edge host. Its process is this test binary, started with the hostConfig in an environment variable. The process reads JSON
+// commands from its stdin, and responds to each with its status.
 type host struct {
 	*netns.Namespace
 	hostConfig
@@ -70,6 +74,7 @@ type host struct {
 
 func newLab(t *testing.T, opts options) *lab {
 	l := &lab{T: t, options: opts, router: netns.New(t), lans: map[int]*netns.LAN{}}
+	// Make the router forward packets, and include the ports in its ECMP hash, so that one client's flows spread over all hosts.
 	for _, key := range []string{
 		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
 	} {
@@ -88,7 +93,9 @@ func newLab(t *testing.T, opts options) *lab {
 		settingsFile := filepath.Join(t.TempDir(), "settings")
 		vips := addressesOf(vipNet, 1)
 		podAddresses := addressesOf(podNet, 2)
-		h.hostConfig = hostConfig{name, settingsFile, h.addresses[opts.family], vips, podAddresses, opts.hostSource}
+		h.hostConfig = hostConfig{
+			Name: name, Settings: settingsFile, Own: h.addresses[opts.family], Shared: vips, Pods: podAddresses, HostSource: opts.hostSource,
+		}
 		for _, a := range h.Shared {
 			h.AddAddress(t, "lo", netip.PrefixFrom(a, a.BitLen()))
 		}
@@ -135,7 +142,8 @@ func (l *lab) connect(n *netns.Namespace, network, number int) *netns.Namespace 
 	}
 	join(n, "eth0", addressesOf(network, number))
 	for _, gateway := range addressesOf(network, 1) {
-		n.AddRoute(l, "eth0", netip.PrefixFrom(gateway, 0).Masked(), gateway)
+		defaultRoute := netip.PrefixFrom(gateway, 0).Masked() // 0.0.0.0/0 or ::/0
+		n.AddRoute(l, "eth0", defaultRoute, gateway)
 	}
 	return n
 }
@@ -162,7 +170,11 @@ func (l *lab) startEchoServer(n *netns.Namespace, name string, addresses []netip
 			l.Cleanup(func() { _ = socket.Close() })
 			go func() {
 				buffer := make([]byte, 2000)
-				for _, from, err := socket.ReadFromUDP(buffer); err == nil; _, from, err = socket.ReadFromUDP(buffer) {
+				for {
+					_, from, err := socket.ReadFromUDP(buffer)
+					if err != nil {
+						return
+					}
 					_, _ = socket.WriteToUDP([]byte(name+" "+from.String()), from)
 				}
 			}()
@@ -249,11 +261,12 @@ func (l *lab) updateMembership(ringSize int) {
 		product.Until(l, fmt.Sprintf("%s has a ring of %d hosts, and sends its copies", h.Name, ringSize), func() bool {
 			status := l.sendCommand(h, hostCommand{})
 			inSync := 0
-			for _, other := range status.Copies.Hosts {
+			for _, other := range status.Copies.Hosts { // the state of the replication to each other host
 				if other.InSync {
 					inSync++
 				}
 			}
+			// Prepared means that the router may send packets to this host.
 			ringIsReady := status.Tunnel != nil && status.Prepared && status.Tunnel.Hosts == ringSize
 			return ringIsReady && inSync == len(l.running())-1
 		})
@@ -299,7 +312,7 @@ func (l *lab) ringPackets(counter string) (sum int) {
 // countTracked counts the connection tracking entries of Services on a host for which matches returns true.
 func (l *lab) countTracked(h *host, matches func(conntrack.Flow) bool) (n int) {
 	l.must(h.Do(func() error {
-		table, err := conntrack.Open(func() {})
+		table, err := conntrack.Open(func() {}) // The callback could pause a long listing, which tests do not need.
 		if err != nil {
 			return err
 		}
@@ -351,6 +364,7 @@ func (l *lab) openFlows(network string, port uint16, perFamily, firstClientPort 
 	return l.readGreetings(l.dial(network, port, perFamily, firstClientPort))
 }
 
+// readGreetings waits for the first response on each flow, and records in the flow which server has sent it.
 func (l *lab) readGreetings(flows []*flow) []*flow {
 	l.Helper()
 	for _, f := range flows {
