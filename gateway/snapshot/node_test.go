@@ -39,6 +39,7 @@ metadata:
 		kind, text string
 		want       snapshot.Object
 	}{
+		// Addresses and CIDRs are normalized. Invalid and IPv4-mapped CIDRs, hostnames and addresses with a zone are dropped.
 		{"Node", `
 metadata: {resourceVersion: "7", generation: 2}
 spec: {podCIDR: 10.244.1.0/24, podCIDRs: [10.244.1.0/24, "fd00:244::1/64", nonsense, "::ffff:10.0.0.0/120"]}
@@ -71,6 +72,7 @@ status:
 			"Node", `metadata: {annotations: {projectcalico.org/IPv4Address: 10.0.0.1/24}}`,
 			&snapshot.Node{Calico: &snapshot.CalicoNode{Addresses: addresses("10.0.0.1")}},
 		},
+		// With OVN-Kubernetes, only the subnets of the default network count. They may be a list or a single string.
 		{"Node", `
 metadata:
   annotations:
@@ -106,7 +108,7 @@ spec:
 		if err := yaml.Unmarshal([]byte(c.text), in); err != nil {
 			t.Fatal(err)
 		}
-		got, err := kind.Trim(in)
+		got, err := kind.Trim(in) // reduces the API object to the fields that headgate needs
 		if diff := cmp.Diff(c.want, got, cmpopts.EquateComparable(netip.Addr{}, netip.Prefix{})); diff != "" || err != nil {
 			t.Errorf("%s: %v (-want +got):\n%s", c.text, err, diff)
 		}

@@ -24,7 +24,7 @@ import (
 //	#= SUBJECT: TEXT   the output for SUBJECT must contain TEXT
 //	#! SUBJECT: TEXT   the output for SUBJECT must not contain TEXT
 //
-// convertInPlace describes the subjects.
+// For example, "#= plan: detach the copies" expects those words in the migration plan. convertInPlace describes the subjects.
 func TestInPlace(t *testing.T) {
 	files, _ := filepath.Glob("testdata/in-place/*.yaml")
 	if len(files) == 0 {
@@ -72,8 +72,10 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 	files := &gitops.Files{Namespace: "shop"}
 	files.Add("in.yaml", []byte(manifests))
 	input := framework.NewInput(All())
+	// Read parses the files into input. Its result puts any template variables of the files back into the output.
+	restoreVariables := files.Read(input)
 	result, err := convert.Run(t.Context(), input, convert.Options{
-		Products: All(), Restore: files.Read(input), Now: time.Now(), InPlace: inPlace,
+		Products: All(), Restore: restoreVariables, Now: time.Now(), InPlace: inPlace,
 		Set: []string{"vip.interface=eth0", "vip.addresses=192.0.2.20,192.0.2.21"},
 	})
 	if err != nil {

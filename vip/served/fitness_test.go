@@ -7,6 +7,7 @@ import (
 
 // pair holds the Trackers of two gateway hosts, which compare their states to detect a host that serves worse than its group. After
 // newPair, both hosts read the cluster "blue" with 20 routes, and have confirmed it as the group's cluster.
+// Memory is the part of a Tracker that survives a restart, so an empty Memory stands for a new host.
 type pair struct {
 	t    *testing.T
 	now  time.Time
@@ -21,6 +22,7 @@ func newPair(t *testing.T) *pair {
 }
 
 // reads returns the observation of a host that reads a cluster with a number of routes. The cluster "" has an unknown identity.
+// The number of routes doubles as the checksum (Sums), and the common Scope makes the hosts' checksums comparable.
 func reads(cluster string, routes uint32) Observation {
 	return Observation{State: &State{Scope: 1, Cluster: cluster, Routes: routes, Sums: &Sums{routes}}}
 }
@@ -29,11 +31,11 @@ func reads(cluster string, routes uint32) Observation {
 // host reports about itself, where "" means none.
 func (p *pair) expectFaults(observedByA, observedByB Observation, wantA, wantB Fault) {
 	p.t.Helper()
-	p.a.SetMembers([]string{"b"}, 1)
+	p.a.SetMembers([]string{"b"}, 1) // the partners that are alive, and the total number of partners
 	p.b.SetMembers([]string{"a"}, 1)
 	for range 10 {
 		p.now = p.now.Add(time.Second)
-		observedByA.Sources = []Source{{Bit: HomeBit, Listed: p.now}}
+		observedByA.Sources = []Source{{Bit: HomeBit, Listed: p.now}} // The main cluster has just been listed in full.
 		observedByB.Sources = observedByA.Sources
 		p.a.Observe(p.now, observedByA)
 		p.b.Observe(p.now, observedByB)
@@ -52,7 +54,7 @@ func TestNewClusterIsConfirmedOnceAllHostsReadIt(t *testing.T) {
 	// Host a restarts while b is down.
 	p.a = NewTracker(p.now, p.a.Memory())
 	p.a.SetMembers(nil, 1)
-	p.a.SkipCheck()
+	p.a.SkipCheck() // stops waiting for a first report from b
 	p.a.Observe(p.now, reads("green", 20))
 	if !p.a.Summary(p.now).Is(Unfit) {
 		t.Error("a host has confirmed its own cluster while its partner was down")
@@ -104,11 +106,14 @@ func TestHeldRoutesCountOnlyAgainstAHostThatNeverHadThem(t *testing.T) {
 func TestPermanentDifferenceMakesNoHostBehind(t *testing.T) {
 	p := newPair(t)
 	p.expectFaults(reads("", 20), reads("", 21), "", "")
-	if v := Compare(&Host{State: p.a.Summary(p.now)}, &Host{State: p.b.Summary(p.now)}); v != Equal || p.a.StartListing(p.now) {
+	v := Compare(&Host{State: p.a.Summary(p.now)}, &Host{State: p.b.Summary(p.now)})
+	if v != Equal || p.a.StartListing(p.now) { // StartListing reports whether the host should read its sources again.
 		t.Errorf("the verdict is %d, or the host lists again", v)
 	}
 }
 
+// Host a has missed the group's move from blue to green, so `headgate accept` on a must not move the group back. Once a has followed
+// the move, it may accept a rebuilt cluster under the same name.
 func TestAcceptDoesNotUndoAMissedChangeOfHome(t *testing.T) {
 	p := newPair(t)
 	moved := reads("green", 20)

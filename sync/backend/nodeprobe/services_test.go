@@ -99,7 +99,7 @@ func backend(n int) *reach.Backend {
 	service := snapshot.Key{Namespace: "shop", Name: fmt.Sprint("web", n)}
 	b := &reach.Backend{BackendSettings: reach.BackendSettings{Upstream: model.UpstreamID(service.String() + "/80"), Service: service}}
 	for i := range 5 {
-		address := netip.AddrFrom4([4]byte{10, byte(128 + n>>8), byte(n), byte(i + 2)})
+		address := netip.AddrFrom4([4]byte{10, byte(128 + n/256), byte(n % 256), byte(i + 2)})
 		b.Endpoints = append(b.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(address, 8080), Node: fmt.Sprint("n", i%3)})
 	}
 	return b
@@ -224,7 +224,7 @@ func TestALoadBalancerIsProbedFromItsAddressByItsOwner(t *testing.T) {
 		c.locked(func() { c.owned = nil })
 		c.expectVerdicts(t, "10.50.0.101 open")
 
-		// With SNAT.Never, both paths are probed from the host's own address.
+		// If the VIP is never used as a source address, both paths are probed from the host's own address.
 		c.probes.SNAT.NeverVIP = true
 		c.setPaths(paths...)
 		c.expectVerdicts(t, "10.50.0.101 open, 10.50.0.101 open")

@@ -64,7 +64,7 @@ func TestOverview(t *testing.T) {
 		}
 		_, _ = io.WriteString(w, `{"revision":7,"upstreams":[{"upstream":"n/s/80","peers":3,"down":1,"ejected":1,"inFlight":9,"panic":true}]}`)
 	})
-	want := Overview{7, []UpstreamSummary{{Upstream: "n/s/80", Peers: 3, Down: 1, Ejected: 1, InFlight: 9, Panic: true}}}
+	want := Overview{Revision: 7, Upstreams: []UpstreamSummary{{Upstream: "n/s/80", Peers: 3, Down: 1, Ejected: 1, InFlight: 9, Panic: true}}}
 	if got, err := client.Overview(t.Context()); err != nil || !cmp.Equal(got, want) {
 		t.Errorf("got %+v, %v; want %+v", got, err, want)
 	}

@@ -19,6 +19,9 @@ import (
 
 // The VIP process and the stream process have their own units, but `systemctl status headgate` must show their conditions too.
 // This test is slow because the daemon gives those processes 20 seconds to start.
+//
+// The VIP process manages the virtual IPs, and the stream process proxies TCP and UDP. A condition is a health problem.
+// product.Mentions waits until the result of a function contains a text.
 func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 	t.Parallel()
 	g := product.NewGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp}}")
@@ -48,7 +51,7 @@ func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 
 	// This host has no VIPs in its configuration, so it is healthy without a VIP process.
 	stopVIPProcess()
-	product.Mentions(t, "STATUS=revision ", latestStatus)
+	product.Mentions(t, "STATUS=revision ", latestStatus) // the start of a healthy status line
 
 	freeze(t, status.StreamProcess.PID)
 	product.Mentions(t, "STATUS=degraded: the stream process does not answer", latestStatus)

@@ -56,7 +56,8 @@ func (g *gateway) preloadNginxSettings(t *testing.T) {
 	}
 	breakerSite := g.newSite(t, "breaker-profile")
 	breakerSite.addBreaker()
-	breakerSite.routeToPods(limitAnnotations(1, 1), breakerSite.startPod(respondOK))
+	const requestsPerPod, queueSize = 1, 1
+	breakerSite.routeToPods(limitAnnotations(requestsPerPod, queueSize), breakerSite.startPod(respondOK))
 }
 
 // reload forces an nginx reload, and so a new generation of workers, by changing an unimportant setting.
@@ -89,6 +90,7 @@ func (s *site) routeToPods(annotations string, pods ...*pod) {
 // writeManifests is like routeToPods, but does not wait.
 func (s *site) writeManifests(annotations string, pods ...*pod) {
 	service := product.Service{Name: "web", Namespace: s.name, Annotations: annotations}
+	// At() gives the Service without endpoints. Each pod has its own port, and so gets its own EndpointSlice below.
 	documents := []string{service.At(), fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {name: web, namespace: %[1]s, annotations: {%[2]s}}, spec: {ingressClassName: edge, rules: [{host: %[1]s.test,
  http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, s.name, s.ingressAnnotations)}
@@ -232,6 +234,7 @@ func (s *site) startPod(handler http.HandlerFunc) *pod {
 		}
 		now := p.inFlight.Add(1)
 		defer p.inFlight.Add(-1)
+		// Raise the peak atomically, and retry if another request has changed it in between.
 		for peak := p.peak.Load(); now > peak; peak = p.peak.Load() {
 			p.peak.CompareAndSwap(peak, now)
 		}

@@ -25,6 +25,7 @@ import (
 
 // runBootstrap runs `headgate bootstrap` without a configuration file, as on an administrator's workstation. It checks the exit code,
 // and that the output contains each text in want. It returns the output with whitespace collapsed.
+// The exit code is 0 for success, 1 for a failure and 3 for wrong usage.
 func runBootstrap(t *testing.T, kubeconfig, args string, wantExitCode int, want ...string) string {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), product.Binary(), strings.Fields("bootstrap --config /dev/null "+args)...)
@@ -55,6 +56,8 @@ func TestBootstrap(t *testing.T) {
 		"created IngressClass headgate",
 		"created CustomResourceDefinition edgepolicies.headgate.io", "skipped GatewayClass", "only this machine can reach")
 	client := clientOf(t, edgeKubeconfig)
+	const allowed, denied = true, false // the results for which awaitPermission can wait
+	// newConfig takes a kubeconfig, the watched namespaces and a default certificate. Empty values select the defaults.
 	allFeatures := rbac.From(newConfig("", nil, ""))
 	allFeatures.GatewayAPI = true
 	allFeatures.LoadBalancers = true
@@ -102,14 +105,14 @@ func TestBootstrap(t *testing.T) {
 		}
 		runBootstrap(t, adminKubeconfig, "--minimal --prune", 0,
 			"removed ClusterRole headgate-status: patch services/status", "removed RoleBinding headgate-acme/headgate-acme")
-		awaitPermission(t, client, serviceStatus, []string{"patch"}, false)
-		awaitPermission(t, client, acmeSecrets, []string{"create"}, false)
+		awaitPermission(t, client, serviceStatus, []string{"patch"}, denied)
+		awaitPermission(t, client, acmeSecrets, []string{"create"}, denied)
 		runBootstrap(t, adminKubeconfig, "", 0, "added ClusterRole headgate-status: patch services/status")
-		awaitPermission(t, client, serviceStatus, []string{"patch"}, true)
+		awaitPermission(t, client, serviceStatus, []string{"patch"}, allowed)
 	})
 	t.Run("a limit to namespaces is not lifted by accident", func(t *testing.T) {
 		runBootstrap(t, adminKubeconfig, "--prune --namespaces "+shop, 0, "removed ClusterRoleBinding headgate-secrets")
-		awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"list"}, false)
+		awaitPermission(t, client, rbac.Rule{Resource: "secrets"}, []string{"list"}, denied)
 		runBootstrap(t, adminKubeconfig, "", 1, "pass --namespaces "+shop)
 		runBootstrap(t, adminKubeconfig, "--secrets granted --namespaces "+shop, 1, "add --prune")
 		runBootstrap(t, adminKubeconfig, "--all-namespaces", 0, "created ClusterRoleBinding headgate-secrets")
@@ -120,9 +123,10 @@ func TestBootstrap(t *testing.T) {
 	})
 	t.Run("behind Rancher", func(t *testing.T) {
 		proxy, proxyCA := startRancherProxy(t, cluster)
-		findings := fmt.Sprint(runDoctor(t, newConfig(kubeconfigWithServer(t, edgeKubeconfig, proxy, proxyCA), nil, ""))["cluster"])
-		if !strings.Contains(findings,
-			"name the cluster's own API server") {
+		edgeViaProxy := kubeconfigWithServer(t, edgeKubeconfig, proxy, proxyCA)
+		findingsByArea := runDoctor(t, newConfig(edgeViaProxy, nil, ""))
+		findings := fmt.Sprint(findingsByArea["cluster"])
+		if !strings.Contains(findings, "name the cluster's own API server") {
 			t.Errorf("doctor says %s", findings)
 		}
 		viaProxy := kubeconfigWithServer(t, adminKubeconfig, proxy, proxyCA)

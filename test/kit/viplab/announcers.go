@@ -35,10 +35,14 @@ func (l *Lab) AwaitRoutes(t testing.TB, addresses []netip.Addr, hosts ...*Host) 
 	}
 	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		routes := l.Router.Routes(t)
-		if !slices.ContainsFunc(addresses, func(a netip.Addr) bool {
+		hasWrongNextHops := func(a netip.Addr) bool {
 			hops := routes[netip.PrefixFrom(a, a.BitLen())]
-			return len(hops) != len(want) || a.Is4() && !slices.Equal(hops, want)
-		}) {
+			if a.Is4() {
+				return !slices.Equal(hops, want)
+			}
+			return len(hops) != len(want)
+		}
+		if !slices.ContainsFunc(addresses, hasWrongNextHops) {
 			return
 		}
 		if time.Now().After(deadline) {
@@ -61,7 +65,9 @@ func (h *Host) Accepted(t testing.TB) int {
 		t.Fatal(err)
 	}
 	rows := strings.Split(string(text), "\nTcp:") // the first "Tcp:" row has the counter names, and the second their values
-	n, err := strconv.Atoi(strings.Fields(rows[2])[slices.Index(strings.Fields(rows[1]), "PassiveOpens")])
+	names, values := strings.Fields(rows[1]), strings.Fields(rows[2])
+	column := slices.Index(names, "PassiveOpens")
+	n, err := strconv.Atoi(values[column])
 	if err != nil {
 		t.Fatal(err)
 	}

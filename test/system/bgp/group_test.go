@@ -22,6 +22,9 @@ import (
 	"headgate/vip/ndp"
 )
 
+// A lab is a set of network namespaces: the gateway hosts, a BGP router and a client. lab.AwaitRoutes waits until the router has exactly
+// the given hosts as next hops for some addresses. Without hosts, it waits until the router has no route to them.
+
 // awaitOutput repeats a headgate command on a host until its output contains want.
 // A single try is not enough, because a host may learn of a change later than the router.
 func awaitOutput(t *testing.T, h *viplab.Host, want string, command ...string) {
@@ -65,7 +68,7 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	awaitAllHealthy(t, lab)
 	assertServedBy(t, lab, sharedVIP.Addrs(), a, b, c)
 	awaitOutput(t, b, "shared: announced by BGP from all healthy hosts: a, b, c", "vip", "status")
-	awaitOutput(t, b, "shared has no owner", "vip", "move", "shared", "c")
+	awaitOutput(t, b, "shared has no owner", "vip", "move", "shared", "c") // A shared VIP cannot be moved.
 
 	traffic := startLoad(t, lab, slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs()))
 	awaitOutput(t, a, "connections to the VIPs are still open", "drain", "--wait", "0s")
@@ -144,7 +147,7 @@ func testHostFailures(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a.KillProxy(t)
 	b.KillProxy(t)
-	lab.AwaitRoutes(t, allAddresses) // without hosts, this waits until the routes are gone
+	lab.AwaitRoutes(t, allAddresses)
 	awaitOutput(t, b, "no host announces shared", "vip", "status")
 }
 
@@ -183,13 +186,16 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 	})
 	a, b := lab.Hosts[0], lab.Hosts[1]
 	const pod = 50 // the last part of the pod's address
-	pods, poolAddresses := lab.NewPods(t, pod), []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)}
-	tcp, udp := viplab.Service(model.TCP, poolAddresses[0], 5432, pod), viplab.Service(model.UDP, poolAddresses[1], 53, pod)
+	pods := lab.NewPods(t, pod)
+	poolAddresses := []netip.Addr{viplab.Address4(130), viplab.Address6(0x130)}
+	tcp := viplab.Service(model.TCP, poolAddresses[0], 5432, pod)
+	udp := viplab.Service(model.UDP, poolAddresses[1], 53, pod)
 	requireServicesReachable := func() {
 		t.Helper()
 		for range 10 {
 			for _, s := range []*forward.Service{&tcp, &udp} {
-				f, err := viplab.Dial(t.Context(), lab.Client, netip.AddrPort{}, s.Key)
+				var anySource netip.AddrPort
+				f, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key)
 				if err != nil {
 					t.Fatalf("%s: %v", s.Key, err)
 				}
@@ -206,7 +212,7 @@ func testARPAndBGPSideBySide(t *testing.T, proxy *viplab.Proxy) {
 	for _, address := range web {
 		product.Until(t, "the VIP of ARP is answered", func() bool { return hasNeighborReply(t, pods.Namespace, address) })
 	}
-	assertServedBy(t, lab, web)
+	assertServedBy(t, lab, web) // by any host
 	lab.AwaitRoutes(t, web)
 	for _, address := range slices.Concat(sharedVIP.Addrs(), poolAddresses) {
 		if hasNeighborReply(t, pods.Namespace, address) {
@@ -263,7 +269,8 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 		lab.AwaitRoutes(t, poolAddresses, owner)
 		product.Until(t, "the address is answered on the link", func() bool { return hasNeighborReply(t, pods.Namespace, poolAddresses[0]) })
 		product.Eventually(t, func() error {
-			flow, err := viplab.Dial(t.Context(), lab.Client, netip.AddrPort{}, service.Key)
+			var anySource netip.AddrPort
+			flow, err := viplab.Dial(t.Context(), lab.Client, anySource, service.Key)
 			if err != nil {
 				return err
 			}
@@ -274,7 +281,7 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, service)
 	b.Order(t, "drain", vipclient.Order{})
 	awaitServedBy(a)
-	lab.AwaitRoutes(t, viplab.Web("")[0].Addrs())
+	lab.AwaitRoutes(t, viplab.Web("")[0].Addrs()) // The VIP "web" is in no advertisement, so it must have no route.
 	b.Order(t, "undrain", vipclient.Order{})
 
 	t.Log("the router accepts only the host with the lower priority")
