@@ -13,6 +13,7 @@ import (
 	"headgate/test/kit/needs"
 )
 
+// The Lua code is embedded in the binary. Write(dir) extracts it for nginx into Dir(dir), a subfolder that is named after the build ID.
 func TestWrite(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "lua")
 	for _, step := range []string{"first", "again"} {
@@ -45,7 +46,8 @@ func TestWrite(t *testing.T) {
 			return err
 		}
 		info, err := d.Info()
-		if err == nil && info.Mode().Perm()&0o444 != 0o444 {
+		const readableByAll = 0o444
+		if err == nil && info.Mode().Perm()&readableByAll != readableByAll {
 			t.Errorf("%s is not readable for workers: %s", path, info.Mode())
 		}
 		return err

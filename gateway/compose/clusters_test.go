@@ -88,10 +88,11 @@ func TestAnotherClusterAddsEndpoints(t *testing.T) {
 	c.expectEndpoints("10.1.0.1:80 blue=90, 10.2.0.2:8080 green=10")
 	c.green.Put("Service shop/web", nil)
 	c.expectEndpoints("10.1.0.1:80 blue=90")
-	c.namespaces = []string{"blog"}
+	c.namespaces = []string{"blog"} // Green may no longer contribute to shop.
 	c.expectEndpoints(onlyBlue)
 }
 
+// An address that both clusters list becomes a single endpoint. It must belong to the cluster that gets the traffic.
 func TestAServerThatBothClustersListStaysInUse(t *testing.T) {
 	c := newTwoClusters(t)
 	c.green.Spec("Service shop/web", "ports: [{port: 80}]")

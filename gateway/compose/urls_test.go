@@ -13,17 +13,19 @@ import (
 // The endpoints of an auth-url must follow changes of DNS and of the deny-list, even though the Ingress does not change.
 func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	b := New(Options{Sources: ourIngresses(), Deny: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")}})
-	buildIngresses(b, newIngress("a/admin", 1, prefixPath, "/", "auth-url", "https://auth.example/"))
+	const ageHours = 1
+	buildIngresses(b, newIngress("a/admin", ageHours, prefixPath, "/", "auth-url", "https://auth.example/"))
 	// expectTarget makes auth.example resolve to the addresses, if any are given, and checks where authentication requests go: to "peers"
 	// followed by the endpoints, or to "this gateway". "503" means that the route fails closed.
 	expectTarget := func(want string, addresses ...netip.Addr) {
 		t.Helper()
-		s := *b.state.Inputs.Last
+		s := *b.state.Inputs.Last // a copy of the last build's snapshot
 		if addresses != nil {
 			s.Resolutions = []*snapshot.Resolution{{Name: "auth.example", Addresses: addresses}}
 		}
 		r := b.Build(&s, testNow)
-		got := servedBy(r, "/")
+		got := servedBy(r, "/") // "503" if the route fails closed
+		// basicauth.Filter also implements auth-url. Without an upstream, it sends its requests to the gateway itself.
 		if auth, found := model.FilterOf[basicauth.Filter](r.Model.Hosts[0].Routes[0].Filters); found {
 			got = "this gateway"
 			if id := auth.External.Upstream; id != "" {
@@ -41,6 +43,7 @@ func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	expectTarget("peers") // The name is not resolved yet.
 	expectTarget("503", denied)
 	expectTarget("peers 192.0.2.1:443", good, denied)
-	b.RefuseAddresses([]netip.Addr{good}, nil, nil) // The address now belongs to the edge host itself.
+	// The address now belongs to the edge host itself. The other two arguments would list API servers and other edge hosts.
+	b.RefuseAddresses([]netip.Addr{good}, nil, nil)
 	expectTarget("this gateway")
 }

@@ -13,7 +13,8 @@ type tier struct {
 }
 
 // A stage is a set of jobs that may run at the same time. A job runs one package's tests or one make command.
-// All test binaries of a stage are built before its first job starts.
+// All test binaries of a stage are built before its first job starts. A job's fields run and skip are the patterns for go test's flags
+// -run and -skip.
 type stage struct {
 	name string
 	// parallel is the number of jobs that run at a time.
@@ -26,7 +27,8 @@ type stage struct {
 }
 
 // A package's folder determines its tier: test/check, test/e2e, test/integration or test/system. All other packages have unit tests,
-// which run in `make test` unless they are listed here.
+// which run in `make test` unless they are listed here. A single test can also move to `make test-integration`, by a name that ends in
+// "_Integration". The pattern integrationTests matches those names.
 const (
 	// kernelUnits lists the unit test packages that need root to change the kernel's network state. They run in `make test-system`.
 	kernelUnits = `vip/drain vip/conntracksync vip/nat vip/addr vip/arp vip/ndp vip/heartbeat vip/firewall
@@ -100,6 +102,7 @@ func integrationTier(t testPackages) tier {
 	for i := range concurrentUnits {
 		concurrentUnits[i].skip = integrationTests + "|" + tooSlowForRaceDetector
 	}
+	// withoutGoroutines excludes these two packages, but each has a test that does use goroutines.
 	concurrentUnits = append(concurrentUnits,
 		job{pkg: "gateway/compose", race: true, run: "^TestManySecretsAtOnceEqualOneByOne$"},
 		job{pkg: "vip/speaker", race: true, run: "^TestRun$"})

@@ -2,6 +2,8 @@
 --
 -- nginx calls the balancer before each try. The balancer picks a peer, and grants ("promises") in advance that another try may follow.
 -- Most retries must be paid from the upstream's retry budget. build(settings, id, previous) creates an upstream.
+-- In the settings, budget = { percent, min } allows retries for that percentage of the requests, and `min` retries per second in any case.
+-- A peer is "blocked" while it is ejected after failures, or at its concurrency limit. proxy.clock.at is the fake time in seconds.
 local balancer = require "headgate.upstream.balancer"
 local fixture = require "spec.support.fixture"
 local peers_fixture = require "spec.support.peers_fixture"
@@ -34,6 +36,7 @@ describe("balancer", function()
     --   policy          "connect,send,read,tries,total", with timeouts in milliseconds
     --   mark            $headgate_peer: "+" if admitted under a concurrency limit, followed by the address of the current peer.
     --                   The balancer appends "-" when it gives up, or "t-" after a timeout.
+    --   ctx             ngx.ctx; pass the same table for all tries of one request
     --   kept            whether the last try reused a keepalive connection
     --   no_spare        this nginx build grants no extra try after a dropped keepalive connection
     --   refused         set_current_peer() fails
@@ -84,6 +87,7 @@ describe("balancer", function()
     end
 
     --- Summarize a result of run_phase as {picked peer, further tries granted, exit code}.
+    -- For example, { "b:1", 1 } means that this try goes to b:1 and one more may follow. { nil, 0, BUSY } means that the balancer gave up.
     local function outcome(calls)
         return { calls.peer, calls.more or 0, calls.exit }
     end
@@ -95,6 +99,7 @@ describe("balancer", function()
                 failed = "next", status = status, addr = "a:1 : ", header_time = "0.001 : ",
             })
             assert.equal(BUSY, calls.exit)
+            -- nginx reports 502 whenever the balancer gives up. real_status() recovers the original status from $headgate_peer.
             assert.equal(status, balancer.real_status(fixture.reader(calls.var), 502))
         end
     end)
@@ -156,7 +161,7 @@ describe("balancer", function()
         assert.same({ "c:1", 0 },
             outcome(run_phase(three_peers, { failed = "failed", addr = "a:1, b:1 : " })))
         local with_two_tries = { failed = "failed", addr = "a:1 : ", policy = "1,1,1,2,0" }
-        proxy.clock.at = proxy.clock.at + 1
+        proxy.clock.at = proxy.clock.at + 1 -- refills the retry budget, so that only the policy limits the tries
         assert.equal(0, run_phase(three_peers, with_two_tries).more or 0)
     end)
 
@@ -228,11 +233,11 @@ describe("balancer", function()
             call = after_connect_timeouts(n)
             assert.same({ "a:1", 1, { 0.5 } }, { call.peer, call.more, call.timeouts })
         end
-        -- The last connection gets the full timeout. Another try follows only if its peer is removed in the meantime.
+        -- The last connection gets the full timeout of 5 s. Another try follows only if its peer is removed in the meantime.
         call = after_connect_timeouts(8)
         assert.same({ "a:1", 1, { 5 } }, { call.peer, call.more, call.timeouts })
         assert.equal(BUSY, after_connect_timeouts(9).exit)
-        one_peer = build({ peers = { "b:1" }, reconnectMs = 500 }, "u")
+        one_peer = build({ peers = { "b:1" }, reconnectMs = 500 }, "u") -- a:1 is removed
         assert.equal("b:1", after_connect_timeouts(9).peer)
     end)
 
@@ -249,6 +254,7 @@ describe("balancer", function()
 
     it("does not charge the budget for a retry after a peer was removed", function()
         local two_peers = build({ peers = { "a:1", "b:1" }, reconnectMs = 500 }, "u")
+        -- Let 50 requests fail at an address, and count how many are retried. The budget pays for only a few.
         local function retried(address)
             local n = 0
             for _ = 1, 50 do
@@ -266,6 +272,8 @@ describe("balancer", function()
         for _ = 1, 50 do
             run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "80" })
         end
+        -- Those 50 failures have used up the budget, so a new request is promised no retry. A refused connection (nothing sent)
+        -- costs nothing, so its request still gets one.
         assert.is_nil(run_phase(three_peers, {}).more)
         assert.equal(1, run_phase(three_peers, { failed = "failed", addr = "a:1 : ", sent = "0" }).more)
     end)
@@ -284,6 +292,7 @@ describe("balancer", function()
         local three_peers = build({ peers = { "a:1", "b:1", "c:1" }, ejection = { failures = 1 } }, "u")
         run_phase(three_peers, { failed = "failed", addr = "a:1 : " })
         assert.is_true(three_peers.ready.peers[1].blocked)
+        -- b:1 has sent a response header, so this try does not count as its failure.
         run_phase(three_peers, { failed = "next", addr = "b:1 : ", header_time = "0.010 : " })
         assert.is_false(three_peers.ready.peers[2].blocked)
     end)
@@ -300,6 +309,7 @@ describe("balancer", function()
         -- A request that was admitted under a concurrency limit keeps its "+".
         call = run_phase(two_peers, { mark = "+" })
         assert.equal("+a:1", call.var.headgate_peer)
+        -- If nginx rejects the peer, the request must not stay counted.
         call = run_phase(two_peers, { refused = true })
         assert.is_true(call.logged)
         assert.equal("", call.var.headgate_peer)
@@ -351,6 +361,7 @@ describe("balancer", function()
     for _, no_spare in ipairs({ false, true }) do
         it("repeats tries over dropped connections, no_spare " .. tostring(no_spare), function()
             local one_peer, ctx = build({ peers = { "a:1" } }, "one"), {}
+            -- Report the n-th failed try of the request, and return the balancer's reaction.
             local function fail(n, request)
                 request.failed = "failed"
                 request.no_spare = no_spare

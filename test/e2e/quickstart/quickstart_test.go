@@ -136,6 +136,7 @@ func (r *scriptRun) expectCleanedUp(t *testing.T) {
 	for _, entry := range left {
 		t.Errorf("%s is left in the temporary folder", entry.Name())
 	}
+	// These are the proxy's HTTP and HTTPS ports, and the ports of the script's first and last example backends.
 	for _, port := range []string{"8080", "8443", "18081", "18084"} {
 		listener, err := net.Listen("tcp", "127.0.0.1:"+port)
 		if err != nil {
@@ -160,7 +161,9 @@ func (r *scriptRun) processes(t *testing.T) []int {
 			continue // it has ended meanwhile
 		}
 		pid, fields := splitStat(string(text))
-		if len(fields) > 3 && fields[3] == strconv.Itoa(r.cmd.Process.Pid) && fields[0] != "Z" {
+		const stateIndex, sessionIndex = 0, 3
+		inSession := len(fields) > sessionIndex && fields[sessionIndex] == strconv.Itoa(r.cmd.Process.Pid)
+		if inSession && fields[stateIndex] != "Z" {
 			pids = append(pids, pid)
 		}
 	}
@@ -209,14 +212,16 @@ func awaitStatus(t *testing.T, host, path string, want int) {
 }
 
 func TestExampleRequestsSucceed(t *testing.T) {
-	r := startScript(t, "QUICKSTART_ONCE=1")
+	r := startScript(t, "QUICKSTART_ONCE=1") // The script exits after its example requests.
 	if code := r.awaitExit(t); code != 0 {
 		t.Errorf("exit status %d", code)
 	}
 	out := strings.Join(r.seen, "\n")
 	for _, want := range []string{
-		"$ curl -i http://blog.localhost:8080/feed", "posts", "feed", "web-1", "web-2", "api",
-		"308", "https://shop.localhost:8443", "404",
+		"$ curl -i http://blog.localhost:8080/feed",
+		"posts", "feed", "web-1", "web-2", "api", // the names of the example backends
+		"308", "https://shop.localhost:8443", // the redirect to HTTPS
+		"404",
 	} {
 		if !strings.Contains(out, want) {
 			t.Errorf("the output does not show %q", want)
@@ -231,7 +236,7 @@ func TestAnEditIsServedAndCtrlCLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	r := startScript(t, "QUICKSTART_MANIFESTS="+manifests, "HEADGATE_DASHBOARD_LISTEN=127.0.0.1:0")
-	r.awaitOutput(t, "/login?code=")
+	r.awaitOutput(t, "/login?code=") // the login link of the dashboard
 	r.awaitOutput(t, "Ctrl-C ends everything")
 	go func() {
 		for range r.lines { // discard further output, so that the script does not block

@@ -145,7 +145,9 @@ func applyShippedRoles(t *testing.T, c *apiserver.Cluster) string {
 	t.Helper()
 	c.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	kubeconfig := c.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
-	awaitRoles(t, kubeconfig, rbac.Rules(rbac.From(newConfig("", nil, ""))))
+	defaultConfig := newConfig("", nil, "") // no kubeconfig, all namespaces, and no default certificate
+	neededRules := rbac.Rules(rbac.From(defaultConfig))
+	awaitRoles(t, kubeconfig, neededRules)
 	return kubeconfig
 }
 
@@ -201,6 +203,7 @@ func startEdgeHostWithConfig(t *testing.T, watchConfig kubewatch.Config, identit
 	return e
 }
 
+// feedWriter passes the current snapshot and problems to the writer after each change, until ctx ends.
 func (e *edgeHost) feedWriter(ctx context.Context) error {
 	for {
 		s, ok := e.source.Snapshot()

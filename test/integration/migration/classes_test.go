@@ -12,6 +12,9 @@ import (
 
 // This test migrates an internal and a public ingress-nginx controller, each with its own IngressClass, to one headgate host under
 // load. Both serve the same 60 hostnames from different pods, so the clients notice any response from the wrong class.
+//
+// A class's prefix starts the names of its Ingresses and pods, and podNetwork is the third byte of its pod IPs. The operator plays the
+// administrator. Its method runCLI runs a headgate command, and takes the expected exit code first.
 func TestMigrationOfTwoControllers(t *testing.T) {
 	external := class{name: "external", oldAddress: oldAddress, newAddress: newAddress, podNetwork: 1}
 	internal := class{name: "internal", prefix: "internal-", oldAddress: "192.0.2.51", newAddress: "192.0.2.11", podNetwork: 2}
@@ -34,11 +37,11 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 	admin.install(external.newAddress, internal.newAddress)
 	for _, c := range []class{external, internal} {
 		admin.assertContains(admin.runCLI(0, "compare", "--old", c.oldAddress, "--new", c.newAddress, "--class", c.name),
-			"280: 280 alike, 0 different")
+			"280: 280 alike, 0 different") // The command derives 280 requests from the rules of the class's 60 Ingresses.
 	}
 
 	// Let headgate write the status of the Ingresses. Then move each class's clients over, and stop its old gateway.
-	admin.setStatusEnabled("false", "true")
+	admin.setStatusEnabled("false", "true") // from false to true
 	admin.restart()
 	for i, load := range loads {
 		c := load.class
@@ -51,9 +54,12 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 	}
 
 	// An internal Ingress that is created after the move stays internal.
+	// The site has the Ingresses plain0 to plain9 of the kind "plain", so add plain10.
 	later := kinds[0]
-	admin.cluster.Apply(t, later.ingress(internal, ingressesPerKind))
-	url := "http://" + later.host(ingressesPerKind)
+	const unusedIndex = ingressesPerKind
+	admin.cluster.Apply(t, later.ingress(internal, unusedIndex))
+	url := "http://" + later.host(unusedIndex)
+	// The last argument of checkResponse has the expected status, and the name of the pod that must respond.
 	product.Eventually(t, func() error {
 		return checkResponse(httpclient.To(internal.newAddress).Transport(), url, kind{name: internal.prefix + later.name, status: http.StatusOK})
 	})

@@ -31,6 +31,9 @@ func TestMain(m *testing.M) { apiserver.Main(m, product.Headgate) }
 
 // The test runs both gateways side by side, moves the clients to headgate, rolls back, and moves them again. No request may fail.
 // In headgate's reports, "alike" means that both gateways behave the same.
+//
+// The site has ten Ingresses (ingressesPerKind) of each of six kinds, with their pods. The first kind is "plain", and its Ingresses are
+// named plain0 to plain9. The clients request the site continuously, and switchDNSTo moves them to another gateway's address.
 func TestMigrationFromIngressNginx(t *testing.T) {
 	addLoopbackAddresses(t, oldAddress, newAddress)
 	site := startSite(t, nginxClass)
@@ -44,7 +47,8 @@ func TestMigrationFromIngressNginx(t *testing.T) {
 	admin.assertContains(report, "60 Ingresses: 60 alike")
 	admin.install(newAddress)
 	// Each path is requested over HTTP and HTTPS. The 280 requests are two paths for each prefix rule and four for each regex rule. The
-	// 120 are one path from the access log for each Ingress.
+	// 120 are one path from the access log for each Ingress. The pods send a random X-Nonce header, which the report must mention
+	// without counting it as a difference.
 	admin.assertContains(admin.compare(), "280: 280 alike, 0 different", "120: 120 alike, 0 different", "header X-Nonce")
 	admin.checkCompareFindsDifference()
 	if addresses := admin.statusAddresses("plain0"); len(addresses) > 0 {
@@ -132,7 +136,7 @@ func (o *operator) runCLI(wantExitCode int, args ...string) string {
 	if cmd.ProcessState.ExitCode() != wantExitCode {
 		o.t.Fatalf("headgate %s: %v, want exit code %d\n%s%s", args, err, wantExitCode, out, &errOut)
 	}
-	if strings.Contains(string(out)+errOut.String(), querySecret) {
+	if strings.Contains(string(out)+errOut.String(), querySecret) { // The clients send this value in a query string.
 		o.t.Errorf("headgate %s printed the value of a query:\n%s%s", args, out, &errOut)
 	}
 	return string(out)
@@ -160,8 +164,9 @@ func (o *operator) checkCompareFindsDifference() {
 	t := o.t
 	t.Helper()
 	redirecting := kind{name: "plain", annotations: "nginx.ingress.kubernetes.io/temporal-redirect: https://example.test/"}
-	o.cluster.Apply(t, redirecting.ingress(nginxClass, ingressesPerKind))
-	host := kinds[0].host(ingressesPerKind)
+	const unusedIndex = ingressesPerKind // The new Ingress is plain10.
+	o.cluster.Apply(t, redirecting.ingress(nginxClass, unusedIndex))
+	host := kinds[0].host(unusedIndex)
 	product.Eventually(t, func() error {
 		return checkResponse(httpclient.To(newAddress).Transport(), "http://"+host, kind{status: 302})
 	})
@@ -189,6 +194,7 @@ func (o *operator) statusAddresses(ingress string) (addresses []string) {
 func (o *operator) setStatusEnabled(from, to string) {
 	o.t.Helper()
 	text := product.Read(o.t, o.edge.Config)
+	// Capture the line "status:", any comment lines below it, and "enabled: ".
 	key := regexp.MustCompile(`(?m)^(status:.*\n(?:\s*#.*\n)*\s+enabled: )` + from)
 	if !key.MatchString(text) {
 		o.t.Fatalf("status.enabled is not %s:\n%s", from, text)

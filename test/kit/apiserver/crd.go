@@ -36,11 +36,14 @@ spec:
 // Install creates the CRDs of the custom kinds, and waits until discovery lists them. It ignores built-in kinds.
 func (c *Cluster) Install(t testing.TB, kinds ...snapshot.Kind) {
 	t.Helper()
-	// A kind is recognized only together with the companion resource that Beside names, so install that resource too.
+	// headgate counts some kinds as installed only if a second resource of the same API group exists, their RequiredSibling. Install
+	// that resource too, under a made-up kind name. Clip keeps append from writing into the caller's slice.
 	for _, kind := range kinds {
 		if kind.RequiredSibling != "" {
-			kind.Name, kind.Resource = "Beside"+kind.BareName(), kind.RequiredSibling
-			kinds = append(slices.Clip(kinds), kind)
+			sibling := kind
+			sibling.Name = "Beside" + kind.BareName()
+			sibling.Resource = kind.RequiredSibling
+			kinds = append(slices.Clip(kinds), sibling)
 		}
 	}
 	var crds []string
