@@ -17,11 +17,17 @@ func (requiredFilter) Kind() string { return "guard" }
 // Until then, the route may be served without CORS, but must be unavailable if it would lack an access check.
 func TestPostponedFilters(t *testing.T) {
 	modelWithFilters := func(filters ...model.Filter) *model.Model {
-		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}}}}}
+		// A profile describes the route's nginx location. Only a route with filters needs a location that can run them.
+		route := &model.Route{Filters: filters, Profile: model.Profile{Steps: len(filters) > 0}}
+		return &model.Model{Hosts: []*model.Host{{Routes: []*model.Route{route}}}}
 	}
 	check := func(m *model.Model, wantServed bool) {
-		next, _ := plan.Postpone(m, modelWithFilters(), func(p model.Profile) bool { return p.Steps })
-		if r := next.Hosts[0].Routes[0]; (r.Unavailable == "") != wantServed || len(r.Filters) > 0 {
+		previous := modelWithFilters()
+		isMissingFromNginx := func(p model.Profile) bool { return p.Steps }
+		next, _ := plan.Postpone(m, previous, isMissingFromNginx) // the model that can be served without a reload
+		r := next.Hosts[0].Routes[0]
+		served := r.Unavailable == ""
+		if served != wantServed || len(r.Filters) > 0 {
 			t.Errorf("want served: %t, got %+v", wantServed, r)
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"net/netip"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -56,7 +56,8 @@ func FuzzFrames(f *testing.F) {
 	})
 }
 
-// FuzzLabel checks the parsers for the group label of a packet and for the metadata of a member.
+// FuzzLabel checks the parsers for the group label of a packet and for the metadata of a member. A label consists of labelByte,
+// a length, and the name of the group. The second seed announces 255 bytes that never follow.
 func FuzzLabel(f *testing.F) {
 	f.Add([]byte{labelByte, 1, 'x', 0})
 	f.Add([]byte{labelByte, 255})
@@ -71,6 +72,7 @@ func FuzzLabel(f *testing.F) {
 }
 
 // A sealed message must be rejected if it is modified, replayed in another exchange, or reflected back to its sender.
+// A sealer is valid for one exchange: it is made from the group's secret and a random value from each side.
 func TestSealedMessageCannotBeModifiedOrReplayed(t *testing.T) {
 	secret := NewSecret()
 	serverRandom := bytes.Repeat([]byte{1}, randomBytes)
@@ -186,9 +188,9 @@ func TestSplitPeer(t *testing.T) {
 		"edge.example.com": "edge.example.com 7946", "edge:99": "edge 99",
 		"": "!", "edge:0": "!", "edge:99999": "!", "edge:x": "!", "a b": "!", "http://edge": "!", "10.0.0.2:0": "!",
 	} {
-		host, port, err := splitPeer(text, 7946)
-		_, portText, _ := strings.Cut(netip.AddrPortFrom(netip.IPv4Unspecified(), port).String(), ":")
-		got := host + " " + portText
+		const portIfOmitted = 7946
+		host, port, err := splitPeer(text, portIfOmitted)
+		got := host + " " + strconv.Itoa(int(port))
 		if err != nil {
 			got = "!"
 		}
@@ -198,7 +200,8 @@ func TestSplitPeer(t *testing.T) {
 	}
 }
 
-// Each step of a key rotation must be idempotent, and must never remove the key in use.
+// Each step of a key rotation must be idempotent, and must never remove the key in use. The steps are: accept the new key in
+// addition to the old one, use the new key, and retire the old one. forgetKey removes a key that was only accepted.
 func TestStepsOfARotation(t *testing.T) {
 	oldSecret, newSecret := NewSecret(), NewSecret()
 	ring := keyring{Secrets: []Secret{oldSecret}, Seed: "s"}

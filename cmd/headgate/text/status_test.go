@@ -19,7 +19,10 @@ func TestStatusWarnsAboutAnExpiringCredential(t *testing.T) {
 		1:   "needs a new kubeconfig: the token expired at 2026-12-31T00:00:00Z",
 	} {
 		s.Time = expires.AddDate(0, 0, days)
-		if got := printToString(t, Status, s); !strings.Contains(got, want) || strings.Contains(got, "CredentialExpiring") != (want != "") {
+		got := printToString(t, Status, s) // the output of `headgate status`
+		hasWarning := strings.Contains(got, "CredentialExpiring")
+		wantWarning := want != ""
+		if !strings.Contains(got, want) || hasWarning != wantWarning {
 			t.Errorf("on day %d, want %q:\n%s", days, want, got)
 		}
 	}

@@ -12,6 +12,9 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// These tests cover the block `authenticate` of an EdgePolicy, which is a YAML list of authentication methods. The package blocktest
+// parses such a block as part of the policy shop/p, and resolves the Secrets and URLs that it references.
+
 // worldWithSecrets returns a fake cluster with the Secrets that the tests reference, in the namespace "shop".
 func worldWithSecrets() *blocktest.World {
 	return &blocktest.World{Secrets: map[string]map[string]string{
@@ -26,7 +29,8 @@ func worldWithSecrets() *blocktest.World {
 	}}
 }
 
-// TestPushedJSON checks the JSON that the proxy receives for each method. SHARED and USERS stand for generated hashes.
+// TestPushedJSON checks the JSON that the proxy receives for each method. API keys and user lists are sent separately, under
+// names that contain a hash. SHARED stands for the name of the list of keys, and USERS for the hash of the list of users.
 func TestPushedJSON(t *testing.T) {
 	const users = `"users":"users-USERS","namespace":"shop"`
 	for methodYAML, want := range map[string]string{
@@ -44,7 +48,7 @@ func TestPushedJSON(t *testing.T) {
 	} {
 		w := worldWithSecrets()
 		got := w.Pushed(t, Kind(), "- "+methodYAML)
-		for name := range w.Shared {
+		for name := range w.Shared { // the values that were sent separately
 			want = strings.NewReplacer("SHARED", name, "USERS", filter.Hash([]byte("ann\t{PLAIN}x\n"))).Replace(want)
 		}
 		filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
@@ -97,11 +101,12 @@ func TestUnusableReferencesFailClosed(t *testing.T) {
 }
 
 // A route references the policies a to g, some of them twice, and only b and d authenticate. Every other policy inherits
-// its claims from whichever of b and d precedes its first mention. So a inherits nothing.
+// the client's identity claims from the closest mention of b or d before its own first mention. So a inherits nothing, and g inherits
+// from the second mention of b.
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	earlier := []model.Filter{filterOfPolicy("b")}
-	merged := filterOfPolicy("d").Behind(earlier).(Filter)
+	merged := filterOfPolicy("d").Behind(earlier).(Filter) // one filter with the entries of b and d, in that order
 	env := worldWithSecrets().Env()
 	env.Path = &claim.Path{
 		Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}},

@@ -12,15 +12,17 @@ import (
 
 // The host name of headgate's dashboard, edge.example, is reserved. A tenant's TLSRoute must not receive its connections,
 // not even through a wildcard. Each expected entry is a stream's server names, and whether that stream has a backend.
+// A stream is a TLS route as the gateway serves it, so "[edge.example] false" means that connections for that name reach no backend.
 func TestTLSRoutesDoNotGetTheHostOfTheDashboard(t *testing.T) {
 	for hostnames, want := range map[string]string{
 		"edge.example, x.example": "[edge.example] false, [x.example] true",
 		"'*.example'":             "[*.example] true, [edge.example] false",
 		"x.example":               "[x.example] true",
 	} {
-		s := newScene(t)
+		s := newScene(t) // a fake cluster
 		s.Options.Dashboard = compose.Dashboard{Service: snapshot.Key{Namespace: "b", Name: "dashboard"}, Host: "edge.example"}
 		s.putGateway("{name: tls, port: 443, protocol: TLS, tls: {mode: Passthrough}}")
+		// Create a route that attaches to that Gateway (toEdge), and forwards to an existing Service (toApp).
 		s.Spec("TLSRoute a/tenant", toEdge, "hostnames: ["+hostnames+"]", toApp)
 		var got []string
 		for _, stream := range s.Build().Model.Streams {

@@ -12,7 +12,8 @@ import (
 	"headgate/gateway/luastate"
 )
 
-// YAML templates for valid filters and matches. "<x|y>" is replaced by a random choice of x or y.
+// YAML templates for valid filters and matches. The function choose replaces "<x|y>" by a random choice of x or y. Choices can be nested.
+// httpAndGRPCFilters lists alternatives without the enclosing "<" and ">", so that more can be added.
 const (
 	httpAndGRPCFilters = `{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: a, value: b}], remove: [c]}}|` +
 		`{type: ResponseHeaderModifier, responseHeaderModifier: {add: [{name: a, value: b}]}}|` +
@@ -52,11 +53,12 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 			corruptFields(rng, v.Index(i))
 		}
 	case corrupt && kind == reflect.String:
+		// A space-separated list of awkward hostnames, paths, control characters, addresses, durations and misplaced enum values.
 		texts := strings.Split("* *. . / // /% /%00 /%ff /a/../ a/b \x00 \r\n"+
 			" \" $a ( ü A.Example :: 0.0.0.0 192.0.2.10 0s -1s 9999999h Host Secret Header Hostname CORS "+strings.Repeat("a", 5000), " ")
 		v.SetString(texts[rng.IntN(len(texts))])
 	case corrupt && v.CanInt():
-		numbers := []int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32}
+		numbers := []int64{-1, 1, 80, 65536 + 80, math.MaxInt32, math.MinInt32} // 65536 + 80 becomes port 80 if it is cut to 16 bits.
 		v.SetInt(numbers[rng.IntN(len(numbers))])
 	}
 }
@@ -65,7 +67,7 @@ func corruptFields(rng *rand.Rand, v reflect.Value) {
 // must produce valid JSON for nginx, and must give short, well-formed error messages.
 func FuzzDamagedObjects(f *testing.F) {
 	// An edit is a pair of templates: an object's name and its YAML. The HTTPRoute is added four times, so that it is chosen more often.
-	edits := randomEdits()
+	edits := randomEdits() // the package's templates for Gateways, routes, Services and so on
 	for range 4 {
 		edits = append(edits, [2]string{
 			"HTTPRoute a/<u|v>",
@@ -82,10 +84,10 @@ func FuzzDamagedObjects(f *testing.F) {
 	f.Add(uint64(0))
 	f.Add(uint64(5))
 	f.Fuzz(func(t *testing.T, seed uint64) {
-		s := newScene(t)
+		s := newScene(t) // a fake cluster; the fragment toEdge attaches a route to the Gateway from putGateway
 		rng := rand.New(rand.NewPCG(seed, 0))
 		s.putGateway(webListener)
-		if seed%2 == 0 {
+		if seed%2 == 0 { // Half of the runs have no address pools.
 			s.Options.Addresses.Pools = nil
 		}
 		for range 100 {
@@ -97,7 +99,7 @@ func FuzzDamagedObjects(f *testing.F) {
 			}
 			r := s.Build()
 			for _, o := range luastate.NewEncoder().Encode(r.Model).Objects() {
-				if !o.Keep && !json.Valid(o.Body) {
+				if !o.Keep && !json.Valid(o.Body) { // Keep means that nginx retains its current value, so nothing is sent.
 					t.Fatalf("%s is not JSON: %s", o.Pointer, o.Body)
 				}
 			}
@@ -115,6 +117,7 @@ func FuzzDamagedObjects(f *testing.F) {
 // The CRDs accept any text as the name in a reference. An invalid name must not be watched, and must be escaped in messages.
 func TestImpossibleNamesAreQuotedAndNotWatched(t *testing.T) {
 	s := newScene(t)
+	// The name of the Secret contains a slash, and the name of the ConfigMap is the escape sequence that clears a terminal.
 	s.putGateway(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,
 		`tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: "\e[2J"}]}}}}`)
 	r := s.Build()

@@ -1,34 +1,41 @@
 local crashes = require "headgate.control.crashes"
 local fixture = require "spec.support.fixture"
 
--- register(meta, worker ID, load number, time) simulates the start of a worker, and returns its clean-shutdown function.
--- The load number increases with each reload. read(meta, time) returns the number of crashes and the milliseconds since the last one.
+-- A crash is detected when a worker starts with the same ID and load number as an earlier worker that did not shut down cleanly.
+-- The load number increases with each reload of nginx. `meta` is the shared dict that holds these records.
+-- read(meta, time) returns the number of crashes and the milliseconds since the last one.
 describe("crashes of workers", function()
     local meta
 
     before_each(function() meta = fixture.dict() end)
 
+    -- Simulate the start of a worker at a time in seconds. Return the function that the worker calls when it shuts down cleanly.
+    local function start_worker(worker)
+        return crashes.register(meta, worker.id, worker.load, worker.time)
+    end
+
     it("are counted when nginx replaces a worker", function()
-        crashes.register(meta, 0, 1, 100)
-        crashes.register(meta, 1, 1, 100)
+        start_worker({ id = 0, load = 1, time = 100 })
+        start_worker({ id = 1, load = 1, time = 100 })
         assert.is_nil(crashes.read(meta, 100))
-        crashes.register(meta, 1, 1, 110)
-        crashes.register(meta, 1, 1, 120)
+        start_worker({ id = 1, load = 1, time = 110 })
+        start_worker({ id = 1, load = 1, time = 120 })
         assert.same({ 2, 3000 }, { crashes.read(meta, 123) })
     end)
 
     it("do not include a reload, but are still counted after it", function()
-        local old_worker_leaves = crashes.register(meta, 0, 1, 100)
-        crashes.register(meta, 0, 2, 110)
+        local old_worker_leaves = start_worker({ id = 0, load = 1, time = 100 })
+        start_worker({ id = 0, load = 2, time = 110 })
         old_worker_leaves()
         assert.is_nil(crashes.read(meta, 110))
-        crashes.register(meta, 0, 2, 120)
+        start_worker({ id = 0, load = 2, time = 120 })
         assert.equal(1, (crashes.read(meta, 120)))
     end)
 
     it("do not include a worker that is restarted after an orderly shutdown", function()
-        crashes.register(meta, 0, 1, 100)()
-        crashes.register(meta, 0, 1, 110)
+        local shut_down = start_worker({ id = 0, load = 1, time = 100 })
+        shut_down()
+        start_worker({ id = 0, load = 1, time = 110 })
         assert.is_nil(crashes.read(meta, 110))
     end)
 end)

@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The Writer w publishes the gateway's addresses in the status of the served Ingresses, and statusJobs lists the writes that are needed.
 // While no Ingress and no published address changes, statusJobs must return early. The test detects that by the absence of allocations.
 func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 	w, err := New(Config{Client: func() kubernetes.Interface { return nil }, Addresses: []string{"192.0.2.1"}})
@@ -17,7 +18,7 @@ func TestIngressesAreComparedOnlyAfterAChange(t *testing.T) {
 	}
 	web := &snapshot.Ingress{
 		Meta:      snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: "web"}, UID: "u1", ResourceVersion: "1"},
-		Published: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}},
+		Published: []networkingv1.IngressLoadBalancerIngress{{IP: "192.0.2.1"}}, // its current status
 	}
 	d := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{web}}, Served: []snapshot.Key{web.Key}}
 	tracker := newWriteTracker()

@@ -23,7 +23,8 @@ import (
 // TestBalancing covers how requests reach a backend: affinity, hashing, body limits, retries and TLS. The cases share one gateway,
 // and each replaces the manifests of the previous case. An expected response such as "200 pod1" is a status and the responding pod.
 // The helper ingress takes a name, host, path, path type and Service. annotations takes pairs of ingress-nginx annotation names and
-// values.
+// values. A pod is an echo server: response.Echo holds its name and the request that it received. In a manifest, @port(NAME) stands for
+// the port of the echo server NAME, and g.expand fills it in. g.resetManifests removes all manifests, and returns nginx's reload count.
 func TestBalancing(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -44,6 +45,7 @@ func TestBalancing(t *testing.T) {
 }
 
 // serviceWithPods returns the manifests of a Service with port 80, and of one EndpointSlice for each named echo pod.
+// extraMetadata is "" or further YAML fields with a leading comma, such as ", annotations: {…}".
 func (g *gateway) serviceWithPods(name string, extraMetadata string, pods ...string) string {
 	all := []string{
 		fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s%s}\nspec: {clusterIP: 10.96.0.10, ports: [{name: web, port: 80}]}\n",
@@ -229,6 +231,7 @@ kind: Service
 metadata: {name: svc}
 spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 `)
+	// The Service's port number is the echo server's, so the Ingress refers to the port by its name.
 	backend := func(more ...string) string {
 		return strings.ReplaceAll(ingress("one", "h.test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
 	}
@@ -304,8 +307,11 @@ func testBodyBufferSize(t *testing.T, g *gateway) {
 		bytes    int
 		wantFile bool
 	}{
-		{"usual.test", 32 << 10, true}, {"usual.test", 4 << 10, false}, {"large.test", 32 << 10, false}, {"large.test", 100 << 10, true},
-		{"small.test", 4 << 10, true},
+		{host: "usual.test", bytes: 32 << 10, wantFile: true},
+		{host: "usual.test", bytes: 4 << 10, wantFile: false},
+		{host: "large.test", bytes: 32 << 10, wantFile: false},
+		{host: "large.test", bytes: 100 << 10, wantFile: true},
+		{host: "small.test", bytes: 4 << 10, wantFile: true},
 	} {
 		wroteFile := g.watchBodyFiles()
 		if status := g.upload(c.host, c.bytes); status != http.StatusOK {

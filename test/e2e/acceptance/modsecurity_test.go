@@ -23,6 +23,8 @@ func needDebianModule(t *testing.T, name string) {
 }
 
 // startWithModSecurity serves crs.test with the Core Rule Set, base.test without it, and plain.test without ModSecurity.
+// config holds further keys of headgate.yaml. All hosts lead to a backend named echo, so the expectation "200 echo" means that a
+// request got through. The field Echo of a response holds the request that this backend received.
 func startWithModSecurity(t *testing.T, config string) *gateway {
 	t.Helper()
 	needDebianModule(t, "ModSecurity")
@@ -58,9 +60,11 @@ func TestModSecurityBlocks(t *testing.T) {
 	}{
 		{"crs", "x-www-form-urlencoded", "q=shoes", 200},
 		{"crs", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 20_000) + "&" + scriptArgument, 403},
-		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, {"crs", "json", `{"q": "shoes"}`, 200}, {"base", "json", "{", 400},
+		{"crs", "json", `{"q": "\u003cscript>alert(1)"}`, 403}, // the rules see the decoded JSON
+		{"crs", "json", `{"q": "shoes"}`, 200},
+		{"base", "json", "{", 400}, // ModSecurity rejects malformed JSON even without the Core Rule Set
 		{"plain", "json", "{", 200},
-		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400},
+		{"base", "x-www-form-urlencoded", "a=" + strings.Repeat("a", 200_000), 400}, // above the limit of 128 KiB for bodies without files
 	} {
 		a := g.mustRequest(httpclient.Request{
 			URL: "http://" + c.host + ".test/", Method: "POST", Body: c.body, Header: []string{"Content-Type: application/" + c.contentType},

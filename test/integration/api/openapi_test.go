@@ -48,7 +48,7 @@ func (d *openAPIDocument) validateResponse(t *testing.T, got httpclient.Response
 	t.Helper()
 	documented := d.Components.Responses["Error"]
 	if got.Status == http.StatusOK {
-		_, pattern := d.routes.Handler(got.Request)
+		_, pattern := d.routes.Handler(got.Request) // such as "GET /api/v1/status"
 		method, path, found := strings.Cut(pattern, " "+api.Prefix)
 		if !found {
 			t.Fatalf("%s is not in the document", got.Request.URL)
@@ -74,6 +74,10 @@ func (h *host) callAllGetOperations(t *testing.T) {
 }
 
 // Each subtest name continues the sentence "API responses ...". In the helper calls, the number is the expected HTTP status or exit code.
+//
+// h is a daemon without a cluster. h.callAPI takes a route and a request body, uses the admin token "ci", and validates the response
+// against the OpenAPI document. h.runCLI runs a command as if the user alice had used sudo. startBackend returns the manifest of a
+// Service for a new backend, and ingress takes a name, a host and a Service.
 func TestAPIResponses(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
@@ -83,6 +87,7 @@ func TestAPIResponses(t *testing.T) {
 	h.callAllGetOperations(t)
 
 	// A CLI command with "-o json" and its API operation must return the same values in the listed fields.
+	// Each row has the command, the API route, the request body, and the JSON fields to compare.
 	t.Run("are those of the commands", func(t *testing.T) {
 		for _, c := range []struct{ command, route, body, fields string }{
 			{"status", "GET /status", "", "pid source counts problems certificates"},

@@ -23,6 +23,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds headgate, and runs the tests in their own network namespace.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // secretManifest returns a TLS Secret that uses the certificate both as tls.crt and as ca.crt.
@@ -62,6 +63,7 @@ func encodingsOf(secret []byte) []string {
 	}
 	for line := range strings.Lines(text) {
 		line = strings.TrimSpace(line)
+		// Skip the BEGIN and END lines of PEM, and short lines that could match by chance.
 		if len(line) >= 20 && !strings.HasPrefix(line, "-----") {
 			list = append(list, line)
 		}
@@ -71,13 +73,16 @@ func encodingsOf(secret []byte) []string {
 
 func TestSupportBundleContainsNoSecrets(t *testing.T) {
 	selfSigned := func(name string) *tls.Certificate {
+		// The two nils mean no issuer and a newly generated key.
 		return product.Sign(t, nil, nil, &x509.Certificate{Subject: pkix.Name{CommonName: name}, DNSNames: []string{name}, IsCA: true})
 	}
-	server, client, secret := selfSigned("shop.test"), selfSigned("client"), gossip.NewSecret()
+	server := selfSigned("shop.test")
+	client := selfSigned("client") // the gateway presents this certificate to its backends ("peers")
+	gossipSecret := gossip.NewSecret()
 	g := product.NewGateway(t, "")
 	g.Write("objects.yaml", secretManifest("tls", server), secretManifest("to-peers", client),
 		ingressManifest+product.Service{Name: "web", Namespace: "shop", Port: 443}.At(product.FreeAddress(t)))
-	product.Replace(t, g.Path("gossip.key"), secret.Reveal()+"\n")
+	product.Replace(t, g.Path("gossip.key"), gossipSecret.Reveal()+"\n")
 	g.Configure(fmt.Sprintf(`
 proxy: {mode: managed, workerProcesses: 1, workerConnections: 256}
 dashboard: {listen: "127.0.0.1:0"}
@@ -96,7 +101,7 @@ vip: {interface: lo, addresses: [192.0.2.99], notify: [/bin/true, notify-passwor
 	for description, secret := range map[string][]byte{
 		"key of a TLS Secret": product.KeyPEM(server), "key of a TLS Secret, DER": product.KeyDER(server),
 		"key for peers": product.KeyPEM(client), "key for peers, DER": product.KeyDER(client),
-		"default key": defaultKey, "gossip secret": []byte(secret.Reveal()), "token in a query": []byte(token),
+		"default key": defaultKey, "gossip secret": []byte(gossipSecret.Reveal()), "token in a query": []byte(token),
 		"password of a client":  []byte(password),
 		"argument of a program": []byte("notify-password-xyz"), "comment": []byte("hunter2-in-a-comment"),
 	} {
@@ -149,7 +154,8 @@ func createSupportBundle(t *testing.T, g *product.Gateway) map[string]string {
 	zipped, err := gzip.NewReader(f)
 	product.Must(t, err)
 	files := map[string]string{}
-	for archive := tar.NewReader(zipped); ; {
+	archive := tar.NewReader(zipped)
+	for {
 		head, err := archive.Next()
 		if errors.Is(err, io.EOF) {
 			return files

@@ -28,6 +28,7 @@ func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
 	cluster := apiserver.Start(t, apiserver.WithPods())
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
 	cluster.Apply(t, foreignLease)
+	// shopManifests has the Service shop/web, whose pods listen on port 8080.
 	cluster.Apply(t, strings.Replace(shopManifests, "targetPort: 8080", "targetPort: 8081", 1)+ingress("web", "shop.test", ""))
 	cluster.Apply(t, ingressWithoutClass("forgotten"))
 	g := startGateway(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"))
@@ -47,7 +48,9 @@ func TestAHostWithoutTheLeaseReportsItsFailingRoutes(t *testing.T) {
 		for _, e := range list.Items {
 			events += fmt.Sprintf("%s %s: %s\n", e.Regarding.Name, e.Reason, e.Note)
 		}
-		if len(refused.FindAllString(events, -1)) != 1 || !ignored.MatchString(events) || strings.Contains(events, "from-the-client") {
+		refusalEvents := len(refused.FindAllString(events, -1))
+		leaksRequestPath := strings.Contains(events, "from-the-client")
+		if refusalEvents != 1 || !ignored.MatchString(events) || leaksRequestPath {
 			return fmt.Errorf("the Events are:\n%s", events)
 		}
 		return nil
