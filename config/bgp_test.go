@@ -109,7 +109,7 @@ func TestBGPMistakes(t *testing.T) {
 		peer("password: hidden"):                              "unknown key",
 		peer("tcpAO: {algorithm: hmac-sha-1-96}"):             "TCP-AO has no key",
 		advertisement(""):                                     "nothing is announced",
-		advertisement("{vips: [192.0.2.11]}"):                 "is not a VIP",
+		advertisement("{vips: [192.0.2.11]}"):                 "is not a VIP", // an address of a group must be selected by the group's name
 		advertisement("{pools: [x]}"):                         "is not a pool",
 		advertisement("{peers: [x]}"):                         "is not a peer",
 		advertisement("{from: some}"):                         "write all or owner or arp-owner",

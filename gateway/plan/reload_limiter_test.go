@@ -94,6 +94,7 @@ func TestPostpone(t *testing.T) {
 		got = append(got, fmt.Sprintf("%s buffers=%d backends=%v maxBody=%d unavailable=%v",
 			r.Match.Path.Value, r.Profile.Buffers, r.Backends, r.MaxBodyBytes, r.Unavailable != ""))
 	}
+	// A backend is printed as {upstream weight}.
 	want := `/tuned buffers=8 backends=[{newer 1}] maxBody=5 unavailable=false
 /secure buffers=0 backends=[{old 1}] maxBody=5 unavailable=false
 /fresh buffers=0 backends=[] maxBody=5 unavailable=true

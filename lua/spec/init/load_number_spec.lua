@@ -1,8 +1,9 @@
 local load_number = require "headgate.init.load_number"
 local fixture = require "spec.support.fixture"
 
--- The master calls number() at each start and reload to get the next load number. Each worker calls claim() with its number when it
--- starts. is_superseded() then tells older workers that they have been replaced.
+-- A load number counts how often nginx has loaded its configuration, and is stored in the shared dict `meta`. The master calls
+-- allocate() at each start and reload to get the next number. Each worker calls make_current() with its number when it starts.
+-- is_superseded() then tells older workers that they have been replaced.
 describe("a load number", function()
     it("is superseded only when a worker with a higher number has started", function()
         local meta = fixture.dict()
@@ -28,8 +29,8 @@ describe("a load number", function()
         local meta = fixture.dict()
         local first = load_number.allocate(meta)
         load_number.make_current(meta, first)
-        load_number.allocate(meta)
-        load_number.make_current(meta, first)
+        load_number.allocate(meta) -- the failed reload
+        load_number.make_current(meta, first) -- a worker of the old configuration is restarted
         assert.is_false(load_number.is_superseded(meta, first))
     end)
 end)

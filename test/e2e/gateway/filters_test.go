@@ -15,6 +15,9 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// In these tests, expectResponse and awaitResponse expect either a status, such as "500", or the name of the backend that must respond.
+// The field Echo of their result is the request as that backend has received it.
+
 // echoHandler returns a handler that responds with its name and the whole request as JSON. A request header "Answer-With: Name=value"
 // makes it add that header to the response.
 func echoHandler(name string) http.HandlerFunc {
@@ -68,7 +71,9 @@ func TestHeaderFilters(t *testing.T) {
 		add: [{name: list, value: c}, {name: Cookie, value: b=2}, {name: X-Forwarded-For, value: 192.0.2.1}]}},
 		{type: ResponseHeaderModifier, responseHeaderModifier: {remove: [Server, gone],
 		    set: [{name: a_b, value: $1}], add: [{name: Set-Cookie, value: b=2}]}}`
-	s.serveRules(ruleWithFilters("/web", filters), strings.ReplaceAll(ruleWithFilters("/web", filters), "web", "h2c"),
+	webRule := ruleWithFilters("/web", filters)
+	h2cRule := strings.ReplaceAll(webRule, "web", "h2c") // replaces both the path and the Service
+	s.serveRules(webRule, h2cRule,
 		ruleWithFilters("/server", `{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: Server, value: shop}]}}`),
 		`{matches: [{path: {value: /backend}}], filters: [`+filters+`], backendRefs: [{name: web, port: 80, filters: [
 		 {type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: list, value: d}], remove: [data]}}]}]}`)
@@ -110,7 +115,8 @@ func TestRedirectsAndRewrites(t *testing.T) {
 	s.awaitResponse(httpclient.Request{URL: "http://shop.test:8080/ready"}, "web")
 
 	// Each key is appended to http://shop.test. Each value is the status, followed by either the redirect's Location or the host and URI
-	// that the backend received.
+	// that the backend received. A path keeps the client's encoding, unless it has dot segments, which are resolved first.
+	// The ";" in "..;" is escaped, because some servers read that segment as "..".
 	for target, want := range map[string]string{
 		"/host/a%2Fb/?q=%26":      "302 http://new.test/host/a%2Fb/?q=%26",
 		":8080/host":              "302 http://new.test:8080/host",
@@ -158,7 +164,7 @@ func TestCORSFilter(t *testing.T) {
 	} {
 		want := []string{allow + "Origin:", allow + "Methods:"}
 		if allowed {
-			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"}
+			want = []string{allow + "Origin: " + origin, allow + "Methods: PUT, GET", "Access-Control-Max-Age: 5"} // Gateway API's default age
 		}
 		// Without Access-Control-Request-Method, this is no preflight. It reaches the backend, whose own Allow-Origin must be overridden.
 		r := httpclient.Request{
@@ -185,7 +191,7 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
 	// Each row holds the filters of a rule, and a part of the error message that `headgate status` must show.
-	invalidFilters := [][2]string{
+	invalidFilters := []struct{ filters, wantMessage string }{
 		{`{type: Magic}`, `"Magic" is not a known filter`},
 		{`{type: ExtensionRef, extensionRef: {group: a.test, kind: Login, name: a}}`, `no filters of kind "Login"`},
 		{`{type: ExternalAuth}`, "needs the field externalAuth"},
@@ -202,7 +208,7 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 	}
 	rules := []string{ruleWithFilters("/")}
 	for i, row := range invalidFilters {
-		rules = append(rules, ruleWithFilters(fmt.Sprint("/", i), row[0]))
+		rules = append(rules, ruleWithFilters(fmt.Sprint("/", i), row.filters))
 	}
 	s.serveRules(rules...)
 	for i := range invalidFilters {
@@ -211,8 +217,8 @@ func TestRuleWithInvalidFilterFailsClosed(t *testing.T) {
 	s.eventually(func() error {
 		status := strings.ReplaceAll(s.Output("status", "-o", "json"), `\"`, `"`)
 		for _, row := range invalidFilters {
-			if !strings.Contains(status, row[1]) {
-				return fmt.Errorf("the status lacks %q", row[1])
+			if !strings.Contains(status, row.wantMessage) {
+				return fmt.Errorf("the status lacks %q", row.wantMessage)
 			}
 		}
 		return nil
@@ -252,6 +258,7 @@ func TestFiltersDoNotChangeNginxConf(t *testing.T) {
 		added := slices.DeleteFunc(strings.Split(after, "\n"), func(line string) bool { return strings.Contains(before, line) })
 		t.Errorf("the routes have changed nginx.conf:\n%s", strings.Join(added, "\n"))
 	}
+	// Three rules of the HTTPRoute and the rule of the GRPCRoute have the header filter.
 	if state := render("state.json"); strings.Count(state, "set X-Real-IP") != 4 || strings.Contains(state, "very secret") {
 		t.Errorf("want four filters, without their values:\n%s", state)
 	}

@@ -20,11 +20,12 @@ func startSiteWithAccessLog(t *testing.T, format string) (s *site, accessLog str
 	accessLog = filepath.Join(d.Dir, "access.log")
 	d.Configure(fmt.Sprintf("accessLog: {path: %q, %s}", accessLog, format))
 	s = d.addSite(t)
+	// applySecret takes the Secret's name, and pairs of keys and values. For API keys, the entry's key is the user's name.
 	s.applySecret("staff", "auth", "bob b:{PLAIN}other")
 	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
 	s.applyPolicy("login", `clients: {deny: [127.0.0.9]}, authenticate: [{apiKey: {secret: keys}}, {basic: {secret: staff}}],
 		allow: [{claims: {sub: [ann]}}, {claims: {sub: [bob b]}, methods: [GET]}, {claims: {groups: [admins]}}]`)
-	s.applyIngress("web", "/", "login")
+	s.applyIngress("web", "/", "login") // the name, the path and the policy
 	s.Start()
 	s.awaitResponse(get("/", withAPIKey("app")), "web")
 	return s, accessLog
@@ -81,6 +82,7 @@ func TestAccessLogRecordsUserAndRefusalReason(t *testing.T) {
 	for reason, check := range map[string]string{"no-credentials": "authenticate", "invalid-credentials": "authenticate", "denied": "allow"} {
 		s.awaitMetric(fmt.Sprintf("headgate_proxy_policy_refusals_total{check=%q,policy=%q,reason=%q} 1", check, policy, reason))
 	}
+	// The error log must explain the refusal too.
 	product.Mentions(t, "user bob%20b is refused by EdgePolicy "+policy+": allow: rule 1: the claim sub has no listed value",
 		func() string { return product.ErrorLogs(s.Dir) })
 }

@@ -21,14 +21,15 @@ func withPassword(credentials string) string {
 // A request must pass all policies on its Gateway and its rule. Claims, such as the user name "sub", come from authentication. A
 // policy without its own authentication uses the claims of the nearest authenticating policy before it.
 //
-// In this file, the expected result "web" means that the request reached the backend.
+// In this file, the expected result "web" means that the request reached the backend. expectBackendHeaders takes pairs of header
+// names and values, where "" means absent. applyIngress takes a name, a path, the policies, and pairs of annotation names and values.
 func TestStackedPoliciesInheritClaims(t *testing.T) {
 	t.Parallel()
 	// Use a separate daemon, so that no other route can have enabled nginx's thread pool for password hashing.
 	s := newDaemon(t, "").addSite(t)
 	s.applySecret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
-	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
-	s.applyPolicy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
+	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot")) // The key of "app" authenticates as ann.
+	s.applyPolicy("above", "forward: {X-Above: sub}")                         // comes before any authentication, so it has no claims to forward
 	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
 	s.applyPolicy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")
@@ -45,8 +46,8 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 
 	s.expectResponse(get(baseURL+"/ann", ann), "web")
 	s.expectResponse(get(baseURL+"/ann", bob), "403")
-	s.expectResponse(get(baseURL+"/ann/open", ann), "403")
-	s.expectResponse(get(baseURL+"/x/..;/ann", bob), "400")
+	s.expectResponse(get(baseURL+"/ann/open", ann), "403")  // The path is exempt from authentication, so there is no claim to allow.
+	s.expectResponse(get(baseURL+"/x/..;/ann", bob), "400") // A backend could read this path as /ann.
 	s.expectResponse(httpclient.Request{Method: http.MethodPost, URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "web")
 	s.expectResponse(httpclient.Request{URL: baseURL + "/ann", Header: []string{bob}, From: "127.0.0.9"}, "403")
 
@@ -54,6 +55,7 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	s.expectResponse(get(baseURL+"/both", withAPIKey("robot")), "401")
 	s.expectBackendHeaders(s.expectResponse(get(baseURL+"/both", ann, withAPIKey("robot")), "web"),
 		"Remote-User", "ann", "X-Consumer", "robot", "X-Issuer", s.namespace+"/keys")
+	// The policy "ann" sees the user of the API key, and not the user of the password.
 	s.expectResponse(get(baseURL+"/nearest", ann, withAPIKey("robot")), "403")
 	s.expectResponse(get(baseURL+"/nearest", bob, withAPIKey("app")), "web")
 
@@ -103,13 +105,14 @@ func TestForwardAuthStyle(t *testing.T) {
 	s.applyIngress("login", "/", "login")
 
 	s.expectBackendHeaders(s.awaitResponse(get("/", "Cookie: user=zoe"), "web"), "X-User", "zoe")
+	// The client's forged X-Forwarded-* headers must not reach the server.
 	got := s.expectResponse(get("/a?b", "X-Forwarded-Uri: /public", "X-Forwarded-Method: OPTIONS"), "303").Header
 	if got.Get("Location") != "https://id.test/?GET,http,/a?b" || len(got.Values("Set-Cookie")) != 1 {
 		t.Errorf("the client gets %v", got)
 	}
 	s.expectResponse(get("/", "Cookie: banned"), "403")
 	s.expectResponse(get("/", "Cookie: down"), "500")
-	s.expectResponse(get("/public/../a", "Cookie: user=zoe"), "400")
+	s.expectResponse(get("/public/../a", "Cookie: user=zoe"), "400") // The server and the backend could read this path differently.
 }
 
 // A policy can list an external authentication server together with API keys and passwords. Any one of the methods is enough.
@@ -154,6 +157,7 @@ func TestExternalAuthCombinedWithOtherMethods(t *testing.T) {
 	s.expectResponse(get("/login", "Cookie: user=zoe; groups=staffs; email=zoe@b.test"), "403")
 	s.expectResponse(get("/login", "Cookie: user=zoe; email=Zoe@A.test"), "web")
 
+	// A forged identity header must not reach the backend for error pages either.
 	s.expectBackendHeaders(s.awaitResponse(get("/pages", "X-User: root"), "pages"), "X-User", "")
 
 	// While the server is broken, requests that need it fail closed, but passwords still work.
@@ -190,9 +194,10 @@ func TestExternalAuthServerURLs(t *testing.T) {
 		s.applyPolicy(name, "authenticate: [{external: {"+fields+"}}], forward: {X-User: sub}")
 		s.applyIngress(name, "/"+name, name)
 	}
+	// The proxy uses X-Headgate-Call internally to direct its own calls. A client's value must have no effect.
 	s.expectBackendHeaders(s.awaitResponse(get("/verified", "Cookie: user=zoe", "X-Headgate-Call: a,,,b"), "web"), "X-User", "zoe")
 	s.expectAuthChallenges(s.expectResponse(get("/verified"), "401"), "Session")
-	s.expectBackendHeaders(s.expectResponse(get("/own"), "web"), "X-User", "web")
+	s.expectBackendHeaders(s.expectResponse(get("/own"), "web"), "X-User", "web") // The echo backend at /check returns its name as the user.
 	for _, path := range []string{"/untrusted", "/misnamed", "/circle"} {
 		s.expectResponse(get(path, "Cookie: user=zoe"), "500")
 	}

@@ -126,7 +126,8 @@ func (p *Process) Signal(t testing.TB, sig syscall.Signal) {
 func (p *Process) Freeze(t testing.TB) {
 	t.Helper()
 	p.Signal(t, syscall.SIGSTOP)
-	netns.Eventually(t, waitTimeout, p.cmd.Path+" is frozen", func() bool { return processState(p.PID()) == 'T' })
+	const stoppedState = 'T'
+	netns.Eventually(t, waitTimeout, p.cmd.Path+" is frozen", func() bool { return processState(p.PID()) == stoppedState })
 }
 
 // Wait waits until the process has exited, along with the children that it had at the last Signal.

@@ -40,7 +40,8 @@ func testStorageFaults(t *testing.T) {
 	}
 }
 
-// fileGateway is a gateway that reads its manifests from a folder instead of a cluster.
+// fileGateway is a gateway that reads its manifests from a folder instead of a cluster. All its Ingresses route to the Service "f",
+// whose backend responds with the body "f". A target is a URL together with the expected body.
 type fileGateway struct{ *gateway }
 
 func newFileGateway(t *testing.T) *fileGateway {
@@ -52,6 +53,7 @@ func newFileGateway(t *testing.T) *fileGateway {
 
 func (f *fileGateway) defaultTarget() target { return target{"http://always.test/", "f"} }
 
+// startDefaultLoad starts clients that keep requesting always.test. Their method stopAndCheck reports the requests that have failed.
 func (f *fileGateway) startDefaultLoad() *traffic {
 	f.awaitServed(f.defaultTarget())
 	return f.startLoad(f.defaultTarget())
@@ -162,7 +164,7 @@ func testDiskReadOnly(f *fileGateway) {
 		f.t.Errorf("the status says %q of a read-only disk", s.StateLog.Error)
 	}
 	clients.awaitRequests(30)
-	f.remount(0)
+	f.remount(0) // writable again
 	f.addHost("writable")
 	f.Await(f.t, "the state log is written again", isHealthy)
 	clients.stopAndCheck()
@@ -185,6 +187,8 @@ func testStateLogDamaged(f *fileGateway) {
 	f.awaitServed(f.defaultTarget())
 	f.Await(f.t, "the gateway is healthy", isHealthy)
 	logPath := filepath.Join(f.StateDir, "state.log")
+	// The log starts with an 8-byte magic string, and each push starts with a 24-byte header. So the offset 9 of a push is inside its
+	// header, and the offset 60 is inside its payload.
 	for n, damage := range []struct {
 		name       string
 		apply      func(text []byte, lastPushOffset int) []byte
@@ -201,6 +205,7 @@ func testStateLogDamaged(f *fileGateway) {
 		{"noise", func([]byte, int) []byte { return bytes.Repeat([]byte{0xa5}, 4096) }, false, "not a state log"},
 	} {
 		f.t.Run(damage.name, func(t *testing.T) {
+			// Make the gateway's methods report failures to this subtest.
 			outer := f.t
 			f.t = t
 			defer func() { f.t = outer }()
@@ -251,12 +256,14 @@ func withUnknownSchema(text []byte) []byte {
 	// A batch header consists of a magic number (4 bytes), flags (4), the revision (8), the payload's length (4) and the checksum (4).
 	const fileMagicBytes, batchHeaderBytes = 8, 24
 	batch := text[fileMagicBytes:]
-	payload := batch[batchHeaderBytes : batchHeaderBytes+int(binary.BigEndian.Uint32(batch[16:]))]
+	const flagsOffset, lengthOffset, checksumOffset = 4, 16, 20
+	payloadBytes := int(binary.BigEndian.Uint32(batch[lengthOffset:]))
+	payload := batch[batchHeaderBytes : batchHeaderBytes+payloadBytes]
 	// The first record consists of a type (1 byte), the key's length (2), the value's length (4), the key "schema" and the version.
 	payload[1+2+4+len("schema")] = '9'
 	sum := crc32.NewIEEE()
-	_, _ = sum.Write(batch[4:20])
+	_, _ = sum.Write(batch[flagsOffset:checksumOffset])
 	_, _ = sum.Write(payload)
-	binary.BigEndian.PutUint32(batch[20:], sum.Sum32())
+	binary.BigEndian.PutUint32(batch[checksumOffset:], sum.Sum32())
 	return text
 }
