@@ -15,7 +15,6 @@ import (
 
 // simulation is a discrete-event simulation of hosts that share virtual IPs (VIPs). Each host runs the real state machine, with a fake
 // kernel, network and clock. All randomness comes from one seed, so that a run can be repeated.
-
 type simulation struct {
 	t      *testing.T
 	rand   *rand.Rand
@@ -78,14 +77,29 @@ func newSimulation(t *testing.T, seed uint64, hosts int, vips ...VIP) *simulatio
 	}
 	for i := range hosts {
 		h := &simHost{
-			sim: sim, index: i, name: election.Host(fmt.Sprintf("edge%d", i+1)), hardware: net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
-			clockOffset: time.Duration(sim.rand.Int64N(int64(time.Hour))), clockRate: 0.98 + 0.04*sim.rand.Float64(),
-			proxyUp: true, linkUp: true, kernel: map[netip.Addr]simAddress{}, drainDeadlines: map[string]time.Time{},
-			ringHolders: map[string][]Holder{},
-			lastHeard:   make([]time.Duration, hosts), alive: make([]bool, hosts), quiet: make([]bool, hosts), crashedBoot: make([]uint64, hosts),
+			sim:         sim,
+			index:       i,
+			name:        election.Host(fmt.Sprintf("edge%d", i+1)),
+			hardware:    net.HardwareAddr{2, 0, 0, 0, 0, byte(i + 1)},
+			clockOffset: time.Duration(sim.rand.Int64N(int64(time.Hour))),
+			clockRate:   0.98 + 0.04*sim.rand.Float64(),
+			proxyUp:     true,
+			linkUp:      true,
+
+			// The host starts without addresses, and without any state for its VIPs.
+			kernel:         map[netip.Addr]simAddress{},
+			drainDeadlines: map[string]time.Time{},
+			ringHolders:    map[string][]Holder{},
+
+			// The host's view of each other host, by index. A "boot" numbers the starts of a host's process.
+			lastHeard:    make([]time.Duration, hosts),
+			alive:        make([]bool, hosts),
+			quiet:        make([]bool, hosts), // whether its heartbeats are overdue
+			crashedBoot:  make([]uint64, hosts),
 			acceptedBoot: make([]uint64, hosts),
 		}
 		h.routers.host = h
+		// Heartbeats and layer 2 traffic, such as ARP, reach every other host.
 		for range hosts {
 			h.heartbeatsTo = append(h.heartbeatsTo, true)
 			h.l2To = append(h.l2To, true)

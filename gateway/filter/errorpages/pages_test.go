@@ -17,10 +17,13 @@ func worldWithPages(pages map[string]string) *blocktest.World {
 }
 
 // The pages are pushed to the proxy as one shared value, to which the filter refers by name. Invalid JSON is kept with a warning,
-// and keys that name no usable status are ignored.
+// and keys that name no usable status are ignored. "5xx" stands for all standard server errors, which do not include 509.
 func TestPushedPages(t *testing.T) {
 	w := worldWithPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
-	pushed, name := w.Pushed(t, PagesKind(), `{configMap: pages}`), ""
+	// Pushed returns the filter's JSON for this block of the policy shop/p, and filtertest.Pushes compares two JSON texts.
+	pushed := w.Pushed(t, PagesKind(), `{configMap: pages}`)
+	// w.Shared has a single entry. Its name contains a hash, so the loop also serves to find that name.
+	var name string
 	for name = range w.Shared {
 		filtertest.Pushes(t, filter.Encode(w.Shared[name]), `{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
 	}
@@ -41,6 +44,8 @@ func TestUnusableConfigMapIsRejected(t *testing.T) {
 }
 
 // Each case maps the route's settings from annotations to its settings after a policy has added a page for 503.
+// ErrorPages lists the statuses that get a page. InterceptErrors applies them to the backend's errors too, not only to the gateway's.
+// The policy turns InterceptErrors on, unless the annotations have configured pages without it. Fit applies the filter to the route.
 func TestPagesAreMergedWithAnnotations(t *testing.T) {
 	for before, want := range map[model.Profile]model.Profile{
 		{}: {ErrorPages: "503", InterceptErrors: true},

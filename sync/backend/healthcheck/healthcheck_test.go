@@ -443,8 +443,8 @@ func TestStalls(t *testing.T) {
 	}
 }
 
-// After any sequence of configuration changes and check results, the verdicts must be sorted and concern only wanted peers, and the statistics
-// must count each probe once.
+// After any sequence of configuration changes and check results, the verdicts must be sorted and concern only wanted peers,
+// and the statistics must count each probe once.
 func TestVerdictsFollowAnyHistory(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		withRunningChecker(t, Config{Concurrency: 4}, func(c *Checker, fake fakePeers) {

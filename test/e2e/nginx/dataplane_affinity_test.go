@@ -24,6 +24,9 @@ import (
 
 // This file tests session affinity and load balancing with a real nginx. An upstream is a set of backends, and a peer is one of its
 // endpoints. A push sends a changed configuration to the running workers, without a reload.
+// The test backends echo each request, so response.MustEcho(t).Name is the name of the backend that has responded.
+
+// affinityUpstreamID has the form "namespace/service/port".
 const affinityUpstreamID = model.UpstreamID("d/a/80")
 
 // startBackends starts n backends named "a", "b" and so on. It sorts them by address, which is the order of peers in the model.
@@ -257,23 +260,24 @@ func TestStickyCookieAttributes(t *testing.T) {
 		header map[string]string
 		want   string // V stands for the cookie's value, and T for the expiry time
 	}{
-		{"plain", model.Cookie{}, "/", false, nil, "INGRESSCOOKIE=V; Path=/; HttpOnly"},
-		{"https", model.Cookie{}, "/", true, nil, "INGRESSCOOKIE=V; Path=/; Secure; HttpOnly"},
-		{"never secure", model.Cookie{Secure: &no}, "/", true, nil, "INGRESSCOOKIE=V; Path=/; HttpOnly"},
-		{"always secure", model.Cookie{Secure: &yes}, "/", false, nil, "INGRESSCOOKIE=V; Path=/; Secure; HttpOnly"},
-		{"the rule's path", model.Cookie{}, "/shop/x", false, nil, "INGRESSCOOKIE=V; Path=/shop; HttpOnly"},
-		{"its own path", model.Cookie{Path: "/own"}, "/shop/x", false, nil, "INGRESSCOOKIE=V; Path=/own; HttpOnly"},
-		{"a path that would break out", model.Cookie{}, "/odd", false, nil, "INGRESSCOOKIE=V; Path=/; HttpOnly"},
-		{"name, domain, age", model.Cookie{Name: "Route-1.x", Domain: "a.test", MaxAge: time.Hour}, "/", false, nil,
-			"Route-1.x=V; Max-Age=3600; Domain=a.test; Path=/; HttpOnly"},
-		{"expires", model.Cookie{Expires: time.Hour}, "/", false, nil, "INGRESSCOOKIE=V; Expires=T; Path=/; HttpOnly"},
-		{"strict", model.Cookie{SameSite: model.SameSiteStrict}, "/", false, nil, "INGRESSCOOKIE=V; Path=/; HttpOnly; SameSite=Strict"},
-		{"none", model.Cookie{SameSite: model.SameSiteNone, Secure: &yes}, "/", false, ios12,
-			"INGRESSCOOKIE=V; Path=/; Secure; HttpOnly; SameSite=None"},
-		{"none for a client that knows it", model.Cookie{SameSite: model.SameSiteNone, ConditionalSameSiteNone: true}, "/", false, nil,
-			"INGRESSCOOKIE=V; Path=/; HttpOnly; SameSite=None"},
-		{"none for a client that misreads it", model.Cookie{SameSite: model.SameSiteNone, ConditionalSameSiteNone: true}, "/", false, ios12,
-			"INGRESSCOOKIE=V; Path=/; HttpOnly"},
+		{name: "plain", path: "/", want: "INGRESSCOOKIE=V; Path=/; HttpOnly"},
+		{name: "https", path: "/", tls: true, want: "INGRESSCOOKIE=V; Path=/; Secure; HttpOnly"},
+		{name: "never secure", cookie: model.Cookie{Secure: &no}, path: "/", tls: true, want: "INGRESSCOOKIE=V; Path=/; HttpOnly"},
+		{name: "always secure", cookie: model.Cookie{Secure: &yes}, path: "/", want: "INGRESSCOOKIE=V; Path=/; Secure; HttpOnly"},
+		{name: "the rule's path", path: "/shop/x", want: "INGRESSCOOKIE=V; Path=/shop; HttpOnly"},
+		{name: "its own path", cookie: model.Cookie{Path: "/own"}, path: "/shop/x", want: "INGRESSCOOKIE=V; Path=/own; HttpOnly"},
+		{name: "a path that would break out", path: "/odd", want: "INGRESSCOOKIE=V; Path=/; HttpOnly"},
+		{name: "name, domain, age", cookie: model.Cookie{Name: "Route-1.x", Domain: "a.test", MaxAge: time.Hour}, path: "/",
+			want: "Route-1.x=V; Max-Age=3600; Domain=a.test; Path=/; HttpOnly"},
+		{name: "expires", cookie: model.Cookie{Expires: time.Hour}, path: "/", want: "INGRESSCOOKIE=V; Expires=T; Path=/; HttpOnly"},
+		{name: "strict", cookie: model.Cookie{SameSite: model.SameSiteStrict}, path: "/",
+			want: "INGRESSCOOKIE=V; Path=/; HttpOnly; SameSite=Strict"},
+		{name: "none", cookie: model.Cookie{SameSite: model.SameSiteNone, Secure: &yes}, path: "/", header: ios12,
+			want: "INGRESSCOOKIE=V; Path=/; Secure; HttpOnly; SameSite=None"},
+		{name: "none for a client that knows it", cookie: model.Cookie{SameSite: model.SameSiteNone, ConditionalSameSiteNone: true},
+			path: "/", want: "INGRESSCOOKIE=V; Path=/; HttpOnly; SameSite=None"},
+		{name: "none for a client that misreads it", cookie: model.Cookie{SameSite: model.SameSiteNone, ConditionalSameSiteNone: true},
+			path: "/", header: ios12, want: "INGRESSCOOKIE=V; Path=/; HttpOnly"},
 	} {
 		for _, persistent := range []bool{false, true} {
 			cookie := c.cookie
@@ -379,6 +383,7 @@ func TestStickyCookieFailure(t *testing.T) {
 			backends := startBackends(t, 3)
 			u := newUpstream(affinityUpstreamID, backends...)
 			u.Cookie = &c.cookie
+			// Keep the dead peer in the rotation, and let every failed request be retried.
 			u.Ejection.Off = true
 			u.Budget.Unlimited = true
 			p := startProxyWithUpstream(t, u)
@@ -483,7 +488,7 @@ func TestClientIPAffinity(t *testing.T) {
 		t.Errorf("new clients: %v", fresh)
 	}
 	oldWorkers := p.workerPIDs()
-	p.model.Settings.WorkerConnections = 512
+	p.model.Settings.WorkerConnections = 512 // an arbitrary change of nginx.conf; the bindings must survive the reload
 	p.reload()
 	p.awaitWorkersExit(oldWorkers)
 	if _, moved := requestFromEach(p, clients); moved != 0 {
@@ -592,6 +597,7 @@ func TestConsistentHash(t *testing.T) {
 		})
 	}
 	p.t = t
+	// Requests that lack the hashed header have no key, and must be spread over all peers.
 	p.editUpstream(func(u *model.Upstream) {
 		u.Hash = []model.HashPart{{Kind: model.HashHeader, Name: "x-none"}}
 		u.Peers = peersOf(backends)
@@ -614,7 +620,7 @@ func TestAlgorithms(t *testing.T) {
 	t.Parallel()
 	backends := startBackends(t, 4)
 	p := startProxyWithUpstream(t, newUpstream(affinityUpstreamID, backends...))
-	workers, generation := p.workerPIDs(), p.state().Generation
+	workers, generation := p.workerPIDs(), p.state().Generation // the generation identifies the running nginx.conf
 	all := []model.Algorithm{model.RoundRobin, model.LeastConnections, model.PowerOfTwo, model.EWMA, model.Random, model.ConsistentHash}
 	for _, from := range all {
 		for _, to := range all {
@@ -733,7 +739,7 @@ func TestEWMAPrefersTheFaster(t *testing.T) {
 		}
 	}
 	for range 3 {
-		p.editUpstream(func(*model.Upstream) {})
+		p.editUpstream(func(*model.Upstream) {}) // a push without a change
 		count, _ := requestFromEach(p, newSessionClients(20))
 		if count["fast"] < 18 {
 			t.Errorf("got %v, want at least 18 of 20 requests at the fast peer", count)

@@ -11,6 +11,8 @@ import (
 // A Gateway's owner can delegate paths of a host to other namespaces with a policy. Here the team gets /blog, except for /blog/pay.
 // Its rules for other paths must not take requests from the owner, and return 500 where no other rule matches.
 //
+// A site is a namespace with a Service "web", and routeHost is the hostname for its Gateway. The policy maps each path to the namespaces
+// that may serve it. ruleWithPolicies(path) is a rule that sends a path prefix to "web", here without any policy.
 // The expected result of a request is a status or the name of a backend: "web" for the owner's, and "team" for the team's.
 func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	t.Parallel()
@@ -28,6 +30,7 @@ func TestATeamCannotLeaveItsDelegatedPaths(t *testing.T) {
 	}
 	baseURL := "http://" + owner.routeHost
 
+	// The team tries to take the owner's requests with a longer prefix, a header match, and /blog/pay with an encoded "p" (%70).
 	applyTeamRoute("{path: {value: /shop/cart}}, {path: {value: /shop}, headers: [{name: x-a, value: b}]}, {path: {type: Exact, value: " +
 		"/blog/%70ay}}, {path: {value: /free}}")
 	owner.awaitResponse(get(baseURL+"/blog"), "team")

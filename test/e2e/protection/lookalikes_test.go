@@ -9,6 +9,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// lookalikeObjects has an HTTPRoute and an Ingress that set and remove request headers. Its placeholders are the HTTP port and an API key.
 const lookalikeObjects = `---
 {apiVersion: gateway.networking.k8s.io/v1, kind: GatewayClass, metadata: {name: edge}, spec: {controllerName: headgate.io/ingress}}
 ---
@@ -71,6 +72,7 @@ func TestLookalikeHeadersAreDropped(t *testing.T) {
 	} {
 		sent := []string{"X-Api-Key: " + key, "X-Amz-Meta-uploaded_at: kept", "trace.id: kept"}
 		for _, name := range append(protectedOnRoute, protectedOnAllRoutes...) {
+			// For X-Real-IP, send X_Real_IP and X.Real-IP.
 			sent = append(sent, strings.ReplaceAll(name, "-", "_")+": forged", strings.Replace(name, "-", ".", 1)+": forged")
 		}
 		got := g.HTTPClient().Get(t.Context(), "http://"+host+"/", sent...).MustEcho(t).Header

@@ -21,8 +21,9 @@ import (
 func TestPoliciesOfOtherProducts(t *testing.T) {
 	t.Parallel()
 	fixture := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
-	fixture.settings = newConfig(grantRoles(t, fixture.Cluster, nil), nil, "")
-	fixture.servingState.Store(&programmed.Response{})
+	kubeconfig := grantRoles(t, fixture.Cluster, nil)  // only the basic roles, without optional features
+	fixture.settings = newConfig(kubeconfig, nil, "")  // all namespaces, and no default certificate
+	fixture.servingState.Store(&programmed.Response{}) // pretend that the proxy serves all listeners
 	kind, _ := snapshot.ForeignKind("gateway.envoyproxy.io", "SecurityPolicy")
 	kind.Version = "v7" // an unknown API version must be discovered too
 	fixture.Install(t, kind)
@@ -33,14 +34,14 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 		fixture.manifest("Gateway/web", plainGateway)+
 		fixture.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 80}]}]"))
 	routeIsClosed := func(s *snapshot.Snapshot) bool {
-		return slices.ContainsFunc(compose.New(assemble.BuildOptions(fixture.settings)).Build(s, time.Now()).Problems,
-			func(p problem.Problem) bool { return p.Reason == problem.ForeignAccessControl })
+		result := compose.New(assemble.BuildOptions(fixture.settings)).Build(s, time.Now())
+		return slices.ContainsFunc(result.Problems, func(p problem.Problem) bool { return p.Reason == problem.ForeignAccessControl })
 	}
 	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`
 
 	// Create the GatewayClass last, so that the host starts listing routes and policies at the same time. The route must be closed even
 	// in the first snapshot that contains it.
-	fixture.grantAllExcept(t, "")
+	fixture.grantAllExcept(t, "") // grants every permission
 	edgeDaemon := fixture.startHost(t)
 	awaitFirstSnapshot(t, edgeDaemon.Source)
 	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass))
@@ -62,7 +63,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 	options.GatewayServices = true
 	rule, verbs := rbac.Rule{Group: kind.Group, Resource: kind.Resource}, []string{"list", "watch"}
 	fixture.Apply(t, rolesWithout(t, options, &rule, verbs))
-	awaitPermission(t, clientOf(t, fixture.settings.Kubeconfig), rule, verbs, false)
+	awaitPermission(t, clientOf(t, fixture.settings.Kubeconfig), rule, verbs, false) // waits until the access is denied
 	edgeDaemon = fixture.startHost(t)
 	if !routeIsClosed(awaitFirstSnapshot(t, edgeDaemon.Source)) {
 		t.Error("the route is open after a restart")
@@ -76,6 +77,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 		!strings.Contains(s.Faults[0].Message, "securitypolicies") {
 		t.Errorf("%d routes, faults %v", len(s.HTTPRoutes), s.Faults)
 	}
+	// The doctor must name the missing permission, but none for products whose CRDs are not installed, such as Istio.
 	report := fmt.Sprint(runDoctor(t, fixture.settings)["rbac"])
 	if !strings.Contains(report, "may not list, watch securitypolicies.gateway.envoyproxy.io") || strings.Contains(report, "istio") {
 		t.Errorf("doctor: %s", report)

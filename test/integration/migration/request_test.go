@@ -53,6 +53,7 @@ type request struct {
 	want, wantFromOldGateway, wantFinding string
 }
 
+// wordPattern matches one word, in which spaces are allowed between single quotes: body='not found'.
 var wordPattern = regexp.MustCompile(`(?:[^\s']|'[^']*')+`)
 
 func splitWords(text string) (all []string) {
@@ -69,7 +70,8 @@ func readRequests(text string) (all []request) {
 			continue
 		}
 		requestText, expectations, _ := strings.Cut(line, " => ")
-		parts, fields := append(strings.Split(expectations, " | "), "", ""), splitWords(requestText)
+		parts := append(strings.Split(expectations, " | "), "", "") // pad the list, because the last two parts are optional
+		fields := splitWords(requestText)
 		r := request{
 			line: line, method: fields[0], url: fields[1], options: map[string]string{}, want: parts[0],
 			wantFromOldGateway: cmp.Or(parts[1], parts[0]), wantFinding: parts[2],
@@ -90,6 +92,7 @@ func readRequests(text string) (all []request) {
 func (r request) sendAndCompare(t *testing.T, address, wanted string) (mismatches string) {
 	var got func(name string) string
 	var err error
+	// Retry only a request with a JWT that gets an unexpected 503, because the gateway may not have the issuer's keys yet.
 	_ = product.Poll(product.WaitTimeout, func() error { // after a timeout, the last response is checked below
 		got, err = r.send(t, address)
 		if err == nil && tokenPlaceholder.MatchString(r.line) && got("status") == "503" && !strings.HasPrefix(wanted, "503") {
@@ -123,7 +126,7 @@ func (r request) send(t *testing.T, address string) (func(name string) string, e
 	}
 	for _, header := range r.headers {
 		name, value, _ := strings.Cut(header, ":")
-		if name == "Authorization" && strings.HasSuffix(value, "}") {
+		if name == "Authorization" && strings.HasSuffix(value, "}") { // jwt{CLAIMS} or forged{CLAIMS}
 			value = "Bearer " + value
 		}
 		out.Header = append(out.Header, name+": "+expandTokens(t, value))
@@ -151,14 +154,15 @@ func (r request) tlsConfig(t *testing.T) *tls.Config {
 func responseLookup(response httpclient.Response) func(name string) string {
 	parts := map[string]string{"status": strconv.Itoa(response.Status), "body": strings.TrimSpace(response.Body)}
 	if state := response.TLS; state != nil {
-		parts["certificate"], parts["tls"] = state.PeerCertificates[0].Subject.CommonName, strings.TrimPrefix(tls.VersionName(state.Version),
-			"TLS ")
+		parts["certificate"] = state.PeerCertificates[0].Subject.CommonName
+		parts["tls"] = strings.TrimPrefix(tls.VersionName(state.Version), "TLS ")
 	}
 	return func(name string) string {
 		if header, found := strings.CutPrefix(name, "response."); found {
 			return strings.Join(response.Header.Values(header), ",")
 		}
-		return cmp.Or(parts[name], strings.Join(response.Header.Values("Echo-"+strings.Replace(name, ".", "-", 1)), ","))
+		echoHeader := "Echo-" + strings.Replace(name, ".", "-", 1) // "request.X-User" is reported in Echo-request-X-User
+		return cmp.Or(parts[name], strings.Join(response.Header.Values(echoHeader), ","))
 	}
 }
 

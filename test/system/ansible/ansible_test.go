@@ -141,7 +141,6 @@ func (n *controlNode) runPlaybook(playbook string, arguments ...string) playbook
 	if err != nil {
 		n.t.Fatal(err)
 	}
-	// the test chooses the arguments
 	cmd := exec.CommandContext(n.t.Context(), filepath.Join(n.binDir, "ansible-playbook"),
 		append([]string{"-i", "inventory.yml", "-e", string(vars), playbook}, arguments...)...)
 	cmd.Dir = n.dir
@@ -157,14 +156,16 @@ func (n *controlNode) runPlaybook(playbook string, arguments ...string) playbook
 	return playbookResult{err, out.String()}
 }
 
+// recapLine matches a line of Ansible's final summary, such as "edge1 : ok=7 changed=2 unreachable=0 failed=0".
 var recapLine = regexp.MustCompile(`(?m)^(\S+)\s+: ok=(\d+)\s+changed=(\d+)\s+unreachable=(\d+)\s+failed=(\d+)`)
 
 // taskCounts returns a host's numbers of changed and failed tasks from the PLAY RECAP. The test fails if the recap lacks the host.
 func (n *controlNode) taskCounts(result playbookResult, host string) (changed, failed string) {
 	n.t.Helper()
 	for _, m := range recapLine.FindAllStringSubmatch(result.output, -1) {
-		if m[1] == host {
-			return m[3], m[5]
+		const hostGroup, changedGroup, failedGroup = 1, 3, 5
+		if m[hostGroup] == host {
+			return m[changedGroup], m[failedGroup]
 		}
 	}
 	n.t.Fatalf("no recap of %s: %v\n%s", host, result.err, result.output)
@@ -181,6 +182,7 @@ func (n *controlNode) requireSuccess(result playbookResult) {
 // assertFailsWith checks that the playbook failed and that its output contains message.
 func (n *controlNode) assertFailsWith(result playbookResult, message string) {
 	n.t.Helper()
+	// Ansible prints messages as JSON, so restore their line breaks first.
 	if result.err == nil || !strings.Contains(strings.ReplaceAll(result.output, "\\n", "\n"), message) {
 		n.t.Errorf("%v; want a failure that says %q\n%s", result.err, message, result.output)
 	}

@@ -9,6 +9,12 @@ import (
 	"headgate/test/kit/product"
 )
 
+// playbookForTaskFile returns a playbook that runs only one task file of the role, such as "ready".
+// configurePlaybook is that playbook for the task file "configure".
+func playbookForTaskFile(name string) string {
+	return strings.Replace(configurePlaybook, "configure", name, 1)
+}
+
 // The Ansible role applies the Kubernetes manifests in edge_manifests to a running gateway. The first run reports one change.
 // The second run reports none, and fails on an added manifest with invalid YAML. Neither run may print the content of the Secret.
 func TestTheRoleAppliesManifests(t *testing.T) {
@@ -16,9 +22,9 @@ func TestTheRoleAppliesManifests(t *testing.T) {
 	gateway.Start()
 	node := newControlNode(t, "edge1")
 	node.vars["edge_config_file"] = gateway.Config
-	writeFile(t, filepath.Join(node.dir, "ready.yml"), strings.Replace(configurePlaybook, "configure", "ready", 1))
+	writeFile(t, filepath.Join(node.dir, "ready.yml"), playbookForTaskFile("ready"))
 	node.requireSuccess(node.runPlaybook("ready.yml"))
-	writeFile(t, filepath.Join(node.dir, "apply.yml"), strings.Replace(configurePlaybook, "configure", "manifests", 1))
+	writeFile(t, filepath.Join(node.dir, "apply.yml"), playbookForTaskFile("manifests"))
 	manifests := []map[string]string{
 		{"name": "users", "content": "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: sesame}"},
 		{"name": "gone", "state": "absent"},
@@ -43,8 +49,9 @@ func TestTheRoleFailsOnAHostThatDoesNotServe(t *testing.T) {
 	gateway.Start()
 	awaitReady(t, gateway.RuntimeDir)
 	node := newControlNode(t, "edge1")
-	node.vars["edge_config_file"], node.vars["edge_wait_seconds"] = gateway.Config, 1
-	writeFile(t, filepath.Join(node.dir, "ready.yml"), strings.Replace(configurePlaybook, "configure", "ready", 1))
+	node.vars["edge_config_file"] = gateway.Config
+	node.vars["edge_wait_seconds"] = 1
+	writeFile(t, filepath.Join(node.dir, "ready.yml"), playbookForTaskFile("ready"))
 	node.assertFailsWith(node.runPlaybook("ready.yml"), "the VIP process does not answer")
 }
 
