@@ -21,7 +21,8 @@ import (
 )
 
 // These tests cover the steps of `headgate init`, which configures the first host, and of `headgate join`, which configures another
-// host from a join string (a token with the shared settings). A VIP is a virtual IP address that the hosts share.
+// host from a join string (a token with the shared settings). A VIP is a virtual IP address that the hosts share. Answers holds
+// the user's choices, from flags or from questions on the terminal. exampleJoin returns a parsed join string with fixed values.
 
 // writeAndLoad writes c as a file and reads it back, as the daemon would.
 func writeAndLoad(t *testing.T, c config.Config) config.Config {
@@ -87,7 +88,7 @@ func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	first = writeAndLoad(t, first)
-	joinString := JoinFromConfig(first, exampleJoin(t).Secret).Reveal()
+	joinString := JoinFromConfig(first, exampleJoin(t).Secret).Reveal() // the text form, which includes the secret
 	j, err := ParseJoin(joinString)
 	if err != nil {
 		t.Fatal(err)
@@ -242,7 +243,7 @@ func TestInterfaceAndOwnAddressAreDerivedFromTheVIP(t *testing.T) {
 	}{
 		{"eth1", "192.0.2.2", []string{"192.0.2.10"}}, // the VIP is already on eth1, and must not be chosen as the host's address
 		{"eth0", "10.0.0.11", []string{"10.0.0.10"}},
-		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}},
+		{"eth0", "2001:db8::11", []string{"2001:db8::10", "10.0.0.10"}}, // the first VIP decides the IP family
 		{"eth2", "eth2 has no address by which", []string{"2001:db8::10"}},
 		{"eth2", "if 10.0.0.9 is this host's own address, choose an unused address as the VIP", []string{"10.0.0.9"}},
 		{"eth9", "eth9 has no address by which", []string{"10.0.0.10"}},
@@ -334,6 +335,7 @@ func TestAskRepeatsUntilTheAnswerIsValid(t *testing.T) {
 	if _, err := terminal.Ask(t.Context(), "Which", "", check); !errors.Is(err, ErrNoAnswer) {
 		t.Error(err)
 	}
+	// There are five prompts. They share lines, because no terminal echoes the user's input here.
 	want := "Which [usual]:   write something else\nWhich [usual]: Which [usual]: Which [usual]: Which: "
 	if out.String() != want {
 		t.Errorf("%q", out.String())

@@ -13,6 +13,10 @@ import (
 
 // The daemon keeps an on-disk copy of the objects in the home, the Kubernetes cluster that defines the routes. It serves that copy if it
 // starts while the home is down, but never if the copy might lack an access rule (a "check") that the proxy already enforces.
+//
+// A fallback manages that copy. Snapshot reads the objects from the home, or else from the copy. afterSync reports that the proxy serves
+// them, and save then writes the file. blueHome builds the state of a cluster named blue from siteManifests, which include a Service that
+// only 10.0.0.0/8 may reach, and a Secret "unused" that no route references.
 
 // fakeHome simulates the home's API server and the state of the proxy.
 type fakeHome struct {
@@ -32,7 +36,7 @@ func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	h.config = fallbackConfig{
 		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
 		enabled:           func() bool { return !h.singleCluster },
-		listed:            func(string) bool { return true },
+		listed:            func(string) bool { return true }, // The cluster that the copy comes from is still configured.
 		failing:           func() bool { return h.objects == nil },
 		proxyObjectHashes: func() (map[string]string, bool) { return h.pointers, h.pointers != nil },
 	}
@@ -43,6 +47,7 @@ func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	return h, f
 }
 
+// restartDuringOutage takes the API server down, and returns the fallback of a newly started daemon.
 func (h *fakeHome) restartDuringOutage() *fallback {
 	h.objects = nil
 	f := newFallback(h.config)
@@ -53,7 +58,7 @@ func (h *fakeHome) restartDuringOutage() *fallback {
 func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	blue := blueHome(t, siteManifests(t))
 	h, f := savedHome(t, blue)
-	h.objects = new(*blue.objects)
+	h.objects = new(*blue.objects)                                    // a shallow copy
 	h.objects.EndpointSlices = sorted.List[*snapshot.EndpointSlice]{} // a change of endpoints leaves the copy valid
 	h.pointers["upstream/default/web/80"] = "2"
 	f.Snapshot()
@@ -76,6 +81,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	}
 }
 
+// Each case starts with a valid copy, does something that makes it untrustworthy, and then restarts the daemon during an outage.
 func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 	text := siteManifests(t)
 	blue := blueHome(t, text)
@@ -91,9 +97,11 @@ func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 			f.Snapshot()
 			must(t, f.save())
 		},
-		"a proxy with other routes":      func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers["host/shop.test"] = "2" },
+		"a proxy with other routes": func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers["host/shop.test"] = "2" },
+		// The record on disk of what the proxy serves (the state log) is outdated, so the proxy's objects are unknown.
 		"a proxy ahead of the state log": func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers = nil },
-		"another version":                func(_ *testing.T, h *fakeHome, _ *fallback) { h.config.scope = "9.9" },
+		// The scope describes what the daemon reads. A copy with another scope may lack objects or fields.
+		"another version": func(_ *testing.T, h *fakeHome, _ *fallback) { h.config.scope = "9.9" },
 		"a removed cluster": func(_ *testing.T, h *fakeHome, _ *fallback) {
 			h.config.listed = func(string) bool { return false }
 		},

@@ -12,6 +12,8 @@ local function fake_request(header)
 end
 
 -- An OpenID Connect session can be too large for one cookie, so it is split over several.
+-- cookies.set(kind, r, value, max_age) writes a value, and cookies.sent(kind, r) returns the reassembled values that a request carries.
+-- A "kind" gives the name and path of the cookie. A long name leaves less room for the value, so the tests also use a very long one.
 describe("a long session value", function()
     local longest_domain = ("d"):rep(128)
     local kinds = {
@@ -20,10 +22,10 @@ describe("a long session value", function()
     }
 
     it("may be 2 KiB smaller than nginx's header line limit, within 4,000 to 15,000 bytes", function()
-        assert.same({ 4000, 6144, 14336, 15000 }, {
-            cookies.capacity(1024), cookies.capacity(8192), cookies.capacity(16384),
-            cookies.capacity(2 ^ 24),
-        })
+        assert.equal(4000, cookies.capacity(1024))
+        assert.equal(8192 - 2048, cookies.capacity(8192))
+        assert.equal(16384 - 2048, cookies.capacity(16384))
+        assert.equal(15000, cookies.capacity(2 ^ 24))
     end)
 
     it("survives a round trip through cookies within the browsers' limit of 4 KiB", function()
@@ -33,9 +35,10 @@ describe("a long session value", function()
                 local r, set_cookies = fake_request(nil)
                 cookies.set(kind, r, value, 60)
                 for _, cookie in ipairs(set_cookies) do
-                    assert.is_true(#cookie <= 4096 + #"=", length)
+                    assert.is_true(#cookie <= 4096 + #"=", length) -- The limit counts only the name and the value.
                 end
-                assert.same({ value }, cookies.sent(kind, (fake_request(table.concat(set_cookies, "; ")))))
+                local next_request = fake_request(table.concat(set_cookies, "; "))
+                assert.same({ value }, cookies.sent(kind, next_request))
             end
         end
     end)

@@ -11,11 +11,12 @@ local stored_checks = require "headgate.route.stored_checks"
 describe("the checks of a route", function()
     -- Run a route's access checks, and return their order as "<policy>.<filter>". The `owner` is the level at which a policy is attached:
     -- 1 is the host's configuration, 2 is the Gateway, and the default is the route. "auth" is authentication by annotation or globalAuth.
+    -- For example, "config.b auth" means that the filter b has run for the policy "config", followed by the filter auth.
     local function check_order(kind_of_route)
         local calls = {}
         local function fake_filter(name)
             local function check(conf)
-                if conf.list then
+                if conf.list then -- The hook is called once for each level, with only that level's policies.
                     calls[#calls + 1] = conf.list[1].policy .. "." .. name
                 else
                     calls[#calls + 1] = name
@@ -59,11 +60,13 @@ describe("the permission to send a request on", function()
 
     it("depends on which access checks have run", function()
         assert.equal("restart", permitted_purposes(nil))
+        -- While one of the administrator's checks runs, only an authentication server may see the request.
         assert.equal("check", permitted_purposes({ owner = access.CONFIGURATION }))
         assert.equal("error_page restart check", permitted_purposes({ owner = access.ROUTE }))
         assert.equal("backend copy error_page restart", permitted_purposes(access.PASSED))
     end)
 
+    -- The last argument describes the destination: the errorBackend of headgate.yaml. It is "protected" if some route guards it with checks.
     it("lets the administrator's Service make any error page, unless it is protected", function()
         local r = { step = { owner = access.CONFIGURATION } }
         assert.is_true(exit.permits(r, "error_page", { of_administrator = true }))
@@ -73,7 +76,7 @@ describe("the permission to send a request on", function()
 
     it("cannot be skipped by a filter that calls a server", function()
         run_filter({}) -- installs a fake ngx as a side effect
-        local pdk = services.new({ ngx = _G.ngx, config = {}, send = error })
+        local pdk = services.new({ ngx = _G.ngx, config = {}, send = error }) -- Really sending a request would fail the test.
         local response, err = pdk.call({}, {})
         assert.is_nil(response)
         assert.matches("no permit", err)
@@ -110,7 +113,8 @@ describe("a stored check", function()
 
     it("shares one set of values between all routes that use it", function()
         local first = route_with_stored_check("large")
-        collectgarbage()
+        collectgarbage() -- The shared set must survive a collection while a route uses it.
+        -- needed_by maps each claim to the values that the route checks for. assert.equal compares tables by identity.
         assert.same({ ann = true }, claims.needed_by(first).sub)
         assert.equal(claims.needed_by(first).sub, claims.needed_by(route_with_stored_check("large")).sub)
     end)

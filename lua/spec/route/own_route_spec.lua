@@ -11,34 +11,43 @@ describe("a URL that leads to the gateway", function()
     -- where "" is the catch-all. Return the upstream, or nil if there is no shortcut, and the possibly rewritten call.
     local function resolve_call(route, host, target)
         local function identity(text) return text end
+        -- The client's own request. Its client IP is in no allow-list.
         local r = {
             host = {}, route = route_with_client_ca("ours"), get = identity,
             client_in = function() return false end,
         }
         local request = { target = target or "/auth?a=1" }
         route.backend = "server"
-        return own_route.find({
+        local deps = {
             ngx = { escape_uri = identity, unescape_uri = identity },
             router = {
                 host = function() return { name = host or "auth.test" } end,
-                in_class = identity,
-                match = function() return route, { "x" } end,
+                in_class = identity, -- router:in_class() returns the router itself.
+                match = function() return route, { "x" } end, -- "x" is the first capture group of the path.
             },
-        }, "auth.test", request, r), request
+        }
+        local upstream = own_route.find(deps, "auth.test", request, r)
+        return upstream, request
     end
 
     it("goes to the route's backend, with the route's rewrite, Host header and TLS", function()
+        -- The route rewrites the path to /v1/$1, sets the Host header, and uses the connection pool for HTTPS.
         assert.same({ "server", { target = "/v1/x?a=1", host = "auth.test.inner", tls = true } },
             { resolve_call({ rewrite = { "/v1/", 1 }, peerHost = "$host.inner", pool = "_https" }) })
+        -- It is safe to skip a check that the client has already passed, and filters that are marked as skippable.
         assert.equal("server", (resolve_call(route_with_client_ca("ours"))))
         assert.equal("server", (resolve_call({ steps = { inspection = {}, error_pages = {} } })))
     end)
 
     it("takes no shortcut past access checks, to a catch-all host, or with dot segments", function()
         for _, route in ipairs({
-            { unavailable = true }, { clients = "nobody" }, { pool = "headgate_https_1" },
-            { steps = { auth = {} } }, { steps = { unknown = {} } }, route_with_client_ca("theirs"),
-            { steps = { error_pages = { missing = true } } },
+            { unavailable = true }, -- The route fails closed.
+            { clients = "nobody" }, -- Its IP allow-list does not include the client.
+            { pool = "headgate_https_1" }, -- Its backend needs its own TLS settings.
+            { steps = { auth = {} } }, -- It requires authentication itself.
+            { steps = { unknown = {} } }, -- An unknown filter might be a check.
+            route_with_client_ca("theirs"),
+            { steps = { error_pages = { missing = true } } }, -- Its Service is missing, and a default backend might respond with 200.
         }) do
             assert.is_nil((resolve_call(route)))
         end

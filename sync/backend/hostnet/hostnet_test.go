@@ -21,6 +21,9 @@ import (
 //
 //	network {PREFIX INTERFACE SOURCE DOWN}
 //	route {DESTINATION GATEWAY INTERFACE SOURCE PROTOCOL METRIC DISCARDS}
+//
+// Default routes have the same format. For example, "route {10.244.3.0/24 -  - boot 0 true}" has no gateway, interface or source, and
+// discards its packets. "boot" is the protocol of a route that was added by hand.
 func describe(h reach.Host) string {
 	text := fmt.Sprintln(h.Addresses)
 	for _, n := range h.Networks {
@@ -56,6 +59,7 @@ func TestWatcher(t *testing.T) {
 			t.Error(err)
 		}
 	})
+	// runIPAndExpect runs `ip` commands in the namespace, and waits until the Watcher's view matches want.
 	runIPAndExpect := func(commands, want string) {
 		t.Helper()
 		ip := exec.Command("ip", "-batch", "-")
@@ -103,6 +107,7 @@ route {10.244.3.0/24 -  - boot 0 true}
 `)
 }
 
+// Comments, loopback addresses, invalid lines and missing files are ignored. The result is sorted, and has no duplicates.
 func TestResolvers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "resolv.conf")
 	text := "# nameserver 10.0.0.1\nnameserver 127.0.0.53\nnameserver fd00::53\nnameserver\t10.0.0.53 # ours\nnameserver\nnameserver x\n"

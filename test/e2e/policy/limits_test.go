@@ -12,6 +12,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is the fixture of one test, with its own namespace and the backend "web". applyIngress(name, path, policies) serves s.host, to
+// which relative URLs refer. applyGateway(policies) and applyHTTPRoute(name, policies, rules...) serve s.routeHost. policies lists
+// EdgePolicies, and is "" for none. awaitResponse repeats a request until it has the expected result, and expectResponse sends it once.
+
 // awaitMetric waits until the gateway's Prometheus metrics contain exactly this line.
 func (s *site) awaitMetric(line string) {
 	s.t.Helper()
@@ -30,12 +34,14 @@ func TestLimitsByAddress(t *testing.T) {
 	s.applyIngress("web", "/", "quota")
 	s.applyHTTPRoute("web", "", ruleWithPolicies("/", "quota"), ruleWithPolicies("/rate", "rate"))
 	httpRouteURL := "http://" + s.routeHost
+	// Wait for both routes on the exempt path, so that the waiting uses up no quota.
 	s.awaitResponse(get("/free"), "web")
 	s.awaitResponse(get(httpRouteURL+"/free"), "web")
 	if text := s.Output("explain", "http://"+s.host+"/"); !strings.Contains(text, "2 requests per month for each address") {
 		t.Errorf("explain says\n%s", text)
 	}
 
+	// One request through the Ingress and one through the HTTPRoute use up the monthly quota of two.
 	if h := s.expectResponse(get("/"), "web").Header; h.Get("RateLimit-Limit") != "2" || h.Get("RateLimit-Remaining") != "1" {
 		t.Errorf("the first response has %v", h)
 	}
@@ -66,11 +72,13 @@ func TestLimitsByIdentity(t *testing.T) {
 	s.applyPolicy("plans", "limits: [{requests: 1, per: month, by: consumer, claims: {plan: [free]}}, {requests: 3, per: month, by: plan}]")
 	s.applyIngress("web", "/", "keys, plans")
 	s.awaitResponse(get("/"), "401")
-	for _, step := range [][2]string{
-		{"ann", "web"}, {"ann", "429"}, {"ann", "429"}, {"ann", "429"}, {"bob", "web"}, {"eve", "web"}, {"eve", "web"},
-		{"joe", "web"}, {"joe", "429"},
+	for _, step := range []struct{ keyOwner, want string }{
+		// ann uses up her one request. Her rejected requests do not count against the free plan, so bob is still served.
+		{"ann", "web"}, {"ann", "429"}, {"ann", "429"}, {"ann", "429"}, {"bob", "web"},
+		// The paid plan has no limit for each consumer, but its fourth request is rejected.
+		{"eve", "web"}, {"eve", "web"}, {"joe", "web"}, {"joe", "429"},
 	} {
-		s.expectResponse(requestWithKeyOf(step[0]), step[1])
+		s.expectResponse(requestWithKeyOf(step.keyOwner), step.want)
 	}
 }
 
@@ -82,6 +90,7 @@ func TestQuotasSurviveEditsReloadsAndReboots(t *testing.T) {
 	setQuota := func(requests string) {
 		s.applyPolicy("quota", "limits: [{requests: "+requests+", per: month}], except: [{path: /free}]")
 	}
+	// expectRemaining uses up one request, and checks how many are left.
 	expectRemaining := func(after, want string) {
 		t.Helper()
 		s.awaitResponse(get("/free"), "web")

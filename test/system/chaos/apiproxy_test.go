@@ -44,7 +44,7 @@ func startAPIProxy(t *testing.T, cluster *apiserver.Cluster) *apiProxy {
 	reverseProxy := &httputil.ReverseProxy{
 		Rewrite:        func(r *httputil.ProxyRequest) { r.SetURL(serverURL) },
 		Transport:      transport,
-		FlushInterval:  -1,
+		FlushInterval:  -1, // Flush after each write, so that watch events arrive at once.
 		ModifyResponse: p.countExpiredVersions,
 		ErrorLog:       slog.NewLogLogger(slog.DiscardHandler, slog.LevelError),
 		// If the API server is down, abort the request instead of sending a 502, as a direct connection would fail too.
@@ -81,7 +81,7 @@ func (p *apiProxy) countExpiredVersions(res *http.Response) error {
 	return nil
 }
 
-// inspectedBody searches a streamed response for that error event.
+// inspectedBody searches a streamed response for the watch event that reports an expired resourceVersion.
 type inspectedBody struct {
 	io.ReadCloser
 	proxy *apiProxy

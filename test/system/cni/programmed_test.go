@@ -25,6 +25,7 @@ func TestProgrammedWaitsForTheHolderOfTheVIP(t *testing.T) {
 	if err := os.WriteFile(keyFile, []byte(lab.Client.Shell("head -c 32 /dev/urandom | base64")), 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// The two hosts have the addresses .101 and .102 on the lab's LAN. Their pool has only the VIP, so the Gateway must get that address.
 	addEdge := func(name string, writesStatus bool) *cnilab.Edge {
 		return lab.Local.AddEdge(fastProbes + fmt.Sprintf(`
 gossip: {host: %s, keyFile: %q, peers: [%s, %s]}
@@ -39,8 +40,9 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, keyFile, lab.Lo
 	}
 	const manifestPrefix = "\n---\napiVersion: gateway.networking.k8s.io/v1\nmetadata: {name: web}\nkind: "
 	const gatewayTemplate = manifestPrefix + "Gateway\nspec: {gatewayClassName: web, listeners: [{name: http, protocol: HTTP, port: %d}]}"
-	lab.API.Apply(t, roles+manifestPrefix+"GatewayClass\nspec: {controllerName: headgate.io/ingress}"+fmt.Sprintf(gatewayTemplate, 80)+
-		manifestPrefix+"HTTPRoute\nspec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: web, port: 80}]}]}")
+	const gatewayClass = manifestPrefix + "GatewayClass\nspec: {controllerName: headgate.io/ingress}"
+	const httpRoute = manifestPrefix + "HTTPRoute\nspec: {parentRefs: [{name: web}], rules: [{backendRefs: [{name: web, port: 80}]}]}"
+	lab.API.Apply(t, roles+gatewayClass+fmt.Sprintf(gatewayTemplate, 80)+httpRoute)
 	// awaitProgrammed waits until the status or the message of the condition contains want.
 	awaitProgrammed := func(want string) {
 		t.Helper()
@@ -52,14 +54,15 @@ loadBalancer: {pools: [{name: lan, addresses: [%s/32]}]}`, name, keyFile, lab.Lo
 				return fmt.Errorf("%s: %w", text, err)
 			}
 			condition := apimeta.FindStatusCondition(current.Status.Conditions, "Programmed")
-			if condition == nil || condition.ObservedGeneration != current.Generation ||
-				!strings.Contains(string(condition.Status)+" "+condition.Message, want) {
+			isCurrent := condition != nil && condition.ObservedGeneration == current.Generation
+			if !isCurrent || !strings.Contains(string(condition.Status)+" "+condition.Message, want) {
 				return fmt.Errorf("no %q in %v", want, condition)
 			}
 			return nil
 		})
 	}
 
+	// An edge host runs a daemon and a separate VIP process. Without the VIP process, the writer cannot know who holds the VIP.
 	writer.StartDaemon()
 	awaitProgrammed("the VIP process does not answer")
 	holder.Start()

@@ -67,6 +67,7 @@ metadata: {name: v3.projectcalico.org}
 spec: {group: projectcalico.org, version: v3, groupPriorityMinimum: 100, versionPriority: 100, service: {namespace: shop, name: missing}}
 `
 
+// ciliumEgressPolicy has the same name as a policy in the cluster. It restricts only outgoing traffic, so it causes no finding.
 const ciliumEgressPolicy = `
 {apiVersion: cilium.io/v2, kind: CiliumNetworkPolicy, metadata: {namespace: shop, name: deny}, spec: {egress: [{}]}}
 `
@@ -77,6 +78,7 @@ func TestMigrateReadsTheNetworkPoliciesOfACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	cluster.Apply(t, ingressNginxDeployment+"---"+ingressNginxEnvironment+statefulBackend+"---"+roleWithoutPolicies)
+	// Each expectation is the beginning of a finding in the form "SUBJECT: MESSAGE". The first finding has no subject.
 	wantAsAdmin := []string{": the pods of Service shop/web admit no edge host because of NetworkPolicy deny"}
 	wantAsLimitedUser := []string{"statefulsets: not judged"}
 	for _, kind := range installCNIPolicies(t, cluster) {
@@ -132,6 +134,7 @@ func forBothCommands(t *testing.T, name string, test func(t *testing.T, command 
 // "deny", like the Kubernetes NetworkPolicy, so that code which ignores the API group would mix them up.
 func installCNIPolicies(t *testing.T, cluster *apiserver.Cluster) (kinds []snapshot.Kind) {
 	for _, k := range netpol.PolicyKinds() {
+		// The Kubernetes kind is built in. projectcalico.org belongs to Calico's own API server, which the test registers later.
 		if k.Group != "networking.k8s.io" && k.Group != "projectcalico.org" {
 			kinds = append(kinds, snapshot.Kind{
 				Name: k.Kind, Group: k.Group, Version: "v2", Resource: k.Resource, Namespaced: !k.Cluster, Custom: true,
