@@ -14,6 +14,8 @@ import (
 
 // These tests apply an ingress-nginx ConfigMap to headgate's configuration. Apply also takes and returns the last good values of the
 // ConfigMap (Result.Kept), which replace invalid or unreadable values. Empty last good values represent a first start.
+// The last argument of Apply is an optional function that lets nginx verify the result. Restore rebuilds a result from the last good
+// values alone, as the daemon does after a restart.
 
 type data = map[string]string
 
@@ -44,6 +46,7 @@ func expectProblem(t *testing.T, result Result, text string) {
 func TestKeysReachTheirSettings(t *testing.T) {
 	// Each key must change exactly one setting. The columns are: ConfigMap key | value | setting in headgate.yaml | expected value.
 	// The last column is omitted if it equals the second.
+	// In the row of log-format-upstream, the quotes join two nginx strings, \t becomes a tab, and the GeoIP variable becomes "-".
 	const table = `global-auth-request-redirect|$request_uri|globalAuth.requestRedirect
 		global-auth-signin|https://a.test/start|globalAuth.signin
 		global-auth-signin-redirect-param|next|globalAuth.signinRedirectParam
@@ -126,6 +129,7 @@ func TestKeysReachTheirSettings(t *testing.T) {
 	}
 }
 
+// A key that headgate ignores is reported with a reason. Its value, here "hidden", must be neither stored nor shown.
 func TestKeysWithoutEffectAreReported(t *testing.T) {
 	for _, k := range ignoredKeys() {
 		result := applyData(data{k.Name: "hidden"}, Kept{})
@@ -170,7 +174,8 @@ func TestWrongValuesGiveAValidConfiguration(t *testing.T) {
 }
 
 // An invalid access restriction must not be ignored. The valid entries of a list still apply, and an allow-list without any becomes
-// 0.0.0.0/32, which matches no client. The result of one case must not count as a last good value in the next.
+// 0.0.0.0/32, which matches no client. Each case passes its last good values on to the next. This checks that a fail-closed substitute
+// is not stored as a good value: otherwise the second case would also give 0.0.0.0/32.
 func TestInvalidRestrictionWithoutLastGoodValueFailsClosed(t *testing.T) {
 	var lastGood Kept
 	for _, c := range []struct{ key, value, setting, want string }{
@@ -201,6 +206,7 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	tcp := snapshot.Meta{Key: snapshot.Key{Namespace: "edge", Name: "tcp"}}
 	unreadable := snapshotOf(&snapshot.ConfigMap{Meta: configMapMeta, Unreadable: "forbidden"},
 		&snapshot.ConfigMap{Meta: tcp, Unreadable: "forbidden"})
+	// A ConfigMap is "unknown" if it is unreadable and has no saved values. The result then gives the reason.
 	if Apply(c, unreadable, Kept{}, nil).Unknown == "" {
 		t.Error("a ConfigMap that was never read counts as known")
 	}
@@ -238,6 +244,7 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 
 func TestInvalidLogFormatAndHeaderValuesAreReported(t *testing.T) {
 	expectProblem(t, applyData(data{logFormatUpstream: "$status $nothing"}, Kept{}), "is not a supported variable")
+	// proxy-set-headers names a second ConfigMap with request headers. Each of these header values is unsafe, and must be reported.
 	for value, wantMessage := range map[string]string{
 		"$uri": "line breaks", "a\nB: c": "control character", "$ssl_client_s_dn": "another host",
 	} {

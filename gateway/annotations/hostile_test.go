@@ -9,6 +9,8 @@ import (
 
 // grammars returns, for each annotation, a regular expression that every accepted value must match.
 // Ingress annotations are listed without their prefix, and Service annotations with "headgate.io/".
+// The constants of filtertest are regular expressions too. For example, Flag is `on|off`, and Target is the path and query of a URL.
+// `[\s\pZ]` matches white space, including Unicode spaces.
 func grammars() map[string]string {
 	return map[string]string{
 		"relative-redirects":       filtertest.Boolean,
@@ -57,6 +59,7 @@ func grammars() map[string]string {
 		"proxy-ssl-verify":            filtertest.Flag,
 		"proxy-ssl-verify-depth":      filtertest.Number,
 		"service-upstream":            filtertest.Boolean,
+		// A path with capture groups ($1 to $9) and an optional origin, as in "https://a.test/new/$2", or an origin alone.
 		"rewrite-target": `(https?://[A-Za-z0-9._-]+(:[0-9]+)?)?(/|\$[1-9])([^$\x00-\x1f\x7f]|\$[1-9])*|` +
 			`https?://[A-Za-z0-9._-]+(:[0-9]+)?`,
 		"session-cookie-change-on-failure":         filtertest.Boolean,
@@ -65,14 +68,16 @@ func grammars() map[string]string {
 		"session-cookie-expires":                   filtertest.Number,
 		"session-cookie-max-age":                   filtertest.Number,
 		"session-cookie-name":                      filtertest.Token,
-		"session-cookie-path":                      `/[!-+\--:<-~]*`,
+		"session-cookie-path":                      `/[!-+\--:<-~]*`, // printable ASCII without space, comma and semicolon
 		"session-cookie-samesite":                  `(?i)none|lax|strict`,
 		"session-cookie-secure":                    filtertest.Boolean,
 		"ssl-redirect":                             filtertest.Boolean,
-		"upstream-hash-by":                         `([^$\x00-\x1f\x7f]|\$[A-Za-z0-9_]+|\$\{[A-Za-z0-9_]+\})*\$([^\x00-\x1f\x7f])*`,
-		"upstream-hash-by-subset":                  filtertest.Boolean,
-		"upstream-hash-by-subset-size":             filtertest.Number,
-		"use-regex":                                filtertest.Boolean,
+		// Text with at least one "$" and no control characters, as in "${host}-$request_uri".
+		"upstream-hash-by":             `([^$\x00-\x1f\x7f]|\$[A-Za-z0-9_]+|\$\{[A-Za-z0-9_]+\})*\$([^\x00-\x1f\x7f])*`,
+		"upstream-hash-by-subset":      filtertest.Boolean,
+		"upstream-hash-by-subset-size": filtertest.Number,
+		"use-regex":                    filtertest.Boolean,
+		// The client's Host header, or a hostname and optional port with a few permitted variables, as in "$service_name.$namespace:80".
 		"upstream-vhost": `\$(best_)?http_host|([A-Za-z0-9._-]|\$(host|ingress_name|namespace|service_name|` +
 			`service_port)|\$\{(host|ingress_name|namespace|service_name|service_port)\})+(:([0-9]+|\$service_port|\$\{service_port\}))?`,
 
@@ -87,7 +92,7 @@ func grammars() map[string]string {
 		"headgate.io/health-check-interval": filtertest.Time,
 		"headgate.io/health-check-path":     filtertest.Target,
 		"headgate.io/health-check-rise":     filtertest.Number,
-		"headgate.io/health-check-status":   `[ ,\t\n]*(0*[1-5][0-9]{2}(-0*[1-5][0-9]{2})?[ ,\t\n]*)+`,
+		"headgate.io/health-check-status":   `[ ,\t\n]*(0*[1-5][0-9]{2}(-0*[1-5][0-9]{2})?[ ,\t\n]*)+`, // as in "200-299, 404"
 		"headgate.io/clusters":              `all|home`,
 		"headgate.io/reach":                 `auto|pod|nodeport|service`,
 		"headgate.io/health-check-timeout":  filtertest.Time,
@@ -113,6 +118,7 @@ func grammars() map[string]string {
 // Ranges are tested in values_test.go, and the annotations of filters are tested in each filter's package.
 func TestHostileValues(t *testing.T) {
 	known := grammars()
+	// OfRouting lists the Ingress annotations that belong to no filter, and OfService lists the Service annotations.
 	for prefix, list := range map[string][]annotations.Annotation{
 		"": annotations.OfRouting(), annotations.ServicePrefix + "/": annotations.OfService(),
 	} {

@@ -14,7 +14,8 @@ func TestAnAllowListOfAllAddressesRemovesTheRateLimit(t *testing.T) {
 	for allowList, wantLimit := range map[string]bool{"0.0.0.0/0,::/0": false, "0.0.0.0/0": true} {
 		builder := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
 		// The Ingress serves h.example/. Its last four arguments are the names and values of two annotations.
-		result := buildIngresses(builder, newIngress("a/site", 1, prefixPath, "/", "limit-rps", "5", "limit-allowlist", allowList))
+		const ageHours = 1
+		result := buildIngresses(builder, newIngress("a/site", ageHours, prefixPath, "/", "limit-rps", "5", "limit-allowlist", allowList))
 		hasLimit := false
 		for _, host := range result.Model.Hosts {
 			if host.Name == "h.example" {
@@ -27,13 +28,14 @@ func TestAnAllowListOfAllAddressesRemovesTheRateLimit(t *testing.T) {
 	}
 }
 
-// With "satisfy: any", clients on the IP allow-list need no password. A list of all addresses is represented as nil, which must not
-// stop the build of the other Ingresses.
+// With "satisfy: any", clients on the IP allow-list need no password. The builder represents a list of all addresses as nil.
+// It must cope with that nil list, and still serve the other Ingresses.
 func TestSatisfyAnyWithAnAllowListOfAllAddresses(t *testing.T) {
 	builder := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
-	protected := newIngress("a/admin", 1, prefixPath, "/admin",
+	const ageHours = 1
+	protected := newIngress("a/admin", ageHours, prefixPath, "/admin",
 		"auth-type", "basic", "auth-secret", "users", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0,::/0")
-	result := buildIngresses(builder, protected, newIngress("a/other", 1, prefixPath, "/other"))
+	result := buildIngresses(builder, protected, newIngress("a/other", ageHours, prefixPath, "/other"))
 	if got := servedBy(result, "/other"); got != "a/other" {
 		t.Errorf("/other is served by %s, want a/other", got)
 	}

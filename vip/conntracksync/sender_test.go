@@ -17,17 +17,18 @@ import (
 )
 
 // sweepLab tests the sender's sweeps, which periodically list the conntrack table and replicate its flows to other hosts. The sender
-// has a real table in its own network namespace. sweepLab is also its fake Edge, and reports a single virtual IP address (VIP). The
-// tests identify a flow by its client port.
+// has a real table in its own network namespace. A flow is the conntrack entry of a forwarded connection, and the tests identify it by
+// its client port. sweepLab also fakes Edge, the interface through which the sender learns the virtual IP addresses (VIPs) and their
+// owners. It reports a single VIP.
 type sweepLab struct {
 	*testing.T
 	Edge
 	sender  *sender
-	link    *link
-	socket  *nfnetlink.Socket
+	link    *link             // the connection to the other host; it never runs, so the sent records stay in its queue
+	socket  *nfnetlink.Socket // edits the conntrack table without the sender's knowledge
 	now     time.Time
 	ownsVIP bool
-	yields  int // how often the table has yielded, which it does once per 32 entries
+	yields  int // calls of the table's yield callback; it runs once per 32 entries, and so shows whether the table was read
 }
 
 func (*sweepLab) Addresses() []netip.Addr { return []netip.Addr{flowFrom(0).Service.Addr()} }
@@ -44,7 +45,8 @@ func flowFrom(port uint16) conntrack.Flow {
 
 func newSweepLab(t *testing.T) *sweepLab {
 	netns.Require(t)
-	l := &sweepLab{T: t, link: &link{abort: func(error) {}}, now: time.Now(), ownsVIP: true}
+	connectedLink := &link{abort: func(error) {}} // a link counts as connected if abort is set
+	l := &sweepLab{T: t, link: connectedLink, now: time.Now(), ownsVIP: true}
 	host := netns.New(t)
 	var table *conntrack.Table
 	l.must(host.Do(func() (err error) {
@@ -59,7 +61,7 @@ func newSweepLab(t *testing.T) *sweepLab {
 	t.Cleanup(l.socket.Close)
 	c := New(Config{Edge: l})
 	c.links["other"] = l.link
-	l.sender = newSender(c, table, nil)
+	l.sender = newSender(c, table, nil) // without conntrack events, the sender finds flows only by sweeping
 	return l
 }
 
@@ -79,6 +81,8 @@ func (l *sweepLab) clearActiveMarks() {
 		ctaOriginal = 1
 		ctaMark     = 8
 	)
+	// List the original tuple (addresses and ports) of each entry. A "new" message with an existing tuple then updates that entry.
+	// conntrack.Mark is the bit that every forwarded flow has.
 	var tuples []nfnetlink.Attributes
 	l.must(l.socket.Do(nfnetlink.Message{Type: msgGet, Flags: unix.NLM_F_DUMP}, func(m nfnetlink.Message) {
 		tuples = append(tuples, nfnetlink.Nested(ctaOriginal, m.Attributes.At(ctaOriginal)))
@@ -121,7 +125,7 @@ func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
 	l.expectSweep(sweepInterval, "D2", "P4")
 	l.expectSweep(sweepInterval)
 	// When the copy of flow 1 is about to expire, it is renewed. A full snapshot also finds flow 3.
-	l.sender.copies[flowFrom(1).Key] = l.now
+	l.sender.copies[flowFrom(1).Key] = l.now // the time at which the other host's copy expires
 	l.expectSweep(sweepInterval, "P1")
 	l.expectSweep(snapshotInterval, "P1", "P3", "P4")
 }

@@ -1,5 +1,7 @@
 local Report = require "headgate.control.report"
 
+-- Each nginx worker publishes its errors by configuration object, such as "host/a". failed() records that the object itself is unusable,
+-- and request_failed() records an error during a single request.
 describe("a worker's status report", function()
     local now, written, report
 
@@ -12,6 +14,7 @@ describe("a worker's status report", function()
     before_each(function()
         now = 0
         report = Report.new({
+            -- This fake of the shared dict captures the published report.
             meta = { safe_set = function(_, _, value) written = value end },
             now = function() return now end, encode = function(value) return value end,
         })

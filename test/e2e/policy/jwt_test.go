@@ -22,9 +22,15 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Each test gets a site: its own hostname on a running gateway, with the backend "web". applyIngress(name, path, policy) protects a path
+// with an EdgePolicy, and applySecret(name, key, value, ...) stores the keys that verify tokens. An expected response is a status such as
+// "401", or "web" if the request must reach the backend. s.transport(clientIP) returns a reusable connection for Request.Via; with "",
+// any client IP is used.
+
 type jwtClaims map[string]any
 
 // signJWT returns a token from the issuer "app" for the audience "shop". changes overrides claims, and a nil value removes a claim.
+// header has extra fields for the token's header. Both maps may be nil. The random claim jti makes each token unique.
 func signJWT(t *testing.T, algorithm jose.SignatureAlgorithm, key any, changes jwtClaims, header map[jose.HeaderKey]any) string {
 	t.Helper()
 	claims := jwtClaims{"iss": "app", "aud": "shop", "sub": "ann", "exp": time.Now().Add(time.Hour).Unix(), "jti": rand.Text()}
@@ -61,15 +67,15 @@ func keySet(keys ...jose.JSONWebKey) string {
 	return string(text)
 }
 
-// Every supported algorithm must accept a valid signature and reject a forged one. In this file, each policy protects the path with
-// its name, and the result "web" means that the request reached the backend.
+// Every supported algorithm must accept a valid signature and reject a forged one. The path /all trusts all the keys, and /one trusts
+// only the RSA key, restricted to RS256.
 func TestJWTAlgorithms(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	rsaKey, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
 	_, edKey, _ := ed25519.GenerateKey(nil)
-	secret := strings.Repeat(rand.Text(), 3)
+	secret := strings.Repeat(rand.Text(), 3) // HS512 needs at least 64 bytes
 	keys := map[jose.SignatureAlgorithm]any{
 		jose.RS256: rsaKey, jose.RS384: rsaKey, jose.RS512: rsaKey, jose.PS256: rsaKey, jose.PS384: rsaKey, jose.PS512: rsaKey,
 		jose.HS256: []byte(secret), jose.HS384: []byte(secret), jose.HS512: []byte(secret), jose.EdDSA: edKey,
@@ -80,8 +86,8 @@ func TestJWTAlgorithms(t *testing.T) {
 	} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)
 		product.Must(t, err)
-		keys[algorithm], set = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}, append(set,
-			jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
+		keys[algorithm] = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}
+		set = append(set, jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
 	}
 	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
 	product.Must(t, err)
@@ -98,8 +104,9 @@ func TestJWTAlgorithms(t *testing.T) {
 	defer connection.CloseIdleConnections()
 	for algorithm, key := range keys {
 		token := signJWT(t, algorithm, key, nil, nil)
-		good, bad := withJWT("https://"+s.host+"/all", token), withJWT("https://"+s.host+"/all",
-			forgedJWT(signJWT(t, algorithm, key, nil, nil), token))
+		otherToken := signJWT(t, algorithm, key, nil, nil)
+		good := withJWT("https://"+s.host+"/all", token)
+		bad := withJWT("https://"+s.host+"/all", forgedJWT(otherToken, token))
 		good.Via, bad.Via = connection, connection
 		if got := s.awaitResponse(good, "web").Echo.Header.Get("Authorization"); got != "Bearer "+token {
 			t.Errorf("%s: the backend gets %q", algorithm, got)
@@ -107,7 +114,7 @@ func TestJWTAlgorithms(t *testing.T) {
 		s.expectJWTRejected(bad, "the signature of the token is invalid") // has the same signature as a token that is now cached
 	}
 
-	// In about one of 128 ECDSA signatures, r or s starts with a zero byte, which is an edge case of their encoding.
+	// In about one of 128 ECDSA signatures, one of the two integers starts with a zero byte, which is an edge case of their encoding.
 	for range 200 {
 		r := withJWT("/all", signJWT(t, jose.ES256, keys[jose.ES256], nil, nil))
 		r.Via = connection
@@ -143,6 +150,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	sign := func(changes jwtClaims) string { return signJWT(t, jose.HS256, key, changes, nil) }
 	token := sign(nil)
 	s.awaitResponse(withJWT("/shop", token), "web")
+	// The policy also accepts its second audience, its second issuer, and an nbf (not before) within the 60 s allowed for clock skew.
 	for _, changes := range []jwtClaims{{"aud": []string{"a", "store"}}, {"iss": "other"}, {"nbf": time.Now().Unix() + 20}} {
 		s.expectResponse(withJWT("/shop", sign(changes)), "web")
 	}
@@ -156,7 +164,8 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 			t.Errorf("%s %q: the challenge is %q", r.URL, r.Header, got)
 		}
 	}
-	parts := strings.Split(token, ".")
+	payload := strings.Split(token, ".")[1] // a token has the form header.payload.signature
+	unsigned := base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + payload + "."
 	for refused, why := range map[string]string{
 		sign(jwtClaims{"iss": "app/"}):                   "the token is from another issuer",
 		sign(jwtClaims{"aud": []string{"a", "b"}}):       "the token is for another audience",
@@ -168,8 +177,8 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 		sign(jwtClaims{"sub": json.RawMessage("null")}):  "the token has no subject",
 		token + "=": "the token is not a signed JWT",
 		token + ".": "the token is not a signed JWT",
-		signJWT(t, jose.HS256, key, nil, map[jose.HeaderKey]any{"crit": []string{"a"}}):       "the token has a critical header",
-		base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + parts[1] + ".": "the algorithm of the token is not supported",
+		signJWT(t, jose.HS256, key, nil, map[jose.HeaderKey]any{"crit": []string{"a"}}): "the token has a critical header",
+		unsigned: "the algorithm of the token is not supported",
 	} {
 		s.expectJWTRejected(withJWT("/shop", refused), why)
 	}
@@ -206,6 +215,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	}
 	expiry := time.Now().Add(2 * time.Second).Truncate(time.Second)
 	short := sign(jwtClaims{"exp": expiry.Unix()})
+	// Repeat the request until the token is rejected. That must happen within half a second of its expiry.
 	s.eventually(func() error {
 		late := time.Since(expiry) > time.Second/2
 		if got := send("/shop", short); got.Status != 401 && late {
@@ -222,7 +232,7 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 	if got := send("/shop", token); got.Status != 401 {
 		t.Errorf("a token of a replaced key gets %s", got)
 	}
-	s.remove("secret-keys")
+	s.remove("secret-keys") // deletes the Secret "keys", so the route must fail closed
 	s.expectResponse(withJWT("/shop", token), "503")
 }
 

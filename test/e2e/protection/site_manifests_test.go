@@ -9,10 +9,16 @@ import (
 )
 
 // This file renders a site as Kubernetes manifests. A site is a randomly generated scenario in which three namespaces share one
-// hostname, each with one Ingress or Gateway API route.
+// hostname, each with one Ingress or Gateway API route. Routes and policies (EdgePolicy objects) get random "features", such as a login or
+// a rewrite. Each feature carries its own YAML: Ingress annotations, a filter or field of a route's rule, or a block of a policy.
 //
+// The YAML has these placeholders:
+//   - $NAMESPACE is the object's namespace, and $NEIGHBOUR is one of the other namespaces.
+//   - $DOMAIN is the site's domain.
+//   - $OWNER is a digit for the level that has configured a feature, such as the route (byRoute) or the Gateway. It appears in the URLs of
+//     authentication calls, so that the test can tell the calls apart.
+
 // siteFixtures are the Secrets, ConfigMaps and Services that the generated objects refer to. Every namespace of a site gets them.
-// $NEIGHBOUR stands for one of the other namespaces.
 const siteFixtures = `{apiVersion: v1, kind: Namespace, metadata: {name: $NAMESPACE}}
 ---
 {apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: staff}, stringData: {auth: "ann:{PLAIN}pw"}}
@@ -38,17 +44,20 @@ const siteFixtures = `{apiVersion: v1, kind: Namespace, metadata: {name: $NAMESP
 {apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: their-vault},
   spec: {type: ExternalName, externalName: vault.$NEIGHBOUR.svc.cluster.local, ports: [{port: 80, targetPort: 443}]}}`
 
+// vaultPolicy makes the gateway use verified TLS to the Service "vault". Its format argument is the CA certificate.
 const vaultPolicy = `{apiVersion: v1, kind: ConfigMap, metadata: {namespace: $NAMESPACE, name: ca}, data: {ca.crt: %q}}
 ---
 {apiVersion: gateway.networking.k8s.io/v1, kind: BackendTLSPolicy, metadata: {namespace: $NAMESPACE, name: vault},
   spec: {targetRefs: [{group: "", kind: Service, name: vault}],
     validation: {hostname: ` + vaultName + `, caCertificateRefs: [{group: "", kind: ConfigMap, name: ca}]}}}`
 
+// neighbourGrant lets the Services and Ingresses of a namespace refer to the Services of its neighbour.
 const neighbourGrant = `{apiVersion: gateway.networking.k8s.io/v1, kind: ReferenceGrant, metadata: {namespace: $NEIGHBOUR, name: all},
   spec: {from: [{group: "", kind: Service, namespace: $NAMESPACE}, {group: networking.k8s.io, kind: Ingress, namespace: $NAMESPACE}],
     to: [{group: "", kind: Service}]}}`
 
-// files returns the site's manifests by file name. The fixtures never change, so they are included only in the first step.
+// files returns the site's manifests by file name. A scenario runs in several steps. The fixtures never change, so they are included
+// only in the first step.
 func (s *site) files() map[string][]document {
 	var fixtures []document
 	for _, route := range s.siteRoutes {
@@ -56,7 +65,10 @@ func (s *site) files() map[string][]document {
 		if s.hasGateway {
 			texts = append(texts, fmt.Sprintf(vaultPolicy, certificatePEM(pki().issuer)))
 		}
-		for _, name := range where(services, func(name string) bool { return name != "web" }) {
+		for _, name := range services { // the names of the test backends
+			if name == "web" {
+				continue
+			}
 			texts = append(texts, serviceManifest(route.namespace, name, s.addressOf(route.namespace+"/"+name)))
 		}
 		fixtures = append(fixtures, document{id: route.namespace, text: route.expandPlaceholders(strings.Join(texts, "\n---\n"))})
@@ -76,7 +88,7 @@ func (s *site) generatedDocuments() (all []document) {
 	}
 	// The solver is the optional route for an ACME challenge. It is always an Ingress.
 	for i, route := range append(nonNil(s.solver), s.siteRoutes...) {
-		age := i + 1
+		age := i + 1 // the position in the order of creation; 1 is the oldest
 		policies = append(policies, nonNil(route.own)...)
 		if s.granted && route != s.solver {
 			all = append(all, document{id: "grant for " + route.namespace, text: route.expandPlaceholders(neighbourGrant)})
@@ -87,7 +99,7 @@ func (s *site) generatedDocuments() (all []document) {
 		}
 		name := ifElse(route == s.solver, "solver", "entrance")
 		ingressText := s.ingressManifest(route, name, route.backend, s.annotationsOf(route), age)
-		all = append(all, document{"ingress " + route.prefix, ingressText, age})
+		all = append(all, document{id: "ingress " + route.prefix, text: ingressText, age: age})
 		if route.features.has(withCanary) {
 			all = append(all, document{
 				id: "canary " + route.prefix, text: s.ingressManifest(route, "canary", "canary", withCanary.annotations, age),
@@ -129,6 +141,8 @@ func (p *policy) manifest() string {
 		p.namespace, p.name, spec)
 }
 
+// gatewayManifest returns the Gateway, which is in the site's first namespace. If the site delegates paths, the text also has a policy
+// that restricts each namespace to its own path prefix.
 func (s *site) gatewayManifest() (text string) {
 	var names, paths []string
 	if s.gatewayPolicy != nil {
@@ -157,6 +171,7 @@ func policyAnnotation(policies []string) map[string]string {
 	return map[string]string{"headgate.io/policies": strings.Join(policies, ", ")}
 }
 
+// annotationsOf returns the annotations for a route's policies and features. The canary annotations belong on a separate Ingress.
 func (s *site) annotationsOf(route *siteRoute) map[string]string {
 	var names []string
 	if route.shares {
@@ -193,7 +208,7 @@ func (s *site) ingressManifest(route *siteRoute, name, backend string, annotatio
 func (s *site) routeManifest(route *siteRoute) string {
 	match := fmt.Sprintf("path: {type: PathPrefix, value: %s}", cmp.Or(route.prefix, "/"))
 	if route.grpc {
-		match = fmt.Sprintf("method: {service: %s}", route.prefix[1:])
+		match = fmt.Sprintf("method: {service: %s}", route.prefix[1:]) // the gRPC service is the prefix without its leading slash
 	}
 	var filters, fields []string
 	for _, f := range route.features {

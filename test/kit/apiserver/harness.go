@@ -115,6 +115,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	c.Client = kubernetes.NewForConfigOrDie(c.Config())
 	c.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.Client.Discovery()))
 	if o.pods {
+		// Pods with EchoImage run the test binary itself, which Main then turns into an HTTP echo server.
 		self, err := os.Executable()
 		product.Must(t, err)
 		c.podFlags = append(o.podFlags, "--image", EchoImage+":*="+self)
@@ -160,6 +161,7 @@ func (c *Cluster) Resume(t testing.TB) {
 	if c.api != nil {
 		t.Fatal("the API server is already running")
 	}
+	// With --ephemeral, the server removes its folder when its stdin closes, but keeps it after a signal.
 	args := append([]string{"--dir", c.dir, "--ephemeral"}, c.flags...)
 	p, fields, err := startProcess(c.binary, filepath.Join(c.dir, "testcluster.log"), args...)
 	if firstStart := c.URL == ""; firstStart && errors.Is(err, os.ErrDeadlineExceeded) {
@@ -171,7 +173,9 @@ func (c *Cluster) Resume(t testing.TB) {
 	if len(fields) != 3 {
 		t.Fatalf("testcluster said %q, want READY, URL and kubeconfig", fields)
 	}
-	c.api, c.URL, c.KubeconfigPath = p, fields[1], fields[2]
+	c.api = p
+	c.URL = fields[1]
+	c.KubeconfigPath = fields[2]
 }
 
 // Restart is Stop and Resume.
@@ -202,7 +206,7 @@ func (c *Cluster) close(t testing.TB) {
 		if p == nil {
 			continue
 		}
-		if err := p.stop(0); err != nil {
+		if err := p.stop(closeStdin); err != nil {
 			t.Error(err)
 		}
 	}
@@ -266,9 +270,12 @@ func awaitReady(stdout *os.File) ([]string, error) {
 	return nil, fmt.Errorf("wait for READY, got %q: %w", line, err)
 }
 
-// stop sends sig, or closes stdin if sig is 0, and waits for the child. A non-zero exit is an error, except after SIGKILL.
+// closeStdin is not a real signal. It tells stop to end the child by closing its stdin.
+const closeStdin syscall.Signal = 0
+
+// stop sends sig, or closes stdin if sig is closeStdin, and waits for the child. A non-zero exit is an error, except after SIGKILL.
 func (p *process) stop(sig syscall.Signal) error {
-	if sig == 0 {
+	if sig == closeStdin {
 		_ = p.stdin.Close()
 	} else if err := p.cmd.Process.Signal(sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err

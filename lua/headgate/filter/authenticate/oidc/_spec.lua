@@ -41,7 +41,10 @@ describe("the cookies of a login", function()
                 others[#others + 1] = cookie
             end
         end
-        return values, others[1] and table.concat(others, "; ")
+        if #others == 0 then
+            return values, nil
+        end
+        return values, table.concat(others, "; ")
     end
 
     it("are found and removed in random headers just as the reference parser does", function()
@@ -96,7 +99,8 @@ describe("a session", function()
     }
     local MAX_HEADER_BYTES = 8192
     sessions.prepare(CONF, MAX_HEADER_BYTES)
-    -- In a session, `token` is the refresh token.
+    -- A session is the content of the encrypted login cookie. session.claims describes the user, and session.token is the refresh token.
+    -- The proxy (gateway host) that created a session refreshes it first. All other proxies wait until the time session.late.
     local now, provider, real_ngx
     local responses -- the fake provider's response for each endpoint, or nil for a timeout
     local sent -- the last request to each endpoint
@@ -116,7 +120,8 @@ describe("a session", function()
             call = function(endpoint, _, request)
                 sent[endpoint] = request
                 local response = responses[endpoint]
-                return response and { status = response.status, body = cjson.encode(response.body) }, "timeout"
+                local encoded = response and { status = response.status, body = cjson.encode(response.body) }
+                return encoded, "timeout" -- the error matters only if there is no response
             end,
         }
         deps.client = clients.new(deps)
@@ -131,8 +136,8 @@ describe("a session", function()
 
     -- Log in on the proxy "one" with the nonce "n". Returns the session, or nil and a failure.
     local function login()
-        return new_proxy("one").session(CONF, provider, r, responses.token.body,
-            { id = "id", began = now, nonce = "n" })
+        local client = new_proxy("one")
+        return client.session(CONF, provider, r, responses.token.body, { id = "id", began = now, nonce = "n" })
     end
 
     before_each(function()
@@ -152,7 +157,8 @@ describe("a session", function()
         r = {
             get = unchanged, scheme = function() return "https" end, after_filters = noop,
             routes_with_paths = function()
-                -- The policy under test, a/b, uses the claim "groups". The claim "team" belongs to another policy.
+                -- Each route lists the claims that it uses, and the policies that supply them. A login with the policy under test, a/b,
+                -- therefore requires the claim "groups", but not "team".
                 return {
                     { named_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
                     { named_claims = { team = true }, claims_from = { ["c/d"] = "c/d" } },
@@ -168,6 +174,7 @@ describe("a session", function()
     end)
 
     it("keeps all digits of a long number", function()
+        -- cjson writes only 14 digits of a number, so the session stores longer numbers as strings.
         id_token.id = 1234567890123456
         id_token.org = { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
@@ -184,6 +191,7 @@ describe("a session", function()
         assert.is_nil(login().claims.groups)
     end)
 
+    -- The claim azp (authorized party) names the OAuth client to which the token was issued.
     for name, claims in pairs({
         ["no nonce"] = { sub = "ann" }, ["another nonce"] = { sub = "ann", nonce = "m" },
         ["another client"] = { sub = "ann", nonce = "n", azp = "x" }, ["no user"] = { nonce = "n" },
