@@ -78,7 +78,7 @@ func (f *routeFixture) put(r *snapshot.HTTPRoute) {
 	f.snapshot.HTTPRoutes = slices.Concat(all[:at], []*snapshot.HTTPRoute{r}, rest)
 }
 
-// build builds the model, and treats every regex as valid.
+// build builds the model, and treats every regex as valid. The daemon would ask nginx about each new regex, and then build again.
 func (f *routeFixture) build(builder *compose.Builder) *compose.Result {
 	s := f.snapshot
 	r := builder.Build(&s, composetest.Now())
@@ -87,7 +87,7 @@ func (f *routeFixture) build(builder *compose.Builder) *compose.Result {
 	}
 	verdicts := map[string]string{}
 	for _, pattern := range r.UnknownRegexes {
-		verdicts[pattern] = ""
+		verdicts[pattern] = "" // no compile error
 	}
 	builder.LearnRegexes(verdicts)
 	return builder.Build(&s, composetest.Now())
@@ -117,7 +117,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		switch {
 		case step == 19: // the last step deletes all routes
 			fixture.snapshot.HTTPRoutes = nil
-		case step%4 == 0:
+		case step%4 == 0: // delete the first route
 			fixture.snapshot.HTTPRoutes = fixture.snapshot.HTTPRoutes[1:]
 		default:
 			change()
@@ -130,9 +130,10 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		if !slices.EqualFunc(state.Objects(), wantState.Objects(), same) || !slices.Equal(got.Problems, want.Problems) {
 			t.Fatalf("step %d differs from a build from scratch:\n%s", step, cmp.Diff(string(composetest.Dump(want)), string(composetest.Dump(got))))
 		}
-		// At most 4+1 objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
+		// Only these objects may be new: the host, the rule's old page, its new page (which may split in two), and the global settings.
+		const maxNewObjects = 5
 		fresh := slices.DeleteFunc(slices.Clone(state.Objects()), func(o *luastate.Object) bool { return slices.Contains(last.Objects(), o) })
-		if len(fresh) > 4+1 {
+		if len(fresh) > maxNewObjects {
 			t.Errorf("step %d: beside the settings, %d objects were encoded again", step, len(fresh)-1)
 		}
 		if step == 0 {

@@ -13,6 +13,7 @@ import (
 
 // A virtual IP address (VIP) must accept connections, even on an interface that has no other address. But a host with its own
 // addresses must not use a VIP as the source of outgoing connections, because they would break when the VIP moves to another host.
+// host4 and host6 are the host's own addresses, and vip4 and vip6 are the VIPs. All are in the client's subnets.
 func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 	client4, client6 := netip.MustParsePrefix("192.0.2.11/24"), netip.MustParsePrefix("2001:db8::11/64")
 	for name, hostAddresses := range map[string][]netip.Prefix{"with own addresses": {host4, host6}, "without": nil} {
@@ -21,7 +22,7 @@ func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 			lan.Join(t, n, iface, hostAddresses...)
 			lan.Join(t, client, iface, client4, client6)
 			h := &host{Namespace: n, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}
-			h.set = h.openSet()
+			h.set = h.openSet() // the addr.Set under test, through which apply adds the VIPs
 			h.apply(onEth0(vip4), onEth0(vip6))
 			// A /32 or /128 VIP has no subnet route, so a host without its own addresses needs explicit routes to its clients.
 			if hostAddresses == nil {

@@ -19,6 +19,7 @@ var update = flag.Bool("update", false, "rewrite order.lua")
 const luaFolder = "../../../lua/headgate/filter/"
 
 // TestLuaHasTheSameList checks that order.lua matches Kinds, and that each Lua module exists. With -update, it regenerates the file.
+// Kinds describes all request filters, such as CORS or authentication. The proxy learns of them from order.lua.
 func TestLuaHasTheSameList(t *testing.T) {
 	want := `-- Code generated from gateway/filter/all by go generate. DO NOT EDIT.
 --- The filters, in the order in which each of their hooks is called. docs/internals/pdk.md
@@ -26,17 +27,17 @@ func TestLuaHasTheSameList(t *testing.T) {
 return {
 `
 	for _, kind := range Kinds() {
-		if kind.Module == "" {
+		if kind.Module == "" { // The filter has no Lua code.
 			continue
 		}
 		want += fmt.Sprintf("    { name = %q, module = %q", kind.Name(), kind.Module)
 		if kind.Access != filter.Open { // The filter can deny access, which makes it a "check".
 			want += ", check = true"
 		}
-		if kind.Skippable {
+		if kind.Skippable { // The proxy may skip the filter when it calls an authentication server behind this gateway.
 			want += ", skippable = true"
 		}
-		if kind.Ignored != nil {
+		if kind.Ignored != nil { // the fields of a check that do not affect which clients it admits
 			want += ",\n        ignored = { \"" + strings.Join(kind.Ignored, `", "`) + `" }`
 		}
 		want += " },\n"

@@ -34,7 +34,8 @@ func ingress(name string) *snapshot.Ingress {
 	}
 }
 
-// save queues the values in order in a new Store, and flushes it.
+// save queues the values in order in a new Store, and flushes it: with a cancelled context, Run only writes the last queued value.
+// The second argument of New is an optional logger.
 func save(t *testing.T, path string, values ...compose.PersistentState) {
 	t.Helper()
 	store := New(path, nil)

@@ -59,6 +59,7 @@ func TestSessionPersistence(t *testing.T) {
 	}
 	setOldWeight(2)
 	// Start a cookie session and a header session on each pod.
+	// awaitResponse repeats its request until the load balancer has picked that pod.
 	sessions := map[string][]httpclient.Request{}
 	for _, pod := range []string{"old", "second", "new"} {
 		for _, url := range []string{"http://a.test/cookie", "http://a.test/header"} {
@@ -84,7 +85,7 @@ func TestSessionPersistence(t *testing.T) {
 	}
 	// After its 100 ms, the short session expires and moves to "new".
 	s.awaitResponse(httpclient.Request{URL: "http://a.test/short", Header: []string{sessionHeader(shortSession)}}, "new")
-	// A token with a tampered timestamp is ignored.
+	// A token with a tampered timestamp is ignored. The timestamp follows a dot, and its first digit changes from 1 to 2.
 	tamperedCookie := strings.Replace(sessions["old"][0].Header[0], ".1", ".2", 1)
 	s.expectResponse(httpclient.Request{URL: "http://a.test/cookie", Header: []string{tamperedCookie}}, "new")
 
@@ -107,6 +108,7 @@ func TestSessionPersistsAfterADroppedConnection(t *testing.T) {
 	s.startEchoBackends("shop")
 	var usedConnections sync.Map
 	var dropped atomic.Int32
+	// This pod responds to the first request on each connection, and drops the connection at the second.
 	s.addPod("shop", "dropping", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if _, used := usedConnections.LoadAndDelete(r.RemoteAddr); used {
 			dropped.Add(1)

@@ -28,8 +28,9 @@ func TestStackedPoliciesInheritClaims(t *testing.T) {
 	// Use a separate daemon, so that no other route can have enabled nginx's thread pool for password hashing.
 	s := newDaemon(t, "").addSite(t)
 	s.applySecret("staff", "auth", "ann:$apr1$headgate$wp5x4iLWwCxvEEdshOjNV0\nbob:{PLAIN}other")
-	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot")) // The key of "app" authenticates as ann.
-	s.applyPolicy("above", "forward: {X-Above: sub}")                         // comes before any authentication, so it has no claims to forward
+	// The API key of "app" authenticates as the user ann.
+	s.applySecret("keys", "ann", apiKeyOf("app"), "robot", apiKeyOf("robot"))
+	s.applyPolicy("above", "forward: {X-Above: sub}") // comes before any authentication, so it has no claims to forward
 	s.applyPolicy("staff", "authenticate: [{basic: {secret: staff, realm: Staff}}], forward: {Remote-User: sub}, except: [{path: /ann/open}]")
 	s.applyPolicy("ann", "allow: [{claims: {sub: [ann]}}, {clients: [127.0.0.9], methods: [POST]}]")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}], forward: {X-Consumer: sub, X-Issuer: iss}")

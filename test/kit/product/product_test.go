@@ -40,11 +40,12 @@ func TestDependOnSources(t *testing.T) {
 	}
 	for _, name := range []string{"lua/l.lua", "cmd/a/a.go", "cmd/b/new.go", "extra/x"} {
 		backdate(t, dir)
-		runIsCached()
+		runIsCached() // fills the cache
 		if !runIsCached() {
 			t.Fatalf("before %s changed: not taken from the cache", name)
 		}
-		write(t, filepath.Join(dir, name), files[name]+strings.Repeat(" ", 7))
+		files[name] += strings.Repeat(" ", 7) // an arbitrary edit
+		write(t, filepath.Join(dir, name), files[name])
 		if runIsCached() {
 			t.Errorf("%s changed: taken from the cache", name)
 		}

@@ -46,8 +46,8 @@ const (
 // newNetwork creates a LAN with two configured edge hosts and an unrelated machine. It starts no process.
 func newNetwork(t *testing.T) (edge1, edge2 *edge, other *netns.Namespace) {
 	t.Helper()
-	product.DependOnSources(t, "vip")
-	t.Parallel() // the tests mostly wait for timeouts
+	product.DependOnSources(t, "vip") // makes Go's test cache notice changes to the binary's sources
+	t.Parallel()                      // the tests mostly wait for timeouts
 	lan := netns.NewLAN(t)
 	addEdge := func(lastOctet int) *edge {
 		e := &edge{labhost.NewEdge(t, "edge").Namespace, fmt.Sprintf("10.9.0.%d", lastOctet), t.TempDir()}
@@ -129,14 +129,17 @@ func (e *edge) runDoctor(t *testing.T, areas ...string) []doctor.Line {
 		t.Fatal(err)
 	}
 	err := cmd.Wait()
-	if exit := (*exec.ExitError)(nil); err != nil && (!errors.As(err, &exit) || exit.ExitCode() != 1) {
+	// Exit code 1 means that doctor has found failures. Any other error means that it could not run.
+	var exit *exec.ExitError
+	foundFailures := errors.As(err, &exit) && exit.ExitCode() == 1
+	if err != nil && !foundFailures {
 		t.Fatalf("doctor: %v\n%s", err, out.String())
 	}
 	var report doctor.Report
 	if err := json.Unmarshal(out.Bytes(), &report); err != nil {
 		t.Fatalf("%v\n%s", err, out.String())
 	}
-	if (err == nil) != (report.Count(doctor.Fail) == 0) {
+	if reportHasFailures := report.Count(doctor.Fail) > 0; foundFailures != reportHasFailures {
 		t.Errorf("the exit status %v does not fit a report with %d failures", err, report.Count(doctor.Fail))
 	}
 	var lines []doctor.Line
@@ -161,9 +164,13 @@ func formatLines(lines []doctor.Line) string {
 
 // lineMatches reports whether the formatted line contains every part of a pattern. The parts are separated by "…".
 func lineMatches(line doctor.Line, pattern string) bool {
-	return !slices.ContainsFunc(strings.Split(pattern, "…"), func(part string) bool {
-		return !strings.Contains(formatLines([]doctor.Line{line}), part)
-	})
+	text := formatLines([]doctor.Line{line})
+	for part := range strings.SplitSeq(pattern, "…") {
+		if !strings.Contains(text, part) {
+			return false
+		}
+	}
+	return true
 }
 
 // assertLines checks that each pattern matches some line, and that every reported failure comes with a fix.
