@@ -11,12 +11,13 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// A State stores its objects in chunks, and shares unchanged chunks with its predecessor. Each turn changes one upstream,
+// A State is the list of JSON objects, such as upstreams, that the daemon pushes to nginx. Each object has a name and a hash of its body.
+// The State stores its objects in chunks, and shares unchanged chunks with its predecessor. Each turn changes one upstream,
 // which may allocate only one new chunk. Every fifth turn deletes an upstream instead, which may rebuild all chunks.
 func TestStatesShareUnchangedChunks(t *testing.T) {
 	random := seed.Rand(t)
 	m := &model.Model{}
-	for i := range 3*chunkLength + 7 {
+	for i := range 3*chunkLength + 7 { // three full chunks, and a part of a fourth
 		m.Upstreams = m.Upstreams.With(&model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%04d", i))})
 	}
 	e := NewEncoder()
@@ -30,7 +31,9 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 			m.Upstreams = m.Upstreams.Without(id.SortKey())
 			maxNewChunks = len(last.chunks)
 		} else {
-			m.Upstreams = m.Upstreams.With(&model.Upstream{ID: id, Peers: []model.Peer{newTestPeer(fmt.Sprintf("10.0.0.%d:80", turn), 1)}})
+			const weight = 1
+			peer := newTestPeer(fmt.Sprintf("10.0.0.%d:80", turn), weight)
+			m.Upstreams = m.Upstreams.With(&model.Upstream{ID: id, Peers: []model.Peer{peer}})
 		}
 		next := e.Encode(m)
 		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) {

@@ -12,7 +12,7 @@ import (
 
 // A routing rule such as "from 203.0.113.0/24 lookup 100" would misroute forwarded requests from clients in that network, so headgate
 // adds jump rules that skip it. The jumps must not skip any other rule. "99 to 200" stands for a jump at priority 99 that continues at
-// 200.
+// 200. Rules run in ascending order of priority, and 32766 is the kernel's default rule for the table main.
 func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 	const public, pods = "203.0.113.0/24", "10.244.0.0/16"
 	rule := func(priority int, from, to string) netlink.Rule {
@@ -30,7 +30,8 @@ func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 		"another between two": {
 			[]netlink.Rule{rule(100, public, ""), rule(200, "", pods), rule(300, public, "")}, []string{"99 to 200", "299 to 32766"},
 		},
-		"a rule with a destination":  {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
+		"a rule with a destination": {[]netlink.Rule{rule(90, public, pods), rule(100, public, "")}, []string{"99 to 32766"}},
+		// A jump skips all rules of a priority. In the next two cases it would skip another rule too, so there must be no jump.
 		"a shared priority":          {[]netlink.Rule{rule(100, "", pods), rule(100, public, "")}, nil},
 		"the priority of table main": {[]netlink.Rule{rule(32766, public, "")}, nil},
 		"another network":            {[]netlink.Rule{rule(100, "192.0.2.0/24", "")}, nil},
@@ -39,7 +40,7 @@ func TestRequestsSkipOnlyRulesForTheirSource(t *testing.T) {
 		// Surround the case's rules with the kernel's three default rules.
 		plan.planJumps(slices.Concat([]netlink.Rule{rule(0, "", "")}, c.rules, []netlink.Rule{rule(32766, "", ""), rule(32767, "", "")}))
 		var got []string
-		for _, r := range plan.missing {
+		for _, r := range plan.missing { // the rules that have to be added
 			got = append(got, fmt.Sprintf("%d to %d", r.Priority, r.Goto))
 		}
 		if !slices.Equal(got, c.want) {

@@ -68,7 +68,7 @@ func forEachModel(t *testing.T, visit func(t *testing.T, c *composetest.Case, st
 				t.Fatal(err)
 			}
 			c.Options.Listeners = listeners("0.0.0.0:80", "0.0.0.0:443")
-			for i, result := range c.Run(nil) {
+			for i, result := range c.Run(nil) { // nil: do not shuffle the objects
 				visit(t, c, c.Steps[i].Dir, result.Model)
 			}
 			if *update {

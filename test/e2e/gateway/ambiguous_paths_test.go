@@ -55,7 +55,7 @@ func newPathFixture(t *testing.T, port int, settings string) *pathFixture {
 	return s
 }
 
-// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact.
+// addIngress adds an Ingress with one path. A leading "=" selects the path type Exact. The Ingresses are named i001, i002, and so on.
 func (f *pathFixture) addIngress(host, path string, annotations ...string) {
 	pathType := "ImplementationSpecific"
 	if exact, found := strings.CutPrefix(path, "="); found {
@@ -73,6 +73,7 @@ func (f *pathFixture) addIngress(host, path string, annotations ...string) {
 }
 
 // addHTTPRoute adds an HTTPRoute. Its host must end in ".gw", so that portOf sends its requests to the Gateway.
+// A rule is either YAML, or the shorthand "matches -> Service". For example, "-> web" sends all requests to the Service web.
 func (f *pathFixture) addHTTPRoute(host string, rules ...string) {
 	f.manifests = append(f.manifests, routeManifest("HTTPRoute", fmt.Sprintf("r%03d", len(f.manifests)), strconv.Quote(host), rules...))
 }
@@ -113,7 +114,8 @@ func (f *pathFixture) getOverHTTP1(host, target string, header []string) string 
 	}
 	defer func() { _ = conn.Close() }()
 	product.Must(f.t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
-	_, err = io.WriteString(conn, strings.Join(append([]string{"GET " + target + " HTTP/1.1", "Host: " + host}, header...), "\r\n")+"\r\n\r\n")
+	requestLines := append([]string{"GET " + target + " HTTP/1.1", "Host: " + host}, header...)
+	_, err = io.WriteString(conn, strings.Join(requestLines, "\r\n")+"\r\n\r\n")
 	product.Must(f.t, err)
 	res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
@@ -123,6 +125,7 @@ func (f *pathFixture) getOverHTTP1(host, target string, header []string) string 
 	return strings.TrimSpace(strconv.Itoa(res.StatusCode) + " " + res.Header.Get("Target"))
 }
 
+// getOverHTTP2 is like getOverHTTP1. It uses TLS for Ingresses, and cleartext HTTP/2 for the Gateway, which has no HTTPS listener.
 func (f *pathFixture) getOverHTTP2(host, target string, header []string) string {
 	transport, url := f.transport(nil), fmt.Sprintf("https://%s:%d", host, f.port+1)
 	defer transport.CloseIdleConnections()
@@ -146,7 +149,10 @@ func (f *pathFixture) runExplain(host, target string) (e explain.Explanation) {
 
 // applyAndExpect applies the added objects, and checks each line over HTTP/1.1 and HTTP/2. A line has the form "host target[ signed]
 // -> status[ target at the backend]". The word "signed" adds a valid login. A bare "200" means that the backend must receive the
-// target unchanged.
+// target unchanged. For example, "login.test /admin -> 200 /login" requests /admin without a login, and the backend must receive /login.
+//
+// The targets use these escapes: %0a is a line feed, %23 is "#", %25 is "%", %2e is ".", %2f is "/", %3b is ";", %3f is "?", %5c is a
+// backslash, and %61 is "a". So /%2561dmin becomes /admin if it is decoded twice.
 func (f *pathFixture) applyAndExpect(lines ...string) {
 	f.t.Helper()
 	f.addIngress("ready.test", "/", withRegex)
@@ -157,7 +163,7 @@ func (f *pathFixture) applyAndExpect(lines ...string) {
 		host, target := words[0], words[1]
 		var header []string
 		if len(words) > 2 {
-			header = []string{"Authorization: Basic YW5uOnB3"}
+			header = []string{"Authorization: Basic YW5uOnB3"} // ann:pw
 		}
 		if want == "200" {
 			want += " " + target
@@ -195,7 +201,9 @@ func (f *pathFixture) addCommonHosts() {
 		"nginx.ingress.kubernetes.io/enable-cors: 'true'")
 	f.addIngress("a.test", "/admin/help")
 	f.addIngress("a.test", "=/Status", denyTestClient)
+	// The Secret for /gone does not exist, so the path fails closed with 503.
 	f.addIngress("a.test", "/gone", "nginx.ingress.kubernetes.io/auth-type: basic", "nginx.ingress.kubernetes.io/auth-secret: missing")
+	// closed.test and closed.gw require a login, except for a few public paths.
 	f.addIngress("closed.test", "/", withPassword)
 	f.addIngress("closed.test", "/café")
 	f.addIngress("closed.test", "=/healthz")
@@ -214,6 +222,7 @@ func (f *pathFixture) addCommonHosts() {
 		`{path: {type: Exact, value: /healthz}}, {path: {type: RegularExpression, value: '/Items/\d+'}} -> web`)
 }
 
+// limitZone declares the rate limit zone "z", which the snippet of snippet.test uses.
 const limitZone = "globalSnippets: {http: 'limit_req_zone $binary_remote_addr zone=z:1m rate=100r/s;'}"
 
 func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
@@ -248,7 +257,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.addIngress("a.test", "/c%20d", withPassword)
 	s.addIngress("moved.test", "/")
 	s.addIngress("moved.test", "/admin", withPassword)
-	// replaces malformed Host headers, which the backend would reject
+	// This Ingress gets all other hosts. upstream-vhost replaces malformed Host headers, which the backend would reject.
 	s.addIngress("", "/", "nginx.ingress.kubernetes.io/upstream-vhost: any.test")
 	s.addHTTPRoute("*.wild.gw", ruleWithAuth(`{path: {value: /admin}}`))
 	s.addHTTPRoute("a.wild.gw", `{path: {type: RegularExpression, value: '/admin.+'}} -> web`)
@@ -257,6 +266,7 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 	s.manifests = append(s.manifests,
 		routeManifest("GRPCRoute", "grpc", "grpc.gw", "-> web", `{method: {service: a.B, method: Drop}} -> missing`))
 	s.applyAndExpect(
+		// A line feed changes what a regular expression matches: "." does not match it, and "$" also matches before it.
 		"regex.test /api/7/admin -> 401", "regex.test /api/7%0a/admin -> 400", "regex.test /%61pi/7%0A/%61dmin -> 400",
 		"regex.test /api/7%0a -> 200",
 		"strict.test /ping -> 200", "strict.test /ping%0a -> 400", "strict.test /ping%0a signed -> 400",
@@ -279,7 +289,9 @@ func TestAmbiguousPathsCannotBypassAccessControl(t *testing.T) {
 		"a.test /admin//help -> 400", "a.test /admin/%68elp -> 400", "a.test /admin%2Fhelp -> 200",
 		"a.test /Status/. -> 400", "a.test /gone;a -> 400",
 		"a.test /x/..;/metrics -> 400", "a.test /admin/..;/metrics signed -> 400", "a.test /office/..;/Status signed -> 400",
+		// If the target is an absolute URL, its host takes precedence over the Host header.
 		"a.test http://a.test/admin/../x -> 400", "open.test http://a.test/admin -> 401", "a.test http://open.test/admin -> 200 /admin",
+		// ACME challenges are exempt from the login, but must not open a way to other paths.
 		"closed.test /.well-known/acme-challenge/x -> 200", "closed.test /.well-known/acme-challenge/..;/..;/x -> 400",
 		"closed.test /x/../healthz -> 400",
 		"a.test /"+strings.Repeat("%25252e%2F;a//%5C%23%3F./", 50)+" -> 400",

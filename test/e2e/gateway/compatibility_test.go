@@ -2,6 +2,8 @@ package gateway_test
 
 // This file tests behaviour that users know from other Gateway API implementations and rely on.
 // In a route, the shorthand "matches -> name" is a rule that sends the matching requests to the Service with that name.
+// routeManifest takes the kind, the name (optionally with more metadata), the hostnames, and the rules.
+// Each test gets a site, which has its own namespace and Gateway address on a running headgate.
 
 import (
 	"fmt"
@@ -41,7 +43,8 @@ func TestLargeResponseHeadersAndEarlyHints(t *testing.T) {
 		}
 	}
 	// With an older nginx, this request fails. That limitation is documented in docs/reference/limits.md.
-	if got := s.send(httpclient.Request{URL: "https://a.test/hints"}); (got.String() == "200") != s.supportsEarlyHints() {
+	got := s.send(httpclient.Request{URL: "https://a.test/hints"})
+	if succeeded := got.String() == "200"; succeeded != s.supportsEarlyHints() {
 		t.Errorf("over HTTP/2, the response after early hints is %s", got)
 	}
 }
@@ -57,16 +60,17 @@ func TestGRPCAndHTTPShareAHostName(t *testing.T) {
 	s.apply("routes", routeManifest("HTTPRoute", "page, creationTimestamp: 2026-01-01T00:00:00Z", "a.test", `-> page`)+
 		routeManifest("GRPCRoute", "cli, creationTimestamp: 2026-02-01T00:00:00Z", "a.test",
 			`{headers: [{name: Content-Type, type: RegularExpression, value: "application/grpc.*"}]}, {method: {service: shop.Cart}} -> grpc`))
-	// The columns are the path, the Content-Type, and the expected backend with its protocol.
-	for _, c := range [][3]string{
-		{"/", "text/plain", "page HTTP/1.1"}, {"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"},
+	// wantBackend is the name of the backend, and the protocol over which it is reached.
+	for _, c := range []struct{ path, contentType, wantBackend string }{
+		{"/", "text/plain", "page HTTP/1.1"},
+		{"/blog.Post/Get", "application/grpc+proto", "grpc HTTP/2.0"},
 		{"/shop.Cart/Add", "text/plain", "grpc HTTP/2.0"},
 	} {
 		s.eventually(func() error {
 			got := s.send(httpclient.Request{
-				Method: http.MethodPost, URL: "https://a.test" + c[0], Header: []string{"Content-Type: " + c[1]}, Body: "x",
+				Method: http.MethodPost, URL: "https://a.test" + c.path, Header: []string{"Content-Type: " + c.contentType}, Body: "x",
 			})
-			if backend := got.Header.Get("Backend"); backend != c[2] {
+			if backend := got.Header.Get("Backend"); backend != c.wantBackend {
 				return fmt.Errorf("%q: got %s from %q", c, got, backend)
 			}
 			return nil
@@ -87,9 +91,12 @@ func TestARedirectToAPathWithAQuery(t *testing.T) {
 		fullPathRedirect("/app", "/#/start?a=b"), fullPathRedirect("/odd", "/a b?c=d e\r\nX: y#f#g"),
 		ruleWithFilters("/old", fmt.Sprintf(redirect, "ReplacePrefixMatch", "replacePrefixMatch", "/new?moved=1")))
 	for target, want := range map[string]string{
-		"/login": "/authorize?provider=sso", "/login?provider=other": "/authorize?provider=sso", "/bare?a=b": "/home",
-		"/app?q=1": "/?q=1#/start?a=b",
-		"/odd":     "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", "/old/page?a": "/new/page?moved=1",
+		"/login":                "/authorize?provider=sso",
+		"/login?provider=other": "/authorize?provider=sso",
+		"/bare?a=b":             "/home",                            // An empty query removes the request's query.
+		"/app?q=1":              "/?q=1#/start?a=b",                 // A "?" within the fragment starts no query, so the request's query stays.
+		"/odd":                  "/a%20b?c=d%20e%0D%0AX:%20y#f%23g", // Spaces, line breaks and a second "#" are escaped.
+		"/old/page?a":           "/new/page?moved=1",
 	} {
 		got := s.expectResponse(httpclient.Request{URL: "http://shop.test" + target}, "302").Header.Get("Location")
 		if got != "http://shop.test"+want {
@@ -122,6 +129,7 @@ func TestAMatchOnAHeaderWithAnUnderscore(t *testing.T) {
 func TestATCPRouteBehindTLS(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
+	// A greeter is a TCP backend that sends its name. Without a certificate (nil), it does not use TLS itself.
 	s.startGreeter("mqtt", nil)
 	s.startGreeter("db", nil)
 	s.applyTLSSecret("edge", product.Issue(t, nil, "edge", "*.sni.test"))

@@ -7,7 +7,13 @@ import (
 	"strings"
 )
 
-// siteSeeds is the start of the range of seeds that generate sites.
+// This file generates random scenarios for the tests of access control. A feature is anything that can be added to a route or a policy,
+// such as a login or a rewrite. policyChecks lists the features of a policy that can reject a request, and policyExtras the others.
+//
+// oneIn(n) is true with the probability 1/n, and pick returns one of its values at random. where filters a slice, and ifElse is a
+// conditional expression.
+
+// siteSeeds is the start of the range of seeds that generate sites. Lower ranges generate other kinds of scenarios.
 const siteSeeds = 3 * focusedSeeds
 
 // site is a randomly generated test scenario in which three namespaces share one hostname. Each namespace has one route with its own
@@ -24,9 +30,9 @@ type site struct {
 	delegates  bool // the Gateway restricts each namespace to its path prefix
 	granted    bool // ReferenceGrants allow all references between the namespaces
 
-	// headgate.yaml references the policy configured, and the Gateway references gatewayPolicy; both may be nil. Any route may reference
-	// shared.
-	configured, gatewayPolicy, shared *policy
+	configured    *policy // the policy that headgate.yaml references, or nil
+	gatewayPolicy *policy // the policy that the Gateway references, or nil
+	shared        *policy // a policy that any route may reference
 	// otherHostLogin is a domain-wide login that none of the routes uses, or nil. Clients have its cookie from another host.
 	otherHostLogin *policy
 
@@ -79,8 +85,10 @@ const (
 	aliasOfVault = "their-vault"
 )
 
+// acmeToken is the path of a pending ACME challenge, below /.well-known/acme-challenge.
 const acmeToken = acme + "/pending-token"
 
+// newSite generates one of the sites of a seed. source says whether the gateway reads its objects from a folder of manifests.
 func newSite(seed uint64, number int, source sourceKind) *site {
 	w := &world{Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == folder}
 	w.domain = fmt.Sprintf("w%d.test", number)
@@ -123,7 +131,8 @@ func (s *site) randomizeRoute(route *siteRoute) {
 	route.hostname = s.host()
 	// In Gateway API, an exact hostname beats a longer path, so the route for "/" would take the requests of a wildcard route. Only
 	// delegation prevents that, and it does not restrict the Gateway's own namespace. Use wildcards only where it does prevent it.
-	if s.delegates && route.prefix != "" && s.routeFor("/").namespace != s.teams[0] {
+	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teams[0]
+	if rootRouteIsRestricted && route.prefix != "" {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
 	route.grpc = route.prefix != "" && s.oneIn(6)
@@ -146,6 +155,7 @@ func (s *site) randomizeRoute(route *siteRoute) {
 	route.features = s.drawFeatures(nil, s.IntN(6), suitable)
 }
 
+// drawPolicy generates a policy with one or two access checks, up to two other features, and usually some exempt paths.
 func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 	p := &policy{namespace: namespace, name: name, owner: by, broken: s.oneIn(30)}
 	p.features = s.drawFeatures(nil, 1+s.IntN(2), policyChecks)
@@ -201,6 +211,7 @@ func (s *site) routeFor(path string) *siteRoute {
 	if s.solver != nil && path == acmeToken {
 		return s.solver
 	}
+	// The first match is the most specific one, because the route for "/" comes last.
 	return where(s.siteRoutes, func(route *siteRoute) bool { return hasPathPrefix(path, route.prefix) })[0]
 }
 

@@ -24,6 +24,9 @@ import (
 // TestBesideTheRealTraefik verifies the cases in testdata/traefik against the real Traefik. Traefik reads each case's input from an
 // API server, while headgate serves the converted objects. Traefik must respond as the case expects, and `headgate compare` must find
 // no difference that the case does not mention.
+//
+// A case has Traefik manifests (input), and requests with their expected responses. want is the response from headgate, and
+// wantFromOldGateway the response from Traefik. The cases whose conversions have the same headgate.yaml share one headgate.
 func TestBesideTheRealTraefik(t *testing.T) {
 	cluster := apiserver.Start(t)
 	installTraefikCRDs(t, cluster)
@@ -59,26 +62,32 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 	if err != nil {
 		t.Fatal("there is no traefik on the PATH; run make test-traefik")
 	}
-	dir, args, namespaces, objects := t.TempDir(), strings.Fields(defaultTraefikArguments), []string{c.namespace}, ""
+	dir := t.TempDir() // for the files of Traefik's file provider
+	args := strings.Fields(defaultTraefikArguments)
+	namespaces := []string{c.namespace}
+	objects := "" // the manifests to apply
 	for _, raw := range append(splitManifests(t, "markers", []byte(readinessRoutes)), c.input...) {
 		switch o := c.parseObject(t, raw); o.Kind {
 		case "Deployment":
 			args = o.Get("spec.template.spec.containers").Items()[0].Get("args").Texts()
 		case "Service": // added below, with endpoints
 		default:
-			namespaces, objects = append(namespaces, o.Namespace), objects+yamlDocument(t, o.Copy())
+			namespaces = append(namespaces, o.Namespace)
+			objects += yamlDocument(t, o.Copy())
 			for name, text := range fileProviderFiles(o) {
 				product.Replace(t, filepath.Join(dir, name), text)
 			}
 		}
 	}
 	for _, s := range c.services {
-		objects = strings.ReplaceAll(objects, s.Name+"."+s.Namespace+".svc:80", s.echo.String()) // the cluster has no DNS
-		namespaces, objects = append(namespaces, s.Namespace), objects+s.manifests(t, nil)
+		// The cluster has no DNS, so replace the Service's name in URLs with the address of its echo backend.
+		objects = strings.ReplaceAll(objects, s.Name+"."+s.Namespace+".svc:80", s.echo.String())
+		namespaces = append(namespaces, s.Namespace)
+		objects += s.manifests(t, nil)
 	}
 	// The converter omits rules that other rules shadow, so their Services do not exist yet. Traefik needs them.
 	for _, ref := range port80BackendPattern.FindAllStringSubmatch(objects, -1) {
-		key := (snapshot.Key{Namespace: c.namespace, Name: ref[1]})
+		key := snapshot.Key{Namespace: c.namespace, Name: ref[1]}
 		if !slices.ContainsFunc(c.services, func(s echoService) bool { return s.key() == key }) {
 			missing := &corev1.Service{
 				ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name},
@@ -92,6 +101,7 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 		cluster.Apply(t, "{apiVersion: v1, kind: Namespace, metadata: {name: "+name+"}}")
 	}
 	cluster.Apply(t, objects)
+	// Make the entry points listen only on traefikAddress, and replace the container's folder /config.
 	for i, arg := range args {
 		args[i] = strings.NewReplacer(".address=:", ".address="+traefikAddress+":", "=/config", "="+dir).Replace(arg)
 	}
@@ -102,11 +112,13 @@ func startTraefik(t *testing.T, cluster *apiserver.Cluster, c *conversionCase) {
 			"--providers.kubernetesIngress.namespaces="+strings.Join(namespaces, ","))...)
 	cmd.Env = []string{"KUBECONFIG=" + cluster.KubeconfigPath}
 	product.Run(t, cmd, dir)
+	// Request the two readinessRoutes. Traefik's service noop@internal always responds with 418.
 	for _, r := range readRequests("GET http://objects:8080/ => 418\nGET http://ingresses:8080/ => 200") {
 		product.Until(t, "Traefik serves "+r.url, func() bool { return r.sendAndCompare(t, traefikAddress, r.want) == "" })
 	}
 }
 
+// port80BackendPattern matches a reference to port 80 of a Service, in an IngressRoute or an Ingress. It captures the Service's name.
 var port80BackendPattern = regexp.MustCompile(`name: ([\w-]+)\s+port:\s+(?:number: )?80\n`)
 
 // readinessRoutes are an IngressRoute and an Ingress on Traefik's internal entry point. Once both respond, Traefik has loaded the case.
@@ -134,19 +146,24 @@ func fileProviderFiles(o *framework.Object) map[string]string {
 // skips requests with an expected difference, requests that a log line cannot describe, and rate-limited URLs, whose limit the replay
 // would exhaust.
 func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
-	logs := map[[2]string]string{}
+	type entryPoint struct{ scheme, port string }
+	logs := map[entryPoint]string{}
 	for _, r := range c.requests {
 		u, err := url.Parse(r.url)
 		product.Must(t, err)
-		if r.wantFromOldGateway == r.want && r.wantFinding == "" && r.want != "refused" && r.method != "UDP" &&
-			len(r.headers)+len(r.options) == 0 && u.User == nil && !strings.Contains(r.url, "limited") {
-			schemeAndPort := [2]string{u.Scheme, u.Port()}
+		expectsNoDifference := r.wantFromOldGateway == r.want && r.wantFinding == ""
+		getsHTTPResponse := r.want != "refused" && r.method != "UDP"
+		fitsInLogLine := len(r.headers)+len(r.options) == 0 && u.User == nil
+		isRateLimited := strings.Contains(r.url, "limited")
+		if expectsNoDifference && getsHTTPResponse && fitsInLogLine && !isRateLimited {
+			schemeAndPort := entryPoint{scheme: u.Scheme, port: u.Port()}
 			logs[schemeAndPort] += fmt.Sprintf("{\"method\":%q,\"host\":%q,\"path\":%q}\n", r.method, u.Hostname(), u.RequestURI())
 		}
 	}
 	// Ignore known differences. Traefik's 404 page has a nosniff header, and Traefik sets Vary even for an empty body. It also takes the
 	// forwarded port from the Host header, in which compare sends no port.
 	ignored := "body,header:X-Content-Type-Options,header:Vary"
+	// The echo backend returns each request header as Echo-Request-NAME. Ignore the headers that the two gateways set differently.
 	for name := range strings.FieldsSeq(
 		"Host X-Forwarded-Port X-Forwarded-Server X-Forwarded-Scheme X-Scheme X-Request-Id Cdn-Loop Accept-Encoding") {
 		ignored += ",header:Echo-Request-" + name
@@ -154,8 +171,9 @@ func compareWithTraefik(t *testing.T, g *product.Gateway, c *conversionCase) {
 	for schemeAndPort, log := range logs {
 		product.Replace(t, g.Path("access.log"), log)
 		address := func(host string) string {
-			return schemeAndPort[0] + "://" + strings.TrimSuffix(host+":"+schemeAndPort[1], ":")
+			return schemeAndPort.scheme + "://" + strings.TrimSuffix(host+":"+schemeAndPort.port, ":")
 		}
+		// c.gateways[""] is the address of the case's first Gateway.
 		cmd := g.Command("compare", "--old", address(traefikAddress), "--new", address(c.gateways[""]), "--access-log", g.Path("access.log"),
 			"--methods", "GET,HEAD,POST,PUT,DELETE,OPTIONS", "--rate", "500", "--ignore", ignored)
 		if out, err := cmd.Output(); err != nil {

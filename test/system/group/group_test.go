@@ -21,6 +21,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// newLab starts a group of edge hosts named a, b, and so on, and two pods, which respond with their own address. Each new client has its
+// own IP address, and these methods:
+//   - get(address, name) requests NAME.example.com, the hostname of the Ingress with that name.
+//   - useQuota(address, n) sends n requests that count against a quota, and returns the usage that the host reports.
+//   - awaitCountedBy(hosts...) waits until each host in turn reports the client's exact usage. Asking a host is itself a counted request,
+//     so the list "a, b, a" checks the replication in both directions.
+
 // Three edge hosts must behave like one gateway for rate limits, TLS sessions, session affinity and traffic statistics.
 // They must also report when the configuration of one host differs.
 func TestThreeHostsActAsOne(t *testing.T) {
@@ -43,6 +50,7 @@ func (l *lab) awaitReplication() {
 
 // checkSharedRateLimits uses up a limit of two requests on the first host. The other hosts must then reject the client if the limit
 // applies to the whole group (the Ingresses "rate" and "annotated"), and admit it if each host counts separately ("own").
+// "annotated" uses the annotation limit-rpm, which rejects with 503, as in ingress-nginx.
 func (l *lab) checkSharedRateLimits() {
 	for ingressName, wantStatus := range map[string]int{
 		"rate": http.StatusTooManyRequests, "annotated": http.StatusServiceUnavailable, "own": http.StatusOK,
@@ -86,12 +94,13 @@ func (l *lab) checkTLSResumption(first *hosts.Host, others ...*hosts.Host) {
 func (l *lab) checkCookieAndHashAffinity() {
 	for _, name := range []string{"cookie", "persistent", "hash"} {
 		// Try at least eight clients, and continue until each pod has got one.
-		for clientsPerPod := map[string]int{}; len(clientsPerPod) < len(l.pods) || clientsPerPod[l.pods[0]]+clientsPerPod[l.pods[1]] < 8; {
+		clientsPerPod := map[string]int{}
+		for clientCount := 0; clientCount < 8 || len(clientsPerPod) < len(l.pods); clientCount++ {
 			c := l.newClient()
 			first := c.get(l.hosts[0].Address, name)
 			c.cookie, _, _ = strings.Cut(first.Header.Get("Set-Cookie"), ";")
 			clientsPerPod[first.Body]++
-			if !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 {
+			if !slices.Contains(l.pods, first.Body) || clientsPerPod[first.Body] > 100 { // Give up if one pod gets all clients.
 				l.t.Fatalf("%s: the clients get %v", name, clientsPerPod)
 			}
 			for _, h := range l.hosts[1:] {
@@ -119,6 +128,7 @@ func (l *lab) checkGroupTrafficStats() {
 		if groupView.GroupTraffic == nil || hostBView.GroupTraffic == nil || len(groupView.GroupTraffic.Hosts) != len(l.hosts) {
 			return fmt.Errorf("the traffic of the group is %+v", groupView.GroupTraffic)
 		}
+		// Requests that match no route are listed under an entry without a Kubernetes object.
 		unroutedRequests := func(t traffic.Traffic) uint64 {
 			at := slices.IndexFunc(t.Busiest, func(r traffic.RouteFigures) bool { return r.Object == "" })
 			if at < 0 {
@@ -126,8 +136,9 @@ func (l *lab) checkGroupTrafficStats() {
 			}
 			return t.Busiest[at].Requests
 		}
-		onC, onB, total := unroutedRequests(groupView.Traffic), unroutedRequests(hostBView.GroupTraffic.Traffic),
-			unroutedRequests(groupView.GroupTraffic.Traffic)
+		onC := unroutedRequests(groupView.Traffic)
+		onB := unroutedRequests(hostBView.GroupTraffic.Traffic)
+		total := unroutedRequests(groupView.GroupTraffic.Traffic)
 		if onC != 0 || onB == 0 || total <= onB {
 			return fmt.Errorf("requests for unknown hosts: %d here, %d on b, %d in the group", onC, onB, total)
 		}
@@ -154,10 +165,13 @@ func (l *lab) makeLastHostDiffer() (await func()) {
 		"the applied manifests on c differ from this host's: extra",
 		"the served state on c differs from this host's: host extra.example.com, sni extra.example.com",
 	}
+	// From the view of host c, the hosts a and b are the ones that differ.
+	var wantOnC []string
+	for _, line := range want {
+		wantOnC = append(wantOnC, strings.ReplaceAll(line, "on c", "on a, b"))
+	}
 	return func() {
-		for h, want := range map[*hosts.Host][]string{
-			l.hosts[0]: want, c: strings.Split(strings.ReplaceAll(strings.Join(want, "\n"), "on c", "on a, b"), "\n"),
-		} {
+		for h, want := range map[*hosts.Host][]string{l.hosts[0]: want, c: wantOnC} {
 			product.Eventually(l.t, func() error {
 				var got []string
 				for _, d := range h.Status(l.t).Group.Differences {
@@ -211,7 +225,7 @@ func TestSharedStateSurvivesRestarts(t *testing.T) {
 
 	t.Log("a daemon is down")
 	quotaClient.useQuota(a.Address, 10)
-	a.Kill()
+	a.Kill() // Only the daemon is killed, and nginx keeps serving.
 	quotaClient.useQuota(a.Address, 10)
 	quotaClient.useQuota(b.Address, 10)
 	a.StartDaemon()
@@ -243,11 +257,13 @@ func TestQuotaSurvivesNetworkPartition(t *testing.T) {
 	product.Must(t, a.Namespace.Netlink().RouteAdd(blackhole))
 	for _, h := range l.hosts {
 		before, after := quotaClient.useQuota(h.Address, 1), quotaClient.useQuota(h.Address, 20)
+		// The host must count its own 20 requests, and never more than the client has sent in total.
 		if after < before+20 || after > quotaClient.quotaRequests {
 			t.Errorf("%s counts from %d to %d", h.Name, before, after)
 		}
 	}
 	a.Await(t, "host a notices that b is unreachable", func(s admin.Status) bool {
+		// Either the replication to b is behind, or no other host has reported its state for comparison.
 		return s.Group.Replication.Behind["b"] != "" || s.Group.Compared == 0
 	})
 	product.Must(t, a.Namespace.Netlink().RouteDel(blackhole))
