@@ -65,8 +65,9 @@ func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
 	fixture.snapshot.Gateways = nil
 	for i := range l.gateways {
 		g := &snapshot.Gateway{Meta: routeMeta("shop", fmt.Sprintf("g%d", i))}
-		fixture.decode(
-			"gatewayClassName: headgate, listeners: "+listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i)), &g.Spec)
+		// Every listener gets its own port. For example, listener 1 of Gateway 7 has port 2107.
+		listeners := listOf(l.listeners, fmt.Sprintf("{name: l#, port: 2#%02d, protocol: HTTP}", i))
+		fixture.decode("gatewayClassName: headgate, listeners: "+listeners, &g.Spec)
 		fixture.snapshot.Gateways = append(fixture.snapshot.Gateways, g)
 	}
 	fixture.snapshot.Gateways = snapshot.SortedBy(fixture.snapshot.Gateways, func(g *snapshot.Gateway) snapshot.Key { return g.Key })
@@ -77,9 +78,9 @@ func (l largestRoute) newFixture(tb testing.TB) *routeFixture {
 func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.HTTPRoute {
 	rules := make([]string, 16)
 	for i := range rules {
-		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}",
-			listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match)),
-			l.filters, listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters)))
+		matches := listOf(l.matches, fmt.Sprintf("{path: {value: /r%d/m#}, %s}", i, l.match))
+		backends := listOf(l.backends, fmt.Sprintf("{name: %s, port: 80, weight: 1#, filters: %s}", service, l.filters))
+		rules[i] = fmt.Sprintf("{matches: %s, filters: %s, backendRefs: %s}", matches, l.filters, backends)
 	}
 	r := &snapshot.HTTPRoute{Meta: routeMeta("shop", "largest")}
 	fixture.decode(fmt.Sprintf("parentRefs: %s, hostnames: %s, rules: [%s]",
@@ -88,7 +89,8 @@ func (l largestRoute) newRoute(fixture *routeFixture, service string) *snapshot.
 }
 
 // newReconciler returns a function that imitates one pass of the daemon: it builds and encodes the model, computes the update for
-// nginx, and records that update as applied.
+// nginx, and records that update as applied. In nginx, a "body" is an encoded object that is stored under its hash, and a "pointer" maps a
+// name such as "host/a.test" to a hash. So equal hosts can share one body.
 func (f *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
 	builder, encoder := compose.New(f.options), luastate.NewEncoder()
 	applied := plan.Applied{Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}}
@@ -103,7 +105,8 @@ func (f *routeFixture) newReconciler() func() (*compose.Result, plan.Delta) {
 }
 
 func pushedBytes(d plan.Delta) (n int) {
-	for _, r := range d.Records(1) {
+	const revision = 1 // any number will do
+	for _, r := range d.Records(revision) {
 		n += r.Len()
 	}
 	return n
@@ -123,6 +126,7 @@ func TestTheHostsOfARouteShareItsRulesAndBodies(t *testing.T) {
 		if want := largest.gateways * largest.listeners * largest.hostnames; len(hosts) != want || len(r.Problems) > 0 {
 			t.Fatalf("%s: %d of %d hosts, and %v", name, len(hosts), want, r.Problems)
 		}
+		// Routes are pointers, so this checks that all hosts share the very same objects.
 		if slices.ContainsFunc(hosts, func(h *model.Host) bool { return !slices.Equal(h.Routes, hosts[0].Routes) }) {
 			t.Errorf("%s: the routes were built more than once", name)
 		}
@@ -155,6 +159,7 @@ func TestAHostThatSharesRulesChangesAlone(t *testing.T) {
 				checkHostDecodes(t, state, i, host)
 			}
 			hosts := got.Model.Hosts
+			// A page of routes that several hosts share must still count once for each host.
 			all := countEncodedRoutes(t, hosts)
 			if all != countEncodedRoutes(t, hosts[:1])+countEncodedRoutes(t, hosts[1:]) {
 				t.Errorf("%d matches, step %d: the %d routes of the state are not the sum of its hosts", matches, step, all)
@@ -186,6 +191,7 @@ func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {
 		"http://auth.test/check":  {"auth.test", "auth.test"},
 	} {
 		fixture := newRouteFixture(t)
+		// Set a global auth-url. It is a setting of the Ingress translator, but applies to HTTPRoutes too.
 		source := fixture.options.Sources[0].(ingress.Source)
 		source.GlobalAuth = map[string]string{"auth-url": url}
 		fixture.options.Sources[0] = source

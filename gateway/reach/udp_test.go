@@ -4,10 +4,15 @@ import "testing"
 
 // Probes use TCP, so the port of a UDP Service responds with resets. The planner must accept these as proof of reachability. expect
 // compares the routes that the planner adds and the endpoints that it chooses, in a simulated cluster.
+//
+// That cluster (a world) has three nodes, and the Service w.web has one pod on each. allRoutes stands for a route to each node's pod
+// network, and "" for no routes. allPods stands for the three pod addresses, and allNodePorts for port 30000 on each node.
 func TestServicesWithOnlyUDP(t *testing.T) {
 	newUDPWorld := func(subnet int) *world {
 		w := newWorld(t)
-		w.web.UDP, w.web.NodePort, w.Host = true, 30000, hostOnSubnet(subnet)
+		w.web.UDP = true
+		w.web.NodePort = 30000
+		w.Host = hostOnSubnet(subnet) // the gateway host is in 10.<subnet>.0.0/16
 		return w
 	}
 	// The host is on the nodes' subnet, 10.50.0.0/16, so it adds routes to the pods.

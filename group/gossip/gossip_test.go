@@ -45,6 +45,7 @@ func (l *logBuffer) String() string {
 }
 
 // testHost is a running Gossip instance, which represents one host of a group. It uses real sockets on the loopback interface.
+// Members returns the known hosts sorted by name, so in a group of a, b and c, Members()[1] is b. Config.Cluster is the group's name.
 type testHost struct {
 	*Gossip
 	stop func()
@@ -148,6 +149,7 @@ func TestLateOrRestartedPeerIsJoined(t *testing.T) {
 	secret := NewSecret()
 	peerAddress := reserveAddress(t)
 	a := startHost(t, hostSpec{"a", secret, func(c *Config) {
+		// A peer without a port is assumed to use the host's own port, so bind the peer's port on another loopback address.
 		c.Peers = []string{"edge.test"}
 		c.Lookup = fakeResolver(t, peerAddress.Addr())
 		c.Bind = netip.AddrPortFrom(netip.MustParseAddr("127.0.0.2"), peerAddress.Port())

@@ -14,8 +14,9 @@ func TestABackupOfRelease04IsRestored(t *testing.T) {
 	const folder = "../../test/e2e/upgrade/testdata/0.4/"
 	archive, err := Read(bytes.NewReader(samples.File(t, folder+"backup.tar.gz")))
 	must(t, err)
-	fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24") // its file system is a temporary folder
-	if os.Geteuid() != 0 {                               // Only root can create files that root owns, so assign all entries to the current user.
+	// The simulated host's file system is a temporary folder.
+	fresh := newHost(t, "edge1", "eth0", "192.0.2.1/24")
+	if os.Geteuid() != 0 { // Only root can create files that root owns, so assign all entries to the current user.
 		// The fresh host's files belong to the current user, so a backup of them has that owner in the archive's format.
 		currentUser := backUp(t, fresh).Entries[0].Owner
 		for i := range archive.Entries {

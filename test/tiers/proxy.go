@@ -5,6 +5,8 @@ import "strings"
 // proxyTier selects the tests whose results depend on the version and build of nginx. `make test-proxy` runs them with the nginx
 // binary in HEADGATE_TEST_PROXY. headgate's Lua code writes to some of nginx's internal structures, and
 // docs/design/nginx-structures.md lists the test that covers each write.
+//
+// A tier is the set of tests that one make target runs. A job runs one package; its fields run and skip are patterns for `go test`.
 func proxyTier() tier {
 	jobs := []job{
 		{pkg: "test/integration/proxies"},
@@ -24,7 +26,7 @@ func proxyTier() tier {
 		testsNamed("sync/nginx/nginxproc", "QUIC UDPPort"),
 	}
 	for i := range jobs {
-		jobs[i].mustNotSkip = true
+		jobs[i].mustNotSkip = true // in CI, a test that skips itself counts as a failure
 	}
 	return tier{name: "test-proxy", stages: []stage{{name: "tests that depend on the proxy", parallel: 3, jobs: jobs}}}
 }

@@ -35,6 +35,9 @@ var (
 
 // host is a network namespace with one interface, and an addr.Set that manages virtual IP addresses (VIPs) on it. The Set records the
 // addresses that it adds in a state file. All other addresses are "foreign" to it.
+//
+// Apply makes the Set's addresses exactly the given list, so h.apply() removes them all. Add leaves the other addresses in place.
+// Held lists the Set's addresses that exist in the kernel. h.Do runs a function inside the namespace.
 type host struct {
 	*netns.Namespace
 	t         *testing.T
@@ -202,6 +205,7 @@ func TestAddKeepsOtherAddresses(t *testing.T) {
 	if err := add(addr.Address{IP: vip4, Interface: "eth7"}); !errors.Is(err, addr.ErrNoLink) {
 		t.Errorf("got %v, want ErrNoLink", err)
 	}
+	// Add may change a prefix length. Afterwards, Apply must remove everything that Add has added, but not the foreign address.
 	wider := next6
 	wider.Bits = 64
 	if err := add(wider); err != nil {
@@ -416,7 +420,7 @@ func TestInvalidAddressesAreRejected(t *testing.T) {
 		t.Errorf("got %v for one address with two prefixes", err)
 	}
 	h.wantAddresses(iface, "2001:db8::10/128")
-	mapped := onEth0(netip.AddrFrom16(vip4.As16()))
+	mapped := onEth0(netip.AddrFrom16(vip4.As16())) // ::ffff:192.0.2.10 must count as IPv4
 	h.apply(mapped)
 	h.wantAddresses(iface, "192.0.2.10/32")
 }
@@ -495,6 +499,8 @@ func TestUnrelatedChangesAreNotSignalled(t *testing.T) {
 	h.apply(onEth0(vip4))
 	h.RemoveAddress(t, iface, host4)
 	waitForChange("the host lost an address that VIPs may need")
+	// A new address and a new interface must cause no signal. Events arrive in order, so the signal for the deleted VIP shows that the Set
+	// has seen both.
 	h.AddAddress(t, iface, host4)
 	netns.Veth(t, netns.End{Namespace: h.Namespace, Interface: "other0"}, netns.End{Namespace: netns.New(t), Interface: "x"})
 	h.RemoveAddress(t, iface, netip.PrefixFrom(vip4, 32))
@@ -772,6 +778,7 @@ func TestApplyWaitsUntilIPv6AddressesAreReachable(t *testing.T) {
 		late := 0
 		for range rounds {
 			h.apply(desired...)
+			// Start with the address that was added last, because it has had the least time to become ready.
 			for _, a := range slices.Backward(desired) {
 				routes, err := h.Netlink().RouteGetWithOptions(a.IP.AsSlice(), &netlink.RouteGetOptions{Oif: iface})
 				if err != nil || routes[0].Type != unix.RTN_LOCAL {

@@ -40,6 +40,8 @@ func mustParse(t *testing.T, text string) []Match {
 }
 
 // Each case maps a Traefik rule to its alternatives in the format of describe, separated by semicolons.
+// For example, "a.test /api; a.test ~/api[^/].*" is a prefix and a regex on the host a.test. Both are needed, because Traefik's
+// PathPrefix('/api') also matches /apix. An empty result means that the rule can never match.
 func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		`Host('A.test.')`:                                       "a.test /",
@@ -95,14 +97,16 @@ func matchesInGatewayAPI(m, request Match) bool {
 	if kind, text := m.Path.ToGatewayAPI(); kind == SegmentPrefix {
 		m.Path = NewPath(SegmentPrefix, text)
 	}
-	m.Host.traefikPattern = nil
+	m.Host.traefikPattern = nil // drop Traefik's exact pattern, so that only the converted hostname counts
 	return m.Covers(request)
 }
 
 // For each seed, the test generates five random rules in descending priority. Traefik sends a request to the first rule that matches,
 // and Gateway API sends it to the most specific match. After Order, both must choose the same rule for every sample request.
+// Order achieves that by narrowing, adding and dropping matches. A request is represented as a Match with an exact path.
 func TestOrderKeepsPriorities(t *testing.T) {
 	// A rule takes one matcher from each list: a host, a path and a further condition. Host('*') matches everything.
+	// Repeating a matcher makes it more likely.
 	matcherChoices := [][]string{
 		{"Host('*')", "Host('a.x.test')", "Host('a.x.test')", "Host('*.x.test')", "Host('b.x.test')"},
 		{
@@ -135,7 +139,8 @@ func TestOrderKeepsPriorities(t *testing.T) {
 				claims = append(claims, Claim[string]{Match: m, Target: rules[i]})
 			}
 		}
-		ordered := Order(claims, func(a, b string) bool { return a == b })
+		isSameTarget := func(a, b string) bool { return a == b }
+		ordered := Order(claims, isSameTarget)
 		for _, request := range requests {
 			traefikChoice := slices.IndexFunc(claims, func(c Claim[string]) bool { return c.Covers(request) })
 			if traefikChoice < 0 {
@@ -145,6 +150,8 @@ func TestOrderKeepsPriorities(t *testing.T) {
 			if len(candidates) == 0 {
 				t.Fatalf("seed %d: no rule matches %s\n%s", seed, describe(request), strings.Join(rules, "\n"))
 			}
+			// rank is a match's precedence in Gateway API. Every candidate with the highest rank must lead to Traefik's choice, and must not
+			// have StealsFrom set, which marks a conflict that Order could not resolve.
 			bestRank := slices.MaxFunc(candidates, func(a, b Claim[string]) int { return slices.Compare(a.rank(), b.rank()) }).rank()
 			for _, c := range candidates {
 				if !slices.Equal(c.rank(), bestRank) {
