@@ -16,6 +16,8 @@ import (
 //
 //   - An owner is a host whose VIP process (the speaker) believes that it has the VIP. A holder is a host whose kernel has the address.
 //     kill ends only the speaker, so the address stays until it expires. powerOff removes the whole host.
+//   - pause suspends only the speaker, and freeze the whole host. The argument of resume is the start of a freeze, or 0 after a pause.
+//   - The first owner is the best-ranked host. Unless the VIP has noPreempt, that host takes the VIP back when it can.
 //   - heartbeatsTo[i] = false blocks a host's heartbeats to host i. l2To[i] = false blocks all its traffic to host i, including ARP.
 //   - newSimulation takes a seed, the number of hosts and the VIPs.
 //   - runUntil takes a description, a timeout and a condition, and returns the elapsed time.
@@ -332,6 +334,7 @@ func TestReleaseWithNobodyElse(t *testing.T) {
 	sim.runUntil("owned again", time.Second, sim.oneOwnerEach)
 }
 
+// After a drain has ended, the VIP returns to the best-ranked host only with preemption, and only after the preemption delay.
 func TestPreferredReturns(t *testing.T) {
 	for name, c := range map[string]struct {
 		option  func(*VIP)
@@ -448,6 +451,7 @@ func (s *simulation) wantClientsServed(v VIP) {
 	}
 }
 
+// A partition leaves an owner on each side. When it heals, the more recent owner keeps the VIP.
 func TestHealAfterAPartition(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	old := sim.owner()
@@ -798,6 +802,7 @@ func TestForgedAnnouncements(t *testing.T) {
 	for range 100 {
 		old.receiveAnnouncement(Conflict{state.Addresses[0].IP, net.HardwareAddr{0xaa, 0, 0, 0, 0, 1}})
 		before := sim.now
+		// A forgery arrives every 110 ms. Before the next one, no response may be pending (defendAt), and the owner must have just announced.
 		sim.runUntil("answered", 110*time.Millisecond, func() bool {
 			return state.defendAt.IsZero() && state.lastAnnounced.After(old.clock().Add(-150*time.Millisecond))
 		})
@@ -892,9 +897,13 @@ func TestSpreadAndPinned(t *testing.T) {
 	pinned := []VIP{newVIP("192.0.2.1"), newVIP("192.0.2.2"), newVIP("192.0.2.3"), newVIP("192.0.2.4")}
 	sim = newSimulation(t, 1, 2, pinned...)
 	for i, h := range sim.hosts {
-		sim.vips = nil
+		sim.vips = nil // A host takes its configuration from sim.vips when it starts.
 		for n, v := range pinned {
-			v.Priority = uint8(100 + 50*((n+i)%2))
+			// The first host prefers the VIPs with an odd index, and the second host those with an even index.
+			v.Priority = 100
+			if n%2 != i {
+				v.Priority = 150
+			}
 			sim.vips = append(sim.vips, v)
 		}
 		h.start()
@@ -908,6 +917,7 @@ func TestSpreadAndPinned(t *testing.T) {
 	}
 }
 
+// A host whose kernel refuses to add the address (applyErr) must not get the VIP until the error is gone.
 func TestKernelRefuses(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	best := sim.owner()

@@ -1,6 +1,7 @@
 local fixture = require "spec.support.fixture"
 local sticky_cookie = require "headgate.upstream.affinity.cookie"
 
+-- The fake clock stands at 1000 s, and dates are formatted as "<seconds>". So an expiry after 3600 s gives "Expires=<4600>".
 local function new_handler(cookie, var)
     local ngx = {
         var = var, time = function() return 1000 end,
@@ -68,8 +69,10 @@ describe("sticky cookie", function()
             [chrome:format("120.0.0.0")] = false, [chrome:format("400.0")] = false,
             ["Chromium/60.0.1"] = true,
             ["UCBrowser/12.13.1.1"] = true, ["UCBrowser/12.13.2.1"] = false,
-            ["curl/7"] = false, [""] = false, [("("):rep(60000) .. "Chrome/60.0"] = false,
+            ["curl/7"] = false, [""] = false,
+            [("("):rep(60000) .. "Chrome/60.0"] = false, -- only the first 512 bytes are examined
         }) do
+            -- Return the SameSite value that this client gets. Only with `conditional` does it depend on the User-Agent.
             local function attribute(same_site, conditional)
                 local cookie = { sameSite = same_site, conditionalNone = conditional }
                 return set_cookie_header(cookie, { http_user_agent = agent }):match("SameSite=(%a+)")

@@ -49,13 +49,14 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 	now := time.Now()
 	for _, m := range []*Meter{&first, &second} {
 		m.addFailures(now, reportedFailures(now, "a.test", "no-endpoints", 10))
-		for i := range 100 { // more than a message can hold
+		for i := range 100 { // With their long names, these routes do not all fit into one message between hosts.
 			m.addFailures(now, reportedFailures(now, fmt.Sprint(strings.Repeat("x", 900), i), "no-route", 1000))
 		}
 		m.Add(now, nil)
 	}
 	g := &Group{Meter: &standby, Host: "standby", Channel: fakeChannel{"first": &first, "second": &second, "old": nil}}
-	all, err := g.Traffic(t.Context(), 10, "")
+	const maxRoutes, allHosts = 10, ""
+	all, err := g.Traffic(t.Context(), maxRoutes, allHosts)
 	if err != nil || len(all.Failures) == 0 {
 		t.Fatalf("got %+v, %v", all, err)
 	}
@@ -66,6 +67,9 @@ func TestAStandbySeesTheFailuresOfItsGroup(t *testing.T) {
 
 // A scanner causes 1000 failures on 100 host names, and then an outage causes 10 more. The outage must still be logged, and one line
 // must count the failures that were left out.
+//
+// In each period, the log has a limit of lines for each class of reasons, which stops the scanner, and a lower limit for each pair of
+// route and reason, which applies to the outage.
 func TestAScannerCannotFloodTheLogOrHideAnOutage(t *testing.T) {
 	var out strings.Builder
 	l := failureLog{log: slog.New(slog.NewTextHandler(&out, nil))}
@@ -74,7 +78,7 @@ func TestAScannerCannotFloodTheLogOrHideAnOutage(t *testing.T) {
 		l.write(now, reportedFailures(now, fmt.Sprint("host", i), "no-route", 10))
 	}
 	l.write(now, reportedFailures(now, "a.test", "no-endpoints", 10))
-	l.write(now.Add(logPeriod), nil)
+	l.write(now.Add(logPeriod), nil) // ends the period, which logs the number of omitted failures
 	const totalFailures = 100*10 + 10
 	omitted := totalFailures - linesPerClass - linesPerRouteAndReason
 	for text, want := range map[string]int{

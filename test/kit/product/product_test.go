@@ -49,7 +49,6 @@ func TestDependOnSources(t *testing.T) {
 		if runIsCached() {
 			t.Errorf("%s changed: taken from the cache", name)
 		}
-		files[name] += strings.Repeat(" ", 7)
 	}
 }
 

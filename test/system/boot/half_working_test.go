@@ -20,9 +20,12 @@ import (
 // TestAHalfWorkingHostGivesWay runs two edge hosts with all features, under client load. It causes one fault after the other
 // on the first host, which holds the virtual IP address (VIP), while the second host stays healthy.
 // After each fault, clients must get correct responses again within 15 s, and `headgate status` on the faulty host must report the fault.
+//
+// A probe is a client that keeps checking one feature. awaitOutput repeats a command until it succeeds and prints the given text, so
+// with "" it waits only for success.
 func TestAHalfWorkingHostGivesWay(t *testing.T) {
-	skipUnlessVariants(t, "TestStaleHostGivesWay in test/system/group")
-	if runInOwnProcess(t) {
+	skipUnlessVariants(t, "TestStaleHostGivesWay in test/system/group") // This slow variant of that test needs the flag -variants.
+	if runInOwnProcess(t) {                                             // true in the parent, after a child process has run the test
 		return
 	}
 	s := newSite(t)
@@ -131,7 +134,8 @@ func (s *site) awaitAddressesAt(t *testing.T, hosts ...*host) {
 	t.Helper()
 	pollUntilOK(t, func() error {
 		for _, h := range s.hosts() {
-			if has := h.hasVIP(t); has != (h == hosts[0]) {
+			shouldHave := h == hosts[0]
+			if has := h.hasVIP(t); has != shouldHave {
 				return fmt.Errorf("%s has the VIP: %t", h.name, has)
 			}
 		}
@@ -262,7 +266,8 @@ func (s *site) testBlockedAPIServer(t *testing.T) {
 // The plugin, the custom nginx configuration and the GeoIP database are missing, so the new host must not take any traffic.
 func (s *site) testReplacementWithMissingFiles(t *testing.T) {
 	s.first.powerOff()
-	s.first = newHost(s.test, s.lab, "edge23", 41)
+	const firstHostLastOctet = 41
+	s.first = newHost(s.test, s.lab, "edge23", firstHostLastOctet)
 	s.install(t, s.first)
 	s.grantAccess(t, s.first)
 	clients := s.startProbes(t)

@@ -171,13 +171,14 @@ func TestFromARealClusterToAServedRequest(t *testing.T) {
 			if err != nil {
 				return err
 			}
-			if addresses := object.Status.LoadBalancer.Ingress; len(addresses) != 2 {
+			if addresses := object.Status.LoadBalancer.Ingress; len(addresses) != 2 { // the two entries of publish.addresses
 				return fmt.Errorf("status %v", addresses)
 			}
 			return nil
 		})
 	})
 	t.Run("new hosts and certificates need no reload", func(t *testing.T) {
+		// The name is pasted into the Secret's metadata, so it can carry the namespace too. The certificate is self-signed.
 		cluster.Apply(t, product.TLSSecret("tls, namespace: shop", product.Issue(t, nil, "tls.test", "tls.test")))
 		cluster.Apply(t, ingress("tls", "tls.test", "tls"))
 		g.awaitStatusCode("https://tls.test/", http.StatusOK)
