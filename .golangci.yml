@@ -133,6 +133,9 @@ linters:
       - path: (_test\.go$|^test/)
         linters: [forbidigo]
         text: 'time\.Sleep|context\.Background|fmt\.Print|os\.Exit'
+      # The demo runs commands through test/kit/labhost, which sets its own timeouts and takes no context.
+      - path: ^test/programs/demo/
+        linters: [contextcheck]
       # The one place where a program begins and ends.
       - path: ^cmd/[^/]+/main\.go$
         linters: [forbidigo]

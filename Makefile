@@ -35,6 +35,15 @@ run: ## install what is needed, build, and show the quick start on 127.0.0.1:808
 	@$(MAKE) build
 	@scripts/quickstart.sh
 
+.PHONY: demo demo-programs
+demo: demo-programs ## show a failover between two edge hosts in network namespaces (no root needed)
+	@exec bin/demo
+
+demo-programs:
+	@scripts/install-deps.sh run
+	@$(MAKE) build
+	@$(GO_ENV) go build -ldflags '-s -w' -o bin/demo ./test/programs/demo
+
 build: ## build bin/headgate
 	@scripts/build.sh
 
@@ -222,6 +231,11 @@ web-deps:
 deps: ## install the Debian and npm packages of all tests and benchmarks
 	@scripts/install-deps.sh all
 	@scripts/web-deps.sh
+
+.PHONY: demo-recording
+demo-recording: demo-programs ## record the demo as docs/images/demo.svg (as root, on an idle machine)
+	@scripts/install-deps.sh recording
+	@scripts/record-demo.sh
 
 testcluster: ## build bin/testcluster, the real API server of the tests
 	@test/programs/testcluster/build.sh

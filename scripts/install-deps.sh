@@ -3,6 +3,7 @@
 # An ordinary user installs through sudo; without sudo, the script prints the command for root.
 #
 #   scripts/install-deps.sh run           for `make run`: nginx with Lua, curl and openssl
+#   scripts/install-deps.sh recording     for `make demo-recording`
 #   scripts/install-deps.sh test          for `make test`
 #   scripts/install-deps.sh check         for `make check`
 #   scripts/install-deps.sh integration   for `make test-integration`
@@ -120,6 +121,7 @@ stop_new() {
 packages=("${run_packages[@]}")
 case "${1:-}" in
   run) ;;
+  recording) packages+=(termtosvg) ;;
   test) packages+=("${test_packages[@]}") ;;
   check) packages+=("${test_packages[@]}" "${check_packages[@]}") ;;
   integration) packages+=("${test_packages[@]}" "${integration_packages[@]}") ;;
@@ -127,7 +129,7 @@ case "${1:-}" in
   system) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}") ;;
   bench) packages+=("${test_packages[@]}" "${bench_packages[@]}") ;;
   all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${proxy_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
-  *) die "name what to install for: run, test, check, integration, proxy, system, bench or all" ;;
+  *) die "name what to install for: run, recording, test, check, integration, proxy, system, bench or all" ;;
 esac
 
 # Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.

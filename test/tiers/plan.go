@@ -122,13 +122,14 @@ func systemTier(t testPackages) tier {
 	const (
 		boot  = "test/system/boot"
 		howto = "test/system/howto"
-		// These two suites use the real heartbeat intervals, so a busy machine would cause spurious failovers.
+		// These suites use the real heartbeat intervals, so a busy machine would cause spurious failovers.
 		vip       = "test/system/vip"
 		heartbeat = "test/system/heartbeat"
+		demo      = "test/system/demo"
 	)
 	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
 	// of other jobs cannot make its tests time out.
-	suites := moveToFront("test/system/cni test/system/ansible", testJobs(t.below("test/system", boot, howto, vip, heartbeat)...))
+	suites := moveToFront("test/system/cni test/system/ansible", testJobs(t.below("test/system", boot, howto, vip, heartbeat, demo)...))
 	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},
@@ -137,7 +138,7 @@ func systemTier(t testPackages) tier {
 		{name: "several hosts, and Debian's kernel in qemu", parallel: 3, rerunSetup: true, jobs: severalHosts},
 		// This package runs several edge hosts and API servers at a time by itself.
 		{name: "how-to guides", parallel: 1, rerunSetup: true, jobs: testJobs(howto)},
-		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(testJobs(vip), raceJobs(heartbeat)...)},
+		{name: "failover", parallel: 2, rerunSetup: true, jobs: append(testJobs(vip, demo), raceJobs(heartbeat)...)},
 	}}
 }
 
