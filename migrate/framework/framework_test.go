@@ -16,7 +16,7 @@ import (
 
 // The framework converts another gateway's objects into Gateway API objects. It gives each object a verdict: "alike" if it will behave
 // the same, "different" if it will not, and "closed" if it will reject all requests because it may have unconverted access control.
-//
+
 // fakeProduct returns a converter for a made-up gateway. Its kind Site has hosts and rules. Each rule has a path, and optionally an IP
 // allow-list ("clients"), a Secret, and a "suffix" for its backend's namespace. "colour" is declared as harmless. The converter reads
 // no other field.
@@ -50,11 +50,12 @@ func convertRule(c *framework.Conversion, f framework.Field) *framework.Rule {
 		rule.Policies = append(rule.Policies, c.Policy(f, "clients", framework.Map{"clients": framework.Map{"allow": clients}}))
 	}
 	if name := f.Get("secret").Text(); name != "" {
-		c.SecretData(namespace, name)
+		c.SecretData(namespace, name) // Reading a Secret makes the report hide its values.
 	}
 	return rule
 }
 
+// site returns the manifest of a Site for the host a.test. annotations and spec are YAML fields.
 func site(name, annotations, spec string) string {
 	return fmt.Sprintf("{apiVersion: acme.test/v1, kind: Site, metadata: {name: %s, annotations: {%s}}, spec: {hosts: [a.test], %s}}",
 		name, annotations, spec)
@@ -72,6 +73,8 @@ type outcome struct {
 	in *framework.Input
 }
 
+// convert runs fakeProduct on the manifests, which come from "file-0", "file-1" and so on, and default to the namespace "shop".
+// Sites are attached to a generated Gateway named "acme". The copy of an existing Gateway API object gets the suffix "-headgate".
 func convert(t *testing.T, options framework.Options, manifests ...string) outcome {
 	t.Helper()
 	products := []framework.Product{fakeProduct()}
@@ -169,6 +172,7 @@ func TestUnreadFieldFailsClosedUnlessHarmless(t *testing.T) {
 	}
 }
 
+// Site b protects /admin. Site a must be closed if it has the same prefix, because it could otherwise take those requests unprotected.
 func TestUnprotectedDuplicateOfAProtectedRuleIsClosed(t *testing.T) {
 	for path, want := range map[string]string{"/admin": "x", "/admin/": "x", "/admin/public": "-"} {
 		o := convert(t, framework.Options{}, site("a", "", "rules: [{path: "+path+"}]"),
@@ -188,6 +192,7 @@ func TestASecondVersionOfAnObjectClosesIt(t *testing.T) {
 	expectContains(t, conflicting.verdict("a"), "is closed", "also in file-1")
 }
 
+// The converter reads only the ConfigMap "acme", so conflicting versions of any other ConfigMap do not matter.
 func TestASecondVersionOfAConfigMapIsReportedOnceItIsRead(t *testing.T) {
 	for name, want := range map[string]string{"acme": "also in file-1", "other": "!also in"} {
 		version := "{apiVersion: v1, kind: ConfigMap, metadata: {name: " + name + "}, data: {mode: %s}}"
@@ -205,6 +210,7 @@ func TestCopiesCanStandBesideTheirOriginals(t *testing.T) {
 		gatewayAPI("HTTPRoute", "web", "labels: {team: a, app.kubernetes.io/instance: shop}, annotations: "+
 			"{external-dns.alpha.kubernetes.io/ttl: '60', meta.helm.sh/release-name: shop}",
 			"parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
+		// This unrelated route already has the name that the copy of "web" would get.
 		gatewayAPI("HTTPRoute", "web-headgate", "", "parentRefs: [{name: mesh, kind: Service}]"),
 	}
 	o := convert(t, framework.Options{}, input...)
@@ -234,7 +240,7 @@ func TestThePolicyOfAnotherProductClosesTheCopy(t *testing.T) {
 		gatewayAPI("HTTPRoute", "web", "", "parentRefs: [{name: main}], rules: [{backendRefs: [{name: web, port: 80}]}]"),
 		"{apiVersion: kuadrant.io/v1, kind: AuthPolicy, metadata: {name: login}, spec: {targetRef: {group: gateway.networking.k8s.io, kind: "+
 			"Gateway, name: main}, rules: {a: b}}}")
-	expectContains(t, o.closedRules("web-headgate"), "x", "!-")
+	expectContains(t, o.closedRules("web-headgate"), "x", "!-") // All rules are closed.
 	expectContains(t, o.verdict("web"), "is closed", "AuthPolicy shop/login")
 }
 

@@ -60,6 +60,7 @@ func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 }
 
 // Each map value holds the annotations of an Ingress, and its key is a JSON fragment that the converted objects must contain.
+// If an Ingress has both an allow-list and a deny-list, the policy allows their difference. If nothing is left, it denies all clients.
 func TestAnnotationsBecomePolicies(t *testing.T) {
 	for want, pairs := range map[string][]string{
 		`{"clients":{"allow":["192.0.2.0/24"]}}`:      {"whitelist-source-range", "192.0.2.0/24"},
@@ -74,7 +75,7 @@ func TestAnnotationsBecomePolicies(t *testing.T) {
 		},
 	} {
 		m := translate(t, newIngress(t, "web", "a.test", "/", pairs...))
-		got := report.Compact(m)
+		got := report.Compact(m) // the whole result as one line of JSON
 		if !strings.Contains(got, want) {
 			t.Errorf("%q should give %s, but gives %s", pairs, want, got)
 		}
@@ -166,7 +167,7 @@ func TestNoAnnotationIsDroppedSilently(t *testing.T) {
 
 // A Gateway holds at most 64 listeners. One HTTP listener and 70 HTTPS listeners therefore leave 7 for a ListenerSet.
 func TestManyHostsGoIntoListenerSets(t *testing.T) {
-	var all []*snapshot.Ingress
+	var all []*snapshot.Ingress // The names count from web-100, so that they sort in the order of their hosts.
 	for i := range 70 {
 		all = append(all, newIngress(t, fmt.Sprint("web-", 100+i), fmt.Sprintf("h%02d.test", i), "/"))
 	}

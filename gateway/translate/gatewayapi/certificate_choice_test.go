@@ -13,7 +13,9 @@ import (
 
 // These tests check which certificates a listener serves. A scene is a fake cluster in which the Secrets a/cert and b/cert are valid
 // for *.example, and the Secret "none" does not exist. edgeWithACME adds a Gateway with one HTTPS listener and the annotation that
-// asks for ACME certificates.
+// asks for ACME certificates, and putGateway adds one without that annotation. Putting a Secret into the namespace "@acme" simulates that
+// ACME has issued a certificate, and putting nil deletes an object. wildcardCertificate is valid for *.example.
+
 // certificateValidFor returns a Secret with a certificate for the names that expires d after composetest.Now.
 func certificateValidFor(d time.Duration, names ...string) *snapshot.Secret {
 	return composetest.Certificate(composetest.CertificateSpec{DNSNames: names, NotAfter: composetest.Now().Add(d).Format(time.RFC3339)})
@@ -28,7 +30,8 @@ func stagingCertificate(names ...string) *snapshot.Secret {
 
 // expectCertificates checks the certificates of the first listener. want lists these parts, separated by "; ":
 //   - "closed" if the listener rejects connections;
-//   - each certificate, with the names it is used for, as in "a/cert [*.example]" ("@acme/" marks certificates issued by ACME);
+//   - each certificate, with the names it is used for, as in "a/cert [*.example]" ("@acme/" marks certificates issued by ACME),
+//     or without names if its use is not limited to some of them;
 //   - "placeholder [names]" for the names that get a fallback certificate while they wait for ACME;
 //   - the reason of each problem.
 func (s scene) expectCertificates(want string) {
@@ -46,7 +49,7 @@ func (s scene) expectCertificates(want string) {
 		got = append(got, fmt.Sprint("placeholder ", listener.Waiting))
 	}
 	for _, p := range result.Problems {
-		if p.Object.Namespace != claim.IssuedNamespace {
+		if p.Object.Namespace != claim.IssuedNamespace { // Skip the problems of the Secrets in "@acme".
 			got = append(got, string(p.Reason))
 		}
 	}
@@ -63,6 +66,7 @@ func TestAWaitingListenerHasAPlaceholder(t *testing.T) {
 	s.Put("Secret @acme/x.example", wildcardCertificate())
 	s.expectCertificates("@acme/x.example")
 
+	// A listener without a hostname needs a certificate for each hostname of its routes.
 	s.edgeWithACME("tls: {certificateRefs: [{name: none}]}")
 	s.putRouteWithHosts("a/shop", "x.example, y.example")
 	s.expectCertificates("@acme/x.example [x.example]; placeholder [y.example]")
@@ -75,12 +79,14 @@ func TestAWaitingTLSListenerIsClosed(t *testing.T) {
 	s.UseACME(claim.ACME{On: true, Domains: []string{"example"}})
 	s.putGateway("{name: tls, port: 443, protocol: TLS, hostname: x.example, tls: {mode: Terminate}}")
 	s.expectCertificates("closed; CertificateNotIssued")
-	s.Put("Secret @acme/x.example", &snapshot.Secret{Type: "kubernetes.io/tls"})
+	s.Put("Secret @acme/x.example", &snapshot.Secret{Type: "kubernetes.io/tls"}) // has no data, so it is unusable
 	s.expectCertificates("closed")
 	s.Put("Secret @acme/x.example", wildcardCertificate())
 	s.expectCertificates("@acme/x.example")
 }
 
+// The administrator has switched to a wildcard certificate. Until it is issued, the existing certificate for x.example must stay in use.
+// The map's key is the listener's hostname field, if it has one.
 func TestAListenerKeepsItsCertificatesWhileANewWildcardIsMissing(t *testing.T) {
 	for hostname, want := range map[string]struct{ beforeWildcard, withWildcard string }{
 		"hostname: x.example, ": {"@acme/x.example", "@acme/*.example"},
@@ -120,6 +126,7 @@ func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s.expectCertificates("@acme/x.example")
 }
 
+// Once a/old has expired, x.example moves to the wildcard certificate. other.test keeps the expired one, because nothing else covers it.
 func TestAListenerWithSeveralSecretsPrefersTheValidOnes(t *testing.T) {
 	s := newScene(t)
 	s.Put("Secret a/old", certificateValidFor(time.Hour, "x.example", "other.test"))
@@ -156,6 +163,8 @@ func TestAnIngressFallsBackToTheDefaultCertificate(t *testing.T) {
 	}
 }
 
+// The listener references a missing Secret, and no longer has the ACME annotation. It must serve a certificate that ACME has issued
+// earlier, with a warning that it is not renewed, and must not order a new one.
 func TestAListenerThatLosesItsAnnotationKeepsItsCertificate(t *testing.T) {
 	for hostname, want := range map[string]string{
 		"hostname: x.example, ":   "@acme/x.example; CertificateNotRenewed; InvalidCertificateRef",
@@ -187,6 +196,8 @@ func TestTheCertificateOfAnotherHostDoesNotMakeAListenerProgrammed(t *testing.T)
 	s.expect("edge.web = 0 !Programmed:Invalid !ResolvedRefs:InvalidCertificateRef")
 }
 
+// Without the annotation, the listener's own Secret serves x.example. An earlier ACME certificate only fills in for y.example, which
+// that Secret does not cover, and a staging certificate is not used at all.
 func TestAStoredCertificateDoesNotDisplaceTheSecretOfAListenerWithoutAnnotation(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})

@@ -66,7 +66,7 @@ describe("the permission to send a request on", function()
         assert.equal("backend copy error_page restart", permitted_purposes(access.PASSED))
     end)
 
-    -- The last argument describes the destination: the errorBackend of headgate.yaml. It is "protected" if some route guards it with checks.
+    -- The last argument is the destination: the errorBackend of headgate.yaml. It is "protected" if some route guards it with checks.
     it("lets the administrator's Service make any error page, unless it is protected", function()
         local r = { step = { owner = access.CONFIGURATION } }
         assert.is_true(exit.permits(r, "error_page", { of_administrator = true }))

@@ -11,6 +11,7 @@ import (
 // it.
 func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 	kind, _ := snapshot.ForeignKind("security.istio.io/v1", "AuthorizationPolicy")
+	// markRead records that a kind has been listed. Its second argument says which of the cached objects still exist.
 	exists := func(snapshot.Key) bool { return true }
 	for name, c := range map[string]struct {
 		failures []snapshot.Cause // the outcomes of successive attempts to list the policies
@@ -20,8 +21,9 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 		"failing":                {[]snapshot.Cause{snapshot.Failed}, false},
 		"not installed":          {[]snapshot.Cause{snapshot.NotInstalled}, true},
 		"forbidden":              {[]snapshot.Cause{snapshot.Forbidden}, true},
-		"forbidden, then failed": {[]snapshot.Cause{snapshot.Forbidden, snapshot.Failed}, true},
+		"forbidden, then failed": {[]snapshot.Cause{snapshot.Forbidden, snapshot.Failed}, true}, // Released routes are not withdrawn again.
 	} {
+		// The tables cache the cluster's objects. They have one HTTPRoute, and everything that it waits for is listed, except the policies.
 		tables := newTables()
 		tables.markUnread(notListedYet(kind))
 		tables.put(&cachedObject{id: objectID{kind: "HTTPRoute"}, value: &snapshot.HTTPRoute{}})

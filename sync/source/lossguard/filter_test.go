@@ -15,6 +15,10 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A Filter sits between a cluster and the gateway. If most objects vanish while the connection to the cluster has faults, it distrusts
+// the deletion and keeps serving ("holds") them. A fault counts as recent for the duration faultWindow. Sizes are counts of routes,
+// endpoints and other objects.
+
 // fakeCluster builds snapshots as a real source does: unchanged objects keep their pointers.
 type fakeCluster struct {
 	ingresses map[snapshot.Key]*snapshot.Ingress
@@ -26,8 +30,10 @@ type fakeCluster struct {
 // newCluster returns a cluster with n apps, numbered from 0. Each app has an Ingress with one path, a Service, and two endpoints.
 func newCluster(n int) *fakeCluster {
 	c := &fakeCluster{
-		map[snapshot.Key]*snapshot.Ingress{}, map[snapshot.Key]*snapshot.IngressClass{},
-		map[snapshot.Key]*snapshot.Service{}, map[snapshot.Key]*snapshot.EndpointSlice{},
+		ingresses: map[snapshot.Key]*snapshot.Ingress{},
+		classes:   map[snapshot.Key]*snapshot.IngressClass{},
+		services:  map[snapshot.Key]*snapshot.Service{},
+		slices:    map[snapshot.Key]*snapshot.EndpointSlice{},
 	}
 	c.classes[snapshot.Key{Name: "ours"}] = &snapshot.IngressClass{Meta: snapshot.Meta{Key: snapshot.Key{Name: "ours"}}}
 	for i := range n {
@@ -94,6 +100,7 @@ type scenario struct {
 	health SourceHealth
 }
 
+// newScenario returns a healthy cluster whose apps have been served for a minute, by a filter with the default limits.
 func newScenario(t *testing.T, apps int) *scenario {
 	t.Helper()
 	s := &scenario{t: t, fakeCluster: newCluster(apps), filter: NewFilter(Limits{}, Sizes{}), now: time.Unix(10_000, 0)}
@@ -277,7 +284,8 @@ func TestNewObjectsAreServedDuringAHold(t *testing.T) {
 func TestHoldDoesNotRestoreOldDeletions(t *testing.T) {
 	for _, lifetime := range []time.Duration{time.Millisecond, 2 * time.Second} {
 		s := newScenario(t, 20)
-		s.advance(2 * time.Second) // Wait, so that the next change gets its own checkpoint.
+		// The filter restores objects from recent snapshots that it has saved (checkpoints). Wait, so that it saves a new one.
+		s.advance(2 * time.Second)
 		s.addApp(20)
 		s.expectServed(21, 42)
 		s.advance(lifetime)
@@ -371,7 +379,8 @@ func TestHowAHoldEnds(t *testing.T) {
 	})
 }
 
-// The previous process served 40 apps. A suspicious first snapshot with far fewer must be withheld as a whole.
+// The previous process served 40 apps. A suspicious first snapshot with far fewer must be withheld as a whole: Pass returns nil,
+// and the proxy keeps the state that it already has.
 func TestFirstSnapshotAfterRestart(t *testing.T) {
 	start := func(t *testing.T, apps int) *scenario {
 		s := &scenario{t: t, fakeCluster: newCluster(apps), now: time.Unix(10_000, 0)}

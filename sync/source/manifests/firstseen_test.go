@@ -11,16 +11,16 @@ import (
 )
 
 // A manifest without a creationTimestamp counts as created when it was first seen. That time must survive a restart and a quick move
-// to another file, but not a longer absence. The fixture's clock starts at noon.
+// to another file, but not an absence longer than absenceGrace (one minute). The fixture's clock starts at noon.
 func TestFirstSeenTimes(t *testing.T) {
 	state := t.TempDir()
 	env := newTestEnv(t, Config{StateDir: state})
 	env.write("a.yaml", ingress("a", "a.test"))
 	env.scan()
-	env.now = noon.Add(time.Hour + time.Millisecond)
+	env.now = noon.Add(time.Hour + time.Millisecond) // The millisecond must be dropped, because Kubernetes timestamps have whole seconds.
 	env.write("b.yaml", ingress("b", "b.test"))
 	env.scan()
-	if err := env.source.seen.save(); err != nil {
+	if err := env.source.seen.save(); err != nil { // writes the first-seen times to their file in the state folder
 		t.Fatal(err)
 	}
 
@@ -74,6 +74,7 @@ func TestDamagedFirstSeenFileIsSetAside(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			// Run the source until it has read the folder once.
 			ctx, cancel := context.WithCancel(t.Context())
 			ended := make(chan error, 1)
 			go func() { ended <- source.Run(ctx) }()

@@ -12,6 +12,7 @@ import (
 
 // startSource runs a Source until the test ends. It returns a function that waits until the snapshot consists of the given lines, such
 // as "Ingress default/a one.test @a.yaml:1". Without arguments, that function waits for an empty snapshot.
+// That line gives the object, its host, and its file and line. Most tests set Rescan to an hour, so that only inotify can reveal a change.
 func startSource(t *testing.T, config Config) func(want ...string) {
 	t.Helper()
 	source, err := New(config)
@@ -75,6 +76,7 @@ func TestRunSeesEdits(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait("Ingress default/a three.test @a.yaml:1")
+	// The objects of a vanished folder stay in service. They are only removed when an empty folder takes its place.
 	if err := os.Rename(folder, folder+".old"); err != nil {
 		t.Fatal(err)
 	}

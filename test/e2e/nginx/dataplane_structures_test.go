@@ -16,6 +16,7 @@ import (
 // affected groups of features, and keep serving requests.
 func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 	t.Parallel()
+	// Start a real nginx that routes a.test to one working backend. The test edits this nginx's own copy of the Lua files.
 	p := serveUpstream(t, &model.Upstream{Peers: modelPeers(startFakePeer(t, peerResponds))}, nil)
 	// The columns are a file in lua/headgate/ffi, the text before which the padding goes, and the groups that must be disabled.
 	for _, c := range []struct{ file, field, want string }{
@@ -51,11 +52,12 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		generation := p.reload().Generation
 		for _, worker := range p.state().Workers {
 			var groups []string
-			for _, e := range worker.Errors {
+			for _, e := range worker.Errors { // Each has the form "nginx/GROUP: explanation".
 				group, _, _ := strings.Cut(strings.TrimPrefix(e, "nginx/"), ":")
 				groups = append(groups, group)
 			}
-			if c.field != "" { // only some versions of nginx need these groups
+			// Ignore two groups that only some versions of nginx need, so that the expectations hold for every version.
+			if c.field != "" {
 				groups = slices.DeleteFunc(groups, func(g string) bool { return g == "h2c" || g == "challenges" })
 			}
 			if worker.Generation == generation && strings.Join(groups, " ") != c.want {
@@ -66,8 +68,9 @@ func TestOtherStructuresTurnFeaturesOff(t *testing.T) {
 		if got := p.send(defaultRequest()); got.Status != 200 {
 			t.Errorf("with %q moved: %d", c.field, got.Status)
 		}
-		if got := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n0\r\n\r\n").readResponse(); got.StatusCode != 200 ||
-			got.Body.Close() != nil {
+		const oneByteInChunks = "1\r\nx\r\n0\r\n\r\n"
+		got := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", oneByteInChunks).readResponse()
+		if got.StatusCode != 200 || got.Body.Close() != nil {
 			t.Errorf("with %q moved, a body of unknown length: %d", c.field, got.StatusCode)
 		}
 		write(string(original))

@@ -29,7 +29,7 @@ const (
 	maxPackets = 2000
 )
 
-// Link describes both directions.
+// Link holds the latency of the link, and the bandwidth that each of its two directions has.
 type Link struct {
 	RoundTrip     time.Duration
 	BitsPerSecond int64
@@ -43,7 +43,7 @@ type packet struct {
 // direction carries the packets of one direction, in order.
 type direction struct {
 	queue     chan packet
-	busyUntil time.Time
+	busyUntil time.Time // when the last queued packet has been transmitted, so that the next can start
 }
 
 // Start runs the link until the test ends. The process must have its own network namespace, which can have one link at a time.
@@ -94,27 +94,36 @@ func (l Link) receive(tun *os.File, up, down *direction) {
 		if data[0] != ipv4WithoutOptions {
 			continue
 		}
-		source := [4]byte(data[12:16]) // swapping the addresses changes no checksum
-		copy(data[12:16], data[16:20])
-		copy(data[16:20], source[:])
-		if sourcePort, destinationPort := data[20:22], data[22:24]; bytes.Compare(sourcePort, destinationPort) > 0 {
-			l.enqueue(up, data[:n]) // a server has the lower port
+		// The addresses end the 20-byte IPv4 header, and the TCP or UDP header begins with the ports.
+		sourceIP, destinationIP := data[12:16], data[16:20]
+		sourcePort, destinationPort := data[20:22], data[22:24]
+		// Swap the addresses in place. The checksums stay valid, because they are sums.
+		originalSource := [4]byte(sourceIP)
+		copy(sourceIP, destinationIP)
+		copy(destinationIP, originalSource[:])
+		// A client's ephemeral port is assumed to be higher than the server's port.
+		isFromClient := bytes.Compare(sourcePort, destinationPort) > 0
+		if isFromClient {
+			l.enqueue(up, data[:n])
 		} else {
 			l.enqueue(down, data[:n])
 		}
 	}
 }
 
+// enqueue schedules a packet. It waits for the packets before it, takes its own transmission time, and arrives half a round trip later.
 func (l Link) enqueue(d *direction, data []byte) {
 	start := time.Now()
 	if d.busyUntil.After(start) {
 		start = d.busyUntil
 	}
-	sent := start.Add(time.Duration(len(data)) * 8 * time.Second / time.Duration(l.BitsPerSecond))
+	bits := 8 * len(data)
+	transmissionTime := time.Duration(bits) * time.Second / time.Duration(l.BitsPerSecond)
+	sent := start.Add(transmissionTime)
 	select {
 	case d.queue <- packet{data: data, arrival: sent.Add(l.RoundTrip / 2)}:
 		d.busyUntil = sent
-	default:
+	default: // The queue is full, so the packet is dropped.
 	}
 }
 
