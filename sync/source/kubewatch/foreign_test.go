@@ -32,8 +32,8 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 		for _, cause := range c.failures {
 			tables.markUnread(snapshot.Unread{Kind: kind.Name, Cause: cause})
 		}
-		if served := len(tables.snapshot().HTTPRoutes) > 0; served != c.served {
-			t.Errorf("%s: the route is served: %v, want %v", name, served, c.served)
+		if isServed := len(tables.snapshot().HTTPRoutes) > 0; isServed != c.served {
+			t.Errorf("%s: the route is served: %v, want %v", name, isServed, c.served)
 		}
 		tables.markRead(kind.Name, exists)
 		if len(tables.snapshot().HTTPRoutes) == 0 {
