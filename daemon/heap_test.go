@@ -12,7 +12,15 @@ func TestGCPercentForLiveHeapSize(t *testing.T) {
 		live uint64
 		want int
 	}{
-		{0, 800}, {mib, 800}, {4 * mib, 800}, {10 * mib, 320}, {32 * mib, 100}, {64 * mib, 50}, {106 * mib, 30}, {160 * mib, 20}, {1 << 40, 20},
+		{live: 0, want: 800},
+		{live: mib, want: 800},
+		{live: 4 * mib, want: 800},
+		{live: 10 * mib, want: 320}, // 32 MiB are 320% of 10 MiB
+		{live: 32 * mib, want: 100},
+		{live: 64 * mib, want: 50},
+		{live: 106 * mib, want: 30},
+		{live: 160 * mib, want: 20},
+		{live: 1 << 40, want: 20},
 	} {
 		if got := gcPercentFor(c.live); got != c.want {
 			t.Errorf("with %d bytes: %d percent, want %d", c.live, got, c.want)
@@ -22,13 +30,19 @@ func TestGCPercentForLiveHeapSize(t *testing.T) {
 
 func TestGCPercentChangesOnlyByMoreThanATenth(t *testing.T) {
 	for _, c := range []struct {
-		wanted, current int
-		want            bool
+		next, current int // GC percentages
+		want          bool
 	}{
-		{50, 50, false}, {55, 50, false}, {56, 50, true}, {300, 320, false}, {280, 320, true}, {800, 50, true}, {50, 800, true},
+		{current: 50, next: 50, want: false},
+		{current: 50, next: 55, want: false},
+		{current: 50, next: 56, want: true},
+		{current: 320, next: 300, want: false},
+		{current: 320, next: 280, want: true},
+		{current: 50, next: 800, want: true},
+		{current: 800, next: 50, want: true},
 	} {
-		if got := isWorthChanging(c.wanted, c.current); got != c.want {
-			t.Errorf("%d after %d: %t, want %t", c.wanted, c.current, got, c.want)
+		if got := isWorthChanging(c.next, c.current); got != c.want {
+			t.Errorf("%d after %d: %t, want %t", c.next, c.current, got, c.want)
 		}
 	}
 }

@@ -14,6 +14,10 @@ import (
 // putIngress takes "namespace/name", annotations, a hostname and paths. putRoute creates an HTTPRoute, and takes filters instead of
 // annotations. wantClosed builds the model and expects exactly the given paths to fail closed, each written as "<Ingress> <path>".
 // Objects that are created earlier are older, and win conflicts.
+//
+// A world is a fake cluster. In worldWithSharedPorts, a Gateway shares the ports 80 and 443 with Ingresses, so an HTTPRoute and an Ingress
+// can compete for a hostname. officeAllowList and externalAuthFilter make a path protected. After an invalid edit, the gateway keeps
+// serving the object's "last good" version, which is the valid version from an earlier build.
 
 const (
 	invalidAnnotation = "nginx.ingress.kubernetes.io/load-balance: fastest"
@@ -87,12 +91,14 @@ func TestInvalidMoveDoesNotCloseTheNextOwnerOfTheHost(t *testing.T) {
 // Ingress, so the HTTPRoute "site" must reject /admin.
 func TestALastGoodRouteDoesNotKeepAHostOpenForOthers(t *testing.T) {
 	w := worldWithSharedPorts()
+	// Create the edited version first, and then attach it to the last good version as its Draft.
 	putRoute(w, "a/moved", "", "b.test", "/old")
 	draft := w.Snapshot.HTTPRoutes[0]
 	putRoute(w, "a/moved", "", "a.test", "/old")
 	w.Snapshot.HTTPRoutes[0].Draft = draft
 	putIngress(w, "a/admin", officeAllowList, "a.test", "/admin")
 	putRoute(w, "b/site", "", "a.test", "/")
+	// Closings lists the requests that a route must reject, because another rule protects them.
 	if routes := builtRoutes(w, "site"); len(routes) != 1 || len(routes[0].Closings) != 1 {
 		t.Errorf("the route site must refuse /admin:\n%s", composetest.Dump(w.Build()))
 	}
@@ -126,7 +132,7 @@ func TestAWithdrawnRegexDoesNotWidenOtherPaths(t *testing.T) {
 	putIngress(w, "a/api", withRegexes, "a.test", "/api/.*")
 	putIngress(w, "a/admin", officeAllowList, "a.test", "/admin")
 	putIngress(w, "a/public", "", "a.test", "/admin/pub")
-	w.Build()
+	w.Build() // records the last good versions
 	putIngress(w, "a/api", invalidAnnotation, "a.test", "/api")
 	if got, want := builtRoutes(w, "public")[0].Match.Path.Value, `(?-i)/admin/pub(?:/|\z)`; got != want {
 		t.Errorf("the open path matches %q, want %q, which leaves /admin/publish to the protected path", got, want)

@@ -9,6 +9,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// Describe turns an object that was encoded for nginx back into readable settings. An object has a key ("pointer"), such as "host/a",
+// and a JSON body.
+//
 // An IP list is encoded as address ranges. Its description must still look like the allow-list or deny-list that the user wrote.
 func TestDescribeIPAllowList(t *testing.T) {
 	networks := func(texts ...string) []netip.Prefix {
@@ -23,7 +26,7 @@ func TestDescribeIPAllowList(t *testing.T) {
 		many = append(many, netip.MustParsePrefix(fmt.Sprintf("10.%d.0.0/24", i)))
 	}
 	for _, c := range []struct {
-		allow, deny []netip.Prefix
+		allow, deny []netip.Prefix // nil means that there is no such list
 		want        string
 	}{
 		{networks("10.0.0.0/8", "192.0.2.7/32", "2001:db8::/32"), nil, "addresses 10.0.0.0/8,192.0.2.7,2001:db8::/32"},
@@ -33,7 +36,7 @@ func TestDescribeIPAllowList(t *testing.T) {
 		{networks(), nil, "addresses nobody"},
 		{nil, networks("192.0.2.0/24", "2001:db8::1/128"), "all addresses but 192.0.2.0/24,2001:db8::1"},
 		{nil, networks("255.255.255.255/32"), "all addresses but 255.255.255.255"},
-		{many, nil, "10.9.0.0/24 and 3 more (clients-"},
+		{many, nil, "10.9.0.0/24 and 3 more (clients-"}, // Only ten ranges are shown, followed by the list's ID.
 	} {
 		o := allowListObject(model.NewIPAllowList(c.allow, c.deny))
 		settings := Describe(o.Pointer, o.Body, References{})[0].Settings

@@ -21,8 +21,10 @@ const (
 )
 
 // A scene is a fake cluster. Spec adds an object from YAML fields, putGateway adds the Gateway a/edge, and Build translates
-// everything. The Service a/app has port 80, which is named "tcp".
-// putTLSPolicy creates a BackendTLSPolicy for that Service. section is "" or, for example, "sectionName: tcp".
+// everything. The Service a/app has port 80, which is named "tcp". The YAML fragment toEdge attaches a route to that Gateway, and toApp is
+// a rule for the Service app. The Secret a/cert has a certificate and a key, but no ca.crt.
+
+// putTLSPolicy creates a BackendTLSPolicy for the Service a/app. section is "" or, for example, "sectionName: tcp".
 func (s scene) putTLSPolicy(name, section, validation string) {
 	s.Spec("BackendTLSPolicy a/"+name, "targetRefs: [{kind: Service, name: app, "+section+"}]", "validation: {"+validation+"}")
 }
@@ -50,13 +52,14 @@ func TestBrokenPoliciesCloseTheirBackends(t *testing.T) {
 		{systemCAValidation + `, subjectAltNames: [{type: URI, uri: "spiffe://a DNS:b"}]`, invalid},
 		{"hostname: app.example, caCertificateRefs: [{kind: Bundle, name: ca}]", noCA + "InvalidKind"},
 		{"hostname: app.example, caCertificateRefs: [{kind: Secret, name: cert}]", noCA + "InvalidCACertificateRef"},
-		{bundleCAValidation, noCA + "InvalidCACertificateRef"},
+		{bundleCAValidation, noCA + "InvalidCACertificateRef"}, // The ConfigMap does not exist yet.
 	} {
 		s.putTLSPolicy("policy", "", c.validation)
 		s.expect("policy = edge "+c.wantConditions, "route = ok", "upstreams =")
 	}
 	s.putCABundle()
 	s.expect("policy = edge ok", "upstreams = a/app/80")
+	// One usable CA is enough to serve the backend, although the missing one is reported.
 	s.Put("Secret a/ca", &snapshot.Secret{Data: map[string][]byte{"ca.crt": wildcardCertificate().Data["tls.crt"]}})
 	s.putTLSPolicy("policy", "", "hostname: app.example, caCertificateRefs: [{kind: ConfigMap, name: gone}, {kind: Secret, name: ca}]")
 	s.expect("policy = edge !ResolvedRefs:InvalidCACertificateRef", "upstreams = a/app/80")
@@ -110,7 +113,7 @@ func TestExternalNameHonoursThePolicyOfItsTarget(t *testing.T) {
 
 	pointAliasAt("vault.b")
 	expectName("the name may be a public one", "app.example")
-	s.Snapshot = new(*s.Snapshot)
+	s.Snapshot = new(*s.Snapshot) // Snapshots are immutable, so add the result of the DNS lookup to a copy.
 	s.Snapshot.Resolutions = []*snapshot.Resolution{{Name: "vault.b", Err: "no such name", Unknown: true}}
 	expectName("DNS does not know the name", "vault.example")
 
@@ -173,6 +176,8 @@ func deliveryOf(m *model.Model, h *model.Host) (delivery.Filter, delivery.TLS) {
 	return d, m.Shared[at].Value.(delivery.TLS)
 }
 
+// putV1alpha2Policy creates a BackendTLSPolicy in the old API version v1alpha2, whose fields have other names. It decodes the spec into
+// that version's type, and Trim converts the result to headgate's own form.
 func (s scene) putV1alpha2Policy(name, spec string) {
 	s.t.Helper()
 	kind, _ := snapshot.KindNamed("BackendTLSPolicy")
@@ -210,7 +215,7 @@ func TestAPolicyForAnotherNamespaceClosesOnlyItsOwnTraffic(t *testing.T) {
 	const toB = "targetRef: {kind: Service, name: app, namespace: b}, tls: {hostname: foreign.example, wellKnownCACerts: System}"
 	s := newScene(t)
 	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: All}}}")
-	s.putReferenceGrant("b/all", "HTTPRoute", "c", "kind: Service")
+	s.putReferenceGrant("b/all", "HTTPRoute", "c", "kind: Service") // lets the HTTPRoutes of namespace c use the Services of b
 	s.Spec("HTTPRoute b/own", toEdge, "hostnames: [b]", toApp)
 	s.Spec("HTTPRoute c/guest", toEdge, "hostnames: [c], rules: [{backendRefs: [{name: app, namespace: b, port: 80}]}]")
 	s.putV1alpha2Policy("c/policy", toB)

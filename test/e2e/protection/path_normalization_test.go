@@ -18,6 +18,8 @@ type reading struct {
 var nginxReading = reading{"nginx", func(p string) string { return withoutDots(mergeSlashes(decode(p))) }}
 
 // readings returns the models of common backends. An encoded slash that does not separate segments stays %2F in their results.
+// s holds the gateway's settings. With guardsLoosePaths, the gateway must also protect backends that ignore letter case or a trailing
+// slash. ifElse(condition, a, b) returns a if the condition is true, and otherwise b.
 func (s settings) readings() []reading {
 	all := []reading{
 		nginxReading,
@@ -42,6 +44,7 @@ func (s settings) allNormalizations(target string) []string {
 	steps := []func(string) string{
 		decode, decodeSegments, mergeSlashes, withoutDots, withoutParameters, withoutBackslashes,
 		func(p string) string { return encodedDots.ReplaceAllString(p, ".") },
+		// Resolve a final dot segment without leaving a trailing slash: /a/b/.. becomes /a.
 		func(p string) string {
 			return ifElse(strings.HasSuffix(p, "/..") || strings.HasSuffix(p, "/."), path.Clean(p), p)
 		},
@@ -49,9 +52,11 @@ func (s settings) allNormalizations(target string) []string {
 		func(p string) string { return authority.ReplaceAllString(p, "/") },
 	}
 	if s.guardsLoosePaths {
-		steps = append(steps, strings.ToLower, func(p string) string { return ifElse(p == "/", p, strings.TrimSuffix(p, "/")) },
-			func(p string) string { return ifElse(p == "", p, strings.TrimSuffix(p, "/")+"/") })
+		removeTrailingSlash := func(p string) string { return ifElse(p == "/", p, strings.TrimSuffix(p, "/")) }
+		addTrailingSlash := func(p string) string { return ifElse(p == "", p, strings.TrimSuffix(p, "/")+"/") }
+		steps = append(steps, strings.ToLower, removeTrailingSlash, addTrailingSlash)
 	}
+	// Apply every step to every path found so far, until no new path appears.
 	paths := []string{target}
 	for i := 0; i < len(paths); i++ {
 		for _, normalize := range steps {
@@ -98,12 +103,12 @@ func withoutDots(p string) string {
 			continue
 		}
 		if segment == ".." {
-			if len(kept) < 2 {
+			if len(kept) < 2 { // only the empty segment before the leading slash is left
 				return ""
 			}
 			kept = kept[:len(kept)-1]
 		}
-		if i == len(segments)-1 {
+		if i == len(segments)-1 { // a final dot segment leaves a trailing slash
 			kept = append(kept, "")
 		}
 	}

@@ -33,8 +33,10 @@ const (
 
 // Config describes a cluster.
 type Config struct {
+	// Release is the version of Kubernetes.
 	Release string
-	// Servers counts the API servers, at Address(21) and up. Without Nodes, there are no controllers either.
+	// Servers counts the API servers, at 10.77.0.21 and up. Nodes counts the worker nodes. If it is 0, the controller manager and the
+	// scheduler do not run either.
 	Servers, Nodes int
 	// Endpoints are the addresses of load balancers for the API servers, and are added to their certificate.
 	// All components connect to the first endpoint, or to the first API server if the list is empty.
@@ -61,15 +63,16 @@ type Cluster struct {
 // New prepares a cluster whose machines are off.
 func New(t testing.TB, config Config) *Cluster {
 	c := &Cluster{t: t, config: config, dir: product.PublicDir(t), Token: rand.Text()}
-	c.ca = product.Issue(t, nil, "kubernetes")
+	c.ca = product.Issue(t, nil, "kubernetes") // Without an issuer and hostnames, this creates a self-signed CA.
 	c.nextCA = product.Issue(t, nil, "kubernetes-next")
 	c.store = NewMachine(t, "store", storeAt, c.bootStore)
 	for i := range config.Servers {
 		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServer+i, c.startServer))
+		// The servers follow the load balancers in the list. Clip keeps append from writing into the caller's array.
 		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
 	}
 	if config.Nodes > 0 {
-		c.assembleImage()
+		c.assembleImage() // writes the container image for the lab's pods
 	}
 	for i := range config.Nodes {
 		c.Nodes = append(c.Nodes, c.newNode(i))
@@ -111,7 +114,7 @@ func (c *Cluster) issueServerCertificate() {
 	for _, address := range c.config.Endpoints {
 		template.IPAddresses = append(template.IPAddresses, net.ParseIP(address))
 	}
-	certificate := product.Sign(c.t, c.ca, nil, template)
+	certificate := product.Sign(c.t, c.ca, nil, template) // nil generates a new key
 	writeFile(c.t, c.path("server.pem"), append(product.CertificatePEM(certificate), product.KeyPEM(certificate)...))
 }
 

@@ -20,12 +20,19 @@ import (
 // in an emulator. The client is behind a router, whose route back to the client has a small MTU.
 //
 // The numbers 50 to 52 identify Kubernetes nodes. dsrServices(nodes...) returns four services: TCP and UDP over IPv4 (indexes 0 and
-// 1), then TCP and UDP over IPv6 (2 and 3).
+// 1), then TCP and UDP over IPv6 (2 and 3). A flow is a TCP connection or a UDP session with a pod. openFlows(t, from, n, services...)
+// opens n flows to each service. node.PushTo sends a line from the pod, and flow.Await reads until a wanted line arrives. On UDP, Await
+// repeats its first callback after a silence.
 func TestPackets(t *testing.T) {
 	t.Parallel()
 	lab := viplab.New(t, viplab.Config{})
-	nodes, edge, router, client := addNodes(t, lab, 50, 51, 52), lab.Join(t, 1), lab.Client, netns.New(t)
-	useIPVS(t, nodes[51].Namespace, 51)
+	// Each machine on the lab's Ethernet has a number, which is the last part of its addresses.
+	const edgeNumber, routerNumber = 1, 200
+	nodes := addNodes(t, lab, 50, 51, 52)
+	edge := lab.Join(t, edgeNumber)
+	router := lab.Client // the lab's own client machine serves as the router
+	client := netns.New(t)
+	useIPVS(t, nodes[51].Namespace, 51) // one node behaves like kube-proxy in IPVS mode
 	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv4, 32))
 	edge.AddAddress(t, viplab.Interface, netip.PrefixFrom(serviceIPv6, 128))
 	netns.Veth(t, netns.End{Namespace: router, Interface: "out"}, netns.End{Namespace: client, Interface: "out"})
@@ -46,19 +53,22 @@ func TestPackets(t *testing.T) {
 		route add default via 198.51.100.1
 		route add default via 2001:db8:1::1`)
 	for _, n := range []*netns.Namespace{edge, nodes[50].Namespace, nodes[51].Namespace, nodes[52].Namespace} {
-		n.AddRoute(t, viplab.Interface, netip.MustParsePrefix("198.51.100.0/24"), viplab.Address4(200))
-		n.AddRoute(t, viplab.Interface, netip.MustParsePrefix("2001:db8:1::/64"), viplab.Address6(200))
+		n.AddRoute(t, viplab.Interface, netip.MustParsePrefix("198.51.100.0/24"), viplab.Address4(routerNumber))
+		n.AddRoute(t, viplab.Interface, netip.MustParsePrefix("2001:db8:1::/64"), viplab.Address6(routerNumber))
 	}
 
 	var rules *nat.Rules
-	network, file := &nat.Network{
-		Pooled: []netip.Addr{serviceIPv4, serviceIPv6}, Returns: []nat.Return{{}},
-	}, filepath.Join(t.TempDir(), "settings")
+	network := &nat.Network{
+		Pooled:  []netip.Addr{serviceIPv4, serviceIPv6}, // the services' addresses
+		Returns: []nat.Return{{}},                       // the zero value means that all backends can reply to these addresses
+	}
+	file := filepath.Join(t.TempDir(), "settings") // records the sysctls that the rules have changed
+	noYield := func() {}
 	applyRules := func(services []forward.Service) {
 		t.Helper()
 		err := edge.Do(func() (err error) {
 			if rules == nil {
-				if rules, err = nat.Open(file, func() {}); err != nil {
+				if rules, err = nat.Open(file, noYield); err != nil {
 					return err
 				}
 				t.Cleanup(rules.Close)
@@ -69,6 +79,7 @@ func TestPackets(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	// DSR needs the nftables statement dup.
 	for _, address := range network.Pooled {
 		if err := edge.Do(func() error { return nat.CheckDupSupport(address) }); err != nil {
 			t.Fatal(err)
@@ -80,7 +91,7 @@ func TestPackets(t *testing.T) {
 	if at := slices.IndexFunc(flows, func(flow *viplab.Flow) bool { return !podSeesClient(flow) }); at >= 0 {
 		t.Fatalf("a pod sees %s", flows[at].Source)
 	}
-	if flow := openFlows(t, edge, 1, dsrServices()[0])[0]; flow.Source.Addr() != viplab.Address4(1) {
+	if flow := openFlows(t, edge, 1, dsrServices()[0])[0]; flow.Source.Addr() != viplab.Address4(edgeNumber) {
 		t.Errorf("a client on the edge host arrives from %s", flow.Source)
 	}
 
@@ -108,6 +119,8 @@ func TestPackets(t *testing.T) {
 	// With an empty flow table, the host must serve a connection by its hash. The table "ring" imitates the rules that, with BGP, pass
 	// packets of unknown connections on to other edge hosts. It drops those packets, so the DSR rules must take them first.
 	hashedFlows := openFlows(t, client, 2, dsrServices()[0], dsrServices()[2])
+	// The first command creates that table: its early chain marks non-SYN packets, and its late chain drops what is left.
+	// The second command empties the flow maps of both TCP services.
 	shell(t, edge, `nft 'add table inet ring; add chain inet ring early { type filter hook prerouting priority %d; }
 		add chain inet ring late { type filter hook prerouting priority %d; }
 		add rule inet ring early tcp dport %d tcp flags & syn == 0 meta mark set %d; add rule inet ring late tcp dport %[3]d drop'
@@ -116,13 +129,16 @@ func TestPackets(t *testing.T) {
 		strings.ReplaceAll(serviceIPv6.String(), ":", "_"))
 	requireFlowsIntact(t, "the flow table is empty", hashedFlows)
 	shell(t, edge, "nft delete table inet ring")
+	// Drop the older TCP connections, which needed their entries in the flow table. Continue with the new ones and the UDP flows.
 	flows = append(hashedFlows, slices.DeleteFunc(flows, func(flow *viplab.Flow) bool { return !isUDP(flow) })...)
 
 	// Test path MTU discovery. The router sends its ICMP errors to the Service's address, so the edge host must pass them to the right node.
 	longLine := strings.Repeat("x", 3000)
-	for _, flow := range slices.CompactFunc(slices.Concat(flows, movedUDPFlows), func(a, b *viplab.Flow) bool {
+	sameService := func(a, b *viplab.Flow) bool {
 		return a.RemoteAddr().String() == b.RemoteAddr().String() && isUDP(a) == isUDP(b)
-	}) {
+	}
+	// Of consecutive flows to the same service, testing the first is enough.
+	for _, flow := range slices.CompactFunc(slices.Concat(flows, movedUDPFlows), sameService) {
 		node := nodes[nodeOf(flow)]
 		shell(t, node.Namespace, "ip route flush cache; ip -6 route flush cache")
 		node.PushTo(flow, longLine)
@@ -188,6 +204,7 @@ func TestPackets(t *testing.T) {
 	}
 	shell(t, edge, "nft delete table ip ban")
 
+	// Allow only the services' own subnets. They contain the router, but not the client.
 	applyRules(modifyEach(dsrServices(51, 52), func(s *forward.Service) {
 		s.Restricted, s.Sources = true, []netip.Prefix{netip.PrefixFrom(s.Address.Addr(), 24).Masked()}
 		if s.Address.Addr().Is6() {

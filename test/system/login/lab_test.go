@@ -50,6 +50,8 @@ type backendEcho struct{ Target, User, Cookie, Edge string }
 // providerCounters are the statistics of test/programs/testprovider. Reuses counts refresh tokens that were used a second time.
 type providerCounters struct{ Logins, Refreshes, Reuses, Revocations, Logouts int }
 
+// newLab starts the backend, the identity provider, and the edge hosts 192.0.2.1 and 192.0.2.2. The first host gets the VIP.
+// l.newBrowser(address) returns an HTTP client that sends the requests for all hostnames to that address.
 func newLab(t *testing.T) *lab {
 	netns.Require(t)
 	product.DependOnSources(t, "test/programs/testprovider")
@@ -67,6 +69,7 @@ func newLab(t *testing.T) *lab {
 		gateway := product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
 		product.Must(t, os.WriteFile(gateway.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
+		priority := 200 / number // 200 for the first host, and 100 for the second
 		// The timeouts are long, so that a busy machine does not cause a failover.
 		// Only the second host trusts the client's X-Forwarded-* headers, as if the client were a load balancer.
 		gateway.Configure(fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
@@ -74,15 +77,17 @@ gossip: {host: edge%d, peers: [192.0.2.1, 192.0.2.2], keyFile: %q}
 vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 0s, realtime: false, misses: 60, proxyTimeout: 10s}
 trustedProxies: [192.0.2.200/32]
 useForwardedHeaders: %t`,
-			number, gateway.Path("gossip.key"), vip, 200/number, number == 2))
+			number, gateway.Path("gossip.key"), vip, priority, number == 2))
 		if other := os.Getenv("HEADGATE_TEST_FIRST_HOST"); other != "" && number == 1 {
 			gateway.Binary = other // another release, to test logins in the middle of an upgrade
 		}
 		gateway.Write("all.yaml", manifests...)
+		// Start the daemon and the VIP process in the host's network namespace.
 		product.Must(t, host.Do(func() error { gateway.Start(); return nil }))
 		product.RunWith(t, host.Start, gateway.Command("vip", "run"), gateway.Dir)
 		l.hosts = append(l.hosts, gateway)
 	}
+	// Wait until both hosts redirect the protected pages to the login.
 	for _, address := range []string{"192.0.2.1", "192.0.2.2"} {
 		for _, page := range []string{
 			wikiURL + "/app", wikiURL + "/x", shopURL + "/admin", shopURL + "/static", "http://wrong.example.com/", "http://a.teams.example.com/app",
@@ -151,6 +156,7 @@ func (l *lab) startProvider(t *testing.T) string {
 // configureProvider changes the provider's settings, which are given as JSON, and returns its counters.
 func (l *lab) configureProvider(t *testing.T, settings string) (c providerCounters) {
 	t.Helper()
+	// The browser needs no gateway address here, because it connects directly to the IP address in the provider's URL.
 	got, err := l.newBrowser("").send(http.MethodPost, issuer+"/control", settings, "Content-Type: application/json")
 	product.Must(t, err)
 	product.Must(t, got.Decode(&c))

@@ -18,6 +18,14 @@ import (
 	"headgate/vip/bgp"
 )
 
+// These tests run headgate's BGP speaker against real routing daemons. withEachRouter runs a test with FRR and with BIRD.
+//
+// attachHost creates a host, which is a speaker with its own subnet to the router. Host4, Host6, Router4 and Router6 are the addresses
+// on that subnet. Its callback edits both sides of the session. h.start runs the speaker and announces the given addresses, such as
+// vip4 (198.51.100.1) and vip6 (2001:db8:ffff::1). h.awaitNextHops(t, address, hops...) waits until the router has exactly these next
+// hops, so without hops it waits until the route is gone. h.plan returns the speaker's configuration.
+// slowBFD detects a failure only after 10 s. Nothing listens on the router's port 1179.
+
 // Two hosts announce the same IPv4 and IPv6 addresses, one over an IPv4 session and one over an IPv6 session, both with a password.
 // The router's next hops must be correct after rapid announcements and withdrawals, a restart of a host, and a restart of the router.
 func TestFlapsAndRestarts(t *testing.T) {
@@ -52,6 +60,7 @@ func TestFlapsAndRestarts(t *testing.T) {
 		}
 		a.awaitNextHops(t, vip4, b.Host4)
 		a.awaitNextHops(t, vip6, b.Host6)
+		// Reachability says whether an address would be routed to this host if it were announced, so the withdrawal does not affect it.
 		if a.Reachability(vip6) == bgp.Unreachable || a.Reachability(a.Host4) != bgp.Unreachable {
 			t.Error("Reachability must report exactly the addresses in the advertised ranges as reachable")
 		}
@@ -111,7 +120,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		internal := attachHost(t, router, func(h *host, neighbor *viplab.Neighbor) {
 			h.peer.LocalASN, neighbor.ASN = viplab.RouterASN, viplab.RouterASN
 			h.advertisement.Attributes = attributes
-			h.advertisement.Length4 = 24
+			h.advertisement.Length4 = 24 // announce the address's /24 instead of a host route
 		})
 		router.Start(t)
 		external.start(t, bothVIPs...)
@@ -130,7 +139,7 @@ func TestAttributesAndManyAddresses(t *testing.T) {
 		internal.stop()
 
 		// Changing the attributes or the peer's list of hosts, or adding a second peer, must not reset the session.
-		drops := external.session().Drops
+		drops := external.session().Drops // how often the session was lost
 		external.advertisement.Communities = []bgpconfig.Community{"64512:200"}
 		external.peer.Hosts = []string{external.Host4.String(), "edge9"}
 		plan := external.plan()
@@ -195,6 +204,7 @@ func TestSessionFaultsAreDiagnosed(t *testing.T) {
 			}},
 			{fault: bgpconfig.Unreachable, change: func(h *host, _ *viplab.Neighbor) { h.peer.Address = netip.AddrPortFrom(h.Host4.Next(), 179) }},
 			{fault: bgpconfig.Unreachable, wantHint: "multihop: true", change: func(h *host, _ *viplab.Neighbor) {
+				// Peer with the router's address on the first host's subnet, which this host reaches only through its default route.
 				h.RouteThrough(t, h.namespace)
 				h.peer.Address = netip.AddrPortFrom(viplab.SubnetOf(1).Router4, 179)
 			}},
@@ -281,7 +291,7 @@ func TestGracefulRestart(t *testing.T) {
 		h.start(t, bothVIPs...)
 		h.awaitNextHops(t, vip6, h.Host6)
 		h.waitUntil(t, "BFD is up", func() bool { return h.session().BFD == "up" })
-		h.KeepRoutes()
+		h.KeepRoutes() // makes the next stop a graceful restart
 		h.stop()
 		time.Sleep(300 * time.Millisecond) // gives the router time to drop the routes by mistake
 		if routes := router.Routes(t); len(routes) != 2 {
@@ -327,6 +337,7 @@ func TestRouterWithFailedBFDGetsRoutesOnlyAsLastResort(t *testing.T) {
 		h.start(t, vip4)
 		h.waitUntil(t, "BFD is up", func() bool { return h.session().BFD == "up" && h.session().Established })
 
+		// UDP port 3784 is BFD.
 		firewall("add table ip lab; add chain ip lab in { type filter hook input priority 0; }; add rule ip lab in udp dport 3784 drop")
 		h.waitUntil(t, "the only session is back, and has the route", func() bool {
 			s := h.session()
