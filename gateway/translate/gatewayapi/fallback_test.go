@@ -50,6 +50,10 @@ func (s scene) expectServed(want string) {
 
 // Each case edits a route from before to after. If the edit is invalid, the last valid rules normally stay in service.
 // They must not if that could bypass a new or changed access check (a "guard"). The result must be the same after a restart.
+//
+// For example, in "unsupported value" the route falls back, so only the old /a is served. In "new guard", falling back would serve /a
+// without its new authentication. So the new rules apply, and the invalid rule for /x returns an error ("/x!").
+// A scene is a fake cluster with a builder, and s.Spec creates or replaces an object in it.
 func TestWhenARouteFallsBack(t *testing.T) {
 	a, b := regexRule("/a"), regexRule("/b")
 	guarded := regexRule("/a", authFilter)
@@ -132,7 +136,7 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 		s.expect("shop = Accepted:FallBack")
 		s.expectServed("/")
 
-		edit(bad).UID = "another"
+		edit(bad).UID = "another" // as if the route had been deleted and recreated
 		s.expectServed("/!")
 		s.expect("shop = !Accepted:UnsupportedValue")
 		edit(good)
@@ -150,7 +154,7 @@ func TestFallBackIsReportedAndEndsWithItsRoute(t *testing.T) {
 func TestRulesServeUntilANewRegexIsChecked(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
-	s.Spec("HTTPRoute a/shop", toEdge, toApp)
+	s.Spec("HTTPRoute a/shop", toEdge, toApp) // one rule for all paths
 	b := compose.New(s.Options)
 	b.Build(s.Snapshot, composetest.Now())
 	s.Spec("HTTPRoute a/shop", toEdge, rules(regexRule("/a+")))

@@ -172,10 +172,13 @@ func TestParsePeers(t *testing.T) {
 		want    []Peer
 		wantErr bool
 	}{
-		{`{"upstream":"u","peers":[{"address":"10.0.0.1:80","weight":2,"draining":true}]}`, []Peer{{"10.0.0.1:80", 2, true, ""}}, false},
-		{`{"peers":{}}`, nil, false},
-		{`{"peers":7}`, nil, true},
-		{`x`, nil, true},
+		{
+			raw:  `{"upstream":"u","peers":[{"address":"10.0.0.1:80","weight":2,"draining":true}]}`,
+			want: []Peer{{Address: "10.0.0.1:80", Weight: 2, Draining: true}},
+		},
+		{raw: `{"peers":{}}`}, // Lua encodes an empty list as {}.
+		{raw: `{"peers":7}`, wantErr: true},
+		{raw: `x`, wantErr: true},
 	} {
 		got, err := ParsePeers(json.RawMessage(c.raw))
 		if (err != nil) != c.wantErr {

@@ -12,9 +12,10 @@ import (
 // The cases in this file use unusual configurations that work with ingress-nginx, and expect the same responses. TestCore runs most of
 // them.
 // An expected response such as "200 two" is a status and the name of the backend that responded.
-//
-// In this first case, cluster DNS names in ExternalName Services and in auth-url lead to the named Service, without the cluster's DNS.
+// ingress takes a name, host, path, path type and Service. tlsSecret takes a name, the certificate's common name and its hosts.
 
+// Cluster DNS names in ExternalName Services and in auth-url lead to the named Service, without the cluster's DNS. With a domain other
+// than cluster.local, this applies only after a DNS lookup has found that the name does not exist.
 func testClusterDNSNames(_ *testing.T, g *gateway) {
 	alias := func(name, to string) string {
 		return fmt.Sprintf(
@@ -66,6 +67,7 @@ func testCertificatesForUnlistedHosts(t *testing.T, g *gateway) {
 	}
 }
 
+// A host without spec.tls gets HSTS if the default certificate is valid for it, as it is for app.example.test.
 func TestHSTSWithTheDefaultCertificate(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "defaultCertificate: default/fallback\nhsts: {enabled: true}\n")

@@ -49,6 +49,7 @@ ingressClasses:
 %s`, s.httpPort, s.httpsPort, internalFields, externalFields, settings))
 	documents := []string{product.Class("headgate")}
 	for _, class := range ingressClasses {
+		// The certificate is self-signed (nil), and has the class as its common name.
 		certificate := product.Issue(t, nil, class.name, "a.test", "b.test", "*.test", "alias.test")
 		respondWithClass := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, class.name) })
 		plain := httptest.NewServer(respondWithClass)
@@ -161,6 +162,7 @@ func TestClassesStayApart(t *testing.T) {
 		for i := range objects {
 			documents = append(documents, randomClassIngress(r, fmt.Sprint("drawn-", i)).String())
 		}
+		// As a control, every class has a simple Ingress for plain.example, which must always be served.
 		for _, class := range ingressClasses {
 			documents = append(documents, classIngress{name: class.name, class: class, host: "plain.example"}.String())
 		}

@@ -27,7 +27,8 @@ type badInput struct {
 	refuses string
 }
 
-// goodIngress is a good Ingress that shares a file with a bad object.
+// goodIngress is a good Ingress that shares a file with a bad object. ingress takes a name, a host and further parts, such as
+// prefix(path, Service).
 func goodIngress() string { return ingress("beside", "beside.test", prefix("/", "good")) }
 
 const goodIngressServed = "beside.test / → 200 good"
@@ -246,7 +247,9 @@ func billionLaughs() string {
 	var b strings.Builder
 	b.WriteString("apiVersion: v1\nkind: Service\nmetadata:\n  name: x\nspec:\n  a0: &a0 [lol, lol, lol, lol, lol, lol, lol, lol, lol, lol]\n")
 	for i := range 9 {
-		fmt.Fprintf(&b, "  a%d: &a%d [%s]\n", i+1, i+1, strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*a%d, ", i), 10), ", "))
+		// Each level lists the previous level ten times, as in "a1: &a1 [*a0, *a0, ...]".
+		tenAliases := strings.TrimSuffix(strings.Repeat(fmt.Sprintf("*a%d, ", i), 10), ", ")
+		fmt.Fprintf(&b, "  a%d: &a%d [%s]\n", i+1, i+1, tenAliases)
 	}
 	return b.String()
 }
@@ -376,6 +379,7 @@ func TestOddFiles(t *testing.T) {
 	g.assertStillHealthy(t, "good.test", "200 good")
 }
 
+// The subtests share one gateway. Each sets g.t, so that the gateway's methods report failures to that subtest.
 func TestLargeObjects(t *testing.T) {
 	g := startGateway(t, "")
 	serveGoodSite(g)
@@ -394,6 +398,7 @@ func TestLargeObjects(t *testing.T) {
 	})
 	t.Run("an EndpointSlice with a thousand addresses", func(t *testing.T) {
 		g.t = t
+		// One backend serves all endpoints, because they are all loopback addresses, from 127.1.0.1 to 127.1.3.250.
 		anywhere := startBackendAt(t, "anywhere", "0.0.0.0:0")
 		_, port, _ := net.SplitHostPort(anywhere.address)
 		var addresses []string
@@ -426,6 +431,7 @@ func TestLargeObjects(t *testing.T) {
 			t.Errorf("https: %s", got)
 		}
 		s := g.Status(g.t)
+		// The oversized chain must be reported, either as an object that is too large for the proxy or as a problem of its file.
 		if len(s.TooLarge) == 0 {
 			g.awaitProblem("big.yaml:", "big")
 		}
