@@ -13,15 +13,17 @@ import (
 // Here "web" is the main Ingress, and "next" is its canary.
 func TestACanaryIsCountedUnderItsMainIngress(t *testing.T) {
 	// The proxy's counters. The last six fields are the requests, the failures, the hostname, the Ingress, the Service and its port.
+	// "GET/200=7" means seven GET requests with status 200. The four zeros are sizes and durations.
 	const proxy = `#route|0|0|0|0|GET/200=7||a.test|shop/web|primary|80
 #route|0|0|0|0|GET/500=2||a.test|shop/next|preview|80
 `
+	next := canary.Canary{From: [5]string{"Ingress", "shop", "next", "preview", "80"}} // kind, namespace, name, Service and port
 	served := &model.Model{Hosts: []*model.Host{{Name: "a.test", Routes: []*model.Route{{
 		Source:  model.Source{Kind: "Ingress", Namespace: "shop", Name: "web", Service: "primary", Port: "80"},
-		Filters: []model.Filter{canary.Filter{List: []canary.Canary{{From: [5]string{"Ingress", "shop", "next", "preview", "80"}}}}},
+		Filters: []model.Filter{canary.Filter{List: []canary.Canary{next}}},
 	}}}}}
 	got := translate(t, proxy, admin.Status{}, served)
-	// In the output of translate, "…" stands for the controller_* labels.
+	// translate renders the counters as ingress-nginx metrics. In its output, "…" stands for the controller_* labels.
 	const common = `…,host="a.test",ingress="web",kind="Ingress",method="GET",namespace="shop",port="80"`
 	for _, want := range []string{
 		`{` + common + `,service="primary",status="200"} 7`,

@@ -8,22 +8,27 @@ import (
 	"headgate/vip/conntrack"
 )
 
-// A binding is a session affinity entry, which ties a client to a backend. If all hosts serve an address (Spread), a host must not
-// echo a binding that it has received, or the binding would never expire. It sends the binding only after the client has extended it.
+// A binding is a session affinity entry, which ties a client to a backend. A Copier replicates bindings to the other hosts.
+// If all hosts serve an address (Spread), a host must not echo a binding that it has received, or the binding would never expire.
+// It sends the binding only after the client has extended it.
 func TestReceivedBindingIsSentOnlyAfterClientExtendsIt(t *testing.T) {
 	now := time.Now()
 	copier := new(Copier)
 	copier.Spread = func(netip.Addr) bool { return true }
+	const tcp = 6
+	// A binding covers all ports of its client, so the client's port is 0.
 	binding := conntrack.Flow{
-		Key:  conntrack.Key{Protocol: 6, Client: netip.MustParseAddrPort("192.0.2.7:0"), Service: netip.MustParseAddrPort("192.0.2.10:22")},
+		Key:  conntrack.Key{Protocol: tcp, Client: netip.MustParseAddrPort("192.0.2.7:0"), Service: netip.MustParseAddrPort("192.0.2.10:22")},
 		Peer: netip.MustParseAddrPort("10.0.0.1:22"), TimeoutSeconds: 600,
 	}
 	// changedBindings takes the kernel's bindings, the bindings just received, its previous state and the time. It returns the encoded
 	// records to send, and its new state.
-	echo, sent := copier.changedBindings([]conntrack.Flow{binding}, map[conntrack.Key]netip.AddrPort{binding.Key: binding.Peer}, nil, now)
-	later, sent := copier.changedBindings([]conntrack.Flow{binding}, nil, sent, now.Add(time.Second))
+	inKernel := []conntrack.Flow{binding}
+	received := map[conntrack.Key]netip.AddrPort{binding.Key: binding.Peer}
+	echo, state := copier.changedBindings(inKernel, received, nil, now)
+	later, state := copier.changedBindings(inKernel, nil, state, now.Add(time.Second))
 	// Two minutes later the binding still has its full timeout, so the client must have used it again.
-	prolonged, _ := copier.changedBindings([]conntrack.Flow{binding}, nil, sent, now.Add(2*time.Minute))
+	prolonged, _ := copier.changedBindings(inKernel, nil, state, now.Add(2*time.Minute))
 	if len(echo) > 0 || len(later) > 0 {
 		t.Errorf("sent %d bytes at once and %d a second later, want no echo of the received binding", len(echo), len(later))
 	}

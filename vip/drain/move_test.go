@@ -13,6 +13,9 @@ const flowCount = 50
 
 // After the virtual IP address (VIP) has moved, existing TCP connections (flows) must keep working, because the new owner forwards
 // their packets to the old owner. New connections must stay on the new owner, whose server is named "fresh".
+//
+// In these tests, a lab is a LAN with a client and two hosts, and n holds their IPv4 or IPv6 addresses. moveVIP(from, to, address)
+// moves the VIP with draining; address is where the new owner reaches the old one.
 func TestFlowsSurviveAMove(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
@@ -127,7 +130,7 @@ func TestForwardingLoopEnds(t *testing.T) {
 		if got := countAlive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
-		if got := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() - sent; got > drain.MaxHops+10 {
+		if got := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() - sent; got > drain.MaxHops+10 { // tolerate a few packets of open flows
 			t.Errorf("forwarded %d times, want %d", got, drain.MaxHops)
 		}
 	})
@@ -147,8 +150,15 @@ func (l *lab) sendUnknownACK() {
 		}
 		defer func() { _ = conn.Close() }()
 		const ack = 0x10
-		// This is a minimal TCP header: ports, sequence number, acknowledgement number, header length, flags and window.
-		header := []byte{0xf0, 0, port >> 8, port & 0xff, 0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, ack, 1, 0, 0, 0, 0, 0}
+		header := []byte{
+			0xf0, 0, // an arbitrary source port
+			port >> 8, port & 0xff, // the server's port
+			0, 0, 0, 1, // sequence number
+			0, 0, 0, 1, // acknowledgement number
+			5 << 4, ack, // a header length of five 32-bit words, and the flags
+			1, 0, // window
+			0, 0, 0, 0, // checksum and urgent pointer
+		}
 		_, err = conn.Write(header)
 		return err
 	})

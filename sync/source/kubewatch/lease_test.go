@@ -20,14 +20,14 @@ import (
 // The headgate hosts record on a shared Lease which Ingresses without a class they serve. A recently renewed Lease without that
 // annotation belongs to an older release, which serves all of them.
 // Each step changes the fake API server's response. The snapshot must follow, and must keep the last record while the Lease cannot be
-// read.
+// read. The Lease is polled every leasePeriod (30 s), but after leaseRetry (1 s) if the API server has failed or an older release holds it.
 func TestTheLeaseIsFollowed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		web := snapshot.Key{Namespace: "shop", Name: "web"}
 		var mu sync.Mutex // guards the fake response and the request count
 		status, body, requests := http.StatusInternalServerError, "{}", 0
 		client, err := kubernetes.NewForConfig(&rest.Config{
-			Host: "http://api.test", QPS: -1,
+			Host: "http://api.test", QPS: -1, // no client-side rate limit
 			ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
 			Transport: roundTrip(func(r *http.Request) (*http.Response, error) {
 				if !strings.HasSuffix(r.URL.Path, "/namespaces/headgate-system/leases/edge-status") {
@@ -83,7 +83,7 @@ func TestTheLeaseIsFollowed(t *testing.T) {
 			}
 			mu.Unlock()
 		}
-		if changes != 3 {
+		if changes != 3 { // the two failed reads change nothing
 			t.Errorf("%d changes were signaled, want 3", changes)
 		}
 		cancel()

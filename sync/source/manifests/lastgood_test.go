@@ -9,7 +9,8 @@ import (
 )
 
 // Two Ingresses must stay in service through an unknown field, a syntax error and a missing name. Only deleting them removes them.
-// In the expected lines, "@f.yaml:18" is the place where the served version was defined.
+// In the expected lines, "@f.yaml:18" is the place where the served version was defined. ingress(name, host) returns a manifest of
+// 16 lines. env.scan reads the folder, and returns a snapshot with its objects and its faults (errors).
 func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	good := ingress("a", "a.test") + "---\n" + ingress("b", "b.test")
@@ -27,7 +28,7 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 	}
 	// The invalid edit is attached as a Draft to a copy of the last good version, so that its access control can fail closed.
 	b := s.Ingresses[1]
-	if b.Draft == nil || b.OnlyDraft() {
+	if b.Draft == nil || b.OnlyDraft() { // OnlyDraft means that there is no good version.
 		t.Fatalf("want the last good version with a draft, got %+v", b.Meta)
 	}
 	original := before.Ingresses[1]
@@ -61,6 +62,7 @@ func TestLastGoodVersionSurvivesInvalidEdits(t *testing.T) {
 func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir(), Rescan: time.Hour}
 	path := filepath.Join(config.Folders[0], "f.yaml")
+	// These are parts of the expected fault messages.
 	const objectKept = "; its last good version is still served"
 	const fileKept = "; the objects the file last held are still served"
 	const noField = "there is no such field: correct its spelling (capitals count) or remove it"

@@ -75,10 +75,12 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 				t.Errorf("%s: verbs %v are not sorted", name, r.Verbs)
 			}
 			for _, verb := range r.Verbs {
+				// If headgate writes no statuses, it must get only verbs that read.
 				if !o.Status && !slices.Contains([]string{"get", "list", "watch"}, verb) {
 					t.Errorf("%s: %s %s although nothing is written", name, verb, r.Resource)
 				}
 			}
+			// With a list of namespaces, only IngressClasses and the rules of the optional role may apply to the whole cluster.
 			mayBeClusterWide := len(o.Namespaces) == 0 || r.Resource == "ingressclasses" || r.role == optionalRole
 			if r.Namespace == "" && !mayBeClusterWide {
 				t.Errorf("%s: %s is granted cluster-wide despite the list of namespaces", name, r.Resource)
@@ -120,6 +122,8 @@ func TestGrantedSecretsLeaveOnlyRulesForNamedSecrets(t *testing.T) {
 	}
 }
 
+// Every setup needs an optional rule for the ConfigMap in which Kubernetes publishes its CA. That includes the reduced rules for an
+// additional cluster, which only supplies endpoints (ForEndpoints).
 func TestEveryModeCanReadTheClusterCA(t *testing.T) {
 	for name, o := range optionVariants() {
 		readsCA := func(r Rule) bool {

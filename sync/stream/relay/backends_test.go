@@ -11,6 +11,9 @@ import (
 
 // New TCP connections are split among the backends by weight, regardless of how many peers (endpoints) each has. Backends without
 // peers keep their share, here 3 of 10, and those connections are closed. Each test pod sends its name first.
+//
+// startRelay starts the TCP and UDP proxy with a connection limit, and env.load configures its streams. sendAndExpect(conn, "1", "a1")
+// sends "1", and expects the reply "a1": the name of the pod, followed by the echo.
 func TestBackendsShareByWeight(t *testing.T) {
 	env := startRelay(t, 1000)
 	tcp, udp := env.newStream(model.TCP), env.newStream(model.UDP)
@@ -45,10 +48,14 @@ func TestBackendsShareByWeight(t *testing.T) {
 // With session affinity, both connections of a client go to the same backend ("aa" or "bb"), and clients are split about 3:1.
 func TestAffinityKeepsTheBackend(t *testing.T) {
 	var s trafficSplit
-	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, 0)
+	const maxStickyClients = 0
+	s.update([]Backend{{Upstream: "a", Weight: 3, Affinity: time.Hour}, {Upstream: "b", Weight: 1}}, maxStickyClients)
 	got := map[model.UpstreamID]int{}
 	for i := range 1000 {
-		got[s.pick(numberedAddr(i).Addr()).Upstream+s.pick(numberedAddr(i).Addr()).Upstream]++
+		clientIP := numberedAddr(i).Addr()
+		first := s.pick(clientIP).Upstream
+		second := s.pick(clientIP).Upstream
+		got[first+second]++
 	}
 	if len(got) != 2 || got["aa"] < 700 || got["bb"] < 200 {
 		t.Errorf("two connections of each client went to %v", got)
@@ -63,5 +70,5 @@ func TestTableWithoutBackendsLoads(t *testing.T) {
 		`{"streams":[{"kind":"Service","namespace":"a","name":"b","address":%q,"transport":"tcp","sendProxy":1,"peers":[{"address":%q,`+
 			`"weight":1}]}]}`, s.Address, env.startPod("a")))
 	env.must(err)
-	env.sendAndExpect(env.dial(s), "", "a\nPROXY TCP4 ")
+	env.sendAndExpect(env.dial(s), "", "a\nPROXY TCP4 ") // the pod sends its name, and then echoes the PROXY header
 }

@@ -32,10 +32,11 @@ func TestWorkerEchoesOnlyWhileItCanServe(t *testing.T) {
 		})
 		return conn
 	}
+	// ErrNoEcho would be the wrong error: it means that the proxy does not support echo connections at all.
 	if _, err := open(); err == nil || errors.Is(err, luapush.ErrNoEcho) {
 		t.Errorf("before the first configuration: %v, want a closed connection", err)
 	}
-	p.push()
+	p.push() // sends the first configuration
 
 	conn, oldWorkers := awaitWorkingConn(), p.workerPIDs()
 	p.model.Settings.WorkerConnections++ // any change to nginx.conf will do
@@ -52,7 +53,9 @@ func TestWorkerEchoesOnlyWhileItCanServe(t *testing.T) {
 	p.awaitWorkersExit(oldWorkers)
 
 	conn = awaitWorkingConn()
-	p.expectedError = "Too many open files" // a new worker may still be opening sockets for its self-test
+	// Lower each worker's limit of open files to 0. A new worker may still be opening sockets for its self-test, so tolerate the
+	// resulting message in nginx's error log.
+	p.expectedError = "Too many open files"
 	for _, pid := range p.workerPIDs() {
 		product.Must(t, unix.Prlimit(pid, unix.RLIMIT_NOFILE, &unix.Rlimit{}, nil))
 	}

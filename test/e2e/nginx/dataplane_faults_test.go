@@ -17,6 +17,14 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The tests in this file run a real nginx, p. Changes to p.model take effect with p.push, or with p.reload if they affect nginx.conf.
+// Tests increment WorkerConnections only to make nginx.conf differ.
+//   - startProxyWithHosts also starts an echo backend "a" as the upstream "d/a/80".
+//   - serveUpstream routes a.test to an upstream. A fake peer is a backend that responds, resets, or holds requests until its release.
+//   - waitHeld waits until a peer holds that many requests, and waitInFlight until nginx counts that many.
+//   - pushHeaders(revision, "*", "1/2") marks part 1 of 2 of a push. "*" lets it apply on top of any revision.
+//   - Ejection{Failures: 1, Base: d} takes a peer out of load balancing for d after one failure.
+
 // A push uploads a new revision of the configuration to the running nginx, possibly in several parts. This test kills all workers
 // during a push. The proxy must then have either the old or the new revision, keep routing correctly, and accept the next push.
 func TestWorkersKilledDuringPush(t *testing.T) {
@@ -101,7 +109,7 @@ func TestFullPeersDict_Integration(t *testing.T) {
 		}
 		p.model.Upstreams = sorted.Of(filler, &u)
 		p.push()
-		p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/crowd/80", nil, nil)
+		p.mustCallControl(http.MethodGet, "/v1/peers?upstream=d/crowd/80", nil, nil) // makes a worker load the new peers
 	}
 	held := []<-chan asyncResult{p.sendAsync(defaultRequest())}
 	p.waitHeld(peer, 1)
@@ -114,6 +122,7 @@ func TestFullPeersDict_Integration(t *testing.T) {
 	for range 8 {
 		p.send(defaultRequest())
 	}
+	// The failing peer must have been tried, but at most once by each worker.
 	if n := bad.requests.Load(); n == 0 || n > int64(len(p.workerPIDs())) {
 		t.Errorf("a peer that failed got %d requests", n)
 	}
@@ -234,6 +243,7 @@ func TestClockJumpsDoNotAffectAffinity(t *testing.T) {
 	p.push()
 	clients := clientsWithIPs(60, "192.0.2.%d")
 	requestFromEach(p, clients)
+	// Grow from two peers to five, so that a client which loses its binding is likely to move.
 	p.editUpstream(func(u *model.Upstream) { u.Peers = peersOf(backends) })
 	for _, jump := range []time.Duration{20 * time.Hour, -48 * time.Hour, 2 * time.Hour} {
 		clock.Jump(t, jump)

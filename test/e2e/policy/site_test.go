@@ -54,15 +54,20 @@ func (s *site) apply(file, manifests string) {
 		"EdgePolicy": "headgate.io/v1alpha1", "Ingress": "networking.k8s.io/v1", "Secret": "v1", "ConfigMap": "v1", "Service": "v1",
 	}
 	var all strings.Builder
-	for text := range strings.SplitSeq(strings.NewReplacer("$NAMESPACE", s.namespace, "$HOST", s.host).Replace(manifests), "\n---\n") {
+	expanded := strings.NewReplacer("$NAMESPACE", s.namespace, "$HOST", s.host).Replace(manifests)
+	for text := range strings.SplitSeq(expanded, "\n---\n") {
 		var object map[string]any
 		product.Must(s.t, yaml.Unmarshal([]byte(text), &object))
 		meta, ok := object["metadata"].(map[string]any)
 		if !ok {
 			continue
 		}
-		meta["namespace"] = cmp.Or(meta["namespace"], any(s.namespace))
-		object["apiVersion"] = cmp.Or(object["apiVersion"], any(cmp.Or(versions[object["kind"]], "gateway.networking.k8s.io/v1")))
+		if meta["namespace"] == nil {
+			meta["namespace"] = s.namespace
+		}
+		if object["apiVersion"] == nil {
+			object["apiVersion"] = cmp.Or(versions[object["kind"]], "gateway.networking.k8s.io/v1")
+		}
 		out, err := yaml.Marshal(object)
 		product.Must(s.t, err)
 		all.WriteString("---\n" + string(out))
@@ -75,7 +80,7 @@ func (s *site) applyVerbatim(file, text string) {
 	s.t.Helper()
 	path := s.Path("manifests/" + s.namespace + "-" + file + ".yaml")
 	product.Replace(s.t, path, text)
-	s.edits.Add(1)
+	s.edits.Add(1) // tells awaitSync that the daemon has a change to apply
 	s.t.Cleanup(func() { _ = os.Remove(path) })
 }
 

@@ -4,13 +4,17 @@ describe("ratelimit", function()
     -- Send that many requests at once, and return the last status. A rate of 2 per second with a burst multiplier of 1 allows 1 + 2
     -- requests. `exempt` names a list of exempt client IPs: "everybody" contains all, and "missing" does not exist.
     local function last_status(requests, exempt)
+        -- An IP list holds the boundaries of its ranges. { 0 } begins a range at 0.0.0.0 and never ends it.
         local everybody = { ipv4 = { 0 }, ipv6 = {} }
-        return run({ limits = { zone = "z", perSecond = 2, burst = 1, exempt = exempt } },
-            { requests = requests, objects = { everybody = everybody } }).status or 200
+        local filters = { limits = { zone = "z", perSecond = 2, burst = 1, exempt = exempt } }
+        local result = run(filters, { requests = requests, objects = { everybody = everybody } })
+        return result.status or 200 -- there is a status only if a filter has responded
     end
 
     it("rejects requests that exceed the burst, unless the client is exempt", function()
-        assert.same({ 200, 503, 200, 503 },
-            { last_status(3), last_status(4), last_status(4, "everybody"), last_status(4, "missing") })
+        assert.equal(200, last_status(3))
+        assert.equal(503, last_status(4))
+        assert.equal(200, last_status(4, "everybody"))
+        assert.equal(503, last_status(4, "missing"))
     end)
 end)
