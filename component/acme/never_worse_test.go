@@ -35,13 +35,13 @@ var siteHosts = []model.HostName{ingressHost, listenerHost, routeHost}
 // site connects the real ACME certificate store to the real builder of the proxy's configuration. The test acts as the CAs, the
 // administrator and the clock.
 type site struct {
-	world     *composetest.World // the Kubernetes objects
+	world     *composetest.World // the Kubernetes objects; Spec and Apply create one from YAML, and Put with nil deletes it
 	builder   *compose.Builder
-	scheduler *scheduler
+	scheduler *scheduler // decides when certificates are ordered, and has their store
 	now       time.Time
 	result    *compose.Result
 
-	trusted, untrusted signer
+	trusted, untrusted signer // two fake CAs; clients accept only the first
 	// secrets has the certificate in each host's Secret, if the host references it.
 	secrets map[model.HostName]*x509.Certificate
 	// referencesSecret says for which hosts the Ingress or Gateway names a Secret. The Gateways' Secrets are in another namespace, so the
@@ -298,7 +298,7 @@ func (s *site) servedID(host model.HostName) model.CertificateID {
 	if at < 0 {
 		return ""
 	}
-	for _, names := range [][]model.HostName{{host}, {wildcardName}, nil} {
+	for _, names := range [][]model.HostName{{host}, {wildcardName}, nil} { // The default certificate has no names.
 		for _, c := range m.Gateways.Listeners[at].Certificates {
 			if slices.Equal(c.Names, names) {
 				return c.ID

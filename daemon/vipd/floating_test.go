@@ -8,6 +8,8 @@ import (
 	"headgate/group/gossip"
 )
 
+// A hook is the administrator's command (vip.hook) that moves a cloud provider's floating IP to this host. If it fails, the error must
+// include the last line of its output, or say that it has timed out.
 func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {
 	for _, c := range []struct {
 		script  string
@@ -26,12 +28,13 @@ func TestTheErrorOfAHookSaysWhatHappened(t *testing.T) {
 
 // Each host publishes a line of metadata by gossip. The word "hook" in it means that the host has a command that moves floating IPs.
 func TestMetadataSaysWhetherAMemberHasAHook(t *testing.T) {
+	const defaultHeartbeatPort = 7947
 	for meta, lacksHook := range map[string]bool{
 		"vip=7947 policies 192.0.2.1":      true, // as release 0.3 writes it
 		"vip=7947 policies hook 192.0.2.1": false,
 		"":                                 false, // unknown metadata: a drain must assume a hook and wait for it
 	} {
-		if got := parseMember(gossip.Member{Meta: []byte(meta)}, 7947).lacksHook; got != lacksHook {
+		if got := parseMember(gossip.Member{Meta: []byte(meta)}, defaultHeartbeatPort).lacksHook; got != lacksHook {
 			t.Errorf("%q: lacksHook is %t", meta, got)
 		}
 	}

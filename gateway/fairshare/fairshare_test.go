@@ -22,7 +22,7 @@ func TestShareLimit(t *testing.T) {
 		{[]int64{5, 5, 5}, 10, 3},
 		{[]int64{1, 9, 100}, 20, 10},
 		{[]int64{3}, 0, 0},
-		// No owner gets more than 15/16 of the capacity.
+		// No owner gets more than 15/16 of the capacity. The reserved sixteenth is rounded down, so it is 0 for a capacity of 10.
 		{[]int64{160}, 160, 150},
 		{[]int64{1000, 10}, 160, 150},
 		{[]int64{1000, 5, 5}, 160, 150},
@@ -36,6 +36,9 @@ func TestShareLimit(t *testing.T) {
 
 // An item that does not fit into its owner's share is "closed": a cheaper placeholder responds with an error instead.
 // If not even the placeholder fits, the item is omitted.
+//
+// In the second case, b needs 2 of the capacity of 10, which leaves 8 for a. Serving one item of a and closing two costs 4+1+1 = 6.
+// Serving two would cost 4+4+1 = 9, so the verdicts are "0 0 1 1".
 func TestDivide(t *testing.T) {
 	for name, c := range map[string]struct {
 		items    string // "owner size closedSize" for each item, oldest first

@@ -15,6 +15,10 @@ import (
 
 // These manifests belong to an old gateway. A migration converts such "originals" into routes for headgate ("copies").
 // The tests check that a route fails closed (rejects all requests) when the old gateway later gets access rules that the route lacks.
+//
+// A copy has an annotation with fingerprints of its originals' access rules. DetectEdits compares them with the current objects. Its last
+// argument is the list "policies" of headgate.yaml. FailClosedRefs then returns a non-empty list for a route (a claim.Claim) that must
+// fail closed.
 const (
 	originalRoute = `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {namespace: shop, name: web},
  spec: {parentRefs: [{name: lan}], hostnames: [web.test], rules: [{backendRefs: [{name: app}]}]}}`
@@ -43,6 +47,7 @@ func copyManifest(namespace, annotation, value string) string {
 		namespace, annotation, value)
 }
 
+// keyOf parses "Kind/namespace/name".
 func keyOf(text string) claim.Key { return claim.ParseTarget(text).Object }
 
 func TestCopyFailsClosedOnlyIfAccessRulesOfItsOriginalsChange(t *testing.T) {
@@ -113,15 +118,17 @@ func TestUnconvertedObjectAffectsOnlyItsOwnNamespace(t *testing.T) {
 		Kind: "Ingress", Meta: &snapshot.Meta{Key: keyOf("Ingress/shop/web").Key}, ListedClass: "traefik",
 		Hosts: []claim.Host{{HostKey: model.HostKey{Name: "web.test"}}},
 	}
+	// Replacing the first "name" of a manifest with this text inserts the annotation by which a user accepts the unenforced rules.
 	const accepted = "annotations: {" + snapshot.IgnoreForeign + ": 'true'}, name"
 	for name, c := range map[string]struct {
 		objects                     string
 		wantFailClosed, wantProblem bool
 	}{
-		"same namespace":          {ingressRouteWithLogin, true, true},
-		"other namespace":         {strings.Replace(ingressRouteWithLogin, "shop", "bank", 1), false, true},
-		"other host":              {strings.Replace(ingressRouteWithLogin, "web.test", "other.test", 1), false, true},
-		"accepted":                {strings.Replace(ingressRouteWithLogin, "name", accepted, 1), false, false},
+		"same namespace":  {ingressRouteWithLogin, true, true},
+		"other namespace": {strings.Replace(ingressRouteWithLogin, "shop", "bank", 1), false, true},
+		"other host":      {strings.Replace(ingressRouteWithLogin, "web.test", "other.test", 1), false, true},
+		"accepted":        {strings.Replace(ingressRouteWithLogin, "name", accepted, 1), false, false},
+		// FromAnnotation names the original without a fingerprint. It counts only in the original's own namespace.
 		"copy from release 0.4":   {ingressRouteWithLogin + "," + copyManifest("shop", FromAnnotation, "IngressRoute shop/admin"), false, false},
 		"copy in other namespace": {ingressRouteWithLogin + "," + copyManifest("bank", FromAnnotation, "IngressRoute shop/admin"), true, true},
 		"default TLSOption":       {clientAuthTLSOption, true, true},

@@ -10,11 +10,15 @@ import (
 // The tests in this file cover unusual host networks. The simulated nodes n1 to n3 are 10.50.0.11 to .13, and node i has the pod
 // 10.244.i.2. w.expect(routes, peers) runs the planner until it is stable, and compares the added routes and the chosen endpoints. The
 // prefixes "10.244." and "10.50.0." are left out, so "2.0/24>12" is a route to 10.244.2.0/24 via 10.50.0.12.
+// Among the endpoints, "2.2" is the pod 10.244.2.2, and "12" is the address of n2 itself. allPods is "1.2 2.2 3.2".
 //
+// The planner decides how the edge host, w.Host, reaches the pods of the Service w.web. With w.routerKnowsPods, the host's default route
+// already leads to the pods. The addresses in w.noARP do not respond to ARP or NDP.
+
 // A hostNetwork pod has its node's addresses. The planner must fall back to IPv4 when IPv6 stops working.
 func TestADualStackPodInTheHostNetwork(t *testing.T) {
 	for name, change := range map[string]func(*world){
-		"this host has no IPv6":     func(w *world) { w.Host.Networks = w.Host.Networks[:1] },
+		"this host has no IPv6":     func(w *world) { w.Host.Networks = w.Host.Networks[:1] }, // keeps only the IPv4 network
 		"the node's IPv6 is silent": func(w *world) { w.noARP = []netip.Addr{ip("fd00:50::12")} },
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -45,7 +49,8 @@ func TestANodeThatOnlySeemsToBeOnTheLink(t *testing.T) {
 // With flannel's WireGuard backend, the whole pod network is a connected network of each node.
 func TestThisHostIsANodeWithOneRouteToAllPods(t *testing.T) {
 	w := newWorld(t)
-	w.cluster.Nodes[2].InternalIPs, w.routerKnowsPods = w.Host.Addresses, true
+	w.cluster.Nodes[2].InternalIPs = w.Host.Addresses // The edge host is the node n3.
+	w.routerKnowsPods = true
 	w.Host.Networks = append(w.Host.Networks, reach.Network{Prefix: cidr("10.244.0.0/16"), Interface: "flannel-wg", Source: ip("10.244.3.0")})
 	w.expect("", allPods)
 	if len(w.plan.Problems) > 0 {
@@ -57,9 +62,9 @@ func TestThisHostIsANodeWithOneRouteToAllPods(t *testing.T) {
 func TestOneRouteToAllPodsIsReplacedAtOnce(t *testing.T) {
 	w := newWorld(t)
 	w.Host.Routes = []reach.ForeignRoute{{To: cidr("10.244.0.0/16"), Via: ip("10.50.0.11")}}
-	w.expect("2.0/24>12 3.0/24>13", allPods)
+	w.expect("2.0/24>12 3.0/24>13", allPods) // The existing route already leads to n1.
 	w.Host.Routes = nil
-	w.replan()
+	w.replan() // Plan only once, so that no probe can finish.
 	if len(w.plan.Desired.Routes) != 3 {
 		t.Errorf("requests are lost while the default route is probed: %v", w.plan.Desired.Routes)
 	}

@@ -29,6 +29,7 @@ func allEncodings(text string) []string {
 	return all
 }
 
+// Decode converts text to UTF-8 with LF line endings. It must also handle a mix of encodings, as `cat a b` can produce.
 func TestDecodeOfAnyTwoFilesJoined(t *testing.T) {
 	const first, second = "a: Köln 😀\n\n# 上传为\n  b: c\n", "---\nd: e\n"
 	for _, a := range allEncodings(first) {
@@ -60,6 +61,7 @@ func pemBlock(content string) string {
 	return string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: bytes.Repeat([]byte(content), 60)}))
 }
 
+// PEM rewrites a text as standard PEM. It must find both blocks, however untidily they were joined.
 func TestPEMKeepsEveryBlock(t *testing.T) {
 	leaf, issuer := pemBlock("l"), pemBlock("i")
 	texts := []string{

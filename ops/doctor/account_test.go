@@ -17,17 +17,25 @@ import (
 	"headgate/test/kit/needs"
 )
 
-// packagePasswd and packageGroups are /etc/passwd and /etc/group of a host on which the headgate package is installed. The IDs are
-// unlikely to exist on the test machine:
-//   - 4711 is the daemon's user, headgate, and 4712 is its group.
-//   - 4714 is nginx's user and group, headgate-proxy. The daemon's user is also in this group.
-//   - 10 is an unrelated group.
+// packagePasswd and packageGroups are /etc/passwd and /etc/group of a host on which the headgate package is installed.
+// The line "broken" is malformed on purpose.
 const packagePasswd = "root:x:0:0:root:/root:/bin/sh\nbroken\nheadgate:x:4711:4712:headgate daemon:/var/lib/headgate:/usr/sbin/nologin\n" +
 	"headgate-proxy:x:4714:4714::/:/usr/sbin/nologin\n"
 
 const packageGroups = "root:x:0:\nheadgate:x:4712:\nheadgate-proxy:x:4714:ann,headgate\nwheel:x:10:ann\n"
 
+// These are the IDs in the two files. The IDs of the package's accounts are unlikely to exist on the test machine.
+const (
+	rootID    = 0
+	daemonUID = 4711 // the user headgate
+	daemonGID = 4712
+	proxyID   = 4714 // nginx's user and group, headgate-proxy; the daemon's user is also in this group
+	wheelGID  = 10   // an unrelated group
+)
+
 // newPackagedHostChecker returns a checker that runs as root on a host with the package's accounts.
+// The checker implements `headgate doctor`. expectFindings takes a part of each of its findings, which have the form
+// "verdict message -> fix". Without any such part, it expects no findings.
 func newPackagedHostChecker(t *testing.T) *checker {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root can test file access as another user
@@ -69,19 +77,19 @@ func TestSecretFileMustBeReadableOnlyByDaemon(t *testing.T) {
 		uid, gid int
 		want     string // part of the finding, as "verdict message -> fix"; "" means no finding
 	}{
-		"as the package wants it": {0o640, 0, 4712, ""},
-		"the daemon's own":        {0o600, 4711, 0, ""},
+		"as the package wants it": {0o640, rootID, daemonGID, ""},
+		"the daemon's own":        {0o600, daemonUID, rootID, ""},
 		"root's alone": {
-			0o600, 0, 0, "fail the daemon (user headgate) cannot read FILE, credentials -> chgrp headgate FILE && chmod 0640 FILE",
+			0o600, rootID, rootID, "fail the daemon (user headgate) cannot read FILE, credentials -> chgrp headgate FILE && chmod 0640 FILE",
 		},
-		"of a group of others": {0o640, 0, 10, "fail the daemon (user headgate) cannot read FILE, credentials -> "},
+		"of a group of others": {0o640, rootID, wheelGID, "fail the daemon (user headgate) cannot read FILE, credentials -> "},
 		"open to nginx's group": {
-			0o640, 0, 4714, "warn FILE holds credentials and may be read by others (mode 0640) -> chgrp headgate FILE && chmod 0640 FILE",
+			0o640, rootID, proxyID, "warn FILE holds credentials and may be read by others (mode 0640) -> chgrp headgate FILE && chmod 0640 FILE",
 		},
 		"open to everybody": {
-			0o644, 0, 4712, "warn FILE holds credentials and may be read by others (mode 0644) -> chgrp headgate FILE && chmod 0640 FILE",
+			0o644, rootID, daemonGID, "warn FILE holds credentials and may be read by others (mode 0644) -> chgrp headgate FILE && chmod 0640 FILE",
 		},
-		"open, but for the daemon": {0o604, 0, 4712, "fail the daemon (user headgate) cannot read FILE"},
+		"open, but for the daemon": {0o604, rootID, daemonGID, "fail the daemon (user headgate) cannot read FILE"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r := newPackagedHostChecker(t)
@@ -98,8 +106,8 @@ func TestSecretFileMustBeReadableOnlyByDaemon(t *testing.T) {
 
 func TestSecretFileInInaccessibleFolderFails(t *testing.T) {
 	r := newPackagedHostChecker(t)
-	file := createOwnedFile(t, "kubeconfig", 0o640, 0, 4712)
-	setModeAndOwner(t, filepath.Dir(file), 0o700, 0, 0)
+	file := createOwnedFile(t, "kubeconfig", 0o640, rootID, daemonGID)
+	setModeAndOwner(t, filepath.Dir(file), 0o700, rootID, rootID)
 	r.checkSecretFile(file, "credentials")
 	expectFindings(t, r, "fail the daemon (user headgate) cannot read "+file+", credentials: it may not enter "+filepath.Dir(file)+
 		" -> install -o root -g headgate -m 0640 "+file+" /etc/headgate/")
@@ -138,14 +146,14 @@ func TestManagedProxyIsAcceptedOnAHostWithThePackage(t *testing.T) {
 // ca.crt is readable by others. The missing file of the unused cluster "other" must not be reported.
 func TestFilesReferencedByKubeconfigMustBeReadable(t *testing.T) {
 	r := newPackagedHostChecker(t)
-	file := createOwnedFile(t, "kubeconfig", 0o644, 0, 0)
+	file := createOwnedFile(t, "kubeconfig", 0o644, rootID, rootID)
 	dir := filepath.Dir(file)
 	for name, mode := range map[string]fs.FileMode{"token": 0o600, "client.key": 0o640, "client.crt": 0o600, "ca.crt": 0o644} {
 		path := filepath.Join(dir, name)
 		if err := os.WriteFile(path, []byte("x"), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		setModeAndOwner(t, path, mode, 0, 0)
+		setModeAndOwner(t, path, mode, rootID, rootID)
 	}
 	text := `{apiVersion: v1, kind: Config, current-context: a, contexts: [{name: a, context: {cluster: c, user: u}}],
 clusters: [{name: c, cluster: {server: "https://192.0.2.1", certificate-authority: ca.crt}},
@@ -154,7 +162,7 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	setModeAndOwner(t, file, 0o644, 0, 0)
+	setModeAndOwner(t, file, 0o644, rootID, rootID)
 	r.checkKubeconfigFiles(file, &rest.Config{
 		BearerTokenFile: filepath.Join(dir, "token"), TLSClientConfig: rest.TLSClientConfig{KeyData: []byte("x")},
 	})
@@ -168,7 +176,7 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 // The commands that start nginx also read the configuration, and they run as headgate-proxy.
 func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
 	r := newPackagedHostChecker(t)
-	r.File = createOwnedFile(t, "headgate.yaml", 0o640, 0, 4712)
+	r.File = createOwnedFile(t, "headgate.yaml", 0o640, rootID, daemonGID)
 	r.checkConfigReadable()
 	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+
 		" is closed to it -> chmod 0644 "+r.File)
@@ -178,7 +186,8 @@ func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
 // the previous step.
 func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	r := newPackagedHostChecker(t)
-	dir := filepath.Join(filepath.Dir(createOwnedFile(t, "x", 0o600, 0, 0)), "state")
+	parent := filepath.Dir(createOwnedFile(t, "x", 0o600, rootID, rootID)) // Only the file's folder is needed.
+	dir := filepath.Join(parent, "state")
 	r.checkFolder(dir, privateMode)
 	expectFindings(t, r, "fail "+dir+" does not exist and cannot be made in "+filepath.Dir(dir)+
 		" by the daemon: permission denied -> install -d -m 0750 -o headgate "+dir)
@@ -188,14 +197,14 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 	r.lines = nil
 	r.checkFolder(dir, privateMode)
 	expectFindings(t, r, "fail "+dir+" cannot be written by the daemon (user headgate): permission denied -> chown headgate "+dir)
-	setModeAndOwner(t, dir, 0o750, 4711, 0)
+	setModeAndOwner(t, dir, 0o750, daemonUID, rootID)
 	r.lines = nil
 	r.checkFolder(dir, privateMode)
 	expectFindings(t, r, "ok "+dir+" is writable, mode 0750")
 
 	// For a symlink that the daemon's user has created, the fix must not be chown. That would give the user the link's target, here /etc.
 	link := filepath.Join(dir, "proxy")
-	if err := errors.Join(os.Symlink("/etc", link), os.Lchown(link, 4711, 4712)); err != nil {
+	if err := errors.Join(os.Symlink("/etc", link), os.Lchown(link, daemonUID, daemonGID)); err != nil {
 		t.Fatal(err)
 	}
 	r.lines = nil
@@ -217,7 +226,7 @@ func TestFoldersMustBeAccessibleToDaemon(t *testing.T) {
 // write to them.
 func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 	r := newPackagedHostChecker(t)
-	r.Config.RuntimeDir = filepath.Dir(createOwnedFile(t, "x", 0o644, 0, 0))
+	r.Config.RuntimeDir = filepath.Dir(createOwnedFile(t, "x", 0o644, rootID, rootID)) // Only the file's folder is needed.
 	body := filepath.Join(r.Config.RuntimeDir, "temp", "client_body")
 	for _, dir := range []string{filepath.Join(r.Config.RuntimeDir, "proxy"), body} {
 		if err := os.MkdirAll(dir, 0o755); err != nil { // the daemon's user must be able to enter
@@ -227,11 +236,11 @@ func TestFoldersThatNginxCannotWriteTo(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(r.Config.RuntimeDir, "proxy", "nginx.pid"), []byte("700\n"), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	setModeAndOwner(t, body, 0o700, 4714, 4714)
+	setModeAndOwner(t, body, 0o700, proxyID, proxyID)
 	r.checkTempFolders()
 	expectFindings(t, r)
 	const nobody = 65534
-	setModeAndOwner(t, body, 0o700, nobody, 4714)
+	setModeAndOwner(t, body, 0o700, nobody, proxyID)
 	r.checkTempFolders()
 	expectFindings(t, r, "fail client_body in "+filepath.Dir(body)+" belong to another user than nginx's (headgate-proxy)")
 }

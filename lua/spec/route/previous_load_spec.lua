@@ -3,6 +3,7 @@ local previous_load = require "headgate.route.previous_load"
 -- After a reload, old workers still receive configuration updates. An updated route may need a profile (an nginx location)
 -- that only the new nginx.conf has. So an old worker keeps each host's previous version in `before`, and uses it where that is safe.
 describe("the previous version of a host in an old worker", function()
+    -- A fake for the function that builds a host. Settings with the field `bad` make it fail with that message.
     local function build(decoded)
         if decoded.bad then
             return nil, decoded.bad
@@ -31,6 +32,7 @@ describe("the previous version of a host in an old worker", function()
     local OTHER_HTTPS = "headgate_https_0123" -- with other TLS settings
     -- `old` and `new` are the connection pools of the two route versions, and old_ips and new_ips their IP allow-lists.
     -- `profile` belongs to the old version. This worker has the profile "known", but never the new version's profile.
+    -- The old route must not be used if it would send cleartext where TLS is now required, or if the allow-list differs.
     for name, case in pairs({
         ["only limits changed"] = { old = PLAIN, new = PLAIN, profile = "known", uses_old = true },
         ["it had the default profile"] = { old = PLAIN, new = PLAIN, uses_old = true },
@@ -53,6 +55,7 @@ describe("the previous version of a host in an old worker", function()
                 assert.equal("/p", path)
                 return old_route, "old captures"
             end } }
+            -- route() returns the route to use, with the regex captures that belong to it.
             local route, captures = previous_load.route(deps, old_host, "/p", new_route, "new captures")
             assert.equal(case.uses_old and old_route or new_route, route)
             assert.equal(case.uses_old and "old captures" or "new captures", captures)

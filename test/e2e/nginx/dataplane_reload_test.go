@@ -21,13 +21,15 @@ import (
 // close an idle keep-alive connection without warning, and a request that the client has just sent would be lost.
 func TestKeptConnectionsEndBeforeAReload(t *testing.T) {
 	t.Parallel()
-	plain, tuned := newRoute(model.PathPrefix, "/", "d/a/80"), newRoute(model.PathPrefix, "/tuned", "d/a/80")
+	const upstreamID = "d/a/80"
+	plain := newRoute(model.PathPrefix, "/", upstreamID)
+	tuned := newRoute(model.PathPrefix, "/tuned", upstreamID)
 	tuned.Profile.BufferSize = 8 // puts this route into a separate location of nginx.conf
 	settings := defaultSettings()
 	settings.HTTP = model.DefaultHTTP()
 	settings.HTTP.KeepAliveRequests = 1_000_000 // so that only the reload can end a connection
 	p := startProxyWithModel(t, settings, model.Model{
-		Upstreams: sorted.Of(newUpstream("d/a/80", startBackend(t, "a"))), Hosts: []*model.Host{newHost("a.test", tuned, plain)},
+		Upstreams: sorted.Of(newUpstream(upstreamID, startBackend(t, "a"))), Hosts: []*model.Host{newHost("a.test", tuned, plain)},
 	})
 	for _, path := range []string{"/", "/tuned"} {
 		p.eventually("a request between the start of the new workers and the end of the old", func() error { return p.requestDuringReload(path) })
@@ -54,7 +56,8 @@ func (p *testProxy) requestDuringReload(path string) error {
 	signal(syscall.SIGHUP)
 	defer p.awaitWorkersExit(oldWorkers)
 	p.eventually("a new worker", func() error {
-		if !slices.ContainsFunc(p.workerPIDs(), func(pid int) bool { return !slices.Contains(oldWorkers, pid) }) {
+		isNew := func(pid int) bool { return !slices.Contains(oldWorkers, pid) }
+		if !slices.ContainsFunc(p.workerPIDs(), isNew) {
 			return errors.New("only the old ones run")
 		}
 		return nil
@@ -67,7 +70,7 @@ func (p *testProxy) requestDuringReload(path string) error {
 		if err == nil && !closes {
 			return errors.New("the old worker keeps the connection")
 		}
-		return nil
+		return nil // A broken connection also ends the polling. Its error stays in err, and is returned below.
 	})
 	return err
 }

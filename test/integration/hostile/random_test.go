@@ -58,7 +58,7 @@ func (f trafficFuzzer) chunkedBody() string {
 }
 
 func (f trafficFuzzer) header() string {
-	switch f.IntN(22) {
+	switch f.IntN(22) { // The values 17 to 21 have no case, and give a harmless header.
 	case 0:
 		return "Content-Length: " + f.number() + "\r\n"
 	case 1:
@@ -291,18 +291,19 @@ func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 		var err error
 		switch f.IntN(9) {
 		case 0, 1, 2:
-			err = c.writeHeaders(id,
-				requestFields(f.pick("GET", "POST", "CONNECT", ""),
-					f.pick("one.test", "odd.test", "grpc.test", "fcgi.test", "two.test", f.randomBytes(20)),
-					f.pick("/", "/x", "*", "", f.randomBytes(30)),
-					headerField{f.pick("x", "content-length", "te", "cookie", "upgrade", "expect", f.randomBytes(10)), f.pick("100-continue", f.number(),
-						f.randomBytes(100))}), f.oneIn(2))
+			method := f.pick("GET", "POST", "CONNECT", "")
+			authority := f.pick("one.test", "odd.test", "grpc.test", "fcgi.test", "two.test", f.randomBytes(20))
+			target := f.pick("/", "/x", "*", "", f.randomBytes(30))
+			headerName := f.pick("x", "content-length", "te", "cookie", "upgrade", "expect", f.randomBytes(10))
+			headerValue := f.pick("100-continue", f.number(), f.randomBytes(100))
+			endStream := f.oneIn(2)
+			err = c.writeHeaders(id, requestFields(method, authority, target, headerField{headerName, headerValue}), endStream)
 		case 3:
 			err = c.framer.WriteData(id, f.oneIn(2), []byte(f.randomBytes(2000)))
 		case 4:
 			err = c.framer.WriteRSTStream(id, http2.ErrCode(f.IntN(20)))
 		case 5:
-			err = c.framer.WriteWindowUpdate(id*uint32(f.IntN(2)), f.Uint32())
+			err = c.framer.WriteWindowUpdate(id*uint32(f.IntN(2)), f.Uint32()) // for this stream, or for the whole connection (ID 0)
 		case 6:
 			err = c.framer.WriteSettings(http2.Setting{ID: http2.SettingID(f.IntN(12)), Val: f.Uint32()})
 		default:
@@ -311,7 +312,7 @@ func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 		if err != nil {
 			return
 		}
-		id += 2 * f.Uint32N(2) // stay on this stream, or move to the next
+		id += 2 * f.Uint32N(2) // stay on this stream, or move to the next; a client's stream IDs are odd
 	}
 }
 
@@ -327,9 +328,11 @@ func TestRandomMalformedTraffic(t *testing.T) {
 			t.Fatalf("HEADGATE_HOSTILE: %v; write a duration such as 5m", err)
 		}
 	}
+	// With strictAnswers, the gateway rejects malformed responses from backends. Half of the seeds turn it on.
 	g := startGateway(t, "", fmt.Sprintf("HEADGATE_UPSTREAMS_STRICTANSWERS=%t", seed%2 == 0))
 	serveTestSite(t, g)
-	// The other backends of the test site are strict: they fail the test if the proxy forwards a malformed request.
+	// The backends of the test site, such as those of one.test and two.test, fail the test if the proxy forwards a malformed request.
+	// Add the fuzzing backend as the Service "odd", with one host for each backend protocol.
 	manifests := ingress("odd", "odd.test", prefix("/", "odd")) +
 		serviceWithAnnotations("odd", []string{"max-requests-per-peer: 30", "queue: 10", "eject: off"}, startFuzzingBackend(t, seed))
 	for _, protocol := range []string{"GRPC", "GRPCS", "HTTPS", "FCGI"} {
@@ -349,7 +352,8 @@ func TestRandomMalformedTraffic(t *testing.T) {
 	for i := range uint64(4) {
 		fuzzers.Go(func() {
 			for n := uint64(0); time.Now().Before(end); n++ {
-				f := trafficFuzzer{rand.New(rand.NewPCG(seed, n<<8|i))}
+				connectionID := n<<8 | i // unique for connection n of client i, so each gets its own random sequence
+				f := trafficFuzzer{rand.New(rand.NewPCG(seed, connectionID))}
 				if err := f.runClientConnection(g); err != nil {
 					t.Errorf("seed %d, client %d, connection %d: %v", seed, i, n, err)
 					return
@@ -367,7 +371,7 @@ func TestRandomMalformedTraffic(t *testing.T) {
 		return err == nil && s.sum("headgate_proxy_upstream_requests", `upstream="default/odd/80"`) == 0 && s["headgate_proxy_websockets"] == 0
 	})
 	for range 20 {
-		g.expectGet("two.test", "/only", "200 two")
+		g.expectGet("two.test", "/only", "200 two") // the status, and the name of the backend
 	}
 	g.assertStillHealthy(t, "one.test", "200 one")
 }

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -69,7 +70,7 @@ func (h *Host) proxyTime() (time.Time, error) {
 		if err := conn.SetDeadline(time.Now().Add(time.Second)); err != nil {
 			return err
 		}
-		if _, err := conn.Write([]byte(request)); err != nil {
+		if _, err := conn.Write([]byte(request)); err != nil { // a GET request with "Connection: close"
 			return err
 		}
 		response, err := io.ReadAll(conn)
@@ -85,7 +86,8 @@ func (h *Host) proxyTime() (time.Time, error) {
 }
 
 // setClock patches the vDSO of a process, if necessary, and stores the offset in it. It does not pause the process, because the other
-// hosts would take that for a failure. The only memory in use that it changes is changed by single writes of eight bytes.
+// hosts would take that for a failure. The new code goes into unused memory. Memory that the running process may be using is
+// changed only by single writes of eight bytes, so that the process does not see a half-written value.
 func setClock(pid int, offset time.Duration) (err error) {
 	base, image, err := readVDSO(pid)
 	if err != nil {
@@ -172,9 +174,12 @@ func installClockPatch(image []byte, patchStart int, write func(position int, da
 			return fmt.Errorf("its vDSO has no %s", name)
 		}
 		// Join the two parts of the function with the relative address of the clock offset.
-		code := append(appendRel32(parts[0], codePosition, offsetPosition), parts[1]...)
+		beforeAddress, afterAddress := parts[0], parts[1]
+		code := append(appendRel32(beforeAddress, codePosition, offsetPosition), afterAddress...)
 		jump := appendRel32([]byte{0xe9}, entry, codePosition) // jmp
-		if err := errors.Join(write(codePosition, code), write(entry, append(jump, image[entry+len(jump):entry+8]...))); err != nil {
+		// The jump has five bytes. Pad it with the original bytes that follow, to make a single write of eight bytes.
+		paddedJump := slices.Concat(jump, image[entry+len(jump):entry+8])
+		if err := errors.Join(write(codePosition, code), write(entry, paddedJump)); err != nil {
 			return err
 		}
 		codePosition += len(code)
@@ -192,6 +197,8 @@ func appendRel32(code []byte, position, target int) []byte {
 
 // clockFunctions returns amd64 machine code for the three vDSO functions that read the wall clock. Each makes the system call and adds
 // the offset to the seconds. The code is split in two at the point where the offset's address must be inserted.
+// A function gets its first two arguments in rdi and rsi, and returns its result in rax. The seconds are the first field of both
+// struct timespec and struct timeval.
 func clockFunctions() map[string][2][]byte {
 	return map[string][2][]byte{
 		"__vdso_clock_gettime": {{
