@@ -125,6 +125,8 @@ func TestOwner(t *testing.T) {
 	}
 }
 
+// Find looks up a user in etc/passwd and etc/group below the given root folder. Daemon is the user name "headgate".
+// An Account is printed as {name UID GID [supplementary groups]}.
 func TestFind(t *testing.T) {
 	root := t.TempDir()
 	err := errors.Join(os.Mkdir(filepath.Join(root, "etc"), 0o700),

@@ -16,17 +16,17 @@ func TestOnlyRecentDropsCount(t *testing.T) {
 		second                      time.Duration
 		offered, passed, wantInARow uint64
 	}{
-		{"drops from before the first reading are ignored", 0, 1000, 900, 0},
-		{"a packet arrives between the reads of the two counters", 1, 1010, 911, 0},
-		{"that packet is not counted as a drop later", 2, 1011, 911, 0},
-		{"a firewall starts to drop", 3, 1014, 911, 3},
-		{"the firewall keeps dropping", 4, 1016, 911, 5},
-		{"no traffic", 30, 1016, 911, 5},
-		{"no traffic for a minute", 64, 1016, 911, 0},
-		{"a new drop", 65, 1017, 911, 1},
-		{"some clients are dropped while another passes", 66, 1020, 912, 0},
-		{"a flush resets the counters", 67, 0, 0, 0},
-		{"a drop after the flush", 68, 1, 0, 1},
+		{name: "drops from before the first reading are ignored", second: 0, offered: 1000, passed: 900, wantInARow: 0},
+		{name: "a packet arrives between the reads of the two counters", second: 1, offered: 1010, passed: 911, wantInARow: 0},
+		{name: "that packet is not counted as a drop later", second: 2, offered: 1011, passed: 911, wantInARow: 0},
+		{name: "a firewall starts to drop", second: 3, offered: 1014, passed: 911, wantInARow: 3},
+		{name: "the firewall keeps dropping", second: 4, offered: 1016, passed: 911, wantInARow: 5},
+		{name: "no traffic", second: 30, offered: 1016, passed: 911, wantInARow: 5},
+		{name: "no traffic for a minute", second: 64, offered: 1016, passed: 911, wantInARow: 0},
+		{name: "a new drop", second: 65, offered: 1017, passed: 911, wantInARow: 1},
+		{name: "some clients are dropped while another passes", second: 66, offered: 1020, passed: 912, wantInARow: 0},
+		{name: "a flush resets the counters", second: 67, offered: 0, passed: 0, wantInARow: 0},
+		{name: "a drop after the flush", second: 68, offered: 1, passed: 0, wantInARow: 1},
 	} {
 		detector.update(c.offered, c.passed, start.Add(c.second*time.Second))
 		if detector.inARow != c.wantInARow {

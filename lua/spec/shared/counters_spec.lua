@@ -5,7 +5,8 @@ local function always_alive() return true end
 
 -- The counters live in shared memory. Each worker claims a slot, and writes only its own part of a counter, so no lock is needed.
 -- find(key) returns a counter's index, set() writes this worker's part, sum() adds all parts, and reap() clears the slots of dead workers.
--- `dict` maps keys to counters, and `lossless_dict` records which PID holds each slot.
+-- claim() and reap() take the caller's PID, and a function that says whether a PID is alive.
+-- `dict` maps keys to counters ("cell/<key>" = index), and `lossless_dict` records which PID holds each slot ("slot/<n>" = PID).
 describe("shared counters", function()
     local clock, dict, lossless_dict
 
@@ -90,6 +91,7 @@ describe("shared counters", function()
     it("have 2,304 slots (9 x 256); a further worker counts locally until one is free", function()
         local first = start_worker(1)
         local counter = first:find("x")
+        -- The first worker has slot 0. Fill all others except the last, which worker 2304 then takes.
         for slot = 1, 2302 do
             lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
@@ -100,6 +102,7 @@ describe("shared counters", function()
         assert.is_nil(late:find("new"))
         late:set(counter, 5)
         assert.equal(7, late:sum(counter))
+        -- Worker 2304 dies. The late worker gets its slot, and publishes its own part.
         first:reap(1, function(pid) return pid ~= 2304 end)
         assert.is_true(late:ensure_slot())
         assert.equal(5, first:sum(counter))
@@ -108,20 +111,22 @@ describe("shared counters", function()
     it("keep the layout that workers of release 0.3 use", function()
         local ffi = require "ffi"
         local counters = start_worker(1)
-        counters:find("first")
+        counters:find("first") -- takes index 0, so that the counter under test has an offset
         local counter = counters:find("x")
         counters:set(counter, 3)
+        -- This key holds the address of the shared memory.
         local page = ffi.cast("int32_t *", ffi.cast("intptr_t", lossless_dict:get("page/2/256/32768")))
         -- The memory holds a 16-word header, one word for each of the 32,768 counters, and then 256 parts per counter.
         local parts = page + 16 + 32768 + counter * 256
         assert.equal(3, parts[0])
+        -- An old worker writes directly into the last of its 256 slots. A new worker gets slot 300, which is outside the old layout.
         for slot = 1, 299 do
             lossless_dict:safe_set("slot/" .. slot, slot + 1)
         end
         parts[255] = 4
         start_worker(301):set(counter, 10)
         assert.equal(256, page[1]) -- an old worker reads this many parts
-        assert.equal(17, counters:sum(counter))
+        assert.equal(3 + 4 + 10, counters:sum(counter))
     end)
 
     it("stay assigned to a key until it has been unused for 600 seconds", function()
@@ -137,36 +142,38 @@ describe("shared counters", function()
 
     it("are reused after they expire, unless their value is not zero", function()
         local a = start_worker(1)
-        for i = 1, 32768 do
+        for i = 1, 32768 do -- use up all counters
             assert.is_number(a:find("k" .. i))
         end
         assert.is_nil(a:find("more"))
-        local busy = a:find("k1")
-        assert.equal(0, busy)
-        a:set(1, 5)
-        clock.at = clock.at + 700
+        assert.equal(0, (a:find("k1"))) -- an existing key still has its counter
+        local nonzero_counter = 1
+        a:set(nonzero_counter, 5)
+        clock.at = clock.at + 700 -- a key expires after 600 s, and its counter becomes reusable 60 s later
         local found = {}
         for i = 1, 40 do
             found[a:find("n" .. i)] = true
         end
         -- The search begins at counter 1, because the fake random() returns 1.
-        assert.is_nil(found[1])
+        assert.is_nil(found[nonzero_counter])
         assert.is_true(found[2])
-        a:set(1, 0)
+        a:set(nonzero_counter, 0)
     end)
 
     it("assign only one counter to a key that two workers look up at the same time", function()
         local a, b = start_worker(1), start_worker(2)
-        local add, other = dict.safe_add, nil
+        -- Simulate a race: just before worker a stores the key, worker b completes its own lookup of that key.
+        local original_safe_add = dict.safe_add
+        local counter_of_b
         dict.safe_add = function(d, key, ...)
-            if key == "cell/x" and not other then
-                dict.safe_add = add
-                other = b:find("x")
+            if key == "cell/x" and not counter_of_b then
+                dict.safe_add = original_safe_add
+                counter_of_b = b:find("x")
             end
-            return add(d, key, ...)
+            return original_safe_add(d, key, ...)
         end
         assert.equal(a:find("x"), b:find("x"))
-        assert.is_number(other)
+        assert.is_number(counter_of_b)
     end)
 
     it("cannot be assigned when the dict is full", function()

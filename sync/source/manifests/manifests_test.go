@@ -64,6 +64,7 @@ func newTestEnv(t *testing.T, config Config) *testEnv {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// Load the times at which the manifests were first seen. The source uses them for objects without a creationTimestamp.
 	if source.seen, err = loadFirstSeen(config.StateDir); err != nil {
 		t.Fatal(err)
 	}
@@ -95,6 +96,7 @@ func (e *testEnv) changed() bool {
 }
 
 // describeSnapshot returns a line for each valid object, such as "Ingress default/a a.test @f.yaml:1", followed by a line for each fault.
+// A fault is an error or a warning about a manifest. Its line has the form "fault f.yaml:1 Ingress default/a: <message>".
 func describeSnapshot(s *snapshot.Snapshot) []string {
 	var lines []string
 	for _, o := range s.Ingresses {
@@ -124,7 +126,9 @@ func describeSnapshot(s *snapshot.Snapshot) []string {
 		if f.Warning {
 			level = "warning"
 		}
-		lines = append(lines, strings.TrimSpace(level+" "+f.Origin+" "+strings.TrimSpace(f.Kind+" "+f.Key.String()))+": "+f.Message)
+		objectName := strings.TrimSpace(f.Kind + " " + f.Key.String()) // empty if the fault concerns no particular object
+		heading := strings.TrimSpace(level + " " + f.Origin + " " + objectName)
+		lines = append(lines, heading+": "+f.Message)
 	}
 	return lines
 }

@@ -12,6 +12,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// A stream is a TCP or UDP port that the relay forwards to backends (its peers).
 // Several streams listen on port 53. A stream with a specific address takes precedence over the wildcard address, and may use an
 // address that this host does not have. UDP replies must come from the address that the client sent to.
 func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
@@ -29,7 +30,7 @@ func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
 	// The relay is assembled by hand, because its event loop must run inside the network namespace.
 	r, err := newRelay(Config{Loops: 1, MaxConnections: 100, Log: slog.New(slog.DiscardHandler)})
 	env.must(err)
-	r.files = runtimeFiles{noFD, noFD, noFD}
+	r.files = runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD} // the test needs neither a lock file nor Unix sockets
 	env.must(namespace.Do(func() error { return r.loadTable(encoded) }))
 	ended := make(chan error, 1)
 	go func() { ended <- namespace.Do(r.loops[0].run) }()
@@ -44,8 +45,9 @@ func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
 		pod, err = net.ListenPacket("udp", "[::1]:5353")
 		return err
 	}))
-	env.echoDatagrams(pod, "pod ")
-	// The pod listens only on UDP, so the TCP connections are counted and then closed.
+	env.echoDatagrams(pod, "pod ") // sends each datagram back with this prefix
+	// The pod listens only on UDP, so the TCP connections are counted and then closed, which the empty reply stands for.
+	// The three addresses must reach the streams on 0.0.0.0, 127.0.0.3 and [::].
 	for _, address := range []string{"127.0.0.2:53", "127.0.0.3:53", "[::1]:53"} {
 		for transport, want := range map[model.Transport]string{model.TCP: "", model.UDP: "pod hi"} {
 			var c client
@@ -61,7 +63,7 @@ func TestSpecificAndWildcardAddressesShareAPort(t *testing.T) {
 	for _, s := range r.status().Streams {
 		got += fmt.Sprint(s.Connections) + s.Error
 	}
-	if got != "1110011100" {
+	if got != "11100"+"11100" {
 		t.Errorf("connections and errors of the streams: %s", got)
 	}
 }

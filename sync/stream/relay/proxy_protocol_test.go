@@ -10,23 +10,29 @@ import (
 )
 
 // These PROXY protocol headers, in version 1 and version 2, both describe a connection from 192.0.2.1:4660 to 198.51.100.2:443.
+// Version 2 is binary. Its 12-byte signature (signatureV2) is followed by:
+//   - one byte for the version and the command: 0x21 is version 2 with PROXY, and 0x20 is version 2 with LOCAL
+//   - one byte for the address family and the transport: 0x11 is TCP over IPv4, and 0x21 is TCP over IPv6
+//   - two bytes for the length of the rest, here 12 (0x000c)
+//   - the source and destination addresses, and then the source and destination ports.
 const (
 	headerV1 = "PROXY TCP4 192.0.2.1 198.51.100.2 4660 443\r\n"
 	headerV2 = "\r\n\r\n\x00\r\nQUIT\n\x21\x11\x00\x0c\xc0\x00\x02\x01\xc6\x33\x64\x02\x12\x34\x01\xbb"
 )
 
 func TestParseProxyHeader(t *testing.T) {
+	// A flow is the source and the destination of a connection. The test compares flows in their printed form.
 	const headerFlow = "{192.0.2.1:4660 198.51.100.2:443}"
 	// A header without addresses (UNKNOWN, or LOCAL in version 2) yields the flow that was passed to the parser.
 	socketFlow := fmt.Sprint(flow{})
 	// Each case is a valid header and the expected flow. Every truncation of the header must be reported as incomplete.
-	for _, c := range [][2]string{
+	for _, c := range []struct{ header, want string }{
 		{headerV1, headerFlow}, {headerV2, headerFlow},
 		{strings.Replace(headerV2, "\x00\x0c", "\x00\x10", 1) + "\x04\x00\x01x", headerFlow}, // 4 bytes longer, for an optional field
 		{"PROXY TCP6 2001:db8::1 ::1 1 2\r\n", "{[2001:db8::1]:1 [::1]:2}"},
 		{"PROXY UNKNOWN anything\r\n", socketFlow}, {signatureV2 + "\x20\x00\x00\x00", socketFlow},
 	} {
-		header, want := c[0], c[1]
+		header, want := c.header, c.want
 		got, rest, err := parseProxyHeader([]byte(header+"data"), flow{})
 		if err != nil {
 			t.Errorf("%q: %v", header, err)

@@ -94,7 +94,7 @@ func (p *fakePeer) serve(conn net.Conn) {
 			return // ignore the proxy's own probes, which accept a closed connection
 		}
 		if p.connectionEpoch.Load() != epochAtAccept {
-			_ = conn.(*net.TCPConn).SetLinger(0)
+			_ = conn.(*net.TCPConn).SetLinger(0) // makes the deferred Close send a TCP reset
 			return
 		}
 		if _, err := io.Copy(io.Discard, req.Body); err != nil {
@@ -117,7 +117,11 @@ func (p *fakePeer) handleRequest(conn net.Conn) bool {
 	markFinished := sync.OnceFunc(func() { p.inFlight.Add(-1) })
 	defer markFinished()
 	// Atomically raise the recorded maximum.
-	for peak := p.maxInFlight.Load(); current > peak && !p.maxInFlight.CompareAndSwap(peak, current); peak = p.maxInFlight.Load() {
+	for {
+		peak := p.maxInFlight.Load()
+		if current <= peak || p.maxInFlight.CompareAndSwap(peak, current) {
+			break
+		}
 	}
 	switch behavior {
 	case peerResponds:
@@ -155,7 +159,7 @@ func (p *fakePeer) release() {
 // setBehavior changes how the peer handles later requests.
 func (p *fakePeer) setBehavior(behavior peerBehavior) { p.behavior.Store(int32(behavior)) }
 
-const testUpstreamID model.UpstreamID = "d/u/80"
+const testUpstreamID model.UpstreamID = "d/u/80" // namespace/Service/port
 
 // serveUpstream starts nginx with one route that sends all of a.test to u. editRoute may be nil. If it gives the route other nginx
 // settings (a profile), profiles must include them.
@@ -197,7 +201,7 @@ type upstreamReport struct {
 		Address                                          string
 		EjectedMs, Ejections, Failures, InFlight, Weight int
 		Down, Draining                                   bool
-		Share                                            float64
+		Share                                            float64 // the fraction of its weight that the peer has; below 1 during slow start
 	}
 }
 
@@ -205,7 +209,7 @@ func (p *testProxy) peerReport() upstreamReport { return p.peerReportFor(string(
 
 func (p *testProxy) peerReportFor(id string) upstreamReport {
 	p.t.Helper()
-	response := p.mustCallControl(http.MethodGet, "/v1/peers?upstream="+id, nil, nil)
+	response := p.mustCallControl(http.MethodGet, "/v1/peers?upstream="+id, nil, nil) // no headers and no body
 	var s upstreamReport
 	if err := json.Unmarshal([]byte(response.Body), &s); err != nil {
 		p.t.Fatalf("GET /v1/peers: %v\n%s", err, response.Body)
@@ -245,7 +249,7 @@ func (p *testProxy) onWorker(workerPID int, do func()) {
 		// Until the worker has really stopped, the kernel may wake only this worker for a new connection, which would then hang.
 		p.eventually("the worker has stopped", func() error {
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
-			if err == nil && !bytes.Contains(stat, []byte(") T ")) {
+			if err == nil && !bytes.Contains(stat, []byte(") T ")) { // the file starts with "PID (name) STATE", and T means stopped
 				err = fmt.Errorf("%s", stat)
 			}
 			return err

@@ -26,6 +26,7 @@ import (
 // randomHeaders returns random values for the request headers from which the proxy derives its own headers. Some values contain line
 // breaks or control characters. The first header is always the host.
 func randomHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
+	// Some harmless pieces only resemble a line break: escaped forms, the Latin-1 "next line" (0x85), and U+560A, whose low byte is LF.
 	harmless := []string{
 		"a", "websocket", "h2c", "192.0.2.1", ":80", ", ", " ", "\t", "$host", "%0d%0a", `\r\n`, "\x85", "\xe5\x98\x8a", strings.Repeat("x", 300),
 	}
@@ -40,7 +41,9 @@ func randomHeaders(random *rand.Rand) (headers []hpack.HeaderField) {
 		}
 		return s
 	}
-	host := []string{"p.test", "p.test", "P.Test.:8080", "p.test" + randomValue(), "p.test:" + randomValue()}[random.IntN(5)]
+	// The plain hostname is listed twice to make it more likely.
+	hosts := []string{"p.test", "p.test", "P.Test.:8080", "p.test" + randomValue(), "p.test:" + randomValue()}
+	host := hosts[random.IntN(len(hosts))]
 	headers = append(headers, hpack.HeaderField{Name: "host", Value: host})
 	names := []string{
 		"upgrade", "x-request-id", "x-forwarded-for", "x-forwarded-host", "x-real-ip", "x-scheme", "x-original-forwarded-for", "accept",
@@ -103,14 +106,16 @@ func (p *testProxy) sendRawHTTP2(path string, headers []hpack.HeaderField) (body
 func TestJoinedHeaders(t *testing.T) {
 	t.Parallel()
 	referenceRoute := newRoute(model.PathPrefix, "/apart", "d/a/80")
-	referenceRoute.Profile, referenceRoute.PeerHost = model.Profile{PeerHost: true}, "a.internal"
+	referenceRoute.PeerHost = "a.internal"                 // the Host header for the backend
+	referenceRoute.Profile = model.Profile{PeerHost: true} // the settings in nginx.conf that such a route needs
 	p := startProxy(t, defaultSettings(), referenceRoute.Profile)
 	// The backend responds with the request line and headers that it received.
 	echo := startRawPeer(t, func(conn net.Conn, _ *bufio.Reader, head string) bool {
 		_, err := fmt.Fprintf(conn, "HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s", len(head), head)
-		return err == nil
+		return err == nil // whether to keep the connection open
 	})
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Algorithm: model.RoundRobin, Peers: []model.Peer{echo}})
+	// The empty name matches every hostname.
 	p.model.Hosts = []*model.Host{newHost("", referenceRoute, newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.push()
 	generatedRequestID := regexp.MustCompile(`X-Request-ID: [0-9a-f]{32}\r`)
@@ -120,7 +125,8 @@ func TestJoinedHeaders(t *testing.T) {
 			return "", nil
 		}
 		all := strings.Split(generatedRequestID.ReplaceAllString(head, "X-Request-ID: new\r"), "\r\n")
-		return strings.TrimPrefix(all[1], "Host: "), slices.Sorted(slices.Values(all[2:]))
+		hostLine, otherLines := all[1], all[2:] // the first line is the request line
+		return strings.TrimPrefix(hostLine, "Host: "), slices.Sorted(slices.Values(otherLines))
 	}
 	random, served := seed.Rand(t), 0
 	for i := range 600 {
@@ -130,14 +136,16 @@ func TestJoinedHeaders(t *testing.T) {
 		}
 		host, got := parseHead(send("/", headers))
 		_, want := parseHead(send("/apart", headers))
-		if !slices.Equal(got, want) || got != nil && !slices.Contains(want, "X-Forwarded-Host: "+host) {
+		// The reference route overrides the Host, so compare the Host with that route's X-Forwarded-Host instead.
+		hostDiffers := got != nil && !slices.Contains(want, "X-Forwarded-Host: "+host)
+		if !slices.Equal(got, want) || hostDiffers {
 			t.Fatalf("%q:\n got %q with the Host %q\nwant %q", headers, got, host, want)
 		}
 		if got != nil {
 			served++
 		}
 	}
-	if served < 300 {
+	if served < 300 { // the comparison proves little if nginx rejects most of the requests
 		t.Errorf("only %d requests reached the peer", served)
 	}
 }

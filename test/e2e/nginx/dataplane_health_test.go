@@ -9,6 +9,11 @@ import (
 	"headgate/gateway/model"
 )
 
+// In these tests, serveUpstream starts nginx with two workers, and routes a.test to an upstream of fake peers (backend endpoints). Its
+// last argument could edit the route. By default, the route retries a reset connection on another peer, so the client still gets 200.
+// p.onWorker(pid, f) pauses the other worker while f runs, and p.peerReport() returns the proxy's view of the peers.
+// In model.Ejection, Base is the duration of a peer's first ejection.
+
 // defaultRequest returns a GET request for http://a.test/.
 func defaultRequest() testRequest { return testRequest{host: "a.test", path: "/"} }
 
@@ -25,7 +30,7 @@ func TestEjectionIsSharedBetweenWorkers(t *testing.T) {
 			p.send(defaultRequest())
 		})
 	}
-	if n := bad.requests.Swap(0); n != 2 {
+	if n := bad.requests.Swap(0); n != 2 { // round robin sends it one request from each worker
 		t.Fatalf("the bad peer got %d requests while it was good", n)
 	}
 	bad.setBehavior(peerResets)
@@ -101,12 +106,12 @@ func TestOnlyListedStatusesEjectAPeer(t *testing.T) {
 		for range 12 {
 			if p.send(defaultRequest()).Status == 503 {
 				bad503++
-				p.awaitIdleWorkers()
+				p.awaitIdleWorkers() // the worker records the failure only after it has sent the response
 			}
 		}
 		return bad503
 	}
-	if n := count503Responses(); n < 5 {
+	if n := count503Responses(); n < 5 { // about half of the requests go to the bad peer
 		t.Errorf("%d of 12 requests got the peer's 503", n)
 	}
 	if n := p.peerReport().ejected(); n != 0 {
@@ -171,6 +176,7 @@ func TestDownPeers(t *testing.T) {
 			t.Errorf("all are down: %d", got.Status)
 		}
 	}
+	// The peer "up" already had 8 requests from the first round.
 	if down.requests.Load() == 0 || up.requests.Load() == 8 {
 		t.Error("both peers should get requests when both are down")
 	}
@@ -183,7 +189,7 @@ func TestSlowStart(t *testing.T) {
 	u := model.Upstream{Peers: modelPeers(existing), SlowStart: 10 * time.Minute}
 	p := serveUpstream(t, &u, nil)
 	workers := p.workerPIDs()
-	for _, w := range workers {
+	for _, w := range workers { // let both workers see the upstream before the new peer joins
 		p.onWorker(w, func() { p.send(defaultRequest()) })
 	}
 	both := u
@@ -197,9 +203,11 @@ func TestSlowStart(t *testing.T) {
 	if got := added.requests.Load(); got == 0 || got > 100 {
 		t.Errorf("the new peer got %d of %d requests", got, n)
 	}
+	// Repeat with a slow start that is short enough to wait for its end. The new peer then gets about half of the requests.
 	third := startFakePeer(t, peerResponds)
 	quick := u
-	quick.SlowStart, quick.Peers = 200*time.Millisecond, modelPeers(existing, third)
+	quick.SlowStart = 200 * time.Millisecond
+	quick.Peers = modelPeers(existing, third)
 	p.setUpstream(&quick)
 	p.eventually("the new peer has its full share", func() error {
 		p.send(defaultRequest())

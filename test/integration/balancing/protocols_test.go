@@ -13,11 +13,15 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is one application on the gateway. For example, the site "events" is the namespace "events", with the Service "web" and an
+// Ingress for events.test. s.routeToPods(serviceAnnotations, pods...) creates these objects, and waits until the proxy serves them.
+
 // The proxy ejects a hung pod from load balancing only if another pod of the Service responds to the same probe. So an ejection proves
 // that the proxy's probe is valid in the backend's protocol.
 func TestHungPodsOfOtherProtocols(t *testing.T) {
 	t.Parallel()
-	g := startGateway(t, 2, "")
+	const workers, noExtraSettings = 2, ""
+	g := startGateway(t, workers, noExtraSettings)
 	var wg sync.WaitGroup
 	for i, protocol := range []string{"HTTPS", "GRPC", "GRPCS", "FCGI"} {
 		wg.Go(func() {
@@ -28,6 +32,7 @@ func TestHungPodsOfOtherProtocols(t *testing.T) {
 				s := g.newSite(t, fmt.Sprint("protocol-", i))
 				s.ingressAnnotations = "nginx.ingress.kubernetes.io/backend-protocol: " + protocol
 				s.routeToPods("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})
+				// Keep sending requests until the error log reports the hung pod.
 				product.Mentions(t, fmt.Sprintf("endpoint %s of %s/web/80 does not respond", hung.Addr(), s.name), func() string {
 					c, _ := s.getWithShortTimeout("/")
 					_ = c.Close()
@@ -57,8 +62,8 @@ func serveProtocol(listener net.Listener, protocol string, certificate *tls.Cert
 		server.Protocols = &http.Protocols{}
 		server.Protocols.SetUnencryptedHTTP2(true)
 		_ = server.Serve(listener)
-	default:
-		_ = server.ServeTLS(listener, "", "")
+	default: // HTTPS and GRPCS
+		_ = server.ServeTLS(listener, "", "") // no file names, because TLSConfig has the certificate
 	}
 }
 
@@ -66,8 +71,10 @@ func serveProtocol(listener net.Listener, protocol string, certificate *tls.Cert
 // timeout still applies to other responses, and to event streams on an Ingress.
 func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 	t.Parallel()
-	s := startGateway(t, 2, "upstreams: {allowLoopback: true, readTimeout: 4s}").newSite(t, "events")
-	sendEvent := make(chan struct{}, 2)
+	const workers = 2
+	s := startGateway(t, workers, "upstreams: {allowLoopback: true, readTimeout: 4s}").newSite(t, "events")
+	const events = 2
+	sendEvent := make(chan struct{}, events)
 	// The query string selects the content type. /stream sends an event for each signal on sendEvent; other paths send only headers.
 	backendPod := s.startPod(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/"+r.URL.RawQuery+"; charset=utf-8")
@@ -76,8 +83,8 @@ func TestEventStreamsOfHTTPRoutesOutliveTheReadTimeout(t *testing.T) {
 			s.hang(w, r)
 			return
 		}
-		for range cap(sendEvent) {
-			s.respondAfter(sendEvent)(w, r)
+		for range events {
+			s.respondAfter(sendEvent)(w, r) // only waits for the signal, and writes nothing
 			_, _ = io.WriteString(w, "data: x\n\n")
 			_ = http.NewResponseController(w).Flush()
 		}

@@ -41,6 +41,7 @@ type companionHost struct {
 }
 
 // requestCompanion replaces the Service ports for which this host needs a companion. Without ports, the host needs none.
+// Port 53 is UDP, and all other ports are TCP.
 func (h *companionHost) requestCompanion(namespace, service string, ports ...uint16) {
 	var backends []*reach.Backend
 	for _, port := range ports {
@@ -51,12 +52,16 @@ func (h *companionHost) requestCompanion(namespace, service string, ports ...uin
 	h.changed <- struct{}{}
 }
 
+// startHost starts the companion controller of an edge host. The hosts elect a leader through a Lease, so the first host leads.
 func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: f.KubeconfigPath})
 	awaitFirstSnapshot(t, source)
+	defaultConfig := newConfig("", nil, "") // no kubeconfig, namespace filter or default certificate
 	h := &companionHost{changed: make(chan struct{}), Reconciler: companion.New(companion.Config{
-		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: rbac.From(newConfig("", nil, "")).CompanionLease(), Identity: name,
-		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}), HeadStart: time.Millisecond, Linger: 50 * time.Millisecond,
+		Client: func() kubernetes.Interface { return f.edgeClient }, Lease: rbac.From(defaultConfig).CompanionLease(), Identity: name,
+		Changed: func() {}, Logger: newTestLogger(t, &product.Log{}),
+		HeadStart: time.Millisecond,      // how long a follower waits for the leader before it makes a change itself
+		Linger:    50 * time.Millisecond, // delays the removal of an unneeded port
 	})}
 	h.backends.Store(new([]*reach.Backend))
 	runInBackground(t, func(ctx context.Context) error {
@@ -72,7 +77,9 @@ func (f companionFixture) startHost(t *testing.T, name string) *companionHost {
 			case <-h.changed:
 			}
 			objects, _ := source.Snapshot()
-			h.Want(companion.DemandsOf(objects.Services, *h.backends.Load(), ""))
+			// Tell the controller which companions this host now needs.
+			const mainCluster = ""
+			h.Want(companion.DemandsOf(objects.Services, *h.backends.Load(), mainCluster))
 		}
 	})
 	return h
@@ -115,16 +122,20 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	s := companionFixture{Cluster: cluster, shop: cluster.Namespace(t, "shop")}
 	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + s.shop
-	output := runBootstrap(t, cluster.KubeconfigPath, flags+" --out "+kubeconfig, 0, "created ValidatingAdmissionPolicyBinding")
+	// runBootstrap checks the exit code, and that the output contains the given text. A second run must change nothing.
+	const exitOK = 0
+	output := runBootstrap(t, cluster.KubeconfigPath, flags+" --out "+kubeconfig, exitOK, "created ValidatingAdmissionPolicyBinding")
 	if strings.Contains(output, "IngressClass") || strings.Contains(output, "CustomResourceDefinition") {
 		t.Errorf("--endpoints-only has created more than roles: %s", output)
 	}
-	runBootstrap(t, cluster.KubeconfigPath, flags, 0, "unchanged ValidatingAdmissionPolicy green-companions")
+	runBootstrap(t, cluster.KubeconfigPath, flags, exitOK, "unchanged ValidatingAdmissionPolicy green-companions")
+	// The new account must have the permissions for endpoints and companions in the test's namespace, but no access to Secrets.
 	options := rbac.From(newConfig("", []string{s.shop}, "")).ForEndpoints()
 	options.Companions = true
 	awaitRoles(t, kubeconfig, rbac.Rules(options))
 	s.edgeClient = clientOf(t, kubeconfig)
-	awaitPermission(t, s.edgeClient, rbac.Rule{Namespace: s.shop, Resource: "secrets"}, []string{"list"}, false)
+	const wantAllowed = false
+	awaitPermission(t, s.edgeClient, rbac.Rule{Namespace: s.shop, Resource: "secrets"}, []string{"list"}, wantAllowed)
 	s.applyService(t, "web", "app: v1", 8080)
 	product.Until(t, "the policy protects other Services from deletion", func() bool {
 		return deniedByPolicy(s.edgeClient.CoreV1().Services(s.shop).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
@@ -137,7 +148,7 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	})
 	leader.requestCompanion(s.shop, "web", 80)
 	first := s.awaitCompanion(t, "v1 8080")
-	if len(first.Labels) != 1 {
+	if len(first.Labels) != 1 { // only the label that marks it as a companion
 		t.Errorf("the companion has the original's labels: %v", first.Labels)
 	}
 	s.checkAdmissionPolicy(t, first)
@@ -172,6 +183,7 @@ func deniedByPolicy(err error) bool {
 func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Service) {
 	services := f.edgeClient.CoreV1().Services(f.shop)
 	setGatewayOwner := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
+	// create tries to create a changed copy of the valid companion, as a dry run. It first clears the fields that the API server assigns.
 	create := func(change func(*corev1.Service)) error {
 		service := valid.DeepCopy()
 		service.Name += "2"
@@ -239,6 +251,7 @@ func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 			return nil
 		})
 	}
+	// Without the quota, the host must create the companion of "web", which it has requested last.
 	product.Must(t, quotas.Delete(t.Context(), quota.Name, metav1.DeleteOptions{}))
 	f.awaitCompanion(t, "v2 8081")
 	product.Until(t, "the refusal ends", func() bool { return len(h.Refusals()) == 0 })

@@ -20,7 +20,9 @@ import (
 func TestExpectContinue(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
+	// The test site routes one.test to the backend "one" with the default body limit of 1 MiB, and redirects tls.test to HTTPS.
 	serveTestSite(t, g)
+	// The second argument of prefix names the Service. The Service "nobody" does not exist.
 	g.Write("limits.yaml",
 		ingress("small", "small.test", prefix("/", "one"), annotated("proxy-body-size", "1k"))+
 			ingress("stream", "stream.test", prefix("/", "one"), annotated("proxy-body-size", "1k", "proxy-request-buffering", "off"))+
@@ -29,10 +31,13 @@ func TestExpectContinue(t *testing.T) {
 	const chunks = "Transfer-Encoding: chunked\r\n"
 	length := func(n int) string { return fmt.Sprintf("Content-Length: %d\r\n", n) }
 	for _, c := range []struct {
-		name, host, framing, version, expect string
-		body                                 string // see sendWithExpect for when it is sent
-		want                                 string // statuses, in order
-		reachesBackend                       bool
+		name, host     string
+		framing        string // the headers that announce the body
+		version        string // the HTTP version; the default is 1.1
+		expect         string // the value of the Expect header; the default is 100-continue
+		body           string // see sendWithExpect for when it is sent
+		want           string // statuses, in order
+		reachesBackend bool
 	}{
 		{name: "a body that fits", host: "one.test", framing: length(4), body: "body", want: "100 200", reachesBackend: true},
 		{
@@ -48,14 +53,15 @@ func TestExpectContinue(t *testing.T) {
 		},
 		{
 			name: "chunks above the default limit", host: "one.test", framing: chunks,
-			body: strings.Repeat("10000\r\n"+strings.Repeat("b", 1<<16)+"\r\n", 20), want: "100 413",
+			body: strings.Repeat("10000\r\n"+strings.Repeat("b", 1<<16)+"\r\n", 20), want: "100 413", // 20 chunks of 64 KiB
 		},
 		{name: "one chunk above the limit, announced alone", host: "one.test", framing: chunks, body: "fffffff\r\nb", want: "100 413"},
+		// The body "GET " would corrupt the next request if the gateway did not discard it.
 		{name: "nobody's host", host: "nobody.test", framing: length(4), body: "GET ", want: "404"},
 		{name: "a redirect", host: "tls.test", framing: length(4), body: "GET ", want: "308"},
 		{name: "no peers", host: "gone.test", framing: length(4), body: "GET ", want: "503"},
 		{name: "HTTP/1.0 knows no 100", host: "one.test", framing: length(4), version: "1.0", body: "body", want: "200", reachesBackend: true},
-		{
+		{ // an unknown value of Expect is ignored
 			name: "an expectation of nobody", host: "one.test", framing: length(4), expect: "200-ok", body: "body", want: "200",
 			reachesBackend: true,
 		},
@@ -93,7 +99,8 @@ func (g *gateway) sendWithExpect(t *testing.T, head, body string) string {
 		t.Fatal(err)
 	}
 	var statuses []string
-	for r := bufio.NewReader(conn); ; {
+	r := bufio.NewReader(conn)
+	for {
 		res, err := http.ReadResponse(r, &http.Request{Method: http.MethodPost})
 		if err != nil {
 			return strings.Join(append(statuses, err.Error()), " ")

@@ -15,7 +15,7 @@ import (
 // shippedFile returns the path of a file that headgate's packages install for Prometheus or Grafana.
 func shippedFile(t *testing.T, name string) string {
 	t.Helper()
-	product.DependOnSources(t, "docs/operations")
+	product.DependOnSources(t, "docs/operations") // a change in this folder invalidates Go's cached test result
 	path, err := filepath.Abs("../../../docs/operations/" + name)
 	product.Must(t, err)
 	return path
@@ -124,7 +124,9 @@ func resourceAt(kind string, percent int) string {
 	return fmt.Sprintf("headgate_resource_used{resource=%q} %d; headgate_resource_limit{resource=%[1]q} 100", kind, percent)
 }
 
-// certificateWith returns the series of a certificate with the given total and remaining lifetime.
+// certificateWith returns the series of a certificate with the given total and remaining lifetime, in hours.
+// promtool's clock starts at Unix time 0, so the expiry timestamp equals the remaining seconds. An ID that starts with "@acme/" is a
+// certificate that headgate orders itself.
 func certificateWith(id string, lifetimeHours, hoursLeft int) string {
 	const gauge = "headgate_build_certificate_%s_seconds{certificate=%q} %d"
 	return fmt.Sprintf(gauge+"; "+gauge, "lifetime", id, lifetimeHours*3600, "expiry_timestamp", id, hoursLeft*3600)
@@ -143,7 +145,7 @@ func promtoolTest(name string, cases []alertCase) object {
 			if !strings.Contains(values, "+") {
 				values += "+0"
 			}
-			input = append(input, object{"series": labels, "values": values + "x20"})
+			input = append(input, object{"series": labels, "values": values + "x20"}) // in promtool, "0+5x20" is 0, 5, 10, … for 20 steps
 		}
 	}
 	delete(counts, "")
@@ -162,12 +164,13 @@ func TestEachAlertFiresInItsSituation(t *testing.T) {
 	var tests []object
 	var all []alertCase
 	for name, cases := range alertScenarios {
-		tests, all = append(tests, promtoolTest(name, cases)), append(all, cases...)
+		tests = append(tests, promtoolTest(name, cases))
+		all = append(all, cases...)
 	}
 	text, err := json.Marshal(object{"rule_files": []string{rules}, "tests": tests})
 	product.Must(t, err)
 	file := filepath.Join(t.TempDir(), "tests.yaml")
-	product.Replace(t, file, string(text))
+	product.Replace(t, file, string(text)) // writes the file; JSON is valid YAML
 	promtool(t, "test", "rules", file)
 	// Every shipped alert must have a case.
 	for _, m := range regexp.MustCompile(`alert: Headgate(\w+)`).FindAllStringSubmatch(product.Read(t, rules), -1) {
