@@ -39,6 +39,9 @@ func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 }
 
 // Host b decides when to renew a certificate that host a has ordered. Each case checks the exact time at which it becomes due.
+//
+// The hosts replicate a State for each name. RenewAt is the planned renewal, and Forced means that the administrator has requested it.
+// RetryAt ends the backoff after a failure at FailedCA. Ordering names the host whose order is in progress, and acts as a lock.
 func TestWhenACertificateIsDue(t *testing.T) {
 	const atOnce, neverDue = 0, -1
 	certificateNumber := issuedAt.Unix() // identifies the certificate; RenewAt and Forced only apply if RenewFor is this number
@@ -82,7 +85,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 	} {
 		stubGroup := struct{ Group }{} // is never called; it only shows that host b is not alone
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
-		hostA := &member{reachable: c.aIsReachable, agrees: c.aIsReachable}
+		hostA := &member{reachable: c.aIsReachable, agrees: c.aIsReachable} // agrees: host a wants the same certificates as b
 		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
 		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, locks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)
@@ -119,7 +122,7 @@ func TestRetryDelayAfterFailures(t *testing.T) {
 		{caError(acme.ProblemTypeDNS, 400), 4, 30 * day, 64 * time.Minute},
 		{caError(acme.ProblemTypeDNS, 400), 1000, 30 * day, 6 * time.Hour},  // the limit
 		{caError(acme.ProblemTypeDNS, 400), 1000, 4 * time.Hour, time.Hour}, // a quarter of the remaining time
-		{caError(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},
+		{caError(acme.ProblemTypeCAA, 403), 3, 30 * day, 16 * time.Hour},    // 1, 4 and then 16 hours
 		{caError(acme.ProblemTypeServerInternal, 500), 1, 30 * day, 2 * time.Second},
 		{caError(acme.ProblemTypeRateLimited, 429), 1, 30 * day, time.Hour},
 		// The CA's Retry-After header applies even if the certificate expires earlier.

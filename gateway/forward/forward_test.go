@@ -11,6 +11,9 @@ import (
 	"headgate/internal/sorted"
 )
 
+// Plan turns the model's TCP and UDP ports (streams) into the services that the kernel should forward. Each service has weighted peers,
+// which are its endpoints. Restricted is set if only the client ranges in Sources may connect.
+
 var addrPort, prefix = netip.MustParseAddrPort, netip.MustParsePrefix
 
 // Each round removes the best remaining endpoint (peer). The plan falls back from the healthy peer to the draining peer, and then to
@@ -21,6 +24,7 @@ func TestPlanPrefersHealthyPeers(t *testing.T) {
 		{Address: addrPort("[fd00::1]:80")},
 	}
 	key := Key{addrPort("192.0.2.1:80"), model.TCP}
+	// Each peer is printed with its weight of 1.
 	for i, want := range []string{"[{10.0.0.1:80 1}]", "[{10.0.0.2:80 1}]", "[{10.0.0.3:80 1}]", "[]"} {
 		s := Plan(&model.Model{
 			Streams:   []*model.Stream{{Address: key.Address, Transport: key.Transport, Upstream: "b"}},
@@ -61,7 +65,7 @@ func TestPlanIncludesLocalPortsOnlyIfTheyNeedKernelRules(t *testing.T) {
 		c.stream.Retry = true // The kernel cannot retry, so a local process must serve the port.
 		got := ""
 		m := &model.Model{
-			Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: addrPort("192.0.2.1:1").Addr()}},
+			Streams: []*model.Stream{&c.stream}, ServiceAddresses: []model.ServiceAddress{{Address: netip.MustParseAddr("192.0.2.1")}},
 		}
 		for _, s := range Plan(m, netip.MustParseAddr("192.0.2.100")).Services {
 			got = fmt.Sprint(s.Restricted, s.Sources)
@@ -90,7 +94,8 @@ func TestValidateRejectsInvalidServices(t *testing.T) {
 	}
 }
 
-// Ports 0 to 199 are in one namespace, and their hash tables exceed its limit of slots, so the last ports get fewer peers.
+// The kernel picks a peer from a hash table for each port, and a namespace may use only a limited number of table slots in total.
+// Ports 0 to 199 are in one namespace, and exceed that limit. So the last ports get a small table, with only 16 peers.
 // Port 200 is in another namespace, and keeps all 200 peers.
 func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
 	upstream := &model.Upstream{ID: "u"}
@@ -116,7 +121,7 @@ func TestPlanBoundsTheSlotsOfANamespace(t *testing.T) {
 func serviceWithPeers(n int) *Service {
 	s := new(Service)
 	for i := range n {
-		s.Peers = append(s.Peers, Peer{addrPort(fmt.Sprintf("10.0.%d.%d:80", i/256, i%256)), 1})
+		s.Peers = append(s.Peers, Peer{Address: addrPort(fmt.Sprintf("10.0.%d.%d:80", i/256, i%256)), Weight: 1})
 	}
 	return s
 }

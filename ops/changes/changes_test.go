@@ -13,7 +13,14 @@ import (
 	"headgate/sync/reconcile"
 )
 
-func newTestHistory() *History { return New(func() int64 { return 0 }, func(Entry) {}) }
+// newTestHistory returns an empty History, which records the recent changes to nginx. Entry IDs count from 1, and List returns the
+// newest entry first. The selection Routing omits the entries that changed only upstreams. Internally, those entries are in h.upstreams,
+// and all other entries in h.others.
+func newTestHistory() *History {
+	defaultBodyLimit := func() int64 { return 0 }
+	ignoreNewEntry := func(Entry) {}
+	return New(defaultBodyLimit, ignoreNewEntry)
+}
 
 // editPush returns a push (a live update of nginx) that changes the JSON body of one object, such as "host/a".
 func editPush(pointer, before, after string) reconcile.Push {
@@ -34,7 +41,7 @@ func details(t *testing.T, h *History, id uint64) string {
 
 // The first argument of Reloaded and Pushed is the pass of the reconcile loop. The three identical failed reloads must collapse into
 // one entry, and a push must merge with the reload of the same pass only. Entries are shown as ID, reload reasons, object count and
-// error.
+// error. For example, "4 [new-profile] 1" is the entry with ID 4: a reload for new proxy settings, merged with a push of one object.
 func TestAReloadAndItsPushAreOneEntry(t *testing.T) {
 	h := newTestHistory()
 	reasons := []plan.Reason{plan.NewProfile}

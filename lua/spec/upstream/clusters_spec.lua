@@ -1,4 +1,7 @@
 -- Tests balancing over the peers (endpoints) of several Kubernetes clusters, as in a blue-green migration.
+--
+-- A peer is unhealthy if it is "down" (it fails its health check) or "ejected" (it has recently failed requests). upstream.runtime tracks
+-- that state. upstream.count is the number of peers that the current request may use. crowd.random() returns a repeatable math.random.
 local balancer = require "headgate.upstream.balancer"
 local crowd = require "spec.support.crowd"
 local fixture = require "spec.support.fixture"
@@ -6,7 +9,7 @@ local peers_fixture = require "spec.support.peers_fixture"
 
 -- Binary client IPs. Only clients in TEST_CLIENTS (10.0.5.0/24) may select a cluster with the test header Headgate-Cluster.
 local TEST_CLIENT_IP, OTHER_CLIENT_IP = "\10\0\5\1", "\10\0\6\1"
-local TEST_CLIENTS = { ipv4 = { 0x0a000500, 0x0a000600 }, ipv6 = {} }
+local TEST_CLIENTS = { ipv4 = { 0x0a000500, 0x0a000600 }, ipv6 = {} } -- from 10.0.5.0 up to, but not including, 10.0.6.0
 
 -- A fake hash with 32 hex digits.
 local function digest(text)
@@ -29,13 +32,14 @@ end
 
 --- Create a fake worker with one upstream, which has the given settings.
 local function new_gateway(settings, random)
-    local proxy, var = peers_fixture.proxy(), {}
-    local bindings = peers_fixture.dict(proxy.clock)
+    local proxy = peers_fixture.proxy() -- fake shared memory and a fake clock
+    local var = {} -- the nginx variables of the current request
+    local bindings = peers_fixture.dict(proxy.clock) -- the shared dict that binds client IPs to peers
     bindings.set = bindings.safe_set
     local ngx = {
         var = var, ctx = {}, md5 = digest, get_phase = function() return "balancer" end,
         hmac_sha1 = function(key, text) return digest(key .. text) end,
-        encode_base64 = function(text) return text .. text:sub(1, #text / 3) end,
+        encode_base64 = function(text) return text .. text:sub(1, #text / 3) end, -- only imitates the length of base64
     }
     local build = balancer.builder({
         crc32 = fixture.crc32, random = random or crowd.random(), now = proxy.clock.now, ngx = ngx,
@@ -73,6 +77,7 @@ local function new_gateway(settings, random)
         ngx.ctx = {}
         gateway.upstream.runtime:sync_health()
         local peer = gateway.upstream.affinity:pick(gateway.upstream, { tried = tried }, balancer.pick)
+        -- Like a browser, the client stores the sticky cookie "s" if the response sets it.
         client.cookie = (var.headgate_cookie or ""):match("^s=([^;]+)") or client.cookie
         return peer and peer.address, peer
     end
@@ -98,6 +103,7 @@ local function new_gateway(settings, random)
 end
 
 local BY_URI = { algorithm = "chash", hash = { { "variable", "uri" } } }
+-- The kinds of sticky sessions. sameEndpoints makes the cookies compatible with those of ingress-nginx, and clientIP is a timeout.
 local STICKY = {
     ["a balanced cookie"] = { cookie = { name = "s", key = "secret" } },
     ["a persistent cookie"] = { cookie = { name = "s", key = "secret", persistent = true } },
@@ -158,6 +164,7 @@ describe("several clusters", function()
         assert.same({ blue = 20 }, gateway.spread(20))
         gateway.eject("blue", 1)
         assert.same({ green = 20 }, gateway.spread(20))
+        -- With no healthy peer left, the unhealthy peers are used. "new" gets no request, even after all other peers were tried.
         gateway.eject("green", 1)
         local counts = gateway.spread(200)
         assert.equal(200, counts.blue + counts.green)
@@ -173,6 +180,7 @@ describe("several clusters", function()
         assert.equal("green:1", (gateway.request({}, { ["blue:1"] = true, ["blue:2"] = true })))
     end)
 
+    -- reconnectMs allows a retry on the same NodePort, where a new connection may reach another pod.
     it("prefer a second connection to a healthy NodePort to a dead cluster", function()
         local gateway = new_gateway({ reconnectMs = 250, down = { "blue:1", "blue:2" } })
         gateway.push(cluster("blue", 50, 2), cluster("green", 50, 1))
@@ -198,7 +206,9 @@ describe("several clusters", function()
         gateway.push(cluster("blue", 100, 1), cluster("empty", 0, 0), cluster("green", 0, 1))
         assert.equal("blue:1", (gateway.request({ header = "green", ip = OTHER_CLIENT_IP })))
         assert.equal("green:1", (gateway.request({ header = "green", ip = TEST_CLIENT_IP })))
+        -- The proxy's own requests call the balancer directly. The test header is still set, and must be ignored.
         assert.equal("blue:1", balancer.pick(gateway.upstream, {}).address)
+        -- A test request never falls back to another cluster: neither for a retry, nor if its cluster is empty or unknown.
         assert.is_nil((gateway.request({ header = "green", ip = TEST_CLIENT_IP }, { ["green:1"] = true })))
         for _, name in ipairs({ "empty", "gren", "" }) do
             assert.is_nil((gateway.request({ header = name, ip = TEST_CLIENT_IP })))
@@ -206,13 +216,14 @@ describe("several clusters", function()
         end
     end)
 
+    -- Five failures would normally eject green's only peer, and leave green 0 % of the traffic. Failed test requests do not count.
     it("keep the share of a cluster whose tries failed only for test requests", function()
         for ip, share in pairs({ [TEST_CLIENT_IP] = 50, [OTHER_CLIENT_IP] = 0 }) do
             local gateway = new_gateway({})
             gateway.push(cluster("blue", 100, 1), cluster("green", 0, 1))
             for _ = 1, 5 do
                 gateway.request({ header = "green", ip = ip })
-                gateway.upstream.runtime:failed("green:1", 502, "-", "")
+                gateway.upstream.runtime:failed("green:1", 502, "-", "") -- reports a try that got no response
             end
             gateway.push(cluster("blue", 50, 1), cluster("green", 50, 1))
             assert.near(share, gateway.spread(100).green or 0, 2)
@@ -255,7 +266,7 @@ describe("several clusters", function()
                 assert.equal(address, (gateway.request(clients[i])))
                 clients[i].pod = peer.pod
             end
-            gateway.push({ peers = green.pods })
+            gateway.push({ peers = green.pods }) -- Blue is gone, so green's pods are now reached directly.
             for _, client in ipairs(clients) do
                 assert.equal(client.pod, (gateway.request(client)))
             end
@@ -285,6 +296,7 @@ describe("several clusters", function()
             end
             gateway.push(cluster("blue", 100, 3))
             add_100_clients()
+            -- Existing sessions stay where they are at every weight of green. Only new clients follow the weights.
             for _, weight in ipairs({ 0, 50, 100, 0 }) do
                 gateway.push(cluster("blue", 100 - weight, 3), cluster("green", weight, 2))
                 for _, client in ipairs(clients) do

@@ -16,7 +16,7 @@ describe("a scan of the timers", function()
         end
         local function sleep()
             table.insert(events, "pause")
-            scan()
+            scan() -- A second scan during the pause must do nothing.
         end
         scan = timer_scan.new(list, function(batch) table.insert(events, batch) end, sleep)
         scan()
@@ -42,6 +42,6 @@ describe("a scan of the timers", function()
     it("runs again after an error", function()
         local scan = timer_scan.new(function() error("broken") end, noop, noop)
         assert.has_error(scan)
-        assert.has_error(scan)
+        assert.has_error(scan) -- If the first scan still counted as running, this call would return without an error.
     end)
 end)

@@ -13,6 +13,8 @@ import (
 )
 
 // The reconciler reports whether the watched nodes respond to ARP or neighbour discovery.
+// The lab has an edge host (10.50.0.2), on which the reconciler runs, and a Kubernetes node (10.50.0.11) on the same LAN. The test
+// tells the reconciler through l.client which addresses to watch.
 func TestNodeDiesAndReturns(t *testing.T) {
 	l := startLab(t)
 	l.runOnEdge("ip neigh add 10.50.0.12 dev eth0 lladdr 02:00:00:00:00:12 nud permanent")
@@ -49,6 +51,8 @@ func TestLivenessFromNeighbourStates(t *testing.T) {
 	}
 	verdictLetters := map[reach.Neighbour]string{reach.NeighbourAlive: "a", reach.NeighbourDead: "d", reach.NeighbourUnknown: "?"}
 	// Each letter of states is one periodic check. want has the verdict after each check: a (alive), d (dead) or ? (unknown).
+	// A node is dead if its entry is missing, failed or incomplete after seven checks without a reply. For example, in "rPPPPPPI", the
+	// first check starts a probe, six checks find the kernel still probing, and the eighth declares the node dead.
 	for _, c := range []struct{ name, states, want string }{
 		{"dies", "RrPPPPPPFIR", "aaaaaaaadda"},
 		{"dies under traffic", "rPPPPPPI", "aaaaaaad"},

@@ -19,14 +19,17 @@ func TestNamedConfigMapsAreRead(t *testing.T) {
 		return fmt.Sprintf("apiVersion: v1\nkind: ConfigMap\nmetadata: {namespace: default, name: %s}\ndata: {a: %s}\n---\n", name, value)
 	}
 	cluster.Apply(t, configMap("headers", "one")+configMap("private", "hidden"))
+	// The watcher starts with only the basic RBAC roles, which do not cover these ConfigMaps.
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: grantRoles(t, cluster, nil)})
 	awaitFirstSnapshot(t, source)
 	wanted := []snapshot.Key{{Namespace: "default", Name: "headers"}, {Namespace: "default", Name: "later"}}
-	// want lists the ConfigMaps of the snapshot, each as "NAME=VALUE,FORBIDDEN ".
+	// want lists the ConfigMaps of the snapshot, each as "NAME=VALUE,FORBIDDEN ". For example, "headers=,true " is a placeholder
+	// without data for a ConfigMap that may not be read.
 	awaitConfigMaps := func(want string) {
 		t.Helper()
 		product.Eventually(t, func() error { // client-go's backoff is up to a minute
-			known, got := source.ConfigMaps().Want(wanted), ""
+			known := source.ConfigMaps().Want(wanted) // true once each was read, found missing or denied
+			got := ""
 			for _, o := range awaitFirstSnapshot(t, source).ConfigMaps {
 				got += fmt.Sprintf("%s=%s,%t ", o.Name, o.Data["a"], o.Forbidden)
 			}

@@ -53,7 +53,7 @@ func (w *echoWebSocket) expectEcho(line string) error {
 func TestReloadStorm(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	serveTestSite(t, g)
+	serveTestSite(t, g) // routes one.test to the backend "one"; "200 one" below is a status and the backend that has responded
 	const changeCount = 24
 	ingressWithBufferSize := func(n, kib int) string {
 		return ingress(fmt.Sprintf("storm-%d", n), fmt.Sprintf("storm-%d.test", n), prefix("/", "one"),
@@ -61,9 +61,10 @@ func TestReloadStorm(t *testing.T) {
 	}
 	reloads := func() int { return int(g.Status(g.t).Reloads["new-profile"]) }
 	socket := g.openWebSocket("one.test")
-	clients := g.startLoad("one.test")
+	clients := g.startLoad("one.test") // sends requests in the background; awaitResponses(n) waits for n more of them
 	clients.awaitResponses(20)
 
+	// The three phases start at 33, 100 and 200 KiB, so that no buffer size is used twice.
 	before := reloads()
 	var burst strings.Builder
 	for n := range changeCount {
@@ -110,9 +111,11 @@ func TestReloadStorm(t *testing.T) {
 		}
 		return all
 	}
-	first := runStorm(100)
+	// The first storm warms the shared memory up. The second storm must not use any more of it.
+	firstReloads := runStorm(100)
 	freeAfterFirstStorm := freeBytesByDict()
-	t.Logf("%d changes: %d reloads, then %d", changeCount, first, runStorm(200))
+	secondReloads := runStorm(200)
+	t.Logf("%d changes: %d reloads, then %d", changeCount, firstReloads, secondReloads)
 	clients.awaitResponses(40)
 	clients.stop()
 	if err := socket.expectEcho("after it all"); err != nil {
@@ -120,6 +123,7 @@ func TestReloadStorm(t *testing.T) {
 	}
 	_ = socket.Close()
 
+	// The gateway is configured with two workers, so any further worker is left over from a reload.
 	product.Until(g.t, "two workers are left", func() bool { return len(g.workerPIDs()) == 2 })
 	product.Until(g.t, "the metrics tell of two workers", func() bool {
 		s, err := g.scrape()

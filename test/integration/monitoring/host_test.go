@@ -16,7 +16,7 @@ import (
 
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Programs("prometheus", "promtool"))
-	os.Exit(product.Isolate(m.Run, product.Headgate))
+	os.Exit(product.Isolate(m.Run, product.Headgate)) // builds headgate, and runs the tests in their own network namespace
 }
 
 // host is the gateway under test.
@@ -27,7 +27,7 @@ type host struct {
 
 func newHost(t *testing.T) *host {
 	t.Helper()
-	return &host{product.NewGateway(t, ""), product.FreeAddress(t)}
+	return &host{Gateway: product.NewGateway(t, ""), remoteAddress: product.FreeAddress(t)}
 }
 
 // configure writes headgate.yaml. The arguments are additional YAML for the section metrics.remote, the section metrics, and the top

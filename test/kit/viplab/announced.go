@@ -26,7 +26,7 @@ type announcement struct {
 	hardware string
 }
 
-// bufferBytes holds the announcements of a thousand addresses.
+// bufferBytes is the size of the socket's receive buffer. It is large enough for the announcements of a thousand addresses.
 const bufferBytes = 8 << 20
 
 // RecordAnnouncements listens for gratuitous ARP in a namespace until the test ends.
@@ -51,7 +51,9 @@ func RecordAnnouncements(t testing.TB, n *netns.Namespace) *Announcements {
 	return a
 }
 
+// packetSocket opens a raw socket that receives all ARP frames.
 func packetSocket() (int, error) {
+	// The kernel expects the protocol number in network byte order, as C's htons would give it.
 	var protocol [2]byte
 	binary.BigEndian.PutUint16(protocol[:], unix.ETH_P_ARP)
 	fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, int(binary.NativeEndian.Uint16(protocol[:])))
@@ -95,7 +97,7 @@ func (a *Announcements) read(fd int, stop <-chan struct{}) {
 // arpBytes is the size of an Ethernet frame with an IPv4 ARP packet.
 const arpBytes = 42
 
-// By lists when each address was first announced by a hardware address.
+// By returns the IP addresses that a MAC address has announced, each with the time of its first announcement.
 func (a *Announcements) By(hardware net.HardwareAddr) map[netip.Addr]time.Time {
 	a.mu.Lock()
 	defer a.mu.Unlock()

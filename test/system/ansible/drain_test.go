@@ -26,7 +26,8 @@ func startTwoHosts(t *testing.T) (*controlNode, *viplab.Lab) {
 		configFiles[h.Name] = configFilePath(t, h)
 	}
 	node.vars["test_files"] = configFiles
-	// In a delegated task, item is the host to which the task is delegated.
+	// All hosts share this machine's file system, so each needs its own path for headgate.yaml. A task normally uses the file of its own
+	// host. A task that is delegated to other hosts loops over them, and then uses the file of the loop's item.
 	node.vars["edge_config_file"] = "{{ test_files[item | default(inventory_hostname)] }}"
 	node.vars["edge_vips"] = []string{"192.0.2.100"}
 	node.vars["edge_kubeconfig"] = "not read here"
@@ -50,6 +51,7 @@ func TestDrainMovesVIPAndCanBeUndone(t *testing.T) {
 	owner := lab.AwaitSettled(t) // the host that holds the VIP
 	result := node.runPlaybook("headgate.edge.drain", "--limit", owner.Name)
 	node.requireSuccess(result)
+	// taskCounts reads the host's numbers from Ansible's final summary, as text.
 	if changed, _ := node.taskCounts(result, owner.Name); changed != "1" {
 		t.Errorf("%s tasks changed, want 1\n%s", changed, result.output)
 	}
@@ -74,7 +76,7 @@ func TestDrainIsRefusedWithoutAnotherReadyHost(t *testing.T) {
 	owner := lab.AwaitSettled(t)
 	node.assertFailsWith(node.runPlaybook("headgate.edge.drain"), "All hosts of the group would be drained")
 
-	lab.Other(owner).StopVIP(t)
+	lab.Other(owner).StopVIP(t) // Without its VIP process, the other host cannot take over.
 	lab.AwaitSettled(t)
 	node.assertFailsWith(node.runPlaybook("headgate.edge.drain", "--limit", owner.Name), "No other host is alive and ready")
 	if text, _ := owner.Command(t, "vip", "status", "-o", "json"); !strings.Contains(text, `"draining": false`) {

@@ -11,6 +11,7 @@ import (
 // hashes are made up, and only have the right lengths. The limits are a bcrypt cost of 14, and 1,000,000 rounds of SHA-2.
 func TestRead(t *testing.T) {
 	bcrypt := func(cost string) string { return "$2y$" + cost + "$" + strings.Repeat("a", 53) }
+	// For ASCII text, UTF-16LE is a zero byte after each character.
 	utf16LE := func(text string) string { return strings.Join(strings.Split(text, ""), "\x00") + "\x00" }
 	md5 := strings.Repeat("a", 32)
 	for name, c := range map[string]struct {
@@ -20,7 +21,7 @@ func TestRead(t *testing.T) {
 		err    string            // a part of the expected error, which may accompany valid users
 	}{
 		"comments and CRLF":      {file: "# staff\r\n\r\nann:{PLAIN}x:Ann\r\n", want: map[string]string{"ann": "{PLAIN}x"}},
-		"the first entry counts": {file: "ann:!\nann:{PLAIN}x", err: "line 1"},
+		"the first entry counts": {file: "ann:!\nann:{PLAIN}x", err: "line 1"}, // "!" is not a valid hash, so ann stays locked out.
 		"costly bcrypt": {
 			file: "ann:" + bcrypt("14") + "\nbob:" + bcrypt("15"), want: map[string]string{"ann": bcrypt("14")}, err: "line 2",
 		},
@@ -38,6 +39,7 @@ func TestRead(t *testing.T) {
 		"UTF-16":               {file: "\xff\xfe" + utf16LE("ann:{PLAIN}x\r\n"), want: map[string]string{"ann": "{PLAIN}x"}},
 		"a map in UTF-16":      {file: utf16LE("{PLAIN}x\r\n"), format: Format{Map: true}, want: map[string]string{"auth": "{PLAIN}x"}},
 		"Latin-1":              {file: "j\xf6rg:{PLAIN}x", err: "save the file as UTF-8"},
+		// A file for digest authentication has the lines USER:REALM:HASH. Only the users of the configured realm count.
 		"realms": {
 			file: "ann:a:" + md5 + "\nbob:b:" + md5, format: Format{Digest: true, Realm: "a"}, want: map[string]string{"ann:a": md5},
 		},
