@@ -20,6 +20,9 @@ func (b panickingBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Re
 }
 
 // After a panic in the build, nginx must keep serving Ingress "a". The loop must not retry until the objects change again.
+//
+// runScenario runs the reconcile loop with a fake nginx and simulated time. updateAndExpect sets the Ingresses to the space-separated
+// names, and expects nginx to serve them after the listed events. expectHostsAndEvents checks the same without changing anything.
 func TestPanicOfTheBuildKeepsTheLastState(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.cfg.Builder = panickingBuilder{env.builder}

@@ -18,13 +18,14 @@ func TestEveryTestBelongsToATier(t *testing.T) {
 		for _, stage := range tier.stages {
 			for _, j := range stage.jobs {
 				jobsOf[j.pkg] = append(jobsOf[j.pkg], j)
-				if j.pkg != "" && !slices.Contains(tree.packages, j.pkg) {
+				if j.pkg != "" && !slices.Contains(tree.packages, j.pkg) { // A job without a package runs make.
 					t.Errorf("the tier %s lists %s, which has no tests", tier.name, j.pkg)
 				}
 			}
 		}
 	}
 	// A job covers its package if it has no -run filter, and if the tests that it skips are integration tests or run in another job.
+	// A job that skips nothing passes the second condition by itself, because both its run and its skip are "".
 	runsOrdinaryTests := func(j job) bool {
 		anotherRunsTheRest := slices.ContainsFunc(jobsOf[j.pkg], func(other job) bool { return other.run == j.skip })
 		return j.run == "" && (j.skip == integrationTests || anotherRunsTheRest)

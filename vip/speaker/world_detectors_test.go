@@ -9,6 +9,10 @@ import (
 // host's state to the other hosts with random loss, duplication and delay, and reports hosts whose heartbeats stop. A boot number
 // identifies one run of a host's process, so that timers and packets of an earlier run can be ignored.
 //
+// A simHost's machine is the failover state machine under test, and is nil while the host has no process. deliver runs a function on
+// that machine, unless the given run of the process has ended. Slices such as alive and lastHeard hold the host's view of each other
+// host, by index. sim.after schedules a function on the simulated clock.
+
 // These timings match the defaults of vip/heartbeat.
 const (
 	heartbeatInterval = 50 * time.Millisecond
@@ -21,7 +25,7 @@ func (h *simHost) Publish(state []byte) {
 	if len(state) > MaxMessageBytes {
 		h.sim.fail("%s publishes %d bytes", h.name, len(state))
 	}
-	if h.lacksRingSupport {
+	if h.lacksRingSupport { // In the ring, hosts pass the packets of other hosts' connections on to each other.
 		m, err := decode(state)
 		if err != nil {
 			h.sim.fail("%v", err)
@@ -29,7 +33,7 @@ func (h *simHost) Publish(state []byte) {
 		m.SupportsRing, m.RingEnabled = false, false
 		state = m.encode()
 	}
-	if h.ungraded {
+	if h.ungraded { // Release 0.3 neither sends nor reads the grade, which rates a host's health.
 		state = h.sim.withoutGrade(state)
 	}
 	h.state = state

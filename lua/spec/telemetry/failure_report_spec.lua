@@ -3,9 +3,11 @@ local fixture = require "spec.support.fixture"
 local reasons = require "headgate.telemetry.reason"
 
 --- Call add_failures(add), where add(status, reason) records one failed request with the given nginx variables.
--- Return the groups that the daemon would receive, one for each route and reason.
+-- Return the groups that the daemon would receive, one for each route and reason. A group has the number of its failures in `count`, and
+-- the details of a few of them in `samples`.
 local function reported_groups(variables, add_failures)
     local groups = {}
+    -- This replaces the shared dict's method by which the report queues its JSON lines for the daemon.
     local function rpush(_, _, lines)
         for line in lines:gmatch("[^\n]+") do
             groups[#groups + 1] = fixture.decode(line)
@@ -15,7 +17,7 @@ local function reported_groups(variables, add_failures)
     local report = failure_report.new({
         dict = { rpush = rpush }, encode = fixture.encode, now = os.time,
         get = function(name) return variables[name] end,
-        label = function() return variables.route end,
+        label = function() return variables.route end, -- identifies the route of the current request
         exiting = function() return false end,
     })
     add_failures(report.add)
@@ -50,7 +52,9 @@ describe("the report of failures", function()
         local total = 0
         for _, group in ipairs(groups) do
             total = total + group.count
-            assert.is_true(group.reason == "no-route" or #group.samples == 1)
+            if group.reason ~= "no-route" then -- the group of the 503
+                assert.equal(1, #group.samples)
+            end
         end
         assert.equal(1001, total)
         assert.equal(202, #groups) -- the limit of 200, one overflow group, and the 503

@@ -16,6 +16,8 @@ import (
 // TLS Secrets come from a list, and Opaque Secrets from individual watches. Here the Secret "peers" is recreated as Opaque and then as
 // TLS again, with the events of the two watches out of order. An event of one watch must never remove the other watch's Secret.
 func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
+	// objects converts Kubernetes objects into headgate's trimmed copies. tables stores those copies, and builds snapshots from them.
+	// In this test, each Secret's UID also serves as its resource version.
 	tables, objects := newTables(), newObjectCache()
 	tlsSecret := func(uid string) *cachedObject {
 		return convert(t, objects, &corev1.Secret{ObjectMeta: objectMeta("peers", uid, uid), Type: corev1.SecretTypeTLS})
@@ -39,7 +41,7 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 		}
 		return strings.Join(all, ", ")
 	}
-	want := func(step, want string) {
+	expectSecrets := func(step, want string) {
 		t.Helper()
 		if got := namesAndUIDs(); got != want {
 			t.Errorf("%s: %s, want %s", step, got, want)
@@ -51,15 +53,15 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 	tables.put(first)
 	tables.put(opaqueSecret("zone", "u9"))
 	tables.put(opaqueSecret("alpha", "u8"))
-	want("sorted", "alpha u8, peers u1, zone u9")
+	expectSecrets("sorted", "alpha u8, peers u1, zone u9")
 	tables.put(second)
-	want("the TLS Secret wins while both exist", "alpha u8, peers u1, zone u9")
+	expectSecrets("the TLS Secret wins while both exist", "alpha u8, peers u1, zone u9")
 	tables.remove(first.id)
-	want("the old one is gone", "alpha u8, peers u2, zone u9")
+	expectSecrets("the old one is gone", "alpha u8, peers u2, zone u9")
 	tables.put(third)
 	tables.put(second) // a late event for the Opaque Secret, which is already deleted
 	tables.remove(second.id)
-	want("back again", "alpha u8, peers u3, zone u9")
+	expectSecrets("back again", "alpha u8, peers u3, zone u9")
 	if got := tables.size(); got != 3 {
 		t.Errorf("%d objects", got)
 	}

@@ -90,6 +90,7 @@ func TestWhatIsSalvaged(t *testing.T) {
 		{"colon in a value", "a: b: c\nd: e\n", `{"a":"b: c","d":"e"}`},
 		{"template", "a: {{ .b }}\nc: d\n", `{"a":{},"c":"d"}`},
 		{"only tabs", "a:\n\tb:\n\t\tc: d\n\te: f\n", `{"a":{"b":{"c":"d"},"e":"f"}}`},
+		// Two documents lack the "---" between them.
 		{"no marker", "apiVersion: v1\nkind: A\napiVersion: v1\nkind: B\n", `{"apiVersion":"v1","kind":"A"} {"apiVersion":"v1","kind":"B"}`},
 		{"JSON without a comma", "{\"a\": 1}\n{\"b\": \"c\"\n \"d\": 2}\n", `{"a":1} {"b":"c","d":2}`},
 		{"JSON that is cut off", "{\n  \"a\": {\n    \"b\": [\n      1,\n", `{"a":{"b":[1]}}`},

@@ -97,7 +97,7 @@ func sourceCauses() []cause {
 		{health.KubeconfigNotInUse, statusFails, func(h *host) { h.Source = admin.Source{Synced: true, PreviousKubeconfig: true} }},
 		{health.PermissionMissing, noFailure, func(h *host) { h.Source.MissingPermissions = []string{"watch services"} }},
 		{health.CredentialExpiring, noFailure, func(h *host) { h.Source.Credential = &admin.Credential{Kind: "token"} }},
-		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }},
+		{health.HomeClusterUnavailable, statusFails, func(h *host) { h.Source.StoredAt = h.Time }}, // A saved copy is in use.
 		{health.ClusterProblem, statusFails, func(h *host) {
 			h.Clusters = []admin.Cluster{{Name: "green", InUse: true, Source: admin.Source{Error: "401"}, Problems: []string{"401"}}}
 		}},
@@ -123,7 +123,7 @@ func hostCauses() []cause {
 	return []cause{
 		{health.ProxyUnreachable, statusAndDoctorFail, func(h *host) { h.Proxy.Reachable = false }},
 		{health.ProxyMasterLost, statusFails, func(h *host) { h.Proxy.Error = "the port is in use" }},
-		{health.WorkerHung, statusAndDoctorFail, func(h *host) { h.Proxy.Workers[0].SeenMs = 16_000 }},
+		{health.WorkerHung, statusAndDoctorFail, func(h *host) { h.Proxy.Workers[0].SeenMs = 16_000 }}, // no report for more than 15 s
 		{health.WorkerErrors, statusFails, func(h *host) { h.Proxy.Workers[0].Errors = []string{"host/a: invalid"} }},
 		{health.WorkerCrashed, noFailure, func(h *host) { h.Proxy.WorkerCrashes = 5 }},
 		{health.ProxyUpdatePending, noFailure, func(h *host) { // test/integration/proxies causes it with a real nginx
@@ -192,6 +192,7 @@ func vipCauses() []cause {
 			h.vip.Health = "it hangs"
 		}},
 		{health.VIPProcessStopping, statusFails, func(h *host) { h.vip.Stopping = true }},
+		// RoutesOnly means that the VIP process was started before any VIP was configured.
 		{health.VIPRestartNeeded, statusAndDoctorFail, func(h *host) { h.vip.RoutesOnly = true }},
 		{health.VIPConfigNotInUse, statusFails, func(h *host) { h.vip.ConfigFaults = []string{"gossip.keyFile cannot be used"} }},
 		{health.VIPSetupIncomplete, noFailure, func(h *host) {
@@ -228,6 +229,7 @@ func externalCauses() []cause {
 		{health.MemberLinkFailing, noFailure, func(h *host) {
 			h.vip.Gossip = &gossip.Status{Conditions: []gossip.Condition{{Peer: "edge2", Message: "it has another key"}}}
 		}},
+		// A host gives its addresses a long lifetime in the kernel if no other host could take them over.
 		{health.NoStandby, noFailure, func(h *host) { h.vip.HasLongLifetime = true }},
 		{health.HostNameClash, noFailure, func(h *host) { h.vip.Gossip = &gossip.Status{Clash: "another host is called edge1"} }},
 		{health.GroupTooLarge, noFailure, func(h *host) { h.vip.Members = slices.Repeat(h.vip.Members, speaker.MaxHosts) }},
@@ -236,7 +238,7 @@ func externalCauses() []cause {
 		}},
 		{health.CountsNotShared, noFailure, func(h *host) { h.Group.Replication.Behind = map[string]string{"edge2": "timeout"} }},
 		{health.RouteFailing, noFailure, func(h *host) {
-			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80")
+			route := traffic.ParseLabel("shop.test\nshop/web\ncart\n80") // the host, the Ingress, the Service and its port
 			h.failingRoutes = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
 		}},
 		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.Health.AllDown = []string{"shop/web/80"} }},

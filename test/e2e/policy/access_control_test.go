@@ -84,7 +84,8 @@ func (s *site) subdomainIngress(subdomain, path, policies string, annotations ..
 		}
 		pairs = append(pairs, name, annotations[i+1])
 	}
-	name := fmt.Sprintf("%s-%x", subdomain, path)
+	name := fmt.Sprintf("%s-%x", subdomain, path) // In hexadecimal, any path is valid in an object's name.
+	// s.apply replaces $HOST with the site's hostname.
 	s.apply(name, fmt.Sprintf(`{kind: Ingress, metadata: {name: %s, annotations: %s}, spec: {ingressClassName: headgate,
  rules: [{host: %s.$HOST, http: {paths: [{path: %q, pathType: ImplementationSpecific,
  backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, pairsToJSON(pairs), subdomain, path))
@@ -99,6 +100,8 @@ func ruleWithFilter(path, filter string) string {
 func TestALargePolicyIsStoredOnce(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
+	// The policy admits the given owner of an API key, and 200 others who only make it large. These consumers also get the lower of two
+	// rate limits, so "RateLimit-Limit: 500" shows that the second long list works too.
 	applyPolicy := func(consumer string) {
 		var others []string
 		for i := range 200 {
@@ -109,6 +112,7 @@ func TestALargePolicyIsStoredOnce(t *testing.T) {
 			"limits: [{requests: 900, per: minute}, {requests: 500, per: minute, "+claims+"}]")
 	}
 	applyPolicy("bob")
+	// The HTTPRoute has no policies of its own, and inherits "large" from its Gateway. The two Ingresses reference it directly.
 	s.applyGateway("large")
 	s.applyHTTPRoute("all", "", ruleWithPolicies("/"))
 	urls := []string{"http://" + s.routeHost, s.subdomainIngress("a", "/", "large"), s.subdomainIngress("b", "/", "large")}

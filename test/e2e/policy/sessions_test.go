@@ -14,6 +14,15 @@ import (
 // This test covers OIDC logins, whose sessions the gateway stores in encrypted cookies. In the cases, the number passed to logIn and
 // beginLogin is the user's number of extra groups, which controls the size of the session. The result "303" is a redirect of the login
 // or logout flow, and "web" means that the backend responded.
+//
+// Each case gets a site, with its own namespace and its own hostname ($HOST in manifests), and uses these helpers:
+//   - oidcLoginSpec(fields) returns the policy YAML for a login at the fake provider, with extra fields for its oidc block.
+//   - subdomainIngress(subdomain, path, policies, annotations...) applies an Ingress, and returns the URL of its host.
+//   - A browser keeps cookies. load(url, want) requests a page until it gets that result. beginLogin starts a login, and returns the
+//     callback URL that would finish it. logIn completes a login, and returns the backend's response.
+//   - expectBackendHeaders(response, name, value, ...) checks the headers that the backend has received, where "" means absent.
+//
+// Every JWT starts with "ey", by which the cases recognize an ID token.
 func TestOIDCSessions(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, fmt.Sprintf("dns: {servers: [%q]}", startNXDomainDNS(t)))
@@ -77,7 +86,7 @@ func testLargeSessionIsSplit(s *site, _ *fakeOIDCProvider) {
 	s.applyPolicy("staff", oidcLoginSpec("")+", allow: [{claims: {groups: [staff]}}]")
 	app := s.subdomainIngress("app", "/", "groups")
 	user := s.newBrowser()
-	smallLogin := user.beginLogin(app, 0)
+	smallLogin := user.beginLogin(app, 0) // finished later, to replace the large session with a small one
 	s.expectBackendHeaders(user.logIn(app, 50), "X-Groups", strings.Join(groupIDs(50), ","), "Cookie", "")
 	parts := user.jar.Cookies(user.parse(app))
 	if len(parts) != 2 {
@@ -121,7 +130,7 @@ func testForwardTokens(s *site, provider *fakeOIDCProvider) {
 
 	// The existing session does not contain the tokens, so the user has to log in again.
 	s.applyPolicy("login", oidcLoginSpec("forwardTokens: {accessToken: Authorization, idToken: X-Id-Token}")+public)
-	provider.lifetimeSeconds.Store(1)
+	provider.lifetimeSeconds.Store(1) // The first tokens expire quickly, which forces a refresh.
 	first := user.logIn(app, 0).Echo.Header
 	if !strings.HasPrefix(first.Get("Authorization"), "Bearer access-") || !strings.HasPrefix(first.Get("X-Id-Token"), "ey") {
 		s.t.Fatalf("the backend got %v", first)
@@ -134,10 +143,11 @@ func testForwardTokens(s *site, provider *fakeOIDCProvider) {
 		if got.Echo.Header.Get("Authorization") == first.Get("Authorization") {
 			return errors.New("the access token is not refreshed")
 		}
-		s.expectBackendHeaders(got, "Authorization", fmt.Sprint("Bearer access-", provider.issued.Load()))
+		s.expectBackendHeaders(got, "Authorization", fmt.Sprint("Bearer access-", provider.issued.Load())) // the provider's newest token
 		return nil
 	})
 
+	// On the exempt path, the client's own Authorization header passes, but a forged X-Id-Token is still removed.
 	s.expectBackendHeaders(user.load(app+"/public", "web", forged...), "Authorization", "Bearer forged", "X-Id-Token", "")
 	user.load(app+"/refused", "pages")
 	s.expectNotRecorded(pages, "access-")
@@ -171,7 +181,7 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 	s.expectBackendHeaders(user.load(apex+"/", "web"), "Cookie", "")
 	user.load(wiki+"/", "web")
 	user.load(closed+"/", "403")
-	user.load(other+"/", "303")
+	user.load(other+"/", "303") // Another policy needs its own login.
 	copied := user.cookieHeader(wiki)
 	s.expectResponse(get(outside+"/", copied), "401")
 	user.logIn(outside, 0)
@@ -180,7 +190,7 @@ func testSessionSharedAcrossDomain(s *site, provider *fakeOIDCProvider) {
 		s.t.Errorf("the logout leads to %s", to)
 	}
 	user.load(wiki+"/", "303")
-	s.awaitResponse(get(wiki+"/", copied), "401")
+	s.awaitResponse(get(wiki+"/", copied), "401") // The logout also invalidates a copy of the cookie.
 
 	// A user whose claims do not fit into the cookies gets a session for each host, with the claims that this host needs.
 	user.logIn(wiki, 200)
@@ -194,7 +204,7 @@ func testDomainCookieIsHiddenFromOtherNamespaces(s *site, _ *fakeOIDCProvider) {
 	app := s.subdomainIngress("app", "/", "login")
 	tenant := s.addSite(s.t)
 	unrelated := tenant.subdomainIngress("unrelated", "/", "")
-	tenant.host = s.host
+	tenant.host = s.host // The tenant's next two Ingresses lie within the cookie's domain.
 	plain := tenant.subdomainIngress("a.b", "/", "")
 	filtered := tenant.subdomainIngress("c", "/", "", "configuration-snippet", "proxy_set_header X-Copy $http_cookie;")
 	user := s.newBrowser()

@@ -71,7 +71,7 @@ func (s *site) podHandler(pod string) http.HandlerFunc {
 		case "/stalled-file":
 			w.Header().Set("Content-Length", "100")
 			w.Header().Set("Cache-Control", "no-store")
-			backend.SilentStream("first\n", "", nil)(w, r)
+			backend.SilentStream("first\n", "", nil)(w, r) // A nil channel is never closed, so the response stalls.
 		case "/slow":
 			<-r.Context().Done()
 		case "/upload":
@@ -87,7 +87,7 @@ func (s *site) podHandler(pod string) http.HandlerFunc {
 // writePods writes the Service and an EndpointSlice for each pod. It marks the given pod, which may be nil, as terminating.
 func (s *site) writePods(terminating *backend.Backend) {
 	service := product.Service{Name: "web", Namespace: s.name, Annotations: s.service, Spec: s.serviceSpec}
-	documents := []string{service.At()}
+	documents := []string{service.At()} // Without addresses, At returns the Service without any endpoint.
 	for name, pod := range s.pods {
 		slice := service.Slice(name, pod.Address)
 		if pod == terminating {

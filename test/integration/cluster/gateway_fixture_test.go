@@ -47,11 +47,12 @@ type gatewayHost struct {
 	stop func()
 }
 
+// startHost starts a gatewayHost. Each extra feature makes it watch further kinds of objects.
 func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Feature) gatewayHost {
 	t.Helper()
 	log := &product.Log{}
 	logger := newTestLogger(t, log)
-	var writer *kubestatus.Writer
+	var writer *kubestatus.Writer // declared first, because the source and the writer refer to each other
 	source, err := kubewatch.New(kubewatch.Config{
 		Kubeconfig: g.settings.Kubeconfig, Namespaces: g.settings.Namespaces, Features: append(extraFeatures, snapshot.GatewayClasses),
 		Controllers: g.settings.ControllerNames,
@@ -91,13 +92,14 @@ func (g *gatewayFixture) grantAllExcept(t *testing.T, except string) {
 	options := rbac.From(g.settings)
 	options.GatewayServices = true
 	if except == "" {
-		g.Apply(t, rolesWithout(t, options, nil, nil))
+		g.Apply(t, rolesWithout(t, options, nil, nil)) // removes no rule
 		awaitRoles(t, g.settings.Kubeconfig, rbac.Rules(options))
 		return
 	}
 	rule, verbs := rbac.Rule{Group: snapshot.GatewayGroup, Resource: except}, []string{"list", "watch"}
 	g.Apply(t, rolesWithout(t, options, &rule, verbs))
-	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, false)
+	const wantAllowed = false
+	awaitPermission(t, clientOf(t, g.settings.Kubeconfig), rule, verbs, wantAllowed)
 }
 
 // manifest returns a Gateway API object as YAML. spec holds the entries of a YAML flow mapping.

@@ -50,6 +50,8 @@ func Main(m *testing.M, path *string) {
 	}))
 }
 
+// runWithPrograms builds the programs, and returns the exit code of run. It skips the whole package if nginx or the command ip is not
+// installed, or if one of the test programs was never built.
 func runWithPrograms(programs []string, run func() int) int {
 	needs.OrSkipPackage(needs.Programs(Proxy(), "ip"))
 	for _, name := range programs {
@@ -76,7 +78,7 @@ func ensureProgram(name, path string) (err error) {
 	switch {
 	case name != Headgate && name != RacedHeadgate:
 		return rebuildIfStale(name)
-	case name == RacedHeadgate && race:
+	case name == RacedHeadgate && race: // The constant race is true under `go test -race`.
 		// By default, a program with the race detector sleeps for a second before it exits.
 		err = errors.Join(GoBuild(path, "headgate/cmd/headgate", "-race"), os.Setenv("GORACE", "atexit_sleep_ms=0"))
 	case Binary() == "":
@@ -103,6 +105,7 @@ func GoBuild(path, importPath string, flags ...string) error {
 	if slices.Contains(flags, "-race") {
 		command = slices.Insert(command, 0, "CGO_ENABLED=1")
 	}
+	// Like env(1), go-env.sh takes optional variable assignments, and then the command to run.
 	build := exec.CommandContext(context.Background(), filepath.Join(root, "scripts", "go-env.sh"), command...)
 	if out, err := build.CombinedOutput(); err != nil {
 		return fmt.Errorf("build %s: %w\n%s", importPath, err, out)

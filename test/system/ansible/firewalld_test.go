@@ -21,19 +21,22 @@ if grep -qsxFe "$opening" "$0.open"; then echo "Warning: ALREADY_ENABLED" >&2; e
 // The Ansible role must open the listeners' ports for everyone. It must open ports 7946 and 7947, over which the edge hosts of a group
 // talk to each other, only for the addresses of the group's members.
 func TestFirewalldOpensTheGroupsPortsOnlyForItsMembers(t *testing.T) {
+	// node runs Ansible for the one host edge1. Programs in its folder "bin" replace the real ones.
 	node := newControlNode(t, "edge1")
 	program := filepath.Join(node.dir, "bin", "firewall-cmd")
 	product.Must(t, os.WriteFile(program, []byte(fakeFirewallCmd), 0o755))
 	// The fake getent resolves every name to itself.
 	product.Must(t, os.WriteFile(filepath.Join(node.dir, "bin", "getent"), []byte("#!/bin/sh\necho $2 STREAM; echo $2 DGRAM\n"), 0o755))
+	// Reuse the playbook of the other tests, but run the role's tasks "firewalld" instead of "configure".
 	writeFile(t, filepath.Join(node.dir, "firewalld.yml"), strings.Replace(configurePlaybook, "configure", "firewalld", 1))
 	node.vars["edge_firewalld_zone"] = "dmz"
 	node.vars["edge_config"] = map[string]any{
 		"listeners": map[string]any{"https": []string{"0.0.0.0:8443", "[::]:8443"}, "http3": true},
 		"gossip":    map[string]any{"members": []string{"[2001:db8::1]:7946"}},
-		"vip":       map[string]any{"flowPort": 0},
+		"vip":       map[string]any{"flowPort": 0}, // turns off the group's third port, 7948
 	}
 	node.requireSuccess(node.runPlaybook("firewalld.yml"))
+	// Each rule is added to both the running and the permanent configuration. Port 80 is the default HTTP listener, and UDP is for HTTP/3.
 	var want strings.Builder
 	for _, options := range []string{"--zone=dmz", "--permanent --zone=dmz"} {
 		fmt.Fprintf(&want, `%[1]s port=80/tcp
