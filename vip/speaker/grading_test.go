@@ -17,7 +17,8 @@ import (
 //   - Network (most nodes are unreachable) makes it down.
 //
 // Time is simulated. runUntil takes a description, a timeout and a condition. wantStable(d) checks that no VIP changes state for d,
-// and wantStableAfter(wait, d) waits first.
+// and wantStableAfter(wait, d) waits first. h.command calls a function on the host's state machine. An "ungraded" host runs release
+// 0.3, which sends no grade. With ECMP (ByAll), all hosts announce the VIP at once; in the other modes, only its owner does.
 
 // setFaults replaces the host's faults, so a call without arguments makes it healthy. Release 0.3 knows only the fact Network.
 func (h *simHost) setFaults(facts ...grade.Fact) {
@@ -87,12 +88,15 @@ func TestWorseHostHandsOverAndReturns(t *testing.T) {
 			faulty := before[0]
 			faulty.setFaults(fact)
 			sim.runUntil("the healthy host serves alone", 6*time.Second, sim.servedWithout(faulty))
-			if own, seen := faulty.machine.assessment(), sim.hostAfter(faulty).machine.members[faulty.name].assessment(); !own.Equal(seen) {
+			partner := sim.hostAfter(faulty)
+			own := faulty.machine.assessment()
+			seen := partner.machine.members[faulty.name].assessment()
+			if !own.Equal(seen) {
 				sim.fail("the host says %q, and its partner shows %q", own, seen)
 			}
 			sim.wantStableAfter(time.Second, 5*time.Second)
 			faulty.setFaults()
-			sim.wantStable(9 * time.Second)
+			sim.wantStable(9 * time.Second) // A recovered host waits 10 s before it takes the VIP back.
 			sim.runUntil("the recovered host is back", 3*time.Second, sim.servedBy(before...))
 			sim.wantNoOutage()
 		}
@@ -115,6 +119,7 @@ func TestCommonFaultMovesNothing(t *testing.T) {
 			for first := range 3 {
 				sim := startGradedGroup(t, 3, v, ungraded...)
 				for i, h := range sim.hosts {
+					// The hosts notice the outage after 0, 2.25 and 4.5 s, in an order that rotates with first. They recover in reverse order.
 					delay := time.Duration((first+i)%3) * 2250 * time.Millisecond
 					sim.after(delay, func() { h.setFaults(grade.Source) })
 					sim.after(20*time.Second-delay, func() { h.setFaults() })
@@ -240,6 +245,7 @@ func TestAtLeastHalfOfAnImpairedECMPGroupKeepsAnnouncing(t *testing.T) {
 							sim.fail("only %d hosts announce", n)
 						}
 					}
+					// Impaired hosts withdraw, but at most half of the group. If all are impaired, none is better, so all keep announcing.
 					want := hosts - min(impaired, hosts/2)
 					if impaired == hosts {
 						want = hosts

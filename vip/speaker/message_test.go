@@ -16,7 +16,7 @@ import (
 // virtual IP (VIP), and requests to move VIPs.
 func drawMessage(t *rapid.T) *message {
 	m := &message{
-		BootID: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(1<<63-1).Draw(t, "sequence"),
+		BootID: rapid.Uint64().Draw(t, "boot"), Sequence: rapid.Uint64Max(math.MaxInt64).Draw(t, "sequence"),
 		Ready: rapid.Bool().Draw(t, "ready"), Draining: rapid.Bool().Draw(t, "draining"),
 		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "lasting"),
 		SupportsRing: rapid.Bool().Draw(t, "ring"), RingEnabled: rapid.Bool().Draw(t, "sharing"),
@@ -26,16 +26,17 @@ func drawMessage(t *rapid.T) *message {
 	}
 	// An entry may offer its VIP to one of these host IDs, or to 0, which means no offer.
 	hosts := rapid.SliceOfNDistinct(rapid.Uint32Min(1), 1, maxSuccessors, rapid.ID[uint32]).Draw(t, "hosts")
+	const highestClaim = 3 // Claim, the host's relation to the VIP, has four values.
 	for range rapid.IntRange(0, MaxVIPs).Draw(t, "vips") {
 		m.Entries = append(m.Entries, entry{
-			ID: rapid.Uint32().Draw(t, "id"), Claim: claimState(rapid.IntRange(0, 3).Draw(t, "claim")),
+			ID: rapid.Uint32().Draw(t, "id"), Claim: claimState(rapid.IntRange(0, highestClaim).Draw(t, "claim")),
 			Able: rapid.Bool().Draw(t, "able"), Priority: rapid.Byte().Draw(t, "priority"), Term: rapid.Uint32().Draw(t, "term"),
 			OfferedTo: rapid.SampledFrom(append(hosts, 0)).Draw(t, "offered"), Manual: rapid.Bool().Draw(t, "manual"),
 		})
 	}
 	for range rapid.IntRange(0, maxRequests).Draw(t, "requests") {
 		vip := rapid.Uint32Min(1).Draw(t, "vip")
-		m.Requests = append(m.Requests, request{rapid.Uint32().Draw(t, "nonce"), vip, rapid.Uint32().Draw(t, "to")})
+		m.Requests = append(m.Requests, request{Nonce: rapid.Uint32().Draw(t, "nonce"), VIP: vip, To: rapid.Uint32().Draw(t, "to")})
 	}
 	m.Graded = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
 	if m.Graded {
@@ -73,7 +74,7 @@ func TestMessageRoundTrip(t *testing.T) {
 // The largest possible message has full lists, and the maximum value in every variable-length number.
 func TestLargestMessageFits(t *testing.T) {
 	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
-	m.LoadedConfig.Scope = 1 // a non-zero summary adds records to the message
+	m.LoadedConfig.Scope = 1 // LoadedConfig summarizes the host's routes, and is encoded only if it is not zero.
 	for range maxHardware {
 		m.MACAddresses = append(m.MACAddresses, net.HardwareAddr{1, 2, 3, 4, 5, 6})
 	}
@@ -118,6 +119,7 @@ func TestTooManySuccessors(t *testing.T) {
 	}
 }
 
+// A decoded message must survive another round trip, unless it has more requests than a host ever sends.
 func FuzzDecode(f *testing.F) {
 	seed := &message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}}}
 	f.Add(seed.encode())

@@ -26,6 +26,7 @@ func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string
 }
 
 // With keys from a Secret, nothing is fetched, and entries that are not keys are ignored. "Zm9v" is "foo" in base64.
+// The suffix ".hmac" marks an entry as an HMAC key, and the 11 repetitions make it long enough.
 func TestJWTWithKeysFromASecret(t *testing.T) {
 	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
 	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)

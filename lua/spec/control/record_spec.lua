@@ -23,7 +23,7 @@ describe("record", function()
 
     it("refuses unknown operations and huge values", function()
         assert.is_nil(record.parse("Z" .. ("\0"):rep(6), 1))
-        local _, err = record.parse("B\0\0\255\255\255\255", 1)
+        local _, err = record.parse("B\0\0\255\255\255\255", 1) -- an empty key, and a value length of 2^32 - 1
         assert.equal("value is too long", err)
     end)
 end)

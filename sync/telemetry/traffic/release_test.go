@@ -14,12 +14,14 @@ func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[statsRequest], group.Message[statsHeader]](t, file)
 	sample := samples.Messages(t, file, "response")[0]
 	response := samples.Decode[group.Message[statsHeader]](t, sample)
+	// A message is one line of JSON (the head), followed by a binary body.
 	_, response.Body, _ = bytes.Cut(sample, []byte("\n"))
 	var got hostStats
 	if err := got.applyResponse(response); err != nil {
 		t.Fatal(err)
 	}
-	// The head has the sum of the newest steps as JSON, and the body has each step in binary.
+	// A step holds the counts of ten seconds. The body has the single steps, which are decoded into the ring buffer got.hour. The head
+	// has the sum of the newest steps (Window). Both must agree.
 	if sum := ring(got.hour[:]).window(got.newestStep); sum != got.Window || sum.Requests == 0 {
 		t.Errorf("the steps add up to %+v, want %+v", sum, got.Window)
 	}

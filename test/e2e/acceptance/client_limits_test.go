@@ -18,6 +18,7 @@ import (
 
 // Rate limits count per client IP and Ingress. A client may send one request plus the burst at once.
 // The burst is the rate times limit-burst-multiplier, which is 5 by default.
+// echoIngress("a", ...) routes a.test to the Service echo, with pairs of annotation names and values.
 func TestClientLimits(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies+"limitReqStatusCode: 429\n")
@@ -47,7 +48,7 @@ func TestClientLimits(t *testing.T) {
 	}
 	expectAllowed("a.test", "10.0.0.1", 31)
 	expectAllowed("a.test", "2001:db8::1", 31)
-	expectAllowed("a.test", "10.9.0.1", 60)
+	expectAllowed("a.test", "10.9.0.1", 60) // exempt through limit-allowlist
 	expectAllowed("b.test", "10.0.0.1", 6)
 	// Failed logins count too, so 429 must appear. Once the limit recovers, the response is 401 again.
 	for _, status := range []int{http.StatusTooManyRequests, http.StatusUnauthorized} {
@@ -56,7 +57,8 @@ func TestClientLimits(t *testing.T) {
 }
 
 // limit-connections caps a client's concurrent requests. The request headers control the backend:
-// "Raw" makes it send a broken response, and "Verdict: hang" makes it never respond.
+// "Raw" gives its whole response, with "|" for CRLF, and is used here for one that breaks off. "Verdict: hang" makes it never respond,
+// and signedIn ("Verdict: 200") makes it respond normally. The fake authentication server has these abilities, so it is the backend.
 func TestLimitConnections(t *testing.T) {
 	t.Parallel()
 	const limit = 8
@@ -107,6 +109,7 @@ func TestLimitRate(t *testing.T) {
 	t.Parallel()
 	const half = 1 << 20
 	g := startGateway(t, "")
+	// Replace the fake server's own handler with one that sends 2 MiB.
 	g.startAuthServer("echo", func(http.Handler) *httptest.Server {
 		return httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(make([]byte, 2*half)) }))
 	})

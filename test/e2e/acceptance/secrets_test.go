@@ -18,6 +18,8 @@ import (
 
 // manifestsWithSecrets returns valid and invalid manifests with a secret in every place where users put credentials.
 // Each secret has a suffix that names the place, as in "hunter2url", so that a leak is easy to trace.
+// echoIngress("auth", ...) routes auth.test to the Service echo, with pairs of annotation names and values. canaryIngress adds a canary
+// for such a host, with another Service.
 func (g *gateway) manifestsWithSecrets(secret string) string {
 	route := func(name, rule string) string {
 		return fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: %s}, spec: {parentRefs: [{name: `+
@@ -71,8 +73,9 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 	g.apply(g.manifestsWithSecrets("hunter2"))
 	next := t.TempDir()
 	product.Must(t, os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.manifestsWithSecrets("hunter3"))), 0o600))
-	// Also match hashes that are derived from secrets.
+	// Match a secret with up to 100 characters of context. Also match hashes that are derived from secrets.
 	secret := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
+	// check fails if an output shows a secret. The wanted texts prove that the output covers the places where the secrets are.
 	check := func(what, text string, wanted ...string) {
 		t.Helper()
 		if found := secret.FindAllString(text, 20); found != nil {

@@ -22,7 +22,8 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 			"{name: "+ruleName+", matches: [{path: {type: RegularExpression, value: '"+pattern+"'}}], backendRefs: [{name: "+
 				service+", port: 80}]}"))
 	}
-	certificate, cartRequest := product.Issue(s.t, nil, "shop", "fallback.test"), httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
+	certificate := product.Issue(s.t, nil, "shop", "fallback.test") // self-signed, with the common name "shop"
+	cartRequest := httpclient.Request{URL: "https://fallback.test:8371/cart/1"}
 	s.startEchoBackends("old", "new")
 	s.applyTLSSecret("cert", certificate)
 	s.applyGateway("{name: web, port: 8371, protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}}")
@@ -31,6 +32,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.awaitOutput("explain "+cartRequest.URL, "(first)")
 
 	t.Log("diff predicts that an invalid regular expression would leave the last valid rules in use")
+	// Edit a copy of the manifests. The output must mention the fallback, and must list no change to the host.
 	draftDir, file := t.TempDir(), s.namespace+"-routes.yaml"
 	product.Must(t, os.CopyFS(draftDir, os.DirFS(s.Path("manifests"))))
 	text, err := os.ReadFile(filepath.Join(draftDir, file))
@@ -60,6 +62,7 @@ func TestBadEditsKeepRulesAndCertificate(t *testing.T) {
 	s.Stop()
 	s.Start()
 	expectLastValidVersion()
+	// diff must apply the same fallback as the restarted daemon, and so find no change in this namespace.
 	if out := s.Output("diff"); strings.Contains(out, s.namespace+"/") {
 		t.Error(out)
 	}

@@ -29,9 +29,9 @@ var webhookSigners = map[string]func(secret, body string, at time.Time) []string
 		return []string{fmt.Sprintf("X-Hub-Signature-256: sha256=%x", hmacOf(secret, body))}
 	},
 	"stripe": func(secret, body string, at time.Time) []string {
-		return []string{
-			fmt.Sprintf("Stripe-Signature: t=%d,v1=%064d,v1=%x,v0=00", at.Unix(), 0, hmacOf(secret, fmt.Sprintf("%d.%s", at.Unix(), body))),
-		}
+		invalid := strings.Repeat("0", 64)
+		valid := hmacOf(secret, fmt.Sprintf("%d.%s", at.Unix(), body))
+		return []string{fmt.Sprintf("Stripe-Signature: t=%d,v1=%s,v1=%x,v0=00", at.Unix(), invalid, valid)}
 	},
 	"standard-webhooks": func(secret, body string, at time.Time) []string {
 		key, _ := base64.StdEncoding.DecodeString(strings.TrimPrefix(secret, "whsec_"))
@@ -51,10 +51,10 @@ func TestSignedWebhooks(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.startBackend("web", http.HandlerFunc(respondWithBodyDigest))
-	s.applySecret("hook", "secret", signingSecret+"\n", "previous", formerSecret)
+	s.applySecret("hook", "secret", signingSecret+"\n", "previous", formerSecret) // The trailing newline must be ignored.
 	for style := range webhookSigners {
 		s.applyPolicy(style, "authenticate: [{hmac: {secret: hook, style: "+style+"}}]")
-		s.applyIngress(style, "/"+style, style)
+		s.applyIngress(style, "/"+style, style) // the name, the path and the policy
 	}
 	for style, sign := range webhookSigners {
 		webhook := func(body string, headers ...string) httpclient.Request {
@@ -67,11 +67,14 @@ func TestSignedWebhooks(t *testing.T) {
 		s.expectResponse(webhook("", sign(signingSecret, "", time.Now())...), "200")
 		s.expectAuthChallenges(s.expectResponse(webhook("{} ", validHeaders...), "401"), `HMAC style="`+style+`"`)
 		s.expectResponse(webhook("", validHeaders...), "401")
-		s.expectResponse(webhook("{}", sign("whsec_b3RoZXI=", "{}", time.Now())...), "401")
-		s.expectResponse(webhook("{}", append(validHeaders, validHeaders[0])...), "401")
-		name, value, _ := strings.Cut(validHeaders[0], ": ")
-		for _, wrong := range []string{"", "sha256=", "t=,v1=", "v1,", value[:len(value)-12]} {
-			s.expectResponse(webhook("{}", append([]string{name + ": " + wrong}, validHeaders[1:]...)...), "401")
+		const unknownSecret = "whsec_b3RoZXI="
+		s.expectResponse(webhook("{}", sign(unknownSecret, "{}", time.Now())...), "401")
+		signatureHeader, otherHeaders := validHeaders[0], validHeaders[1:]
+		s.expectResponse(webhook("{}", append(validHeaders, signatureHeader)...), "401")
+		name, value, _ := strings.Cut(signatureHeader, ": ")
+		truncated := value[:len(value)-12]
+		for _, wrong := range []string{"", "sha256=", "t=,v1=", "v1,", truncated} {
+			s.expectResponse(webhook("{}", append([]string{name + ": " + wrong}, otherHeaders...)...), "401")
 		}
 		// The timestamp must be close to the current time. GitHub's signatures have none.
 		for _, clockSkew := range []time.Duration{-time.Hour, time.Hour} {

@@ -19,6 +19,13 @@ import (
 
 // This file tests direct server return (DSR) with two edge hosts, a and b. The numbers 50 to 53 identify Kubernetes nodes.
 // dsrServices(nodes...) returns four services: TCP and UDP over IPv4, then TCP and UDP over IPv6.
+// lab.Serve gives the services to both hosts, and h.Daemon(t).Set to only one. A host's verdict says whether a service can use DSR.
+
+// The values for the parameter direct of awaitPath.
+const (
+	viaDSR = true
+	viaNAT = false
+)
 
 // awaitObstacle waits until the host's reason for not using DSR contains text, for both IPv4 services.
 // If text is empty, it waits until DSR is ready.
@@ -41,6 +48,7 @@ func awaitObstacle(t *testing.T, h *viplab.Host, text string) {
 func awaitPins(t *testing.T, hosts []*viplab.Host, services ...forward.Service) {
 	t.Helper()
 	settings := filepath.Join(t.TempDir(), "settings")
+	// readPins returns the pins in the host's nftables rules: one map of nodes for each service that has any.
 	readPins := func(h *viplab.Host) (pins []map[uint32]netip.Addr, err error) {
 		err = h.Namespace.Do(func() error {
 			rules, err := nat.Open(settings, func() {})
@@ -131,7 +139,7 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.Nodes[1].Weight = 3 })...)
 	lab.MoveAllVIPs(t, a)
 	steerClientTo(t, lab, a)
-	awaitPath(t, lab, true)
+	awaitPath(t, lab, viaDSR)
 	flows := openFlows(t, lab.Client, 100, dsrServices()...) // 100 for each of the four services
 	onNode50 := slices.DeleteFunc(slices.Clone(flows), func(f *viplab.Flow) bool { return nodeOf(f) != 50 })
 	if n := len(onNode50); n < 50 || n > 150 { // 100 of 400 are expected, give or take about six standard deviations
@@ -160,7 +168,7 @@ func testNodesChange(t *testing.T, proxy *viplab.Proxy) {
 	requireFlowsIntact(t, "another host gets the packets", flows)
 
 	// Host a dies. It later comes back with empty kernel rules, and must fetch the pins from host b.
-	a.KillBoth(t)
+	a.KillBoth(t) // nginx and the VIP process, which manages the kernel's rules
 	requireFlowsIntact(t, "the owner has died", flows)
 	b.StopVIP(t)
 	requireFlowsIntact(t, "no VIP process runs", flows)
@@ -189,12 +197,12 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 
 	lab.Serve(t, dsrServices(50, 51)...)
 	awaitObstacle(t, a, "")
-	awaitPath(t, lab, true)
+	awaitPath(t, lab, viaDSR)
 	requireFlowsIntact(t, "direct return has begun", natFlows)
 	flows := slices.DeleteFunc(openFlows(t, lab.Client, 10, dsrServices()...), isUDP)
 
 	lab.Serve(t, natServices...)
-	awaitPath(t, lab, false)
+	awaitPath(t, lab, viaNAT)
 	requireFlowsIntact(t, "direct return has ended", slices.Concat(natFlows, flows))
 	awaitPins(t, lab.Hosts, tcpIPv4, tcpIPv6)
 	product.Until(t, "the host without connections knows that the port is in use", func() bool {
@@ -205,6 +213,7 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	steerClientTo(t, lab, a)
 
 	// Only host b has an obstacle, a node in another subnet. Host a must report it too.
+	// Without On, a host only tests whether DSR is possible.
 	servicesOfA := modifyEach(dsrServices(50, 51), func(s *forward.Service) { s.Direct.On = false })
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(servicesOfA...))
 	remoteNode := netip.MustParseAddrPort("198.51.100.7:0")
@@ -221,13 +230,13 @@ func testSwitchBetweenNATAndDSR(t *testing.T, proxy *viplab.Proxy) {
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "0")
 	lab.Serve(t, ipvs()...)
 	awaitObstacle(t, a, "set ipvs.strictARP")
-	awaitPath(t, lab, false)
+	awaitPath(t, lab, viaNAT)
 	nodes[51].Namespace.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "1")
 	clusterIP = clusterIP.Next() // a new ClusterIP is probed immediately, so the test need not wait
 	nodes[51].Namespace.AddAddress(t, "lo", netip.PrefixFrom(clusterIP, 32))
 	lab.Serve(t, ipvs()...)
 	awaitObstacle(t, a, "")
-	awaitPath(t, lab, true)
+	awaitPath(t, lab, viaDSR)
 }
 
 // testActiveActive lets a BGP router spread the flows over both hosts. When one host dies, its flows must continue through the other.
