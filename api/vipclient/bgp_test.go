@@ -11,14 +11,18 @@ import (
 
 // Each case has the status of a running VIP process, the advertisement in the configuration file, and the command that must be
 // suggested to apply the file. New BGP peers need a reload. A change in how a virtual IP address (VIP) is announced needs a restart.
+//
+// The mode ByAll means that all hosts announce the VIP by BGP, ByOwner that only its owner does, and ByARP that BGP is not used for it.
 func TestUnappliedBGP(t *testing.T) {
 	const reload, restart = "headgate reload", "systemctl restart headgate-vip"
 	session := []bgpconfig.Session{{Peer: "tor", Address: netip.MustParseAddr("10.0.0.1")}}
 	statusWith := func(mode speaker.Mode, sessions []bgpconfig.Session) (s Status) {
-		s.VIPs, s.BGP = []speaker.VIPStatus{{Name: "web", Mode: mode}}, sessions
+		s.VIPs = []speaker.VIPStatus{{Name: "web", Mode: mode}}
+		s.BGP = sessions
 		return s
 	}
-	all, onlyPools := config.BGPAdvertisement{}, config.BGPAdvertisement{Pools: []string{"public"}}
+	all := config.BGPAdvertisement{}                                // every host announces every address
+	onlyPools := config.BGPAdvertisement{Pools: []string{"public"}} // leaves the VIP "web" to ARP
 	for name, c := range map[string]struct {
 		running    Status
 		configured config.BGPAdvertisement
@@ -32,7 +36,8 @@ func TestUnappliedBGP(t *testing.T) {
 		"from BGP to ARP":        {statusWith(speaker.ByAll, session), onlyPools, restart},
 		"from the owner to all":  {statusWith(speaker.ByOwner, session), all, restart},
 		"a new VIP":              {Status{BGP: session}, all, restart},
-		"started too early":      {Status{RoutesOnly: true}, onlyPools, restart},
+		// RoutesOnly means that no VIP was configured when the process started.
+		"started too early": {Status{RoutesOnly: true}, onlyPools, restart},
 	} {
 		file := config.Default()
 		file.VIP.Groups = []config.VIPGroup{{Name: "web", Addresses: []string{"192.0.2.10"}}}

@@ -12,14 +12,15 @@ import (
 )
 
 // Each distinct TLS setting needs its own nginx server block. Their number is limited for each namespace and in total. When the total
-// is exceeded, a namespace with many server blocks gives one up.
+// is exceeded, a namespace with many server blocks gives one up. The limits are 32 (MaxServers) and 128 (MaxTotalServers).
 func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 	var list []*snapshot.Ingress
 	// addIngresses adds Ingresses named i0, i1 and so on. Each has unique ciphers, and is younger than the previous one.
 	addIngresses := func(namespace string, count int) {
 		for range count {
 			n := len(list)
-			in := newIngress(fmt.Sprint(namespace, "/i", n), 1000-n, prefixPath, "/", "ssl-ciphers", fmt.Sprint("HIGH:X", n))
+			ageHours := 1000 - n
+			in := newIngress(fmt.Sprint(namespace, "/i", n), ageHours, prefixPath, "/", "ssl-ciphers", fmt.Sprint("HIGH:X", n))
 			in.Spec.Rules[0].Host = fmt.Sprint("h", n, ".example")
 			list = append(list, in)
 		}
@@ -27,7 +28,8 @@ func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 	b := New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}})
 	check := func(list []*snapshot.Ingress, wantServers int, wantDenied string) {
 		t.Helper()
-		r, got := buildIngresses(b, list...), ""
+		r := buildIngresses(b, list...)
+		got := "" // the names of the Ingresses that are denied a server block
 		for _, p := range r.Problems {
 			if p.Reason == problem.TooManySettings {
 				got += p.Object.Name
@@ -40,6 +42,7 @@ func TestTLSServerBlocksAreSharedFairly(t *testing.T) {
 	addIngresses("a", ingresshost.MaxServers+1)
 	check(list, ingresshost.MaxServers, "i32")
 	check(list[1:], ingresshost.MaxServers, "") // Deleting one Ingress makes room for i32.
+	// Four full namespaces use up the total, and then a fifth asks for one more server block.
 	for _, namespace := range []string{"b", "c", "d"} {
 		addIngresses(namespace, ingresshost.MaxServers)
 	}

@@ -32,6 +32,11 @@ import (
 //   - "big-16m", "big-256m", "buffered" and "tls-…" each need a profile: a set of settings in nginx.conf.
 //   - "cert-1" has a valid certificate, and "keep-1" has the same certificate with an invalid Secret.
 //   - "regex…" uses its name as a regular expression.
+//
+// For example, env.updateAndExpect("a b", "push") replaces the Ingresses with a and b, and expects nginx to serve both after one push.
+// expectHostsAndEvents makes the same checks without a change. startAndServe starts the loop, and expects a reload and a push.
+// settle advances the clock until the loop has reacted. newDaemon prepares a restart of the daemon with the same nginx and files.
+// A "pass" is one iteration of the loop. The loop polls nginx every second, and retries a failure after at most 10 seconds.
 func runScenario(t *testing.T, f func(*testing.T, *loopTestEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -250,7 +255,7 @@ func TestStateLogLost(t *testing.T) {
 func TestLastGoodCertificateIsKept(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("cert-1")
-		before := env.nginx.dict.pointers["cert/ns/keep-1"]
+		before := env.nginx.dict.pointers["cert/ns/keep-1"] // the hash of the certificate that "cert-1" and "keep-1" share
 		if before == "" {
 			t.Fatal("no certificate")
 		}
@@ -298,7 +303,8 @@ func TestRegexes(t *testing.T) {
 // nginx -t rejects two profiles. The loop must find them, report the reasons to the builder, and serve everything else.
 func TestRejectedProfiles(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		// In nginx.conf, each profile is a location named "@" plus the profile's name.
+		// In nginx.conf, each profile is a location named "@" plus the profile's name. newProfile takes the body size limit, and whether
+		// to buffer. invalidTexts makes the fake nginx -t fail with a message if nginx.conf contains the text.
 		bad16 := nginxconf.ProfileName(newProfile(model.Body16M, false))
 		badBuffered := nginxconf.ProfileName(newProfile("", true))
 		env.changeNginx(func(n *fakeNginx) {
@@ -584,6 +590,7 @@ func TestLostAcknowledgement(t *testing.T) {
 	})
 }
 
+// An external nginx is started by systemd instead of the daemon. The loop writes nginx.conf, and waits until that nginx boots.
 func TestExternalProxyComesLater(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.changeNginx(func(n *fakeNginx) { n.external = true })
@@ -792,6 +799,8 @@ func TestAppliedFileHoldsNoSecret(t *testing.T) {
 	})
 }
 
+// due returns the time of the next pass. A change that comes within 20 ms of a pass waits for a pause of 20 ms, so the change at 5 ms is
+// due at 25 ms. Further changes postpone it by at most 100 ms, to 105 ms.
 func TestDebouncer(t *testing.T) {
 	t0 := time.Unix(1000, 0)
 	at := func(ms int) time.Time { return t0.Add(time.Duration(ms) * time.Millisecond) }

@@ -130,7 +130,8 @@ func TestForwardingLoopEnds(t *testing.T) {
 		if got := countAlive(first, waitTimeout); got != 5 {
 			t.Errorf("%d of 5 flows live", got)
 		}
-		if got := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() - sent; got > drain.MaxHops+10 { // tolerate a few packets of open flows
+		// The counters also include packets of the open flows, so tolerate a few more.
+		if got := l.oldOwner.forwardedPackets() + l.newOwner.forwardedPackets() - sent; got > drain.MaxHops+10 {
 			t.Errorf("forwarded %d times, want %d", got, drain.MaxHops)
 		}
 	})

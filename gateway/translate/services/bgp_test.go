@@ -8,7 +8,8 @@ import (
 
 // headgate reads MetalLB's BGP objects from the namespace "metallb", and ignores those of tenants. This test adds the missing objects one
 // at a time. expect takes the served ports, followed by a fragment of each expected problem.
-// "web .8:25" means that the Service web is served on 192.0.2.8:25.
+// "web .8:25" means that the Service web is served on 192.0.2.8:25. expect returns the model, whose field Peering is the BGP
+// configuration. apply takes a kind, a name, extra metadata and the body. expectPrinted compares a value, as fmt prints it, with a string.
 func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c := newCluster(t)
 	c.apply("IPAddressPool", "metallb/public", "", "spec: {addresses: [192.0.2.8/29], avoidBuggyIPs: true}")
@@ -24,12 +25,14 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.expect("web .8:25", "there is no BFDProfile")
 	c.apply("BFDProfile", "metallb/fast", "", "spec: {receiveInterval: 50}")
 	c.expect("web .8:25", "there is no Secret")
-	c.expectPrinted(c.build().PeerSecrets, "[metallb/tor]")
+	c.expectPrinted(c.build().PeerSecrets, "[metallb/tor]") // the build asks the daemon to fetch the missing Secret
 
 	c.apply("Secret", "metallb/tor", "", "type: kubernetes.io/basic-auth, stringData: {password: sesame}")
 	plan := c.expect("web .8:25").Peering
 	peer := plan.Peers[0]
+	// BFD prints as its transmit interval, receive interval and multiplier. The first and the last have their default values.
 	c.expectPrinted([]any{len(plan.Peers), peer.Address, string(peer.Password), peer.BFD}, "[1 10.0.0.1:179 sesame {300ms 50ms 3}]")
+	// The host edge1 announces the aggregate 192.0.2.8/29 to the peer tor, with the communities 1:2:3 and 65535:65281.
 	c.expectPrinted(plan.Routes("edge1", "tor", addresses("192.0.2.8")), "map[192.0.2.8/29:1:2:3 65535:65281 localPref=50]")
 
 	// Objects with unsupported settings are reported and ignored. The rest of the BGP configuration does not change.
@@ -39,6 +42,7 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	problems := []string{"spec.serviceSelectors differ", "spec.aggregationLength 0 does not fit", "select nodes, not edge hosts"}
 	c.expectPrinted(c.expect("web .8:25", problems...).Peering.Equal(plan), "true")
 
+	// If the BGPPeers cannot be listed, the configuration is marked as incomplete.
 	c.objects.Unread = []snapshot.Unread{{Kind: "BGPPeer", Cause: snapshot.Failed}}
 	c.expectPrinted(c.expect("web .8:25", problems...).Peering.Incomplete, "true")
 }
@@ -52,7 +56,7 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.applyLoadBalancer("web", "", "")
 	plan := c.expect("web .8:25").Peering
-	c.expectPrinted([]any{plan.AddsToARP(address), len(plan.Peers)}, "[true 1]")
+	c.expectPrinted([]any{plan.AddsToARP(address), len(plan.Peers)}, "[true 1]") // announced by both ARP and BGP, to one peer
 
 	// The BGPAdvertisement does not select this Service. As in MetalLB, it is then announced only on layer 2.
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
@@ -73,7 +77,8 @@ func TestPeersThatMetalLBAccepts(t *testing.T) {
 		c.apply("BGPPeer", "metallb/tor", "", "spec: {myASN: 64512, peerASN: 64500, "+fields+"}")
 	}
 
-	// The values are the address, multihop, and whether the hold time may be raised.
+	// The values are the address, multihop, and whether the hold time is the default. An eBGP peer with an address and without BFD always
+	// gets multihop, because it may not be directly connected.
 	for fields, want := range map[string]string{
 		"peerAddress: 169.254.77.1, ebgpMultiHop: true": "[169.254.77.1:179 true true]",
 		"peerAddress: 10.0.0.1, holdTime: 9s":           "[10.0.0.1:179 true false]",

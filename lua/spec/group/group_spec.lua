@@ -13,6 +13,7 @@ local tickets = require "headgate.listener.tickets"
 -- Tests how the edge hosts of a high-availability group share rate limits, quotas and TLS ticket keys.
 -- The hosts are simulated in one process, and the tests carry the replication records between them, as the daemons would.
 describe("a group", function()
+    -- clock is a fake of the API that filters use (the PDK), with an adjustable time: clock.time, in seconds.
     local clock, folder
 
     --- A shared dict whose keys expire.
@@ -59,10 +60,12 @@ describe("a group", function()
     local function new_host(name, limit, levels)
         local files = quota_files.new(folder .. "/" .. name, levels)
         local own_stores = stores.new({ now = clock.now })
+        -- The sender queues the records for the other hosts. Its timer (`later`) never fires, so host.take flushes it.
         local group = sender.new({
             dict = new_dict(), quotas = group_quotas.new(files, _G.ngx.md5_bin),
             now = clock.now, later = function() return true end,
         })
+        -- Create the real rate limit filter, with one group-wide limit that counts by client IP.
         local hooks = limits.new(setmetatable({
             group = group, builtin = { quota_files = files },
             store = function(kind, owner) return own_stores:open(kind, owner) end,
@@ -88,6 +91,7 @@ describe("a group", function()
         function host.admits(requests, address)
             local admitted = 0
             for _ = 1, requests do
+                -- In this fake request, `get` returns the client IP in binary form, so any four bytes will do.
                 local rejected = hooks.limit(conf, {
                     get = function() return address or "abcd" end, exempt = function() end,
                     answer = function() return true end,
@@ -225,14 +229,15 @@ describe("a group", function()
 
     it("restores all counts of a host that has lost its disk, including its own", function()
         local a, b = new_host("a", DAILY), new_host("b", DAILY)
+        -- The clients "0001" to "3000" send one to three requests each.
         for i = 1, 3000 do
             a.admits(i % 3 + 1, ("%04d"):format(i))
         end
         b.give(a.take())
         b.admits(40, "0002")
-        b.take()
+        b.take() -- these records are lost
         a = new_host("reinstalled", DAILY)
-        assert.is_true(a.catch_up(b) > 3)
+        assert.is_true(a.catch_up(b) > 3) -- the state spans several pages
         assert.same({ 57, 99 }, { a.admits(100, "0002"), a.admits(100, "3000") }) -- these clients had used 3 + 40 and 1
         b.give(a.take())
         assert.equal(0, b.admits(1, "0002"))
@@ -256,10 +261,12 @@ describe("a group", function()
         local a, b, out = new_host("a", DAILY), new_host("b", DAILY), buffer.new()
         a.admits(10)
         clock.time = clock.time + 86400
+        -- A quota record has a key, the name of the quota file, a count and the end of the period. This name tries to leave the folder.
         records.put(out, records.QUOTA, "12345678", "../x.y.0123456789abcdef", 1, clock.time + 9)
         local unknown_kind = 99
         records.put(out, unknown_kind, "key", "text", 1, 1)
         local expired = a.take()
+        -- This 12-byte header announces a quota record (2) with a key of 8 bytes and a text of 9 bytes, but only "123" follows.
         local truncated = "\2\8\9\0aaaabbbb123"
         b.give(out:get() .. expired .. truncated)
         assert.equal(1, b.catch_up(b)) -- b's whole state still fits into one page

@@ -20,6 +20,7 @@ local GROUPS = {
     ["/(.*)"] = function(text) return { { 2, #text } } end,
 }
 
+--- The fake ngx.re.find. It returns the first and the last position of a group, or of the whole match if group is nil.
 local function re_find(text, regex, _, _, group)
     local groups = GROUPS[regex](text)
     if not groups then
@@ -32,6 +33,7 @@ end
 describe("the path of a rewrite", function()
     -- Rewrite a request, given its raw target and nginx's decoded path. The result is nil if nginx's own encoding can be used.
     local function rewrite_path(target, path, parts)
+        -- A table of captures also holds the regex that produced them, so that it can be run again on the raw path.
         local captures = { [rewrite.PATTERN] = "/mq(/|$)(.*)" }
         return spelling.rewrite_keeping_encoding(parts or { "/", 2 }, captures, target, path, re_find)
     end
@@ -47,7 +49,8 @@ describe("the path of a rewrite", function()
             ["/%6Dq/a%2Bb"] = { "/mq/a+b", "/a%2Bb" },
             ['/mq/"%2C'] = { '/mq/",', "/%22%2C" },
         }) do
-            assert.equal(case[2], rewrite_path(target, case[1]), target)
+            local decoded_path, expected = case[1], case[2]
+            assert.equal(expected, rewrite_path(target, decoded_path), target)
         end
     end)
 
@@ -73,7 +76,7 @@ describe("the path of a rewrite", function()
 
     it("can also be encoded for a Location header", function()
         local function write(target, path)
-            local captures = { [rewrite.PATTERN] = "/(.*)", path:sub(2) }
+            local captures = { [rewrite.PATTERN] = "/(.*)", path:sub(2) } -- group 1 is the path without its first slash
             return spelling.rewrite_for_redirect({ "/", 1 }, captures, target, path, re_find)
         end
         assert.equal("/x", write("/x", "/x"))

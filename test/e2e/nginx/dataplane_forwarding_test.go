@@ -36,12 +36,17 @@ func TestForwardingHeadersOfUntrustedClientsAreRemoved(t *testing.T) {
 	trustLoopback.UseForwardedHeaders, trustLoopback.TrustedProxies = true, []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	trustOtherNetwork := trustLoopback
 	trustOtherNetwork.TrustedProxies = []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")}
+	// A route that sends its own Host header to the backend uses a separate nginx location (a profile), so test that location too.
 	hostOverride := newRoute(model.PathPrefix, "/named", "d/a/80")
 	hostOverride.Profile, hostOverride.PeerHost = model.Profile{PeerHost: true}, "a.internal"
 	for name, c := range map[string]struct {
 		settings      model.Settings
 		wantForwarded bool
-	}{"nobody is trusted": {defaultSettings(), false}, "others are trusted": {trustOtherNetwork, false}, "trusted": {trustLoopback, true}} {
+	}{
+		"nobody is trusted":  {settings: defaultSettings(), wantForwarded: false},
+		"others are trusted": {settings: trustOtherNetwork, wantForwarded: false},
+		"trusted":            {settings: trustLoopback, wantForwarded: true},
+	} {
 		t.Run(name, func(t *testing.T) {
 			a := startBackend(t, "a")
 			p := startProxy(t, c.settings, hostOverride.Profile)
@@ -51,7 +56,7 @@ func TestForwardingHeadersOfUntrustedClientsAreRemoved(t *testing.T) {
 			for _, r := range []testRequest{{path: "/"}, {path: "/", tls: true, http2: true}, {path: "/named"}} {
 				r.host, r.header = "p.test", forgedProxyHeaders()
 				r.header["X-Application"] = "kept"
-				got := p.send(r)
+				got := p.send(r) // got.Echo is the request as the backend has received it
 				if !got.Echoed() || got.Echo.Header.Get("X-Application") != "kept" {
 					t.Fatalf("%+v: %d %s", r, got.Status, got.Body)
 				}
@@ -86,14 +91,20 @@ func TestForwardedPortHeader(t *testing.T) {
 		requests []portRequest
 	}{
 		{"nobody is trusted", defaultSettings(), []portRequest{
-			{true, nil, "443"}, {false, nil, ""}, {false, map[string]string{"X-Forwarded-Port": "1", "X-Forwarded-Proto": "https"}, ""},
+			{tls: true, want: "443"},
+			{tls: false, want: ""},
+			{header: map[string]string{"X-Forwarded-Port": "1", "X-Forwarded-Proto": "https"}, want: ""},
 		}},
-		{"published", published, []portRequest{{false, nil, "80"}, {true, nil, "8443"}}},
+		{"published", published, []portRequest{{tls: false, want: "80"}, {tls: true, want: "8443"}}},
 		{"trusted", trustLoopback, []portRequest{
-			{true, nil, "443"}, {false, nil, ""}, {false, proto("https"), "443"}, {false, proto("wss"), "443"}, {true, proto("http"), "80"},
-			{false, map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Host": "p.test:8443"}, "8443"},
-			{false, map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Host": "[2001:db8::1]"}, "443"},
-			{false, map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Port": "4443"}, "4443"},
+			{tls: true, want: "443"},
+			{tls: false, want: ""},
+			{header: proto("https"), want: "443"},
+			{header: proto("wss"), want: "443"},
+			{tls: true, header: proto("http"), want: "80"},
+			{header: map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Host": "p.test:8443"}, want: "8443"},
+			{header: map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Host": "[2001:db8::1]"}, want: "443"},
+			{header: map[string]string{"X-Forwarded-Proto": "https", "X-Forwarded-Port": "4443"}, want: "4443"},
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {

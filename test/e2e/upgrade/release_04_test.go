@@ -26,6 +26,7 @@ import (
 // Files whose Go types are not exported are checked by release_test.go in the packages that read them.
 const release04 = "testdata/0.4"
 
+// sample04 adds a time shortly after the files were written, at which their session, quota and cached response were still valid.
 var sample04 = policySample{dir: release04, recorded: time.Date(2026, time.December, 30, 13, 38, 0, 0, time.UTC)}
 
 func TestRelease04IsServedWithoutASource(t *testing.T) {
@@ -40,7 +41,9 @@ func TestRelease04KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
 
 func TestRelease04IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHostWithVIP(t, release04, "").checkServesWithoutDaemon(t, "be0166d0")
+	const noExtraSettings = ""
+	const gossipKeyID = "be0166d0" // the key that is active in the stored files
+	newHostWithVIP(t, release04, noExtraSettings).checkServesWithoutDaemon(t, gossipKeyID)
 }
 
 // samples.Decode fails the test if decoding into the current Go type would lose a field of the file.
@@ -52,6 +55,7 @@ func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	samples.Decode[webhook.Keys](t, read(t, release04+"/cluster-state/webhook.json"))
 }
 
+// A host keeps copies of the last configuration that it has accepted. They must still load, and describe a member of a group of hosts.
 func TestAcceptedConfigurationsOfRelease04AreValid(t *testing.T) {
 	for _, name := range []string{"/state/headgate.yaml", "/etc/.headgate.yaml.accepted"} {
 		c, err := config.Load(release04+name, nil, config.SourceOptional)
@@ -66,7 +70,7 @@ func TestTheJoinStringOfRelease04IsRead(t *testing.T) {
 	sample := sample04.readTrimmed(t, "join")
 	join, err := setup.ParseJoin(sample)
 	product.Must(t, err)
-	if join.Reveal() != sample {
+	if join.Reveal() != sample { // Reveal encodes the settings again, including their secrets.
 		t.Error("the string changes when it is written again")
 	}
 }

@@ -35,6 +35,7 @@ type Switch struct {
 	wait   sync.WaitGroup
 }
 
+// direction is one way between two interfaces. An End is a network namespace and the name of an interface in it.
 type direction struct{ from, to End }
 
 // NewSwitch makes an empty switch; seed makes its losses the same in each run.
@@ -147,7 +148,7 @@ type port struct {
 	wake   chan struct{} // wakes the writer; capacity 1, so that several signals merge
 	closed chan struct{}
 
-	mu    sync.Mutex // guards queue and count
+	mu    sync.Mutex // guards the fields below
 	queue frameHeap
 	count uint64
 }
@@ -173,7 +174,9 @@ func (p *port) write() {
 		case <-p.wake:
 		case <-timer.C:
 		}
-		for frame, wait := p.due(); ; frame, wait = p.due() {
+		// Deliver all frames that are due, and then set the timer for the next one.
+		for {
+			frame, wait := p.due()
 			if frame == nil {
 				timer.Reset(wait)
 				break
