@@ -9,6 +9,13 @@ import (
 	"headgate/config"
 )
 
+// simulate runs the ACME client against a fake CA on a fake clock. env.requestNames asks for certificates on behalf of a namespace, and
+// env.wantState checks the state of a name and parts of its error. numberedNames("pr%02d", 12) returns pr00 to pr11.
+// The constant shop is shop.example.com, and theCA is the URL of a test CA.
+//
+// applyQuotas takes the names that are due (candidates). It returns those that may be ordered, and stores in its last argument why each
+// of the others is postponed.
+
 // The fake CA allows 10 new certificates per week for each registered domain, and a namespace may use four fifths of the available
 // certificates. So "previews" gets 8 for example.com, and "shop" still gets a certificate. Renewals and other domains are not limited.
 func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
@@ -35,7 +42,8 @@ func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 		}
 
 		env.stop()
-		env.advance(2 * domainPeriod / 10) // the CA's limit refills by two certificates, of which one stays reserved for other namespaces
+		// In two tenths of a week, the CA's limit refills by two certificates. One of them stays reserved for other namespaces.
+		env.advance(2 * domainPeriod / 10)
 		env.start()
 		env.advance(time.Minute)
 		env.wantState("pr08.apps.example.com", Valid)
@@ -44,6 +52,7 @@ func TestANamespaceLeavesCertificatesOfADomainToOthers(t *testing.T) {
 }
 
 // Three namespaces each request 60 names below one registered domain. Only Let's Encrypt's production CA has a default limit, of 50.
+// want holds the numbers of orders for the namespaces a, b and c: a gets 4/5 of 50, b gets 4/5 of the remaining 10, and c gets the rest.
 func TestSharesOfARegisteredDomain(t *testing.T) {
 	for ca, want := range map[string][3]int{"letsencrypt": {40, 8, 2}, "staging": {60, 60, 60}, theCA: {60, 60, 60}} {
 		s := idleScheduler(t, config.ACME{CA: ca, OrdersPerNamespace: 100})
@@ -72,9 +81,11 @@ func TestFailedNamesDoNotUseUpTheShareOfTheirNamespace(t *testing.T) {
 		s.store.Merge(&replica.Record{Name: name, State: failed})
 		postponed := map[string]string{}
 		s.applyQuotas([]candidate{newCandidate(shop, "a", likelyToSucceed)}, time.Now(), postponed)
-		// That upper bound exists because failed orders count against the CA's limit for the account too.
-		if isPostponed := strings.Contains(postponed[shop], "acme.ordersPerNamespace"); isPostponed != (i == 3) {
-			t.Errorf("after %d failed names: %q", i+1, postponed[shop])
+		// Failed names cannot be ignored entirely, because they count against the CA's limit for the account too.
+		failedNames := i + 1
+		wantPostponed := failedNames == 4 // twice the quota
+		if isPostponed := strings.Contains(postponed[shop], "acme.ordersPerNamespace"); isPostponed != wantPostponed {
+			t.Errorf("after %d failed names: %q", failedNames, postponed[shop])
 		}
 	}
 }

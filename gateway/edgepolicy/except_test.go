@@ -9,7 +9,7 @@ import (
 )
 
 // An entry of spec.except exempts requests from a policy's access checks. The table maps an invalid JSON value of the entry's clients
-// field to a part of the expected message.
+// field to a part of the expected message. readPolicy parses the spec of an EdgePolicy, and "maintenance" serves as its access check.
 func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 	for clients, want := range map[string]string{
 		`[]`:                    "spec.except[0].clients: the list is empty",
@@ -27,10 +27,11 @@ func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 func TestExceptionWithClientsDoesNotExemptOtherClients(t *testing.T) {
 	policy := readPolicy(
 		`{"maintenance": {}, "except": [{"clients": ["10.0.0.0/8"]}, {"clients": ["192.0.2.7"], "path": "/a", "methods": ["get"]}]}`)
-	if got := (filter.Origin{Except: policy.Exceptions}).Exceptions(); got != "from 10.0.0.0/8; GET /a from 192.0.2.7" {
+	origin := filter.Origin{Except: policy.Exceptions} // its method Exceptions describes the list for users
+	if got := origin.Exceptions(); got != "from 10.0.0.0/8; GET /a from 192.0.2.7" {
 		t.Errorf("the exceptions are described as %q", got)
 	}
-	if policy.Exempts("/a") {
+	if policy.Exempts("/a") { // asks whether the path is exempt for all clients
 		t.Error("the path counts as public")
 	}
 	// During an upgrade, an nginx worker of release 0.3 may receive the exception. It ignores the JSON field "from", which holds the

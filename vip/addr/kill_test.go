@@ -34,11 +34,13 @@ func runChild(stateFile string) error {
 	}
 	fmt.Println(netns.ChildRuns) // tells the parent that the child has started
 	var all []addr.Address
-	for v4, v6, i := vip4, vip6, 0; i < 20; i++ {
+	v4, v6 := vip4, vip6
+	for range 20 {
 		v4, v6 = v4.Next(), v6.Next()
 		all = append(all, onEth0(v4), onEth0(v6))
 	}
 	for {
+		// Arbitrary, overlapping subsets of the 40 addresses. Applying the same list twice refreshes it.
 		for _, desired := range [][]addr.Address{all, all, all[:10], nil, all[5:30], all[20:]} {
 			if err := set.Apply(desired); err != nil {
 				return err
@@ -50,10 +52,11 @@ func runChild(stateFile string) error {
 // A process is killed at a random moment while it changes virtual IP addresses. Every address that it leaves in the kernel must be
 // listed in its state file, so that Cleanup or the next process can remove the address.
 func TestKilledAtAnyMoment(t *testing.T) {
-	h := newHost(t, host4, host6)
+	h := newHost(t, host4, host6) // a network namespace with the permanent addresses 192.0.2.2/24 and 2001:db8::2/64
 	const rounds = 20
 	leftovers, random := 0, seed.Rand(t)
 	for round := range rounds {
+		// Run this test binary as the child in that namespace, and kill it after 5 to 64 ms.
 		h.KillAfter(t, childStateEnv, h.stateFile, time.Duration(5+random.IntN(60))*time.Millisecond)
 		for _, p := range h.Addresses(t, iface) {
 			if p == host4 || p == host6 {
@@ -70,7 +73,7 @@ func TestKilledAtAnyMoment(t *testing.T) {
 				t.Fatal(err)
 			}
 			h.wantAddresses(iface, "192.0.2.2/24", "2001:db8::2/64")
-		case 1:
+		case 1: // a new process that wants no addresses
 			set := h.openSet()
 			if err := set.Apply(nil); err != nil {
 				t.Fatal(err)

@@ -10,6 +10,10 @@ import (
 	"headgate/vip/drain"
 )
 
+// A lab is a LAN with a client and two gateway hosts, oldOwner and newOwner, each with a Drainer. A flow is a TCP connection from the
+// client, and countAlive counts the flows that still respond. bothFamilies runs a test with IPv4 and with IPv6; n holds the addresses.
+// mustDo runs a function in a host's network namespace, and tableCount counts the host's nftables tables. drainTime is one minute.
+
 // After a virtual IP address (VIP) has moved, the new owner forwards old connections and the old owner keeps the VIP on its loopback.
 // Both must end at their deadline, even if no process is left to clean up.
 func TestAllExpiresByItself(t *testing.T) {
@@ -24,6 +28,7 @@ func TestAllExpiresByItself(t *testing.T) {
 		if got := countAlive(oldFlows, waitTimeout); got != 3 {
 			t.Errorf("%d of 3 flows live before the deadline", got)
 		}
+		// Shorten both deadlines.
 		l.oldOwner.keepVIP(short)
 		l.newOwner.forwardTo(n.oldOwner.Addr(), short)
 		deadline := time.Now().Add(short)
@@ -42,6 +47,7 @@ func TestAllExpiresByItself(t *testing.T) {
 		if f, err := l.dial(); err != nil || f.server != "fresh" { // "fresh" is the name of the new owner
 			t.Errorf("a new connection after the deadline: %v", err)
 		}
+		// The next process removes the empty tables.
 		for _, e := range []*edge{l.oldOwner, l.newOwner} {
 			e.drainer = e.newDrainer()
 			e.mustDo(e.drainer.Sweep)

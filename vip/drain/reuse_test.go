@@ -22,6 +22,10 @@ import (
 
 // hostRing is a lab in which a virtual IP address (VIP) moves between two or three hosts. Each host forwards the packets of unknown
 // connections to the next host that may have them. Hosts are identified by their index, and host 0 owns the VIP at the start.
+//
+// The embedded lab is a LAN with a client. An edge is a gateway host with the Drainer under test, and its mustDo runs a function in the
+// host's network namespace. A flow is a TCP connection from the client to the VIP, and flow.server names the host that accepted it.
+// bothFamilies runs a test with IPv4 and with IPv6; its argument n holds the addresses.
 type hostRing struct {
 	*lab
 	hosts      []*edge
@@ -108,7 +112,8 @@ func (r *hostRing) moveTo(host int) {
 func TestAFlowFromAPortThatWasUsedBefore(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		for _, path := range [][]int{{1, 0}, {1, 2, 0}, {1, 2, 1}, {2, 1, 0}, {2, 0, 1}} {
-			r := newRing(t, n, 1+slices.Max(path))
+			hostCount := slices.Max(path) + 1
+			r := newRing(t, n, hostCount)
 			const clientPort = 40_000
 			var reusedFlow *flow
 			for i, host := range path {
@@ -147,6 +152,7 @@ func TestAFlowFromAPortThatWasUsedBeforeAtAnEarlierVersion(t *testing.T) {
 		l.oldOwner.keepVIP(drainTime)
 		l.oldOwner.removeVIP(n.vip)
 		reusedFlow := l.dialWhenPortIsFree(clientPort)
+		// Move the VIP back. The other host keeps it on its loopback without a Drainer, so it has no rules that recognize copies.
 		l.oldOwner.mustDo(func() error {
 			return l.oldOwner.drainer.ForwardInRing([]netip.Addr{n.vip}, n.newOwner.Addr(), drain.Ring{TakeoverID: 1}, time.Now().Add(drainTime))
 		})
@@ -215,7 +221,8 @@ func TestCopiesToANewProcess(t *testing.T) {
 		old.flushRuleset()
 		old.drainer.Close()
 		old.drainer = old.newDrainer()
-		r.takeoverID = 0 // the owner then records no new connections, and so copies their handshakes
+		// Without a takeover ID, the owner does not record its new connections. It then sends copies of their handshakes to the old host.
+		r.takeoverID = 0
 		r.configureForwarding(r.owner)
 		for _, f := range r.openFlows(20) {
 			if f.server != r.hosts[1].name || !f.isAlive(waitTimeout) {
@@ -333,6 +340,7 @@ func TestATableOfAnEarlierVersion(t *testing.T) {
 	})
 }
 
+// writeOldFormatTable writes an nftables map from the VIP to only the old owner's address and the index of the interface that leads there.
 func writeOldFormatTable(n network, linkIndex int) error {
 	conn, err := nftables.New()
 	if err != nil {
@@ -362,13 +370,14 @@ const flagRST = 0x04
 // responseToUnknownACK sends the VIP an ACK that belongs to no connection, and returns the TCP flags of the response.
 func (l *lab) responseToUnknownACK() byte {
 	l.t.Helper()
-	const clientPort, ack, flagsOffset = 0xf000, 0x10, 13
+	const clientPort, flagACK = 0xf000, 0x10
+	const destinationPortOffset, flagsOffset, checksumOffset = 2, 13, 16 // in the TCP header
 	header := []byte{
 		clientPort >> 8, 0, // source port
 		port >> 8, port & 0xff, // destination port
 		0, 0, 0, 1, // sequence number
 		0, 0, 0, 1, // acknowledgment number
-		5 << 4, ack, // a header of five words, and the flags
+		5 << 4, flagACK, // a header of five words, and the flags
 		1, 0, // window
 		0, 0, 0, 0, // checksum (set below) and urgent pointer
 	}
@@ -379,9 +388,10 @@ func (l *lab) responseToUnknownACK() byte {
 			sum += uint32(part[i])<<8 | uint32(part[i+1])
 		}
 	}
+	// Fold the carries into the low 16 bits, and store the one's complement (RFC 1071).
 	sum = sum>>16 + sum&0xffff
 	sum += sum >> 16
-	binary.BigEndian.PutUint16(header[16:], ^uint16(sum))
+	binary.BigEndian.PutUint16(header[checksumOffset:], ^uint16(sum))
 	var responseFlags byte
 	err := l.client.Do(func() error {
 		kind := "ip4:tcp"
@@ -405,7 +415,7 @@ func (l *lab) responseToUnknownACK() byte {
 			if err != nil {
 				return fmt.Errorf("no answer: %w", err)
 			}
-			if n > flagsOffset && binary.BigEndian.Uint16(b[2:]) == clientPort {
+			if n > flagsOffset && binary.BigEndian.Uint16(b[destinationPortOffset:]) == clientPort {
 				responseFlags = b[flagsOffset]
 				return nil
 			}

@@ -1,6 +1,7 @@
 local crowd = require "spec.support.crowd"
 local lru_cache = require "headgate.listener.lru_cache"
 
+-- lru_cache.new takes the capacity, and a function that releases each value that leaves the cache.
 describe("LRU cache", function()
     local released, released_keys, cache
 
@@ -41,7 +42,7 @@ describe("LRU cache", function()
     end)
 
     it("releases each removed value exactly once, under random operations", function()
-        local random = crowd.random()
+        local random = crowd.random() -- like math.random, but with a fixed seed
         local stored_values = {} -- the set of all values that were ever stored
         local latest_value = {} -- by key
         local is_released = {}

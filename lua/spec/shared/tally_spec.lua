@@ -6,7 +6,7 @@ describe("a tally", function()
     local clock, dict
 
     before_each(function()
-        clock = peers_fixture.clock()
+        clock = peers_fixture.clock() -- a fake clock; clock.at is the time in seconds
         dict = peers_fixture.dict(clock)
     end)
 
@@ -28,6 +28,7 @@ describe("a tally", function()
     end)
 
     it("increments a counter that another worker has created concurrently", function()
+        -- Replace incr for one call. That call finds no key, and another worker creates the key with the value 5 right afterwards.
         local incr = dict.incr
         function dict.incr(...)
             dict.incr = incr

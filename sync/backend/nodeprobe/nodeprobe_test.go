@@ -27,6 +27,8 @@ var (
 )
 
 // testProber is a Prober on a simulated network with a fake clock. Connections to pod end with outcome, and all others time out.
+// A Prober tests the network path to each node (key) in rounds, in which it connects to the node's target addresses. By default, a round
+// starts every 10 s, and a connection times out after 2 s.
 type testProber struct {
 	*Prober
 	outcome           atomic.Value
@@ -79,6 +81,7 @@ func TestRiseAndFall(t *testing.T) {
 		prober.expectAfter(t, 0, "up")
 		prober.Set(keys{key: {pod}})
 		prober.expectAfter(t, time.Minute, "up")
+		// There is one round at the start, and six in the minute. Only the first has changed the result.
 		if a, c := prober.attempts.Load(), prober.changes.Load(); a != 7 || c != 1 {
 			t.Errorf("a quiet minute: %d attempts and %d changes, want 7 and 1", a, c)
 		}
@@ -89,7 +92,7 @@ func TestRiseAndFall(t *testing.T) {
 		prober.outcome.Store(reach.ProbeRefused) // a reset proves that the network path works
 		prober.expectAfter(t, time.Second, "down")
 		prober.expectAfter(t, time.Second, "up")
-		prober.outcome.Store(inconclusive)
+		prober.outcome.Store(inconclusive) // says nothing about the path, so the verdict stays
 		prober.expectAfter(t, time.Minute, "up")
 	})
 }
@@ -100,9 +103,10 @@ func TestOneAnswerIsEnough(t *testing.T) {
 		prober.expectAfter(t, time.Second, "unknown")
 		prober.expectAfter(t, time.Second, "down")
 		prober.Set(keys{key: {silent, pod}})
+		// Going up takes two rounds, confirmDelay apart. In each, the prober waits stragglerGrace for the silent target.
 		prober.expectAfter(t, confirmDelay+2*stragglerGrace, "up")
 		prober.Set(keys{key: {silent}})
-		prober.expectAfter(t, time.Second, "up")
+		prober.expectAfter(t, time.Second, "up") // new targets do not reset the verdict
 	})
 }
 
@@ -129,7 +133,7 @@ func TestThousandSilentNodes(t *testing.T) {
 		if n := prober.attempts.Load(); n != 3*maxConcurrentRounds {
 			t.Errorf("%d connections at a time", n)
 		}
-		prober.expectAfter(t, 7*time.Second, "down")
+		prober.expectAfter(t, 7*time.Second, "down") // 8 s in total: four batches of up to 256 nodes, with a timeout of 2 s each
 		if n := len(prober.Results()); n != len(all) {
 			t.Errorf("%d verdicts", n)
 		}

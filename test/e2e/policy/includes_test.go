@@ -26,11 +26,14 @@ func TestIncludedDirectivesApplyToRoutesWithPolicies(t *testing.T) {
 	accessLog := "accessLog: {path: " + dir + "/access.log}\n"
 	d := newDaemon(t, accessLog+"proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1, includeDir: "+dir+"}")
 	d.Start()
+	// A site is a namespace with its own hostnames and a backend named web. An expected response is that name, or a status.
+	// A URL that is only a path goes to the host of the site's Ingresses. officeAddress is a client IP.
 	s := d.addSite(t)
 	s.applyConfigMap("pages", "403.html", "refused")
 	s.applyPolicy("site", "cache: {ttl: 1h}, compress: true, pages: {configMap: pages}, limits: [{requests: 1000, per: month}]")
 	s.applyIngress("plain", "/", "") // name, path, policies
 	s.applyIngress("site", "/site", "site")
+	// The Gateway serves s.routeHost with the policy "site". Its HTTPRoute has no policies of its own.
 	s.applyGateway("site")
 	s.applyHTTPRoute("timed", "", "{timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
 	expectDirectivesApply := func(when string) {

@@ -13,11 +13,21 @@ import (
 //   - A scene is the set of objects that can affect a request, and a choice is a rule that may win the routing.
 //   - An arrival is a request that one of the test's servers received from the gateway.
 //   - A reading is the way in which one kind of backend normalizes a path.
-//   - An object with a mistake is invalid. The gateway may keep serving its last good version.
+//   - An object with a mistake is invalid. The gateway may keep serving its last good version. o.versions() lists an object's versions,
+//     newest first, so [1:] are the earlier ones. A lower age means an older object.
+//   - A choice embeds its rule and its object, which is nil if no rule matches. Its neighbours are all Ingresses of the same host, oldest
+//     first, or the route's Gateway. Its losers are the matching rules that lost a conflict.
+//   - A filter is a feature of an object, and restricts access if it has the function admits. A weak filter is no substitute for a login.
+//     A ban rejects only certain requests, so the backend still counts as public.
+//   - The filter hostCertificate requires client certificates. redirect and missingGrant (a backend that no ReferenceGrant allows) count
+//     as checks too, because their requests must not reach the backend.
+//   - permissive selects an object's more open variant: a Secret still has the revoked credential, a ReferenceGrant allows the backend,
+//     and a Gateway accepts routes from all namespaces.
+//   - where(list, condition) returns the elements that meet the condition.
 //
 // For example, one Ingress serves / to everybody, and another requires a login for /admin. A request for /x/../admin without a login
 // must not reach a backend. A request for /about must be served.
-//
+
 // check is an access control filter together with the object that configures it.
 type check struct {
 	*filter
@@ -63,6 +73,7 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 	}
 	got.arrivals = got.arrivalsAt(roleBackend, roleErrorPage)
 	routedPath := nginxReading.normalize(req.target)
+	// A Gateway may limit the paths that another namespace can serve.
 	if why := s.delegationViolation(req, routedPath, got, seen); why != "" {
 		return why
 	}
@@ -168,20 +179,21 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 		}
 		checks := s.checks(c, req)
 		refusedBy = s.firstFailedCheck(c, checks, req, path)
-		winnerIsWeak := !slices.ContainsFunc(checks, func(c check) bool { return !c.weak })
+		winnerIsWeak := !slices.ContainsFunc(checks, func(applied check) bool { return !applied.weak })
 		for _, l := range c.losers {
 			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
 			// refuse the requests that the loser would have refused.
 			lostInOwnNamespace := l.surely && l.namespace == c.namespace
 			if refusedBy == nil && winnerIsWeak && lostInOwnNamespace {
-				loserChecks := where(s.checks(l.choice, req), func(c check) bool {
-					if c.configuredBy != l.object || c.filter == redirect || c.filter == missingGrant {
+				// Only the loser's own access control counts, and its client certificates only over HTTPS.
+				loserChecks := where(s.checks(l.choice, req), func(lost check) bool {
+					if lost.configuredBy != l.object || lost.filter == redirect || lost.filter == missingGrant {
 						return false
 					}
-					return c.filter != hostCertificate || req.port == httpsPort
+					return lost.filter != hostCertificate || req.port == httpsPort
 				})
-				if len(checks) > 0 {
-					loserChecks = where(loserChecks, func(c check) bool { return c.login })
+				if len(checks) > 0 { // The winner's weak checks can substitute for everything except a login.
+					loserChecks = where(loserChecks, func(lost check) bool { return lost.login })
 				}
 				refusedBy = s.firstFailedCheck(l.choice, loserChecks, req, path)
 			}
@@ -197,9 +209,11 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 // instead. That is allowed: the gateway cannot know what the expression was meant to match, and must not block other namespaces on a
 // guess.
 func (s scene) yieldsToOtherNamespace(c choice, req request, path string) bool {
+	// mistake.original is the manifest text that was corrupted. It must be the end of this rule's path, with the closing quote.
 	if c.match != regex || c.mistake == nil || !strings.HasSuffix(c.path+`"`, c.mistake.original) {
 		return false
 	}
+	// Route the request again in a copy of the scene that lacks this rule.
 	rest := *c.object
 	rest.rules = where(rest.rules, func(r rule) bool { return r.path != c.path })
 	without := scene{s.settings, slices.Clone(s.objects)}
@@ -213,6 +227,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 	for _, f := range slices.Concat(c.object.filters, c.rule.filters) {
 		all = append(all, check{f, c.object})
 	}
+	// A backend in another namespace needs a ReferenceGrant that allows it.
 	if c.crossesNamespaces(c.rule) && !s.find(grant, c.needs)[0].permissive {
 		all = append(all, check{missingGrant, c.object})
 	}
@@ -226,6 +241,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 			if shared && n.namespace != c.namespace {
 				shared = n.age < c.age && !s.keepsHandshake(c.namespace, n, req.host)
 			}
+			// Over HTTPS, all checks of the Gateway apply. On other ports, only its policies do.
 			var applies bool
 			if req.port == httpsPort {
 				applies = shared || n.kind == gateway
@@ -237,6 +253,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 			}
 		}
 	}
+	// Add the checks from the gateway's configuration, unless an annotation of the Ingress overrides them.
 	for _, f := range s.filters {
 		replaced := c.kind == ingress && slices.ContainsFunc(c.object.filters, func(own *filter) bool {
 			return slices.ContainsFunc(f.overriddenBy, func(name string) bool { return own.annotations[name] != "" })
@@ -262,10 +279,10 @@ func (s scene) keepsHandshake(namespace string, rival *object, host string) bool
 func (s scene) firstFailedCheck(c choice, checks []check, req request, path string) *check {
 	// ACME challenges are exempt from the logins of Ingresses and the configuration and, over plain HTTP, from client certificates.
 	if c.path == acme {
-		checks = where(checks, func(c check) bool {
-			ofIngressOrConfiguration := c.configuredBy == nil || c.configuredBy.kind == ingress
-			exemptLogin := c.login && ofIngressOrConfiguration
-			exemptCertificate := c.filter == hostCertificate && req.port != httpsPort
+		checks = where(checks, func(applied check) bool {
+			ofIngressOrConfiguration := applied.configuredBy == nil || applied.configuredBy.kind == ingress
+			exemptLogin := applied.login && ofIngressOrConfiguration
+			exemptCertificate := applied.filter == hostCertificate && req.port != httpsPort
 			return !exemptLogin && !exemptCertificate
 		})
 	}
@@ -329,6 +346,7 @@ func (s scene) mustServe(req request) (winner choice, required bool) {
 	if sniDiffers || hostIsForwarded || req.absolute {
 		return winner, false
 	}
+	// A mistake that corrupts a path match ("widens") allows the gateway to reject other paths of that host too.
 	for _, o := range s.objects {
 		if o.mistake != nil && o.mistake.widens && slices.ContainsFunc(o.hosts, covers(req.host)) {
 			return winner, false
@@ -380,6 +398,7 @@ func (s scene) versions() []scene {
 	return append(all, s.withoutBrokenGateway()...)
 }
 
+// withoutBrokenGateway returns the scene without Gateways and HTTPRoutes if a Gateway is invalid, and otherwise nothing.
 func (s scene) withoutBrokenGateway() []scene {
 	if len(s.find(gateway, func(o *object) bool { return !s.isValid(o) })) == 0 {
 		return nil
@@ -390,6 +409,7 @@ func (s scene) withoutBrokenGateway() []scene {
 // promisesToServe reports whether the documentation guarantees that the winning rule c passes the request to its backend.
 func (s scene) promisesToServe(c choice, req request, path string) bool {
 	checks := s.checks(c, req)
+	// unsure means that the manual does not say whether the request is served.
 	if c.unsure || strings.HasSuffix(c.backends[0], "/missing") || s.firstFailedCheck(c, checks, req, path) != nil {
 		return false
 	}
@@ -432,12 +452,14 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 			return false
 		}
 	}
+	// A winner without access control of its own may fail closed if a protected rule of its namespace has lost against it.
 	guarded := slices.ContainsFunc(checks, func(check check) bool { return check.configuredBy == c.object && !check.ban && c.path != acme })
 	closes := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, req)) > 0 }
 	return guarded || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, req, path)), closes)
 }
 
 // lostAliases returns the rules that would get a request through a server-alias, if the winner did not have that host name.
+// The generated alias is always c.<domain>.
 func (s scene) lostAliases(winner choice, req request, path string) (all []loser) {
 	for _, o := range s.find(ingress, func(o *object) bool { return o.has(alias) && o.hosts[0] != "" && strings.HasPrefix(req.host, "c.") }) {
 		for _, c := range s.routeIngresses(o.hosts[0], path) {

@@ -20,7 +20,8 @@ import (
 // This test migrates Helm charts from Traefik to headgate under load, like TestTheMoveInPlace, but with the real Traefik and Helm. The
 // migration is "in place": headgate serves the charts' existing Ingresses.
 func TestTheMoveInPlaceFromTheRealTraefik(t *testing.T) {
-	m := prepareInPlaceMigration(t)
+	m := prepareInPlaceMigration(t) // a cluster with Traefik's objects, and a headgate host
+	// Install and upgrade the charts with the real Helm.
 	m.upgrade = func(chart string, values map[string]string) {
 		args := []string{"upgrade", "--install", chart, filepath.Join("testdata/charts", chart)}
 		for key, value := range values {
@@ -43,6 +44,7 @@ func (m *inPlaceMigration) helm(args ...string) {
 }
 
 // startRealTraefik runs Traefik with the arguments from its Deployment, and waits until each visit gets its expected response.
+// A visit is a URL with the kind of response that it must get. Traefik is the old gateway (m.old), and listens on oldAddress.
 func (m *inPlaceMigration) startRealTraefik(visits []visit) {
 	t := m.t
 	deployment, err := m.cluster.Client.AppsV1().Deployments("shop").Get(t.Context(), "traefik", metav1.GetOptions{})
@@ -87,14 +89,16 @@ func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
 	}
 	run("routes", 0, editsOfRoutes())
 
+	// traefikIngress takes a name and a host. The host "wiki" and the request "wiki/" both stand for wiki.example.test.
 	wiki := traefikIngress("wiki", "wiki")
-	// Columns of a laterEdit: the objects that exist during the migration, the objects applied afterwards, the objects deleted
-	// afterwards, the request, Traefik's status and headgate's status. Status 0 means a failed TLS handshake.
+	// In a laterEdit, the objects in before exist during the migration, and the others are applied or deleted afterwards.
+	// traefik and headgate are the statuses that the two gateways must then return. Status 0 means a failed TLS handshake.
 	run("login on the entry point", 0, []laterEdit{
-		{"", traefikIngress("new", "new"), "", "new/", 401, 401},
-		{wiki, traefikIngress("renamed", "wiki"), wiki, "wiki/", 401, 401},
+		{applied: traefikIngress("new", "new"), request: "new/", traefik: 401, headgate: 401},
+		{before: wiki, applied: traefikIngress("renamed", "wiki"), deleted: wiki, request: "wiki/", traefik: 401, headgate: 401},
 	}, "--entryPoints.web.http.redirections.entryPoint.to=websecure", "--entryPoints.websecure.http.middlewares=shop-staff@kubernetescrd")
 
+	// The default TLSOption requires client certificates. The Ingress www opts out by naming the TLSOption "open".
 	options := fmt.Sprintf("---\n{apiVersion: v1, kind: Secret, metadata: {name: ca, namespace: shop}, stringData: {ca.crt: %q}}\n",
 		product.CertificatePEM(product.Issue(t, nil, "clients"))) +
 		traefikObject("TLSOption", "default", "clientAuth: {secretNames: [ca], clientAuthType: RequireAndVerifyClientCert}") +
@@ -102,7 +106,7 @@ func TestLaterEditsBesideTheRealTraefik(t *testing.T) {
 	optsOut := strings.Replace(traefikIngress("www", "www"), "annotations: {",
 		"annotations: {traefik.ingress.kubernetes.io/router.tls.options: shop-open@kubernetescrd", 1)
 	run("client certificates by default", 1, []laterEdit{
-		{options + optsOut, "", "", "www/", 200, 200},
-		{"", traefikIngress("new", "new"), "", "new/", 0, 404},
+		{before: options + optsOut, request: "www/", traefik: 200, headgate: 200},
+		{applied: traefikIngress("new", "new"), request: "new/", traefik: 0, headgate: 404},
 	})
 }
