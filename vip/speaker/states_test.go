@@ -21,6 +21,9 @@ import (
 // Each host has a tracker, which compares its state with the other hosts' states, and whose memory survives a reboot. A host that seems
 // to be behind makes a "listing": it reads the whole cluster again. A VIP is Active on the hosts that serve it, and Backup on the
 // others. Only in the mode ByAll (BGP with ECMP) do several hosts serve it at once.
+//
+// A host is "misconfigured" if its proxy serves another cluster, outdated traffic weights or no routes. newSite takes a seed, the number
+// of hosts and the VIP.
 
 // handoverDeadline is how long a host may keep the VIP after another host has received a change that it lacks.
 const handoverDeadline = 15 * time.Second
@@ -45,6 +48,7 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 
 func (e *edgeHost) hasFault(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact) }
 
+// probesNodes reports whether the host's daemon is up, so that the absence of the fault Network means that the nodes are reachable.
 func (e *edgeHost) probesNodes() bool {
 	return !e.hasFault(grade.DaemonLost) && !e.hasFault(grade.Starting)
 }

@@ -41,6 +41,7 @@ spec: {controller: headgate.io/test}
 
 var sharedDaemon *daemon
 
+// TestMain builds headgate and enters a new network namespace (Isolate). There it starts the shared daemon, and runs the tests (Shared).
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
 		needs.OrSkipPackage(netns.Isolated())
@@ -66,6 +67,7 @@ func newDaemon(tb testing.TB, settings string) *daemon {
 }
 
 // awaitSync waits until the proxy serves all manifests written so far. It returns at once if none was written since the last call.
+// A site is the fixture of one test, and embeds the daemon that it uses.
 func (s *site) awaitSync() {
 	s.t.Helper()
 	s.syncMu.Lock()

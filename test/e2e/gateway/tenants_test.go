@@ -13,6 +13,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is one namespace. An expected response is the name of a backend, a status, or "closed" for a failed connection. A greeter is a
+// TCP or TLS backend that sends its name, and awaitGreetings maps each "SNI:port" to the expected greeting; ":port" means plain TCP.
+// product.Issue takes the issuer (nil for self-signed), the common name and the hosts; without hosts, it creates a CA.
+
 // Two namespaces share the host's address. The older routes of the first namespace must keep their hostnames, their certificate and
 // their client authentication, whatever Gateways and Ingresses the namespace rival creates later.
 func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
@@ -42,6 +46,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	employee := product.Issue(s.t, staffCA, "employee", "e")
 	expectOldRoutesIntact := func() {
 		t.Helper()
+		// Only an employee reaches the backend "route", and sees the certificate "own".
 		s.awaitWithCertificate(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(employee, tls.VersionTLS13)}, "route", "own")
 		s.expectResponse(httpclient.Request{URL: shopURL, TLS: clientTLSConfig(product.Issue(s.t, rivalCA, "stranger", "s"), tls.VersionTLS13)},
 			"closed")
@@ -58,7 +63,7 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	rival.applyTLSSecret("rival", product.Issue(s.t, nil, "rival", "*.old.example"))
 	rival.apply("ca", fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: ca}, stringData: {ca.crt: %q}}",
 		product.CertificatePEM(rivalCA)))
-	rival.routeListenersToEchoes("free")
+	rival.routeListenersToEchoes("free") // routes the listener "free" to a backend of the same name
 	rival.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate, listeners: [
   {name: blog, port: 8150, protocol: HTTP, hostname: blog.example}, {name: free, port: 8150, protocol: HTTP, hostname: free.example},
   {name: db, port: 8151, protocol: TLS, hostname: b.db.example, tls: {mode: Passthrough}}]}}`)
@@ -67,9 +72,11 @@ func TestRouteKeepsItsHostnameAgainstNewerObjects(t *testing.T) {
 	s.awaitOutput("status", "blog.example on port 8150 belongs to the older HTTPRoute "+s.namespace+"/named")
 
 	// Each row is the host of a rival Ingress, and the name by which `headgate status` reports that host.
-	for _, c := range [][2]string{{"", "(any host)"}, {"a.db.example", "a.db.example"}, {"shop.old.example", "shop.old.example"}} {
-		rival.applyIngress(c[0], "", "")
-		s.awaitOutput("status", c[1]+" on port 8151 belongs to the older")
+	for _, c := range []struct{ host, reportedAs string }{
+		{"", "(any host)"}, {"a.db.example", "a.db.example"}, {"shop.old.example", "shop.old.example"},
+	} {
+		rival.applyIngress(c.host, "", "") // without annotations and further fields
+		s.awaitOutput("status", c.reportedAs+" on port 8151 belongs to the older")
 		expectOldRoutesIntact()
 	}
 	s.awaitOutput("explain "+shopURL, "httproute "+s.namespace+"/named")
@@ -103,6 +110,7 @@ func TestTCPListenerPortConflicts(t *testing.T) {
 	ca := product.Issue(s.t, nil, "ca")
 	s.applyCABundle("ca", ca)
 	s.startGreeter("db", product.Issue(s.t, ca, "pod", "db.internal"))
+	// The kernel cannot encrypt, so a BackendTLSPolicy makes the stream process listen on the port.
 	s.apply("route", backendPolicy("db", trustCA+"hostname: db.internal")+
 		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge, sectionName: taken}], rules: [{backendRefs: `+
 		`[{name: db, port: 80}]}]}}`)
@@ -120,7 +128,8 @@ func TestUDPListenerPortConflicts(t *testing.T) {
 		t.Cleanup(func() { _ = c.Close() })
 		return c
 	}
-	otherProgram, gatewaysCommand := occupy("udp4", "0.0.0.0:8155"), "gateways "+s.namespace+"/edge"
+	otherProgram := occupy("udp4", "0.0.0.0:8155")
+	gatewaysCommand := "gateways " + s.namespace + "/edge"
 	occupy("udp4", "127.0.0.1:8156")
 	s.apply("gateway", `{kind: Gateway, metadata: {name: edge}, spec: {gatewayClassName: headgate,
   listeners: [{name: taken, port: 8155, protocol: UDP}, {name: local, port: 8156, protocol: UDP},
@@ -128,6 +137,7 @@ func TestUDPListenerPortConflicts(t *testing.T) {
 	s.awaitOutput(gatewaysCommand, "8155/UDP - 0 not serving", "8156/UDP - 0 serving", "8155/TCP - 0 serving")
 	s.awaitOutput(gatewaysCommand+" -o json", "PortUnavailable")
 	s.awaitOutput("status", "UDP port 0.0.0.0:8155 is taken by")
+	// The conflict already exists, so diff must not list it as a change.
 	if out := s.Output("diff"); strings.Contains(out, "UDP port 0.0.0.0:8155") {
 		t.Error(out)
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // tokenKey signs the test JWTs with HS256. Each function below returns a token for a right, a wrong or a revoked credential. The
-// expiry 4102444800 is the year 2100.
+// expiry 4102444800 is the year 2100, and the expiry 1 is in 1970.
 const tokenKey = "a-key-of-the-test-with-over-32-bytes"
 
 // tokenOf returns a valid token, a token for another audience (wrong), or an expired token (revoked). It avoids bad signatures,
@@ -23,8 +23,9 @@ func bareTokenOf(c credential) string {
 	return signJWT(`{"iss": "app"` + ifElse(c == wrong, `, "aud": "other"`, "") + ifElse(c == revoked, `, "exp": 1`, "") + "}")
 }
 
-// unverifiedTokenOf returns a token with an unverified email address. The wrong token is for the audience "shop", for which the policy
-// does not set trustEmail. The revoked token has another user's address.
+// unverifiedTokenOf returns a token with an unverified email address. A policy accepts such an address only with the option
+// trustEmail, which the test sets for the audience "staff". So the wrong token is for the audience "shop". The revoked token has another
+// user's address.
 func unverifiedTokenOf(c credential) string {
 	return signJWT(fmt.Sprintf(`{"iss": "app", "sub": "ann", "aud": %q, "exp": 4102444800, "email": "%s@shop.test", "email_verified": false}`,
 		ifElse(c == wrong, "shop", "staff"), ifElse(c == revoked, "eve", "ann")))

@@ -189,6 +189,7 @@ type site struct {
 func newSite(t *testing.T) *site {
 	s := &site{test: t, lab: currentLab()}
 	s.lab.indexRepository(t)
+	// The hosts are 10.77.0.41 and 10.77.0.42.
 	s.first = newHost(t, s.lab, "edge21", 41, mountStateDisk)
 	s.second = newHost(t, s.lab, "edge22", 42)
 	for _, address := range []string{providerAddress, bannedAddress} {
@@ -196,16 +197,18 @@ func newSite(t *testing.T) *site {
 	}
 	s.router = (&pair{hosts: s.hosts()}).startRouter(t, viplab.BIRD, routerAddress, routedAddress, routedBalancerAddress)
 
+	// Pebble is an ACME CA for tests. Its DNS server resolves every name to sharedAddress, so that challenges reach the hosts.
 	pebble.DisableDelays()
 	nameServer := net.JoinHostPort(serverAddress, "53")
 	pebble.ServeNames(t, nameServer, sharedAddress)
-	ca := pebble.New(nameServer, 0)
+	const noShortLivedProfile = 0
+	ca := pebble.New(nameServer, noShortLivedProfile)
 	s.caURL, s.caPEM = ca.Serve(t, listen(t, serverAddress+":0"))
 	s.roots = ca.Roots
 
 	s.cluster = apiserver.Start(t)
 	s.apiServer = &trackingListener{Listener: listen(t, serverAddress+":0")}
-	s.cluster.Relay(t, s.apiServer)
+	s.cluster.Relay(t, s.apiServer) // forwards the listener's connections to the API server
 	s.cluster.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes", "referencegrants")
 	s.cluster.Apply(t, product.Read(t, "../../../packaging/crd.yaml"))
 	s.cluster.Apply(t, fmt.Sprintf(featureObjects, startIdentityProvider(t)))
@@ -214,7 +217,7 @@ func newSite(t *testing.T) *site {
 		s.cluster.Apply(t, fmt.Sprintf("{apiVersion: headgate.io/v1alpha1, kind: EdgePolicy, metadata: {name: %s}, spec: %s}", name, spec))
 		s.cluster.Apply(t, fmt.Sprintf(featureIngress, name, `headgate.io/acme: "true", headgate.io/policies: `+name))
 	}
-	s.movePod(t)
+	s.movePod(t) // starts the first pod
 	return s
 }
 
@@ -324,7 +327,7 @@ func (s *site) install(t *testing.T, h *host) {
 	h.write(t, "/etc/headgate/gossip.key", s.gossipKey)
 	h.write(t, "/etc/headgate/bgp.password", "sesame\n")
 	h.write(t, "/etc/headgate/ca.pem", string(s.caPEM))
-	h.write(t, kubeconfigFile, "")
+	h.write(t, kubeconfigFile, "") // created now so that it gets its group and mode; grantAccess fills it
 	h.mustRun(t, "cd /etc/headgate && chgrp headgate gossip.key bgp.password kubeconfig && chmod 0640 gossip.key bgp.password kubeconfig")
 }
 

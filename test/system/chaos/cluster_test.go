@@ -17,6 +17,7 @@ import (
 // Client load runs during each scenario, and stopping the load checks that no request has failed.
 // env.applyChange replaces one Ingress by another, to show whether updates reach nginx. env.Kill kills the daemon.
 // ingress takes a name, a host and a Service. A target is a URL and the name of the Service that must respond.
+// env.api is a proxy between the daemon and the API server, which injects the faults.
 
 // isSourceUnhealthy reports whether the daemon has read the cluster before, but cannot read it now.
 func isSourceUnhealthy(s admin.Status) bool { return s.Source.Synced && !s.Source.Healthy }
@@ -212,6 +213,7 @@ func testWatchHangs(env *environment) {
 	clients.stopAndCheck()
 }
 
+// testTooManyRequests rejects all API requests with 429 for a while. The daemon must report that, keep retrying, and then catch up.
 func testTooManyRequests(env *environment) {
 	clients := env.startDefaultLoad()
 	env.api.overloaded.Store(true)
