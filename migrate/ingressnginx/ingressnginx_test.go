@@ -44,11 +44,11 @@ func TestGoldens(t *testing.T) {
 			}
 			want := string(txtar.Format(archive))
 			archive.Files = slices.DeleteFunc(archive.Files, func(f txtar.File) bool { return strings.HasPrefix(f.Name, "want/") })
-			report := migrateArchive(t, archive)
-			loadGeneratedConfig(t, report)
-			assertNoSecrets(t, report)
-			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: report.Config},
-				txtar.File{Name: "want/report.txt", Data: report.Page().Text()})
+			result := migrateArchive(t, archive)
+			loadGeneratedConfig(t, result)
+			assertNoSecrets(t, result)
+			archive.Files = append(archive.Files, txtar.File{Name: "want/headgate.yaml", Data: result.Config},
+				txtar.File{Name: "want/report.txt", Data: result.Page().Text()})
 			if *update {
 				if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
 					t.Fatal(err)
@@ -137,6 +137,7 @@ func inputOf(text string) *Input {
 }
 
 // Each case starts the controller in a different way, and gives the value that must be parsed for --configmap.
+// As in Kubernetes, $(NAME) expands an environment variable, $$ escapes the dollar sign, and an unknown variable stays as it is.
 func TestControllerFlagsAreParsed(t *testing.T) {
 	const env = "env: [{name: NS, valueFrom: {fieldRef: {fieldPath: metadata.namespace}}}, {name: MAP, value: $(NS)/settings}], "
 	for fields, want := range map[string]string{
@@ -147,7 +148,7 @@ func TestControllerFlagsAreParsed(t *testing.T) {
 		`image: "mirror.test/ingress-nginx/controller:v1.15.1", args: [--configmap=$(MAP)]`:              "edge/settings",
 		`args: [/nginx-ingress-controller, --configmap=$$(NS)/$(OTHER)]`:                                 "$(NS)/$(OTHER)",
 	} {
-		c, err := inputOf(deployment("a", env+fields)).selectControllers("")
+		c, err := inputOf(deployment("a", env+fields)).selectControllers("") // "" selects all controllers
 		if err != nil || c[0].flag("configmap") != want {
 			t.Errorf("%s: got %+v and %v, want %s", fields, c, err, want)
 		}
@@ -182,16 +183,17 @@ func TestChoosingAController(t *testing.T) {
 //
 // The table maps the expected finding ("" for none) to the files, each given as name and content.
 func TestConflictingManifestsNeedUserDecision(t *testing.T) {
-	base := [2]string{"base/controller.yaml", deployment("a", defaultArgs)}
-	for want, files := range map[string][][2]string{
-		"": {base, {"copy.yaml", base[1]}},
+	type inputFile struct{ name, content string }
+	base := inputFile{"base/controller.yaml", deployment("a", defaultArgs)}
+	for want, files := range map[string][]inputFile{
+		"": {base, {"copy.yaml", base.content}},
 		"base/controller.yaml:2: Deployment edge/a is also in patch.yaml:2": {
 			{"patch.yaml", deployment("a", "image: ingress-nginx/controller")}, base,
 		},
 	} {
 		in := NewInput()
 		for _, file := range files {
-			in.AddFile(file[0], []byte(file[1]), "default")
+			in.AddFile(file.name, []byte(file.content), "default")
 		}
 		r, err := Migrate(in, testOptions())
 		if err != nil {
@@ -208,7 +210,8 @@ func TestConflictingManifestsNeedUserDecision(t *testing.T) {
 }
 
 // ingress-nginx ignores an Ingress that has an annotation above annotations-risk-level, whose default depends on the version. headgate
-// serves such an Ingress, so the report must list the difference.
+// serves such an Ingress, so the report must list the difference. A snippet has the risk Critical, and server-alias has High. Version
+// 1.11 allows Critical by default, and version 1.15 only High. The summary counts an Ingress as Alike if both gateways treat it the same.
 func TestAnIngressAboveTheRiskLevelIsDifferent(t *testing.T) {
 	for _, c := range []struct {
 		version, settings, annotation string
@@ -308,7 +311,7 @@ data:
 		`configuration-snippet: 'if ($http_token != "hunter2") { return 403; } proxy_pass http://u:hunter2@other.test;'`,
 		`mirror-target: "gopher://u:hunter2@mirror.test"`, `permanent-redirect: "hunter2:hunter2@x?key=hunter2"`,
 	} {
-		name := string(rune('a' + i))
+		name := string(rune('a' + i)) // a, b, c, and so on
 		text += strings.ReplaceAll("---\n{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: "+name+", annotations: {P/"+
 			annotations+"}}, spec: {ingressClassName: nginx, rules: [{host: "+
 			name+".test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}\n",
@@ -354,6 +357,7 @@ func TestSubtractNetworksReturnsTheComplement(t *testing.T) {
 	for range 100 {
 		var allowed []netip.Prefix
 		for range random.IntN(4) {
+			// a random network within 10.0.0.0/24, with a prefix length from 24 to 32
 			allowed = append(allowed, netip.PrefixFrom(address(random.IntN(256)), 24+random.IntN(9)).Masked())
 		}
 		blocked := subtractNetworks(netip.MustParsePrefix("0.0.0.0/0"), allowed)

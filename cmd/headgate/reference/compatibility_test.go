@@ -43,12 +43,13 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 	tests := readTestSources(t)
 	// The pattern captures the first cell (the feature) and the last cell (the test) of each table row.
 	rows := regexp.MustCompile("(?m)^\\| `([^`]+)` .* \\| (\\S*) \\|$").FindAllStringSubmatch(renderCompatibilityPage(), -1)
-	if len(rows) < 400 {
+	if len(rows) < 400 { // Far too few rows mean that the pattern no longer fits the page.
 		t.Fatalf("only %d rows", len(rows))
 	}
 	for _, row := range rows {
-		if tests[row[2]] == "" {
-			t.Errorf("%s: there is no test %q; annotations name theirs in proofs.go or in filter.Kind.Proofs", row[1], row[2])
+		feature, testName := row[1], row[2]
+		if tests[testName] == "" {
+			t.Errorf("%s: there is no test %q; annotations name theirs in proofs.go or in filter.Kind.Proofs", feature, testName)
 		}
 	}
 	for _, k := range configmap.Keys() {

@@ -12,28 +12,31 @@ import (
 // The default pool "edge" starts at 192.0.2.10.
 func TestGatewaySelectsAnAddressPool(t *testing.T) {
 	const private = "198.51.100.20"
-	// Each case is {metadata, spec.infrastructure, expected address or "" for none}.
-	for _, c := range [][3]string{
+	for _, c := range []struct {
+		metadata, infrastructure string // YAML for the Gateway's metadata and spec.infrastructure
+		wantAddress              string // "" if the Gateway gets no address
+	}{
 		{"", "", "192.0.2.10"},
 		{"", "annotations: {metallb.io/address-pool: private}", private},
 		{"annotations: {metallb.universe.tf/address-pool: private}", "", private},
 		{"", "annotations: {metallb.io/address-pool: missing}", ""},
 		{"", "annotations: {metallb.io/loadBalancerIPs: " + private + "}", private},
 		{"", "annotations: {lbipam.cilium.io/ips: " + private + "}", private},
-		{"annotations: {io.cilium/lb-ipam-ips: 10.0.0.1}", "", ""},
+		{"annotations: {io.cilium/lb-ipam-ips: 10.0.0.1}", "", ""}, // The address is in no pool.
 		{"", "labels: {io.cilium/lb-ipam-pool: private}", private},
 		{"", "labels: {zone: inner}", "203.0.113.1"},
+		// headgate's own annotation takes precedence.
 		{"annotations: {headgate.io/address-pool: edge}", "annotations: {metallb.io/address-pool: private}", "192.0.2.10"},
 	} {
-		s := newScene(t)
+		s := newScene(t) // a fake cluster, in which "us" is headgate's GatewayClass
 		singleAddress := func(text string) []ipam.Range {
 			return []ipam.Range{{First: netip.MustParseAddr(text), Last: netip.MustParseAddr(text)}}
 		}
 		s.Options.Addresses.Pools = append(s.Options.Addresses.Pools,
-			ipam.Pool{Name: "private", Manual: true, Ranges: singleAddress(private)},
+			ipam.Pool{Name: "private", Manual: true, Ranges: singleAddress(private)}, // only for objects that ask for it
 			ipam.Pool{Name: "inner", Selectors: []ipam.Selector{"zone=inner"}, Ranges: singleAddress("203.0.113.1")})
 		s.Apply("Gateway a/edge",
-			"{metadata: {"+c[0]+"}, spec: {gatewayClassName: us, infrastructure: {"+c[1]+"}, listeners: ["+webListener+"]}}")
-		s.expect("edge addresses = " + c[2])
+			"{metadata: {"+c.metadata+"}, spec: {gatewayClassName: us, infrastructure: {"+c.infrastructure+"}, listeners: ["+webListener+"]}}")
+		s.expect("edge addresses = " + c.wantAddress) // runs a build, and checks the addresses of the Gateway "edge"
 	}
 }

@@ -12,7 +12,7 @@ import (
 
 // routeManifest returns a route that attaches to the Gateway "edge". metadata is the route's name, optionally followed by more YAML
 // fields. Each rule is either full YAML or the shorthand "matches -> Service". For example, "-> web" sends every request to the
-// Service web.
+// Service web. When a test applies the manifest, $NAMESPACE becomes the namespace of its site, the test's fixture.
 func routeManifest(kind, metadata, hostnames string, rules ...string) string {
 	for i, rule := range rules {
 		if matches, service, short := strings.Cut(rule, "-> "); short {
@@ -66,13 +66,17 @@ func TestPrecedenceOfMatches(t *testing.T) {
 			"a.test", `{path: {value: /age}}, {path: {value: /name}} -> young`)+
 		routeManifest("HTTPRoute", "a, creationTimestamp: 2021-01-01T00:00:00Z", "a.test", `{path: {value: /name}} -> old`))
 	s.awaitResults(
+		// A prefix matches whole segments of the normalized path, and is case-sensitive.
 		"a.test/p -> prefix", "a.test/p/x -> prefix", "a.test/px -> root", "a.test/P -> root", "a.test/caf%c3%a9/x -> prefix",
 		"a.test/x/../p -> prefix",
+		// An exact path beats a regular expression, which beats a prefix. A regular expression must match the whole path.
 		"a.test/p/v1 -> exact", "a.test/p/v2 -> regex", "a.test/p/V2 -> prefix", "a.test/p/v2/x -> prefix", "a.test/p/v2%0A -> prefix",
 		"a.test/p/x.png -> regex", "POST a.test/p/x.png -> prefix", "a.test/p/put -> prefix",
+		// Only the first value of a query parameter counts. Its name is case-sensitive, and may be encoded (%71 is "q").
 		"a.test/p?q=a+b&q=c -> query", "a.test/p?q=c&q=a+b -> prefix", "a.test/p?Q=a+b -> prefix",
 		"a.test/p?"+strings.Repeat("x&", 200)+"%71=a%20b -> query",
 		"a.test/?id=12 -> query", "a.test/?id=12x -> root", "a.test/?id -> root",
+		// A header match beats a query match, two headers beat one, and a method beats all headers.
 		"a.test/p?q=a+b | X-One: v -> one", "a.test/p | X-One: V -> prefix", "a.test/p | X-One: v | X-Two: b -> two",
 		"a.test/p | X-One: v | X-Two: ab -> one",
 		"PUT a.test/p | X-One: v | X-Two: b -> method", "a.test/age -> old", "a.test/name -> old", "b.test/ -> 404")
@@ -100,9 +104,12 @@ func TestInvalidRulesFailClosedWithinTheirNamespace(t *testing.T) {
 	s.startEchoBackends("open")
 	s.apply("routes", routeManifest("HTTPRoute", "main", "",
 		`{path: {value: /}}, {path: {type: Exact, value: /admin/login}} -> open`,
+		// The remaining rules are invalid. The first two have unbalanced parentheses.
 		`{path: {type: RegularExpression, value: "/admin/(.*"}} -> open`,
 		`{headers: [{name: role, type: RegularExpression, value: "a)(b"}]} -> open`,
+		// A method in lower case, an unknown path type, and a malformed path.
 		`{path: {value: /verb}, method: get}, {path: {type: Prefix, value: /type}}, {path: {value: two//slashes}} -> open`,
+		// A Service that does not exist, no backend at all, and a negative weight.
 		`{path: {value: /missing}} -> missing`, `{matches: [{path: {value: /none}}]}`,
 		`{matches: [{path: {value: /weight}}], backendRefs: [{name: open, port: 80, weight: -1}, {name: open, port: 80}]}`)+
 		routeManifest("HTTPRoute", "other, namespace: $NAMESPACE-other", "",
@@ -139,6 +146,8 @@ func TestWeightsIncludeBrokenBackends(t *testing.T) {
 	})
 }
 
+// The path of a gRPC request is /SERVICE/METHOD. Each backend is named after the kind of match that leads to it. A match on both parts
+// beats one on the service, which beats one on the method, which beats one on a header.
 func TestGRPCRouteMatches(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
@@ -153,6 +162,7 @@ func TestGRPCRouteMatches(t *testing.T) {
 		"a.test/blog.Post/B -> regex", "a.test/blog.Post/AB -> 404", "a.test/Missing/Get -> 503")
 }
 
+// A body of 3 MiB must arrive in full, with and without a Content-Length. The backend confirms that with 201.
 func TestHTTPRoutesTakeLargeBodies(t *testing.T) {
 	const size = 3 << 20
 	s := newSite(t)

@@ -61,6 +61,8 @@ const focusedSeeds = 1_000_000_000
 func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policySeeds }
 
 // The range of a seed selects the kind of run, and its low bits select the gateway's settings (see settingsOf).
+// There are four ranges of equal size. Ordinary worlds start at 0, followed by focusedSeeds, policySeeds (worlds with EdgePolicies)
+// and siteSeeds.
 var (
 	// quickPlans fit into the time of `make test`: one run with conflicting objects, and one with sites that combine features.
 	quickPlans = []plan{
@@ -73,6 +75,7 @@ var (
 		{source: folder, seed: 10, worlds: 48},
 		{source: folder, seed: 37, worlds: 24}, // also a quick plan, but the coverage needs its globalAuth
 		{source: folder, seed: focusedSeeds + 2433, worlds: 16},
+		// Four worlds for each block of an EdgePolicy, and the worlds whose Gateway delegates paths to a namespace.
 		{source: folder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
 		{source: folder, seed: siteSeeds, worlds: 40},
 		{source: folder, seed: siteSeeds + 10, worlds: 15},
@@ -106,8 +109,12 @@ func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
 func freshPlans(yield func(plan) bool) {
 	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
-		p := plan{source: ifElse(rand.IntN(6) == 0, cluster, folder)}
-		p.seed = firstSeeds[rand.IntN(len(firstSeeds))] + rand.Uint64N(focusedSeeds)
+		p := plan{source: folder}
+		if rand.IntN(6) == 0 {
+			p.source = cluster
+		}
+		const seedsPerRange = focusedSeeds
+		p.seed = firstSeeds[rand.IntN(len(firstSeeds))] + rand.Uint64N(seedsPerRange)
 		p.worlds = p.usualSize()
 		if !yield(p) {
 			return
@@ -116,7 +123,12 @@ func freshPlans(yield func(plan) bool) {
 }
 
 // usualSize returns the number of scenarios for a random seed. It is halved for sites, which have more objects than worlds.
-func (p plan) usualSize() int { return worldsPerSource[p.source] / ifElse(p.seed >= siteSeeds, 2, 1) }
+func (p plan) usualSize() int {
+	if p.seed >= siteSeeds {
+		return worldsPerSource[p.source] / 2
+	}
+	return worldsPerSource[p.source]
+}
 
 func runPlans(t *testing.T, plans iter.Seq[plan]) tally {
 	product.DependOnSources(t)
@@ -142,6 +154,7 @@ func (t tally) add(other tally) {
 	}
 }
 
+// parsePlan parses the value of -replay, such as "folder/37" for all worlds of a seed, or "folder/37/5" for its world 5.
 func parsePlan(t *testing.T, text string) plan {
 	t.Helper()
 	// The appended values make a missing seed invalid, and a missing world -1, which means all worlds.
@@ -152,6 +165,9 @@ func parsePlan(t *testing.T, text string) plan {
 		t.Fatalf("-replay %s: write folder/SEED or cluster/SEED, with or without /WORLD", text)
 	}
 	p := plan{source: sourceKind(parts[0]), seed: seed, alone: world >= 0}
-	p.worlds = ifElse(p.alone, world+1, p.usualSize())
+	p.worlds = p.usualSize()
+	if p.alone {
+		p.worlds = world + 1 // makes the requested world the last one
+	}
 	return p
 }

@@ -12,6 +12,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// newEdge(t, n) creates a gateway with n nginx workers. A flood.Application generates a Service, and an Ingress for the host NAME.test.
+// awaitUpstreamStat waits until the proxy reports a number of requests for that Service, either at the pod ("inFlight") or "queued".
+
 // oneAtATime are Service annotations that allow one request at a time per pod, and queue the others. The queue timeout is longer than
 // the tests wait, so a request cannot leave the queue by timing out.
 const oneAtATime = `headgate.io/max-requests-per-peer: "1", headgate.io/queue: "5", headgate.io/queue-timeout: 1m`
@@ -109,7 +112,7 @@ func TestAClosedHTTP3ConnectionLeavesTheQueue(t *testing.T) {
 	connection := e.newHTTP3Transport(t)
 	pod, release := startSlowPod(t)
 	e.serve(t, flood.Application{Name: "app", Backend: pod, ServiceAnnotations: oneAtATime}.Manifests())
-	e.startRequest(t, "https://app.test/slow", nil)
+	e.startRequest(t, "https://app.test/slow", nil) // This request uses another connection, and occupies the pod.
 	e.awaitUpstreamStat(t, "app", "inFlight", 1)
 	e.startRequest(t, "https://app.test/", connection)
 	e.startRequest(t, "https://app.test/", connection)

@@ -36,9 +36,10 @@ func (n *Network) addHost(name string, number int) *Host {
 	return n.connect(n.lab.newHost(name), number)
 }
 
+// connect attaches a host to the network. number is the last part of its addresses, as in 10.N.0.number.
 func (n *Network) connect(h *Host, number int) *Host {
 	h.network, h.IPv4, h.IPv6 = n, n.IPv4(number), n.ipv6(number)
-	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // systemd's 50-default.conf sets this on real hosts
+	h.Namespace.Sysctl(n.lab.t, "net/ipv4/conf/default/rp_filter", "2") // loose mode, as systemd sets it on real hosts
 	n.lan.Join(n.lab.t, h.Namespace, "eth0")
 	h.LinkUp()
 	return h
@@ -109,6 +110,7 @@ func (h *Host) Ignore(other *Host) {
 // Accept undoes every Drop and Ignore.
 func (h *Host) Accept() {
 	h.lab.t.Helper()
+	// The ARP table exists only after Ignore. Adding it first keeps its deletion from failing.
 	h.Shell("nft 'delete table inet fault; add table arp fault; delete table arp fault'")
 }
 

@@ -8,14 +8,17 @@ import (
 	"time"
 )
 
-// The fake must return the scripted responses, delay them on request, and record the times and the concurrency of calls.
+// A Script is a fake that maps each target, here a string, to a response. It must return those responses, delay them on request, and
+// record the times and the concurrency of calls. After advances the fake clock.
 func TestScript(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := New[string, int]()
 		s.Set("a", 1)
 		ctx, cancel := context.WithCancel(t.Context())
-		// The sum is 1 only if "a" gives 1 and the unknown target gives 0.
-		if got := s.Call(ctx, "a") + 10*s.Call(ctx, "unknown"); got != 1 {
+		if got := s.Call(ctx, "a"); got != 1 {
+			t.Errorf("answers %d", got)
+		}
+		if got := s.Call(ctx, "unknown"); got != 0 {
 			t.Errorf("answers %d", got)
 		}
 		s.SetDelay(time.Second)
@@ -44,7 +47,7 @@ func TestScript(t *testing.T) {
 		if now, peak := s.Running(); now != 0 || peak != 2 {
 			t.Errorf("%d run, at most %d did", now, peak)
 		}
-		want := []time.Duration{0, 0, 0, 1500 * time.Millisecond}
+		want := []time.Duration{0, 0, 0, 1500 * time.Millisecond} // the first call, the two delayed calls, and the cancelled call
 		if got := s.Times("a"); !slices.Equal(got, want) {
 			t.Errorf("asked at %v, want %v", got, want)
 		}
@@ -54,6 +57,7 @@ func TestScript(t *testing.T) {
 	})
 }
 
+// While runs its first function in the background for as long as its second function runs.
 func TestWhile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		runs := 0

@@ -24,6 +24,11 @@ const (
 //
 // In the provider's settings, "seconds" is the lifetime of tokens, and "disabled" names a blocked user. A request with "Accept: */*"
 // imitates a script: without a session, it gets 401 instead of a redirect to the provider.
+// configureProvider also returns the provider's counters, so calling it with "{}" only reads them.
+//
+// A browser keeps cookies, and sends its requests to one edge host. Its method get takes a URL, the expected status, and extra headers.
+// authorize logs a user in at the provider, and returns the callback URL without opening it. login also opens that URL.
+// The protected sites are wikiURL, which uses HTTPS, and shopURL. Their backend echoes the user and the cookies that it has received.
 func TestLogin(t *testing.T) {
 	l := newLab(t)
 	for _, c := range []struct {
@@ -76,14 +81,15 @@ func (l *lab) testSessionCookie(t *testing.T) {
 	}
 	b, cookiePair := l.newBrowser(secondHostIP), cookie.Name+"="+cookie.Value
 	for range 4 { // repeated, because nginx workers cache the result for a Cookie header
+		// /app/healthz is exempt from the login, so the backend gets no user there. It must never get the client's own X-User.
 		for path, user := range map[string]string{"/app": "staff@example.test", "/app/healthz": ""} {
-			if got := parseEcho(b.get(t, wikiURL+path, http.StatusOK, "Cookie: a=1; "+cookiePair+"; b=2", "X-User: root")); got.User != user ||
-				got.Cookie != "a=1; b=2" {
+			got := parseEcho(b.get(t, wikiURL+path, http.StatusOK, "Cookie: a=1; "+cookiePair+"; b=2", "X-User: root"))
+			if got.User != user || got.Cookie != "a=1; b=2" {
 				t.Errorf("%s: the backend sees %+v", path, got)
 			}
 		}
 	}
-	b.get(t, wikiURL+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+cookiePair)
+	b.get(t, wikiURL+"/app", http.StatusOK, "Cookie: "+cookie.Name+"=other; "+cookiePair) // An invalid duplicate does no harm.
 	for _, wrong := range []string{
 		cookiePair + "A", cookiePair[:len(cookiePair)-4], "x" + cookiePair, strings.ToLower(cookie.Name) + "=" + cookie.Value,
 		strings.TrimPrefix(cookiePair, "__Host-"),
@@ -221,6 +227,8 @@ func (l *lab) testSessionEventsReachOtherHost(t *testing.T) {
 		err := product.Poll(10*time.Second, func() error {
 			return l.newBrowser(secondHostIP).checkStatus(wikiURL+"/app", http.StatusUnauthorized, loggedOut...)
 		})
+		// The logout has reached the second host, and the refresh happened before it. Now present the cookie from before the refresh
+		// there. It must keep working until the second host replaces it.
 		for err == nil {
 			var got httpclient.Response
 			got, err = l.newBrowser(secondHostIP).send(http.MethodGet, wikiURL+"/app", "", beforeRefresh...)
@@ -291,12 +299,15 @@ func (l *lab) testBehindLoadBalancer(t *testing.T) {
 	b := l.newBrowser(secondHostIP)
 	cookieHeader := func(c *http.Cookie) string { return "Cookie: " + c.Name + "=" + c.Value }
 	begun := b.get(t, shopURL+"/admin", http.StatusSeeOther, overTLS, "X-Forwarded-Host: other.example.com")
-	done := b.get(t, strings.Replace(b.logInAtProvider(t, begun, "staff"), secure, shopURL, 1), http.StatusSeeOther, overTLS,
-		cookieHeader(begun.Cookies()[0]))
+	// The callback URL starts with https, but the load balancer would forward it over HTTP. The cookies are passed by hand, because
+	// the browser does not send a Secure cookie over HTTP.
+	callbackOverHTTP := strings.Replace(b.logInAtProvider(t, begun, "staff"), secure, shopURL, 1)
+	done := b.get(t, callbackOverHTTP, http.StatusSeeOther, overTLS, cookieHeader(begun.Cookies()[0]))
 	if to := done.Header.Get("Location"); to != secure+"/admin" || !sessionCookie(done).Secure {
 		t.Fatalf("the login leads to %s, with %s", to, sessionCookie(done).Raw)
 	}
 	b.get(t, shopURL+"/admin", http.StatusOK, overTLS, cookieHeader(sessionCookie(done)))
+	// The session is not valid for a request that the client has sent without TLS.
 	b.get(t, shopURL+"/admin", http.StatusUnauthorized, "Accept: */*", cookieHeader(sessionCookie(done)))
 }
 
