@@ -20,8 +20,10 @@ func TestJoiningHostInheritsControlPlaneSettings(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	plane, err := ParseControlPlane("[2001:db8::9]:16443=2001:db8::21,2001:db8::22", []int{9345})
+	extraPorts := []int{9345}
+	plane, err := ParseControlPlane("[2001:db8::9]:16443=2001:db8::21,2001:db8::22", extraPorts)
 	must(err)
+	// Answers holds the administrator's choices during the setup of one host.
 	firstConfig, err := Answers{ControlPlane: plane, Interface: "eth0", OwnAddress: "2001:db8::11", KeyFile: "/key"}.BuildConfig()
 	must(err)
 	joinString := JoinFromConfig(firstConfig, gossip.NewSecret()).Reveal()

@@ -36,7 +36,7 @@ import (
 // For example, env.updateAndExpect("a b", "push") replaces the Ingresses with a and b, and expects nginx to serve both after one push.
 // expectHostsAndEvents makes the same checks without a change. startAndServe starts the loop, and expects a reload and a push.
 // settle advances the clock until the loop has reacted. newDaemon prepares a restart of the daemon with the same nginx and files.
-// A "pass" is one iteration of the loop. The loop polls nginx every second, and retries a failure after at most 10 seconds.
+// A "pass" is one iteration of the loop. The loop polls nginx every second, and retries a failed pass after at most 10 seconds.
 func runScenario(t *testing.T, f func(*testing.T, *loopTestEnv)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

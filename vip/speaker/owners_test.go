@@ -12,7 +12,9 @@ import (
 // successive status snapshots.
 func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	var history ownerHistory
-	// observe passes in a snapshot with the given time, owner ("" for none) and status of host b.
+	// observe passes in a snapshot with the given time, owner ("" for none) and status of host b. Only b has a priority.
+	// Reason is host a's own record of its last transition, which the history uses when a becomes the owner. update writes the history
+	// into the snapshot.
 	observe := func(second int, owner election.Host, hostB MemberStatus) Status {
 		hostB.Host = "b"
 		s := Status{
@@ -31,7 +33,8 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	status := observe(6, "a", healthy)
 	// Many more moves must neither exceed the limit of the history nor change the snapshot above.
 	for i := range 2 * maxOwnerChanges {
-		if n := len(observe(7+i, []election.Host{"b", "c"}[i%2], healthy).OwnerChanges); n > maxOwnerChanges {
+		alternatingOwner := []election.Host{"b", "c"}[i%2]
+		if n := len(observe(7+i, alternatingOwner, healthy).OwnerChanges); n > maxOwnerChanges {
 			t.Fatalf("%d changes are kept", n)
 		}
 	}
@@ -39,7 +42,7 @@ func TestOwnerChangesAmongOtherHosts(t *testing.T) {
 	for _, c := range status.OwnerChanges {
 		got += fmt.Sprintf("%s>%s %s (%s); ", c.From, c.To, c.Reason, c.Detail)
 	}
-	// Each change is written as "from>to reason (detail)".
+	// Each change is written as "from>to reason (detail)". An empty host means no owner. Host a has been the owner since second 5.
 	const want = ">b started (); b>c handed-over (b is drained); c>b handed-over (b has the higher priority); " +
 		"b> owner-silent (no heartbeat); >a adopted (); "
 	if got != want || status.VIPs[0].OwnerSince.Unix() != 5 {

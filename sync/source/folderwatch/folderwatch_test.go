@@ -86,6 +86,9 @@ type step struct {
 
 // Each case creates some files, follows a path, and then runs its steps in order. The test lets the signals of a step settle before it
 // starts the next, so every step must cause its own signal.
+//
+// A Watch uses inotify to signal changes to the paths that were passed to Follow. Follow is called again after each step, as a real
+// caller does, because symbolic links may have changed.
 func TestEachChangeCausesASignal(t *testing.T) {
 	for _, c := range []struct {
 		name   string
@@ -282,7 +285,7 @@ func TestFollowRemovesUnneededWatches(t *testing.T) {
 		t.Error("Follow returned true for unchanged paths")
 	}
 	w.Follow([]string{d.path("b/f")})
-	want := []string{d.base, d.path("b")}
+	want := []string{d.base, d.path("b")} // the parent is watched too, in case the folder b is replaced
 	if got := w.watcher.watched(); !slices.Equal(got, want) {
 		t.Errorf("watched %q, want %q", got, want)
 	}
@@ -294,6 +297,8 @@ func TestFollowRemovesUnneededWatches(t *testing.T) {
 
 // Each case has a followed path, the folders that must be watched, the single entries that must be tracked, and further paths whose
 // events must count as changes. "" is the test's folder, and ".." is its parent.
+// For example, following etc/f needs a watch on etc for the entry etc/f, and a watch on the test's folder for the entry etc. For a path
+// that does not exist, the first missing name is tracked in the same way.
 func TestWatchTargetsOfAPath(t *testing.T) {
 	d := newTestDir(t)
 	d.write("etc/f", "1")

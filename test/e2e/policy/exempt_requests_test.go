@@ -11,7 +11,8 @@ import (
 // path that is protected on the backend.
 //
 // In this file, each Ingress is given as its subdomain or name, path, policies and annotation pairs. An expected result is a status,
-// or the name of the backend that responded.
+// or the name of the backend that responded. subdomainIngress routes to the backend "web", and returns the base URL of its host.
+// requireKeys is a policy block that requires an API key, and the site has a key for bob.
 func TestARewriteDoesNotWidenAnException(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
@@ -72,12 +73,14 @@ func TestErrorPagesAndMirrorsDoNotBypassAuthentication(t *testing.T) {
 	harmless := s.subdomainIngress("harmless", "/", "api", "custom-http-errors", "401,404", "default-backend", "side")
 	mirror := s.subdomainIngress("mirror", "/", "api", "mirror-target", s.serviceURL("web")+"/?id=$arg_id")
 
+	// With a key, the error page may come from "web". Without a key, it may come from "side", but not from "web".
 	s.awaitResponse(get(page+"/missing", withAPIKey("bob")), "web")
 	s.awaitResponse(get(harmless+"/healthz/missing"), "side")
 	s.expectResponse(get(harmless), "side")
 	for path, want := range map[string]string{"/": "401", "/healthz/missing": "404", "/open/missing": "404"} {
 		s.expectResponse(httpclient.Request{Method: http.MethodDelete, URL: page + path + "?id=7"}, want)
 	}
+	// id=7 marks the requests without a key, and id=8 the request with one. Only the latter may cause an extra request to "web".
 	s.expectResponse(get(mirror+"/healthz?id=7"), "web")
 	s.expectResponse(get(mirror+"/a?id=8", withAPIKey("bob")), "web")
 	s.awaitRecorded(web, " /?id=8")
@@ -94,9 +97,10 @@ func TestMethodOverrideCannotBypassPolicy(t *testing.T) {
 	s.applyIngress("allow", "/allow", "methods")
 	s.applyIngress("except", "/except", "posts", "configuration-snippet", "proxy_set_header X-HTTP-Method-Override $arg_verb;")
 
+	// These parameters only resemble an override, so the request passes.
 	s.awaitResponse(postRequest("/allow?payment_method=card&a=_method&b=%5Fmethod"), "web")
 	s.expectResponse(postRequest("/except"), "web")
-	s.expectResponse(postRequest("/except?verb=DELETE"), "403")
+	s.expectResponse(postRequest("/except?verb=DELETE"), "403") // the snippet would turn this parameter into an override header
 	for _, name := range []string{"_method", "%5Fmethod", "_%6Dethod", "_METHOD", ".method", "+_method", "_method[]", "a=1;_method"} {
 		s.expectResponse(postRequest("/allow?"+name+"=DELETE"), "403")
 		s.expectResponse(postRequest("/except?"+name+"=DELETE"), "401")

@@ -12,6 +12,12 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is a route with two pods, which serve these paths:
+//   - /watch sends "first\n", stays silent until s.endStreams is closed, and then sends "last\n".
+//   - /stalled-file announces a Content-Length, and stalls after the first line.
+//   - /only-headers sends the response headers, and then stays silent.
+//   - /slow never responds.
+
 // expectTruncated checks that the gateway aborted a response after sending its headers, before the client itself timed out.
 func (s *site) expectTruncated(got httpclient.Response) {
 	s.t.Helper()
@@ -82,7 +88,7 @@ func idleConnectionIsNotReused(s *site) {
 	defer transport.CloseIdleConnections()
 	post := func() (connection string) {
 		got := client.Do(s.t.Context(), httpclient.Request{Method: http.MethodPost, URL: s.url("/"), Body: "{}", Via: transport}).MustEcho(s.t)
-		return got.Remote + " to " + got.Name
+		return got.Remote + " to " + got.Name // the proxy's source address and port, and the pod
 	}
 	usedConnections := map[string]bool{}
 	for range s.pods {

@@ -12,6 +12,10 @@ import (
 
 // limitAnnotations returns Service annotations that limit the concurrent requests per pod. Excess requests wait in a queue of the
 // given size. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
+//
+// A site is one Ingress with its Service. routeToPods sets the Service's annotations and pods. A client is one connection: send writes a
+// request, readStatus waits for its response, and get does both. awaitRequests waits until a pod has received that many requests, and
+// awaitUpstreamStat waits for one of the proxy's own counts.
 func limitAnnotations(perPod, queueSize int) string {
 	return fmt.Sprintf(`headgate.io/max-requests-per-peer: "%d", headgate.io/queue: "%d", headgate.io/queue-timeout: 1m`, perPod, queueSize)
 }
@@ -61,7 +65,7 @@ func queueServesEverybodyUnderLoad(s *site) {
 		})
 	}
 	s.awaitRequests(backendPod, 4)
-	s.awaitUpstreamStat("queued", 28)
+	s.awaitUpstreamStat("queued", 28) // 32 clients, minus the 4 at the pod
 	close(release)
 	wg.Wait()
 	s.expectEqual("requests at the pod at once", int(backendPod.peak.Load()), 4)
@@ -72,7 +76,7 @@ func queueServesEverybodyUnderLoad(s *site) {
 func abortedRequestsStillCount(s *site) {
 	release := make(chan struct{})
 	backendPod := s.startPod(s.respondAfter(release))
-	s.ingressAnnotations = streamUploads
+	s.ingressAnnotations = streamUploads // lets the second request reach the pod before its body is sent
 	s.routeToPods(limitAnnotations(2, 10), backendPod)
 	clients := s.clientsAcrossWorkers(4)
 	clients[0].send("/")
@@ -99,7 +103,7 @@ func abortedStreamFreesItsCapacity(s *site) {
 		_ = http.NewResponseController(w).Flush()
 		s.hang(w, r)
 	})
-	s.ingressAnnotations = waitAnHour
+	s.ingressAnnotations = waitAnHour // a long read timeout, so that only the client's departure can end the request
 	s.routeToPods(limitAnnotations(1, 1), backendPod)
 	c := s.newClient()
 	c.send("/")
@@ -112,7 +116,8 @@ func abortedStreamFreesItsCapacity(s *site) {
 // for each worker to keep a connection, the proxy sends "Connection: close".
 func idleConnectionsStayWithinTheLimit(s *site) {
 	lowLimitPod := s.startPod(func(_ http.ResponseWriter, r *http.Request) {
-		if r.Close != (s.workers > 1) {
+		wantConnectionClose := s.workers > 1
+		if r.Close != wantConnectionClose {
 			s.t.Errorf("the request has Connection: %q", r.Header.Get("Connection"))
 		}
 	})
@@ -156,7 +161,8 @@ func surplusIdleConnectionsAreClosed(s *site) {
 // test reloads nginx eight times with 40 workers, and keeps the old workers alive with open WebSockets.
 func TestLimitsHoldAfterEightReloads(t *testing.T) {
 	g := startGateway(t, 40, "")
-	g.preloadNginxSettings(t) // a ninth reload would end the oldest workers
+	// Put all settings that the scenarios need into nginx.conf now, because a ninth reload would end the oldest workers.
+	g.preloadNginxSettings(t)
 	sockets := g.newSite(t, "sockets")
 	sockets.ingressAnnotations = waitAnHour
 	sockets.routeToPods("", sockets.startPod(acceptWebSocket))

@@ -27,14 +27,15 @@ func TestStatusAndDoctorExplainWrongASN(t *testing.T) {
 		t.Helper()
 		out := ""
 		defer func() { t.Log(out) }()
+		// After a timeout, waitUntil prints the end of the router's log.
 		waitUntil(t, want, lab.Router.Tail, func() bool {
 			out, _ = lab.Hosts[0].Command(t, command...) // the command exits with 1 while it reports a fault
 			return strings.Contains(out, want)
 		})
 	}
-	lab.Router.ASN++
+	lab.Router.ASN++ // 64501, while headgate is configured for 64500
 	lab.Router.Start(t)
-	lab.Hosts[0].StartVIP(t)
+	lab.Hosts[0].StartVIP(t) // starts the process that manages virtual IP addresses and speaks BGP
 	awaitOutput("down: WrongPeerASN", "bgp", "status")
 	awaitOutput("write asn: 64501", "doctor", "--set", "standalone=true")
 	lab.Router.Stop(t)

@@ -2,7 +2,9 @@ local run_filter = require "spec.support.filter"
 local senders = require "headgate.filter.mirror.senders"
 
 describe("mirror", function()
-    -- Send a request for /a/b to a route whose mirror has that many endpoints. In the result, `calls` lists the mirrored requests.
+    -- Send a request for /a/b to a route whose mirror has that many endpoints. In the result, `calls` lists the mirrored requests,
+    -- and `backend` is "main" if the original request was forwarded. In the options, `sent` holds the client's headers, and `answer` is
+    -- the mirror's response.
     local function send_request(endpoints)
         local mirror = {
             upstream = "copy", namespace = "n", host = "copy.test", target = "/m${request_uri}",
@@ -14,6 +16,7 @@ describe("mirror", function()
     end
 
     it("sends a copy", function()
+        -- The copy keeps the cookie, but the forged X-Real-IP is replaced by the real client IP.
         assert.matches("^GET /m/a/b HTTP/1.1\r\nHost: copy.test\r\ncookie: a=1\r\nX%-Real%-IP: 192",
             table.concat(send_request(1).calls[1].head))
     end)
@@ -58,6 +61,7 @@ describe("the senders of copies", function()
         end
         -- Jobs c and d wake the two idle senders, and job e needs a third one.
         assert.same({ 3, 2 }, { #timers, posted })
+        -- Each sender runs its job and waits again. Then all three waits time out, and the senders end.
         assert.same({ false, false, false }, { resume(2, true), resume(1, true), resume(3) })
         assert.same({ true, true, true }, { resume(1), resume(2), resume(3) })
         assert.same({ "a", "b", "c", "d", "e" }, done)
@@ -67,7 +71,9 @@ describe("the senders of copies", function()
         pool:start({ "a" })
         resume(1)
         pool:start({ "b" })
-        assert.same({ false, false, true }, { resume(1), resume(1, true), resume(1) })
+        assert.is_false(resume(1)) -- the wait times out, but the sender still takes job b
+        assert.is_false(resume(1, true)) -- the late wake-up finds no job, so the sender waits again
+        assert.is_true(resume(1)) -- the next timeout ends the sender
         assert.same({ "a", "b" }, done)
     end)
 

@@ -16,6 +16,7 @@ local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
 -- Plugins are user-written Lua hooks that run in a sandbox. budget.run(false, f) calls f with a CPU budget, which a debug hook enforces.
+-- The first argument of budget.run says whether f is free of loops, and therefore needs no budget.
 -- load_plugin compiles a plugin under the file name p.lua. It returns the hooks, or nil and an error.
 local function load_plugin(source, hooks)
     return code.load({ name = "p", source = source, hooks = hooks or { "access" } })
@@ -45,8 +46,8 @@ describe("plugins", function()
     -- Existing plugins rely on these names. Add to the lists, but never remove or rename anything.
     it("keep their interface, and the reference documents all of it", function()
         run_filter({}) -- installs a fake ngx
-        local _, methods, fields = view.metatable({})
-        local globals = library.new()
+        local _, methods, fields = view.metatable({}) -- the request object, as plugins see it
+        local globals = library.new() -- the globals of the sandbox
         local names = {} -- such as "assert" for a function, and "os(date time)" for a library
         for i, name in ipairs(sorted_keys(globals)) do
             if type(globals[name]) == "table" then
@@ -134,7 +135,7 @@ describe("plugins", function()
     describe("on a route", function()
         -- Send a request for /a/b through a plugin whose access hook is `text`; nil means that its code is missing. The plugin may
         -- call the URL named "url". In the result, `backend` is "main" if the request was forwarded, `sent` has its headers, and
-        -- `calls` has the plugin's HTTP calls.
+        -- `calls` has the plugin's HTTP calls. `entry` adds settings of the plugin's policy, such as { optional = true }.
         local function send_request(text, entry, options)
             entry, options = entry or {}, options or {}
             entry.policy = "n/p"
@@ -164,6 +165,7 @@ describe("plugins", function()
         end)
 
         it("fail the request, unless they are optional or it is exempt", function()
+            -- Each text raises an error or misuses the API, for example with a forbidden header, a misspelled field or an oversized value.
             for _, text in ipairs({
                 "error('x')", "r:set_header('Content-Length', 1)", "r:set_header('a b', 1)",
                 "r:set_header('X-A', {})", "r:set_status(200)", "r.header('a')", "r.path = '/'",
@@ -214,7 +216,8 @@ describe("plugins", function()
         end)
 
         it("leave room for the r:send of other namespaces", function()
-            run_filter({})
+            run_filter({}) -- installs a fake ngx
+            -- r:send makes an HTTP call in a timer. These timers never run, so each accepted call keeps its slot.
             local function never_deliver() return true end
             local send = calls.new({ later = never_deliver }).send
             local function stub() return {} end
@@ -319,6 +322,8 @@ describe("the splitters of plugins", function()
     end
 
     it("find the same items wherever the pieces end", function()
+        -- The items are the elements of a top-level array. For an object, they are the elements of each member that is an array, together
+        -- with the member's name: {"b": [3, 4]} gives { "b", 3 } and { "b", 4 }.
         for text, items in pairs({
             [' [1, "a,]\\"\\\\", {"b": [2, 3]}, [4]] '] = { 1, 'a,]"\\', { b = { 2, 3 } }, { 4 } },
             ['{"x":null,"y":{"z":[0,0]},"a:[" : [1,2],"e":[],"b":[3,4],"n":5}'] = {
@@ -364,6 +369,8 @@ describe("networks of plugins", function()
     end)
 end)
 
+-- Plugins can share values between the workers. The calls are set(key, value, TTL in seconds) and
+-- set_network(list name, network, value, TTL in seconds). match_network returns the value of the smallest network that has an address.
 describe("shared values of plugins", function()
     local now, all_stores
 
@@ -438,20 +445,28 @@ describe("shared values of plugins", function()
     end)
 end)
 
+-- A task is a plugin hook that runs periodically in the background. It runs again after 60 s by default, and after 10 s if it has failed.
+-- A running task holds a lease of 10 s, which its worker keeps renewing.
 describe("tasks of plugins", function()
-    local now, store, timers, objects, runs, logged, worker_id, exiting, reported
+    local now, worker_id, exiting -- the clock in seconds, and the state of the fake worker
+    local store -- shared by all workers
+    local objects -- the configuration from the daemon: JSON texts by name
+    local timers -- the tasks that were started, but have not run yet
+    local runs, logged -- one entry for each run of a task, and the lines of the error log
+    local reported -- the current failures by policy, or nil
 
     -- Simulate a new worker, and return its scheduler function ("tick"). Each run of a task appends to `runs`.
     local function new_worker()
         local pdk = {
             now = function() return now end, background = function() return {} end,
             report_tasks = function(failures) reported = failures end,
+            -- Like the real PDK, decode an object and build it once for each version of its JSON.
             setting = function(build)
                 local built = {}
                 return { get = function(_, name)
-                    built[objects[name]] = built[objects[name]]
-                        or build(cjson.decode(objects[name]), name)
-                    return built[objects[name]]
+                    local json = objects[name]
+                    built[json] = built[json] or build(cjson.decode(json), name)
+                    return built[json]
                 end }
             end,
         }
@@ -471,6 +486,7 @@ describe("tasks of plugins", function()
     local function set_tasks(...)
         local names = {}
         for i, task in ipairs({ ... }) do
+            -- A task's JSON also serves as its name, so that a changed task has a new name.
             names[i] = cjson.encode(task)
             objects[names[i]] = names[i]
         end
@@ -541,6 +557,7 @@ describe("tasks of plugins", function()
 
     it("are reported as failing until they succeed or are removed", function()
         local tick = new_worker()
+        -- Only the second run succeeds. It comes 10 s after the first, and the third follows 5 s later.
         set_tasks({ policy = "a/p", code = "if #config.runs ~= 2 then error('down') end return 5" })
         advance(2, tick, finish_timers)
         assert.matches("down", reported["a/p"])
