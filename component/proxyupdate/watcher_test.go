@@ -49,9 +49,10 @@ func (g *fakeGroup) Call(ctx context.Context, host string, request []byte) ([]by
 // fakeHost is a host on which OpenSSL has just been updated.
 type fakeHost struct {
 	*watcher
+	// disk compares the running nginx with its files. It lists the replaced files, and its diskStamp changes whenever a file changes.
 	disk     comparison
-	attempts int
-	onSwitch func() error
+	attempts int          // how often the watcher has tried to switch
+	onSwitch func() error // decides the outcome of each attempt
 }
 
 func newFakeHost(t *testing.T, group *fakeGroup) *fakeHost {
@@ -118,13 +119,14 @@ func TestAFailedUpdateIsRetried(t *testing.T) {
 		h.runFor(t, 10*time.Minute) // the pauses are 30 s, 1, 2, 4 and 8 minutes
 		h.expect(t, 5, health.ProxyUpdateFailed, RestartWarning+". The cause: no such symbol")
 
-		h.disk.diskStamp = "repaired"
+		h.disk.diskStamp = "repaired" // Changed files end the backoff.
 		h.onSwitch = func() error { return nil }
 		h.runFor(t, 2*checkInterval)
 		h.expect(t, 6, "", "")
 	})
 }
 
+// Eight hosts get the update at the same time. Each must switch exactly once, and never while another host does.
 func TestHostsTakeTurns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 8
@@ -159,6 +161,8 @@ func TestHostsTakeTurns(t *testing.T) {
 	})
 }
 
+// A host waits for its turn for at most maxTurn. Hosts reach each other through their VIP processes, so without that process, a host
+// cannot even list the others.
 func TestNoHostBlocksTheOthersForEver(t *testing.T) {
 	for _, c := range []struct {
 		name, reason string // reason is part of the status while the host waits; "" if it must not wait

@@ -41,6 +41,7 @@ func (f *fakeProxy) getState(ctx context.Context) (luapush.State, error) {
 	}
 }
 
+// healthyProxyState has a worker, and a revision other than 0, which means that nginx has received its routes.
 func healthyProxyState() luapush.State {
 	return luapush.State{Revision: 7, Workers: []luapush.Worker{{PID: 42}}}
 }
@@ -50,16 +51,18 @@ func healthyProxyState() luapush.State {
 func newTestProxyCheck(f *fakeProxy, cause stallCause) *proxyCheck {
 	return &proxyCheck{
 		log: slog.New(slog.DiscardHandler), state: f.getState, close: func() {}, timeout: 100 * time.Millisecond,
-		diagnose: func([]int) stallCause { return cause }, veto: func() string { return "" },
+		diagnose: func([]int) stallCause { return cause },
+		veto:     func() string { return "" }, // no other reason forbids this host to serve
 	}
 }
 
+// The VIP process checks nginx, so that the host gives up its virtual IPs when it cannot serve. Each case runs one such check.
 func TestProxyHealth(t *testing.T) {
 	for name, c := range map[string]struct {
 		proxy        fakeProxy
-		cause        stallCause
+		cause        stallCause // only matters if the response is late
 		want         speaker.Health
-		wantDuration time.Duration
+		wantDuration time.Duration // how long the check takes, on the fake clock
 	}{
 		"serves": {
 			fakeProxy{state: healthyProxyState()}, hung, speaker.Health{Ready: true, Reason: "the proxy serves a complete revision"}, 0,
@@ -92,7 +95,7 @@ func TestProxyHealth(t *testing.T) {
 			speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}, 0,
 		},
 		"no listener": {
-			fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(int)}}, hung,
+			fakeProxy{state: luapush.State{Revision: 1, Workers: []luapush.Worker{{PID: 1}}, Listeners: new(0)}}, hung,
 			speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no listener yet: the configuration with the listeners was not loaded"}, 0,
 		},
 		"no worker": {

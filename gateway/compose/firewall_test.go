@@ -15,7 +15,9 @@ import (
 // An Ingress enables the ModSecurity firewall, but the host may lack the packages for it. The problem must name the missing package.
 // The Ingress returns 503 if the firewall is required, and is served otherwise. Other Ingresses are not affected.
 func TestFirewallPackages(t *testing.T) {
-	inspected := newIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true", "enable-owasp-core-rules", "true")
+	// All Ingresses are on the same host. newIngress takes a name, an age, a path, and then the names and values of annotations.
+	const ageHours = 1
+	inspected := newIngress("a/site", ageHours, prefixPath, "/", "enable-modsecurity", "true", "enable-owasp-core-rules", "true")
 	newBuilder := func(o filter.FirewallOptions) *Builder {
 		return New(Options{Sources: []claim.Source{ingress.Source{IngressClass: "us"}}, Firewall: o})
 	}
@@ -31,7 +33,7 @@ func TestFirewallPackages(t *testing.T) {
 		{HasModule: true, Required: true}: {"503", "modsecurity-crs"},
 		allInstalled:                      {"a/site", "[]"},
 	} {
-		r := buildIngresses(newBuilder(options), inspected, newIngress("a/other", 1, prefixPath, "/other"))
+		r := buildIngresses(newBuilder(options), inspected, newIngress("a/other", ageHours, prefixPath, "/other"))
 		if got := servedBy(r, "/"); got != want.rootServedBy {
 			t.Errorf("%+v: / is served by %s, want %s", options, got, want.rootServedBy)
 		}
@@ -44,10 +46,10 @@ func TestFirewallPackages(t *testing.T) {
 	}
 
 	// Enabling the core rules needs an nginx reload. The path must fail closed while that reload is postponed.
-	before := buildIngresses(newBuilder(allInstalled), newIngress("a/site", 1, prefixPath, "/", "enable-modsecurity", "true"))
+	before := buildIngresses(newBuilder(allInstalled), newIngress("a/site", ageHours, prefixPath, "/", "enable-modsecurity", "true"))
 	after := buildIngresses(newBuilder(allInstalled), inspected)
 	needsReload := func(p model.Profile) bool { return p.Firewall.CoreRules }
-	waiting, _ := plan.Postpone(after.Model, before.Model, needsReload)
+	waiting, _ := plan.Postpone(after.Model, before.Model, needsReload) // the model that is served until the reload
 	if got := servedBy(&Result{Model: waiting}, "/"); got != "503" {
 		t.Errorf("while required rules wait for a reload: got %s, want 503", got)
 	}

@@ -12,11 +12,15 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A sorted.List is immutable. Patch, With and Without return a new list, and old.Changes(next) yields the elements that differ.
+
+// pod is a sample element, sorted by its Number.
 type pod struct {
 	Number, Version int
 	keyReads        *int // if set, counts the calls of SortKey, as a measure of work
 }
 
+// keyOf returns a key that sorts like the number. For example, 123 has the group "00012" and the name "3".
 func keyOf(number int) sorted.Key {
 	return sorted.Key{Group: fmt.Sprintf("%05d", number/10), Name: fmt.Sprint(number % 10)}
 }
@@ -28,6 +32,7 @@ func (p *pod) SortKey() sorted.Key {
 	return keyOf(p.Number)
 }
 
+// changesBetween returns each change as {before, after}. before is nil for an addition, and after is nil for a removal.
 func changesBetween(old, next sorted.List[*pod]) (pairs [][2]*pod) {
 	for before, after := range old.Changes(next) {
 		pairs = append(pairs, [2]*pod{before, after})
@@ -46,7 +51,7 @@ func TestListBehavesLikeAMap(t *testing.T) {
 		patch := map[sorted.Key]*pod{}
 		for range random.IntN(12) {
 			number := random.IntN(keys)
-			want[number] = nil
+			want[number] = nil // In a patch, nil removes the element. That happens in a third of the changes.
 			if random.IntN(3) > 0 {
 				want[number] = &pod{Number: number, Version: version}
 			}
@@ -81,6 +86,8 @@ func TestListBehavesLikeAMap(t *testing.T) {
 	}
 }
 
+// Making one change and finding it again must read at most 5% of the keys. The list has only even numbers, so the number `size` is in
+// its middle, and size+1 is new.
 func TestOneChangeReadsFewKeys(t *testing.T) {
 	const size = 20_000
 	reads := 0
@@ -101,6 +108,7 @@ func TestOneChangeReadsFewKeys(t *testing.T) {
 	}
 }
 
+// Both loops must visit the pods 1 and 2, and stop before pod 3.
 func TestLoopsCanEndEarly(t *testing.T) {
 	list := sorted.Of(&pod{Number: 3}, &pod{Number: 1}, &pod{Number: 2})
 	var seen []int
@@ -119,7 +127,7 @@ func TestLoopsCanEndEarly(t *testing.T) {
 	}
 }
 
-// Stored snapshots have these lists as arrays.
+// Stored snapshots have these lists as JSON arrays. Decoding sorts the elements, and keeps the first of two with the same key.
 func TestJSON(t *testing.T) {
 	for text, want := range map[string]string{
 		`null`: `null`,

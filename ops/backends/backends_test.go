@@ -33,16 +33,22 @@ func (p *fakeProxy) View(_ context.Context, upstream string) (luapush.UpstreamPe
 
 func (p *fakeProxy) Overview(context.Context) (luapush.Overview, error) { return p.overview, p.err }
 
+// configuredUpstreams returns the upstreams that the daemon has built. Their IDs are "namespace/Service/port". A suffix such as "#0a1b"
+// marks a variant of the same Service port with other balancing settings.
 func configuredUpstreams() []*model.Upstream {
-	peer := func(a string, draining, down bool) model.Peer {
-		return model.Peer{Address: netip.MustParseAddrPort(a), Weight: 1, Draining: draining, Down: down}
+	healthy := func(a string) model.Peer { return model.Peer{Address: netip.MustParseAddrPort(a), Weight: 1} }
+	down := func(a string) model.Peer {
+		return model.Peer{Address: netip.MustParseAddrPort(a), Weight: 1, Down: true}
+	}
+	draining := func(a string) model.Peer {
+		return model.Peer{Address: netip.MustParseAddrPort(a), Weight: 1, Draining: true}
 	}
 	return []*model.Upstream{
 		{ID: "blog/web/80"},
-		{ID: "shop/web/80", Peers: []model.Peer{peer("10.0.0.1:80", false, true), peer("10.0.0.2:80", true, false)}},
-		{ID: "shop/web/80#0a1b", Peers: []model.Peer{peer("10.0.0.1:80", false, false)}},
+		{ID: "shop/web/80", Peers: []model.Peer{down("10.0.0.1:80"), draining("10.0.0.2:80")}},
+		{ID: "shop/web/80#0a1b", Peers: []model.Peer{healthy("10.0.0.1:80")}},
 		// unused so far, and so missing from the proxy's overview
-		{ID: "shop/web2/80", Peers: []model.Peer{peer("10.0.0.9:80", false, true)}},
+		{ID: "shop/web2/80", Peers: []model.Peer{down("10.0.0.9:80")}},
 	}
 }
 
@@ -69,7 +75,8 @@ func TestHandler(t *testing.T) {
 	if err := json.Unmarshal([]byte(body), &got); err != nil {
 		t.Fatal(err)
 	}
-	want := List{5, []Upstream{
+	// The proxy still knows "gone/x/1", but it is no longer configured, so it must not be listed.
+	want := List{Revision: 5, Upstreams: []Upstream{
 		{Upstream: "blog/web/80"},
 		{Upstream: "shop/web/80", Peers: 2, Draining: 1, Down: 1, Ejected: 1, InFlight: 3, Panic: true},
 		{Upstream: "shop/web/80#0a1b", Peers: 1}, {Upstream: "shop/web2/80", Peers: 1, Down: 1},
@@ -86,7 +93,7 @@ func TestHandler(t *testing.T) {
 		{"?upstream=shop/web2/80", 200, `"address":"10.0.0.9:80"`},
 		{"?upstream=shop/web", 400, "stands for several; write one of shop/web/80, shop/web/80#0a1b"},
 		{"?upstream=shop/we", 400, `no such upstream: "shop/we"; write one of those that ` + "`headgate backends` lists"},
-		{"?upstream=shop/web/80", 400, "shop/web/80 is not pushed yet; ask again"},
+		{"?upstream=shop/web/80", 400, "shop/web/80 is not pushed yet; ask again"}, // configured, but missing from the fake proxy's views
 	} {
 		if status, body := get(c.query); status != c.status || !strings.Contains(body, c.want) {
 			t.Errorf("%s: %d %s, want %d %s", c.query, status, body, c.status, c.want)

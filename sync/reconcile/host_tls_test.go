@@ -24,6 +24,9 @@ func numberedHostTLS(numbers ...int) (settings model.HostTLS) {
 
 // Each change of TLS settings needs a reload. After four reloads with long-lived connections, the fifth must wait for plan.MaxReloadDelay.
 // A new Ingress, "c", needs no reload and is pushed at once.
+//
+// The test runs the reconcile loop against a fake nginx. updateAndExpect("a b", "reload") sets the Ingresses a and b, and expects that
+// nginx serves them after exactly one reload. Reloads are throttled because long-lived connections keep the old workers alive.
 func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a b")
@@ -43,6 +46,8 @@ func TestReloadsForHostTLSAreThrottled(t *testing.T) {
 }
 
 // While the loop searches for the cause of a failed `nginx -t`, only validated TLS servers may be loaded. Here, that is server 3.
+// validProfiles holds the IDs that have passed that test. ChangedHandshakes lists the hosts whose TLS settings differ, so an empty
+// result means that both are equal.
 func TestHostTLSDuringASearch(t *testing.T) {
 	desired := numberedHostTLS(3, 4, 5)
 	l := &Loop{validProfiles: map[string]bool{desired.Servers[0].ID: true}}
@@ -53,10 +58,12 @@ func TestHostTLSDuringASearch(t *testing.T) {
 	}
 }
 
+// The daemon stores the configuration that nginx has loaded, for its next start. The TLS settings must survive that round trip.
 func TestHostTLSIsStored(t *testing.T) {
 	file := t.TempDir() + "/applied.json"
 	want := numberedHostTLS(1)
-	if err := newStoredConfig(nginxconf.Config{HostTLS: want}, model.Profile{}, 0).write(file); err != nil {
+	const sharedMemoryBytes = 0 // This size and the default profile do not matter here.
+	if err := newStoredConfig(nginxconf.Config{HostTLS: want}, model.Profile{}, sharedMemoryBytes).write(file); err != nil {
 		t.Fatal(err)
 	}
 	stored, err := readStoredConfig(file)

@@ -12,6 +12,7 @@ const sampleSecret = "this sample key protects nothing"
 
 // packetsOfRelease04 returns the heartbeat packets that release 0.4 encoded to produce testdata/0.4/packets.txt, by their label there.
 func packetsOfRelease04() map[string]packet {
+	// The values are arbitrary. The channel is the transport: UDP, raw Ethernet (a link) or TCP (a session).
 	sample := func(k kind, over channel) packet {
 		return packet{
 			kind: k, channel: over, incarnation: 1 << 40, counter: 7, nonce: [nonceBytes]byte{1, 2, 3},
@@ -27,6 +28,7 @@ func packetsOfRelease04() map[string]packet {
 }
 
 // Hosts with different releases exchange heartbeats during a rolling upgrade, so the wire format must stay that of release 0.4.
+// open authenticates and decodes a packet, and seal does the reverse. Both must agree with the recorded bytes.
 func TestPacketsOfRelease04(t *testing.T) {
 	ring := keyring{newKey([]byte(sampleSecret))}
 	for label, want := range packetsOfRelease04() {

@@ -17,6 +17,10 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// Open(stateFile, yield) returns the Rules, whose method Apply writes the nftables rules that forward TCP and UDP services. The tests
+// pass an empty function as yield, because they need no pauses. A Network lists the addresses that the hosts share: those from address
+// pools, and the configured virtual IPs (VIPs).
+
 // inNamespace runs f in a new network namespace, and passes it a function that runs a shell script there. f runs in another goroutine,
 // so it must not call t.Fatal.
 func inNamespace(t *testing.T, f func(shell func(string) string)) {
@@ -108,6 +112,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		file := filepath.Join(t.TempDir(), "settings")
+		// The zero Return allows every shared address as the NAT source, on all interfaces.
 		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
 		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		applyAndList := func(variants ...int) []string {
@@ -117,7 +122,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 				return nil
 			}
 			defer r.Close()
-			r.LimitEvents()
+			r.LimitEvents() // Also cover the rules that filter connection tracking events.
 			for _, v := range variants {
 				expectNoError(t, r.Apply(serviceVariant(v), n))
 			}
@@ -150,9 +155,11 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	})
 }
 
-// keptSet lists the addresses whose connections vip/drain may be draining. It must include the addresses in vip/drain's own table
-// after a restart (192.0.2.2 and .3), and the configured VIP (.4). An address that a local process has served (.1) must stay in it
-// afterwards.
+// After an address has moved to another host, its old connections may still be served (drained). The nftables set keptSet lists the
+// addresses for which that can be the case. It must contain:
+//   - 192.0.2.2 and .3, which a previous process has left in headgate_flows, the table for draining;
+//   - 192.0.2.4, the configured VIP;
+//   - 192.0.2.1 as soon as a local process has served it, and also after that has ended.
 func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
@@ -165,7 +172,8 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 		}
 		defer r.Close()
 		n := &Network{Pooled: []netip.Addr{lanAddress(1), lanAddress(2), lanAddress(3)}, VIPs: []netip.Addr{lanAddress(4)}}
-		for _, step := range []struct{ features, wantCount int }{{0, 3}, {withLocalProcess, 4}, {0, 4}} {
+		const plain = 0
+		for _, step := range []struct{ features, wantCount int }{{plain, 3}, {withLocalProcess, 4}, {plain, 4}} {
 			expectNoError(t, r.Apply(serviceVariant(step.features), n))
 			if got := shell("nft list set ip " + TableName + " " + keptSet); strings.Count(got, "192.0.2.") != step.wantCount {
 				t.Errorf("variant %d: want %d addresses in %s", step.features, step.wantCount, got)
@@ -182,6 +190,7 @@ func TestForwardingIPv6LeavesInterfacesAlone(t *testing.T) {
 		sysctls := forwardingSysctls{conf: "ipv6/conf/"}
 		links, err := net.Interfaces()
 		expectNoError(t, err)
+		// The scope says where headgate, and not the administrator, is responsible for forwarding. All stands for the global setting.
 		scope := sysctls.neededScope(forwardingScope{}, links)
 		for _, value := range []string{"1", "0"} {
 			expectNoError(t, sysctls.set(scope, links, value))

@@ -10,12 +10,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A scene is a fake cluster. Its Secret a/cert is valid for *.example, as wildcardCertificate is, and the Secret "none" does not exist.
+// Put, Apply and Spec write an object, and Put with nil deletes it. An "order" is a request to get or renew a certificate through ACME.
+
 // Changing the ACME annotation must take effect, although Kubernetes does not increase an object's generation for that.
 // Secrets in the pseudo-namespace "@acme" are certificates that ACME has issued.
 func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 	s := newScene(t)
 	s.UseACME(claim.ACME{On: true})
 	written := s.putGateway("{name: https, port: 443, protocol: HTTPS, hostname: x.example, tls: {certificateRefs: [{name: cert}]}}")
+	// check changes only the annotation, in a copy of the snapshot. want ends with the certificate that the listener serves.
 	check := func(annotation, want string) {
 		t.Helper()
 		edited := *written
@@ -33,7 +37,7 @@ func TestEditingTheACMEAnnotationTakesEffect(t *testing.T) {
 	s.Put("Secret @acme/x.example", wildcardCertificate())
 	check("true", "1 orders, 0 problems, @acme/x.example")
 	check("false", "0 orders, 0 problems, a/cert")
-	check("yes", "0 orders, 1 problems, a/cert")
+	check("yes", "0 orders, 1 problems, a/cert") // an invalid value
 }
 
 // expectOrdersAndCertificates runs a build and compares a summary with want. The parts are "<host> for <object>" for each ACME order,
@@ -75,9 +79,11 @@ func TestWildcardListenerOrdersCertificatesForItsRoutes(t *testing.T) {
 		s.UseACME(claim.ACME{On: true})
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: none}]}")
 		s.expectOrdersAndCertificates("")
+		// Each exact hostname of a route is ordered. A wildcard hostname is not, so its route gets a problem.
 		s.putRouteWithHosts("b/shop", "x.example, y.example")
 		s.putRouteWithHosts("a/all", "'*.all.example'")
 		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; CertificateNotIssued at a/all")
+		// The issued certificate serves x.example, and the listener's own Secret serves all other names.
 		s.Put("Secret @acme/x.example", wildcardCertificate())
 		s.edgeWithACME(hostname + "tls: {certificateRefs: [{name: cert}]}")
 		s.expectOrdersAndCertificates("x.example for b/shop; y.example for b/shop; offers @acme/x.example only=true; offers a/cert only=false")

@@ -1,8 +1,14 @@
 local claims = require "headgate.pdk.claims"
 
+-- claims.matcher(conditions, route) returns a function that checks the claims of a user, such as those of a JWT.
+-- claims.reader(name, route) returns a function that reads one claim. Both record on `route` which claims they need, and claims.reduce
+-- keeps only those for the login session.
+
 -- Report whether a user's claims satisfy a condition. A condition is a claim name followed by the accepted values.
 local function satisfies(condition, user_claims)
-    return claims.matcher({ condition }, {})(user_claims)
+    local route = {}
+    local matches = claims.matcher({ condition }, route)
+    return matches(user_claims)
 end
 
 describe("conditions on claims", function()
@@ -15,22 +21,27 @@ describe("conditions on claims", function()
             { false, { "groups", "a" }, { groups = { a = "a", { "a" } } } },
             { false, { "groups", "a" }, {} },
             { false, { "groups", "a" }, nil },
+            -- Unlike "groups", the claim "scope" is a space-separated list.
             { true, { "scope", "write" }, { scope = "read write" } },
             { false, { "scope", "write" }, { scope = "read write:own" } },
+            -- Numbers and booleans are compared as text.
             { true, { "level", "3" }, { level = 3 } },
             { true, { "admin", "false" }, { admin = false } },
+            -- A dot reaches into an object, but keys may contain dots too. The shortest outer key that leads to a value wins.
             { true, { "realm.roles", "a" }, { realm = { roles = { "a" } } } },
             { false, { "realm.roles", "a" }, { realm = "a" } },
             { true, { "https://a.test/roles", "a" }, { ["https://a.test/roles"] = { "a" } } },
             { true, { "k8s.io.namespace", "ci" }, { ["k8s.io"] = { namespace = "ci" }, k8s = {} } },
             { true, { "x.a.test.roles", "a" }, { x = { ["a.test"] = { roles = { "a" } } } } },
             { false, { "a.b.c", "2" }, { a = { b = { c = "1" } }, ["a.b"] = { c = "2" } } },
+            -- An object counts as a set of those keys whose value is true or another object.
             { true, { "roles", "a" }, { roles = { a = { ["1"] = "a.test" } } } },
             { true, { "roles", "a" }, { roles = { a = true } } },
             { false, { "roles", "a" }, { roles = { a = false, b = true } } },
             { false, { "roles", "a" }, { roles = { a = "no", b = { a = true } } } },
         }) do
-            assert.equal(case[1], satisfies(case[2], case[3]), table.concat(case[2], " "))
+            local want, condition, user_claims = case[1], case[2], case[3]
+            assert.equal(want, satisfies(condition, user_claims), table.concat(condition, " "))
         end
         -- With several conditions, all of them must match.
         assert.is_false(claims.matcher({ { "a", "1" }, { "b", "1" } }, {})({ a = "0", b = "1" }))
@@ -43,11 +54,12 @@ describe("conditions on claims", function()
         end
         assert.same({ true, true }, { admitted("ann@A.test", true), admitted("x@b.test", "true") })
         for _, case in ipairs({
-            { "ann@a.test" }, { "ann@a.test", false }, { "ann@a.test", "false" },
-            { "x@c.test@b.test", true }, { "x@sub.b.test", true }, { "@b.test", true },
-            { { "ann@a.test" }, true },
+            { "ann@a.test" }, { "ann@a.test", false }, { "ann@a.test", "false" }, -- not verified
+            { "x@c.test@b.test", true }, { "x@sub.b.test", true }, { "@b.test", true }, -- not covered by *@b.test
+            { { "ann@a.test" }, true }, -- a list instead of a string
         }) do
-            assert.is_falsy(admitted(case[1], case[2]))
+            local email, verified = case[1], case[2]
+            assert.is_falsy(admitted(email, verified))
         end
         assert.is_nil(claims.reader("email", {})({ email = "a@a.test", email_verified = false }))
     end)
@@ -58,7 +70,7 @@ describe("conditions on claims", function()
         local kept = claims.reduce(all_claims, claims.needed_by(route))
         assert.same({ ["a.test.roles"] = { "x" } }, kept)
         assert.is_true(matches(kept))
-        assert.equal("a.test", claims.outermost(all_claims, "a.test.roles"))
+        assert.equal("a.test", claims.outermost(all_claims, "a.test.roles")) -- the top-level claim that holds the value
     end)
 
     it("record on the route which claims and values the session must store", function()
@@ -70,6 +82,7 @@ describe("conditions on claims", function()
             sub = "s", iss = "i", name = "n", email = "e", email_verified = true,
             groups = { "a", "b", "c" }, realm = { roles = { "q", "r" } },
         }, claims.needed_by(route))
+        -- sub and iss identify the user, so they are always kept. The name, the group c and the role q are not needed.
         assert.same({
             sub = "s", iss = "i", email = "e", email_verified = true, groups = { "a", "b" },
             ["realm.roles"] = { "r" },

@@ -1,5 +1,6 @@
 -- From 128 bytes on, the proxy does not copy a path into a Lua string, but reads it in place through a "span" (fixture.text makes one).
 -- These randomized tests check that a span is always routed like the equal string.
+-- The tables named `decoded` imitate a host as the daemon sends it, after JSON decoding. Paths refer to its routes by their position.
 local deny_prefixes = require "headgate.route.protection.deny_prefixes"
 local fixture = require "spec.support.fixture"
 local router = require "headgate.route.router"
@@ -21,7 +22,8 @@ end
 
 --- A fake ngx.re.find that treats each pattern as a case-insensitive literal prefix.
 local function re_find(subject, pattern)
-    return tostring(subject):lower():sub(1, #pattern) == pattern:lower() and 1 or nil
+    local matches = tostring(subject):lower():sub(1, #pattern) == pattern:lower()
+    return matches and 1 or nil -- the position of the match
 end
 
 -- Add eight routes to a host. Return an index that maps exact paths and prefixes to route numbers, and lists the path lengths.
@@ -30,7 +32,8 @@ local function random_path_index(decoded)
     for n = 1, 8 do
         local path = random_path()
         decoded.routes[#decoded.routes + 1] = { backends = { "u" .. #decoded.routes } }
-        index[n % 2 == 0 and "exact" or "prefix"][path] = #decoded.routes
+        local kind = n % 2 == 0 and "exact" or "prefix"
+        index[kind][path] = #decoded.routes
         index.lengths[n] = #path
     end
     table.sort(index.lengths, function(a, b) return a > b end)
@@ -52,7 +55,7 @@ local function random_ingress_host(with_regexes)
     for n = 1, random(8) do
         local path = random_path()
         decoded.routes[#decoded.routes + 1] = { backends = { "r" .. n } }
-        decoded.regex[n] = { path, #decoded.routes, #path }
+        decoded.regex[n] = { path, #decoded.routes, #path } -- the pattern, its route, and the length of its literal prefix
         index.under[n] = path:lower() .. (random(2) == 1 and "/" or "")
     end
     return router.build_host(decoded)
@@ -64,7 +67,7 @@ local function random_gateway_host()
     for n = 1, 12 do
         local path = random_path()
         local kind = kinds[random(#kinds)]
-        decoded.rules[n] = { type = kind, path = path, regex = { path }, to = { n } }
+        decoded.rules[n] = { type = kind, path = path, regex = { path }, to = { n } } -- `to` lists the rule's routes.
         if kind ~= "regex" and random(6) == 1 then
             decoded.rules[n].vague = true -- a placeholder for a rule whose real match is invalid
         end
@@ -88,12 +91,14 @@ end
 describe("a long path in a span", function()
     local test_router = router.new({ re_find = re_find })
 
+    -- Generate 40 hosts or routes, and look up 40 random paths in each, once as a string and once as a span.
     local function assert_span_matches_string(generate, look_up)
         local long_matches = 0
         for _ = 1, 40 do
             local subject = generate()
             for _ = 1, 40 do
-                local path = random_path() .. ({ "", "", "/", "x" })[random(4)]
+                local suffixes = { "", "", "/", "x" } -- Half of the paths get a trailing slash or a longer last segment.
+                local path = random_path() .. suffixes[random(#suffixes)]
                 local route = look_up(test_router, subject, path)
                 assert.is_true(route == look_up(test_router, subject, fixture.text(path)), path)
                 if route and #path >= 128 then

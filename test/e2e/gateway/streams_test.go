@@ -15,6 +15,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is the fixture of one test: its own namespace and Gateway address on a shared daemon. applyGateway creates the Gateway "edge"
+// with the given listeners. product.Issue(t, issuer, commonName, hosts...) creates a certificate, self-signed if the issuer is nil.
+
 // startGreeter starts a TCP backend that greets each client with its name, and applies a Service for it. The backend uses TLS unless
 // certificate is nil.
 func (s *site) startGreeter(name string, certificate *tls.Certificate) {
@@ -130,8 +133,14 @@ func TestTLSRoutes(t *testing.T) {
 	s.applyTLSRoute("split", "any", `split.test`, `{name: one, port: 80, weight: 3}, {name: two, port: 80, weight: 0}, {name: gone, port: 80}`)
 	s.awaitResponse(httpclient.Request{URL: "https://web.sni.test/"}, "web")
 	s.awaitGreetings(map[string]string{
-		"x.y.sni.test:443": "one as pod", "x.y.b.sni.test:443": "two as pod", "db.sni.test:443": "plain as edge", "x.idle.sni.test:443": "closed",
-		"other.test:443": "closed", "n4095.many.test:8883": "two as pod", "x.sni.test:8883": "closed", "split.test:8883": "one as pod",
+		"x.y.sni.test:443":     "one as pod",    // the route "wide"
+		"x.y.b.sni.test:443":   "two as pod",    // The route "narrow" is more specific.
+		"db.sni.test:443":      "plain as edge", // The listener "db" is chosen first, so "narrow" does not get this name.
+		"x.idle.sni.test:443":  "closed",        // The listener "idle" matches best, and has no route.
+		"other.test:443":       "closed",        // No listener has this name.
+		"n4095.many.test:8883": "two as pod",
+		"x.sni.test:8883":      "closed", // No route of this port has this name.
+		"split.test:8883":      "one as pod",
 	})
 	// The missing Service "gone" keeps its quarter of the connections, which the gateway closes.
 	s.eventually(func() error {
@@ -145,6 +154,7 @@ func TestTLSRoutes(t *testing.T) {
 		return nil
 	})
 
+	// headgate's commands must show these routes. A diff against an empty folder lists them as removed.
 	s.awaitVerbatimOutput("services "+s.namespace, "(TLSRoute n0.many.test and 4095 more)", "(TLSRoute *.b.sni.test)")
 	s.awaitVerbatimOutput("explain tcp://split.test:8883", s.namespace+"/split", "75% to "+s.namespace+"/one/80", "25% to nobody")
 	s.awaitVerbatimOutput("explain tcp://db.sni.test:443", "terminates TLS")
@@ -170,12 +180,12 @@ func TestBackendTLSOfStreams(t *testing.T) {
 	s.apply("tcp",
 		`{kind: TCPRoute, metadata: {name: db}, spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: db, port: 80}]}]}}`)
 	s.applyTLSRoute("both", "null", `"*.test"`, `{name: db, port: 80}`)
-	for _, broken := range [][2]string{{"other.internal", "ca"}, {"db.internal", "missing"}} {
+	for _, broken := range []struct{ hostname, caName string }{{"other.internal", "ca"}, {"db.internal", "missing"}} {
 		const policy = `{kind: BackendTLSPolicy, metadata: {name: db}, spec: {targetRefs: [{group: "", kind: Service, name: db}],
  validation: {hostname: %s, caCertificateRefs: [{group: "", kind: ConfigMap, name: %s}]}}}`
 		s.apply("policy", fmt.Sprintf(policy, "db.internal", "ca"))
 		s.awaitGreetings(map[string]string{":5432": "db", "ends.test:443": "db as edge", "passes.test:443": "db as pod"})
-		s.apply("policy", fmt.Sprintf(policy, broken[0], broken[1]))
+		s.apply("policy", fmt.Sprintf(policy, broken.hostname, broken.caName))
 		s.awaitGreetings(map[string]string{":5432": "closed", "ends.test:443": "closed", "passes.test:443": "db as pod"})
 	}
 }

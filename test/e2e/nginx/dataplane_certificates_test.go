@@ -26,11 +26,11 @@ func TestCertificateCacheEviction_Integration(t *testing.T) {
 		p.model.Certificates = append(p.model.Certificates, selfSignedCertificate(t, id, hostname(i)))
 		p.model.Hosts = append(p.model.Hosts, &model.Host{Name: model.HostName(hostname(i)), TLS: true, Certificate: id})
 	}
-	p.push()
+	p.push() // sends p.model to the running nginx
 	before := p.state().Workers
 	handshake := func(i int) *tls.Conn {
 		t.Helper()
-		// the test created the certificate
+		// The certificates are self-signed, so skip verification, and check the name below instead.
 		conn, err := tls.Dial("tcp", p.https.String(), &tls.Config{InsecureSkipVerify: true, ServerName: hostname(i)})
 		if err != nil {
 			t.Fatalf("%s: %v", hostname(i), err)
@@ -50,7 +50,7 @@ func TestCertificateCacheEviction_Integration(t *testing.T) {
 			t.Fatal(err)
 		}
 		res, err := http.ReadResponse(responses, &http.Request{Method: http.MethodHead})
-		if err != nil || res.StatusCode != http.StatusNotFound {
+		if err != nil || res.StatusCode != http.StatusNotFound { // The hosts have no routes, so 404 is the normal response.
 			t.Fatalf("the first connection got %v, %v", res, err)
 		}
 		_ = res.Body.Close()

@@ -13,6 +13,7 @@ import (
 // while it keeps the other details. The log must also not warn about request bodies that are buffered in temporary files.
 func TestErrorLogOmitsQueryStrings(t *testing.T) {
 	t.Parallel()
+	// /dead leads to a port on which nothing listens, which makes nginx log an error. All other paths lead to a working backend.
 	closedPort := freeAddress(t)
 	p, healthy := startProxyWithHosts(t, defaultSettings(),
 		newHost("a.test", newRoute(model.PathPrefix, "/dead", "d/dead/80"), newRoute(model.PathPrefix, "/", "d/a/80")))
@@ -20,6 +21,7 @@ func TestErrorLogOmitsQueryStrings(t *testing.T) {
 	p.push()
 	refererWithSecret := map[string]string{"Referer": "http://a.test/from?token=s3cret"}
 	for path, want := range map[string]int{"/dead/x?token=s3cret": 502, "/big?token=s3cret": 200} {
+		// The body is too large for nginx's memory buffer, so it goes into a temporary file.
 		got := p.send(testRequest{
 			host: "a.test", path: path, method: "POST", header: refererWithSecret, body: strings.NewReader(strings.Repeat("x", 100_000)),
 		})

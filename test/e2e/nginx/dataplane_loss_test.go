@@ -22,7 +22,8 @@ import (
 func TestPacketLoss_Integration(t *testing.T) {
 	t.Parallel()
 	edge, pods := netns.New(t), netns.New(t)
-	networkSwitch := netns.NewSwitch(t, 7)
+	const lossSeed = 7 // makes the random losses repeatable
+	networkSwitch := netns.NewSwitch(t, lossSeed)
 	networkSwitch.Join(t, edge, "eth0", netip.MustParsePrefix("192.0.2.1/24"))
 	networkSwitch.Join(t, pods, "eth0", netip.MustParsePrefix("192.0.2.2/24"), netip.MustParsePrefix("192.0.2.3/24"))
 	edgeEnd, podsEnd := netns.End{Namespace: edge, Interface: "eth0"}, netns.End{Namespace: pods, Interface: "eth0"}
@@ -70,6 +71,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 		})
 	}
 	all.Wait()
+	// Wait until the metrics have counted all requests. They must be in a single series, which means that all had the same status.
 	families := p.awaitRequestCount(clients * requestsPerClient)
 	if got := valuesByLabels(families[requestsTotalMetric]); len(got) != 1 {
 		t.Errorf("counted %v", got)
@@ -98,7 +100,7 @@ func TestPacketLoss_Integration(t *testing.T) {
 		families = p.metrics()
 		failed := 0.0
 		for series, n := range valuesByLabels(families[requestsTotalMetric]) {
-			if strings.Contains(series, "status=50") {
+			if strings.Contains(series, "status=50") { // matches both 502 and 504
 				failed += n
 			}
 		}

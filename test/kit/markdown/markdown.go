@@ -16,22 +16,22 @@ type Block struct {
 }
 
 var (
-	fence       = regexp.MustCompile("^( *)```(.*)$")
+	fence       = regexp.MustCompile("^( *)```(.*)$") // captures the indentation and the language
 	punctuation = regexp.MustCompile(`[^\p{L}\p{N}\- _]`)
 )
 
 // Split separates the code blocks of a page from its prose.
 func Split(text string) (blocks []Block, prose string) {
 	var outside strings.Builder
-	var open *Block
+	var open *Block // the block that is being read, or nil outside a block
 	var indent, section string
 	for i, line := range strings.Split(text, "\n") {
 		found := fence.FindStringSubmatch(line)
 		switch {
-		case found != nil && open == nil:
+		case found != nil && open == nil: // an opening fence
 			open = &Block{Language: strings.TrimSpace(found[2]), Line: i + 1, Section: section}
 			indent = found[1]
-		case found != nil:
+		case found != nil: // a closing fence
 			blocks = append(blocks, *open)
 			open = nil
 		case open != nil:

@@ -27,6 +27,7 @@ func TestMain(m *testing.M) {
 
 const servicePort = 5432
 
+// These are the Service's addresses on the lab's network. Both end in "120".
 var serviceIPv4, serviceIPv6 = viplab.Address4(120), viplab.Address6(0x120)
 
 // dsrServices returns four services with DSR, in this order: TCP and UDP over IPv4, then TCP and UDP over IPv6.
@@ -53,6 +54,7 @@ func addNodes(t *testing.T, lab *viplab.Lab, numbers ...int) map[int]*viplab.Pod
 	for _, n := range numbers {
 		nodes[n] = lab.NewPods(t, n)
 		nodes[n].Namespace.Sysctl(t, "net/ipv4/conf/all/rp_filter", "1")
+		// Like kube-proxy, translate the Service's address and port to the node's pod, for IPv4 and for IPv6.
 		shell(t, nodes[n].Namespace, `nft 'add table inet node; add chain inet node in { type nat hook prerouting priority dstnat; }
 			add rule inet node in ip daddr %s meta l4proto { tcp, udp } th dport %d dnat ip to %s
 			add rule inet node in ip6 daddr %s meta l4proto { tcp, udp } th dport %[2]d dnat ip6 to %[5]s'`,
@@ -74,7 +76,8 @@ func useIPVS(t *testing.T, node *netns.Namespace, number int) {
 	rules := ""
 	for address, pod := range map[netip.Addr]netip.Addr{serviceIPv4: viplab.Address4(number), serviceIPv6: viplab.Address6(number)} {
 		node.AddAddress(t, "lo", netip.PrefixFrom(address, address.BitLen()))
-		for _, transport := range []string{"-t", "-u"} {
+		for _, transport := range []string{"-t", "-u"} { // TCP and UDP
+			// -A adds a virtual service with round-robin scheduling, and -a adds the pod to it, reached by NAT (-m).
 			rules += fmt.Sprintf("-A %s %s -s rr\n-a %[1]s %[2]s -r %s -m\n", transport, netip.AddrPortFrom(address, servicePort),
 				netip.AddrPortFrom(pod, viplab.PodPort))
 		}
@@ -96,7 +99,7 @@ func openFlows(t *testing.T, client *netns.Namespace, perService int, services .
 	t.Helper()
 	for _, s := range services {
 		for range perService {
-			flow, err := viplab.Dial(t.Context(), client, netip.AddrPort{}, s.Key)
+			flow, err := viplab.Dial(t.Context(), client, netip.AddrPort{}, s.Key) // from any local address and port
 			if err != nil {
 				t.Fatalf("%s: %v", s.Key, err)
 			}
@@ -127,7 +130,7 @@ func nodeOf(flow *viplab.Flow) int {
 func requireFlowsIntact(t *testing.T, step string, flows []*viplab.Flow) {
 	t.Helper()
 	for _, flow := range flows {
-		pod, source := flow.Pod, flow.Source
+		pod, source := flow.Pod, flow.Source // RoundTrip overwrites both with what the responding pod reports.
 		if err := flow.RoundTrip(t.Context()); err != nil || flow.Pod != pod || flow.Source != source {
 			t.Fatalf("%s: %s went from %s to %s, and now from %s to %s (%v)",
 				step, flow.LocalAddr().Network(), source, pod, flow.Source, flow.Pod, err)
