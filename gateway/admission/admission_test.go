@@ -25,11 +25,12 @@ type fakeProxy struct {
 	configTests int // number of calls of Refused, which stands for `nginx -t`
 }
 
+// CheckRegexes maps each pattern to its compile error, or to "" if it is valid.
 func (p *fakeProxy) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
 	if p.down {
 		return nil, errors.New("down")
 	}
-	verdicts := admission.GuessRegexes(patterns)
+	verdicts := admission.GuessRegexes(patterns) // finds only unbalanced brackets
 	for _, pattern := range patterns {
 		if strings.Contains(pattern, "(?<") {
 			verdicts[pattern] = "subpattern name expected"
@@ -38,6 +39,7 @@ func (p *fakeProxy) CheckRegexes(_ context.Context, patterns []string) (map[stri
 	return verdicts, nil
 }
 
+// Refused returns nginx's error message for each TLS server that it would reject, by the server's ID.
 func (p *fakeProxy) Refused(_ context.Context, m *model.Model) (map[string]string, error) {
 	p.configTests++
 	refused := map[string]string{}
@@ -50,6 +52,7 @@ func (p *fakeProxy) Refused(_ context.Context, m *model.Model) (map[string]strin
 }
 
 // fixture is an in-memory cluster with an admission Validator. Tests name objects as "Kind namespace/name".
+// The World's methods Apply (from YAML), Spec (from the entries of a spec) and Put (from a Go value) store an object without admission.
 type fixture struct {
 	*composetest.World
 	t         *testing.T
@@ -109,7 +112,7 @@ func (f *fixture) review(name, manifest string) admission.Verdict {
 	if err := yaml.UnmarshalStrict([]byte(manifest), api); err != nil {
 		f.t.Fatal(err)
 	}
-	o, err := kind.Trim(api)
+	o, err := kind.Trim(api) // Convert the API object to headgate's smaller form.
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -119,7 +122,9 @@ func (f *fixture) review(name, manifest string) admission.Verdict {
 		*o.Metadata() = *change.Old.Metadata()
 	}
 	state := admission.State{Objects: f.Snapshot, Served: f.Build()}
-	state.Served.Model.HostTLS = model.HostTLS{} // Make the Validator test the TLS settings: a daemon never serves rejected ones.
+	// The Validator trusts TLS settings that are already served, because a real daemon serves only what nginx has accepted. This build has
+	// not asked nginx, so remove its TLS settings to make the Validator test them.
+	state.Served.Model.HostTLS = model.HostTLS{}
 	f.validator.Sync(f.t.Context(), state, composetest.Now())
 	return f.validator.Review(f.t.Context(), state, change, composetest.Now())
 }
@@ -223,6 +228,7 @@ func TestGatewayAPI(t *testing.T) {
 		"frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: ConfigMap, name: later}]}}}}"),
 		"warn InvalidCertificateRef", "warn InvalidClientCertificateRef", "warn InvalidCACertificateRef", "warn NoValidCACertificate")
 
+	// A certificate that headgate has yet to order through ACME causes only a warning.
 	f.expect("Gateway shop/new", "metadata: {annotations: {headgate.io/acme: 'true'}}\n"+
 		strings.Replace(httpsGateway("us", "name: none", ""), "tls:", "hostname: new.test, tls:", 1), "warn CertificateNotIssued")
 
@@ -281,6 +287,7 @@ func TestUnwatchedSecretsAreFetchedAndValidated(t *testing.T) {
 	f.expect("Ingress shop/new", ingress("auth-type: basic, auth-secret: bad", "new.test", "/"), "refuse InvalidUsers")
 }
 
+// The Validator also reads a certificate from a Secret of type Opaque. Its invalid content causes warnings for the Ingress and the Secret.
 func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 	f := newFixture(t)
 	f.unwatched["Secret shop/generic"] = &snapshot.Secret{
@@ -295,6 +302,7 @@ func TestACertificateInASecretOfTypeOpaque(t *testing.T) {
 // So both must be accepted while the Secret is missing or empty. A Secret with invalid content is still an error.
 func TestObjectsThatCertManagerNeedsAreAccepted(t *testing.T) {
 	f := newFixture(t)
+	// The first Ingress requires client certificates from a Secret that does not exist yet. The challenge's Ingress shares its host.
 	f.Apply("Ingress shop/asks", ingress("auth-tls-secret: shop/later", "new.test", "/"))
 	f.expect("Ingress shop/solver", ingress("", "new.test", "/.well-known/acme-challenge/a"), "warn HostConflict")
 

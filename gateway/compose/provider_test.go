@@ -13,6 +13,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// A composetest.World is an in-memory cluster. Spec stores an object with the given spec, and Build computes what headgate serves.
+// A build does no I/O. It lists the providers to fetch and the names to resolve, and the daemon later supplies the results in
+// Snapshot.Providers and Snapshot.Resolutions. These tests fill in those results by hand.
+
 // The status of a JWT policy follows the state of its identity provider: pending, ready, failing. No route uses the policy, so the
 // provider's keys are fetched but not sent to nginx (Model.Shared stays empty).
 func TestAPolicyFollowsItsProvider(t *testing.T) {
@@ -37,7 +41,7 @@ func TestAPolicyFollowsItsProvider(t *testing.T) {
 	id := expectState(edgepolicy.ProviderPending).ID
 	// The keys have been fetched from a separate key server.
 	const keyServer = "https://keys.example:443"
-	keys := []jwk.Key{{Type: "OKP"}}
+	keys := []jwk.Key{{Type: "OKP"}} // any key will do; OKP is the JWK type of Ed25519 keys
 	w.Snapshot.Providers = []*snapshot.Provider{{ID: id, Keys: keys, Origins: []string{keyServer}}}
 	server := expectState(edgepolicy.ProviderReady).Servers[keyServer]
 	if server.Upstream == "" {
@@ -64,10 +68,11 @@ func TestAProviderWithoutDNSIsNotCalledOverLoopback(t *testing.T) {
 	for _, c := range []struct {
 		name, listener string
 		hostAddresses  []string
-		want           string
+		want           string // the printed list of addresses at which the provider is called
 	}{
 		{"IPv4", "0.0.0.0:443", []string{"127.0.0.1", "169.254.0.7", "2001:db8::7", "198.51.100.7"}, "[198.51.100.7:443]"},
 		{"IPv6", "[::]:443", []string{"::1", "fe80::7", "198.51.100.7", "2001:db8::7"}, "[[2001:db8::7]:443]"},
+		// 198.51.100.1 is a virtual IP address (VIP), which can move to another host.
 		{"a VIP may move away", "0.0.0.0:443", []string{"198.51.100.1", "198.51.100.7"}, "[198.51.100.7:443]"},
 		{"a listener on one address", "198.51.100.8:443", []string{"198.51.100.7", "198.51.100.8"}, "[198.51.100.8:443]"},
 		{"a host with only loopback", "0.0.0.0:443", []string{"127.0.0.1"}, "[]"},

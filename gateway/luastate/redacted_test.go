@@ -10,7 +10,11 @@ import (
 )
 
 // Redaction must hide every string that no rule explicitly allows, including fields that a later version adds.
-// Each case is a key and its JSON. "hunter2" stands for a secret that must disappear, and "shown" must stay visible.
+// RedactedBody replaces each hidden string with a digest, so that two states can still be compared. Concealed also hides those digests.
+//
+// Each case is an object that the daemon sends to nginx: its key and its JSON. In a route, stepped.steps holds the filters by name.
+// "new" stands for a field, filter or kind of object that no rule knows.
+// "hunter2" stands for a secret that must disappear, and "shown" must stay visible.
 func TestUnknownStringsAreRedacted(t *testing.T) {
 	for _, c := range []struct{ key, json string }{
 		{"host/a", `{"name":"shown","new":"hunter2"}`},
@@ -20,6 +24,7 @@ func TestUnknownStringsAreRedacted(t *testing.T) {
 		{"host/a", `{"routes":[{"stepped":{"steps":{"auth":{"external":{"host":"shown","new":"hunter2","headers":"hunter2"}}}}}]}`},
 		{"host/a", `{"routes":[{"stepped":{"steps":{"rules":{"path":"shown","program":{"hunter2":1}}}}}]}`},
 		{"host/a", `{"routes":[{"rewrite":["/shown?a=",1,"hunter2&key=hunter2"]}]}`},
+		// A page is a list of routing rules that is stored as a separate object, under its hash.
 		{pagePointer + "0123", `{"rules":[{"path":"sh\"own,]shown","headers":[["x-key","~","hunter2","(?:hunter2)"]]}]}`},
 		{"setting/users-0123", `{"users":"ann\t{PLAIN}hunter2","shown":1}`},
 		{"host/a", `{"routes":[{"stepped":{"steps":{"rewrite":{"path":{"to":"/shown%3Fkey=hunter2"}}}}}]}`},

@@ -12,6 +12,12 @@ import (
 // These tests check that one tenant's objects cannot disturb the routes of other tenants. In the simulated network, node i (n1 to n3)
 // is 10.50.0.1i and has the pod 10.244.i.2. w.expect(routes, peers) compares the added routes and the chosen endpoints, without the
 // prefixes "10.244." and "10.50.0.". For example, "3.9/32>12" is a route to 10.244.3.9 via 10.50.0.12.
+//
+// The planner under test probes pods to find out which kernel routes this host needs. The simulation (world) starts with the Service
+// "web", whose three pods are allPods. allRoutes is one route to each node's pod CIDR. w.step() installs the planned routes, runs the
+// probes and plans again. w.settle() and w.expect first step until the plan is stable, whereas w.expectNow checks immediately.
+
+// closedPort is the port of the other tenants' endpoints. addBlockedNamespaces makes the network drop all packets to it.
 const closedPort = 81
 
 // addService adds another tenant's Service, with endpoints on closedPort.
@@ -37,11 +43,11 @@ func (w *world) addBlockedNamespaces(count int) {
 
 func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 	const peers = "1.200 2.2 3.2"
-	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
+	for name, createWorld := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		for _, closed := range []int{1, 10} {
 			for _, routes := range []string{"", allRoutes} {
 				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, closed, routes), func(t *testing.T) {
-					w := world(t)
+					w := createWorld(t)
 					w.routerKnowsPods = routes == "" // the default route works, so no routes are needed
 					w.addBlockedNamespaces(closed)
 					w.expect(routes, peers)
@@ -62,11 +68,14 @@ func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 func TestAManualEndpointSliceCannotHijackAPodAddress(t *testing.T) {
 	w := newWorld(t)
 	w.addPod("n2", ip("10.244.3.9")) // a real pod on n2 with an address from n3's CIDR
+	// Another tenant's hand-written EndpointSlice claims that this address and a second one are on n1. Neither may get a route to n1.
 	b := w.addService("other", "n1", ip("10.244.3.9"), ip("10.244.3.10"))
 	b.Endpoints[0].ByHand, b.Endpoints[1].ByHand = true, true
 	w.expect(allRoutes+" 3.9/32>12", allPods+" 3.9")
 }
 
+// A tenant lists a server outside the cluster as an endpoint on n1. That server is reachable by the default route, but the planner must
+// not conclude that n1's pods are reachable that way too.
 func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
 	w := newWorld(t)
 	w.externalServer = ip("192.0.2.1")
@@ -75,6 +84,8 @@ func TestAServerElsewhereDoesNotProveTheDefaultRoute(t *testing.T) {
 }
 
 // The number of routes must be limited, because the process that installs them rejects any list with more than 131,072 entries.
+// The planner therefore stops adding routes to single pods at 65,536 routes, but still adds the routes to new nodes.
+// w.Observed.Routes are the routes that the kernel already has.
 func TestEndpointsCauseABoundedNumberOfRoutes(t *testing.T) {
 	w := newWorld(t)
 	w.settle()

@@ -3,7 +3,6 @@ package reconcile
 import (
 	"context"
 	"errors"
-	"maps"
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
@@ -12,7 +11,8 @@ import (
 )
 
 // TestMoment checks that Loop.CurrentState returns the state that the fake nginx really has, and that the result is a copy.
-// "a b" lists the Ingresses to serve. Pointers maps the name of each object in nginx to its hash.
+// "a b" lists the Ingresses to serve. The result has both the desired objects (State), and the loop's record of what it has pushed into
+// nginx's shared memory (Applied). A "pointer" is the name of an object, such as "host/a", and Pointers maps it to the object's hash.
 func TestMoment(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a b")
@@ -23,6 +23,7 @@ func TestMoment(t *testing.T) {
 		if d := cmp.Diff(env.nginx.dict.pointers, state.Applied.Pointers); d != "" {
 			t.Errorf("pointers (-proxy +returned):\n%s", d)
 		}
+		// Known means that the loop is sure about the contents of nginx. The single push so far has created revision 1.
 		if !state.Applied.Known || state.Applied.Revision != 1 {
 			t.Errorf("want a known state at revision 1, got %+v", state.Applied)
 		}
@@ -37,11 +38,12 @@ func TestMoment(t *testing.T) {
 			t.Errorf("objects (-pointers +bodies):\n%s", d)
 		}
 		// Emptying the copy must not affect the loop: adding an Ingress still takes just one push.
-		maps.DeleteFunc(state.Applied.Pointers, func(string, string) bool { return true })
+		clear(state.Applied.Pointers)
 		env.updateAndExpect("a b c", "push")
 	})
 }
 
+// A stopped loop cannot respond, so CurrentState must give up when its context expires, here after one simulated second.
 func TestMomentOfALoopThatDoesNotRun(t *testing.T) {
 	withStoppedLoop(t, func(ctx context.Context, env *loopTestEnv) {
 		if _, err := env.loop.CurrentState(ctx); !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) {

@@ -12,6 +12,9 @@ import (
 	"headgate/gateway/problem"
 )
 
+// A composetest.World is an in-memory cluster. Apply stores an object from YAML, Spec stores an object from the entries of its spec, and
+// Build computes what headgate serves. Restart simulates a restart of the daemon with its saved state.
+
 func hasProblem(r *compose.Result, reason problem.Reason) bool {
 	return slices.ContainsFunc(r.Problems, func(p problem.Problem) bool { return p.Reason == reason })
 }
@@ -25,6 +28,7 @@ func repeat(count int, format string) string {
 	return strings.Join(all, ",")
 }
 
+// rules returns the rules of an Ingress for one host with the given number of paths: /p0, /p1, and so on.
 func rules(host string, paths int) string {
 	const path = "{path: /p%d, pathType: ImplementationSpecific, backend: {service: {name: web, port: {number: 80}}}}"
 	return fmt.Sprintf("rules: [{host: %s, http: {paths: [%s]}}]", host, repeat(paths, path))
@@ -39,13 +43,14 @@ func TestIngressesOutliveTheirClass(t *testing.T) {
 	w.Spec("Ingress shop/named", "ingressClassName: headgate", rules("named.test", 1))
 	w.Spec("Ingress shop/classless", rules("classless.test", 1))
 	w.Build()
-	w.Put("IngressClass headgate", nil)
+	w.Put("IngressClass headgate", nil) // deletes the class
 	w.Spec("Ingress shop/later", rules("later.test", 1))
 	for _, when := range []string{"before a restart", "after it"} {
 		result := w.Build()
 		if served := result.Served["Ingress"]; len(served) != 2 {
 			t.Errorf("%s, want the two earlier Ingresses served, got %v", when, served)
 		}
+		// ClassNotFound is the warning for shop/named, and ClassMissing is the warning for shop/classless.
 		if !hasProblem(result, problem.ClassNotFound) || !hasProblem(result, problem.ClassMissing) {
 			t.Errorf("%s, want the problems ClassNotFound and ClassMissing, got %v", when, result.Problems)
 		}

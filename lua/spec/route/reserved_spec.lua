@@ -8,12 +8,14 @@ describe("the reserved host", function()
     -- Report whether a matching route may serve the hostname. The route's namespace comes from its metrics label or from its source.
     local function is_served(name, route)
         local router = { match = function() return route end }
-        return reserved.router(router, RESERVED, function() return name end):match({}, "/") ~= nil
+        local function get_nginx_variable() return name end -- supplies the request's hostname
+        local guarded_router = reserved.router(router, RESERVED, get_nginx_variable)
+        return guarded_router:match({}, "/") ~= nil
     end
 
     it("has only the routes of its namespace", function()
         for namespace, served in pairs({ admins = true, tenant = false }) do
-            local source = { "HTTPRoute", namespace, "all", "web", "80" }
+            local source = { "HTTPRoute", namespace, "all", "web", "80" } -- kind, namespace, name, Service and port
             assert.equal(served, is_served("edge.test", { label = label("*.test", source) }))
             assert.equal(served, is_served("edge.test", { source = source }))
             assert.is_true(is_served("shop.test", { label = label("*.test", source) }))
@@ -21,6 +23,7 @@ describe("the reserved host", function()
     end)
 
     it("is not captured by the TLS passthrough of a wildcard host", function()
+        -- passes(reservation, SNI, matching host) reports whether that host may pass the TLS connection through. nil reserves nothing.
         assert.is_false(reserved.passes(RESERVED, "edge.test", { name = "*.test" }))
         assert.is_true(reserved.passes(RESERVED, "edge.test", { name = "edge.test" }))
         assert.is_true(reserved.passes(RESERVED, "shop.test", { name = "*.test" }))

@@ -15,7 +15,9 @@ func newWatchedEnv(t *testing.T, config Config, checkWriter func(*os.File) write
 	t.Helper()
 	env := newTestEnv(t, config)
 	f := env.source.folders[0]
-	env.folder, f.watch, f.checkWriter = f.path, folderwatch.Start(folderwatch.Config{}), checkWriter
+	env.folder = f.path
+	f.watch = folderwatch.Start(folderwatch.Config{})
+	f.checkWriter = checkWriter
 	t.Cleanup(f.watch.Close)
 	f.watch.Follow([]string{f.path})
 	return env
@@ -30,7 +32,12 @@ func (e *testEnv) openForWriting(name string) (write func(string), finish func()
 	opened, err := os.OpenFile(filepath.Join(e.folder, name), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	e.must(err)
 	e.t.Cleanup(func() { _ = opened.Close() })
-	return func(text string) { _, err := opened.WriteString(text); e.must(err) }, func() { e.must(opened.Close()) }
+	write = func(text string) {
+		_, err := opened.WriteString(text)
+		e.must(err)
+	}
+	finish = func() { e.must(opened.Close()) }
+	return write, finish
 }
 
 func (e *testEnv) must(err error) {
@@ -40,6 +47,8 @@ func (e *testEnv) must(err error) {
 	}
 }
 
+// The tests describe a snapshot with one line per object or fault. For example, servedB is the Ingress default/b for the host b.test,
+// which starts at line 18 of site.yaml.
 const (
 	servedA, servedB = "Ingress default/a a.test @site.yaml:1", "Ingress default/b b.test @site.yaml:18"
 	stillOpenFault   = "fault site.yaml: the file is not read while a program has it open for writing: let the program finish, or end it; " +
@@ -60,7 +69,7 @@ func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 			env.write("other.yaml", service)
 			expectSnapshot(t, env.scan(), servedA, servedB, "Service default/web @other.yaml:1")
 			env.must(os.Remove(filepath.Join(env.folder, "other.yaml")))
-			env.now = env.now.Add(24 * time.Hour)
+			env.now = env.now.Add(24 * time.Hour) // a file that stays open this long is reported, but still not read
 			expectSnapshot(t, env.scan(), servedA, servedB, stillOpenFault)
 			finish()
 			expectSnapshot(t, env.scan(), "Ingress default/a new.test @site.yaml:1")
@@ -71,6 +80,7 @@ func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 func TestRunAppliesEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	env.write("site.yaml", ingress("a", "a.test"))
+	// The source runs in the background, and only inotify can reveal a change. wait blocks until the snapshot has exactly the given lines.
 	wait := startSource(t, Config{Folders: []string{env.folder}, Rescan: time.Hour})
 	wait(servedA)
 	_, finish := env.openForWriting("site.yaml")
@@ -92,6 +102,7 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 		config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}
 		before := newTestEnv(t, config)
 		before.folder = config.Folders[0]
+		// The first source does not run, so the test itself makes it save the last good version of the file in the state folder.
 		before.source.good.enableWrites(before.source.log)
 		before.write("site.yaml", ingress("a", "a.test")+"---\n"+ingress("b", "b.test"))
 		before.scan()
@@ -109,6 +120,8 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 		env.source.folders[0].checkWriter = writerByLease
 		expectSnapshot(t, env.scan(), "Ingress default/a new.test @site.yaml:1")
 	})
+	// Without a lease, the new source cannot detect a writer that opened the file before the start. So it applies the objects that the
+	// file has, and keeps the missing objects until startGrace (two minutes) after the last write.
 	t.Run("what the file has counts, and what it lacks stays for a while", func(t *testing.T) {
 		env, _ := restartMidWrite(t, leaseDenied, ingress("a", "new.test"))
 		expectSnapshot(t, env.scan(), "Ingress default/a new.test @site.yaml:1", servedB, incompleteWarning)

@@ -21,6 +21,8 @@ import (
 )
 
 // sampleRecord is a minimal record of one traced request, in the format that the proxy writes.
+// Each field ends with "\r", and the record ends with a zero byte. The non-empty fields are the W3C traceparent, the reason for tracing
+// ("share" means random sampling), the path, and the status followed by three times.
 const sampleRecord = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\rshare\r\r\r\r\r\r/\r200 0 0 0\r\x00"
 
 // The proxy delivers five records, and reports that it has dropped one more. The queue holds four, which make two batches. In each
@@ -36,9 +38,11 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 		"success":               {runFor: time.Hour, exported: 4},
 		"the end of the daemon": {runFor: 700 * time.Millisecond, exported: 4},
 		"a short outage":        {err: refused, failFor: time.Minute, runFor: time.Hour, exported: 4, retried: true},
-		"a long outage":         {err: refused, failFor: 7 * time.Minute, runFor: time.Hour, exported: 2, dropped: 2, retried: true},
-		"400 is final":          {err: &statusError{status: 400}, failFor: time.Minute, runFor: time.Hour, dropped: 4},
-		"Retry-After":           {err: &statusError{429, time.Minute}, failFor: time.Second, runFor: 50 * time.Second, dropped: 2},
+		// The first batch is dropped after five minutes of retries. The outage ends in time for the second batch.
+		"a long outage": {err: refused, failFor: 7 * time.Minute, runFor: time.Hour, exported: 2, dropped: 2, retried: true},
+		"400 is final":  {err: &statusError{status: 400}, failFor: time.Minute, runFor: time.Hour, dropped: 4},
+		// The exporter stops while the first batch still waits for its retry, so that batch is dropped.
+		"Retry-After": {err: &statusError{status: 429, retryAfter: time.Minute}, failFor: time.Second, runFor: 50 * time.Second, dropped: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -53,6 +57,7 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 						return []byte(lines), lost, nil
 					},
 				})
+				// Replace the HTTP request. The first result is the number of spans that the receiver has rejected.
 				e.post = func(context.Context, config.Tracing, []byte) (uint64, error) {
 					if time.Since(began) < c.failFor {
 						return 0, c.err
@@ -75,6 +80,7 @@ func TestEveryRecordIsExportedOrCounted(t *testing.T) {
 					t.Errorf("got %d retries, want retries: %t", s.Retries, c.retried)
 				}
 				// A successful export clears the error, and provides an exemplar, which links a metric to a trace.
+				// The sample record has no route and a duration of 0, so its exemplar is in histogram bucket 0 of the empty route.
 				wantSuccess := c.exported > 0
 				if _, hasExemplar := e.Exemplar(traffic.RouteKey{}, 0); hasExemplar != wantSuccess {
 					t.Errorf("there is an exemplar: %t, want %t", hasExemplar, wantSuccess)
@@ -115,12 +121,12 @@ func TestPost(t *testing.T) {
 	var s sender
 	defer s.close()
 	for _, c := range []struct{ path, ca, headers, want string }{
-		{"", ca, headers, "3 <nil>"},
-		{"/other", ca, headers, "answers 307"},
-		{"", ca, "", "answers 401"},
-		{"", ca, writeFile("Bearer hush"), "file:1 is not a header"},
-		{"", "", headers, "unknown authority"},
-		{"", writeFile(""), headers, "holds no certificate"},
+		{ca: ca, headers: headers, want: "3 <nil>"},                     // the default path is /v1/traces
+		{path: "/other", ca: ca, headers: headers, want: "answers 307"}, // redirects are not followed
+		{ca: ca, want: "answers 401"},
+		{ca: ca, headers: writeFile("Bearer hush"), want: "file:1 is not a header"},
+		{headers: headers, want: "unknown authority"},
+		{ca: writeFile(""), headers: headers, want: "holds no certificate"},
 	} {
 		got := fmt.Sprint(s.post(t.Context(), config.Tracing{Endpoint: receiver.URL + c.path, CAFile: c.ca, HeadersFile: c.headers}, nil))
 		if !strings.Contains(got, c.want) || strings.Contains(got, "hush") {
@@ -132,6 +138,8 @@ func TestPost(t *testing.T) {
 // Without the load balancer's timestamps, the attempts are laid out backwards from the end of the request, which took 6 s. Each
 // expected line has the endpoint, the error type, and the start and end in milliseconds.
 func TestAttemptTimesAreDerivedFromDurations(t *testing.T) {
+	// The strings are nginx's $upstream_* variables, with one value for each of the three attempts. Both ", " and " : " separate attempts,
+	// and "-" means that the attempt did not get that far.
 	r := record{
 		Micros: 6_000_000, Peers: "[2001:db8::1]:80, 192.0.2.1:80 : 192.0.2.2:80", Statuses: "504, 502 : -",
 		ConnectTimes: "-, 0.001 : 0.000", HeaderTimes: "-, - : -", ResponseTimes: "5.000, 0.250 : 0.500",

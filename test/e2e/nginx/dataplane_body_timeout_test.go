@@ -16,11 +16,13 @@ import (
 // unbuffered upload have their own, longer timeout (BodyMinutes), so they must survive the same pause.
 func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 	t.Parallel()
+	// A profile is a set of nginx settings for a route. Without BodyMinutes, a streamed body may pause for one minute.
 	grpc := model.Profile{Protocol: model.ProtocolGRPC, BodyMinutes: 10}
 	unbuffered := model.Profile{RequestUnbuffered: true}
 	settings := defaultSettings()
 	settings.ClientBodyTimeout = time.Second
 	p := startProxy(t, settings, grpc, unbuffered)
+	// The backend has no TLS configuration. Its upstream ID below has the form namespace/Service/port.
 	peer := startRecordingBackend(t, nil, func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, "/grpc") {
 			serveGRPCEcho(w, r)
@@ -42,9 +44,11 @@ func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 	if got, err := readGRPCMessage(res.Body); got != "one" || err != nil {
 		t.Fatalf("the first message: %q, %v", got, err)
 	}
+	// Each upload announces two bytes, and pauses after the first.
 	stream := p.startUpload("a.test", "/unbuffered", "Content-Length: 2", "x")
 	// Start a buffered upload last, and wait until it times out. By then, the two streams have paused for at least as long.
 	buffered := p.startUpload("a.test", "/", "Content-Length: 2", "x")
+	// nginx may close the connection with the status 408, or without any response.
 	if got, _ := io.ReadAll(buffered.conn); len(got) > 0 && !strings.HasPrefix(string(got), "HTTP/1.1 408 ") {
 		t.Errorf("the stalled buffered upload got %s", got)
 	}

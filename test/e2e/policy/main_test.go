@@ -22,12 +22,14 @@ const classManifests = `
 var sharedDaemon *daemon
 
 func TestMain(m *testing.M) {
-	os.Exit(product.Isolate(func() int {
-		return product.Shared(m, func(tb testing.TB) {
-			sharedDaemon = newDaemon(tb, "")
-			sharedDaemon.Start()
-		})
-	}, product.Headgate))
+	startSharedDaemon := func(tb testing.TB) {
+		sharedDaemon = newDaemon(tb, "")
+		sharedDaemon.Start()
+	}
+	// Shared runs the setup once, and then all tests.
+	runTests := func() int { return product.Shared(m, startSharedDaemon) }
+	// Isolate builds the headgate binary, and then runs the tests in their own network namespace.
+	os.Exit(product.Isolate(runTests, product.Headgate))
 }
 
 // daemon is a `headgate run` process together with its nginx.
@@ -46,6 +48,7 @@ func newDaemon(tb testing.TB, settings string) *daemon {
 }
 
 // awaitSync waits until the proxy serves all manifests written so far. It returns at once if none has changed since the last call.
+// A site is the namespace and the hostnames of one test. It embeds its daemon, so all sites of a daemon share the counters.
 func (s *site) awaitSync() {
 	s.t.Helper()
 	s.syncMu.Lock()

@@ -17,6 +17,7 @@ const programVariable = "HEADGATE_TEST_ACMESH"
 // Download unpacks Debian 13's acme.sh package into the test cache, unless it is already there. Debian 12 has no such package.
 // Nothing is installed system-wide. Call Download in TestMain, before the tests move into an isolated network.
 // If the download fails, only the tests that call Program fail.
+// Download does nothing if HEADGATE_TEST_ACMESH is already set, or without root, which unpacking requires.
 func Download() {
 	if os.Getenv(programVariable) != "" || os.Geteuid() != 0 {
 		return
@@ -25,7 +26,7 @@ func Download() {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 	}
-	_ = os.Setenv(programVariable, filepath.Join(tree, "usr/share/acme.sh/acme.sh")) // the name is valid
+	_ = os.Setenv(programVariable, filepath.Join(tree, "usr/share/acme.sh/acme.sh")) // cannot fail, because the variable's name is valid
 }
 
 // Program returns the path of acme.sh.

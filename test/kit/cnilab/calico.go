@@ -7,8 +7,12 @@ import (
 
 // startCalico emulates Calico 3.32 on a node. It creates Calico's objects, its VXLAN device and its iptables rules (see felix/rules in
 // Calico's source), for one IP pool with natOutgoing and no network policies.
+//
+// Calico gives each node a "block" of pod addresses, and records it in a BlockAffinity. n.Blocks[0] is the node's IPv4 block, and
+// n.InnerAddress() is the node's own address in that block. n.Shell formats a script, and runs it in the node's network namespace.
 func (n *Node) startCalico() {
 	l := n.lab
+	// The field spec.deleted is a string in the v1 CRD, and a boolean in v3.
 	version, deleted := "crd.projectcalico.org/v1", `"false"`
 	if l.config.CNI == CalicoV3 {
 		version, deleted = "projectcalico.org/v3", "false"
@@ -25,6 +29,10 @@ metadata: {name: %[2]s, annotations: {projectcalico.org/IPv4Address: %[5]s/24}}`
 	n.Shell(`ip link add vxlan.calico address %s mtu 1450 up type vxlan id 4096 dstport 4789 local %s dev eth0 nolearning
 ip addr add %s/32 dev vxlan.calico
 ip route add blackhole %s`, n.tunnelMAC(), n.IPv4, n.InnerAddress(), n.Blocks[0])
+	// "cali+" matches the interfaces of all pods. The three tables do the following:
+	//   - raw exempts VXLAN packets from connection tracking, and drops packets from pods with a spoofed source address.
+	//   - filter accepts VXLAN only from the nodes, and forwards the valid packets of pods.
+	//   - nat masquerades pod traffic that leaves the pod network, and gives the node's own tunneled packets the tunnel's address.
 	n.addRules(`
 *raw
 -A PREROUTING -p udp --dport 4789 -j NOTRACK
@@ -44,6 +52,8 @@ COMMIT`, nodeAddresses, l.PodNetwork())
 }
 
 // tunnelAsCalico routes the prefix through the VXLAN tunnel to another node.
+// The route points to the other node's tunnel address. The neighbor entry maps that address to a MAC address, and the FDB entry maps
+// the MAC address to the other node's real IP address.
 func (n *Node) tunnelAsCalico(other *Node, to netip.Prefix) {
 	n.Shell(`bridge fdb replace %[1]s dev vxlan.calico dst %[2]s self permanent
 ip neigh replace %[3]s lladdr %[1]s dev vxlan.calico nud permanent

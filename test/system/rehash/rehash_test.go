@@ -26,6 +26,15 @@ import (
 // pod, which any host can do once it has a copy of the connection tracking entry.
 //
 // The arguments of openFlows and dial are the protocol, the port, the number of flows per IP family, and the first client port (0: any).
+//
+// The lab consists of network namespaces: a client, the router, the edge hosts (l.edges) and a pod. Its other helpers are:
+//   - routeTo(hosts...) makes the router send the virtual IP addresses (VIPs) to these hosts only.
+//   - verifyFlows checks that each flow still works.
+//   - host.kill() ends only the process that manages the ring. The host's kernel keeps forwarding.
+//   - updateMembership(n) tells the hosts which processes are alive, and waits until each running host has a ring of n hosts.
+//   - ringPackets(name) sums a packet counter over the hosts. A packet is "searched" if it travels around the ring to find its connection,
+//     and "forwarded" if it is sent to a host that is already known to have the connection.
+//   - sendCommand with an empty command returns a host's status.
 
 var groupSize = flag.Int("hosts", 3, "how many hosts share one subnet in TestConnectionsSurvive")
 
@@ -37,6 +46,7 @@ func (l *lab) openAllKinds(perFamily int) (flows []*flow) {
 	return flows
 }
 
+// isService reports whether the flow ends at the pod. f.server starts with the name of the pod or the edge host that has responded.
 func (f *flow) isService() bool { return strings.HasPrefix(f.server, "pod") }
 
 // awaitCopies waits until every host has a connection tracking entry for each flow to servicePort.
@@ -45,7 +55,9 @@ func (l *lab) awaitCopies(flows []*flow) {
 	l.Helper()
 	deadline := time.Now().Add(waitTimeout)
 	for _, h := range l.running() {
-		for missing := slices.Clone(flows); ; <-time.After(50 * time.Millisecond) {
+		missing := slices.Clone(flows)
+		for {
+			// The key consists of the client's address and port, and whether the flow is UDP. countTracked only serves to visit each entry.
 			held := map[string]bool{}
 			l.countTracked(h, func(f conntrack.Flow) bool {
 				held[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.Open() && f.Assured
@@ -59,15 +71,17 @@ func (l *lab) awaitCopies(flows []*flow) {
 				l.failWithDump("at "+h.Name, missing[0], errors.New("there is no copy"))
 			}
 			l.verifyFlows("while waiting for copies", missing)
+			<-time.After(50 * time.Millisecond)
 		}
 	}
 }
 
 // Hosts join, drain, restart and die. Only the flows that ended at a process of the dead host may break, and TCP must then get a reset.
 func TestConnectionsSurvive(t *testing.T) {
+	const ipv6 = 1 // the default family, 0, is IPv4
 	for name, opts := range map[string]options{
 		"two subnets":       {hosts: 4, subnets: 2},
-		"a tunnel of IPv6":  {hosts: 3, subnets: 2, family: 1},
+		"a tunnel of IPv6":  {hosts: 3, subnets: 2, family: ipv6},
 		"pods see the host": {hosts: 3, subnets: 2, hostSource: true},
 		"one subnet":        {hosts: *groupSize, subnets: 1},
 	} {
@@ -77,7 +91,8 @@ func TestConnectionsSurvive(t *testing.T) {
 			first, restarting, last := l.edges[0], l.edges[1], l.edges[opts.hosts-1]
 			l.start(l.edges[:opts.hosts-1]...)
 			l.routeTo(l.running()...)
-			flows, idle := l.openAllKinds(5), l.openFlows("tcp", proxyPort, 5, 0)
+			flows := l.openAllKinds(5)
+			idle := l.openFlows("tcp", proxyPort, 5, 0) // these flows stay unused until after the restart
 
 			l.start(last)
 			l.routeTo(l.edges...)
@@ -89,7 +104,7 @@ func TestConnectionsSurvive(t *testing.T) {
 			l.verifyFlows("after two drains", flows)
 
 			restarting.kill()
-			l.updateMembership(opts.hosts)
+			l.updateMembership(opts.hosts) // the host stays in the ring, because its kernel still forwards
 			l.routeTo(l.running()...)
 			l.verifyFlows("while a process is stopped", flows)
 			l.start(restarting)
@@ -107,8 +122,10 @@ func TestConnectionsSurvive(t *testing.T) {
 			l.updateMembership(opts.hosts - 1)
 			l.routeTo(l.running()...)
 			for _, f := range flows {
-				switch err := f.verify(); {
-				case !strings.HasPrefix(f.server, first.Name):
+				err := f.verify()
+				endedAtDeadHost := strings.HasPrefix(f.server, first.Name)
+				switch {
+				case !endedAtDeadHost:
 					if err != nil {
 						l.failWithDump("after a death", f, err)
 					}
@@ -116,7 +133,7 @@ func TestConnectionsSurvive(t *testing.T) {
 					t.Fatalf("%v: want a reset, got %v", f, err)
 				}
 			}
-			l.openAllKinds(2)
+			l.openAllKinds(2) // new flows must work too
 		})
 	}
 }
@@ -157,10 +174,13 @@ func TestSteadyState(t *testing.T) {
 		}
 	}
 	product.Until(t, "one host remembers each closed connection", func() bool {
-		const timeWait = 7
+		const timeWait = 7 // TCP_CONNTRACK_TIME_WAIT in Linux
 		entries, closed := 0, 0
 		for _, h := range l.edges {
-			closed += l.countTracked(h, func(f conntrack.Flow) bool { entries++; return f.State == timeWait })
+			closed += l.countTracked(h, func(f conntrack.Flow) bool {
+				entries++
+				return f.State == timeWait
+			})
 		}
 		return entries == len(services) && closed == entries
 	})
@@ -174,7 +194,8 @@ func TestPathMTU(t *testing.T) {
 	l.routeTo(l.edges[0])
 	flows := slices.Concat(l.openFlows("tcp", proxyPort, 1, 0), l.openFlows("tcp", servicePort, 1, 0))
 	l.routeTo(l.edges[1:]...)
-	for _, client := range addressesOf(clientNet, 2) {
+	const clientMachine = 2 // the last part of the client's IPv4 and IPv6 addresses
+	for _, client := range addressesOf(clientNet, clientMachine) {
 		l.shell(l.router, fmt.Sprintf("ip route add %s dev net%d mtu lock 1300", client, clientNet))
 	}
 	l.verifyFlows("behind a narrow link", flows)
@@ -239,14 +260,19 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	l.start(l.edges...)
 	l.routeTo(l.edges...)
 	target, member := l.edges[0], l.edges[1]
-	secondVIP := addressesOf(0, 77)[0] // on the link, so that the member reaches it with its own source address
+	secondVIP := addressesOf(0, 77)[0] // 10.0.0.77 is on the link, so that the member reaches it with its own source address
 	l.shell(target.Namespace, fmt.Sprintf("ip address add %s/32 dev lo", secondVIP))
 	refusedBefore := l.ringPackets("refused") // probes that arrived before their sender was known
 	for i, from := range []struct {
 		*netns.Namespace
 		port int
 		to   netip.Addr
-	}{{l.client, 1000, target.Own}, {member.Namespace, 40000, target.Own}, {member.Namespace, 1000, secondVIP}} {
+	}{
+		// The tunnel listens on flowPort at the host's own address. Source ports below 1024 are privileged.
+		{Namespace: l.client, port: 1000, to: target.Own},
+		{Namespace: member.Namespace, port: 40000, to: target.Own},
+		{Namespace: member.Namespace, port: 1000, to: secondVIP},
+	} {
 		l.must(from.Do(func() error {
 			conn, err := net.DialUDP("udp", &net.UDPAddr{Port: from.port}, net.UDPAddrFromAddrPort(netip.AddrPortFrom(from.to, flowPort)))
 			if err != nil {
@@ -259,6 +285,7 @@ func TestTunnelAcceptsOnlyMembers(t *testing.T) {
 	}
 
 	// A Service's source ranges must also apply to packets from the tunnel. Delete the member's own rules, so that it passes the packet on.
+	// The Service on guardedPort admits no client, and target.Shared[0] is the IPv4 VIP.
 	l.shell(member.Namespace, "nft delete table ip headgate_services")
 	l.routeTo(member)
 	l.must(l.client.Do(func() error {
@@ -289,10 +316,12 @@ func TestFirewallReloads(t *testing.T) {
 	flows := l.openFlows("tcp", proxyPort, 2, 0)
 	l.routeTo(h)
 	l.verifyFlows("before the reload", flows)
-	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+h.Settings+".nft")
-	l.shell(l.addMachine(0, 99), "nft -f "+h.Settings+".nft")
+	savedRules := h.Settings + ".nft" // a file next to the host's state file
+	l.shell(h.Namespace, "(echo flush ruleset; nft list ruleset) >"+savedRules)
+	machineWithoutTunnel := l.addMachine(0, 99) // 10.0.0.99
+	l.shell(machineWithoutTunnel, "nft -f "+savedRules)
 	for _, damage := range []string{
-		"nft flush ruleset; nft -f " + h.Settings + ".nft", "nft flush ruleset", "ip link del " + drain.TunnelName,
+		"nft flush ruleset; nft -f " + savedRules, "nft flush ruleset", "ip link del " + drain.TunnelName,
 	} {
 		// Without its rules, the host would answer a delayed acknowledgement with a reset.
 		product.Until(t, "the client has acknowledged everything", func() bool {
@@ -300,6 +329,7 @@ func TestFirewallReloads(t *testing.T) {
 		})
 		l.shell(h.Namespace, damage)
 		product.Until(t, "the tunnel is back after "+damage, func() bool {
+			// Each IP family has one table, and one neighbor entry for each of the two other hosts.
 			return strings.Count(l.shell(h.Namespace, "nft list tables"), "headgate_ring") == 2 &&
 				strings.Count(l.shell(h.Namespace, "ip neigh show nud permanent"), drain.TunnelName) == 4
 		})
@@ -332,6 +362,7 @@ func TestDroppedFragmentsAreReported(t *testing.T) {
 			return s.Hosts == 2 && slices.Equal(s.FullSizeLost, want)
 		})
 	}
+	// Drop each fragment with a non-zero offset. The priority -450 puts the rule before the kernel's reassembly.
 	l.shell(l.edges[0].Namespace, `nft 'add table ip network; add chain ip network in { type filter hook prerouting priority -450; }
 		add rule ip network in ip frag-off & 0x1fff != 0 drop'`)
 	awaitLost(l.edges[1].Name)
@@ -346,7 +377,7 @@ func TestABlockedTunnelIsReported(t *testing.T) {
 	t.Parallel()
 	l := newLab(t, options{hosts: 2, subnets: 1})
 	l.start(l.edges...)
-	l.shell(l.edges[1].Namespace, "nft insert rule inet filter input udp dport 7948 drop")
+	l.shell(l.edges[1].Namespace, "nft insert rule inet filter input udp dport 7948 drop") // the tunnel's port
 	product.Until(t, "the other host is unreachable", func() bool {
 		s := l.sendCommand(l.edges[0], hostCommand{}).Tunnel
 		return s.Hosts == 1 && slices.Equal(s.Unreachable, []string{l.edges[1].Name})
