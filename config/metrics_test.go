@@ -26,6 +26,7 @@ func TestRemoteMetricsValidation(t *testing.T) {
 	}
 }
 
+// The local metrics endpoint is turned off. The proxy must still count requests, because the remote endpoint exports them.
 func TestRequestsAreCountedForRemoteMetricsAlone(t *testing.T) {
 	c, err := Load(writeConfigFile(t, `metrics: {listen: "", remote: {listen: "0.0.0.0:9790", allow: [10.0.0.0/24]}}`), nil, SourceOptional)
 	if err != nil || !c.Metrics.CountsRequests() {

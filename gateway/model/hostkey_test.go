@@ -20,7 +20,8 @@ func TestHostKeysKeepTheirTextsAndOrder(t *testing.T) {
 			}
 		}
 	}
-	// "a.b" sorts between "a" and "a/n/g/l". BeforeListeners must skip it, and find the first listener that has the host "a".
+	// "a.b" sorts between "a" and "a/n/g/l". BeforeListeners returns a search key that sorts just before all keys "a/…".
+	// So FindHost, a binary search, must skip "a.b" and return the index of the first listener that has the host "a".
 	hosts := []*Host{{Name: "a"}, {Name: "a.b"}, {Name: "a", Listener: "n/g/l"}}
 	if at, _ := FindHost(hosts, HostName("a").BeforeListeners()); at != 2 {
 		t.Errorf("the hosts of listeners begin at %d, want 2", at)

@@ -4,8 +4,15 @@ local fixture = require "spec.support.fixture"
 describe("the choice of a certificate by SNI", function()
     -- sni maps server names to certificate IDs ("" is the catch-all), and pems maps IDs to certificates.
     -- The chain "A" belongs to an exact name, "W" to a wildcard, and "D" is the default certificate.
-    local sni, pems, hosts, settings, report, parse_count, served, cache, fail
+    -- The name gone.y refers to a certificate that does not exist.
+    local sni, pems
+    local hosts -- the set of hostnames that have routes
+    local settings -- the global settings, which may name the default certificate
+    local report -- the worker's status report, which collects errors
+    local cache, parse_count -- the parsed certificates, and how often one was parsed
+    local served -- the chain that the current handshake presents
 
+    -- Imitate the cache of the objects that the daemon has pushed. get_objects returns the objects by name.
     local function fake_object_cache(get_objects)
         local function get(_, name) return get_objects()[name] end
         return { get = get, read = get }
@@ -14,7 +21,8 @@ describe("the choice of a certificate by SNI", function()
     --- Simulate a handshake for a server name. Return the chain that the client gets, or "static" for the fallback from nginx.conf.
     local function handshake(name)
         served = "static"
-        certificate.new({
+        local choose_certificate = certificate.new({
+            -- A fake of ngx.ssl, in which parsing returns the text unchanged.
             ssl = {
                 server_name = function() return name end,
                 parse_pem_cert = function(pem)
@@ -27,14 +35,10 @@ describe("the choice of a certificate by SNI", function()
                 parse_pem_priv_key = function(pem) return pem end,
                 clear_certs = function() served = "none" return true end,
                 set_cert = function(chain) served = chain return true end,
-                set_priv_key = function()
-                    if fail then
-                        return nil, "mismatch"
-                    end
-                    return true
-                end,
+                set_priv_key = function() return true end,
             },
-            state = { stamp = function() return 1 end }, report = report,
+            state = { stamp = function() return 1 end }, -- the version of the configuration
+            report = report,
             sni = fake_object_cache(function() return sni end),
             certificates = fake_object_cache(function() return pems end),
             settings = { get = function() return settings end },
@@ -44,7 +48,8 @@ describe("the choice of a certificate by SNI", function()
                 set = function(_, id, v) cache[id] = v end,
             },
             log = function() end,
-        })()
+        })
+        choose_certificate()
         return served
     end
 
@@ -54,7 +59,11 @@ describe("the choice of a certificate by SNI", function()
         for id, chain in pairs({ a = "A", w = "W", d = "D" }) do
             pems[id] = { chain = chain, key = "k" }
         end
-        hosts, settings, report, parse_count, cache, fail = {}, {}, fixture.report(), 0, {}, false
+        hosts = {}
+        settings = {}
+        report = fixture.report()
+        cache = {}
+        parse_count = 0
     end)
 
     it("uses the default certificate, not a wildcard's, for a host without a certificate", function()
@@ -64,8 +73,8 @@ describe("the choice of a certificate by SNI", function()
         assert.equal("D", handshake("pay.x"))
         assert.equal("D", handshake("Pay.X."))
         assert.equal("W", handshake("other.x"))
-        assert.equal("D", handshake("a.z"))
-        assert.equal("W", handshake("nobody.y"))
+        assert.equal("D", handshake("a.z")) -- the host *.z exists, but has no certificate
+        assert.equal("W", handshake("nobody.y")) -- no host matches, so the catch-all applies
     end)
 
     it("chooses by exact name, wildcard, default", function()

@@ -5,6 +5,7 @@ local tracing = require "headgate.telemetry.tracing"
 local TRACE, SPAN = "0bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 local IDS = "-" .. TRACE .. "-" .. SPAN .. "-"
 
+-- Return a generator of traceparent headers with a fixed seed. make(parent, sampled) continues a trace, and make() starts a new one.
 local function generator()
     local ids = traceparent.generator()
     ids.seed("twenty-four fixed bytes.")
@@ -27,6 +28,7 @@ describe("traceparent", function()
         }) do
             assert.equal(want, traceparent.valid(header), header)
         end
+        -- A "g" is invalid at every position of an otherwise valid header.
         local good = "00" .. IDS .. "01"
         for i = 1, #good do
             assert.is_false(traceparent.valid(good:sub(1, i - 1) .. "g" .. good:sub(i + 1)), i)
@@ -72,9 +74,13 @@ describe("tracing", function()
         local function clock() return now end
         tracer = tracing.new({
             settings = {
-                all_routes = true, trust = true, parent_based = true, per_million = 10000,
-                errors = true, slow_ms = 1000, per_second = 1,
+                all_routes = true,
+                trust = true, parent_based = true, -- accept the client's traceparent, and follow its sampling decision
+                per_million = 10000, -- sample 1% of the requests at random
+                errors = true, slow_ms = 1000, -- also export failed and slow requests
+                per_second = 1, -- the rate limit for all reasons except random sampling
             },
+            -- The rest are fakes for nginx: `get` reads a variable, `may_have` tests for a header, and `later` starts a timer.
             dict = dict, get = function(name) return vars[name] end, handover = fixture.handover(),
             may_have = function() return true end, append = function() end,
             later = function(_, f)
@@ -92,6 +98,7 @@ describe("tracing", function()
     -- Run one request, and return why its trace was exported: "share" (random sampling), "parent", "error", "slow" or "none".
     -- The reason is the third CR-separated field of the queued record.
     local function export_reason(status, namespace)
+        -- A route's label has four lines: the host, namespace/name of the Ingress, the Service and its port.
         tracer.begin({ label = "a.test\n" .. (namespace or "shop") .. "/web\nweb\n80" })
         tracer.finish(status)
         local line = dict:rpop("items/1") -- the queue of records for the daemon
@@ -111,7 +118,7 @@ describe("tracing", function()
         assert.same({ "parent", "none" }, { export_reason(200), export_reason(200) })
         now = 1
         assert.equal("parent", export_reason(200))
-        assert.equal(2, dict:get("dropped"))
+        assert.equal(2, dict:get("dropped")) -- the two requests with the result "none"
     end)
 
     it("does not treat a long-lived WebSocket as a slow request", function()
@@ -144,6 +151,7 @@ describe("tracing", function()
         assert.equal(3, pop_batch_size())
         trace_requests(17)
         assert.same({ 15, 0 }, { pop_batch_size(), pop_batch_size() })
+        -- Fire the timers of the full batch, and of the batch with the remaining two records.
         timers[2]()
         timers[3]()
         assert.equal(2, pop_batch_size())

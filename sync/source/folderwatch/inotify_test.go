@@ -8,7 +8,7 @@ import (
 // Writing must be true from the moment a program creates, truncates or writes an open file until it closes that file. The steps run in
 // order and share one file handle. After each step, the test calls Writing on the step's file.
 func TestWriting(t *testing.T) {
-	d := newTestDir(t)
+	d := newTestDir(t) // a temporary folder; its methods take relative paths, and fail the test on an error
 	d.write("conf/a", "1")
 	d.symlink("conf/link", "a")
 	w := Start(Config{})
@@ -36,6 +36,7 @@ func TestWriting(t *testing.T) {
 		{"closed", closeFile, "conf/b", false},
 		{"truncated without being opened", func() { d.must(os.Truncate(d.path("conf/b"), 0)) }, "conf/b", false},
 		{"created", func() { open("conf/c", os.O_WRONLY|os.O_CREATE) }, "conf/c", true},
+		// The write goes to the old file, which no longer has that name.
 		{"replaced while open", func() { d.write("new", "3"); d.rename("new", "conf/c"); write() }, "conf/c", false},
 		{"a hard link", func() { closeFile(); d.must(os.Link(d.path("conf/c"), d.path("conf/d"))) }, "conf/d", false},
 	} {

@@ -66,6 +66,7 @@ func (c *collector) spans(path string) []collectedSpan {
 
 // awaitSpans waits until the spans for a path match one of the summaries in anyOf. A summary lists the span names, separated by ", ",
 // with " !<error.type>" after a failed span. It then checks that the child spans lie within the first span, in order and without overlap.
+// For example, "a, b !502" stands for the request's span a, with a child span b that failed with the error type 502.
 func (c *collector) awaitSpans(g *gateway, path string, anyOf ...string) []collectedSpan {
 	g.t.Helper()
 	var list []collectedSpan
@@ -80,7 +81,7 @@ func (c *collector) awaitSpans(g *gateway, path string, anyOf ...string) []colle
 			}
 		}
 		return slices.Contains(anyOf, strings.TrimPrefix(summary.String(), ", "))
-	}, summary)
+	}, summary) // after a timeout, await prints the last summary
 	root := list[0]
 	previousEnd := root.Start
 	for _, s := range list[1:] {

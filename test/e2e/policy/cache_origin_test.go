@@ -83,7 +83,9 @@ func (o *cacheOrigin) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Accept-Ranges", "bytes")
 	w.WriteHeader(status)
-	for _, err := io.WriteString(w, body); err == nil && query.Has("endless") && r.Method == http.MethodGet; {
+	_, err := io.WriteString(w, body)
+	endless := query.Has("endless") && r.Method == http.MethodGet
+	for endless && err == nil {
 		time.Sleep(time.Millisecond) // limits the rate, because the test client buffers the whole body
 		_, err = io.WriteString(w, body)
 	}
@@ -96,9 +98,9 @@ func withResponseHeaders(path string, headers ...string) string {
 
 // cacheClient sends requests to one base URL, such as http://plain.test, and checks how the cache handles them.
 type cacheClient struct {
-	*site
+	*site        // the test's fixture, which sends requests to the gateway
 	base, method string
-	via          http.RoundTripper
+	via          http.RoundTripper // nil opens a new connection for each request
 }
 
 // cacheStatusHeader is the response header that says what the cache has done, such as HIT.

@@ -13,6 +13,11 @@ import (
 //
 // In this file, each Ingress is given as its subdomain, path, policies and annotation pairs. An expected result is a status or a
 // backend: "web" is the main backend, and "side" receives authentication calls, mirrored requests and requests for error pages.
+//
+// A site is a namespace with its own hostnames on a shared daemon. newSiteWithCredentials adds bob's API key, "the-api-key-of-bob", in
+// the Secret keys (which the policy block requireKeys demands), and ann's password in the Secret staff. subdomainIngress returns the URL
+// of its host. expectBackendHeaders takes pairs of name and value, where "" means absent. expectNotRecorded checks that no request to a
+// backend contained the given texts.
 func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	t.Parallel()
 	s := newSiteWithCredentials(t, sharedDaemon)
@@ -24,6 +29,7 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 		}
 	}))
+	// The policy sends the authenticated name (the claim sub) to the backend in X-User.
 	s.applyPolicy("api", requireKeys+", forward: {X-User: sub}, except: [{path: /open}]")
 	viaAnnotation := s.subdomainIngress("typed", "/", "api", "headgate.io/request-headers", "Remote-User: $http_x_user")
 	viaSnippet := s.subdomainIngress("snippet", "/", "api", "auth-url", s.serviceURL("side")+"/?u=$http_x_user", "configuration-snippet", `
@@ -44,7 +50,7 @@ func TestVariablesNeverHoldAForgedIdentity(t *testing.T) {
 	s.expectResponse(get(denyIfForged, withAPIKey("bob")), "web")
 	s.expectResponse(get(denyIfForged, forged...), "403")
 	s.expectResponse(get(allowIfForged, forged...), "403")
-	s.awaitResponse(get(externalAuth, "X-User: forged"), "side")
+	s.awaitResponse(get(externalAuth, "X-User: forged"), "side") // without a token, side serves the error page for the 401
 	s.expectBackendHeaders(s.expectResponse(get(externalAuth, "X-User: forged", "X-Token: good"), "web"), "X-User", "carol", "X-Token", "")
 	s.expectNotRecorded(web, "forged")
 	s.expectNotRecorded(side, "forged")
@@ -79,6 +85,7 @@ func TestARouteCannotCollectCredentials(t *testing.T) {
 	}
 	s.expectNotRecorded(web, apiKeyOf("bob"), "Basic")
 	s.expectNotRecorded(side, apiKeyOf("bob"), "Basic")
+	// A snippet may reject a request because of its key. If it would forward the request differently instead, the gateway refuses it.
 	s.expectResponse(get(ban, withAPIKey("bob")), "410")
 	s.expectResponse(get(probe, withAPIKey("bob")), "403")
 
@@ -131,7 +138,7 @@ func TestALoginCookieReachesNoOtherNamespace(t *testing.T) {
 
 	team := newSite(t)
 	unrelated := team.subdomainIngress("unrelated", "/", "")
-	team.host = owner.host
+	team.host = owner.host // from here on, the team's Ingresses and the placeholder $HOST use the owner's hostname
 	web := team.startRecordingBackend("web")
 	side := team.startRecordingBackend("side")
 	const copyCookie = "proxy_set_header X-Copy $http_cookie;"

@@ -25,6 +25,7 @@ type source interface {
 	// setting returns the line of headgate.yaml that selects this source.
 	setting() string
 	// write replaces the documents of each named group. Groups that are not in the map stay unchanged.
+	// A document is the YAML of one object. In a folder, each group becomes one file.
 	write(byName map[string][]document)
 }
 
@@ -82,19 +83,32 @@ func startCluster(t *testing.T) clusterSource {
 
 func (c clusterSource) setting() string { return fmt.Sprintf("kubeconfig: %q", c.KubeconfigPath) }
 
-// write applies the changed documents and deletes the missing ones. The older object wins a conflict, so new objects with an age must
-// get increasing creation times. The n-th such object of each group goes into wave n, and each wave starts in a new second.
+// write applies the changed documents and deletes the missing ones.
+//
+// The older object wins a conflict, so the order of creation matters for every document that has a position in that order (age > 0).
+// The API server sets the creation time itself. So the n-th new such object of each group is applied in wave n, and each wave starts in
+// a new second. All other changes are applied at once, as wave 0.
 func (c clusterSource) write(byName map[string][]document) {
 	var gone []document
 	waves := map[int][]document{}
 	for _, name := range slices.Sorted(maps.Keys(byName)) {
-		before, wave := c.written[name], 0
-		for _, d := range where(byName[name], func(d document) bool { return !slices.Contains(before, d) }) {
-			created := d.age > 0 && !slices.ContainsFunc(before, d.isVersionOf)
-			wave += ifElse(created, 1, 0)
-			waves[ifElse(created, wave, 0)] = append(waves[ifElse(created, wave, 0)], d)
+		before := c.written[name]
+		lastWave := 0
+		for _, d := range byName[name] {
+			switch {
+			case slices.Contains(before, d): // unchanged
+			case d.age > 0 && !slices.ContainsFunc(before, d.isVersionOf): // a new object whose creation time matters
+				lastWave++
+				waves[lastWave] = append(waves[lastWave], d)
+			default:
+				waves[0] = append(waves[0], d)
+			}
 		}
-		gone = append(gone, where(before, func(d document) bool { return !slices.ContainsFunc(byName[name], d.isVersionOf) })...)
+		for _, d := range before {
+			if !slices.ContainsFunc(byName[name], d.isVersionOf) {
+				gone = append(gone, d)
+			}
+		}
 		c.written[name] = byName[name]
 	}
 	c.Delete(c.t, joinDocuments(gone))

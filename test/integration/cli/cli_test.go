@@ -29,10 +29,11 @@ import (
 
 var update = flag.Bool("update", false, "rewrite the expected output within the scripts")
 
+// TestMain builds headgate (with the race detector under `go test -race`), and runs the tests in their own network namespace.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.RacedHeadgate)) }
 
 func TestScripts(t *testing.T) {
-	product.DependOnSources(t)
+	product.DependOnSources(t) // makes Go's test cache depend on the sources of the binary
 	bin := t.TempDir()
 	product.Install(t, bin)
 	testscript.Run(t, testscript.Params{

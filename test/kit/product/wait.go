@@ -15,14 +15,17 @@ const WaitTimeout = 2 * time.Minute
 // of a check, so that polling does not take the CPU from the process under test.
 func Poll(timeout time.Duration, check func() error) error {
 	const shortest, longest = 5 * time.Millisecond, 100 * time.Millisecond
-	for began := time.Now(); ; {
+	began := time.Now()
+	for {
 		checkStart := time.Now()
 		err := check()
 		if err == nil || time.Since(began) > timeout {
 			return err
 		}
+		backoff := min(shortest+time.Since(began)/10, longest) // grows by a tenth of the time waited so far
+		checkDuration := min(time.Since(checkStart), longest)
 		// Sleeping is unavoidable, because other processes do not notify the test.
-		time.Sleep(min(shortest+time.Since(began)/10, longest) + min(time.Since(checkStart), longest))
+		time.Sleep(backoff + checkDuration)
 	}
 }
 

@@ -23,6 +23,12 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A lab is a network with edge hosts and a test CA (Pebble). The tests use these helpers:
+//   - l.awaitCertificate(name, old, hosts...) waits until the hosts (all by default) serve the same certificate for the name, and returns
+//     it. Unless old is nil, the certificate must differ from old.
+//   - l.get(address, url) returns "STATUS BODY", and accepts only certificates from the lab's CA.
+//   - l.ca.pauseNextChallenge holds back the next request for a validation, until the test calls the returned function.
+
 // awaitPausedChallenge waits until a host asks the CA to validate a challenge. The channel comes from pauseNextChallenge.
 func (l *lab) awaitPausedChallenge(reached chan struct{}) {
 	l.t.Helper()
@@ -51,7 +57,9 @@ func (h *host) restartWithoutACMEState() {
 // Three edge hosts share a virtual IP address (VIP) and read their Ingresses from files. In each of the logged scenarios, the CA must
 // issue the certificate only once, and all hosts must end up serving it.
 func TestThreeHostsWithoutACluster(t *testing.T) {
-	l := newLab(t, 0)
+	const defaultCertLifetime = 0
+	const passToCA, dropRequest = false, true // what release does with the paused request
+	l := newLab(t, defaultCertLifetime)
 	hosts := l.startHosts(3, "acme:\n  email: ops@example.com\n  ordersPerNamespace: 1000")
 	a, b, c := hosts[0], hosts[1], hosts[2]
 	l.AwaitGroup()
@@ -72,7 +80,7 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 		}
 	}
 	l.MoveVIP(c.Host)
-	release(false)
+	release(passToCA)
 	first := l.awaitCertificate("one.example.com", nil)
 	l.assertIssuedCount(1)
 
@@ -80,11 +88,12 @@ func TestThreeHostsWithoutACluster(t *testing.T) {
 	reached, release = l.ca.pauseNextChallenge()
 	l.apply(ingress("shop", acmeAnnotation, "one.example.com", "two.example.com"))
 	l.awaitPausedChallenge(reached)
-	// Ordering is the name of the host that runs the order. The hosts are named a, b and c.
-	killed := hosts[c.readRecord("two.example.com").State.Ordering[0]-'a']
+	hostsByName := map[string]*host{"a": a, "b": b, "c": c}
+	killed := hostsByName[c.readRecord("two.example.com").State.Ordering] // Ordering names the host that runs the order
 	killed.Kill()
-	release(true)
-	l.awaitCertificate("two.example.com", nil, slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })...)
+	release(dropRequest)
+	survivors := slices.DeleteFunc(slices.Clone(hosts), func(h *host) bool { return h == killed })
+	l.awaitCertificate("two.example.com", nil, survivors...)
 	product.Must(t, os.RemoveAll(filepath.Join(killed.StateDir, "acme")))
 	killed.StartDaemon()
 	l.awaitCertificate("two.example.com", nil)
@@ -136,7 +145,9 @@ func (l *lab) writeKubeconfig(cluster *apiserver.Cluster, settings string) strin
 	roles, err := product.NewGateway(l.t, settings).Command("rbac").Output()
 	product.Must(l.t, err)
 	cluster.Apply(l.t, string(roles))
-	listener, path := l.Listen(servicesIP, 0), cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
+	// The API server listens on loopback, so relay a free port of the lab's network to it. Its certificate is still for 127.0.0.1.
+	listener := l.Listen(servicesIP, 0)
+	path := cluster.ServiceAccountKubeconfig(l.t, "headgate-system", "headgate")
 	cluster.Relay(l.t, listener)
 	config, err := clientcmd.LoadFromFile(path)
 	product.Must(l.t, err)
@@ -178,7 +189,7 @@ func TestTwoHostsWithACluster(t *testing.T) {
 	// trust that certificate too.
 	roots := l.ca.Roots.Clone()
 	roots.AppendCertsFromPEM(product.CertificatePEM(certManagerCert))
-	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}}
+	client := &lab{ca: &testCA{CA: &pebble.CA{Roots: roots}}} // a minimal lab, only to call get with these roots
 	for _, h := range hosts {
 		l.awaitResponse(h.Address, "https://shop.example.com/", "200 app")
 		clients.Go(func() {
