@@ -32,6 +32,9 @@ func must[T any](value T, err error) T {
 }
 
 // host is the admission webhook of one gateway host, together with a fake cluster.
+//
+// All hosts share the webhook's Keys through a Secret. Keys has three generations: Previous, Current and Next. Each generation has a CA
+// certificate and a secret URL path. A host issues its own TLS certificate, which is valid for servingLifetime.
 type host struct {
 	*Server
 	world *composetest.World // the fake cluster; its method Spec adds an object from lines of YAML
@@ -62,7 +65,8 @@ func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(sn
 // tryCall acts as an API server whose registration was made from k. It returns an error if, at the time now, that server would not
 // trust the host's certificate, or the host would not accept its secret URL path.
 func (h *host) tryCall(k *Keys, now time.Time) error {
-	client := k.Registration("test", nil, "Ignore").Webhooks[0].ClientConfig
+	registration := k.Registration("test", nil, "Ignore") // for all namespaces, with the failure policy Ignore
+	client := registration.Webhooks[0].ClientConfig
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(client.CABundle)
 	certificate, err := h.keyring.certificate(now)
@@ -289,6 +293,7 @@ func TestClientCertificates(t *testing.T) {
 	}
 }
 
+// freeBind must let a host listen on a virtual IP address (VIP) that is not assigned to any of its interfaces.
 func TestAHostListensOnAVIPThatItDoesNotHold(t *testing.T) {
 	l, err := (&net.ListenConfig{Control: freeBind}).Listen(t.Context(), "tcp", "192.0.2.10:0")
 	if err != nil {

@@ -22,7 +22,9 @@ func (e *loopTestEnv) withWorkerConnections(connections int) func(*Config) {
 }
 
 // TestReconfigure checks that a change is in effect when Reconfigure returns. Only a change of nginx.conf may cause a reload.
-// In the expectations, "a" and "b" are Ingresses, and a "push" is an update of the routes without a reload.
+//
+// runScenario runs the reconcile loop against a fake nginx. expectHostsAndEvents("a", "reload") expects that nginx serves the Ingress a,
+// and was reloaded once since the last check. updateAndExpect first replaces the Ingresses. A "push" updates routes without a reload.
 func TestReconfigure(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
@@ -60,6 +62,7 @@ func TestReconfigureRefused(t *testing.T) {
 		env.startAndServe("a")
 		before := string(env.loop.applied.Config.Text)
 
+		// The fake nginx -t fails with the message "not today" if nginx.conf contains this text.
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts = map[string]string{"worker_connections 1024": "not today"} })
 		err := env.loop.Reconfigure(t.Context(), env.withWorkerConnections(1024))
 		var confErr *nginxproc.ConfError
@@ -138,4 +141,5 @@ func TestReconfigureOfALoopThatDoesNotRun(t *testing.T) {
 	})
 }
 
+// The real builder must implement the interface that these tests fake.
 var _ Builder = (*compose.Builder)(nil)

@@ -24,6 +24,9 @@ func secret(letter string) []byte { return []byte(strings.Repeat(letter, 32)) }
 // runningDetector is a Detector that runs on the loopback interface, with its log. A Detector watches other hosts (members) through
 // heartbeats over a TCP session and over UDP. A member proves that it is alive by echoing a nonce (a challenge).
 // Status() has one entry for each member. In that entry, Detectors[0] describes the TCP session, and Detectors[1] describes UDP.
+//
+// A member is declared Silent after Config.Misses intervals without a packet. It is declared Crashed if its TCP session closes and a new
+// connection is refused. Tests of crashes set Misses to 50, so that the member does not become Silent first.
 type runningDetector struct {
 	*Detector
 	stop func()
@@ -133,9 +136,14 @@ func TestHostsConnectAndExchangeState(t *testing.T) {
 				}
 			}
 			netns.Eventually(t, waitTimeout, "every detector of every peer is heard", func() bool {
-				return !slices.ContainsFunc(a.Status(), func(s MemberStatus) bool {
-					return slices.ContainsFunc(s.Detectors, func(d DetectorStatus) bool { return d.Heartbeats < 2 })
-				})
+				for _, memberStatus := range a.Status() {
+					for _, detectorStatus := range memberStatus.Detectors {
+						if detectorStatus.Heartbeats < 2 {
+							return false
+						}
+					}
+				}
+				return true
 			})
 			b.stop()
 			if e := a.waitForEvent(t, Left); e.Host != "b" {
@@ -314,6 +322,7 @@ func (m *fakeMember) member() Member {
 	return Member{Host: m.host, Address: m.listener.Addr().(*net.TCPAddr).AddrPort()}
 }
 
+// seal returns the member's next packet, encoded and authenticated. to is the recipient's host name, or "" for any member.
 func (m *fakeMember) seal(k kind, over channel, nonce [nonceBytes]byte, to string) []byte {
 	m.counter++
 	return m.ring[0].seal(packet{kind: k, channel: over, incarnation: m.incarnation, counter: m.counter, nonce: nonce, from: m.host, to: to})
@@ -349,7 +358,7 @@ func (m *fakeMember) acceptSession() net.Conn {
 	if err := conn.SetDeadline(time.Now().Add(waitTimeout)); err != nil {
 		m.t.Fatal(err)
 	}
-	nonce := [nonceBytes]byte{5}
+	nonce := [nonceBytes]byte{5} // any value will do
 	m.writeFrames(conn, m.seal(kindChallenge, overSession, nonce, ""))
 	answered := false
 	for {
@@ -440,6 +449,7 @@ func TestSuccessfulRedialIsNotACrash(t *testing.T) {
 	}
 }
 
+// The member sends nothing after the handshake. The detector must close the session, which ends io.Copy, and connect again.
 func TestIdleSessionIsRedialed(t *testing.T) {
 	t.Parallel()
 	a := startDetector(t, Config{Host: "a"})
@@ -508,7 +518,7 @@ func TestForgedAndReplayedPacketsAreCountedAndRejected(t *testing.T) {
 	a.waitForEvent(t, Up)
 
 	forged := fake.seal(kindHeartbeat, overUDP, [nonceBytes]byte{}, "")
-	forged[len(forged)-1] ^= 1
+	forged[len(forged)-1] ^= 1 // flip one bit, so that the packet fails authentication
 	fake.sendUDP(a, forged)
 	netns.Eventually(t, waitTimeout, "the forgery is counted", func() bool {
 		return slices.ContainsFunc(a.RejectedSenders(), func(s RejectedSender) bool {

@@ -5,7 +5,13 @@ local state = require "headgate.shared.state"
 -- holds a hash, and "body/<hash>" holds the object's JSON. get(name, stamp) rechecks the pointer only when the stamp, which identifies
 -- the configuration version, has changed. A new revision is announced to all workers through one word of shared memory.
 describe("state", function()
-    local dict, meta, counters, report, worker_state, things, build_count
+    local dict -- a fake shared dict with the pointers and bodies; tests write its `values` directly
+    local meta -- a fake shared dict with the committed revision and the number of deletes
+    local counters -- holds the word of shared memory
+    local report -- records the errors and the revision that the worker reports
+    local worker_state
+    local things -- the cache for the objects of the kind "thing"
+    local build_count -- how often a thing has been built from its JSON
 
     before_each(function()
         dict, meta, report, build_count = fixture.dict(), fixture.dict(), fixture.report(), 0
@@ -29,6 +35,7 @@ describe("state", function()
         counters:set_stamp(revision)
     end
 
+    -- Point "thing/<name>" to a hash, and commit. Without a body, nothing is stored under that hash.
     local function push(revision, name, hash, body)
         if body then
             dict.values["body/" .. hash] = body
@@ -41,6 +48,7 @@ describe("state", function()
         function worker_state.decode(text)
             return { n = tonumber(text) }
         end
+        -- Here, the body "100" is built into a list of 100 numbers. A list of more than 16 elements counts as large.
         local lists = worker_state:kind("thing", function(decoded)
             return { ("x"):rep(decoded.n):byte(1, -1) }
         end)
@@ -161,6 +169,7 @@ describe("state", function()
 
     it("reads the pointer again when its body has just been dropped", function()
         push(1, "a", "h2", '{"n":2}')
+        -- The first read returns the outdated hash h1, whose body does not exist any more.
         local get, first = dict.get, true
         rawset(dict, "get", function(self, key)
             if key == "thing/a" and first then
@@ -195,7 +204,9 @@ describe("state", function()
         assert.equal(1, worker_state:stamp())
         counters:set_stamp(2)
         assert.equal(2, worker_state:stamp())
-        meta.values.revision = 2 ^ 32 + 2 -- the 32-bit word wraps around to 2
+        -- Any change of the word makes the worker read the full revision. The worker then corrects the word, which has only 32 bits,
+        -- so that it wraps around to 2.
+        meta.values.revision = 2 ^ 32 + 2
         counters:set_stamp(7)
         assert.equal(2 ^ 32 + 2, worker_state:stamp())
         assert.equal(2, counters:stamp())

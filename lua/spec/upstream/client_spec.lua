@@ -16,8 +16,10 @@ describe("the client", function()
             receiveany = function(_, max_bytes)
                 local piece = text:sub(position, position + math.min(max_bytes, packet_size) - 1)
                 position = position + #piece
+                -- At the end of the text, report a closed connection. The error is ignored as long as there is a piece.
                 return piece ~= "" and piece or nil, "closed"
             end,
+            -- Like a real socket, this one cannot go into the pool while it has unread bytes.
             setkeepalive = function()
                 kept_alive = position > #text
                 return kept_alive
@@ -85,7 +87,7 @@ describe("the client", function()
 
     it("accepts a damaged head only if it still has the grammar of HTTP/1", function()
         -- The reference grammar: a status line with a final status, then "name:value" lines up to an empty line. No line may have a
-        -- NUL (%z), or a lone CR or LF.
+        -- NUL (%z), or a lone CR or LF. %f[ \r] requires that a space or the line's end follows the status code.
         local function valid(text)
             local rest = text:match("^HTTP/1%.[01] [2-9]%d%d%f[ \r][^%z\r\n]*\r\n(.*)")
             while rest and rest:sub(1, 2) ~= "\r\n" do
@@ -104,7 +106,7 @@ describe("the client", function()
             end
             local response_or_error = call(text, random(60))
             local accepted = type(response_or_error) == "table"
-            assert.same({ text, valid(text) }, { text, accepted })
+            assert.same({ text, valid(text) }, { text, accepted }) -- includes the text, so that a failure shows it
         end
     end)
 end)

@@ -16,6 +16,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// authorities maps the name of each test CA to its *tls.Certificate.
 var authorities sync.Map
 
 // authority returns the test CA with this name, and creates it on first use. The private keys of some CAs also sign JWTs.
@@ -32,13 +33,15 @@ func certificateManifests(t *testing.T, lines string) (manifests string) {
 		fields := strings.Fields(line)
 		name, metadata := fields[0], framework.Map{}
 		if namespace, rest, found := strings.Cut(name, "/"); found {
-			name, metadata["namespace"] = rest, namespace
+			name = rest
+			metadata["namespace"] = namespace
 		}
 		metadata["name"] = name
 		secret := framework.Map{"apiVersion": "v1", "kind": "Secret", "metadata": metadata}
 		if len(fields) > 1 {
 			c := product.Issue(t, authority(t, "servers"), name, fields[1:]...)
-			secret["type"], secret["data"] = "kubernetes.io/tls", framework.Map{"tls.crt": product.CertificatePEM(c), "tls.key": product.KeyPEM(c)}
+			secret["type"] = "kubernetes.io/tls"
+			secret["data"] = framework.Map{"tls.crt": product.CertificatePEM(c), "tls.key": product.KeyPEM(c)}
 		} else {
 			text := product.CertificatePEM(authority(t, name))
 			secret["data"] = framework.Map{"ca.crt": text}
@@ -65,12 +68,15 @@ var tokenPlaceholder = regexp.MustCompile(`\b(jwt|forged)(\{.*\})`)
 // a key that is not in keySet. By default, a token has the subject "ann" and is valid for an hour.
 func expandTokens(t *testing.T, text string) string {
 	return tokenPlaceholder.ReplaceAllStringFunc(text, func(found string) string {
-		parts, tokenClaims := tokenPlaceholder.FindStringSubmatch(found), framework.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}
-		product.Must(t, json.Unmarshal([]byte(parts[2]), &tokenClaims))
+		parts := tokenPlaceholder.FindStringSubmatch(found)
+		// The word "jwt" or "forged" is also the name of the CA whose key signs the token.
+		signerName, claimsJSON := parts[1], parts[2]
+		tokenClaims := framework.Map{"sub": "ann", "exp": time.Now().Add(time.Hour).Unix()}
+		product.Must(t, json.Unmarshal([]byte(claimsJSON), &tokenClaims))
 		payload, err := json.Marshal(tokenClaims)
 		product.Must(t, err)
 		signer, err := jose.NewSigner(
-			jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: authority(t, parts[1]).PrivateKey, KeyID: "one"}}, nil)
+			jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: authority(t, signerName).PrivateKey, KeyID: "one"}}, nil)
 		product.Must(t, err)
 		signed, err := signer.Sign(payload)
 		product.Must(t, err)

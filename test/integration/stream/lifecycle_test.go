@@ -40,13 +40,16 @@ func (g *gateway) terminatingTLSRoute() string {
 }
 
 // The stream process (the relay) proxies TCP, UDP and TLS connections next to nginx. This test takes it through a port conflict,
-// upgrades and crashes. The response "passed" means that TLS was passed through to the pod.
+// upgrades and crashes. The response "passed" means that TLS was passed through to the pod, and the constant terminated is the pod's
+// response if nginx has terminated TLS. newRequester returns a function that sends a request over a new connection and returns the
+// response's text. awaitText calls such a function until it gets the wanted text.
 func TestStreamProcessLifecycle(t *testing.T) {
 	t.Parallel()
 	pod := startTLSPod(t)
 	g := newGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp, udpServices: default/udp}}")
 	tcp, udp := g.startEchoPods()
-	address, get := product.FreeAddress(t), g.newRequester("app.test", "")
+	address := product.FreeAddress(t)
+	get := g.newRequester("app.test", "")
 
 	t.Log("a port that is in use affects only its own route")
 	portBlocker, err := net.Listen("tcp", address)
@@ -96,7 +99,8 @@ func (g *gateway) killRelay() {
 }
 
 // checkUpgrades installs a broken binary and then a working one. Open connections, new connections and a UDP session must keep working
-// throughout. Each deferred keepRequesting checks one of them in the background until the function returns.
+// throughout. keepRequesting starts checking one of them in the background, and returns a stop function. So `defer keepRequesting(...)()`
+// starts the check at once, and stops it when checkUpgrades returns.
 func (g *gateway) checkUpgrades(address string) {
 	passthroughConn, err := g.dial("app.test", "")
 	product.Must(g.t, err)
@@ -110,7 +114,8 @@ func (g *gateway) checkUpgrades(address string) {
 	defer g.keepRequesting(terminatedConn.get, "decrypted")()
 	defer g.keepRequesting(g.newRequester("ends.test", ""), "decrypted")()
 	session := g.udpSession(address)
-	defer g.keepRequesting(session, session())()
+	sourceAddress := session()
+	defer g.keepRequesting(session, sourceAddress)()
 
 	// The test reads this connection only after the upgrade, so the relay has to hand over its buffered bytes.
 	stalled, err := net.Dial("tcp", address)
@@ -131,6 +136,7 @@ func (g *gateway) checkUpgrades(address string) {
 	g.installBinary(product.Binary())
 	g.Start()
 	g.awaitText("upgrades: 1", func() string { return fmt.Sprint("upgrades: ", g.relayStatus().Upgrades) })
+	// The old TLS process still serves terminatedConn, and a new one serves the new connections.
 	g.awaitText("children: 2", func() string { return fmt.Sprint("children: ", len(g.relayStatus().TLSProcesses)) })
 	g.awaitText("passed", g.newRequester("more.test", ""))
 	product.Must(g.t, stalled.SetDeadline(time.Now().Add(product.WaitTimeout)))

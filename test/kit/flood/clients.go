@@ -113,7 +113,7 @@ type WebSockets []net.Conn
 // OpenWebSockets opens count WebSockets, one after the other. After an error, it also returns the WebSockets opened so far.
 func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, error) {
 	if c.Protocol == HTTP2 {
-		c.Protocol = TLS
+		c.Protocol = TLS // The Upgrade handshake needs HTTP/1.1.
 	}
 	var open WebSockets
 	for range count {
