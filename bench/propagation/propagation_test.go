@@ -81,6 +81,7 @@ func TestResultKeys(t *testing.T) {
 // The budget of 8 ms (p50) applies to the time after the API server's response. A change that takes 21 ms in total misses it if the
 // API server took 1 ms, and meets it if the API server took 13 ms.
 func TestTableRowMarksAMissedBudget(t *testing.T) {
+	// The series has two changes: one that was served after 21 ms, and one that failed.
 	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, errors: 1}
 	line := strings.Join(tableRow(10000, "endpoint change", s), "|")
 	// The cells are: routes, kind, min, p50, p99, max, API time, p50 / p99 after that, budget, changes, errors.
@@ -88,7 +89,8 @@ func TestTableRowMarksAMissedBudget(t *testing.T) {
 		t.Errorf("%s, want %s", line, want)
 	}
 	s.api[0] = 13 * time.Millisecond
-	if cells := tableRow(10000, "endpoint change", s); cells[8] != "8 / 50" {
-		t.Errorf("the API server's own time counts against the budget: %q", cells[8])
+	const budgetColumn = 8
+	if cells := tableRow(10000, "endpoint change", s); cells[budgetColumn] != "8 / 50" {
+		t.Errorf("the API server's own time counts against the budget: %q", cells[budgetColumn])
 	}
 }

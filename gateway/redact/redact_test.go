@@ -2,6 +2,8 @@ package redact
 
 import "testing"
 
+// A value is shown only if it, or its name, is known to be harmless. Everything else becomes Mark, which is "[redacted]".
+// A Hider decides how a secret is shown: Blank gives Mark, and Digest gives a hash, by which processes can compare their values.
 func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 	hide := Hider(Blank)
 	for _, c := range []struct{ got, want string }{
@@ -14,6 +16,7 @@ func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 		{URL("https://ann:p#w@a.test/?page=2#k"), "https://[redacted]@a.test/?page=2#[redacted]"},
 		{URL("ann:pw@a.test/b"), "[redacted]@a.test/b"},
 		{URL("a.test:8443/@ann"), "a.test:8443/@ann"},
+		// %3F is an encoded "?". It counts as the start of a query only if a parameter follows.
 		{URL("/a%3Fkey=k"), "/a%3Fkey=[redacted]"},
 		{URL("/why%3F/a"), "/why%3F/a"},
 		{hide.Header("X-Frame-Options: DENY"), "X-Frame-Options: DENY"},
@@ -21,11 +24,12 @@ func TestOnlyHarmlessPartsAreShown(t *testing.T) {
 		{hide.Header("Bearer value"), Mark},
 		{hide.Value("SCRIPT_FILENAME", "/index.php"), "/index.php"},
 		{hide.Value("Authorization", "Bearer ${cookie_a}"), Mark},
+		// A regular expression is shown only if it matches a URL path. Any other might contain a token.
 		{Pattern(`(?i)^/shop/(.*)`), `(?i)^/shop/(.*)`},
 		{Pattern(`^/shop\?key=k`), Mark},
 		{RegexError("k(", `pcre_compile() failed: missing ) in "k("`), "pcre_compile() failed: missing )"},
 		{WithoutDigests("a " + Digest("k")), "a " + Mark},
-		{Digest(Digest("k")), Digest("k")},
+		{Digest(Digest("k")), Digest("k")}, // A redacted value is not hashed again.
 	} {
 		if c.got != c.want {
 			t.Errorf("got %q, want %q", c.got, c.want)

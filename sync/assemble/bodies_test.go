@@ -32,6 +32,7 @@ func TestPlaceBodies(t *testing.T) {
 	if err := os.Mkdir(filepath.Join(p.Temp, "client_body"), 0o700); err != nil {
 		t.Fatal(err)
 	}
+	// The second call must do no harm. The zero Account means that nginx's workers run as the current user.
 	for range 2 {
 		if err := PlaceBodies(p, Account{}); err != nil {
 			t.Fatal(err)
@@ -50,7 +51,8 @@ func TestPlaceBodies(t *testing.T) {
 // TestPlaceBodiesWithoutAccess checks that no symlinks are created if nginx's workers cannot access the folder on disk.
 func TestPlaceBodiesWithoutAccess(t *testing.T) {
 	p := makeTestPaths(t)
-	if err := os.Chmod(filepath.Dir(filepath.Dir(p.Bodies)), 0o700); err != nil {
+	parentOfStateDir := filepath.Dir(filepath.Dir(p.Bodies))
+	if err := os.Chmod(parentOfStateDir, 0o700); err != nil {
 		t.Fatal(err)
 	}
 	err := PlaceBodies(p, Account{User: "stranger", UID: 4711, GID: os.Getegid()})
@@ -74,7 +76,9 @@ func TestPlaceCache(t *testing.T) {
 		if err := errors.Join(err, PlaceCache(p)); err != nil {
 			t.Fatal(err)
 		}
-		if target, _ := os.Readlink(filepath.Join(p.Temp, cacheFolder)); (target == filepath.Join(p.Bodies, cacheFolder)) != onDisk {
+		target, _ := os.Readlink(filepath.Join(p.Temp, cacheFolder))
+		cacheIsOnDisk := target == filepath.Join(p.Bodies, cacheFolder)
+		if cacheIsOnDisk != onDisk {
 			t.Errorf("bodies on disk: %t; the cache is linked to %q", onDisk, target)
 		}
 	}

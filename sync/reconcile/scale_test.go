@@ -28,6 +28,10 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
+// This file measures the reconcile loop with a large cluster, called a site. One pass of the loop builds the routing model from a snapshot
+// of the Kubernetes objects, encodes it, plans the changes, pushes them to nginx, and appends them to the state log on disk.
+// loopTestEnv provides a fake nginx and a fake source. A test changes the cluster by storing a modified copy in env.source.snap.
+
 // These constants describe the cluster size to which the performance budgets in docs/performance.md apply.
 const (
 	scaleIngresses           = 10_000
@@ -128,7 +132,7 @@ func BenchmarkOneEndpoint(b *testing.B) {
 func (e *loopTestEnv) toggleEndpoint(service int) {
 	next := *e.source.snap
 	key := numberedKey("s", service)
-	key.Name += "-1"
+	key.Name += "-1" // the name of the Service's EndpointSlice
 	changed := *next.EndpointSlices.Find(key.SortKey())
 	changed.Endpoints = slices.Clone(changed.Endpoints)
 	first := &changed.Endpoints[0]
@@ -205,9 +209,9 @@ func serveSite(tb testing.TB, site *snapshot.Snapshot) (*loopTestEnv, *Loop) {
 	options.Listeners = env.cfg.Listeners
 	env.cfg.Builder = compose.New(options)
 	env.cfg.Settings = options.Settings
-	env.cfg.Control = discardingControl{fakeControlClient{env.nginx, "me"}}
+	env.cfg.Control = discardingControl{fakeControlClient{env.nginx, "me"}} // "me" identifies this daemon as the sender of pushes.
 	env.cfg.Log = nil
-	env.cfg.Applied = nil
+	env.cfg.Applied = nil // removes the fixture's callback after each pass
 	env.source.snap = site
 	env.source.complete = true
 	loop := New(env.cfg)
@@ -277,8 +281,9 @@ func numberedIngress(i int, lastPath string) *snapshot.Ingress {
 			}},
 		})
 	}
+	created := time.Unix(int64(i%977), 0) // The arbitrary modulus makes the order by age differ from the order by name.
 	in := &snapshot.Ingress{
-		Meta: snapshot.Meta{Key: key, UID: "u-" + key.Name, Created: time.Unix(int64(i%977), 0)},
+		Meta: snapshot.Meta{Key: key, UID: "u-" + key.Name, Created: created},
 		Annotations: map[string]string{
 			"kubernetes.io/ingress.class": "headgate", "nginx.ingress.kubernetes.io/ssl-redirect": "false",
 		},

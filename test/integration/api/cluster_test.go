@@ -15,12 +15,13 @@ func TestApplyBesideACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
 	createClusterIngress := func(name, host string) {
+		// ingress takes a name, a host and a Service. The name is inserted into YAML, so more metadata can follow it.
 		cluster.Apply(t, ingress(name+", namespace: default, annotations: {kubernetes.io/ingress.class: headgate}", host, "web"))
 	}
 	createClusterIngress("theirs", "theirs.test")
 	h := newHost(t, "status: {enabled: false}\nkubeconfig: "+cluster.KubeconfigPath)
 	h.startUntil(t, func(s admin.Status) bool { return s.Ready && s.Counts.Routes > 0 })
-	web := startBackend(t, "web")
+	web := startBackend(t, "web") // returns the manifests of the backend's Service
 	// The API rejects an Ingress whose name or path is already taken by an Ingress in the cluster.
 	assertContains(t, h.callAPI(t, 409, "PUT /manifests/shop", web+ingress("theirs", "mine.test", "web")).Body,
 		"the cluster defines it already")

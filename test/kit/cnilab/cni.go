@@ -25,10 +25,10 @@ const (
 
 // plugin describes how the lab sets up nodes and pods for one CNI. A "block" is the range of pod addresses of one node.
 type plugin struct {
-	kind    string // the custom resource kind in which the CNI records its blocks, if any
-	block   string // a format that turns a node's number into its block; "" means the Node's podCIDRs
-	start   func(*Node)
-	connect func(*Node, *Pod)
+	kind    string            // the custom resource kind in which the CNI records its blocks, if any
+	block   string            // a format that turns a node's number into its block; "" means the Node's podCIDRs
+	start   func(*Node)       // sets up the CNI on a node
+	connect func(*Node, *Pod) // connects a new pod to its node
 	// addRoute gives n a route to addresses on another node. It is nil if the CNI's real daemon adds the routes.
 	addRoute func(n, other *Node, to netip.Prefix)
 }
@@ -36,11 +36,20 @@ type plugin struct {
 func (c CNI) plugin() plugin {
 	switch c {
 	case Calico:
-		return plugin{"BlockAffinity", "192.168.%d.0/26", (*Node).startCalico, (*Node).connectToCalico, (*Node).tunnelAsCalico}
+		return plugin{
+			kind: "BlockAffinity", block: "192.168.%d.0/26",
+			start: (*Node).startCalico, connect: (*Node).connectToCalico, addRoute: (*Node).tunnelAsCalico,
+		}
 	case CalicoV3:
-		return plugin{snapshot.BlockAffinityV3, "192.168.%d.0/26", (*Node).startCalico, (*Node).connectToCalico, (*Node).routeThrough}
+		return plugin{
+			kind: snapshot.BlockAffinityV3, block: "192.168.%d.0/26",
+			start: (*Node).startCalico, connect: (*Node).connectToCalico, addRoute: (*Node).routeThrough,
+		}
 	case Cilium:
-		return plugin{"CiliumNode", "10.0.%d.0/24", (*Node).startCilium, (*Node).connectToCilium, (*Node).tunnelAsCilium}
+		return plugin{
+			kind: "CiliumNode", block: "10.0.%d.0/24",
+			start: (*Node).startCilium, connect: (*Node).connectToCilium, addRoute: (*Node).tunnelAsCilium,
+		}
 	case KubeRouter:
 		return plugin{start: (*Node).startKubeRouter, connect: (*Node).connectToBridge, addRoute: (*Node).routeThrough}
 	default:
@@ -54,9 +63,10 @@ const PodNetworkIPv6 = "fd00:244::/48"
 // nodeAddresses covers the first five nodes and no gateway host. It replaces the IP sets in which real CNIs list the nodes.
 const nodeAddresses = "10.50.0.8/29"
 
-// PodNetwork holds the IPv4 addresses of all pods.
+// PodNetwork returns the network that holds the IPv4 addresses of all pods, such as "10.244.0.0/16".
 func (l *Lab) PodNetwork() string {
-	return netip.PrefixFrom(l.blocks(0)[0].Addr(), 16).String()
+	lowestIPv4Block := l.blocks(0)[0]
+	return netip.PrefixFrom(lowestIPv4Block.Addr(), 16).String()
 }
 
 // podCIDRs returns the ranges that the controller manager would write into a Node, whether or not the CNI uses them.
@@ -79,6 +89,7 @@ func (l *Lab) blocks(number int) []netip.Prefix {
 // InnerAddress returns the node's own address in its block. It is assigned to the bridge, to Calico's tunnel or to cilium_host.
 func (n *Node) InnerAddress() netip.Addr { return n.Blocks[0].Addr().Next() }
 
+// tunnelMAC returns the MAC address of the node's tunnel device. It ends with the last byte of the node's IPv4 address.
 func (n *Node) tunnelMAC() string { return fmt.Sprintf("66:00:00:00:00:%02x", n.IPv4.As4()[3]) }
 
 // addRules adds rules in the format of iptables-restore. The node then forwards only what a rule accepts, as it does with Docker or ufw.

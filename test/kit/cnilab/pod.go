@@ -39,6 +39,7 @@ func (n *Node) AddPod() *Pod {
 	var addresses []netip.Addr
 	for _, block := range n.Blocks {
 		address := block.Addr()
+		// Skip the network address, the node's own address, and one address for each pod that the lab has created so far.
 		for range n.lab.pods + 2 {
 			address = address.Next()
 		}
@@ -56,7 +57,7 @@ func (n *Node) AddPodAt(addresses ...netip.Addr) *Pod {
 	if l.config.DualStack {
 		p.IPv6 = addresses[1]
 	}
-	l.plugin.connect(n, p)
+	l.plugin.connect(n, p) // sets up the pod's interface and routes as the lab's CNI does
 	n.Pods = append(n.Pods, p)
 
 	p.server = &http.Server{Handler: http.HandlerFunc(p.serveHTTP)}
@@ -79,7 +80,7 @@ spec: {nodeName: %s, containers: [{name: web, image: web}]}`, p.Name, n.Name))
 func (p *Pod) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	response := PodResponse{Cluster: p.lab.config.Name, Pod: p.Name, From: netip.MustParseAddrPort(r.RemoteAddr).Addr()}
 	if r.Header.Get("Upgrade") != "" {
-		serveConversation(w, response)
+		serveConversation(w, response) // keeps the connection open, and repeats the response for each byte that it receives
 		return
 	}
 	if p.requests.Add(1)%10 == 0 {
@@ -115,7 +116,7 @@ func (p *Pod) Evict(preStop func()) {
 	defer cancel()
 	l.must(p.server.Shutdown(ctx))
 	p.Shell("ip link del eth0")
-	l.must(pods.Delete(ctx, p.Name, *metav1.NewDeleteOptions(0)))
+	l.must(pods.Delete(ctx, p.Name, *metav1.NewDeleteOptions(0))) // A grace period of 0 removes the object at once.
 }
 
 // get sends one request over a new connection. Its timeout is short, because the callers retry.

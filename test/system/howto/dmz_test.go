@@ -37,6 +37,7 @@ func (h *host) followDMZ() {
 	}
 	awaitOutput("differ", "cmp lost.key /etc/headgate/gossip.key")
 	awaitOutput("differ", printServedPublicKey+" | cmp - lost.pub")
+	// Pebble is the test's ACME CA, and web-0 is the application's pod.
 	awaitOutput("issuer: CN=Pebble", "curl -sv --max-time 5 https://shop.example.com/")
 	awaitOutput("Hostname: web-0", "curl -s --max-time 5 https://shop.example.com/")
 }

@@ -20,6 +20,7 @@ describe("allow", function()
                 policy({ methods = { "GET", "PUT", "DELETE" }, clients = { all = true } }),
             }
         end
+        -- A rule for GET also allows HEAD. POST passes only the first policy, and DELETE only the second.
         for method, want in pairs({ GET = 200, HEAD = 200, PUT = 200, POST = 403, DELETE = 403 }) do
             assert.equal(want, response_status(policies(), method), method)
         end
@@ -43,6 +44,7 @@ describe("allow", function()
     end)
 
     it("fails closed while an IP list is missing, unless another rule matches", function()
+        -- `addresses` names an IP list that the daemon pushes separately. No list has the name "missing".
         assert.equal(503, response_status({ policy({ clients = { addresses = "missing" } }) }))
         assert.equal(200,
             response_status({ policy({ clients = { addresses = "missing" } }, { methods = { "GET" } }) }))

@@ -5,6 +5,8 @@ local response = require "headgate.filter.snippet.response"
 local run_filter = require "spec.support.filter"
 local scopes = require "headgate.filter.snippet.scopes"
 
+-- headgate translates the nginx snippets of an Ingress into a program, which this filter interprets. A program has the scopes http, server
+-- and paths, like the blocks of nginx.conf. Each scope may list actions, whose `verb` names the operation.
 describe("the flags of cookies", function()
     -- Return the cookies that the client gets after a rule has added Secure to the backend's cookies. The fake regex matches the name
     -- "session", and fails for "slow".
@@ -38,23 +40,27 @@ describe("a compiled snippet", function()
             { verb = "set", name = "a", value = "${host}" },
             { verb = "answer", status = 200, value = "hello ${a}" },
         } } } } })
-        assert.same({ 200, "hello a.test" }, { result.status, result.body, result.backend })
+        assert.same({ 200, "hello a.test" }, { result.status, result.body }) -- run_filter requests the host a.test
+        assert.is_nil(result.backend)
     end)
 end)
 
 -- A dry run evaluates a snippet for an alternative interpretation of the request's path, without side effects.
+-- For example, a backend may read /admin;a as /admin, so the proxy checks whether the snippet would have rejected /admin.
 describe("a dry run", function()
     -- Report whether a snippet with this one action would respond to the request itself.
     local function refuses(action)
         local conf = { program = { http = {}, server = {}, paths = { actions = { action } } } }
         scopes.prepare(conf.program)
-        local route = { steps = { rules = conf }, made_by = { "Ingress", "n", "i" } }
+        local route = { steps = { rules = conf }, made_by = { "Ingress", "n", "i" } } -- kind, namespace and name
         _G.ngx = nil -- any use of nginx now raises an error
+        -- r is a throwaway request with the alternative path /b, and r.served is the real request. In this fake, every nginx variable
+        -- has the value "/a", and every regex matches.
         local r = setmetatable({ route = route, path = "/b", served = { route = route } },
             request.metatable({
                 get = function() return "/a" end, re = { match = function() return {} end },
             }))
-        return dry_run.refuses(flow.route, conf, r)
+        return dry_run.refuses(flow.route, conf, r) -- flow.route is the interpreter
     end
 
     it("reports whether the snippet responds, and does not change the request", function()
