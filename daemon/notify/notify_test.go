@@ -67,6 +67,8 @@ func TestRunSendsEachStateChangeOnce(t *testing.T) {
 // noHeartbeats is the heartbeat counter of a reconcile loop that never runs, so that no watchdog messages are sent.
 func noHeartbeats() uint64 { return 0 }
 
+// Run checks the status once in each interval. It sends WATCHDOG=1 only if the reconcile loop's heartbeat counter has advanced, so
+// that systemd restarts a daemon whose loop hangs.
 func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const alive, dead = 5, 20 // The loop runs for 5 intervals, and then hangs for 20.
@@ -90,6 +92,7 @@ func TestTheWatchdogIsFedByTheLoop(t *testing.T) {
 	})
 }
 
+// A daemon that has not read its source yet, but serves the state that it saved earlier, must report that it is ready.
 func TestTheLastKnownGoodStateIsReady(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()

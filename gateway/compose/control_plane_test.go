@@ -12,6 +12,8 @@ import (
 	"headgate/gateway/translate/services"
 )
 
+// worldWithLoadBalancers returns a fake cluster in which headgate serves all LoadBalancer Services that name no class. Its address pool
+// starts at 192.0.2.10. Spec and Apply add an object, and Build computes what the gateway would serve.
 func worldWithLoadBalancers() *composetest.World {
 	w := composetest.NewWorld()
 	w.Options.Sources = append(w.Options.Sources, services.LoadBalancers{WithoutClass: true})
@@ -65,8 +67,9 @@ func TestClusterObjectsCannotUseTheControlPlane(t *testing.T) {
 // work although the Service's address and its endpoint are both known as API servers, because the kubeconfig may name either.
 func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
 	w := worldWithLoadBalancers()
-	w.Options.Addresses.ByStatus = true
+	w.Options.Addresses.ByStatus = true // Normally, an address is then served only once it appears in its object's status.
 	w.Options.APIServers = []netip.Addr{netip.MustParseAddr("192.0.2.10"), netip.MustParseAddr("10.0.0.1")}
+	// An origin that starts with "applied/" marks an object as coming from `headgate apply`.
 	addBalancer(w, "api", "192.0.2.10").Metadata().Origin = "applied/api:1"
 	addEndpointTo(w, "api", "10.0.0.1", 6443).Metadata().Origin = "applied/api:9"
 	// A tenant tries to add an endpoint, and to reach the Service through tcp-services.
@@ -75,6 +78,7 @@ func TestAppliedServiceBalancesTheAPIServerWithoutAStatus(t *testing.T) {
 	w.Apply("ConfigMap default/tcp", `{data: {"7000": "default/api:6443"}}`)
 
 	r := w.Build()
+	// The two stay apart: the tenant's port reaches only the tenant's endpoint, and the Service's address only the API server.
 	if got, want := forwardedPorts(r), "0.0.0.0:7000 -> 10.244.0.66:6443;192.0.2.10:6443 -> 10.0.0.1:6443;"; got != want {
 		t.Errorf("got %q, want %q; problems: %v", got, want, r.Problems)
 	}

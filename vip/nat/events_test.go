@@ -50,6 +50,8 @@ func newEventLab(t *testing.T) *eventLab {
 	}
 	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(1), 80), Transport: model.TCP}}
 	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(2), 80), Weight: 1}}
+	// Install the nftables rules. The empty functions here and below could pause bulk work, which tests do not need. The zero Return
+	// lets the VIP be the NAT source on all interfaces.
 	l.must(edge.Do(func() error {
 		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})
 		if err != nil {
@@ -67,9 +69,9 @@ func newEventLab(t *testing.T) *eventLab {
 	t.Cleanup(l.table.Close)
 	l.must(edge.Do(func() (err error) { l.updates, err = nfnetlink.Open(); return err }))
 	t.Cleanup(l.updates.Close)
-	const updateGroup = 1 << (unix.NFNLGRP_CONNTRACK_UPDATE - 1)
+	const updateGroup = 1 << (unix.NFNLGRP_CONNTRACK_UPDATE - 1) // In netlink's bit mask, bit n-1 stands for group n.
 	const bufferBytes = 1 << 20
-	acceptAll := []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}}
+	acceptAll := []unix.SockFilter{{Code: unix.BPF_RET, K: 1 << 16}} // a BPF program that accepts up to 64 KiB of every message
 	l.must(l.updates.Subscribe(updateGroup, acceptAll, bufferBytes))
 	return l
 }
@@ -103,6 +105,7 @@ func (l *eventLab) awaitEvent(client net.Conn, want conntrack.Change) {
 	defer cancel()
 	for seen := false; !seen; {
 		l.must(l.events.Wait(ctx))
+		// Read one event at a time, so that later events remain for the next call.
 		l.must(l.events.Drain(1, func(c conntrack.Change, f conntrack.Flow) {
 			seen = c == want && f.Client.String() == client.LocalAddr().String()
 		}))
@@ -112,16 +115,21 @@ func (l *eventLab) awaitEvent(client net.Conn, want conntrack.Change) {
 // reportedStates returns the TCP states for which the kernel has sent events since the last call.
 func (l *eventLab) reportedStates() (all []uint64) {
 	const protoInfo, tcp, state = 4, 1, 1 // the nested netlink attributes that lead to the TCP state
-	l.must(l.updates.Drain(100, func(m nfnetlink.Message) { all = append(all, m.Attributes.At(protoInfo).At(tcp).At(state).Number()) }))
+	const maxReads = 100
+	l.must(l.updates.Drain(maxReads, func(m nfnetlink.Message) {
+		all = append(all, m.Attributes.At(protoInfo).At(tcp).At(state).Number())
+	}))
 	return all
 }
 
+// closeInTurn ends a connection normally: first sends its FIN, and second closes its own end once it has seen that.
 func closeInTurn(first, second *net.TCPConn) error {
 	err := first.Close()
 	_, readErr := io.ReadAll(second)
 	return errors.Join(err, readErr, second.Close())
 }
 
+// abort ends a connection with a reset. The unused parameter gives it the same signature as closeInTurn.
 func abort(conn, _ *net.TCPConn) error { return errors.Join(conn.SetLinger(0), conn.Close()) }
 
 // The end of a forwarded connection must be reported whichever side closes or resets it, but without the intermediate states.
@@ -160,6 +168,7 @@ func TestAResetOfAHalfClosedConnectionIsReported(t *testing.T) {
 	l.awaitEvent(client, conntrack.Closed)
 }
 
+// The rules set the bit Mark in the conntrack mark of every forwarded connection, and the bit Active only until its first FIN.
 func TestOnlyConnectionsWithoutAFINAreActive(t *testing.T) {
 	l := newEventLab(t)
 	open, _ := l.connect(80)

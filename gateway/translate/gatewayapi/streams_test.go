@@ -22,6 +22,8 @@ import (
 // expectStreams checks the TCP, UDP and TLS forwarding rules. Each line is "<port> <route> <upstream>=<weight> ...", and TLS streams
 // also list [server names] and [certificates]. A weight without an upstream, as in "=3", is the share of connections that is rejected.
 // An upstream that ends in "#tcp4" or "#udp4" is forwarded by the kernel, and one that ends in "#tcp" by the stream process.
+// For example, "53 old a/app/80#tcp4=6 =3" means that the route old has port 53, sends 6 of 9 connections to port 80 of the Service
+// a/app, and rejects the other 3. The stream process is headgate's TCP proxy in user space.
 func (s scene) expectStreams(want ...string) {
 	s.t.Helper()
 	r := s.Build()
@@ -54,6 +56,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 	s.expect("new = ok", "new problems = spec.parentRefs", "edge.tcp = 2 ok")
 	s.putReferenceGrant("b/all", "TCPRoute", "a", "kind: Service")
 	s.expectStreams("53 old a/app/80#tcp4=6 =2 b/app/80#tcp4=1", dns)
+	// Even without a usable backend, the older route keeps the port. The newer route gets it only when the older one is deleted.
 	for _, backends := range []string{"", "{name: app, port: 80, weight: 0}", "{name: app, port: 80, weight: -1}"} {
 		s.Spec("TCPRoute a/old", toEdge, "rules: [{backendRefs: ["+backends+"]}]")
 		s.expectStreams("53 old", dns)
@@ -63,7 +66,7 @@ func TestTheOldestRouteHasThePort(t *testing.T) {
 }
 
 // nginx already listens on port 80. The kernel can forward that port anyway, but the PROXY protocol needs the stream process, which
-// cannot.
+// cannot listen on the same port as nginx.
 func TestOnlyTheKernelForwardsAPortOfTheProxy(t *testing.T) {
 	s := newScene(t)
 	s.putGateway("{name: one, port: 80, protocol: TCP}, {name: two, port: 81, protocol: TCP}")
@@ -134,6 +137,7 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 			}
 			s.putGateway("{name: tcp, port: 53, protocol: TCP}, {name: udp, port: 53, protocol: UDP}", "addresses: ["+c.requestedAddress+"]")
 			s.Spec("UDPRoute a/dns", toEdge, "rules: [{backendRefs: [{name: app, port: 53}]}]")
+			// Report every UDP port that the build needs as taken. FromScratch, below, builds again without any cached results.
 			taken := map[netip.AddrPort]compose.TakenPort{}
 			for _, a := range s.Build().UDPPorts {
 				taken[a] = compose.TakenPort{Why: "taken", InPart: c.takenOnSomeAddresses}
@@ -161,6 +165,8 @@ func TestUDPPortInUseByAnotherProgram(t *testing.T) {
 
 // Each case starts with a valid route to the Service "app" and applies edits. If "app" is still served afterwards,
 // the route has fallen back to its last valid version.
+// Every case runs for a TCPRoute, a UDPRoute and a TLSRoute. PORT in an edit stands for the Service's port, and KIND for the name of the
+// matching listener. rules(...) formats the field "rules". A second rule, a negative weight and more than 16 backends are invalid.
 func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	const (
 		app      = "{name: app, port: PORT}"
@@ -205,7 +211,7 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 					t.Helper()
 					served := ""
 					for _, b := range r.Model.Streams[0].Backends {
-						service, _, _ := strings.Cut(strings.TrimPrefix(string(b.Upstream), "a/"), "/")
+						service, _, _ := strings.Cut(strings.TrimPrefix(string(b.Upstream), "a/"), "/") // "a/app/80#tcp4" gives "app".
 						served += service
 					}
 					problems := string(composetest.Problems(r))
@@ -227,7 +233,8 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 				check("after a restart", s.Build())
 				s.Put(route+" a/db", nil)
 				s.Build()
-				// No route may be saved any more. Classless is about Ingresses, so it is ignored.
+				// Restart returns the state that is saved on disk. After the deletion, that state must hold no last valid version. Its field
+				// Classless is about Ingresses, so it is ignored.
 				kept := s.Restart()
 				if !kept.Kept.Equal(snapshot.Kept{Classless: kept.Classless}) {
 					t.Errorf("%+v outlives its route", kept)
@@ -237,6 +244,7 @@ func TestWhenAStreamRouteFallsBack(t *testing.T) {
 	}
 }
 
+// After an invalid edit, the route keeps its backend in namespace b, but only for as long as the ReferenceGrant exists.
 func TestTheLastValidBackendsNeedTheirGrant(t *testing.T) {
 	s := newScene(t)
 	s.putGateway("{name: tcp, port: 53, protocol: TCP}")

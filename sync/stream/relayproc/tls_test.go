@@ -9,6 +9,9 @@ import (
 	"headgate/gateway/model"
 )
 
+// The supervisor gives the stream process, headgate's TCP and TLS proxy, a table of streams and certificates. Apply sets that table,
+// syncOnce saves it to Config.File, and New loads it from there.
+//
 // Each round of the loop simulates one run of the daemon. In the first run the certificate is valid. In the second its Secret is
 // broken (Keep), so the key must come from the stored table. The certificate shop/web, which no stream uses, must not be stored.
 func TestTheLastGoodCertificateOutlivesTheDaemon(t *testing.T) {
@@ -28,7 +31,8 @@ func TestTheLastGoodCertificateOutlivesTheDaemon(t *testing.T) {
 			t.Errorf("with %+v, the table has %v", certificate, stored)
 		}
 	}
-	if info, err := os.Stat(config.File); err != nil || info.Mode()&0o027 != 0 {
+	const forbiddenPermissions = 0o027 // write access for the group, and any access for others
+	if info, err := os.Stat(config.File); err != nil || info.Mode()&forbiddenPermissions != 0 {
 		t.Errorf("others can read the keys: %v, %v", info, err)
 	}
 }

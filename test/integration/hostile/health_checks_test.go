@@ -104,10 +104,11 @@ func (g *gateway) countOpenFiles() int {
 func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 	const endpointCount, concurrency, maxBytesPerCheck = 2000, 64, 16 << 10
 	g := startGateway(t, fmt.Sprintf("healthChecks: {concurrency: %d}\n", concurrency))
-	serveGoodSite(g)
+	serveGoodSite(g) // good.test is an ordinary host, which must still work at the end.
 	g.Settle(g.t)
 	files, goroutines := g.countOpenFiles(), g.countGoroutines()
 	peers := startEndpointFarm(t)
+	// writeService routes many.test to a Service with health checks. It needs two EndpointSlices, because each holds at most 1,000 endpoints.
 	writeService := func(interval string) {
 		g.Write("many.yaml", ingress("many", "many.test", prefix("/", "many"))+
 			serviceWithAnnotations("many", []string{"health-check: http", "health-check-interval: " + interval, "health-check-timeout: " + interval},
@@ -135,7 +136,7 @@ func TestHealthChecksOfThousandsOfEndpoints(t *testing.T) {
 		metrics, err := g.scrape()
 		return err == nil && metrics.sum("headgate_proxy_upstream_peers", `upstream="default/many/80"`, `state="down"`) == endpointCount/10
 	})
-	for range 50 {
+	for range 50 { // A request to an unhealthy endpoint would get 500.
 		g.expectGet("many.test", "/", "200")
 	}
 	checks := func() int64 { h := g.Status(g.t).Health; return int64(h.Succeeded + h.Failed) }

@@ -21,6 +21,7 @@ const (
 )
 
 // Transport returns a new connection pool with the client's settings. The caller closes its idle connections.
+// It connects to c.HTTP or c.HTTPS if they are set. For example, a request for http://shop.test can then go to 127.0.0.1:8080.
 func (c Client) Transport() *http.Transport {
 	protocols := new(http.Protocols)
 	protocols.SetHTTP1(c.Protocol != HTTP2)
@@ -58,12 +59,14 @@ func (c Client) connect(ctx context.Context, address, urlAddress string) (net.Co
 	return dialer.DialContext(ctx, "tcp", address)
 }
 
+// tlsConfig returns a copy of c.TLS, or else a configuration that accepts any certificate. The server name defaults to the URL's host.
 func (c Client) tlsConfig(urlAddress string) *tls.Config {
 	config := cmp.Or(c.TLS.Clone(), SNI(""))
 	if config.ServerName == "" {
 		config.ServerName, _, _ = net.SplitHostPort(urlAddress)
 	}
-	config.NextProtos = map[Protocol][]string{HTTP2: {"h2"}, Negotiated: {"h2", "http/1.1"}}[c.Protocol]
+	alpnByProtocol := map[Protocol][]string{HTTP1: nil, HTTP2: {"h2"}, Negotiated: {"h2", "http/1.1"}}
+	config.NextProtos = alpnByProtocol[c.Protocol]
 	return config
 }
 

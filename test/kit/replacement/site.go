@@ -43,10 +43,12 @@ type site struct {
 	network *cnilab.Lab            // for the parts that both clusters share, such as the client
 	// The first host has the higher priority, so it owns all virtual IP addresses.
 	hosts    []*cnilab.Edge
-	settings map[*cnilab.Edge]string // the keys of headgate.yaml that never change
-	proxies  map[*cnilab.Edge]proxyState
+	settings map[*cnilab.Edge]string     // the keys of headgate.yaml that never change
+	proxies  map[*cnilab.Edge]proxyState // nginx's PID and reload count at the start, to detect restarts and reloads
 
-	addresses                        addressesInStatus
+	// addresses holds the addresses that headgate has written into the statuses of the application's objects.
+	addresses addressesInStatus
+	// Each target is one way for clients to reach the application.
 	ingress, route, balancer, sticky target
 }
 
@@ -64,7 +66,7 @@ func newSite(t testing.TB, headgate string) *site {
 	for _, host := range s.hosts {
 		host.Start()
 	}
-	s.deploy(green, "--companions")
+	s.deploy(green, "--companions") // also lets headgate create NodePort Services in green, through which it can reach green's pods
 	s.awaitAddresses()
 	first.API.Delete(t, placeholder)
 
@@ -91,12 +93,14 @@ func (s *site) startCA() (string, *x509.CertPool) {
 	pebble.DisableDelays()
 	pebble.SkipChallenges()
 	router := s.network.Local.IPv4(1).String()
-	ca := pebble.New("", 0)
+	const noNameServer, defaultLifetime = "", 0 // The CA skips challenges, so it resolves no names.
+	ca := pebble.New(noNameServer, defaultLifetime)
 	directory, root := ca.Serve(s.t, s.network.Router.Listen(router+":14000"))
 	return fmt.Sprintf("acme: {email: ops@example.com, ca: %q, caFile: %s}\ndns: {servers: [%s]}", directory, s.write(root), router), ca.Roots
 }
 
-// addHosts configures the pair. The first host has many workers, because each worker balances by itself and the shares must still add up.
+// addHosts configures the two edge hosts. Each nginx worker divides its requests between the clusters independently. The first host has
+// many workers, to show that the total shares are still right.
 // The heartbeat is slow, so that a busy machine moves no address.
 func (s *site) addHosts(acmeSettings string) {
 	key := make([]byte, 32)
@@ -117,6 +121,7 @@ publish: {addresses: [%[3]s]}
 	}
 }
 
+// deploy installs Gateway API in a cluster, runs `headgate bootstrap` against it, and applies the application.
 func (s *site) deploy(cluster string, bootstrapFlags ...string) {
 	l := s.labs[cluster]
 	l.API.InstallGatewayAPI(s.t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")

@@ -27,8 +27,11 @@ type pair struct {
 	router             *viplab.Router // nil unless the hosts announce their addresses over BGP
 }
 
+// This test boots two hosts with systemd (10.77.0.22 and .23), installs headgate's package from a local apt repository, and disturbs the
+// owner in various ways. The stages run in order, and build on each other. The stage "a load balancer and a Gateway" adds an address
+// pool, whose addresses must fail over together with the VIP in the later stages.
 func TestTwoHostsShareAnAddress(t *testing.T) {
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t) { // true in the parent process, once a child has run the test in its own network namespace
 		return
 	}
 	l := currentLab()
@@ -54,6 +57,7 @@ func TestTwoHostsShareAnAddress(t *testing.T) {
 
 // configure sets both hosts up as docs/start/two-hosts-with-a-vip.md says.
 func (p *pair) configure(t *testing.T, version string) {
+	priorities := [2]int{150, 100}
 	for i, h := range p.hosts {
 		eventually(t, bootTimeout, "the address of "+h.name, func() bool {
 			p.initialKernelState[i] = h.mustRun(t, kernelStateScript)
@@ -65,11 +69,12 @@ func (p *pair) configure(t *testing.T, version string) {
 			h.mustRun(t, fmt.Sprintf("headgate init --manifests /etc/headgate/manifests --interface host0 --vip %s --peer %s",
 				sharedAddress, p.hosts[1].address))
 		} else {
+			// The first host prints the join string, which holds the shared settings.
 			h.write(t, "/root/string", p.hosts[0].mustRun(t, "headgate join --show 2>/dev/null"))
 			h.mustRun(t, "headgate join - --manifests /etc/headgate/manifests < /root/string")
 		}
 		written := h.read(t, "/etc/headgate/headgate.yaml") // ends with the section vip, to which the next line appends
-		h.write(t, "/etc/headgate/headgate.yaml", written+fmt.Sprintf("  priority: %d\n  preemptDelay: 1s\n", 150-50*i))
+		h.write(t, "/etc/headgate/headgate.yaml", written+fmt.Sprintf("  priority: %d\n  preemptDelay: 1s\n", priorities[i]))
 	}
 }
 
@@ -105,7 +110,8 @@ func (p *pair) awaitOwner(t *testing.T, owner *host) {
 	}
 	eventually(t, bootTimeout, "the VIP at "+owner.name+" alone", func() bool {
 		for _, h := range p.hosts {
-			if _, err := h.run(t.Context(), "headgate", "vip", "status"); err != nil || h.hasVIP(t) != (h == owner) {
+			shouldHaveVIP := h == owner
+			if _, err := h.run(t.Context(), "headgate", "vip", "status"); err != nil || h.hasVIP(t) != shouldHaveVIP {
 				return false
 			}
 		}
@@ -162,7 +168,7 @@ func (p *pair) testOwnerReboot(t *testing.T) {
 // The host then boots without its daemon, so its state may be outdated. It must leave the VIP on the other host until that host is
 // drained, and then serve its last known state.
 func (p *pair) testOwnerPowerLoss(t *testing.T) {
-	p.hosts[0].mustRun(t, "systemctl mask --no-reload headgate")
+	p.hosts[0].mustRun(t, "systemctl mask --no-reload headgate") // keeps the daemon from starting at the next boot
 	open := p.holdReplicatedConnection(t)
 	clients := startLoad(t, sharedAddress)
 	clients.awaitRequests(t, loadWorkers)

@@ -49,11 +49,12 @@ func (g *gateway) loadConfig() load.Config {
 	}
 }
 
-// startLoad begins to request the targets in turn. The test must call stop.
+// startLoad begins to request the targets in turn. The test must call stopAndCheck.
 func (g *gateway) startLoad(targets ...target) *traffic {
 	t, config := g.t, g.loadConfig()
 	config.URL = func(n int64) string { return targets[int(n)%len(targets)].url }
 	config.IsSuccess = func(response load.Response) bool {
+		// The body must be the one that belongs to the requested URL.
 		return response.Status == http.StatusOK && slices.Contains(targets, target{response.URL, response.Body})
 	}
 	l := &traffic{Generator: load.StartClients(t.Context(), config), t: t}

@@ -55,8 +55,8 @@ func openTerminal(t *testing.T) (master, slave *os.File) {
 	number := 0
 	var numberErr, unlockErr error
 	err = conn.Control(func(fd uintptr) {
-		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     // a file descriptor fits in an int
-		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) // a file descriptor fits in an int
+		number, numberErr = unix.IoctlGetInt(int(fd), unix.TIOCGPTN)     // the number of the slave in /dev/pts
+		unlockErr = unix.IoctlSetPointerInt(int(fd), unix.TIOCSPTLCK, 0) // unlocks the slave, so that it can be opened
 	})
 	product.Must(t, errors.Join(err, numberErr, unlockErr))
 	if slave, err = os.OpenFile("/dev/pts/"+strconv.Itoa(number), os.O_RDWR|unix.O_NOCTTY, 0); err != nil {
@@ -74,7 +74,7 @@ func startSession(t *testing.T, host *netns.Namespace, home string, args ...stri
 	s.cmd.Env = append(os.Environ(), "HOME="+home)
 	s.cmd.Dir = home
 	s.cmd.Stdin, s.cmd.Stderr, s.cmd.Stdout = slave, slave, &s.stdout
-	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true}
+	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Setctty: true} // Make it the controlling terminal, so that Ctrl-C sends SIGINT.
 	product.Must(t, host.Start(s.cmd))
 	product.Must(t, slave.Close())
 	return s
@@ -145,7 +145,7 @@ users: [{name: u, user: {token: very-secret-token}}]
 // newEdgeHost creates a network namespace with the interface eth0, and a home directory that contains edge.kubeconfig.
 func newEdgeHost(t *testing.T) (host *netns.Namespace, home string) {
 	t.Helper()
-	product.DependOnSources(t)
+	product.DependOnSources(t) // Discard the cached test result when headgate's sources change.
 	netns.Require(t)
 	host, home = labhost.NewEdge(t, "edge").Namespace, t.TempDir()
 	netns.NewLAN(t).Join(t, host, "eth0", netip.MustParsePrefix("192.0.2.11/24"))
@@ -202,9 +202,9 @@ func TestInteractiveInitAndJoin(t *testing.T) {
 	for input, wantError := range map[string]string{
 		"ten;reboot":              `"ten;reboot" is not an address`,
 		"192.0.2.10, \"192.0.2.1": `is not an address`,
-		"192.0.2.10 192.0.2.10":   "192.0.2.10",
+		"192.0.2.10 192.0.2.10":   "192.0.2.10", // a duplicate
 		"127.0.0.1":               "127.0.0.1",
-		"１９２.0.2.10":              "is not an address",
+		"１９２.0.2.10":              "is not an address", // full-width digits
 	} {
 		s.typeText(input + "\n")
 		s.expectOutput(wantError)
