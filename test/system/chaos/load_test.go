@@ -68,50 +68,50 @@ func get(client *http.Client, url, want string) error {
 }
 
 // allowInFlightFailures runs action, which kills processes that handle requests. Any request that is in flight meanwhile may fail.
-func (traffic *traffic) allowInFlightFailures(action func()) {
+func (tr *traffic) allowInFlightFailures(action func()) {
 	from := time.Now()
 	action()
-	traffic.mu.Lock()
-	defer traffic.mu.Unlock()
-	traffic.kills = append(traffic.kills, interval{from, time.Now()})
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.kills = append(tr.kills, interval{from, time.Now()})
 }
 
 // allowOutage runs action, which stops nginx and starts it again. Connections may be refused meanwhile.
-func (traffic *traffic) allowOutage(action func()) {
+func (tr *traffic) allowOutage(action func()) {
 	from := time.Now()
 	action()
-	traffic.mu.Lock()
-	defer traffic.mu.Unlock()
-	traffic.outages = append(traffic.outages, interval{from, time.Now()})
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	tr.outages = append(tr.outages, interval{from, time.Now()})
 }
 
 // awaitRequests returns once n more requests were answered.
-func (traffic *traffic) awaitRequests(n int) {
-	traffic.t.Helper()
-	product.Must(traffic.t, traffic.Await(n, product.WaitTimeout))
+func (tr *traffic) awaitRequests(n int) {
+	tr.t.Helper()
+	product.Must(tr.t, tr.Await(n, product.WaitTimeout))
 }
 
 // stopAndCheck ends the load, and fails the test for each failed request that no recorded kill or outage explains.
-func (traffic *traffic) stopAndCheck() {
-	traffic.t.Helper()
-	traffic.awaitRequests(40) // catches failures shortly after the last event
-	result := traffic.Stop()
+func (tr *traffic) stopAndCheck() {
+	tr.t.Helper()
+	tr.awaitRequests(40) // catches failures shortly after the last event
+	result := tr.Stop()
 	failedInFlight, failedInOutage := 0, 0
 	for _, failure := range result.Failures {
 		switch {
-		case wasInFlightDuring(traffic.kills, failure):
+		case wasInFlightDuring(tr.kills, failure):
 			failedInFlight++
-		case wasInFlightDuring(traffic.outages, failure) && isConnectionRefused(failure.Err):
+		case wasInFlightDuring(tr.outages, failure) && isConnectionRefused(failure.Err):
 			failedInOutage++
 		default:
-			traffic.t.Errorf("%s failed outside any kill or outage, after %v: %v", failure.URL, failure.Received.Sub(failure.Sent), failure)
+			tr.t.Errorf("%s failed outside any kill or outage, after %v: %v", failure.URL, failure.Received.Sub(failure.Sent), failure)
 		}
 	}
 	var downtime time.Duration
-	for _, o := range traffic.outages {
+	for _, o := range tr.outages {
 		downtime += o.to.Sub(o.from)
 	}
-	traffic.t.Logf("%d requests, %d failed in flight in killed processes, %d while nothing listened (%v)",
+	tr.t.Logf("%d requests, %d failed in flight in killed processes, %d while nothing listened (%v)",
 		result.Requests, failedInFlight, failedInOutage, downtime.Round(time.Millisecond))
 }
 
