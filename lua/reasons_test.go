@@ -31,9 +31,11 @@ func TestErrorsNameAKnownReason(t *testing.T) {
 		filter/clientcertificate/handler.lua`)
 	for _, f := range embeddedFiles() {
 		for _, match := range callWithReason.FindAllStringSubmatch(string(f.content), -1) {
+			quotedReason := match[1]
+			isListed := strings.Contains(string(knownReasons), "["+quotedReason+"]") // The list is a Lua table with keys such as ["no-route"].
 			// "{}" is a JSON body of the control API, not a reason.
-			if match[1] != `"{}"` && !strings.Contains(string(knownReasons), "["+match[1]+"]") {
-				t.Errorf("%s: %s is not in gateway/failure/reasons.go", f.name, match[1])
+			if quotedReason != `"{}"` && !isListed {
+				t.Errorf("%s: %s is not in gateway/failure/reasons.go", f.name, quotedReason)
 			}
 		}
 		if slices.ContainsFunc(exemptPaths, func(prefix string) bool { return strings.HasPrefix(f.name, "headgate/"+prefix) }) {

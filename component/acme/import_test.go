@@ -21,6 +21,10 @@ import (
 
 // These tests import certificates that another program has obtained into the ACME store, from which they are served and later renewed.
 // The dates in the expectations count from issuedAt, which is 2027-01-01.
+//
+// A scheduler decides when to order certificates. Want sets the names that need one, isDue reports whether a stored record needs an order
+// at a given time, and List returns the status of each name. theCA is the URL of an ordinary CA, and "staging" is Let's Encrypt's staging
+// CA, whose certificates clients do not trust.
 
 // signer is a test CA that signs certificates directly, without ACME.
 type signer struct {
@@ -57,6 +61,7 @@ func loneHost(dir, ca string, now *time.Time) *scheduler {
 
 // finishOrder stores the result of an ACME order without contacting a CA. An empty certificate simulates a failed order.
 func (s *scheduler) finishOrder(ctx context.Context, name string, certificate ImportRequest) {
+	// Mark the order as started by this host.
 	r, _ := s.store.Edit(name, func(r *replica.Record) error {
 		r.State.Ordering = s.cfg.Host
 		r.State.Started = s.ca.now()
@@ -66,6 +71,7 @@ func (s *scheduler) finishOrder(ctx context.Context, name string, certificate Im
 		s.storeOutcome(ctx, name, replica.Issued{}, failure{err: errors.New("the validation has failed")})
 		return
 	}
+	// Number must grow with each certificate of a name. The empty failure means success.
 	s.storeOutcome(ctx, name, replica.Issued{
 		Number: max(r.Issued.Number+1, s.ca.now().Unix()), By: s.cfg.Host, CA: s.cfg.Directory(),
 		Chain: []byte(certificate.Chain), Key: replica.Key(certificate.Key),
@@ -103,7 +109,8 @@ func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	if s.isDue(r, issuedAt.Add(59*day)) || !s.isDue(r, issuedAt.Add(60*day)) {
 		t.Error("it is not due after two thirds of its lifetime")
 	}
-	if err := s.Revoke(t.Context(), "a.test", 0); err == nil || !strings.Contains(err.Error(), "was imported") {
+	const unspecifiedReason = 0
+	if err := s.Revoke(t.Context(), "a.test", unspecifiedReason); err == nil || !strings.Contains(err.Error(), "was imported") {
 		t.Errorf("revoking it gives %v", err)
 	}
 	now = issuedAt.Add(60 * day)
@@ -124,7 +131,7 @@ func TestAnImportReachesTheOtherHosts(t *testing.T) {
 		t.Error("the other host does not have the certificate at once")
 	}
 
-	b.cfg.Group.(*fakeChannel).err = errors.New("no route to host")
+	b.cfg.Group.(*fakeChannel).err = errors.New("no route to host") // b can no longer reach a
 	result = mustImport(t, b, ca.issue(time.Now(), 90*day, "b.test"))
 	if len(result.Warnings) != 1 {
 		t.Errorf("a host that is cut off gives the warnings %q, want one", result.Warnings)
@@ -149,7 +156,7 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 		request    ImportRequest
 		skipReason string // a part of the reason for skipping the import; "" if it must succeed
 	}{
-		{first, ""},
+		{first, ""}, // replaces the staging certificate, although that lasts longer
 		{first, "this certificate already"},
 		{ca.issue(now, 30*day, "a.test"), "lasts until 2027-03-02"},
 		{selfSigned, "self-signed"},
@@ -206,6 +213,7 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 		"not valid before 2027-01-02T00:00:00Z":      ca.issue(now.Add(day), day, "a.test"),
 		"staging environment":                        newSigner("(STAGING) Some Name").issue(now, day, "a.test"),
 		"no host name":                               ca.issue(now, day, "account https://ca.test"),
+		// The certificate points to its issuer's certificate, which the chain lacks.
 		"fullchain.pem": issueWith(func(c *x509.Certificate) {
 			c.IssuingCertificateURL = []string{"http://ca.test/"}
 		}),
@@ -213,7 +221,7 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 		}),
 		"more than 20 KiB": issueWith(func(c *x509.Certificate) {
-			c.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Value: make([]byte, 16<<10)}}
+			c.ExtraExtensions = []pkix.Extension{{Id: []int{1, 2, 3}, Value: make([]byte, 16<<10)}} // 16 KiB take over 21 KiB in PEM
 		}),
 	} {
 		if _, err := s.Import(t.Context(), request); err == nil || !strings.Contains(err.Error(), want) {
@@ -230,6 +238,7 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 	production := loneHost(t.TempDir(), theCA, &now)
 	production.finishOrder(t.Context(), "a.test", newSigner("trusted").issue(now, 90*day, "a.test"))
 
+	// The administrator switches to the staging CA, and the stored record is taken over.
 	now = now.Add(day)
 	staging := loneHost(t.TempDir(), "staging", &now)
 	staging.Want([]claim.Order{{Name: "a.test"}})

@@ -12,7 +12,8 @@ import (
 var start = time.Unix(1000, 0)
 
 // establishedPair returns two BFD sessions with different timers, which have exchanged packets until both are up. In these tests, the
-// methods receive and expire return true if they detect a failure of the path.
+// methods receive and expire return true if they detect a failure of the path. header returns the packet for a session's current state.
+// A discriminator is the ID with which each side identifies the session (RFC 5880).
 func establishedPair(t *testing.T) (local, router *session) {
 	t.Helper()
 	local = newSession(bgpconfig.BFD{Transmit: 50 * time.Millisecond, Receive: 50 * time.Millisecond, Multiplier: 3})
@@ -44,6 +45,7 @@ func TestTimersAreNegotiated(t *testing.T) {
 	if pause := local.nextPacketTime().Sub(start); pause < 75*time.Millisecond || pause > 90*time.Millisecond {
 		t.Errorf("the next packet is due after %s", pause)
 	}
+	// A session announces new timers by setting the Poll bit, until the other side confirms them with the Final bit.
 	final := router.header()
 	final.Final = true
 	if !local.periodicPacket(start).Poll {
@@ -127,7 +129,12 @@ func TestPathStaysBrokenUntilUpOrAdminDown(t *testing.T) {
 	for _, step := range []struct {
 		routerState packet.StateType
 		wantBroken  bool
-	}{{packet.StateAdminDown, false}, {packet.StateDown, true}, {packet.StateUp, false}, {packet.StateDown, true}} {
+	}{
+		{routerState: packet.StateAdminDown, wantBroken: false}, // the router has turned BFD off on purpose
+		{routerState: packet.StateDown, wantBroken: true},       // BFD is on again, but the path has not recovered yet
+		{routerState: packet.StateUp, wantBroken: false},
+		{routerState: packet.StateDown, wantBroken: true},
+	} {
 		router.setState(step.routerState, packet.DiagnosticNoDiagnostic)
 		local.receive(router.header(), start)
 		if local.broken() != step.wantBroken {

@@ -15,6 +15,15 @@ import (
 	"headgate/vip/pathprobe"
 )
 
+// These tests simulate gateway hosts that serve the port [2001:db8::1]:25 (portKey) through the Kubernetes nodes nodeA and nodeB, which
+// are 2001:db8::50 and ::51. The clock is fake. For a host h:
+//   - h.requested holds the service's DSR settings, h.edit changes the service further, and h.flows is the kernel's flow table.
+//   - h.apply runs a change to these fields, and installs the resulting rules. h.installed returns the state of the fake kernel.
+//   - h.Verdicts returns the DSR status that the host reports for each port.
+//
+// A failed probe counts only if a control probe, such as an ordinary connection to a pod, succeeds. A node that has failed is then
+// excluded for a hold time between minHold and maxHold.
+
 var (
 	lan        = netip.MustParsePrefix("2001:db8::/64")
 	ownAddress = netip.MustParseAddr("2001:db8::11")
@@ -52,6 +61,7 @@ func (n *fakeNetwork) counts() (service, all int) {
 	return n.serviceProbes, n.allProbes
 }
 
+// Answers reports whether a TCP handshake through the node gets a response.
 func (n *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -63,6 +73,7 @@ func (n *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, err
 	return !n.policy && path.Node != n.withoutRules, nil
 }
 
+// Delivers reports whether a packet with the given source address is seen to arrive.
 func (n *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source netip.Addr) (bool, error) {
 	if answered, _ := n.Answers(ctx, path); !answered {
 		return false, pathprobe.ErrNoHandshake
@@ -74,6 +85,7 @@ func (n *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source 
 	return !filtered && !unroutable && !n.synCookies, nil
 }
 
+// Connects reports whether an ordinary connection to a pod succeeds.
 func (n *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -235,6 +247,7 @@ func TestProbesAreBounded(t *testing.T) {
 		}
 		expectNodes(t, []*host{a}, "check kube-proxy", nodes[:499]...)
 
+		// Once the nodes are no longer new, a lower rate limit applies.
 		_, before := g.network.counts()
 		advanceTime(seconds * time.Second)
 		if _, all := g.network.counts(); all-before > (seconds+2)*routinePerSecond {
@@ -255,6 +268,7 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 		}
 		return now.Sub(began)
 	}
+	// Two failures in a row are never enough to exclude the node.
 	for range 10 {
 		for _, o := range []outcome{failed, failed, passed} {
 			c.recordOutcome(o, now)
@@ -298,7 +312,7 @@ func TestAPortIsInUseUntilAllHostsHaveDrained(t *testing.T) {
 					advanceTime(time.Second)
 				}
 				if closes {
-					a.apply(func() { a.flows = []Flow{{1, nodeB, BriefTimeout}} })
+					a.apply(func() { a.flows = []Flow{{1, nodeB, BriefTimeout}} }) // a closing connection gets this short timeout
 					advanceTime(2 * scanInterval)
 				} else {
 					advanceTime(maxDrain)

@@ -12,7 +12,7 @@ describe("an IP address list", function()
     local list = address_list.build({
         -- A list holds sorted boundaries: each range's first address, then the first address after it. IPv6 omits trailing zeros.
         -- These ranges are 10.0.0.0/8, 192.0.2.7, 255.0.0.0/8, ::/128 and 2001:db8::/32.
-        ipv4 = { 167772160, 184549376, 3221225991, 3221225992, 4278190080, 4294967296 },
+        ipv4 = { 0x0a000000, 0x0b000000, 0xc0000207, 0xc0000208, 0xff000000, 2 ^ 32 },
         ipv6 = { "", "00000000000000000000000000000001", "20010db8", "20010db9" },
     })
 
@@ -54,6 +54,7 @@ describe("an IP address list", function()
     end)
 
     it("finds the right range among 10,000", function()
+        -- Each boundary starts a block of 256 addresses. The odd blocks are in the list, and the even blocks are the gaps.
         local bounds = {}
         for i = 1, 20000 do
             bounds[i] = i * 256
@@ -69,6 +70,8 @@ end)
 
 -- Such a route is marked unavailable, so that it fails closed. The value "guarded" means that clients that pass its checks are served.
 describe("a route with an IP allow-list", function()
+    -- A virtual host as the daemon sends it. The empty path prefix, of length 0, leads to route 1. `source` is { kind, namespace, name,
+    -- Service, port }, and `clients` names the allow-list. In the built host, host[1] is that route.
     local function host_config()
         return {
             name = "h", prefix = { [""] = 1 }, lengths = { 0 },

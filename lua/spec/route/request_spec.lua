@@ -10,7 +10,9 @@ local split = require "headgate.route.split"
 
 --- Run the routing phase of one request against a fake nginx, and return its effects. The main options are:
 --   var, scheme: the nginx variables, and "http", "https" or "forwarded" (behind a trusted proxy)
---   host, broken, route, captures, err, rest: the results of the fake router
+--   host, broken: the virtual host that the fake router finds, and whether its configuration cannot be decoded
+--   route, captures, err: the route that matches the path, its regex captures, and the error of a failed regex
+--   rest: the host's fallback route, for requests that match no path
 --   upstream, lists: the results of looking up an upstream, and the IP allow-lists by name
 --   stamp: the configuration version that the worker has seen
 --   revision: the latest committed version; 0 means that no configuration has arrived yet
@@ -18,6 +20,9 @@ local split = require "headgate.route.split"
 --   before: the upstream that the request had before an internal redirect
 --   logged: true if the access log is enabled
 -- A route's "profile" names an nginx location, and the fake nginx.conf has only the profile "known". A "pool" is an nginx upstream block.
+--
+-- The result has the response (status, header, location), the ID of the chosen upstream, the nginx variables (var), the request headers
+-- that were set (sent), and the arguments of ngx.exit (exited) and ngx.exec (exec). status is nil if the request goes to a backend.
 local function run(options)
     local result = { var = options.var, sent = {} }
     local ngx = {
@@ -116,6 +121,7 @@ describe("request", function()
 
     it("matches again when a push has just replaced the backend", function()
         local options = { var = { host = "h" }, host = HOST, route = { backend = "old" } }
+        -- A new configuration arrives during the lookup: the upstream "old" is gone, and the route now leads to "new".
         options.upstreams = { get = function(_, id)
             options.pushed = 2
             options.route = { backend = "new" }
@@ -164,7 +170,7 @@ describe("request", function()
                 route = route }).var
         end
         assert.is_nil(route_request({}).headgate_policy)
-        assert.is_nil(test_upstream.runtime.policies)
+        assert.is_nil(test_upstream.runtime.policies) -- this flag tells the balancer to read $headgate_policy
         assert.equal("/x", route_request({ policy = "1,2,3,4,0", cookiePath = "/x" }).headgate_cookie_path)
         assert.equal("a.internal", route_request({ peerHost = "a.internal" }).headgate_peer_host)
         assert.is_true(test_upstream.runtime.policies)
@@ -172,6 +178,7 @@ describe("request", function()
     end)
 
     it("chooses the pool by the protocol of the profile", function()
+        -- A route's pool is either a suffix that replaces the "_http" of the upstream's pool, or a complete name.
         local function pool(route_pool) return balancer.pool(UPSTREAM, route_pool) end
         assert.equal("07_http", pool(nil))
         assert.equal("07_grpc", pool("_grpc"))
@@ -182,14 +189,15 @@ describe("request", function()
                 route = { backend = "u", profile = profile, pool = "_grpc" } })
         end
         assert.equal("07_grpc", route_request("known").var.hg_pool)
-        -- nginx.conf does not have it yet, and no other profile speaks its protocol.
+        -- nginx.conf does not have this profile yet, and no other profile speaks its protocol.
         assert.equal(503, route_request("unknown").status)
         assert.equal("not-loaded", route_request("unknown").var.headgate_reason)
     end)
 
     describe("with limits", function()
         -- Run a request for an upstream with a concurrency limit. `full` means that the limit is reached, and `unlimited` that there
-        -- is none. A "+" in $headgate_peer marks a request that counts towards the limit.
+        -- is none. A "+" in $headgate_peer marks a request that counts towards the limit, so "+a:1" is such a request to the endpoint a:1.
+        -- result.counted lists the requests that were released from a limit, as { upstream ID, $headgate_peer }.
         local function run_with_limit(options)
             local counted = {}
             local test_upstream = {

@@ -31,8 +31,10 @@ type tricklingConn struct {
 }
 
 func (c *tricklingConn) Write(b []byte) (n int, err error) {
-	for ; c.bytesToTrickle > 0 && n < len(b) && err == nil; c.bytesToTrickle, n = c.bytesToTrickle-1, n+1 {
+	for c.bytesToTrickle > 0 && n < len(b) && err == nil {
 		_, err = c.Conn.Write(b[n : n+1])
+		c.bytesToTrickle--
+		n++
 	}
 	if err != nil {
 		return 0, err
@@ -71,6 +73,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
 	settings.RequestMetrics = true
+	// p is a real nginx that sends all of a.test to an echo backend (the upstream d/a/80). A reload applies changes to p.model.
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	reload := func() {
 		oldWorkers := p.workerPIDs()
@@ -83,7 +86,12 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		all.SetLimit(8)
 		for i := range connections {
 			// Every second connection trickles its first i bytes. The bodies range from 0 to about 200 KB.
-			all.Go(func() error { return p.postOverH2C(proxyHeader, wantClientIP, i%2*i, i*i*i) })
+			bytesToTrickle := 0
+			if i%2 == 1 {
+				bytesToTrickle = i
+			}
+			bodySize := i * i * i
+			all.Go(func() error { return p.postOverH2C(proxyHeader, wantClientIP, bytesToTrickle, bodySize) })
 		}
 		product.Must(t, all.Wait())
 	}
@@ -114,6 +122,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 		_ = conn.Close()
 	}
 	p.eventually("the metrics show that the connections are closed", func() error {
+		// The request for the metrics is itself an active connection, and a few others are tolerated. A leak would leave dozens.
 		if all := valuesByLabels(p.metrics()["headgate_proxy_connections"]); all["state=active"] < 1 || all["state=active"] > 8 {
 			return fmt.Errorf("%v", all)
 		}
@@ -127,6 +136,7 @@ func TestHTTP2WithoutTLS(t *testing.T) {
 }
 
 // firstResponseOverH2C sends a request together with the preface, and returns the frames of its stream, such as "HEADERS DATA+END".
+// "+END" marks a frame that ends the stream, and a run of equal frames is listed once.
 func (p *testProxy) firstResponseOverH2C(path string) string {
 	p.t.Helper()
 	conn, err := p.dial(p.t.Context(), p.http)
@@ -154,11 +164,12 @@ func (p *testProxy) firstResponseOverH2C(path string) string {
 		switch header := frame.Header(); {
 		case header.Type == http2.FramePing:
 			return strings.Join(slices.Compact(frames), " ")
-		case header.StreamID == 0:
+		case header.StreamID == 0: // ignore frames about the whole connection, such as SETTINGS
 		case header.Flags.Has(http2.FlagDataEndStream) || header.Type == http2.FrameRSTStream:
 			frames = append(frames, header.Type.String()+"+END")
 			// A frame that wrongly follows the end of the stream arrives before the response to this ping.
-			product.Must(p.t, framer.WritePing(false, [8]byte{}))
+			const isAck = false
+			product.Must(p.t, framer.WritePing(isAck, [8]byte{}))
 			product.Must(p.t, out.Flush())
 		default:
 			frames = append(frames, header.Type.String())

@@ -1,7 +1,6 @@
 package acme_test
 
 import (
-	"cmp"
 	"fmt"
 	"maps"
 	"net/http"
@@ -45,9 +44,11 @@ type testCA struct {
 
 // startCA starts the CA on the lab's network, and writes the root certificate of its HTTPS API to ca.pem.
 // If lifetime is not 0, the CA requires external account binding and offers the certificate profile "short" with that lifetime.
+// The CA and the name server that it asks both run on the lab's address servicesIP.
 func startCA(l *lab, lifetime time.Duration) *testCA {
 	ca := &testCA{CA: pebble.New(l.Address(servicesIP).String()+":53", lifetime), interceptors: map[string]func(http.ResponseWriter) bool{}}
-	product.Must(l.t, cmp.Or(ca.Store.AddExternalAccountKeyByID("kid-1", eabSecret), ca.Store.AddBlockedDomain("refused.example.com")))
+	product.Must(l.t, ca.Store.AddExternalAccountKeyByID("kid-1", eabSecret))
+	product.Must(l.t, ca.Store.AddBlockedDomain("refused.example.com"))
 	pebbleHandler := ca.Handler
 	ca.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { ca.serve(pebbleHandler, w, r) })
 	var root []byte
@@ -110,7 +111,8 @@ func (l *lab) assertIssuedCount(want int) {
 // pauseNextChallenge blocks the next request in which a host asks the CA to validate a challenge.
 // The channel reached is closed when that request arrives. release(false) passes the request on to Pebble, and release(true) drops it.
 func (a *testCA) pauseNextChallenge() (reached chan struct{}, release func(drop bool)) {
-	reached, released := make(chan struct{}), make(chan bool, 1)
+	reached = make(chan struct{})
+	released := make(chan bool, 1) // carries the argument drop to the blocked request
 	var alreadyPaused atomic.Bool
 	undo := a.intercept(challengePath, func(http.ResponseWriter) bool {
 		if alreadyPaused.Swap(true) {
