@@ -13,18 +13,21 @@ func TestRouteSizesAreUpperBounds(t *testing.T) {
 	for name, kind := range map[string]model.PathType{"prefix": model.PathPrefix, "exact": model.PathExact, "regex": model.PathRegex} {
 		h := &model.Host{Name: model.HostName(strings.Repeat("h", 253)), Regex: kind == model.PathRegex}
 		for i := range 2_000 {
+			// Each path is unique: 0 to 499 quotes, followed by 0 to 3 letters.
 			r := newTestRoute(kind, "/"+strings.Repeat(`"`, i%500)+strings.Repeat("a", i/500))
 			r.CookiePath = r.Match.Path.Value
 			r.Profile = model.Profile{Buffering: i%2 == 0}
 			h.Routes = append(h.Routes, r)
 		}
 		var sum int64
-		pathSizes, routeSizes := RouteSizes(h, model.Profile{})
+		var defaultProfile model.Profile // the nginx settings of a route that sets none
+		// Each route has two estimates: one for its path, and one for everything else.
+		pathSizes, routeSizes := RouteSizes(h, defaultProfile)
 		for i := range pathSizes {
 			sum += pathSizes[i] + routeSizes[i]
 		}
-		const reserve = MaxValueBytes - MaxHostRouteBytes
-		encoded := encodeIngressHost(h, newProfileNames(model.Profile{}))
+		const reserve = MaxValueBytes - MaxHostRouteBytes // the size limit of a whole host, minus the part for its routes
+		encoded := encodeIngressHost(h, newProfileNames(defaultProfile))
 		if int64(len(encoded)) > sum+reserve {
 			t.Errorf("%s: the JSON has %d bytes, but the estimate is only %d", name, len(encoded), sum)
 		}

@@ -19,6 +19,10 @@ import (
 
 // These tests cover the TLS channel, over which the hosts of a group send each other queries and key rotation requests.
 // They also cover the legacy protocol, which release 0.3 uses instead. Two hosts that support TLS must never fall back to it.
+//
+// a.Query(ctx, "b", topic, body) sends a query to the member b. In the legacy protocol, the server first sends random bytes. Both sides
+// derive a key from them and from the group's secret, and then exchange one encrypted frame (an envelope) in each direction.
+// A "hello" is the request with which a host verifies another host before it sends anything else.
 
 func echo(_ Topic, question []byte) ([]byte, error) { return question, nil }
 
@@ -39,6 +43,7 @@ func startEchoPair(t *testing.T) (a, b *testHost) {
 }
 
 // Members publish metadata by gossip. legacyMeta is from release 0.3, and currentMeta also advertises the TLS channel.
+// The first nine bytes, "\x01instance", stand in for the metadata's header.
 const (
 	legacyMeta  = "\x01instancevip=7947 policies"
 	currentMeta = legacyMeta + supportsTLS
@@ -207,6 +212,7 @@ func TestTheLegacyProtocolIsOnlyForLegacyMembers(t *testing.T) {
 	if _, err := a.Query(t.Context(), "b", "other", nil); err == nil {
 		t.Error("a falls back after TLS has failed")
 	}
+	// The last query, with the topic "other", must not appear here.
 	if want := []operation{opHello, "example", "example"}; !slices.Equal(received(), want) {
 		t.Errorf("sent in the legacy protocol: %q, want %q", received(), want)
 	}
@@ -224,7 +230,8 @@ func TestOutdatedMetadataCausesNoDowngrade(t *testing.T) {
 	_, err := a.Query(t.Context(), "b", "example", nil)
 	must(t, err)
 
-	// This mock proxy hides the marker by which b advertises TLS, and claims that b has accepted the request.
+	// This mock proxy hides the marker by which b advertises TLS, and claims that b has accepted the request. The marker is part of the
+	// random bytes, so a and b derive different keys, and a must reject the response.
 	address, received := startLegacyServer(t, caller.Secret, func(random []byte, e envelope) envelope {
 		withMarker := append([]byte(tlsMarker), random[len(tlsMarker):]...) // the bytes that b itself would have sent
 		response := b.replyLegacy("a", withMarker, e)

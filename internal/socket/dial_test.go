@@ -13,6 +13,7 @@ import (
 )
 
 // serveAsRoot serves h on a socket that belongs to root, in a folder that all users can enter.
+// paths.get then sends an HTTP request over that socket, and returns the status and the body.
 func serveAsRoot(t *testing.T, h http.HandlerFunc) (paths socketPaths, stop func()) {
 	t.Helper()
 	needs.OrSkip(t, needs.Root()) // only root can connect as another user
@@ -82,6 +83,7 @@ func TestFromOwner(t *testing.T) {
 	}
 }
 
+// The client must return a redirect to its caller, instead of following it.
 func TestNoRedirect(t *testing.T) {
 	paths, stop := serveAsRoot(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/" {

@@ -92,6 +92,7 @@ func (k *keyServer) token() string {
 }
 
 // routeWithIssuer serves the path /<name> with a policy that accepts the issuer's tokens. fields is extra YAML for its jwt block.
+// For example, "ca: ca" trusts the CA in the ConfigMap named ca. A site is a test's own namespace and hostname on the gateway.
 func (s *site) routeWithIssuer(name string, issuer *keyServer, fields string) {
 	s.applyPolicy(name, fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], %s}}]", issuer.url, fields))
 	s.applyIngress(name, "/"+name, name)
@@ -142,10 +143,13 @@ func TestJWTProviders(t *testing.T) {
 	s.routeWithIssuer("replaced", replaced, "ca: ca, jwksURL: "+fmt.Sprintf("%q", replaced.url+"/keys"))
 
 	// The gateway must not follow a redirect to 0.0.0.0, which would reach a server on loopback.
-	refused, moved := newKeyServer(t, "").listenTLS(authority, "0.0.0.0"), newKeyServer(t, "").listenTLS(authority, "127.0.0.1")
+	refused := newKeyServer(t, "").listenTLS(authority, "0.0.0.0")
+	moved := newKeyServer(t, "").listenTLS(authority, "127.0.0.1")
 	moved.movedTo.Store(new(refused.url + "/keys"))
 	s.routeWithIssuer("moved", moved, "ca: ca")
+	// This policy lacks the CA, so it cannot verify the issuer's certificate.
 	s.routeWithIssuer("untrusted", servers["named"], "")
+	// No route uses this policy. Its issuer has a trailing slash, and so differs from the name in the discovery document.
 	s.applyPolicy("unused", fmt.Sprintf("authenticate: [{jwt: {issuer: %q, audiences: [shop], ca: ca}}]", servers["named"].url+"/"))
 
 	if out := s.Output("lint", s.Manifests); !strings.Contains(out, "errors: 0") || strings.Contains(out, "unavailable") ||
@@ -167,6 +171,7 @@ func TestJWTProviders(t *testing.T) {
 		t.Error("a redirect has led to a refused address")
 	}
 	s.Settle(t)
+	// The fetched keys must not make `headgate diff` report a difference for unchanged manifests.
 	s.eventually(func() error {
 		if out, err := s.Command("diff", "--manifests", s.Manifests).CombinedOutput(); err != nil {
 			return fmt.Errorf("diff of the daemon's own folder: %w\n%s", err, out)
@@ -235,7 +240,7 @@ func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 	forceDaemonFetch(func(stored string) bool { return strings.Contains(stored, added) })
 
 	withdrawn := issuer.token()
-	issuer.key.Store(issuer.previousKey.Swap(nil))
+	issuer.key.Store(issuer.previousKey.Swap(nil)) // go back to only the first key
 	forceDaemonFetch(func(stored string) bool { return !strings.Contains(stored, added) })
 	s.awaitResponse(withJWT("/api", withdrawn), "401")
 	s.expectResponse(withJWT("/api", issuer.token()), "web")
@@ -245,7 +250,9 @@ func TestWithdrawnJWTKeyIsRejected(t *testing.T) {
 // once every ten seconds.
 func (s *site) expectKeyRotation(path string, issuer *keyServer) {
 	s.t.Helper()
-	old, started, before := issuer.token(), time.Now(), issuer.fetches.Load()
+	oldToken := issuer.token()
+	started := time.Now()
+	fetchesBefore := issuer.fetches.Load()
 	issuer.rotate()
 	var clients sync.WaitGroup
 	for range 6 {
@@ -254,9 +261,11 @@ func (s *site) expectKeyRotation(path string, issuer *keyServer) {
 	}
 	clients.Wait()
 	for range 5 {
-		s.expectJWTRejected(withJWT(path, old), "the key of the token is unknown")
+		s.expectJWTRejected(withJWT(path, oldToken), "the key of the token is unknown")
 	}
-	if fetches, maxFetches := issuer.fetches.Load()-before, 1+int32(time.Since(started)/(10*time.Second)); fetches > maxFetches {
+	fetches := issuer.fetches.Load() - fetchesBefore
+	maxFetches := 1 + int32(time.Since(started)/(10*time.Second))
+	if fetches > maxFetches {
 		s.t.Errorf("%s: the keys were fetched %d times, want at most %d", path, fetches, maxFetches)
 	}
 }

@@ -49,6 +49,12 @@ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
 
 // The subtests check the ways to restrict headgate's RBAC permissions. They share a cluster and depend on their order. The first one
 // switches to the mode "--secrets granted", in which headgate reads Secrets only in namespaces that have a secretsGrant.
+//
+// The tests use these helpers:
+//   - runBootstrap runs `headgate bootstrap` with the given flags, and checks its exit code and fragments of its output.
+//   - newConfig(kubeconfig, nil, "") is the default configuration: all namespaces, and no default certificate.
+//   - awaitPermission waits until the API server allows the verbs (true) or denies them (false).
+//   - product.Mentions and awaitText wait until a function's result contains a text.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
 	s := leastPrivilegeFixture{Cluster: apiserver.Start(t), kubeconfigDir: filepath.Join(t.TempDir(), "kubeconfigs")}
@@ -71,6 +77,7 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 	f.Apply(t, tlsSecretManifest(bank, "bank")+genericSecret(bank, "users", "Opaque", "one")+tlsSecretManifest(certs, "default")+
 		tlsSecretManifest(certs, "private")+
 		tlsSecretManifest(shop, "shop")+ingress(shop, "a", "a.test")+secretsGrant(shop))
+	// hasSecrets checks that a snapshot has exactly these Secrets, each written as "NAME TYPE CA". Only "users" has a ca.crt, "one".
 	const tls = " kubernetes.io/tls "
 	allSecrets := hasSecrets("bank"+tls, "users Opaque one", "default"+tls, "private"+tls, "shop"+tls)
 	grantedSecrets := hasSecrets("default"+tls, "shop"+tls)
@@ -79,7 +86,7 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 		Writes: []kubewatch.Permission{{Verb: "patch", Resource: "services/status"}},
 	}
 	source, _ := startSource(t, watchConfig)
-	source.Want([]snapshot.Key{{Namespace: bank, Name: "users"}})
+	source.Want([]snapshot.Key{{Namespace: bank, Name: "users"}}) // an Opaque Secret is read only on request
 	awaitSnapshot(t, source, allSecrets)
 	// The namespace shop is granted, so its certificate must be in every snapshot, even while the permissions change.
 	awaitSecrets := func(want func(*snapshot.Snapshot) error) {
@@ -208,6 +215,7 @@ func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	awaitText(t, "may change only the status", func() any { return patch(ingressStatus, `{"metadata":{"annotations":null}}`) })
 	awaitText(t, "only its own Events", func() any { return patch("/apis/events.k8s.io/v1/namespaces/%s/events/other", `{}`) })
 
+	// With this flag, headgate may manage the Services of Gateways. It must still be unable to delete any other Service.
 	runBootstrap(t, f.KubeconfigPath, "--gateway-services", 0)
 	awaitText(t, "that a Gateway owns", func() any {
 		return client.CoreV1().Services(bank).Delete(t.Context(), "ledger", metav1.DeleteOptions{DryRun: []string{metav1.DryRunAll}})
@@ -238,6 +246,7 @@ func (f leastPrivilegeFixture) oldServerGetsAWarning(t *testing.T) {
 	admin := kubeconfigWithServer(t, f.KubeconfigPath, old.URL,
 		pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: old.Certificate().Raw}))
 	runBootstrap(t, admin, "", 0, "WARNING ValidatingAdmissionPolicy headgate-status.headgate-system needs Kubernetes 1.30", "IngressClass")
+	// Companions are NodePort Services that headgate creates itself. Without admission policies, asking for them is an error.
 	runBootstrap(t, admin, "--companions", 1, "companions need Kubernetes 1.30")
 }
 
@@ -262,6 +271,7 @@ func (f leastPrivilegeFixture) usersCanAccessEdgePolicies(t *testing.T) {
 		t.Errorf("the role view gets the verbs %v", verbs)
 	}
 
+	// The page's last code block is the example role, for the group shop-team in the namespace shop.
 	blocks, _ := markdown.Split(product.Read(t, "../../../docs/reference/cluster-rights.md"))
 	f.Apply(t, "apiVersion: v1\nkind: Namespace\nmetadata: {name: shop}\n---\n"+blocks[len(blocks)-1].Text)
 	config := f.Config()

@@ -24,7 +24,8 @@ func edgeWithSystemTrust(t *testing.T) (e edge, caFile string) {
 	pod.StartTLS()
 	t.Cleanup(pod.Close)
 
-	e = newEdge(t, 2)
+	const nginxWorkers = 2
+	e = newEdge(t, nginxWorkers)
 	e.Env = slices.DeleteFunc(e.Env, func(variable string) bool { return strings.HasPrefix(variable, "SSL_CERT_") })
 	// A concurrency limit of 1 selects the nginx upstream without keepalive, which must verify the pod's certificate too.
 	service := product.Service{Name: "app", Namespace: "app", Annotations: oneAtATime}
@@ -47,7 +48,7 @@ func TestTheProxyTrustsTheAuthoritiesOfTheDaemon(t *testing.T) {
 	t.Run("the bundle of the distribution", func(t *testing.T) {
 		needs.OrSkip(t, needs.Root(), needs.Programs("unshare"))
 		e, caFile := edgeWithSystemTrust(t)
-		// Replace the system's CA bundle in a private mount namespace.
+		// Replace the system's CA bundle in a private mount namespace. In the script, $0 is caFile, and "$@" is `headgate run`.
 		const withOwnBundle = `mount --bind "$0" /etc/ssl/certs/ca-certificates.crt && exec "$@"`
 		e.Cmd = exec.Command("unshare", append([]string{"--mount", "sh", "-c", withOwnBundle, caFile}, e.Command("run").Args...)...)
 		e.Cmd.Env = e.Env

@@ -18,6 +18,10 @@ import (
 )
 
 // This file has the scenarios with network faults between two edge hosts. The "owner" is the host that holds the virtual IP address (VIP).
+//
+// startPair starts two hosts, and clients that keep sending requests to both addresses of the VIP, Web4 and Web6. AwaitSettled waits
+// until the hosts agree on the owner, and returns it. The assertions cover the time since beginObservation, and their string argument
+// only names the step in messages. In a host's status, Members[0] and Detectors[0] describe the other host.
 
 func testLinkDown(t *testing.T, proxy *viplab.Proxy) {
 	lab := startPair(t, proxy)
@@ -74,6 +78,7 @@ func testHeartbeatsBlocked(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.assertNoRequestFailed(t, "heartbeats are blocked")
 	lab.assertTakeoversWithoutOverlap(t, "heartbeats are blocked", 0)
+	// The other host knows no owner now. It must report the MAC address that responds for the VIP (the occupant), and be degraded.
 	if s := other.Status(t); s.VIPs[0].Owner != "" || s.VIPs[0].Occupant == "" || len(s.Degraded) == 0 {
 		t.Errorf("the other one says: owner %q, occupant %q, %q", s.VIPs[0].Owner, s.VIPs[0].Occupant, s.Degraded)
 	}
@@ -131,6 +136,7 @@ func testFrameLossAndDuplicates(t *testing.T, proxy *viplab.Proxy) {
 	lab.Switch.Set(switchPort(other), switchPort(owner), fault)
 	time.Sleep(5 * time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "a fifth is lost and a fifth comes twice", 0)
+	// A duplicated heartbeat counts as a stale packet. Add up the counts for TCP and UDP.
 	duplicates := uint64(0)
 	for _, d := range other.Status(t).Detectors[0].Detectors {
 		duplicates += d.StalePackets
@@ -180,8 +186,9 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 			{Name: "web", Addresses: []string{viplab.Web4().String() + "/24", viplab.Web6().String()}, Settings: "nopreempt: true"},
 		},
 	})
-	lab.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(222), 24))
+	// The client gets the address 192.0.2.222, and also acts as the hosts' default gateway.
 	gateway := viplab.Address4(222)
+	lab.Client.AddAddress(t, viplab.Interface, netip.PrefixFrom(gateway, 24))
 	hasRoute := func(h *viplab.Host) bool {
 		routes, err := h.Namespace.Netlink().RouteList(h.Namespace.Link(t, viplab.Interface), netlink.FAMILY_V4)
 		if err != nil {
@@ -222,8 +229,8 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 		}
 	}
 	owner := lab.AwaitSettled(t)
-	owner.KillBoth(t)
-	owner.Cleanup(t)
+	owner.KillBoth(t) // kills the VIP process and nginx
+	owner.Cleanup(t)  // runs `headgate vip cleanup`, which removes the VIP at once
 	lab.awaitSoleOwner(t, lab.Other(owner), "the owner dies")
 	lab.assertClientsRecovered(t, "the owner dies")
 	if !hasRoute(owner) {
