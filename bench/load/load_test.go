@@ -39,7 +39,7 @@ func TestLatencyCountsFromWhenARequestWasDue(t *testing.T) {
 	for range 100 {
 		<-responses
 	}
-	segment := generator.Stop()
+	segment := generator.Stop() // A Segment holds the results of one period, here of the whole run.
 	if segment.Requests < 100 {
 		t.Fatalf("%d requests, want at least 100", segment.Requests)
 	}
@@ -75,6 +75,7 @@ func TestGapIsTheLongestTimeWithoutASuccess(t *testing.T) {
 	}
 }
 
+// With StartClients, half of the clients use keep-alive, and the others open a new connection for each request.
 // The server rejects requests with "Connection: close". So the failures must be exactly the requests without keep-alive.
 func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -96,7 +97,7 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 		},
 	})
 	for fresh.Load() == 0 || kept.Load() == 0 {
-		if err := generator.Await(5, time.Minute); err != nil {
+		if err := generator.Await(5, time.Minute); err != nil { // waits for five more requests
 			t.Fatal(err)
 		}
 	}

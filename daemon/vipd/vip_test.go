@@ -81,7 +81,7 @@ func healthyStatus() vipclient.Status {
 		Flows:  []vipclient.Flow{{VIP: "192.0.2.10", Role: "forwarding", To: "10.0.0.12", Until: now.Add(4 * time.Minute)}},
 		Counts: []vipclient.Count{{VIP: "192.0.2.10", State: "active", Reason: speaker.OwnerCrashed, Count: 2}},
 	}
-	s.Diagnose()
+	s.Diagnose() // derives the list of faults from the fields above
 	return s
 }
 
@@ -227,7 +227,8 @@ func startTestProcess(t *testing.T) config.Config {
 	p := &Process{
 		bgp: bgp.New("edge1", slog.New(slog.DiscardHandler)), routes: new(noderoutes.Reconciler), host: "edge1", version: "v1",
 		log: slog.New(slog.DiscardHandler), paths: paths, socket: s, transitionCounts: newTransitionCounts(),
-		drainer: newDrainer(c, "edge1", "", nil, nil), health: make(chan speaker.Health),
+		drainer: newDrainer(c, "edge1", "", nil, nil), // without a state file, a logger or a throttle
+		health:  make(chan speaker.Health),
 	}
 	host := &fakeHost{}
 	p.speaker, err = speaker.New(speaker.Config{
@@ -297,7 +298,7 @@ func TestCommands(t *testing.T) {
 	if _, err := os.Stat(paths.Drained); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("the drain marker file still exists: %v", err)
 	}
-	// While the process runs, its lock keeps out both a second process and Cleanup.
+	// While the process runs, its lock keeps out both a second process and Cleanup, which removes the addresses after the process has ended.
 	_, err = openSocket(t.Context(), paths)
 	lockHolder := fmt.Sprintf("PID %d holds", os.Getpid())
 	if !errors.Is(err, ErrRunning) || !strings.Contains(err.Error(), lockHolder) {
@@ -369,8 +370,12 @@ func TestHooks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := "first; rm|INSTANCE|web|BACKUP|100|\nfirst; rm|INSTANCE|$(id)|MASTER|150|\nfirst; rm|INSTANCE|web|FAULT|1|\n" +
-		"first; rm|INSTANCE|web|FAULT|1|\nfirst; rm|INSTANCE|web|STOP|254|\n"
+	// Each line has the configured argument, the word INSTANCE, the VIP, keepalived's name for the new state, and the priority.
+	want := "first; rm|INSTANCE|web|BACKUP|100|\n" +
+		"first; rm|INSTANCE|$(id)|MASTER|150|\n" +
+		"first; rm|INSTANCE|web|FAULT|1|\n" +
+		"first; rm|INSTANCE|web|FAULT|1|\n" +
+		"first; rm|INSTANCE|web|STOP|254|\n"
 	if diff := cmp.Diff(want, string(got)); diff != "" {
 		t.Error(diff)
 	}
@@ -435,12 +440,17 @@ func TestAHookThatHangsEndsWithTheProcess(t *testing.T) {
 }
 
 // Each case maps a host's gossip metadata to its heartbeat address and its own IP addresses. The default heartbeat port is 7947.
+// The metadata has the form "vip=PORT ADDRESS...".
 func TestParseMember(t *testing.T) {
 	gossipAddress := netip.MustParseAddrPort("10.0.0.2:7946")
 	for meta, want := range map[string]string{
-		"": "10.0.0.2:7947 []", "vip=7000": "10.0.0.2:7000 []", "vip=x": "10.0.0.2:7947 []", "vip=": "10.0.0.2:7947 []",
+		"":                                    "10.0.0.2:7947 []",
+		"vip=7000":                            "10.0.0.2:7000 []",
+		"vip=x":                               "10.0.0.2:7947 []",
+		"vip=":                                "10.0.0.2:7947 []",
 		"vip=0":                               "10.0.0.2:7947 []",
-		"vip=7947 192.0.2.1 fe80::1 nonsense": "10.0.0.2:7947 [192.0.2.1 fe80::1]", "other": "10.0.0.2:7947 []",
+		"vip=7947 192.0.2.1 fe80::1 nonsense": "10.0.0.2:7947 [192.0.2.1 fe80::1]",
+		"other":                               "10.0.0.2:7947 []",
 	} {
 		m := parseMember(gossip.Member{Name: "edge2", Address: gossipAddress, Meta: []byte(meta)}, 7947)
 		if got := fmt.Sprint(m.heartbeatAddress, " ", m.linkAddresses); got != want {

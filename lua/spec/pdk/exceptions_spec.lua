@@ -10,12 +10,13 @@ local function is_exempt(exception, target, options)
     options.request_uri = target
     options.host = options.host or "a.test"
     options.request_method = options.request_method or "GET"
+    -- A fake request. Its path defaults to the target without the query, and its route has no filters (steps).
     local r = {
         path = fixture.text(options.path or target:match("^[^?]*")), route = options.route or { steps = {} },
         get = function(name) return options[name] end,
         hosts = function() return {} end,
     }
-    local entry = { policy = "n/p", except = { { path = "/other" }, exception } }
+    local entry = { policy = "n/p", except = { { path = "/other" }, exception } } -- The first exception never matches.
     return exceptions.find(entry, r) ~= nil
 end
 
@@ -69,6 +70,6 @@ describe("an entry in a policy's except list", function()
         assert.is_false(is_exempt(read_only, "/admin"))
         assert.is_false(is_exempt(read_only, "/public", { request_method = "POST" }))
         assert.is_false(is_exempt(read_only, "/public", { http_x_http_method_override = "DELETE" }))
-        assert.is_false(is_exempt(read_only, "/public", { args = "%5Fmethod=DELETE" }))
+        assert.is_false(is_exempt(read_only, "/public", { args = "%5Fmethod=DELETE" })) -- an encoded "_method"
     end)
 end)

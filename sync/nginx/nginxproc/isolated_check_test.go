@@ -15,7 +15,7 @@ import (
 func TestConfigTestFollowsNoSymlinksInProxyDir(t *testing.T) {
 	env := newNginxTestEnv(t)
 	private := t.TempDir()
-	cfg := env.newUnitProxy().cfg
+	cfg := env.newUnitProxy().cfg // the settings for an nginx that systemd runs
 	cfg.ProxyDir = env.path("proxy")
 	cfg.PIDFile = env.path("proxy/nginx.pid")
 	queue := env.path("proxy/errors.queue")
@@ -27,7 +27,8 @@ func TestConfigTestFollowsNoSymlinksInProxyDir(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conf := env.daemonizedConf("one", "")
+	const generation, noInitLua = "one", ""
+	conf := env.daemonizedConf(generation, noInitLua)
 	conf.Text = fmt.Appendf(conf.Text, "error_log %s;\n", queue)
 	if err := New(cfg).Install(t.Context(), conf); err != nil {
 		t.Fatal(err)

@@ -39,6 +39,8 @@ func (c fakeChannel) Call(_ context.Context, host string, text []byte) ([]byte, 
 
 // For an hour, host a serves 100 requests per second for a.test. Host b serves 50 for a.test, and 50 for b.test, which all fail. The
 // arguments of encodeRecord are the second, the host name, and the numbers of requests and errors.
+// A Meter holds the statistics of one host. In a result, Now has the current figures, and Hour.Rate the rates over the last hour, oldest
+// first.
 func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var meterA, meterB Meter
@@ -77,7 +79,7 @@ func TestGroupSumsTrafficOfAllHosts(t *testing.T) {
 
 		// After host b has left, its traffic is missing from the current figures, but stays in the history.
 		delete(others, "b")
-		<-time.After(readInterval)
+		<-time.After(readInterval) // After this time, the Group asks the other hosts again.
 		all, _ = g.Traffic(t.Context(), 10, "")
 		if !near(all.Now.Rate, 100) || len(all.Failing) > 0 {
 			t.Errorf("after b has left, want only the traffic of a: %+v", all)

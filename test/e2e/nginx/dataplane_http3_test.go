@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
@@ -25,6 +26,8 @@ import (
 )
 
 // startHTTP3Proxy starts nginx with HTTP/3 on its HTTPS listener. It skips the test if the installed nginx lacks HTTP/3.
+// The upstream "d/a/80" is an echo backend. A response's Echoed reports whether the request reached it, and Echo describes that request.
+// After a change of p.model, p.push sends the routes and certificates to nginx, and p.reload applies a new nginx.conf.
 func startHTTP3Proxy(t *testing.T, settings model.Settings, hosts ...*model.Host) *testProxy {
 	t.Helper()
 	if found := installedNginx(t); !found.Features.HTTP3 {
@@ -34,7 +37,7 @@ func startHTTP3Proxy(t *testing.T, settings model.Settings, hosts ...*model.Host
 	p, _ := startProxyWithHosts(t, settings, hosts...)
 	oldWorkers := p.workerPIDs()
 	p.model.Settings.RedirectPort = p.https.Port() // the public HTTPS port, which Alt-Svc advertises
-	p.model.Listeners[1].HTTP3 = true
+	p.model.Listeners[1].HTTP3 = true              // the HTTPS listener
 	p.reload()
 	p.awaitWorkersExit(oldWorkers)
 	p.push()
@@ -104,13 +107,13 @@ func TestHTTP3(t *testing.T) {
 		{"no such host", testRequest{host: "b.test", path: "/a"}, 404},
 		{"a body", testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 300_000))}, 200},
 		{
-			"a body of unknown length",
+			"a body of unknown length", // LimitReader only hides the length from net/http.
 			testRequest{
 				host: "a.test", path: "/a", method: http.MethodPost, body: io.LimitReader(strings.NewReader(strings.Repeat("x", 300_000)), 1<<20),
 			}, 200,
 		},
 		{
-			"too large a body",
+			"too large a body", // The limit is 1 MiB.
 			testRequest{host: "a.test", path: "/a", method: http.MethodPost, body: strings.NewReader(strings.Repeat("x", 1<<20+1))}, 413,
 		},
 	} {
@@ -121,12 +124,14 @@ func TestHTTP3(t *testing.T) {
 		if r.body != nil && got.Echoed() && got.Echo.BodyBytes != 300_000 {
 			t.Errorf("%s: the backend got %d bytes", r.name, got.Echo.BodyBytes)
 		}
-		if hsts := got.Header.Get("Strict-Transport-Security"); (hsts != "") != (r.host == "a.test") {
+		hsts := got.Header.Get("Strict-Transport-Security")
+		hasHSTS, wantHSTS := hsts != "", r.host == "a.test"
+		if hasHSTS != wantHSTS {
 			t.Errorf("%s: Strict-Transport-Security %q", r.name, hsts)
 		}
 	}
 	p.eventually("requests are counted", func() error {
-		if n := sumOfValues(p.metrics()["headgate_proxy_requests_total"]); n != 6 {
+		if n := sumOfValues(p.metrics()["headgate_proxy_requests_total"]); n != 6 { // the first request, and the five of the table
 			return fmt.Errorf("%g of 6", n)
 		}
 		return nil
@@ -188,7 +193,7 @@ func TestHTTP3AfterReload(t *testing.T) {
 			t.Fatalf("%q, %v", line, err)
 		}
 	}
-	p.model.Settings.ClientBodyTimeout = 30e9 // 30 seconds; any change to nginx.conf will do
+	p.model.Settings.ClientBodyTimeout = 30 * time.Second // any change to nginx.conf will do
 	p.reload()
 	stillRunning := 0
 	for _, pid := range oldWorkers {

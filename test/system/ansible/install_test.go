@@ -13,11 +13,11 @@ import (
 // The example inventory in ansible/README.md must also work with a playbook from another folder, such as the collection's playbooks.
 // A plain relative path to a kubeconfig would fail there, because Ansible does not resolve it against the inventory's folder.
 func TestReadmeInventoryWorksWithPlaybookInAnotherFolder(t *testing.T) {
-	node := newControlNode(t)
+	node := newControlNode(t) // runs Ansible in a temporary folder, with node.vars as its variables
 	readme, err := os.ReadFile("../../../ansible/README.md")
 	product.Must(t, err)
 	blocks, _ := markdown.Split(string(readme))
-	writeFile(t, filepath.Join(node.dir, "inventory.yml"), blocks[0].Text)
+	writeFile(t, filepath.Join(node.dir, "inventory.yml"), blocks[0].Text) // The README's first code block is the inventory.
 	product.Must(t, os.Mkdir(filepath.Join(node.dir, "kubeconfigs"), 0o700))
 	hosts := []string{"edge1", "edge2"}
 	for _, host := range hosts {
@@ -48,6 +48,7 @@ func TestReadmeInventoryWorksWithPlaybookInAnotherFolder(t *testing.T) {
 func TestOpenRestysRepositoryIsAddedOnlyWhereNoProxyIsAvailable(t *testing.T) {
 	node := newControlNode(t, "edge1")
 	node.vars["edge_dnf_repositories"] = node.dir
+	// Reuse the playbook of the other tests, but run the role's tasks "openresty-repository" instead of "configure".
 	writeFile(t, filepath.Join(node.dir, "repository.yml"), strings.Replace(configurePlaybook, "configure", "openresty-repository", 1))
 	// runWithFakeDNF runs the role with a shell script in place of dnf, and returns the repository file that the role wrote.
 	runWithFakeDNF := func(dnfScript string) string {

@@ -22,6 +22,16 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// The lab's networks are 192.0.2.0/24 and its IPv6 counterpart. viplab.Address4(n) and Address6(n) return the address with the number n.
+// These addresses appear in the expectations:
+//   - 192.0.2.1 and 192.0.2.2 are the edge hosts a and b, which talk to each other on the ports 7946 to 7948.
+//   - 192.0.2.100 and 2001:db8::100 are the virtual IP address "web", on which nginx serves port 80.
+//   - 192.0.2.120 and 2001:db8::78 (120 in hexadecimal) are the addresses of the TCP Services.
+//   - 192.0.2.50 is the pod, and 192.0.2.200 is the client.
+//
+// viplab.Service takes the protocol, the address, the port, and the numbers of the pods. A host's Daemon(t) is a stand-in for the daemon,
+// which tells the VIP process which services to forward.
+
 // firewall is a real firewall implementation that a test can turn on.
 type firewall struct {
 	name        string
@@ -34,6 +44,7 @@ func firewalls() []firewall {
 	script := func(text string) func(*firewalledHost, *testing.T) {
 		return func(h *firewalledHost, t *testing.T) { h.sh(t, text) }
 	}
+	// The script takes the variant of iptables, and the arguments that block all remaining input.
 	const iptables = `for i in iptables-%[1]s ip6tables-%[1]s; do
 		$i -A INPUT -i lo -j ACCEPT; $i -A INPUT -m conntrack --ctstate ESTABLISHED,RELATED -j ACCEPT; $i -A INPUT -p 58 -j ACCEPT
 		$i %s; $i -P FORWARD DROP; done`
@@ -249,6 +260,7 @@ func testFirewallOnBothHosts(t *testing.T, s *site) {
 	// The optional line appears if host a already considers b dead.
 	a.awaitDoctor(t, cannotReachB, "warn not tried: b cannot be asked", "?fail 192.0.2.2:7946: no connection")
 	b.StopVIP(t)
+	// Empty the connection tracking, as a reboot does. Otherwise the firewalls would keep accepting the established flows.
 	a.ForgetFlows(t)
 	b.ForgetFlows(t)
 	b.StartVIP(t)
@@ -297,7 +309,8 @@ func testFirewallOnSingleHost(t *testing.T, s *site) {
 	a.awaitDoctor(t, "ok no forward chain")
 
 	// A rule that bans one client must not appear as a problem in the status, even if no other client connects.
-	(&firewalledHost{Host: a.Host}).sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
+	outsideChroot := &firewalledHost{Host: a.Host}
+	outsideChroot.sh(t, "nft 'add table inet ban; add chain inet ban c { type filter hook forward priority -10; }; "+
 		"add rule inet ban c ip saddr 192.0.2.200 drop'")
 	before := a.Status(t).Services.Blocked
 	netns.Eventually(t, waitTimeout, "many packets are dropped", func() bool {
@@ -315,13 +328,18 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 	service := func(port uint16, pods ...int) forward.Service {
 		return viplab.Service(model.TCP, viplab.Address4(120), port, pods...)
 	}
-	restricted, withoutPods, podRefuses, withoutListener, onlyAtA := service(1, 50), service(2), service(3, 50), service(4), service(5, 50)
+	const pod = 50
+	restricted := service(1, pod)
+	withoutPods := service(2)
+	podRefuses := service(3, pod)
+	withoutListener := service(4)
+	onlyAtA := service(5, pod)
 	restricted.Restricted, restricted.Sources = true, []netip.Prefix{netip.PrefixFrom(viplab.Address4(200), 32)}
-	podRefuses.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(50), 9)
-	withoutListener.Local = true // a local process should serve this port, but none does
+	podRefuses.Peers[0].Address = netip.AddrPortFrom(viplab.Address4(pod), 9) // The pod does not listen on port 9.
+	withoutListener.Local = true                                              // a local process should serve this port, but none does
 	all := append(s.services, restricted, withoutPods, podRefuses, withoutListener)
 	for port := range uint16(100) { // more ports than fit into one request to the other host
-		all = append(all, viplab.Service(model.TCP, viplab.Address6(120), 10000+port, 50))
+		all = append(all, viplab.Service(model.TCP, viplab.Address6(120), 10000+port, pod))
 	}
 	a.Daemon(t).Set(t.Context(), viplab.DesiredState(append(all, onlyAtA)...))
 	b.Daemon(t).Set(t.Context(), viplab.DesiredState(all...))
@@ -334,6 +352,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 		t.Errorf("b must connect to the ports that it knows, and to no other: %v, %+v", err, stats[onlyAtA.Key])
 	}
 
+	// Drop untracked outgoing packets, which direct server return needs. doctor must now suggest that as a possible cause.
 	a.sh(t, "nft 'add table inet own; add chain inet own out { type filter hook output priority 0; policy drop; }; "+
 		"add rule inet own out ct state != untracked accept; add rule inet own out meta l4proto 58 accept'")
 	a.awaitDoctor(t, "fail b cannot connect to 192.0.2.120:3 (refused)… -> if the port has direct return, "+

@@ -99,6 +99,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
+// writeManifests writes a LoadBalancer Service on port, and a port of the stream process on port+1000.
 func (h host) writeManifests(t *testing.T, port int) {
 	t.Helper()
 	must(t, os.WriteFile(filepath.Join(h.Manifests, "db.yaml"), fmt.Appendf(nil, manifestsTemplate, port, port+1000), 0o600))
@@ -159,12 +160,15 @@ func requireConnect(t *testing.T, from *netns.Namespace, address string) {
 	}))
 }
 
+// The test causes one fault after another. `headgate status` exits with 0 if the host is ok, with 1 if it is degraded, with 2 if no daemon
+// answers, and with 3 if the command line is wrong.
 func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 	t.Parallel()
 	h := newHost(t)
 	h.writeManifests(t, 5000)
 	h.runAndExpect(t, "status --wait=1ms", 2, "no headgate daemon answers")
-	h.runAndExpect(t, "status --wait 30s", 3, "--wait=30s")
+	h.runAndExpect(t, "status --wait 30s", 3, "--wait=30s") // The flag needs "=", and the error must show that.
+	// h.Do runs a function in the host's network namespace.
 	must(t, h.Do(func() error {
 		h.Gateway.Start()
 		return nil
@@ -186,6 +190,7 @@ func TestStatusIsOKOnlyIfTheHostServes(t *testing.T) {
 		h.writeManifests(t, port)
 		out := h.runAndExpect(t, "status "+longWaitFlag, 0, "^headgate +ok", `^vip +\S+, PID`, `^stream +\S+, PID`,
 			"Ingress default/web .*BackendNotFound")
+		// The output names the applied revision of the configuration, and then the revision of each of the two nginx workers.
 		revision := regexp.MustCompile(`applied (\d+)`).FindStringSubmatch(out)[1]
 		if n := strings.Count(out, ": revision "+revision+","); n < 2 {
 			t.Errorf("%d of 2 workers are at revision %s:\n%s", n, revision, out)
