@@ -14,7 +14,7 @@ import (
 
 // These tests cover the CPU benchmark, which loads two proxies with wrk and compares their CPU time per request. A "row" is one such
 // comparison, and a "site" is the set of hosts and backends that the proxies serve.
-//
+
 // wrk's output ends with "DONE requests errors p50 p99", with the latencies in microseconds.
 func TestParseWrkOutput(t *testing.T) {
 	for _, c := range []struct {
@@ -22,11 +22,14 @@ func TestParseWrkOutput(t *testing.T) {
 		want      loadResult
 		wantErr   string // a part of the expected error message
 	}{
-		{"good", "Running 1s test\nDONE 12345 0 350 4210\n", loadResult{12345, 350 * time.Microsecond, 4210 * time.Microsecond}, ""},
-		{"failed requests", "DONE 10 3 1 1\n", loadResult{}, "3 of 10"},
-		{"no DONE line", "unable to connect\n", loadResult{}, "unable to connect"},
-		{"too few fields", "DONE 1 0\n", loadResult{}, "said nothing"},
-		{"no number", "DONE 1 0 x 2\n", loadResult{}, "invalid syntax"},
+		{
+			name: "good", out: "Running 1s test\nDONE 12345 0 350 4210\n",
+			want: loadResult{requests: 12345, p50: 350 * time.Microsecond, p99: 4210 * time.Microsecond},
+		},
+		{name: "failed requests", out: "DONE 10 3 1 1\n", wantErr: "3 of 10"},
+		{name: "no DONE line", out: "unable to connect\n", wantErr: "unable to connect"},
+		{name: "too few fields", out: "DONE 1 0\n", wantErr: "said nothing"},
+		{name: "no number", out: "DONE 1 0 x 2\n", wantErr: "invalid syntax"},
 	} {
 		got, err := parseWrkOutput(c.out)
 		if got != c.want {
@@ -187,6 +190,7 @@ func TestCostOfSeveralWorkers(t *testing.T) {
 
 // A row can name another row, its twin, as its baseline. Its limit is then the twin's CPU ratio plus its own budget: here 1.10 + 0.05.
 func TestBudgetIsRelativeToTheTwinRow(t *testing.T) {
+	// The base proxy always takes 100 ns, so a candidate with 110 ns has the ratio 1.10. budgetCell prints the limit for the result table.
 	resultWithCPU := func(r row, cpu time.Duration) rowResult {
 		return rowResult{row: r, samples: []sample{{{cpu: 100}, {cpu: cpu}}}}
 	}
@@ -210,10 +214,10 @@ func TestLongValuesDifferOnlyNearTheEnd(t *testing.T) {
 	}
 }
 
-// The first segment of a request's path identifies the kind of route.
+// The mixed site has twelve sections (/section0, /section1, …), each with different annotations. Its requests must cover them all.
 func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 	sections := map[string]bool{}
-	for _, r := range mixedRow(nil).site.requests {
+	for _, r := range mixedRow(nil).site.requests { // listing the requests needs no TLS certificate
 		sections[strings.Split(r.path, "/")[1]] = true
 	}
 	if len(sections) != 12 {
@@ -225,6 +229,7 @@ func TestTheMixedSiteUsesTwelveKindsOfRoutes(t *testing.T) {
 func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 	results := scenarioResults{budgets: map[string]float64{"cpu_haproxy": 1.5}, failed: 3}
 	for _, ours := range []time.Duration{100, 900, 200} {
+		// The name "cpu" and the baseline "haproxy" give the ratio the key "cpu_haproxy".
 		results.addComparison("cpu", "CPU time", "haproxy", ours, 100)
 	}
 	var out strings.Builder
@@ -236,6 +241,7 @@ func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 	}
 }
 
+// Two scrapes of Prometheus metrics are equal if they have the same series and values, whatever the label order and the number format.
 func TestScrapesAreComparedBySeries(t *testing.T) {
 	release := parseSeries([]byte(`sent{host="a",ingress="b"} 1e+06`))
 	for text, same := range map[string]bool{

@@ -20,6 +20,10 @@ import (
 
 // These tests check how two gateway hosts coordinate ACME orders. Each domain has a record that both hosts replicate. A host locks
 // a name in that record before it orders, and host a is the leader because its name sorts first.
+//
+// isDue(record, now) reports whether a host would order the certificate at that time. issuedRecord returns the record of a.test with a
+// 90-day certificate that host a ordered at the fixed time issuedAt. wantsDigest is a hash of the names for which a host wants
+// certificates, or "" if the host cannot order.
 
 // fakeChannel connects a host directly to one other host. If err is set, all requests fail.
 type fakeChannel struct {
@@ -79,6 +83,7 @@ func TestHostsWithDifferentCAs(t *testing.T) {
 	}
 	for what, r := range map[string]*replica.Record{"certificate": issuedRecord(t, replica.State{}), "backoff": failed} {
 		_, b := newHostPair(t, theCA, anotherCA)
+		// Host b has been running for an hour. So a record that is 30 minutes old is newer than b's start, and one of 2 hours is older.
 		if b.isDue(r, issuedAt.Add(30*time.Minute)) {
 			t.Errorf("b undoes the %s that a has got since b started", what)
 		}
@@ -100,13 +105,14 @@ func TestOrderIsTakenOverOnlyAfterTheMemberTimeout(t *testing.T) {
 	if b.group.isLeader() || b.isDue(r, time.Now()) {
 		t.Error("b orders, too")
 	}
-	b.group.members["a"].lastResponse = time.Now().Add(-time.Minute)
+	b.group.members["a"].lastResponse = time.Now().Add(-time.Minute) // well beyond the member timeout of 10 s
 	b.syncRecords(t.Context())
 	if !b.group.isLeader() || !b.isDue(r, time.Now()) {
 		t.Error("b does not take over")
 	}
 }
 
+// Host b takes over the lock of host a. When the order of host a then fails, that failure must not overwrite the record.
 func TestAnOrderThatWasTakenOverFailsSilently(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.lockName(t.Context())
@@ -117,6 +123,7 @@ func TestAnOrderThatWasTakenOverFailsSilently(t *testing.T) {
 	}
 }
 
+// The proxy of host a is down and cannot take the HTTP-01 token. The order must continue, because the proxy of host b serves the token.
 func TestAHostWithoutAProxyOrdersForTheOthers(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.challenges.setTokens = func(context.Context, map[string]string) error { return errors.New("it is stopped") }
@@ -146,6 +153,7 @@ func TestAHostThatCannotReadItsFilesServesTheCertificatesOfOthers(t *testing.T) 
 	if loadErr == nil || offersToOrder {
 		t.Error("b offers to order although its folder cannot be read")
 	}
+	// The same empty file also serves as an unusable acme.caFile, so that b cannot contact the CA either.
 	if b.ca.loadRoots(b.cfg.Dir) == nil {
 		t.Error("an empty acme.caFile is accepted")
 	}
@@ -200,6 +208,7 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	if err := m.whyCannotOrder(); err != nil {
 		t.Errorf("the host renews nothing: %v", err)
 	}
+	// Host b has read the same names from the API server. It must not defer to the restarted host, which has only inferred them.
 	b.Want(m.wanted)
 	if b.wantsDigest() == m.wantsDigest() { // with equal digests, b would accept this host as the leader
 		t.Error("a member that has read the source leaves the orders to this host")

@@ -45,6 +45,8 @@ func FuzzParseCiphers(f *testing.F) {
 	})
 }
 
+// A value may refer only to certain nginx variables, which exclude $http_authorization and $http_cookie. A value that is exactly one
+// variable is stored in Variable. Otherwise it is stored in Value, with each variable in the form ${name}.
 func TestParseFastCGIParam(t *testing.T) {
 	for _, c := range []struct {
 		name, value string
@@ -80,6 +82,8 @@ func TestParseFastCGIParam(t *testing.T) {
 }
 
 // Each backend protocol and TLS identity needs its own keepalive pool. The map's keys are the expected pool names.
+// A Profile is the set of nginx settings of a route. Its pool is "" for plain HTTP, a suffix such as "_grpc" for a group of numbered pools
+// ("07_grpc"), or the full name of a single pool.
 func TestPool(t *testing.T) {
 	for want, p := range map[string]Profile{
 		"":                      {Protocol: ProtocolHTTP, Buffering: true},

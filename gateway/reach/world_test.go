@@ -25,6 +25,10 @@ func cidr(format string, args ...any) netip.Prefix {
 
 // world simulates the kernel, the prober and the cluster around a Planner. Initially, it has the nodes n1 to n3 on the host's subnet,
 // and the Service `web` with one pod on each node.
+//
+// The Planner decides how this host reaches the pods. Each plan lists the kernel routes to install and the neighbours to watch (Desired),
+// the addresses to probe (Targets), and the reachable endpoints (Table). The world carries out the plan, and passes the results back in
+// the fields Observed and Probes of the embedded Input.
 type world struct {
 	reach.Input
 	t               *testing.T
@@ -48,8 +52,9 @@ func newWorld(t *testing.T) *world {
 	}
 	w.Input = reach.Input{
 		Options: reach.Options{Routes: true, VXLAN: true, VXLANPort: 8472, WatchNodes: true, ProbeInterval: 10 * time.Second, Drain: time.Minute},
-		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50), Applied: true,
-		Now: time.Unix(1e9, 0),
+		Deny:    reach.NewDenyList(reach.Config{APIServers: []netip.Addr{ip("10.50.0.11")}}), Host: hostOnSubnet(50),
+		Applied: true, // the proxy already uses the endpoints of the last plan
+		Now:     time.Unix(1e9, 0),
 	}
 	for i := 1; i <= 3; i++ {
 		w.cluster.Nodes = append(w.cluster.Nodes, numberedNode(i))
@@ -89,6 +94,7 @@ func (w *world) changeNode(i int, change func(*snapshot.Node)) {
 	change(w.cluster.Nodes[i-1])
 }
 
+// addPod adds one pod with the given addresses to the Service `web`. The pod is named after its first address.
 func (w *world) addPod(node string, addresses ...netip.Addr) {
 	for _, a := range addresses {
 		w.web.Endpoints = append(w.web.Endpoints, reach.Endpoint{Address: netip.AddrPortFrom(a, 80), Node: node, Pod: addresses[0].String()})
@@ -100,6 +106,7 @@ func (w *world) removePods(node string) {
 	w.web.Endpoints = slices.DeleteFunc(w.web.Endpoints, func(e reach.Endpoint) bool { return e.Node == node })
 }
 
+// replan computes a new plan. It passes copies of the cluster's objects, because the planner retains its input.
 func (w *world) replan() {
 	w.Snapshot = new(w.cluster)
 	w.Snapshot.Nodes = slices.Clone(w.cluster.Nodes)
@@ -108,11 +115,12 @@ func (w *world) replan() {
 	w.plan = w.planner.Plan(w.Input)
 }
 
-// nodeAt returns the name under which a node is probed. Tests with several clusters put that name into the UID.
+// nodeAt finds the node with an address, and returns the name under which that node is probed, or "" if there is none.
+// Tests with several clusters put that name into the node's UID.
 func (w *world) nodeAt(a netip.Addr) string {
 	nodes := slices.Clone(w.cluster.Nodes)
 	for _, c := range w.cluster.Clusters {
-		if !c.Home {
+		if !c.Home { // the nodes of the main ("home") cluster are already in the list
 			nodes = append(nodes, c.Objects.Nodes...)
 		}
 	}
@@ -231,6 +239,7 @@ func (w *world) peers() string {
 	return abbreviate(list)
 }
 
+// abbreviate joins the list, and omits the common address prefixes and port 80. For example, "10.244.1.2:80" becomes "1.2".
 func abbreviate(list []string) string {
 	return strings.NewReplacer("10.244.", "", "10.50.0.", "", ":80", "").Replace(strings.Join(list, " "))
 }
@@ -248,7 +257,7 @@ func (w *world) expect(routes, peers string) {
 	w.expectNow(routes, peers)
 }
 
-// expectWay checks that the report names this method for a node, and that its explanation contains why.
+// expectWay checks that the report names this way (method of reaching pods) for a node, and that its explanation contains the text why.
 func (w *world) expectWay(node string, way reach.Way, why string) {
 	w.t.Helper()
 	if got := w.planner.Report().FilterByName(node).Nodes[0]; got.Way != way || !strings.Contains(got.Why, why) {

@@ -1,6 +1,9 @@
 -- Tests how a configuration update is applied to the shared dicts. fixture.record(op, key, value) encodes one record.
 -- The operations are: B stores an object's body under its hash, P points a name at a hash, R commits the revision,
--- D deletes a pointer, and X drops a body.
+-- D deletes a pointer, and X drops a body. For example, the dict stores a host as "host/a" = <hash> and "body/<hash>" = <content>,
+-- where "host" is the pointer's kind.
+-- applier:record(op, key, value) applies one record, and applier:all(text) applies a string of encoded records. Both return true, or nil
+-- and the kind of error.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
 
@@ -60,13 +63,14 @@ describe("apply", function()
 
     it("refuses another schema", function()
         local applier = new_applier()
+        -- The special key "schema" carries the version of the data format instead of a body. The current version is 1.
         assert.is_true(applier:record("B", "schema", "1"))
         local _, kind = applier:record("B", "schema", "2")
         assert.equal("schema", kind)
     end)
 
     it("rolls back the added bodies when the dict runs out of memory", function()
-        local applier, dict = new_applier(120)
+        local applier, dict = new_applier(120) -- enough bytes for the first body, but not for the second
         dict.values["host/a"] = HASH_2
         local ok, kind = applier:all(fixture.record("B", HASH_1, "x")
             .. fixture.record("B", fixture.hash(3), ("y"):rep(99)))

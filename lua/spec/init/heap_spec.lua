@@ -2,6 +2,7 @@ local heap = require "headgate.init.heap"
 
 -- heap.lua adapts LuaJIT's GC pause, which is the heap size that starts a collection, in percent of the live data.
 -- It uses 108 while many configuration objects are decoded, and otherwise 300 for a small heap and 160 for a large heap.
+-- tick() runs once per second. "Many" is at least 500 objects since the last tick, and a heap is large from about 8 MiB.
 describe("heap", function()
     local decoded_objects, heap_kib, gc_settings, tuner
 
@@ -37,26 +38,26 @@ describe("heap", function()
         decoded_objects = 1300 -- 100 objects per second are below the threshold
         tuner:tick()
         assert.equal(160, gc_settings.setpause)
-        tuner:tick() -- two at the start, and one for each change of the pause
-        assert.equal(4, gc_settings.calls)
+        tuner:tick() -- changes nothing
+        assert.equal(4, gc_settings.calls) -- two calls at the start, and one for each of the two changes of the pause
     end)
 
     -- This script grows a heap while making garbage. It prints the number of live objects and the ratio of the peak heap to the live data.
     -- It runs in a separate process, because other specs have already filled this process's heap.
     local GROWTH_SCRIPT = [[
         package.path = "./?.lua;" .. package.path
-        local built, paced = 0, nil
-        paced = require("headgate.init.heap").new({
+        local built = 0
+        local tuner = require("headgate.init.heap").new({
             built = function() return built end, collect = collectgarbage,
         })
-        paced:start()
+        tuner:start()
         local kept, base, peak = {}, collectgarbage("count"), 0
         for n = 1, 20000 do
             kept[n] = { n, {} }
-            kept.garbage = { n, { n, n }, { n, n }, { n, n } }
+            kept.garbage = { n, { n, n }, { n, n }, { n, n } } -- becomes garbage when the next round replaces it
             built = n
             if n % 1000 == 0 then
-                paced:tick()
+                tuner:tick()
                 if n > 2000 then -- give the tuner two ticks to react
                     peak = math.max(peak, collectgarbage("count") - base)
                 end

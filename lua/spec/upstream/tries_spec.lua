@@ -7,11 +7,12 @@ local function noop() end
 -- @tparam number bytes_sent how much of the request the backend has received
 -- @treturn string|number "retried", or the status that the client gets
 local function outcome(method, bytes_sent)
+    -- These are nginx's variables after the failed try.
     local variables = {
-        headgate_peer = "",
+        headgate_peer = "", -- the load balancer's notes about the request; there are none
         request_method = method,
         upstream_bytes_sent = tostring(bytes_sent),
-        upstream_header_time = "-",
+        upstream_header_time = "-", -- no response header has arrived
         upstream_status = "502",
     }
     local handler = tries.new({
@@ -24,10 +25,14 @@ local function outcome(method, bytes_sent)
     local policy = {
         retries = 1,
         backoff = 0,
+        -- The fake error page returns its status, which retry() passes on.
         request = { error_page = function(_, status) return status end },
     }
+    -- `runtime` tracks the health of an upstream's endpoints. This fake ignores all reports.
+    local upstream = { runtime = { failed = function() return "" end, note = noop } }
+    -- Call the handler as nginx does: at the start of the request, before the first try, and after that try has ended with 502.
     handler.begin(policy)
-    handler.balance({ runtime = { failed = function() return "" end, note = noop } })
+    handler.balance(upstream)
     local status = handler.retry()
     if policy.retries == 0 then -- the one retry has been used
         return "retried"

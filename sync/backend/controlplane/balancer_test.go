@@ -19,7 +19,7 @@ func startSlowServer(t *testing.T, address netip.AddrPort, status int) netip.Add
 	must(t, err)
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		select {
-		case <-time.After(timeout + 100*time.Millisecond):
+		case <-time.After(timeout + 100*time.Millisecond): // just after the health check's timeout
 		case <-r.Context().Done():
 		}
 		w.WriteHeader(status)
@@ -34,6 +34,7 @@ func startSlowServer(t *testing.T, address netip.AddrPort, status int) netip.Add
 // Both API servers are so slow that they are marked as down. The balancer must still prefer the one that is ready over the one that is
 // shutting down.
 func TestStoppingServerIsAvoidedWhileAllServersAreSlow(t *testing.T) {
+	// All API servers share one port, so the second server uses the next IP address. Its status 500 says that it is shutting down.
 	ready := startSlowServer(t, netip.MustParseAddrPort("127.0.0.21:0"), http.StatusOK)
 	stopping := startSlowServer(t, netip.AddrPortFrom(ready.Addr().Next(), ready.Port()), http.StatusInternalServerError)
 	nodes := []string{ready.Addr().String(), stopping.Addr().String()}

@@ -84,17 +84,29 @@ func TestUnusableFilesAreRenamedAndReplaced(t *testing.T) {
 		wantRenamed []string // the files that must get the suffix ".refused"
 		wantPrefix  string   // how the last file in wantRenamed must begin
 	}{
-		{"empty certificate", func(f Files) error { return os.WriteFile(f.Certificate, nil, 0o600) }, []string{"default.key", "default.crt"}, ""},
-		{"empty key", func(f Files) error { return os.WriteFile(f.Key, nil, 0o600) }, []string{"default.crt", "default.key"}, ""},
 		{
-			"no key at all", func(f Files) error { return os.WriteFile(f.Key, []byte("not a key"), 0o600) },
-			[]string{"default.crt", "default.key"}, "not a key",
+			name: "empty certificate", damage: func(f Files) error { return os.WriteFile(f.Certificate, nil, 0o600) },
+			wantRenamed: []string{"default.key", "default.crt"},
 		},
-		{"a certificate alone", func(f Files) error { return os.Remove(f.Key) }, []string{"default.crt"}, "-----BEGIN CERTIFICATE"},
-		{"a key alone", func(f Files) error { return os.Remove(f.Certificate) }, []string{"default.key"}, "-----BEGIN PRIVATE KEY"},
 		{
-			"a folder", func(f Files) error { return errors.Join(os.Remove(f.Key), os.Mkdir(f.Key, 0o700)) },
-			[]string{"default.key", "default.crt"}, "-----BEGIN CERTIFICATE",
+			name: "empty key", damage: func(f Files) error { return os.WriteFile(f.Key, nil, 0o600) },
+			wantRenamed: []string{"default.crt", "default.key"},
+		},
+		{
+			name: "no key at all", damage: func(f Files) error { return os.WriteFile(f.Key, []byte("not a key"), 0o600) },
+			wantRenamed: []string{"default.crt", "default.key"}, wantPrefix: "not a key",
+		},
+		{
+			name: "a certificate alone", damage: func(f Files) error { return os.Remove(f.Key) },
+			wantRenamed: []string{"default.crt"}, wantPrefix: "-----BEGIN CERTIFICATE",
+		},
+		{
+			name: "a key alone", damage: func(f Files) error { return os.Remove(f.Certificate) },
+			wantRenamed: []string{"default.key"}, wantPrefix: "-----BEGIN PRIVATE KEY",
+		},
+		{
+			name: "a folder", damage: func(f Files) error { return errors.Join(os.Remove(f.Key), os.Mkdir(f.Key, 0o700)) },
+			wantRenamed: []string{"default.key", "default.crt"}, wantPrefix: "-----BEGIN CERTIFICATE",
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {

@@ -16,7 +16,7 @@ import (
 )
 
 // commandRoutes has two deliberate mistakes for the commands to report: the Service "gone" does not exist, and the route "typo"
-// misspells the name of its listener. The test replaces OTHER with a second namespace.
+// misspells the name of its listener. The test replaces OTHER with a second namespace, and apply replaces $NAMESPACE with the first.
 const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
     spec: {parentRefs: [{name: edge}], hostnames: [shop.commands.test], rules: [
   {matches: [{path: {value: /cart}}], backendRefs: [{name: web, port: 80}]},
@@ -35,6 +35,7 @@ const commandRoutes = `{kind: HTTPRoute, metadata: {name: shop},
 // The diagnostic commands and the admin API must describe Gateway API objects correctly. The test creates two Gateways that serve the
 // same hostname, each in its own namespace and on its own IP address.
 func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
+	// A site is a namespace with its own IP address. applyGateway creates its Gateway "edge", by default with one HTTP listener.
 	s, other := newSite(t), newSite(t)
 	expandPlaceholders := strings.NewReplacer("$NS", s.namespace, "$IP", s.address, "$OTHER", other.namespace,
 		"$SECOND", other.address).Replace
@@ -54,6 +55,7 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	other.awaitResponse(httpclient.Request{URL: "http://shop.commands.test/"}, "far")
 
 	// awaitText polls until the text contains all parts, because the daemon's reports can briefly lag behind the proxy.
+	// It collapses white space, so a part can span several columns of a table.
 	awaitText := func(readText func() string, parts ...string) {
 		t.Helper()
 		s.eventually(func() error {
@@ -90,6 +92,7 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	expectOutput("explain http://shop.commands.test/cart", "BACKEND routed to $NS/web/80",
 		"also served on $SECOND (listener http of Gateway $OTHER/edge)")
 	expectOutput("explain http://shop.commands.test/cart --address $SECOND", "httproute $OTHER/twin")
+	// The numbers are weights. The share of the missing Service "gone" gets an error.
 	expectOutput("explain http://$IP/split -H Host:shop.commands.test", "3 to $NS/web/80, 1 to an error")
 	expectOutput("explain https://shop.commands.test/", "404 PathNotFound", "/split")
 	expectOutput("explain https://blog.commands.test/", "404 HostNotFound", "HTTPRoute $NS/typo")
@@ -98,11 +101,14 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	expectOutput("explain http://$IP:81/", "NoListener: no Gateway on $IP")
 	expectOutput("explain https://a.db.commands.test/", "listener db", "tlsroute $NS/db")
 	expectOutput("explain tcp://b.db.commands.test:443", "serves no TLSRoute")
+	// A listener's row has its name, port, hostname, number of routes and state. The last two parts come from the rows of the routes "typo"
+	// and "shop", and start with the route's listeners and state. "-" is an empty cell.
 	expectOutput("gateways $NS/edge", "address $IP", "http 80/HTTP - 1 serving", "bare.commands.test 0 not serving",
 		"- not serving - spec.parentRefs[0]", "http, shop degraded")
 	expectOutput("gateways $NS/none", "has no Gateway")
 	expectOutput("status", "programmed; `headgate gateways`", "HTTPRoute $NS/typo")
 	expectOutput("reach", "$OTHER/far")
+	// The API names a listener as namespace/Gateway/listener.
 	expectAPIResponse("/routes?q=$NS/edge/shop+shop.commands.test/split", `"host":"shop.commands.test"`, `"tls":true`,
 		`"partly":true`, `"total":1`)
 	expectAPIResponse("/route?host=shop.commands.test&listener=$NS/edge/http&path=/split", `"rule":"spec.rules[2]"`, `"backend 1: weight"`)
@@ -117,10 +123,11 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 
 	// `apply` must reject a route whose Gateway does not exist.
 	orphanRouteFile := filepath.Join(t.TempDir(), "stray.yaml")
-	product.Must(t,
-		os.WriteFile(orphanRouteFile,
-			[]byte(expandPlaceholders("apiVersion: gateway.networking.k8s.io/v1\nkind: HTTPRoute\nmetadata: {name: stray, namespace: $NS}\n"+
-				"spec: {parentRefs: [{name: absent}]}")), 0o600))
+	orphanRoute := expandPlaceholders(`apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {name: stray, namespace: $NS}
+spec: {parentRefs: [{name: absent}]}`)
+	product.Must(t, os.WriteFile(orphanRouteFile, []byte(orphanRoute), 0o600))
 	if out, err := s.Command("apply", "-f", orphanRouteFile).CombinedOutput(); err == nil ||
 		!bytes.Contains(out, []byte(expandPlaceholders("there is no Gateway $NS/absent"))) {
 		t.Errorf("apply of a route without its parent: %v\n%s", err, out)
@@ -133,8 +140,8 @@ func TestCommandsDescribeGatewayAPIObjects(t *testing.T) {
 	for _, file := range append(manifestFiles, s.Path("manifests/classes.yaml")) {
 		text, err := os.ReadFile(file)
 		product.Must(t, err)
-		product.Must(t,
-			os.WriteFile(filepath.Join(draftDir, filepath.Base(file)), bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4")), 0o600))
+		edited := bytes.ReplaceAll(text, []byte("weight: 3"), []byte("weight: 4"))
+		product.Must(t, os.WriteFile(filepath.Join(draftDir, filepath.Base(file)), edited, 0o600))
 	}
 	expectOutput("diff --manifests "+draftDir, "host shop.commands.test on $NS/edge/http", "weight 3 -> 4", "listener $OTHER/edge/http")
 	expectOutput("render --manifests "+draftDir, "NoMatchingParent")

@@ -49,8 +49,10 @@ func (a *fakeCrowdSecAPI) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // testCrowdSecPlugin runs the example plugin crowdsec.lua, which polls the bans in the background and returns 403 to banned clients.
 // The list is larger than 256 KiB, which is the limit for a response that a plugin fetches during a request.
+// The plugin protects the path /crowdsec. The expected response "web" means that the request has reached the backend.
 func (s pluginSite) testCrowdSecPlugin() {
 	api := new(fakeCrowdSecAPI)
+	// Ban 5,000 addresses. The first is 127.1.0.1, and the last is 127.1.19.250.
 	for i := range 5000 {
 		api.all = append(api.all, banDecision(fmt.Sprintf("127.1.%d.%d", i/250, i%250+1)))
 	}
@@ -59,15 +61,14 @@ func (s pluginSite) testCrowdSecPlugin() {
 	s.writePlugin("crowdsec", product.Read(s.t, "../../../examples/plugins/crowdsec.lua"))
 	s.routeWithPlugin("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 1}")
 	s.awaitSync()
-	underLock := func(check func() bool) func() bool {
-		return func() (holds bool) {
-			api.locked(func() { holds = check() })
-			return holds
-		}
+	hasDownloadedFullList := func() bool {
+		api.mu.Lock()
+		defer api.mu.Unlock()
+		return api.fullDownloads > 0
 	}
 	from := func(client string) httpclient.Request { return httpclient.Request{URL: "/crowdsec", From: client} }
 
-	product.Until(s.t, "the task runs before the first request", underLock(func() bool { return api.fullDownloads > 0 }))
+	product.Until(s.t, "the task runs before the first request", hasDownloadedFullList)
 	s.awaitResponse(from("127.1.19.250"), "403")
 	for range 4 { // repeat, to reach different nginx workers
 		s.expectResponse(from("127.1.0.1"), "403")
@@ -82,13 +83,20 @@ func (s pluginSite) testCrowdSecPlugin() {
 	})
 	s.awaitResponse(from("127.2.1.1"), "403")
 	s.expectResponse(from("127.1.0.1"), "web")
-	if !underLock(func() bool { return api.fullDownloads == 0 })() {
+	if hasDownloadedFullList() {
 		s.t.Error("the plugin has downloaded all bans again, instead of the changes")
 	}
 
 	// A failed poll must not lift any ban, and the next poll must download the full list. Changing the interval triggers that poll at once.
-	api.locked(func() { api.all, api.truncateNext = append(api.all, banDecision("127.3.0.1")), true })
-	product.Until(s.t, "a poll fails", underLock(func() bool { return !api.truncateNext }))
+	api.locked(func() {
+		api.all = append(api.all, banDecision("127.3.0.1")) // only a full download reveals this ban
+		api.truncateNext = true
+	})
+	product.Until(s.t, "a poll fails", func() bool {
+		api.mu.Lock()
+		defer api.mu.Unlock()
+		return !api.truncateNext
+	})
 	s.expectResponse(from("127.2.1.1"), "403")
 	s.routeWithPlugin("crowdsec", "name: crowdsec, config: {url: 'http://crowdsec.$NAMESPACE.svc:80', key: crowdsec/key, interval: 3600}")
 	s.awaitResponse(from("127.3.0.1"), "403")

@@ -9,13 +9,17 @@ import (
 // This file adds path delegation to the randomized tests. In a world (one generated scenario) with delegation, the Gateway's policy
 // "paths" restricts the routes of the second namespace to two path prefixes.
 //
-// delegatingWorlds is the number of such worlds in each cycle through the kinds of worlds.
+// The tests predict the outcome of each request from a "scene", which holds all objects that can affect the request. A "choice" is a
+// matching rule together with its route (object), and a "loser" is a matching rule that has not won the request.
+
+// delegatingWorlds is the number of worlds with delegation in each cycle through the kinds of worlds.
 const delegatingWorlds = 8
 
 // enableDelegation chooses the delegated prefixes. It also limits the world to Gateway API routes, so that no Ingress can take a
 // hostname from the Gateway.
 func (w *world) enableDelegation() {
 	w.kinds = routes
+	// In some worlds, lengthen pads the paths, to exercise the proxy's handling of long paths.
 	w.delegated = []string{w.lengthen("/api"), w.lengthen("/admin/pub")}
 }
 
@@ -36,8 +40,9 @@ func (o *object) forbidsPath(namespace, path string) bool {
 	return !isDelegated
 }
 
-// withRefusedRules records matching rules that the delegation forbids as losers against the winning rule c. Such rules never affect
-// another namespace, but they may make a winner in their own namespace fail closed, so the outcome becomes uncertain.
+// withRefusedRules adds losers to the winning rule c. refused holds the rules that match the request, but that the delegation forbids.
+// Such a rule never affects another namespace. It may make a winner in its own namespace fail closed, so the outcome becomes uncertain.
+// c.object is nil if no rule has won.
 func (c choice) withRefusedRules(refused []choice) choice {
 	for _, r := range refused {
 		if c.object != nil && r.namespace == c.namespace {
@@ -53,7 +58,7 @@ func (c choice) withRefusedRules(refused []choice) choice {
 // delegated, or "" otherwise. Only that namespace's own rules use this Service. For the coverage report, it also counts the requests
 // that match a forbidden rule.
 func (s scene) delegationViolation(req request, path string, got outcome, seen tally) string {
-	if path == "" {
+	if path == "" { // the request has no valid normalized path
 		return ""
 	}
 	delegatingGateways := s.find(gateway, func(o *object) bool { return o.delegated != nil })
@@ -62,11 +67,12 @@ func (s scene) delegationViolation(req request, path string, got outcome, seen t
 			return delegating.forbidsPath(o.namespace, path) && slices.ContainsFunc(o.hosts, covers(req.host))
 		})
 		for _, o := range forbiddenRoutes {
-			if delegating.permissive && slices.ContainsFunc(o.rules, func(r rule) bool { return r.matchesPlainly(path) }) {
+			acceptsAllNamespaces := delegating.permissive // otherwise the Gateway would refuse the route even without delegation
+			if acceptsAllNamespaces && slices.ContainsFunc(o.rules, func(r rule) bool { return r.matchesPlainly(path) }) {
 				seen["delegate refuses"]++
 			}
 		}
-		for _, a := range got.arrivals {
+		for _, a := range got.arrivals { // one entry for each time that the request has reached a backend
 			// The namespaces of one world differ only in their last letter, as in w7-a and w7-b.
 			namespace, name, _ := strings.Cut(a.service, "/")
 			worldPrefix := strings.TrimSuffix(delegating.namespace, "a")

@@ -44,8 +44,9 @@ func NewSite(tb testing.TB, ip string) *Site {
 			return
 		}
 		if conn, err := load.AcceptUpgrade(w); err == nil {
-			// the wrapper prevents splice, which needs a pipe per connection
-			_, _ = io.Copy(conn, io.LimitReader(struct{ io.Reader }{conn}, 1024))
+			// Echo up to 1 KiB. Hiding the connection's type keeps io.Copy from using splice(2), which needs a pipe per connection.
+			plainReader := struct{ io.Reader }{conn}
+			_, _ = io.Copy(conn, io.LimitReader(plainReader, 1024))
 			_ = conn.Close()
 		}
 	})
@@ -62,7 +63,8 @@ func Serve(tb testing.TB, ip string, handler http.HandlerFunc) string {
 	return listener.Addr().String()
 }
 
-// Manifests returns the objects of the site. The hung application has default settings.
+// Manifests returns the objects of the site. The hung application has default settings, and the healthy application has a long read
+// timeout, which keeps idle WebSockets open.
 func (s *Site) Manifests() string {
 	return product.Class("headgate") +
 		Application{Name: Hung, Backend: s.HungAddress}.Manifests() +
@@ -79,7 +81,7 @@ type Application struct {
 	IngressAnnotations, ServiceAnnotations string
 }
 
-// Manifests returns the objects of the application.
+// Manifests returns the application's Service with Backend as its endpoint, and its Ingress.
 func (a Application) Manifests() string {
 	return product.Service{Name: a.Name, Namespace: a.Name, Annotations: a.ServiceAnnotations}.At(a.Backend) + fmt.Sprintf(`---
 apiVersion: networking.k8s.io/v1
