@@ -10,7 +10,8 @@ import (
 
 // Connections to an endpoint must be reset only if the cluster has removed it and its node has been dead for some time. Each case
 // applies its steps to a simulated cluster with the nodes n1 to n3, and then compares the addresses to reset. Node n3 is 10.50.0.13,
-// and its pod is 10.244.3.2.
+// and its pod is 10.244.3.2. A node must be unreachable for 10 s, and an address then stays on the list (Abandoned) for 30 s.
+// w.settle runs the simulation until its plan stops changing.
 func TestWhichConnectionsAreReset(t *testing.T) {
 	dies := func(w *world) { w.deadNodes = []string{"n3"} }
 	recovers := func(w *world) { w.deadNodes = nil }

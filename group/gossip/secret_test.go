@@ -14,6 +14,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// A Secret holds the 32 bytes (raw) that the hosts of a group share. Only Reveal may show them, in base64.
 func TestSecretIsRedactedInLogsJSONAndFmt(t *testing.T) {
 	s := NewSecret()
 	var log strings.Builder
@@ -46,6 +47,7 @@ func TestSecretEncodingAndDerivedValues(t *testing.T) {
 	if string(s.Key("gossip")) == string(s.Key("heartbeat")) || len(s.Key("gossip")) != 32 {
 		t.Error("want a different 32-byte key for each label")
 	}
+	// None of these decodes to exactly 32 bytes. For example, 44 characters without padding give 33.
 	for _, bad := range []string{"", "abc", strings.Repeat("A", 44), s.Reveal() + "A", s.Reveal()[1:]} {
 		if _, err := ParseSecret(bad); err == nil {
 			t.Errorf("%q: accepted", bad)

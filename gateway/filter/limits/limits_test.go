@@ -7,6 +7,9 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
+// These tests cover the block `limits` of an EdgePolicy, which is a YAML list of rate limits and quotas. The package blocktest parses such
+// a block as part of the policy shop/p. A limit counts by client IP unless `by` names an identity claim; "consumer" means the claim sub.
+
 // TestPushedJSON checks the JSON that the proxy receives. The hashes in "counters" must never change, because quotas are stored
 // on disk under them.
 func TestPushedJSON(t *testing.T) {
@@ -19,6 +22,7 @@ func TestPushedJSON(t *testing.T) {
 }
 
 // Counts survive an edit if the limit keeps its counter ID. Each case is an edited list, whose last limit is compared.
+// The position, the number of requests and the order of claim values do not affect the ID. The period, `by` and the claims do.
 func TestWhichEditsKeepTheCounts(t *testing.T) {
 	lastCounterID := func(text string) string {
 		list := blocktest.Read(t, Kind(), text).Filters[0].(Filter).List

@@ -12,6 +12,8 @@ import (
 // Deleting the Secret closes the listener and discards that certificate.
 //
 // An expected string is "<gateway>.<listener> = <attached routes> <conditions>", where "!Type:Reason" is a False condition.
+// "ok" means that all conditions are healthy. A scene is a fake cluster, which starts with a valid Secret a/cert. putGateway creates the
+// Gateway a/edge with the given listeners.
 func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 	const (
 		malformed = "{type: kubernetes.io/tls, stringData: {tls.crt: garbage}}"
@@ -31,7 +33,7 @@ func TestAListenerKeepsItsLastGoodCertificate(t *testing.T) {
 		s.expect(serving)
 		s.Restart()
 	}
-	s.Put("Secret a/cert", nil)
+	s.Put("Secret a/cert", nil) // deletes the Secret
 	s.expect(closed)
 	s.Apply("Secret a/cert", malformed)
 	s.expect(closed)
@@ -56,8 +58,10 @@ func TestOverlappingHostNamesAndCertificates(t *testing.T) {
 	s.putGateway(strings.Join(listeners, ", "))
 	const hosts, certificates = " = 0 OverlappingTLSConfig:OverlappingHostnames", " = 0 OverlappingTLSConfig:OverlappingCertificates"
 	s.expect("edge.wild"+hosts, "edge.deep"+hosts, "edge.bare = 0 ok", "edge.apart = 0 ok")
+	// The certificate of "bare" gains a name that the wildcard certificate covers too.
 	putCertificate("bare", "shop.example", "www.shop.example")
 	s.expect("edge.wild"+certificates, "edge.deep"+hosts, "edge.bare"+certificates, "edge.apart = 0 ok")
+	// A wildcard certificate covers only one label, so this name overlaps only with the certificate of "deep".
 	putCertificate("bare", "shop.example", "a.b.shop.example")
 	s.expect("edge.wild"+hosts, "edge.deep"+certificates, "edge.bare"+certificates)
 }

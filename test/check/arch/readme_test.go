@@ -110,7 +110,7 @@ func TestDocumentedPathsExist(t *testing.T) {
 func expandBraces(text string) []string {
 	before, rest, _ := strings.Cut(text, "{")
 	choices, after, closed := strings.Cut(rest, "}")
-	if !closed || strings.ContainsAny(text, `" `) {
+	if !closed || strings.ContainsAny(text, `" `) { // a text with quotes or spaces is JSON or a command, not a path
 		return []string{text}
 	}
 	var all []string
@@ -131,7 +131,8 @@ func TestPagesReferencedInCodeExist(t *testing.T) {
 	}
 }
 
-// fencedCodeBlocks returns the content of each fenced code block in a Markdown text.
+// fencedCodeBlocks returns the content of each fenced code block in a Markdown text. Splitting at the fences gives alternating parts:
+// prose at the even indexes, and code at the odd ones.
 func fencedCodeBlocks(text string) []string {
 	parts := strings.Split(text, "\n```")
 	var inside []string

@@ -14,6 +14,12 @@ import (
 // realWorldCases returns test cases from real deployments: manifests as popular Helm charts and controllers write them, and problems that
 // users have run into. The cases share one gateway. Cases that need other settings are separate tests.
 // An expected response such as "200 site" is a status and the name of the backend that responded.
+//
+// response.Echo is the request as that backend received it. These helpers return manifests, which g.apply installs in place of the old:
+//   - g.service(name) is a Service with an echo backend of that name.
+//   - ingress(name, host, path, pathType, service, fields...) is an Ingress. annotations takes pairs of ingress-nginx names and values.
+//   - tlsSection(secret, hosts...) is its spec.tls, where the Secret "" means the default certificate.
+//   - tlsSecret(t, name, commonName, hosts...) is a Secret with a new certificate.
 func realWorldCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"F01 a regular expression opens no closed path":  testProtectedRegexPath,
@@ -37,7 +43,8 @@ func TestField(t *testing.T) {
 // A protected regex path stays protected beside an open "/", for every spelling of the path.
 func testProtectedRegexPath(_ *testing.T, g *gateway) {
 	for _, c := range []struct{ name, value, want string }{
-		{"auth-url", "http://auth.example.com/", "500"}, {"auth-url", "http://auth..example.com/", "503"},
+		{"auth-url", "http://auth.example.com/", "500"},  // the authentication server cannot be reached
+		{"auth-url", "http://auth..example.com/", "503"}, // the URL is invalid, so the path fails closed
 		{"whitelist-source-range", "10.0.0.0/8", "403"},
 	} {
 		g.apply(join(
@@ -74,7 +81,7 @@ func testCertManagerSolver(t *testing.T, g *gateway) {
 
 // GitLab's chart sets service-upstream, but a gateway outside the cluster cannot reach cluster IPs. Requests must fall back to the pods.
 func testUnreachableClusterIP(t *testing.T, g *gateway) {
-	host, port, err := net.SplitHostPort(product.FreeAddress(t))
+	host, port, err := net.SplitHostPort(product.FreeAddress(t)) // nothing listens here, so it serves as the unreachable cluster IP
 	product.Must(t, err)
 	service := g.expand(
 		fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: gitlab}\nspec: {clusterIP: %s, ports: [{name: web, port: %s}]}\n",
@@ -121,6 +128,7 @@ func testRewriteKeepsEncoding(t *testing.T, g *gateway) {
 // A rewrite-target that is an absolute URL causes a redirect.
 func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 	rule := func(name, path, target string, more ...string) string {
+		// The Service "nobody" does not exist, because a redirect needs no backend.
 		return ingress(name, name+".test", path, "ImplementationSpecific", "nobody", annotations(append(more, "rewrite-target", target)...))
 	}
 	g.apply(join(g.service("site"),
@@ -237,6 +245,7 @@ func testHSTSOnlyWithTLS(t *testing.T, g *gateway) {
 			t.Errorf("GET %s: %s: %q", url, header, response.Header.Get(header))
 		}
 	}
+	// An oversized header makes nginx itself reject the request. That response must have no HSTS header either.
 	response := g.mustRequest(httpclient.Request{URL: "https://plain.test/", Header: []string{"Cookie: " + strings.Repeat("x", 40_000)}})
 	if response.Status != 400 || response.Header.Get(header) != "" {
 		t.Errorf("an answer of nginx itself: %d, %s %q", response.Status, header, response.Header.Get(header))
@@ -281,8 +290,11 @@ func TestStrangerLeavesDefaultCertificate(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "defaultCertificate: default/corp\n")
 	manifests := join(g.service("echo"), tlsSecret(t, "corp", "corp", "*.corp.test"))
+	// For each host, a newer Ingress in the given namespace brings the certificate "added". want is the certificate that clients must get.
 	cases := map[string]struct{ namespace, want string }{
-		"pay.corp.test": {"other", "corp"}, "own.corp.test": {"default", "added"}, "elsewhere.test": {"other", "added"},
+		"pay.corp.test":  {namespace: "other", want: "corp"},
+		"own.corp.test":  {namespace: "default", want: "added"}, // the same namespace may replace the default certificate
+		"elsewhere.test": {namespace: "other", want: "added"},   // the default certificate does not cover this host
 	}
 	for host, c := range cases {
 		manifests = join(manifests,

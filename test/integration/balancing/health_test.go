@@ -14,6 +14,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A site is a namespace with one hostname and one Service. s.startPod starts a backend with a handler, such as s.hang, which never
+// responds. s.routeToPods gives the Service these annotations and pods. s.upstreamStat reads one of the proxy's statistics for the
+// Service, and a client's get returns the status of the response.
+
 // onlyFailuresInARowEject checks that three consecutive failures eject a pod (remove it from load balancing), and that a success
 // resets the count. TestBalancing runs the scenarios in this file, with clients that are spread over the nginx workers.
 func onlyFailuresInARowEject(s *site) {
@@ -43,7 +47,8 @@ func retryBudgetIsShared(s *site) {
 	// Requests for /fail always fail. Paths that end in 9 fail only on their first attempt.
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		_, isRetry := seen.LoadOrStore(r.URL.Path, true)
-		if r.URL.Path == "/fail" || !isRetry && strings.HasSuffix(r.URL.Path, "9") {
+		failsOnce := !isRetry && strings.HasSuffix(r.URL.Path, "9")
+		if r.URL.Path == "/fail" || failsOnce {
 			w.WriteHeader(http.StatusServiceUnavailable)
 		}
 	}
@@ -66,7 +71,8 @@ func retryBudgetIsShared(s *site) {
 	}
 	all.Wait()
 	retries := float64(pods[0].requests.Load() + pods[1].requests.Load() - 2*requests)
-	// The budget is 20% of the requests of both rounds, plus three retries per second.
+	// The budget is 20% of the requests of both rounds, plus three retries per second. Two extra seconds cover the partial seconds at both
+	// ends. The lower bound shows that the second round had retries too, because the first round needs only 0.1*requests.
 	allowed := 0.2*2*requests + 3*(time.Since(began).Seconds()+2)
 	if retries > 1.1*allowed || retries < 0.25*requests {
 		s.t.Errorf("%.0f retries, where the budget allows %.0f", retries, allowed)
@@ -197,7 +203,8 @@ func breakerOpensForAHungService(s *site) {
 // It changes the package's network namespace, so it must not run in parallel with other tests.
 func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	needs.OrSkip(t, netns.Isolated())
-	s := startGateway(t, 2, "").newSite(t, "ports")
+	const workers = 2
+	s := startGateway(t, workers, "").newSite(t, "ports")
 	s.ProxyIsKilled = true // skips the check of the error log, where nginx reports each failed connect() as critical
 	s.routeToPods("", s.startPod(acceptWebSocket))
 	clients := s.clientsAcrossWorkers(14)

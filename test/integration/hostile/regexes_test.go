@@ -12,7 +12,8 @@ import (
 
 // A path regex with catastrophic backtracking is stopped by PCRE's match limit. That request gets a 503, and must not fall through to
 // another route. The worker reports the affected host, and other requests are served as usual.
-// In this file, "200 good" means a 200 from the backend named "good".
+// In this file, "200 good" means a 200 from the backend named "good". serveGoodSite routes the unrelated host good.test to it.
+// ingress takes a name, a host, and any mix of annotations and paths. A path is written as pathType(path, backend).
 func TestCatastrophicRegexes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -33,7 +34,7 @@ func TestCatastrophicRegexes(t *testing.T) {
 	} {
 		for range 10 {
 			got := g.get(c.host, c.target)
-			if got != "503" && got != "404" {
+			if got != "503" && got != "404" { // 404 means that PCRE has ruled out a match before it reached the limit
 				t.Errorf("%s: got %s, want 503 or 404", c.host, got)
 			}
 		}
@@ -59,6 +60,7 @@ func TestManySlowRegexes(t *testing.T) {
 		ingress("snippet", "snippet.test", prefix("/", "good"), annotated("configuration-snippet", snippet.String())))
 	g.Settle(g.t)
 	long := "/" + strings.Repeat("a", 4000) + "-0123456789" // without the digits, PCRE2 would reject the path at once
+	// An aborted path match gives 503, and an aborted snippet gives 500.
 	for host, want := range map[string]string{"paths.test": "503", "snippet.test": "500"} {
 		g.expectGet(host, long, want)
 		g.expectGet(host, "/short", "200 good")
@@ -74,10 +76,13 @@ func TestOneSlowMatch(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	serveGoodSite(g)
-	regex, lookaheads := annotated("use-regex", "true"), strings.Repeat("(?=[a-z]*-)", 8)
+	regex := annotated("use-regex", "true")
+	lookaheads := strings.Repeat("(?=[a-z]*-)", 8) // each one scans the path up to its "-", and does so again for every position
 	snippet := func(name, text string) string {
 		return ingress(name, name+".test", prefix("/", "good"), annotated("configuration-snippet", text))
 	}
+	// The slow patterns are scan, refer (which adds a backreference) and search (in a snippet). The harmless ones are repeat and groups.
+	// groups joins its three captures with dots, and returns 410 for ".0.b", which means that the path ends in "-0b" without an "x" before.
 	g.Write("slow.yaml",
 		ingress("scan", "scan.test", implementationSpecific("/a*?"+lookaheads+"[0-9]", "good"), implementationSpecific("/", "good"), regex)+
 			ingress("refer", "refer.test", implementationSpecific("/(a)a*?"+lookaheads+`\g1[0-9]`, "good"),

@@ -10,6 +10,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A scenario replaces one Kubernetes cluster by another while clients stay connected. This file adds UDP clients to it. Each pod
+// responds to a datagram with its cluster, its name, and the source address that it saw (a cnilab.PodResponse).
+
 // udpTargetPort is the UDP targetPort of the Service "database" in application.yaml.
 const udpTargetPort = 9053
 
@@ -19,6 +22,7 @@ type flow struct {
 	with cnilab.PodResponse // the response to the first datagram
 }
 
+// exchange sends a datagram, and returns the pod's response.
 func (f flow) exchange() (pod cnilab.PodResponse, err error) {
 	if err := f.conn.SetDeadline(time.Now().Add(cnilab.ClientTimeout)); err != nil {
 		return pod, err
@@ -48,7 +52,7 @@ func (s *scenario) openFlows(cluster string) {
 }
 
 // checkFlows records a failure for each flow that has moved to another pod or has a new source address.
-// The address matters because a UDP server identifies its clients by it.
+// The address matters because a UDP server identifies its clients by it. Such a flow is then dropped, so that it is reported only once.
 func (s *scenario) checkFlows() {
 	s.flows = slices.DeleteFunc(s.flows, func(f flow) bool {
 		pod, err := f.exchange()

@@ -11,6 +11,10 @@ import (
 	"time"
 )
 
+// A pair is two booted hosts that share the virtual IP address sharedAddress, normally held by the first. p.pod is their backend. It holds
+// back the end of each response to holdPath until releaseHeld completes a number of them. assertNoLossDuring sends requests while its
+// function runs, and checks that none fails.
+
 // openRequest is a request whose response headers have arrived, while the backend still holds back the end of the body.
 // The drain test uses such requests to keep connections open.
 type openRequest struct{ response *http.Response }
@@ -128,6 +132,7 @@ func (p *pair) testRestartWithInvalidConfig(t *testing.T) {
 	if log := owner.mustRun(t, "journalctl -u headgate-vip -p err -o cat --no-pager"); !strings.Contains(log, "maxBodySize") {
 		t.Errorf("no error in the log names the key:\n%s", log)
 	}
+	// These are shell commands: "!" requires the first to fail, and the exit code of the second does not matter.
 	owner.awaitOutput(t, "! headgate status", "the configuration file is invalid")
 	owner.awaitOutput(t, "headgate vip status || true", sharedAddress)
 	owner.mustRun(t, "headgate drain --wait 0s && headgate undrain")

@@ -37,6 +37,7 @@ func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 	testNamespace, err := os.Open("/proc/thread-self/ns/net")
 	must(err)
 	defer func() { _ = testNamespace.Close() }()
+	// Connect the node to the lab's bridge with a veth pair: eth0 in the node, and node1 in the test's own network namespace.
 	veth := netlink.NewVeth(netlink.LinkAttrs{Name: "eth0"})
 	veth.PeerName, veth.PeerNamespace = "node1", netlink.NsFd(testNamespace.Fd())
 	must(node.Netlink().LinkAdd(veth))
@@ -57,6 +58,7 @@ func moveBackendToNode(t *testing.T, cluster *apiserver.Cluster) {
 		},
 	}, metav1.CreateOptions{})
 	must(err)
+	// Point the Service's endpoint at the pod on that node.
 	cluster.Apply(t, strings.Replace(shopManifests, "["+backendAddress+"]", "["+podAddress+"], nodeName: node1", 1))
 }
 
@@ -66,6 +68,8 @@ func (h *host) podRoutes(t *testing.T) string {
 	return strings.TrimSpace(h.mustRun(t, "ip route show proto 171"))
 }
 
+// awaitRoute waits until the route to the node's pods is headgate's only route. A hostLifecycle is one booted edge host with headgate's
+// package installed, and with l.address on its interface host0. Its methods mustRun and mustFail run a shell script there.
 func (l *hostLifecycle) awaitRoute(t *testing.T) {
 	t.Helper()
 	want := podCIDR + " via " + nodeAddress + " dev host0 src " + l.address + " metric 4096"
@@ -78,10 +82,12 @@ func (l *hostLifecycle) testPodRoutes(t *testing.T) {
 	if out := l.mustRun(t, "headgate vip status"); !strings.Contains(out, "1 to pods installed") {
 		t.Errorf("headgate vip status:\n%s", out)
 	}
+	// headgate-vip runs without virtual IPs here. If the configuration has one, the status must ask for a restart.
 	if out := l.mustFail(t, "headgate vip status --set vip.interface=host0 --set vip.addresses="+sharedAddress); !strings.Contains(out,
 		"restart headgate-vip") {
 		t.Errorf("headgate vip status after a VIP was added:\n%s", out)
 	}
+	// There is no virtual IP to drain, and the routes must not be cleaned up while the process runs.
 	l.mustFail(t, "headgate drain")
 	l.mustFail(t, "headgate vip cleanup --routes")
 	for _, script := range []string{
@@ -114,9 +120,10 @@ func (l *hostLifecycle) testVXLANInSandbox(t *testing.T) {
 	l.mustRun(t, "systemctl stop headgate")
 	route := `{"route":{"to":"10.244.2.0/24","via":"10.78.0.12","interface":"host0","source":"` + l.address +
 		`","tunnel":{"vni":1,"port":8472,"mac":"02:00:00:00:00:12"}}}`
+	// The request replaces all routes, so send the stored ones along with the new one.
 	response := l.mustRun(t, "echo '"+route+"' | cat - /var/lib/headgate/routes.jsonl | "+
 		"curl -fsS -X PUT --data-binary @- --unix-socket /run/headgate/vip/vip.sock http://headgate/v1/routes")
-	if !strings.Contains(l.podRoutes(t), "dev hgvx") {
+	if !strings.Contains(l.podRoutes(t), "dev hgvx") { // the name prefix of headgate's VXLAN devices
 		t.Errorf("no route through a tunnel:\n%s", response)
 	}
 	config := l.read(t, configFile)

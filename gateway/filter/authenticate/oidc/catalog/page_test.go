@@ -64,6 +64,8 @@ func withBackticks(text string) string {
 	return strings.NewReplacer("'s ", "'s ", "'", "`").Replace(text)
 }
 
+// renderPage returns the page, with a section for each entry of the catalog of identity providers. An entry's Recipe holds its
+// documentation: the setup steps, an example issuer and access rule, and notes.
 func renderPage() string {
 	var b strings.Builder
 	b.WriteString(withBackticks(introduction))
@@ -116,7 +118,7 @@ func refreshText(e Entry) string {
 			parameters = append(parameters, name+"="+e.OfflineParameters[name])
 		}
 		return "requested with " + codeList(parameters...)
-	case RefreshHarmful:
+	case RefreshHarmful: // Asking this provider for a refresh token would end the user's other sessions.
 		return "not requested"
 	default:
 		return "requested with the scope `offline_access`, if the provider lists it"
