@@ -51,6 +51,7 @@ func clusterWithTLS(tb testing.TB, hosts int) *snapshot.Snapshot {
 func TestManySecretsAtOnceEqualOneByOne(t *testing.T) {
 	s := clusterWithTLS(t, 200)
 	s.Secrets[7].Data = snapshot.SecretData{"tls.crt": []byte("broken")} // Any one Secret will do.
+	// Give an incremental builder one more Secret with each build.
 	b := compose.New(composetest.Defaults())
 	for n := range s.Secrets {
 		part := *s

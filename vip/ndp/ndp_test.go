@@ -309,6 +309,7 @@ func (l *lab) awaitDelivery(link, rivalLink *ndp.Link) {
 			}
 		}
 	}()
+	// A probe takes an announcement of the address as its answer, so it succeeds once the marker has arrived.
 	netns.Eventually(l.t, waitTimeout, "the marker is heard", func() bool {
 		_, found, err := link.Probe(ctx, marker)
 		return found && err == nil
@@ -421,6 +422,7 @@ func TestAThousandAnnouncements(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+		// Read conflicts until none has arrived for 10 ms.
 		for more := true; more; {
 			select {
 			case c := <-rivalLink.Conflicts():

@@ -7,7 +7,8 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for the filter.
+// TestPushedJSON checks the JSON that the proxy receives for the filter, which rewrites the Set-Cookie and Location headers of
+// responses. Each Replacement has the old text and the new text.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{CookieDomain: Replacement{"a", "b"}, CookiePath: Replacement{"/a", "/b"}, Location: Replacement{"/c", "/d"}}
 	filtertest.Pushes(t, filter.Encode(f), `{"domain":["a","b"],"path":["/a","/b"],"location":["/c","/d"],"relative":false}`)
@@ -15,6 +16,7 @@ func TestPushedJSON(t *testing.T) {
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
+	// The cookie annotations take "off", or "OLD NEW" in printable ASCII ([ -~]). Spaced allows white space around the value.
 	grammars := map[string]string{
 		"proxy-cookie-domain": filtertest.Spaced(`off|[ -~]+ [ -~]+`),
 		"proxy-cookie-path":   filtertest.Spaced(`off|[ -~]+ [ -~]+`),

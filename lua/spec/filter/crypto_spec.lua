@@ -33,12 +33,18 @@ describe("base64url", function()
         local bytes = ""
         for n = 0, 300 do
             assert.equal(bytes, base64url.decode(base64url.encode(bytes)))
-            bytes = bytes .. string.char(n * 37 % 256)
+            bytes = bytes .. string.char(n * 37 % 256) -- 37 is odd, so this yields every byte value
         end
     end)
 
     it("rejects padding, invalid characters and other non-canonical encodings", function()
-        for _, text in ipairs({ "aGk=", "aGl", "a", "aGkAA", "+/8A", "aG k", "aGk\n", "aG\0k" }) do
+        for _, text in ipairs({
+            "aGk=", -- padding; the valid encoding of "hi" is "aGk"
+            "aGl", -- the unused bits of the last character are not zero
+            "a", "aGkAA", -- impossible lengths
+            "+/8A", -- the alphabet of standard base64
+            "aG k", "aGk\n", "aG\0k",
+        }) do
             assert.is_nil(base64url.decode(text), text)
         end
     end)

@@ -12,6 +12,8 @@ local function new_worker()
     local worker = { now = 0, busy = 0, censuses = 0, pooled = {} } -- pooled lists idle backend connections
     local accounts = {} -- the connections that each Service holds, by the number that shedding.lua assigns
     local current_account, client_ip
+    -- A fake for nginx's connection table. shedding.lua calls assign() to say which Service's account the current request belongs to.
+    -- census() returns a copy of all accounts. Its other findings, such as slow clients, stay empty in these tests.
     worker.connections = {
         limit = CONNECTION_LIMIT,
         busy = function() return worker.busy + #worker.pooled end,
@@ -87,7 +89,7 @@ describe("load shedding", function()
     it("serves a busy neighbour in the same namespace with few censuses", function()
         worker.send(2000, "hung", "shop/web")
         assert.equal(10000, worker.send(10000, "quick", "shop/api"))
-        assert.is_true(worker.censuses < 30)
+        assert.is_true(worker.censuses < 30) -- for 12,000 requests in 12 simulated seconds
     end)
 
     it("stops a hung Service before a larger healthy one", function()
@@ -105,7 +107,7 @@ describe("load shedding", function()
 
     it("leaves room when one namespace has many hung Services", function()
         for i = 1, 4000 do
-            worker.send(1, "hung", "big/web" .. i % 100)
+            worker.send(1, "hung", "big/web" .. i % 100) -- 100 different Services
         end
         assert.equal(10, worker.send(10, "hung", "shop/api"))
     end)
@@ -127,6 +129,7 @@ describe("load shedding", function()
         -- Worker 1 has already published its low usage. The simulated worker is number 0.
         local stored = { ["connections/1"] = { used = 10, limit = CONNECTION_LIMIT, refused = false } }
         local function identity(value) return value end
+        -- Each worker publishes its usage in the shared dict `meta`. This fake stores the tables directly, without encoding them.
         local report = usage.new({
             meta = { get = function(_, key) return stored[key] end,
                 safe_set = function(_, key, value) stored[key] = value end },
@@ -135,6 +138,7 @@ describe("load shedding", function()
         })
         worker.send(2000, "hung", "shop/web", "192.0.2.7")
         report.publish(worker.connections)
+        -- 750 requests were admitted, with two connections each.
         assert.same({ used = 1500, limit = CONNECTION_LIMIT, refused = true, users = {
             { name = "Service shop/web", used = 1500 }, { name = "client 192.0.2.7", used = 1500 },
         } }, report.fullest())

@@ -15,7 +15,7 @@ function _M.count(f)
     debug.sethook(function()
         total, since_yield = total + INSTRUCTIONS_PER_HOOK, since_yield + INSTRUCTIONS_PER_HOOK
         longest = math.max(longest, since_yield)
-    end, "", INSTRUCTIONS_PER_HOOK)
+    end, "", INSTRUCTIONS_PER_HOOK) -- With the empty mask, only the instruction count triggers the hook, and no call or line does.
     local ok, err = pcall(f, function() since_yield = 0 end)
     debug.sethook()
     jit.on()

@@ -8,6 +8,8 @@ local work = require "spec.support.work"
 
 -- peers({"a", {"b", 2}}) builds peers from addresses or {address, weight} pairs; crowd.pods(n) builds n equal peers.
 -- picks(balancer, n) returns the next n picks as a string, and counts(balancer, n) counts them by address.
+-- crowd.random() returns a math.random with a fixed seed, and crowd.options(overrides) the dependencies of an algorithm.
+-- Each algorithm is created with new(peers, previous, options), where `previous` is the instance that it replaces, or nil.
 local peers, picks, counts = crowd.peers, crowd.picks, crowd.counts
 
 local ALGORITHMS = { "chash", "ewma", "least_conn", "p2c", "random", "round_robin" }
@@ -24,12 +26,14 @@ describe("every algorithm", function()
             for _ = 1, 400 do
                 local list, allowed_count = {}, 0
                 for i = 1, random(6) do
+                    -- Each position has its own range of addresses, so the addresses are unique, and some recur in the next round.
                     list[i] = {
                         address = "10.0.0." .. random(9) + 10 * i, weight = random(3),
                         load = random(4), blocked = random(3) == 1,
                         share = random(4) == 1 and random() or nil,
                     }
                 end
+                -- `subset` is for chash: the number of peers that share one hash key.
                 balancer = algorithm.new(list, balancer, crowd.options({ random = random, subset = random(3) }))
                 assert.equal(list, balancer.peers)
                 ctx.any = random(2) == 1
@@ -164,7 +168,7 @@ describe("least_conn", function()
         local list = peers({ { "a", 1 }, { "b", 4 }, { "c", 1 } })
         list[1].load, list[2].load, list[3].load = 1, 3, 2
         local balancer = least_conn.new(list, nil, crowd.options())
-        assert.equal("b b", picks(balancer, 2))
+        assert.equal("b b", picks(balancer, 2)) -- the loads divided by the weights are 1, 0.75 and 2
         list[2].load = 5
         assert.equal("a", picks(balancer, 1))
     end)
@@ -221,6 +225,7 @@ describe("p2c", function()
         list[1].load = 100
         local pick_counts = counts(p2c.new(list, nil, crowd.options()), 1000)
         assert.is_nil(pick_counts[list[1].address])
+        -- b has more requests than a, but fewer for its weight.
         list = peers({ { "a", 1 }, { "b", 10 } })
         list[1].load, list[2].load = 1, 5
         assert.is_nil(counts(p2c.new(list, nil, crowd.options()), 100).a)
@@ -271,6 +276,7 @@ describe("ewma", function()
         local balancer = ewma.new(list, nil, options())
         clock = clock + 10
         balancer:observe(list[1], 1)
+        -- After 10 s, the old average of 0 keeps the weight 1/e, so the response time of 1 s gets the weight 1 - 1/e.
         local at_once = balancer:average(list[1])
         assert.is_true(math.abs(at_once - (1 - math.exp(-1))) < 1e-9)
         clock = clock + 10
@@ -301,7 +307,7 @@ describe("ewma", function()
     it("keeps the averages of peers that stay; a new one begins with their mean", function()
         local list = peers({ "a", "b", "c" })
         local balancer = ewma.new(list, nil, options())
-        clock = clock + 1000
+        clock = clock + 1000 -- after so long, a single response determines the average
         balancer:observe(list[1], 0.1)
         balancer:observe(list[2], 0.3)
         balancer:observe(list[3], 5)

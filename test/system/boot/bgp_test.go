@@ -47,16 +47,20 @@ const bgpSettings = `bgp:
 // TestBGP starts two booted hosts on an earlier release, which announces their virtual IP addresses (VIPs) with ARP. It upgrades them
 // to the working tree, switches them to BGP, and then tests restarts, reloads and failures. Clients connect through a router
 // throughout.
+//
+// A pair holds the two hosts, which run systemd. They serve three VIPs: sharedAddress for the Ingresses, balancerAddress for a
+// LoadBalancer Service, and gatewayAddress for a Gateway. assertNoLossDuring runs a function under load, and no request may fail.
 func TestBGP(t *testing.T) {
-	skipUnlessVariants(t, "the tests of test/system/bgp")
-	if *release == "0.1" || *release == "0.2" && !kernelAtLeast(t, 6, 5) {
+	skipUnlessVariants(t, "the tests of test/system/bgp") // This slow test runs only with the flag -variants.
+	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
 		t.Skip("the test needs TCP Services: release 0.1 has none, and 0.2 has none on Linux before 6.5")
 	}
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t) { // The parent process returns here, after a child with its own network namespace has run the test.
 		return
 	}
 	l := currentLab()
-	l.indexRepository(t)
+	l.indexRepository(t) // makes headgate's packages available to apt
+	// The hosts get the addresses 10.77.0.37 and 10.77.0.38.
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge17", 37), newHost(t, l, "edge18", 38)}}
 	startUDPEcho(t)
 	router := p.startRouter(t, viplab.BIRD, routerAddress, sharedAddress, balancerAddress, gatewayAddress)
@@ -83,15 +87,17 @@ func TestBGP(t *testing.T) {
 // The test process sends its packets for routedAddresses through that router.
 func (p *pair) startRouter(t *testing.T, software viplab.Software, address string, routedAddresses ...string) *viplab.Router {
 	router, port := viplab.NewRouter(t, software), "to-"+string(software)
+	// Create a veth pair in the router's namespace, and move one end into the test's namespace, where it becomes a port of the bridge.
 	netns.Veth(t, netns.End{Namespace: router.Namespace, Interface: "eth0"}, netns.End{Namespace: router.Namespace, Interface: port})
 	testNamespace, err := os.Open("/proc/thread-self/ns/net") // not /proc/self: the main thread may be in another network namespace
 	product.Must(t, err)
-	product.Must(t,
-		errors.Join(router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd())), testNamespace.Close()))
+	moveErr := router.Namespace.Netlink().LinkSetNsFd(router.Namespace.Link(t, port), int(testNamespace.Fd()))
+	product.Must(t, errors.Join(moveErr, testNamespace.Close()))
 	router.Namespace.AddAddress(t, "eth0", netip.MustParsePrefix(address+"/24"))
 	for _, iface := range []string{"all", "eth0"} {
 		router.Namespace.Sysctl(t, "net/ipv4/conf/"+iface+"/send_redirects", "0")
 	}
+	// In the script, $1 is the hosts' bridge, $2 the port, $3 the router's address, and the remaining arguments are the routed addresses.
 	product.Must(t, shell(t.Context(), "", `ip link set "$2" master "$1" up; for a in "${@:4}"; do ip route add "$a" via "$3"; done`,
 		append([]string{bridge, port, address}, routedAddresses...)...))
 	for _, h := range p.hosts {
@@ -228,6 +234,7 @@ func (p *pair) testConnectionsSurviveRehash(t *testing.T) {
 		}
 	}
 	probeConnections("at first")
+	// Also start a request on each of these data paths, where "kernel" is the kernel's TCP forwarding. The backend keeps them open.
 	open := p.holdRequests(t, "kernel", "HTTP", "h2c", "TLS")
 	second.mustRun(t, "headgate undrain")
 	p.awaitAnnouncedBy(t, first, second)
@@ -286,18 +293,19 @@ func (p *pair) testBGPReload(t *testing.T) {
 	edit := func(old, replacement string) {
 		h.write(t, configFile, strings.Replace(originalConfig, old, replacement, 1))
 	}
-	defer p.startTCPLoad(t)()
+	stopAndCheckLoad := p.startTCPLoad(t)
+	defer stopAndCheckLoad()
 	assertNoLossDuring(t, sharedAddress, "reloads", func() {
 		edit("64512:100", "64512:200")
 		h.mustRun(t, "systemctl reload headgate")
 		awaitRouteDetail(t, p.router, sharedAddress+"/32", "(64512,200)")
-		h.awaitOutput(t, "headgate bgp status -o json", `"drops": 0`)
+		h.awaitOutput(t, "headgate bgp status -o json", `"drops": 0`) // The new community must not have interrupted the session.
 
 		edit("asn: 64500", "asn: 0")
 		if out := h.mustFail(t, "headgate reload"); !strings.Contains(out, "bgp.peers[0]") {
 			t.Errorf("a peer without an ASN: %s", out)
 		}
-		edit("from: all", "from: owner")
+		edit("from: all", "from: owner") // This change needs a restart, so the reload must not apply it.
 		h.awaitOutput(t, "headgate reload || true", "restart headgate-vip")
 		h.awaitOutput(t, "! headgate bgp status", "restart headgate-vip")
 		p.awaitAnnouncedBy(t, p.hosts[:]...)
@@ -398,7 +406,7 @@ func (p *pair) testMetalLBObjects(t *testing.T) {
 		h.mustRun(t, "systemctl restart headgate")
 	}
 	awaitNextHops(t, spine, metalLBAddress, p.hosts[:]...)
-	awaitNextHops(t, p.router, metalLBAddress)
+	awaitNextHops(t, p.router, metalLBAddress) // The first router must get no route to this address.
 	awaitRouteDetail(t, spine, metalLBAddress+"/32", "64512:7")
 	for _, h := range p.hosts {
 		h.awaitOutput(t, "headgate bgp status -o json", `"bfdDetectionMillis": 12000`) // the BFDProfile's 60 × 200 ms
