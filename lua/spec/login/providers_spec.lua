@@ -3,6 +3,7 @@
 --
 -- A session without a refresh token is "rechecked" after 300 seconds: a page load is redirected to the provider
 -- with prompt=none, to confirm that the user is still logged in. Requests from scripts cannot be redirected.
+-- A session with a refresh token is instead refreshed at the token endpoint, at least every 300 seconds.
 require "spec.support.openssl"
 local base64url = require "headgate.filter.authenticate.base64url"
 local cjson = require "cjson.safe"
@@ -28,9 +29,12 @@ local function query_of(text)
 end
 
 describe("a login", function()
-    local now, logged, cookie_jar, conf, method, route
+    local now, logged, cookie_jar -- the clock, the text of the error log, and the browser's cookies by name
+    -- `method` is the login under test, and `conf` its settings. identify() returns the claims of a valid session, sign_in() redirects
+    -- to the provider, refuse() returns the status for a request that cannot be redirected, and serve() handles /.headgate/ paths.
+    local conf, method, route
     -- The fake provider: a { status, body } for each endpoint (nil times out), the requests that it received,
-    -- and the claims of each token that has a valid signature.
+    -- and the claims of each token that has a valid signature. For example, responses.token[2] is the body of the token endpoint.
     local responses, calls, valid_tokens
     local real_ngx, real_provider, real_method
     local counted_metrics
@@ -94,6 +98,7 @@ describe("a login", function()
         return dict
     end
 
+    --- Create a fake request with the browser's cookies and these nginx variables. It records its response, and updates the cookie jar.
     local function new_request(path, variables)
         local cookies = {}
         for name, value in pairs(cookie_jar) do
@@ -195,6 +200,7 @@ describe("a login", function()
             ERR = "", WARN = "", INFO = "", shared = { headgate_logins = new_dict() },
             log = function(...) logged = logged .. table.concat({ ... }) .. "\n" end,
         }
+        -- Replace the module that talks to the provider, and load the login module again so that it uses the fake.
         real_provider, real_method = package.loaded[PROVIDER_MODULE], package.loaded[METHOD_MODULE]
         package.loaded[METHOD_MODULE] = nil
         package.loaded[PROVIDER_MODULE] = {
@@ -279,6 +285,7 @@ describe("a login", function()
             assert.equal(401, request(SCRIPT).status)
         end)
 
+        -- Each function prepares a failed recheck, and may return the query arguments of the callback.
         for name, prepare in pairs({
             ["asks for a login"] = function() return { error = "login_required" } end,
             ["names another user"] = function() valid_tokens.id.sub = "bob" end,
@@ -405,7 +412,7 @@ describe("a login", function()
             now = now + 300
             assert.equal(200, request(SCRIPT).status)
             responses, calls = healthy, {}
-            now = now + 15
+            now = now + 15 -- a failed refresh is retried after 10 seconds
             assert.equal(200, request(SCRIPT).status)
             assert.equal(1, count_calls("token"))
         end)
@@ -423,6 +430,7 @@ describe("a login", function()
     it("keeps its claims when userinfo refuses, but not for more than five minutes", function()
         log_in()
         responses.userinfo = { 403, "" }
+        -- The five minutes count from the first refusal, which the first of these requests gets.
         for _ = 1, 2 do
             now = now + 290
             assert.same({ "staff" }, request(SCRIPT).claims.groups)
@@ -450,7 +458,7 @@ describe("a login", function()
     end)
 
     it("reads a signed userinfo response only if its signature is valid", function()
-        responses.userinfo = { 200, "info\n" }
+        responses.userinfo = { 200, "info\n" } -- the body is the signed token "info", which is not valid yet
         log_in()
         assert.is_nil(request(SCRIPT).claims.groups)
         valid_tokens.info = { sub = "ann", iss = "i", aud = "edge", groups = { "staff" } }

@@ -14,7 +14,8 @@ describe("quota files", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
-    -- Return the 16-byte key of client n. The third word selects the hash bucket, and the multiplier spreads the clients.
+    -- Return the 16-byte key of client n, made of four 32-bit words. The first two words identify the client (7 is arbitrary).
+    -- The third word selects the hash bucket, and the multiplier spreads the clients.
     local function key(n)
         return ffi.string(ffi.new("uint32_t[4]", n, 7, n * 40503), 16)
     end
@@ -41,6 +42,7 @@ describe("quota files", function()
 
     it("lose no count while they grow", function()
         local files = quota_files.new(folder)
+        -- Count each client twice. The second pass must find the count from the first.
         for want = 0, 1 do
             for n = 1, 6000 do
                 assert(files:add(QUOTA, key(n), 1, NOW) == want)
@@ -73,7 +75,7 @@ describe("quota files", function()
         local files = quota_files.new(folder)
         files:add(QUOTA, key(1), 1, NOW)
         os.remove(folder .. "/" .. QUOTA.file)
-        assert.equal(0, files:add(QUOTA, key(1), 1, NOW + 5))
+        assert.equal(0, files:add(QUOTA, key(1), 1, NOW + 5)) -- files are reopened after 5 seconds
     end)
 
     it("report the path and the cause if they cannot be opened", function()

@@ -27,6 +27,8 @@ func TestDocumentedVersionRangesMatchCode(t *testing.T) {
 // section, such as "vip:", appending the block would duplicate that key. The section's line must then have a comment that tells the
 // reader where to put the settings.
 func TestConfigSnippetsDoNotDuplicateGeneratedSections(t *testing.T) {
+	// The pattern matches the block's heading comment, any further lines of that block (which ends at a backtick), and then a line that
+	// starts one of these sections and has no "#".
 	sectionWithoutComment := regexp.MustCompile(
 		"# Add to /etc/headgate/headgate.yaml(?:\n[^`]*)?\n(acme|gossip|loadBalancer|publish|vip):[^#\n]*\n")
 	pages, _ := filepath.Glob("../../../docs/*/*.md") // the pattern is valid

@@ -27,6 +27,8 @@ import (
 )
 
 // startProxyWithMetrics starts nginx with request metrics, a wildcard host, and a host with paths from two Ingresses.
+// All routes lead to the upstream d/a/80, which is port 80 of the Service a in the namespace d. A test can edit the configuration in
+// p.model, and apply it with p.push, or with p.reload if it changes nginx.conf.
 func startProxyWithMetrics(t *testing.T, settings model.Settings) (*testProxy, *testBackend) {
 	t.Helper()
 	a := startBackend(t, "a")
@@ -142,7 +144,10 @@ func TestMetrics(t *testing.T) {
 	families := p.awaitRequestCount(sent)
 	// labelFormat returns a format string for a key of valuesByLabels. The method and the status remain to be filled in.
 	labelFormat := func(host, ingress, service string) string {
-		port := map[string]string{"a": "80"}[service]
+		port := ""
+		if service == "a" {
+			port = "80"
+		}
 		kind := "Ingress"
 		if ingress == "" {
 			kind = ""
@@ -167,7 +172,9 @@ func TestMetrics(t *testing.T) {
 		"headgate_proxy_received_bytes_total": 10_000, "headgate_proxy_sent_bytes_total": 1000,
 		"headgate_proxy_request_duration_seconds": 4, "headgate_proxy_upstream_duration_seconds": 4,
 	} {
-		if got := valuesByLabels(families[name])[labelsOfIngressTwo]; got < minimum || minimum == 4 && got != 4 {
+		got := valuesByLabels(families[name])[labelsOfIngressTwo]
+		isHistogram := strings.HasSuffix(name, "_duration_seconds")
+		if got < minimum || (isHistogram && got != minimum) {
 			t.Errorf("%s: %v", name, got)
 		}
 	}
@@ -263,7 +270,8 @@ func TestCountersOutliveWorkers(t *testing.T) {
 		ended <- err
 	}()
 	<-started
-	p.model.Hosts[len(p.model.Hosts)-1].Routes[0].Profile = model.Profile{RequestUnbuffered: true}
+	slowHost := p.model.Hosts[len(p.model.Hosts)-1]
+	slowHost.Routes[0].Profile = model.Profile{RequestUnbuffered: true} // an arbitrary change to nginx.conf
 	p.reload()
 	if _, err := io.WriteString(bodyWriter, "done"); err != nil {
 		t.Fatal(err)
@@ -317,16 +325,16 @@ func TestWebSocketMetrics(t *testing.T) {
 	_ = conns[0].Close()
 	awaitOpenWebSockets(2)
 	// After a reload, the WebSockets stay with the old workers, and the gauge must still include them.
-	p.model.Settings.HSTS.Preload = true
+	p.model.Settings.HSTS.Preload = true // an arbitrary change of the settings
 	p.reload()
 	p.get("a.test", "/x")
 	awaitOpenWebSockets(2)
 	_ = conns[1].Close()
 	_ = conns[2].Close()
 	awaitOpenWebSockets(0)
-	families := p.awaitRequestCount(4)
-	if got := valuesByLabels(
-		families[requestsTotalMetric])["host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"]; got != 3 {
+	families := p.awaitRequestCount(4) // three WebSockets and the GET
+	const webSocketLabels = "host=a.test,ingress=d/one,kind=Ingress,method=GET,port=80,service=a,status=101"
+	if got := valuesByLabels(families[requestsTotalMetric])[webSocketLabels]; got != 3 {
 		t.Errorf("%v requests of status 101", got)
 	}
 	if got := sumOfValues(families["headgate_proxy_request_duration_seconds"]); got != 1 {
@@ -360,6 +368,7 @@ func TestExplainRequestsLeaveNoStateBehind(t *testing.T) {
 	for range 3 {
 		sendRaw("tcp", p.http.String(), "GET /x HTTP/1.1\r\nHost: a.test\r\n"+upgrade)
 	}
+	// With three WebSockets open, send simulated requests, and then real upgrade requests for an unknown host, which open no WebSocket.
 	const times = 10
 	for range times {
 		_ = sendRaw("unix", p.layout.ExplainSocket(model.HTTP),
@@ -393,7 +402,7 @@ func TestScrapeOfManyHosts_Integration(t *testing.T) {
 	}
 	p.eventually("the metrics list all hosts", func() error {
 		response := p.mustCallControl(http.MethodGet, "/v1/metrics", nil, nil)
-		if n := strings.Count(response.Body, "#route\t"); n < hosts {
+		if n := strings.Count(response.Body, "#route\t"); n < hosts { // the compact report has one such line for each route
 			return fmt.Errorf("%d hosts", n)
 		}
 		if !strings.HasSuffix(response.Body, "\nheadgate_proxy_metrics_dropped_total 0\n") {
@@ -439,7 +448,9 @@ func (p *testProxy) measureChunks(path string) (totalBytes, count, largest int) 
 		if size == 0 {
 			return totalBytes, count, largest
 		}
-		totalBytes, count, largest = totalBytes+size, count+1, max(largest, size)
+		totalBytes += size
+		count++
+		largest = max(largest, size)
 	}
 }
 

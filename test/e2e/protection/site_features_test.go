@@ -8,11 +8,15 @@ import (
 // feature is something that the randomized tests can add to a route or a policy of a generated site. It holds both the YAML and the
 // documented behaviour, from which the test oracle predicts the outcome of a request. TestRandomTestsCoverEveryFilter fails until each
 // of the product's filters and EdgePolicy blocks has an entry in one of the tables below.
+//
+// A site is a scenario in which three namespaces each have one route on the same hostname. A proof is a credential that a client may
+// have, such as apiKey or officeAddress (an allowed client IP). pairs builds a map from alternating names and values.
 type feature struct {
 	name string
 
 	// The following fields hold the YAML. $NAMESPACE is replaced with the object's namespace, $NEIGHBOUR with another namespace, and
-	// $OWNER with a digit for the level that configures the feature. In a block, $DOMAIN is replaced with the site's domain.
+	// $OWNER with a digit for the level that configures the feature, such as the route or the Gateway.
+	// In a block, $DOMAIN is replaced with the site's domain.
 	annotations map[string]string // for an Ingress; a name without a slash gets the ingress-nginx prefix
 	inRule      string            // a filter of a route's rule
 	ruleField   string            // another field of that rule
@@ -60,14 +64,16 @@ func (f *feature) clashes(other *feature) bool {
 		return a != "" && strings.Split(a, separator)[0] == strings.Split(b, separator)[0]
 	}
 	choosesTarget := func(f *feature) bool { return f.rewrite != nil || f == redirectRule }
-	return f == other || sameUpTo(",", f.inRule, other.inRule) || sameUpTo(":", f.block, other.block) ||
-		choosesTarget(f) && choosesTarget(other)
+	sameFilterType := sameUpTo(",", f.inRule, other.inRule) // compares a start such as "{type: URLRewrite"
+	sameBlockName := sameUpTo(":", f.block, other.block)    // compares a start such as "authenticate"
+	bothChooseTarget := choosesTarget(f) && choosesTarget(other)
+	return f == other || sameFilterType || sameBlockName || bothChooseTarget
 }
 
 const (
 	// officeRanges is an allow-list with several entries, to exercise the proxy's search. The allowed test clients are in 127.1.0.0/16.
 	officeRanges = "10.0.0.0/8, 127.0.9.0/24, 127.1.0.0/16, 127.3.0.0/16, 192.0.2.0/24"
-	quotaSize    = 2
+	quotaSize    = 2   // the requests per month that the feature quota allows
 	fixedStatus  = 203 // identifies a fixed response from the policy block "respond"
 	movedPath    = "/moved"
 	movePlugin   = `return { access = function(r) r:set_path("` + movedPath + `") end }`

@@ -9,6 +9,7 @@ import (
 // testNetworkdReconfigure makes systemd-networkd reconfigure the interface of the host that holds the virtual IP address (VIP).
 // networkd then removes addresses that it does not manage, including the VIP. The kernel notifies headgate-vip, which must add the
 // address again. No request may fail, and the VIP must not move to the other host.
+// A pair is two booted hosts that share the VIP, sharedAddress, on their interface host0. The first host normally holds it.
 func (p *pair) testNetworkdReconfigure(t *testing.T) {
 	owner := p.hosts[0]
 	for _, tc := range []struct{ name, script string }{
@@ -24,7 +25,8 @@ func (p *pair) testNetworkdReconfigure(t *testing.T) {
 		clients := startLoad(t, sharedAddress)
 		clients.awaitRequests(t, loadWorkers)
 		removalsBefore, activationsBefore := owner.countAddressRemovals(t), owner.countVIPActivations(t)
-		expectRemoval, removalCount := strings.HasPrefix(tc.name, "networkctl"), 0
+		expectRemoval := strings.HasPrefix(tc.name, "networkctl") // only the two reconfigure cases must remove the VIP
+		removalCount := 0
 		// Try up to four times. A removal is not logged if headgate-vip happens to refresh the address at the same moment.
 		for range 4 {
 			owner.mustRun(t, tc.script)

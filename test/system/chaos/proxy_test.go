@@ -25,6 +25,10 @@ import (
 
 // This file has the chaos scenarios for nginx and for the daemon that configures it. The daemon sends each update, called a push, to
 // nginx's control socket. Each push has a revision number. Client load runs during every scenario.
+//
+// env is a daemon with an nginx of two workers; env.Kill and env.Stop end only the daemon. env.applyChange creates an Ingress with a new
+// hostname, and env.awaitChangeServed waits until nginx serves it. clients.stopAndCheck fails the test for every failed request, except
+// for the failures that allowOutage or allowInFlightFailures has excused.
 
 // testDaemonKilled checks that nginx keeps serving without the daemon, and that the next daemon adopts it without a reload.
 func testDaemonKilled(env *environment) {
