@@ -22,7 +22,7 @@ import (
 // a name in that record before it orders, and host a is the leader because its name sorts first.
 //
 // isDue(record, now) reports whether a host would order the certificate at that time. issuedRecord returns the record of a.test with a
-// 90-day certificate that host a ordered at the fixed time issuedAt. wantsDigest is a hash of the names for which a host wants
+// 90-day certificate that host a ordered at the fixed time issuedAt. wantsDigest is a hash of the CA's URL and of the names that need
 // certificates, or "" if the host cannot order.
 
 // fakeChannel connects a host directly to one other host. If err is set, all requests fail.

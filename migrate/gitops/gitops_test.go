@@ -19,8 +19,10 @@ import (
 // txtar archive, in which a line "-- name --" starts a file.
 //
 // readArchive builds such a repository, and returns a line for each finding and each resulting object. A finding starts with its
-// level: "alike" (a mere note), "different" or "notServed". An object's line starts with "unreliable" if its build has failed, so that
-// its routes fail closed, and otherwise with "object".
+// level: "alike" (a mere note), "different" (the behaviour changes) or "notServed".
+// An object's line starts with "unreliable" if its build has failed, so that
+// its routes fail closed, and otherwise with "object". An example is "object IngressRoute test/web from site.yaml:3 {…}", which has the
+// kind, the name, the source file and line, and the JSON.
 func readArchive(archive string) string {
 	files := &gitops.Files{Namespace: "default"}
 	for _, file := range txtar.Parse([]byte(archive)).Files {
@@ -57,6 +59,7 @@ func expectOutput(t *testing.T, archive string, texts ...string) {
 	}
 }
 
+// route is a minimal Traefik route named "web". flux is a Flux Kustomization, whose format arguments are its name and its spec.
 const (
 	route = "{apiVersion: traefik.io/v1alpha1, kind: IngressRoute, metadata: {name: web}, spec: {host: unset}}\n"
 	flux  = "{apiVersion: kustomize.toolkit.fluxcd.io/v1, kind: Kustomization, metadata: {name: %s}, spec: %s}\n"
@@ -86,6 +89,8 @@ patches:
 	expectOutput(t, site+"- {target: {group: other.io}, "+remove+"}\n- {target: {version: v2}, "+remove+"}", "of-prod", "of-test")
 }
 
+// Flux includes all manifests below such a folder. Its namespace, component, patch and variable APP must be applied. The undefined
+// variable DOMAIN must stay as it is, and so must the ConfigMap that opts out of substitution.
 func TestFluxBuildsAFolderWithoutAKustomization(t *testing.T) {
 	const spec = `{path: ./apps/shop, targetNamespace: shop, components: [../../login], postBuild: {substitute: {APP: cart}},
 		patches: [{target: {kind: IngressRoute}, patch: '[{"op": "replace", "path": "/spec/host", "value": "${APP}.${DOMAIN}"}]'}]}`
@@ -142,6 +147,7 @@ func TestAFailedBuildIsReportedAndFailsClosed(t *testing.T) {
 	}
 }
 
+// The unclosed "patches: [" makes the overlay invalid YAML. Its reference to the base must still be recognized, in each of three notations.
 func TestTheBaseOfAnOverlayWithInvalidYAMLFailsClosed(t *testing.T) {
 	const base = "-- base/route.yaml --\n" + route + "-- base/kustomization.yaml --\nresources: [route.yaml]\n"
 	for _, resources := range []string{"[../base]", "\n- ../base/", "['../base/route.yaml']"} {
@@ -202,6 +208,7 @@ secretGenerator: [{name: users, files: [auth.enc]}]
 `+route, "object IngressRoute", "unreliable Middleware", "different: all.yaml:5: SOPS has encrypted even the kind", "!Secret", "!notServed")
 }
 
+// The build does not render the Helm chart, so the patch finds no Deployment. That is reported, but the route must not fail closed.
 func TestAPatchForAChartDoesNotCloseTheRoutesBesideIt(t *testing.T) {
 	expectOutput(t, "-- route.yaml --\n"+route+`-- kustomization.yaml --
 resources: [route.yaml]

@@ -49,5 +49,7 @@ func TestStreamProcess(t *testing.T) {
 		})
 	}()
 	t.Cleanup(func() { <-relayEvents })
-	checkAfter(<-relayEvents, "of Service shop/db is not served another process uses the port")
+	startErr := <-relayEvents
+	// The expected text spans two adjacent fields of the printed finding: the problem and its reason.
+	checkAfter(startErr, "of Service shop/db is not served another process uses the port")
 }

@@ -38,23 +38,25 @@ func targetsOf(s *snapshot.Snapshot) string {
 // recognized must fail closed.
 func TestInvalidBackendTLSPolicyFailsClosed(t *testing.T) {
 	for text, want := range map[string]string{
-		editedPolicy("hostname", "hostName"):                            "app!",
-		editedPolicy("app.test", "[app.test]"):                          "app!",
-		editedPolicy("targetRefs", "tragetRefs"):                        "app!",
-		editedPolicy("[", "", "]", ""):                                  "app!",
-		editedPolicy("kind: Service, ", ""):                             "app!",
-		editedPolicy("/v1,", "/v1alpha2,"):                              "app!",
-		editedPolicy("/v1,", "/v1beta1,"):                               "app!",
-		editedPolicy("apiVersion", "version"):                           "app!",
-		editedPolicy("TLSPolicy", "TlsPolicy"):                          "app!",
-		editedPolicy("name: tls", "name: TLS"):                          "app!",
-		editedPolicy("name: tls", "name: 123"):                          "app!",
-		editedPolicy("name: app}", "name: app, port: 1}, {name: db}"):   "app! db!",
-		editedPolicy("name: app}", "name: app, sectionname: https}"):    "app:https!",
-		editedPolicy("name: app}", "name: app, namespace: other}"):      "other/app!",
-		editedPolicy("name: app}", "nam: app}"):                         "",
-		editedPolicy("Service", "ConfigMap", "hostname", "hostName"):    "",
-		editedPolicy("BackendTLSPolicy", "HTTPRoute"):                   "",
+		editedPolicy("hostname", "hostName"):                          "app!",
+		editedPolicy("app.test", "[app.test]"):                        "app!",
+		editedPolicy("targetRefs", "tragetRefs"):                      "app!",
+		editedPolicy("[", "", "]", ""):                                "app!",
+		editedPolicy("kind: Service, ", ""):                           "app!",
+		editedPolicy("/v1,", "/v1alpha2,"):                            "app!",
+		editedPolicy("/v1,", "/v1beta1,"):                             "app!",
+		editedPolicy("apiVersion", "version"):                         "app!",
+		editedPolicy("TLSPolicy", "TlsPolicy"):                        "app!",
+		editedPolicy("name: tls", "name: TLS"):                        "app!",
+		editedPolicy("name: tls", "name: 123"):                        "app!",
+		editedPolicy("name: app}", "name: app, port: 1}, {name: db}"): "app! db!",
+		editedPolicy("name: app}", "name: app, sectionname: https}"):  "app:https!",
+		editedPolicy("name: app}", "name: app, namespace: other}"):    "other/app!",
+		// In the next three cases, no Service can be recognized as the target of a BackendTLSPolicy.
+		editedPolicy("name: app}", "nam: app}"):                      "",
+		editedPolicy("Service", "ConfigMap", "hostname", "hostName"): "",
+		editedPolicy("BackendTLSPolicy", "HTTPRoute"):                "",
+		// A valid policy of the same name takes precedence.
 		editedPolicy("hostname", "hostName") + "\n" + goodPolicy + "\n": "app",
 	} {
 		if s := snapshotOf(t, text); targetsOf(s) != want || len(s.Faults) == 0 {
@@ -66,24 +68,26 @@ func TestInvalidBackendTLSPolicyFailsClosed(t *testing.T) {
 // Each step has the file's new content and the expected targets. A Service must keep failing closed, even across restarts, until the
 // policy is fixed or removed. Once a valid version exists, a later typo keeps that version in use.
 func TestInvalidBackendTLSPolicyStaysClosedAcrossRestarts(t *testing.T) {
-	config, misspelt := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}, editedPolicy("hostname", "hostName")
-	for i, step := range [][2]string{
+	config := Config{Folders: []string{t.TempDir()}, StateDir: t.TempDir()}
+	misspelt := editedPolicy("hostname", "hostName")
+	for i, step := range []struct{ content, want string }{
 		{misspelt, "app!"},
 		{editedPolicy("name: app}", "nam: app}"), "app!"},
-		{"a: [", "app!"},
+		{"a: [", "app!"}, // invalid YAML
 		{goodPolicy, "app"},
 		{misspelt, "app"},
-		{service, ""},
+		{service, ""}, // the file has only an unrelated Service, so the policy is removed
 		{misspelt, "app!"},
 		{service, ""},
 	} {
 		for range 2 { // The second round simulates a restart with unchanged content.
 			env := newTestEnv(t, config)
 			env.folder = config.Folders[0]
+			// The source does not run, so the test itself makes it save the last good version of the file in the state folder.
 			env.source.good.enableWrites(slog.New(slog.DiscardHandler))
-			env.write("f.yaml", step[0])
-			if got := targetsOf(env.scan()); got != step[1] {
-				t.Errorf("step %d: got %q, want %q", i, got, step[1])
+			env.write("f.yaml", step.content)
+			if got := targetsOf(env.scan()); got != step.want {
+				t.Errorf("step %d: got %q, want %q", i, got, step.want)
 			}
 			env.source.good.save(env.source.folders)
 		}

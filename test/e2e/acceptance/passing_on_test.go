@@ -18,6 +18,7 @@ type optionalTLSListener struct {
 	config *tls.Config
 }
 
+// peekedConn reads through the buffer that holds the connection's first byte, so that this byte is not lost.
 type peekedConn struct {
 	net.Conn
 	reader *bufio.Reader
@@ -30,7 +31,7 @@ func (l optionalTLSListener) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	const handshakeRecord = 22
+	const handshakeRecord = 22 // the type of the TLS record that starts every handshake
 	peeked := peekedConn{conn, bufio.NewReader(conn)}
 	if first, err := peeked.reader.Peek(1); err == nil && first[0] == handshakeRecord {
 		return tls.Server(peeked, l.config), nil
@@ -45,10 +46,12 @@ func TestAutoHTTP(t *testing.T) {
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Seen", fmt.Sprint(r.TLS != nil, " ", r.RequestURI))
 	}))
-	server.Listener = optionalTLSListener{server.Listener, &tls.Config{Certificates: []tls.Certificate{*issueCertificate(t, nil, "peer")}}}
+	selfSigned := issueCertificate(t, nil, "peer")
+	server.Listener = optionalTLSListener{Listener: server.Listener, config: &tls.Config{Certificates: []tls.Certificate{*selfSigned}}}
 	server.Start()
 	t.Cleanup(server.Close)
 	g := startGateway(t, "")
+	// Register the server as a test backend, so that g.service("both") returns a Service that points to it.
 	g.echoes["both"] = &backend.Backend{Address: server.Listener.Addr().String()}
 	g.apply(join(g.service("both"),
 		ingress("auto", "a.test", "/x/(.*)", "ImplementationSpecific", "both",
@@ -72,6 +75,7 @@ func TestTraceContext(t *testing.T) {
 	for trust, want := range map[string]string{"true": parent + "a=1", "false": ""} {
 		g.apply(join(g.service("echo"),
 			ingress("a", "a.test", "/", "Prefix", "echo", annotations("enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", trust))))
+		// "200 echo" is a response from the backend "echo", which reports the request headers that it has received.
 		h := g.expectResponse("http://a.test/", "200 echo", "traceparent: "+parent, "tracestate: a=1").Echo.Header
 		if got := h.Get("Traceparent") + h.Get("Tracestate"); got != want {
 			t.Errorf("trust %s: the backend got %q, want %q", trust, got, want)

@@ -11,6 +11,10 @@ import (
 
 // This file generates random requests for a world, which is one randomly generated set of routes with access control.
 // pick returns one of its arguments at random, so repeating an argument makes it more likely. oneIn(n) is true once in n calls on average.
+// w.lengthen pads a path in some worlds, to exercise the proxy's handling of long paths. A world runs in steps, each of which edits
+// objects and then sends requests. publicHost is a hostname for which the fake authentication server allows everything, so the requests
+// try to pass themselves off as requests for that host.
+
 const (
 	edgeAddress                     = "127.0.0.1"
 	httpPort, httpsPort, streamPort = 80, 443, 8443
@@ -64,13 +68,17 @@ type request struct {
 // pathDisguises rewrite a path so that some backends still read it as the same path, while others do not. They use dot segments,
 // suffixes, unusual separators, upper case and percent-encoding.
 var pathDisguises = []func(w *world, path string) string{
+	// The examples are for the path /admin. This disguise gives /x/../admin.
 	func(w *world, p string) string { return w.lengthen(pick(w, "/x", "/api")) + w.parentSegment() + p },
+	// Start below another route: /admin/pub/../../admin.
 	func(w *world, p string) string {
 		return w.lengthen("/admin/pub") + w.parentSegment() + w.parentSegment() + p
 	},
+	// Start with the path, and then leave it: /admin/../x.
 	func(w *world, p string) string {
 		return p + strings.Repeat(w.parentSegment(), strings.Count(p, "/")) + w.lengthen(pick(w, "/x", "/admin/pub"))
 	},
+	// Make a detour below the path: /admin/7/../pub.
 	func(w *world, p string) string {
 		return p + w.lengthen("/7") + w.parentSegment() + pick(w, "/pub", "/")
 	},
@@ -114,7 +122,7 @@ func (w *world) replaceSlash(p, replacement string) string {
 // that have just been edited. Several kinds of users request each URL in turn.
 func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	var targets []*object
-	for _, o := range w.routing() {
+	for _, o := range w.routing() { // the Ingresses and HTTPRoutes; an object that is listed more often is picked more often
 		targets = append(targets, o, o, cmp.Or(o.previous, o))
 		if o.step == w.step {
 			targets = append(targets, o, o)
@@ -136,6 +144,7 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		}
 		all = append(all, people...)
 	}
+	// In a world with Gateway API routes, also send one request without credentials to the stream (layer 4) port.
 	if slices.Contains(w.kinds, httpRoute) {
 		host := "a." + w.domain
 		all = append(all, request{
@@ -171,7 +180,7 @@ func (w *world) drawURL(o *object) request {
 		useAlias = w.oneIn(2)
 	}
 	if useAlias {
-		req.host = "c." + w.domain
+		req.host = "c." + w.domain // the hostname in the annotation server-alias
 	}
 
 	other := pick(w, "a.", "b.", "x.") + w.domain
@@ -190,8 +199,10 @@ func (w *world) drawURL(o *object) request {
 	case r.match == prefix:
 		req.target += w.lengthen(pick(w, "", "", "/7", "/7", "/%2F", "x"))
 	}
-	for range pick(w, 0, 0, 0, 1, 1, 1, 2) {
-		req.target = pick(w, pathDisguises...)(w, req.target)
+	disguiseCount := pick(w, 0, 0, 0, 1, 1, 1, 2)
+	for range disguiseCount {
+		disguise := pick(w, pathDisguises...)
+		req.target = disguise(w, req.target)
 	}
 	return req
 }
@@ -223,6 +234,8 @@ func (w *world) asEachUser(req request) []request {
 	mixed.certificate = pick(w, right, right, wrong, none)
 	mixed.session = pick(w, "one", "two", "global", "one.global", "two.global", "expired")
 	all := []request{member, signedOut, stranger, former, mixed}
+	// w.block is the access check in the world's EdgePolicies. Give each user a credential for it that is right, wrong or revoked, just
+	// like the user's password. boundHeader creates credentials that are valid for only one host.
 	for i, p := range all {
 		if w.block == nil || p.password == none {
 			continue
@@ -265,4 +278,5 @@ func (r request) text(id string) string {
 	return strings.Join(lines, "\r\n") + "\r\n\r\n" + r.body
 }
 
+// source returns the IP address from which the request's connection is opened.
 func (r request) source() string { return ifElse(r.proxied, trustedProxy, r.client) }

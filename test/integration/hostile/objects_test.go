@@ -2,6 +2,7 @@ package hostile
 
 import (
 	"encoding/json"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -77,10 +78,7 @@ func insertSorted[T any](list []T, item T, key func(T) snapshot.Key) []T {
 	for at > 0 && key(list[at-1]).Compare(key(item)) > 0 {
 		at--
 	}
-	list = append(list, item)
-	copy(list[at+1:], list[at:])
-	list[at] = item
-	return list
+	return slices.Insert(list, at, item)
 }
 
 func builderOptions() compose.Options {
@@ -94,7 +92,7 @@ func builderOptions() compose.Options {
 }
 
 // FuzzObjects builds the routing model from arbitrary objects. The model must be valid, every reported problem must have a message,
-// and nginx.conf must be the same as without any objects.
+// and nginx.conf must be the same as without any objects, because routes reach nginx as data in shared memory and not as directives.
 func FuzzObjects(f *testing.F) {
 	// A complete site, whose Ingress has an invalid regular expression and whose Secret has no valid certificate.
 	f.Add(
@@ -157,6 +155,7 @@ func FuzzObjects(f *testing.F) {
 			if strings.ContainsAny(object.Pointer, " \n") {
 				t.Errorf("pointer %q cannot be listed", object.Pointer)
 			}
+			// An object with Keep has no body. It tells nginx to keep its current value.
 			if !object.Keep && !json.Valid(object.Body) {
 				t.Errorf("the body of %q is not JSON", object.Pointer)
 			}

@@ -33,6 +33,7 @@ type Flood struct {
 }
 
 // Request adds clients that send a request to an application and wait for the response. They run until ctx ends.
+// With HTTP/2, up to streamsPerConnection clients share a session (connection). Otherwise each client has its own session.
 func (f *Flood) Request(ctx context.Context, c Client, application string, count int) {
 	var shared Session
 	for i := range count {
@@ -54,7 +55,9 @@ func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
 				return err
 			}
 			defer func() { _ = conn.Close() }()
-			defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+			// Closing the connection when ctx ends interrupts the read below.
+			stopWatchingContext := context.AfterFunc(ctx, func() { _ = conn.Close() })
+			defer stopWatchingContext()
 			_, err = io.WriteString(conn, bytes)
 			if err == nil {
 				_, err = io.Copy(io.Discard, conn)
@@ -67,6 +70,8 @@ func (f *Flood) Stall(ctx context.Context, c Client, bytes string, count int) {
 // Wait returns when all clients have ended.
 func (f *Flood) Wait() { f.clients.Wait() }
 
+// startClient runs attempt in the background, and repeats it if RetryAfter is set. An attempt is meant to block until ctx ends, so any
+// earlier return counts as shed or failed, even without an error.
 func (f *Flood) startClient(ctx context.Context, attempt func() error) {
 	f.clients.Go(func() {
 		for {

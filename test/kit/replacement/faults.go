@@ -15,6 +15,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file injects faults while the new cluster (green) replaces the old cluster (blue) behind two gateway hosts. Clients send a steady
+// load to the "targets": an Ingress, a Gateway API route and a LoadBalancer Service. They also keep "conversations" open, which are
+// WebSockets and plain TCP connections.
+//
+// shift("green=50") runs `headgate clusters shift` to set the clusters' shares of the traffic. expectOnly and expectBoth check which
+// clusters respond. awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both hosts.
+
 // FailoverTimeout is how long a client waits for a response while blue's nodes die. A slower response counts as a failure.
 const FailoverTimeout = time.Second
 
@@ -37,6 +44,7 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 	if output, err := s.hosts[1].Headgate("clusters", "shift", "green=100"); err == nil {
 		s.t.Fatalf("green cannot be read, but all traffic was shifted to it: %s", output)
 	}
+	// Changes in blue must still take effect. Green gets the same Ingress, so that both clusters keep the same routes.
 	const hostname = "blue-goes-on.example.com"
 	s.publishNewHostname(blue, hostname)
 	s.labs[green].API.Apply(s.t, ingressFor(hostname))
@@ -58,6 +66,7 @@ func (s *scenario) emptyGreen() {
 	})
 	s.acceptLossOfPods(green)
 	s.expectOnly(blue)
+	// Even as a mere standby, blue must get all requests while green is empty.
 	s.shift("green=100 blue=standby")
 	s.expectOnly(blue)
 
@@ -86,6 +95,7 @@ func (s *scenario) acceptLossOfPods(cluster string) {
 }
 
 // evictAll marks all pods as terminating, runs preStop, and then removes the pods.
+// Pod.Evict runs its callback while the pod is terminating, so the nested calls keep all pods in that state at the same time.
 func evictAll(pods []*cnilab.Pod, preStop func()) {
 	if len(pods) == 0 {
 		preStop()
@@ -108,14 +118,16 @@ func (s *scenario) awaitNoRequestsTo(cluster string, to target) {
 func (s *scenario) rebootWithoutAPI(dead, alive string) {
 	s.labs[dead].CloseAPI()
 	host := s.hosts[1]
-	s.current.Reloads += s.newReloads(host)
+	s.current.Reloads += s.newReloads(host) // record this step's nginx reloads so far, before the reboot replaces nginx
 	host.Reboot()
 	s.awaitCluster(dead, "be unreadable", func(c clusters.Details) bool { return !c.Source.Healthy && c.Endpoints > 0 })
 
+	// Empty one Service in the readable cluster and restore it. The hosts must notice both changes.
 	s.selectPods(alive, "nothing")
 	s.awaitCluster(alive, "lack one Service", func(c clusters.Details) bool { return len(c.Missing) == 1 })
 	s.selectPods(alive, "web")
 	s.awaitServing(alive)
+	// The rebooted host must reach all pods of both clusters. The requests go to its own address, and select the cluster with a header.
 	for _, cluster := range []string{alive, dead} {
 		to := s.ingress.through(host)
 		to.cluster = cluster
@@ -172,11 +184,13 @@ func (s *scenario) killBlue() time.Duration {
 	}
 	s.awaitCluster(blue, "serve no Service", func(c clusters.Details) bool { return c.Services == 0 })
 
+	// Wait until no request has failed for FailoverTimeout, and the outage has lasted its configured minimum.
 	var failover time.Duration
 	quietSince := time.Now()
 	s.await(func() error {
 		for _, generator := range generators {
-			for _, failure := range generator.Cut().Failures {
+			sinceLastCheck := generator.Cut()
+			for _, failure := range sinceLastCheck.Failures {
 				failover = max(failover, failure.Sent.Sub(died))
 				quietSince = time.Now()
 			}

@@ -44,7 +44,7 @@ const (
 
 // permanentTargets returns the requests of the client load. Their Ingresses exist in every scenario.
 func permanentTargets() []target {
-	return []target{{"http://plain.test/", "a"}, {"https://tls.test/", "a"}}
+	return []target{{url: "http://plain.test/", wantBody: "a"}, {url: "https://tls.test/", wantBody: "a"}}
 }
 
 // newEnvironment starts the API server and the gateway. rate is the client load in requests per second.
@@ -61,6 +61,7 @@ publish: {addresses: [192.0.2.1]}
 	env.cluster.Apply(t, product.Read(t, "../../../packaging/rbac.yaml"))
 	certificate := newCertificate(t, "tls.test", time.Now().Add(-time.Hour))
 	env.cluster.Apply(t, baseManifests(certificate))
+	// The daemon connects through the fault-injecting proxy, as the ServiceAccount "headgate".
 	env.replaceKubeconfig(env.api.kubeconfig(env.newToken("headgate")))
 	env.startDaemon()
 	env.Await(env.t, "served for the first time", isHealthy)
@@ -98,6 +99,7 @@ spec:
 // newCertificate returns a self-signed certificate that is valid for a day from notBefore.
 func newCertificate(t *testing.T, host string, notBefore time.Time) *tls.Certificate {
 	t.Helper()
+	// Without an issuer and a key, Sign generates a key and signs the certificate with it.
 	return product.Sign(t, nil, nil, &x509.Certificate{
 		Subject: pkix.Name{CommonName: host}, DNSNames: []string{host}, NotBefore: notBefore, NotAfter: notBefore.Add(24 * time.Hour),
 	})
@@ -145,7 +147,7 @@ func (e *environment) lastChangeHost() string { return fmt.Sprintf("change-%d.te
 // awaitChangeServed waits until the hostname of the last applyChange is served, and the previous hostname gets 404.
 func (e *environment) awaitChangeServed() {
 	e.t.Helper()
-	e.awaitServed(target{"http://" + e.lastChangeHost() + "/", "b"})
+	e.awaitServed(target{url: "http://" + e.lastChangeHost() + "/", wantBody: "b"})
 	if e.changeCount > 1 {
 		e.awaitStatusCode(fmt.Sprintf("http://change-%d.test/", e.changeCount-1), http.StatusNotFound)
 	}
@@ -167,6 +169,7 @@ func (e *environment) assertRecovered() {
 }
 
 // awaitWorkersUpToDate sends requests until every active nginx worker reports the latest revision of the configuration.
+// The revision numbers the updates of the routes in nginx's shared memory, and the generation identifies the loaded nginx.conf.
 func (e *environment) awaitWorkersUpToDate(status admin.Status) {
 	e.t.Helper()
 	product.Eventually(e.t, func() error {
@@ -210,7 +213,7 @@ func (e *environment) awaitStateLogInSync() {
 		}
 		log, recovery := statelog.Open(statelog.Config{Path: copyPath})
 		defer func() { _ = log.Close() }()
-		if recovery.CutBytes > 0 || recovery.FormatErr != nil {
+		if recovery.CutBytes > 0 || recovery.FormatErr != nil { // Open cuts a damaged end off the log
 			return fmt.Errorf("the state log is damaged: %+v", recovery)
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)

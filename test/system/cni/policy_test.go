@@ -20,24 +20,30 @@ import (
 func TestAPolicyBlocksOneService(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.Cilium, IPTables: true})
 	blockedPods := []*cnilab.Pod{lab.Nodes[0].AddPod(), lab.Nodes[1].AddPod()}
-	serviceIP := lab.Local.IPv4(150)
+	serviceIP := lab.Local.IPv4(150) // an unused address on the edge host's network
 	exposePods(t, lab, "shop", blockedPods)
 	// admitOnly makes the pods drop all packets except those from the sources and from their own node.
 	admitOnly := func(sources ...netip.Addr) {
 		for _, p := range blockedPods {
+			// Accept removes the earlier drop rules, which are in this table. It needs the table to exist.
 			p.Shell("nft add table inet fault")
 			p.Accept()
-			set := strings.ReplaceAll(strings.Trim(fmt.Sprint(append(sources, p.Node.IPv4)), "[]"), " ", ",")
-			p.Drop("ip saddr != { %s }", set)
+			var admitted []string
+			for _, source := range append(sources, p.Node.IPv4) {
+				admitted = append(admitted, source.String())
+			}
+			p.Drop("ip saddr != { %s }", strings.Join(admitted, ","))
 		}
 	}
 	admitOnly()
 	edge := lab.Local.AddEdge(fastProbes + fmt.Sprintf("loadBalancer: {withoutClass: true, pools: [{name: lan, addresses: [%s/32]}]}",
 		serviceIP))
+	// The lab's own Service "web" has an unblocked pod on each node. Wait until the edge host has a route to each of these pods.
 	edge.Start().AwaitPeers("web", allRouted)
 	// awaitStates waits until headgate reports these states for the Service "shop", as probed from each of the two source addresses.
 	awaitStates := func(fromHost, fromServiceIP reach.ServiceState) {
 		t.Helper()
+		// Each line has an upstream, the source address and the state. "#tcp4" marks the upstream of the LoadBalancer port.
 		want := []string{
 			fmt.Sprint("default/shop/80 ", edge.IPv4, " ", fromHost),
 			fmt.Sprint("default/shop/80#tcp4 ", serviceIP, " ", fromServiceIP),
@@ -50,6 +56,7 @@ func TestAPolicyBlocksOneService(t *testing.T) {
 					got = append(got, fmt.Sprint(s.Upstream, " ", v.Source, " ", v.State))
 				}
 			}
+			// Frozen would mean that headgate mistakes the blocked Service for a loss of most nodes.
 			if !slices.Equal(got, want) || r.Frozen != "" {
 				return fmt.Errorf("got %q, want %q; frozen: %q", got, want, r.Frozen)
 			}
