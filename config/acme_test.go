@@ -5,6 +5,13 @@ import (
 	"testing"
 )
 
+// loadACMETestConfig loads a configuration file with the given text. The text need not name a source of Kubernetes objects.
+func loadACMETestConfig(t *testing.T, text string) (Config, error) {
+	t.Helper()
+	var noOverrides []Override
+	return Load(writeConfigFile(t, text), noOverrides, SourceOptional)
+}
+
 // TestACMEValidation maps the contents of an "acme" section to a part of the expected error, or to "" if the section is valid.
 // "hidden" stands for a secret that was pasted into the wrong key, and must not appear in any error.
 func TestACMEValidation(t *testing.T) {
@@ -46,7 +53,7 @@ func TestACMEValidation(t *testing.T) {
 		`dns: {acmeSh: {provider: dns_cf, program: acme.sh}}`:        "acme.dns.acmeSh.program",
 		`dns: {propagationTimeout: 61m}`:                             "acme.dns.propagationTimeout",
 	} {
-		_, err := Load(writeConfigFile(t, "acme: {email: ops@example.com, "+text+"}"), nil, SourceOptional)
+		_, err := loadACMETestConfig(t, "acme: {email: ops@example.com, "+text+"}")
 		if want == "" {
 			if err != nil {
 				t.Errorf("%s: unexpected error: %v", text, err)
@@ -59,14 +66,14 @@ func TestACMEValidation(t *testing.T) {
 			t.Errorf("%s: the error reveals the secret: %v", text, err)
 		}
 	}
-	_, err := Load(writeConfigFile(t, `acme: {email: "Ops <ops@example.com>"}`), nil, SourceOptional)
+	_, err := loadACMETestConfig(t, `acme: {email: "Ops <ops@example.com>"}`)
 	if err == nil || !strings.Contains(err.Error(), "acme.email") {
 		t.Errorf("an address with a display name: got %v, want an error about acme.email", err)
 	}
 }
 
 func TestACMEResolversDefaultToPort53(t *testing.T) {
-	c, err := Load(writeConfigFile(t, "acme: {dns: {resolvers: [192.0.2.53]}}"), nil, SourceOptional)
+	c, err := loadACMETestConfig(t, "acme: {dns: {resolvers: [192.0.2.53]}}")
 	if err != nil || len(c.ACME.DNS.Resolvers) != 1 || c.ACME.DNS.Resolvers[0].String() != "192.0.2.53:53" {
 		t.Errorf("resolvers %v, error %v", c.ACME.DNS.Resolvers, err)
 	}

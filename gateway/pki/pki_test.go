@@ -18,6 +18,7 @@ func selfSigned(t *testing.T) (certificate, key []byte) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// newPair encodes the key as PKCS #8. Its first argument, the parsed leaf certificate, is not needed here.
 	pair, err := newPair(nil, [][]byte{der}, private)
 	if err != nil {
 		t.Fatal(err)
@@ -26,18 +27,21 @@ func selfSigned(t *testing.T) (certificate, key []byte) {
 }
 
 // Each case has the content of ca.crt, and the expected output of the strict and the lenient parser. nil means an error.
+// Both parsers return the certificates re-encoded as PEM. Only the lenient one accepts other PEM labels and any number of certificates.
 func TestParseCABundle(t *testing.T) {
 	cert, key := selfSigned(t)
 	atLimit := bytes.Repeat(cert, maxAuthorities)
 	tooMany := bytes.Repeat(cert, maxAuthorities+1)
+	relabeled := bytes.ReplaceAll(cert, []byte("CERTIFICATE"), []byte("TRUSTED CERTIFICATE"))
+	invalidDER := []byte{1}
 	for name, c := range map[string]struct{ text, strict, lenient []byte }{
-		"with a comment": {append([]byte("# ours\n"), cert...), cert, cert},
-		"at the limit":   {atLimit, atLimit, atLimit},
-		"too many":       {tooMany, nil, tooMany},
-		"another label":  {bytes.ReplaceAll(cert, []byte("CERTIFICATE"), []byte("TRUSTED CERTIFICATE")), nil, cert},
-		"with a key":     {append(key, cert...), nil, nil},
-		"damaged":        {CertificatesPEM([][]byte{{1}}), nil, nil},
-		"empty":          {nil, nil, nil},
+		"with a comment": {text: append([]byte("# ours\n"), cert...), strict: cert, lenient: cert},
+		"at the limit":   {text: atLimit, strict: atLimit, lenient: atLimit},
+		"too many":       {text: tooMany, strict: nil, lenient: tooMany},
+		"another label":  {text: relabeled, strict: nil, lenient: cert},
+		"with a key":     {text: append(key, cert...), strict: nil, lenient: nil},
+		"damaged":        {text: CertificatesPEM([][]byte{invalidDER}), strict: nil, lenient: nil},
+		"empty":          {text: nil, strict: nil, lenient: nil},
 	} {
 		check := func(parser string, parse func([]byte) ([]byte, error), want []byte) {
 			got, err := parse(c.text)
@@ -66,7 +70,12 @@ func TestOnlyTheLenientParserAcceptsAPrivateKeyInTheChain(t *testing.T) {
 }
 
 func TestDamagedRevocationListsAreRejected(t *testing.T) {
-	for _, text := range []string{"x", "-----BEGIN X509 CRL-----\n!\n", "-----BEGIN X509 CRL-----\neA==\n-----END X509 CRL-----\n"} {
+	const (
+		notPEM         = "x"
+		truncatedPEM   = "-----BEGIN X509 CRL-----\n!\n"
+		invalidContent = "-----BEGIN X509 CRL-----\neA==\n-----END X509 CRL-----\n"
+	)
+	for _, text := range []string{notPEM, truncatedPEM, invalidContent} {
 		if _, err := ParseRevocationLists([]byte(text)); err == nil {
 			t.Errorf("%q is accepted", text)
 		}

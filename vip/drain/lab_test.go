@@ -25,16 +25,21 @@ import (
 	"headgate/vip/ndp"
 )
 
+// This file builds the test network for connection draining, which keeps TCP connections alive when a virtual IP address moves to
+// another host. The old owner keeps the address on its loopback interface. The new owner accepts new connections, and forwards the
+// packets of connections that it does not know to the old owner. The method lab.moveVIP shows the steps in order.
+
 const (
 	iface       = "eth0"
 	port        = 8443
-	longTimeout = 10 * time.Second
+	longTimeout = 10 * time.Second // for slow operations, such as a large transfer
 	// waitTimeout limits the wait for an expected response. It allows for retransmissions, which take 200 ms or more.
 	waitTimeout = 5 * time.Second
 	drainTime   = time.Minute
 )
 
 // network holds the addresses of the test network in one IP family. vip is the virtual IP address (VIP) that moves between the hosts.
+// The prefixes are the hosts' own addresses. Only some tests add a third gateway host.
 type network struct {
 	vip                               netip.Addr
 	client, oldOwner, newOwner, third netip.Prefix
@@ -128,12 +133,13 @@ func (e *edge) startServer() {
 	})
 }
 
+// serveConn sends the host's name and then echoes all data, except for sendCommand and closeCommand, which it executes.
 func (e *edge) serveConn(ctx context.Context, conn net.Conn) {
 	stopWatching := context.AfterFunc(ctx, func() { _ = conn.Close() })
 	defer stopWatching()
 	defer func() { _ = conn.Close() }()
 	_, err := io.WriteString(conn, e.name+"\n")
-	buffer := make([]byte, 1<<16)
+	buffer := make([]byte, 64*1024)
 	for err == nil {
 		length, readErr := conn.Read(buffer)
 		if readErr != nil {
@@ -194,7 +200,8 @@ func (e *edge) keepVIP(duration time.Duration) {
 	e.mustDo(func() error { return e.drainer.Keep([]netip.Addr{e.net.vip}, time.Now().Add(duration)) })
 }
 
-// forwardedPackets returns how many packets the host has forwarded to other hosts.
+// forwardedPackets returns how many packets the host has forwarded to other hosts. It adds up the counters in the Drainer's nftables
+// chain "away", which hands packets to the next host.
 func (e *edge) forwardedPackets() uint64 {
 	e.t.Helper()
 	var packets uint64
@@ -217,6 +224,7 @@ func (e *edge) forwardedPackets() uint64 {
 	return packets
 }
 
+// tableCount returns the number of nftables tables on the host.
 func (e *edge) tableCount() int {
 	e.t.Helper()
 	count := 0
@@ -371,6 +379,7 @@ func download(f *flow, size int64) error {
 	return nil
 }
 
+// zeros is an io.Reader that returns zero bytes without end, like /dev/zero.
 type zeros struct{}
 
 func (zeros) Read(p []byte) (int, error) { clear(p); return len(p), nil }

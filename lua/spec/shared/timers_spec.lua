@@ -2,7 +2,11 @@ local timers = require "headgate.shared.timers"
 
 -- An overloaded nginx can drop a timer silently. later(delay, f, ...) starts a timer, and recover() restarts the overdue ones.
 describe("background work", function()
-    local background, now, scheduled, runs, timer_error
+    local background -- the scheduler under test
+    local now -- the fake clock, in seconds
+    local scheduled -- the callbacks of the timers that have not fired yet
+    local runs -- the arguments of each call of record()
+    local timer_error -- if set, creating a timer fails with this error
 
     local function record(...)
         table.insert(runs, { ... })
@@ -10,7 +14,8 @@ describe("background work", function()
 
     local function fire_timers()
         while scheduled[1] do
-            table.remove(scheduled, 1)()
+            local callback = table.remove(scheduled, 1)
+            callback()
         end
     end
 
@@ -21,11 +26,13 @@ describe("background work", function()
         timer_error = nil
         background = timers.new({
             now = function() return now end,
-            at = function(_, start, job)
+            -- This fake of ngx.timer.at ignores the delay. Its timers run only when the test calls fire_timers().
+            at = function(_, callback, job)
                 if timer_error then
                     return nil, timer_error
                 end
-                table.insert(scheduled, function() start(false, job) end)
+                local premature = false -- nginx passes true if it fires a timer early because the worker is exiting
+                table.insert(scheduled, function() callback(premature, job) end)
                 return true
             end,
         })
@@ -46,11 +53,13 @@ describe("background work", function()
         background.later(5, record)
         background.recover()
         assert.equal(1, #scheduled)
+        -- The job becomes overdue, so recover() adds a second timer. Both timers fire, but the job must run only once.
         now = 6
         background.recover()
         fire_timers()
         background.recover()
-        assert.same({ 1, 0 }, { #runs, #scheduled })
+        assert.equal(1, #runs)
+        assert.equal(0, #scheduled)
     end)
 
     it("is forgotten if the caller got an error", function()

@@ -11,6 +11,8 @@ import (
 // same policy and Service, here an Ingress and an HTTPRoute, share one breaker.
 func TestCircuitBreakerOpensAndRecovers(t *testing.T) {
 	t.Parallel()
+	// A site has its own namespace and two hostnames: s.host for Ingresses and s.routeHost for HTTPRoutes. All its routes here lead to
+	// the Service "web". A URL without a hostname, such as "/", goes to the Ingress.
 	s := newSite(t)
 	var backendStatus, backendRequests atomic.Int32
 	backendStatus.Store(http.StatusOK)
@@ -21,9 +23,12 @@ func TestCircuitBreakerOpensAndRecovers(t *testing.T) {
 	s.applyPolicy("long", "breaker: {failures: 75%, window: 5m, minRequests: 4, pause: 1h}")
 	s.applyPolicy("short", "breaker: {failures: 1%, window: 5m, minRequests: 1, pause: 1s}")
 	s.applyIngress("web", "/", "long") // name, path, policy
-	s.applyGateway("")
-	s.applyHTTPRoute("web", "", ruleWithPolicies("/", "long"), ruleWithPolicies("/short", "short")) // each rule has a path and a policy
+	// The Gateway and the HTTPRoute as a whole have no policy. Each rule of the HTTPRoute has a path and its own policy.
+	const noPolicies = ""
+	s.applyGateway(noPolicies)
+	s.applyHTTPRoute("web", noPolicies, ruleWithPolicies("/", "long"), ruleWithPolicies("/short", "short"))
 	httpRouteURL := "http://" + s.routeHost
+	// awaitResponse repeats its request until the status matches, whereas expectResponse sends exactly one request.
 	s.awaitResponse(get(httpRouteURL+"/"), "200")
 
 	// After one success, three failures reach the threshold of 75%.
@@ -31,10 +36,12 @@ func TestCircuitBreakerOpensAndRecovers(t *testing.T) {
 	for _, url := range []string{"/", httpRouteURL + "/", "/"} {
 		s.expectResponse(get(url), "500")
 	}
+	// The breaker is now open for both routes, so no further request may reach the backend.
 	before := backendRequests.Load()
 	for _, url := range []string{"/", httpRouteURL + "/", "/", httpRouteURL + "/"} {
-		if h := s.expectResponse(get(url), "503").Header; h.Get("Retry-After") == "" || backendRequests.Load() != before {
-			t.Errorf("the open breaker gives %v, and has let %d requests through", h, backendRequests.Load()-before)
+		header := s.expectResponse(get(url), "503").Header
+		if header.Get("Retry-After") == "" || backendRequests.Load() != before {
+			t.Errorf("the open breaker gives %v, and has let %d requests through", header, backendRequests.Load()-before)
 		}
 	}
 	if text := s.Output("explain", "http://"+s.host+"/"); !strings.Contains(text, "the breaker is open") {

@@ -22,13 +22,14 @@ http: {addr: %q}`
 // writeImage writes an image with one layer as a folder that skopeo can read, and returns the folder and the layer's file name.
 func writeImage(t *testing.T, content string) (dir, layerFile string) {
 	dir = t.TempDir()
-	blob := func(mediaType, text string) map[string]any {
+	// writeBlob stores text in a file that is named after its digest, and returns the OCI descriptor that refers to the file.
+	writeBlob := func(mediaType, text string) map[string]any {
 		digest := fmt.Sprintf("%x", sha256.Sum256([]byte(text)))
 		product.Replace(t, filepath.Join(dir, digest), text)
 		return map[string]any{"mediaType": mediaType, "size": len(text), "digest": "sha256:" + digest}
 	}
-	layer := blob("application/vnd.oci.image.layer.v1.tar", content)
-	config := blob("application/vnd.oci.image.config.v1+json",
+	layer := writeBlob("application/vnd.oci.image.layer.v1.tar", content)
+	config := writeBlob("application/vnd.oci.image.config.v1+json",
 		fmt.Sprintf(`{"architecture": "amd64", "os": "linux", "rootfs": {"type": "layers", "diff_ids": [%q]}}`, layer["digest"]))
 	manifest, err := json.Marshal(map[string]any{
 		"schemaVersion": 2, "mediaType": "application/vnd.oci.image.manifest.v1+json", "config": config, "layers": []any{layer},
@@ -49,6 +50,8 @@ func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 	product.Replace(t, config, fmt.Sprintf(registryConfig, filepath.Join(dir, "storage"), address))
 	startServerProcess(t, exec.Command("docker-registry", "serve", config), address)
 
+	// Start headgate with a cache. anyHostIngress routes every hostname to a Service named "suite", under a policy of the same name, so
+	// the registry's Service and the cache policy must have that name.
 	d := newDaemon(t, cacheSettings)
 	d.Write("registry.yaml", product.Class("edge"), product.Service{Name: "suite"}.At(address),
 		cachePolicy("suite", "cache: {ttl: 1h, keyHeaders: [Accept]}"), anyHostIngress)
@@ -73,7 +76,7 @@ func TestCacheInFrontOfARegistry_Integration(t *testing.T) {
 		if got := product.Read(t, filepath.Join(pulled, layer)); got != content {
 			t.Errorf("pushed %q, and pulled %q", content, got)
 		}
-		// Blobs must still be cached.
+		// The cache must not simply be bypassed: the second of two requests for a blob has to be a cache hit.
 		client := cacheClient{site: &site{daemon: d, t: t}, base: "http://" + d.HTTP}
 		client.fetch("/v2/shop/web/blobs/sha256:" + layer)
 		client.expectCacheStatus("HIT", "/v2/shop/web/blobs/sha256:"+layer)

@@ -15,6 +15,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// secondClusterIngress is a format string that takes a namespace and a name. For the name "web", the Ingress routes web.test to the
+// Service web.
 const secondClusterIngress = `
 apiVersion: networking.k8s.io/v1
 kind: Ingress
@@ -40,11 +42,13 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	shop := green.Namespace(t, "shop")
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
 	flags := "--service-account headgate-system/endpoints-reader --endpoints-only --namespaces " + shop
-	runBootstrap(t, green.KubeconfigPath, flags+" --out "+kubeconfig, 0)
+	// `headgate bootstrap` creates the ServiceAccount and its roles in green, and writes a kubeconfig for the daemon.
+	const wantExitCode = 0
+	runBootstrap(t, green.KubeconfigPath, flags+" --out "+kubeconfig, wantExitCode)
 	web := product.Service{Namespace: shop, Name: "web"}
 	cart := product.Service{Namespace: shop, Name: "cart", Annotations: "headgate.io/reach: nodeport", Spec: "selector: {app: cart}"}
 	bluePod, greenPod := startEmptyPod(t, "10.244.73.1"), startEmptyPod(t, "10.244.74.1")
-	green.Apply(t, web.At(greenPod))
+	green.Apply(t, web.At(greenPod)) // At returns the manifests of the Service and of an EndpointSlice with this pod
 
 	settings := "status: {enabled: false}\n" +
 		fmt.Sprintf("clusters: [{name: blue, home: true}, {name: green, kubeconfig: %q, namespaces: [%s]}]\n", kubeconfig, shop)
@@ -59,7 +63,8 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	}
 	awaitCommandOutput("clusters", "green does not serve "+shop+"/cart")
 	awaitCommandOutput("check", "green: 1 of 2 Services are missing")
-	// compare can direct requests to one cluster only if its client address is listed in clusterTestNetworks.
+	// `headgate compare` checks whether the clusters respond alike. It can direct requests to one cluster only if its client IP is listed
+	// in the setting clusterTestNetworks, so for now its output must point to that setting.
 	awaitCommandOutput("compare --cluster green --host web.test --rate 1000", "clusterTestNetworks")
 
 	g.Configure(settings + "clusterTestNetworks: [127.0.0.0/8]\nreach: {companions: true}")
@@ -88,10 +93,11 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	}, metav1.CreateOptions{})
 	product.Must(t, err)
 	defer green.Delete(t, "apiVersion: v1\nkind: Node\nmetadata: {name: worker}")
-	green.Apply(t, strings.Replace(cart.At(greenPod), "{addresses:", "{nodeName: worker, addresses:", 1))
+	cartOnWorkerNode := strings.Replace(cart.At(greenPod), "{addresses:", "{nodeName: worker, addresses:", 1)
+	green.Apply(t, cartOnWorkerNode)
 	awaitCommandOutput("status", "headgate-np-cart cannot be written in cluster green: headgate may not write Services")
 	awaitCommandOutput("check", "green: may not get, create, update, delete services")
-	runBootstrap(t, green.KubeconfigPath, flags+" --companions", 0)
+	runBootstrap(t, green.KubeconfigPath, flags+" --companions", wantExitCode)
 	product.Eventually(t, func() error {
 		_, err := green.Client.CoreV1().Services(shop).Get(t.Context(), "headgate-np-cart", metav1.GetOptions{})
 		return err

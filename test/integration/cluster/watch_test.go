@@ -16,6 +16,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// A kubewatch.Source watches a Kubernetes API server and provides snapshots of its objects. The tests below use these helpers:
+//   - ingress(namespace, name, host) returns the manifest of an Ingress.
+//   - awaitFirstSnapshot waits until the source has read all objects once, and returns the current snapshot.
+//   - awaitSnapshot waits for a snapshot that passes a check. For example, hasHost(shop, "a", "a.test") requires that the Ingress
+//     "a" has the hostname a.test, and hasHost(shop, "a", "") passes once that Ingress is gone.
+//   - applyShippedRoles applies packaging/rbac.yaml, and returns the path of a kubeconfig for headgate's ServiceAccount.
+
 // testSnapshotFollowsCluster checks which objects a kubewatch.Source reads, and how it applies changes. Its snapshots are immutable,
 // and an unchanged object keeps the same pointer from one snapshot to the next.
 func testSnapshotFollowsCluster(t *testing.T, cluster *apiserver.Cluster) {
@@ -105,6 +112,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 			}
 			return nil
 		})
+		// Recreate the class with another controller, and then make it the default class.
 		cluster.Apply(t,
 			"apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate}\nspec: {controller: example.org/other}\n")
 		cluster.Apply(t, "apiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: headgate, annotations: "+
@@ -125,7 +133,7 @@ data: {tls.crt: YQ==, tls.key: Yg==}
 	t.Run("some namespaces only", func(t *testing.T) {
 		source, _ := startSource(t, kubewatch.Config{
 			Kubeconfig: cluster.KubeconfigPath, Namespaces: []string{shop, other},
-			Secrets: []snapshot.Key{{Namespace: third, Name: "default-tls"}},
+			Secrets: []snapshot.Key{{Namespace: third, Name: "default-tls"}}, // is read although its namespace is not listed
 		})
 		s := awaitFirstSnapshot(t, source)
 		if findIngress(s, other, "b") == nil || findIngress(s, third, "c") != nil {
@@ -210,7 +218,10 @@ rules:
 - {apiGroups: [""], resources: [services], verbs: [get, list, watch]}
 `
 	cluster.Apply(t, role)
-	awaitPermission(t, clientOf(t, kubeconfig), rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}, []string{"watch"}, false)
+	// The role above has replaced the shipped one. Wait until the API server enforces the change.
+	const wantAllowed = false
+	endpointSlices := rbac.Rule{Group: "discovery.k8s.io", Resource: "endpointslices"}
+	awaitPermission(t, clientOf(t, kubeconfig), endpointSlices, []string{"watch"}, wantAllowed)
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: kubeconfig})
 	const advice = `add to the ClusterRole of headgate's ServiceAccount: {apiGroups: ["discovery.k8s.io"], resources: ` +
 		`[endpointslices], verbs: [list, watch]}`
@@ -237,7 +248,8 @@ rules:
 }
 
 // testKubeconfigIsReloaded replaces the kubeconfig of a running source. The source keeps its connection while the new file is
-// malformed or is rejected by the API server, and switches once the file works.
+// malformed or is rejected by the API server, and switches once the file works. Meanwhile, the source's health explains why the file is
+// not in use.
 func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
@@ -263,8 +275,8 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 
 	// The file is now well-formed, but has an invalid token.
 	good := product.Read(t, first)
-	token := good[strings.Index(good, "token: ")+len("token: "):]
-	token, _, _ = strings.Cut(token, "\n")
+	_, afterTokenKey, _ := strings.Cut(good, "token: ")
+	token, _, _ := strings.Cut(afterTokenKey, "\n")
 	product.Replace(t, path, strings.Replace(good, token, "nonsense", 1))
 	product.Eventually(t, func() error {
 		if h := source.Health(); !strings.Contains(h.Kubeconfig, "refuses our credentials") || !h.Healthy {

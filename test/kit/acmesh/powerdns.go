@@ -19,6 +19,7 @@ type PowerDNS struct {
 	sets map[string]recordSet
 }
 
+// recordSet holds the TXT records of one DNS name. PowerDNS calls it an "rrset".
 type recordSet struct {
 	Name    string `json:"name"`
 	Records []struct {
@@ -45,6 +46,7 @@ func (p *PowerDNS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case "PATCH /zones/example.com.":
 		p.patch(w, r)
 	case "PUT /zones/example.com./notify":
+		// The mock has no secondary DNS servers to notify, so it just responds with an empty 200.
 	default:
 		http.NotFound(w, r)
 	}

@@ -29,19 +29,19 @@ type Host struct {
 	// Upgradable starts nginx from a shell that exits immediately, because nginx refuses a binary upgrade while its parent process is
 	// alive. An nginx that is started in this way is killed only when the test ends.
 	Upgradable bool
-	// StopDaemon stops the simulated daemon. It is set by the method Daemon.
+	// StopDaemon stops the client that stands in for the headgate daemon. The method Daemon starts that client and sets this field.
 	StopDaemon func()
 
 	lab       *Lab
 	dir       string
-	control   *luapush.Client
-	proxy     *labhost.Process
-	masterPID int // nginx's master process; set only if Upgradable is true
-	vip       *labhost.Process
-	starts    int
-	daemon    *forwarding.Client
+	control   *luapush.Client    // talks to nginx's control socket; nil if the lab runs without nginx
+	proxy     *labhost.Process   // nginx
+	masterPID int                // nginx's master process; set only if Upgradable is true
+	vip       *labhost.Process   // nil until the VIP process is first started
+	daemon    *forwarding.Client // tells the VIP process which TCP and UDP services to forward, as the headgate daemon would
 }
 
+// newHost creates a host and connects it to the lab's network. It starts neither nginx nor the VIP process.
 func newHost(t testing.TB, l *Lab, name string, number int) *Host {
 	t.Helper()
 	h := &Host{Host: labhost.NewEdge(t, name), GossipName: name, Number: number, Key: l.keyFile, lab: l, dir: filepath.Join(l.dir, name)}
@@ -64,7 +64,6 @@ func (h *Host) SpawnVIP(t testing.TB) {
 	if err := os.WriteFile(h.configPath(), h.configYAML(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.starts++
 	h.vip = h.Run(t, "vip", h.lab.config.Binary, "vip", "run", "--config", h.configPath())
 }
 
@@ -125,10 +124,16 @@ func (h *Host) KillBoth(t testing.TB) {
 }
 
 // FreezeVIP suspends the VIP process, and waits until it is suspended.
-func (h *Host) FreezeVIP(t testing.TB) { t.Helper(); h.vip.Freeze(t) }
+func (h *Host) FreezeVIP(t testing.TB) {
+	t.Helper()
+	h.vip.Freeze(t)
+}
 
 // ThawVIP resumes the VIP process after FreezeVIP.
-func (h *Host) ThawVIP(t testing.TB) { t.Helper(); h.vip.Signal(t, syscall.SIGCONT) }
+func (h *Host) ThawVIP(t testing.TB) {
+	t.Helper()
+	h.vip.Signal(t, syscall.SIGCONT)
+}
 
 // PID returns the process ID of the VIP process.
 func (h *Host) PID() int { return h.vip.PID() }
@@ -158,6 +163,7 @@ func (h *Host) Command(t testing.TB, arguments ...string) (string, error) {
 	return strings.TrimSpace(string(out)), err
 }
 
+// paths returns the locations of the VIP process's files, such as its control socket, inside the host's folder.
 func (h *Host) paths() vipclient.Paths {
 	c := config.Default()
 	c.RuntimeDir, c.StateDir = filepath.Join(h.dir, "run"), filepath.Join(h.dir, "state")
@@ -193,7 +199,8 @@ func (h *Host) Owner() string {
 	return string(s.VIPs[0].Owner)
 }
 
-// Order sends a command to the VIP process. name is "move", "release", "drain" or "undrain".
+// Order sends a command to the VIP process. name is "move", "release", "drain" or "undrain", and o holds the command's arguments,
+// such as the VIP to move and the target host.
 func (h *Host) Order(t testing.TB, name string, o vipclient.Order) {
 	t.Helper()
 	if _, err := vipclient.Command(t.Context(), h.paths(), name, o); err != nil {

@@ -65,12 +65,16 @@ func (h *host) awaitPresentedCertificate(target string, isWanted func(*x509.Cert
 // TestImportFromTraefik imports Traefik's certificates on one of two hosts, and checks that both hosts serve them.
 // At first all ACME orders fail, as they do in a migration while DNS still points to the old gateway.
 func TestImportFromTraefik(t *testing.T) {
-	l := newLab(t, 0)
-	restoreCA := l.ca.intercept(orderPath, func(w http.ResponseWriter) bool {
+	const defaultCertLifetime = 0
+	l := newLab(t, defaultCertLifetime)
+	// The test CA responds to every order with 503 until restoreCA is called.
+	restoreCA := l.ca.intercept(orderPath, func(w http.ResponseWriter) (handled bool) {
 		w.WriteHeader(http.StatusServiceUnavailable)
 		return true
 	})
 	hosts := l.startHosts(2, "acme:\n  email: ops@example.com\n")
+	// gatewayManifests has a Gateway that requests ACME certificates. Its HTTPS listeners serve gateway.example.com on port 443 and
+	// subdomains such as a.gateway.example.com on port 9443. It also has a TLS listener.
 	// Remove the TLS listener and its TLSRoute. They would start headgate's stream process (its TCP proxy), and on hosts in a group that
 	// process keeps running after the daemon has stopped.
 	onlyHTTPS := regexp.MustCompile(`.*protocol: TLS.*\n`).ReplaceAllString(gatewayManifests, "")
@@ -88,7 +92,7 @@ func TestImportFromTraefik(t *testing.T) {
 	t.Log("the import")
 	key, err := rsa.GenerateKey(rand.Reader, 2048)
 	product.Must(t, err)
-	issuer := product.Issue(t, nil, "the previous CA")
+	issuer := product.Issue(t, nil, "the previous CA") // nil makes the CA's certificate self-signed
 	// issuedDaysAgo returns a certificate that is valid for 90 days from its date of issue.
 	issuedDaysAgo := func(days int, names ...string) *tls.Certificate {
 		from := time.Now().AddDate(0, 0, -days)
@@ -100,8 +104,10 @@ func TestImportFromTraefik(t *testing.T) {
 	command.Stdin = strings.NewReader(traefikACMEJSON(t, issuedDaysAgo(100, "expired.example.com"), fresh, dueForRenewal))
 	out, err := command.CombinedOutput()
 	exit, _ := errors.AsType[*exec.ExitError](err)
-	if exit == nil || exit.ExitCode() != 1 || strings.Count(string(out), " imported ") != 4 ||
-		!strings.Contains(string(out), `domain "expired.example.com": the certificate expired at`) {
+	exitedWithFailure := exit != nil && exit.ExitCode() == 1
+	importedValidNames := strings.Count(string(out), " imported ") == 4 // three names of fresh, and one of dueForRenewal
+	rejectedExpired := strings.Contains(string(out), `domain "expired.example.com": the certificate expired at`)
+	if !exitedWithFailure || !importedValidNames || !rejectedExpired {
 		t.Fatalf("want four names imported, one certificate refused, and exit code 1; got %v:\n%s", err, out)
 	}
 	for _, h := range hosts {
@@ -120,6 +126,7 @@ func TestImportFromTraefik(t *testing.T) {
 	t.Log("ACME replaces the certificate that is due, and leaves the other one")
 	restoreCA()
 	hosts[0].Run("certificates", "renew", "due.example.com") // skips the retry delay, which can reach minutes
+	// Wait until both hosts serve a certificate other than the imported one.
 	l.awaitCertificate("due.example.com", dueForRenewal.Leaf)
 	if m := hosts[0].managedCertificates()["shop.example.com"]; m.State != acme.Valid || !m.Imported {
 		t.Errorf("the fresh certificate is listed as %+v", m)
@@ -129,7 +136,8 @@ func TestImportFromTraefik(t *testing.T) {
 // TestBehindACDN orders a certificate for a hostname that resolves to a CDN. The CDN receives the CA's HTTP-01 request on port 80 and
 // forwards it to the gateway over HTTPS, without verifying the gateway's certificate.
 func TestBehindACDN(t *testing.T) {
-	l := newLab(t, 0)
+	const defaultCertLifetime = 0
+	l := newLab(t, defaultCertLifetime)
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
 	origin := net.JoinHostPort(h.Address.String(), "443")
 	cdn := l.Listen(backendIP, 80) // away.example.com resolves to this address
@@ -144,7 +152,9 @@ func TestBehindACDN(t *testing.T) {
 			_, _ = io.WriteString(w, response.Body)
 		}))
 	}()
-	withOneListener, _, _ := strings.Cut(strings.ReplaceAll(gatewayManifests, "gateway.example.com", "away.example.com"), "  - {name: tls")
+	manifests := strings.ReplaceAll(gatewayManifests, "gateway.example.com", "away.example.com")
+	// Cut the manifests off before the Gateway's second listener. This leaves the HTTPS listener on port 443, and no routes.
+	withOneListener, _, _ := strings.Cut(manifests, "  - {name: tls")
 	l.apply(withOneListener)
-	l.awaitCertificate("away.example.com", nil)
+	l.awaitCertificate("away.example.com", nil) // nil: there is no previous certificate to be replaced
 }
