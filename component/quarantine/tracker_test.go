@@ -11,6 +11,10 @@ import (
 	"headgate/sync/source/lossguard"
 )
 
+// In these tests, a listing (lossguard.Owners) is the content of a cluster's latest LIST responses. It maps each endpoint address to
+// its Services and pods. A servedView has the upstreams that the proxy still serves, which can be older than the listing.
+// Cluster states are keyed by the cluster's name, and "" is the main cluster.
+
 // An endpoint is quarantined, and gets no traffic, if it is down for 30 s in a cluster that may have been rebuilt. Another pod could
 // have its address afterwards. Each story is a sequence of events, with whether the pod is quarantined at the end.
 func TestWhenAnEndpointIsQuarantined(t *testing.T) {
@@ -94,6 +98,8 @@ func TestOnlyThePodOfAHandWrittenSliceCountsAsReassigned(t *testing.T) {
 	listing := lossguard.Owners{pod: {{Service: payroll, Pod: "web-0"}}, server: {{Service: payroll}}}
 	clusters := map[string]clusterState{"": {listing: listing, withheld: true}}
 
+	// Outside, above, means that some peers may not be pods. stored means that the upstream was saved before the daemon's start.
+	// withoutUnaffected drops the upstreams that cannot lead to pods, so it must keep blog.
 	view := servedView{upstreams: []*model.Upstream{blog}, objects: &snapshot.Snapshot{}, stored: true}.withoutUnaffected()
 	if got := view.reassigned(clusters); len(got) != 1 || got[0].Address != pod {
 		t.Errorf("the reassigned endpoints are %v, want only %s", got, pod)

@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 )
@@ -14,6 +15,7 @@ const (
 	lineWidth        = 300
 )
 
+// progressLine summarizes a finished job, which is one package's tests or a make command: the verdict, wall time, CPU time and name.
 func (r result) progressLine() string {
 	verdict := "ok"
 	switch {
@@ -60,7 +62,7 @@ func describeFailure(r result, f failure) string {
 	if len(lines) > linesPerFailure {
 		// Keep the first and the last lines. The first message is often the cause, and the last message ended the test.
 		const half = linesPerFailure / 2
-		lines = append(lines[:half:half], lines[len(lines)-half:]...)
+		lines = slices.Concat(lines[:half], lines[len(lines)-half:])
 	}
 	text := fmt.Sprintf("\nFAILED: %s %s\n", r.job, f.test)
 	for _, line := range lines {

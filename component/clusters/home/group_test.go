@@ -14,7 +14,7 @@ import (
 	"headgate/group"
 )
 
-// partner is a channel to one other host.
+// partner is a fake group.Channel, the transport between gateway hosts. It passes each call directly to the Coordinator of one other host.
 type partner struct{ *Coordinator }
 
 func (partner) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
@@ -28,19 +28,21 @@ func (p partner) Call(_ context.Context, _ string, request []byte) ([]byte, erro
 // A handover holds the addresses and cookie keys that objects inherit when the gateway's routes move to another cluster. A host that
 // missed the move must fetch the newer handover, even if it needs several messages, and must still have it after a restart.
 func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
+	// A Coordinator stands for one host. Its layer holds the current handover, and saves it in a file.
 	newHost := func() *Coordinator {
 		return &Coordinator{layer: newLayer(filepath.Join(t.TempDir(), "handover.json"), slog.New(slog.DiscardHandler))}
 	}
 	leader, late := newHost(), newHost()
 	leader.channel = partner{late}
 	late.channel = partner{leader}
-	want := &handover{Number: 7, To: "green"}
-	for i := range 2000 {
+	want := &handover{Number: 7, To: "green"} // the highest Number wins; To is the cluster to which the routes have moved
+	for i := range 2000 {                     // too many entries for one message
 		want.Sessions = append(want.Sessions, carriedSessions{FormerUID: strconv.Itoa(i)})
 	}
 	leader.layer.current.Adopt(want)
 	late.layer.current.Adopt(&handover{Number: 3, To: "blue"})
 
+	// syncHandover announces the caller's number, and fetches a newer handover. So the leader's call only notifies the late host.
 	must(t, leader.syncHandover(t.Context()))
 	if !late.handoverOutdated.Load() || leader.layer.current.Load() != want {
 		t.Fatal("the late host has not noticed the newer handover, or its older one has won")

@@ -10,6 +10,12 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// The tests in this file use these helpers:
+//   - applyAuth applies manifests, together with the Services "echo" (the backend) and "auth" (the authentication server).
+//   - expectResponse(url, want, headers...) sends a GET request. "200 echo" means status 200 from the backend "echo". The response's
+//     field Echo is the request as the backend received it.
+//   - expectHeaderPairs(header, name, value, ...) checks header values. "" means that the header is absent.
+
 // expectAuthCalls sends a request, and checks that it succeeds after exactly wantCalls calls to the authentication server. Zero calls
 // mean that the gateway used a cached decision.
 func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, request httpclient.Request) {
@@ -29,9 +35,11 @@ func (g *gateway) expectAuthCalls(authServer backendServer, wantCalls int64, req
 func TestAccessControlIgnoresForgedForwardingHeaders(t *testing.T) {
 	t.Parallel()
 	runAuthCases(t, trustLoopbackProxies+"globalAuth: {url: '"+authURL+"'}\n", map[string]func(*gateway, backendServer){
-		"the server": testAuthServerGetsRoutedHost, "the backend": testForwardedHostCannotNameProtectedHost,
+		"the server":               testAuthServerGetsRoutedHost,
+		"the backend":              testForwardedHostCannotNameProtectedHost,
 		"conditions and redirects": testSnippetsAndRedirectsUseRoutedHost,
-		"ExternalAuth":             testExternalAuthFilterGetsRoutedHost, "cache": testAuthCacheSeparatesCredentials,
+		"ExternalAuth":             testExternalAuthFilterGetsRoutedHost,
+		"cache":                    testAuthCacheSeparatesCredentials,
 	})
 }
 
@@ -184,8 +192,11 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 		"": "200 echo", "useForwardedHeaders: true\ntrustedProxies: [192.0.2.0/24]\n": "403",
 	} {
 		g := startGateway(t, config)
-		const clientIPHeader, forwardedUserHeader, denyIfHeaderSet = "CF-Connecting-IP: 203.0.113.5", "X-Forwarded-User: ann",
-			`if ($http_cf_connecting_ip != "") { return 403; }`
+		const (
+			clientIPHeader      = "CF-Connecting-IP: 203.0.113.5"
+			forwardedUserHeader = "X-Forwarded-User: ann"
+			denyIfHeaderSet     = `if ($http_cf_connecting_ip != "") { return 403; }`
+		)
 		// Both maps hold snippets by the name of their Ingress.
 		denySnippets := map[string]string{
 			"tunnel": denyIfHeaderSet,
@@ -221,6 +232,7 @@ func TestSnippetsCanDenyByRemovedHeaders(t *testing.T) {
 			g.expectResponse("http://"+name+".test/", "403")
 			g.expectResponse("http://"+name+".test/", wantWithUserHeader, forwardedUserHeader)
 		}
+		// The denial also works after a rewrite: /to/behind becomes /behind, whose Ingress has the snippet.
 		g.expectResponse("http://moved.test/to/behind", "200 echo")
 		g.expectResponse("http://moved.test/to/behind", "403", clientIPHeader)
 		g.expectResponse("http://limit.test/", "200 echo", clientIPHeader)

@@ -11,13 +11,19 @@ import (
 const gatewayAPI = "gateway.networking.k8s.io"
 
 // This file renders a world, which is one randomly generated test scenario, as Kubernetes manifests.
+// A world has its own domain, two namespaces, and a few generated objects, such as Ingresses and HTTPRoutes. An object has filters:
+// features such as a password check, each with its YAML in the form of annotations, a part of the spec, or a separate policy object.
 //
+// An object that is marked as permissive is the more open of two variants. For example, a permissive Gateway accepts routes from all
+// namespaces. An object that is marked with otherClass belongs to another controller.
+
 // document is the YAML of one object.
 type document struct {
 	id, text string
-	age      int // the position in the order of creation; lower is older
+	age      int // the position in the order of creation; lower is older, and supporting objects such as Services have 0
 }
 
+// files returns the manifests by file name. A world has one file, which is named after its domain.
 func (w *world) files() map[string][]document { return map[string][]document{w.domain: w.documents()} }
 
 // documents returns the world's current manifests: its namespaces, Services and certificate, followed by the generated objects.
@@ -27,6 +33,7 @@ func (w *world) documents() []document {
 	for _, namespace := range w.namespaces {
 		add(namespace, 0, "{apiVersion: v1, kind: Namespace, metadata: {name: "+namespace+"}}")
 		add(namespace+"/auth", 0, serviceManifest(namespace, "auth", authAddress))
+		// w.block is the access check in the world's EdgePolicies. It may need further objects in each namespace.
 		if w.block != nil && w.block.objects != "" {
 			add(namespace+" for the policy", 0, w.expandPlaceholders(&object{namespace: namespace}, w.block.objects))
 		}
@@ -35,18 +42,21 @@ func (w *world) documents() []document {
 		}
 	}
 	if slices.Contains(w.kinds, httpRoute) {
+		// The Gateway's HTTPS listener needs a certificate. pki() returns the certificates that all tests share.
 		add(w.domain, 0,
 			fmt.Sprintf("{apiVersion: v1, kind: Secret, type: kubernetes.io/tls, metadata: {namespace: %s, name: site}, stringData: "+
 				"{tls.crt: %q, tls.key: %q}}",
 				w.namespaces[0], certificatePEM(pki().server), keyPEM(pki().server)))
 	}
-	if w.delegated != nil {
+	if w.delegated != nil { // the Gateway lets the second namespace serve only these path prefixes
 		add(w.domain+" paths", 0, w.delegationPolicy())
 	}
 	for _, o := range w.objects {
 		add(o.id(), o.age, w.render(o))
-		for _, f := range where(o.filters, func(f *filter) bool { return f.policy != "" }) {
-			add(o.id()+" "+f.name, 0, w.expandPlaceholders(o, f.policy))
+		for _, f := range o.filters {
+			if f.policy != "" {
+				add(o.id()+" "+f.name, 0, w.expandPlaceholders(o, f.policy))
+			}
 		}
 	}
 	return all
@@ -113,9 +123,10 @@ func objectAnnotations(o *object) string {
 		maps.Copy(all, f.annotations)
 	}
 	if o.canary {
-		maps.Copy(all, pairs("canary", "true", "canary-by-header", "X-Beta", "canary-weight", "30"))
+		maps.Copy(all, map[string]string{"canary": "true", "canary-by-header": "X-Beta", "canary-weight": "30"})
 	}
 	if o.delegated != nil {
+		// Append the policy "paths", which holds the delegation, to the comma-separated list. The list may be empty so far.
 		all["headgate.io/policies"] = strings.TrimPrefix(all["headgate.io/policies"]+", paths", ", ")
 	}
 	if o.kind == ingress && o.hasPatterns() {
@@ -124,6 +135,7 @@ func objectAnnotations(o *object) string {
 	return renderAnnotations(all)
 }
 
+// renderAnnotations returns the entries of a YAML flow mapping. A name without a slash gets the prefix of ingress-nginx.
 func renderAnnotations(all map[string]string) (text string) {
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		text += fmt.Sprintf("%s%s: %q, ", ifElse(strings.Contains(name, "/"), "", nginxPrefix), name, all[name])
@@ -135,7 +147,7 @@ func ingressSpec(o *object) string {
 	spec := "ingressClassName: " + ifElse(o.otherClass, "other", "headgate")
 	var paths, rules []string
 	for _, r := range o.rules {
-		_, name, _ := strings.Cut(r.backends[0], "/")
+		_, name, _ := strings.Cut(r.backends[0], "/") // a backend is "namespace/name"
 		backend := "{service: {name: " + name + ", port: {number: 80}}}"
 		if r.match == fallback {
 			spec += ", defaultBackend: " + backend
@@ -191,6 +203,7 @@ func (w *world) gatewaySpec(o *object) string {
 }
 
 // secretData returns passwords for the Secret "staff", and client CAs otherwise. The permissive variant also accepts revoked credentials.
+// The valid ("right") user is ann, and the revoked user is eve. The valid and the revoked client certificate each have their own CA.
 func secretData(o *object) string {
 	if o.name == "staff" {
 		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+ifElse(o.permissive, "\neve:{PLAIN}pw", ""))

@@ -15,6 +15,9 @@ import (
 	"time"
 )
 
+// The replay tests send requests that were recorded with ingress-nginx to headgate, and compare the results. This file has the mock
+// servers that stand in for all pods. Each mock can act as a backend, an authentication server or a server of error pages.
+
 // call is a request that one of the mock servers behind the gateway received. Its headers control the mock's response (see instruction).
 type call struct {
 	role       string // backend, auth or errors
@@ -25,6 +28,7 @@ type call struct {
 	serverName string // the SNI name, or "" without TLS
 }
 
+// takeCalls returns the requests that the mocks have received, and clears the list.
 func (w *environment) takeCalls() (calls []call) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -95,7 +99,8 @@ func (w *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool)
 //   - sleep: a delay in seconds.
 //   - raw: the whole response, as a JSON string.
 func (c call) instruction(name string) string {
-	return c.headers.get(map[string]string{"backend": "x-want-", "auth": "x-auth-want-", "errors": "x-error-want-"}[c.role] + name)
+	prefixByRole := map[string]string{"backend": "x-want-", "auth": "x-auth-want-", "errors": "x-error-want-"}
+	return c.headers.get(prefixByRole[c.role] + name)
 }
 
 func (c call) status() string {
@@ -125,6 +130,7 @@ func (c call) responseHeaders() (lines []string) {
 	if !slices.ContainsFunc(lines, func(line string) bool { return strings.HasPrefix(strings.ToLower(line), "content-type") }) {
 		lines = append(lines, "Content-Type: text/html")
 	}
+	// Drop headers without a value. A client can thus ask for "Content-Type:" to get a response without that header.
 	return slices.DeleteFunc(lines, func(line string) bool { return strings.HasSuffix(line, ":") })
 }
 
@@ -147,8 +153,10 @@ func (c call) rawResponse() (text string, closeAfter bool) {
 	if bodiless || strings.HasPrefix(c.line, "HEAD") {
 		body = ""
 	}
-	text = strings.Join(slices.Concat([]string{"HTTP/1.1 " + status + " X"}, lines, []string{"", body}), "\r\n")
-	return text, strings.HasSuffix(c.line, "1.0") || connection == "close"
+	statusLine := "HTTP/1.1 " + status + " X" // X stands in for the reason phrase
+	text = strings.Join(slices.Concat([]string{statusLine}, lines, []string{"", body}), "\r\n")
+	isHTTP10 := strings.HasSuffix(c.line, "1.0")
+	return text, isHTTP10 || connection == "close"
 }
 
 // serveGRPC is the mock gRPC backend. It echoes the request in response headers with the prefix "Got-".

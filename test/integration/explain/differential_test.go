@@ -30,25 +30,31 @@ spec: {ports: [{port: 80}]}
 `)
 	for _, i := range []struct{ name, annotations, tls, host, paths string }{
 		{
-			"plain", "", "", "plain.test",
-			"Prefix / root, Exact /exact one, Prefix /one one, Prefix /one/two two, Prefix /sla/sh/ three, Prefix /empty empty, " +
+			name: "plain", host: "plain.test",
+			paths: "Prefix / root, Exact /exact one, Prefix /one one, Prefix /one/two two, Prefix /sla/sh/ three, Prefix /empty empty, " +
 				"Prefix /missing nobody",
 		},
-		{"narrow", "", "", "narrow.test", "Exact /only one, Prefix /a b two"},
-		{"odd", "", "", "odd.test", "Exact /%41 one, Prefix /é two, Exact /a%20b three, Prefix /;x one, Exact /.. two, Prefix /$uri three"},
-		{"secure", "", "secure.test", "secure.test", "Prefix / root, Prefix /sub/ one, Exact /.well-known/acme-challenge/x two"},
-		{"forced", `force-ssl-redirect: "true"`, "", "forced.test", "Prefix / two"},
-		{"kept", `ssl-redirect: "false"`, "kept.test", "kept.test", "Prefix / three"},
+		{name: "narrow", host: "narrow.test", paths: "Exact /only one, Prefix /a b two"},
 		{
-			"regex", `use-regex: "true"`,
-			"", "regex.test", `ImplementationSpecific /v[0-9]+/x one, ImplementationSpecific /(a+)+$ two, ImplementationSpecific /.*\.php three`,
+			name: "odd", host: "odd.test",
+			paths: "Exact /%41 one, Prefix /é two, Exact /a%20b three, Prefix /;x one, Exact /.. two, Prefix /$uri three",
 		},
 		{
-			"rewrite", `rewrite-target: /new/$2?from=$1&page=2`,
-			"", "rewrite.test", `ImplementationSpecific /(old)/(.*) one, ImplementationSpecific /(.*) two`,
+			name: "secure", host: "secure.test", tls: "secure.test",
+			paths: "Prefix / root, Prefix /sub/ one, Exact /.well-known/acme-challenge/x two",
 		},
-		{"fixed", `rewrite-target: "/fixed path"`, "", "fixed.test", "Prefix /any one"},
-		{"wild", "", "", "*.wild.test", "Prefix / wild"},
+		{name: "forced", host: "forced.test", annotations: `force-ssl-redirect: "true"`, paths: "Prefix / two"},
+		{name: "kept", host: "kept.test", tls: "kept.test", annotations: `ssl-redirect: "false"`, paths: "Prefix / three"},
+		{
+			name: "regex", host: "regex.test", annotations: `use-regex: "true"`,
+			paths: `ImplementationSpecific /v[0-9]+/x one, ImplementationSpecific /(a+)+$ two, ImplementationSpecific /.*\.php three`,
+		},
+		{
+			name: "rewrite", host: "rewrite.test", annotations: `rewrite-target: /new/$2?from=$1&page=2`,
+			paths: `ImplementationSpecific /(old)/(.*) one, ImplementationSpecific /(.*) two`,
+		},
+		{name: "fixed", host: "fixed.test", annotations: `rewrite-target: "/fixed path"`, paths: "Prefix /any one"},
+		{name: "wild", host: "*.wild.test", paths: "Prefix / wild"},
 	} {
 		b.WriteString(ingressYAML(i.name, i.annotations, i.tls, i.host, i.paths))
 	}
@@ -71,7 +77,7 @@ func ingressYAML(name, annotations, tls, host, paths string) string {
 	fmt.Fprintf(&b, "  rules:\n  - host: %q\n    http:\n      paths:\n", host)
 	for p := range strings.SplitSeq(paths, ", ") {
 		kind, rest, _ := strings.Cut(p, " ")
-		lastSpace := strings.LastIndexByte(rest, ' ')
+		lastSpace := strings.LastIndexByte(rest, ' ') // the path itself may contain a space
 		fmt.Fprintf(&b, "      - {path: %q, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n",
 			rest[:lastSpace], kind, rest[lastSpace+1:])
 	}
@@ -151,7 +157,9 @@ func drawTarget(rt *rapid.T, host string) string {
 		if i > 0 {
 			path += "/"
 		}
-		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)))
+		// Keep invalid segments rare: only one of the odd candidates can be invalid.
+		possiblyBad := drawMostlyUsual(rt, "bad segment", 4, oddSegments, badSegments)
+		path += drawMostlyUsual(rt, "segment", 3, segments, append(oddSegments, possiblyBad))
 	}
 	path += drawMostlyUsual(rt, "query", 20, queries, []string{"?a b"})
 	switch rapid.IntRange(0, 19).Draw(rt, "form") {
@@ -242,7 +250,7 @@ func (g *gateway) compare(t tester, ctx context.Context, r request) string {
 	}
 	if explanation.Outcome == explain.Backend {
 		predicted.status = 200
-		name := strings.Split(explanation.Upstream.ID, "/")[1]
+		name := strings.Split(explanation.Upstream.ID, "/")[1] // the ID is "namespace/service/port"
 		predicted.backend = &receivedRequest{Name: name, Method: explanation.Sent.Method, URI: explanation.Sent.URI, Host: explanation.Sent.Host}
 	}
 	if predicted.String() != actual.String() {

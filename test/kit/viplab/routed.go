@@ -21,6 +21,8 @@ const (
 const routerNumber = 254
 
 // addRouter creates the router, connects the client to it, and configures every host as a BGP neighbor.
+// With config.Subnets, each host has its own link and subnet to the router. Otherwise the router joins the hosts' Ethernet segment.
+// Each machine has a number that determines its IP addresses. The hosts are numbered from 1.
 func (l *Lab) addRouter(t testing.TB) {
 	t.Helper()
 	r := NewRouter(t, l.config.Router)
@@ -28,7 +30,8 @@ func (l *Lab) addRouter(t testing.TB) {
 		l.connect(t, r.Namespace, routerNumber)
 	}
 	l.Router = r
-	r.Connect(t, l.Client, clientNumber).RouteThrough(t, l.Client)
+	clientSubnet := r.Connect(t, l.Client, clientNumber)
+	clientSubnet.RouteThrough(t, l.Client)
 	for i := range l.config.Hosts {
 		r.Neighbors = append(r.Neighbors, Neighbor{
 			Address: l.address(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true"),
@@ -77,7 +80,7 @@ type Subnet struct{ Router4, Host4, Router6, Host6 netip.Addr }
 // end in 1, and the machine's addresses end in 2.
 func SubnetOf(number int) Subnet {
 	v4, v6 := netip.AddrFrom4([4]byte{10, 0, byte(number), 1}), netip.MustParseAddr(fmt.Sprintf("2001:db8:%d::1", number))
-	return Subnet{v4, v4.Next(), v6, v6.Next()}
+	return Subnet{Router4: v4, Host4: v4.Next(), Router6: v6, Host6: v6.Next()}
 }
 
 // RouteThrough makes the router a machine's default gateway.

@@ -20,6 +20,14 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These tests run a gateway host in a lab with a test CA, a name server and a backend that responds with "app". They use these helpers:
+//   - newLab(t, 0) starts the lab. With 0, the CA offers no special profile for short-lived certificates.
+//   - ingress(name, annotations, hosts...) returns an Ingress. More metadata may follow the name, as in "shop, namespace: team".
+//   - awaitCertificate(hostname, old) waits for a served certificate that differs from old. With nil, any certificate will do.
+//   - awaitResponse waits for a status and, optionally, a body, as in "200 app".
+//   - awaitProblem waits until the host's status lists a problem that contains all the given texts.
+//   - ca.intercept handles the CA's requests for a path prefix. The handler returns true to keep the request from the CA.
+
 // gatewayManifests has a Gateway that requests ACME certificates, and a route for each of its three listeners.
 // The listener "any" has no hostname, so the names of its certificates come from its route.
 const gatewayManifests = `apiVersion: gateway.networking.k8s.io/v1
@@ -71,8 +79,8 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
 	const annotation = `headgate.io/acme: "true"`
 	// Neither redirects nor an IP allow-list may keep the CA from fetching the challenge token.
-	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true", nginx.ingress.kubernetes.io/whitelist-source-range: ` +
-		`192.0.2.1/32` +
+	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true"` +
+		`, nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
 	objects := []string{
 		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gatewayManifests,
@@ -109,6 +117,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	l.assertIssuedCount(7) // six hostnames, and the replacement of the revoked certificate
 
 	t.Log("names that get no certificate")
+	// away.example.com resolves to an address without a gateway, the CA blocks refused.example.com, and no wildcards are configured.
 	began := time.Now()
 	l.apply(append(objects, ingress("away", acmeAnnotation, "away.example.com", "refused.example.com", "*.all.example.com"),
 		ingress("plain", "", "plain.example.com"))...)
@@ -131,7 +140,7 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 }
 
 // checkOtherCommands checks that diff, apply, render and lint cope with ACME certificates and failing orders, and that the support
-// bundle contains no private key.
+// bundle contains no private key. In the commands' output, an ACME certificate has an ID such as "@acme/shop.example.com".
 func checkOtherCommands(l *lab) {
 	t, h := l.t, l.hosts[0]
 	h.Settle(t)
@@ -159,7 +168,9 @@ func checkOtherCommands(l *lab) {
 		key := h.readRecord(name).Issued.Key
 		block, _ := pem.Decode(key)
 		for _, encodedKey := range []string{
-			strings.Split(string(key), "\n")[2], base64.StdEncoding.EncodeToString(key), base64.StdEncoding.EncodeToString(block.Bytes),
+			strings.Split(string(key), "\n")[2],            // a line from the middle of the PEM text
+			base64.StdEncoding.EncodeToString(key),         // the PEM text in base64
+			base64.StdEncoding.EncodeToString(block.Bytes), // the DER bytes in base64
 		} {
 			if strings.Contains(string(bundle), encodedKey) {
 				t.Errorf("the support bundle has the key of %s", name)
@@ -245,5 +256,5 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
 	l.apply(append(objects, ingress("more", "", "more.example.com"), ingress("other, namespace: other", "", "other.example.com"))...)
 	l.awaitCertificate("other.example.com", nil)
 	h.awaitProblem("more.example.com", "acme.ordersPerNamespace")
-	l.assertIssuedCount(4)
+	l.assertIssuedCount(4) // the wildcard, wiki and git, which use up their namespace's quota, and other.example.com
 }

@@ -20,12 +20,14 @@ func oidcBlock(fields string) string {
 // resolveWithSecret resolves such a block with the given contents of the Secret. It returns the settings, or nil and the problems.
 func resolveWithSecret(t *testing.T, fields string, secret map[string]string) (*oidc.Conf, string) {
 	t.Helper()
+	// A World is a fake cluster. It provides the objects that a policy refers to, and records the reported problems.
 	w := &blocktest.World{Secrets: map[string]map[string]string{"sso": secret}}
 	filters, err := w.Resolve(t, authenticate.Kind(), oidcBlock(fields))
 	if err != nil {
 		return nil, blocktest.Texts(w.Problems)
 	}
-	return filters[0].(authenticate.Filter).List[0].Methods[0].OIDC, ""
+	onlyBlock := filters[0].(authenticate.Filter).List[0]
+	return onlyBlock.Methods[0].OIDC, ""
 }
 
 func TestInvalidFieldsAreRejected(t *testing.T) {
