@@ -15,6 +15,7 @@ import (
 //   - expectResponse(url, want, headers...) sends a GET request. "200 echo" means status 200 from the backend "echo". The response's
 //     field Echo is the request as the backend received it.
 //   - expectHeaderPairs(header, name, value, ...) checks header values. "" means that the header is absent.
+//   - locationSnippet is the name of the annotation configuration-snippet, which holds nginx directives for an Ingress's paths.
 
 // expectAuthCalls sends a request, and checks that it succeeds after exactly wantCalls calls to the authentication server. Zero calls
 // mean that the gateway used a cached decision.

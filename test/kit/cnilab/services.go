@@ -10,7 +10,7 @@ import (
 	"time"
 )
 
-// ServeUDP makes the pod reply to each datagram on a port with a PodResponse.
+// ServeUDP makes the pod reply to each datagram on a port with a PodResponse, which names the pod, its cluster and the client IP.
 func (p *Pod) ServeUDP(port uint16) {
 	for _, address := range p.addresses() {
 		var socket *net.UDPConn
@@ -37,7 +37,7 @@ func (p *Pod) replyToDatagrams(socket *net.UDPConn) {
 // RequestPod sends one request over a new "tcp" or "udp" connection, and returns the pod's response. It waits one second for it.
 func (h *Host) RequestPod(network, address string) (response PodResponse, err error) {
 	if network == "tcp" {
-		return h.get(netip.MustParseAddrPort(address), "")
+		return h.get(netip.MustParseAddrPort(address), "") // an HTTP request without a particular hostname
 	}
 	conn, err := h.Dial(h.lab.t.Context(), network, address)
 	if err != nil {

@@ -247,6 +247,7 @@ func TestDNS01ForConfiguredDomains(t *testing.T) {
 	}
 	l.awaitCertificate("wiki.internal.example.com", nil)
 	l.awaitCertificate("git.internal.example.com", nil)
+	// The challenges' TXT records must be removed again. In the lab's zone, a CNAME delegates the wiki's challenges to wiki.challenges.
 	for _, name := range []string{"wiki.challenges.example.com.", "_acme-challenge.apps.example.com."} {
 		if left := l.lookUp(name, dns.TypeTXT); len(left) > 0 {
 			t.Errorf("left in DNS: %v", left)
