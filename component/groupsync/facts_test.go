@@ -22,8 +22,10 @@ import (
 	"headgate/sync/source/manifeststore"
 )
 
-// hostWith returns a gateway host whose reconcile loop is in the given state. Hosts compare their "facts" to detect drift, and these
-// tests check which facts a host reports.
+// The gateway hosts of a group detect drift by comparing "facts": named values that should be equal on all of them. Facts are grouped
+// into parts, such as the configuration, the installed files and the proxy's state. These tests check which facts a host reports.
+
+// hostWith returns a gateway host whose reconcile loop is in the given state.
 func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 	t.Helper()
 	store, err := manifeststore.Open(t.TempDir())
@@ -43,9 +45,11 @@ func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 
 // stateOf returns the facts about the proxy of host number 1 or 2. Its routes have a policy that validates JWTs. The two hosts have
 // fetched the identity provider's keys at different times, and resolved its name to different addresses. The policy applies to an
-// Ingress, and to a host name with so many rules that they are split into pages.
+// Ingress, and to a host name with so many rules that they are split into several objects, called pages.
+// The result is keyed by the name of the fact, for example "host shop.test".
 func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string]string {
 	t.Helper()
+	// A World is an in-memory cluster with headgate's GatewayClass "us". Spec and Apply add objects from YAML, and Build translates them.
 	w := composetest.NewWorld()
 	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	w.Spec("Service shop/web", "ports: [{port: 80}]")
@@ -53,7 +57,7 @@ func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string
 	w.Apply("Ingress shop/web", `{metadata: {annotations: {headgate.io/policies: tokens}}, spec: {ingressClassName: headgate, rules: [
 		{host: shop.test, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`)
 	w.Spec("Gateway shop/edge", "gatewayClassName: us", "listeners: [{name: http, protocol: HTTP, port: 80}]")
-	for i := range 70 { // a host with more than 64 routes is split into pages
+	for i := range 70 { // a host name with more than 64 routes is split into pages
 		w.Spec(fmt.Sprint("HTTPRoute shop/r", i), "parentRefs: [{name: edge}]", "hostnames: [large.test]", fmt.Sprintf(
 			`rules: [{matches: [{path: {value: /%d}}], backendRefs: [{name: web, port: 80}],
 			filters: [{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: tokens}}]}]`, i))
@@ -79,6 +83,7 @@ func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string
 	return maps.Collect(facts(hostWith(t, loop)).Items[drift.State])
 }
 
+// differing returns the sorted names of the facts that have different values in a and b, or that only one of them has.
 func differing(a, b map[string]string) (names []string) {
 	all := maps.Clone(a)
 	maps.Copy(all, b)

@@ -11,12 +11,14 @@ import (
 )
 
 // These files hold messages recorded from release 0.4. The current code must still understand them, so that a group can mix releases
-// during an upgrade. The secrets in the files are test data.
+// during an upgrade. The secrets in the files are test data. Each message has a label, such as "request" or "secret", and
+// samples.Messages returns the messages with a given label.
 const (
 	control04  = "testdata/0.4/control.txt"
 	identity04 = "testdata/0.4/identity.txt"
 )
 
+// Every recorded request and response must decode into the current types, and every request must name an operation that still exists.
 func TestControlMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[request, peerResponse](t, control04)
 	for _, sample := range samples.Messages(t, control04, "request") {
@@ -53,7 +55,8 @@ func TestMemberMetadataOfRelease04(t *testing.T) {
 	if got := string(parseMeta(sample)); got != "vip=7947 policies 192.0.2.1" {
 		t.Errorf("the metadata is %q", got)
 	}
-	if got := processOf(&memberlist.Node{Meta: sample}); got.instance != 1<<40 || got.legacy {
+	const recordedInstanceID = 1 << 40
+	if got := processOf(&memberlist.Node{Meta: sample}); got.instance != recordedInstanceID || got.legacy {
 		t.Errorf("the process is %+v", got)
 	}
 }

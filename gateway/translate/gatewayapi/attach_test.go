@@ -8,12 +8,18 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// These tests check how routes attach to the Gateway a/edge. The expected strings have these forms:
+// These tests check how routes attach to the Gateway a/edge. A scene is an in-memory cluster that starts with a Service "app" (TCP
+// port 80, UDP port 53) in the namespaces a and b. Spec creates or replaces an object from the YAML fields of its spec, and Put with nil
+// deletes it. putGateway writes a/edge with the given listeners. Three YAML fragments are used throughout: toEdge is a parentRef to
+// a/edge, toApp is a rule that forwards to port 80 of app, and webListener is an HTTP listener named web.
+//
+// expect translates the objects, and compares the result with strings of these forms:
 //   - "shop = ok, !Accepted:Reason" lists the status of the route shop for each parent. "!" marks a False condition.
 //   - "edge.web = 1 ok" gives the number of attached routes and the status of the listener web.
 //   - "hosts = a.example@web" lists the served host names with their listeners, and "upstreams = a/app/80" the backends in use.
-//
-// In this test, the last two parents are not served by headgate, so they get no status entry.
+//   - Nothing after the "=" means an empty list. For example, "shop =" means that the route shop has no status.
+
+// The route starts with seven parents. The last two are not served by headgate, so they get no status entry.
 func TestEachParentRefGetsItsOwnStatus(t *testing.T) {
 	s := newScene(t)
 	s.putGateway("{name: wild, port: 80, protocol: HTTP, hostname: '*.shop.example'}, {name: exact, port: 81, protocol: HTTP, "+
@@ -39,6 +45,7 @@ func TestRoutesOfEveryKindAttach(t *testing.T) {
 	for _, name := range []string{"GRPCRoute a/grpc", "TCPRoute a/tcp", "TCPRoute a/second", "UDPRoute a/udp", "TLSRoute a/tls"} {
 		s.Spec(name, toEdge, toApp)
 	}
+	// The UDPRoute attaches too, but has no backend, because port 80 of the Service is a TCP port.
 	s.expect("edge.web = 1 ok", "edge.tcp = 2 ok", "edge.udp = 1 ok", "edge.tls = 1 ok", "second = ok", "udp = !ResolvedRefs:BackendNotFound")
 }
 
@@ -51,7 +58,8 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s.Spec("HTTPRoute b/shop", toEdge, "rules: ["+rule+"]")
 	s.expect("shop = !Accepted:NotAllowedByListeners !ResolvedRefs:RefNotPermitted") // the labels of b are not known
 	s.Apply("Namespace b", "")
-	// These ReferenceGrants have the wrong route kind, the wrong Service name and the wrong namespace.
+	// putReferenceGrant takes the grant's name, the kind and namespace of the permitted routes, and the target that they may use.
+	// These three grants have the wrong route kind, the wrong Service name and the wrong namespace.
 	s.putReferenceGrant("a/kind", "GRPCRoute", "b", "kind: Service")
 	s.putReferenceGrant("a/name", "HTTPRoute", "b", "kind: Service, name: other")
 	s.putReferenceGrant("b/place", "HTTPRoute", "b", "kind: Service")
@@ -70,14 +78,16 @@ func TestRevokedPermissionsApplyDuringFallback(t *testing.T) {
 	s.expect("hosts =")
 }
 
+// A selector on the namespace's name must match a route from a manifest file, even though no Namespace object exists.
 func TestManifestsNeedNoNamespaceObject(t *testing.T) {
 	s := newScene(t)
-	s.Origin = "site.yaml:1"
+	s.Origin = "site.yaml:1" // marks the following objects as coming from a manifest file
 	s.putGateway("{name: web, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: " +
 		"{kubernetes.io/metadata.name: b}}}}}")
 	s.Spec("HTTPRoute b/shop", toEdge, toApp)
 	s.expect("shop = ok")
-	s.Snapshot = new(*s.Snapshot)
+	// If headgate is forbidden to read Namespaces, the labels are unknown, and the selector must fail closed.
+	s.Snapshot = new(*s.Snapshot) // a copy, so that the next build sees a change
 	s.Snapshot.Unread = []snapshot.Unread{{Kind: "Namespace", Cause: snapshot.Forbidden}}
 	s.expect("shop = !Accepted:NotAllowedByListeners")
 }
@@ -91,6 +101,8 @@ func TestHTTPAndGRPCRoutesShareAHostName(t *testing.T) {
 	s.expect("first = ok", "second = ok", "third = ok", "edge.web = 3 ok", "hosts = a.example@web, b.example@web")
 }
 
+// A route with useDefaultGateways attaches to a Gateway with defaultScope, without naming it in parentRefs. The route b/outside does
+// not attach, because the listener allows only routes from its own namespace.
 func TestDefaultGateways(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener, "defaultScope: All")
@@ -109,7 +121,7 @@ func TestAncestorsOfAPolicyFollowTheRoutes(t *testing.T) {
 	s.Spec("BackendTLSPolicy a/tls", "targetRefs: [{kind: Service, name: app}]",
 		"validation: {hostname: app.example, wellKnownCACertificates: System}")
 	s.Spec("HTTPRoute a/shop", toEdge, toApp)
-	s.expect("tls = edge ok")
+	s.expect("tls = edge ok") // the status of the policy tls lists the Gateway edge as its ancestor
 	s.Put("HTTPRoute a/shop", nil)
 	s.expect("tls =")
 }
@@ -127,13 +139,16 @@ func numbered(n int, format string) string {
 func TestFanOutIsBounded(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(numbered(64, "{name: l%d, port: 8%03[1]d, protocol: HTTP}"), allowAllListenerSets)
+	// With 64 listeners, the route a/hosts has 64 * 17 = 1,088 pairs, and the route a/paths has 64 * 16 * 17 = 17,408 paths.
 	s.Spec("HTTPRoute a/hosts", toEdge, toApp, "hostnames: ["+numbered(17, "h%d.example")+"]")
 	s.Spec("HTTPRoute a/paths", toEdge, "hostnames: ["+numbered(16, "h%d.example")+"]",
 		"rules: [{matches: ["+numbered(17, "{path: {value: /%d}}")+"]}]")
+	// "hosts problems" lists the fields of the route a/hosts for which a problem is reported.
 	s.expect("hosts problems = spec.parentRefs[0]", "paths = !Accepted:UnsupportedValue", "edge.l1 = 0 ok")
 	if hosts := s.Build().Model.Hosts; len(hosts) > 0 {
 		t.Errorf("%d hosts are served", len(hosts))
 	}
+	// 32 ListenerSets of 64 listeners use up the limit of namespace b. The 33rd is rejected, and namespace a is not affected.
 	for i := range 33 {
 		s.Spec(fmt.Sprint("ListenerSet b/set", i), "parentRef: {name: edge, namespace: a}",
 			"listeners: ["+numbered(64, "{name: l%d, port: 8001, protocol: HTTP, hostname: h%[1]d.s"+fmt.Sprint(i)+"}")+"]")

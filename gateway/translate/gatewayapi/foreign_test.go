@@ -16,6 +16,10 @@ import (
 
 // These tests cover "foreign" access control: policies and annotations for other gateway products, which headgate cannot enforce.
 // The routes that they protect must fail closed, unless the user accepts the risk.
+//
+// A scene is an in-memory cluster. Spec writes an object from the YAML of its spec, Apply writes a whole object, and Put with nil deletes
+// one. Build translates the objects. The YAML fragment toEdge is a parentRef to the Gateway a/edge, and toApp is a rule that forwards
+// to the Service app.
 const (
 	securityPolicy = "SecurityPolicy.gateway.envoyproxy.io "
 	istioPolicy    = "AuthorizationPolicy.security.istio.io "
@@ -99,12 +103,14 @@ func (s scene) expectClosed(want string) *compose.Result {
 	for _, p := range r.Problems {
 		// A line of headgate status has 400 characters, of which the object and its field take up to 160.
 		const maxAdviceLength = 400 - 160
+		// The end of the message, from "; so does", names the annotation that accepts the risk. Only that part may be cut off.
 		advice, _, _ := strings.Cut(p.Message, "; so does")
 		if p.Reason == problem.ForeignAccessControl && len(advice) > maxAdviceLength {
 			s.t.Errorf("headgate status would cut the advice of %q", p.Message)
 		}
 	}
-	if reported != (want != "") {
+	wantReported := want != ""
+	if reported != wantReported {
 		s.t.Errorf("%q is closed, and the problems are:\n%s", want, composetest.Problems(r))
 	}
 	return r
@@ -220,6 +226,8 @@ func TestForeignAnnotationsOnGatewayAPI(t *testing.T) {
 	}
 }
 
+// Some annotations suggest that the backends were not meant to be public, for example by asking for an internal load balancer.
+// They must cause a warning, but close no route.
 func TestPrivateEntryPointsAreWarnings(t *testing.T) {
 	for annotation, warns := range map[string]bool{
 		"traefik.ingress.kubernetes.io/router.entrypoints: internal":       true,
@@ -252,11 +260,14 @@ func TestWhoMayAcceptForeignAccessControl(t *testing.T) {
 	s.expect("blog = !ResolvedRefs:ForeignAccessControl", "edge = ok") // "!" marks a status condition that is False.
 
 	s.putWithMetadata("TCPRoute a/tcp", "annotations: {headgate.io/policies: base}")
-	s.Options.Sources[1] = gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}, IgnoreForeign: true}
+	const gatewayAPISourceIndex = 1 // a source translates the objects of one API; the source at index 0 translates Ingresses
+	s.Options.Sources[gatewayAPISourceIndex] = gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}, IgnoreForeign: true}
 	s.Restart()
 	s.expectClosed("tcp")
 }
 
+// A route that becomes invalid normally keeps serving its last valid rules. If the same edit adds foreign access control, those rules
+// must fail closed.
 func TestForeignAccessControlClosesLastValidRules(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -280,12 +291,14 @@ func TestForeignAnnotationsOfAManifestWithAMistake(t *testing.T) {
 	} {
 		s := newScene(t)
 		s.putWithMetadata("", "")
-		kindName, key, _ := strings.Cut(name, " a/")
+		kindName, objectName, _ := strings.Cut(name, " a/")
 		kind, _ := snapshot.KindNamed(kindName)
+		// Write the object with the annotation and then without it, and attach the first version to the second as its draft.
 		s.putWithMetadata(name, "annotations: {"+kongPlugins+"}")
-		draft := kind.Find(s.Snapshot, snapshot.Key{Namespace: "a", Name: key})
+		draft := kind.Find(s.Snapshot, snapshot.Key{Namespace: "a", Name: objectName})
 		s.putWithMetadata(name, "")
-		kind.Find(s.Snapshot, draft.Metadata().Key).Metadata().Draft = draft
+		lastGood := kind.Find(s.Snapshot, draft.Metadata().Key)
+		lastGood.Metadata().Draft = draft
 		s.expectClosed(want)
 	}
 }
@@ -303,6 +316,8 @@ func TestForeignAnnotationsOnIngresses(t *testing.T) {
 		s.expectClosed("")
 		return s
 	}
+	// "shop" means that the annotations close the Ingress shop, and "" that it stays open. On an Ingress, headgate enforces the allow
+	// lists of ingress-nginx itself, so they do not count as foreign.
 	for annotations, want := range map[string]string{
 		kongPlugins:                     "shop",
 		kongPlugins + ", " + acceptRisk: "",

@@ -51,9 +51,9 @@ type logState struct {
 func stateOf(t testing.TB, l *Log) logState {
 	t.Helper()
 	v := logState{Revision: l.Revision(), Bodies: map[string]string{}}
-	pointers, bodies := l.Held()
+	pointers, bodySizesByHash := l.Held()
 	v.Pointers = pointers
-	for hash, size := range bodies {
+	for hash, size := range bodySizesByHash {
 		b, err := l.Body(hash)
 		if err != nil {
 			t.Fatal(err)
@@ -160,6 +160,7 @@ func TestCutAtEveryByte(t *testing.T) {
 			t.Fatalf("cut at %d: condition %v, refused %v", n, truncated.Condition(), recovery.FormatErr)
 		}
 		got := stateOf(t, truncated)
+		// Search for the recovered state among the recorded ones, starting at the state that the previous length gave.
 		i := lastStateIndex
 		for i < len(states) && !cmp.Equal(states[i], got) {
 			i++
@@ -203,8 +204,9 @@ func TestFlipEveryByte(t *testing.T) {
 	}
 	for n := range whole {
 		b := bytes.Clone(whole)
-		b[n] ^= 0x20
+		b[n] ^= 0x20 // flips one bit
 		c, err := readFrom(bytes.NewReader(b), int64(len(b)))
+		// The file starts with the magic string "HGSTATE1". Damage there makes the whole file count as another format.
 		var incompatible *IncompatibleError
 		if errors.As(err, &incompatible) && n < len(magic) {
 			continue
@@ -224,6 +226,8 @@ func TestFlipEveryByte(t *testing.T) {
 	}
 }
 
+// A log file must start with the magic string and a record that holds the supported schema version. Open must rename any other file
+// to state.log.refused, and start an empty log.
 func TestIncompatibleFilesAreMovedAside(t *testing.T) {
 	// newWriter("", 1, 0, 0) starts an empty push with revision 1. The other arguments are a prefix and two size hints.
 	otherSchema := newWriter("", 1, 0, 0)
@@ -373,7 +377,7 @@ func TestBrokenDisk(t *testing.T) {
 		if err := os.RemoveAll(obstacle); err != nil {
 			t.Fatal(err)
 		}
-		retry.Sleep(ctx, 2*syncPeriod)
+		retry.Sleep(ctx, 2*syncPeriod) // gives Run time to retry the rewrite
 		synctest.Wait()
 		if err := l.Condition(); err != nil {
 			t.Fatalf("still %v", err)
@@ -466,13 +470,14 @@ func TestRemovedFileIsWrittenAgain(t *testing.T) {
 	}
 }
 
+// The file stores a large push as several batches of records. The push must be restored completely or not at all.
 func TestLargePushIsSeveralBatches(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "state.log")
 	l, _ := Open(Config{Path: path})
 	var p []luastate.Record
 	for i := range 5 {
 		hash := fmt.Sprintf("h%d", i)
-		p = append(p, addBody(hash, strings.Repeat(strconv.Itoa(i), 700<<10))) // two such bodies exceed the 1 MiB of a batch
+		p = append(p, addBody(hash, strings.Repeat(strconv.Itoa(i), 700<<10))) // two bodies of 700 KiB exceed the 1 MiB of a batch
 	}
 	p = append(p, addBody("huge", strings.Repeat("x", luastate.MaxValueBytes)), setPointer("host/a", "huge"), commit(1))
 	if err := l.Append(1, p); err != nil {
@@ -524,7 +529,7 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 				l, _ = Open(Config{Path: path, CompactBytes: 1})
 			default: // three steps out of five append a push
 				want.Revision++
-				data := rapid.StringN(0, 20, 40).Draw(t, "data")
+				data := rapid.StringN(0, 20, 40).Draw(t, "data") // 0 to 20 runes, at most 40 bytes
 				hash := fmt.Sprintf("hash of %q", data)
 				name := rapid.SampledFrom([]string{"host/a", "host/b", "cert/c"}).Draw(t, "pointer")
 				p := []luastate.Record{addBody(hash, data), setPointer(name, hash), commit(want.Revision)}
@@ -565,6 +570,7 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 	})
 }
 
+// FuzzRead checks that readFrom, which replays a log file, returns either an error or a consistent state for any input.
 func FuzzRead(f *testing.F) {
 	path := filepath.Join(f.TempDir(), "state.log")
 	l, _ := openForTest(f, path)
@@ -584,7 +590,7 @@ func FuzzRead(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if c.end > c.fileSize {
+		if c.end > c.fileSize { // end is the offset after the last complete push
 			t.Fatalf("end %d of %d", c.end, c.fileSize)
 		}
 		for name, hash := range c.pointers {

@@ -23,6 +23,7 @@ func (alreadySynced) Done() <-chan struct{} {
 
 // After a connection failure, detectRewind compares the informer's last resourceVersion with the API server's. A lower version means
 // that etcd was restored, and must request a new session with the reason rewind. Otherwise only a long outage requests one.
+// A session is one Kubernetes client with its informers, so a new session lists all objects again.
 func TestDetectRewind(t *testing.T) {
 	forbidden := apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil)
 	const noRenewal = renewalReason(-1)
@@ -34,16 +35,16 @@ func TestDetectRewind(t *testing.T) {
 		wantDone                       bool // whether the check completes, and so need not be repeated
 		want                           renewalReason
 	}{
-		{"a short interruption", "10", "12", nil, false, true, noRenewal},
-		{"nothing new", "10", "10", nil, false, true, noRenewal},
-		{"an outage", "10", "12", nil, true, true, reconnect},
-		{"an older state", "10", "9", nil, false, true, rewind},
-		{"compared as numbers", "9", "10", nil, false, true, noRenewal},
-		{"an older state after an outage", "1000", "999", nil, true, true, rewind},
-		{"versions that cannot be compared", "x", "y", nil, false, true, noRenewal},
-		{"nothing seen yet", "", "9", nil, true, true, reconnect},
-		{"no right to list", "10", "", forbidden, true, true, reconnect},
-		{"no answer", "10", "", errors.New("no answer"), true, false, noRenewal},
+		{name: "a short interruption", informerVersion: "10", serverVersion: "12", wantDone: true, want: noRenewal},
+		{name: "nothing new", informerVersion: "10", serverVersion: "10", wantDone: true, want: noRenewal},
+		{name: "an outage", informerVersion: "10", serverVersion: "12", outage: true, wantDone: true, want: reconnect},
+		{name: "an older state", informerVersion: "10", serverVersion: "9", wantDone: true, want: rewind},
+		{name: "compared as numbers", informerVersion: "9", serverVersion: "10", wantDone: true, want: noRenewal},
+		{name: "an older state after an outage", informerVersion: "1000", serverVersion: "999", outage: true, wantDone: true, want: rewind},
+		{name: "versions that cannot be compared", informerVersion: "x", serverVersion: "y", wantDone: true, want: noRenewal},
+		{name: "nothing seen yet", informerVersion: "", serverVersion: "9", outage: true, wantDone: true, want: reconnect},
+		{name: "no right to list", informerVersion: "10", err: forbidden, outage: true, wantDone: true, want: reconnect},
+		{name: "no answer", informerVersion: "10", err: errors.New("no answer"), outage: true, wantDone: false, want: noRenewal},
 	} {
 		s := &session{log: slog.New(slog.DiscardHandler), renew: make(chan renewalReason, 1), lists: []requiredInformer{{
 			name: "list", done: alreadySynced{},

@@ -23,7 +23,7 @@ func implementationSpecific(value, service string) ingressPath {
 
 // ingressExtra adds annotations or lines of the spec to an Ingress.
 type ingressExtra struct {
-	annotations [][2]string
+	annotations [][2]string // pairs of name and value
 	spec        string
 }
 
@@ -58,12 +58,12 @@ func ingress(name, host string, parts ...any) string {
 			fmt.Fprintf(&paths, "      - {path: %s, pathType: %s, backend: {service: {name: %s, port: {number: 80}}}}\n",
 				quote(part.value), part.pathType, quote(part.service))
 		case ingressExtra:
-			for _, a := range part.annotations {
-				key := a[0]
+			for _, pair := range part.annotations {
+				key, value := pair[0], pair[1]
 				if !strings.Contains(key, "/") {
 					key = "nginx.ingress.kubernetes.io/" + key
 				}
-				annotations += fmt.Sprintf("    %s: %s\n", quote(key), quote(a[1]))
+				annotations += fmt.Sprintf("    %s: %s\n", quote(key), quote(value))
 			}
 			spec += part.spec
 		}
@@ -92,7 +92,7 @@ func quote(s string) string {
 		case r == '"' || r == '\\':
 			b.WriteByte('\\')
 			b.WriteRune(r)
-		case r < 0x20 || r > 0x7e:
+		case r < ' ' || r > '~': // not printable ASCII
 			fmt.Fprintf(&b, `\U%08x`, r)
 		default:
 			b.WriteRune(r)
@@ -124,6 +124,8 @@ func serviceWithAnnotations(name string, annotations []string, addresses ...stri
 	}.At(addresses...)
 }
 
-func tlsSecret(t *testing.T, name string, names ...string) string {
-	return product.TLSSecret(name, product.Issue(t, nil, names[0], names...))
+// tlsSecret returns a TLS Secret with a certificate for the hosts. The nil issuer makes the certificate self-signed.
+func tlsSecret(t *testing.T, name string, hosts ...string) string {
+	commonName := hosts[0]
+	return product.TLSSecret(name, product.Issue(t, nil, commonName, hosts...))
 }

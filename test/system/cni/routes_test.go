@@ -13,6 +13,13 @@ import (
 	"headgate/test/kit/cnilab"
 )
 
+// In these tests, newLab starts a cluster of the nodes n1 to n3, each with one pod of the Service "web". An edge host runs headgate
+// outside the cluster. With the setting fastProbes, it probes the nodes every second. The tests use these checks:
+//   - AwaitRoutes waits for headgate's kernel routes. BlockRoutes lists a route to each node's pod subnets, which are called blocks.
+//   - AwaitPeers waits until the Service's endpoints are reached in the given way. For example, allRouted is
+//     "n1 route, n2 route, n3 route": the pod on each node is reached through a route that headgate has installed.
+//   - traffic sends requests in the background. Its Expect method takes the name of a step and the number of requests that may fail.
+
 // The edge host must restore its routes to the pods after they are flushed, after a pulled cable, and after the link was set down.
 func TestTheLinkFlaps(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelVXLAN, DualStack: true})
@@ -32,6 +39,7 @@ func TestTheLinkFlaps(t *testing.T) {
 		traffic.Expect(step, maxFailures)
 	}
 
+	// RouteProtocol is the protocol number that marks headgate's routes in the kernel.
 	edge.Shell("ip route flush proto %[1]d; ip -6 route flush proto %[1]d", cnilab.RouteProtocol)
 	expectRecovery("somebody flushes the routes", 0)
 
@@ -54,8 +62,12 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	n1, n2, n3 := lab.Nodes[0], lab.Nodes[1], lab.Nodes[2]
 	edge := lab.Local.AddEdge(fastProbes)
 	// Simulate the leftovers of an earlier run: a route through the wrong node, one through a deleted node, and one to a deleted pod subnet.
-	for _, route := range [][2]any{{n2.Blocks[0], n3.IPv4}, {n3.Pods[0].IPv4, lab.Local.IPv4(99)}, {"10.244.9.0/24", n2.IPv4}} {
-		edge.Shell("ip route add %s via %s src %s proto %d metric 4096", route[0], route[1], edge.IPv4, cnilab.RouteProtocol)
+	for _, route := range []struct{ destination, via any }{
+		{destination: n2.Blocks[0], via: n3.IPv4},
+		{destination: n3.Pods[0].IPv4, via: lab.Local.IPv4(99)}, // an unused address in the nodes' network
+		{destination: "10.244.9.0/24", via: n2.IPv4},
+	} {
+		edge.Shell("ip route add %s via %s src %s proto %d metric 4096", route.destination, route.via, edge.IPv4, cnilab.RouteProtocol)
 	}
 	edge.Shell("ip route add %s via %[2]s proto static; ip route add 10.244.8.0/24 via %[2]s proto static", n1.Blocks[0], n1.IPv4)
 	staticRoutes := edge.Shell("ip route show proto static")
@@ -71,7 +83,7 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	traffic := lab.StartTraffic(edge.Start().IPv4, "web")
 	expectServed := func(step, wantEndpoints string) {
 		t.Helper()
-		edge.AwaitRoutes(lab.BlockRoutes()[1:]...)
+		edge.AwaitRoutes(lab.BlockRoutes()[1:]...) // without the subnet of n1, which has a static route
 		edge.AwaitPeers("web", wantEndpoints)
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 		traffic.Expect(step, 0)
@@ -90,12 +102,12 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	expectServed("the VIP process is stopped", allEndpoints)
 	edge.StartVIP()
 	expectServed("it is started", allEndpoints)
-	if text := changes.Log(); strings.Contains(text, "10.244.") {
+	if text := changes.Log(); strings.Contains(text, "10.244.") { // the prefix of all pod subnets
 		t.Errorf("restarts changed routes:\n%s", text)
 	}
 
 	edge.VIP.Stop(syscall.SIGKILL)
-	evictPod(t, n3.Pods[0], edge, traffic, "n1 existing, n2 route")
+	evictPod(t, n3.Pods[0], edge, traffic, "n1 existing, n2 route") // waits until only these endpoints remain
 	n3.Leave()
 	edge.StartVIP()
 	expectServed("a node leaves while the VIP process is dead", "n1 existing, n2 route")
