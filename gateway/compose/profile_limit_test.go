@@ -16,8 +16,8 @@ import (
 )
 
 // These tests cover the limits on profiles. A profile is a combination of proxy settings, such as buffer sizes, that needs its own
-// section of nginx.conf.
-//
+// section of nginx.conf. The Ingress class "us" belongs to headgate, and ourIngresses() makes the builder serve it.
+
 // annotatedIngress returns an Ingress for <name>.example that was created in the given year. annotations alternates between names and
 // values.
 func annotatedIngress(namespace, name string, year int, annotations ...string) *snapshot.Ingress {
@@ -130,7 +130,7 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	s := snapshotWithIngresses(in)
 	for i := range 4 {
 		name := fmt.Sprintf("s%d", i)
-		service := *s.Services[1]
+		service := *s.Services[1] // a copy of the Service n/s
 		service.Name = name
 		s.Services = append(s.Services, &service)
 		path := in.Spec.Rules[0].HTTP.Paths[0]
@@ -138,7 +138,7 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 		path.Backend.Service = &networkingv1.IngressServiceBackend{Name: name, Port: networkingv1.ServiceBackendPort{Number: 80}}
 		in.Spec.Rules[0].HTTP.Paths = append(in.Spec.Rules[0].HTTP.Paths, path)
 	}
-	secret := *testCertificates()[0]
+	secret := *testCertificates()[0] // a copy of a valid TLS Secret
 	secret.Key = snapshot.Key{Namespace: "n", Name: "peers"}
 	s.Secrets = []*snapshot.Secret{&secret}
 	builder := New(Options{Sources: ourIngresses()})
@@ -188,7 +188,7 @@ func TestManyProfilesCostLittle(t *testing.T) {
 		edited := annotatedIngress("m", "good", 2026)
 		current := snapshotWithIngresses(append(slices.Clone(ingresses), good)...)
 		other := snapshotWithIngresses(append(slices.Clone(ingresses), edited)...)
-		// Unchanged objects must keep their pointers.
+		// The builder detects changes by comparing pointers, so both snapshots must share their unchanged objects.
 		other.Services = current.Services
 		other.IngressClasses = current.IngressClasses
 		fullBuild = testing.AllocsPerRun(1, func() { New(builder.state.Options).Build(current, testNow) })

@@ -23,6 +23,7 @@ func TestUntilEndsAtAMultiple(t *testing.T) {
 	}
 }
 
+// Under synctest, timers are not aligned, so that tests do not depend on when their process has started.
 func TestAFakeClockWaitsTheWholePeriod(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		begin := time.Now()
@@ -71,7 +72,7 @@ func TestSharedTimerRunsUntilItsLastCallerStops(t *testing.T) {
 	}
 	<-called
 	cancel()
-	if err := <-ended; err != nil || len(timers) > 0 {
+	if err := <-ended; err != nil || len(timers) > 0 { // timers is the package's registry of shared timers
 		t.Errorf("%d timers are left, %v", len(timers), err)
 	}
 }

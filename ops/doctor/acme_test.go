@@ -13,8 +13,10 @@ func TestInvalidACMEFilesAreReported(t *testing.T) {
 	root := writeFileTree(t, map[string]string{"root.pem": "", "eab.key": "two words", "tsig.key": "a2V5\n"})
 	r := newTestChecker(t, root)
 	settings := &r.Config.ACME
-	settings.CAFile, settings.DNS.Hook = filepath.Join(root, "root.pem"), filepath.Join(root, "hook")
-	settings.EAB.KeyFile, settings.DNS.RFC2136.KeyFile = filepath.Join(root, "eab.key"), filepath.Join(root, "tsig.key")
+	settings.CAFile = filepath.Join(root, "root.pem")
+	settings.DNS.Hook = filepath.Join(root, "hook")
+	settings.EAB.KeyFile = filepath.Join(root, "eab.key")
+	settings.DNS.RFC2136.KeyFile = filepath.Join(root, "tsig.key")
 	if err := errors.Join(os.Chmod(settings.EAB.KeyFile, 0o600), os.Chmod(settings.DNS.RFC2136.KeyFile, 0o644)); err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,10 @@ import (
 	"headgate/vip/drain"
 )
 
+// Draining keeps connections alive for a while after a virtual IP address (VIP) has moved to another host. The old owner keeps the VIP on
+// its loopback interface (Keep), and the new owner forwards the old connections to it with an element in an nftables map (Forward).
+// Expire, Clear and Sweep remove that state. This file checks that a crash cannot leave the state in the kernel forever.
+
 // childStateEnv is the environment variable that makes the test binary run as the child process which gets killed. Its value is the
 // path of the state file.
 const childStateEnv = "HEADGATE_TEST_FLOWS_STATE"
@@ -41,6 +45,7 @@ func runChild(stateFile string) error {
 	fmt.Println(netns.ChildRuns) // tells the parent that the child has started
 	for {
 		for _, n := range networks() {
+			// The steps act on both VIPs or on only one of them, to produce many different intermediate states.
 			vips := []netip.Addr{n.vip, n.vip.Next()}
 			for _, step := range []func() error{
 				drainer.Sweep,
@@ -99,7 +104,8 @@ func (e *edge) checkLeftovers(t *testing.T) int {
 		}
 	}
 	state, _ := os.ReadFile(e.stateFile)
-	list, err := e.Netlink().AddrList(e.Link(t, "lo"), 0)
+	const allFamilies = 0
+	list, err := e.Netlink().AddrList(e.Link(t, "lo"), allFamilies)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,7 +139,7 @@ func (e *edge) forwardingElements(t *testing.T) []nftables.SetElement {
 		for _, n := range networks() {
 			table := &nftables.Table{Family: n.table, Name: "headgate_flows"}
 			found, err := conn.GetSetElements(&nftables.Set{Table: table, Name: "old_owner"})
-			if err == nil {
+			if err == nil { // the table may not exist
 				all = append(all, found...)
 			}
 		}

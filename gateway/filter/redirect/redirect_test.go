@@ -25,6 +25,7 @@ func TestPushedJSON(t *testing.T) {
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
+	// Space and Spaced allow white space around a value. [!-~] is any printable ASCII character except the space.
 	grammars := map[string]string{
 		"app-root":                filtertest.Space + `/[!-~]+` + filtertest.Space,
 		"permanent-redirect":      filtertest.Spaced(`(https?://|\$scheme://|/)[!-~]*`),
@@ -39,12 +40,15 @@ func TestHostileValues(t *testing.T) {
 
 // Whatever a redirect's path contains, such as CR and LF, its query and fragment must be valid in a Location header.
 func TestQueryAndFragmentAreAlwaysEncoded(t *testing.T) {
+	// RFC 3986 allows these characters and percent escapes in a query and in a fragment.
 	const part = `(%[0-9a-fA-F]{2}|[-A-Za-z0-9/._~!$&'()*+,;=:@?])*`
 	valid := regexp.MustCompile(`^(\?` + part + `)?(#` + part + `)?$`)
 	rapid.Check(t, func(t *rapid.T) {
+		const minRunes, maxRunes, noByteLimit = 0, 40, -1
+		characters := rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é"))
+		path := rapid.StringOfN(characters, minRunes, maxRunes, noByteLimit).Draw(t, "path")
 		var u URL
-		u.extractQueryAndFragment(&filter.Rule{},
-			new(rapid.StringOfN(rapid.RuneFrom([]rune("a0/?#%&= \r\n\x00\"\\é")), 0, 40, -1).Draw(t, "path")))
+		u.extractQueryAndFragment(&filter.Rule{}, &path)
 		if !valid.MatchString(u.Query + u.Fragment) {
 			t.Errorf("query %q, fragment %q", u.Query, u.Fragment)
 		}

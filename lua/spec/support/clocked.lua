@@ -13,6 +13,7 @@ return function()
     local digests = {}
     local serial = 0
     local all_stores = stores.new()
+    -- A store is the shared-memory table in which a filter keeps its state between requests.
     function pdk.store(kind, owner) return all_stores:open(kind, owner) end
     function pdk.now() return pdk.time end
     function pdk.get(name) return pdk.var[name] end
@@ -25,7 +26,10 @@ return function()
         -- Not a real MD5: each distinct text just gets its own 16 bytes.
         md5_bin = function(text)
             serial = serial + 1
-            digests[text] = digests[text] or ffi.string(ffi.new("uint32_t[4]", serial, serial, serial), 16)
+            if not digests[text] then
+                local four_words = ffi.new("uint32_t[4]", serial, serial, serial, 0)
+                digests[text] = ffi.string(four_words, 16)
+            end
             return digests[text]
         end,
     }

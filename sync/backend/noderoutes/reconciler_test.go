@@ -15,6 +15,13 @@ import (
 	"headgate/sync/backend/hostnet"
 )
 
+// The Reconciler installs kernel routes to pods on an edge host, and saves them in the state file "routes". The daemon sends it the
+// desired routes through a Client. The lab has the edge host 10.50.0.2 and the node 10.50.0.11 as network namespaces. startLab also starts
+// the Reconciler and the Client, whereas newLab does not.
+//
+// route(destination, nextHop) describes a route. l.install(routes...) requests exactly these routes and waits until they are installed, so
+// l.install() removes all routes. l.setRoutes also tolerates failures, and returns the state of each route.
+
 // podRoutesTable is the output of `ip route` for the IPv4 and IPv6 routes to the test node's pods. In these tests, "proto 171" marks
 // headgate's routes, and 4096 is their metric.
 const podRoutesTable = "10.244.1.0/24 via 10.50.0.11 dev eth0 src 10.50.0.2 metric 4096 " +
@@ -60,6 +67,8 @@ func TestAddReplaceRemove(t *testing.T) {
 	l.awaitTable("")
 }
 
+// Routes of other programs, here all via the next hop 99, must never be changed. That includes a route with headgate's metric, and a route
+// with headgate's protocol number in another routing table.
 func TestForeignRoutesStay(t *testing.T) {
 	l := startLab(t)
 	const show = "ip route show proto static; ip -6 route show proto static; ip route show table 7"
@@ -83,6 +92,7 @@ func TestForeignRoutesStay(t *testing.T) {
 	}
 }
 
+// An earlier process has left routes and a VXLAN device behind. The names of headgate's devices start with "hgvx".
 func TestLeftoverRoutesAndDevicesAreRemoved(t *testing.T) {
 	l := newLab(t)
 	l.runOnEdge(
@@ -157,6 +167,7 @@ func TestRebootWithoutDaemon(t *testing.T) {
 func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
+	// Encode a state file with another next hop. The last argument of writeDesired is a yield callback, which the test does not need.
 	var outdated strings.Builder
 	l.must(writeDesired(&outdated, reach.Desired{Routes: []reach.Route{route("10.244.1.0/24", "10.50.0.12")}}, func() {}))
 	for _, text := range []string{outdated.String(), "", "\x00{"} {
@@ -177,8 +188,9 @@ func TestOutdatedOrCorruptStateFileChangesNoRoute(t *testing.T) {
 	l.must(err)
 }
 
-// The client must resend its desired state after the reconciler restarts. The test observes that through LowerPriority, which unlike
-// the routes is not stored, and which expires without the client.
+// The client must resend its desired state after the reconciler restarts. The routes cannot show that, because they are stored.
+// So the test uses LowerPriorityReason, a request that other hosts should own the virtual IP addresses. That request is not stored, and
+// expires without the client.
 func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
@@ -205,6 +217,7 @@ func TestClientResendsStateAfterReconcilerRestart(t *testing.T) {
 	l.awaitTable(podRoutesTable)
 }
 
+// A valid body has one JSON object per line, and ends with {"end":true}. These bodies are incomplete, malformed or too large.
 func TestInvalidRequestsChangeNothing(t *testing.T) {
 	l := startLab(t)
 	l.install(podRoutes()...)
@@ -220,6 +233,8 @@ func TestInvalidRequestsChangeNothing(t *testing.T) {
 	l.awaitTable(podRoutesTable)
 }
 
+// Each case is a route and a part of the expected error. The lab configures the virtual IP addresses (VIPs) 10.50.0.100 and 203.0.113.7,
+// and another edge host at 10.60.0.3.
 func TestUnsafeRoutesAreRefused(t *testing.T) {
 	l := startLab(t)
 	l.runOnEdge(

@@ -17,6 +17,8 @@ const locationSnippet, serverSnippet = "configuration-snippet", "server-snippet"
 
 // This test checks how snippets interact with other Ingresses, global snippets, auth-url and commands.
 // An expected response such as "200 other" is a status and the name of the backend that responded.
+// echoIngress("x", annotation, value, ...) routes x.test to the backend "echo", and ingress takes a name, host, path, path type and
+// Service. A response's Echo is the request as the backend has received it.
 func TestSnippetsBesideOtherObjects(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "globalSnippets: {server: 'location /.git { deny all; }', location: 'more_set_headers \"X-Edge: 1\";'}\n")
@@ -49,7 +51,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 			t.Errorf("the backend got %s", a.Echo.URI)
 		}
 		g.expectResponse("http://shared.test/to/listed", "403")
-		g.expectResponse("http://shared.test/to/foreign", "404")
+		g.expectResponse("http://shared.test/to/foreign", "404") // a rewrite cannot lead into another namespace
 	})
 	g.subtest("global snippets", func(t *testing.T) {
 		g.expectResponse("http://edited.test/.git/config", "403")
@@ -69,6 +71,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 	})
 	g.subtest("auth-url leads to a route with a snippet", func(*testing.T) {
 		g.expectResponse("http://asks.test/", "200 echo")
+		// The authentication calls for these two paths would be denied or rewritten by the snippet of /check, so the requests fail closed.
 		g.expectResponse("http://asks.test/metrics", "500")
 		g.expectResponse("http://asks.test/old", "500")
 	})
@@ -87,6 +90,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 		}
 	})
 	g.subtest("the last good version does not replace a new restriction", func(*testing.T) {
+		// Both edits add a restriction and a mistake. Falling back to the previous version would drop the restriction, so both must get 503.
 		g.apply(join(baseManifests, echoIngress("edited", locationSnippet, "deny all;", "use-regex", "perhaps"),
 			echoIngress("regex", locationSnippet, `if ($uri ~ "(") { return 403; }`)))
 		g.expectResponse("http://edited.test/", "503")
@@ -98,6 +102,7 @@ func TestSnippetsBesideOtherObjects(t *testing.T) {
 func TestSnippetsAndPlainRoutes(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
+	// The fake authentication server acts as an ordinary backend here. It responds with 401, or never if the request has "Verdict: hang".
 	slow := g.startAuthServer("slow", httptest.NewServer)
 	canary := func(host string) string {
 		return ingress(host+"-canary", host+".test",
@@ -126,11 +131,13 @@ func TestSnippetsAndPlainRoutes(t *testing.T) {
 	// A variable that grows too large, and a regex that takes too long, both fail the request.
 	g.expectResponse("http://large.test/", "500")
 	g.expectResponse("http://slow-regex.test/"+strings.Repeat("a", 60)+"b", "500")
-	if got := g.expectResponse("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security"); strings.Join(got,
-		",") != "max-age=5" {
-		t.Errorf("HSTS: %q", got)
+	// A snippet's HSTS header replaces the gateway's own header.
+	hstsValues := g.expectResponse("https://hsts.test/", "200 echo").Header.Values("Strict-Transport-Security")
+	if strings.Join(hstsValues, ",") != "max-age=5" {
+		t.Errorf("HSTS: %q", hstsValues)
 	}
 
+	// one.test allows one request at a time. A second request gets 429 until the client of the hanging request disconnects.
 	conn, err := net.Dial("tcp", g.HTTP)
 	product.Must(t, err)
 	defer func() { _ = conn.Close() }()

@@ -41,17 +41,21 @@ func TestGatewayOverHTTP3(t *testing.T) {
 	s := newSite(t)
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8170"], https: ["0.0.0.0:8171"], http3: true}
 publish: {httpsPort: 8171}`)
+	// Issue takes the issuer (nil for self-signed), the common name and hostnames. A certificate without hostnames is a CA, so the client
+	// certificates get the dummy hostnames "e" and "p".
 	ca, partnerCA := product.Issue(s.t, nil, "ca"), product.Issue(s.t, nil, "partners")
-	employee, partner, noCertificate := product.Issue(s.t, ca, "employee", "e"), product.Issue(s.t, partnerCA,
-		"partner", "p"), &tls.Certificate{}
-	s.applyCABundle("ca", ca)
-	s.applyCABundle("clients", ca)
+	employee := product.Issue(s.t, ca, "employee", "e")
+	partner := product.Issue(s.t, partnerCA, "partner", "p")
+	noCertificate := &tls.Certificate{}
+	s.applyCABundle("ca", ca)      // the ConfigMap that verifies the backend "pod"
+	s.applyCABundle("clients", ca) // the ConfigMap that verifies clients
 	s.applyTLSSecret("server", product.Issue(s.t, nil, "server", "*.quic.test"))
-	s.routeListenersToEchoes("a", "b")
-	s.applyService("pod", s.startTLSPod(ca, &sync.Map{}))
+	s.routeListenersToEchoes("a", "b")                    // routes each listener to a backend of the same name
+	s.applyService("pod", s.startTLSPod(ca, &sync.Map{})) // an HTTPS backend; the map records its request paths, which are not needed here
 	// These backends follow the query parameter "do". With do=409,409, the first two attempts get 409 and the third gets 200.
 	s.startBackend("tries", &scriptedBackend{tries: map[string][]time.Time{}})
 	s.startBackend("h2c", &scriptedBackend{tries: map[string][]time.Time{}}, "appProtocol: kubernetes.io/h2c")
+	// The first two manifests are a BackendTLSPolicy for the Service "pod", and a route from /pod to that Service.
 	s.apply("routes", backendPolicy("pod", trustCA+"hostname: pod.shop.test")+routeToService("pod")+
 		`{kind: HTTPRoute, metadata: {name: tries}, spec: {parentRefs: [{name: edge}], rules: [
   {matches: [{path: {value: /retry}}], retry: {codes: [409]}, backendRefs: [{name: tries, port: 80}]},
@@ -72,7 +76,7 @@ publish: {httpsPort: 8171}`)
 		t.Errorf("Alt-Svc is %q", got)
 	}
 	client := s.http3Transport(noCertificate)
-	s.awaitWithCertificate(httpclient.Request{URL: url, Via: client}, "a", "server")
+	s.awaitWithCertificate(httpclient.Request{URL: url, Via: client}, "a", "server") // "server" is the certificate's common name
 	for target, want := range map[string]string{
 		"pod": "200", "retry?do=409": "200", "h2c?do=409": "200", "deadline?do=hang": "504", "host": "b",
 	} {
@@ -87,6 +91,7 @@ publish: {httpsPort: 8171}`)
 	if got := s.expectResponse(httpclient.Request{URL: url + "old/x", Via: client}, "302").Header.Get("Location"); got != url+"new/x" {
 		t.Errorf("Location is %q", got)
 	}
+	// A Host header that belongs to another listener than the SNI name gets 421 (Misdirected Request).
 	s.expectResponse(httpclient.Request{URL: url, Header: []string{"Host: b.quic.test"}, Via: client}, "421")
 	s.expectResponse(httpclient.Request{URL: "https://unknown.test:8171/", Via: client}, "closed")
 

@@ -144,7 +144,7 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		}
 		all = append(all, people...)
 	}
-	// In a world with Gateway API routes, also send one request without credentials to the stream (layer 4) port.
+	// In a world with Gateway API routes, also send one request without credentials to the port of the TLSRoutes.
 	if slices.Contains(w.kinds, httpRoute) {
 		host := "a." + w.domain
 		all = append(all, request{

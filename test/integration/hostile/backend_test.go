@@ -171,7 +171,7 @@ func (b *backend) readRequest(conn net.Conn, r *bufio.Reader) (receivedRequest, 
 	request := receivedRequest{Backend: b.name, Head: strings.TrimSuffix(string(head), "\r\n\r\n")}
 	if reason := findAmbiguity(request); reason != "" {
 		b.recordViolation("%s: %.500q", reason, request.Head)
-		return request, nil
+		return request, nil // record the request without reading a body, whose length may be ambiguous
 	}
 	if len(request.header("Expect")) > 0 {
 		_, _ = io.WriteString(conn, "HTTP/1.1 100 Continue\r\n\r\n")
@@ -252,14 +252,16 @@ func (c *chunkedReader) Read(p []byte) (int, error) {
 		}
 		if c.left == 0 {
 			c.done = true
-			_, err := c.r.ReadMIMEHeader()
+			_, err := c.r.ReadMIMEHeader() // skip the trailer
 			if err != nil && !errors.Is(err, io.EOF) {
 				return 0, err
 			}
 			return 0, io.EOF
 		}
 	}
-	n, err := c.r.R.Read(p[:min(int64(len(p)), c.left)])
+	// Read from the underlying buffered reader, but not beyond the end of the chunk.
+	limit := min(int64(len(p)), c.left)
+	n, err := c.r.R.Read(p[:limit])
 	c.left -= int64(n)
 	if c.left == 0 && err == nil {
 		_, err = c.r.ReadLine() // skip the CRLF after the chunk

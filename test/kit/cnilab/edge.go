@@ -19,7 +19,8 @@ import (
 // RouteProtocol marks headgate's routes in the kernel.
 const RouteProtocol = 171
 
-// Edge is a host that runs headgate's daemon, its VIP process and nginx.
+// Edge is a host that runs headgate's daemon, its VIP process and nginx. The VIP process manages the virtual IP addresses and installs the
+// routes to the pods. The host is a network namespace in a Lab, which simulates a cluster with a particular CNI plugin.
 type Edge struct {
 	*Host
 	Daemon, VIP *Process
@@ -33,7 +34,7 @@ func (n *Network) AddEdge(settings string) *Edge {
 	l := n.lab
 	l.edges++
 	host := &Host{Host: labhost.NewEdge(l.t, fmt.Sprint("edge", l.edges)), lab: l}
-	e := &Edge{Host: n.connect(host, 100+l.edges)}
+	e := &Edge{Host: n.connect(host, 100+l.edges)} // the IPv4 addresses of edge hosts end in 101, 102, and so on
 	dir := filepath.Join(l.dir, e.Name)
 	l.must(os.Mkdir(dir, 0o755))
 	e.Configure(settings)
@@ -146,7 +147,8 @@ func (e *Edge) AwaitPeers(service, want string) {
 				if !strings.HasPrefix(string(s.Upstream), "default/"+service+"/") || p.Draining {
 					continue
 				}
-				peers = append(peers, strings.TrimSuffix(fmt.Sprintf("%s %s %s", p.Node, p.Way, p.State), " "+string(reach.Up)))
+				description := fmt.Sprintf("%s %s %s", p.Node, p.Way, p.State)
+				peers = append(peers, strings.TrimSuffix(description, " "+string(reach.Up)))
 			}
 		}
 		slices.Sort(peers)
@@ -178,6 +180,7 @@ func (e *Edge) AwaitRoutes(want ...string) {
 func (l *Lab) BlockRoutes() []string {
 	var routes []string
 	for _, n := range l.Nodes {
+		// A block is a pod network. A node's blocks and its addresses are both ordered IPv4 first, then IPv6.
 		for i, block := range n.Blocks {
 			routes = append(routes, fmt.Sprintf("%s via %s", block, n.addresses()[i]))
 		}

@@ -17,6 +17,8 @@ import (
 // Image is the container image that every node has. It contains only busybox, and also serves as the pods' pause image.
 const Image = "localhost/busybox:test"
 
+// nodeScript is the init process of a node. It takes its settings from the environment variables that newNode sets.
+//
 //go:embed node.sh
 var nodeScript string
 
@@ -44,8 +46,11 @@ func (c *Cluster) newNode(index int) *Machine {
 				m.Shell("ip route add " + podNetwork(other) + " via " + node.Address)
 			}
 		}
+		// Each command below starts the next one: env sets a clean environment, sh moves itself into the cgroups, unshare creates the
+		// namespaces, and bash runs node.sh. The first argument, "node", only names the process, and the second "sh" is the script's $0.
+		programsDir := c.program("")
 		const enterCgroups = `for cgroup in $CGROUPS; do echo $$ >"$cgroup/cgroup.procs"; done; exec "$@"`
-		m.Run("node", "env", "-i", "PATH="+c.program("")+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
+		m.Run("node", "env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
 			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,
 			"CNI_PLUGINS="+filepath.Join(folderOf(c.config.Release), "debian/usr/lib/cni"),
 			"sh", "-ec", enterCgroups, "sh",

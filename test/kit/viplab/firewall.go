@@ -1,7 +1,7 @@
 package viplab
 
 import (
-	"errors"
+	"encoding/binary"
 	"fmt"
 	"testing"
 	"time"
@@ -55,6 +55,7 @@ func AllowOnlySYN(t testing.TB, n *netns.Namespace) *Firewall {
 	t.Helper()
 	f := &Firewall{namespace: n}
 	const flagsOffset, flagSYN = 13, 0x02
+	// In nft's syntax, this rule is "tcp flags & syn == 0 counter drop". Each check loads a value into register 1, and then compares it.
 	rule := []expr.Any{
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
@@ -101,8 +102,9 @@ func matchExpressions(traffic ControlTraffic) [][]expr.Any {
 	for _, number := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
 		for _, port := range []uint16{gossipPort, heartbeatPort} {
 			for _, offset := range []uint32{0, 2} { // offsets of the source port and the destination port
-				all = append(all, append(protocol(number), equal(
-					&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2}, byte(port>>8), byte(port))...))
+				loadPort := &expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: offset, Len: 2}
+				matchPort := equal(loadPort, binary.BigEndian.AppendUint16(nil, port)...)
+				all = append(all, append(protocol(number), matchPort...))
 			}
 		}
 	}
@@ -112,7 +114,8 @@ func matchExpressions(traffic ControlTraffic) [][]expr.Any {
 // AwaitDrop waits until the firewall has dropped a packet, which proves that the fault has taken effect.
 func (f *Firewall) AwaitDrop(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
+	deadline := time.Now().Add(WaitTimeout)
+	for {
 		packets := uint64(0)
 		if err := f.withNftables(func(c *nftables.Conn) error {
 			rules, err := c.GetRules(f.table, f.chain)
@@ -133,6 +136,7 @@ func (f *Firewall) AwaitDrop(t testing.TB) {
 		if time.Now().After(deadline) {
 			t.Fatal("the firewall has dropped nothing")
 		}
+		sleepPollInterval()
 	}
 }
 
@@ -153,6 +157,6 @@ func (f *Firewall) withNftables(work func(*nftables.Conn) error) error {
 		if err != nil {
 			return fmt.Errorf("nftables: %w", err)
 		}
-		return errors.Join(work(c))
+		return work(c)
 	})
 }
