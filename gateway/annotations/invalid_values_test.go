@@ -10,6 +10,8 @@ import (
 	"headgate/gateway/filter/all"
 )
 
+// readOne parses one ingress-nginx annotation, and returns its settings and its errors or warnings (faults).
+// all.NewReader("") is the parser for all supported annotations with the default prefix.
 func readOne(name, value string) (annotations.Values, []annotations.Fault) {
 	return all.NewReader("").Read(map[string]string{annotations.DefaultPrefix + "/" + name: value})
 }
@@ -18,15 +20,18 @@ func readOne(name, value string) (annotations.Values, []annotations.Fault) {
 // and uses the replacement. An empty replacement means the annotation's default.
 func TestInvalidValuesFallBackToTheDefaultOrMaximum(t *testing.T) {
 	for _, test := range []struct{ name, value, replacement string }{
+		// Malformed values.
 		{"proxy-body-size", "50MB", ""}, {"proxy-body-size", "1Gi", ""}, {"proxy-read-timeout", "1d", ""}, {"proxy-buffering", "false", ""},
 		{"proxy-buffer-size", "8kb", ""}, {"proxy-busy-buffers-size", "x", ""}, {"proxy-http-version", "2", ""}, {"backend-protocol", "WS", ""},
 		{"ssl-redirect", "no", ""}, {"force-ssl-redirect", "yes", ""}, {"enable-access-log", "off", ""}, {"affinity", "true", ""},
 		{"affinity-mode", "sticky", ""}, {"session-cookie-max-age", "2d", ""}, {"upstream-hash-by-subset-size", "0", ""},
 		{"canary-by-cookie", "a=b", ""}, {"proxy-ssl-verify", "false", ""}, {"limit-rps", "10r/s", ""}, {"limit-connections", "-1", ""},
 
+		// Empty values.
 		{"rewrite-target", "", ""}, {"limit-rps", "", ""}, {"permanent-redirect", "", ""}, {"upstream-vhost", " ", ""},
 		{"canary-by-header-value", "", ""},
 
+		// Values that are out of range.
 		{"proxy-connect-timeout", "86400", "1h"}, {"proxy-read-timeout", "99999999999", "576h"}, {"proxy-body-size", "9999g", "1024g"},
 		{"client-body-buffer-size", "100m", "16m"}, {"proxy-buffer-size", "10m", "1m"}, {"proxy-next-upstream-tries", "999", "100"},
 		{"permanent-redirect-code", "404", ""},
@@ -52,7 +57,7 @@ func TestSecurityAnnotationsNeverFallBackToTheDefault(t *testing.T) {
 	const prefix = annotations.DefaultPrefix + "/"
 	for name, value := range map[string]string{
 		"auth-url": "", "auth-type": " ", "auth-tls-secret": "", "allowlist-source-range": "", "enable-modsecurity": "on", "use-regex": "yes",
-		"proxy-ssl-verify": "true",
+		"proxy-ssl-verify": "true", // it takes "on" or "off", and verifies backends against the proxy-ssl-secret below
 	} {
 		_, faults := all.NewReader("").Read(map[string]string{prefix + name: value, prefix + "proxy-ssl-secret": "peers"})
 		if len(faults) != 1 || faults[0].Kind != annotations.Invalid {

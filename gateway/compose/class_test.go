@@ -128,6 +128,7 @@ func TestClasslessIngressStaysServed(t *testing.T) {
 			t.Errorf("%s: served %q, want %q", step, got, want)
 		}
 	}
+	// restart simulates a restart of the daemon. It passes the builder's persistent state through JSON to a new builder.
 	restart := func() {
 		t.Helper()
 		text, err := json.Marshal(builder.LastGood())

@@ -10,28 +10,50 @@ import (
 
 // A Service runs in two clusters: "blue" with one pod, and "green" with 30 pods. The 1021 slots of the kernel's hash table must be
 // divided by the weight and health of the clusters, regardless of their numbers of pods.
+// A standby cluster gets traffic only if no cluster with a weight has a usable pod.
 func TestSlotsAreDividedByClusterWeightAndHealth(t *testing.T) {
 	type share = model.ClusterShare
 	key := Key{addrPort("192.0.2.1:80"), model.TCP}
 	for name, c := range map[string]struct {
 		blue, green share
-		bluePod     model.Peer
+		bluePod     model.Peer // healthy by default
 		// wantSlots is the number of slots that {refuse connections, lead to blue, lead to green}.
 		wantSlots [3]int
 		// keepsBlue says whether blue's pod remains a peer, so that it keeps its UDP flows and its clients with affinity.
 		keepsBlue bool
 	}{
-		"weights":                 {share{Weight: 90}, share{Weight: 10}, model.Peer{}, [3]int{0, 919, 102}, true},
-		"shifted away":            {share{}, share{Weight: 100}, model.Peer{}, [3]int{0, 0, 1021}, true},
-		"down":                    {share{Weight: 90}, share{Weight: 10}, model.Peer{Down: true}, [3]int{0, 0, 1021}, false},
-		"unused standby":          {share{Weight: 1}, share{Standby: true}, model.Peer{}, [3]int{0, 1021, 0}, true},
-		"standby takes over":      {share{Weight: 1}, share{Standby: true}, model.Peer{Draining: true}, [3]int{0, 0, 1021}, false},
-		"weight 0 is no standby":  {share{Weight: 1}, share{}, model.Peer{Down: true}, [3]int{0, 1021, 0}, true},
-		"no cluster has a weight": {share{}, share{}, model.Peer{}, [3]int{1021, 0, 0}, true},
+		"weights": {
+			blue: share{Weight: 90}, green: share{Weight: 10},
+			wantSlots: [3]int{0, 919, 102}, keepsBlue: true,
+		},
+		"shifted away": {
+			blue: share{Weight: 0}, green: share{Weight: 100},
+			wantSlots: [3]int{0, 0, 1021}, keepsBlue: true,
+		},
+		"down": {
+			blue: share{Weight: 90}, green: share{Weight: 10}, bluePod: model.Peer{Down: true},
+			wantSlots: [3]int{0, 0, 1021}, keepsBlue: false,
+		},
+		"unused standby": {
+			blue: share{Weight: 1}, green: share{Standby: true},
+			wantSlots: [3]int{0, 1021, 0}, keepsBlue: true,
+		},
+		"standby takes over": {
+			blue: share{Weight: 1}, green: share{Standby: true}, bluePod: model.Peer{Draining: true},
+			wantSlots: [3]int{0, 0, 1021}, keepsBlue: false,
+		},
+		"weight 0 is no standby": { // green must not take over, so blue's pod is used although it is down
+			blue: share{Weight: 1}, green: share{Weight: 0}, bluePod: model.Peer{Down: true},
+			wantSlots: [3]int{0, 1021, 0}, keepsBlue: true,
+		},
+		"no cluster has a weight": {
+			blue: share{Weight: 0}, green: share{Weight: 0},
+			wantSlots: [3]int{1021, 0, 0}, keepsBlue: true,
+		},
 	} {
 		c.bluePod.Address = addrPort("10.0.0.1:1")
 		upstream := &model.Upstream{ID: "a", Peers: []model.Peer{c.bluePod}, Clusters: &model.Clusters{Shares: []share{c.blue, c.green}}}
-		for i := range 30 {
+		for i := range 30 { // Cluster is an index into Shares, so 1 is green
 			upstream.Peers = append(upstream.Peers, model.Peer{Address: addrPort(fmt.Sprintf("10.1.0.%d:2", i+1)), Weight: 1, Cluster: 1})
 		}
 		stream := &model.Stream{Address: key.Address, Transport: key.Transport, Upstream: upstream.ID}

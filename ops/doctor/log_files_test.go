@@ -8,7 +8,8 @@ import (
 // If nginx cannot open a log file, the suggested fix depends on the path. The default log folder is created by systemd-tmpfiles, while
 // a custom path comes from the setting accessLog.path.
 func TestFixIsSuggestedForUnwritableLogFile(t *testing.T) {
-	r := newTestChecker(t, writeFileTree(t, nil))
+	emptyHostRoot := writeFileTree(t, nil)
+	r := newTestChecker(t, emptyHostRoot)
 	r.Config.AccessLog.Path = "/srv/logs/access.log"
 	for path, want := range map[string]string{"/var/log/headgate/access.log": "systemd-tmpfiles", "/srv/logs/access.log": "accessLog.path"} {
 		if advice := r.fixForNginxError(`open() "` + path + `" failed (13: Permission denied)`); !strings.Contains(advice, want) {

@@ -19,14 +19,15 @@ func TestDNSHookMustBeExecutableByDaemon(t *testing.T) {
 		gid     int // the file's group: 0 is root, and 4712 is the daemon's group; the owner is always root
 		want    []string
 	}{
-		"only root may run it":         {"#!/bin/sh\n", 0o700, 0, []string{cannotRun}},
-		"a script that cannot be read": {"#!/bin/sh\n", 0o711, 0, []string{cannotRun}},
-		"a binary that cannot be read": {"\x7fELF", 0o711, 0, nil},
-		"the daemon's group may":       {"#!/bin/sh\n", 0o750, 4712, nil},
+		"only root may run it":         {content: "#!/bin/sh\n", mode: 0o700, gid: 0, want: []string{cannotRun}},
+		"a script that cannot be read": {content: "#!/bin/sh\n", mode: 0o711, gid: 0, want: []string{cannotRun}},
+		"a binary that cannot be read": {content: "\x7fELF", mode: 0o711, gid: 0},
+		"the daemon's group may":       {content: "#!/bin/sh\n", mode: 0o750, gid: 4712},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newPackagedHostChecker(t)
-			hook := createOwnedFile(t, "hook", c.mode, 0, c.gid)
+			r := newPackagedHostChecker(t) // checks a fake host that has the user headgate, and collects its findings in r.lines
+			const rootUID = 0
+			hook := createOwnedFile(t, "hook", c.mode, rootUID, c.gid)
 			if err := os.WriteFile(hook, []byte(c.content), c.mode); err != nil {
 				t.Fatal(err)
 			}

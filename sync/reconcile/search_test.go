@@ -21,11 +21,19 @@ import (
 // The tests list Ingresses by name, and then the expected events: "reload", or "push" for an update without a reload.
 // "a*2" is the Ingress "a" with the endpoint 10.0.0.2.
 //
+// runScenario runs the control loop with a fake clock, a fake builder and a fake nginx:
+//   - The builder turns each Ingress into a host of the same name. Its maps upstreams and profiles set the Service and the profile by
+//     Ingress name. The Ingresses "big-16m", "buffered" and "tls-…" get a profile of their own automatically.
+//   - newProfile(bodySize, buffering) returns a profile, which appears in nginx.conf as "@" and its name.
+//   - `nginx -t` fails if nginx.conf contains a key of invalidTexts, with the value as its error message. It also fails if nginx.conf
+//     contains all conflictingTexts together.
+
 // objectJSON returns the fake nginx's version of an object such as "host/b", or "".
 func (e *loopTestEnv) objectJSON(name string) string {
 	e.nginx.mu.Lock()
 	defer e.nginx.mu.Unlock()
-	return e.nginx.dict.bodies[e.nginx.dict.pointers[name]]
+	contentHash := e.nginx.dict.pointers[name]
+	return e.nginx.dict.bodies[contentHash]
 }
 
 // prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. In that build, b has a faulty profile
@@ -85,7 +93,7 @@ func TestPushesGoOnWhileProfilesAreSearched(t *testing.T) {
 func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 	for want, restrictAccess := range map[string]func(*model.Host){
 		`"unavailable"`: func(h *model.Host) { h.Routes[0].Filters = []model.Filter{basicauth.Filter{}} },
-		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" },
+		"office":        func(h *model.Host) { h.Routes[0].Clients = "office" }, // an IP allow-list
 		"/admin": func(h *model.Host) {
 			h.Routes = append(h.Routes, &model.Route{
 				Match: model.Match{Path: model.PathMatch{Type: model.PathExact, Value: "/admin"}}, Unavailable: "no Secret",
@@ -115,9 +123,12 @@ func TestManyProfilesAreRefused(t *testing.T) {
 		env.startAndServe("a")
 		refuse, names := map[string]string{}, []string{"a"}
 		for i := range 20 {
-			id := fakeIdentity("tls-" + strings.Repeat("4", i))
+			// Each "tls-" Ingress has a client certificate for its backend, whose file nginx rejects. The file is named after an ID that
+			// depends only on the length of the Ingress's name, so the names differ in length.
+			name := "tls-" + strings.Repeat("4", i)
+			id := fakeIdentity(name)
 			refuse[`/`+string(id.ID)+`.pem"`] = "no cipher match"
-			names = append(names, "tls-"+strings.Repeat("4", i))
+			names = append(names, name)
 		}
 		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, refuse })
 		env.source.setIngresses(names...)
@@ -203,8 +214,10 @@ func TestNoProfileIsAtFault(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a big-16m")
 		env.changeNginx(func(n *fakeNginx) {
-			n.conflictingTexts = []string{"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), "@" +
-				nginxconf.ProfileName(newProfile("", true))}
+			n.conflictingTexts = []string{
+				"@" + nginxconf.ProfileName(newProfile(model.Body16M, false)), // the profile of "big-16m"
+				"@" + nginxconf.ProfileName(newProfile("", true)),             // the profile of "buffered"
+			}
 		})
 		env.source.setIngresses("a", "big-16m", "buffered")
 		env.wait(500 * time.Millisecond)

@@ -25,12 +25,14 @@ describe("the liveness check for other nginx workers", function()
     end)
 
     it("rejects zombies, reused PIDs and missing processes", function()
-        for _, pid in ipairs({ 13, 14, 16, 17 }) do
-            assert.is_false(is_alive(pid))
-        end
+        assert.is_false(is_alive(13)) -- a zombie
+        assert.is_false(is_alive(14)) -- a shell with another parent has reused the PID
+        assert.is_false(is_alive(16)) -- the stat file is empty
+        assert.is_false(is_alive(17)) -- there is no stat file
     end)
 
     it("assumes that every worker is alive if /proc is unavailable", function()
-        assert.is_true(siblings.new(fake_open({}))(12))
+        local is_alive_without_proc = siblings.new(fake_open({}))
+        assert.is_true(is_alive_without_proc(12))
     end)
 end)

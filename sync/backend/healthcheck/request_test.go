@@ -60,6 +60,7 @@ func respondWith(s string) func(net.Conn) {
 	return func(conn net.Conn) { _, _ = io.WriteString(conn, s) }
 }
 
+// mustPolicy validates the settings of a health check and fills in the defaults. The result is called a policy.
 func mustPolicy(t *testing.T, c model.HealthCheck) *policy {
 	t.Helper()
 	p, err := newPolicy(c)
@@ -260,7 +261,7 @@ func FuzzReadStatus(f *testing.F) {
 	f.Fuzz(func(t *testing.T, response string) {
 		source := strings.NewReader(response)
 		status, err := readStatus(bufio.NewReaderSize(source, readBuffer))
-		isFinalStatus := status >= 101 && status <= 999
+		isFinalStatus := status >= 101 && status <= 999 // 101 Switching Protocols is a final response too
 		if err == nil && !isFinalStatus {
 			t.Errorf("status %d", status)
 		}
@@ -276,6 +277,7 @@ func FuzzReadStatus(f *testing.F) {
 	})
 }
 
+// The port in the health check's settings overrides the endpoint's port, which is the unusable port 0 here.
 func TestACheckOnAnotherPort(t *testing.T) {
 	address, _ := startRawServer(t, respondWith("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"))
 	p := mustPolicy(t, model.HealthCheck{Protocol: model.ProtocolHTTP, Port: address.Port(), Interval: time.Minute, Timeout: time.Minute})

@@ -54,6 +54,10 @@ func TestPluginCommands(t *testing.T) {
 
 // pluginSite is the fixture for tests of Lua plugins. It has its own daemon, because the tests count nginx reloads and restart it. The
 // expected result of a request is a status, the name of the echo backend ("web"), or "closed" for an aborted connection.
+//
+// The embedded site is a namespace with two hostnames: host for its Ingresses, and routeHost for its HTTPRoutes. A request with only a
+// path goes to host. applyPolicy(name, spec) writes an EdgePolicy, and applyIngress(name, path, policy) routes a path through a policy
+// to "web". awaitProblem(name, text) waits until the daemon reports a problem with that text for the named object.
 type pluginSite struct {
 	*site
 	dir string
@@ -61,7 +65,7 @@ type pluginSite struct {
 
 func (s pluginSite) writePlugin(name, source string) {
 	product.Replace(s.t, filepath.Join(s.dir, name+".lua"), source)
-	s.edits.Add(1)
+	s.edits.Add(1) // after a counted edit, the site waits for the proxy to catch up
 }
 
 // routeWithPlugin serves the path /<name> with a policy that runs one plugin. entry holds the plugin's YAML fields, such as "name: p".
@@ -89,10 +93,11 @@ func TestPlugins(t *testing.T) {
 	d := newDaemon(t, "pluginDir: "+dir)
 	s := pluginSite{d.addSite(t), dir}
 	s.routeWithPlugin("p", "name: p")
+	// An HTTPRoute's rule uses the policy "p" too. The Gateway and the HTTPRoute as a whole have no policies ("").
 	s.applyGateway("")
 	s.applyHTTPRoute("r", "", ruleWithPolicies("/", "p"))
 	d.Start()
-	s.expectResponse(get("/p"), "503")
+	s.expectResponse(get("/p"), "503") // the plugin does not exist yet, so the route fails closed
 	s.awaitProblem("p", "PluginNotFound")
 	product.Must(t, os.Mkdir(dir, 0o755))
 	reloads := s.Status(t).Reloads
@@ -143,7 +148,7 @@ func (s pluginSite) testEdits() {
 	product.Must(s.t, os.Remove(filepath.Join(s.dir, "p.lua")))
 	s.edits.Add(1)
 	s.expectResponse(get("/p"), "503")
-	s.expectResponse(get("http://"+s.routeHost+"/"), "500")
+	s.expectResponse(get("http://"+s.routeHost+"/"), "500") // an HTTPRoute fails closed with 500 instead of 503
 }
 
 // testApplyCommands manages a plugin with `headgate apply`, `get`, `delete` and `rollback`.
@@ -154,7 +159,7 @@ func (s pluginSite) testApplyCommands() {
 		return s.Output("apply", "-f", file)
 	}
 	s.routeWithPlugin("applied", "name: applied")
-	s.writePlugin("taken", pluginRespondingWith(201))
+	s.writePlugin("taken", pluginRespondingWith(201)) // `apply` must refuse a name that a file in the plugin folder already uses
 	s.awaitSync()
 	expectOutputContains(s.t, apply(pluginRespondingWith(202)), "applied.lua: applied (version 1)")
 	s.expectResponse(get("/applied"), "202")
@@ -210,10 +215,13 @@ func (s pluginSite) testRequestHandling() {
 	s.routeWithPlugin("banner", "name: banner, config: {html: '!'}")
 	s.awaitSync()
 
+	// The backend echoes the request. Both identity headers must say alice, and the client's forged value must be gone.
 	if got := s.expectResponse(get("/user", "Remote-User: root"), "web").Body; strings.Count(got, "alice") != 2 ||
 		strings.Contains(got, "root") {
 		s.t.Errorf("the backend gets %s", got)
 	}
+
+	// One request waits inside version 1 of the plugin, until release is closed. Meanwhile, version 2 is installed.
 	done := make(chan httpclient.Response, 1)
 	go func() { done <- s.send(get("/waiting?wait=1")) }()
 	select {
@@ -324,7 +332,7 @@ func (s pluginSite) testSetBody() {
 			}
 		}
 	}
-	withoutLength := io.MultiReader(strings.NewReader("old"))
+	withoutLength := io.MultiReader(strings.NewReader("old")) // hides the length, so the client sends the body in chunks
 	if got := s.send(httpclient.Request{Method: http.MethodPost, URL: "/short", BodyReader: withoutLength}).Body; got != "3 new" {
 		s.t.Errorf("in chunks: %q", got)
 	}

@@ -23,8 +23,9 @@ import (
 	"headgate/test/kit/product"
 )
 
-// release03 holds the files that release 0.3 left on a host, which had been upgraded from the 0.2 sample and served the manifests of
-// both samples. The tests check that the current release can take these files over.
+// release03 is the folder of a sample: the files that release 0.3 left on a host. The tests check that the current release can take
+// these files over. The host had been upgraded from the sample of release 0.2. It served the manifests of both samples, with
+// 16 hostnames and 21 routes in all.
 //
 // The host had a Lua plugin, an included nginx directive and a GeoIP database, and could reach an ACME CA and an identity provider. A
 // user logged in (see the file "cookie"), a response was cached, and 127.0.0.1 used two of the three requests of its quota.
@@ -88,6 +89,7 @@ func TestRelease03IsServedWithoutASource(t *testing.T) {
 func (s policySample) checkServedWithoutManifests(t *testing.T) {
 	h := s.newHost(t)
 	h.start(t)
+	// awaitOutput repeats a command, here `headgate status`, until its output matches the regular expression.
 	h.awaitOutput(t, `it listed 21 routes`, "status")
 	h.awaitOutput(t, `serves +16 hosts`, "status")
 	s.checkServedBy(t, h)
@@ -98,6 +100,7 @@ func TestRelease03KeepsSessionsQuotasCertificatesAndGoodVersions(t *testing.T) {
 	sample03.checkRebuiltFromManifests(t)
 }
 
+// checkRebuiltFromManifests checks that the stored sessions, quotas and certificates still work with newly built routes.
 func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 	h := s.newHost(t)
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(release02+"/manifests")))
@@ -106,9 +109,10 @@ func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 	h.start(t)
 	h.awaitOutput(t, `serves +16 hosts, 21 routes`, "status")
 	h.awaitOutput(t, `acme.example.com +ACME, valid +CN=Pebble`, "certificates")
-	h.awaitOutput(t, `name: note`, "get", "note")
+	h.awaitOutput(t, `name: note`, "get", "note") // a manifest that was stored with `headgate apply`
 	h.Settle(t)
 	s.checkServedBy(t, h)
+	// The sample's API token must still be able to list the problems, one of which is a Conflict.
 	got := h.curl(t, "--oauth2-bearer", s.readTrimmed(t, "token"), "http://127.0.0.1:9792/api/v1/problems")
 	if !strings.Contains(got, "Conflict") {
 		t.Errorf("the token gets %q", got)
@@ -117,9 +121,12 @@ func (s policySample) checkRebuiltFromManifests(t *testing.T) {
 
 func TestRelease03IsServedWithoutADaemon(t *testing.T) {
 	t.Parallel()
-	newHostWithVIP(t, release03, "").checkServesWithoutDaemon(t, "388d3f58")
+	// Only the processes `headgate vip` and `headgate stream` run, and they must work from the stored files.
+	const extraSettings, activeGossipKeyID = "", "388d3f58"
+	newHostWithVIP(t, release03, extraSettings).checkServesWithoutDaemon(t, activeGossipKeyID)
 }
 
+// checkServedBy sends requests for each feature of the sample, and looks for the expected text in curl's output.
 func (s policySample) checkServedBy(t *testing.T, h host) {
 	t.Helper()
 	h.checkServesSample02(t)
@@ -131,7 +138,7 @@ func (s policySample) checkServedBy(t *testing.T, h host) {
 		}
 	}
 	expect("200 OK", "http://login.example.com/", "--cookie", s.readTrimmed(t, "cookie"))
-	expect("error: 401", "http://login.example.com/", "--data", "x")
+	expect("error: 401", "http://login.example.com/", "--data", "x") // a POST without the cookie
 	expect("200 OK", "http://jwt.example.com/", "--oauth2-bearer", s.readTrimmed(t, "jwt"))
 	expect("error: 401", "http://jwt.example.com/")
 	expect("200 OK", "http://quota.example.com/third")
@@ -140,7 +147,7 @@ func (s policySample) checkServedBy(t *testing.T, h host) {
 	expect("error: 403", "http://country.example.com/")
 	expect("X-Cache-Status: HIT", "http://cache.example.com/stored")
 	expect("\r\nhello", "http://plugin.example.com/")
-	expect("X-Own: kept", "http://kept.test/")
+	expect("X-Own: kept", "http://kept.test/") // the included nginx directive
 	expect("issuer: CN=Pebble", "https://acme.example.com/", "--insecure", "--verbose")
 }
 
@@ -159,10 +166,11 @@ func TestACMESecretsOfRelease03AreRead(t *testing.T) {
 	}))
 	t.Cleanup(server.Close)
 	client := kubernetes.NewForConfigOrDie(&rest.Config{Host: server.URL})
-	store := replica.New(t.TempDir(), "edge2", func() {})
+	ignoreChange := func() {}
+	store := replica.New(t.TempDir(), "edge2", ignoreChange) // the empty ACME store of the new host edge2
 	cluster := secrets.New("headgate-acme", func() kubernetes.Interface { return client })
 	var following sync.WaitGroup
-	following.Go(func() { cluster.Follow(t.Context(), store, func() {}) })
+	following.Go(func() { cluster.Follow(t.Context(), store, ignoreChange) }) // copies the Secrets into the store
 	t.Cleanup(following.Wait)
 
 	product.Until(t, "the account and the certificate are read", func() bool { return len(store.All()) == 2 })
