@@ -42,6 +42,7 @@ func newConfiguredHost(t *testing.T) configuredHost {
 	return h
 }
 
+// writeTo writes a configuration file that consists of the host's state directory, a non-default runtime directory, and text.
 func (h configuredHost) writeTo(path, text string) {
 	h.t.Helper()
 	if err := os.WriteFile(path, []byte("stateDir: "+h.stateDir+"\nruntimeDir: /run/elsewhere\n"+text), 0o644); err != nil {
@@ -91,6 +92,7 @@ func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
 	}
 }
 
+// The daemon loads its configuration with ForStart, which fails if there is no valid copy. The proxy uses ForStartOrDefaults instead.
 func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
 	h := newConfiguredHost(t)
 	h.writeConfig(withSource + withTypo)
@@ -109,6 +111,7 @@ func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
 	}
 }
 
+// CLI commands call runningConfig to find the running processes. It tolerates an invalid file with a warning, but not an invalid flag.
 func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 	h := newConfiguredHost(t)
 	h.writeAcceptedCopy(withSource + withVIP)
@@ -133,6 +136,7 @@ func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 
 // The unprivileged daemon can write the accepted copy. The privileged process that manages virtual IPs (VIPs) must therefore never run
 // a hook from that copy. Once root has saved its own copy, the process takes both addresses and hooks from root's copy.
+// A hook is a program that is listed in the setting vip.notify.
 func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
 	configWithVIP := func(address, hook string) string {
 		return withSource + "vip: {interface: eth0, addresses: [" + address + "], notify: [" + hook + "]}\n"

@@ -12,6 +12,8 @@ import (
 	"testing"
 )
 
+// The echo server describes each request in a JSON response. /status/N also sets the status code, and /delay?ms=N waits before it
+// responds. A missing or out-of-range number gets 400.
 func TestHTTPResponses(t *testing.T) {
 	server := httptest.NewServer(Handler{Name: "web-1"})
 	defer server.Close()
@@ -72,6 +74,15 @@ func TestComputeAcceptKey(t *testing.T) {
 	}
 }
 
+// These are values for the first byte of a WebSocket frame, which combines the flag FIN (0x80) with an opcode.
+const (
+	textFrame   = 0x81
+	binaryFrame = 0x82
+	closeFrame  = 0x88
+	pingFrame   = 0x89
+	pongFrame   = 0x8A
+)
+
 // clientFrame builds a masked WebSocket frame whose first byte is head. The masking key is all zeros, so the payload stays unchanged.
 func clientFrame(head byte, payload string) []byte {
 	var frame bytes.Buffer
@@ -102,15 +113,15 @@ func TestWebSocket(t *testing.T) {
 		t.Fatalf("response %v, %v", res, err)
 	}
 	for _, c := range []struct {
-		send byte // the first byte of the client's frame: FIN (0x80) and the opcode
+		send byte // the first byte of the client's frame
 		text string
 		want byte // the first byte of the server's frame
 	}{
-		{0x81, "hello", 0x81},                    // text
-		{0x82, strings.Repeat("x", 300), 0x82},   // binary, with a 16-bit length
-		{0x82, strings.Repeat("y", 70000), 0x82}, // binary, with a 64-bit length
-		{0x89, "ping", 0x8A},                     // a ping gets a pong
-		{0x88, "", 0x88},                         // close
+		{send: textFrame, text: "hello", want: textFrame},
+		{send: binaryFrame, text: strings.Repeat("x", 300), want: binaryFrame},   // needs a 16-bit length
+		{send: binaryFrame, text: strings.Repeat("y", 70000), want: binaryFrame}, // needs a 64-bit length
+		{send: pingFrame, text: "ping", want: pongFrame},
+		{send: closeFrame, text: "", want: closeFrame},
 	} {
 		if _, err := conn.Write(clientFrame(c.send, c.text)); err != nil {
 			t.Fatal(err)
@@ -131,9 +142,9 @@ func TestWebSocket(t *testing.T) {
 }
 
 func FuzzReadFrame(f *testing.F) {
-	f.Add(clientFrame(0x81, "hello"))
-	f.Add(clientFrame(0x82, strings.Repeat("x", 300)))
-	f.Add([]byte{0x81, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF}) // announces the largest possible length
+	f.Add(clientFrame(textFrame, "hello"))
+	f.Add(clientFrame(binaryFrame, strings.Repeat("x", 300)))
+	f.Add([]byte{textFrame, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF, 0xFF}) // announces the largest possible length
 	f.Fuzz(func(t *testing.T, data []byte) {
 		_, payload, err := readFrame(bytes.NewReader(data))
 		if err == nil && len(payload) > len(data) {

@@ -36,7 +36,10 @@ end
 -- Build a host with the routes 1 to paths.n.
 --   exact, prefix  map paths to route numbers; the prefix "" is "/"
 --   regex          lists { pattern, route number, length of the pattern's literal prefix }
---   elder          holds the literal paths that compete with the regexes; a more specific regex outranks a prefix
+--   elder          a second set of exact and prefix paths, which the tests call "older paths". They win over the regexes, unless
+--                  a regex's literal prefix matches the request and is longer than the older prefix.
+-- The literal prefix of a regex is the plain text at its start, such as "/api/v" in "/api/v[0-9]".
+-- For example, host({ n = 2, exact = { ["/a"] = 1 }, prefix = { [""] = 2 } }) sends /a to route 1, and all other paths to route 2.
 -- The router also needs `lengths`, the distinct lengths of the prefixes, longest first.
 local function host(paths)
     local routes = {}
@@ -58,7 +61,7 @@ local function host(paths)
         end
         table.sort(decoded.lengths, function(a, b) return a > b end)
     end
-    return router.build_whole_host(decoded)
+    return router.build_whole_host(decoded) -- unlike build_host, this keeps all fields of a route, including the id that tests check
 end
 
 describe("router", function()
@@ -211,7 +214,8 @@ describe("router", function()
     end)
 
     it("runs only the regexes whose literal prefix matches the path", function()
-        local regexes, ran = {}, {}
+        local regexes = {}
+        local ran = {} -- the patterns that the router has executed
         local function add(pattern, literal_prefix_length)
             table.insert(regexes, { pattern, #regexes + 1, literal_prefix_length })
         end
@@ -233,18 +237,23 @@ describe("router", function()
             end,
         })
         local test_host = host({ n = #regexes, regex = regexes })
-        -- Each case is { path, expected route number, expected number of regex runs }.
+        -- The router runs the candidates in order until one matches. For example, "/shop.1/abc/" takes three runs: the patterns of
+        -- the routes 1, 3002 and 3003.
         for _, case in ipairs({
-            { "/sHop.1/abc/x", 1, 1 },
-            { "/shop.1/abc/", 3003, 3 }, { "/shop.1/abc/y", 3002, 2 }, { "/SHOW", 3004, 2 },
-            { "/other2999/a", 3000, 1 }, { "/", 3006, 2 }, { "/x" .. ("y"):rep(59), 3006, 3 },
-            { "/X" .. ("Y"):rep(61), 3005, 2 }, { "", nil, 1 },
+            { path = "/sHop.1/abc/x", route = 1, runs = 1 },
+            { path = "/shop.1/abc/", route = 3003, runs = 3 },
+            { path = "/shop.1/abc/y", route = 3002, runs = 2 },
+            { path = "/SHOW", route = 3004, runs = 2 },
+            { path = "/other2999/a", route = 3000, runs = 1 },
+            { path = "/", route = 3006, runs = 2 },
+            { path = "/x" .. ("y"):rep(59), route = 3006, runs = 3 }, -- 3005 runs too: only the start of a long prefix is compared
+            { path = "/X" .. ("Y"):rep(61), route = 3005, runs = 2 },
+            { path = "", route = nil, runs = 1 },
         }) do
             ran = {}
-            local path, want_route, want_runs = case[1], case[2], case[3]
-            local route = test_router:match(test_host, path)
-            assert.equal(want_route, route and route.id, path)
-            assert.equal(want_runs, #ran, path)
+            local route = test_router:match(test_host, case.path)
+            assert.equal(case.route, route and route.id, case.path)
+            assert.equal(case.runs, #ran, case.path)
         end
     end)
 
@@ -252,10 +261,12 @@ describe("router", function()
         local regexes = {}
         local ran = 0
         local joined_error -- if set, every joined pattern fails with this error
+        local literal_prefix_length = #"/"
+        local joinable = 1 -- this flag in the fourth field allows joining
         for i = 1, 3000 do
-            regexes[i] = { "/[a-z]+/x" .. i .. "$", i, 1, 1 } -- the fourth field allows joining
+            regexes[i] = { "/[a-z]+/x" .. i .. "$", i, literal_prefix_length, joinable }
         end
-        regexes[1000] = { "/([a-z])%1/once", 1000, 1 } -- a back reference cannot be joined
+        regexes[1000] = { "/([a-z])%1/once", 1000, literal_prefix_length } -- a back reference cannot be joined
         local test_router = router.new({
             hosts = fake_host_cache({}),
             re_find = function(path, pattern)
@@ -305,6 +316,7 @@ describe("router", function()
             fields.source = fields.source or source
             return fields
         end
+        -- Each of the routes 3 to 7 differs from route 1 in one field. The values of these fields do not matter to the test.
         local test_host = router.build_host({
             name = "h", lengths = { 3, 2, 0 },
             prefix = { [""] = 1, ["/b"] = 2, ["/cc"] = 3 }, exact = { ["/d"] = 4, ["/e"] = 5 },
@@ -322,7 +334,8 @@ describe("router", function()
         end
         assert.equal(6, #test_host) -- of the seven routes, the first two are equal
         assert.equal(route_for("/"), route_for("/b"))
-        assert.same({ label = "h\nn/i\ns\n80", backend = "u" }, route_for("/")) -- the label identifies the route in metrics
+        -- The label identifies the route in metrics. Its lines are the host, namespace/name, the Service and the port.
+        assert.same({ label = "h\nn/i\ns\n80", backend = "u" }, route_for("/"))
         assert.equal("1,2,3,4,0", route_for("/cc").policy)
         assert.equal("v", route_for("/d").backend)
         assert.equal("h\nn/other\ns\n80", route_for("/e").label)
@@ -352,7 +365,7 @@ describe("router", function()
         assert.equal(a.paths, b.paths)
         assert.equal("x", test_router:match(a, "/a/b").backend)
         assert.equal("y", test_router:match(b, "/a/b").backend)
-        assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label)
+        assert.equal("b\n/b\n\n\n", test_router:match(b, "/").label) -- b keeps its own metrics label, with the host and object name "b"
         local others = {
             { name = "c", prefix = paths() }, -- both paths lead to one route
             { name = "c", prefix = { [""] = 2, ["/a"] = 1 }, second = { "x" } },

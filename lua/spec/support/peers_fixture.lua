@@ -86,7 +86,11 @@ function _M.dict(clock)
     return fake
 end
 
---- Create the state that the workers of one nginx share. They register in `lossless_dict` for the shared counters.
+--- Create the state that the workers of one nginx share. Pass the result to worker().
+--   dict           the shared dict for the state of the endpoints
+--   lossless_dict  a shared dict that never evicts entries; it records which worker owns which slot of the shared counters
+--   logged         the messages that the workers have logged
+--   workers        the number of workers started so far
 function _M.proxy()
     local clock = _M.clock()
     return {
@@ -117,6 +121,13 @@ local function semaphores(proxy)
 end
 
 --- Simulate the start of a worker. Return its endpoint registry (upstream/peers.lua), with the extra field pid.
+-- @tparam table proxy the result of proxy()
+-- @tparam table|nil options
+--   pid            the worker's process ID; by default 101, 102 and so on
+--   alive          function(pid) reports whether another worker is still running; by default, all are
+--   get            reads an nginx variable; see reader()
+--   lacks_ports    detects that the source ports are exhausted
+--   client_closed  reports whether the current client has disconnected
 function _M.worker(proxy, options)
     options = options or {}
     proxy.workers = proxy.workers + 1
@@ -125,6 +136,7 @@ function _M.worker(proxy, options)
         dict = proxy.dict, lossless_dict = proxy.lossless_dict, now = proxy.clock.now,
         random = function() return 1 end,
     }))
+    -- Each worker counts in its own slot of shared memory. Taking a slot also clears the slots of dead workers.
     counters:claim(pid, options.alive or function() return true end)
     local worker = peers.new({
         dict = proxy.dict, counters = counters, now = proxy.clock.now,
@@ -142,7 +154,8 @@ function _M.reader(variables)
 end
 
 --- Return the addresses of an upstream's ready endpoints, without those that are blocked (for example, ejected after failures).
-function _M.open(runtime)
+-- `runtime` is a worker's runtime state of that upstream.
+function _M.unblocked_addresses(runtime)
     local list = {}
     for _, peer in ipairs(runtime.ready) do
         if not peer.blocked then

@@ -25,7 +25,7 @@
 local peers_fixture = require "spec.support.peers_fixture"
 local slow_start = require "headgate.upstream.slow_start"
 
-local unblocked, reader = peers_fixture.open, peers_fixture.reader
+local unblocked, reader = peers_fixture.unblocked_addresses, peers_fixture.reader
 
 --- Return a reader for the nginx variables of a request whose last try got no response.
 local function failed_at(address)

@@ -32,6 +32,7 @@ var (
 
 // lab is the test network: an edge host and a Kubernetes node, as network namespaces on one LAN. The node has the pod addresses
 // 10.244.1.5 and fd00:244:0:1::5. The Reconciler manages the edge host's routes, and the test drives it through a Client.
+// The two talk over a Unix socket, because in production they run in different processes.
 type lab struct {
 	*testing.T
 	lan                 *netns.LAN
@@ -39,7 +40,7 @@ type lab struct {
 	dir                 string
 	reconciler          *Reconciler
 	client              *Client
-	lowerPriorityReason atomic.Value // the last reason passed to Config.LowerPriority
+	lowerPriorityReason atomic.Value // the latest reason for making this host a less preferred owner of virtual IPs
 
 	stopReconciler, stopClient func()
 }
@@ -91,19 +92,27 @@ func (l *lab) runInBackground(cleanup func(), runs ...func(context.Context) erro
 func (l *lab) path(name string) string { return filepath.Join(l.dir, name) }
 func (l *lab) log() *slog.Logger       { return slog.New(slog.NewTextHandler(l.Output(), nil)) }
 
+// socketPath returns the path of the Reconciler's socket. The name is short, because the path of a Unix socket has a length limit.
+func (l *lab) socketPath() string { return l.path("s") }
+
+// startReconciler starts a Reconciler in the edge host's namespace, and serves it on the socket.
 func (l *lab) startReconciler() {
 	var reconciler *Reconciler
 	l.must(l.edge.Do(func() (err error) {
 		reconciler, err = New(Config{
-			File: l.path("routes"), VIPs: []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")}, Yield: func() {}, Log: l.log(),
+			File:  l.path("routes"),
+			Log:   l.log(),
+			Yield: func() {}, // the tests need no pauses during long-running work
+			// No route may cover a virtual IP or the address of another edge host.
+			VIPs:           []netip.Addr{addr("10.50.0.100"), addr("203.0.113.7")},
 			OtherEdgeHosts: func() []netip.Addr { return []netip.Addr{addr("10.60.0.3")} },
-			IsProxy:        func(uid int) bool { return uid == 0 },
+			IsProxy:        func(uid int) bool { return uid == 0 }, // root's connections count as the proxy's, and may be aborted
 			LowerPriority:  func(_ context.Context, why string) { l.lowerPriorityReason.Store(why) },
 		})
 		return err
 	}))
 	// Use a new lock file each time, because a child process that a parallel test has just forked may still hold the old lock.
-	s, err := socket.Open(l.Context(), l.path("s"), filepath.Join(l.TempDir(), "lock"))
+	s, err := socket.Open(l.Context(), l.socketPath(), filepath.Join(l.TempDir(), "lock"))
 	l.must(err)
 	l.reconciler = reconciler
 	serve := func(ctx context.Context) error { return s.Serve(ctx, reconciler) }
@@ -115,7 +124,9 @@ func (l *lab) startReconciler() {
 }
 
 func (l *lab) startClient() {
-	l.client = NewClient(l.path("s"), func() {}, l.log())
+	ignoreChanges := func() {}
+	l.client = NewClient(l.socketPath(), ignoreChanges, l.log())
+	// The client must read the routing table of the edge host's namespace, not that of the test process.
 	l.client.readRoutes = func() (routes map[netip.Prefix]reach.RouteState, err error) {
 		err = l.edge.Do(func() (err error) {
 			routes, err = readInstalledRoutes()
@@ -123,7 +134,8 @@ func (l *lab) startClient() {
 		})
 		return routes, err
 	}
-	l.stopClient = l.runInBackground(func() {}, l.client.Run)
+	noCleanup := func() {}
+	l.stopClient = l.runInBackground(noCleanup, l.client.Run)
 	<-l.client.Ready()
 }
 
@@ -147,6 +159,7 @@ func (l *lab) waitFor(description string, condition func() bool) {
 	netns.Eventually(l, waitTimeout, description, condition)
 }
 
+// route returns a route from the edge host to the network to, through the next hop via.
 func route(to, via string) reach.Route {
 	r := reach.Route{To: prefix(to), Via: addr(via), Interface: "eth0", Source: addr("10.50.0.2")}
 	if r.Via.Is6() {
@@ -167,7 +180,8 @@ func (l *lab) setRoutes(routes ...reach.Route) map[netip.Prefix]reach.RouteState
 	var states map[netip.Prefix]reach.RouteState
 	l.waitFor("an outcome for each route", func() bool {
 		states = l.client.Observed().Routes
-		return len(states) == len(routes) && !slices.ContainsFunc(routes, func(r reach.Route) bool { return states[r.To].Route != r })
+		isUnreported := func(r reach.Route) bool { return states[r.To].Route != r }
+		return len(states) == len(routes) && !slices.ContainsFunc(routes, isUnreported)
 	})
 	return states
 }

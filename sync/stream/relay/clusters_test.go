@@ -10,15 +10,23 @@ import (
 	"headgate/internal/sorted"
 )
 
+// These arguments turn off session affinity, which keeps a client IP on the same endpoint.
+const (
+	noAffinity      = 0 // as the duration of the affinity
+	noStickyClients = 0 // as the number of clients whose endpoint the balancer may remember
+)
+
 // twoClusterBackend returns a backend whose peers (endpoints) are in two clusters: peers 0 to 2 in "blue", and peer 3 in "green". Blue's
-// weight is 100 minus green's weight.
+// weight is 100 minus green's weight. Peer n has the address numberedAddr(n).
 func twoClusterBackend(green model.ClusterShare, affinity time.Duration) Backend {
 	green.Name = "green"
 	shares := []model.ClusterShare{{Name: "blue", Weight: 100 - green.Weight}, green}
 	u := &model.Upstream{ID: "u", ClientIP: affinity, Clusters: &model.Clusters{Shares: shares}}
-	for i := range 4 {
-		u.Peers = append(u.Peers, model.Peer{Address: numberedAddr(i), Weight: 1, Cluster: uint8(i / 3)})
+	const blueIndex, greenIndex = 0, 1 // positions in shares
+	for i, cluster := range []uint8{blueIndex, blueIndex, blueIndex, greenIndex} {
+		u.Peers = append(u.Peers, model.Peer{Address: numberedAddr(i), Weight: 1, Cluster: cluster})
 	}
+	// Convert the upstream to the relay's own format by building a table with a single stream.
 	table := TableOf(&model.Model{Streams: []*model.Stream{{Upstream: u.ID, Retry: true}}, Upstreams: sorted.Of(u)})
 	return table.Streams[0].allBackends()[0]
 }
@@ -27,9 +35,12 @@ func twoClusterBackend(green model.ClusterShare, affinity time.Duration) Backend
 func TestClustersShareConnections(t *testing.T) {
 	var b balancer
 	for green, want := range map[model.ClusterShare][4]int{
-		{}: {200, 200, 200, 0}, {Standby: true}: {200, 200, 200, 0}, {Weight: 10}: {180, 180, 180, 60}, {Weight: 100}: {0, 0, 0, 600},
+		{Weight: 0}:     {200, 200, 200, 0},
+		{Standby: true}: {200, 200, 200, 0}, // a standby gets connections only when the other cluster fails
+		{Weight: 10}:    {180, 180, 180, 60},
+		{Weight: 100}:   {0, 0, 0, 600},
 	} {
-		b.update(twoClusterBackend(green, 0), 0)
+		b.update(twoClusterBackend(green, noAffinity), noStickyClients)
 		if _, got := pickFor600Clients(&b, time.Now()); got != want {
 			t.Errorf("green has %+v: the peers get %v, want %v", green, got, want)
 		}
@@ -39,13 +50,18 @@ func TestClustersShareConnections(t *testing.T) {
 // The table maps green's share to the index of the attempt that should reach green. -1 means never: a cluster with weight 0 gets
 // retries only if it is a standby.
 func TestRetriesReachAnotherCluster(t *testing.T) {
-	for green, wantAttempt := range map[model.ClusterShare]int{{Weight: 1}: 1, {Standby: true}: 2, {}: -1} {
+	for green, wantAttempt := range map[model.ClusterShare]int{
+		{Weight: 1}:     1, // the first retry switches to the other cluster
+		{Standby: true}: 2, // a standby is used after two failures, because one failure may be the fault of a single pod
+		{Weight: 0}:     -1,
+	} {
 		var b balancer
-		backend := twoClusterBackend(green, 0)
-		b.update(backend, 0)
+		backend := twoClusterBackend(green, noAffinity)
+		b.update(backend, noStickyClients)
+		var anyClientIP netip.Addr
 		var tried []netip.AddrPort
 		for backend.hasUntried(tried) {
-			p, found := b.pick(netip.Addr{}, tried, time.Now())
+			p, found := b.pick(anyClientIP, tried, time.Now())
 			if !found {
 				t.Fatalf("green has %+v: no peer after %v", green, tried)
 			}
@@ -60,10 +76,13 @@ func TestRetriesReachAnotherCluster(t *testing.T) {
 // When all weight moves to green, clients with session affinity stay with their blue peers until the affinity expires.
 func TestAffinitySurvivesAWeightChange(t *testing.T) {
 	var b balancer
+	const maxStickyClients = 1000 // enough for all 600 clients
 	now := time.Now()
-	b.update(Backend{Affinity: time.Hour, Peers: peersAt(numberedAddr(0), numberedAddr(1), numberedAddr(2))}, 1000)
+	b.update(Backend{Affinity: time.Hour, Peers: peersAt(numberedAddr(0), numberedAddr(1), numberedAddr(2))}, maxStickyClients)
+	// pickFor600Clients returns the peer of each client, and the number of clients of each peer.
 	before, _ := pickFor600Clients(&b, now)
-	b.update(twoClusterBackend(model.ClusterShare{Weight: 100}, time.Hour), 1000)
+	b.update(twoClusterBackend(model.ClusterShare{Weight: 100}, time.Hour), maxStickyClients)
+	// The balancer must also still list the blue peers, or else their UDP sessions would be ended.
 	if after, _ := pickFor600Clients(&b, now); !slices.Equal(before, after) || !b.has(numberedAddr(0)) {
 		t.Error("a shift has moved bound clients, or would end UDP sessions")
 	}

@@ -21,6 +21,8 @@ func expandTildes(texts ...string) []string {
 }
 
 // Rules have the form "matches -> backend", and expectations have the form "URL | request header -> backend".
+// For example, "a.test/ | X-One: ~a -> header" sends X-One with the filler plus "a", and expects the backend named "header" to respond.
+// The rule "-> root" has no matches, so it gets all remaining requests.
 func TestLongTextsAreMatchedWhole(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
@@ -46,10 +48,12 @@ func TestLongTextsAreMatchedWhole(t *testing.T) {
 func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
+	// serveRules applies an HTTPRoute for shop.test, and starts its backend "web", which echoes each request.
 	s.serveRules(
 		ruleWithFilters("/old", `{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /new}}}`),
 		ruleWithFilters("/open"),
 		`{matches: [{path: {value: /moved}}], filters: [{type: RequestRedirect, requestRedirect: {scheme: https}}]}`)
+	// Each entry becomes an Ingress for <name>.long.test. In the annotations, $2 is the part of the path after "/old/".
 	for name, annotation := range map[string]string{
 		"path":   `rewrite-target: /new/$2`,
 		"query":  `rewrite-target: "/new?rest=$2"`,
@@ -85,6 +89,7 @@ func TestLongTargetsAreSentAndRedirectedWhole(t *testing.T) {
 			client = &ingresses
 		}
 		response := client.send(httpclient.Request{URL: "http://" + url})
+		// A response is either the backend's echo or a redirect, so one of the two strings is empty.
 		if got := response.Echo.URI + response.Header.Get("Location"); got != want {
 			t.Errorf("%s: got %s with %s, want %s", url, response, got, want)
 		}

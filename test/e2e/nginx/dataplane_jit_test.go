@@ -17,6 +17,7 @@ import (
 
 // traceAbortLogger is Lua code that logs every trace that LuaJIT aborts, as "<start of the trace> <reason> at <location>". Its two
 // format arguments are the path of LuaJIT's vmdef.lua, which names the reasons, and the path of the log.
+// A trace is a frequently executed ("hot") path through the code, which LuaJIT records and compiles to machine code.
 //
 // It ignores traces that start in timers. Timers are not part of a request, and only become hot by accident, because unrelated
 // functions share LuaJIT's hotness counters.
@@ -24,13 +25,17 @@ import (
 // The callback must not call any Lua function that may be compiled, such as ngx.get_phase. If that function's trace exited while a new
 // trace is starting, LuaJIT would attach the new trace to that exit, and the function would run the wrong code from then on.
 const traceAbortLogger = `do
-    local reasons, info = dofile(%q).traceerr, require("jit.util").funcinfo
-    local ffi, request, TIMER = require "ffi", require "thread.exdata", 0x80
-    local from
+    local reasons = dofile(%q).traceerr
+    local info = require("jit.util").funcinfo
+    local ffi = require "ffi"
+    local current_request = require "thread.exdata"
+    local TIMER_PHASE = 0x80
+    local from -- the source position at which the current trace started, or false if it started in a timer
     require("jit").attach(function(what, _, func, pc, code)
         if what == "start" then
-            local r = request()
-            from = (r == nil or ffi.C.ngx_http_lua_ffi_get_phase(r, ffi.new("char *[1]")) ~= TIMER) and info(func, pc)
+            local r = current_request()
+            local in_timer = r ~= nil and ffi.C.ngx_http_lua_ffi_get_phase(r, ffi.new("char *[1]")) == TIMER_PHASE
+            from = not in_timer and info(func, pc)
         elseif what == "abort" and from then
             local file = assert(io.open(%q, "a"))
             file:write(("%%s:%%s %%s at %%s\n"):format(from.source, from.currentline, reasons[code],
@@ -59,6 +64,7 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	settings.RequestMetrics = true
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 		newHost("b.test", newRoute(model.PathPrefix, "/b", "d/a/80")))
+	// Insert the logger at the top of the proxy's Lua loader, so that it is active from the next start of nginx.
 	loaderPath, abortLogPath := filepath.Join(p.layout.LuaDir, "headgate/load.lua"), filepath.Join(p.dir, "aborts")
 	text, err := os.ReadFile(loaderPath)
 	product.Must(t, err)
@@ -66,19 +72,22 @@ func TestHotPathIsCompiled_Integration(t *testing.T) {
 	if err := os.WriteFile(loaderPath, text, 0o644); err != nil {
 		t.Fatal(err)
 	}
+	// An abort is harmful if its trace starts in headgate's code or in one of the listed OpenResty modules, and runs into a blacklisted
+	// function or ends in a built-in.
 	harmfulAbort := regexp.MustCompile(
 		`(?:headgate/|ngx/|resty/core/(?:base|var|request|time|misc))\S* (?:blacklisted at .*|leaving loop in root trace at a built-in)$`)
 	hosts := []string{"a.test", "b.test"}
-	for round := range 6 { // restart nginx several times, because the compiled traces differ on each start
+	const pluginsRound, httpRoutesRound = 1, 3 // the rounds in which the requests start to cover these features
+	for round := range 6 {                     // restart nginx several times, because the compiled traces differ on each start
 		p.kill()
-		if round == 3 {
+		if round == httpRoutesRound {
 			hosts = p.addHTTPRoutes()
 		}
-		if round == 1 { // A plugin with a loop is never compiled, but the functions that it calls must stay compilable.
+		if round == pluginsRound { // A plugin with a loop is never compiled, but the functions that it calls must stay compilable.
 			hosts = append(hosts, p.addPlugins()...)
 		}
 		p.startNginx()
-		p.push()
+		p.push() // sends the routing configuration, p.model, to nginx
 		// Clear the log, because aborts in startup code do not matter.
 		product.Must(t, os.WriteFile(abortLogPath, nil, 0o600))
 		p.sendRequests(3000, hosts...)
@@ -106,9 +115,11 @@ func (p *testProxy) addPlugins() (hosts []string) {
 		{Name: "looping", Source: "return { access = function(r) for _ = 1, 2 do " + hook + " end end }"},
 	} {
 		code.Hooks = []string{"access"}
+		// The route refers to the plugin's source (Code) and configuration (Use) by name. Both are added to p.model.Shared below.
 		entry := plugins.Entry{Name: code.Name, Hooks: code.Hooks, Code: "plugin-code-" + code.Name, Use: "plugin-use-0"}
 		r := newRoute(model.PathPrefix, "/", "d/a/80")
-		r.Filters, r.Profile.Steps = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}, true
+		r.Filters = []model.Filter{plugins.Filter{List: []plugins.Entry{entry}}}
+		r.Profile.Steps = true // enables the Lua phases that run the route's filters
 		p.model.Hosts = append(p.model.Hosts, newHost(model.HostName("plugin-"+code.Name+".test"), r))
 		p.model.Shared = append(p.model.Shared, &model.Shared{Name: entry.Code, Value: code})
 		hosts = append(hosts, "plugin-"+code.Name+".test")
@@ -125,7 +136,8 @@ func (p *testProxy) addHTTPRoutes() []string {
 		Ports:     []*model.Port{{Address: p.http, Scheme: model.HTTP, Shared: true, Listeners: map[model.HostName]model.ListenerID{"": id}}},
 		Listeners: []*model.PortListener{{ID: id}},
 	}
-	// Rules with the same match and different variant numbers split the traffic by weight.
+	// Rules with the same match and different variant numbers split the traffic by weight. The other rules use variant 0.
+	// when holds conditions on the method, headers or query, and is nil for a rule that matches by path alone.
 	rule := func(path string, when *model.Conditions, variant uint16) *model.Route {
 		r := newRoute(model.PathPrefix, path, "d/a/80")
 		r.Match.When, r.Variant = when, model.Variant{Number: variant, Weight: 1}
@@ -155,7 +167,8 @@ func (p *testProxy) sendRequests(n int, hosts ...string) {
 	defer connection.CloseIdleConnections()
 	paths := []string{"/b", "/b", "/b/" + strings.Repeat("long", 50)}
 	for i := range n {
-		url := "http://" + hosts[i%len(hosts)] + paths[i/len(hosts)%len(paths)] + "?q=1"
+		rotation := i / len(hosts) // the path changes after each rotation, so every host gets every path
+		url := "http://" + hosts[i%len(hosts)] + paths[rotation%len(paths)] + "?q=1"
 		if err := client.Do(p.t.Context(), httpclient.Request{URL: url, Via: connection}).Expect(http.StatusOK); err != nil {
 			p.t.Fatalf("%s: %v", url, err)
 		}

@@ -15,6 +15,14 @@ import (
 // Adoption means that headgate serves objects that were written for another gateway, here Traefik and Envoy Gateway. EdgePolicies
 // replace that gateway's own access control objects (the foreign objects). This test walks through a whole migration with a real API
 // server, and checks after each step that the hosts are still protected.
+//
+// The fixture adopts the Ingress class "traefik" and the Gateway "public". These foreign objects allow only the client IP officeIP:
+//   - The Traefik Middleware "vpn" protects the Ingress "direct" and the HTTPRoute "filtered".
+//   - The Middleware "chain", which includes the Middleware "member", protects the Ingress "chained".
+//   - Envoy Gateway's SecurityPolicy "policy" protects the HTTPRoute "targeted".
+//
+// checkProtection takes the names of the foreign objects that have been edited, or nil if there are none. It expects their hosts to
+// fail closed, and all other hosts to return 200 to officeIP and 403 to another client.
 func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	apiServer := startCluster(t)
 	middleware, _ := snapshot.ForeignFilterKind("traefik.io", snapshot.KindMiddleware)
@@ -35,9 +43,10 @@ func TestAdoptionWithAPIServer_Integration(t *testing.T) {
 	notAdopted := []string{ingresses + "private", gatewayAPI + "gateways/private", gatewayAPI + "httproutes/private"}
 	writtenByHeadgate := func(path string) bool { return strings.Contains(read(path), `"manager":"`+snapshot.FieldManager+`"`) }
 
-	apply(s.objects()...)
+	apply(s.objects()...) // the old GatewayClass, the Gateways, the routes, and the EdgePolicy that replaces the foreign objects
 	startBackends(t)
 	apply(serviceManifest("default", "web", "10.244.0.1")) // the API server refuses loopback addresses as endpoints
+	// The Ingress "own" has headgate's own class, and an unknown annotation that causes an Event. It proves that writing works.
 	apply(product.Class("headgate"), adoptedIngress("own", "headgate", "nginx.ingress.kubernetes.io/no-such-thing: x"))
 	for _, name := range foreignNames {
 		apply(foreignObject(name, officeIP))
@@ -51,6 +60,7 @@ status: {leaseNamespace: default}
 	// In shadow mode, headgate serves the adopted objects, but writes no status or Events for them.
 	s.configure("shadow: true", settings)
 	s.Start()
+	// The daemon's problem messages suggest settings that map each foreign object to an EdgePolicy. The reload below applies them.
 	settings += s.advisedPolicies(t)
 	product.Until(t, "headgate's own Ingress has a status and an Event", func() bool {
 		return writtenByHeadgate(ingresses+"own") && strings.Contains(read(events), "no-such-thing")
@@ -81,7 +91,8 @@ status: {leaseNamespace: default}
 	product.Mentions(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
 
 	// Uninstall the old gateway by deleting its GatewayClass and CRDs. The hosts must work again, also after a restart.
-	apiServer.Delete(t, s.objects()[0]+"\n---\n"+securityPolicyCRD+"\n---\n"+apiserver.CRD(middleware))
+	oldGatewayClass := s.objects()[0]
+	apiServer.Delete(t, oldGatewayClass+"\n---\n"+securityPolicyCRD+"\n---\n"+apiserver.CRD(middleware))
 	product.Eventually(t, func() error { return s.checkProtection(t, nil) })
 	s.Stop()
 	s.Start()

@@ -21,10 +21,10 @@ import (
 const largeBodyBytes = 5 << 20
 
 // distantClientUploadsAndDownloads sends 1.5 MB over a link with high latency, and expects the pod to send it back intact.
-// TestApplications runs the scenarios in this file.
+// TestApplications runs the scenarios in this file. Each gets its own site: a route and a Service with two fake pods behind the gateway.
 func distantClientUploadsAndDownloads(s *site) {
-	user, pod := s.beginSession()
-	user.HTTPS = slowlink.Far
+	user, pod := s.beginSession() // a client, and the pod that has served its first request
+	user.HTTPS = slowlink.Far     // connect to the gateway through the slow link
 	file := strings.Repeat("0123456789", 150_000)
 	got := user.Do(s.t.Context(), httpclient.Request{Method: http.MethodPut, URL: s.url("/mirror"), Body: file})
 	product.Must(s.t, got.Expect(http.StatusOK))
@@ -52,7 +52,8 @@ func largeUploadGetsStatus(status int) func(*site) {
 			if status != http.StatusOK {
 				continue
 			}
-			if size := s.pods[got.Body].LastFor("/upload").BodyBytes; size != largeBodyBytes {
+			pod := s.pods[got.Body] // a pod responds with its name
+			if size := pod.LastFor("/upload").BodyBytes; size != largeBodyBytes {
 				s.t.Errorf("%s: the pod has got %d of %d bytes", got.Proto, size, largeBodyBytes)
 			}
 		}
@@ -80,10 +81,11 @@ func (s *site) uploader() *uploader {
 	return u
 }
 
-// startUpload starts an upload, and reports whether it gets a flow control window of 1 MiB.
+// startUpload starts an upload, and reports whether it gets a flow control window of 1 MiB. The window is the amount of data that
+// the client may send without waiting for the server, so a large window speeds up uploads over links with high latency.
 func (u *uploader) startUpload() (large bool) {
 	stream := u.nextStreamID
-	u.nextStreamID += 2
+	u.nextStreamID += 2 // a client's streams have odd IDs
 	var block bytes.Buffer
 	encoder := hpack.NewEncoder(&block)
 	for _, field := range [][2]string{
@@ -95,9 +97,11 @@ func (u *uploader) startUpload() (large bool) {
 
 	// Add up the window updates until nginx has acknowledged two pings. One ping is not enough, because nginx may send its
 	// acknowledgement ahead of a pending window update.
-	window := uint32(64 << 10)
+	const initialWindow, largeWindow = 64 << 10, 1 << 20
+	const isAck = false
+	window := uint32(initialWindow)
 	for range 2 {
-		product.Must(u.t, u.frames.WritePing(false, [8]byte{}))
+		product.Must(u.t, u.frames.WritePing(isAck, [8]byte{}))
 		for replied := false; !replied; {
 			frame, err := u.frames.ReadFrame()
 			product.Must(u.t, err)
@@ -107,7 +111,7 @@ func (u *uploader) startUpload() (large bool) {
 			_, replied = frame.(*http2.PingFrame)
 		}
 	}
-	return window == 1<<20
+	return window == largeWindow
 }
 
 func uploadGetsALargeWindow(s *site) {
@@ -132,5 +136,6 @@ func largeWindowsAreLimited(s *site) {
 	for stream := uint32(1); stream < u.nextStreamID; stream += 2 {
 		product.Must(s.t, u.frames.WriteRSTStream(stream, http2.ErrCodeCancel))
 	}
+	// Keep starting uploads until one gets a large window again.
 	product.Until(s.t, "the cancelled uploads have freed their windows", u.startUpload)
 }

@@ -16,12 +16,15 @@ func TestBootstrapWithAnUnsupportedGatewayAPI(t *testing.T) {
 	kind, _ := snapshot.KindNamed("GatewayClass")
 	kind.Version = "v1beta1"
 	cluster.Install(t, kind)
-	runBootstrap(t, cluster.KubeconfigPath, "", 0, "created GatewayClass headgate", "WARNING Gateway API 0.x is not supported")
+	// The last arguments of runBootstrap are texts that the command's output must contain.
+	const noFlags, wantExitCode = "", 0
+	runBootstrap(t, cluster.KubeconfigPath, noFlags, wantExitCode, "created GatewayClass headgate", "WARNING Gateway API 0.x is not supported")
 
 	// Too new: the CRD serves v1, and its annotation names a future release.
 	newer := strings.Replace(apiserver.CRD(kind), "annotations: {", "annotations: {gateway.networking.k8s.io/bundle-version: v1.99.0, ", 1)
+	// The CRD's manifest ends with the list spec.versions, so appending an item adds a version.
 	cluster.Apply(t, newer+"  - {name: v1, served: true, storage: false, "+
 		"schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}")
 	cluster.AwaitResource(t, kind.Group+"/v1", kind.Resource)
-	runBootstrap(t, cluster.KubeconfigPath, "", 0, "WARNING Gateway API v1.99.0 is not supported", "upgrade headgate")
+	runBootstrap(t, cluster.KubeconfigPath, noFlags, wantExitCode, "WARNING Gateway API v1.99.0 is not supported", "upgrade headgate")
 }

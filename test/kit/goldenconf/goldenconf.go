@@ -38,7 +38,8 @@ func Write(t *testing.T, dir string, configs map[string]string) {
 	for name, text := range configs {
 		file := name + ".conf"
 		if name != Base {
-			file, text = name+".diff", diff(configs[Base], withGenerationOf(configs[Base], text))
+			file = name + ".diff"
+			text = diff(configs[Base], withGenerationOf(configs[Base], text))
 		}
 		if err := os.WriteFile(filepath.Join(dir, file), []byte(text), 0o644); err != nil {
 			t.Fatal(err)
@@ -79,6 +80,7 @@ func Compare(t *testing.T, dir string, configs map[string]string) {
 	}
 }
 
+// withGenerationOf replaces the generation hash in text with the one in base, so that the hash does not show up as a difference.
 func withGenerationOf(base, text string) string {
 	return generation.ReplaceAllLiteralString(text, generation.FindString(base))
 }
