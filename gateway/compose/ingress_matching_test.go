@@ -19,6 +19,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// These tests build the proxy's routes from several Ingresses that share one host, and check which Ingress gets a request.
+// ourIngresses() makes the Builder accept the Ingress class "us". Two annotations serve as deliberate mistakes: an auth-url that names
+// the missing Service missing.a.svc, and load-balance with the invalid value "2".
+
 // matchRoute imitates the proxy's router (lua/headgate/route/router.lua), and returns the route for a request path, or nil. An exact
 // match wins. A regex wins over the longest matching prefix only if the regex lies under a longer literal prefix.
 func matchRoute(h *model.Host, path string) *model.Route {
@@ -46,7 +50,8 @@ func matchRoute(h *model.Host, path string) *model.Route {
 			continue
 		}
 		literalPrefix := r.Match.Path.Under // such as "/api/" for the regex "/api/(.*)"
-		isMoreSpecific := len(strings.TrimSuffix(literalPrefix, "/")) > length && strings.HasPrefix(model.Lower(path)+"/", literalPrefix)
+		isLonger := len(strings.TrimSuffix(literalPrefix, "/")) > length
+		isMoreSpecific := isLonger && strings.HasPrefix(model.Lower(path)+"/", literalPrefix)
 		if longestPrefix != nil && !isMoreSpecific {
 			continue
 		}
@@ -58,6 +63,7 @@ func matchRoute(h *model.Host, path string) *model.Route {
 }
 
 // newIngress returns an Ingress of our class with one path on h.example. annotations alternates between names and values.
+// For example, newIngress("a/site", 9, prefixPath, "/") is the Ingress "site" in the namespace "a", created nine hours ago.
 func newIngress(name string, ageHours int, pathType networkingv1.PathType, path string, annotations ...string) *snapshot.Ingress {
 	namespace, short, _ := strings.Cut(name, "/")
 	in := &snapshot.Ingress{
@@ -255,7 +261,7 @@ func TestProtectedRegexStaysClosedAfterInvalidEdit(t *testing.T) {
 			edited := admin(broken, "auth-url", "http://missing.a.svc/")
 			check := func(b *Builder) {
 				t.Helper()
-				for range 2 {
+				for range 2 { // the second build must still remember the old pattern
 					r := buildIngresses(b, site, edited)
 					if got := servedBy(r, "/admin/x") + " " + servedBy(r, "/x"); got != "503 a/site" {
 						t.Errorf("GET /admin/x and /x: %s, want 503 a/site", got)
@@ -411,6 +417,7 @@ func TestClosedRegexBesideThePrefix(t *testing.T) {
 	}
 }
 
+// A change of the configuration replaces the Builder by calling Renew. The new Builder must still serve a regex path.
 func TestRegexIsServedAfterRenew(t *testing.T) {
 	api := newIngress("a/api", 1, prefixPath, "/v[0-9]+", "use-regex", "true")
 	b := New(Options{Sources: ourIngresses()})

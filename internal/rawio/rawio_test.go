@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// mustWrap returns a Conn, which reads and writes the socket with raw system calls.
 func mustWrap(t *testing.T, c syscall.Conn) Conn {
 	t.Helper()
 	v, err := New(c)

@@ -19,7 +19,13 @@ import (
 // manifests of the previous case, so leftover state would make them fail.
 //
 // ingress() takes a name, host, path, path type and Service. g.service("a") starts an echo backend named a,
-// and the expected response "200 a" means status 200 from that backend.
+// and the expected response "200 a" means status 200 from that backend. A response's field Echo is the request that the backend got.
+// Further helpers write parts of the manifests:
+//   - annotations(name, value, ...) and tlsSection(secretName, hosts...) are extra arguments for ingress(). So is any line of YAML,
+//     which goes into the spec if it starts with "spec:", and into the metadata otherwise.
+//   - tlsSecret(t, secretName, commonName, hosts...) is a Secret with a new certificate. The tests recognize it by its common name.
+//   - endpointSlice(name, service, endpoint(backend, conditions)) points a Service at an echo backend.
+//   - g.expand replaces placeholders such as @port(a) with the values of the echo backend a.
 func coreCases() map[string]func(*testing.T, *gateway) {
 	return map[string]func(*testing.T, *gateway){
 		"P01 a prefix matches whole path elements":                 testPrefixMatchesWholeSegments,
@@ -228,11 +234,10 @@ metadata: {name: ext}
 spec: {type: ExternalName, externalName: %s, ports: [{name: web, port: @port(ext)}]}
 `, target))
 	}
-	// The host is named after the first four letters of the port field: name.test or numb.test. "@port(ext)" is the port of the backend ext.
-	backend := func(port string) string {
-		return strings.ReplaceAll(ingress("ext-"+port[:4], port[:4]+".test", "/", "Prefix", "ext"), "{number: 80}", g.expand("{"+port+"}"))
-	}
-	rules := join(backend("name: web"), backend("number: @port(ext)"), ingress("gone", "gone.test", "/", "Prefix", "gone"), `
+	// name.test refers to the Service's port by name, and numb.test by number. "@port(ext)" is the port of the backend ext.
+	byName := strings.ReplaceAll(ingress("ext-name", "name.test", "/", "Prefix", "ext"), "{number: 80}", "{name: web}")
+	byNumber := strings.ReplaceAll(ingress("ext-numb", "numb.test", "/", "Prefix", "ext"), "{number: 80}", g.expand("{number: @port(ext)}"))
+	rules := join(byName, byNumber, ingress("gone", "gone.test", "/", "Prefix", "gone"), `
 apiVersion: v1
 kind: Service
 metadata: {name: gone}
@@ -468,6 +473,7 @@ func testTLSVersions(t *testing.T, g *gateway) {
 	}
 }
 
+// The gateway runs with takeOverIngressNginx, so it serves the classes of ingress-nginx as well as its own.
 func testIngressClassSelection(_ *testing.T, g *gateway) {
 	class := func(controller string) string {
 		return "---\napiVersion: networking.k8s.io/v1\nkind: IngressClass\nmetadata: {name: theirs}\nspec: {controller: " + controller + "}\n"
@@ -586,7 +592,7 @@ func testKubernetesPathExamples(_ *testing.T, g *gateway) {
 		{"Prefix", "/ /aaa /aaa/bbb", "/aaa/bbb", "/aaa/bbb"},
 		{"Prefix", "/ /aaa /aaa/bbb", "/ccc", "/"},
 		{"Prefix", "/aaa", "/ccc", ""},
-		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"},
+		{"Exact+Prefix", "/foo /foo", "/foo", "/foo"}, // the Exact rule must win; it comes second, so serviceByPath keeps its Service
 	} {
 		manifests := g.service("fallback")
 		serviceByPath := map[string]string{"": "fallback"}

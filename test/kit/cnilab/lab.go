@@ -39,7 +39,7 @@ type Config struct {
 	IPTables bool
 	// VXLANPort is flannel's VXLAN port; 0 means its default.
 	VXLANPort int
-	// Clients and Rate are the concurrency and the requests per second of generated Traffic. They default to InFlight and 100.
+	// Clients and Rate are the concurrency and the requests per second of generated Traffic. They default to 8 (InFlight) and 100.
 	Clients int
 	Rate    float64
 }
@@ -53,10 +53,10 @@ type Lab struct {
 
 	t      testing.TB
 	config Config
-	plugin plugin
+	plugin plugin // sets up nodes and pods for the chosen CNI
 	dir    string
 	pods   int // the number of pods created so far
-	edges  int
+	edges  int // the number of edge hosts created so far
 	// firstNode is the last octet of the first node's address.
 	firstNode int
 	apiPort   *trackingListener // where edge hosts connect to the API server
@@ -77,6 +77,7 @@ func New(t testing.TB, c Config) *Lab {
 	l.Router = l.newHost("router")
 	l.Router.enableForwarding()
 	l.Router.Shell("ip route add blackhole default; ip -6 route add blackhole default")
+	// Network N is 10.N.0.0/24, and a host's number is its last octet. So the client is 10.70.0.2.
 	l.Local, l.Remote = l.newNetwork(50), l.newNetwork(60)
 	l.Client = l.newNetwork(70).addHost("client", 2)
 	l.startCluster()
@@ -119,14 +120,15 @@ apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata: {name: headgate}
 spec: {controller: headgate.io/ingress}`)
+	// Some CNIs record the nodes' pod networks in a custom resource, whose definition must be installed.
 	if kind, custom := snapshot.KindNamed(l.plugin.kind); custom {
 		l.API.Install(t, kind)
 	}
 	l.Expose("web", "", fmt.Sprintf("type: NodePort, ports: [{port: 80, targetPort: %d, nodePort: %d}]", podPort, nodePort))
-	for block := 1; block <= 3; block++ {
+	for block := 1; block <= 3; block++ { // a block is a node's pod network; with flannel, block 2 is 10.244.2.0/24
 		l.AddNode(block).AddPod()
 	}
-	l.OpenAPI()
+	l.OpenAPI() // lets the edge hosts connect to the API server
 	l.AwaitNodePorts()
 }
 

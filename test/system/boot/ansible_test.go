@@ -29,15 +29,17 @@ type controlNode struct {
 	output  strings.Builder   // the output of all runs
 }
 
+// This test boots two Debian hosts, and installs and upgrades headgate on them with the Ansible collection headgate.edge.
+// The hosts share the virtual IP address sharedAddress. The lab is the test's folder, with the hosts' base image and the packages.
 func TestAnsibleSetsUpAndUpgradesTwoHosts(t *testing.T) {
 	if runInOwnProcess(t) {
-		return
+		return // a child process with its own network namespace has run the rest of the test
 	}
 	l := currentLab()
 	l.indexRepository(t)
 	startBackend(t)
 	_, kubeconfig := startCluster(t)
-	c := newControlNode(t, l, newHost(t, l, "edge4", 24), newHost(t, l, "edge5", 25))
+	c := newControlNode(t, l, newHost(t, l, "edge4", 24), newHost(t, l, "edge5", 25)) // at 10.77.0.24 and 10.77.0.25
 	c.writePairVariables(t, kubeconfig)
 	runStages(t, []stage{
 		{"dry run on fresh hosts", c.testDryRun},
@@ -53,7 +55,7 @@ func TestAnsibleSetsUpAndUpgradesTwoHosts(t *testing.T) {
 func newControlNode(t *testing.T, l lab, hosts ...*host) *controlNode {
 	t.Helper()
 	c := &controlNode{lab: l, hosts: hosts, dir: filepath.Join(l.dir, "control")}
-	if *debian != "12" {
+	if *debian != "12" { // the flag for the hosts' Debian release
 		c.binDir = newest.BinDir(t)
 	}
 	if err := os.CopyFS(filepath.Join(c.dir, "ansible_collections", "headgate", "edge"),
@@ -98,7 +100,8 @@ func (c *controlNode) writePairVariables(t *testing.T, kubeconfig string) {
 // awaitVIPOnFirstHost waits until the host with the higher priority holds the VIP.
 func (c *controlNode) awaitVIPOnFirstHost(t *testing.T) {
 	t.Helper()
-	(&pair{hosts: [2]*host(c.hosts)}).awaitOwner(t, c.hosts[0])
+	bothHosts := &pair{hosts: [2]*host(c.hosts)}
+	bothHosts.awaitOwner(t, c.hosts[0])
 }
 
 func kubeconfigToken(t *testing.T, kubeconfig string) string {
@@ -161,7 +164,6 @@ func (c *controlNode) mustRunPlaybook(t *testing.T, arguments ...string) string 
 // runPlaybook runs a playbook with --diff and -vvv, so that a leaked secret would appear in the output.
 func (c *controlNode) runPlaybook(t *testing.T, arguments ...string) (string, error) {
 	t.Helper()
-	// the test chooses the arguments
 	cmd := exec.CommandContext(t.Context(), filepath.Join(c.binDir, "ansible-playbook"),
 		append([]string{"-i", "inventory.json", "--vault-password-file", "password", "--diff", "-vvv"}, arguments...)...)
 	cmd.Dir = c.dir
@@ -184,6 +186,7 @@ func lastLines(text string, n int) string {
 	return strings.Join(lines[max(0, len(lines)-n):], "\n")
 }
 
+// successfulRecapLine matches a line of Ansible's final summary, such as "edge4 : ok=30 changed=5 unreachable=0 failed=0 ...".
 var successfulRecapLine = regexp.MustCompile(`(?m)^(\S+)\s+: ok=\d+\s+changed=(\d+)\s+unreachable=0\s+failed=0\s`)
 
 // changedTaskCounts returns the number of changed tasks by host. The test fails unless the playbook succeeded on all hosts.
@@ -191,7 +194,8 @@ func (c *controlNode) changedTaskCounts(t *testing.T, output string) map[string]
 	t.Helper()
 	counts := map[string]string{}
 	for _, m := range successfulRecapLine.FindAllStringSubmatch(output, -1) {
-		counts[m[1]] = m[2]
+		hostName, changedTasks := m[1], m[2]
+		counts[hostName] = changedTasks
 	}
 	if len(counts) != len(c.hosts) {
 		t.Fatalf("hosts that did not fail: %v\n%s", counts, lastLines(output, 60))
