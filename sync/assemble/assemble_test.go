@@ -22,6 +22,10 @@ import (
 	"headgate/sync/nginx/defaultcert"
 )
 
+// The package under test turns the daemon's configuration into the inputs of other packages. For example, PathsOf returns the paths of
+// the daemon's files, and BuildOptions returns the options for building the routing model. Layout returns the host-specific values of
+// nginx.conf. Its Machine argument describes the host's nginx installation.
+
 // newTestConfig returns the default configuration with temporary folders. A Managed proxy is an nginx that the daemon starts itself,
 // whereas an External proxy is started by systemd.
 func newTestConfig(t *testing.T) config.Config {
@@ -114,6 +118,7 @@ func TestBuildOptions(t *testing.T) {
 	}
 }
 
+// TestSecrets checks the list of Secrets that the daemon reads even if they are outside the watched namespaces.
 func TestSecrets(t *testing.T) {
 	c := newTestConfig(t)
 	if got := Secrets(c); got != nil {
@@ -125,6 +130,7 @@ func TestSecrets(t *testing.T) {
 	}
 }
 
+// TestLookupWorkerAccount checks the choice of the Unix user and group that nginx's workers run as.
 func TestLookupWorkerAccount(t *testing.T) {
 	c := newTestConfig(t)
 	c.Proxy.Mode = config.External
@@ -147,6 +153,7 @@ func TestLookupWorkerAccount(t *testing.T) {
 		t.Errorf("a user that does not exist: %v", err)
 	}
 	if os.Geteuid() != 0 {
+		// An nginx that an ordinary user starts cannot switch to another user, so proxy.user is ignored.
 		c.Proxy.Mode = config.Managed
 		if worker, err := LookupWorkerAccount(c); err != nil || worker != (Account{}) {
 			t.Errorf("without root: %+v, %v", worker, err)
@@ -172,6 +179,8 @@ func TestMakeFolders(t *testing.T) {
 			t.Errorf("%s: %v, %v; want %v", path, info.Mode(), err, want)
 		}
 	}
+
+	// A folder cannot be created if its parent is a regular file, here nginx.conf.
 	c.StateDir = filepath.Join(p.Conf, "below-a-file")
 	if err := os.WriteFile(p.Conf, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -186,7 +195,9 @@ func TestMakeFolders(t *testing.T) {
 func TestMakeGroupWritable(t *testing.T) {
 	dir := t.TempDir()
 	for mode, want := range map[os.FileMode]os.FileMode{
-		0o750: 0o750, os.ModeSetgid | 0o750: os.ModeSetgid | 0o770, os.ModeSetgid | 0o770: os.ModeSetgid | 0o770,
+		0o750:                 0o750,
+		os.ModeSetgid | 0o750: os.ModeSetgid | 0o770,
+		os.ModeSetgid | 0o770: os.ModeSetgid | 0o770,
 	} {
 		if err := os.Chmod(dir, mode); err != nil {
 			t.Fatal(err)
@@ -205,12 +216,12 @@ func TestMakeFoldersNamesTheKeyInErrors(t *testing.T) {
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []struct{ state, run, want string }{
-		{file, t.TempDir(), "stateDir: the folder " + file + " cannot be made"},
-		{t.TempDir(), file + "/run", "runtimeDir: the folder " + file + "/run cannot be made"},
+	for _, c := range []struct{ stateDir, runtimeDir, want string }{
+		{stateDir: file, runtimeDir: t.TempDir(), want: "stateDir: the folder " + file + " cannot be made"},
+		{stateDir: t.TempDir(), runtimeDir: file + "/run", want: "runtimeDir: the folder " + file + "/run cannot be made"},
 	} {
 		conf := config.Default()
-		conf.StateDir, conf.RuntimeDir = c.state, c.run
+		conf.StateDir, conf.RuntimeDir = c.stateDir, c.runtimeDir
 		err := MakeFolders(conf, PathsOf(conf), Account{})
 		if err == nil || !strings.HasPrefix(err.Error(), c.want) || !strings.Contains(err.Error(), "write the path") {
 			t.Errorf("error %v, want %s", err, c.want)
@@ -218,6 +229,7 @@ func TestMakeFoldersNamesTheKeyInErrors(t *testing.T) {
 	}
 }
 
+// TestCheckBinary checks the validation of proxy.binary, the optional path of the nginx executable.
 func TestCheckBinary(t *testing.T) {
 	dir := t.TempDir()
 	for name, mode := range map[string]os.FileMode{"program": 0o700, "text": 0o600} {
@@ -225,15 +237,17 @@ func TestCheckBinary(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+	const noError = ""
 	for path, want := range map[string]string{
-		"": "", filepath.Join(dir, "program"): "",
+		"":                               noError, // proxy.binary is not set
+		filepath.Join(dir, "program"):    noError,
 		filepath.Join(dir, "text"):       "is not a program that this user may run",
 		dir:                              "is not a program that this user may run",
 		filepath.Join(dir, "none"):       "does not exist",
 		filepath.Join(dir, "text/nginx"): "does not exist",
 	} {
 		err := CheckBinary(path)
-		if want == "" && err == nil {
+		if want == noError && err == nil {
 			continue
 		}
 		if err == nil || !strings.HasPrefix(err.Error(), "proxy.binary: "+path+" "+want) || !strings.Contains(err.Error(), "leave out the key") {
@@ -249,6 +263,8 @@ func TestOwnAddresses(t *testing.T) {
 	}
 }
 
+// TestOpenFiles checks the value of nginx's worker_rlimit_nofile. A worker needs two file descriptors per connection (client and
+// upstream), plus spareFiles. For an external proxy the value is 0, because the systemd unit sets the limit.
 func TestOpenFiles(t *testing.T) {
 	c := newTestConfig(t)
 	if n := OpenFilesLimit(c); n <= 0 || n > 2*c.Proxy.WorkerConnections+spareFiles {
@@ -261,7 +277,8 @@ func TestOpenFiles(t *testing.T) {
 }
 
 // TestUpstreamDefaults checks that the default retry budget, ejection and retry conditions become zero values in the model, and that
-// other configured values are passed on.
+// other configured values are passed on. Ejection takes a failing endpoint out of load balancing for a while. The retry conditions are
+// part of a profile, which holds the settings that must be written into nginx.conf.
 func TestUpstreamDefaults(t *testing.T) {
 	c := newTestConfig(t)
 	wantDefaults := compose.Defaults{
@@ -281,7 +298,7 @@ func TestUpstreamDefaults(t *testing.T) {
 	upstreams.EjectFailures = 9
 	upstreams.EjectTime = config.Duration(time.Second)
 	upstreams.NextUpstream = "error http_503 non_idempotent"
-	upstreams.NextUpstreamTries = 0
+	upstreams.NextUpstreamTries = 0 // no limit, as in nginx
 	upstreams.NextUpstreamTimeout = config.Duration(4 * time.Second)
 	upstreams.ReadTimeout = config.Duration(time.Hour)
 	want := compose.Defaults{

@@ -14,7 +14,14 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// LocalAddresses must skip the virtual IP addresses (VIPs), and prefer the link-local address for IPv6.
+// Draining keeps connections open when a virtual IP address (VIP) moves to another host. The old owner calls Keep, which adds the VIP to
+// its loopback interface. The new owner calls Forward, which uses nftables to send the packets of existing connections to the old owner.
+//
+// newLab connects the hosts l.oldOwner and l.newOwner to one LAN, through the interface iface. Each host is a network namespace with its
+// own Drainer, and its Do and mustDo methods run a function in that namespace. networks returns the addresses for each IP family.
+// For IPv4, the old owner has 192.0.2.1/24, the new owner has 192.0.2.2/24, and the VIP is 192.0.2.10.
+
+// LocalAddresses must skip the VIPs, and prefer the link-local address for IPv6.
 func TestLocalAddresses(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	l := newLab(t, v4)
@@ -34,6 +41,8 @@ func TestLocalAddresses(t *testing.T) {
 		got4, got6 := localAddresses()
 		return got4 == v4.oldOwner.Addr() && got6 == l.linkLocal(l.oldOwner)
 	})
+
+	// Without these two addresses, IPv4 has only the VIP left and so has no result. IPv6 falls back to the global address.
 	l.oldOwner.RemoveAddress(t, iface, v4.oldOwner)
 	l.oldOwner.RemoveAddress(t, iface, netip.PrefixFrom(l.linkLocal(l.oldOwner), 64))
 	if got4, got6 := localAddresses(); got4.IsValid() || got6 != v6.oldOwner.Addr() {
@@ -47,6 +56,7 @@ func TestLocalAddresses(t *testing.T) {
 func TestForwardRejectsInvalidArguments(t *testing.T) {
 	v4, v6 := networks()["IPv4"], networks()["IPv6"]
 	l := newLab(t, v4)
+	// The new owner reaches 198.51.100.1 only through a router, and has no route at all to 203.0.113.1.
 	l.newOwner.AddRoute(t, iface, netip.MustParsePrefix("198.51.100.0/24"), v4.oldOwner.Addr())
 	until := time.Now().Add(drainTime)
 	for _, c := range []struct {
@@ -54,18 +64,22 @@ func TestForwardRejectsInvalidArguments(t *testing.T) {
 		until         time.Time
 		wantInError   string
 	}{
-		{v4.vip, netip.MustParseAddr("198.51.100.1"), until, "same Ethernet"},
-		{v4.vip, netip.MustParseAddr("203.0.113.1"), until, "route to the old owner"},
-		{v4.vip, v4.newOwner.Addr(), until, "is this host"},
-		{v4.vip, v4.vip, until, "cannot go to itself"},
-		{v6.vip, v4.oldOwner.Addr(), until, "IPv6 address"},
-		{v4.vip, v6.oldOwner.Addr(), until, "IPv4 address"},
-		{v6.vip, netip.MustParseAddr("fe80::1"), until, "fe80::1%eth0"},
-		{v6.vip, netip.MustParseAddr("fe80::1%eth9"), until, "interface of the old owner"},
-		{v4.vip, v4.oldOwner.Addr(), time.Now(), "more than 0"},
-		{v4.vip, v4.oldOwner.Addr(), time.Now().Add(25 * time.Hour), "at most 24h"},
-		{netip.Addr{}, v4.oldOwner.Addr(), until, "no address"},
-		{v4.vip, netip.Addr{}, until, "no address"},
+		{vip: v4.vip, oldOwner: netip.MustParseAddr("198.51.100.1"), until: until, wantInError: "same Ethernet"},
+		{vip: v4.vip, oldOwner: netip.MustParseAddr("203.0.113.1"), until: until, wantInError: "route to the old owner"},
+		{vip: v4.vip, oldOwner: v4.newOwner.Addr(), until: until, wantInError: "is this host"},
+		{vip: v4.vip, oldOwner: v4.vip, until: until, wantInError: "cannot go to itself"},
+		// The two addresses must be of the same family.
+		{vip: v6.vip, oldOwner: v4.oldOwner.Addr(), until: until, wantInError: "IPv6 address"},
+		{vip: v4.vip, oldOwner: v6.oldOwner.Addr(), until: until, wantInError: "IPv4 address"},
+		// A link-local address needs a zone that names an existing interface.
+		{vip: v6.vip, oldOwner: netip.MustParseAddr("fe80::1"), until: until, wantInError: "fe80::1%eth0"},
+		{vip: v6.vip, oldOwner: netip.MustParseAddr("fe80::1%eth9"), until: until, wantInError: "interface of the old owner"},
+		// The deadline must be within the next 24 hours.
+		{vip: v4.vip, oldOwner: v4.oldOwner.Addr(), until: time.Now(), wantInError: "more than 0"},
+		{vip: v4.vip, oldOwner: v4.oldOwner.Addr(), until: time.Now().Add(25 * time.Hour), wantInError: "at most 24h"},
+		// Both addresses are required.
+		{vip: netip.Addr{}, oldOwner: v4.oldOwner.Addr(), until: until, wantInError: "no address"},
+		{vip: v4.vip, oldOwner: netip.Addr{}, until: until, wantInError: "no address"},
 	} {
 		err := l.newOwner.Do(func() error { return l.newOwner.drainer.Forward([]netip.Addr{c.vip}, c.oldOwner, c.until) })
 		if err == nil || !strings.Contains(err.Error(), c.wantInError) {
@@ -90,8 +104,9 @@ func TestAvailable(t *testing.T) {
 		}
 		err := l.newOwner.Do(func() error {
 			header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
-			var none [2]unix.CapUserData
-			if err := unix.Capset(&header, &none[0]); err != nil { // drops the capabilities of this thread only
+			// Version 3 of capset takes the 64 capability bits in two structs.
+			var noCapabilities [2]unix.CapUserData
+			if err := unix.Capset(&header, &noCapabilities[0]); err != nil { // drops the capabilities of this thread only
 				return fmt.Errorf("capset: %w", err)
 			}
 			return l.newOwner.drainer.Available(n.vip)
@@ -113,8 +128,9 @@ func TestAThousandVIPs(t *testing.T) {
 			vip = vip.Next()
 		}
 		if n.vip.Is4() {
+			// The LAN's /24 is too small for 1000 addresses, so count up from 198.51.0.0 instead.
 			for i := range vips {
-				vips[i] = netip.AddrFrom4([4]byte{198, 51, byte(i >> 8), byte(i)})
+				vips[i] = netip.AddrFrom4([4]byte{198, 51, byte(i / 256), byte(i % 256)})
 			}
 		}
 		until := time.Now().Add(drainTime)
@@ -126,8 +142,10 @@ func TestAThousandVIPs(t *testing.T) {
 			call             func([]netip.Addr) error
 			total, batchSize int
 		}{
-			{"forward one by one", l.newOwner, forward, few, 1}, {"keep one by one", l.oldOwner, keepVIPs, few, 1},
-			{"forward all at once", l.newOwner, forward, count, count}, {"keep all at once", l.oldOwner, keepVIPs, count, count},
+			{name: "forward one by one", host: l.newOwner, call: forward, total: few, batchSize: 1},
+			{name: "keep one by one", host: l.oldOwner, call: keepVIPs, total: few, batchSize: 1},
+			{name: "forward all at once", host: l.newOwner, call: forward, total: count, batchSize: count},
+			{name: "keep all at once", host: l.oldOwner, call: keepVIPs, total: count, batchSize: count},
 		} {
 			c.host.mustDo(c.host.drainer.Clear)
 			c.host.mustDo(func() error {
@@ -145,6 +163,7 @@ func TestAThousandVIPs(t *testing.T) {
 		if got := len(l.oldOwner.Addresses(t, "lo")); got != count+2 { // including 127.0.0.1 and ::1
 			t.Errorf("the loopback has %d addresses, want %d", got, count+2)
 		}
+		// Replacing the Drainer simulates a restart of the process.
 		l.newOwner.drainer.Close()
 		l.newOwner.drainer = l.newOwner.newDrainer()
 		if got := len(l.newOwner.drainer.Status()); got != count {

@@ -39,7 +39,7 @@ local function verify_token(text)
     return parsed.claims
 end
 
--- Make one to three random edits.
+-- Make one to three random edits. Each edit replaces a few bytes with a random byte, with a fragment, or with nothing.
 local function mutate(text)
     for _ = 1, math.random(3) do
         local at = math.random(0, #text)
@@ -92,7 +92,8 @@ describe("a JWT", function()
         local function random_bytes(n)
             return (("x"):rep(n):gsub(".", function() return string.char(math.random(0, 255)) end))
         end
-        local function random_number(n) return base64url.encode(random_bytes(n)) end
+        -- A JSON Web Key holds its numbers, such as an RSA modulus, as bytes in base64url.
+        local function random_number(byte_count) return base64url.encode(random_bytes(byte_count)) end
         local tried = 0
         for _ = 1, 300 do
             local set = fixture.encode({
@@ -110,7 +111,7 @@ describe("a JWT", function()
                 end
             end
         end
-        assert.is_true(tried > 100)
+        assert.is_true(tried > 100) -- enough keys must still parse for the test to be meaningful
     end)
 
     it("is never verified with a symmetric key from a public key set", function()
@@ -120,7 +121,7 @@ end)
 
 describe("the signing keys of an identity provider", function()
     it("are refetched after ten minutes, and are kept if the fetch fails", function()
-        local dict = fixture.dict()
+        local dict = fixture.dict() -- a fake of an nginx shared dictionary
         local clock = 0
         local response -- the provider's response; nil means a timeout
         local calls = 0
@@ -128,23 +129,29 @@ describe("the signing keys of an identity provider", function()
         local key_cache = rotation.new({
             dict = dict, now = function() return clock end,
             ngx = { log = function() end },
-            later = function(_, f, ...)
-                f(false, ...)
+            -- `later` replaces ngx.timer.at. It ignores the delay and runs the callback at once.
+            later = function(_, callback, ...)
+                local premature = false
+                callback(premature, ...)
                 return true
             end,
+            -- `prepare` returns the arguments for `call`, which stands in for the HTTP request to the provider.
             prepare = function() return "upstream", {} end,
             call = function()
                 calls = calls + 1
                 return response, "timeout"
             end,
         })
+        local client_request = {}
+        -- `usable` holds the keys that the daemon has pushed to nginx. They apply until a fetch succeeds.
         local provider = { keysID = "a", jwks = {}, usable = { { kid = "pushed" } } }
         -- Advance the clock, and return "<ID of the current key> <number of fetches so far>". The initial key is called "pushed".
         local function after(seconds)
             clock = clock + seconds
             dict:delete("keys asked a") -- expire the entry that limits how often the keys are fetched
-            key_cache.current(provider, {}) -- fetches the keys if they are due
-            return key_cache.current(provider, {})[1].kid .. " " .. calls
+            key_cache.current(provider, client_request) -- fetches the keys if they are due
+            local current_keys = key_cache.current(provider, client_request)
+            return current_keys[1].kid .. " " .. calls
         end
         assert.equal("pushed 0", after(0))
         assert.equal("pushed 0", after(590))
@@ -153,6 +160,7 @@ describe("the signing keys of an identity provider", function()
         assert.equal("pushed 2", after(20)) -- an empty key set counts as a failure
         response.body = ('{"keys":[{"kty":"OKP","crv":"Ed25519","kid":"new","x":"%s"}]}')
             :format(("A"):rep(43)) -- 32 bytes in base64url
+        -- The third fetch succeeds, so the fourth happens only after another ten minutes.
         assert.same({ "new 3", "new 3", "new 4" }, { after(20), after(590), after(20) })
     end)
 end)

@@ -19,7 +19,11 @@ import (
 	"github.com/miekg/dns"
 )
 
-// fakeDNSServer serves records over UDP and TCP on one loopback port. Records are given in zone file syntax.
+// These tests cover the DNS client that resolves the hostnames of ExternalName Services. A lookup has one result for IPv4 (v4) and one
+// for IPv6 (v6). Each result has its own addresses, TTL and error.
+
+// fakeDNSServer serves records over UDP and TCP on one loopback port. Records are given in zone file syntax: for example,
+// "a.test. 5 A 10.0.0.1" is an A record with a TTL of 5 seconds.
 type fakeDNSServer struct {
 	address     netip.AddrPort
 	mu          sync.Mutex
@@ -27,9 +31,9 @@ type fakeDNSServer struct {
 	rcode       map[string]int  // response codes to return, by name
 	stopAtCNAME map[string]bool // names whose CNAME is returned without the records of its target
 	truncate    map[string]bool // names whose UDP replies are empty and marked as truncated
-	noEDNS      bool
-	silent      atomic.Bool
-	tcp, udp    atomic.Int32 // number of queries received
+	noEDNS      bool            // if set, the server rejects queries that use EDNS with a format error
+	silent      atomic.Bool     // if set, the server never replies
+	tcp, udp    atomic.Int32    // number of queries received
 }
 
 func startDNSServer(t *testing.T, records ...string) *fakeDNSServer {
@@ -119,6 +123,8 @@ func (d *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	_ = w.WriteMsg(reply)
 }
 
+// fillAnswer adds to reply the CNAME chain that starts at name, and the records of type qtype at the end of that chain.
+// If the last name has no records of any type, the response code is NXDOMAIN.
 func (d *fakeDNSServer) fillAnswer(reply *dns.Msg, name string, qtype uint16) {
 	seen := map[string]bool{} // detects CNAME loops
 	for !seen[name] {
@@ -173,15 +179,15 @@ func TestLookup(t *testing.T) {
 		"dangling.test. 5 CNAME nowhere.test.", "_under.score.test. 5 A 10.0.0.8",
 		"big.test. 5 A 10.0.0.9")
 	fake.configure(func(fake *fakeDNSServer) {
-		fake.stopAtCNAME["lame.test."] = true
+		fake.stopAtCNAME["lame.test."] = true // the client must send a second query, for next.test
 		fake.truncate["big.test."] = true
 		fake.rcode["broken.test."] = dns.RcodeServerFailure
 	})
 	for _, c := range []struct {
 		name   string
 		v4, v6 []string
-		ttl    time.Duration
-		err    string
+		ttl    time.Duration // the lowest TTL of the A records and of the CNAMEs that lead to them; not checked if 0
+		err    string        // the error of the IPv4 result; if empty, both families must succeed
 	}{
 		{name: "both.test", v4: []string{"10.0.0.1", "10.0.0.2"}, v6: []string{"fd00::1"}, ttl: 20 * time.Second},
 		{name: "BOTH.test.", v4: []string{"10.0.0.1", "10.0.0.2"}, v6: []string{"fd00::1"}, ttl: 20 * time.Second},
@@ -190,11 +196,12 @@ func TestLookup(t *testing.T) {
 		{name: "six.test", v6: []string{"fd00::6"}},
 		{name: "big.test", v4: []string{"10.0.0.9"}, ttl: 5 * time.Second},
 		{name: "_under.score.test", v4: []string{"10.0.0.8"}, ttl: 5 * time.Second},
-		{name: "text.test"},
+		{name: "text.test"}, // a name that exists but has no addresses is not an error
 		{name: "circle.test", err: errCNAMEChain.Error()},
 		{name: "nowhere.test", err: errNoSuchName.Error()},
 		{name: "dangling.test", err: errNoSuchName.Error()},
 		{name: "broken.test", err: fmt.Sprintf("asking %s: the server answers SERVFAIL", fake.address)},
+		// An IP address resolves to itself, unless it has an IPv6 zone.
 		{name: "10.1.2.3", v4: []string{"10.1.2.3"}},
 		{name: "fd00::9", v6: []string{"fd00::9"}},
 		{name: "::ffff:10.1.2.3", v4: []string{"10.1.2.3"}},
@@ -251,6 +258,8 @@ func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
 	if got := c.lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
 	}
+
+	// If the only server never replies, the caller must be able to cancel the lookup.
 	ctx, cancel := context.WithCancel(t.Context())
 	time.AfterFunc(50*time.Millisecond, cancel) // most likely while the query is waiting for a reply
 	c = newClient(Config{Servers: []netip.AddrPort{dead.address}})
@@ -364,7 +373,7 @@ func TestRunAgainstARealServer(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- r.Run(ctx) }()
-	r.Want([]string{"db.test.", "192.0.2.7"})
+	r.Want([]string{"db.test.", "192.0.2.7"}) // sets the names that the resolver keeps up to date
 	awaitResolutions(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.1")
 	fake.setRecords(t, "db.test. 0 A 10.0.0.2", "db.test. 0 AAAA fd00::2")
 	awaitResolutions(t, r, "192.0.2.7 192.0.2.7", "db.test. 10.0.0.2 fd00::2")

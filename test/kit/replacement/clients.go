@@ -22,6 +22,10 @@ const (
 
 // clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another.
 // It has steady HTTP load, long-lived connections (conversations), sticky sessions and UDP flows.
+//
+// The scenario embeds clients, and counts their requests and failures in s.current, the result of the running step.
+// Each client sends to a target, which is one way to reach the application: an Ingress (s.ingress), a Gateway API route (s.route),
+// a LoadBalancer Service (s.balancer), or an Ingress with session affinity (s.sticky). Each response names its pod and cluster.
 type clients struct {
 	traffic       []*cnilab.Traffic
 	conversations []*cnilab.Conversation
@@ -39,6 +43,7 @@ func (s *scenario) recordFailure(format string, args ...any) {
 	s.current.Failures = append(s.current.Failures, fmt.Sprintf(format, args...))
 }
 
+// record adds the requests and failures from one period of steady load to the current step.
 func (s *scenario) record(segment *load.Segment) {
 	s.current.Requests += segment.Requests
 	for _, failure := range segment.Failures {
@@ -66,23 +71,24 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 	var running sync.WaitGroup
 	var mu sync.Mutex // guards responses and s.current
 	responses := map[string]int{}
-	count := func(pod cnilab.PodResponse, err error) bool {
+	recordResponse := func(pod cnilab.PodResponse, err error) {
 		mu.Lock()
 		defer mu.Unlock()
 		s.current.Requests++
 		if err != nil {
 			s.recordFailure("%s: %v", to.kind, err)
-			return false
+			return
 		}
 		responses[pod.Cluster]++
-		return true
 	}
 	for range senders {
 		running.Go(func() {
 			client := s.newClient(to)
 			defer client.CloseIdleConnections()
 			for range requests / senders {
-				if !count(s.get(client, to)) {
+				pod, err := s.get(client, to)
+				recordResponse(pod, err)
+				if err != nil {
 					return
 				}
 			}
@@ -92,7 +98,8 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 	return responses
 }
 
-// expectOnly checks that new requests and connections all go to one cluster, on both hosts.
+// expectOnly checks that new requests and connections all go to one cluster, on both gateway hosts.
+// The regular targets use virtual IP addresses. An additional target connects directly to the second host's own address.
 func (s *scenario) expectOnly(cluster string) {
 	s.t.Helper()
 	for _, to := range append(s.targets(), s.ingress.through(s.hosts[1])) {
@@ -166,7 +173,8 @@ func (s *scenario) openSessions(cluster string) {
 	})
 }
 
-// checkClients adds what the clients have noticed to the current step. A broken connection or session is recorded only once.
+// checkClients adds the clients' failures to the current step. It removes broken connections and sessions from their lists, so that each
+// failure is recorded only once.
 func (s *scenario) checkClients() {
 	s.checkFlows()
 	s.checkConversations()
@@ -181,7 +189,7 @@ func (s *scenario) checkClients() {
 		return moved
 	})
 	for _, traffic := range s.traffic {
-		s.record(traffic.Cut())
+		s.record(traffic.Cut()) // Cut returns the results since its previous call, and leaves the load running
 	}
 }
 

@@ -21,24 +21,32 @@ import (
 //
 // The package has four systemd units: headgate (the daemon, which reads the cluster), headgate-proxy (nginx), headgate-stream (the TCP
 // proxy for TLS passthrough) and headgate-vip (which manages virtual IP addresses and routes).
+//
+// The host is a Debian system in a systemd-nspawn container. mustRun and mustFail run a shell command on it, require success or failure,
+// and return the output. assertNoLossDuring sends requests to the host while an action runs, and checks that none of them fails.
 type hostLifecycle struct {
 	*host
-	lab        lab
+	lab        lab // the test's working folder, which holds the apt repository that the host installs from
 	cluster    *apiserver.Cluster
 	kubeconfig string
 	tlsBackend *httptest.Server // the backend for TLS passthrough
 }
 
+// TestTheLifeOfAHost runs its stages in order on the same host, so each stage starts with the state that the previous stage left.
 func TestTheLifeOfAHost(t *testing.T) {
 	if runInOwnProcess(t) {
-		return
+		return // a child process with its own network namespace has run the rest of this test
 	}
 	l := currentLab()
 	l.indexRepository(t)
 	startBackend(t)
 	cluster, kubeconfig := startCluster(t)
-	moveBackendToNode(t, cluster)
-	a := &hostLifecycle{host: newHost(t, l, "edge1", 11), lab: l, cluster: cluster, kubeconfig: kubeconfig, tlsBackend: startTLSBackend(t)}
+	moveBackendToNode(t, cluster) // the host now needs a route through a simulated node to reach the backend
+
+	const lastOctet = 11 // the host's address is 10.77.0.11
+	a := &hostLifecycle{
+		host: newHost(t, l, "edge1", lastOctet), lab: l, cluster: cluster, kubeconfig: kubeconfig, tlsBackend: startTLSBackend(t),
+	}
 	runStages(t, []stage{
 		{"install", a.testInstall},
 		{"unconfigured", a.testStartWithoutConfig},
@@ -134,6 +142,7 @@ func (l *hostLifecycle) testLargeBodiesGoToDisk(t *testing.T) {
 	for _, kind := range nginxconf.TempFolders() {
 		l.mustRun(t, fmt.Sprintf(`test "$(readlink -f /run/headgate/temp/%[1]s)" = /var/lib/headgate/bodies/%[1]s`, kind))
 	}
+	// List the cache folders that belong to the proxy's user and grant no permissions to the group or to others.
 	found := l.mustRun(t, `find $(readlink -f /run/headgate/temp/cache*) -prune -user headgate-proxy ! -perm /077`)
 	if strings.Count(found, "/var/lib/headgate/bodies/cache") != len(nginxconf.CacheFolders()) {
 		t.Errorf("not all folders of the cache are on the disk, and only for the proxy's user:\n%s", found)
@@ -183,9 +192,10 @@ func (l *hostLifecycle) testHardening(t *testing.T) {
 		if match == nil {
 			t.Fatalf("systemd-analyze says %q", out)
 		}
-		score, err := strconv.ParseFloat(match[2], 64)
+		reportedUnit, scoreText := match[1], match[2]
+		score, err := strconv.ParseFloat(scoreText, 64)
 		if err != nil || score > maxScore {
-			t.Errorf("%s has exposure %s, at most %.1f is wanted", match[1], match[2], maxScore)
+			t.Errorf("%s has exposure %s, at most %.1f is wanted", reportedUnit, scoreText, maxScore)
 		}
 	}
 	// ps truncates a long user name and appends "+".
@@ -273,6 +283,8 @@ func (h *host) awaitReady(t *testing.T) {
 	h.mustRun(t, "headgate status --wait="+bootTimeout.String())
 }
 
+// testProxyRestarts checks that no request fails during a restart, a reload, or two binary upgrades of nginx in a row.
+// An explicit stop, in contrast, must end all nginx processes.
 func (l *hostLifecycle) testProxyRestarts(t *testing.T) {
 	for _, command := range []string{
 		"systemctl restart headgate-proxy", "systemctl reload headgate-proxy", "headgate proxy upgrade", "headgate proxy upgrade",
@@ -305,11 +317,14 @@ func (l *hostLifecycle) testDaemonPrivileges(t *testing.T) {
 // testDowngradeAndUpgrade installs an earlier release and then the current version, under load.
 // The edited configuration must stay unchanged, and neither nginx nor headgate-stream may restart.
 func (l *hostLifecycle) testDowngradeAndUpgrade(t *testing.T) {
-	defer l.expectConfigUnchanged(t)()
+	assertConfigUnchanged := l.expectConfigUnchanged(t)
+	defer assertConfigUnchanged()
 	for _, step := range []struct{ version, options string }{
 		{oldVersion, "--allow-downgrades -o Dpkg::Options::=--force-confold"}, // headgate.yaml is a conffile in the old package
 		{newVersion, ""},
 	} {
+		// Give nginx's temporary folders the wrong owner, as `nginx -t` does when root runs it.
+		// The large upload below checks that nginx can write to them again after the installation.
 		l.mustRun(t, breakTempFolderOwner)
 		l.mustRun(t, "systemctl stop headgate-vip") // release 0.1 did not run this unit on a host without VIPs
 		assertNoLossDuring(t, l.address, "install of "+step.version, func() {
@@ -347,6 +362,7 @@ func (l lab) addNewerVersion(t *testing.T, name string) {
 	if err != nil || len(found) != 1 {
 		t.Fatalf("packages %s: %v, %v", name, found, err)
 	}
+	// Unpack the package ($1), append "+later1" to its version, update the modification times of its files, and pack it again as $2.
 	err = shell(t.Context(), t.TempDir(), `dpkg-deb -R "$1" tree && sed -i 's/^Version: .*/&+later1/' tree/DEBIAN/control &&
 		find tree/usr -type f -exec touch {} + && dpkg-deb -b tree "$2" >/dev/null`, found[0], strings.TrimSuffix(found[0], ".deb")+"+later1.deb")
 	if err != nil {
@@ -377,7 +393,7 @@ func (l *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
 	l.reboot(t, l.lab)
 	awaitServing(t, l.address, bootTimeout)
 	eventually(t, bootTimeout, "the daemon to start", func() bool { return l.unitState(t, "headgate") == "active" })
-	l.awaitOutput(t, "! headgate status", "the configuration file is invalid")
+	l.awaitOutput(t, "! headgate status", "the configuration file is invalid") // with "!", the command must fail
 	l.mustFail(t, "headgate check")
 	l.awaitPassthrough(t)
 	for _, unit := range []string{"headgate", "headgate-proxy", "headgate-vip"} {
@@ -406,6 +422,7 @@ func (l *hostLifecycle) testMissingLogFile(t *testing.T) {
 	l.mustRun(t, "headgate reload && "+proxyWrites)
 	l.mustRun(t, "rm /var/log/headgate/own.log && systemctl restart headgate-proxy && "+proxyWrites)
 	l.awaitReady(t)
+	// nginx reads a copy of own.conf, which headgate stores in the same folder as the TLS files.
 	l.mustRun(t, "grep -rq 'deny 192.0.2.231' /run/headgate/tls")
 	l.mustRun(t, "rm "+directives+" && headgate reload && rm /var/log/headgate/own.log")
 }

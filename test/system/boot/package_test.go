@@ -9,12 +9,17 @@ import (
 	"testing"
 )
 
+// These tests inspect the packages without installing them. baseLab is the working folder in which TestMain has built the current source
+// code as newVersion. For example, baseLab.deb(newVersion) is the path of the Debian package.
+// shell(ctx, dir, script, args...) runs a shell script, which receives the arguments as $1, $2 and so on.
+
 // TestThePackageIsReproducible builds the deb and the rpm a second time, in another folder and with another umask and time zone.
 // The files must be identical. The test is not parallel, so that the compiler finishes before the other tests boot their hosts.
 func TestThePackageIsReproducible(t *testing.T) {
 	rebuilt := baseLab.rebuild(t, newVersion, "umask 077; export TZ=Asia/Tokyo")
-	err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`, baseLab.deb(newVersion), rebuilt.deb(newVersion), baseLab.rpm(newVersion),
-		rebuilt.rpm(newVersion))
+	err := shell(t.Context(), "", `cmp "$1" "$2"; cmp "$3" "$4"`,
+		baseLab.deb(newVersion), rebuilt.deb(newVersion),
+		baseLab.rpm(newVersion), rebuilt.rpm(newVersion))
 	if err != nil {
 		t.Error(err)
 	}
@@ -24,12 +29,16 @@ func TestThePackageIsReproducible(t *testing.T) {
 // It covers tagged and untagged builds of the releases, and current builds both with and without a git checkout.
 func TestVersionIsHigherThanAllReleases(t *testing.T) {
 	t.Parallel()
+	// The lab's copy of the source code is not a git checkout, so the script prints only the release, such as "0.5.0".
 	versionWithoutGit, err := exec.CommandContext(t.Context(), filepath.Join(baseLab.source(), "packaging/version.sh")).Output()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for tag, build := range releases {
-		for _, earlier := range []string{build.version, tag, tag + ".0+9999.gffffffffffff"} {
+		// A build from git has the version RELEASE+COMMIT_COUNT.gHASH. For the tag "0.3", build.version is "0.3.0+1319.g97204fd18995".
+		// Even a build with a much higher commit count must sort below the current release.
+		withHighCommitCount := tag + ".0+9999.gffffffffffff"
+		for _, earlier := range []string{build.version, tag, withHighCommitCount} {
 			for _, version := range []string{newVersion, strings.TrimSpace(string(versionWithoutGit))} {
 				if err := shell(t.Context(), "", `dpkg --compare-versions "$1" gt "$2"`, version, earlier); err != nil {
 					t.Errorf("%s is not above %s: %v", version, earlier, err)
@@ -46,6 +55,7 @@ func TestConffilesNeverChange(t *testing.T) {
 	const want = `e5d103a75fc581c3cdca54f8c219dd24e82ce5b044b639eb2a406bcee17f2b3c  etc/logrotate.d/headgate
 fb62c152f19cbc93488c349a4c1a81c43fdfe600f861763e315a81b5b2391c1e  etc/needrestart/conf.d/40-headgate.conf
 `
+	// Unpack the package ($0), and hash each file that DEBIAN/conffiles lists. cut removes the leading slash from the paths.
 	list := exec.CommandContext(t.Context(), "sh", "-ec", `dpkg-deb -R "$0" . && cut -c2- DEBIAN/conffiles | sort | xargs sha256sum`,
 		baseLab.deb(newVersion))
 	list.Dir = t.TempDir()
@@ -102,6 +112,7 @@ func TestPackageContainsRequiredFiles(t *testing.T) {
 		"/usr/share/headgate/grafana.json",
 		"/usr/share/headgate/plugins/ban.lua", "/usr/share/headgate/plugins/ban.test.yaml",
 	} {
+		// Each line of the listing ends with a relative path, such as "./usr/bin/headgate".
 		if !strings.Contains(string(out), " ."+file+"\n") {
 			t.Errorf("%s is missing", file)
 		}
