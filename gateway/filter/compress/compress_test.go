@@ -10,7 +10,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// profileAfterFit applies a compress block ("true" or "false") to a route, and returns the route's resulting nginx settings.
+// profileAfterFit parses text ("true" or "false") as the field "compress" of an EdgePolicy, and calls Fit, which applies the resulting
+// filter to a route. It returns the route's profile: its settings in nginx.conf, among which Tuning holds the gzip directives.
 // fromSnippet holds the settings that a snippet annotation has made before.
 func profileAfterFit(t *testing.T, text string, fromSnippet model.Tuning) model.Profile {
 	t.Helper()

@@ -28,6 +28,7 @@ import (
 
 // confTemplate is a minimal nginx.conf. Like the real one, it reports the master's PID and each worker's generation on the control
 // socket. The generation is the name of a configuration. GET / responds with it, so that tests can see which configuration is active.
+// Each worker records its generation in the shared dict, under the key "w/<PID>".
 var confTemplate = template.Must(template.New("").Parse(`
 {{range .Modules}}load_module {{.}};
 {{end}}daemon off;
@@ -74,6 +75,8 @@ http {
 
 // nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends. The type under
 // test, Proxy, supervises nginx: Apply starts or reloads it, and Resume takes over an nginx that an earlier daemon has left running.
+// In managed mode, Resume also starts a new master from the nginx.conf on disk if there is no usable master, which Adopt never does.
+// The tests use inspect(pid), whose second result says whether a process is alive.
 type nginxTestEnv struct {
 	t            *testing.T
 	dir          string
@@ -485,7 +488,7 @@ func TestAdopt(t *testing.T) {
 // The daemon and the master die, but the workers keep serving. The next daemon must replace them with a new master.
 func TestOrphansAtStart(t *testing.T) {
 	env := newNginxTestEnv(t)
-	pid := env.startUnsupervised(env.conf("one", "", ""))
+	pid := env.startUnsupervised(env.conf("one", "", "")) // starts nginx, stops its daemon, and returns the master's PID
 	env.kill(pid)
 	if got, err := env.get("/"); got != "one" {
 		t.Fatalf("the orphan does not serve: %q, %v", got, err)
@@ -507,7 +510,7 @@ func TestControlSocketIsReplacedOnlyIfStale(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	l.SetUnlinkOnClose(false)
+	l.SetUnlinkOnClose(false) // Close then leaves a stale socket file behind
 	proxy := New(env.proxyConfig())
 	env.runInBackground(proxy)
 	err = proxy.Apply(t.Context(), env.conf("one", "", ""))
@@ -533,7 +536,7 @@ func TestExternal(t *testing.T) {
 	if err := proxy.Apply(t.Context(), env.conf("one", "", "")); !errors.Is(err, ErrNotRunning) {
 		t.Fatalf("error %v", err)
 	}
-	// Start nginx, as systemd would.
+	// Apply has written nginx.conf despite its error. Start nginx with that file, as systemd would.
 	cmd := exec.CommandContext(t.Context(), env.installation.Binary, "-p", env.dir, "-c", env.path("nginx.conf"))
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -566,12 +569,14 @@ func TestForeignProcessIsNotAdopted(t *testing.T) {
 	}
 }
 
+// fixedPIDObserver replaces the client of the control socket, and always reports pid as the nginx master.
 type fixedPIDObserver struct{ pid int }
 
 func (p fixedPIDObserver) State(context.Context) (luapush.State, error) {
 	return luapush.State{MasterPID: p.pid}, nil
 }
 
+// Both ways to wait for a process must block while it lives, and return once it is dead, both before and after it has been reaped.
 func TestProcessWait(t *testing.T) {
 	for name, wait := range map[string]func(process, context.Context) error{
 		"pidfd": process.wait, "polling": process.waitPolling,
@@ -631,6 +636,7 @@ func TestSocketRemoved(t *testing.T) {
 				if proxy.Adopt(t.Context()) {
 					t.Error("adopted a proxy without a control socket")
 				}
+				// Send requests continuously while Resume replaces the master.
 				ended := make(chan struct{})
 				requestErr := make(chan error, 1)
 				go func() {
@@ -758,6 +764,7 @@ func TestAddressTaken(t *testing.T) {
 	env.apply(proxy, env.conf("one", "", ""))
 }
 
+// The input is nginx's log, with its lines joined by " | ". Each address that is already in use must be returned once.
 func TestParseBindFailures(t *testing.T) {
 	const line = "2026/11/29 15:00:00 [emerg] 7#7: bind() to 127.0.0.1:80 failed (98: Address already in use) | "
 	for name, tc := range map[string]struct {

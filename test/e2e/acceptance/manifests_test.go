@@ -13,6 +13,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file builds the manifests of the acceptance tests, and starts the backends that they point to. The gateway fixture keeps its
+// backends by name. A backend lives as long as the test that has started the gateway (g.owner), so subtests can share it.
+// For example, join(g.service("web"), ingress("a", "a.test", "/", "Prefix", "web")) routes a.test to an echo backend named "web".
+
 // newEcho returns an echo backend, which responds with a description of the request. The backend is not started yet.
 // It sends its own HSTS header, so that tests can see whether the gateway replaces that header.
 func newEcho(name string) *backend.Backend {
@@ -37,8 +41,10 @@ type backendServer struct {
 
 // expand replaces @address(NAME) and @port(NAME) with the IP address and port of the echo backend NAME.
 func (g *gateway) expand(manifests string) string {
-	return regexp.MustCompile(`@(address|port)\(([A-Za-z0-9-]+)\)`).ReplaceAllStringFunc(manifests, func(m string) string {
-		kind, name, _ := strings.Cut(strings.TrimSuffix(m[1:], ")"), "(")
+	placeholder := regexp.MustCompile(`@(address|port)\(([A-Za-z0-9-]+)\)`)
+	return placeholder.ReplaceAllStringFunc(manifests, func(match string) string {
+		groups := placeholder.FindStringSubmatch(match)
+		kind, name := groups[1], groups[2]
 		host, port, _ := net.SplitHostPort(g.echo(name).Address)
 		if kind == "address" {
 			return host
@@ -57,8 +63,8 @@ func (g *gateway) echo(name string) *backend.Backend {
 
 // service returns the manifests of a Service with port 80, and of an EndpointSlice that points at the backend of the same name.
 func (g *gateway) service(name string) string {
-	return "\n" + product.Service{Name: name, PortName: "web", PortFields: "targetPort: http",
-		Spec: "clusterIP: 10.96.0.10"}.At(g.echo(name).Address)
+	service := product.Service{Name: name, PortName: "web", PortFields: "targetPort: http", Spec: "clusterIP: 10.96.0.10"}
+	return "\n" + service.At(g.echo(name).Address)
 }
 
 // endpointSlice returns the manifest of an EndpointSlice. Each test backend has its own port, so each needs its own slice.
@@ -84,6 +90,7 @@ func endpoint(backend, conditions string) string {
 // ingress returns the manifests of an Ingress with one rule, and of its IngressClass. With an empty host, the rule matches all hosts.
 // Each extra field is a line of YAML for the metadata or, if it starts with "spec:", for the spec.
 func ingress(name, host, path, pathType, service string, extraFields ...string) string {
+	// This text starts the rule's YAML: an optional line for the host, and then the key "http", whose colon is in the template below.
 	rule := "http"
 	if host != "" {
 		rule = "host: " + fmt.Sprintf("%q", host) + "\n    http"
@@ -140,8 +147,10 @@ func annotations(pairs ...string) string {
 	return b.String() + "}"
 }
 
+// created returns an extra field for ingress() that sets the creation time.
 func created(at string) string { return "creationTimestamp: " + at }
 
+// tlsSection returns an extra field for ingress() that sets spec.tls. With an empty secret, the field secretName is omitted.
 func tlsSection(secret string, hosts ...string) string {
 	if secret != "" {
 		secret = ", secretName: " + secret

@@ -117,7 +117,7 @@ func TestMetricsAfterTraffic(t *testing.T) {
 	address := g.Metrics
 	g.apply(join(g.service("shop"), ingress("shop", "shop.test", "/", "Prefix", "shop"),
 		ingress("quiet", "quiet.test", "/", "Prefix", "shop", annotations("enable-access-log", "false"))))
-	for range 3 {
+	for range 3 { // "200 shop" is the status and the name of the backend that responds
 		g.expectResponse("http://shop.test/cart?token=s3cret", "200 shop")
 		g.expectResponse("http://quiet.test/", "200 shop")
 	}
@@ -131,7 +131,7 @@ func TestMetricsAfterTraffic(t *testing.T) {
 	g.await("the requests are counted", func() bool {
 		text, series = scrape(t, address)
 		return series[shop] >= 3 && series[unknown] >= 10
-	}, &series)
+	}, &series) // printed if the wait times out
 	for name, want := range map[string]float64{shop: 3, "headgate_proxy_up": 1, "headgate_reconcile_ready": 1} {
 		if series[name] != want {
 			t.Errorf("%s is %v, want %v", name, series[name], want)

@@ -67,7 +67,8 @@ func startFlakyService(t *testing.T) string {
 //
 // awaitSpans takes a request path and the expected span names. "GET /cart, pick, GET" stands for the server span (spans[0]), the
 // choice of an endpoint (spans[1]) and the request to that endpoint (spans[2]). A retry adds another "pick, GET". A suffix such as
-// "!503" is the error type of a failed span.
+// "!503" is the error type of a failed span. If awaitSpans gets several such lists, any of them may match.
+// The expected response "200 echo" comes from the backend "echo", which reports the request that it has received in Echo.
 //
 // The word "hush" marks secrets, and "quiet" marks requests that must not be traced. Neither word may reach the collector.
 func TestTracing_Integration(t *testing.T) {
@@ -83,13 +84,16 @@ func TestTracing_Integration(t *testing.T) {
 	hostIngress := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
+	// Nothing listens at the endpoint of the Service "closed", and the Service "empty" has no endpoints.
 	g.apply(join(g.service("echo"), startFlakyService(t), serviceWithEndpoints("closed", "127.0.0.77:"+port), serviceWithEndpoints("empty"),
 		ingress("shop", "shop.test", "/cart", "Prefix", "echo"), hostIngress("closed", "closed"), hostIngress("empty", "empty"),
 		hostIngress("moody", "moody", "proxy-next-upstream", "error timeout http_503"),
+		// The first attempt times out after 2 s, when the 1 s for retries has already passed.
 		hostIngress("late", "moody", "proxy-read-timeout", "2", "proxy-next-upstream-timeout", "1"),
 		hostIngress("untraced", "moody", "enable-opentelemetry", "false"),
 		hostIngress("named", "echo", "enable-opentelemetry", "true", "opentelemetry-operation-name", "$request_method ${service_name} $other"),
 		hostIngress("trusting", "echo", "enable-opentelemetry", "true", "opentelemetry-trust-incoming-span", "true"),
+		// The Service "moody" acts as the authentication server, and its header Seen is passed on to the backend.
 		hostIngress("guarded", "echo", "auth-url", "http://moody.default.svc/", "auth-response-headers", "Seen"),
 		hostIngress("wary", "echo", "opentelemetry-trust-incoming-span", "false")))
 	// contextAtBackend sends a request and returns the trace headers that the backend received.
@@ -167,6 +171,7 @@ func TestTracing_Integration(t *testing.T) {
 			"headgate.source.name=default/shop",
 			"headgate.sampling.reason=parent", "user_agent.original=a\uFFFDb", "network.protocol.version=1.1")
 		attempt.expectAttributes(t, "network.peer.address=127.0.0.1", "network.peer.port="+port, "headgate.try.reason=first")
+		// An exemplar attaches the ID of one trace to a bucket of a histogram.
 		exemplar := regexp.MustCompile(`request_duration_seconds_bucket{host="shop.test",.* # {trace_id="` + clientTraceID + `"}`)
 		g.await("an exemplar", func() bool { return exemplar.MatchString(scrape()) })
 	})
@@ -244,6 +249,7 @@ func TestTracing_Integration(t *testing.T) {
 		if got, _ := contextAtBackend("http://shop.test/cart/quiet"); got != "" {
 			t.Errorf("the backend of a route that is not traced got %q", got)
 		}
+		// The span name comes from opentelemetry-operation-name, in which the unknown variable $other stays as it is.
 		contextAtBackend("http://named.test/on", sampledParent)
 		if spans := traceCollector.awaitSpans(g, "/on", "GET echo $other, pick, GET"); spans[0].Trace == clientTraceID || spans[0].Parent != "" {
 			t.Errorf("want a new trace, because the client is not trusted: %+v", spans)

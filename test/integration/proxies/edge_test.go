@@ -23,6 +23,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds the headgate binary, and runs the tests in their own network namespace.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // workerConnections is small, so that a test can fill a worker.
@@ -47,7 +48,7 @@ proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnecti
 	return edge{Gateway: g, client: httpclient.Client{HTTP: g.HTTP, HTTPS: g.HTTPS}, hasHTTP3: found.Features.HTTP3}
 }
 
-// serve starts the gateway with these manifests.
+// serve starts the gateway with these manifests, and waits until nginx serves them.
 func (e edge) serve(t *testing.T, manifests ...string) {
 	t.Helper()
 	e.Write("site.yaml", manifests...)
@@ -62,7 +63,7 @@ func (e edge) newHTTP3Transport(t *testing.T) *http3.Transport {
 		t.Skip("this proxy has no HTTP/3; run make test-proxy")
 	}
 	transport := &http3.Transport{
-		TLSClientConfig: httpclient.SNI(""),
+		TLSClientConfig: httpclient.SNI(""), // accepts any certificate, and takes the server name from the URL
 		QUICConfig:      &quic.Config{HandshakeIdleTimeout: product.WaitTimeout, MaxIdleTimeout: product.WaitTimeout},
 		Dial: func(ctx context.Context, _ string, tlsConfig *tls.Config, config *quic.Config) (*quic.Conn, error) {
 			return quic.DialAddr(ctx, e.HTTPS, tlsConfig, config)
@@ -102,6 +103,7 @@ func (e edge) queryControlSocket(t *testing.T, path string) httpclient.Response 
 // upstreamStat returns a load-balancing statistic, such as "queued" or "inFlight", for an application that has one pod.
 func (e edge) upstreamStat(t *testing.T, application, field string) int {
 	t.Helper()
+	// An upstream is named namespace/Service/port. An application's namespace and Service have the same name.
 	report := e.queryControlSocket(t, fmt.Sprintf("/v1/peers?upstream=%[1]s/%[1]s/80", application)).Body
 	match := regexp.MustCompile(`"` + field + `":(\d+)`).FindStringSubmatch(report)
 	if match == nil {
@@ -127,7 +129,10 @@ func (e edge) awaitUpstreamStat(t *testing.T, application, field string, want in
 func (e edge) httpRoute(t *testing.T, name, ruleFields string) string {
 	t.Helper()
 	_, port, _ := net.SplitHostPort(e.HTTPS)
-	return product.TLSSecret("tls, namespace: "+name, product.Issue(t, nil, name, name+".test")) + fmt.Sprintf(`---
+	selfSigned := product.Issue(t, nil, name, name+".test")
+	// TLSSecret inserts its first argument into "metadata: {name: …}", so the argument can also add the namespace.
+	secret := product.TLSSecret("tls, namespace: "+name, selfSigned)
+	return secret + fmt.Sprintf(`---
 {%[1]s, kind: GatewayClass, metadata: {name: %[2]s}, spec: {controllerName: headgate.io/ingress}}
 ---
 {%[1]s, kind: Gateway, metadata: {name: edge, namespace: %[2]s}, spec: {gatewayClassName: %[2]s,

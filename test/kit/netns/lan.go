@@ -37,8 +37,8 @@ func Veth(t testing.TB, a, b End) {
 type LAN struct {
 	namespace *Namespace
 
-	mu    sync.Mutex // guards ports
-	ports map[End]string
+	mu    sync.Mutex     // guards ports
+	ports map[End]string // the name of the bridge port to which each host interface is connected
 }
 
 const bridge = "lan"
@@ -147,10 +147,13 @@ func setPortState(index int, state byte) error {
 	protocol := nl.NewRtAttr(unix.IFLA_PROTINFO|unix.NLA_F_NESTED, nil)
 	protocol.AddRtAttr(nl.IFLA_BRPORT_STATE, []byte{state})
 	request.AddData(protocol)
-	_, err := request.Execute(unix.NETLINK_ROUTE, 0)
+	const anyResponseType = 0
+	_, err := request.Execute(unix.NETLINK_ROUTE, anyResponseType)
 	return err
 }
 
+// portState returns the state of the bridge port with an interface index. The kernel lists all ports, each as an interface header that is
+// followed by attributes.
 func portState(index int) (byte, error) {
 	request := nl.NewNetlinkRequest(unix.RTM_GETLINK, unix.NLM_F_DUMP)
 	request.AddData(nl.NewIfInfomsg(unix.AF_BRIDGE))
@@ -174,9 +177,11 @@ func portState(index int) (byte, error) {
 	return 0, unix.ENODEV
 }
 
-func stateOf(attributes []syscall.NetlinkRouteAttr) (byte, bool) {
+// stateOf extracts a port's state, which is nested in the attribute IFLA_PROTINFO.
+func stateOf(attributes []syscall.NetlinkRouteAttr) (state byte, found bool) {
 	for _, a := range attributes {
-		if a.Attr.Type&^unix.NLA_F_NESTED != unix.IFLA_PROTINFO {
+		typeWithoutFlag := a.Attr.Type &^ unix.NLA_F_NESTED
+		if typeWithoutFlag != unix.IFLA_PROTINFO {
 			continue
 		}
 		inner, err := nl.ParseRouteAttr(a.Value)

@@ -64,6 +64,8 @@ func TestInvalidEntriesDoNotAffectOtherConsumers(t *testing.T) {
 			t.Errorf("%q belongs to %q, want %q", key, got, want)
 		}
 	}
+	// There is one warning for each kind of problem: the invalid entries ("a b", ca.crt and cut), the shared key (dan and eve), and the
+	// short key, which still works.
 	wantPrefixes := []string{
 		`consumer "a b" and 2 more: the value is invalid`, `consumer "dan" and 1 more: a key that several`, `consumer "fay": a key is short`,
 	}
