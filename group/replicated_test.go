@@ -9,6 +9,10 @@ import (
 	"time"
 )
 
+// These tests cover Replicated, a value of which every host of a group stores a copy. Any host may write a new version, which is
+// numbered by its clock, and the highest version wins. In a Sync, a host announces its version to its peers, and downloads a newer copy.
+
+// announceTimeout is how long a host waits for its peers to respond to an announcement.
 const announceTimeout = 3 * time.Second
 
 // setting is the value that these tests replicate.
@@ -67,9 +71,11 @@ func (h *testHost) write(color string) {
 	})
 }
 
-// syncWith runs Sync with a protocol in which each peer responds with its version number.
+// syncWith runs Sync with a protocol in which each peer responds with its version number. Only h adopts a newer copy; the peers do not
+// change. It returns the response or error of each peer.
 func (h *testHost) syncWith(t *testing.T, peers ...*testHost) []Result[uint64] {
 	t.Helper()
+	// A fakeChannel delivers messages in memory. A request to a member without a handler hangs until it times out.
 	channel := fakeChannel{handlers: map[string]http.Handler{}}
 	copies := map[string]*setting{}
 	for _, peer := range peers {
@@ -87,7 +93,7 @@ func (h *testHost) syncWith(t *testing.T, peers ...*testHost) []Result[uint64] {
 		AnnounceTimeout: announceTimeout,
 		Fetch: func(ctx context.Context, host string, version uint64) (*setting, error) {
 			if version <= h.value.Load().version {
-				return nil, nil
+				return nil, nil // the peer has nothing newer to download
 			}
 			h.downloads++
 			if h.downloadTime > 0 {
@@ -140,7 +146,7 @@ func TestAHostCatchesUpWithOneDownloadAndKeepsTheValueOverARestart(t *testing.T)
 		a.write("green")
 		b.syncWith(t, a)
 		late.syncWith(t, a, b)
-		late.value.Adopt(&setting{version: 1, color: "outdated"})
+		late.value.Adopt(&setting{version: 1, color: "outdated"}) // an older copy must be ignored
 		late.restart()
 		expectColor(t, "green", late)
 		if late.downloads != 1 || late.changes != 1 {

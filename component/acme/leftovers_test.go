@@ -10,7 +10,8 @@ import (
 )
 
 // Turning ACME off must not break HTTPS. The configuration in this test leaves ACME off. If certificates are stored on disk, the
-// component must still offer them as Secrets through its Layer, but must run no task that could order.
+// component must still offer them as Secrets through its Layer, but must run no task that could order new certificates.
+// A Layer adds objects to the daemon's snapshot of the cluster: its Over method returns the given snapshot with those objects added.
 func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 	host := &component.Host{Log: slog.New(slog.DiscardHandler)}
 	host.Paths.ACME = t.TempDir()
@@ -18,8 +19,11 @@ func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 		t.Error("a host that has never used ACME has a layer for it")
 	}
 
+	// Store a certificate in the ACME directory, as an earlier run with ACME turned on would have done.
 	now := issuedAt
-	mustImport(t, loneHost(host.Paths.ACME, theCA, &now), newSigner("old").issue(now, 90*day, "a.test"))
+	earlierRun := loneHost(host.Paths.ACME, theCA, &now)
+	issued := newSigner("old").issue(now, 90*day, "a.test") // signed by a test CA named "old"
+	mustImport(t, earlierRun, issued)
 	withCertificate, _ := Component(host)
 	if withCertificate.Layer == nil || len(withCertificate.Tasks) > 0 {
 		t.Fatalf("want a layer, and no task that could order; got %+v", withCertificate)

@@ -21,6 +21,7 @@ import (
 
 const secretText = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8="
 
+// exampleJoin returns a valid Join. Its Addresses are the group's virtual IPs (VIPs). t may be a *testing.T, a *testing.F or a *rapid.T.
 func exampleJoin(t interface{ Fatal(...any) }) Join {
 	secret, err := gossip.ParseSecret(secretText)
 	if err != nil {
@@ -38,6 +39,7 @@ func diffJoins(a, b Join) string {
 	if a.Secret.Reveal() != b.Secret.Reveal() {
 		return "the secrets differ"
 	}
+	// Compare the remaining fields. cmp needs a Comparer even for empty Secrets, because their fields are unexported.
 	a.Secret, b.Secret = gossip.Secret{}, gossip.Secret{}
 	return cmp.Diff(a, b, cmp.Comparer(func(a, b gossip.Secret) bool { return a == b }))
 }
@@ -109,6 +111,7 @@ func TestInvalidJoinStringsAreRejected(t *testing.T) {
 		{"no hosts", withEdit(`["10.0.0.11"] => []`), "names 0 hosts"},
 		{"many hosts", withEdit(`["10.0.0.11"] => [` + strings.Repeat(`"10.0.0.11",`, 70) + `"10.0.0.11"]`), "names 71 hosts"},
 		{"no port", withEdit("7946 => 0"), "lacks the ports"},
+		// The settings are validated like a configuration file, so the following errors name keys of headgate.yaml.
 		{"one port twice", withEdit("7946 => 7947"), "vip.listen: "},
 		{"hostile cluster", withEdit(`"edge" => "edge\nmanifests: [/etc]"`), "gossip.group: "},
 		{"hostile host", withEdit(`10.0.0.11 => 10.0.0.11; reboot`), "gossip.members[0]: "},
@@ -161,11 +164,14 @@ func FuzzParseJoin(f *testing.F) {
 				}
 				continue
 			}
-			c, err := Answers{Manifests: []string{"/srv"}, Interface: "eth0", KeyFile: "/etc/headgate/gossip.key"}.BuildJoinConfig(j)
+			localSettings := Answers{Manifests: []string{"/srv"}, Interface: "eth0", KeyFile: "/etc/headgate/gossip.key"}
+			c, err := localSettings.BuildJoinConfig(j)
 			if err != nil {
 				t.Fatalf("the join string was accepted, but yields no valid configuration: %v", err)
 			}
-			if again := JoinFromConfig(writeAndLoad(t, c), j.Secret); !slices.Equal(again.Peers, j.Peers) || again.Cluster != j.Cluster {
+			// The peers and the group's name must survive a round trip through the configuration file.
+			again := JoinFromConfig(writeAndLoad(t, c), j.Secret)
+			if !slices.Equal(again.Peers, j.Peers) || again.Cluster != j.Cluster {
 				t.Errorf("%+v became %+v", j.Peers, again.Peers)
 			}
 		}

@@ -6,7 +6,8 @@ local push_lock = require "headgate.control.push_lock"
 local read_push = require("headgate.control.push").read_push
 local report = require "headgate.control.report"
 
--- Return a header lookup function for a valid push, with the given overrides.
+-- Return a header lookup function for a valid push, with the given overrides. By default, the request is part 1 of 2 of a push
+-- that updates revision 4 (the "base") to revision 5. The base "*" would apply the push to any revision.
 local function headers(overrides)
     local values = {
         ["X-Headgate-Schema"] = "1", ["X-Headgate-Pusher"] = "p1", ["X-Headgate-Revision"] = "5",
@@ -33,14 +34,17 @@ describe("push headers", function()
         { "X-Headgate-Part", "1" },
     }
     for _, case in ipairs(bad) do
-        it("refuse " .. case[1] .. ": " .. case[2], function()
-            local push, err = read_push(headers({ [case[1]] = case[2] }))
+        local name, value = case[1], case[2]
+        it("refuse " .. name .. ": " .. value, function()
+            local push, err = read_push(headers({ [name] = value }))
             assert.is_nil(push)
             assert.is_string(err)
         end)
     end
 end)
 
+-- push_lock.new takes a shared dict and a clock. On failure, lock:take returns nil, a reason, and the pusher that holds the lock.
+-- The reason is "busy" if another pusher holds the lock, and "base" if the previous part of the push is missing.
 describe("push lock", function()
     local function push(pusher, revision, part)
         return { pusher = pusher, revision = revision, part = part }
@@ -89,6 +93,7 @@ describe("a control call", function()
         local dict, meta = fixture.dict(), options.meta or fixture.dict()
         dict:safe_set("boot", "b")
         meta:safe_set("boot", options.meta_boot or "b")
+        -- Each worker stores a report about itself in the metadata dict, under the key "w/<PID>".
         for pid, generation in pairs(options.reports or {}) do
             meta:safe_set("w/" .. pid, fixture.encode({
                 pid = pid, generation = generation, revision = 0, at = 0, errors = {},
@@ -102,14 +107,18 @@ describe("a control call", function()
             end
             return keys
         end
+        local function is_worker_alive(pid)
+            local is_certain = options.has_proc
+            return pid ~= options.gone, is_certain
+        end
         local response = {}
-        control.new({
+        local handle_request = control.new({
             dict = dict, meta = meta, config = { build = "new", generation = "g2" },
             encode = fixture.encode, decode = fixture.decode,
             state = { refresh = function() return meta.values.revision or 0 end },
             master_pid = function() return 1 end, nginx_version = "1.22.1",
             retired = function() return options.retired end,
-            siblings = function() return function(pid) return pid ~= options.gone, options.has_proc end end,
+            siblings = function() return is_worker_alive end,
             now = function() return options.now or 0 end,
             ngx = {
                 header = {}, now = function() return 0 end,
@@ -117,7 +126,8 @@ describe("a control call", function()
                 var = { uri = options.uri or "/v1/state" },
                 print = function(body) response.body = fixture.decode(body) end,
             },
-        })()
+        })
+        handle_request()
         return response.body
     end
 
@@ -125,9 +135,10 @@ describe("a control call", function()
         { "GET", "/v1/state" }, { "PUT", "/v1/state" }, { "GET", "/v1/keys" },
         { "POST", "/v1/regex" }, { "GET", "/v1/peers" },
     }) do
-        it("is rejected by a worker that a reload has replaced: " .. case[1] .. " " .. case[2], function()
-            assert.equal("exiting", call_api({ method = case[1], uri = case[2], retired = true }).error)
-            assert.equal("exiting", call_api({ method = case[1], uri = case[2], meta_boot = "c" }).error)
+        local method, uri = case[1], case[2]
+        it("is rejected by a worker that a reload has replaced: " .. method .. " " .. uri, function()
+            assert.equal("exiting", call_api({ method = method, uri = uri, retired = true }).error)
+            assert.equal("exiting", call_api({ method = method, uri = uri, meta_boot = "c" }).error)
         end)
     end
 
@@ -139,28 +150,32 @@ describe("a control call", function()
     end)
 
     it("tells which workers take no more connections", function()
-        local meta, gone = fixture.dict(), false
+        local meta, is_shutting_down = fixture.dict(), false
         meta:safe_set("boot", "b")
-        for pid, leaving in pairs({ [7] = function() return gone end, [8] = false }) do
+        -- Worker 7 has a `leaving` callback, which returns true by its second report. Worker 8 has no such callback.
+        for pid, leaving in pairs({ [7] = function() return is_shutting_down end, [8] = false }) do
             local worker_report = report.new({
                 meta = meta, now = function() return 0 end, encode = fixture.encode,
                 leaving = leaving or nil,
             })
             worker_report.pid = pid
             worker_report:write()
-            gone = true
+            is_shutting_down = true
             worker_report:write()
         end
         local status = call_api({ meta = meta })
-        assert.same({ true }, { status.workers[1].leaving, status.workers[2].leaving })
+        assert.is_true(status.workers[1].leaving)
+        assert.is_nil(status.workers[2].leaving)
     end)
 
     it("yields after every 100 regexes that it validates", function()
-        local patterns, pauses, checked, longest, response = {}, 0, 0, 0, nil
+        local yields, checks_since_yield, max_checks_between_yields = 0, 0, 0
+        local response
+        local patterns = {}
         for i = 1, 1000 do
             patterns[i] = "/" .. i
         end
-        control.new({
+        local handle_request = control.new({
             dict = fixture.dict(), meta = fixture.dict(), config = {}, encode = fixture.encode,
             now = function() return 0 end,
             decode = function() return patterns end, retired = function() return false end,
@@ -171,15 +186,21 @@ describe("a control call", function()
                     get_body_data = function() return "[]" end, get_body_file = function() end,
                 },
                 re = { find = function()
-                    checked = checked + 1
-                    longest = math.max(longest, checked)
+                    checks_since_yield = checks_since_yield + 1
+                    max_checks_between_yields = math.max(max_checks_between_yields, checks_since_yield)
                 end },
                 print = function(body) response = body end,
             },
-            yield = function() pauses, checked = pauses + 1, 0 end,
-        })()
-        assert.equal(1000, select(2, response:gsub("null", "")))
-        assert.same({ 10, 100 }, { pauses, longest })
+            yield = function()
+                yields = yields + 1
+                checks_since_yield = 0
+            end,
+        })
+        handle_request()
+        -- The response is a JSON list that has null for each valid regex.
+        local _, valid_count = response:gsub("null", "")
+        assert.equal(1000, valid_count)
+        assert.same({ 10, 100 }, { yields, max_checks_between_yields })
     end)
 
     it("lists a worker that hangs, with the age of its report", function()
@@ -189,6 +210,7 @@ describe("a control call", function()
 
     it("forgets a report that is not renewed, where /proc shows no workers", function()
         local meta = fixture.dict()
+        -- Return the number of listed workers at the given time, and whether the report is still stored. It expires after 10 seconds.
         local function workers(now)
             local status = call_api({ reports = { [8] = "g2" }, meta = meta, now = now })
             return #status.workers, meta:get("w/8") ~= nil
@@ -203,8 +225,8 @@ describe("a worker's report", function()
     -- which made a healthy host give up its virtual IP.
     it("is stored without a TTL", function()
         local meta = fixture.dict()
-        function meta:safe_set(key, value, seconds)
-            self.values[key], self.seconds = value, seconds
+        function meta:safe_set(key, value, ttl)
+            self.values[key], self.last_ttl = value, ttl
             return true
         end
         local worker_report = report.new({
@@ -212,7 +234,7 @@ describe("a worker's report", function()
         })
         worker_report.pid = 8
         assert.is_true(worker_report:write())
-        assert.is_nil(meta.seconds)
+        assert.is_nil(meta.last_ttl)
         assert.equal(7, fixture.decode(meta:get("w/8")).at)
     end)
 end)

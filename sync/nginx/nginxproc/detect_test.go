@@ -71,6 +71,9 @@ func openRestyFiles() []string {
 }
 
 // TestDetect checks which binary, modules and Lua libraries are chosen. In the paths, "ROOT" stands for the fake root folder.
+//
+// Detect prefers the configured binary (Search.Binary), then the binary in use (Search.Current) if it is in a usual place, then
+// OpenResty, and then the distribution's nginx. Installation.Others lists the installed binaries that were not chosen.
 func TestDetect(t *testing.T) {
 	const openResty = "/usr/local/openresty/nginx/sbin/nginx"
 	for name, tc := range map[string]struct {
@@ -226,7 +229,7 @@ func TestDetectReportsMissingComponents(t *testing.T) {
 	for name, tc := range map[string]struct {
 		root   string
 		search Search
-		want   []string
+		want   []string // substrings of the error message
 	}{
 		"nothing": {root: makeFakeRoot(t, nil), want: []string{"no nginx found", "proxy.binary"}},
 		"no lua at all": {
@@ -323,6 +326,8 @@ func TestMinimumVersion(t *testing.T) {
 	}
 }
 
+// TestFeatures derives the features from outputs of `nginx -V`. HTTP2Directive means that nginx has the directive "http2 on", which
+// was added in 1.25.1. NoThreads means a build without --with-threads.
 func TestFeatures(t *testing.T) {
 	const http3Args = "configure arguments: --with-threads --with-http_v2_module --with-http_v3_module"
 	for text, want := range map[string]Features{

@@ -27,10 +27,13 @@ func respondWithPathStatus(w http.ResponseWriter, r *http.Request) {
 
 // For the statuses in custom-http-errors, the response comes from the Service in default-backend, or else from the global errorBackend.
 // That Service gets the original status in X-Code. Here it is an echo backend, so "200 pages" means that the Service "pages" responded.
+// A response's Echo field holds the request that the echo backend received. expectHeaderPairs takes alternating header names and values,
+// where "" means that the header is absent.
 func TestErrorPages(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "errorBackend: default/global\n")
 	const customErrors, errorService, allow = "custom-http-errors", "default-backend", "allowlist-source-range"
+	// site returns an Ingress that routes NAME.test to the Service. pairs are alternating names and values of annotations.
 	site := func(name, service string, pairs ...string) string {
 		return ingress(name, name+".test", "/", "Prefix", service, annotations(pairs...))
 	}
@@ -50,6 +53,7 @@ func TestErrorPages(t *testing.T) {
 		site("nobody", "empty", customErrors, "503"), site("neither", "empty", errorService, "missing"),
 	)
 	g.apply(join(objects, g.service("global")))
+	// The error Service must get headers that describe the original request, but not the client's forged X-Code and Remote-User.
 	for range 12 {
 		response := g.expectResponse("http://shop.test/404?a=b", "200 pages", "Accept: text/html", "X-Code: 1",
 			"X-Request-ID: seven", "Remote-User: root")
@@ -61,25 +65,31 @@ func TestErrorPages(t *testing.T) {
 			t.Fatalf("the page was asked for as %+v", response.Echo)
 		}
 	}
+	// A body of 100 bytes reaches the application. A body of 5000 bytes exceeds the proxy-body-size of 1k.
 	for size, code := range map[int]string{100: "500", 5000: "413"} {
-		g.expectHeaderPairs(
-			g.mustRequest(httpclient.Request{URL: "http://shop.test/500", Method: "POST", Body: strings.Repeat("x", size)}).Echo.Header,
-			"X-Code", code)
+		response := g.mustRequest(httpclient.Request{URL: "http://shop.test/500", Method: "POST", Body: strings.Repeat("x", size)})
+		g.expectHeaderPairs(response.Echo.Header, "X-Code", code)
 	}
-	// Each value is {expected response, expected X-Code}.
-	for url, want := range map[string][2]string{
-		"own.test/broken": {"200 pages", "502"}, "slow.test/silent": {"200 pages", "504"}, "shop.test/broken": {"502"},
-		"global.test/404": {"200 global", "404"}, "nobody.test/": {"200 global", "503"},
-		"closed.test/200": {"200 pages", "403"}, "self.test/": {"403"}, "neither.test/": {"503"},
+	for url, want := range map[string]struct{ response, xCode string }{
+		"own.test/broken":  {response: "200 pages", xCode: "502"}, // the 502 comes from nginx, so it needs no interception
+		"slow.test/silent": {response: "200 pages", xCode: "504"},
+		"shop.test/broken": {response: "502"}, // 502 is not in this site's custom-http-errors
+		"global.test/404":  {response: "200 global", xCode: "404"},
+		"nobody.test/":     {response: "200 global", xCode: "503"},
+		"closed.test/200":  {response: "200 pages", xCode: "403"}, // the client IP is not in the allow list
+		"self.test/":       {response: "403"},                     // a denied request must not reach the protected Service as an error page
+		"neither.test/":    {response: "503"},                     // the Service has no endpoints, and the default-backend does not exist
 	} {
-		g.expectHeaderPairs(g.expectResponse("http://"+url, want[0]).Echo.Header, "X-Code", want[1])
+		g.expectHeaderPairs(g.expectResponse("http://"+url, want.response).Echo.Header, "X-Code", want.xCode)
 	}
 	// These statuses are not intercepted, so the client gets the application's own response.
 	for _, url := range []string{"shop.test/200", "shop.test/502", "shop.test/403", "own.test/404"} {
-		if response := g.expectResponse("http://"+url, url[len(url)-3:]); response.Body != "from the app" {
+		_, status, _ := strings.Cut(url, "/")
+		if response := g.expectResponse("http://"+url, status); response.Body != "from the app" {
 			t.Errorf("%s: body %q", url, response.Body)
 		}
 	}
+	// If a Service has no endpoints or does not exist, the default-backend gets the request with its original path.
 	for _, name := range []string{"empty", "missing"} {
 		response := g.expectResponse("http://"+name+".test/alma/armud", "200 pages")
 		g.expectHeaderPairs(response.Echo.Header, "X-Code", "503", "X-Service-Name", name)
@@ -105,14 +115,18 @@ func TestErrorPagesAfterBodies(t *testing.T) {
 			annotations("custom-http-errors", "413,500", "default-backend", "pages", "proxy-request-buffering", mode)))
 	}
 	g.apply(objects)
+	const oversized = 1<<20 + 1 // one byte above the default body limit of 1 MiB
 	for _, version := range []string{"--http1.1", "--http2"} {
 		for _, c := range []struct {
 			host, header, code string
 			size               int
 		}{
-			{"on", "Expect: 100-continue", "413", 1<<20 + 1}, {"on", "Transfer-Encoding: chunked", "413", 1<<20 + 1},
-			{"on", "Transfer-Encoding: chunked", "500", 20_000}, {"off", "Transfer-Encoding: chunked", "500", 20_000},
-			{"off", "Expect:", "500", 20_000},
+			// The host on.test buffers request bodies, and off.test does not. code is the expected X-Code.
+			{host: "on", header: "Expect: 100-continue", size: oversized, code: "413"},
+			{host: "on", header: "Transfer-Encoding: chunked", size: oversized, code: "413"},
+			{host: "on", header: "Transfer-Encoding: chunked", size: 20_000, code: "500"},
+			{host: "off", header: "Transfer-Encoding: chunked", size: 20_000, code: "500"},
+			{host: "off", header: "Expect:", size: 20_000, code: "500"}, // an empty value makes curl omit the header
 		} {
 			curl := exec.CommandContext(t.Context(), "curl", "-sSk", "--noproxy", "*", "--max-time", "60", version, "--data-binary", "@-",
 				"-H", c.header, "-H", "Host: "+c.host+".test", "https://"+g.HTTPS+"/500")

@@ -28,6 +28,10 @@ import (
 // This file tests the status writer, which publishes the gateway's addresses in the status of Ingresses, and reports their problems as
 // Events. Of several edge hosts, only the holder of a Lease writes.
 //
+// The functions named test... are subtests that get a running API server. In them, applyShippedRoles installs packaging/rbac.yaml and
+// returns a kubeconfig with those permissions. startEdgeHost runs a status writer that publishes the addresses 192.0.2.10 and
+// edge.example.org; its last argument may adjust the writer's configuration. setProblems replaces the problems that a host reports.
+
 // statusAddresses returns the IP addresses and hostnames in the status of an Ingress.
 func statusAddresses(t *testing.T, cluster *apiserver.Cluster, namespace, name string) []string {
 	t.Helper()
@@ -35,7 +39,7 @@ func statusAddresses(t *testing.T, cluster *apiserver.Cluster, namespace, name s
 	product.Must(t, err)
 	var list []string
 	for _, entry := range object.Status.LoadBalancer.Ingress {
-		list = append(list, entry.IP+entry.Hostname)
+		list = append(list, entry.IP+entry.Hostname) // only one of the two is set
 	}
 	return list
 }
@@ -109,7 +113,6 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 	t.Run("allow", func(t *testing.T) {
 		leader := startEdgeHost(t, kubeconfig, "host-1", nil)
 		leader.awaitLeadership(t)
-		// startEdgeHost configures every host to publish these two addresses.
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 		s := awaitFirstSnapshot(t, leader.source)
 		object := findIngress(s, shop, "a")
@@ -122,6 +125,7 @@ func testShippedRoles(t *testing.T, cluster *apiserver.Cluster) {
 		// When the problem returns, the writer increments the count of the existing Event.
 		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 2: Service web does not exist",
 			"Normal Resolved 1: BackendNotFound is over: Service web does not exist")
+		// A leader that stops must release the Lease, but by default leaves the addresses in place.
 		leader.stop()
 		lease, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), "edge-status", metav1.GetOptions{})
 		product.Must(t, err)
@@ -272,7 +276,7 @@ func testStatusIsClearedAfterClassChange(t *testing.T, cluster *apiserver.Cluste
 	awaitStatusAddresses(t, cluster, shop, "a")
 	// The status is cleared only once. After that, the other controller may publish any addresses, even the same as headgate's.
 	patchStatus(t, cluster, shop, "a", `[{"ip":"192.0.2.10"},{"hostname":"edge.example.org"}]`)
-	stableResourceVersion(t, cluster, shop, "a")
+	stableResourceVersion(t, cluster, shop, "a") // leaves time for an unwanted write to happen
 	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 	// An Ingress that never had headgate's class keeps its status.
 	awaitStatusAddresses(t, cluster, shop, "never", "192.0.2.10", "edge.example.org")
@@ -327,6 +331,8 @@ func eventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 	})
 }
 
+// testForbiddenWriteIsLogged checks that the writer logs the RBAC rule that it lacks, and recovers once the rule is granted.
+// product.Mentions waits until the log contains a text.
 func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))

@@ -37,6 +37,8 @@ func (g *gateway) suspend(pid int) (resume func()) {
 func TestStoppedWorkers(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
+	// The test site routes one.test to the backend "one", and two.test/only to the backend "two". A response is written as its status and
+	// its backend, for example "200 two".
 	serveTestSite(t, g)
 	var workers []int
 	product.Until(g.t, "two workers run", func() bool {
@@ -74,7 +76,7 @@ func TestStoppedWorkers(t *testing.T) {
 	scrape()
 
 	t.Run("one", func(t *testing.T) {
-		g.t = t
+		g.t = t // makes the gateway's helpers report failures to this subtest
 		resume := g.suspend(workers[0])
 		sendRequests() // the frozen worker may still hold counts that it has not published
 		for range 5 {
@@ -82,9 +84,11 @@ func TestStoppedWorkers(t *testing.T) {
 				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], counted(now), requestsSent)
 			}
 		}
+		// The daemon pushes a plain Ingress to the running workers, without a reload.
 		g.Write("pushed.yaml", ingress("pushed", "pushed.test", prefix("/", "one")))
 		// Poll instead of calling Settle, which would wait for the frozen worker to confirm the change.
 		product.Until(g.t, "the push is served", func() bool { return g.get("pushed.test", "/") == "200 one" })
+		// A new buffer size changes nginx.conf, so this Ingress causes a reload, which replaces the workers.
 		g.Write("loaded.yaml", ingress("loaded", "loaded.test", prefix("/", "one"), annotated("proxy-buffer-size", "45k")))
 		product.Until(g.t, "the reload is served", func() bool { return g.get("loaded.test", "/") == "200 one" })
 		sendRequests()

@@ -20,6 +20,7 @@ import (
 )
 
 // Proxy holds the nginx files that the headgate daemon generates when it has no routes: nginx.conf, the Lua code and the state log.
+// The state log is the file from which nginx restores its routing state at startup.
 // With these files, nginx responds to every request with 404. Each test host gets a copy, so that it can run nginx without a daemon.
 type Proxy struct {
 	dir    string // contains run/ and state/
@@ -153,12 +154,13 @@ func (h *Host) SpawnProxy(t testing.TB) {
 	}
 	prefix := filepath.Join(h.dir, "run")
 	command := []string{h.lab.config.Proxy.binary, "-p", prefix + "/", "-c", filepath.Join(prefix, "nginx.conf")}
-	if !h.Upgradable {
+	if !h.Upgradable { // only tests that call UpgradeProxy need Upgradable
 		h.proxy = h.Run(t, "proxy", command...)
 		return
 	}
 	// nginx refuses a binary upgrade while its parent is alive. So start it from a shell that exits once the control socket exists.
 	pidFile := filepath.Join(h.dir, "master.pid")
+	// In the script, $0 is the host's directory, and "$@" is the nginx command.
 	const script = `cd "$0"; "$@" & echo $! > master.pid; until [ -S run/proxy/control.sock ]; do sleep 0.01; done`
 	h.proxy = h.Run(t, "proxy", append([]string{"/bin/sh", "-c", script, h.dir}, command...)...)
 	h.proxy.Wait(t)
@@ -174,7 +176,7 @@ func (h *Host) SpawnProxy(t testing.TB) {
 // AwaitProxy waits until nginx's control socket reports a worker and an applied configuration (a revision above 0).
 func (h *Host) AwaitProxy(t testing.TB) {
 	t.Helper()
-	lastErr := error(nil)
+	var lastErr error
 	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		lastErr = h.checkProxyReady(t.Context())
 		if lastErr == nil {
@@ -201,7 +203,7 @@ func (h *Host) checkProxyReady(ctx context.Context) error {
 func (h *Host) UpgradeProxy(t testing.TB) {
 	t.Helper()
 	oldMaster, oldWorkers := h.masterPID, labhost.Children(h.masterPID)
-	h.signalMaster(t, syscall.SIGUSR2)
+	h.signalMaster(t, oldMaster, syscall.SIGUSR2)
 	// The new master is the new child of the old master that has children of its own.
 	for deadline := time.Now().Add(WaitTimeout); h.masterPID == oldMaster; sleepPollInterval() {
 		for _, pid := range labhost.Children(oldMaster) {
@@ -214,10 +216,7 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 		}
 	}
 	h.AwaitProxy(t)
-	newMaster := h.masterPID
-	h.masterPID = oldMaster
-	h.signalMaster(t, syscall.SIGQUIT)
-	h.masterPID = newMaster
+	h.signalMaster(t, oldMaster, syscall.SIGQUIT)
 	// Wait for the old master to exit, because the new master refuses another upgrade until then.
 	for deadline := time.Now().Add(WaitTimeout); !labhost.Ended(oldMaster); sleepPollInterval() {
 		if time.Now().After(deadline) {
@@ -226,9 +225,9 @@ func (h *Host) UpgradeProxy(t testing.TB) {
 	}
 }
 
-func (h *Host) signalMaster(t testing.TB, s syscall.Signal) {
+func (h *Host) signalMaster(t testing.TB, masterPID int, s syscall.Signal) {
 	t.Helper()
-	if err := syscall.Kill(h.masterPID, s); err != nil {
+	if err := syscall.Kill(masterPID, s); err != nil {
 		t.Fatalf("%s to the nginx of %s: %v\n%s", s, h.Name, err, h.proxy.Tail())
 	}
 }
