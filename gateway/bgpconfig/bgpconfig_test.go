@@ -29,6 +29,7 @@ func TestJoinSortsAndMergesRanges(t *testing.T) {
 // Three advertisements overlap. The second is limited to the router "a", and the third announces aggregates from the host "edge1" only.
 // Where they overlap, the mode Owner (one host announces) wins over All, communities are merged, and the first MED wins.
 // From is an advertisement's mode. Length4 and Length6 are the prefix lengths of its aggregates.
+// An address that no advertisement covers has the mode ARP, and is not announced by BGP.
 func TestModesAndRoutes(t *testing.T) {
 	plan := Plan{Advertisements: []Advertisement{
 		{Ranges: parseRanges("192.0.2.1-192.0.2.1"), From: Owner, Attributes: Attributes{Communities: []Community{"2:2"}, MED: new(uint32(0))}},
@@ -45,7 +46,8 @@ func TestModesAndRoutes(t *testing.T) {
 			t.Errorf("%s: mode %q, want %q", text, got, want)
 		}
 	}
-	// want is a comma-separated list of routes, each written as "prefix attributes".
+	// want is a comma-separated list of routes, each written as "prefix attributes". For example, "192.0.2.9/32 1:1 med=5" has the
+	// community 1:1 and the MED 5. A route without attributes ends in a space.
 	for _, c := range []struct{ host, peer, want string }{
 		{"edge2", "a", "192.0.2.1/32 1:1 2:2 med=0,192.0.2.9/32 1:1 med=5"},
 		{"edge1", "b", "192.0.2.0/28 ,192.0.2.1/32 2:2 med=0,2001:db8::/64 "},
@@ -110,6 +112,8 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	}
 }
 
+// An unnumbered peer is identified by its interface instead of an IP address. The peer "tor" from the configuration file is on eth0,
+// so it replaces the cluster's unnumbered peer "left".
 func TestConfiguredPeerReplacesUnnumberedOneOnItsInterface(t *testing.T) {
 	configured := Plan{Peers: []Peer{{Name: "tor", Address: netip.MustParseAddrPort("[fe80::1%eth0]:179")}}}
 	fromCluster := Plan{Peers: []Peer{

@@ -15,8 +15,13 @@ import (
 	"headgate/gateway/translate/services"
 )
 
+// A composetest.World is a fake cluster together with the options for building its model. By default, it serves Ingresses on
+// 0.0.0.0:80, and gives Gateways addresses from a pool that starts at 192.0.2.10. Spec and Apply create or replace an object from YAML,
+// and Put(name, nil) deletes it. An object that is created earlier is older.
+
 const onPort80 = "{name: web, port: 80, protocol: HTTP}"
 
+// putGateway creates or replaces the Gateway "namespace/name". If address is "", the Gateway requests no particular address.
 func putGateway(w *composetest.World, name, address string, listeners ...string) *snapshot.Gateway {
 	if address != "" {
 		address = "{value: " + address + "}"
@@ -30,6 +35,9 @@ func putGateway(w *composetest.World, name, address string, listeners ...string)
 //   - For each port of a Gateway: its address, whether Ingresses share it, and the listener for each hostname.
 //   - For each listen directive that Gateways add to nginx.conf: "listen <address> proxy=<uses the PROXY protocol>".
 //   - For each problem: the object, the field and the reason.
+//
+// For example, "0.0.0.0:80 shared=true map[x.example:a/edge/web]" means that Ingresses use port 80 too, and that requests for
+// x.example go to the listener "web" of the Gateway a/edge.
 func wantPorts(t *testing.T, w *composetest.World, want ...string) {
 	t.Helper()
 	r := w.Build()
@@ -61,8 +69,8 @@ func TestGatewayIsServedOnTheAddressInItsStatus(t *testing.T) {
 	w.Options.Addresses.ByStatus = true
 	w.Options.VIPs = []netip.Addr{vip}
 	putGateway(w, "a/new", "", onPort80)
-	wantPorts(t, w) // No port is open yet.
-	offered := w.Build().Leases[0].Assigned[0].Address
+	wantPorts(t, w)                                    // No port is open yet.
+	offered := w.Build().Leases[0].Assigned[0].Address // the address from the pool that is to be written to the status
 	putGateway(w, "a/new", "", onPort80).Status.Addresses = []netip.Addr{offered}
 	putGateway(w, "a/before-pools", "", onPort80).Status = snapshot.AddressStatus{WrittenByHeadgate: true, Addresses: []netip.Addr{vip}}
 	wantPorts(t, w, "0.0.0.0:80 shared=true map[(any host):a/before-pools/web]", "192.0.2.11:80 shared=false map[(any host):a/new/web]")
@@ -103,6 +111,8 @@ func TestGatewaysShareTheHostsAddresses(t *testing.T) {
 	}
 }
 
+// The ConfigMap a/tcp maps TCP ports to Services, like tcp-services in ingress-nginx. It loses port 81 to an older Gateway, and keeps
+// port 82 against a younger Gateway.
 func TestTheOlderOfGatewayAndTCPServiceHasThePort(t *testing.T) {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil

@@ -9,12 +9,14 @@ import (
 )
 
 func TestParseHostName(t *testing.T) {
+	// DNS allows 63 characters in a label, and 253 in a name.
+	name253 := strings.Repeat("a.", 126) + "b"
 	label63 := strings.Repeat("a", 63)
 	for in, want := range map[string]model.HostName{
 		"": model.AnyHost, "a": "a", "Shop.EXAMPLE.org": "shop.example.org", "*.Example.org": "*.example.org",
 		"xn--bcher-kva.example": "xn--bcher-kva.example", "1.2.3": "1.2.3", "0x1.example": "0x1.example",
-		label63 + ".example":            model.HostName(label63 + ".example"),
-		strings.Repeat("a.", 126) + "b": model.HostName(strings.Repeat("a.", 126) + "b"),
+		label63 + ".example": model.HostName(label63 + ".example"),
+		name253:              model.HostName(name253),
 	} {
 		if got, err := model.ParseHostName(in); got != want || err != nil {
 			t.Errorf("ParseHostName(%q) = %q, %v, want %q", in, string(got), err, string(want))
@@ -27,7 +29,7 @@ func TestParseHostName(t *testing.T) {
 		"a.*": "wildcard", "*a.example": "wildcard", "*.*.a": "wildcard", "a_b.example": `"_"`, "-a.example": "begins or ends",
 		"a-.example": "begins or ends", "a.example:80": "port", "http://a": "port", "a b": `" "`, "a\n": "letters", "ä.example": "letters",
 		"a;b": "letters", "a\x00": "letters", "a\"b": "letters", "$host": "letters", "\u212a.example": "letters",
-		label63 + "a.example": "63", strings.Repeat("a.", 127) + "b": "253",
+		label63 + "a.example": "63", "a." + name253: "253",
 	} {
 		_, err := model.ParseHostName(in)
 		if !errors.Is(err, model.ErrHostName) || !strings.Contains(err.Error(), hint) {
@@ -70,7 +72,9 @@ func FuzzParseHostName(f *testing.F) {
 		if again, err := model.ParseHostName(string(h)); again != h || err != nil {
 			t.Errorf("%q parses to %q, and that to %q, %v", s, string(h), string(again), err)
 		}
-		if strings.Trim(string(h), "abcdefghijklmnopqrstuvwxyz0123456789-.*") != "" || strings.Contains(string(h)+".", "..") {
+		hasInvalidCharacter := strings.Trim(string(h), "abcdefghijklmnopqrstuvwxyz0123456789-.*") != ""
+		hasEmptyLabel := strings.Contains(string(h)+".", "..") // the appended dot also catches a trailing dot
+		if hasInvalidCharacter || hasEmptyLabel {
 			t.Errorf("%q was accepted as %q", s, string(h))
 		}
 		if strings.Count(string(h), "*") > 1 || strings.LastIndex(string(h), "*") > 0 {

@@ -25,6 +25,9 @@ func outcome(findings []Finding) string {
 
 // outcomesBySnippet maps a configuration-snippet to two expected outcomes: with snippets enabled, and with snippets turned off. In the
 // cases with "\n", a semicolon is missing.
+//
+// The paths must fail closed if leaving out a directive could remove an access restriction. For example, "deny all;" gives
+// "whole closed": it is fully translated while snippets are enabled, and its paths respond with 503 while they are turned off.
 var outcomesBySnippet = map[string]string{
 	"add_header X-Frame-Options deny always;":           "whole reported",
 	"if ($scheme = http) { return 301 https://$host; }": "whole reported",
@@ -71,8 +74,11 @@ var outcomesBySnippet = map[string]string{
 
 	"map $a $b { default 1; } map $b $a { default 1; } if ($a) { return 403; }": "closed closed",
 	"map $host $a { include bad.map; } if ($a) { return 403; }":                 "closed closed",
-	strings.Repeat("proxy_cache a;", 2*maxFindings) + "deny nobody;":            "closed closed",
 
+	// An invalid restriction must close the paths even after the limit on the number of findings is reached.
+	strings.Repeat("proxy_cache a;", 2*maxFindings) + "deny nobody;": "closed closed",
+
+	// Lua is normally not translated. This idiom, which passes on a part of a split session cookie, is an exception.
 	`access_by_lua_block { if ngx.var.a_1 ~= "" then ngx.header["Set-Cookie"] = "a_1=" .. ngx.var.a_1 .. ngx.var.auth_cookie:match("(; ` +
 		`.*)") end }`: "whole reported",
 }
@@ -160,6 +166,7 @@ func TestUntranslatedDirectives(t *testing.T) {
 	}
 }
 
+// Global holds the administrator's snippets for nginx's http, server and location contexts. They apply to every Ingress.
 func TestGlobal(t *testing.T) {
 	// The first outcome is the administrator's check of the global snippets, and the second is their effect on an Ingress.
 	for g, want := range map[Global]string{
@@ -192,7 +199,7 @@ func FuzzTranslate(f *testing.F) {
 	for text := range outcomesBySnippet {
 		f.Add(text)
 	}
-	for name, k := range kindsByName() {
+	for name, k := range kindsByName() { // each known directive, with its usage text as the arguments
 		f.Add(name + " " + k.usage + ";")
 	}
 	for _, a := range Typed() {

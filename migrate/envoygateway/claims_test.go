@@ -12,7 +12,10 @@ func TestOnlyPublicKeysAreShownInReports(t *testing.T) {
 		`{"kty": "oct", "k": "c2hhcmVk"}`:                            false,
 		`not JSON`:                                                   false,
 	} {
-		if got := keySetValue(keys); (got.Text != "") != shown || got.Text+got.Hidden != keys {
+		got := keySetValue(keys)
+		isShown := got.Text != ""
+		isComplete := got.Text+got.Hidden == keys
+		if isShown != shown || !isComplete {
 			t.Errorf("%s: got %+v", keys, got)
 		}
 	}

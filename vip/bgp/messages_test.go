@@ -19,6 +19,7 @@ import (
 // A BGP OPEN must parse in both formats, even with a capability that the gobgp library cannot decode. Every truncated OPEN must fail.
 func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 	fixed := []byte{4, 0x5b, 0xa0, 0, 90, 192, 0, 2, 1} // version, AS_TRANS, hold time of 90 s, router ID
+	// Each capability consists of a code, a length and a value.
 	capabilities := slices.Concat(
 		[]byte{75, 10}, []byte("Router/1.2"), // software version, in the format without an inner length byte
 		[]byte{1, 4, 0, 2, 0, 1},  // IPv6 unicast
@@ -35,7 +36,8 @@ func TestParseOpenSkipsUnusedCapabilities(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-		asn, err := packet.ValidateOpenMsg(open, 0, 64512, netip.MustParseAddr("192.0.2.2"))
+		const anyPeerASN, localASN = 0, 64512
+		asn, err := packet.ValidateOpenMsg(open, anyPeerASN, localASN, netip.MustParseAddr("192.0.2.2"))
 		if err != nil || asn != 65536 || open.HoldTime != 90 {
 			t.Errorf("%s: AS %d, hold time %d, error %v; want AS 65536 and hold time 90", name, asn, open.HoldTime, err)
 		}
@@ -118,7 +120,7 @@ func TestRefusedHoldTime(t *testing.T) {
 			if offered != want {
 				t.Errorf("default: %t; the speaker offers %d s, want %d s", isDefault, offered, want)
 			}
-			s.expectStatus("", "")
+			s.expectStatus("", "") // no fault yet
 			r.send(refusal)
 		}
 		if _, offered := s.accept(); offered != wantHoldTimes[len(wantHoldTimes)-1] {
@@ -129,10 +131,11 @@ func TestRefusedHoldTime(t *testing.T) {
 }
 
 // The router ends a session with a Cease notification, and then closes the next connection without a message. After a prefix limit or
-// a shutdown, the status must still show the original reason. In the third case, the length of the shutdown message is invalid.
+// a shutdown, the status must still show the original reason. Each case gives a part of the status message after both steps.
 func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 	t.Parallel()
-	open, _ := packet.NewBGPOpenMessage(64500, 600, netip.MustParseAddr("192.0.2.1"), nil)
+	const routerASN, holdTimeSeconds = 64500, 600
+	open, _ := packet.NewBGPOpenMessage(routerASN, holdTimeSeconds, netip.MustParseAddr("192.0.2.1"), nil)
 	cease := func(subcode uint8, data ...byte) []byte {
 		return notification(packet.BGP_ERROR_CEASE, subcode, data...)
 	}
@@ -144,6 +147,7 @@ func TestStatusKeepsTheReasonOfTheRouter(t *testing.T) {
 		{cease(packet.BGP_ERROR_SUB_MAXIMUM_NUMBER_OF_PREFIXES_REACHED, 0, 1, 1, 0, 0, 0, 2), "the limit is 2", "the limit is 2): raise"},
 		// The data is a length byte and the administrator's message.
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, []byte("\x08ticket\n7")...), `"ticket\n7"`, `"ticket\n7"): enable`},
+		// This message is invalid, because it announces nine bytes and has only one.
 		{cease(packet.BGP_ERROR_SUB_ADMINISTRATIVE_SHUTDOWN, 9, 'x'), "administrative shutdown", "(administrative shutdown)"},
 		{cease(packet.BGP_ERROR_SUB_PEER_DECONFIGURED), "peer deconfigured", "as a neighbor"},
 	} {

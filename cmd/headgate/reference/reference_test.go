@@ -25,6 +25,7 @@ func newCommandTree() *cobra.Command {
 	return root
 }
 
+// Pages generates the reference documentation, and returns its Markdown by file name. Each item must have a row in its page's table.
 func TestPagesListEveryKeyAnnotationMetricAndCommand(t *testing.T) {
 	pages := Pages(newCommandTree())
 	for _, k := range config.Keys() {
@@ -89,9 +90,9 @@ func TestDefaultsOfAnnotations(t *testing.T) {
 	checked := 0
 	for _, a := range slices.Concat(all.Annotations(), annotations.OfService()) {
 		for _, found := range setting.FindAllStringSubmatch(a.Default, -1) {
-			want := found[2]
-			if got := defaultOf(found[1]); got != want && got != equivalentSpelling[want] {
-				t.Errorf("%s says that %s is %s by default; it is %s", a.Name, found[1], want, got)
+			key, want := found[1], found[2]
+			if got := defaultOf(key); got != want && got != equivalentSpelling[want] {
+				t.Errorf("%s says that %s is %s by default; it is %s", a.Name, key, want, got)
 			}
 			checked++
 		}
@@ -109,7 +110,7 @@ func TestTableRowsHaveAsManyCellsAsTheHeader(t *testing.T) {
 				columns = 0
 				continue
 			}
-			n := strings.Count(strings.ReplaceAll(line, `\|`, ""), "|")
+			n := strings.Count(strings.ReplaceAll(line, `\|`, ""), "|") // an escaped bar does not separate cells
 			if columns == 0 {
 				columns = n
 			}

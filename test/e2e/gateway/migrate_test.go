@@ -30,7 +30,7 @@ func ingressToMigrate(name, host, path, service string, annotations ...string) s
 // This test converts Ingresses to Gateway API with `headgate migrate ingress`. It then serves both versions on different addresses,
 // and compares their responses to the same requests.
 func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
-	s := newSite(t)
+	s := newSite(t) // this test's own namespace and IP address on a running gateway
 	s.startBackend("web", echoHandler("web"))
 	s.startBackend("next", echoHandler("next"))
 	s.applyTLSSecret("tls", product.Issue(s.t, nil, "secure", "secure.migrate.test"))
@@ -59,10 +59,11 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 
 	// The Ingresses also respond on this address until the Gateway is ready.
 	s.awaitResponse(httpclient.Request{URL: "http://shop.migrate.test/digest"}, "500")
+	// Requests through s reach the Gateway. This copy sends them to the host's own address, which serves the Ingresses.
 	ingresses := *s
 	ingresses.address = hostAddress
 	summary := func(r httpclient.Response) string {
-		received := r.Echo
+		received := r.Echo // the request as the backend received it
 		return fmt.Sprintln(r.Header.Get("Location"), r.Header.Get("Access-Control-Allow-Origin"), received.Host, received.URI,
 			received.Header.Get("X-Forwarded-Prefix"))
 	}
@@ -76,9 +77,12 @@ func TestMigratedRoutesRespondLikeTheIngresses(t *testing.T) {
 		{"web", "http://shop.migrate.test/a", "Canary: never", "Cookie: beta=always"},
 		{"308", "http://secure.migrate.test/a?q"}, {"next", "https://secure.migrate.test/a"},
 	} {
-		r := httpclient.Request{URL: row[1], Header: row[2:]}
+		want, url, headers := row[0], row[1], row[2:]
+		r := httpclient.Request{URL: url, Header: headers}
 		s.eventually(func() error { // an Ingress is served without CORS until nginx has reloaded
-			if fromIngress, fromRoute := summary(ingresses.awaitResponse(r, row[0])), summary(s.awaitResponse(r, row[0])); fromRoute != fromIngress {
+			fromIngress := summary(ingresses.awaitResponse(r, want))
+			fromRoute := summary(s.awaitResponse(r, want))
+			if fromRoute != fromIngress {
 				return fmt.Errorf("%q: the Ingress gives %q, the route %q", row, fromIngress, fromRoute)
 			}
 			return nil

@@ -84,7 +84,8 @@ var protectedHosts = map[string]struct {
 }
 
 // foreignObject returns the manifest of a foreign object that allows only allowedIP. Pass officeIP for the original version, or any
-// other address for a changed version.
+// other address for a changed version. "policy" is a SecurityPolicy of Envoy Gateway, and the others are Traefik Middlewares.
+// "chain" has no IP list of its own. It refers to "member", and its changed version refers to a second Middleware as well.
 func foreignObject(name, allowedIP string) string {
 	switch name {
 	case "chain":
@@ -121,7 +122,7 @@ func (s *adoptedSite) objects() []string {
 }
 
 // advisedPolicies returns the configuration that replaces the foreign objects. Like an operator, it copies the entries that the
-// daemon's problem messages suggest.
+// daemon's problem messages suggest, and fills in their placeholder POLICY. There is one entry each for vpn, chain and policy.
 func (s *adoptedSite) advisedPolicies(t *testing.T) string {
 	t.Helper()
 	advice := regexp.MustCompile(`add (\{use: .*fingerprint.*\}) to policies`)
@@ -155,7 +156,11 @@ func (s *adoptedSite) checkProtection(t *testing.T, changed map[string]bool) err
 			t.Fatalf("a stranger gets %d from %s and %d from private.test; changed: %v", stranger, host, private, changed)
 		}
 		closed := slices.ContainsFunc(p.objects, func(name string) bool { return changed[name] })
-		if closed && office < http.StatusInternalServerError || !closed && (office != http.StatusOK || stranger != http.StatusForbidden) {
+		asExpected := office == http.StatusOK && stranger == http.StatusForbidden
+		if closed {
+			asExpected = office >= http.StatusInternalServerError
+		}
+		if !asExpected {
 			return fmt.Errorf("%s returns %d to the office and %d to a stranger; changed: %v", host, office, stranger, changed)
 		}
 	}
@@ -183,7 +188,7 @@ func TestAdoptedObjectsStayProtected(t *testing.T) {
 	s.configure("", "")
 	s.Start()
 	policies := s.advisedPolicies(t)
-	s.Settle(t)
+	s.Settle(t)                                                                                   // waits until nginx serves all changes
 	noError(t, s.checkProtection(t, map[string]bool{"vpn": true, "chain": true, "policy": true})) // no foreign object has a replacement yet
 	s.configure("", policies)
 	t.Log(s.Output("reload"))

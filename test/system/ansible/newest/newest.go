@@ -62,6 +62,7 @@ func BinDir(t *testing.T) string {
 	ctx, cancel := context.WithTimeout(t.Context(), installTimeout)
 	defer cancel()
 	if err := install(ctx, micromamba, dir); err != nil {
+		// A successful search shows that conda-forge is reachable.
 		out, searchErr := exec.CommandContext(ctx, micromamba, "search", "--channel", "conda-forge", packageSpec).CombinedOutput()
 		if searchErr != nil || !needs.InCI() {
 			t.Skipf("%s is not tested: %v\n%s", packageSpec, err, out)
@@ -87,14 +88,16 @@ func install(ctx context.Context, micromamba, dir string) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = lock.Close() }()                                                  // closing releases the lock
-	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil || isInstalled(dir) { // a file descriptor fits into an int
+	defer func() { _ = lock.Close() }() // closing releases the lock
+	if err := unix.Flock(int(lock.Fd()), unix.LOCK_EX); err != nil {
 		return err
+	}
+	if isInstalled(dir) {
+		return nil // another process has installed it while this process waited for the lock
 	}
 	if err := os.RemoveAll(dir); err != nil {
 		return err
 	}
-	// no argument comes from user input
 	out, err := exec.CommandContext(ctx, micromamba, "create", "--yes", "--quiet", "--prefix", dir,
 		"--override-channels", "--channel", "conda-forge", packageSpec).CombinedOutput()
 	if err != nil {
