@@ -78,6 +78,7 @@ func TestParseCertificateConvertsKeysToPKCS8(t *testing.T) {
 	pkcs1 := tlsSecret("rsa", rsaKey, time.Hour, time.Hour, "a.example")
 	pkcs1.Data["tls.key"] = pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(rsaKey)})
 	sec1 := tlsSecret("ec", ecKey, time.Hour, time.Hour, "a.example")
+	// "openssl ecparam -genkey" writes such a block of parameters before the key. The parser must skip it.
 	sec1.Data["tls.key"] = append(
 		[]byte("-----BEGIN EC PARAMETERS-----\nBggqhkjOPQMBBw==\n-----END EC PARAMETERS-----\n"),
 		pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: must(x509.MarshalECPrivateKey(ecKey))})...)
@@ -162,7 +163,13 @@ func TestPEMInOtherTextEncodings(t *testing.T) {
 		"BOM": func(text string) string { return "\uFEFF" + text },
 		"CR":  func(text string) string { return strings.ReplaceAll(text, "\n", "\r") },
 		// Big-endian UTF-16 has a byte order mark, and then a zero byte before each ASCII character.
-		"UTF-16": func(text string) string { return "\xfe\xff\x00" + strings.Join(strings.Split(text, ""), "\x00") },
+		"UTF-16": func(text string) string {
+			encoded := []byte{0xfe, 0xff}
+			for _, character := range []byte(text) {
+				encoded = append(encoded, 0, character)
+			}
+			return string(encoded)
+		},
 	} {
 		twoCertificates := []byte(encode(leaf) + encode(leaf))
 		s := &snapshot.Secret{Type: core.TLSSecretType, Data: snapshot.SecretData{

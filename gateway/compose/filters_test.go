@@ -28,7 +28,7 @@ func withAnnotations(in *snapshot.Ingress, pairs ...string) *snapshot.Ingress {
 // mixedCluster returns n Ingresses with a realistic mix of annotations. Each has up to three features, with values that are unique to
 // it, and at most one common proxy setting.
 func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
-	s := snapshotWithHosts(n)
+	s := snapshotWithHosts(n)             // each host has an Ingress with five paths, and a Service of the same name
 	random := rand.New(rand.NewPCG(1, 2)) // the same cluster each time
 	for i, in := range s.Ingresses {
 		unique := strconv.Itoa(i + 1)
@@ -53,6 +53,7 @@ func mixedCluster(n int) (*snapshot.Snapshot, compose.Options) {
 			pairs = append(pairs, features[random.IntN(len(features))]...)
 		}
 		s.Ingresses[i] = withAnnotations(in, pairs...)
+		// Add the ConfigMap for custom-headers and the Secret for auth-secret. Both are named after the Ingress.
 		meta := snapshot.Meta{Key: in.Key}
 		s.ConfigMaps = append(s.ConfigMaps, &snapshot.ConfigMap{Meta: meta, Data: map[string]string{"X-App": unique}})
 		s.Secrets = append(s.Secrets, &snapshot.Secret{
@@ -78,7 +79,7 @@ func TestMixedAnnotationsNeedFewProfiles(t *testing.T) {
 	}
 }
 
-// BenchmarkFullWithAnnotations is BenchmarkFull with mixed annotations (budget: 1 s).
+// BenchmarkFullWithAnnotations measures a build from scratch of 10,000 Ingresses with mixed annotations (budget: 1 s).
 func BenchmarkFullWithAnnotations(b *testing.B) {
 	s, options := mixedCluster(10_000)
 	for b.Loop() {
@@ -92,13 +93,14 @@ func TestForbiddenConfigMap(t *testing.T) {
 		annotations []string
 		served      bool
 	}{
-		{[]string{"custom-headers", "x"}, true},
-		{[]string{"fastcgi-params-configmap", "x", "backend-protocol", "FCGI"}, true},
-		{[]string{"auth-proxy-set-headers", "x", "auth-url", "http://192.0.2.1/"}, false},
+		{annotations: []string{"custom-headers", "x"}, served: true},
+		{annotations: []string{"fastcgi-params-configmap", "x", "backend-protocol", "FCGI"}, served: true},
+		{annotations: []string{"auth-proxy-set-headers", "x", "auth-url", "http://192.0.2.1/"}, served: false},
 	} {
 		s := snapshotWithHosts(1)
 		key := snapshot.Key{Namespace: s.Ingresses[0].Namespace, Name: "x"}
 		s.Ingresses[0] = withAnnotations(s.Ingresses[0], c.annotations...)
+		// Unreadable holds the message for the user, which the reported problem must repeat.
 		s.ConfigMaps = []*snapshot.ConfigMap{{Meta: snapshot.Meta{Key: key}, Forbidden: true, Unreadable: "apply the roles"}}
 		r := compose.New(composetest.Defaults()).Build(s, composetest.Now())
 		served := r.Model.Hosts[0].Routes[0].Unavailable == ""

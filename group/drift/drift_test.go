@@ -18,6 +18,10 @@ import (
 	"headgate/group/gossip"
 )
 
+// A Comparer detects when edge hosts drift apart. It compares the hosts every 5 s (interval). Hosts differ briefly while a change spreads,
+// so a difference is reported only after both sides have been unchanged for 8 s, or one side for a minute. That is why the tests wait for
+// 20 s, or for 80 s if one side keeps changing.
+
 // host is one of two simulated edge hosts that compare their state. It also implements the channel to the other host.
 type host struct {
 	*Comparer
@@ -34,6 +38,7 @@ type host struct {
 }
 
 // newPair starts two hosts with the same 1,000 items, named "host 0" to "host 999", and lets them compare their state.
+// The items stand for served hostnames, and not for edge hosts.
 func newPair(t *testing.T) (a, b *host) {
 	a, b = new(host), new(host)
 	a.other, b.other = b, a
@@ -64,13 +69,15 @@ func (h *host) stamp() any {
 	return h.edits
 }
 
+// readFacts returns the version and the items to compare. Items are grouped into parts, of which the tests use only the served state.
+// A nil state means that the host does not know this part yet.
 func (h *host) readFacts() Facts {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.state == nil {
 		return Facts{Version: h.version}
 	}
-	return Facts{h.version, map[Part]Items{State: maps.All(maps.Clone(h.state))}}
+	return Facts{Version: h.version, Items: map[Part]Items{State: maps.All(maps.Clone(h.state))}}
 }
 
 // set changes one item. The name "version" also changes the host's version.

@@ -6,7 +6,7 @@ local span = require "headgate.ffi.span"
 -- A span is a pointer and a length that behaves like a string. It avoids copying long values from nginx into Lua strings.
 -- fixture.text(s) returns s as the proxy would see it: a string if it is short, and otherwise a span.
 describe("a span", function()
-    local random = require("spec.support.crowd").random()
+    local random = require("spec.support.crowd").random() -- like math.random, with a fixed seed
 
     local function random_string(length)
         local alphabet = { "a", "a", "a", "a", "/", "Z", ".", "\0", "\196" } -- mostly "a", so that searches often succeed
@@ -33,7 +33,7 @@ describe("a span", function()
             local i, j = random(640) - 320, random(640) - 320
             local wanted = random_string(random(4))
             assert.same({ #s, s, s:lower() }, { #text, tostring(text), tostring(text:lower()) })
-            assert.equal(s:byte(i) or false, text:byte(i) or false)
+            assert.equal(s:byte(i) or false, text:byte(i) or false) -- out of range, byte() returns no value at all
             assert.equal(s:sub(i, j), tostring(text:sub(i, j)))
             assert.equal(s:sub(i), tostring(text:sub(i)))
             i = math.abs(i) + 1
@@ -81,6 +81,7 @@ describe("a span", function()
             set_calls[#set_calls + 1] = s
             ffi.copy(memory, s)
         end
+        -- A getter takes the name of an nginx variable, here "uri", and a function that turns a pointer and a length into a span.
         local function get_as_span(_, make_span) return make_span(memory, #long) end
         local function get_as_string() return ffi.string(memory) end
         local placeholder = ("x"):rep(#long - 1) .. "/"

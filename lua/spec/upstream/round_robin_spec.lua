@@ -3,9 +3,13 @@ local round_robin = require "headgate.upstream.algorithm.round_robin"
 
 -- peers({"a", {"b", 2}}) builds endpoints from addresses or {address, weight} pairs.
 -- picks(balancer, n, ctx) returns the addresses of the next n picks as a string.
+-- ctx describes a request: ctx.tried is the set of peers that it has already tried.
+-- crowd.counts(balancer, n) returns how often each address is chosen in n picks, and crowd.random() is a seeded math.random.
+-- round_robin.new(peers, previous, options) takes the balancer that it replaces, or nil, in order to continue its sequence.
 local peers, picks = crowd.peers, crowd.picks
 
 -- Options with a fixed "random" function, so that the balancer starts at the first peer.
+-- It returns the lowest value that math.random could: 1 for random(n), and 0 for random().
 local START_AT_FIRST = { random = function(n) return n and 1 or 0 end }
 
 describe("round robin", function()
@@ -70,7 +74,7 @@ describe("round robin", function()
     -- A peer's balance grows by its weight at each pick, and the peer with the highest balance is picked.
     it("scales the accumulated balances when the weights change", function()
         local balancer = round_robin.new(peers({ { "a", 1000 }, { "b", 1 } }), nil, START_AT_FIRST)
-        picks(balancer, 400) -- b is owed 400
+        picks(balancer, 400) -- b now has a balance of 400; without scaling, it would get all of the next picks
         balancer = round_robin.new(peers({ { "a", 3 }, { "b", 1 } }), balancer, START_AT_FIRST)
         local count = crowd.counts(balancer, 8)
         assert.is_true(count.a >= 5 and count.a <= 7, count.a)
@@ -99,7 +103,7 @@ describe("round robin", function()
     it("lets a peer in slow start have its share", function()
         for _, weight in ipairs({ 1, 2 }) do
             local list = peers({ { "a", weight }, { "b", weight }, { "c" } })
-            list[1].share = 0.25
+            list[1].share = 0.25 -- during slow start, a peer has only this fraction of its weight
             local balancer = round_robin.new(list, nil, { random = crowd.random() })
             local count = crowd.counts(balancer, 4000)
             assert.is_true(math.abs(count.a / count.b - 0.25) < 0.05, count.a / count.b)

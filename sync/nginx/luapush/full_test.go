@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// acceptEach listens on a socket, and closes each connection after handle has returned.
+// acceptEach listens on a socket, and closes each connection after handle has returned. It returns the socket's path.
 func acceptEach(t *testing.T, handle func(listener net.Listener, conn net.Conn)) string {
 	path := filepath.Join(t.TempDir(), "s")
 	listener, err := net.Listen("unix", path)
@@ -21,7 +21,11 @@ func acceptEach(t *testing.T, handle func(listener net.Listener, conn net.Conn))
 	}
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
 			handle(listener, conn)
 			_ = conn.Close()
 		}
@@ -52,6 +56,8 @@ func TestDeadProxyIsNotReportedAsFull(t *testing.T) {
 	}
 }
 
+// The client considers nginx full after dropsUntilFull dropped connections in a row. Without FailFastWhenFull, it must keep trying beyond
+// that number.
 func TestCallRetriesUntilAConnectionIsFree(t *testing.T) {
 	var tries atomic.Int32
 	path := acceptEach(t, func(_ net.Listener, conn net.Conn) {

@@ -17,6 +17,10 @@ import (
 	"headgate/gateway/forward"
 )
 
+// The daemon's Client sends the desired state to the Server in the VIP process, which manages the virtual IP addresses and programs the
+// kernel. A message has one JSON "line" for each address or service, and ends with {"end":true}. diffLines returns the lines that turn one
+// state into another, so it returns nil for equal states. Yield lets the real process pause during long work, and does nothing here.
+
 // fakeVIPProcess stands in for the process to which the daemon's Client sends the TCP and UDP services. It is both the Client's HTTP
 // transport and the Server's Kernel.
 type fakeVIPProcess struct {
@@ -55,8 +59,8 @@ func desiredWithPorts(ports ...uint16) forward.Desired {
 
 func TestClientResendsStateAfterServerRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := fakeVIPProcess{make(chan *Server, 1), make(chan forward.Desired, 1)}
-		c := NewClient("", slog.New(slog.DiscardHandler))
+		p := fakeVIPProcess{server: make(chan *Server, 1), applied: make(chan forward.Desired, 1)}
+		c := NewClient("", slog.New(slog.DiscardHandler)) // the fake transport needs no socket path
 		c.http = &http.Client{Transport: p}
 		p.server <- &Server{Kernel: p, Yield: func() {}}
 		go func() { _ = c.Run(t.Context()) }()
@@ -73,7 +77,7 @@ func TestClientResendsStateAfterServerRestart(t *testing.T) {
 		// Stop the process.
 		<-p.server
 		p.server <- nil
-		time.Sleep(2 * restartGrace) // on the fake clock
+		time.Sleep(2 * restartGrace) // on the fake clock; an outage is reported only after restartGrace
 		if c.FailureMessage() == "" {
 			t.Error("a missing VIP process is not reported")
 		}

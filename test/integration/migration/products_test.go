@@ -28,7 +28,8 @@ import (
 //
 //	in.yaml       The other gateway's objects. $JWKS is replaced by the public keys of the test's JWTs.
 //	later.yaml    Routes that are added after the migration. They are served, but not converted.
-//	requests      One request with its expected response per line. See the type request.
+//	requests      One request with its expected response per line. The type request has the full syntax. An example is:
+//	              GET http://shop.test/api/users => 200 backend=api path=/users
 //	certificates  Lines "[NAMESPACE/]NAME [HOST]...". Each creates a Secret with a certificate whose common name is NAME.
 //	              Without hosts, it creates a CA instead, as ca.crt of a Secret and of a ConfigMap.
 //	              The CA named "backends" issues the backends' certificates.
@@ -73,7 +74,8 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 	product.Must(t, err)
 	for i, file := range files {
 		name := strings.TrimSuffix(strings.TrimPrefix(file, "testdata/"), ".txtar")
-		c, parts := &conversionCase{file: file, namespace: strings.ReplaceAll(name, "/", "-"), gateways: map[string]string{}}, map[string]string{}
+		c := &conversionCase{file: file, namespace: strings.ReplaceAll(name, "/", "-"), gateways: map[string]string{}}
+		parts := map[string]string{} // the sections of the file, by name
 		for _, f := range txtar.Parse([]byte(product.Read(t, file))).Files {
 			parts[f.Name] = string(f.Data)
 		}
@@ -84,8 +86,10 @@ func readCases(t *testing.T, folder, podIP string) (all []*conversionCase) {
 		if !bytes.Equal(result.Objects, again.Objects) || !bytes.Equal(result.Secrets, again.Secrets) {
 			t.Errorf("%s: a second run beside the first one's output gives other objects", file)
 		}
-		c.input, c.requests, c.settings, c.findings = splitManifests(t, file, input), readRequests(parts["requests"]), settingsOf(t,
-			result), result.Findings
+		c.input = splitManifests(t, file, input)
+		c.requests = readRequests(parts["requests"])
+		c.settings = settingsOf(t, result)
+		c.findings = result.Findings
 		for _, route := range result.Routes {
 			c.findings = append(c.findings, route.Findings...)
 		}
@@ -106,8 +110,10 @@ func convertManifests(t *testing.T, namespace string, texts ...[]byte) *convert.
 	for i, text := range texts {
 		files.Add(fmt.Sprint(i, ".yaml"), text)
 	}
+	// Read loads the files into input. Its result puts unresolved variables, such as ${DOMAIN}, back into the output.
+	restoreVariables := files.Read(input)
 	result, err := convert.Run(t.Context(), input, convert.Options{
-		Products: products.All(), Gateway: snapshot.Key{Namespace: namespace}, Restore: files.Read(input), Now: time.Now(), WithSecrets: true,
+		Products: products.All(), Gateway: snapshot.Key{Namespace: namespace}, Restore: restoreVariables, Now: time.Now(), WithSecrets: true,
 	})
 	product.Must(t, err)
 	if bytes.Contains(result.Objects, []byte("s3cret")) {
@@ -132,18 +138,23 @@ func (c *conversionCase) parseObject(t *testing.T, o manifests.Raw) *framework.O
 }
 
 var (
+	// gatewayClass matches the whole YAML document of a GatewayClass.
 	gatewayClass = regexp.MustCompile(`---\napiVersion: .*\nkind: GatewayClass\n(?:[^-].*\n)+`)
+	// gatewayStart matches a Gateway up to its line "spec:", and captures its name.
 	gatewayStart = regexp.MustCompile(`\nkind: Gateway\nmetadata:\n  name: (.*)\n(?:  .*\n)*spec:\n`)
-	poolRequest  = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
+	// poolRequest matches the line of the annotation that requests an address from a pool.
+	poolRequest = regexp.MustCompile(`.*` + framework.PoolAnnotation + `.*\n`)
 )
 
 // buildManifests fills c.objects from the converter's result, and adds the Secrets, ConfigMaps and Services that it needs. It removes
 // the GatewayClass and the pool annotations, and gives each Gateway a fixed address that starts with addressPrefix.
 func (c *conversionCase) buildManifests(t *testing.T, result *convert.Report, addressPrefix string) {
-	text := poolRequest.ReplaceAllString(gatewayClass.ReplaceAllString(string(result.Objects), ""), "")
+	text := gatewayClass.ReplaceAllString(string(result.Objects), "")
+	text = poolRequest.ReplaceAllString(text, "")
 	c.objects = gatewayStart.ReplaceAllStringFunc(text, func(start string) string {
 		address := fmt.Sprint(addressPrefix, len(c.gateways)+1)
-		c.gateways[gatewayStart.FindStringSubmatch(start)[1]] = address
+		name := gatewayStart.FindStringSubmatch(start)[1]
+		c.gateways[name] = address
 		if len(c.gateways) == 1 {
 			c.gateways[""] = address
 		}
@@ -185,10 +196,13 @@ func (c *conversionCase) hasFinding(text string) bool {
 func groupBySettings(cases []*conversionCase) (groups [][]*conversionCase) {
 	index := map[string]int{}
 	for _, c := range cases {
-		if _, known := index[c.settings]; !known {
-			index[c.settings], groups = len(groups), append(groups, nil)
+		i, known := index[c.settings]
+		if !known {
+			i = len(groups)
+			index[c.settings] = i
+			groups = append(groups, nil)
 		}
-		groups[index[c.settings]] = append(groups[index[c.settings]], c)
+		groups[i] = append(groups[i], c)
 	}
 	return groups
 }
@@ -203,14 +217,19 @@ func serveCases(t *testing.T, cases []*conversionCase) *product.Gateway {
 		objects = append(objects, c.objects)
 		for name, address := range c.gateways {
 			if name != "" {
-				plain, secure = append(plain, address+":80"), append(secure, address+":443")
+				plain = append(plain, address+":80")
+				secure = append(secure, address+":443")
 			}
 		}
 	}
 	settings := map[string]any{"listeners": framework.Map{}, "upstreams": framework.Map{}}
 	product.Must(t, yaml.Unmarshal([]byte(cases[0].settings), &settings))
 	listeners, upstreams := settings["listeners"].(framework.Map), settings["upstreams"].(framework.Map)
-	listeners["http"], listeners["https"], upstreams["allowLoopback"], upstreams["allow"] = plain, secure, true, []string{podAddress + "/32"}
+	listeners["http"] = plain
+	listeners["https"] = secure
+	// The backends listen on loopback or, in tests with a real API server, on podAddress.
+	upstreams["allowLoopback"] = true
+	upstreams["allow"] = []string{podAddress + "/32"}
 	g := product.NewGateway(t, strings.TrimPrefix(yamlDocument(t, settings), "---\n"))
 	g.Write("all.yaml", objects...)
 	g.Start()

@@ -23,7 +23,7 @@ func (h *host) assertProxyReplaced(t *testing.T, event string, update func()) {
 			return pid != oldPID && pid != "0" && h.unitState(t, "headgate-proxy") == "active"
 		})
 	})
-	// The new master must not run code from a deleted, and therefore outdated, file.
+	// The new master must not run code from a deleted, and therefore outdated, file. "r-xp" marks the executable mappings.
 	h.mustRun(t, "! grep 'r-xp.*(deleted)' /proc/"+h.mainPID(t, "headgate-proxy")+"/maps")
 }
 
@@ -34,6 +34,7 @@ const checkUpdatePendingScript = `timeout 60 sh -c "until headgate status -o jso
 	`sleep 5 && headgate status -o json | grep -q package.manager`
 
 // testProxyUpdates installs working and broken updates of nginx and its libraries. One WebSocket must stay open throughout.
+// The host is a Debian system with systemd in a container, and its unit headgate-proxy runs nginx.
 func (h *host) testProxyUpdates(t *testing.T) {
 	webSocket, err := new(net.Dialer).DialContext(t.Context(), "tcp", net.JoinHostPort(h.address, "80"))
 	product.Must(t, err)
@@ -53,6 +54,7 @@ func (h *host) testProxyUpdates(t *testing.T) {
 	// Simulate an update of OpenSSL together with a broken lua-resty-core. A new nginx cannot start, so the old one must keep running.
 	masterPID := h.mainPID(t, "headgate-proxy")
 	const restyCore = "/usr/share/lua/5.1/resty/core/base.lua"
+	// sed inserts a failing first line, and keeps the original as base.lua.good. The loop replaces libssl with a copy, as an update would.
 	h.mustRun(t, `sed -i.good '1i error("needs another module")' `+restyCore+` &&
 		for file in /usr/lib/*/libssl.so.3; do cp $file $file.new && mv $file.new $file; done`)
 	eventually(t, bootTimeout, "status to report the failed update", func() bool {

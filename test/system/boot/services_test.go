@@ -20,7 +20,8 @@ import (
 )
 
 // The tests in this file add a LoadBalancer Service and a Gateway to two edge hosts. Each gets its own virtual IP address from an
-// address pool, which consists of these two addresses.
+// address pool, which consists of these two addresses. The two hosts (a "pair") are Debian systems with systemd in containers. The first
+// host has the higher priority, so it normally owns the addresses. The backend runs in the test process.
 const (
 	balancerAddress = "10.77.0.110"
 	gatewayAddress  = "10.77.0.111"
@@ -87,7 +88,11 @@ func startUDPEcho(t *testing.T) {
 	t.Cleanup(func() { _ = socket.Close() })
 	go func() {
 		b := make([]byte, 64)
-		for n, from, err := socket.ReadFrom(b); err == nil; n, from, err = socket.ReadFrom(b) {
+		for {
+			n, from, err := socket.ReadFrom(b)
+			if err != nil {
+				return
+			}
 			_, _ = socket.WriteTo(b[:n], from) // after an error, the client retries
 		}
 	}()
@@ -143,7 +148,8 @@ func (p *pair) testPoolSurvivesDaemonRestart(t *testing.T) {
 // testStreamRestartAndStop tests headgate-stream, the TCP proxy that serves the TLSRoute. A restart must not fail any request.
 // A stop must close the open connections and leave no child process behind.
 func (p *pair) testStreamRestartAndStop(t *testing.T) {
-	h, stopAndCheckLoad := p.hosts[0], p.startTCPLoad(t)
+	h := p.hosts[0]
+	stopAndCheckLoad := p.startTCPLoad(t)
 	for range 2 {
 		before := h.mainPID(t, "headgate-stream")
 		h.mustRun(t, "systemctl restart headgate-stream && headgate status --wait")
@@ -165,6 +171,7 @@ func (p *pair) testStreamRestartAndStop(t *testing.T) {
 }
 
 // tlsChildPIDsScript prints the PIDs of the child processes in which headgate-stream terminates TLS.
+// The dot matches the zero byte between the arguments "stream" and "tls".
 // The brackets keep the pattern from matching the script's own command line.
 const tlsChildPIDsScript = "grep -lsa 'stream.tl[s]' /proc/[0-9]*/cmdline | cut -d/ -f3"
 
@@ -249,6 +256,7 @@ func (p *pair) finishHeldRequests(t *testing.T, open map[string]*http.Response) 
 func (p *pair) holdReplicatedConnection(t *testing.T) map[string]*http.Response {
 	t.Helper()
 	open := p.holdRequests(t, "kernel")
+	// The backend reports the connection's source address in this header. Its port identifies the reply direction of the entry.
 	source := netip.MustParseAddrPort(open["kernel"].Header.Get("Source"))
 	product.Within(t, bootTimeout, func() error {
 		out, err := p.hosts[1].run(t.Context(), "cat", "/proc/net/nf_conntrack")
