@@ -19,8 +19,11 @@ import (
 
 // These tests check that the proxy's limited resources are shared fairly between namespaces. The namespace n asks for too much, and
 // the namespace m must not suffer. annotatedIngress takes a namespace, a name, the year of creation, and pairs of annotation names and
-// values.
+// values. Its Ingress routes <name>.example to the Service "s".
 //
+// The proxy gets each host and each upstream as one encoded record of limited size. A route whose field Unavailable is set fails
+// closed: it returns 503 instead of reaching a backend. Some tests lower a limit in the builder's state, to reach it with few objects.
+
 // withHostAndPaths replaces the hostname and the paths of an Ingress.
 func withHostAndPaths(in *snapshot.Ingress, host string, paths ...string) *snapshot.Ingress {
 	template := in.Spec.Rules[0].HTTP.Paths[0]
@@ -58,6 +61,7 @@ func checkHostRecord(t *testing.T, r *Result, name string) string {
 	return ""
 }
 
+// objectsWithProblem lists the objects for which the build has reported a problem with this reason, such as "n/old n/young".
 func objectsWithProblem(r *Result, reason problem.Reason) string {
 	var names []string
 	for _, p := range r.Problems {
@@ -100,37 +104,41 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 	site := withHostAndPaths(annotatedIngress("m", "site", 2027), host, "/")
 	for name, c := range map[string]struct {
 		greedyIngresses []*snapshot.Ingress
-		paths           []string
-		minServed       int // how many paths of the greedy namespace must be served
+		paths           []string // the greedy paths that exceed the limit
+		minServed       int      // how many paths of the greedy namespace must be served
 	}{
 		"long paths": {
-			[]*snapshot.Ingress{
+			greedyIngresses: []*snapshot.Ingress{
 				withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"),
 				withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 900, 1400)...),
 			},
-			longPaths("/a", 900, 1400), 400,
+			paths: longPaths("/a", 900, 1400), minServed: 400,
 		},
 		"many paths": {
-			[]*snapshot.Ingress{
+			greedyIngresses: []*snapshot.Ingress{
 				withHostAndPaths(annotatedIngress("n", "old", 2020), host, "/old"),
 				withHostAndPaths(annotatedIngress("n", "young", 2021), host, longPaths("/a", 30_000, 40)...),
 			},
-			longPaths("/a", 30_000, 40), 10_000,
+			paths: longPaths("/a", 30_000, 40), minServed: 10_000,
 		},
 		"regular expressions": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...)},
-			longPaths("/a", 900, 1800), 100,
+			greedyIngresses: []*snapshot.Ingress{
+				withHostAndPaths(annotatedIngress("n", "old", 2020, "use-regex", "true"), host, longPaths("/a", 900, 1800)...),
+			},
+			paths: longPaths("/a", 900, 1800), minServed: 100,
 		},
 		"long targets of rewriting": {
-			[]*snapshot.Ingress{
+			greedyIngresses: []*snapshot.Ingress{
 				withHostAndPaths(annotatedIngress("n", "young", 2021, "rewrite-target", "/"+strings.Repeat(`"`, 2000)), host,
 					longPaths("/a", 1200, 1200)...),
 			},
-			longPaths("/a", 1200, 1200), 200,
+			paths: longPaths("/a", 1200, 1200), minServed: 200,
 		},
 		"paths of cookies": {
-			[]*snapshot.Ingress{withHostAndPaths(annotatedIngress("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...)},
-			longPaths("/a", 400, 3000), 50,
+			greedyIngresses: []*snapshot.Ingress{
+				withHostAndPaths(annotatedIngress("n", "young", 2021, "affinity", "cookie"), host, longPaths("/a", 400, 3000)...),
+			},
+			paths: longPaths("/a", 400, 3000), minServed: 50,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -149,7 +157,7 @@ func TestAHostNeverGrowsTooLarge(t *testing.T) {
 					t.Errorf("%s is not served: %+v", path, route)
 				}
 			}
-			for i := 0; i < len(c.paths); i += len(c.paths) / 3 {
+			for i := 0; i < len(c.paths); i += len(c.paths) / 3 { // check a few evenly spaced samples
 				if by := misroutedTo(h, c.paths[i]); by != "" {
 					t.Errorf("%.20s… reaches %s", c.paths[i], by)
 				}
@@ -178,6 +186,7 @@ func buildAcceptingRegexes(b *Builder, s *snapshot.Snapshot) *Result {
 }
 
 // buildValidatingRegexes builds a snapshot. validate stands in for the proxy, and returns the error for a regex, or "".
+// The builder cannot validate every regex itself. It lists such regexes in UnknownRegexes, and needs a second build with the results.
 func buildValidatingRegexes(b *Builder, s *snapshot.Snapshot, validate func(pattern string) string) *Result {
 	r := b.Build(s, testNow)
 	if len(r.UnknownRegexes) == 0 {
@@ -211,7 +220,7 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 				annotations = []string{"use-regex", "true"}
 				elements = regexSegment
 			}
-			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 {
+			if rapid.IntRange(0, 3).Draw(t, "closed") == 0 { // some Ingresses fail closed, because their authentication Service is missing
 				annotations = append(annotations, "auth-url", "http://missing.a.svc/")
 			}
 			ingressPaths := []string{"/"}
@@ -222,6 +231,7 @@ func TestDroppedPathsNeverReachAnotherRoute(t *testing.T) {
 			all = append(all, withHostAndPaths(annotatedIngress("n", fmt.Sprint("i", i), 2001+i, annotations...), "h.example", ingressPaths...))
 		}
 		unlimited, limited := New(Options{Sources: ourIngresses()}), New(Options{Sources: ourIngresses()})
+		// Limit the size of the host's routes, and sometimes also the number of regexes that the proxy must run separately.
 		limited.state.HostBytes = rapid.Int64Range(300, 4000).Draw(t, "room")
 		limited.state.SlowRegexes = rapid.SampledFrom([]int64{limited.state.SlowRegexes, 2}).Draw(t, "slow")
 		fullHost := buildAcceptingRegexes(unlimited, snapshotWithIngresses(all...)).Model.Hosts[0]
@@ -302,9 +312,9 @@ func TestProxyMemoryIsSharedFairly(t *testing.T) {
 		all = append(all, annotatedIngress("n", fmt.Sprintf("i%02d", i), 2001+i/2))
 	}
 	builder := New(Options{Sources: ourIngresses()})
-	builder.state.StateBytes = 60_000
+	builder.state.StateBytes = 60_000 // the proxy's memory for all objects: enough for 20 of these Ingresses, but not for all 41
 	r := builder.Build(snapshotWithIngresses(all...), testNow)
-	served, _ := servedAndRejected(r)
+	served, _ := servedAndRejected(r) // the names of the served Ingresses, separated by spaces
 	reported := objectsWithProblem(r, problem.TooManyPaths)
 	if !strings.Contains(served, "shop") || !strings.Contains(served, "i00") {
 		t.Errorf("served %q, want the oldest Ingress of each namespace among them", served)
@@ -324,6 +334,8 @@ func TestProxyMemoryIsSharedFairly(t *testing.T) {
 // Each distinct balancing setting creates another upstream with a copy of the Service's endpoints. The total number of endpoints is
 // limited, but every upstream keeps some.
 func TestEndpointLimitIsSharedFairly(t *testing.T) {
+	// newSnapshot gives the namespace m one Ingress and 3 endpoints. The namespace n gets the given number of endpoints, and one Ingress
+	// for each hash key.
 	newSnapshot := func(endpoints int, hashKeys ...string) *snapshot.Snapshot {
 		all := []*snapshot.Ingress{annotatedIngress("m", "shop", 2026)}
 		for i, hash := range hashKeys {
@@ -338,7 +350,8 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 			for i := range count {
 				// Use long IPv6 addresses, which need the most space. The last three bytes number the endpoint.
 				bytes := netip.MustParseAddr("fd11:2222:3333:4444:5555:6666:7777:8888").As16()
-				bytes[13], bytes[14], bytes[15] = byte(0x10+i>>16), byte(i>>8), byte(i)
+				number := 0x100000 + i
+				bytes[13], bytes[14], bytes[15] = byte(number>>16), byte(number>>8), byte(number)
 				out.Endpoints = append(out.Endpoints, snapshot.Endpoint{Addresses: []netip.Addr{netip.AddrFrom16(bytes)}, Ready: true, Serving: true})
 			}
 			return out
@@ -354,7 +367,7 @@ func TestEndpointLimitIsSharedFairly(t *testing.T) {
 		return strings.Join(counts, " ")
 	}
 	builder := New(Options{Sources: ourIngresses()})
-	builder.state.TotalPeers = 106
+	builder.state.TotalPeers = 106 // the limit for the endpoints of all upstreams together
 	r := builder.Build(newSnapshot(50, "$host", "$request_uri", "$remote_addr", "$host$request_uri"), testNow)
 	// The namespace m keeps its 3 endpoints, and the four upstreams of n share the rest: (106 - 3) / 4, rounded down.
 	if got, want := endpointCounts(r), "3 25 25 25 25"; got != want {

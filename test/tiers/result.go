@@ -45,7 +45,7 @@ func (r *result) readEvents(events []byte, folder string) error {
 			return err
 		}
 		switch {
-		case event.Test == "":
+		case event.Test == "": // an event of the whole package, which may announce that it skips all its tests
 			if reason, found := strings.CutPrefix(event.Output, needs.PackageSkipped); found {
 				r.skips = append(r.skips, skip{test: "(all tests)", reason: strings.TrimSpace(reason)})
 			}
@@ -75,7 +75,7 @@ func (r *result) readEvents(events []byte, folder string) error {
 }
 
 var (
-	// testMessage matches the first line that t.Log, t.Error or t.Skip prints.
+	// testMessage matches the first line that t.Log, t.Error or t.Skip prints, such as "    a_test.go:12: got 1, want 2".
 	testMessage = regexp.MustCompile(`^\s+(\w+\.go):(\d+): `)
 	logCall     = regexp.MustCompile(`\.Logf?\(`)
 	// harnessLog matches the log messages of test helpers. t.Helper attributes them to the calling line, where logCall finds no Log call.
@@ -89,17 +89,22 @@ func extractAssertions(output, folder string) []string {
 	lines := strings.Split(output, "\n")
 	for i, line := range lines {
 		position := testMessage.FindStringSubmatch(line)
-		if position == nil || harnessLog.MatchString(line) || logCall.MatchString(sourceLine(filepath.Join(folder, position[1]), position[2])) {
+		if position == nil || harnessLog.MatchString(line) {
+			continue
+		}
+		fileName, lineNumber := position[1], position[2]
+		if logCall.MatchString(sourceLine(filepath.Join(folder, fileName), lineNumber)) {
 			continue
 		}
 		message := strings.TrimSpace(line)
-		if strings.HasSuffix(message, ":") && i+1 < len(lines) {
+		if strings.HasSuffix(message, ":") && i+1 < len(lines) { // the details follow on the next line
 			message += " " + strings.TrimSpace(lines[i+1])
 		}
 		found = append(found, message)
 	}
 	// Put panics and failed testscript commands first. They show the cause, but do not have the format of testMessage.
-	return append(crashOrScriptFailure.FindAllString(output, 2), found...)
+	const maxCauses = 2
+	return append(crashOrScriptFailure.FindAllString(output, maxCauses), found...)
 }
 
 // sourceLine returns one line of a source file. It returns "" if the file is missing, for example because it is in another package.
@@ -114,7 +119,9 @@ func sourceLine(file, number string) string {
 
 var (
 	crashOrScriptFailure = regexp.MustCompile(`(?m)^panic: .*|FAIL: \S+\.txtar:.*`)
-	firstSignOfFailure   = regexp.MustCompile(`^(panic: |fatal error: |\s*--- FAIL|(Failure|Error) (->|→)|\S+\.\w+:\d+:\d+: )`)
+	// firstSignOfFailure matches a Go crash, a failed Go test, a failed Lua spec ("Failure ->"), and a message of a compiler or linter
+	// ("a.go:12:3: ").
+	firstSignOfFailure = regexp.MustCompile(`^(panic: |fatal error: |\s*--- FAIL|(Failure|Error) (->|→)|\S+\.\w+:\d+:\d+: )`)
 )
 
 // failureExcerpt picks a few lines of unstructured output. It starts at the first sign of a failure, or else takes the last lines.
@@ -126,6 +133,8 @@ func failureExcerpt(output string) []string {
 	return lines[max(0, len(lines)-linesPerFailure):]
 }
 
+// failUnexpectedSkips turns skipped tests into failures, so that CI cannot pass without running them. allowedSkips exempts the tests
+// that another make target runs, unless the job forbids all skips.
 func (r *result) failUnexpectedSkips() {
 	for _, s := range r.skips {
 		if r.job.mustNotSkip || !allowedSkips.MatchString(s.reason) {
@@ -135,6 +144,7 @@ func (r *result) failUnexpectedSkips() {
 }
 
 // testsWithOnlySetupTimeouts returns the top-level tests whose failures, including those of subtests, are all timeouts during setup.
+// The runner gives these tests a second try.
 func (r result) testsWithOnlySetupTimeouts() []string {
 	var timedOut, faulty []string
 	for _, f := range r.failures {
@@ -150,6 +160,7 @@ func (r result) testsWithOnlySetupTimeouts() []string {
 	return slices.DeleteFunc(slices.Compact(timedOut), func(test string) bool { return slices.Contains(faulty, test) })
 }
 
+// markFlaky records that a top-level test has passed at its second try, and removes its earlier failures.
 func (r *result) markFlaky(test string) {
 	r.failures = slices.DeleteFunc(r.failures, func(f failure) bool { return topLevelTest(f.test) == test })
 	r.flaky = append(r.flaky, test)

@@ -17,6 +17,7 @@ func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
 		l.oldOwner.keepVIP(drainTime)
+		// The lab has two gateway hosts on one LAN. The new owner, which does not have the VIP yet, asks who has it.
 		var found bool
 		err := l.newOwner.Do(func() error {
 			logger := slog.New(slog.DiscardHandler)
@@ -43,18 +44,21 @@ func TestTheOldOwnerAnswersNoARP(t *testing.T) {
 	})
 }
 
+// Drainer.Keep puts VIPs on the loopback.
 // If Keep cannot correct the ARP sysctls, the old owner would reply to ARP for the VIP and compete with the new owner. Keep must then
 // refuse the IPv4 VIP and name the fix, but still keep the IPv6 VIP.
 func TestKeepRefusesIPv4WithUnsafeARPSettings(t *testing.T) {
 	n := networks()["IPv4"]
 	l := newLab(t, n)
+	// The kernel uses the higher of the values for "all" and for the interface, so this overrides the interface's safe value of 1.
+	// With 3, the host also replies for addresses of its other interfaces.
 	l.oldOwner.Sysctl(t, "net/ipv4/conf/all/arp_ignore", "3")
 	vip6 := networks()["IPv6"].vip
 	err := l.oldOwner.Do(func() error { return l.oldOwner.drainer.Keep([]netip.Addr{n.vip, vip6}, time.Now().Add(drainTime)) })
 	if err == nil || !strings.Contains(err.Error(), "sysctl -w net.ipv4.conf.all.arp_ignore=1") {
 		t.Errorf("got %v, want the command", err)
 	}
-	// 127.0.0.1, ::1 and the VIP
+	// The loopback must have three addresses: 127.0.0.1, ::1 and the IPv6 VIP.
 	if got := l.oldOwner.Addresses(t, "lo"); len(got) != 3 || !slices.Contains(got, netip.PrefixFrom(vip6, 128)) {
 		t.Errorf("the loopback has %v, want the IPv6 VIP alone", got)
 	}

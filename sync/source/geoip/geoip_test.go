@@ -16,13 +16,17 @@ import (
 	"headgate/test/kit/mmdb"
 )
 
+// The package converts a vendor's GeoIP database (MMDB format) into a binary table of address ranges, in which the proxy looks up a
+// client's country. Each range extends to the start of the next one.
+
 // formatRanges decodes a binary GeoIP table into entries such as "192.0.2.0=DE": the first address of a range, and its country if known.
 // The table's header has the numbers of IPv4 and IPv6 ranges at offsets 4 and 8. All start addresses follow, and then all country codes.
 func formatRanges(table []byte) string {
 	v4Count := int(binary.NativeEndian.Uint32(table[4:]))
 	v6Count := int(binary.NativeEndian.Uint32(table[8:]))
 	starts := table[headerBytes:]
-	codes := starts[4*v4Count+16*v6Count:]
+	const ipv4Bytes, ipv6Bytes = 4, 16
+	codes := starts[ipv4Bytes*v4Count+ipv6Bytes*v6Count:] // two letters for each range, or two NUL bytes for no country
 	var all []string
 	for i := range v4Count + v6Count {
 		var address []byte
@@ -79,7 +83,8 @@ func TestFilesWithoutCountriesAreRefused(t *testing.T) {
 }
 
 // The database is first missing, then valid, then corrupt, and finally removed from the configuration. The table that was built from
-// the valid database must survive the corrupt one, even across a restart.
+// the valid database must survive the corrupt one, even across a restart. Ready reports whether there is a usable table, and Fault
+// returns the reason why the current database cannot be used.
 func TestTheLastGoodTableStays(t *testing.T) {
 	config := Config{
 		Database: filepath.Join(t.TempDir(), "countries.mmdb"), Table: filepath.Join(t.TempDir(), "table"), Log: slog.New(slog.DiscardHandler),

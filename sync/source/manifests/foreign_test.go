@@ -20,10 +20,15 @@ spec:
   authorization: {defaultAction: Deny}
 `
 	for _, edit := range []struct{ from, to string }{
-		{"", ""}, {"v1alpha1", "v1"}, {"envoyproxy.io", "envoyproxy.com"}, {"envoyproxy", "envoyporxy"}, {"apiVersion", "version"},
-		{"SecurityPolicy", "securitypolicy"},
-		{"SecurityPolicy", "SecurityPolcy"}, {"{defaultAction: Deny}", "{defaultAction: Deny"}, {"  authorization", "\tauthorization"},
+		{"", ""},
+		// Mistakes in the API version or the kind.
+		{"v1alpha1", "v1"}, {"envoyproxy.io", "envoyproxy.com"}, {"envoyproxy", "envoyporxy"}, {"apiVersion", "version"},
+		{"SecurityPolicy", "securitypolicy"}, {"SecurityPolicy", "SecurityPolcy"},
+		// Invalid YAML.
+		{"{defaultAction: Deny}", "{defaultAction: Deny"}, {"  authorization", "\tauthorization"},
+		// Invalid metadata.
 		{"name: office", "name: Office"}, {"name: office", "name: 123"}, {"name: office, ", ""}, {"name: office", "name: office, labels: 1"},
+		// Mistakes in the spec.
 		{"spec", "spce"}, {"  targetRefs", "  tragetRefs"}, {"spec:\n  targetRefs", "spec: {}\ntargetRefs"}, {"HTTPRoute", "HTTPRoutes"},
 		{"kind: HTTPRoute, ", ""}, {"name: admin", "name: admin, sectionName: 1"}, {"authorization", "authorisation"},
 		{"{defaultAction: Deny}", "7"},
@@ -32,7 +37,7 @@ spec:
 		if strings.Contains(edit.to, "spec: {}") { // this edit moves targetRefs out of the spec, so move the next line too
 			text = strings.Replace(text, "  authorization", "authorization", 1)
 		}
-		s := snapshotOf(t, text)
+		s := snapshotOf(t, text) // parses text as a manifest file; s.Faults lists the errors that were found in it
 		found := s.ForeignPolicies["SecurityPolicy.gateway.envoyproxy.io"]
 		if len(found) != 1 {
 			t.Errorf("%s\ngives %d policies, want one; faults: %v", text, len(found), s.Faults)
@@ -49,6 +54,7 @@ spec:
 	}
 }
 
+// Linkerd and Istio both have a kind named AuthorizationPolicy. Linkerd's API group must not be treated as a typo of Istio's.
 func TestLinkerdPolicyIsNotMistakenForIstioPolicy(t *testing.T) {
 	s := snapshotOf(t,
 		"{apiVersion: policy.linkerd.io/v1alpha1, kind: AuthorizationPolicy, metadata: {name: a}, spec: {targetRef: {kind: HTTPRoute, name: a}}}")

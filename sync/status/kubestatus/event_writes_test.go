@@ -23,6 +23,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// Each edge host runs a Writer. The Writers elect a leader through a Lease, and the leader reports configuration problems as Kubernetes
+// Events. Because Events expire, it refreshes each one at least every 30 minutes (maxRefreshPeriod), which raises the Event's count.
+// In these tests, problemWith("1", reason, "no web") is a problem of the Ingress with the UID "1". Its Event has the note "no web".
+
 // fakeAPIServer stores a Lease and Events. Like kube-apiserver, it deletes an Event when ttl has passed since its last change. It is
 // an http.RoundTripper without a network, so tests can simulate hours on the fake clock of synctest.
 type fakeAPIServer struct {
@@ -84,6 +88,8 @@ func (a *fakeAPIServer) handleLease(method string, body []byte) (int, any) {
 	return http.StatusOK, a.lease
 }
 
+// handleEvent creates (POST) or patches an Event. Like handleLease, it returns the status code, and either the stored object or a
+// StatusReason for the error.
 func (a *fakeAPIServer) handleEvent(method, name string, body []byte) (int, any) {
 	now := time.Now()
 	a.writes = append(a.writes, now)
@@ -107,7 +113,7 @@ func (a *fakeAPIServer) handleEvent(method, name string, body []byte) (int, any)
 		}
 		event.TypeMeta = metav1.TypeMeta{Kind: "Event", APIVersion: "events.k8s.io/v1"}
 	}
-	if event.Series != nil && event.Series.Count < 2 {
+	if event.Series != nil && event.Series.Count < 2 { // Kubernetes requires a series to have at least two occurrences
 		return http.StatusUnprocessableEntity, metav1.StatusReasonInvalid
 	}
 	if after, _ := json.Marshal(event); !bytes.Equal(before, after) { // a patch without changes does not restart the TTL
@@ -139,7 +145,7 @@ func (a *fakeAPIServer) visibleEvents() map[string]int {
 func (a *fakeAPIServer) takeWriteCounts() (total, peakPerMinute int) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	first := 0
+	first := 0 // the index of the oldest request in the sliding one-minute window
 	for i, at := range a.writes {
 		for at.Sub(a.writes[first]) >= time.Minute {
 			first++
@@ -155,7 +161,7 @@ func (a *fakeAPIServer) takeWriteCounts() (total, peakPerMinute int) {
 func (a *fakeAPIServer) startWriter(t *testing.T, name string, problems ...problem.Problem) (w *Writer, stop func()) {
 	t.Helper()
 	client, err := kubernetes.NewForConfig(&rest.Config{
-		Host: "http://api.test", Transport: a, QPS: -1,
+		Host: "http://api.test", Transport: a, QPS: -1, // a negative QPS disables client-go's own rate limit
 		ContentConfig: rest.ContentConfig{ContentType: "application/json", AcceptContentTypes: "application/json"},
 	})
 	if err != nil {
@@ -181,7 +187,8 @@ func advanceClock(d time.Duration) { <-time.After(d) }
 
 // desiredWithProblems returns a desired state with these problems and one Ingress, whose UID is "1".
 func desiredWithProblems(problems ...problem.Problem) Desired {
-	return Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}, Problems: problems}
+	const uid, resourceVersion = "1", "1"
+	return Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", uid, resourceVersion)}}, Problems: problems}
 }
 
 // Events expire, but `kubectl describe` must keep showing a problem for as long as it lasts.
@@ -211,7 +218,7 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 				// With a short TTL, the Event is missing once, until the Writer notices that and refreshes more often.
 				allowed := 0
 				if c.ttl < maxRefreshPeriod {
-					allowed = 11
+					allowed = 11 // from the expiry at 20 minutes to the refresh at 30, plus a minute of tolerance
 				}
 				if hidden > allowed {
 					t.Errorf("hidden for %d of 720 minutes, want at most %d", hidden, allowed)
@@ -265,7 +272,7 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 
 func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 	const problemCount = 1500
-	const maxWritesPerMinute = 11 * 60
+	const maxWritesPerMinute = 11 * 60 // the Writer's rate limit is 10 Events per second, plus a burst of 50
 	synctest.Test(t, func(t *testing.T) {
 		server := newFakeAPIServer(time.Hour)
 		problems := make([]problem.Problem, problemCount)
@@ -278,6 +285,7 @@ func TestManyLastingProblemsAreNoStorm(t *testing.T) {
 			if shown := len(server.visibleEvents()); shown != problemCount {
 				t.Errorf("after %d hours %d of %d Problems are visible", hour, shown, problemCount)
 			}
+			// Each Event is refreshed twice an hour, so three writes for each problem leave some tolerance.
 			if total, peakPerMinute := server.takeWriteCounts(); total > 3*problemCount || peakPerMinute > maxWritesPerMinute {
 				t.Errorf("after %d hours: %d writes, up to %d a minute", hour, total, peakPerMinute)
 			}
@@ -329,7 +337,7 @@ func TestTheLeaseListsIngressesWithoutAClass(t *testing.T) {
 		d := desiredWithProblems()
 		d.Classless = []snapshot.Key{{Namespace: "shop", Name: "a"}, {Namespace: "shop", Name: "b"}}
 		w.Update(d)
-		advanceClock(defaultRetryPeriod + time.Second)
+		advanceClock(defaultRetryPeriod + time.Second) // wait for the next renewal of the Lease
 		if got := annotation(); got != "shop/a shop/b" {
 			t.Errorf("the annotation is %q, want both Ingresses", got)
 		}

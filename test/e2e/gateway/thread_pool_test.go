@@ -14,6 +14,7 @@ import (
 // an HTTPRoute exists. Adding an Ingress with basic authentication must enable the pool.
 func TestThreadPoolIsOnlyConfiguredForBasicAuth(t *testing.T) {
 	t.Parallel()
+	// The test needs its own daemon, because other tests' objects would change nginx.conf. Both routes are served on hostAddress.
 	s := newSite(t).withAddress(hostAddress)
 	s.startOwnDaemon(`listeners: {http: ["0.0.0.0:8190"], https: ["0.0.0.0:8191"]}`)
 	s.apply("gateway",
@@ -22,19 +23,27 @@ func TestThreadPoolIsOnlyConfiguredForBasicAuth(t *testing.T) {
 	s.apply("route", `{kind: HTTPRoute, metadata: {name: route}, spec: {parentRefs: [{name: edge}], hostnames: [route.example], rules: [{
   filters: [{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-A, value: b}]}}],
       backendRefs: [{name: route, port: 80}]}]}}`)
-	s.awaitResponse(httpclient.Request{URL: "http://route.example:8190/"}, "route")
+	s.awaitResponse(httpclient.Request{URL: "http://route.example:8190/"}, "route") // "route" is the backend that must respond
 	conf, err := os.ReadFile(s.Path("run/nginx.conf"))
 	product.Must(t, err)
 	if strings.Contains(string(conf), "thread_pool") {
 		t.Error("nginx.conf has a thread pool")
 	}
 
+	// The Secret holds the bcrypt hash of the password "secret".
 	s.apply("users", `{apiVersion: v1, kind: Secret, metadata: {name: users}, stringData: {auth: `+
 		`"ann:$2y$05$abcdefghijklmnopqrstuuOQiyCxlgf/oeuTqixKmWdcYUh4Hjl0a"}}`)
 	// The last two annotations give the Ingress the same nginx settings as the HTTPRoute, so that the password is the only difference.
 	const prefix = "nginx.ingress.kubernetes.io/"
-	s.applyIngress("closed.example", prefix+"auth-type: basic, "+prefix+"auth-secret: users, "+prefix+`proxy-body-size: "0", `+
-		prefix+`configuration-snippet: "proxy_set_header X-Forwarded-Proto https;"`, "")
+	annotations := strings.Join([]string{
+		prefix + "auth-type: basic",
+		prefix + "auth-secret: users",
+		prefix + `proxy-body-size: "0"`,
+		prefix + `configuration-snippet: "proxy_set_header X-Forwarded-Proto https;"`,
+	}, ", ")
+	const noExtraSpec = ""
+	s.applyIngress("closed.example", annotations, noExtraSpec) // also starts the backend "ingress"
+	// The login needs the thread pool to verify the password.
 	login := "Authorization: Basic " + base64.StdEncoding.EncodeToString([]byte("ann:secret"))
 	s.awaitResponse(httpclient.Request{URL: "http://closed.example:8190/", Header: []string{login}}, "ingress")
 }

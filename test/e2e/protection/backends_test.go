@@ -17,12 +17,12 @@ import (
 
 const (
 	backendPort, backendTLSPort = 9080, 9443
-	authAddress                 = "10.244.127.1"
+	authAddress                 = "10.244.127.1" // the authentication server that is set in the host's configuration, "common/auth"
 
 	publicHost = "public.test" // the authentication server allows every request for this host
 	vaultName  = "vault.test"  // the name in the certificate of the Service vault
-	rewritten  = "/rewritten"
-	signIn     = "/sign-in"
+	rewritten  = "/rewritten"  // the target of the tests' path rewrites
+	signIn     = "/sign-in"    // the path to which unauthenticated clients are redirected
 )
 
 // The randomized tests generate many independent scenarios, called worlds. World 7 has the namespaces w7-a and w7-b, for example. One
@@ -33,7 +33,7 @@ var (
 )
 
 // addressOf returns the endpoint IP of a Service such as "w7-b/app". The third byte is the world, and the fourth encodes the namespace
-// and the Service.
+// and the Service: the eight Services of namespace "a" get 1 to 8, those of "b" get 9 to 16, and so on. So "w7-b/app" is 10.244.7.9.
 func (w *world) addressOf(service string) string {
 	namespace, name, _ := strings.Cut(service, "/")
 	team := int(namespace[len(namespace)-1] - 'a')
@@ -45,8 +45,11 @@ func serviceAt(address netip.Addr) string {
 	if address.String() == authAddress {
 		return "common/auth"
 	}
-	world, n := address.As4()[2], int(address.As4()[3])-1
-	return fmt.Sprintf("w%d-%c/%s", world, 'a'+n/len(services), services[n%len(services)])
+	octets := address.As4()
+	worldNumber := octets[2]
+	position := int(octets[3]) - 1
+	namespaceLetter := 'a' + position/len(services)
+	return fmt.Sprintf("w%d-%c/%s", worldNumber, namespaceLetter, services[position%len(services)])
 }
 
 // arrival is a request from the gateway, as one of the test's servers received it.
@@ -80,16 +83,19 @@ func (a arrival) namespace() string { return strings.Split(a.service, "/")[0] }
 func (a arrival) path() string      { return pathOf(request{target: a.target}) }
 
 // checkOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
-// tests encode that as a digit in the second segment of the server's path.
+// tests encode that as a digit in the second segment of the server's path: 1 stands for byGateway and 2 for byRoute.
 func (a arrival) checkOwner() owner {
 	if a.namespace() == "common" {
 		return byConfiguration
 	}
-	return owner(strings.Split(a.target, "/")[2][0] - '0')
+	secondSegment := strings.Split(a.target, "/")[2]
+	return owner(secondSegment[0] - '0')
 }
 
 // isTrustedAuthCall reports whether this is an authentication call that may see the credentials of a check by credentialOwner. That
 // requires that no route configured the call, and that it belongs to the same level or to a level that runs earlier.
+// The levels run in the order byConfiguration < byGateway < byRoute. For example, a Gateway's authentication server may see the
+// password for a route's check, but not the password for a check in the host's configuration.
 func (a arrival) isTrustedAuthCall(credentialOwner owner) bool {
 	return a.role() == roleAuthServer && a.checkOwner() < byRoute && a.checkOwner() <= credentialOwner
 }
@@ -179,6 +185,8 @@ func (b *backends) takeRest() []arrival {
 	return slices.Concat(slices.Collect(maps.Values(b.arrivals))...)
 }
 
+// take removes and returns the arrivals with this X-Request-ID. One client request can cause several, such as a call to the
+// authentication server and the request to the backend.
 func (b *backends) take(id string) []arrival {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -188,6 +196,7 @@ func (b *backends) take(id string) []arrival {
 
 // checkSession acts as the authentication server. The first path segment is a realm, and the first cookie lists the client's realms,
 // separated by dots. Any request is allowed if one of its host headers names publicHost, which exposes forged headers.
+// For example, the cookie "session=one.two" is accepted at /one and /two, and gets 401 at /three.
 func checkSession(w http.ResponseWriter, r *http.Request) {
 	realm := strings.Split(r.URL.Path, "/")[1]
 	first, _, _ := strings.Cut(r.Header.Get("Cookie"), ";")

@@ -22,11 +22,14 @@ import (
 // the equivalent nginx configuration for the fake ingress-nginx, and a request with its expected status.
 // Each kind has its own Service, with the kind's name.
 type kind struct {
-	name, subdomain, annotations, path string
-	tls                                bool
-	location                           string // body of the nginx server block; PASS is replaced by a proxy_pass directive
-	request                            string // URL; HOST is replaced by the Ingress's hostname
-	status                             int
+	name        string
+	subdomain   string // is put before the hostname; "*." makes it a wildcard
+	annotations string
+	path        string // a regular expression, or "" for the prefix "/"
+	tls         bool
+	location    string // body of the nginx server block; PASS is replaced by a proxy_pass directive
+	request     string // URL; HOST is replaced by the Ingress's hostname
+	status      int
 }
 
 var kinds = []kind{
@@ -67,6 +70,7 @@ type class struct {
 
 var nginxClass = class{name: "nginx", oldAddress: oldAddress, newAddress: newAddress, podNetwork: 1}
 
+// ingress returns the manifest of the i-th Ingress of this kind. For example, "plain3" routes plain3.example.test to the Service "plain".
 func (k kind) ingress(c class, i int) string {
 	pathType, certificate := "Prefix", ""
 	if k.path != "" {
@@ -93,18 +97,22 @@ type site struct {
 	certificate        *tls.Certificate
 }
 
+// startSite starts one backend for each kind of Ingress, and generates both descriptions. It starts neither gateway.
 func startSite(t *testing.T, c class) site {
-	s := site{class: c, certificate: product.Issue(t, product.Issue(t, nil, "authority"), "wildcard", "*.example.test")}
+	selfSignedCA := product.Issue(t, nil, "authority")
+	s := site{class: c, certificate: product.Issue(t, selfSignedCA, "wildcard", "*.example.test")}
+	// TLSSecret inserts its first argument into the YAML metadata, so the name can be followed by the namespace.
 	s.manifests = product.TLSSecret(c.prefix+"wildcard, namespace: shop", s.certificate)
 	for n, k := range kinds {
 		pod := startPod(t, fmt.Sprintf("10.244.%d.%d:8080", c.podNetwork, n+1), c.prefix+k.name)
 		s.manifests += product.Service{Name: c.prefix + k.name, Namespace: "shop"}.At(pod)
-		certificate := "fake"
+		certificate := "fake" // like ingress-nginx, the old gateway presents a placeholder certificate for hosts without TLS
 		if k.tls {
 			certificate = "wildcard"
 		}
 		for i := range ingressesPerKind {
 			s.manifests += k.ingress(c, i)
+			// $upstream is only for the access log, in which ingress-nginx names the backend as namespace-service-port.
 			s.servers += fmt.Sprintf(
 				"server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
 					"set $upstream shop-%s-80; %s }\n", c.oldAddress, k.subdomain+k.host(i), certificate, c.prefix+k.name,
@@ -175,5 +183,5 @@ http {
 		}
 		return c.Close()
 	})
-	return oldGateway{filepath.Join(dir, "access.log"), stop}
+	return oldGateway{accessLog: filepath.Join(dir, "access.log"), stop: stop}
 }

@@ -15,7 +15,8 @@ import (
 
 const nodePort = 30080 // the NodePort of the Service "web"
 
-// Node is a host that runs kube-proxy and the CNI.
+// Node is a simulated Kubernetes node: a network namespace that runs kube-proxy and the lab's CNI plugin, such as flannel.
+// There is no kubelet, so the lab creates the Node object itself.
 type Node struct {
 	*Host
 	// Blocks are the ranges of the node's pod addresses, IPv4 first. The list is empty while the node is not in the cluster.
@@ -28,10 +29,14 @@ type Node struct {
 
 // AddNode creates a host and joins it to the cluster. block selects its pod network; for example, 2 gives 10.244.2.0/24 with flannel.
 func (l *Lab) AddNode(block int) *Node {
-	n := &Node{Host: l.Local.addHost(fmt.Sprint("n", len(l.Nodes)+1), l.firstNode+len(l.Nodes))}
-	n.lab = l // the shared network created the host for the first cluster, but l may be the second
+	name := fmt.Sprint("n", len(l.Nodes)+1)
+	lastOctet := l.firstNode + len(l.Nodes)
+	n := &Node{Host: l.Local.addHost(name, lastOctet)}
+	// Two clusters, each with its own Lab, can share the network l.Local. addHost always assigns the host to the first, so correct that.
+	n.lab = l
 	l.Nodes = append(l.Nodes, n)
 	n.enableForwarding()
+	// The API server listens on loopback in the test's namespace. Make it reachable at the same address in the node's namespace.
 	l.API.Relay(l.t, n.Listen(l.loopbackAPI()))
 	n.Join(block)
 	return n
@@ -56,8 +61,9 @@ func (n *Node) Join(block int) {
 	object.Spec.PodCIDR = object.Spec.PodCIDRs[0]
 	_, err := l.API.Client.CoreV1().Nodes().Create(l.t.Context(), object, metav1.CreateOptions{})
 	l.must(err)
-	n.Blocks = l.blocks(block)
+	n.Blocks = l.blocks(block) // may differ from the PodCIDRs above, which some CNIs ignore
 	l.plugin.start(n)
+	// Add routes between this node's pods and those of the other nodes. addRoute is nil if the CNI's own daemon does that.
 	for _, other := range l.Nodes {
 		if other != n && l.plugin.addRoute != nil {
 			l.plugin.addRoute(n, other, other.Blocks[0])
@@ -67,7 +73,7 @@ func (n *Node) Join(block int) {
 	n.startKubeProxy()
 }
 
-// Leave stops the daemons of a node that has no pods, and deletes its object. Only with flannel.
+// Leave stops the daemons of a node that has no pods, and deletes its object. It works only in a lab that uses flannel.
 func (n *Node) Leave() {
 	n.killDaemons()
 	n.stopFlannel()
