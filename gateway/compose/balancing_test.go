@@ -45,7 +45,8 @@ func snapshotWithOneService(serviceAnnotations map[string]string, ingresses map[
 	return s
 }
 
-// routeAndUpstream returns the route of the named Ingress, and the route's upstream.
+// routeAndUpstream returns the route of the named Ingress, and the route's upstream. An upstream is the endpoints of one Service port
+// with their balancing settings. Its ID has the form "namespace/service/port", for example "n/s/80".
 func routeAndUpstream(t *testing.T, m *model.Model, name string) (*model.Route, *model.Upstream) {
 	t.Helper()
 	for _, route := range m.Hosts[0].Routes {
@@ -84,12 +85,13 @@ func TestConfiguredDefaultsApplyUnlessOverridden(t *testing.T) {
 	route, gotUpstream := routeAndUpstream(t, m, "usual")
 	wantUpstream := model.Upstream{
 		ID: "n/s/80", Algorithm: model.EWMA, Budget: options.Defaults.Budget, Peers: []model.Peer{},
-		// eject-max-time also caps the configured Base.
+		// A failing endpoint is ejected for a time that grows from Base to Max. eject-max-time sets Max, and also caps the configured Base.
 		Ejection: model.Ejection{Failures: 9, Base: 30 * time.Second, Max: 30 * time.Second},
 	}
 	if diff := cmp.Diff(wantUpstream, *gotUpstream); diff != "" {
 		t.Errorf("upstream (-want +got):\n%s", diff)
 	}
+	// The connect and send timeouts are the built-in defaults. A profile holds the settings that must be written into nginx.conf.
 	want := model.Route{
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: 7, Total: time.Second, NonIdempotent: true}, Profile: m.Settings.DefaultProfile,

@@ -10,6 +10,9 @@ import (
 	"headgate/gateway/filter/blocktest"
 )
 
+// A block is one top-level field of an EdgePolicy's spec, such as spec.authenticate. blocktest.Read decodes a block from YAML, and
+// blocktest.Refuses checks that decoding fails with a given message.
+
 // sampleSpec is an entry of an invented policy block, "sample". It uses every struct tag that Block.Decode supports.
 type sampleSpec struct {
 	Secret string              `json:"secret" required:"true"`
@@ -28,8 +31,10 @@ type sampleSpec struct {
 func sampleKind(got *[]sampleSpec) filter.Kind {
 	return filter.Kind{Policy: filter.ReadsBlock("sample", func(b *filter.Block, spec *[]sampleSpec) {
 		*got = *spec
-		b.At("[%d]", 0).Duration(".ttl", (*spec)[0].TTL, time.Second, time.Hour)
-		b.Size("[0].body", (*spec)[0].Body, 0, 1<<20)
+		// Duration and Size take the field's path for error messages, its text, a minimum and a maximum. At adds a prefix to the path.
+		first := (*spec)[0]
+		b.At("[%d]", 0).Duration(".ttl", first.TTL, time.Second, time.Hour)
+		b.Size("[0].body", first.Body, 0, 1<<20)
 	})}
 }
 
@@ -44,6 +49,8 @@ func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 	}
 }
 
+// Every mistake must be reported with its field. An unknown field or an unexpected mapping is also flagged, because it could be an
+// access check that was misspelled or wrongly indented, as in "count: {allow: []}".
 func TestBlockIsDecodedStrictly(t *testing.T) {
 	for _, c := range []struct {
 		text, want       string // the block in YAML, and a part of the expected error

@@ -1,4 +1,8 @@
 -- Tests consistent hashing of keys to peers (endpoints). The helper module `crowd` builds lists of peers and seeded random generators.
+-- For example, crowd.pods(5) returns five peers, and crowd.counts(balancer, n) counts how often each address is picked in n picks.
+--
+-- Each peer has several points on a hash ring. ring:winner(key, ctx) returns the peer for a key, where ctx holds the state of the
+-- request. It skips a peer that is `blocked`, which means currently unavailable, for example after failures.
 local bit = require "bit"
 local chash = require "headgate.upstream.chash"
 local crowd = require "spec.support.crowd"
@@ -46,7 +50,7 @@ local function reference_ketama(peers)
     for _, peer in ipairs(peers) do
         local point = 0
         for _ = 1, 160 do
-            local bytes = ffi.string(ffi.new("uint32_t[1]", point), 4)
+            local bytes = ffi.string(ffi.new("uint32_t[1]", point), 4) -- the previous point as four raw bytes
             point = crowd.hash(peer.address .. bytes)
             points[#points + 1] = { position = point, address = peer.address }
         end
@@ -120,7 +124,7 @@ describe("consistent hash", function()
                 moved = moved + (all[i] ~= after_removal[i] and 1 or 0)
             end
         end
-        assert.equal(#KEYS, moved)
+        assert.equal(#KEYS, moved) -- over the ten removals, each key has moved exactly once
     end)
 
     it("moves only the keys of unavailable peers, and spreads them widely", function()
@@ -132,6 +136,7 @@ describe("consistent hash", function()
             for _, peer in ipairs(list) do
                 peer.blocked = random(3) == 1
             end
+            -- The first peer is always blocked, the second may be marked as tried below, and the third is always available.
             list[1].blocked, list[2].blocked, list[3].blocked = true, false, false
             local tried -- the addresses that have already failed this request
             if random(2) == 1 then
@@ -190,15 +195,17 @@ describe("consistent hash", function()
     it("breaks ties by address", function()
         -- A peer's first point depends on the sum of this hash and FNV-1a. Negating FNV-1a makes the first points of all peers collide.
         local function hash(s)
-            local h = 2166136261ULL
+            local fnv_offset_basis, fnv_prime = 2166136261ULL, 16777619ULL
+            local h = fnv_offset_basis
             for i = 1, #s do
-                h = bit.bxor(h, 0ULL + s:byte(i)) * 16777619ULL % 4294967296ULL
+                h = bit.bxor(h, 0ULL + s:byte(i)) * fnv_prime % 4294967296ULL -- 64-bit arithmetic, modulo 2^32
             end
             return bit.tobit(4294967296 - tonumber(h))
         end
         local list = crowd.peers({ "a", "b", "c" })
         local one = chash.new(list, nil, hash)
         local other = chash.new({ list[3], list[2], list[1] }, nil, hash)
+        -- A ring has `count` points, sorted and indexed from 0. owners[i] is the index of the peer to which points[i] belongs.
         local ties = 0
         for i = 1, one.count - 1 do
             assert.equal(one.points[i], other.points[i])
@@ -234,12 +241,12 @@ describe("consistent hash", function()
                 local peer = ring:winner("k" .. i, {})
                 count[peer] = (count[peer] or 0) + 1
             end
-            for i, share in ipairs({ 2000, 4000, 10000 }) do
+            for i, share in ipairs({ 2000, 4000, 10000 }) do -- 16,000 keys in the ratio 1:2:5
                 local got = count[list[i]] / share
                 assert.is_true(math.abs(got - 1) < 0.2, weights[i] .. ": " .. got)
             end
         end
-        -- Memory is bounded, whatever the weights are.
+        -- The number of points, and thus the ring's memory, is bounded, whatever the weights are.
         local list = crowd.pods(5000)
         for i, peer in ipairs(list) do
             peer.weight = i % 2 == 0 and 65535 or 65534
@@ -257,7 +264,7 @@ describe("consistent hash", function()
         local previous_owners = {}
         local starting = list[3]
         for _, share in ipairs({ 0.1, 0.4, 0.8, 1 }) do
-            starting.share = share
+            starting.share = share -- the fraction of its keys that the peer should get so far
             local current_owners = owners(ring)
             local keys_so_far, final_keys = 0, 0
             for i = 1, #KEYS do
@@ -277,7 +284,7 @@ describe("consistent hash", function()
             previous_owners = current_owners
         end
         for _, peer in ipairs(list) do
-            peer.share = 0.000001 -- all are new
+            peer.share = 0.000001 -- even if all peers have only just started, a key must get a peer
         end
         assert.is_table(ring:winner("x", {}))
     end)
@@ -285,6 +292,7 @@ describe("consistent hash", function()
     it("builds the ring with a bounded number of instructions per peer", function()
         local list = crowd.pods(1000)
         local hash = function(s) -- a cheap fake, because nginx's crc32 is a C function and costs no Lua instructions
+            -- Mix the length and the three characters before ":8080", using arbitrary primes.
             return #s * 7919 + s:byte(-6) * 104729 + s:byte(-7) * 1299709 + s:byte(-8) * 15485863
         end
         local instructions = work.count(function() chash.new(list, nil, hash) end) / #list
@@ -292,6 +300,7 @@ describe("consistent hash", function()
     end)
 end)
 
+-- These tests cover the balancer that uses the ring. new_balancer takes the peers, the previous balancer or nil, and options.
 describe("chash", function()
     it("picks by the key, and randomly without a key", function()
         local algorithm = new_balancer(crowd.pods(5), nil, crowd.options())
@@ -324,6 +333,7 @@ describe("chash", function()
         local list = crowd.pods(20)
         local options = crowd.options({ random = random, subset = 3 })
         local algorithm = new_balancer(list, nil, options)
+        -- Pick 60 times for one key. Return the number of picks by address, and the number of different addresses.
         local function sample_subset(balancer, key)
             local found, n = {}, 0
             for _ = 1, 60 do

@@ -11,7 +11,7 @@ import (
 
 // This file has a minimal HTTP/1 parser for the test client and the mock servers. They avoid net/http, because it would reject or
 // repair the malformed messages that some cases test.
-//
+
 // header is a name and a value.
 type header [2]string
 
@@ -20,8 +20,9 @@ type headers []header
 // get returns the last value of a header, or "".
 func (all headers) get(name string) string {
 	for _, h := range slices.Backward(all) {
-		if strings.EqualFold(h[0], name) {
-			return h[1]
+		headerName, value := h[0], h[1]
+		if strings.EqualFold(headerName, name) {
+			return value
 		}
 	}
 	return ""
@@ -50,6 +51,7 @@ func readHead(in *bufio.Reader) (first string, all headers) {
 func readBody(in *bufio.Reader, all headers, fallback io.Reader) ([]byte, error) {
 	if strings.Contains(all.get("transfer-encoding"), "chunked") {
 		body, err := io.ReadAll(httputil.NewChunkedReader(in))
+		// Discard the trailers, up to the empty line that ends the message.
 		for trailer := readLine(in); trailer != ""; {
 			trailer = readLine(in)
 		}

@@ -28,7 +28,7 @@ type Attempt struct {
 // Like most clients, it lets the server close first. The TIME_WAIT state is then on the server, and the client can reuse its port.
 type Client struct {
 	to        unix.Sockaddr
-	domain    int
+	domain    int // AF_INET or AF_INET6
 	interval  time.Duration
 	timeout   time.Duration // for one attempt
 	finishing chan struct{} // closed to stop new attempts
@@ -106,7 +106,7 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 	return c
 }
 
-// Cut returns and forgets all attempts that have ended since the last Cut, in the order in which they ended.
+// Cut returns and forgets all attempts that have ended since its last call, in the order in which they ended.
 func (c *Client) Cut(t testing.TB) []Attempt {
 	t.Helper()
 	c.mu.Lock()
@@ -130,7 +130,7 @@ func (c *Client) AwaitInFlight(t testing.TB) {
 	})
 }
 
-// Finish stops starting attempts, waits for the attempts in progress, and returns all attempts since the last Cut.
+// Finish stops starting attempts, waits for the attempts in progress, and returns all attempts that were not yet collected.
 func (c *Client) Finish(t testing.TB) []Attempt {
 	t.Helper()
 	close(c.finishing)
@@ -138,7 +138,7 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 	return c.Cut(t)
 }
 
-// MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, Cut includes all earlier attempts.
+// MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, the attempt's result has been recorded.
 const MaxAttemptTime = attemptTimeout + 50*time.Millisecond
 
 // run is the event loop. It handles all connections on the one thread that has entered the client's network namespace.
@@ -180,7 +180,7 @@ func (c *Client) run() error {
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("epoll: %w", err)
 		}
-		for _, e := range events[:max(n, 0)] {
+		for _, e := range events[:max(n, 0)] { // n is -1 after EINTR
 			if conn := c.open[int(e.Fd)]; conn != nil {
 				c.handleEvent(conn)
 			}
@@ -216,6 +216,8 @@ func (c *Client) startAttempt(now time.Time) error {
 	return nil
 }
 
+// handleEvent advances a connection that epoll has reported as ready. The first event means that connecting has succeeded or failed.
+// Later events mean that there is something to read.
 func (c *Client) handleEvent(conn *connection) {
 	if !conn.sent {
 		c.send(conn)
@@ -255,12 +257,12 @@ func (c *Client) send(conn *connection) {
 	}
 }
 
-// expire ends the attempts that have taken too long.
+// expire ends the attempts that have taken too long, removes all ended attempts from the queue, and advances completeUntil.
 func (c *Client) expire() {
-	completeUntil := time.Now()
+	now := time.Now()
 	for _, conn := range c.queue {
-		switch age := completeUntil.Sub(conn.began); {
-		case conn.done || age < attemptTimeout:
+		switch age := now.Sub(conn.began); {
+		case conn.done || age < attemptTimeout: // no timeout applies
 		case !conn.connected():
 			c.abort(conn, noConnection)
 		case age >= c.timeout:
@@ -268,6 +270,7 @@ func (c *Client) expire() {
 		}
 	}
 	c.queue = slices.DeleteFunc(c.queue, func(conn *connection) bool { return conn.done })
+	completeUntil := now
 	if len(c.queue) > 0 {
 		completeUntil = c.queue[0].began
 	}
@@ -288,6 +291,7 @@ func (conn *connection) connected() bool {
 // abort resets a connection and records the failure. A reset leaves no TIME_WAIT, which would use up the client's ports.
 func (c *Client) abort(conn *connection, why string) {
 	delete(c.open, conn.fd)
+	// With SO_LINGER turned on and a linger time of zero, Close sends a reset.
 	_ = unix.SetsockoptLinger(conn.fd, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1}) // cannot fail on a valid socket
 	_ = unix.Close(conn.fd)
 	c.recordAttempt(conn, why)
@@ -297,7 +301,7 @@ func (c *Client) recordAttempt(conn *connection, why string) {
 	conn.done = true
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.attempts = append(c.attempts, Attempt{conn.began, time.Now(), why})
+	c.attempts = append(c.attempts, Attempt{Began: conn.began, Ended: time.Now(), Error: why})
 }
 
 // Damage summarizes the failures that a Client has seen.
@@ -347,6 +351,7 @@ func Assess(attempts []Attempt) Damage {
 	if d.Failed == 0 {
 		return d
 	}
+	// The outage ends with the earliest success among the attempts that began after the last failed one.
 	var recovered time.Time
 	for _, a := range attempts {
 		if a.Error != "" || !a.Began.After(lastFailure) {
@@ -368,11 +373,11 @@ func Assess(attempts []Attempt) Damage {
 type Flows struct {
 	stop        chan struct{}
 	wait        sync.WaitGroup
-	mu          sync.Mutex // guards failures and lastSuccess
-	failures    []string   // the error of each broken connection
-	lastSuccess map[int]time.Time
-	count       int
-	timeout     time.Duration // for one response
+	mu          sync.Mutex        // guards failures and lastSuccess
+	failures    []string          // the error of each broken connection
+	lastSuccess map[int]time.Time // by connection index: when its last successful request began
+	count       int               // the number of connections
+	timeout     time.Duration     // for one response
 }
 
 const (

@@ -21,6 +21,10 @@ import (
 
 // This file tests how the kernel of one edge host forwards TCP and UDP Services to pods. Small numbers are the last parts of
 // addresses: 1 is the edge host, 50 to 52 are pods, 120 to 128 are Service addresses from the pool, and 200 and up are clients.
+// For example, viplab.Address4(120) is 192.0.2.120. The default client, lab.Client, has the number 200.
+//
+// lab.Serve replaces the list of services that the host forwards. The host's VIP process applies that list to the kernel, and
+// lab.AwaitSettled waits until that process is ready. A service's Key is its address, port and protocol, and its Peers are its pods.
 
 var (
 	pool4, pool6 = viplab.Address4(120), viplab.Address6(120)
@@ -43,6 +47,8 @@ func tcpAndUDPServices(v4, v6 netip.Addr, port uint16, pods ...int) (services []
 	return services
 }
 
+// connect opens a flow from the namespace to the service, or fails the test. In the result, Pod is the address of the pod that
+// responded, and Source is the client address that the pod saw.
 func connect(t *testing.T, n *netns.Namespace, from netip.AddrPort, to forward.Service) *viplab.Flow {
 	t.Helper()
 	f, err := viplab.Dial(t.Context(), n, from, to.Key)
@@ -166,7 +172,7 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 			return oldFlows[i].RoundTrip(t.Context()) == nil && s.Has(oldFlows[i].Pod) == wantNewPod
 		})
 	}
-	lab.Serve(t, tcpAndUDPServices(pool4, pool6, 5000)...)
+	lab.Serve(t, tcpAndUDPServices(pool4, pool6, 5000)...) // the same services without pods
 	for _, s := range services {
 		_, err := viplab.Dial(t.Context(), lab.Client, anySource, s.Key)
 		if !errors.Is(err, syscall.ECONNREFUSED) || serviceStats(t, h, s).Refused == 0 {
@@ -176,13 +182,14 @@ func testPodsChange(t *testing.T, proxy *viplab.Proxy) {
 	if now := shell(t, h.Namespace, listRules); now != rules {
 		t.Errorf("more than elements changed:\n%s\nbefore:\n%s", now, rules)
 	}
-	if err := oldFlows[0].RoundTrip(t.Context()); err != nil {
+	if err := oldFlows[0].RoundTrip(t.Context()); err != nil { // TCP over IPv4
 		t.Errorf("an established connection: %v", err)
 	}
 	lab.Serve(t, services[2]) // keep only TCP over IPv6
 	if hasAddress(t, h, pool4) || strings.Contains(shell(t, h.Namespace, listRules), "udp/") {
 		t.Error("removed services have left their address or their rules")
 	}
+	// Of the four old flows, only the flow of the remaining service may stay in the conntrack table.
 	netns.Eventually(t, viplab.WaitTimeout, "their flows are deleted", func() bool { return h.CountTracked(t, oldFlows) == 1 })
 }
 
@@ -225,12 +232,14 @@ func testClientIPAffinity(t *testing.T, proxy *viplab.Proxy) {
 // The host has its own listener on port 22. That listener must not be reachable on other pool addresses, or be hidden by a service.
 func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
-	(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
-	deniedClient := lab.Join(t, 201)
+	serverOnHost := &viplab.Pods{Namespace: h.Namespace} // responds like a pod, but runs on the edge host
+	serverOnHost.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), 22))
+	deniedClient := lab.Join(t, 201) // adds a machine to the network
 	// A Local service is served by a process on the host instead of by pods.
 	localService := viplab.Service(model.TCP, viplab.Address4(121), 22)
 	firewalled := viplab.Service(model.TCP, pool6, 993)
 	localService.Local, firewalled.Local = true, true
+	// The restricted services allow only two source addresses: 199 and 200 (lab.Client).
 	restricted := append(tcpAndUDPServices(pool4, pool6, 5000, 50), localService)
 	for i := range restricted {
 		s := &restricted[i]
@@ -262,7 +271,8 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 	lab.AwaitSettled(t)
 	for _, s := range restricted {
 		// Use the service's port as the client's port too. The pod's UDP reply is then addressed to the service itself, but must not be denied.
-		from := netip.AddrPortFrom(s.Sources[1].Addr(), s.Address.Port())
+		clientIP := s.Sources[1].Addr()
+		from := netip.AddrPortFrom(clientIP, s.Address.Port())
 		connect(t, lab.Client, from, s)
 		netns.Eventually(t, viplab.WaitTimeout, "denied packets are counted", func() bool {
 			requireNoResponse(t, deniedClient, s)
@@ -270,6 +280,7 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 		})
 	}
 	connect(t, deniedClient, anySource, allowAll)
+	// Close port 993 in the host's own firewall. `headgate doctor` must suggest the rule that opens it.
 	shell(t, h.Namespace, "nft 'add table inet own; add chain inet own in { type filter hook input priority 10; }; "+
 		"add rule inet own in tcp dport 993 drop'")
 	netns.Eventually(t, viplab.WaitTimeout, "doctor names the port of a process that the firewall closes, and no other", func() bool {
@@ -288,6 +299,7 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 			}
 		}
 	}
+	// Each invalid service must report its error, both in its statistics and in `headgate vip status`.
 	for want, s := range map[string]forward.Service{
 		"an address of an edge host": onHostAddress, "answers for it": occupied, "is left out": podIsHost,
 	} {
@@ -317,6 +329,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	const printKernelState = "nft list ruleset; cd /proc/sys/net; grep . ipv?/conf/*/*forwarding ipv6/conf/*/accept_ra " +
 		"netfilter/nf_conntrack_tcp_be_liberal"
 	before := shell(t, h.Namespace, printKernelState)
+	// These targets are the pod's own addresses. The host must not route a client's packets to them.
 	direct := tcpAndUDPServices(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
 	services := tcpAndUDPServices(pool4, pool6, 5000)
 	for i := range services {
@@ -354,14 +367,15 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		requireNoResponse(t, lab.Client, services[0])
 		return h.Status(t).Services.Blocked > 0
 	})
-	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0") // a fault that doctor must report
-	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept"
+	h.Namespace.Sysctl(t, "net/netfilter/nf_conntrack_tcp_loose", "0")            // a fault that doctor must report
+	const fix = "nft insert rule inet own out ct mark and 0x10000000 != 0 accept" // headgate sets this mark on the flows of services
 	if out := runDoctor(t, h); !strings.Contains(out, fix) || !strings.Contains(out, "sysctl -w net.netfilter.nf_conntrack_tcp_loose=1") {
 		t.Errorf("doctor:\n%s", out)
 	}
 	shell(t, h.Namespace, fix)
 	held := connect(t, lab.Client, anySource, services[0])
 
+	// The kernel must keep forwarding while both headgate processes are stopped.
 	h.StopDaemon()
 	h.StopVIP(t)
 	connect(t, lab.Client, anySource, services[0])

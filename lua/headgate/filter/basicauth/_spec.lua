@@ -1,3 +1,5 @@
+-- Tests of password authentication. Password hashes are slow to compute, so checks go through a queue (hasher), and their results are
+-- cached. The fakes skip Base64 decoding, so an Authorization header is written as "Basic ann:secret".
 local basic = require "headgate.filter.basicauth.basic"
 local crypt = require "headgate.filter.basicauth.crypt"
 local digest = require "headgate.filter.basicauth.digest"
@@ -25,11 +27,19 @@ describe("the queue of password checks", function()
                 namespace = namespace, client = client, key = key,
                 check = function()
                     checked[#checked + 1] = key
-                    return key ~= "broken" or error("no thread", 0)
+                    if key == "broken" then
+                        error("no thread", 0) -- level 0 keeps the source position out of the message
+                    end
+                    return true
                 end,
             })
         end)
-        return request() and request
+        -- A queued request waits on the fake semaphore, which yields a truthy value. A rejected request returns nil at once.
+        local is_waiting = request()
+        if not is_waiting then
+            return nil
+        end
+        return request
     end
 
     it("lets namespaces take turns, and checks the same password once", function()
@@ -43,21 +53,24 @@ describe("the queue of password checks", function()
     end)
 
     it("is bounded for a client and for a namespace", function()
+        local max_per_client, max_per_namespace = 16, 128
         for i = 1, 200 do
-            assert.equal(i <= 16, enqueue("a", "x", "a" .. i) ~= nil)
-            assert.equal(i <= 128, enqueue("b", "x" .. i, "b" .. i) ~= nil)
+            assert.equal(i <= max_per_client, enqueue("a", "x", "a" .. i) ~= nil) -- always the same client
+            assert.equal(i <= max_per_namespace, enqueue("b", "x" .. i, "b" .. i) ~= nil) -- a new client each time
         end
         run_timer()
         assert.truthy(enqueue("a", "x", "later"))
     end)
 end)
 
+-- basic.new returns a function check(settings, password hashes by user, request), whose first result is an HTTP status.
+-- It calls the request's `append` function to copy the Authorization header into a buffer.
 describe("an nginx without threads", function()
     it("hashes in the worker, and then sleeps for the time that the hash took", function()
         local hash, now, slept = crypt.hash, 10, nil
         finally(function() crypt.hash = hash end)
         crypt.hash = function(password)
-            now = now + 2
+            now = now + 2 -- hashing takes two seconds
             return "$" .. password
         end
         local function unchanged(text) return text end
@@ -94,13 +107,12 @@ describe("an accepted Authorization header", function()
             local r = { stamp = stamp, append = function(out) out:put("Basic ann:", password) end }
             return check({ quoted_realm = "", namespace = "n" }, users, r) .. " after " .. lookups
         end
-        assert.same({
-            "200 after 1", "200 after 1", "401 after 2", "401 after 3", "401 after 4",
-            "200 after 5",
-        }, {
-            send_password("right", staff, 1), send_password("right", staff, 1), send_password("wrong", staff, 1),
-            send_password("wrong", staff, 1), send_password("right", { ann = "other" }, 1), send_password("right", staff, 2),
-        })
+        assert.equal("200 after 1", send_password("right", staff, 1))
+        assert.equal("200 after 1", send_password("right", staff, 1)) -- a cache hit
+        assert.equal("401 after 2", send_password("wrong", staff, 1))
+        assert.equal("401 after 3", send_password("wrong", staff, 1)) -- the worker does not cache a rejected header
+        assert.equal("401 after 4", send_password("right", { ann = "other" }, 1)) -- another user list
+        assert.equal("200 after 5", send_password("right", staff, 2)) -- a new configuration version
     end)
 end)
 
@@ -115,6 +127,7 @@ end)
 
 describe("basicauth", function()
     -- Send ann's password to a route with the named user list. In the result, `sent` holds the headers for the backend.
+    -- Only the list "staff" exists. The result's `backend` is "main" if the request was forwarded to the route's backend.
     local function send_password(password, users)
         local hash = crypt.hash
         finally(function() crypt.hash = hash end)
