@@ -47,6 +47,7 @@ func TestFiltersAreSelfContained(t *testing.T) {
 	}
 	// Exceptions: these authentication methods of policies reuse the filter that implements the equivalent Ingress annotation.
 	mayAlsoRequire := map[string]string{"authenticate/basic": "basicauth", "authenticate/external": "forwardauth"}
+	// A filter must not use the internal fields of the request object r, or require the modules that implement the PDK.
 	pdkInternals := regexp.MustCompile(`\br\.(phase|runner)\b|"headgate\.pdk\.(request|services|in_flight)"`)
 	for _, f := range embeddedFiles() {
 		relativePath, inFilters := strings.CutPrefix(f.name, "headgate/filter/")
@@ -67,6 +68,7 @@ func TestFiltersAreSelfContained(t *testing.T) {
 		if _, err := os.Stat(path.Join("headgate/filter", name, "_spec.lua")); err != nil {
 			t.Errorf("the filter %s has no spec: %v", name, err)
 		}
+		// order.lua refers to a filter by one of its modules, such as "cors.handler".
 		if !strings.Contains(string(order), `"`+name+".") {
 			t.Errorf("order.lua does not list the filter %s", name)
 		}
@@ -82,6 +84,7 @@ func TestSpecsAreNotEmbedded(t *testing.T) {
 }
 
 // TestFiltersKeepTheirStateInTheStore guards against a filter that keeps its state in a shared dict, where any namespace can evict it.
+// pdk.store gives each Kubernetes namespace its own share of memory. One team's traffic then cannot evict another team's rate limits.
 func TestFiltersKeepTheirStateInTheStore(t *testing.T) {
 	// These files use a dict as a cache. Losing one of their entries never admits a request.
 	caches := []string{

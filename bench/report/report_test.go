@@ -10,8 +10,17 @@ import (
 	"time"
 )
 
+// The program under test runs a list of benchmarks (the plan). Each benchmark is a shell command that prints its figures as JSON, in a
+// line such as `RESULT {"ms": 1}`. renderPages then takes the results and the README's current text, and returns the new performance page
+// and README.
+
 func newRunner(t *testing.T) runner {
-	return runner{folder: t.TempDir(), origin: origin{"abc", "Xeon", "01"}, timeLimit: time.Hour, progress: io.Discard}
+	return runner{
+		folder:    t.TempDir(),
+		origin:    origin{Commit: "abc", Machine: "Xeon", MachineHash: "01"},
+		timeLimit: time.Hour,
+		progress:  io.Discard,
+	}
 }
 
 func wantError(t *testing.T, err error, text string) {
@@ -32,10 +41,10 @@ func TestRerunRepeatsOnlyFailedBenchmarks(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	plan := []benchmark{{"a", "cat " + outputs + "/a"}, {"b", "cat " + outputs + "/b"}}
+	plan := []benchmark{{name: "a", command: "cat " + outputs + "/a"}, {name: "b", command: "cat " + outputs + "/b"}}
 	setOutput("b", `{"ms": 1}`)
 	_, err := r.runAll(t.Context(), plan)
-	wantError(t, err, "SKIP=a ")
+	wantError(t, err, "SKIP=a ") // the error tells the user how to skip the failed benchmark
 
 	setOutput("a", `{"rows": [{"ms": 2}]}`)
 	setOutput("b", `{"ms": 3}`)
@@ -43,6 +52,7 @@ func TestRerunRepeatsOnlyFailedBenchmarks(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A path is the benchmark's name, followed by JSON keys and list indexes.
 	for path, want := range map[string]float64{"a.rows.0.ms": 2, "b.ms": 1} {
 		if got, err := all.value(path); got != want || err != nil {
 			t.Errorf("%s is %v (%v), want %v", path, got, err, want)
@@ -52,7 +62,11 @@ func TestRerunRepeatsOnlyFailedBenchmarks(t *testing.T) {
 	wantError(t, err, "no number at a.rows.1.ms")
 
 	// Results must not be mixed if the commit, the machine type or the machine hash differs.
-	for _, other := range []origin{{"def", "Xeon", "01"}, {"abc", "EPYC", "01"}, {"abc", "Xeon", "02"}} {
+	for _, other := range []origin{
+		{Commit: "def", Machine: "Xeon", MachineHash: "01"},
+		{Commit: "abc", Machine: "EPYC", MachineHash: "01"},
+		{Commit: "abc", Machine: "Xeon", MachineHash: "02"},
+	} {
 		r.origin = other
 		_, err = r.runAll(t.Context(), plan)
 		wantError(t, err, "to start a new run")
@@ -91,6 +105,7 @@ func TestPageListsBenchmarksSkippedByTheTimeLimit(t *testing.T) {
 }
 
 // The arguments of atMost and atLeast are the target ("budget"), the number of decimal places, and the measured value.
+// They return two cells of a Markdown table: the measured value and the target. NaN stands for a value that was not measured.
 func TestMissedBudgetsAreMarked(t *testing.T) {
 	for want, got := range map[string]string{
 		"1.10 | 1.10":              atMost(1.10, 2, 1.10),
@@ -118,10 +133,14 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// Each bar is {label, cost relative to headgate, y position, width}. The cost is the reciprocal of the median above.
+	// Each median above is headgate's CPU time divided by the other proxy's, and Cost is its reciprocal.
+	// The bars are sorted by cost and are 34 units apart. Their widths are scaled so that the longest bar has 420 units.
 	for i, want := range []bar{
-		{"tuned nginx 1.22.1", 0.5, 0, 53}, {"headgate", 1, 34, 105},
-		{"tuned HAProxy 3.0.11", 2, 68, 210}, {"tuned Traefik 3.7.1", 2.5, 102, 263}, {"tuned HAProxy 2.6.12", 4, 136, 420},
+		{Label: "tuned nginx 1.22.1", Cost: 0.5, Y: 0, Width: 53},
+		{Label: "headgate", Cost: 1, Y: 34, Width: 105},
+		{Label: "tuned HAProxy 3.0.11", Cost: 2, Y: 68, Width: 210},
+		{Label: "tuned Traefik 3.7.1", Cost: 2.5, Y: 102, Width: 263},
+		{Label: "tuned HAProxy 2.6.12", Cost: 4, Y: 136, Width: 420},
 	} {
 		if bars[i] != want {
 			t.Errorf("bar %d is %+v, want %+v", i, bars[i], want)
@@ -133,7 +152,8 @@ func TestTheChartShowsRivalsRelativeToHeadgate(t *testing.T) {
 func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	r := newRunner(t)
 	r.timeLimit = 0
-	published := results{{Name: "rollout", Origin: origin{"older", "Xeon", "02"}, Figures: map[string]any{"errors": 0.0, "requests": 777.0}}}
+	earlierRun := origin{Commit: "older", Machine: "Xeon", MachineHash: "02"}
+	published := results{{Name: "rollout", Origin: earlierRun, Figures: map[string]any{"errors": 0.0, "requests": 777.0}}}
 	_, err := published.keep([]string{"rollout"}, origin{Machine: "EPYC"})
 	wantError(t, err, "another type of machine")
 	_, err = published.keep([]string{"typo"}, r.origin)

@@ -18,11 +18,12 @@ import (
 // rejects all requests.
 //
 // teamPaths is the policy that most tests use. For example, it gives /blog to the namespace a, but /blog/pay to the namespace pay.
-const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, {host: " +
-	"'*.example', paths: {/: [a]}}]"
+const teamPaths = "delegate: [{host: x.example, paths: {/blog: [a], /blog/pay: [pay], /shop: [a*], /pkg.Blog: [a]}}, " +
+	"{host: '*.example', paths: {/: [a]}}]"
 
 // newDelegatedWorld returns a test cluster with the EdgePolicy p/paths, and a Gateway that references the given policies and admits
 // routes from all namespaces. w.Spec creates or replaces an object. toApp and appPort are YAML references to the Service "app".
+// w.putIngress(name, path, policies) creates an Ingress for the host x.example. An empty string for policies means no policies.
 func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	w := newPolicyWorld(t)
 	const all = "allowedRoutes: {namespaces: {from: All}}"
@@ -32,6 +33,7 @@ func newDelegatedWorld(t *testing.T, policies string) policyWorld {
 	return w
 }
 
+// putTeamRoute attaches a route with one rule to the Gateway. name includes the kind and the namespace, as in "HTTPRoute a/r".
 func (w policyWorld) putTeamRoute(name, hosts, match string) {
 	w.Spec(name, "parentRefs: [{name: edge, namespace: p}]", "hostnames: ["+hosts+"]", "rules: [{matches: ["+match+"], "+toApp+"}]")
 }
@@ -46,8 +48,8 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		{"HTTPRoute", "x.example", regex("^/shop/(a|b)+"), ""},
 		{"HTTPRoute", "x.example", regex("/blog/posts/.*"), ""},
 		{"HTTPRoute", "y.example", regex(".*"), ""},
-		{"HTTPRoute", "free.test", "{path: {value: /}}", ""},
-		{"HTTPRoute", "", "{path: {value: /blog}}", ""},
+		{"HTTPRoute", "free.test", "{path: {value: /}}", ""}, // the policy does not cover this host
+		{"HTTPRoute", "", "{path: {value: /blog}}", ""},      // a route without hostnames also matches x.example
 		{"GRPCRoute", "x.example", "{method: {service: pkg.Blog}}", ""},
 
 		{"HTTPRoute", "x.example", "{path: {value: /blogger}}", "/blogger"},
@@ -86,6 +88,7 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 		if !strings.Contains(problems, want+"; write a path below /blog or /pkg.Blog or /shop") {
 			t.Errorf("%s on %q: want the problem %s, got\n%s", c.match, c.hosts, want, problems)
 		}
+		// Vague marks a placeholder route, which covers the requests of a rejected rule but never overrides another namespace's route.
 		if !route.Match.Vague || len(route.Backends) > 0 {
 			t.Errorf("%s on %q: want only a placeholder route without backends, got %+v", c.match, c.hosts, route)
 		}
@@ -95,6 +98,7 @@ func TestAMatchOutsideItsDelegatedPathsIsNotServed(t *testing.T) {
 func TestDelegationFollowsItsPolicy(t *testing.T) {
 	w := newDelegatedWorld(t, "paths")
 	w.Spec("Service p/app", "ports: [{port: 80}]")
+	// The policy's own namespace needs no delegation.
 	w.putTeamRoute("HTTPRoute p/owner", "x.example", "{path: {value: /blog/pay}}")
 	w.putTeamRoute("HTTPRoute a/r", "x.example", "{path: {value: /blog}}, {path: {value: /news}}")
 	r := w.expectRoutes("/blog", "/blog/pay", "/news closed")
@@ -112,6 +116,7 @@ func TestDelegationFollowsItsPolicy(t *testing.T) {
 // An Ingress, a server alias or a TLSRoute takes over a whole hostname, so its namespace needs the delegation of "/".
 func TestOnlyTheOwnerOfAllPathsTakesAWholeHost(t *testing.T) {
 	w := newDelegatedWorld(t, "")
+	// Here, p/paths is a default policy from headgate's configuration, so no object needs to reference it.
 	w.Options.Policies = []edgepolicy.Default{{Policy: snapshot.Key{Namespace: "p", Name: "paths"}}}
 	w.putIngress("a/i", "/blog", "")
 	w.putWithPolicies("Ingress a/alias",
@@ -161,11 +166,26 @@ func TestTheAdministratorsGatewayKeepsADelegatedHostFromOlderIngresses(t *testin
 		name, headgateNamespace, ingressHost, ingressNamespace string
 		routeKeepsHost                                         bool
 	}{
-		{"Ingress of a team", "p", "x.example", "a", true},
-		{"wildcard Ingress of a team", "p", "'*.example'", "a", true},
-		{"Ingress of a namespace without delegated paths", "p", "x.example", "b", true},
-		{"Ingress in the policy's namespace", "p", "x.example", "p", false},
-		{"Gateway outside headgate's namespace", "headgate-system", "x.example", "a", false},
+		{
+			name:              "Ingress of a team",
+			headgateNamespace: "p", ingressHost: "x.example", ingressNamespace: "a", routeKeepsHost: true,
+		},
+		{
+			name:              "wildcard Ingress of a team",
+			headgateNamespace: "p", ingressHost: "'*.example'", ingressNamespace: "a", routeKeepsHost: true,
+		},
+		{
+			name:              "Ingress of a namespace without delegated paths",
+			headgateNamespace: "p", ingressHost: "x.example", ingressNamespace: "b", routeKeepsHost: true,
+		},
+		{
+			name:              "Ingress in the policy's namespace",
+			headgateNamespace: "p", ingressHost: "x.example", ingressNamespace: "p", routeKeepsHost: false,
+		},
+		{
+			name:              "Gateway outside headgate's namespace",
+			headgateNamespace: "headgate-system", ingressHost: "x.example", ingressNamespace: "a", routeKeepsHost: false,
+		},
 	} {
 		w := newDelegatedWorld(t, "paths")
 		w.Options.OwnNamespace = c.headgateNamespace

@@ -26,10 +26,11 @@ func serveAdmin(t *testing.T, h http.Handler) string {
 }
 
 // The test calls the client functions behind `headgate gossip` on the admin socket of host a, which is in a group with host b.
+// A rotation replaces the group's shared encryption key in three steps: all hosts add the new key, then use it, then retire the old key.
 func TestAdminClientFetchesStatusAndRotatesKey(t *testing.T) {
 	secret := NewSecret()
 	a := startHost(t, hostSpec{name: "a", secret: secret})
-	b := startHost(t, hostSpec{name: "b", secret: secret}, a)
+	b := startHost(t, hostSpec{name: "b", secret: secret}, a) // b joins a
 	waitForMembers(t, "a b", a, b)
 	socket := serveAdmin(t, a.Handler())
 	status, err := FetchStatus(t.Context(), socket)
@@ -63,6 +64,7 @@ func TestAdminClientFetchesStatusAndRotatesKey(t *testing.T) {
 	if result.OK || result.Host != "b" || !strings.HasPrefix(result.Message, "add: write the keyring") {
 		t.Errorf("got %+v, want b to fail at writing its keyring", result)
 	}
+	// The failed first step was rolled back. Finishing makes all hosts accept only the key that is in use, and must still succeed.
 	rotation, err = RequestFinishRotation(t.Context(), socket)
 	if err != nil || !rotation.Finished {
 		t.Errorf("got %+v, %v; want a finished rotation", rotation, err)

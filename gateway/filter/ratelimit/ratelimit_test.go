@@ -10,9 +10,17 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for the filter.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{
-		Zone: "0123456789abcdef", PerSecond: 1, PerMinute: 2, BurstMultiplier: 3, InFlight: 4, RateStatus: 429, InFlightStatus: 429,
-		Exempt:         "clients-abc",
-		BytesPerSecond: 1024, AfterBytes: 2048, Group: true,
+		Zone:            "0123456789abcdef", // identifies the counters
+		PerSecond:       1,
+		PerMinute:       2,
+		BurstMultiplier: 3,
+		InFlight:        4,
+		Group:           true, // the rates apply to all edge hosts together
+		RateStatus:      429,
+		InFlightStatus:  429,
+		BytesPerSecond:  1024,
+		AfterBytes:      2048,
+		Exempt:          "clients-abc", // the name of a list of client IPs that are not limited
 	}
 	filtertest.Pushes(t, filter.Encode(f),
 		`{"zone":"0123456789abcdef","perSecond":1,"perMinute":2,"burst":3,"inFlight":4,"group":true,"rateStatus":429,`+

@@ -69,7 +69,8 @@ func (g *gateway) runCases(cases map[string]func(*testing.T, *gateway)) {
 	}
 }
 
-// apply replaces the test's manifests, and waits until they are in effect.
+// apply replaces the test's manifests, adds the IngressClass "edge", and waits until the objects are in effect.
+// In the manifests, @address(NAME) and @port(NAME) stand for the IP address and the port of the echo backend NAME.
 func (g *gateway) apply(manifests string) {
 	g.t.Helper()
 	g.Write("case.yaml", join(g.expand(manifests), product.Class("edge")))
@@ -129,7 +130,7 @@ func (g *gateway) expectResponse(url, want string, header ...string) httpclient.
 // nameServer is a fake DNS server. It answers A queries from records, which a test may replace, and returns NXDOMAIN for other names.
 type nameServer struct {
 	address string
-	records atomic.Pointer[map[string]string]
+	records atomic.Pointer[map[string]string] // IPv4 addresses by fully qualified name, such as "db.example.org."
 }
 
 func startNameServer(t *testing.T) *nameServer {

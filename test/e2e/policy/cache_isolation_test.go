@@ -14,12 +14,16 @@ import (
 
 // The response cache must never give one user's response to another. This test covers identities that come from a trusted proxy, a
 // plugin, an nginx snippet or a token. A cache miss for the second user proves that the two users have separate entries.
+//
+// The backend (origin) puts a new serial number into every response body, so two equal bodies prove a cache hit.
+// withResponseHeaders(path, headers...) returns a URL for which the backend responds with those headers.
 func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 	t.Parallel()
 	pluginDir := product.PublicDir(t)
 	product.Replace(t, filepath.Join(pluginDir, "org.lua"), `return { access = function(r) r:set_header("X-Org", r:header("X-Badge")) end }`)
-	s, origin := newDaemon(t, cacheSettings+"\ntrustedProxies: [127.0.0.0/8]\nuseForwardedHeaders: true\npluginDir: "+pluginDir).
-		addSite(t), newCacheOrigin(t)
+	// The test's client connects from a loopback address, so headgate treats it as a trusted proxy.
+	s := newDaemon(t, cacheSettings+"\ntrustedProxies: [127.0.0.0/8]\nuseForwardedHeaders: true\npluginDir: "+pluginDir).addSite(t)
+	origin := newCacheOrigin(t)
 	secure := httptest.NewTLSServer(origin)
 	t.Cleanup(secure.Close)
 	hmacKey := strings.Repeat("k", 32)
@@ -38,9 +42,11 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 		"proxy_set_header X-Org $http_x_org; proxy_set_header Authorization $http_authorization;")
 	s.applyIngress("input", "/input", "cache", "configuration-snippet", `more_set_input_headers "X-Org: $http_x_org";`)
 	s.applyIngress("moved", "/moved", "", "configuration-snippet", "rewrite ^ /files/$http_x_org last;")
+	// This Ingress routes the host tls.test to the Service "secure", with the policy "cache".
 	s.apply("ingress-tls", cacheIngress("tls", "secure", "cache", "backend-protocol: HTTPS"))
 	s.applyVerbatim("class", product.Class("edge"))
 	s.Start()
+	// Each subtest's client gets a copy of the site, so that failures are reported to that subtest.
 	client := func(t *testing.T, host string) cacheClient {
 		subtestSite := *s
 		subtestSite.t = t
@@ -68,10 +74,12 @@ func TestCacheSeparatesUsersBehindTrustedProxy(t *testing.T) {
 		for _, org := range []string{"a", "b"} { // both tokens have the same subject
 			token := "X-Badge: " + signJWT(t, jose.HS256, []byte(hmacKey), jwtClaims{"org": org}, nil)
 			c.expectMissThenHit("/tokens", token)
+			// This path is exempt from authentication. A request that carries a token anyway must not use the cache.
 			c.expectCacheStatus("BYPASS", "/tokens/open", token)
 		}
 	})
 	t.Run("TLS to the backend", func(t *testing.T) { client(t, "tls.test").checkStaleResponsesOverTLS(origin) })
+	// nginx logs this warning when a request reads a variable that has not been set.
 	if strings.Contains(product.ErrorLogs(s.Dir), "uninitialized") {
 		t.Error("requests have written warnings into the error log")
 	}
@@ -91,7 +99,9 @@ func (c cacheClient) checkForwardedHeadersInKey() {
 	c.expectCacheStatus("HIT", "/me", "X-Forwarded-For: 192.0.2.1", "X-Real-IP: 192.0.2.1", "CF-Connecting-IP: 192.0.2.1", "X-Request-ID: 1")
 	for _, vary := range []string{"X-Original-Forwarded-For", "Accept,\tX-Org"} {
 		target := withResponseHeaders("/varying", "Vary: "+vary)
-		if c.fetch(target, "X-Forwarded-For: 192.0.2.1", "X-Org: ann").Body == c.fetch(target, "X-Forwarded-For: 192.0.2.2", "X-Org: bob").Body {
+		responseForAnn := c.fetch(target, "X-Forwarded-For: 192.0.2.1", "X-Org: ann")
+		responseForBob := c.fetch(target, "X-Forwarded-For: 192.0.2.2", "X-Org: bob")
+		if responseForAnn.Body == responseForBob.Body {
 			c.t.Errorf("Vary: %q has no effect", vary)
 		}
 	}
@@ -101,10 +111,12 @@ func (c cacheClient) checkForwardedHeadersInKey() {
 // backend fails, and while the Service has no endpoints.
 func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
 	fresh := c.expectMissThenHit("/fresh?chunked&size=9000")
+
+	// Age exceeds max-age, so this response is stale as soon as it is cached.
 	revalidatedURL := withResponseHeaders("/updated", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
 	first := c.expectCacheStatus("MISS", revalidatedURL)
 	product.Until(c.t, "the cached response is replaced", func() bool {
-		return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != first
+		return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != first // either status is accepted
 	})
 	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
 	c.expectCacheStatus("MISS", expiredURL)
@@ -112,7 +124,7 @@ func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
 		origin.failures.Store("/failing", failure)
 		c.expectCacheStatus("STALE", expiredURL)
 	}
-	c.apply("service-secure", product.Service{Name: "secure"}.At())
+	c.apply("service-secure", product.Service{Name: "secure"}.At()) // removes all endpoints
 	c.expectCacheStatus("STALE", expiredURL)
 	got := c.fetch("/unknown")
 	if got.Status != http.StatusServiceUnavailable || c.expectCacheStatus("HIT", "/fresh?chunked&size=9000") != fresh {

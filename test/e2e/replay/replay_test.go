@@ -18,34 +18,44 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
+// TestRecordedAnswers replays all recorded cases. A case consists of Kubernetes objects and of exchanges, each of which is a request with
+// ingress-nginx's response. The cases of one suite share the controller's ConfigMap and flags, so they run against one gateway.
+// The environment provides certificates, a DNS server, and mock servers that stand in for the pods.
 func TestRecordedAnswers(t *testing.T) {
-	w, allowed := newEnvironment(t), readAllowances(t)
-	suites, known := map[string][]recordedCase{}, map[string]bool{}
+	w := newEnvironment(t)
+	allowancesByCase := readAllowances(t) // the intended differences from on-purpose.tsv, by "suite/case"
+	casesBySuite := map[string][]recordedCase{}
+	isRecorded := map[string]bool{}
 	for _, c := range readRecording(t) {
-		suites[c.Suite], known[c.Suite+"/"+c.Name] = append(suites[c.Suite], c), true
+		casesBySuite[c.Suite] = append(casesBySuite[c.Suite], c)
+		isRecorded[c.Suite+"/"+c.Name] = true
 	}
-	for name := range allowed {
-		if !known[name] {
+	for name := range allowancesByCase {
+		if !isRecorded[name] {
 			t.Errorf("on-purpose.tsv names %s, which is not a recorded case", name)
 		}
 	}
-	for suite, cases := range suites {
+	for suite, cases := range casesBySuite {
 		t.Run(suite, func(t *testing.T) {
 			w.startGateway(t, cases)
 			for _, c := range cases {
-				t.Run(c.Name, func(t *testing.T) { w.replay(t, c, allowed[suite+"/"+c.Name]) })
+				t.Run(c.Name, func(t *testing.T) { w.replay(t, c, allowancesByCase[suite+"/"+c.Name]) })
 			}
 		})
 	}
 }
 
+// replay sends the requests of a case, and compares each response with the recording, field by field. Fields have names such as "status"
+// or "resp.location". A difference fails the test unless it is allowed: for example, "2:body" allows any body in the second exchange.
+// An allowance that was never used fails the test too.
 func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
 	for i, e := range c.Exchanges {
+		exchangeNumber := i + 1
 		got := w.send(t, e.Request).flatten()
 		var faults strings.Builder
 		for _, name := range e.differences(got) {
-			if !allowed.allow(i+1, name, got) {
-				fmt.Fprintf(&faults, "\n%d:%s is %s, and %s in ingress-nginx", i+1, name, got.quote(name), e.Answer.quote(name))
+			if !allowed.allow(exchangeNumber, name, got) {
+				fmt.Fprintf(&faults, "\n%d:%s is %s, and %s in ingress-nginx", exchangeNumber, name, got.quote(name), e.Answer.quote(name))
 			}
 		}
 		if faults.Len() > 0 {
@@ -74,6 +84,7 @@ dns: {servers: [%[3]s]}
 
 // startGateway starts a gateway with the objects of a suite.
 func (w *environment) startGateway(t *testing.T, cases []recordedCase) {
+	// Translate ingress-nginx's command-line flags into keys of headgate.yaml. All cases have the same flags and ConfigMap as the first.
 	keyForFlag := map[string]string{"default-ssl-certificate": "defaultCertificate", "default-backend-service": "errorBackend"}
 	config := gatewayConfig("configMap: ingress-nginx/controller")
 	for flag, value := range cases[0].Flags {
@@ -110,14 +121,17 @@ func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents [
 			if seen[key] {
 				continue
 			}
-			seen[key], documents = true, append(documents, w.insertCertificates(string(text)))
-			for _, e := range o.Endpoints {
+			seen[key] = true
+			documents = append(documents, w.insertCertificates(string(text)))
+			for _, e := range o.Endpoints { // only an EndpointSlice has this field
 				services[e.Addresses[0]] = o.Metadata.Labels["kubernetes.io/service-name"]
 			}
 		}
 	}
-	for pod := 11; pod <= 15; pod++ { // all Services with several pods share these IPs, and any of them may be chosen
-		services[fmt.Sprint("10.244.0.", pod)] = "<pod>"
+	// All Services with several pods share the IPs 10.244.0.11 to 10.244.0.15. The gateway may choose any of these pods, so they all get
+	// the same placeholder name.
+	for lastOctet := 11; lastOctet <= 15; lastOctet++ {
+		services[fmt.Sprint("10.244.0.", lastOctet)] = "<pod>"
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -130,10 +144,11 @@ var filePlaceholder = regexp.MustCompile(`\{"file": ?"(\w+)\.(crt|key)"\}`)
 // insertCertificates replaces placeholders such as {"file": "wild.crt"} with the base64 of a generated certificate or key.
 func (w *environment) insertCertificates(object string) string {
 	return filePlaceholder.ReplaceAllStringFunc(object, func(reference string) string {
-		name := filePlaceholder.FindStringSubmatch(reference)
-		content := product.CertificatePEM(w.certificates[name[1]])
-		if name[2] == "key" {
-			content = product.KeyPEM(w.certificates[name[1]])
+		match := filePlaceholder.FindStringSubmatch(reference)
+		name, extension := match[1], match[2]
+		content := product.CertificatePEM(w.certificates[name])
+		if extension == "key" {
+			content = product.KeyPEM(w.certificates[name])
 		}
 		return `"` + base64.StdEncoding.EncodeToString(content) + `"`
 	})

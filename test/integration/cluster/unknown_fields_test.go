@@ -15,18 +15,20 @@ import (
 func TestFieldsOfOtherGatewayAPIReleases(t *testing.T) {
 	t.Parallel()
 	fixture := &gatewayFixture{Cluster: apiserver.Start(t), stateDir: t.TempDir(), version: "v1"}
-	fixture.settings = newConfig(grantRoles(t, fixture.Cluster, nil), nil, "")
-	fixture.servingState.Store(&programmed.Response{})
+	kubeconfig := grantRoles(t, fixture.Cluster, nil)  // the basic RBAC roles, without optional features
+	fixture.settings = newConfig(kubeconfig, nil, "")  // no list of namespaces, and no default certificate
+	fixture.servingState.Store(&programmed.Response{}) // the zero value tells the status writer that all listeners are served
 	for _, name := range []string{"GatewayClass", "Gateway"} {
 		kind, _ := snapshot.KindNamed(name)
-		fixture.Install(t, kind)
+		fixture.Install(t, kind) // creates the kind's CRD
 	}
 	fixture.Apply(t, fixture.manifest("GatewayClass/ours", ourClass)+fixture.manifest("Gateway/web", `gatewayClassName: ours, listeners: [
 		{name: newer, port: 8001, protocol: HTTP, filters: {requests: [{type: ExternalAuth}]}},
 		{name: older, port: 8002, protocol: HTTPS, tls: {frontendValidation: {caCertificateRefs: [{name: ca}]}}},
 		{name: plain, port: 8003, protocol: HTTP, newDefault: Auto}]`))
-	fixture.grantAllExcept(t, "")
+	fixture.grantAllExcept(t, "") // grants all of headgate's roles, with no exception
 	fixture.startHost(t)
+	// The expected reasons belong to the listeners newer, older and plain, in that order.
 	fixture.awaitJSONPath(t, "Gateway/web", `{.status.listeners[*].conditions[?(@.type=="Accepted")].reason}`,
 		"UnsupportedValue UnsupportedValue Accepted")
 	fixture.awaitEvent(t, "Gateway/web", "spec.listeners[0].filters")

@@ -40,6 +40,7 @@ type echoService struct {
 func (s echoService) key() snapshot.Key { return snapshot.Key{Namespace: s.Namespace, Name: s.Name} }
 
 // These patterns find references to Services in JSON. Both capture the name, the namespace and the port.
+// For example, backendRef matches `"name":"web","namespace":"shop","port":80`, and serviceURL matches in "http://web.shop.svc:80".
 var (
 	backendRef = regexp.MustCompile(`"name":"([\w-]+)",(?:"namespace":"([\w-]+)",)?"port":(\d+)`)
 	serviceURL = regexp.MustCompile(`://([\w-]+)\.([\w-]+)\.svc[\w.]*(?::(\d+))?`)
@@ -48,35 +49,16 @@ var (
 // startServices starts an echo server on podIP for each Service that the test case defines or that the converted objects (output)
 // reference. A defined Service keeps its ports. Other Services get the ports that are referenced.
 func startServices(t *testing.T, testCase *conversionCase, output []manifests.Raw, podIP string) (all []echoService) {
-	defined, needed := map[snapshot.Key]*corev1.Service{}, map[snapshot.Key]*corev1.Service{}
+	defined := map[snapshot.Key]*corev1.Service{}
 	for _, o := range slices.Concat(testCase.input, output) {
-		if s := new(corev1.Service); o.Kind == "Service" {
+		if o.Kind == "Service" {
+			s := new(corev1.Service)
 			product.Must(t, json.Unmarshal(o.JSON, s))
 			s.Namespace = cmp.Or(s.Namespace, testCase.namespace)
-			defined[echoService{Service: s}.key()] = s
+			defined[snapshot.Key{Namespace: s.Namespace, Name: s.Name}] = s
 		}
 	}
-	for _, o := range output {
-		if o.Kind == "Gateway" || o.Kind == "ListenerSet" {
-			continue
-		}
-		for _, ref := range append(backendRef.FindAllStringSubmatch(string(o.JSON), -1),
-			serviceURL.FindAllStringSubmatch(string(o.JSON), -1)...) {
-			key := snapshot.Key{Namespace: cmp.Or(ref[2], o.Key.Namespace), Name: ref[1]}
-			if key.Name == framework.ClosedPolicy { // TCP, UDP and TLS routes reference this missing Service in order to fail closed
-				continue
-			}
-			number, _ := strconv.Atoi(cmp.Or(ref[3], "80"))
-			port := corev1.ServicePort{Name: "tcp-" + strconv.Itoa(number), Port: int32(number), Protocol: corev1.ProtocolTCP}
-			if o.Kind == "UDPRoute" {
-				port.Name, port.Protocol = "udp-"+strconv.Itoa(number), corev1.ProtocolUDP
-			}
-			needed[key] = cmp.Or(needed[key], &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}})
-			if ports := &needed[key].Spec.Ports; !slices.Contains(*ports, port) {
-				*ports = append(*ports, port)
-			}
-		}
-	}
+	needed := referencedServices(output)
 	for _, o := range output {
 		if o.Kind == "Service" { // a Service that the converter generates comes with its own endpoints
 			delete(needed, o.Key)
@@ -90,14 +72,50 @@ func startServices(t *testing.T, testCase *conversionCase, output []manifests.Ra
 		needed[key] = s
 	}
 	for _, key := range slices.SortedFunc(maps.Keys(needed), snapshot.Key.Compare) {
-		all = append(all, echoService{needed[key], startEcho(t, podIP+":0", key)})
+		all = append(all, echoService{Service: needed[key], echo: startEcho(t, podIP+":0", key)})
 	}
 	return all
 }
 
+// referencedServices builds a Service for each backend that the objects reference, with all the ports that they reference.
+func referencedServices(objects []manifests.Raw) map[snapshot.Key]*corev1.Service {
+	services := map[snapshot.Key]*corev1.Service{}
+	for _, o := range objects {
+		if o.Kind == "Gateway" || o.Kind == "ListenerSet" {
+			continue // a listener also has a name and a port, so backendRef would mistake it for a backend
+		}
+		text := string(o.JSON)
+		matches := slices.Concat(backendRef.FindAllStringSubmatch(text, -1), serviceURL.FindAllStringSubmatch(text, -1))
+		for _, match := range matches {
+			name, namespace, portText := match[1], match[2], match[3]
+			if name == framework.ClosedPolicy { // TCP, UDP and TLS routes reference this missing Service in order to fail closed
+				continue
+			}
+			number, _ := strconv.Atoi(cmp.Or(portText, "80"))
+			port := corev1.ServicePort{Name: "tcp-" + strconv.Itoa(number), Port: int32(number), Protocol: corev1.ProtocolTCP}
+			if o.Kind == "UDPRoute" {
+				port.Name, port.Protocol = "udp-"+strconv.Itoa(number), corev1.ProtocolUDP
+			}
+			key := snapshot.Key{Namespace: cmp.Or(namespace, o.Key.Namespace), Name: name}
+			service := services[key]
+			if service == nil {
+				service = &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: key.Namespace, Name: key.Name}}
+				services[key] = service
+			}
+			if !slices.Contains(service.Spec.Ports, port) {
+				service.Spec.Ports = append(service.Spec.Ports, port)
+			}
+		}
+	}
+	return services
+}
+
 // manifests returns the Service and its EndpointSlice. change, which may be nil, holds the edits that the converter asks for.
 func (s echoService) manifests(t *testing.T, change *framework.ServiceChange) string {
-	edited, change := s.DeepCopy(), cmp.Or(change, &framework.ServiceChange{})
+	if change == nil {
+		change = &framework.ServiceChange{}
+	}
+	edited := s.DeepCopy()
 	edited.APIVersion, edited.Kind = "v1", "Service"
 	for name, value := range change.Annotations {
 		metav1.SetMetaDataAnnotation(&edited.ObjectMeta, name, value)
@@ -129,7 +147,7 @@ func (s echoService) manifests(t *testing.T, change *framework.ServiceChange) st
 func startEcho(t *testing.T, address string, key snapshot.Key) netip.AddrPort {
 	var listener net.Listener
 	var datagrams net.PacketConn
-	product.Eventually(t, func() (err error) { // the port may be taken for UDP
+	product.Eventually(t, func() (err error) { // tries again if the chosen TCP port is already in use for UDP
 		listener, err = net.Listen("tcp", address)
 		product.Must(t, err)
 		if datagrams, err = net.ListenPacket("udp", listener.Addr().String()); err != nil {
@@ -183,7 +201,8 @@ func echoHandler(name, jwks string) http.HandlerFunc {
 		if strings.HasSuffix(r.URL.Path, "/jwks.json") {
 			_, _ = io.WriteString(w, jwks)
 		}
-		if issuer := "http://" + r.Host; r.URL.Path == "/.well-known/openid-configuration" {
+		if r.URL.Path == "/.well-known/openid-configuration" {
+			issuer := "http://" + r.Host
 			_ = json.NewEncoder(w).Encode(map[string]string{
 				"issuer": issuer, "jwks_uri": issuer + "/jwks.json", "authorization_endpoint": "https://login.backend.test/",
 				"token_endpoint": issuer + "/token",
@@ -195,18 +214,22 @@ func echoHandler(name, jwks string) http.HandlerFunc {
 // optionalTLSListener accepts connections with and without TLS.
 type optionalTLSListener struct {
 	net.Listener
-	ready  chan net.Conn
-	closed chan struct{}
+	ready  chan net.Conn // passes a connection to Accept, once it is known whether the connection uses TLS
+	closed chan struct{} // closed when the inner listener stops accepting connections
 }
 
 // newOptionalTLSListener detects TLS by the first byte of each connection. It waits for that byte in a separate goroutine, because
 // proxies open spare connections that stay idle.
 func newOptionalTLSListener(inner net.Listener, config *tls.Config) net.Listener {
 	const tlsHandshakeRecord = 0x16
-	l := optionalTLSListener{inner, make(chan net.Conn), make(chan struct{})}
+	l := optionalTLSListener{Listener: inner, ready: make(chan net.Conn), closed: make(chan struct{})}
 	go func() {
 		defer close(l.closed)
-		for conn, err := inner.Accept(); err == nil; conn, err = inner.Accept() {
+		for {
+			conn, err := inner.Accept()
+			if err != nil {
+				return
+			}
 			go func() {
 				reader := bufio.NewReader(conn)
 				var peeked net.Conn = peekedConn{conn, reader}
@@ -233,6 +256,7 @@ func (l optionalTLSListener) Accept() (net.Conn, error) {
 	}
 }
 
+// peekedConn reads through the buffered reader that has peeked at the first byte, so that the buffered bytes are not lost.
 type peekedConn struct {
 	net.Conn
 	reader *bufio.Reader

@@ -49,6 +49,10 @@ func TestAddressMovesOnlyToABetterHost(t *testing.T) {
 
 // pair is two edge hosts and two mock clusters. At first, both hosts read only the cluster blue, and host a holds the VIP because it
 // has the higher priority. The pod of each cluster responds with the cluster's name.
+//
+// Each host runs three processes: the daemon, which reads the clusters, nginx, and the VIP process. A host's Stop method stops only the
+// daemon, StopProxy stops the daemon and nginx, and StopVIP stops the VIP process. Run and Output run a headgate command on the host.
+// An API server's fault applies to selected hosts: p.blue.setFault(unavailable, p.a) makes blue unavailable to host a only.
 type pair struct {
 	*lab
 	a, b        *hosts.Host
@@ -75,13 +79,14 @@ func newPair(t *testing.T) *pair {
 	p.blue.apply(siteIngresses()...)
 	p.rollOut(p.blue, "blue")
 	p.rollOut(p.green, "green")
-	p.Preempt = true
+	p.Preempt = true // host a gets the higher priority, and may take the VIP back from host b
 	p.Prepare = func(h *hosts.Host) {
 		product.Replace(t, h.Path("kubeconfig"), p.blue.kubeconfig())
 		p.appendConfig(h, "kubeconfig: "+h.Path("kubeconfig"))
 	}
 	p.hosts = p.Start(2, "manifests: []\nstatus: {enabled: false}")
 	p.a, p.b = p.hosts[0], p.hosts[1]
+	// Wait until each host has saved the identity of the group's cluster, so that it can recognize a wrong cluster later.
 	for _, h := range p.hosts {
 		product.Until(t, "the group has confirmed its cluster", func() bool {
 			stored, _ := os.ReadFile(filepath.Join(h.StateDir, "served.json"))
@@ -98,7 +103,7 @@ func (p *pair) appendConfig(h *hosts.Host, line string) {
 
 // rollOut replaces the pod of all sites by one that responds with the given body.
 func (p *pair) rollOut(api *mockAPI, body string) {
-	pod := p.Listen(hosts.Second, 0)
+	pod := p.Listen(hosts.Second, 0) // any free port on the test process's second IP address
 	go func() {
 		_ = http.Serve(pod, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, body) }))
 	}()
@@ -106,6 +111,7 @@ func (p *pair) rollOut(api *mockAPI, body string) {
 }
 
 // addGreenCluster makes the given hosts read the cluster green in addition to blue.
+// Blue is the home cluster, which supplies the routes. Green only adds endpoints.
 func (p *pair) addGreenCluster(edges ...*hosts.Host) {
 	p.green.apply(siteIngresses()...)
 	for _, h := range edges {
@@ -148,6 +154,7 @@ func (p *pair) requireOwnerStays(h *hosts.Host, body string) {
 	}
 }
 
+// awaitDegraded waits until the host's status reports that it is degraded for the given reason.
 func (p *pair) awaitDegraded(h *hosts.Host, code health.Code) {
 	p.t.Helper()
 	h.Await(p.t, string(code), func(s admin.Status) bool { return s.AllConditions().Degrading().CountByCode()[code] > 0 })
@@ -173,7 +180,7 @@ func testMissedClusterShift(p *pair) {
 	p.a.StartDaemon()
 	p.a.StartVIP()
 	p.requireOwnerStays(p.b, "green")
-	p.awaitDegraded(p.a, health.SharesOutdated)
+	p.awaitDegraded(p.a, health.SharesOutdated) // host a does not apply the group's traffic weights
 
 	p.addGreenCluster(p.a)
 	p.awaitOwner(p.a, "green")
@@ -190,8 +197,10 @@ func testWrongKubeconfig(p *pair) {
 	p.a.Run("reload")
 	p.awaitDegraded(p.a, health.WrongCluster)
 	p.awaitOwner(p.b, "new")
-	// This repeats the command, because the first call only accepts the loss of the routes.
+	// Mentions repeats `headgate accept` until the output contains the text. The first call only accepts the loss of the routes, because
+	// green has no Ingresses yet. The next call refuses to make green the group's cluster.
 	product.Mentions(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
+	// Even if host b cannot read blue, it is a better owner than a host that reads the wrong cluster.
 	p.blue.setFault(unavailable, p.b)
 	p.awaitFact(p.b, grade.Source)
 	p.requireOwnerStays(p.b, "new")
@@ -252,7 +261,8 @@ func testTwoStaleHosts(p *pair) {
 	p.b.Stop()
 	p.awaitFact(p.b, grade.DaemonLost)
 	p.a.Stop() // the lab has no nodes, so the test takes the daemon's place and reports them as lost
-	daemon := noderoutes.NewClient(vipSocket(p.a), func() {}, slog.New(slog.DiscardHandler))
+	ignoreChanges := func() {}
+	daemon := noderoutes.NewClient(vipSocket(p.a), ignoreChanges, slog.New(slog.DiscardHandler))
 	go func() { _ = daemon.Run(p.t.Context()) }()
 	daemon.Set(reach.Desired{LowerPriorityReason: "2 of 3 nodes do not answer"})
 	p.awaitFact(p.a, grade.Network)
