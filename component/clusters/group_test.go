@@ -41,8 +41,11 @@ const (
 	greenPod = "{addresses: [10.2.0.1]}"
 )
 
+// These are the positions of the clusters in the lists that the Manager reports. The configuration has them in the opposite order.
+const blueIndex, greenIndex = 0, 1
+
 // edgeHost is a Manager without API servers, which reads green's endpoints from its cache file. It also stands in for the daemon's
-// build loop, and for the channel to its partner.
+// build loop, and for the channel to its partner, which is the other host. A host whose partner is nil cannot reach the other host.
 type edgeHost struct {
 	*Manager
 	config  config.Config
@@ -80,6 +83,7 @@ func (h *edgeHost) boot(t *testing.T, name string) {
 			case <-t.Context().Done():
 				return
 			case <-m.Changed():
+				// Like the daemon, add the clusters to the home cluster's objects, build the routes, and report the result to the Manager.
 				objects, _ := m.Over(shopWith(bluePod))
 				m.afterSync(component.Sync{Objects: objects, Result: compose.New(composetest.Defaults()).Build(objects, time.Now())})
 			}
@@ -88,6 +92,7 @@ func (h *edgeHost) boot(t *testing.T, name string) {
 	synctest.Wait()
 }
 
+// Members lists the other hosts that the Manager can call.
 func (h *edgeHost) Members(context.Context) ([]string, error) {
 	if h.partner == nil {
 		return nil, nil
@@ -95,6 +100,7 @@ func (h *edgeHost) Members(context.Context) ([]string, error) {
 	return []string{h.partner.host.Name}, nil
 }
 
+// Call passes a request of the Manager directly to the partner's HTTP handler, and returns the response body.
 func (h *edgeHost) Call(ctx context.Context, _ string, body []byte) ([]byte, error) {
 	if h.partner.older {
 		return nil, gossip.ErrOlderRelease
@@ -114,7 +120,7 @@ func (h *edgeHost) shiftToGreen(t *testing.T, percent int) {
 func (h *edgeHost) wantGreenWeight(t *testing.T, weight uint16) {
 	t.Helper()
 	synctest.Wait()
-	if green := h.lastSync.Load().Objects.Clusters[1]; green.Name != "green" || green.Share.Weight != weight {
+	if green := h.lastSync.Load().Objects.Clusters[greenIndex]; green.Name != "green" || green.Share.Weight != weight {
 		t.Fatalf("%s serves %s with weight %d, want green with %d", h.host.Name, green.Name, green.Share.Weight, weight)
 	}
 }
@@ -138,7 +144,7 @@ func TestAShiftReachesTheGroupAndSurvivesARestart(t *testing.T) {
 		if partner := overview.Hosts[0]; partner.Error != "" {
 			t.Errorf("the partner reports %q, want no error", partner.Error)
 		}
-		if green := overview.Clusters[1]; green.Services != 1 || green.StoredAt.IsZero() {
+		if green := overview.Clusters[greenIndex]; green.Services != 1 || green.StoredAt.IsZero() {
 			t.Errorf("got %+v, want green with one Service from its cache file", green)
 		}
 	})
@@ -152,6 +158,7 @@ func TestTheLaterShiftWinsAfterAPartition(t *testing.T) {
 		b.shiftToGreen(t, 50)
 		retry.Sleep(t.Context(), time.Second) // on the fake clock
 		a.shiftToGreen(t, 5)
+		// The partition ends, and the hosts synchronize their records.
 		b.partner = a
 		b.exchange(t.Context())
 		a.wantGreenWeight(t, 5)
@@ -221,7 +228,7 @@ func TestAShiftAppliesAlthoughItCannotBeStored(t *testing.T) {
 		}
 		a.shiftToGreen(t, 100)
 		a.wantGreenWeight(t, 100)
-		if problems := strings.Join(a.states()[1].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
+		if problems := strings.Join(a.states()[greenIndex].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
 			t.Errorf("the status does not report it: %q", problems)
 		}
 	})
@@ -238,10 +245,10 @@ func TestADamagedRecordIsAProblemUntilItIsReplaced(t *testing.T) {
 		b.boot(t, "b") // another restart does not hide it
 		a.partner = b
 		if got := a.Overview(t.Context()).Hosts[0].Warnings; len(got) != 1 || !strings.Contains(got[0], "problem with cluster blue") {
-			t.Errorf("the partner's warnings are %q, and its problems %q", got, b.states()[0].Problems)
+			t.Errorf("the partner's warnings are %q, and its problems %q", got, b.states()[blueIndex].Problems)
 		}
 		a.shiftToGreen(t, 10)
-		if got := b.states()[0].Problems; len(got) > 0 {
+		if got := b.states()[blueIndex].Problems; len(got) > 0 {
 			t.Errorf("the problem has stayed: %q", got)
 		}
 	})
@@ -277,7 +284,9 @@ func TestAHostThatMissedTheWholeMoveLearnsItsResult(t *testing.T) {
 		a.configure(&config.Config{StateDir: a.config.StateDir})
 		b.partner = a
 		b.exchange(t.Context())
-		if r := b.Record(); r.Home != "green" || r.sharesIn("", b.config.Clusters)["blue"].InUse() {
+		r := b.Record()
+		defaultShares := r.sharesIn("", b.config.Clusters) // "" selects no particular namespace
+		if r.Home != "green" || defaultShares["blue"].InUse() {
 			t.Errorf("the host returns to blue: %+v", r)
 		}
 
@@ -291,7 +300,9 @@ func TestAClusterWithAShareCannotBeRemoved(t *testing.T) {
 		a := newEdgeHost(t, "a", greenPod)
 		for _, percent := range []int{50, 0} {
 			a.shiftToGreen(t, percent)
-			err := a.CheckReload("", config.Config{})
+			const noFileName = ""
+			withoutClusters := config.Config{}
+			err := a.CheckReload(noFileName, withoutClusters)
 			wantRefused := percent > 0
 			if refused := err != nil; refused != wantRefused {
 				t.Errorf("with %d%% for green, its removal gives %v", percent, err)

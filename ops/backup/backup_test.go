@@ -20,6 +20,12 @@ import (
 	"headgate/ops/setup"
 )
 
+// These tests back up a fake host, usually edge2, and restore the archive on another fake host. A restore first makes a Plan:
+//   - Steps are the file operations.
+//   - Conflicts are the administrator's files that the restore would replace.
+//   - Changes are the settings that were adapted to the new host, such as its IP address.
+//   - Todo is the work that remains for the administrator, such as "install /usr/bin/perl".
+
 // otherUser stands for the daemon's unprivileged user.
 const otherUser = 65534
 
@@ -79,6 +85,7 @@ var restoredEverywhere = map[string]string{
 // hostOnly are the credentials that must be restored on edge2 itself, but not on a partner (another host of its group).
 var hostOnly = map[string]string{"/var/lib/headgate/credentials.json": "[]", "/var/lib/headgate/default.key": "key"}
 
+// neverBackedUp are files of edge2 that must stay out of the archive: system files, programs, and the daemon's caches and copies.
 var neverBackedUp = map[string]string{
 	"/etc/passwd":                        "root",
 	"/usr/bin/python3":                   "\x7fELF",
@@ -305,6 +312,7 @@ func TestHostSpecificValues(t *testing.T) {
 	// In this configuration, edge2 has the name "left" within its group.
 	const namedLeft = "standalone: true\ngossip: {host: left, listen: '192.0.2.12:7946', members: [192.0.2.12, 192.0.2.13]}\n" +
 		"vip: {interface: eth0, addresses: [192.0.2.10]}\n"
+	const sameSubnet = "192.0.2.11/24"
 	const otherSubnet = "198.51.100.5/24"
 	elsewhere := []netip.Addr{netip.MustParseAddr("198.51.100.5")}
 	for name, test := range map[string]struct {
@@ -312,16 +320,46 @@ func TestHostSpecificValues(t *testing.T) {
 		options                          Options
 		wantError, wantLine              string
 	}{
-		"the partner's name is replaced": {namedLeft, "edge1", "eth0", "192.0.2.11/24", Options{}, "", `gossip.host: "left" is now "edge1"`},
-		"a new address is no member yet": {namedLeft, "edge1", "eth0", "192.0.2.11/24", Options{}, "", "gossip.members has no address"},
-		"equal host names prove nothing": {namedLeft, "edge2", "eth0", "192.0.2.11/24", Options{}, "give --same-host", ""},
-		"--same-host":                    {namedLeft, "edge2", "eth0", "192.0.2.11/24", Options{SameHost: true}, "", `now "192.0.2.11:7946"`},
-		"--name adds the key":            {"standalone: true", "edge2", "eth0", "192.0.2.11/24", Options{Name: "right"}, "", `now "right"`},
-		"an invalid --name":              {namedLeft, "edge1", "eth0", "192.0.2.11/24", Options{Name: "a: b"}, "check --name", ""},
-		"another subnet":                 {namedLeft, "edge1", "eth0", otherSubnet, Options{}, "with --address", ""},
-		"--address":                      {namedLeft, "edge1", "eth0", otherSubnet, Options{Addresses: elsewhere}, "", "198.51.100.5:7946"},
-		"no such interface":              {namedLeft, "edge1", "ens3", otherSubnet, Options{Addresses: elsewhere}, "with --interface", ""},
-		"--interface":                    {namedLeft, "edge1", "ens3", "192.0.2.11/24", Options{Interface: "bond0"}, "", `now "bond0"`},
+		"the partner's name is replaced": {
+			config: namedLeft, hostname: "edge1", iface: "eth0", address: sameSubnet,
+			wantLine: `gossip.host: "left" is now "edge1"`,
+		},
+		"a new address is no member yet": {
+			config: namedLeft, hostname: "edge1", iface: "eth0", address: sameSubnet,
+			wantLine: "gossip.members has no address",
+		},
+		"equal host names prove nothing": {
+			config: namedLeft, hostname: "edge2", iface: "eth0", address: sameSubnet,
+			wantError: "give --same-host",
+		},
+		"--same-host": {
+			config: namedLeft, hostname: "edge2", iface: "eth0", address: sameSubnet, options: Options{SameHost: true},
+			wantLine: `now "192.0.2.11:7946"`,
+		},
+		"--name adds the key": {
+			config: "standalone: true", hostname: "edge2", iface: "eth0", address: sameSubnet, options: Options{Name: "right"},
+			wantLine: `now "right"`,
+		},
+		"an invalid --name": {
+			config: namedLeft, hostname: "edge1", iface: "eth0", address: sameSubnet, options: Options{Name: "a: b"},
+			wantError: "check --name",
+		},
+		"another subnet": {
+			config: namedLeft, hostname: "edge1", iface: "eth0", address: otherSubnet,
+			wantError: "with --address",
+		},
+		"--address": {
+			config: namedLeft, hostname: "edge1", iface: "eth0", address: otherSubnet, options: Options{Addresses: elsewhere},
+			wantLine: "198.51.100.5:7946",
+		},
+		"no such interface": {
+			config: namedLeft, hostname: "edge1", iface: "ens3", address: otherSubnet, options: Options{Addresses: elsewhere},
+			wantError: "with --interface",
+		},
+		"--interface": {
+			config: namedLeft, hostname: "edge1", iface: "ens3", address: sameSubnet, options: Options{Interface: "bond0"},
+			wantLine: `now "bond0"`,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			old := newHost(t, "edge2", "eth0", "192.0.2.12/24")
@@ -387,6 +425,7 @@ func TestReadRefusesAnInvalidArchive(t *testing.T) {
 			archive.Entries = append(archive.Entries, Entry{Path: path, Kind: File, Mode: mode, SHA256: checksum(nil)})
 		}
 	}
+	// Each key is a part of the error that Read must return after the edit has damaged the archive.
 	for want, edit := range map[string]func(*Archive){
 		`"/etc/../x" is not allowed`: withFile("/etc/../x", 0o600),
 		`"x" is not allowed`:         withFile("x", 0o600),
@@ -426,7 +465,7 @@ func TestPlanRejectsUnknownOwnerTypeConflictAndInvalidConfig(t *testing.T) {
 
 	archive.Entries[at].Content = []byte("keyOfALaterRelease: true")
 	_, err = fresh.Plan(archive, Options{})
-	wantError(t, err, config.DefaultFile+":1")
+	wantError(t, err, config.DefaultFile+":1") // the error names the file and the line
 }
 
 // plantLink creates a symbolic link that the unprivileged user owns.
@@ -504,8 +543,10 @@ func TestBackupWarnsAboutFilesThatItCannotInclude(t *testing.T) {
 		`tenant.lua" differs from the version`, `site.conf" differs from the version`, "/var/www, which is not in the backup", "not UTF-8")
 }
 
+// The credentials file of acme.sh can refer to other files, which the backup must include. A password that merely looks like a path
+// must not be reported as a missing file, because that would reveal it.
 func TestBackupHasTheFilesOfAcmeSh(t *testing.T) {
-	t.Setenv("PATH", t.TempDir())
+	t.Setenv("PATH", t.TempDir()) // hides any installed acme.sh
 	h := newHost(t, "edge2", "eth0", "192.0.2.12/24")
 	files := map[string]string{
 		"/srv/secrets/dns.env":    "NSUPDATE_KEY=/srv/secrets/update.key\nPASSWORD=/begins-with-a-slash\n",

@@ -9,14 +9,21 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for an ExternalAuth filter. Profiles()[2] is HTTP/2 over TLS.
+// TestPushedJSON checks the JSON that the proxy receives for an ExternalAuth filter. The filter asks an authentication server
+// whether to allow a request.
 func TestPushedJSON(t *testing.T) {
+	// A profile stands for the nginx location that forwards the call. Its name ends in a hash.
+	http2OverTLS := call.Profiles()[2]
 	f := Filter{[]Check{{
 		Call: call.Call{
-			To:    call.Target{Upstream: "shop/new/80", Profile: call.Profiles()[2].Name(), HTTP2: new(true), TLS: "backend-tls-abc"},
+			To: call.Target{Upstream: "shop/new/80", Profile: http2OverTLS.Name(), HTTP2: new(true), TLS: "backend-tls-abc"},
+			// The server sees the request after the route's first header edit, and after this rewrite of the path.
 			After: 1, Path: &rewrite.Path{To: "/new", Prefix: new("/old")},
 		},
-		Prefix: "/check", Headers: []string{"a"}, Copied: []string{"b"}, MaxBodyBytes: 9,
+		Prefix:       "/check",      // is put before the path of the call
+		Headers:      []string{"a"}, // are sent to the authentication server
+		Copied:       []string{"b"}, // are copied from its response to the backend request
+		MaxBodyBytes: 9,
 	}}}
 	filtertest.Pushes(t, filter.Encode(f),
 		`{"checks":[{"to":{"upstream":"shop/new/80","profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,`+
@@ -25,6 +32,8 @@ func TestPushedJSON(t *testing.T) {
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
+// Spaced allows whitespace around a value. WithVariables matches text with nginx variables such as $host, and Target matches the path
+// and query of a URL.
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"auth-always-set-cookie":     filtertest.Boolean,

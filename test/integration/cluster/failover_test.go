@@ -109,7 +109,7 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	cluster := apiserver.Start(t)
 	shop := cluster.Namespace(t, "shop")
 	first := newControlPlaneNode(t, cluster, "127.0.0.1:0")
-	second := newControlPlaneNode(t, cluster, "127.0.0.3:0") // this address is not in the certificate
+	second := newControlPlaneNode(t, cluster, "127.0.0.3:0") // must work although this IP is not in the API server's certificate
 	_, port, _ := net.SplitHostPort(second.Addr().String())
 
 	// A server with another CA is listed first, and must never get a request.
@@ -125,11 +125,14 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	t.Cleanup(untrusted.Close)
 	publishServers(t, cluster, port, "127.0.0.2", "127.0.0.3")
 
-	settings := newConfig("", []string{shop}, "")
+	// Grant headgate's ServiceAccount only the roles that these settings need, and give it a kubeconfig that names the first server.
+	const noKubeconfigYet, noDefaultCertificate = "", ""
+	settings := newConfig(noKubeconfigYet, []string{shop}, noDefaultCertificate)
 	settings.StateDir = t.TempDir()
 	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
 	settings.Kubeconfig = kubeconfigWithServer(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate"), first.url(), nil)
 	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
+	// The watcher saves the discovered servers in ServersFile, so that they are known after a reboot.
 	watchConfig := kubewatch.Config{
 		Kubeconfig: settings.Kubeconfig, Namespaces: settings.Namespaces, ServersFile: assemble.PathsOf(settings).APIServers, SaveServers: true,
 	}
@@ -148,11 +151,14 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 	}
 
 	source, _ := startSource(t, watchConfig)
+	// Wait until the watcher has discovered the second server.
 	product.Mentions(t, second.url(), func() string { return fmt.Sprint(source.Health().OtherServers) })
+	// Notice is how long before the credential's expiry headgate starts to warn.
 	if credential := source.Health().Credential; credential.Kind != "token" || credential.Notice != kubewatch.ExpiryNotice {
 		t.Errorf("the credential is reported as %+v", credential)
 	}
 
+	// The first server stops responding. The watcher must still see a new Ingress, through the second server.
 	first.silent.Store(true)
 	cluster.Apply(t, ingress(shop, "web", "moved.test"))
 	awaitSnapshot(t, source, hasHost(shop, "web", "moved.test"))

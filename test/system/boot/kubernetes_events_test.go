@@ -17,6 +17,8 @@ import (
 
 // This file has stages of TestTheLifeOfACluster. Each stage causes an event in a real Kubernetes cluster, and checks how the two
 // edge hosts in front of it react. The test application, the "shop", has one pod on each node.
+// The stages share the cluster, so a stage can use the objects of an earlier one. runOnEdges runs a shell command on both edge hosts,
+// and awaitOnEdges repeats a command there until it prints the given text.
 
 // addLoadBalancer creates a LoadBalancer Service for port 9000 of the shop's pods, and returns its "IP:port".
 func (s *clusterSite) addLoadBalancer(t *testing.T, name string) (address string) {
@@ -44,7 +46,8 @@ func (s *clusterSite) addToSection(t *testing.T, section, line string) {
 
 // testRecreatedServicesKeepAddresses deletes two Services, creates an unrelated one, and then recreates the two in reverse order.
 func (s *clusterSite) testRecreatedServicesKeepAddresses(t *testing.T) {
-	s.addToSection(t, "loadBalancer", fmt.Sprintf("pools: [{name: lan, addresses: [%s-%s]}]", kubelab.Address(40), kubelab.Address(49)))
+	firstIP, lastIP := kubelab.Address(40), kubelab.Address(49) // .40 to .49 in the lab's network
+	s.addToSection(t, "loadBalancer", fmt.Sprintf("pools: [{name: lan, addresses: [%s-%s]}]", firstIP, lastIP))
 	s.runOnEdges(t, "headgate reload")
 	www := s.addLoadBalancer(t, "www")
 	database := s.addLoadBalancer(t, "db")
@@ -78,7 +81,7 @@ func (s *clusterSite) testServiceEditsCauseNoConflict(t *testing.T) {
 // testBootstrapWithOldGatewayAPI installs CRDs that serve only v1beta1, like those of Gateway API 0.6.
 // `headgate bootstrap` must still create its GatewayClass.
 func (s *clusterSite) testBootstrapWithOldGatewayAPI(t *testing.T) {
-	for _, kind := range [][]any{
+	for _, crd := range []struct{ kind, plural, scope string }{
 		{"GatewayClass", "gatewayclasses", "Cluster"}, {"Gateway", "gateways", "Namespaced"}, {"HTTPRoute", "httproutes", "Namespaced"},
 	} {
 		s.cluster.Apply(t, fmt.Sprintf(`
@@ -96,11 +99,11 @@ spec:
       served: true
       storage: true
       subresources: {status: {}}
-      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}`, kind...))
+      schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}`, crd.kind, crd.plural, crd.scope))
 	}
 	s.cluster.Kubectl(t, "wait crd --all --for=condition=Established")
 	t.Log(s.runOnWorkstation(t, "unpacked/usr/bin/headgate bootstrap --secrets granted"))
-	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate")
+	s.cluster.Kubectl(t, "get --raw /apis/gateway.networking.k8s.io/v1beta1/gatewayclasses/headgate") // fails if the class is missing
 }
 
 // testKubeletsLoseAPIServer blocks all nodes from the API server. The status must name the cause, and the shop must recover afterwards.
@@ -111,7 +114,7 @@ func (s *clusterSite) testKubeletsLoseAPIServer(t *testing.T) {
 		}
 	}
 	firewall("--insert")
-	defer s.awaitShop(t)
+	defer s.awaitShop(t) // runs last, after the firewall rule has been deleted
 	defer firewall("--delete")
 	s.cluster.Kubectl(t, "wait nodes --all --for=condition=Ready=Unknown --timeout=3m")
 	s.awaitOnEdges(t, "headgate status", "no route has an endpoint, and no node is Ready")
@@ -123,6 +126,7 @@ func (s *clusterSite) testCARotation(t *testing.T) {
 	s.awaitOnEdges(t, "headgate status", "ClusterCARotated")
 	s.cluster.SwitchToNextCA(t)
 	s.edges[1].mustRun(t, "timeout 120 systemctl restart headgate") // the daemon must still trust the new CA after a restart
+	// Restarting the shop's pods changes their addresses, so the shop recovers only if the hosts still get updates from the cluster.
 	s.rollOut(t)
 }
 
@@ -198,6 +202,8 @@ func (s *clusterSite) testICMPRedirectsAreIgnored(t *testing.T) {
 	// has been quiet for 20 s.
 	const provokeRedirect = `bash -c 'for _ in 1 2 3 4; do echo; sleep 0.5; done >/dev/udp/10.244.2.200/9'; ` +
 		`nstat -as IcmpInRedirects | grep IcmpInRedirects || sleep 25`
+	// With a route back into the LAN, the node tells senders to use that next hop (serverAddress) directly. The edge hosts must receive
+	// this redirect, which the counter IcmpInRedirects shows, and still route through the node.
 	node.Shell("ip route add 10.244.2.200 via " + serverAddress)
 	s.awaitOnEdges(t, provokeRedirect, "IcmpInRedirects")
 	s.runOnEdges(t, "ip route get 10.244.2.200 | grep 'via "+node.Address+"'")

@@ -5,13 +5,22 @@ local consumers = require "headgate.filter.authenticate.apikey.consumers"
 local crypto = require "headgate.pdk.crypto"
 local run_filter = require "spec.support.filter"
 
+-- A route can have several authentication policies, and a request must pass all of them. Each policy has a name such as "a/p"
+-- (namespace/name) and a list of methods, of which one must succeed. A consumer is the named owner of an API key.
+-- A policy's `heirs` are other policies that authenticate nobody themselves, and use the identity that this policy has established.
+
+local function big_endian_32(number)
+    local swapped = ffi.new("int32_t[1]", bit.bswap(number))
+    return ffi.string(swapped, 4)
+end
+
 --- Build a page (one shard of the API key table) in which each consumer has the key "key-NAME". A record is the SHA-256 of the key,
 -- followed by the big-endian offset of the consumer's name in a space-separated list.
 local function build_page(names)
     local records = {}
     local name_list = ""
     for i, name in ipairs(names) do
-        local offset = ffi.string(ffi.new("int32_t[1]", bit.bswap(#name_list)), 4)
+        local offset = big_endian_32(#name_list)
         records[i] = crypto.digest("sha256", "key-" .. name) .. offset
         name_list = name_list .. name .. " "
     end
@@ -27,13 +36,17 @@ end
 
 -- Send a request through the given policies. The page "staff" holds ann, and "guests" holds bob. The policy "a/heir" sets X-User to
 -- the user of whichever policy lists it under `heirs`. The first result is the headers that the backend received, or the status if the
--- request was rejected.
+-- request was rejected. The second result is the whole outcome, in which `sent` holds the request headers after filtering.
+-- Callers put the call in parentheses to keep only the first result.
 local function send_request(policies, headers)
     local result = run_filter({
         authenticate = { list = policies },
-        forward = { list = { { policy = "a/heir", headers = { { "X-User", "sub" } } } } },
+        forward = { list = { { policy = "a/heir", headers = { { "X-User", "sub" } } } } }, -- the claim "sub" is the user's name
     }, { sent = headers, objects = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) } })
-    return result.backend and result.sent or result.status, result
+    if result.backend then
+        return result.sent, result
+    end
+    return result.status, result
 end
 
 describe("consumers", function()
@@ -56,7 +69,7 @@ describe("a digest", function()
         local function digest(last) return ("a"):rep(31) .. last end
         _G.ngx = { decode_base64 = function(bytes) return bytes end }
         local built = consumers.build({
-            digests = digest("1") .. "\0\0\0\0" .. digest("3") .. "\0\0\0\4", names = "ann bob ",
+            digests = digest("1") .. big_endian_32(0) .. digest("3") .. big_endian_32(#"ann "), names = "ann bob ",
         })
         assert.equal("bob", consumers.find(built, digest("3")))
         assert.is_nil(consumers.find(built, digest("2")))
@@ -108,7 +121,9 @@ describe("authenticate", function()
 
     it("returns one fingerprint for each policy", function()
         local policies = { { policy = "a/p" }, { policy = "a/q" } }
-        assert.same({ "a/p", "a/q" },
-            { authenticate.checks({ list = policies }, {}, function(e) return e.policy end) })
+        -- The router compares fingerprints to tell whether two routes enforce the same checks.
+        local function fingerprint(entry) return entry.policy end
+        local route = {}
+        assert.same({ "a/p", "a/q" }, { authenticate.checks({ list = policies }, route, fingerprint) })
     end)
 end)

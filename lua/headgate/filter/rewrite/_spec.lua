@@ -1,5 +1,6 @@
 local run_filter = require "spec.support.filter"
 
+-- run_filter(configuration, options) sends one request through the filter on a fake nginx, whose variables are in options.var.
 -- The default request is for /a/b. The nginx variable hg_pool holds the proxy destination: the upstream's name, "pool", followed by
 -- the rewritten path and query.
 describe("rewrite", function()
@@ -12,15 +13,21 @@ describe("rewrite", function()
     it("keeps the client's encoding of the rest, but removes dot segments", function()
         -- Long paths take a different code path, so test a short and a long stem.
         for _, stem in ipairs({ "/b", ("/b"):rep(70) }) do
-            -- Each raw path suffix maps to { its form in nginx's normalized $uri, the suffix that the backend must get }.
-            for raw_suffix, case in pairs({
-                ["/x"] = { "/x", "/x" }, ["//%2f%41"] = { "/A", "//%2f%41" },
-                ["/\195\164\\#y"] = { "/\195\164\\", "/%C3%A4%5C" },
-                ["/y/%2e./x%20"] = { "/x ", "/x%20" }, ["/..;/x"] = { "/..;/x", "/..%3B/x" },
+            -- Each case has the end of the path as the client sends it, as nginx normalizes it in $uri, and as the backend must get it.
+            for _, case in ipairs({
+                { sent = "/x", normalized = "/x", want = "/x" },
+                { sent = "//%2f%41", normalized = "/A", want = "//%2f%41" },
+                -- Raw UTF-8 bytes and the backslash are percent-encoded, and the fragment is dropped.
+                { sent = "/\195\164\\#y", normalized = "/\195\164\\", want = "/%C3%A4%5C" },
+                -- "%2e." is an encoded "..", which removes the segment before it.
+                { sent = "/y/%2e./x%20", normalized = "/x ", want = "/x%20" },
+                -- Some backends treat "..;" as "..", so the semicolon is encoded.
+                { sent = "/..;/x", normalized = "/..;/x", want = "/..%3B/x" },
             }) do
-                local var = { request_uri = "/%61" .. stem .. raw_suffix, uri = "/a" .. stem .. case[1] }
+                -- "/%61" is an encoded "/a", and must still be recognized as the prefix.
+                local var = { request_uri = "/%61" .. stem .. case.sent, uri = "/a" .. stem .. case.normalized }
                 run_filter({ rewrite = { path = { prefix = "/a", to = "/c" } } }, { var = var })
-                assert.equal("pool/c" .. stem .. case[2], var.hg_pool)
+                assert.equal("pool/c" .. stem .. case.want, var.hg_pool)
             end
         end
     end)
