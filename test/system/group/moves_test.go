@@ -218,7 +218,7 @@ func testEmptyCluster(p *pair) {
 	p.awaitDegraded(p.a, health.SourceUnreadable)
 	p.blue.remove(append(siteIngresses(), product.Service{Name: "app"}.At())...)
 	p.blue.setFault(noFault, p.hosts...)
-	p.awaitDegraded(p.a, health.DeletionHeld)
+	p.awaitDegraded(p.a, health.DeletionHeld) // the loss guard keeps serving the deleted routes
 
 	p.b.StopVIP()
 	p.b.StopProxy()
