@@ -199,6 +199,8 @@ func TestValidAndInvalidValues(t *testing.T) {
 	}
 }
 
+// ParseHashBy splits the value of upstream-hash-by into literals and the request properties that nginx variables stand for.
+// $the_real_ip and $best_http_host are ingress-nginx's own names for the client IP and the Host header.
 func TestParseHashBy(t *testing.T) {
 	part := func(kind model.HashKind, name string) model.HashPart { return model.HashPart{Kind: kind, Name: name} }
 	for in, want := range map[string][]model.HashPart{
@@ -303,7 +305,7 @@ func TestParseRetryBudget(t *testing.T) {
 }
 
 // TestCombinationsOfAnnotations checks annotations that are valid by themselves, but may conflict with others (Invalid)
-// or have no effect without them.
+// or have no effect without them (NoEffect). The fault Defaulted means that an invalid value was replaced by the default.
 func TestCombinationsOfAnnotations(t *testing.T) {
 	type set map[string]string
 	for name, test := range map[string]struct {
@@ -311,27 +313,28 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		faults map[string]annotations.FaultKind
 		hint   string // a text that each fault's message must contain
 	}{
-		"busy size with default buffers": {set{"proxy-busy-buffers-size": "12k"}, nil, ""},
+		"busy size with default buffers": {in: set{"proxy-busy-buffers-size": "12k"}},
 		// nginx requires one buffer to stay free, so the busy size is limited to the total size of the other buffers.
+		// With the default of four buffers of 32k, that is 96k.
 		"busy size too large": {
 			set{"proxy-busy-buffers-size": "97k"}, map[string]annotations.FaultKind{"proxy-busy-buffers-size": annotations.Invalid},
 			"from 32k to 96k",
 		},
-		"busy size smaller than one buffer": {set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}, nil, ""},
+		"busy size smaller than one buffer": {in: set{"proxy-buffer-size": "8k", "proxy-busy-buffers-size": "4k"}},
 		"too many buffers": {
 			set{"proxy-buffer-size": "64k", "proxy-buffers-number": "257"},
 			map[string]annotations.FaultKind{"proxy-buffers-number": annotations.Defaulted}, "256",
 		},
-		"maximum number of buffers": {set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}, nil, ""},
+		"maximum number of buffers": {in: set{"proxy-buffer-size": "64k", "proxy-buffers-number": "256"}},
 		"cookie without affinity": {
 			set{"session-cookie-name": "x"}, map[string]annotations.FaultKind{"session-cookie-name": annotations.NoEffect}, "affinity",
 		},
-		"cookie with affinity": {set{"session-cookie-name": "x", "affinity": "cookie"}, nil, ""},
+		"cookie with affinity": {in: set{"session-cookie-name": "x", "affinity": "cookie"}},
 		"conditional-samesite-none without SameSite=None": {
 			set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "true"},
 			map[string]annotations.FaultKind{"session-cookie-conditional-samesite-none": annotations.NoEffect}, "None",
 		},
-		"conditional-samesite-none is off": {set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}, nil, ""},
+		"conditional-samesite-none is off": {in: set{"affinity": "cookie", "session-cookie-conditional-samesite-none": "false"}},
 		"HTTP version for a gRPC backend": {
 			set{"backend-protocol": "GRPC", "proxy-http-version": "1.0"},
 			map[string]annotations.FaultKind{"proxy-http-version": annotations.NoEffect},
@@ -345,7 +348,7 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 			set{"backend-protocol": "GRPC", "proxy-ssl-secret": "x"}, map[string]annotations.FaultKind{"proxy-ssl-secret": annotations.NoEffect},
 			"GRPCS",
 		},
-		"secret with TLS": {set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}, nil, ""},
+		"secret with TLS": {in: set{"backend-protocol": "GRPCS", "proxy-ssl-secret": "x", "proxy-ssl-name": "y"}},
 		// An invalid affinity falls back to the default, which is no affinity. So the cookie's name has no effect.
 		"cookie with an invalid affinity": {
 			set{"session-cookie-name": "x", "affinity": "ip"},
@@ -356,7 +359,7 @@ func TestCombinationsOfAnnotations(t *testing.T) {
 		for k, v := range test.in {
 			in[annotations.DefaultPrefix+"/"+k] = v
 		}
-		_, faults := all.NewReader("").Read(in)
+		_, faults := all.NewReader("").Read(in) // "" selects the default prefix
 		got := map[string]annotations.FaultKind{}
 		for _, f := range faults {
 			got[strings.TrimPrefix(f.Name, annotations.DefaultPrefix+"/")] = f.Kind
@@ -391,6 +394,7 @@ func TestServiceReader(t *testing.T) {
 }
 
 // A Service annotation has no effect on an Ingress. That must be reported, or nobody would notice until endpoints fail.
+// headgate.io/deny-paths has the same prefix, but belongs on an Ingress, so it must cause no fault.
 func TestServiceAnnotationOnAnIngress(t *testing.T) {
 	in := map[string]string{"headgate.io/eject": "nonsense", "headgate.io/deny-paths": "/a"}
 	values, faults := all.NewReader("").Read(in)

@@ -12,13 +12,17 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// The lab has a client and two hosts on one LAN: the old and the new owner of a virtual IP address (VIP). After moveVIP, the new owner
+// forwards the packets of existing connections (flows) to the old owner, which is called draining. bothFamilies runs a test once for
+// IPv4 and once for IPv6.
+
 // moveClientBehindRouter replaces the lab's client with one behind a router. The router's link to the client has the given MTU, which
 // is smaller than the client and the hosts assume.
 func (l *lab) moveClientBehindRouter(mtu int) {
 	l.t.Helper()
 	router, client := netns.New(l.t), netns.New(l.t)
 	n := networks()
-	addressesByFamily := map[string][2]netip.Prefix{ // the router's LAN address, and the client's network
+	addressesByFamily := map[string]struct{ routerOnLAN, clientNetwork netip.Prefix }{
 		"IPv4": {netip.MustParsePrefix("192.0.2.254/24"), netip.MustParsePrefix("198.51.100.0/24")},
 		"IPv6": {netip.MustParsePrefix("2001:db8::fe/64"), netip.MustParsePrefix("2001:db8:1::/64")},
 	}
@@ -27,16 +31,19 @@ func (l *lab) moveClientBehindRouter(mtu int) {
 	router.Sysctl(l.t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(l.t, "net/ipv6/conf/all/forwarding", "1")
 	for name, addresses := range addressesByFamily {
-		if n[name].table != l.net.table {
+		if n[name].table != l.net.table { // the nftables family shows whether this is the lab's IP family
 			continue
 		}
-		clientNetwork, gateway := addresses[1], addresses[1].Addr().Next()
-		router.AddAddress(l.t, "lan0", addresses[0])
+		// In the client's network, the router has the first address, and the client has the second.
+		clientNetwork := addresses.clientNetwork
+		gateway := clientNetwork.Addr().Next()
+		lanNetwork := n[name].client.Masked()
+		router.AddAddress(l.t, "lan0", addresses.routerOnLAN)
 		router.AddAddress(l.t, "far0", netip.PrefixFrom(gateway, clientNetwork.Bits()))
 		client.AddAddress(l.t, iface, netip.PrefixFrom(gateway.Next(), clientNetwork.Bits()))
-		client.AddRoute(l.t, iface, n[name].client.Masked(), gateway)
+		client.AddRoute(l.t, iface, lanNetwork, gateway)
 		for _, e := range []*edge{l.oldOwner, l.newOwner} {
-			e.AddRoute(l.t, iface, clientNetwork, addresses[0].Addr())
+			e.AddRoute(l.t, iface, clientNetwork, addresses.routerOnLAN.Addr())
 		}
 	}
 	if err := router.Netlink().LinkSetMTU(router.Link(l.t, "far0"), mtu); err != nil {
@@ -114,6 +121,7 @@ func (e *edge) installFirewall() {
 		accept := func(parts ...expr.Any) {
 			conn.AddRule(&nftables.Rule{Table: table, Chain: chain, Exprs: append(parts, &expr.Verdict{Kind: expr.VerdictAccept})})
 		}
+		// state matches a packet whose connection tracking state has any of the bits: it loads the state, masks it, and compares it with 0.
 		state := func(bits uint32) []expr.Any {
 			return []expr.Any{
 				&expr.Ct{Key: expr.CtKeySTATE, Register: 1},
@@ -125,10 +133,11 @@ func (e *edge) installFirewall() {
 		for _, icmp := range []byte{unix.IPPROTO_ICMP, unix.IPPROTO_ICMPV6} {
 			accept(&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{icmp}})
 		}
+		const tcpFlagsOffset = 13
 		const syn, flagMask = 0x02, 0x17 // the mask covers FIN, SYN, RST and ACK
 		accept(append(state(expr.CtStateBitNEW),
 			&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: 1}, &expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{unix.IPPROTO_TCP}},
-			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 13, Len: 1},
+			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: tcpFlagsOffset, Len: 1},
 			&expr.Bitwise{SourceRegister: 1, DestRegister: 1, Len: 1, Mask: []byte{flagMask}, Xor: []byte{0}},
 			&expr.Cmp{Op: expr.CmpOpEq, Register: 1, Data: []byte{syn}})...)
 		return conn.Flush()

@@ -22,6 +22,7 @@ var (
 )
 
 // group simulates gateway hosts that serve one port with direct server return (DSR). It replaces their gossip and their kernels.
+// With DSR, a host sends the client's packets to a Kubernetes node, which responds directly to the client.
 type group struct {
 	t             *testing.T
 	mu            sync.Mutex
@@ -30,13 +31,15 @@ type group struct {
 	responseDelay time.Duration // applies to the requests of hosts that are started afterwards
 }
 
+// host is one simulated gateway host with its Manager. Manager.Adapt turns the requested services into the versions to install, and returns
+// their pins. A pin keeps an existing flow on its node.
 type host struct {
 	*Manager
 	mu        sync.Mutex
-	requested *forward.Direct // the DSR settings of the service; nil turns DSR off
-	place     Place
+	requested *forward.Direct        // the DSR settings of the service; nil turns DSR off
+	place     Place                  // how the port is attached to the host's networks
 	edit      func(*forward.Service) // nil, or changes the service before each Adapt
-	flows     []Flow                 // the kernel's flow table: {hash, node, time until expiry}
+	flows     []Flow                 // the kernel's flow table
 	kernel    kernel
 }
 
@@ -62,7 +65,8 @@ func (h *host) apply(change func()) {
 	if h.edit != nil {
 		h.edit(services[portKey])
 	}
-	h.kernel.pins = h.Adapt(services, func(*forward.Service) Place { return h.place })[portKey]
+	pinsByPort := h.Adapt(services, func(*forward.Service) Place { return h.place })
+	h.kernel.pins = pinsByPort[portKey]
 	h.kernel.masquerade = services[portKey].Masquerade
 	h.kernel.direct = services[portKey].Direct
 	h.MarkInstalled()
@@ -81,20 +85,21 @@ func (g *group) start(name string, requested *forward.Direct) *host {
 	delay := g.responseDelay
 	if g.network != nil {
 		h.place.Networks = []reach.Network{{Prefix: lan, Interface: name, Source: ownAddress}}
-		h.edit = addControls
+		h.edit = addControls // adds the pods that the probes use to the service's backends
 	}
 	h.Manager = New(Config{
 		Host: name, PathProber: g.network,
 		Members: func() map[string]string {
 			metadata := map[string]string{}
 			for name, other := range g.others(name) {
-				metadata[name] = "vip=7947 " + other.Metadata()
+				metadata[name] = "vip=7947 " + other.Metadata() // real gossip metadata also has entries that do not concern DSR
 			}
 			return metadata
 		},
 		Call: func(_ context.Context, name string, request []byte) ([]byte, error) {
 			time.Sleep(delay) // synctest's fake clock
-			response, err := g.others("")[name].HandleRequest(request)
+			allHosts := g.others("")
+			response, err := allHosts[name].HandleRequest(request)
 			if len(response) > 32<<10 { // the size limit of a gossip query
 				g.t.Errorf("an answer has %d bytes", len(response))
 			}
@@ -136,9 +141,9 @@ func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 		advanceTime(2 * time.Second)
 		a.apply(func() {
 			a.requested = dsrTo(nodeB)
-			a.flows = []Flow{{0, nodeB, time.Minute}} // this flow is already on the new node, and needs no pin
+			a.flows = []Flow{{Hash: 0, Node: nodeB, ExpiresIn: time.Minute}} // this flow is already on the new node, and needs no pin
 			for i := range uint32(flowCount) {
-				a.flows = append(a.flows, Flow{highestFlowHash - i, nodeA, time.Minute})
+				a.flows = append(a.flows, Flow{Hash: highestFlowHash - i, Node: nodeA, ExpiresIn: time.Minute})
 			}
 		})
 		for _, wait := range []time.Duration{3 * time.Second, 2 * time.Minute} {
@@ -169,13 +174,14 @@ func TestPinsAreSharedAndLastAsLongAsTheirFlows(t *testing.T) {
 	})
 }
 
+// A new host fetches the pins over a slow connection. At the first moment that it reports them as synced, its kernel must have them.
 func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}
 		a := g.start("a", dsrTo(nodeA))
 		a.apply(func() {
 			a.requested = dsrTo(nodeB)
-			a.flows = []Flow{{1, nodeA, time.Hour}}
+			a.flows = []Flow{{Hash: 1, Node: nodeA, ExpiresIn: time.Hour}}
 		})
 		advanceTime(2 * time.Second)
 		g.responseDelay = time.Second / 3
@@ -193,6 +199,7 @@ func TestPinsSyncedWaitsUntilPinsAreInstalled(t *testing.T) {
 }
 
 // DSR stays off while one host does not offer it, for example because it runs an older release. That is reported after a grace period.
+// A port's verdict says whether all hosts are ready for DSR, or else names the obstacle.
 func TestAHostThatOffersNothingHoldsTheGroupBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := &group{t: t, hosts: map[string]*host{}}

@@ -17,7 +17,8 @@ import (
 // its orders (State). The hosts replicate records by merging each other's copies.
 func openStore(t *testing.T, dir, host string) *Store {
 	t.Helper()
-	s := New(dir, host, func() {})
+	onChange := func() {}
+	s := New(dir, host, onChange)
 	if err := s.Load(slog.New(slog.DiscardHandler)); err != nil {
 		t.Fatal(err)
 	}
@@ -61,7 +62,7 @@ func TestCopiesConverge(t *testing.T) {
 				lastIssued++
 				next.Issued = Issued{Number: lastIssued, Key: Key(fmt.Sprint(lastIssued))}
 			}
-			_ = next.finalize()
+			_ = next.finalize() // computes the record's digest
 			copies[i] = &next
 		}
 		var merged [3]*Record
@@ -137,6 +138,7 @@ func TestStore(t *testing.T) {
 }
 
 func TestUnwritableDiskIsReportedWithAStableError(t *testing.T) {
+	// No folder can be created below a dangling symbolic link.
 	blocked := filepath.Join(t.TempDir(), "state")
 	if err := os.Symlink("nowhere", blocked); err != nil {
 		t.Fatal(err)

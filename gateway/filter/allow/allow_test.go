@@ -9,9 +9,12 @@ import (
 )
 
 // TestPushedJSON checks the JSON that the proxy receives for an allow block in the policy shop/p.
+// The block is the field spec.allow of an EdgePolicy: a list of rules that admit requests by method, client or the user's claims.
+// In the JSON, each claim is a list of its name and its accepted values.
 func TestPushedJSON(t *testing.T) {
-	filtertest.Pushes(t,
-		new(blocktest.World).Pushed(t, Kind(), `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`),
+	const blockYAML = `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`
+	got := new(blocktest.World).Pushed(t, Kind(), blockYAML)
+	filtertest.Pushes(t, got,
 		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],`+
 			`["scope","orders:write"]]}]}]}`)
 }

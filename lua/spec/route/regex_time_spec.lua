@@ -3,16 +3,23 @@ local regex_time = require "headgate.route.regex_time"
 
 -- regex_time limits the regex matching of a request to 10 ms of CPU time. A short subject first gets a fast run with a low step limit.
 -- A long subject, or one that hits that limit, gets a "watched" run, in which PCRE callouts "(?C)" check the time.
+-- The CPU clock is expensive to read, so the 10 ms start only after the request has spent 1 ms of wall time in regexes.
+--
+-- limiter.run(subject, pattern, options) returns the compiled regex and the number of captures, nil without a match, or nil and an error.
+-- The options are those of ngx.re: "j" enables the JIT, "o" caches the regex, and "a" anchors it.
 describe("regex_time", function()
-    local MATCH_LIMIT, LONG_SUBJECT = -8, ("a"):rep(257) -- PCRE's error code, and a subject too long for the fast run
+    local MATCH_LIMIT = -8 -- PCRE's error code for hitting the step limit
+    local LONG_SUBJECT = ("a"):rep(257) -- one byte too long for the fast run
     local fake, limiter
 
     -- Advance both clocks. fake.wait is extra wall time in which the worker is not scheduled.
     local function spend(ms)
-        fake.cpu, fake.wall = fake.cpu + ms, fake.wall + ms + fake.wait
+        fake.cpu = fake.cpu + ms
+        fake.wall = fake.wall + ms + fake.wait
     end
 
     -- A fast run takes fake.run ms. A watched run makes fake.callouts callouts, each after 0.25 ms.
+    -- fake.ran and fake.watched record the regex of the last fast run and of the last watched run.
     local function fake_pcre(may_continue)
         return {
             compile = function(pattern, options)
@@ -39,7 +46,8 @@ describe("regex_time", function()
 
     before_each(function()
         fake = {
-            place = 1, wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, callouts = 1,
+            place = 1, -- identifies the current request
+            wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, callouts = 1,
             result = pcre.NO_MATCH,
         }
         limiter = regex_time.new({
@@ -53,7 +61,8 @@ describe("regex_time", function()
     --- How many of 1,000 different patterns run before the first error?
     local function runs_until_error()
         for i = 1, 1000 do
-            if select(2, limiter.run("/path", "p" .. i, "jo")) then
+            local _, err = limiter.run("/path", "p" .. i, "jo")
+            if err then
                 return i - 1
             end
         end
@@ -62,7 +71,7 @@ describe("regex_time", function()
 
     it("stops a request whose runs take too long together", function()
         fake.run = 3
-        assert.equal(5, runs_until_error())
+        assert.equal(5, runs_until_error()) -- the first run starts the CPU clock, and four more use 12 ms
         local regex, err = limiter.run("/path", "p", "jo")
         assert.is_nil(regex)
         assert.matches("more than 10 ms", err)
@@ -73,7 +82,7 @@ describe("regex_time", function()
         local regex, err = limiter.run(LONG_SUBJECT, "p", "jo")
         assert.is_nil(regex)
         assert.matches("more than 10 ms", err)
-        assert.equal(11, fake.cpu)
+        assert.equal(1 + 10, fake.cpu)
         assert.is_nil(fake.ran)
     end)
 
@@ -81,6 +90,7 @@ describe("regex_time", function()
         fake.result = MATCH_LIMIT
         local regex, count = limiter.run("/path", "a*b", "ajo")
         assert.equal(1, count)
+        -- A fast run may compare 1,500,000 bytes. One step of this pattern may compare 2 * 256 + 3 bytes, which allows 2,912 steps.
         assert.equal("(*LIMIT_MATCH=2912)a*b", fake.ran.pattern)
         assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
     end)
@@ -96,7 +106,7 @@ describe("regex_time", function()
 
     it("divides the step limit among the start positions of an unanchored pattern", function()
         limiter.run("/path", "a*b", "jo")
-        assert.equal("(*LIMIT_MATCH=11)a*b", fake.ran.pattern)
+        assert.equal("(*LIMIT_MATCH=11)a*b", fake.ran.pattern) -- 2,912 steps for up to 256 start positions
     end)
 
     it("uses automatic callouts (option C) for a pattern that it cannot analyze", function()
@@ -121,6 +131,8 @@ describe("regex_time", function()
         runs_until_error()
         fake.place = 2 -- switch to another request
         assert.equal(5, runs_until_error())
-        assert.equal(5, limiter.timed(runs_until_error)())
+        -- timed() wraps the first phase of a request. It resets the budget, even if the request has the same key as the previous request.
+        local as_new_request = limiter.timed(runs_until_error)
+        assert.equal(5, as_new_request())
     end)
 end)

@@ -23,6 +23,7 @@ func TestKnownServers(t *testing.T) {
 	known.add(cluster, []netip.AddrPort{server(1), server(2), server(3)})
 	known.add(cluster, []netip.AddrPort{server(3)}) // the other two are down
 
+	// others lists the alternatives to the kubeconfig's own server (192.0.2.1), starting with the most recently seen.
 	withCA := rest.TLSClientConfig{CAData: []byte("ca")}
 	for name, c := range map[string]struct {
 		kubeconfig rest.Config
@@ -37,13 +38,16 @@ func TestKnownServers(t *testing.T) {
 			t.Errorf("%s, after a restart: got %s, want %s", name, got, c.want)
 		}
 	}
+	// A URL with a path belongs to a proxy such as Rancher, and not to an API server.
 	if canFailOver(&rest.Config{Host: "https://rancher.test/k8s/clusters/c-1", TLSClientConfig: withCA}) {
 		t.Error("the credentials for a proxy would be sent to the API servers")
 	}
-	for lastOctet := range 3 * maxServers {
-		known.add(cluster, []netip.AddrPort{server(10 + lastOctet)})
+	var newest netip.AddrPort
+	for i := range 3 * maxServers {
+		newest = server(10 + i)
+		known.add(cluster, []netip.AddrPort{newest})
 	}
-	if got := known.others(&rest.Config{Host: cluster, TLSClientConfig: withCA}); len(got) != maxServers || got[0] != server(9+3*maxServers) {
+	if got := known.others(&rest.Config{Host: cluster, TLSClientConfig: withCA}); len(got) != maxServers || got[0] != newest {
 		t.Errorf("got %v, want the %d newest servers", got, maxServers)
 	}
 }

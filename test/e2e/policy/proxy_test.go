@@ -29,9 +29,11 @@ func TestProxyAndCompress(t *testing.T) {
 	}))
 	s.applyPolicy("site", "compress: true, proxy: {maxBodySize: 2MiB, headerBuffer: 64KiB, bufferRequests: true}")
 	s.applyPolicy("other", "compress: false, proxy: {idleTimeout: 1s}")
+	// applyIngress takes a name, a path, a policy and annotations. A URL without a host, such as "/own", goes to these Ingresses.
 	s.applyIngress("web", "/", "site")
 	s.applyIngress("own", "/own", "site", "proxy-body-size", "1k")
 	s.applyGateway("site")
+	// The HTTPRoute itself has no policy. ruleWithPolicies takes a path, and the policies of that rule.
 	s.applyHTTPRoute("web", "", ruleWithPolicies("/"), ruleWithPolicies("/other", "other"),
 		"{matches: [{path: {value: /timed}}], timeouts: {request: 1h}, backendRefs: [{name: web, port: 80}]}")
 	httpRouteURL := "http://" + s.routeHost
@@ -40,7 +42,8 @@ func TestProxyAndCompress(t *testing.T) {
 	// With Expect: 100-continue, the client receives a 413 before it sends the body, which avoids a race with the closing connection.
 	upload := func(url string, bytes int) httpclient.Request {
 		via := s.transport("")
-		via.ExpectContinueTimeout, via.DisableKeepAlives = product.WaitTimeout, true
+		via.ExpectContinueTimeout = product.WaitTimeout
+		via.DisableKeepAlives = true
 		return httpclient.Request{
 			Method: http.MethodPost, URL: url, Body: strings.Repeat("a", bytes), Header: []string{"Expect: 100-continue"}, Via: via,
 		}
@@ -65,8 +68,8 @@ func TestProxyAndCompress(t *testing.T) {
 			t.Errorf("the backend of %s has got a body of length %s; want %s", path, got, length)
 		}
 	}
-	s.expectResponse(get(httpRouteURL+"/other?hang"), "504")
-	s.awaitResponse(get(httpRouteURL+"/other?header"), "502")
+	s.expectResponse(get(httpRouteURL+"/other?hang"), "504")  // after the idleTimeout of 1 s
+	s.awaitResponse(get(httpRouteURL+"/other?header"), "502") // the header of 40 KiB does not fit into the default buffer
 	if h := s.awaitResponse(get(httpRouteURL+"/other", "Accept-Encoding: gzip"), "200").Header; h.Get("Content-Encoding") != "" {
 		t.Errorf("compress: false gives %v", h)
 	}

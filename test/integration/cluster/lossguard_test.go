@@ -59,7 +59,7 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 
 	cluster.Delete(t, allIngresses)
 	awaitIngressCount(t, guard, 0)
-	if got := guard.Condition(); got.Holds != 0 {
+	if got := guard.Condition(); got.Holds != 0 { // Holds counts how often the guard has held a deletion back
 		t.Fatalf("a deletion over a healthy connection was held back: %+v", got)
 	}
 	cluster.Apply(t, allIngresses)
@@ -67,7 +67,7 @@ func TestLossGuardHoldsMassDeletionAfterOutage(t *testing.T) {
 
 	// Kill the API server, and delete the Ingresses while the watcher reconnects.
 	cluster.Kill(t)
-	awaitHealthy(t, source, false)
+	awaitHealthy(t, source, false) // waits until the watcher is unhealthy
 	awaitIngressCount(t, guard, ingressCount)
 	cluster.Resume(t)
 	cluster.Delete(t, allIngresses)
@@ -101,7 +101,7 @@ func relistReadsEverythingOnceMore(t *testing.T, cluster *apiserver.Cluster) {
 	before := awaitFirstSnapshot(t, source)
 	awaitHealthy(t, source, true)
 	healthBefore := source.Health()
-	if healthBefore.Listed.IsZero() {
+	if healthBefore.Listed.IsZero() { // the time of the last complete listing
 		t.Fatalf("health %+v", healthBefore)
 	}
 	source.Relist()

@@ -36,17 +36,15 @@ func profileModel(change func(*model.Identity, *model.FastCGI)) *model.Model {
 	}
 }
 
-// injectionPoints lists the fields of a profile that can hold a user's string. Each has a function that sets the field to s, and the
-// nginx directives that may then contain s, unchanged and as a single argument.
-func injectionPoints(s string) map[string]struct {
-	change     func(*model.Identity, *model.FastCGI)
-	directives []string
-} {
-	type place = struct {
-		change     func(*model.Identity, *model.FastCGI)
-		directives []string
-	}
-	return map[string]place{
+// injectionPoint is a field of a profile that can hold a user's string.
+type injectionPoint struct {
+	change     func(*model.Identity, *model.FastCGI) // puts the string into the field
+	directives []string                              // the nginx directives that may then contain the string as one argument; nil means none
+}
+
+// injectionPoints returns all injection points for the string s, by name.
+func injectionPoints(s string) map[string]injectionPoint {
+	return map[string]injectionPoint{
 		"ID of an identity": {func(i *model.Identity, _ *model.FastCGI) { i.ID = model.IdentityID(s) }, nil},
 		"name": {
 			func(i *model.Identity, _ *model.FastCGI) { i.Name = model.HostName(s) }, []string{"proxy_ssl_name", "grpc_ssl_name"},
@@ -85,7 +83,11 @@ func checkProfiles(tb testing.TB, nginxLayout nginxconf.Layout, s string) {
 			continue
 		}
 		removeArgument(list, place.directives, s)
-		if found := findInjections(list, "", s); len(found) > 0 && s != "" && strings.Contains(s, hostileMarker) {
+		// findInjections reports unexpected directives, and arguments that still contain s. Only a string with hostileMarker ("evil") is
+		// distinctive enough for that search.
+		const topLevel = ""
+		found := findInjections(list, topLevel, s)
+		if len(found) > 0 && strings.Contains(s, hostileMarker) {
 			tb.Errorf("%s %q: not expected: %s", name, truncate(s, 80), strings.Join(found, ", "))
 		}
 	}
@@ -112,7 +114,8 @@ func TestHostileProfiles(t *testing.T) {
 		t.Errorf("of harmless profiles %d are written", n)
 	}
 	// Check how many of the three profiles remain if one field is invalid. The checks above would prove nothing if the renderer omitted
-	// every profile.
+	// every profile. An invalid TLS field removes two profiles (HTTPS and GRPCS), and an invalid FastCGI field removes one. The PEM data
+	// and the ID of the FastCGI parameters do not appear in nginx.conf, so they remove none.
 	for name, want := range map[string]int{
 		"ID of an identity": 1, "name": 1, "ciphers": 1, "protocol": 1, "PEM": 3, "ID of parameters": 3, "index": 2, "name of a parameter": 2,
 		"value": 2, "variable": 2,

@@ -43,6 +43,7 @@ func SeriousErrors(dir string) string {
 }
 
 // ErrorLogs returns the contents of all nginx error logs below dir.
+// Every file with "error" in its name counts as such a log, except for Lua source files.
 func ErrorLogs(dir string) string {
 	var all strings.Builder
 	_ = filepath.WalkDir(dir, func(path string, entry os.DirEntry, err error) error {

@@ -13,6 +13,10 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// The lab's hosts share the virtual IP address (VIP) "web", whose addresses are Web4 (192.0.2.100) and Web6. Each host runs nginx and a VIP
+// process, which takes part in electing the owner. host.Order sends a command to that process. AwaitSettled waits until the hosts agree,
+// and returns the owner. The assertions cover the client requests and address changes since the last beginObservation.
+
 // testPlannedMoves moves the virtual IP address (VIP) from its owner to the other host in every planned way.
 // No request may fail, open connections must survive, and some host must hold the VIP at every moment.
 func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
@@ -23,22 +27,32 @@ func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
 		undo func(owner *viplab.Host)
 	}{
 		{
-			"move", func(owner, other *viplab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) }, func(*viplab.Host) {},
-		},
-		{"move, asked for elsewhere", func(_, other *viplab.Host) {
-			other.Order(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
-		}, func(*viplab.Host) {}},
-		{
-			"release", func(owner, _ *viplab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) }, func(o *viplab.Host) {
-				o.Order(t, "undrain", vipclient.Order{})
-			},
+			name: "move",
+			do:   func(owner, other *viplab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) },
+			undo: func(*viplab.Host) {},
 		},
 		{
-			"drain", func(owner, _ *viplab.Host) { owner.Order(t, "drain", vipclient.Order{}) }, func(o *viplab.Host) {
-				o.Order(t, "undrain", vipclient.Order{})
+			name: "move, asked for elsewhere",
+			do: func(_, other *viplab.Host) {
+				other.Order(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
 			},
+			undo: func(*viplab.Host) {},
 		},
-		{"stop", func(owner, _ *viplab.Host) { owner.StopVIP(t) }, func(o *viplab.Host) { o.StartVIP(t) }},
+		{
+			name: "release",
+			do:   func(owner, _ *viplab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) },
+			undo: func(owner *viplab.Host) { owner.Order(t, "undrain", vipclient.Order{}) },
+		},
+		{
+			name: "drain",
+			do:   func(owner, _ *viplab.Host) { owner.Order(t, "drain", vipclient.Order{}) },
+			undo: func(owner *viplab.Host) { owner.Order(t, "undrain", vipclient.Order{}) },
+		},
+		{
+			name: "stop",
+			do:   func(owner, _ *viplab.Host) { owner.StopVIP(t) },
+			undo: func(owner *viplab.Host) { owner.StartVIP(t) },
+		},
 	} {
 		const flowCount = 20
 		owner := lab.AwaitSettled(t)
@@ -92,6 +106,7 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 	// With so few client ports, a port is reused while an earlier owner still has it in TIME_WAIT.
 	lab.Client.Sysctl(t, "net/ipv4/ip_local_port_range", "40000 41999")
 	lab.Start(t)
+	// The clients send a request every 2 ms and every 4 ms.
 	clients := []*viplab.Client{
 		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), 2*time.Millisecond, responseTimeout),
 		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web6(), 4*time.Millisecond, responseTimeout),
@@ -100,7 +115,9 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 	owner := lab.AwaitSettled(t)
 	lab.beginObservation(t)
 	move := func() {
-		next := lab.Hosts[(slices.Index(lab.Hosts, owner)+1+random.IntN(len(lab.Hosts)-1))%len(lab.Hosts)] // a random other host
+		// Pick a random other host, by going forward in the list for less than a full round.
+		distance := 1 + random.IntN(len(lab.Hosts)-1)
+		next := lab.Hosts[(slices.Index(lab.Hosts, owner)+distance)%len(lab.Hosts)]
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return lab.holdsVIP(next) })
 		owner = next
@@ -112,7 +129,7 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for i, f := range flows {
 		if alive, firstError := f.Survivors(t, time.Now()); alive == 0 {
-			t.Errorf("the connection that was opened before move %d is cut: %s", i/2+1, firstError)
+			t.Errorf("the connection that was opened before move %d is cut: %s", i/2+1, firstError) // two connections per move
 		}
 		f.Close()
 	}
@@ -139,7 +156,7 @@ func testSimultaneousStart(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.beginObservation(t)
 	for _, h := range lab.Hosts {
-		h.SpawnVIP(t)
+		h.SpawnVIP(t) // starts the VIP process without waiting for it
 	}
 	netns.Eventually(t, viplab.WaitTimeout, "somebody has the VIP", func() bool { return len(lab.kernel.Holders(viplab.Web4())) > 0 })
 	for _, h := range lab.Hosts {
@@ -156,8 +173,9 @@ func testSimultaneousStart(t *testing.T, proxy *viplab.Proxy) {
 func testMoveWithListenerOnVIP(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	localService := viplab.Service(model.TCP, viplab.Web4(), 993)
-	localService.Local = true
+	localService.Local = true // a process on the host serves the port, so the kernel does not forward it
 	for _, h := range lab.Hosts {
+		// A fake pod in the host's own namespace stands in for the TCP proxy.
 		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, localService.Address)
 	}
 	lab.Start(t)
@@ -166,7 +184,8 @@ func testMoveWithListenerOnVIP(t *testing.T, proxy *viplab.Proxy) {
 	for range 2 {
 		owner := lab.AwaitSettled(t)
 		next := lab.Other(owner)
-		flows = append(flows, connect(t, lab.Client, netip.AddrPort{}, localService))
+		anySource := netip.AddrPort{}
+		flows = append(flows, connect(t, lab.Client, anySource, localService))
 		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the client sends to the new owner", func() bool {
 			return lab.AwaitSettled(t) == next && slices.Equal(lab.Client.Neighbour(t, viplab.Interface, viplab.Web4()),
