@@ -14,7 +14,9 @@ import (
 //	#route|received bytes|sent bytes|request durations|upstream durations|requests|failures|host|ingress|service|port|kind
 //	#upstream|endpoints|ejected|down|panic|requests in flight|ID
 //
-// Durations are the sum in milliseconds, followed by the count of each bucket.
+// Durations are the sum in milliseconds, followed by the count of each bucket. For example, "27 2 0 1" means a total of 27 ms, with two
+// requests in the first bucket and one in the third. Requests are counted by method and status, as in "GET/200=3". Labels at the end
+// of a route's line may be left out. panic is 1 while so many endpoints are down or ejected that the proxy uses all of them.
 func expandSamples(t *testing.T, response string) string {
 	t.Helper()
 	report, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t")))
@@ -37,6 +39,7 @@ func TestExpand(t *testing.T) {
 	for name, c := range map[string]struct{ response, want string }{
 		"a route": {
 			"#route|300|1.5e+15|12027 2 0 1 0 0 0 0 0 0 0 0 1|0|POST/403=1 GET/200=3 |forbidden=1|a.test|shop/web|cart|80\n",
+			// "…" stands for the labels host, ingress and kind, which are the same in every line.
 			strings.ReplaceAll(`requests_total{…,method="GET",port="80",service="cart",status="200"} 3
 requests_total{…,method="POST",port="80",service="cart",status="403"} 1
 failures_total{…,port="80",reason="forbidden",service="cart"} 1
@@ -88,8 +91,12 @@ upstream_panic{upstream="b"} 1
 
 func TestMalformedLinesAreRefused(t *testing.T) {
 	for _, response := range []string{
-		"#route\n", "#route|x|0|0|0|||a\n", "#route|0|0|0|0|GET/200||a\n", "#route|0|0|0|0|||cut.of", "#upstream|1|0\n",
-		"#route|0|0|0" + strings.Repeat(" 1", bucketCount+1) + "|0|||a\n",
+		"#route\n",                    // no fields
+		"#route|x|0|0|0|||a\n",        // not a number
+		"#route|0|0|0|0|GET/200||a\n", // no request count
+		"#route|0|0|0|0|||cut.of",     // no final newline
+		"#upstream|1|0\n",             // too few fields
+		"#route|0|0|0" + strings.Repeat(" 1", bucketCount+1) + "|0|||a\n", // too many buckets
 	} {
 		if _, err := Parse([]byte(strings.ReplaceAll(response, "|", "\t"))); err == nil {
 			t.Errorf("%q was accepted", response)
@@ -99,7 +106,7 @@ func TestMalformedLinesAreRefused(t *testing.T) {
 
 func TestBucketBoundsMatchLua(t *testing.T) {
 	source, err := os.ReadFile("../../lua/headgate/telemetry/metrics.lua")
-	bounds := bucketBounds()
+	bounds := bucketBounds() // the last bound is +Inf, which the Lua code does not list
 	if want := "BOUNDS = { " + strings.Join(bounds[:bucketCount-1], ", ") + " }"; !strings.Contains(string(source), want) {
 		t.Errorf("metrics.lua has no %s (%v)", want, err)
 	}

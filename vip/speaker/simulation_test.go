@@ -17,6 +17,9 @@ import (
 
 // These tests inject random faults into a simulated group of hosts that share virtual IPs (VIPs). A schedule is one seeded sequence of
 // faults. The simulation itself continuously checks that two hosts which can reach each other do not own the same VIP for long.
+//
+// A holder of a VIP is a host whose kernel has the address. An owner is a holder whose running process also considers the VIP its own.
+// sim.run advances the simulated time, and sim.after schedules a function. h.machine is the real state machine of a host's VIP process.
 
 // defaultSchedules is the number of schedules per test. HEADGATE_TEST_SCHEDULES overrides it.
 const defaultSchedules = 30
@@ -119,12 +122,14 @@ func faults() []fault {
 		{"become stale", onHost(func(h *simHost) { h.setFaults(grade.Source) })},
 		{"become current", onHost(func(h *simHost) { h.setFaults() })},
 		{"stop", onHost(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
+		// The administrator moves a random VIP to the other host, or makes h give one up.
 		{"move", func(sim *simulation, h, other *simHost) {
 			h.command(func(m *machine) { _ = m.move(h.clock(), sim.vips[sim.rand.IntN(len(sim.vips))].Name, other.name) })
 		}},
 		{"release", func(sim *simulation, h, _ *simHost) {
 			h.command(func(m *machine) { _ = m.release(sim.vips[sim.rand.IntN(len(sim.vips))].Name) })
 		}},
+		// h receives an announcement (gratuitous ARP) for each VIP, from an unknown MAC address or from the other host's.
 		{"forged announcement", func(sim *simulation, h, _ *simHost) {
 			for _, v := range sim.vips {
 				h.receiveAnnouncement(Conflict{v.Addresses[0].IP, net.HardwareAddr{0xaa, 1, 2, 3, 4, 5}})
@@ -182,7 +187,7 @@ func (s *simulation) repair() {
 		h.proxyHangs = false
 		h.start()
 		h.command(func(m *machine) { m.undrain() })
-		h.setFaults()
+		h.setFaults() // no faults, which restores the health grade
 	}
 }
 
@@ -215,7 +220,8 @@ func (s *simulation) isConverged() bool {
 		for _, h := range s.hosts {
 			candidates = append(candidates, election.Candidate{Host: h.name, Ready: true, Settled: true})
 		}
-		if owners[0] != election.Owner(election.Policy{VIP: v.Name}, candidates, "") {
+		const noCurrentOwner = ""
+		if owners[0] != election.Owner(election.Policy{VIP: v.Name}, candidates, noCurrentOwner) {
 			return false
 		}
 	}
@@ -311,6 +317,7 @@ func (s *simulation) wantAllVIPsHeld() {
 // randomSimulation creates two to four hosts with one or three VIPs. About a quarter of the hosts run an older release.
 func randomSimulation(t *testing.T, seed uint64) *simulation {
 	r := rand.New(rand.NewPCG(seed, 1))
+	// Each IPv4 VIP gets one of three preemption settings: the default, none, or after one second.
 	options := [][]func(*VIP){nil, {noPreempt}, {preemptAfter(time.Second)}}
 	vips := []VIP{newVIP("192.0.2.10", options[r.IntN(3)]...)}
 	if r.IntN(2) == 0 {
@@ -318,7 +325,7 @@ func randomSimulation(t *testing.T, seed uint64) *simulation {
 	}
 	sim := newSimulation(t, seed, 2+r.IntN(3), vips...)
 	for _, h := range sim.hosts {
-		h.ungraded = r.IntN(4) == 0
+		h.ungraded = r.IntN(4) == 0 // the older release has no health grades
 		sim.after(sim.randomDuration(0, 500*time.Millisecond), h.start)
 	}
 	return sim
@@ -333,6 +340,7 @@ func TestEveryPairOfFaults(t *testing.T) {
 		t.Run(a.name, func(t *testing.T) {
 			for j, b := range faults() {
 				for variant := range variants {
+					// The formula for the variant only serves to spread the variants over the pairs.
 					isSampled := (i+j)%3 == 0 && variant == (i*7+j)%variants
 					if runAll || isSampled {
 						uniqueSeed := uint64(i*1000 + j*10 + variant)
@@ -348,20 +356,23 @@ func TestEveryPairOfFaults(t *testing.T) {
 // owner or a backup, and a short or long delay before b.
 func runFaultPair(t *testing.T, seed uint64, a, b fault) {
 	t.Helper()
-	sim := newSimulation(t, seed, 2+int(seed%2), newVIP("192.0.2.10"))
+	hostCount := 2 + int(seed%2)
+	hitsBackup := seed&2 != 0
+	hasLongDelay := seed&4 != 0
+	sim := newSimulation(t, seed, hostCount, newVIP("192.0.2.10"))
 	for _, h := range sim.hosts {
 		h.start()
 	}
 	sim.runUntil("an owner", time.Second, sim.oneOwnerEach)
 	sim.run(time.Second)
 	victim := sim.owner()
-	if seed&2 != 0 {
+	if hitsBackup {
 		victim = sim.hostAfter(victim)
 	}
 	sim.addTrace("%s: %s", a.name, victim.name)
 	a.do(sim, victim, sim.hostAfter(victim))
 	delay := 15 * time.Millisecond
-	if seed&4 != 0 {
+	if hasLongDelay {
 		delay = 700 * time.Millisecond
 	}
 	sim.run(delay)

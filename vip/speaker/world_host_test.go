@@ -32,9 +32,9 @@ type simHost struct {
 	proxyUp    bool
 	proxyHangs bool // the proxy runs, but does not respond
 	linkUp     bool
-	kernel     map[netip.Addr]simAddress
-	watch      []Address
-	applyErr   error // if set, the kernel refuses to add or refresh addresses
+	kernel     map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
+	watch      []Address                 // another machine's announcement of one of these addresses is reported as a conflict
+	applyErr   error                     // if set, the kernel refuses to add or refresh addresses
 	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set in between.
 	diesAfterAnnouncing, dying bool
 	// linkErr is the error that Link returns.
@@ -47,14 +47,14 @@ type simHost struct {
 	ungraded bool             // simulates release 0.3, which neither sends nor reads a health grade
 	grade    grade.Assessment // survives a restart, because it comes from the separate daemon
 
-	routers simRouters
+	routers simRouters // the fake BGP side of this host
 
 	state []byte // the last published message
 	// The remaining slices are indexed by the other host's index.
 	lastHeard   []time.Duration // 0 means never
-	alive       []bool
-	quiet       []bool   // the other host's heartbeats are overdue
-	crashedBoot []uint64 // the boot that is known to have crashed
+	alive       []bool          // this host considers the other host alive
+	quiet       []bool          // the other host's heartbeats are overdue
+	crashedBoot []uint64        // the boot that is known to have crashed
 	// acceptedBoot is the boot whose heartbeats were last accepted.
 	acceptedBoot []uint64
 
@@ -76,7 +76,7 @@ func (h *simHost) vipState(v VIP) *vipState {
 	panic("no VIP " + v.Name)
 }
 
-// clock is the host's own monotonic clock.
+// clock is the host's own monotonic clock. It is based on kernelNow, which is the simulated time minus frozenFor.
 func (h *simHost) clock() time.Time {
 	elapsed := time.Duration(float64(h.kernelNow()) * h.clockRate)
 	return time.Unix(0, 0).Add(h.clockOffset + elapsed)
@@ -89,6 +89,7 @@ func (h *simHost) start() {
 	}
 	h.boot++
 	h.waiting = nil
+	// The simHost itself provides the fakes for the kernel, for ARP (Wire), and for messages to the other hosts (Publisher).
 	c := Config{
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
@@ -109,6 +110,7 @@ func (h *simHost) start() {
 	h.sim.addTrace("%s starts", h.name)
 	h.machine.start(h.clock())
 	boot := h.boot
+	// These loops do not block. They schedule recurring events that send heartbeats and detect silent hosts.
 	h.heartbeatLoop(boot)
 	h.timeoutLoop(boot)
 	h.sim.after(h.sim.randomDuration(time.Millisecond, 60*time.Millisecond), func() { h.checkProxy(boot) })
@@ -120,7 +122,8 @@ func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 	switch {
 	case h.machine == nil || h.boot != boot || h.off: // That process has ended, so the event is dropped.
 	case h.paused || h.isFrozen:
-		if len(h.waiting) < 1000 {
+		const maxQueuedEvents = 1000 // further events are dropped
+		if len(h.waiting) < maxQueuedEvents {
 			h.waiting = append(h.waiting, func() { h.deliver(boot, do) })
 		}
 	default:
@@ -223,8 +226,10 @@ func (h *simHost) powerOff() {
 	clear(h.drainDeadlines)
 }
 
+// pause suspends the process, if there is one.
 func (h *simHost) pause() { h.paused = h.machine != nil }
 
+// freeze suspends the whole host, unless it is powered off.
 func (h *simHost) freeze() { h.isFrozen = !h.off }
 
 // resume ends pause and freeze. since is the time at which the freeze began. As in vip/heartbeat, the timeouts of all other hosts

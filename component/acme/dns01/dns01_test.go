@@ -99,7 +99,8 @@ func (f *fakeDNS) recordsFor(q dns.Question, address string) (texts []string, re
 	case q.Qtype == dns.TypeNS && isZone:
 		texts = []string{"NS ns1.example.com.", "NS ns2.example.com."}
 	case q.Qtype == dns.TypeA:
-		texts = []string{"A " + map[string]string{"ns1.example.com.": primary, "ns2.example.com.": secondary}[q.Name]}
+		addressByName := map[string]string{"ns1.example.com.": primary, "ns2.example.com.": secondary}
+		texts = []string{"A " + addressByName[q.Name]}
 	case q.Qtype == dns.TypeCNAME && f.aliasOf(q.Name) != "":
 		texts = []string{"CNAME " + f.aliasOf(q.Name)}
 	case q.Qtype == dns.TypeTXT && address != f.lameAddress:
@@ -117,6 +118,7 @@ func (f *fakeDNS) aliasOf(name string) string {
 	if target := f.aliases[name]; target != "" || !strings.HasPrefix(name, "_") {
 		return target
 	}
+	// Try the wildcard of each parent domain, the closest first. dns.Split returns the offset of each label.
 	for _, start := range dns.Split(name)[1:] {
 		if target := f.aliases["*."+name[start:]]; target != "" {
 			return target
@@ -142,7 +144,7 @@ var challenge = acme.Challenge{Identifier: acme.Identifier{Type: "dns", Value: "
 
 // The Solver waits for the TXT record to reach the name servers. If it does not arrive in time, the order continues with a warning.
 func TestPropagationWaitNeverFailsTheOrder(t *testing.T) {
-	const always = 1 << 30
+	const always = 1 << 30 // more queries than any test sends
 	type delays = map[string]time.Duration
 	withHook := config.ACMEDNS{Hook: "/hook"}
 	for name, c := range map[string]struct {
@@ -211,13 +213,14 @@ func TestWhereTheRecordIsWritten(t *testing.T) {
 		writable, want string // the zone that the provider may change (default example.com.), and the expected record name
 	}{
 		"no CNAME":                     {want: challengeName},
-		"a delegation":                 {aliases{challengeName: "shop.acme.test."}, "acme.test.", "shop.acme.test."},
+		"a delegation":                 {aliases: aliases{challengeName: "shop.acme.test."}, writable: "acme.test.", want: "shop.acme.test."},
 		"a wildcard into another zone": {aliases: aliases{"*.example.com.": "home.dyndns.test."}, want: challengeName},
 		"a wildcard to an odd name":    {aliases: aliases{"*.example.com.": `a\;b.dyndns.test.`}, want: challengeName},
 		"a wildcard in the same zone":  {aliases: aliases{"*.example.com.": "www.example.com."}, want: "www.example.com."},
-		"a wildcard as a delegation":   {aliases{"*.example.com.": "all.acme.test."}, "acme.test.", "all.acme.test."},
+		"a wildcard as a delegation":   {aliases: aliases{"*.example.com.": "all.acme.test."}, writable: "acme.test.", want: "all.acme.test."},
 		"a delegation beside a wildcard": {
-			aliases{challengeName: "shop.acme.test.", "*.example.com.": "home.dyndns.test."}, "acme.test.", "shop.acme.test.",
+			aliases:  aliases{challengeName: "shop.acme.test.", "*.example.com.": "home.dyndns.test."},
+			writable: "acme.test.", want: "shop.acme.test.",
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -23,6 +23,7 @@ func (n *nginxTestEnv) startPendingRequest() net.Conn {
 		n.t.Fatal(err)
 	}
 	_ = conn.SetReadDeadline(time.Now().Add(5 * time.Minute))
+	// "100 Continue" proves that the worker has accepted the request and is waiting for its body.
 	interimResponse := make([]byte, len("HTTP/1.1 100 Continue\r\n\r\n"))
 	if _, err := io.ReadFull(conn, interimResponse); err != nil {
 		n.t.Fatal(err)
@@ -44,7 +45,7 @@ func countWorkers(proxy *Proxy, title string) int {
 // TestDrainingGenerationsAreLimited reloads nginx many times, and leaves a pending request on the worker of each configuration
 // (generation). The oldest workers beyond the limit must be terminated, and the requests on all other workers must complete.
 func TestDrainingGenerationsAreLimited(t *testing.T) {
-	env := newNginxTestEnv(t)
+	env := newNginxTestEnv(t) // uses a real nginx
 	proxy := New(env.proxyConfig())
 	echoServer := fmt.Sprintf(
 		"server { listen unix:%s; location / { content_by_lua_block { ngx.req.read_body() ngx.print(ngx.req.get_body_data()) } } }",
@@ -52,8 +53,11 @@ func TestDrainingGenerationsAreLimited(t *testing.T) {
 	var pending []net.Conn
 	const generations = maxDrainingGenerations + 3
 	for n := range generations {
-		env.apply(proxy, env.conf(fmt.Sprintf("g%d", n), "", echoServer))
-		env.eventually("the new generation", env.serves(fmt.Sprintf("g%d", n)))
+		const noInitLua = ""
+		generation := fmt.Sprintf("g%d", n)
+		env.apply(proxy, env.conf(generation, noInitLua, echoServer))
+		env.eventually("the new generation", env.serves(generation))
+		// A draining worker changes its process title. Once only one worker has the normal title, the request must reach the new worker.
 		env.eventually("the old worker shuts down", func() bool { return countWorkers(proxy, workerTitle) == 1 })
 		pending = append(pending, env.startPendingRequest())
 	}

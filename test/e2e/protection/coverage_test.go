@@ -35,6 +35,8 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 		inFilters := slices.ContainsFunc(filters, func(f *filter) bool { return f.annotations[name] != "" && f.admits != nil })
 		return inFeatures || inFilters
 	}
+	// A kind of filter can be configured in up to three ways: by Ingress annotations, by a filter in an HTTPRoute rule, and by a policy
+	// block. Each way that it supports must be tested.
 	for _, kind := range all.Kinds() {
 		var names []string
 		for _, a := range kind.Annotations {
@@ -80,15 +82,19 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 // "<filter> refuses".
 func checkCoverage(t *testing.T, seen tally) {
 	t.Helper()
+	// "delegate refuses" counts requests for a path that a Gateway has not delegated to the route's namespace. "arrivals at" counts the
+	// requests that reached a mock server.
 	wanted := []string{"delegate refuses", "arrivals at " + roleAuthServer, "arrivals at " + roleErrorPage}
 	for _, f := range where(filters, func(f *filter) bool { return f.admits != nil }) {
 		wanted = append(wanted, f.name+" refuses")
 	}
-	for _, b := range blocks {
+	for _, b := range blocks { // the table of access checks in EdgePolicies
 		wanted = append(wanted, "policy with "+b.name+" refuses")
 	}
 	for _, f := range allFeatures() {
 		wanted = append(wanted, f.name+" takes part")
+		// A feature that needs a credential must also have refused a request. A site is a scenario in which several namespaces
+		// share one hostname.
 		if f.needs != "" {
 			wanted = append(wanted, f.name+" refuses on a site")
 		}

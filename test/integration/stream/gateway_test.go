@@ -24,6 +24,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain builds headgate, and runs the tests in a new network namespace.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 // gateway is a daemon that a test may kill and start again.
@@ -35,10 +36,11 @@ type gateway struct {
 // newGateway prepares a gateway with its own copy of the headgate binary. settings are additional lines of headgate.yaml.
 func newGateway(t *testing.T, settings string, env ...string) *gateway {
 	g := &gateway{Gateway: product.NewGateway(t, settings), t: t}
-	g.Binary, g.Env = g.Path("headgate"), append(g.Env, env...)
+	g.Binary = g.Path("headgate")
+	g.Env = append(g.Env, env...)
 	g.installBinary(product.Binary())
 	t.Cleanup(func() {
-		g.t = t
+		g.t = t           // in case a subtest has replaced it
 		if g.Cmd == nil { // the test has killed the daemon, which is needed to stop nginx and the relay
 			g.Start()
 			g.Await(t, "the source is read", func(s admin.Status) bool { return s.Source.Synced })
@@ -78,6 +80,7 @@ func (g *gateway) awaitText(want string, read func() string) {
 	product.Mentions(g.t, want, read)
 }
 
+// awaitOutput repeats the headgate command with these arguments until its output contains want.
 func (g *gateway) awaitOutput(want string, args ...string) {
 	g.t.Helper()
 	g.awaitText(want, func() string { return g.Output(args...) })
@@ -135,7 +138,8 @@ func startTLSPod(t *testing.T) net.Addr {
 			_, _ = io.WriteString(w, "passed")
 		}
 	}))
-	s.TLS, s.Config.ErrorLog = &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP256}}, slog.NewLogLogger(slog.DiscardHandler, 0)
+	s.TLS = &tls.Config{CurvePreferences: []tls.CurveID{tls.CurveP256}}
+	s.Config.ErrorLog = slog.NewLogLogger(slog.DiscardHandler, slog.LevelInfo)
 	s.StartTLS()
 	t.Cleanup(s.Close)
 	return s.Listener.Addr()
@@ -167,6 +171,7 @@ func (g *gateway) startEchoPods() (tcp, udp net.Addr) {
 
 func port(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 
+// service returns the manifests of a Service on port 443, whose only endpoint is pod. Its protocol, TCP or UDP, is that of pod.
 func service(name string, pod net.Addr, annotations string) string {
 	return product.Service{
 		Name: name, Port: 443, PortName: "main", Protocol: strings.ToUpper(pod.Network()), Annotations: annotations,
@@ -177,12 +182,15 @@ const passthrough = `ssl-passthrough: "true"`
 
 // ingress returns an Ingress with an HTTPS backend. The annotations are those of ingress-nginx, without their prefix.
 func ingress(host, service string, annotations ...string) string {
+	name := strings.Replace(host, "*", "any", 1)
+	entries := []string{"kubernetes.io/ingress.class: headgate", "nginx.ingress.kubernetes.io/backend-protocol: HTTPS"}
+	for _, annotation := range annotations {
+		entries = append(entries, "nginx.ingress.kubernetes.io/"+annotation)
+	}
 	return fmt.Sprintf(`
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {name: %s, annotations: {%s}}
 spec: {rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: %s, port: {number: 443}}}}]}}]}`,
-		strings.Replace(host, "*", "any", 1),
-		strings.Join(append([]string{"kubernetes.io/ingress.class: headgate", "backend-protocol: HTTPS"}, annotations...),
-			", nginx.ingress.kubernetes.io/"), host, service)
+		name, strings.Join(entries, ", "), host, service)
 }

@@ -20,6 +20,7 @@ const (
 )
 
 // Traffic is a steady stream of HTTP requests from the lab's client, over both reused and new connections.
+// Its results are collected in segments, each of which holds the request counts, failures and latencies of one period.
 type Traffic struct {
 	lab           *Lab
 	config        load.Config
@@ -84,7 +85,8 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 // the load.
 func (tr *Traffic) Count() *load.Segment {
 	tr.lab.t.Helper()
-	tr.lab.must(tr.generator.Await(defaultRate/2, WaitTimeout))
+	const furtherRequests = defaultRate / 2 // half a second of traffic at the default rate
+	tr.lab.must(tr.generator.Await(furtherRequests, WaitTimeout))
 	segment := tr.generator.Stop()
 	tr.generator = load.StartClients(tr.lab.t.Context(), tr.config)
 	return segment
@@ -95,7 +97,9 @@ func (tr *Traffic) Expect(phase string, maxFailures int) {
 	t := tr.lab.t
 	t.Helper()
 	s := tr.Count()
-	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, s.Latency(1).Round(time.Millisecond))
+	slowest := s.Latency(1) // the quantile 1 is the maximum
+	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, slowest.Round(time.Millisecond))
+	// Log only the first few failures.
 	for _, a := range s.Failures[:min(s.Failed, InFlight)] {
 		t.Logf("sent at %s, failed after %s: %s", a.Sent.Format(time.StampMilli), a.Received.Sub(a.Sent).Round(time.Millisecond), a)
 	}

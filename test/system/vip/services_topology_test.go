@@ -24,12 +24,16 @@ import (
 // This file tests TCP and UDP Services on edge hosts with unusual networking, such as bridges and policy routing. The host that holds
 // a Service's virtual IP address (VIP) forwards it to pods, and copies its connection tracking entries to the standby host.
 // Numbers such as 50 and 60 are the last parts of the pods' addresses.
+//
+// tcpAndUDPServices(v4, v6, port, pods...) returns four services: TCP and UDP on the IPv4 address, then TCP and UDP on the IPv6 address.
+// pool4 and pool6 are addresses from the pool for Services. viplab.Web configures one more VIP, with the addresses Web4 and Web6.
+// lab.Serve replaces the services that all hosts forward, and connect opens a flow to a service or fails the test.
 
 // newPairWithPool creates two hosts with an address pool, without starting them. Their VIPs never move back by themselves.
 func newPairWithPool(t *testing.T, proxy *viplab.Proxy) (lab *failoverLab, a, b *viplab.Host) {
 	lab = newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
 	for _, h := range lab.Hosts {
-		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20") // a host counts as silent only after 20 missed heartbeats
 	}
 	return lab, lab.Hosts[0], lab.Hosts[1]
 }
@@ -66,7 +70,9 @@ func (l *failoverLab) awaitCopies(t *testing.T, h *viplab.Host, services []forwa
 // addresses and ports as the copies from the active host. The copies must not replace them.
 func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	lab, a, b := newPairWithPool(t, proxy)
-	pods, routedClient, prefix := lab.NewPods(t, 50), netns.New(t), netip.MustParsePrefix
+	pods := lab.NewPods(t, 50)
+	routedClient := netns.New(t) // in the network 198.51.100.0/24, with b as its router
+	prefix := netip.MustParsePrefix
 	netns.Veth(t, netns.End{Namespace: b.Namespace, Interface: "eth1"}, netns.End{Namespace: routedClient, Interface: "eth0"})
 	shell(t, b.Namespace, "ip address add 198.51.100.1/24 dev eth1; echo 1 >/proc/sys/net/ipv4/ip_forward")
 	routedClient.AddAddress(t, "eth0", prefix("198.51.100.2/24"))
@@ -76,7 +82,7 @@ func testClientsOnStandbyHost(t *testing.T, proxy *viplab.Proxy) {
 	services := tcpAndUDPServices(pool4, pool6, 5000, 50)
 	lab.Serve(t, services...)
 	lab.MoveAllVIPs(t, a)
-	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...)
+	flows := append(connectAll(t, b.Namespace, services), connectAll(t, routedClient, services[:2])...) // routedClient has only IPv4
 	lab.awaitCopies(t, b, services)
 	requireFlowsSurvive(t, flows, pods, "copied")
 	if n, refused := b.CountTracked(t, flows), b.Status(t).Services.Copies.Refused; n > 0 || refused > 0 {
@@ -92,6 +98,7 @@ type publicNetwork struct {
 
 func public4(n int) netip.Addr { return netip.AddrFrom4([4]byte{203, 0, 113, byte(n)}) }
 
+// public6 returns the address with the last byte n in 2001:db8:2::/64.
 func public6(n int) netip.Addr {
 	return netip.AddrFrom16([16]byte{0x20, 0x01, 0x0d, 0xb8, 0, 2, 15: byte(n)})
 }
@@ -122,10 +129,12 @@ func testHandoverOverSecondInterface(t *testing.T, proxy *viplab.Proxy) {
 	connect(t, clients.router, anySource, s)
 	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	netns.Eventually(t, viplab.WaitTimeout, "b hears a on the pool's interface alone", func() bool {
+		// This is b's view of its only peer. The peer must count as up, although one heartbeat detector no longer receives anything.
 		heard := b.Status(t).Detectors[0]
 		return heard.VerdictName == heartbeat.Up.String() &&
 			slices.ContainsFunc(heard.Detectors, func(d heartbeat.DetectorStatus) bool { return d.Lost })
 	})
+	// Act as a's daemon, which lowers the host's priority when it cannot reach the nodes.
 	fakeDaemon(t, a).Set(reach.Desired{LowerPriorityReason: "3 of 3 nodes do not answer"})
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, public4(25)) && !hasAddress(t, a, public4(25))
@@ -175,6 +184,7 @@ func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	requireFlowsSurvive(t, in, guest, "to-the-guest")
 	requireFlowsSurvive(t, out, pods, "from-the-guest")
 
+	// A machine on another network tries to reach the guest through b. An nftables counter shows whether b forwards any of its packets.
 	outsider := lab.addPublicNetwork(t).router
 	shell(t, outsider, fmt.Sprintf("ip route add default via %s; ip route add default via %s", public4(b.Number), public6(b.Number)))
 	shell(t, guest.Namespace, fmt.Sprintf("ip route add default via %s; ip route add default via %s", viplab.Address4(b.Number),
@@ -218,14 +228,14 @@ func testRulesFlushed(t *testing.T, proxy *viplab.Proxy) {
 	h.ThawVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the rules are back", func() bool { return h.Status(t).Services.Flushes > 0 })
 	requireFlowsSurvive(t, append(flows, connectAll(t, lab.Client, services)...), pods, "with-rules")
-	if _, err := viplab.Dial(t.Context(), lab.Client, anySource, viplab.Service(model.TCP, pool4, 22).Key); !errors.Is(err,
-		syscall.ECONNREFUSED) {
+	closedPort := viplab.Service(model.TCP, pool4, 22)
+	if _, err := viplab.Dial(t.Context(), lab.Client, anySource, closedPort.Key); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("a closed port: %v", err)
 	}
 }
 
 // awaitDoctorFix checks that `headgate doctor` reports a failure that matches the pattern, and returns the suggested command.
-// The command is the part of the fix before the first comma.
+// An obstacle is a problem that a setting of the host causes. The command is the part of the obstacle's fix before the first comma.
 func awaitDoctorFix(t *testing.T, h *viplab.Host, pattern string) (command string) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, h.Name+" has an obstacle", func() bool { return len(h.Status(t).Services.Obstacles) > 0 })
@@ -255,8 +265,10 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "b alone has the address", func() bool {
 		return hasAddress(t, b, pool4) && !hasAddress(t, a, pool4)
 	})
-	connectAll(t, lab.Client, services[2:])
-	connectAll(t, lab.Join(t, 201), services[:2])
+	ipv4Services, ipv6Services := services[:2], services[2:]
+	connectAll(t, lab.Client, ipv6Services)
+	newClient := lab.Join(t, 201)
+	connectAll(t, newClient, ipv4Services)
 	if !hasAddress(t, a, pool6) || !lab.isSoleOwner(a) {
 		t.Error("addresses that work have moved")
 	}
@@ -275,7 +287,9 @@ func testServiceAddressOnBridge(t *testing.T, proxy *viplab.Proxy) {
 // headgate must add equivalent rules that match a packet mark, restore them after a flush, and remove them with the last Service.
 func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
-	router, far4, far6 := lab.addPublicNetwork(t).router, netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
+	router := lab.addPublicNetwork(t).router
+	// These addresses stand for remote clients behind the router. Only the host's routing table 100 leads to them.
+	far4, far6 := netip.MustParseAddr("198.51.100.7"), netip.MustParseAddr("2001:db8:3::7")
 	shell(t, router, fmt.Sprintf("ip address add %s dev lo; ip address add %s dev lo", far4, far6))
 	shell(t, h.Namespace, fmt.Sprintf(`
 		ip route add default via %s; ip route add default via %s
@@ -285,8 +299,8 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	publicServices, internalServices := tcpAndUDPServices(public4(21), public6(21), 5000, 50), tcpAndUDPServices(pool4, pool6, 5000, 50)
 	netns.Eventually(t, viplab.WaitTimeout, "the addresses are on pub0", func() bool {
 		lab.Serve(t, slices.Concat(publicServices, internalServices)...)
-		return strings.Count(shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String()),
-			"\n") == 2
+		out := shell(t, h.Namespace, "ip -o address show pub0 to 203.0.113.21; ip -o address show pub0 to "+public6(21).String())
+		return strings.Count(out, "\n") == 2 // one line for each address
 	})
 	shell(t, h.Namespace, "ip rule add from 203.0.113.0/24 lookup 100; ip -6 rule add from 2001:db8:2::/64 lookup 100")
 	checkAllServed := func() {
@@ -294,15 +308,19 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 		netns.Eventually(t, viplab.WaitTimeout, "headgate has added two rules for each IP family", func() bool {
 			return strings.Count(shell(t, h.Namespace, "ip rule; ip -6 rule"), "fwmark") == 4
 		})
-		for i, s := range publicServices {
-			connect(t, router, netip.AddrPortFrom([]netip.Addr{far4, far6}[i/2], 0), s)
+		for _, s := range publicServices {
+			clientIP := far6
+			if s.Address.Addr().Is4() {
+				clientIP = far4
+			}
+			connect(t, router, netip.AddrPortFrom(clientIP, 0), s)
 			connect(t, router, anySource, s) // this client's own address matches the rule, but its requests must still reach the pod
 		}
 		connectAll(t, lab.Client, internalServices) // these reach the same pod, but match no rule
 	}
 	checkAllServed()
 	saved := filepath.Join(t.TempDir(), "rules")
-	// systemd-networkd also removes headgate's routing rules, which have protocol 171.
+	// Save and reload the nftables rules. Also remove headgate's routing rules, which have protocol 171, as systemd-networkd does.
 	shell(t, h.Namespace, "(echo flush ruleset; nft list ruleset) >"+saved+"; nft -f "+saved+"; ip rule flush protocol 171")
 	checkAllServed()
 
@@ -310,7 +328,7 @@ func testSourceBasedRouting(t *testing.T, proxy *viplab.Proxy) {
 	shell(t, h.Namespace, awaitDoctorFix(t, h, "reverse path filter"))
 	checkAllServed()
 
-	lab.Serve(t)
+	lab.Serve(t) // removes all services
 	netns.Eventually(t, viplab.WaitTimeout, "only the administrator's rules are left", func() bool {
 		rules := shell(t, h.Namespace, "ip rule; ip -6 rule")
 		return strings.Count(rules, "lookup 100") == 2 && !strings.Contains(rules, "fwmark")
@@ -326,12 +344,13 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 		shell(t, n, fmt.Sprintf("ip route add 198.18.0.0/28 via %s; ip route add 2001:db8:4::/64 via %s", viplab.Web4(), viplab.Web6()))
 	}
 	routed := fmt.Sprintf(`routed: [{to: 198.18.0.0/28, via: %s}, {to: "2001:db8:4::/64", via: "%s"}]`, viplab.Web4(), viplab.Web6())
+	// With "snat: vip", the pods see the Service's address as the source, so that connections can survive a failover.
 	a.Settings, b.Settings = append(a.Settings, "snat: vip"), append(b.Settings, "snat: vip")
 	lab.Start(t)
 	services := slices.Concat(tcpAndUDPServices(address("198.18.0.5"), address("2001:db8:4::5"), 5000, 50),
 		tcpAndUDPServices(address("198.18.0.6"), address("2001:db8:4::6"), 5000, 50))
 	localService := viplab.Service(model.TCP, address("198.18.0.7"), 993)
-	localService.Local = true
+	localService.Local = true // served by a process on the edge host, which the next loop starts
 	for _, h := range lab.Hosts {
 		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, netip.AddrPortFrom(netip.IPv4Unspecified(), 993))
 	}
@@ -342,6 +361,7 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("doctor does not warn:\n%s", out)
 	}
 
+	// Add vip.routed in a rolling restart. Afterwards, no host may report an address as outside its known networks (OffLink).
 	for _, h := range []*viplab.Host{b, a} {
 		netns.Eventually(t, viplab.WaitTimeout, "b has the copies", func() bool { return b.CountTracked(t, flows) == len(flows) })
 		h.StopVIP(t)
@@ -365,9 +385,10 @@ func testRoutedAddressBlocks(t *testing.T, proxy *viplab.Proxy) {
 	lab.LAN.Unplug(t, b.Namespace, viplab.Interface)
 	b.KillVIP(t)
 	requireFlowsSurvive(t, flows, pods, "died")
-	a.Daemon(t).Set(t.Context(), viplab.DesiredState(services[:4]...))
+	remainingServices := services[:4] // those on 198.18.0.5 and 2001:db8:4::5
+	a.Daemon(t).Set(t.Context(), viplab.DesiredState(remainingServices...))
 	netns.Eventually(t, viplab.WaitTimeout, "the address of a deleted Service is removed", func() bool {
 		return !hasAddress(t, a, address("198.18.0.6"))
 	})
-	connectAll(t, lab.Client, services[:4])
+	connectAll(t, lab.Client, remainingServices)
 }
