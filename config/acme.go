@@ -16,17 +16,19 @@ import (
 // value needs a restart. show:"plain" allows displaying a string, which is otherwise hidden as a possible secret. The tag "path" marks
 // a file for `headgate backup`. The type Key lists all tags.
 type ACME struct {
-	// Turns on [certificates from ACME](../howto/certificates.md), and accepts the CA's terms of service. The CA gets this address.
+	// Contact address that is sent to the CA. Setting it turns on [certificates from ACME](../howto/certificates.md), and accepts the CA's
+	// terms of service.
 	Email string `mapstructure:"email" values:"email address" example:"ops@example.com" change:"restart"`
 
-	// The CA: Let's Encrypt, its staging environment, or the directory of another one. After a change all certificates are ordered
-	// again.
+	// The CA to order from: Let's Encrypt, its staging environment, or the directory URL of another CA. After a change, headgate orders
+	// all certificates again.
 	CA string `mapstructure:"ca" default:"letsencrypt" values:"letsencrypt, staging or an https URL" change:"restart" show:"plain"`
 
-	// PEM file with the root that verifies the CA's own server; empty: the system's.
+	// PEM file with the root certificate that verifies the ACME server. If empty, the system's CAs are used.
 	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/acme-root.pem" change:"restart" show:"plain" path:"input"`
 
-	// The profile that the CA is asked for; empty: its default. Let's Encrypt's shortlived gives six days.
+	// Certificate profile to request. For example, shortlived at Let's Encrypt gives certificates that are valid for six days. If empty,
+	// the CA uses its default.
 	Profile string `mapstructure:"profile" values:"name" example:"shortlived" change:"restart" show:"plain"`
 
 	// The type of the certificates' keys. A change applies to each certificate at its next renewal.
@@ -37,13 +39,16 @@ type ACME struct {
 	// How the CA checks a name: on port 80, on port 443, or in DNS.
 	Challenge Challenge `mapstructure:"challenge" default:"http-01" values:"http-01, tls-alpn-01, dns-01" change:"restart" show:"plain"`
 
-	// Hosts at or below these get a certificate without the annotation, unless they name a Secret.
+	// Hostnames in these domains, including subdomains, get a certificate without the annotation headgate.io/acme, unless they reference a
+	// TLS Secret.
 	Domains []string `mapstructure:"domains" values:"list of domains" example:"[example.com]" change:"restart" show:"plain"`
 
-	// So do the hosts of these namespaces.
+	// Hostnames served from these namespaces get a certificate without the annotation headgate.io/acme, unless they reference a TLS
+	// Secret.
 	Namespaces []string `mapstructure:"namespaces" values:"list of namespaces" example:"[shop]" change:"restart" show:"plain"`
 
-	// The only wildcards that may be ordered. Each also serves the hosts that it covers. They need acme.dns.
+	// The only wildcard names for which headgate may order certificates. Each certificate is also used for the hostnames that it covers.
+	// Requires acme.dns.
 	Wildcards []string `mapstructure:"wildcards" values:"list of wildcards" example:"[\"*.apps.example.com\"]" change:"restart" show:"plain"`
 
 	// How many new names one namespace may order in three hours. Renewals do not count.
@@ -66,7 +71,7 @@ type EAB struct {
 	// External account binding: the key ID that the CA has given you.
 	KeyID string `mapstructure:"keyID" values:"text" example:"kid-1" change:"restart"`
 
-	// File with the HMAC key of that binding, in base64url.
+	// File with the HMAC key for external account binding, in base64url.
 	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/acme-eab.key" change:"restart" show:"plain" path:"input"`
 }
 

@@ -16,7 +16,7 @@ import (
 //   - path: the value is a path of this kind, which `headgate backup` needs to know.
 //   - perHost: the value may differ between the edge hosts.
 type ACMEDNS struct {
-	// Names at or below these are checked by dns-01, whatever acme.challenge says.
+	// These domains and their subdomains are validated with dns-01, regardless of acme.challenge.
 	Domains []string `mapstructure:"domains" values:"list of domains" example:"[internal.example.com]" change:"restart" show:"plain"`
 
 	RFC2136 RFC2136 `mapstructure:"rfc2136"`
@@ -54,13 +54,13 @@ type RFC2136 struct {
 	// The name server that takes dynamic updates.
 	Server string `mapstructure:"server" values:"address:port" example:"192.0.2.53:53" change:"restart" show:"plain"`
 
-	// The name of its TSIG key.
+	// Name of the TSIG key that signs the DNS updates.
 	KeyName string `mapstructure:"keyName" values:"name" example:"headgate" change:"restart" show:"plain"`
 
-	// File with the secret of that key, in base64.
+	// File with the secret of the TSIG key, in base64.
 	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/tsig.key" change:"restart" show:"plain" path:"input"`
 
-	// The algorithm of that key.
+	// Algorithm of the TSIG key.
 	Algorithm string `mapstructure:"algorithm" default:"hmac-sha256" values:"hmac-sha1, -sha224, -sha256, -sha384, -sha512" change:"restart" show:"plain"`
 }
 

@@ -12,8 +12,8 @@ import (
 // The comments and tags of the fields are published as the configuration reference. The tag show says how a value may be printed:
 // "plain" as it is, and "url" after redaction. A text without the tag is hidden, because it may be a secret.
 type GlobalAuth struct {
-	// Authentication server for every Ingress without auth-url, unless it has enable-global-auth: "false"; empty: none. Written as the
-	// annotation auth-url.
+	// Authentication server for every Ingress that has neither auth-url nor enable-global-auth: "false". The syntax is that of the
+	// annotation auth-url. If empty, global authentication is off.
 	URL string `mapstructure:"url" values:"URL" example:"http://oauth2-proxy.auth.svc:4180/oauth2/auth" show:"url"`
 
 	// As the annotation auth-method, for globalAuth.url.

@@ -15,13 +15,14 @@ type Compat struct {
 
 // IngressNginx names the ConfigMaps of ingress-nginx, each as "namespace/name"; "" means none.
 type IngressNginx struct {
-	// The ConfigMap of ingress-nginx (its flag --configmap). It is watched, and its keys apply wherever this file says nothing.
+	// The settings ConfigMap of ingress-nginx (its flag --configmap). headgate watches it, and uses it for the keys that headgate.yaml
+	// does not set.
 	ConfigMap string `mapstructure:"configMap" values:"namespace/name" example:"ingress-nginx/ingress-nginx-controller" change:"restart" show:"plain" json:"ConfigMap"`
 
-	// The ConfigMap of TCP ports of ingress-nginx (its flag --tcp-services-configmap), watched.
+	// The ingress-nginx ConfigMap that maps TCP ports to Services (its flag --tcp-services-configmap). headgate watches it for changes.
 	TCPServices string `mapstructure:"tcpServices" values:"namespace/name" example:"ingress-nginx/tcp-services" change:"restart" show:"plain" json:"TCPServices"`
 
-	// The ConfigMap of UDP ports of ingress-nginx (its flag --udp-services-configmap), watched.
+	// The ingress-nginx ConfigMap that maps UDP ports to Services (its flag --udp-services-configmap). headgate watches it for changes.
 	UDPServices string `mapstructure:"udpServices" values:"namespace/name" example:"ingress-nginx/udp-services" change:"restart" show:"plain" json:"UDPServices"`
 
 	// Pick the pods that ingress-nginx picks for upstream-hash-by, and set session cookies that it understands, so that

@@ -29,14 +29,14 @@ const EnvPrefix = "HEADGATE"
 //   - path: the value is a file or folder, which matters to `headgate backup`
 //   - perHost: the value may differ between the edge hosts of a group
 type Config struct {
-	// Credentials of the cluster to read. The folder is watched: a renewed file is used without a restart. This, manifests or standalone
-	// is needed.
+	// Kubeconfig file of the cluster to read. headgate watches its folder, so a renewed file is used without a restart. One of kubeconfig,
+	// manifests and standalone is required.
 	Kubeconfig string `mapstructure:"kubeconfig" values:"path of a file" example:"/etc/headgate/kubeconfig" change:"restart" show:"plain" perHost:"true" path:"input"`
 
-	// Folders of Kubernetes objects in YAML or JSON, watched. A relative path starts at the working directory.
+	// Folders of Kubernetes objects in YAML or JSON, which headgate watches for changes. A relative path starts at the working directory.
 	Manifests []string `mapstructure:"manifests" values:"list of folders" example:"[/etc/headgate/manifests]" change:"restart" show:"plain" perHost:"true" path:"input"`
 
-	// With kubeconfig: only objects of these namespaces are read; empty means all.
+	// Namespaces that headgate reads from the cluster in kubeconfig. If empty, it reads all namespaces.
 	Namespaces []string `mapstructure:"namespaces" values:"list of namespaces" example:"[shop, blog]" change:"restart" show:"plain"`
 
 	// [Several clusters](clusters.md) behind this gateway, up to eight. The home cluster has the routes, and the others add endpoints.
@@ -48,8 +48,8 @@ type Config struct {
 	// Read neither a cluster nor a folder: serve only the manifests that headgate apply or the API stores on this host.
 	Standalone bool `mapstructure:"standalone" change:"restart"`
 
-	// Accept headgate apply, delete and rollback, and the same through the API. If false, the manifests that are stored already stay
-	// served.
+	// Allow headgate apply, delete and rollback, and the matching API calls. If false, headgate still serves the manifests that it has
+	// already stored.
 	AllowApply bool `mapstructure:"allowApply" default:"true"`
 
 	// Value of the annotation kubernetes.io/ingress.class that selects an Ingress without spec.ingressClassName.
@@ -64,7 +64,7 @@ type Config struct {
 	// its own addresses, policies, default certificate and ConfigMaps.
 	IngressClasses []IngressClass `mapstructure:"ingressClasses" values:"list of {name, addresses, policies, …}" example:"[{name: internal, addresses: [10.0.0.10]}]" change:"restart" show:"plain"`
 
-	// Also serve what ingress-nginx serves: controller k8s.io/ingress-nginx and the class annotation "nginx".
+	// Also serve the Ingresses of ingress-nginx, which have the controller k8s.io/ingress-nginx or the class annotation "nginx".
 	TakeOverIngressNginx bool `mapstructure:"takeOverIngressNginx"`
 
 	// Also serve Ingresses that name no class. Without this, a default IngressClass of headgate only covers Ingresses that are created
@@ -98,10 +98,10 @@ type Config struct {
 	// Trust the X-Forwarded-* headers of trustedProxies.
 	UseForwardedHeaders bool `mapstructure:"useForwardedHeaders"`
 
-	// Headers that the annotation custom-headers may set. Paths that ask for another one answer 503.
+	// Response headers that the annotation custom-headers may set. If it sets any other header, the affected paths return 503.
 	AllowedResponseHeaders []string `mapstructure:"allowedResponseHeaders" values:"list of header names" example:"[X-Frame-Options, Content-Security-Policy]" show:"plain"`
 
-	// ConfigMaps that annotations of every namespace may name. Others can be named only from their own namespace.
+	// ConfigMaps that annotations in any namespace may reference. Other ConfigMaps can be referenced only from their own namespace.
 	SharedConfigMaps []string `mapstructure:"sharedConfigMaps" values:"list of namespace/name" example:"[edge/security-headers]" show:"plain"`
 
 	// Service that serves the pages of custom-http-errors for Ingresses without default-backend. Its namespace must be watched.
@@ -113,22 +113,23 @@ type Config struct {
 	// Paths that are never redirected to https.
 	NoTLSRedirectLocations []string `mapstructure:"noTLSRedirectLocations" default:"/.well-known/acme-challenge" values:"list of path prefixes" show:"plain"`
 
-	// Answer 400 where a path would meet a further check if letter case and a trailing slash did not count: /ADMIN beside a protected
-	// /admin. Turn it on for backends that route so, such as Express and ASP.NET. A more specific rule that matches the slash still gets
-	// it.
+	// Return 400 for a request that could bypass an access check through letter case or a trailing slash, such as /ADMIN when /admin is
+	// protected. Turn it on for backends that ignore these differences, such as Express and ASP.NET. A more specific rule that matches the
+	// trailing slash still receives the request.
 	GuardLoosePaths bool `mapstructure:"guardLoosePaths"`
 
 	HSTS        HSTS        `mapstructure:"hsts"`
 	ModSecurity ModSecurity `mapstructure:"modsecurity"`
 
-	// Database of countries in the MMDB format, for the countries in an EdgePolicy. A replaced file is picked up. Empty: a policy that
-	// names a country closes its routes.
+	// GeoIP database in MMDB format, for EdgePolicies that name countries. headgate reloads the file when it is replaced. If empty, the
+	// routes of such a policy fail closed.
 	GeoIPDatabase string `mapstructure:"geoipDatabase" values:"absolute path" example:"/var/lib/GeoIP/GeoLite2-Country.mmdb" change:"restart" perHost:"true" path:"input"`
 
-	// TLS Secret for names that have no certificate of their own; empty: a self-signed one, generated once and kept in stateDir.
+	// TLS Secret for hostnames that have no certificate of their own. If empty, headgate generates a self-signed certificate once and
+	// keeps it in stateDir.
 	DefaultCertificate string `mapstructure:"defaultCertificate" values:"namespace/name" example:"headgate-system/default-tls" change:"restart" show:"plain"`
 
-	// Largest request body (413 above it); 0 means no limit. An annotation can change it for an Ingress.
+	// Maximum size of a request body; 0 means no limit. A larger request gets 413. An Ingress can override the limit with an annotation.
 	MaxBodySize Size `mapstructure:"maxBodySize" default:"1MiB" range:"0–1024GiB"`
 
 	// Largest request body for HTTPRoutes, to which maxBodySize does not apply; 0 means no limit.
@@ -147,15 +148,16 @@ type Config struct {
 	UpstreamKeepAlive KeepAlive       `mapstructure:"upstreamKeepAlive"`
 	IngressDefaults   IngressDefaults `mapstructure:"ingressDefaults"`
 
-	// EdgePolicies for all Ingresses and routes of some namespaces. use is namespace/name, and needs no shareWith. namespaces may
-	// contain *; without any, all are meant. While a policy is missing, these routes are closed. With targets or replaces, an
-	// entry [attaches a policy to unchanged objects](adoption.md#attach-a-policy) instead.
+	// EdgePolicies that apply to all Ingresses and routes in selected namespaces. `use` names the policy as namespace/name; the policy
+	// needs no shareWith. `namespaces` accepts patterns such as `team-*`, and defaults to all namespaces. While a policy is missing, its
+	// routes fail closed. With `targets` or `replaces`, an entry [attaches a policy to unchanged objects](adoption.md#attach-a-policy)
+	// instead.
 	Policies []DefaultPolicy `mapstructure:"policies" values:"list of {use, namespaces, targets, replaces}" example:"[{use: platform/base, namespaces: [team-*]}]" show:"plain"`
 
 	GlobalAuth GlobalAuth `mapstructure:"globalAuth"`
 
-	// Rules whose path begins with one of these need no authentication (auth-url, auth-type, globalAuth). The path of the rule counts,
-	// not that of the request.
+	// Path prefixes that are exempt from authentication (auth-url, auth-type, globalAuth). They are compared with the path of the Ingress
+	// rule, not with the request path.
 	NoAuthLocations []string `mapstructure:"noAuthLocations" default:"/.well-known/acme-challenge" values:"list of path prefixes" show:"plain"`
 
 	// Status for requests over limit-rps or limit-rpm.
@@ -168,8 +170,8 @@ type Config struct {
 	// a scope of their own.
 	LimitScope LimitScope `mapstructure:"limitScope" default:"host" enum:"host, group" show:"plain"`
 
-	// Whether configuration-snippet, server-snippet and modsecurity-snippet are translated. An ignored snippet that restricts access
-	// closes its paths (503).
+	// Whether headgate translates or ignores configuration-snippet, server-snippet and modsecurity-snippet. If an ignored snippet
+	// restricts access, its paths fail closed with 503.
 	Snippets SnippetMode `mapstructure:"snippets" default:"translate" enum:"translate, ignore" show:"plain"`
 
 	GlobalSnippets GlobalSnippets `mapstructure:"globalSnippets"`
@@ -187,8 +189,9 @@ type Config struct {
 
 	LoadBalancer LoadBalancer `mapstructure:"loadBalancer"`
 
-	// Ports of the edge host's own programs. An entry of tcp-services or udp-services for such a port is served on the VIPs only, so
-	// that the host stays reachable. A Gateway gets no HTTP, HTTPS or TLS listener on it. The ports of headgate are always reserved.
+	// Ports that other programs on the edge host use, such as 22 for SSH. A tcp-services or udp-services entry for such a port is served
+	// only on the VIPs, so that the host stays reachable. A Gateway cannot have an HTTP, HTTPS or TLS listener on it. headgate's own ports
+	// are always reserved.
 	ReservedPorts []int `mapstructure:"reservedPorts" default:"22" values:"list of ports" example:"[22, 9100]" show:"plain"`
 
 	Dashboard Dashboard `mapstructure:"dashboard"`
@@ -199,13 +202,15 @@ type Config struct {
 	VIP    VIP    `mapstructure:"vip"`
 	BGP    BGP    `mapstructure:"bgp" perHost:"true"`
 
-	// Folder of Lua plugins, one file NAME.lua for each. Changes of the files are served at once. It need not exist.
+	// Folder of Lua plugins, with one file NAME.lua per plugin. Changes to the files take effect immediately. The folder does not have to
+	// exist.
 	PluginDir string `mapstructure:"pluginDir" default:"/etc/headgate/plugins" values:"absolute path" change:"restart" show:"plain" perHost:"true" path:"input"`
 
-	// Files that must survive a reboot: the state log, the default certificate, first-seen times and last good versions of manifests.
+	// Folder for files that must survive a reboot: the state log, the default certificate, and the first-seen time and last valid version
+	// of each manifest.
 	StateDir string `mapstructure:"stateDir" default:"/var/lib/headgate" values:"absolute path" change:"restart" show:"plain" perHost:"true" path:"managed"`
 
-	// Sockets, nginx.conf, pid and temporary files.
+	// Folder for sockets, nginx.conf, the pid file and temporary files.
 	RuntimeDir string `mapstructure:"runtimeDir" default:"/run/headgate" values:"absolute path, at most 80 bytes" change:"restart" show:"plain" perHost:"true" path:"managed"`
 
 	Log       Log       `mapstructure:"log" perHost:"true"`
@@ -235,7 +240,7 @@ const (
 
 // ModSecurity configures the web application firewall for the paths that enable it by annotation.
 type ModSecurity struct {
-	// Refuse the requests that ModSecurity finds on paths with enable-modsecurity, instead of only logging them.
+	// Block the requests that ModSecurity flags on paths with enable-modsecurity. If false, they are only logged.
 	Block bool `mapstructure:"block"`
 
 	// Answer 503 on paths with enable-modsecurity if the module or its rules are not installed, instead of serving them uninspected.
@@ -244,7 +249,7 @@ type ModSecurity struct {
 
 // HSTS configures the Strict-Transport-Security header (RFC 6797).
 type HSTS struct {
-	// Send Strict-Transport-Security on https answers of hosts with TLS, or with a valid defaultCertificate.
+	// Send Strict-Transport-Security in the https responses of hostnames that have TLS configured or a valid defaultCertificate.
 	Enabled bool `mapstructure:"enabled" default:"true"`
 
 	// max-age of the header.
@@ -259,7 +264,7 @@ type HSTS struct {
 
 // Publish holds the addresses and ports at which clients reach the gateway.
 type Publish struct {
-	// Written to status.loadBalancer of every served Ingress.
+	// Addresses that headgate writes to status.loadBalancer of every Ingress that it serves.
 	Addresses []string `mapstructure:"addresses" values:"list of IP addresses or DNS names" example:"[192.0.2.10, edge.example.com]" show:"plain" perHost:"true"`
 
 	// Remove the addresses from the status when the daemon stops. Off by default, so that a restart does not make DNS flap.
@@ -276,32 +281,32 @@ type Publish struct {
 
 // Status configures the writing of object status and Events to the cluster. The edge hosts elect one writer through a Kubernetes Lease.
 type Status struct {
-	// Write status and Events to the cluster. Of the hosts that share the Lease, one does it.
+	// Write object status and Events to the cluster. The edge hosts use a Lease to elect one host that writes them.
 	Enabled bool `mapstructure:"enabled" default:"true" change:"restart"`
 
-	// Namespace of the Lease that elects the writer. Its Gateways keep delegated hosts against older Ingresses.
+	// Namespace of the Lease that elects the host that writes status. Gateways in this namespace also have a privilege: on a hostname
+	// whose [paths they delegate to teams](policies.md#delegate-paths-to-teams), they take precedence over older Ingresses.
 	LeaseNamespace string `mapstructure:"leaseNamespace" default:"headgate-system" values:"namespace" change:"restart" show:"plain"`
 
-	// Name of that Lease.
+	// Name of the Lease that elects the host that writes status.
 	LeaseName string `mapstructure:"leaseName" default:"edge-status" values:"name" change:"restart" show:"plain"`
 }
 
 // LossGuard protects against a faulty source of Kubernetes objects. If many objects disappear at once while the connection is
 // unstable, headgate distrusts ("doubts") the deletion and keeps serving the old objects for a while.
 type LossGuard struct {
-	// Percentage of routes, endpoints, services or secrets that must disappear, while the connection to the source is unstable, before
-	// the loss is doubted. The old objects are then still served, and headgate status reports it.
+	// Percentage of routes, endpoints, Services or Secrets that must disappear to trigger the loss guard, while the connection to their
+	// source (such as the API server) is unstable. headgate then keeps serving the missing objects, and headgate status reports it.
 	Share int `mapstructure:"share" default:"50" range:"1–100"`
 
-	// A loss of fewer objects than this is never doubted.
+	// Minimum number of objects that must disappear to trigger the loss guard.
 	Minimum int `mapstructure:"minimum" default:"10" range:"1–1000000"`
 
-	// Period in which that many objects must disappear.
+	// Period within which the objects must disappear to trigger the loss guard.
 	Window Duration `mapstructure:"window" default:"5s" range:"100ms–10m"`
 
-	// Longest time for which the old objects are still served. It ends earlier when they come back, when a complete reading of the
-	// source confirms the loss, or with headgate accept. The limit is 10m, because the cluster gives the addresses of old pods to new
-	// ones.
+	// Maximum time for which headgate keeps serving the missing objects. The wait ends earlier if they return, if a complete read of the
+	// source confirms their deletion, or if you run headgate accept. The limit is 10m because the cluster reuses pod IPs.
 	Hold Duration `mapstructure:"hold" default:"600s" range:"1s–10m"`
 
 	// Maximum age of the last successful reading of the source. An older state is still served, but headgate status reports that it is
@@ -314,7 +319,7 @@ type Reconcile struct {
 	// Changes within this time after the first one are applied together.
 	Window Duration `mapstructure:"window" default:"20ms" range:"1ms–1s"`
 
-	// Longest time that a change waits while others follow.
+	// Maximum time for which a change is delayed while further changes keep arriving.
 	MaxDelay Duration `mapstructure:"maxDelay" default:"100ms" values:"window–10s"`
 }
 

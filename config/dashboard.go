@@ -16,11 +16,11 @@ import (
 //
 // The comments and tags of the fields are published as the configuration reference.
 type Dashboard struct {
-	// The dashboard and the API; both ask for credentials. "" turns the listener off, and port 0 takes a free one. While the port is in
-	// use the daemon runs without it.
+	// Address of the dashboard and the API, which both require credentials. "" turns the listener off, and port 0 picks a free port. While
+	// the port is in use, the daemon runs without this listener.
 	Listen string `mapstructure:"listen" default:"127.0.0.1:9792" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
 
-	// Where a proxy publishes the dashboard. Requests for any other name than this one and loopback are refused.
+	// URL at which a reverse proxy publishes the dashboard. The dashboard accepts requests only for this hostname and for loopback.
 	URL string `mapstructure:"url" values:"https URL" example:"https://edge1.example.com" show:"url" perHost:"true"` // an origin, as browsers write it
 
 	// Service that leads to the dashboard of this host, for an Ingress that publishes it. The host of dashboard.url is then reserved for

@@ -18,8 +18,8 @@ type HTTP struct {
 	// Number of large buffers that the headers of one request may fill.
 	LargeHeaderBuffers int `mapstructure:"largeHeaderBuffers" range:"1–1024"`
 
-	// Size of a large buffer, and so the longest request line (414 above it) or header line (400). Raise it for large tokens and
-	// cookies.
+	// Size of each large header buffer. A request line that does not fit gets 414, and a header line that does not fit gets 400. Raise it
+	// for large tokens and cookies.
 	LargeHeaderBufferSize Size `mapstructure:"largeHeaderBufferSize" range:"1KiB–16MiB"`
 
 	// Longest time for a client to send its request headers.
@@ -28,10 +28,10 @@ type HTTP struct {
 	// How long an idle connection of a client stays open; 0s closes it after each request.
 	KeepAliveTimeout Duration `mapstructure:"keepAliveTimeout" range:"0s–576h"`
 
-	// Requests over one connection of a client.
+	// Maximum number of requests on one client connection.
 	KeepAliveRequests int `mapstructure:"keepAliveRequests" values:"1 or more"`
 
-	// Parallel requests over one HTTP/2 connection.
+	// Maximum number of concurrent requests on one HTTP/2 connection.
 	MaxConcurrentStreams int `mapstructure:"maxConcurrentStreams" range:"1–100000"`
 
 	// Status of redirects to https and of from-to-www-redirect.
@@ -47,7 +47,7 @@ type Headers struct {
 	// Headers for every response, written like headers.request. They replace those of the backend; an Ingress can replace them.
 	Response []string `mapstructure:"response" values:"list of \"Name: value\"" example:"[\"X-Frame-Options: DENY\"]" show:"header"`
 
-	// Headers to remove from the responses of backends. Server also removes the proxy's own.
+	// Headers to remove from backend responses. Listing Server also removes the proxy's own Server header.
 	Hide []string `mapstructure:"hide" values:"list of header names" example:"[X-Powered-By, Server]" show:"plain"`
 
 	// Pass on request headers with "_" in their names. Look-alikes of trusted headers, such as X_Forwarded_For, are still dropped.
@@ -68,19 +68,21 @@ type Headers struct {
 	// Send backends the request target as X-Original-URI.
 	OriginalURI bool `mapstructure:"originalURI"`
 
-	// Take the client's address from headers.forwardedFor of trustedProxies, even without useForwardedHeaders.
+	// For requests from trustedProxies, read the client IP from the header named in headers.forwardedFor, even if useForwardedHeaders is
+	// off.
 	RealIP bool `mapstructure:"realIP"`
 
-	// Header in which trustedProxies name the client.
+	// Request header in which trustedProxies send the client IP.
 	ForwardedFor string `mapstructure:"forwardedFor" values:"header name" example:"CF-Connecting-IP" show:"plain"`
 
-	// With useForwardedHeaders: append a trusted proxy's address to its X-Forwarded-For, instead of sending only the client's.
+	// Send backends a trusted proxy's whole X-Forwarded-For header with that proxy's IP appended, instead of only the client IP. Requires
+	// useForwardedHeaders.
 	FullForwardedFor bool `mapstructure:"fullForwardedFor"`
 }
 
 // TLS applies to the handshakes of all clients.
 type TLS struct {
-	// Versions that clients may use. With OpenSSL 3, the first two also need @SECLEVEL=0 in tls.ciphers.
+	// TLS versions that clients may use. With OpenSSL 3, TLSv1 and TLSv1.1 also need @SECLEVEL=0 in tls.ciphers.
 	Protocols []string `mapstructure:"protocols" values:"list of TLSv1, TLSv1.1, TLSv1.2, TLSv1.3" show:"plain"`
 
 	// Ciphers up to TLS 1.2, for hosts without the annotation ssl-ciphers.
@@ -92,20 +94,21 @@ type TLS struct {
 	// Let clients resume sessions from a cache that the workers share.
 	SessionCache bool `mapstructure:"sessionCache" default:"true"`
 
-	// Size of that cache; 1MiB holds about 4,000 sessions.
+	// Size of the TLS session cache; 1MiB holds about 4,000 sessions.
 	SessionCacheSize Size `mapstructure:"sessionCacheSize" range:"1MiB–1GiB"`
 
 	// How long a session can be resumed.
 	SessionTimeout Duration `mapstructure:"sessionTimeout" range:"1s–168h"`
 
-	// Let clients resume sessions with tickets, on any host of the group. The key changes every hour in a group, and at each reload of a
-	// single host. They stay off while any host asks for client certificates.
+	// Let clients resume TLS sessions with tickets, on any edge host of the group. A group rotates the ticket key every hour, or after
+	// half of tls.sessionTimeout if that is longer. A single edge host rotates it at each reload. Tickets stay off while any hostname asks
+	// for client certificates.
 	SessionTickets bool `mapstructure:"sessionTickets"`
 
-	// Buffer for sending. A smaller one costs more CPU, and shortens the time to the first byte on slow links.
+	// Size of the TLS send buffer. A smaller buffer uses more CPU, but shortens the time to first byte on slow links.
 	BufferSize Size `mapstructure:"bufferSize" range:"1KiB–1MiB"`
 
-	// End handshakes without a name, or for a name that no rule has, instead of showing the default certificate.
+	// Reject TLS handshakes whose server name (SNI) is missing or matches no rule, instead of presenting the default certificate.
 	RejectUnknownNames bool `mapstructure:"rejectUnknownNames"`
 }
 
@@ -114,7 +117,7 @@ type Gzip struct {
 	// Compress responses with gzip for clients that accept it.
 	Enabled bool `mapstructure:"enabled"`
 
-	// Higher levels save bytes and cost CPU.
+	// Compression level. Higher levels produce smaller responses and use more CPU.
 	Level int `mapstructure:"level" default:"1" range:"1–9"`
 
 	// Responses with a smaller Content-Length are not compressed.
@@ -130,7 +133,7 @@ type Brotli struct {
 	// check warns.
 	Enabled bool `mapstructure:"enabled"`
 
-	// Higher levels save bytes and cost CPU.
+	// Compression level. Higher levels produce smaller responses and use more CPU.
 	Level int `mapstructure:"level" default:"4" range:"1–11"`
 
 	// Responses with a smaller Content-Length are not compressed.
@@ -145,8 +148,8 @@ type Block struct {
 	// Clients that get 403 on every host, whatever an Ingress allows.
 	CIDRs []netip.Prefix `mapstructure:"cidrs" values:"list of CIDRs, at most 8000" example:"[203.0.113.0/24]" show:"plain"`
 
-	// Values of User-Agent that get 403 on every host. A pattern is a whole value in any case, ~ and a regular expression, or ~* and one
-	// that ignores case.
+	// User-Agent values that get 403 on every hostname. Plain text must match the whole value, ignoring case. The prefix ~ starts a
+	// regular expression, and ~* a case-insensitive one, such as `~*badbot`.
 	UserAgents []string `mapstructure:"userAgents" values:"list of patterns" example:"[\"~*badbot\"]" show:"plain"`
 
 	// Values of Referer that get 403 on every host, written like block.userAgents.
@@ -158,7 +161,7 @@ type KeepAlive struct {
 	// Idle connections to endpoints that a worker keeps in each of its 64 pools; 0 keeps none.
 	Connections int `mapstructure:"connections" range:"0–2048"`
 
-	// Requests over one connection to an endpoint.
+	// Maximum number of requests on one connection to an endpoint.
 	Requests int `mapstructure:"requests" values:"1 or more"`
 
 	// Age after which a connection to an endpoint gets no more requests.

@@ -22,21 +22,21 @@ type LoadBalancer struct {
 	// unless it is in a pool.
 	WithoutClass bool `mapstructure:"withoutClass"`
 
-	// Let the pods of Services with externalTrafficPolicy: Local see the addresses of clients, where the nodes are on a link of all edge
-	// hosts; the same on all hosts. `headgate init` turns it on.
+	// Preserve the client IP for Services with externalTrafficPolicy: Local. The nodes must be on the same link as all edge hosts. Use the
+	// same value on all hosts. `headgate init` turns it on.
 	DirectReturn bool `mapstructure:"directReturn"`
 
-	// Addresses for Services of type LoadBalancer, as CIDRs or ranges; the same on all hosts. Without a pool, no such Service is served;
-	// to stop serving those that have an address, write []. Further fields: interface, autoAssign, avoidBuggyIPs, priority, namespaces,
-	// namespaceSelectors, serviceSelectors. The first pool needs the roles of headgate rbac. The first namespaceSelectors need the roles
-	// and a restart.
+	// Address pools for Services of type LoadBalancer, as CIDRs or ranges. Use the same pools on all hosts. Without a pool, no such
+	// Service is served. To stop serving Services that already have an address, set [] explicitly. Optional fields are interface,
+	// autoAssign, avoidBuggyIPs, priority, namespaces, namespaceSelectors and serviceSelectors. Apply the output of headgate rbac when you
+	// add the first pool. When you first use namespaceSelectors, apply it again and restart the daemon.
 	Pools []Pool `mapstructure:"pools" values:"list of {name, addresses, …}" example:"[{name: lan, addresses: [192.0.2.20-192.0.2.29]}]" show:"plain"` // nil if the key is not written
 
 	// Also use the IPAddressPools of MetalLB in this namespace that an L2Advertisement or a
 	// [BGPAdvertisement](bgp.md#the-objects-of-metallb) selects.
 	MetalLBNamespace string `mapstructure:"metallbNamespace" values:"namespace" example:"metallb-system" change:"restart" show:"plain"`
 
-	// How many Services of one namespace get addresses. Lowering it takes no address away.
+	// Maximum number of Services per namespace that get addresses. If you lower it, Services keep the addresses that they have.
 	PerNamespace int `mapstructure:"perNamespace" default:"1000" range:"1–65536"`
 }
 

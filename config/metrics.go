@@ -13,7 +13,7 @@ import (
 
 // Metrics is the "metrics" section of headgate.yaml. It says which Prometheus metrics are collected, and where they are served.
 type Metrics struct {
-	// Prometheus metrics, read-only, under /metrics; "" turns them off.
+	// Address that serves Prometheus metrics, read-only, at /metrics. Set "" to turn the listener off.
 	Listen string `mapstructure:"listen" default:"127.0.0.1:9790" values:"loopback address:port" change:"restart" show:"plain" perHost:"true"`
 
 	// Count requests by host, Ingress, service, method and status, with their times (headgate_proxy_…). This costs the proxy a few percent
@@ -29,8 +29,8 @@ type Metrics struct {
 
 // RemoteMetrics configures an authenticated HTTPS listener for scrapes from other machines. An empty Listen turns it off.
 type RemoteMetrics struct {
-	// The metrics of the whole host over https, for callers with a token or a client certificate. Empty: off. headgate scrape-config
-	// prints what Prometheus needs.
+	// Address that serves the metrics of the whole host over https, to clients with a token or a client certificate. If empty, the
+	// listener is off. headgate scrape-config prints the matching Prometheus configuration.
 	Listen string `mapstructure:"listen" values:"address:port" example:"192.0.2.11:9789" change:"restart" show:"plain" perHost:"true"`
 
 	// The networks that may connect to metrics.remote.listen. Pods often arrive with the address of their node.
@@ -40,7 +40,7 @@ type RemoteMetrics struct {
 	// certificate.
 	CertificateFile string `mapstructure:"certificateFile" values:"absolute path" example:"/etc/headgate/metrics.crt" show:"plain" path:"input"`
 
-	// PEM file with the key of that certificate.
+	// PEM file with the private key for metrics.remote.certificateFile.
 	KeyFile string `mapstructure:"keyFile" values:"absolute path" example:"/etc/headgate/metrics.key" show:"plain" path:"input"`
 
 	// PEM file with the authorities whose client certificates are accepted in place of a token, read for each scrape.

@@ -29,8 +29,8 @@ type Listeners struct {
 	// uses always accepts it.
 	H2C bool `mapstructure:"h2c"`
 
-	// Expect a header of the PROXY protocol (version 1 or 2) on every TCP connection to these listeners. It names the client only if the
-	// connection comes from trustedProxies. Destination port 443 counts as https.
+	// Expect a PROXY protocol header (version 1 or 2) on every TCP connection to these listeners. The client IP in the header is used only
+	// if the connection comes from trustedProxies. Destination port 443 counts as https.
 	ProxyProtocol bool `mapstructure:"proxyProtocol"`
 }
 
@@ -60,16 +60,16 @@ type Proxy struct {
 	// update until you run headgate proxy upgrade.
 	AutoUpgrade bool `mapstructure:"autoUpgrade" default:"true" perHost:"true"`
 
-	// Dynamic modules to load, ndk before lua; empty: detected.
+	// Dynamic nginx modules to load. List ndk before lua. If empty, headgate detects them.
 	Modules []string `mapstructure:"modules" values:"list of absolute paths" example:"[/usr/lib/nginx/modules/ndk_http_module.so, /usr/lib/nginx/modules/ngx_http_lua_module.so]" change:"restart" show:"plain" path:"installed"`
 
-	// lua_package_path with lua-resty-core and lua-resty-lrucache; empty: detected.
+	// The lua_package_path of nginx, which must include lua-resty-core and lua-resty-lrucache. If empty, headgate detects it.
 	LuaPath string `mapstructure:"luaPath" values:"Lua search path" example:"/usr/share/lua/5.1/?.lua" change:"restart" show:"plain" path:"search"`
 
-	// lua_package_cpath with cjson; empty: detected.
+	// The lua_package_cpath of nginx, which must include cjson. If empty, headgate detects it.
 	LuaCPath string `mapstructure:"luaCPath" values:"Lua search path" example:"/usr/lib/x86_64-linux-gnu/lua/5.1/?.so" change:"restart" show:"plain" path:"search"`
 
-	// User of the proxy's workers when the master runs as root; empty: the distribution's.
+	// User that runs the nginx workers when the master process runs as root. If empty, the distribution's default user is used.
 	User string `mapstructure:"user" values:"user name" example:"www-data" change:"restart" show:"plain"`
 
 	// Number of nginx workers; 0 means one per core.
@@ -82,8 +82,8 @@ type Proxy struct {
 	// automatically when the state needs more, and returns to this size when the proxy is restarted.
 	StateMemory Size `mapstructure:"stateMemory" default:"32MiB" range:"1MiB–16GiB"`
 
-	// Folder of nginx directives of your own, in its folders main, http, server and location. They are read at the start and by a
-	// reload.
+	// Folder for your own nginx directives, with the subfolders main, http, server and location. headgate reads them at startup and on
+	// each reload.
 	IncludeDir string `mapstructure:"includeDir" default:"/etc/headgate/nginx" values:"absolute path" show:"plain" path:"input"`
 
 	// Disk space in stateDir for request bodies that are incomplete or wait for a backend. A body that does not fit is streamed, or
@@ -93,7 +93,7 @@ type Proxy struct {
 	// Responses of routes with proxy-buffering may use half of this space, and are slowed down beyond that.
 	BodySpace Size `mapstructure:"bodySpace" default:"8GiB" range:"1MiB–1024GiB"`
 
-	// Disk space in stateDir for the response cache. The namespaces that use the cache get equal shares of it. An answer that is larger
-	// than a 256th of the space is not stored.
+	// Disk space in stateDir for the response cache. The namespaces that use the cache get equal shares of it. A response larger than
+	// 1/256 of the space is not cached.
 	CacheSpace Size `mapstructure:"cacheSpace" default:"4GiB" range:"16MiB–1024GiB"`
 }

@@ -29,8 +29,8 @@ type Reach struct {
 	// UDP port of flannel's VXLAN (Backend.Port in its net-conf.json).
 	VXLANPort int `mapstructure:"vxlanPort" default:"8472" range:"1–65535"`
 
-	// The pod networks of the cluster: no route is added to anything else. Empty: whatever the cluster assigns to its nodes, unless this
-	// host uses it otherwise.
+	// Pod networks of the cluster. headgate adds no route outside them. If empty, it accepts any network that the cluster assigns to a
+	// node, unless this host already uses that network for something else.
 	PodCIDRs []netip.Prefix `mapstructure:"podCIDRs" values:"list of networks" example:"[10.244.0.0/16]" show:"plain"`
 
 	// Notice within 5 s that a node on the same link has died. This costs up to one ARP request or neighbor solicitation per second for
@@ -40,8 +40,8 @@ type Reach struct {
 	// Time between two TCP probes of a node's pods. While a result is in doubt, probes follow each other faster.
 	ProbeInterval Duration `mapstructure:"probeInterval" default:"10s" range:"100ms–10m" change:"restart"`
 
-	// How long a connection to a pod or NodePort may take before a new one is tried. After 8 of these, upstreams.connectTimeout applies.
-	// Raise it if a round trip to the nodes takes more than 100 ms.
+	// Timeout for one attempt to connect to a pod or NodePort, after which the proxy tries again. After 8 such timeouts,
+	// upstreams.connectTimeout applies. Raise it if a round trip to the nodes takes more than 100 ms.
 	ConnectTimeout Duration `mapstructure:"connectTimeout" default:"500ms" range:"10ms–1m"`
 
 	// How long a route stays after the last endpoint behind it has left the upstreams, so that running requests can end.

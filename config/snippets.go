@@ -21,10 +21,10 @@ type GlobalSnippets struct {
 	// The map, geo, limit_req_zone and limit_conn_zone directives that snippets refer to, as in http-snippet of ingress-nginx.
 	HTTP string `mapstructure:"http" values:"nginx directives"`
 
-	// Translated as part of the server-snippet of every Ingress.
+	// Directives that headgate translates as part of the server-snippet of every Ingress.
 	Server string `mapstructure:"server" values:"nginx directives"`
 
-	// Translated as part of the configuration-snippet of every Ingress.
+	// Directives that headgate translates as part of the configuration-snippet of every Ingress.
 	Location string `mapstructure:"location" values:"nginx directives"`
 }
 

@@ -20,7 +20,7 @@ type Tracing struct {
 	// File with headers for the receiver, such as credentials: one 'Name: value' per line. It is read for each export.
 	HeadersFile string `mapstructure:"headersFile" values:"absolute path" example:"/etc/headgate/otlp-headers" show:"plain" path:"input"`
 
-	// PEM file with the authorities that verify an https receiver; empty: those of the system.
+	// PEM file with the CA certificates that verify an https receiver. If empty, the system's CAs are used.
 	CAFile string `mapstructure:"caFile" values:"absolute path" example:"/etc/headgate/otlp-ca.pem" show:"plain" path:"input"`
 
 	// service.name of the spans.
@@ -48,24 +48,25 @@ type Tracing struct {
 	// Also export requests that were not sampled and take at least this long, except tunnels such as WebSockets; 0s: none.
 	Slow Duration `mapstructure:"slow" values:"0s, or 1ms–1h" example:"2s"`
 
-	// Most requests per second, nginx worker and namespace that are exported beyond tracing.share, for each reason: the client's flag,
-	// an error, slowness.
+	// Maximum number of requests per second that are exported in addition to tracing.share. The limit applies separately to each nginx
+	// worker, namespace and reason: the client's sampled flag, an error, or a slow request.
 	MaxPerSecond int `mapstructure:"maxPerSecond" default:"100" range:"1–100000"`
 
 	// While tracing is on, offer /metrics as OpenMetrics, with trace IDs on the buckets of request durations.
 	Exemplars bool `mapstructure:"exemplars" default:"true"`
 
-	// Most requests whose spans wait for the receiver, about 1 KiB each. Further ones are dropped and counted.
+	// Maximum number of requests whose spans are queued for export. Each uses about 1 KiB. When the queue is full, new spans are dropped
+	// and counted.
 	QueueSize int `mapstructure:"queueSize" default:"16384" range:"1–262144"`
 
-	// Most requests in one export.
+	// Maximum number of requests whose spans are sent in one export.
 	BatchSize int `mapstructure:"batchSize" default:"512" range:"1–4096"`
 
 	// Time between two exports, unless a batch is full earlier.
 	Interval Duration `mapstructure:"interval" default:"1s" range:"10ms–1m"`
 
-	// Also give a traceparent to requests that have none and are not sampled, so that backends do not sample them. Each request pays for
-	// the header.
+	// Also add a traceparent header to unsampled requests that have none, so that backends do not sample them either. This adds overhead
+	// to each request.
 	PropagateUnsampled bool `mapstructure:"propagateUnsampled"`
 }
 

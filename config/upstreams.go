@@ -31,12 +31,12 @@ type Upstreams struct {
 	// Longest pause between two writes of a request to an endpoint (proxy-send-timeout).
 	SendTimeout Duration `mapstructure:"sendTimeout" default:"60s" range:"1ms–576h"`
 
-	// Longest pause between two reads of an answer from an endpoint (proxy-read-timeout).
+	// Longest pause between two reads of a response from an endpoint (proxy-read-timeout).
 	ReadTimeout Duration `mapstructure:"readTimeout" default:"60s" range:"1ms–576h"`
 
-	// Refuse answers that nginx would pass on without framing: a status below 200 that nobody asked for gets 502, and after an answer
-	// that is not HTTP the connection is closed. Turn it on if a proxy or CDN in front shares HTTP/1.1 connections among tenants who do
-	// not trust each other. It costs about 2 % of CPU.
+	// Reject backend responses that nginx would forward without HTTP framing. An unexpected status below 200 becomes 502, and a response
+	// that is not HTTP closes the connection. Turn it on if a proxy or CDN in front of headgate shares HTTP/1.1 connections among tenants
+	// who do not trust each other. It uses about 2 % more CPU.
 	StrictAnswers bool `mapstructure:"strictAnswers"`
 
 	// When a request is sent to another endpoint (proxy-next-upstream); off means never.
@@ -71,7 +71,7 @@ type Upstreams struct {
 
 // DNS configures how the names of ExternalName Services are resolved.
 type DNS struct {
-	// Servers that resolve the names of ExternalName Services; empty: those of /etc/resolv.conf.
+	// DNS servers that resolve ExternalName Services. If empty, headgate uses the servers in /etc/resolv.conf.
 	Servers []netip.AddrPort `mapstructure:"servers" values:"list of address or address:port" example:"[10.0.0.53]" change:"restart" show:"plain"`
 }
 

@@ -25,7 +25,8 @@ type Gossip struct {
 	// Name of this host, unique in the group; empty: the host name, up to its first dot.
 	Host string `mapstructure:"host" values:"name" example:"edge1" change:"restart of headgate-vip" show:"plain"`
 
-	// Address for gossip, TCP and UDP. With 0.0.0.0 or [::], the other hosts are given the address that leads to the first member.
+	// Address for gossip, over TCP and UDP. With 0.0.0.0 or [::], this host advertises the local address from which it reaches the first
+	// member.
 	Listen netip.AddrPort `mapstructure:"listen" default:"0.0.0.0:7946" values:"address:port" example:"10.0.0.11:7946" change:"restart of headgate-vip" show:"plain"`
 
 	// The hosts of the group. The list may include this host, so that all hosts can have the same list. Empty: there are no other hosts.
@@ -50,12 +51,12 @@ type VIP struct {
 	// Interface for the VIPs.
 	Interface string `mapstructure:"interface" values:"interface" example:"eth0" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 
-	// VIPs. Each one has its own owner; among hosts with the same priority they are spread. With a prefix length, such as
-	// 203.0.113.10/29, a VIP brings the route to its network, and the interface needs no other address there. Without one, the host
-	// needs an address in that network. Addresses that should move together go into vip.groups.
+	// Virtual IP addresses (VIPs). Each is held by one host, its owner, and they are spread over hosts of equal priority. With a prefix
+	// length, such as 203.0.113.10/29, the VIP also adds the route to its network. Without a prefix length, the host needs another address
+	// in that network. Use vip.groups for addresses that should move together.
 	Addresses []string `mapstructure:"addresses" values:"list of address or address/prefix" example:"[192.0.2.10, \"2001:db8::10\"]" change:"restart of headgate-vip" show:"plain"`
 
-	// VIPs of several addresses that move together, or that need other settings. What an entry leaves out is taken from vip. An entry
+	// Groups of addresses that move together, or that need their own settings. Omitted fields are inherited from the vip section. A group
 	// must have the same name on all hosts.
 	Groups []VIPGroup `mapstructure:"groups" values:"list of {name, addresses, interface, priority, nopreempt, preemptDelay}" example:"[{name: web, addresses: [192.0.2.11, \"2001:db8::11\"], priority: 150}]" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 
@@ -71,7 +72,7 @@ type VIP struct {
 	// Leave a VIP where it is when a host with a higher priority comes back.
 	NoPreempt bool `mapstructure:"nopreempt" change:"restart of headgate-vip" perHost:"true"`
 
-	// How long a better host must be ready before it gets the VIP back. The move refuses no connection.
+	// How long a preferred host must be ready before it takes the VIP back. No connection is refused during the move.
 	PreemptDelay Duration `mapstructure:"preemptDelay" default:"10s" range:"0s–1h" change:"restart of headgate-vip" perHost:"true"`
 
 	// Address for heartbeats of the other hosts, TCP and UDP. With 0.0.0.0 or [::], the address that gossip announces is used.
@@ -91,28 +92,29 @@ type VIP struct {
 	// and runs without.
 	Realtime bool `mapstructure:"realtime" default:"true" change:"restart of headgate-vip" perHost:"true"`
 
-	// Time without an answer after which the proxy counts as hung and its VIPs move. A pause that is 25ms shorter is always tolerated.
-	// It is ten times as long while its workers get no CPU.
+	// How long the proxy may be unresponsive before it counts as hung and the VIPs fail over. A pause that is 25ms shorter than this is
+	// always tolerated. The timeout is ten times as long while the nginx workers get no CPU time.
 	ProxyTimeout Duration `mapstructure:"proxyTimeout" default:"100ms" range:"20ms–10s" change:"restart of headgate-vip"`
 
-	// Hand the addresses of this host to one that serves better, for example with a newer state. With false, only a dead host or proxy,
-	// the priority and your commands move them.
+	// Move this host's VIPs to a host with a better [health grade](../operations/host-health.md#the-grade), for example because its
+	// routing state is newer. If false, VIPs move only when a host or proxy dies, by priority, or on your command.
 	MoveByGrade bool `mapstructure:"moveByGrade" default:"true" change:"restart of headgate-vip"`
 
 	// How long open connections continue through the old owner after a planned move, if the kernel supports it; 0s: they are cut.
 	KeepFlows Duration `mapstructure:"keepFlows" default:"300s" range:"0s–24h" change:"restart of headgate-vip"`
 
-	// TCP port on which the hosts copy the connections of TCP and UDP services to each other, and UDP port of their tunnel with BGP; the
-	// same on all hosts. 0: neither, and a failover cuts some connections.
+	// Port on which the hosts replicate the connection state of TCP and UDP services (over TCP) and, with BGP, tunnel packets to each
+	// other (over UDP). Use the same port on all hosts. 0 turns both off, so a failover breaks some connections.
 	FlowPort int `mapstructure:"flowPort" default:"7948" range:"0–65535" change:"restart of headgate-vip"`
 
-	// Source address that pods see of connections that the kernel forwards. vip: the address that the client connected to; connections
-	// survive a failover, but the nodes must route that address to its owner. host: an address of this host; a failover cuts them. auto:
-	// vip if that address is in a network of the interface towards the pod, else host.
+	// Source IP that pods see on connections that the kernel forwards. With `vip`, it is the address that the client connected to:
+	// connections survive a failover, but the nodes must route that address to its owner. With `host`, it is an address of this host, and
+	// a failover breaks the connections. `auto` chooses `vip` if the VIP is in a network of the interface that leads to the pod, and
+	// `host` otherwise.
 	SNAT string `mapstructure:"snat" default:"auto" values:"auto, vip or host" change:"restart of headgate-vip" show:"plain"`
 
-	// Program to run at each change of state, without a shell. It gets four more arguments, as from keepalived: INSTANCE, the VIP's
-	// name, MASTER, BACKUP, FAULT or STOP, and the priority.
+	// Program to run, without a shell, whenever a VIP changes state. As in keepalived, four arguments are appended: the word INSTANCE, the
+	// VIP's name, the state (MASTER, BACKUP, FAULT or STOP), and the priority.
 	Notify []string `mapstructure:"notify" values:"list: program and arguments" example:"[/usr/local/bin/vip-changed]" change:"restart of headgate-vip" perHost:"true" path:"command"`
 
 	// Program that asks a hosting provider to route a [floating IP](../howto/floating-ips.md) to this host. The owner of a VIP runs it
@@ -122,7 +124,7 @@ type VIP struct {
 	// Longest time for one run of vip.hook, and for which 'headgate drain' waits for the hook of the new owner.
 	HookTimeout Duration `mapstructure:"hookTimeout" default:"60s" range:"1s–10m" change:"restart of headgate-vip" perHost:"true"`
 
-	// Prometheus metrics of the VIP process, under /metrics; "" turns them off.
+	// Address that serves the Prometheus metrics of the VIP process at /metrics. Set "" to turn the listener off.
 	MetricsListen string `mapstructure:"metricsListen" default:"127.0.0.1:9791" values:"loopback address:port" change:"restart of headgate-vip" show:"plain" perHost:"true"`
 }
 

@@ -12,17 +12,16 @@ import (
 // The command "headgate webhook install" registers the webhook with the Kubernetes API server. The "secret path" below is the path of
 // the webhook's URL, and the "registration" is its ValidatingWebhookConfiguration.
 type Webhook struct {
-	// Where the daemon serves the [admission webhook](../howto/admission-webhook.md); "" turns it off. It needs kubeconfig. Write the
-	// same VIP on all hosts: a host need not hold it to listen on it. Gateways and tcp-services cannot have its port on the hosts'
-	// addresses.
+	// Address of the [admission webhook](../howto/admission-webhook.md); "" turns it off. Requires kubeconfig. Use the same VIP on all
+	// hosts: a host can listen on a VIP that it does not own. Gateways and tcp-services cannot use this port on the hosts' addresses.
 	Listen string `mapstructure:"listen" values:"address:port" example:"\"192.0.2.10:9443\"" change:"restart" show:"plain" perHost:"true"`
 
 	// The Secret in which headgate webhook install stores the webhook's CA and secret path for all hosts. The registration has the same
 	// name.
 	Secret string `mapstructure:"secret" default:"headgate-system/headgate-webhook" values:"namespace/name" change:"restart" show:"plain"`
 
-	// Authorities in PEM. If set, a caller of the webhook needs a client certificate from one of them. The file is read for each
-	// connection.
+	// PEM file with CA certificates. If set, callers of the webhook need a client certificate from one of these CAs. The file is read for
+	// each connection.
 	ClientCA string `mapstructure:"clientCA" values:"path of a file" example:"/etc/headgate/webhook-clients.crt" change:"restart" show:"plain" perHost:"true" path:"input"`
 
 	// The webhook and headgate lint refuse Ingress paths of type Exact or Prefix with other characters than letters, digits and /._- as

@@ -17,14 +17,15 @@ func renderCompatibilityPage() string {
 	var b strings.Builder
 	b.WriteString(`# Compatibility with ingress-nginx
 
-What headgate does with each [annotation](#annotations), [snippet directive](#snippet-directives) and ` +
+This page shows how headgate handles each [annotation](#annotations), [snippet directive](#snippet-directives) and ` +
 		`[ConfigMap key](#configmap-keys) of ingress-nginx v1.15.
 The last column names the Go test that covers the row. ` +
-		`See also [the different answers and flags](ingress-nginx-differences.md), ` +
-		`and [the steps of a move](../howto/from-ingress-nginx.md).
+		`See also [the differences in responses and flags](ingress-nginx-differences.md), ` +
+		`and [the migration guide](../howto/from-ingress-nginx.md).
 `)
 	writeAnnotationSupport(&b)
-	b.WriteString("\n## Snippet directives\n\nAny other directive is reported. A restriction that cannot be translated closes its paths.\n" +
+	b.WriteString("\n## Snippet directives\n\nheadgate reports any directive that is not listed here. " +
+		"If it cannot translate an access restriction, the affected paths fail closed.\n" +
 		supportTableHeader("directive"))
 	for _, d := range snippet.Directives() {
 		writeSupportRow(&b, d.Name, d.Support, d.Difference, d.Test)
@@ -37,9 +38,9 @@ The log format and the values of global headers may use %s, and:
 
 %s.
 
-A log format may not use %s. Headers may not use $ssl_client_…, and request headers neither $uri, $document_uri, $remote_user
-nor $ssl_server_name. $proxy_upstream_name is namespace/service/port of the Service that got the request, `+
-		`even of a canary, so $proxy_alternative_upstream_name is empty.
+A log format may not use %s. Headers may not use $ssl_client_…, and request headers also may not use $uri, $document_uri,
+$remote_user or $ssl_server_name. $proxy_upstream_name is the namespace/service/port of the Service that received the request, `+
+		`even if it is a canary, so $proxy_alternative_upstream_name is empty.
 `,
 		formatCodeList("$", strings.Fields("http_NAME cookie_NAME arg_NAME sent_http_NAME upstream_http_NAME")),
 		formatCodeList("$", model.FormatVariables()),
@@ -84,10 +85,10 @@ func writeConfigMapSupport(b *strings.Builder) {
 	fmt.Fprintf(b, `
 ## ConfigMap keys
 
-%d of %d keys set a key of [headgate.yaml](configuration.md), which also gives their ranges. `+
+%d of %d ConfigMap keys map to a setting in [headgate.yaml](configuration.md). That page lists the allowed values. `+
 		`See [how the ConfigMap is read](ingress-nginx-configmap.md).
-TestKeysReachTheirSettings follows a value to its setting, and TestConfigMapDirectives into the nginx.conf of a running proxy; `+
-		`the other tests of served keys send requests.
+TestKeysReachTheirSettings checks that a value reaches its setting. TestConfigMapDirectives checks that it reaches the nginx.conf
+of a running proxy. The other tests of supported keys send requests.
 %s%s`, supported, len(configmap.Keys()), supportTableHeader("key"), &rows)
 }
 

@@ -26,7 +26,7 @@ func renderConditionsPage() string {
 		meaning := kind.Meaning
 		// The grade is the health rating by which hosts decide who owns a virtual IP. A fact is one input of that rating.
 		if kind.GradeFact != "" {
-			meaning += " It can lower the grade with the fact `" + kind.GradeFact + "`."
+			meaning += " It can lower the host's health grade, where it appears as `" + kind.GradeFact + "`."
 		}
 		fmt.Fprintf(table, "| `%s` | %s | %s | `%s` |\n", kind.Code, kind.Severity, meaning, strings.ReplaceAll(kind.Remedy, "|", `\|`))
 	}

@@ -15,8 +15,8 @@ var howtoLink = regexp.MustCompile(`\]\(([\w-]+\.md)`)
 // renderConversionsPage returns a Markdown page with one table for each gateway product that `headgate migrate` supports. A row shows
 // what one setting of that product is converted to.
 func renderConversionsPage() string {
-	text := "# What `headgate migrate` converts\n\nA field that is not listed here is reported, " +
-		"and closes its routes if it may restrict access. " +
+	text := "# What `headgate migrate` converts\n\nThe command reports any field that is not listed here. " +
+		"If such a field might restrict access, its routes fail closed. " +
 		"[The how-to](../howto/from-other-gateways.md) has the steps.\n"
 	// The first pair keeps a pipe that is already escaped from being escaped twice.
 	escapePipes := strings.NewReplacer(`\|`, `\|`, "|", `\|`).Replace

@@ -8,20 +8,20 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// productsTemplate is the Markdown page about access control settings of other gateway products. To "close" a route means to fail
-// closed: headgate rejects its requests.
+// productsTemplate is the Markdown page about access control settings of other gateway products.
 //
-// A raw string cannot contain backticks, so the template uses single quotes, which renderProductsPage replaces. Each %s stands for the
-// rows of a table.
+// A raw string cannot contain backticks, so the template uses single quotes, which renderProductsPage replaces. Do not write
+// apostrophes, because they would become backticks too. Each %s stands for the rows of a table.
 const productsTemplate = `# Access control of other products
 
-headgate does not enforce the annotations and policies on this page. So that nothing becomes public in a migration, it closes what they
-protect, and reports the reason 'ForeignAccessControl' in 'headgate status', as an Event, and in the condition 'ResolvedRefs' of a route.
+headgate does not enforce the annotations and policies on this page. To keep a migration from exposing a backend, the routes that they
+protect fail closed: headgate rejects their traffic.
+It reports the reason 'ForeignAccessControl' in 'headgate status', as an Event, and in the condition 'ResolvedRefs' of a route.
 
-| annotated or targeted object | what closes |
+| annotated or targeted object | what fails closed |
 |---|---|
-| an Ingress | its paths: 503. A canary gets no requests |
-| an HTTPRoute or GRPCRoute | its rules, or the one that 'sectionName' names: 500 (gRPC: 'UNAVAILABLE'). If no rule has that name, all |
+| an Ingress | its paths return 503. A canary gets no requests |
+| an HTTPRoute or GRPCRoute | its rules return 500 (gRPC: 'UNAVAILABLE'). If 'sectionName' names an existing rule, only that rule does |
 | a TCPRoute, TLSRoute or UDPRoute | its connections are refused |
 | a Gateway (also in 'spec.infrastructure') or ListenerSet | ` +
 	`the routes on its listeners, or on the one that 'sectionName' names. A Gateway includes its ListenerSets |
@@ -40,49 +40,57 @@ If you cannot edit the objects, [map their access control to an EdgePolicy](adop
 | to accept the risk for | write |
 |---|---|
 | one object | the annotation 'headgate.io/ignore-foreign-access-control: "true"' ` +
-	`on the object that has the annotation or is the target, or on the policy |
+	`on the object with the foreign annotation, on the foreign policy, or on the target of that policy |
 | all objects | 'ignoreForeignAccessControl: true' in headgate.yaml |
-| what an EdgePolicy has replaced | 'headgate.io/replaces: SecurityPolicy/login, Service/web' ` +
+| access control that an EdgePolicy has replaced | 'headgate.io/replaces: SecurityPolicy/login, Service/web' ` +
 	`on the route or Gateway, for objects of its namespace. It leaves no warning |
 
-A warning remains. On an Ingress or route, the annotation also covers the Services of its namespace, but never its Gateway.
-Neither covers 'headgate.io/policies': a policy that is missing always closes.
+With the first two options, headgate still reports a warning. On an Ingress or route, 'headgate.io/ignore-foreign-access-control' also
+covers the Services in the same namespace, but never the Gateway.
+Neither option affects 'headgate.io/policies': a route whose EdgePolicy is missing always fails closed.
 
 ## Annotations
 
-These close nothing: an empty value, an allow-list with '0.0.0.0/0', a snippet of nginx that restricts nothing, ` +
-	`and an annotation that the Ingress
-also has, with the same value, under 'annotationsPrefix'. ` +
-	`That prefix and the [typed annotations](annotations.md) are served on Ingresses only: on a route or
-Gateway, those that restrict access close it.
+An annotation in the table below does not block traffic in these cases:
 
-An annotation that selects a private entry point or load balancer, or redirects, is only a warning: ` +
-	`**the backend is served on the addresses of headgate**.
-The exception are Traefik's entry points in [an adopted class](adoption.md#replace-foreign-access-control), which close.
-Annotations and kinds that this page does not list close nothing.
+- Its value is empty.
+- It is an allow-list that contains '0.0.0.0/0'.
+- It is an nginx snippet that does not restrict access.
+- The Ingress has the same annotation, with the same value, under 'annotationsPrefix'.
+
+headgate applies annotations under 'annotationsPrefix' and [typed annotations](annotations.md) only to Ingresses.
+A route or Gateway fails closed if it has such an annotation that restricts access.
+
+An annotation that redirects, or selects a private entry point or load balancer, causes only a warning:
+**headgate serves the backend on its own addresses**.
+The exception is a Traefik entry point in [an adopted class](adoption.md#replace-foreign-access-control), where the paths fail closed.
+Annotations and kinds that this page does not list never block traffic.
 
 | product | prefixes | names | on a Service | only a warning |
 |---|---|---|---|---|
 %s
 ## Policies
 
-A policy counts by 'targetRef', 'targetRefs' and 'targetSelectors', in any API version, and only within its own namespace. ` +
-	`One that selects workloads,
-or targets a Service of a mesh, closes nothing, unless its selector names a Gateway by the label 'gateway.networking.k8s.io/gateway-name' or
-'istio.io/gateway-name'. One that only tunes, such as a BackendTrafficPolicy or a SecurityPolicy with nothing but 'cors', is a
-warning. Code that headgate cannot judge, such as Lua or Wasm, counts as a restriction. ` +
-	`A manifest with a mistake closes the targets that can be read.
+headgate finds the targets of a policy in 'targetRef', 'targetRefs' and 'targetSelectors', in any API version.
+A policy affects only its own namespace.
+
+- A policy that selects workloads, or targets a Service in a mesh, does not block traffic, unless its selector names a Gateway by the
+  label 'gateway.networking.k8s.io/gateway-name' or 'istio.io/gateway-name'.
+- A policy that only tunes traffic causes a warning. Examples are a BackendTrafficPolicy, and a SecurityPolicy that has only 'cors'.
+- Code that headgate cannot analyze, such as Lua or Wasm, counts as an access restriction.
+- If the manifest of a policy is invalid, the targets that headgate can still read from it fail closed.
 
 | product | kinds |
 |---|---|
 %s
-In a cluster, they are read once a GatewayClass names headgate, and stored over a restart like [the objects of Gateway API](gateway-api.md).
+In a cluster, headgate reads these policies once a GatewayClass names it as the controller.
+It keeps them across restarts, like [the objects of Gateway API](gateway-api.md).
 
 | the kind of policy | result |
 |---|---|
-| is not installed | nothing. A new CRD is noticed within 15 seconds |
-| may not be read | **its routes are open**, and 'headgate status' and 'headgate doctor' warn. Apply 'headgate rbac --gateway-api' |
-| may be read, but the API server has never listed it | no route of Gateway API is served until it does |
+| is not installed | no effect. headgate notices a new CRD within 15 seconds |
+| is forbidden by RBAC | **its routes are unprotected**, and 'headgate status' and 'headgate doctor' warn. Apply 'headgate rbac --gateway-api' |
+| is allowed by RBAC, but has never been listed successfully | headgate serves no Gateway API route until the API server returns the list |
 
 ## Filters
 

@@ -52,7 +52,7 @@ func routingProofs() (proofs []filter.Proof) {
 		{"affinity-mode", "TestCanaries", ""},
 		{"*-source-range", "TestSourceRanges", ""},
 		{"fastcgi-params-configmap", "TestHeaderAnnotations", "A ConfigMap of another namespace must be in sharedConfigMaps."},
-		{"rewrite-target", "TestCore", "What the client encoded stays encoded. A path may use only $1 to $9."},
+		{"rewrite-target", "TestCore", "The client's percent-encoding is preserved. A path may use only $1 to $9."},
 		{"use-regex ssl-redirect", "TestCore", ""},
 		{"*-redirect *-redirects", "TestRedirectAnnotations", ""},
 		{"server-alias", "TestServerAlias", "No regular expressions; a wildcard stands for one label."},
@@ -61,7 +61,7 @@ func routingProofs() (proofs []filter.Proof) {
 		{"ssl-ciphers ssl-prefer-server-ciphers", "TestCiphersOfOneHost", ""},
 		{
 			"ssl-passthrough", "TestPassthrough",
-			"Needs no flag, and connects to the pods. Source ranges apply; beside authentication it is refused.",
+			"Needs no flag, and connects to the pods. Source ranges apply. It is rejected if combined with authentication.",
 		},
 		{"backend-protocol", "TestGRPCBackend", ""},
 		{"enable-access-log", "TestMetricsAfterTraffic", ""},

@@ -98,8 +98,8 @@ func renderConfigurationPage() string {
 	fmt.Fprintf(&b, `# Configuration
 
 headgate reads %s, or the file given by --config; then environment variables; then flags. Later
-sources override earlier ones. An unknown key, a wrong type or a value out of range
-is refused at the start, with the line, the key and what to write instead.
+sources override earlier ones. headgate rejects an unknown key, a wrong type or an out-of-range value at startup.
+The error gives the line, the key and a correction.
 
 Every key has an environment variable, such as HEADGATE_PROXY_MODE for proxy.mode, and can be set by a flag:
 --set proxy.mode=managed. In both, lists are separated by commas. An unknown variable HEADGATE_…
@@ -107,9 +107,9 @@ is refused, too.
 
 Sizes are written as 512KiB, 32MiB, 2GiB; durations as 20ms, 60s, 5m, 1h.
 
-The last column says how to apply a change: 'headgate reload' (systemctl reload headgate), a restart of the daemon
+The last column says how to apply a change: a reload (headgate reload, or systemctl reload headgate), a restart of the daemon
 (systemctl restart headgate), or a restart of the VIP process (systemctl restart headgate-vip). None of them drops a request.
-'headgate reload --dry-run' shows which one a changed file needs. Both processes read stateDir, runtimeDir and log.
+Run headgate reload --dry-run to see which one a changed file needs. Both processes read stateDir, runtimeDir and log.
 
 | key | values | default | meaning | change |
 |---|---|---|---|---|
@@ -175,22 +175,22 @@ func renderAnnotationsPage() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, `# Annotations
 
-The annotations of ingress-nginx that headgate serves, under the prefix %s (or what annotationsPrefix names).
+headgate supports these ingress-nginx annotations under the prefix %s, which annotationsPrefix can change.
 An *endpoint* is an address that a request is sent to: usually a pod.
 
 - For most invalid or empty values the default is used, with a warning. `+
-		`A proxy time-out or size above its range counts as the end of the range.
-- An invalid or empty value that controls access closes the paths (503).
-- Where a default could open a path, or ingress-nginx rejects the value too,
-  the last good version of the Ingress is served; if there is none, its paths return 503.
+		`A proxy timeout or size above the maximum is reduced to the maximum.
+- If an access control annotation is invalid or empty, its paths fail closed with 503.
+- If the default could expose a path, or if ingress-nginx also rejects the value,
+  the last valid version of the Ingress is served; if there is none, its paths return 503.
   Examples are use-regex, rewrite-target, load-balance, proxy-ssl-verify and enable-modsecurity.
-- An annotation that has no effect in its combination is reported, too (UnusedAnnotation).
+- headgate also reports an annotation that has no effect in combination with the others (UnusedAnnotation).
 - Two Ingresses may balance one Service in different ways. Requests and failures of the endpoints are then counted separately.
 - Some settings must be in nginx.conf: backend-protocol, proxy-ssl-…, fastcgi-…, custom-http-errors, buffers, `+
 		`proxy-next-upstream, proxy-http-version, and whether there is an upstream-vhost.
-  Each new combination of their values costs a reload; everything else is pushed. `+
-		`A namespace can have 500 combinations, all namespaces together 4,000. The oldest Ingresses
-  get them; the paths of others answer 503 (TooManySettings).
+  Each new combination of their values needs an nginx reload. All other settings apply without a reload.
+  The limit is 500 combinations per namespace and 4,000 in total. Older Ingresses take precedence,
+  and the paths of Ingresses over the limit return 503 (TooManySettings).
 
 | annotation | values | default | scope | risk | meaning |
 |---|---|---|---|---|---|
@@ -211,7 +211,8 @@ func writeTypedAnnotations(b *strings.Builder) {
 
 These annotations of an Ingress replace common [snippets](../howto/snippets.md), and also work while snippets are turned off. ` +
 		`They apply in this order.
-A wrong value keeps the last good version serving, or closes the paths (503) if the annotation restricts access.
+If a value is invalid, headgate keeps serving the last valid version of the Ingress.
+If the invalid annotation restricts access, the paths fail closed with 503 instead.
 
 | annotation | values | meaning |
 |---|---|---|
@@ -228,7 +229,7 @@ func writeServiceAnnotations(b *strings.Builder) {
 
 Annotations with the prefix %s on a Service define how its requests are balanced, whichever Ingress they come from, `+
 		`and how the health of its
-endpoints is checked. Annotations of an Ingress take precedence. If one of them is invalid, the last good annotations of the
+endpoints is checked. Annotations of an Ingress take precedence. If a Service annotation is invalid, the last valid annotations of the
 Service apply, or none if there never were any. In addition, spec.sessionAffinity: ClientIP binds clients to endpoints by
 their address, for the time given in sessionAffinityConfig.
 
@@ -257,8 +258,9 @@ process (process_…) are included: those of the VIP process on vip.metricsListe
 	b.WriteString(`
 ## The proxy
 
-Counted in the proxy, and served after those of the daemon (metrics.requests turns the first five off). host is that of the matched
-route, never text from a client: requests that match no route share one series with empty labels. The series of a deleted
+The proxy collects these metrics, and they are listed after the daemon's. Setting metrics.requests to false turns off the first five.
+The host label comes from the matched route, never from the client.
+Requests that match no route share one series with empty labels. The series of a deleted
 route are served for five more minutes. If a worker is killed, at most the last second of its counts is lost.
 
 | metric | type | labels | meaning |
@@ -270,7 +272,7 @@ route are served for five more minutes. If a worker is killed, at most the last 
 	b.WriteString(`
 ## The VIP process
 
-Served on vip.metricsListen, and with the metrics of the whole host.
+These metrics are served on vip.metricsListen, and are included in the metrics of the whole host.
 
 | metric | type | labels | meaning |
 |---|---|---|---|
@@ -281,7 +283,8 @@ Served on vip.metricsListen, and with the metrics of the whole host.
 	b.WriteString(`
 ## Under the names of ingress-nginx
 
-Served with metrics.ingressNginx; see [what differs](../operations/metrics.md#the-dashboards-of-ingress-nginx). All have the labels
+These metrics are served if metrics.ingressNginx is true.
+See [what differs](../operations/metrics.md#the-dashboards-of-ingress-nginx). All have the labels
 controller_namespace, controller_class and controller_pod.
 
 | metric | type | meaning |
