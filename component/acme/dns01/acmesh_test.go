@@ -21,6 +21,8 @@ import (
 )
 
 // These tests use a stand-in for acme.sh. test/system/acme uses the real one.
+// headgate runs acme.sh's DNS provider scripts to publish the TXT record of a DNS-01 challenge. The package's fixtures `challenge` and
+// `record` are a challenge for shop.example.com and a TXT record at _acme-challenge.shop.example.com.
 
 // installProvider installs a fake acme.sh with one DNS provider script, and returns the settings for it. The script's functions get
 // the TXT record's name as $1 and its value as $2. They may write to the file $OUT, whose path is returned as out.
@@ -53,6 +55,7 @@ func TestAcmeShRunsOneScriptAtATime(t *testing.T) {
 		})
 	}
 	orders.Wait()
+	// Each run appends one digit. The order varies, so compare only the length.
 	if zone, _ := os.ReadFile(out); len(zone) != len("01234\n") {
 		t.Errorf("the zone has lost changes: %q", zone)
 	}
@@ -77,6 +80,7 @@ func TestAcmeShThatHangsIsStopped(t *testing.T) {
 	}
 }
 
+// The script must get the record's name even if all of headgate's own DNS queries fail.
 func TestAcmeShWorksWithoutAResolver(t *testing.T) {
 	settings, out := installProvider(t, `dns_test_add() { printf %s "$1" >"$OUT"; }; dns_test_rm() { :; }`)
 	solver, log := (&fakeDNS{}).solver(config.ACMEDNS{})
@@ -88,8 +92,14 @@ func TestAcmeShWorksWithoutAResolver(t *testing.T) {
 	}
 }
 
+// A credentials file looks like a list of shell assignments, but its values are taken literally.
 func TestParseVariables(t *testing.T) {
-	got, err := ParseVariables([]byte("\ufeff# comment\r\n\r\nA=plain # text\r\nexport B=\"$(id) `id` \\n\"\n  C='it's'\nD=YQ==\n"))
+	const file = "\ufeff# comment\r\n\r\n" + // a byte order mark and Windows line endings are tolerated
+		"A=plain # text\r\n" + // "#" starts no comment within a value
+		"export B=\"$(id) `id` \\n\"\n" + // commands and escapes are not expanded
+		"  C='it's'\n" + // only the outer quotes are removed
+		"D=YQ==\n"
+	got, err := ParseVariables([]byte(file))
 	want := []Variable{{"A", "plain # text"}, {"B", "$(id) `id` \\n"}, {"C", "it's"}, {"D", "YQ=="}}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %#v, %v", got, err)
@@ -126,6 +136,7 @@ func TestParseVariables(t *testing.T) {
 // redact removes credentials from a script's output, also if they are escaped for JSON or a URL. It hides long tokens too.
 func TestRedact(t *testing.T) {
 	t.Setenv("HTTPS_PROXY", "http://ann:letmein@127.0.0.1:3128")
+	// The value "60" also occurs inside the password and inside a session token below. Both must still be hidden as a whole.
 	credentials := []Variable{{"TTL", "60"}, {"PASSWORD", `p/60 "w`}, {"EMPTY", ""}, {"USER", "ann"}}
 	basic := base64.StdEncoding.EncodeToString([]byte(`ann:p/60 "w`))
 	for output, want := range map[string]string{

@@ -8,7 +8,7 @@ import (
 )
 
 // During a rolling upgrade, gateway hosts with different releases talk to each other. So the messages recorded from release 0.4 must
-// still decode.
+// still decode. The recording is named after this package's gossip topic, "home", and holds requests and their responses.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[hostRequest], group.Message[hostResponse]](t, "testdata/0.4/"+string(topic)+".txt")
 }
@@ -19,6 +19,7 @@ func TestFilesOfRelease04(t *testing.T) {
 	const folder = "../../../test/e2e/upgrade/testdata/0.4/cluster-state/clusters/"
 	samples.Decode[handover](t, samples.File(t, folder+"handover.json"))
 
+	// home.json wraps its content in an envelope with a checksum. Decode both layers, and then read the file as the daemon does.
 	file := samples.Decode[checksummed](t, samples.File(t, folder+"home.json"))
 	samples.Decode[storedHome](t, file.Home)
 	stored, err := readStoredHome(folder + "home.json")
@@ -38,12 +39,15 @@ func TestTheCopyOfRelease04IsServed(t *testing.T) {
 		t.Fatal(err)
 	}
 	// A copy is only valid for its scope, which consists of the format, the namespaces, the optional features and the ConfigMaps.
-	const kinds = " [NamedConfigMaps NodeAddresses GatewayClasses EdgePolicies PodBlocks] []"
-	listed := func(string) bool { return true }
-	if err := stored.validate(copyFormat+"[]"+kinds, stored.RulesDigest, listed); err != nil {
+	const featuresAndConfigMaps = " [NamedConfigMaps NodeAddresses GatewayClasses EdgePolicies PodBlocks] []"
+	allNamespacesScope := copyFormat + "[]" + featuresAndConfigMaps
+	shopOnlyScope := copyFormat + "[shop]" + featuresAndConfigMaps
+	// Only the scope is under test, so the other arguments say that the rules are unchanged and that the cluster is still configured.
+	isClusterConfigured := func(string) bool { return true }
+	if err := stored.validate(allNamespacesScope, stored.RulesDigest, isClusterConfigured); err != nil {
 		t.Errorf("the copy is refused: %v", err)
 	}
-	if err := stored.validate(copyFormat+"[shop]"+kinds, stored.RulesDigest, listed); err == nil {
+	if err := stored.validate(shopOnlyScope, stored.RulesDigest, isClusterConfigured); err == nil {
 		t.Error("the copy is served although it was made for other namespaces")
 	}
 }

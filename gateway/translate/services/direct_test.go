@@ -11,11 +11,13 @@ import (
 
 const localPolicy = "externalTrafficPolicy: Local"
 
+// smtp identifies the address and port of the Service x. applyLoadBalancer(name, annotations, spec) gives a Service port 25 by default.
 var smtp = forward.Key{Address: netip.MustParseAddrPort("192.0.2.1:25"), Transport: model.TCP}
 
 // newDirectLAN returns a cluster with two nodes and with direct server return (DSR) enabled. With DSR, the edge forwards packets
 // to the nodes unchanged, so pods see the client IP. The process that forwards them reports in a forward.Verdict whether DSR can work.
-// In expected strings, "x .1:25" means that Service x is served on 192.0.2.1:25.
+// In expected strings, "x .1:25" means that Service x is served on 192.0.2.1:25. Any further arguments of c.expect are parts of the
+// expected problem messages. c.expectPrinted compares the printed form of a value with a string.
 func newDirectLAN(t *testing.T) *cluster {
 	c := newLAN(t)
 	c.options.DirectReturn = true
@@ -28,6 +30,7 @@ func newDirectLAN(t *testing.T) *cluster {
 }
 
 // DSR starts in two steps: a Ready verdict requests ipMode VIP for the address, and DSR is on once the Service's status has that mode.
+// That mode makes the nodes accept packets that are addressed to the load balancer's IP.
 func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 	c := newDirectLAN(t)
 	c.applyLoadBalancer("x", "", localPolicy)
@@ -46,12 +49,17 @@ func TestDirectReturnFollowsVerdictAndStatus(t *testing.T) {
 			t.Fatalf("with %+v: the obstacle is %q, want one exactly when direct return is off", verdict, d.Obstacles[smtp])
 		}
 	}
-	expectAfterVerdict(forward.Verdict{}, "[]", false)
-	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", false)
+	const dsrOn, dsrOff = true, false
+	notKnownYet := forward.Verdict{}
+	expectAfterVerdict(notKnownYet, "[]", dsrOff)
+	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOff)
+	// The status now shows ipMode VIP, for the addresses in the field Direct.
 	c.writeStatus("x", snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct: addresses("192.0.2.1"), WrittenByHeadgate: true})
-	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", true)
-	expectAfterVerdict(forward.Verdict{}, "[192.0.2.1]", true)
-	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", false, "192.0.2.1 is served without direct return, because of a subnet")
+	expectAfterVerdict(forward.Verdict{Ready: true}, "[192.0.2.1]", dsrOn)
+	// A missing verdict does not end DSR, but an obstacle does. The obstacle's text continues the word "because" in the message.
+	expectAfterVerdict(notKnownYet, "[192.0.2.1]", dsrOn)
+	expectAfterVerdict(forward.Verdict{Obstacle: "of a subnet"}, "[]", dsrOff,
+		"192.0.2.1 is served without direct return, because of a subnet")
 	// Each node is printed as {address weight}, and is weighted by its number of ready pods. Terminating pods count only if no pod is ready.
 	c.expectPrinted(c.build().Direct.Ports[smtp].Nodes, "[{10.0.0.1:0 1} {10.0.0.2:0 2}]")
 
@@ -88,7 +96,8 @@ var statusVIP = snapshot.AddressStatus{Addresses: addresses("192.0.2.1"), Direct
 // First one node fails its probes and is left out. Then the whole port falls back from DSR to NAT (masquerading).
 func TestFailingNodesAreReported(t *testing.T) {
 	c := newDirectService(t)
-	// Each node maps to one of its pods, for a control probe.
+	// Controls maps each node to one of its pods, such as 10.0.0.1 to 10.1.0.1:25. If the node fails a DSR probe, a normal connection to
+	// that pod shows whether DSR is the cause.
 	c.expectPrinted(c.build().Direct.Ports[smtp].Controls, "map[10.0.0.1:10.1.0.1:25 10.0.0.2:10.1.0.2:25]")
 
 	c.builder.UseDirectVerdicts(map[forward.Key]forward.Verdict{smtp: {Ready: true, LeftOut: addresses("10.0.0.2"), Fault: "it is silent"}})
@@ -113,10 +122,10 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 		name, annotations, spec, obstacle string
 		drains                            bool
 	}{
-		{"annotation", "headgate.io/direct-return: 'false'", localPolicy, "", true},
-		{"policy", "", "externalTrafficPolicy: Cluster", "", true},
-		{"obstacle", "", localPolicy, "of a subnet", true},
-		{"PROXY protocol", "headgate.io/proxy-protocol: v2", localPolicy, "", false},
+		{name: "annotation", annotations: "headgate.io/direct-return: 'false'", spec: localPolicy, drains: true},
+		{name: "policy", spec: "externalTrafficPolicy: Cluster", drains: true},
+		{name: "obstacle", spec: localPolicy, obstacle: "of a subnet", drains: true},
+		{name: "PROXY protocol", annotations: "headgate.io/proxy-protocol: v2", spec: localPolicy, drains: false},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := newDirectService(t)
@@ -144,6 +153,7 @@ func TestTheIPModeStaysVIPWhileConnectionsDrain(t *testing.T) {
 	}
 }
 
+// The Services x and z share an address. When z stops qualifying for DSR, x is reported to lose DSR too, unless x requests it explicitly.
 func TestDirectReturnOnASharedAddress(t *testing.T) {
 	c := newDirectLAN(t)
 	const shared = "headgate.io/allow-shared-ip: k"

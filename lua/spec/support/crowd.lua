@@ -40,6 +40,7 @@ function _M.pods(n, weight)
 end
 
 --- Pick n times, and return the addresses separated by spaces. "-" means that no endpoint was picked.
+-- The optional ctx is the balancer's state for one request. For example, ctx.tried is the set of addresses that have already failed.
 function _M.picks(balancer, n, ctx)
     local out = {}
     for i = 1, n do
@@ -49,7 +50,7 @@ function _M.picks(balancer, n, ctx)
     return table.concat(out, " ")
 end
 
---- How often each address is picked in n picks.
+--- Pick n times, and return how often each address was picked, such as { a = 2, b = 1 }.
 function _M.counts(balancer, n, ctx)
     local out = {}
     for _ = 1, n do

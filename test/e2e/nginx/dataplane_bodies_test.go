@@ -52,8 +52,10 @@ func (u *partialUpload) readResponse() *http.Response {
 func TestBodiesOnDiskAreBounded(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.RequestMetrics, settings.BodySpaceBytes = true, 3500<<10
-	root := newRoute(model.PathPrefix, "/", "d/a/80")
+	settings.RequestMetrics = true
+	settings.BodySpaceBytes = 3500 << 10
+	root := newRoute(model.PathPrefix, "/", "d/a/80") // "d/a/80" names the upstream as namespace/Service/port
+	// On this route, a body that does not fit on the disk is refused. Other routes stream such a body to the backend instead.
 	root.MustBuffer = true
 	mayStream := newRoute(model.PathPrefix, "/may-stream", "d/a/80")
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", mayStream, root), newHost("b.test", root))
@@ -63,13 +65,15 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 	// nginx sends 100 Continue only after it has reserved the space, so waiting for that response keeps the uploads in order.
 	announceUpload := func(want int) *partialUpload {
 		u := p.startUpload("a.test", "/", lengthHeader+"\r\nExpect: 100-continue", "")
-		if res := u.readResponse(); res.StatusCode != want || want == 507 && res.Header.Get("Retry-After") == "" {
+		res := u.readResponse()
+		lacksRetryAfter := want == http.StatusInsufficientStorage && res.Header.Get("Retry-After") == ""
+		if res.StatusCode != want || lacksRetryAfter {
 			t.Fatalf("an upload gets %d %v, want %d", res.StatusCode, res.Header, want)
 		}
 		return u
 	}
-	first, second := announceUpload(100), announceUpload(100)
-	announceUpload(507)
+	first, second := announceUpload(http.StatusContinue), announceUpload(http.StatusContinue)
+	announceUpload(http.StatusInsufficientStorage)
 	if res := p.startUpload("a.test", "/", "Transfer-Encoding: chunked", "1\r\nx\r\n").readResponse(); res.StatusCode != 507 {
 		t.Errorf("a body of unknown length gets %d", res.StatusCode)
 	}
@@ -84,7 +88,7 @@ func TestBodiesOnDiskAreBounded(t *testing.T) {
 		}
 	}
 	for _, u := range []*partialUpload{first, second} {
-		u.send("x" + body)
+		u.send("x" + body) // body alone is one byte shorter than the announced length
 		if res := u.readResponse(); res.StatusCode != 200 {
 			t.Errorf("an upload with reserved space gets %d", res.StatusCode)
 		}
@@ -103,19 +107,25 @@ func TestABodyOfUnknownLengthIsBounded(t *testing.T) {
 	settings := defaultSettings()
 	settings.BodySpaceBytes = 3 << 20
 	buffered, streamed := newRoute(model.PathPrefix, "/buffered", "d/a/80"), newRoute(model.PathPrefix, "/streamed", "d/a/80")
+	// A profile holds the route's settings that are fixed in nginx.conf. Remove the size limit both there and on the route itself.
 	buffered.Profile, buffered.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited}, 0
 	streamed.Profile, streamed.MaxBodyBytes = model.Profile{BodyClass: model.BodyUnlimited, RequestUnbuffered: true}, 0
 	p := startProxy(t, settings, buffered.Profile, streamed.Profile)
 	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "a")))
 	p.model.Hosts = []*model.Host{newHost("a.test", buffered, streamed)}
-	p.push()
+	p.push() // sends p.model to nginx
+	const lastByteAndEnd = "1\r\nx\r\n0\r\n\r\n"
 	chunk := fmt.Sprintf("%x\r\n%s\r\n", 1<<20, strings.Repeat("x", 1<<20))
 	for _, c := range []struct {
 		path string
 		mib  int // the body has this many MiB, plus one byte
 		want int
-	}{{"/buffered", 2, 200}, {"/buffered", 3, 413}, {"/streamed", 3, 200}} {
-		body := strings.Repeat(chunk, c.mib) + "1\r\nx\r\n0\r\n\r\n"
+	}{
+		{path: "/buffered", mib: 2, want: 200},
+		{path: "/buffered", mib: 3, want: 413},
+		{path: "/streamed", mib: 3, want: 200},
+	} {
+		body := strings.Repeat(chunk, c.mib) + lastByteAndEnd
 		if res := p.startUpload("a.test", c.path, "Transfer-Encoding: chunked", body).readResponse(); res.StatusCode != c.want {
 			t.Errorf("more than %d MiB to %s: %d, want %d", c.mib, c.path, res.StatusCode, c.want)
 		}
@@ -138,11 +148,12 @@ func (e *endlessBody) Read(b []byte) (int, error) {
 func TestGrowingBodiesAreCounted(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.RequestMetrics, settings.BodySpaceBytes = true, 4<<20
+	settings.RequestMetrics = true
+	settings.BodySpaceBytes = 4 << 20
 	route := newRoute(model.PathPrefix, "/", "d/a/80")
 	route.Profile, route.MaxBodyBytes = model.Profile{BodyClass: model.Body256M}, 200<<20
 	p := startProxy(t, settings, route.Profile)
-	p.expectedError = "No space left on device"
+	p.expectedError = "No space left on device" // nginx may log this error without failing the test
 	p.model.Upstreams = sorted.Of(newUpstream("d/a/80", startBackend(t, "a")))
 	p.model.Hosts = []*model.Host{newHost("a.test", route)}
 	p.push()
@@ -152,7 +163,8 @@ func TestGrowingBodiesAreCounted(t *testing.T) {
 			t.Errorf("HTTP/2 %v: a body beyond the space gets %d", http2, got.Status)
 		}
 		p.eventually("the disk space is free again", func() error {
-			r.body = io.LimitReader(&endlessBody{fastBytes: 2 << 20}, 2<<20+100<<10)
+			const fastBytes, slowBytes = 2 << 20, 100 << 10 // together, about half of the space
+			r.body = io.LimitReader(&endlessBody{fastBytes: fastBytes}, fastBytes+slowBytes)
 			if got := p.send(r); got.Status != 200 {
 				return fmt.Errorf("%d", got.Status)
 			}

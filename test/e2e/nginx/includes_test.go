@@ -98,6 +98,7 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 		for i := range refused {
 			refused[i] = strings.ReplaceAll(refused[i], validator.Dir+"/", "")
 		}
+		// Pass the last good versions to the next step through the state file, as a restart of the daemon would.
 		state := filepath.Join(t.TempDir(), "includes.json")
 		product.Must(t, result.LastGood.Save(state))
 		loaded, err := includes.Load(state)
@@ -115,6 +116,8 @@ func TestIncludesAreValidatedIndividually(t *testing.T) {
 
 // nginx can reject a file that used to be valid, here because the folder of its log is gone. Dropping the file must not drop its
 // access control: allow and deny rules are kept on their own, and any other restriction makes all requests return 503.
+// The validator calls such a file "missing", although it is still on disk. In its result, Files holds the files that nginx.conf
+// includes now, and LastGood the versions to remember for the next validation.
 func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 	t.Parallel()
 	type files map[string]string
@@ -125,6 +128,7 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		}
 		return got
 	}
+	// The table maps the directives in server/site.conf to the files that must replace it once nginx rejects it.
 	for text, want := range map[string]files{
 		"add_header X-Edge a;":           {},
 		"deny 192.0.2.31; allow all;":    {"server/site.conf": "deny 192.0.2.31;\nallow all;\n"},
@@ -134,7 +138,7 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		logs := product.PublicDir(t)
 		product.Must(t, os.Mkdir(validator.Dir+"/server", 0o755))
 		product.Must(t, os.WriteFile(validator.Dir+"/server/site.conf", []byte("access_log "+logs+"/own.log;\n"+text), 0o644))
-		good := validator.AcceptFirst(t.Context())
+		good := validator.AcceptFirst(t.Context()) // AcceptFirst is Accept for a host that has no last good versions yet
 		if len(good.Files) != 1 || len(good.Missing) > 0 {
 			t.Fatalf("%s: %+v", text, good)
 		}
@@ -143,7 +147,9 @@ func TestAccessControlOfAMissingIncludeFailsClosed(t *testing.T) {
 		afterReboot := validator.Accept(t.Context(), good.LastGood)
 		onNewHost := validator.AcceptFirst(t.Context())
 		for _, result := range []includes.Result{afterReboot, onNewHost} {
-			if diff := cmp.Diff(want, contents(result.Files)); diff != "" || len(result.Missing) != 1 || !result.LastGood.Equal(good.Files) {
+			diff := cmp.Diff(want, contents(result.Files))
+			remembersOriginal := result.LastGood.Equal(good.Files)
+			if diff != "" || len(result.Missing) != 1 || !remembersOriginal {
 				t.Errorf("%s: missing %q; files (-want +got):\n%s", text, result.Missing, diff)
 			}
 		}

@@ -6,12 +6,14 @@ import "testing"
 // itself is malformed. An Ingress then returns 503, and an HTTPRoute returns 500. The result "web" means that the backend responded.
 func TestRouteWithUnusablePolicyFailsClosed(t *testing.T) {
 	t.Parallel()
+	// Each site has its own namespace, whose name starts with "test-". A policy's shareWith lists the other namespaces that may use it.
 	s, other := newSite(t), newSite(t)
 	other.applyPolicy("private", "shareWith: [elsewhere]")
 	other.applyPolicy("public", "shareWith: ['test-*']")
 	s.applyPolicy("typo", "authenticat: [{apiKey: {secret: keys}}]")
-	s.applyGateway("") // the Gateway references no policy
-	s.applyIngress("open", "/", other.namespace+"/public")
+	s.applyGateway("")                                     // the Gateway references no policy
+	s.applyIngress("open", "/", other.namespace+"/public") // name, path, policy
+	// The whole HTTPRoute uses the policy "public". Its rule for /rule also uses the policy "late", which does not exist yet.
 	s.applyHTTPRoute("open", other.namespace+"/public", ruleWithPolicies("/"), ruleWithPolicies("/rule", "late"))
 	// Each entry gets an Ingress and an HTTPRoute for the path /<key>, which reference the policy in the value.
 	badReferences := map[string]string{"missing": "late", "unshared": other.namespace + "/private", "unknown": "typo", "unreadable": "a b"}
@@ -21,12 +23,13 @@ func TestRouteWithUnusablePolicyFailsClosed(t *testing.T) {
 	}
 	httpRouteURL := "http://" + s.routeHost
 	s.awaitResponse(get(httpRouteURL+"/"), "web")
-	s.expectResponse(get("/"), "web")
+	s.expectResponse(get("/"), "web") // a URL without a hostname goes to the Ingresses
 	s.expectResponse(get(httpRouteURL+"/rule"), "500")
 	for name := range badReferences {
 		s.expectResponse(get("/"+name), "503")
 		s.expectResponse(get(httpRouteURL+"/"+name), "500")
 	}
+	// The daemon must explain each cause in a problem report for the named object.
 	s.awaitProblem("missing", "there is no EdgePolicy "+s.namespace+"/late")
 	s.awaitProblem("unshared", "PolicyNotShared")
 	s.awaitProblem("typo", "the field is unknown")
@@ -38,6 +41,7 @@ func TestRouteWithUnusablePolicyFailsClosed(t *testing.T) {
 
 	// Routes close again if their Gateway references a missing policy, if a policy gets a syntax error, or if it is deleted.
 	s.applyGateway("gone")
+	// A policy's manifest file is named "policy-<name>". Overwrite that of "late" with YAML whose brackets are not closed.
 	s.applyVerbatim("policy-late",
 		"apiVersion: headgate.io/v1alpha1\nkind: EdgePolicy\nmetadata: {name: late, namespace: "+s.namespace+"}\nspec: {shareWith: [\n")
 	s.expectResponse(get(httpRouteURL+"/"), "500")

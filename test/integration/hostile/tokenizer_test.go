@@ -62,6 +62,7 @@ func (p *confParser) readBlock(nested bool) ([]directive, error) {
 	}
 }
 
+// readDirective reads the arguments that follow a directive's name, and then its semicolon or its block.
 func (p *confParser) readDirective(name string) (directive, error) {
 	d := directive{name: name, line: p.line}
 	for {
@@ -138,7 +139,8 @@ func (p *confParser) nextToken() (word string, quoted bool, err error) {
 	return "", false, nil
 }
 
-func (p *confParser) readQuoted(quoteChar byte) (string, bool, error) {
+// readQuoted reads the string whose opening quote is at the current offset, and returns it without the quotes.
+func (p *confParser) readQuoted(quoteChar byte) (word string, quoted bool, err error) {
 	var b strings.Builder
 	for i := p.offset + 1; i < len(p.text); i++ {
 		switch c := p.text[i]; c {
@@ -165,7 +167,8 @@ func (p *confParser) readQuoted(quoteChar byte) (string, bool, error) {
 	return "", false, fmt.Errorf("a quoted string has no end")
 }
 
-func (p *confParser) readUnquoted() (string, bool, error) {
+// readUnquoted reads a word up to the next whitespace, semicolon or brace.
+func (p *confParser) readUnquoted() (word string, quoted bool, err error) {
 	start := p.offset
 	for p.offset < len(p.text) {
 		switch c := p.text[p.offset]; c {
@@ -192,6 +195,7 @@ func (p *confParser) readLuaBlock() (string, error) {
 		case '\n':
 			p.line++
 		case '"':
+			// Skip the string. Its closing quote must come before any line break or backslash.
 			end := strings.IndexAny(p.text[p.offset+1:], "\"\n\\")
 			if end < 0 || p.text[p.offset+1+end] != '"' {
 				return "", fmt.Errorf("a string of Lua that is not plain")
@@ -290,6 +294,7 @@ func allowedDirectives() map[string][]string {
 }
 
 // findInjections describes each directive that is not allowed in its block, and each argument that contains mark.
+// context is the name of the enclosing block, or "" at the top level. mark is a word that occurs in all hostile input, such as "evil".
 func findInjections(list []directive, context, mark string) []string {
 	var found []string
 	names := allowedDirectives()[context]

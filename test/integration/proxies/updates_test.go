@@ -24,13 +24,22 @@ type updatableGateway struct {
 	originals map[string]string // the original content of each copy, by file name
 }
 
+// luaLibrary is a library that nginx loads at its start. Tests put Lua code at its top to simulate a faulty update.
 const luaLibrary = "resty/lrucache.lua"
+
+// These are exit codes of the headgate command.
+const exitSuccess, exitFailure = 0, 1
+
+// These are the values of the setting proxy.autoUpgrade.
+const autoUpgradeOn, autoUpgradeOff = true, false
 
 func startUpdatableGateway(t *testing.T, autoUpgrade bool) updatableGateway {
 	t.Helper()
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	product.Must(t, err)
-	u := updatableGateway{edge: newEdge(t, 2), originals: map[string]string{
+	const workers = 2
+	// Read the installed files. Lua's search paths are patterns in which "?" stands for the module's name.
+	u := updatableGateway{edge: newEdge(t, workers), originals: map[string]string{
 		"nginx":    product.Read(t, found.Binary),
 		"cjson.so": product.Read(t, strings.Replace(found.LuaCPath, "?", "cjson", 1)),
 	}}
@@ -94,11 +103,13 @@ func (u updatableGateway) awaitCondition(t *testing.T, code health.Code, metricR
 // master's PID.
 func (u updatableGateway) awaitNewMaster(t *testing.T, oldMaster int) int {
 	t.Helper()
-	return u.Await(t, "another master", func(s admin.Status) bool {
+	status := u.Await(t, "another master", func(s admin.Status) bool {
 		product.Must(t, u.client.Get(t.Context(), "http://web.test/").Expect(http.StatusOK))
 		all := s.AllConditions()
-		return s.Proxy.Reachable && s.Proxy.MasterPID != oldMaster && !all.Has(health.ProxyUpdatePending) && !all.Has(health.ProxyUpdateFailed)
-	}).Proxy.MasterPID
+		hasNewMaster := s.Proxy.Reachable && s.Proxy.MasterPID != oldMaster
+		return hasNewMaster && !all.Has(health.ProxyUpdatePending) && !all.Has(health.ProxyUpdateFailed)
+	})
+	return status.Proxy.MasterPID
 }
 
 func (u updatableGateway) expectCommand(t *testing.T, command string, exitCode int, text string) {
@@ -112,7 +123,7 @@ func (u updatableGateway) expectCommand(t *testing.T, command string, exitCode i
 
 func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 	t.Parallel()
-	u := startUpdatableGateway(t, true)
+	u := startUpdatableGateway(t, autoUpgradeOn)
 	conn := u.sendRaw(t, "GET / HTTP/1.1\r\nHost: web.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 	reader := bufio.NewReader(conn)
 	if response, err := http.ReadResponse(reader, nil); err != nil || response.StatusCode != http.StatusSwitchingProtocols {
@@ -123,7 +134,7 @@ func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 		if strings.HasPrefix(u.originals[name], "#!") {
 			name = "cjson.so" // this "nginx" is only a wrapper script, so replacing it would trigger no upgrade
 		}
-		u.install(t, name, "")
+		u.install(t, name, "") // a new file counts as an update even if its content is the same
 		master = u.awaitNewMaster(t, master)
 	}
 	product.Must(t, conn.SetDeadline(time.Now().Add(product.WaitTimeout)))
@@ -136,15 +147,15 @@ func TestUpdatesTakeEffectBesideAnOpenWebSocket(t *testing.T) {
 
 func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 	t.Parallel()
-	u := startUpdatableGateway(t, true)
+	u := startUpdatableGateway(t, autoUpgradeOn)
 	master := u.Status(t).Proxy.MasterPID
 	u.install(t, luaLibrary, `error("needs another module")`)
 	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "needs another module")
-	u.expectCommand(t, "status", 0, "reboot")
-	u.expectCommand(t, "check", 1, "a trial worker")
+	u.expectCommand(t, "status", exitSuccess, "reboot")
+	u.expectCommand(t, "check", exitFailure, "a trial worker")
 
 	u.ProxyIsKilled = true // skips the check of the error log, where the forced start leaves an alert
-	u.expectCommand(t, "proxy upgrade --force", 1, "The old nginx keeps serving")
+	u.expectCommand(t, "proxy upgrade --force", exitFailure, "The old nginx keeps serving")
 	if now := u.Settle(t).Proxy.MasterPID; now != master {
 		t.Errorf("the master has changed from %d to %d", master, now)
 	}
@@ -156,18 +167,18 @@ func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 // lacks a feature in use.
 func TestUpgradesByHand(t *testing.T) {
 	t.Parallel()
-	u := startUpdatableGateway(t, false)
+	u := startUpdatableGateway(t, autoUpgradeOff)
 	u.install(t, luaLibrary, luaWithoutFeature("cache"))
 	u.awaitCondition(t, health.ProxyUpdatePending, "disabled", "proxy.autoUpgrade is off")
-	u.expectCommand(t, "proxy upgrade", 0, "nginx was replaced") // no route uses the cache
+	u.expectCommand(t, "proxy upgrade", exitSuccess, "nginx was replaced") // no route uses the cache
 
 	u.install(t, luaLibrary, brokenTLS)
-	u.expectCommand(t, "proxy upgrade", 1, "cannot serve: lua entry thread aborted")
+	u.expectCommand(t, "proxy upgrade", exitFailure, "cannot serve: lua entry thread aborted")
 
 	u.install(t, luaLibrary, luaWithoutFeature("overload"))
-	u.expectCommand(t, "proxy upgrade", 1, "lacks features that are in use: overload")
+	u.expectCommand(t, "proxy upgrade", exitFailure, "lacks features that are in use: overload")
 	u.awaitCondition(t, health.ProxyUpdateFailed, "failed", "overload")
 	master := u.Status(t).Proxy.MasterPID
-	u.expectCommand(t, "proxy upgrade --force", 0, "Warning: the new nginx lacks features that are in use: overload")
+	u.expectCommand(t, "proxy upgrade --force", exitSuccess, "Warning: the new nginx lacks features that are in use: overload")
 	u.awaitNewMaster(t, master)
 }

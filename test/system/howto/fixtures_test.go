@@ -91,13 +91,14 @@ func (h *host) startServer(address string, handler http.HandlerFunc, certificate
 
 // servePublicSite stands in for a site on the internet: the edge host resolves its name and trusts its certificate.
 func (h *host) servePublicSite(name string, handler http.HandlerFunc) {
-	authority := product.Issue(h.t, nil, "Test CA")
+	authority := product.Issue(h.t, nil, "Test CA") // nil makes the certificate self-signed
 	h.writeFile("/etc/ssl/certs/ca-certificates.crt", string(product.CertificatePEM(authority)))
 	h.writeFile("/etc/hosts", product.Read(h.t, "/etc/hosts")+outsideAddress+" "+name+"\n")
 	h.startServer(outsideAddress+":443", handler, *product.Issue(h.t, authority, name, name))
 }
 
 // startCA runs the test CA Pebble under Let's Encrypt's hostname, so that a guide works with the default ACME settings.
+// It also starts a DNS server that resolves every name to the gateway, where the CA then validates its challenges.
 func (h *host) startCA() {
 	pebble.ServeNames(h.t, nameServer, gatewayAddress)
 	h.serveCA()
@@ -119,9 +120,10 @@ func (h *host) startCAAndDNSProvider() {
 
 func (h *host) serveCA() {
 	pebble.DisableDelays()
-	ca := pebble.New(nameServer, 0)
+	const defaultCertLifetime = 0
+	ca := pebble.New(nameServer, defaultCertLifetime)
 	h.servePublicSite("acme-v02.api.letsencrypt.org", func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == "/directory" {
+		if r.URL.Path == "/directory" { // Let's Encrypt and Pebble serve the ACME directory at different paths
 			r.URL.Path = "/dir"
 		}
 		ca.Handler.ServeHTTP(w, r)
@@ -142,13 +144,15 @@ func (h *host) startAuthServers() {
 		w.Header().Set("Content-Type", "application/json")
 		if r.URL.Path == "/keys" {
 			fmt.Fprintf(w, `{"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": "1", "x": %q}]}`, encode(public))
-		} else {
+		} else { // the OpenID Connect discovery document
 			fmt.Fprintf(w, `{"issuer": %q, "jwks_uri": %q}`, issuer, issuer+"/keys")
 		}
 	})
 	claims := fmt.Appendf(nil, `{"iss": %q, "aud": "shop", "sub": "ann", "exp": %d}`, issuer, time.Now().Add(time.Hour).Unix())
-	payload := encode([]byte(`{"alg": "EdDSA", "kid": "1"}`)) + "." + encode(claims)
-	h.env = append(h.env, "TOKEN="+payload+"."+encode(ed25519.Sign(private, []byte(payload))))
+	header := []byte(`{"alg": "EdDSA", "kid": "1"}`)
+	signingInput := encode(header) + "." + encode(claims)
+	signature := ed25519.Sign(private, []byte(signingInput))
+	h.env = append(h.env, "TOKEN="+signingInput+"."+encode(signature))
 }
 
 // startGRPCServer responds to every call with an empty message.
