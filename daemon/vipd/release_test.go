@@ -17,6 +17,9 @@ import (
 
 // During a rolling upgrade, other hosts still run the previous release. The tests in this file check that messages and files recorded
 // from release 0.4 can still be read.
+
+// Each gossip topic has a file of recorded messages, which are labelled "request" or "response". samples.Decode fails the test if a
+// message does not fit the given type. DecodeExchanges does that for a whole file, with the types of the request and the response.
 func TestMessagesOfRelease04(t *testing.T) {
 	fileOf := func(topic gossip.Topic) string { return "testdata/0.4/" + string(topic) + ".txt" }
 	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.Connect))
@@ -51,6 +54,7 @@ func TestMemberHistoryOfRelease04(t *testing.T) {
 	if err := os.WriteFile(path, sample, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// The history lists the addresses of hosts that were in the group. Loading it needs no source of current members, hence the nil.
 	history := loadMemberHistory(path, nil, slog.New(slog.DiscardHandler))
 	if got := fmt.Sprint(history.addresses); got != "[192.0.2.1:7946 192.0.2.2:7946]" {
 		t.Errorf("the earlier members are %s", got)

@@ -35,6 +35,9 @@ import (
 // The daemon encodes its routing model as JSON and pushes it to the Lua code in nginx. The tests in this file use reflection to change
 // the model's fields one at a time. They check that `headgate diff` describes each change, and that Lua reads each pushed field.
 //
+// A pushed object has a name, called its pointer, such as "upstream/shop/web/80", and a JSON body that is stored under its hash.
+// A route's profile holds the proxy settings that must be written into nginx.conf.
+
 // newFilledValue returns a value of the same type as zero, with sample data in every pushed field.
 func newFilledValue(zero any) any {
 	value := reflect.New(reflect.TypeOf(zero)).Elem()
@@ -127,6 +130,7 @@ func fullModel(certificate []byte) *model.Model {
 	restricted.Profile.Protocol = model.ProtocolFastCGI
 	restricted.Profile.Identity = ""
 	restricted.Profile.FastCGI = fastCGI.ID
+	// A closing describes requests that this route must reject, because another rule protects them with an access check.
 	restricted.Closings = []model.Closing{{
 		Host: "a.example", Port: 80, For: model.Source{Kind: "HTTPRoute", Namespace: "shop", Name: "admin"},
 		Match:  model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: "/guarded/admin"}, When: &model.Conditions{Method: "POST"}},
@@ -222,8 +226,9 @@ func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 	var report diffreport.Report
 	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
 	desired := plan.Desired{Config: minimalNginxConfig(after), State: luastate.NewEncoder().Encode(after)}
-	c.reportPushes(t.Context(), plan.Diff(c.appliedState(), desired).Delta, desired.State,
-		c.references(t.Context(), desired, after.Settings.DefaultProfile))
+	delta := plan.Diff(c.appliedState(), desired).Delta
+	references := c.references(t.Context(), desired, after.Settings.DefaultProfile) // turns IDs in the bodies into readable settings
+	c.reportPushes(t.Context(), delta, desired.State, references)
 	return report.Pushes
 }
 
@@ -322,7 +327,8 @@ func (m *fieldMutator) mutateIfTarget(v reflect.Value, path string) {
 	case json.RawMessage:
 		v.SetBytes([]byte(`"other"`))
 	case model.PathType:
-		v.SetString(map[model.PathType]string{model.PathExact: "prefix", model.PathPrefix: "exact", model.PathRegex: "prefix"}[old])
+		otherValidType := map[model.PathType]string{model.PathExact: "prefix", model.PathPrefix: "exact", model.PathRegex: "prefix"}
+		v.SetString(otherValidType[old])
 	default:
 		switch {
 		case v.Kind() == reflect.Slice:
@@ -425,6 +431,7 @@ func TestEveryFieldChangeIsDescribed(t *testing.T) {
 		}
 		for _, change := range changes {
 			text := strings.Join(change.Details, "\n")
+			// unknownFields is the generic line that the diff prints if it cannot say what has changed.
 			describedOnlyAsUnknown := text == unknownFields && !matchesAnyKey(derivedFields(), path)
 			lacksDescription := text == "" || describedOnlyAsUnknown
 			if change.Action == diffreport.Edit && lacksDescription {
@@ -473,6 +480,9 @@ func fieldsUnreadByLua() map[string]string { return map[string]string{} }
 // luaVariableNames maps the path of a pushed JSON object to the names of the Lua variables that hold it, as a regular expression. A
 // path is the kind of the pushed object followed by JSON keys. For example, "host rules": "rule" means that Lua reads the field x of
 // an element of a host's "rules" as rule.x.
+//
+// Among the keys, "guarded" wraps a route that has an IP allow-list, and "stepped" wraps a route that has filters. "elder" holds the
+// path prefixes over which a more specific regex may win.
 func luaVariableNames() map[string]string {
 	return map[string]string{
 		"host": "decoded|host|paths", "host elder": "elder", "host rules": "rule", "host routes": "pushed|decoded|route",
@@ -490,6 +500,7 @@ func luaVariableNames() map[string]string {
 func TestLuaReadsEveryField(t *testing.T) {
 	lua := luaSource(t)
 	// The router lists the route fields that requests use in its table FIELDS. Lua reads these fields as route.<name>.
+	// The pattern recognizes that table by its entry "unavailable", and captures the table's content.
 	routeFieldList := regexp.MustCompile(`(?s)local FIELDS = \{([^}]*"unavailable".*?)\}`).FindStringSubmatch(lua)
 	if routeFieldList == nil {
 		t.Fatal("router.lua has no list of the fields that requests read")

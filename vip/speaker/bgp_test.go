@@ -14,6 +14,10 @@ import (
 // These tests simulate a group of hosts that announce virtual IPs (VIPs) by BGP. In the mode ByOwner one host announces a VIP, and in
 // the mode ByAll every healthy host does (ECMP). Time is simulated. runUntil(description, timeout, condition) returns the elapsed time,
 // and a timeout of 0 checks the condition at once. wantStableAfter(wait, d) waits, and then checks that no VIP changes state for d.
+//
+// h.machine is the state machine of a host's VIP process, or nil once that process has ended. h.command runs a function on it.
+// convergenceTime is the time that routers get to process a change, and joinDelay is the notice that a host gives the other hosts
+// before it announces a VIP. The tests accept 90% of each, as a tolerance.
 
 // simRouters is the fake BGP side of one host. Its routes count as withdrawn when the host's process ends.
 type simRouters struct {
@@ -23,8 +27,8 @@ type simRouters struct {
 	withARP     netip.Addr // the address that is announced by both ARP and BGP
 	kernelOnly  netip.Addr // the address that works without the proxy
 	routes      []netip.Addr
-	firstRoutes []netip.Addr // the first announcement of the current process; nil before it
-	servers     map[string][]Server
+	firstRoutes []netip.Addr        // the first announcement of the current process; nil before it
+	servers     map[string][]Server // by VIP name: the hosts that have connections of the VIP, or are about to get some
 }
 
 func (r *simRouters) Announce(addresses []netip.Addr) {
@@ -34,6 +38,8 @@ func (r *simRouters) Announce(addresses []netip.Addr) {
 	}
 }
 
+// Path tells the state machine whether this host can announce the address. Impeded means that routers may be unable to reach this
+// host, so that other hosts are preferred.
 func (r *simRouters) Path(a netip.Addr) Path {
 	withARP := a == r.withARP
 	onlyARPWorks := withARP && r.sessionDown
@@ -87,7 +93,7 @@ func startBGPGroup(t *testing.T, hosts int, vips ...VIP) *simulation {
 		h.start()
 	}
 	sim.run(2 * time.Second)
-	clear(sim.longestOutage)
+	clear(sim.longestOutage) // the startup does not count as an outage
 	return sim
 }
 
@@ -129,7 +135,7 @@ func TestAllHostsHearOfAJoinBeforeTheRouters(t *testing.T) {
 		sim.fail("it ended %s after its withdrawal", took)
 	}
 	sim.run(time.Second)
-	if got := sim.hosts[1].viewOf(h); got != (Server{h.name, Draining, true}) {
+	if got := sim.hosts[1].viewOf(h); got != (Server{Host: h.name, Role: Draining, Ended: true}) {
 		sim.fail("a host that restarts is %+v, want it to be draining with its process ended", got)
 	}
 	h.start()
@@ -159,7 +165,7 @@ func TestPlannedChangesCauseNoOutage(t *testing.T) {
 		b.start()
 		sim.runUntil("the restarted host has it again", 2*time.Second, sim.announcedBy(b))
 		a.command(func(m *machine) { m.undrain() })
-		b.setFaults(grade.Network)
+		b.setFaults(grade.Network) // b can no longer reach the Kubernetes nodes
 		sim.runUntil("the host that reaches the nodes has it", 4*time.Second, sim.announcedBy(a))
 		sim.wantStableAfter(time.Second, 2*time.Second)
 		sim.wantNoOutage()
@@ -247,7 +253,7 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 	arp := newVIP("192.0.2.10")
 	sim := newSimulation(t, 1, 2, arp)
 	sim.hosts[0].start()
-	sim.vips = []VIP{newVIP("192.0.2.10", withMode(ByAll))}
+	sim.vips = []VIP{newVIP("192.0.2.10", withMode(ByAll))} // applies only to hosts that start from now on
 	sim.hosts[1].start()
 	sim.run(2 * time.Second)
 	sim.wantStable(2 * time.Second)
@@ -273,7 +279,7 @@ func TestRandomFaultsWithBGP(t *testing.T) {
 		r := rand.New(rand.NewPCG(seed, 2))
 		sim := newSimulation(t, seed, 2+r.IntN(3), newVIP("198.51.100.1", withMode(ByAll)), newVIP("198.51.100.2", withMode(ByOwner)))
 		sim.addTrace("seed %d", seed)
-		sim.repair()
+		sim.repair() // starts all hosts
 		for range 20 {
 			f := all[r.IntN(len(all))]
 			h := sim.hosts[r.IntN(len(sim.hosts))]
@@ -288,6 +294,7 @@ func TestRandomFaultsWithBGP(t *testing.T) {
 		for _, h := range sim.hosts {
 			h.routers.setSessionDown(false)
 		}
+		// Wait for longer than skipPause, the time for which a host that has ignored a handover is not offered another one.
 		sim.wantStableAfter(skipPause+2*time.Second, 2*time.Second)
 		if !sim.announcedBy(sim.hosts...)() || len(sim.announcers(sim.vips[1].Addresses[0].IP)) != 1 {
 			sim.fail("seed %d: the wrong hosts announce", seed)
@@ -302,7 +309,8 @@ func TestOwnerOfARPAlsoAnnouncesByBGP(t *testing.T) {
 		h.routers.notifyHost()
 	}
 	sim.run(100 * time.Millisecond)
-	first := sim.hosts[slices.IndexFunc(sim.hosts, func(h *simHost) bool { return sim.ownedBy(h)() })]
+	ownerIndex := slices.IndexFunc(sim.hosts, func(h *simHost) bool { return sim.ownedBy(h)() })
+	first := sim.hosts[ownerIndex]
 	second := sim.hostAfter(first)
 	sim.runUntil("the owner announces", 0, sim.announcedBy(first))
 

@@ -23,11 +23,11 @@ type testHost struct {
 	health      chan Health
 	peer        *testHost
 	cancel      context.CancelFunc
-	ended       chan error
+	ended       chan error // receives the result of Speaker.Run
 	transitions []Transition
 
 	mu   sync.Mutex // guards held
-	held []Address
+	held []Address  // the addresses in the fake kernel
 }
 
 func (h *testHost) Publish(state []byte) {
@@ -52,9 +52,14 @@ func (h *testHost) Held() ([]Address, error) {
 	return h.held, nil
 }
 
-// Link derives a unique six-byte MAC address from the last character of the host's name.
+// macAddress derives a unique six-byte MAC address from the last character of the host's name.
+func (h *testHost) macAddress() net.HardwareAddr {
+	return net.HardwareAddr("12345" + h.name[len(h.name)-1:])
+}
+
+// Link reports every interface as up.
 func (h *testHost) Link(string) (Link, error) {
-	return Link{Up: true, HardwareAddr: net.HardwareAddr("12345" + h.name[len(h.name)-1:])}, nil
+	return Link{Up: true, HardwareAddr: h.macAddress()}, nil
 }
 func (h *testHost) Announce(Address) error { return nil }
 func (h *testHost) Watch([]Address)        {}
@@ -62,7 +67,7 @@ func (h *testHost) Watch([]Address)        {}
 // Probe gets a response if the peer has the VIP, and otherwise times out like a real ARP probe.
 func (h *testHost) Probe(ctx context.Context, _ Address) (net.HardwareAddr, bool, error) {
 	if held, _ := h.peer.Held(); len(held) > 0 {
-		return net.HardwareAddr("12345" + h.peer.name[len(h.peer.name)-1:]), true, nil
+		return h.peer.macAddress(), true, nil
 	}
 	select {
 	case <-time.After(40 * time.Millisecond):
@@ -146,6 +151,7 @@ func TestRun(t *testing.T) {
 		if err := <-owner.ended; err != nil {
 			t.Fatal(err)
 		}
+		// The first owner has started, taken the vacant VIP, handed it over, got it back in a second handover, and released it.
 		var reasons []string
 		for _, tr := range owner.transitions {
 			reasons = append(reasons, string(tr.Reason))

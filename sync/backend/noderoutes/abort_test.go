@@ -15,6 +15,8 @@ import (
 // When a node is unreachable, the proxy's outgoing connections that are retransmitting to it must be aborted. Idle connections,
 // connections to addresses that are not listed as unreachable, incoming connections, and connections of other users must survive.
 func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
+	// The lab has two network namespaces: the edge host (10.50.0.2), and a node (10.50.0.11 and fd00:50::11) with the pod subnets
+	// 10.244.1.0/24 and fd00:244:0:1::/64. connect(from, to, address) returns the client's and the server's end of a new connection.
 	l := startLab(t)
 	l.install(podRoutes()...)
 	stuck4, _ := l.connect(l.edge, l.node, "10.244.1.5")
@@ -24,9 +26,10 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	_, incoming := l.connect(l.node, l.edge, "10.50.0.2")
 	foreign, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	// Give this socket to a user other than the proxy's.
+	const otherUID, otherGID = 4711, 4711
 	raw, err := foreign.(*net.TCPConn).SyscallConn()
 	l.must(err)
-	l.must(raw.Control(func(fd uintptr) { l.must(unix.Fchown(int(fd), 4711, 4711)) }))
+	l.must(raw.Control(func(fd uintptr) { l.must(unix.Fchown(int(fd), otherUID, otherGID)) }))
 
 	// Disconnect the node, and then write, so that these connections retransmit.
 	l.lan.Cut(t, l.node, "eth0")
@@ -34,6 +37,7 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 		_, err := c.Write([]byte("request"))
 		l.must(err)
 	}
+	// Report both pod subnets and the node's IPv4 address as unreachable, but not the node's IPv6 address.
 	l.client.Set(reach.Desired{
 		Routes: podRoutes(), Unreachable: []netip.Prefix{podRoutes()[0].To, podRoutes()[1].To, prefix("10.50.0.11/32")},
 	})

@@ -12,7 +12,8 @@ import (
 )
 
 // Each case has a name, the content of a file named "f", and the expected snapshot. "Service default/web @f:3" is an object that
-// starts at line 3, and "fault f:2: ..." is an error in line 2.
+// starts at line 3, and "fault f:2: ..." is an error in line 2. An Ingress is listed with its host, or with "-" if it has none.
+// Two fixtures are used: service is a 5-line manifest of the Service "web", and ingress(name, host) returns a manifest of 16 lines.
 func TestParse(t *testing.T) {
 	for _, c := range []struct {
 		name, in string
@@ -138,12 +139,14 @@ func TestParse(t *testing.T) {
 func snapshotOf(t *testing.T, content string) *snapshot.Snapshot {
 	t.Helper()
 	env := newTestEnv(t, Config{})
-	env.source.folders[0].files["f"] = &file{parsed: parse("f", []byte(content)).mergeWith(parsed{})}
-	return env.source.assemble(noon)
+	// Put the parsed file directly into the source, without writing it to disk.
+	noPreviousVersion := parsed{}
+	env.source.folders[0].files["f"] = &file{parsed: parse("f", []byte(content)).mergeWith(noPreviousVersion)}
+	return env.source.assemble(noon) // noon is the tests' fixed current time
 }
 
 func TestErrorsNameFieldAndLine(t *testing.T) {
-	base := ingress("a", "a.test")
+	base := ingress("a", "a.test") // has its path in line 10, its pathType in line 11, and its port number in line 16
 	for _, c := range []struct {
 		name, in, want string
 	}{

@@ -32,7 +32,7 @@ func canaryIngress(host, service string, pairs ...string) string {
 }
 
 // expectTrafficSplit sends many requests, and checks the percentage that each backend receives.
-// The tolerance is over six standard deviations.
+// The tolerance of 10 percentage points is over six standard deviations. A single expected backend must get every request.
 func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ...string) {
 	g.t.Helper()
 	requests, tolerance := 1000, 10
@@ -41,7 +41,9 @@ func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ..
 	}
 	got := map[string]int{}
 	for range requests {
-		got[g.mustRequest(httpclient.Request{URL: "http://" + host + ".test/", Header: header}).Echo.Name]++
+		response := g.mustRequest(httpclient.Request{URL: "http://" + host + ".test/", Header: header})
+		backend := response.Echo.Name
+		got[backend]++
 	}
 	for name, percent := range want {
 		if deviation := 100*got[name]/requests - percent; deviation > tolerance || deviation < -tolerance || len(got) != len(want) {
@@ -52,6 +54,7 @@ func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ..
 
 // A canary Ingress takes a part of a main Ingress's requests, selected by header, cookie or weight, as in ingress-nginx.
 // The main Ingresses lead to the Service "main", and the canaries to "new" and "next".
+// An expected response such as "200 new" is the status, followed by the name of the Service that responded.
 func TestCanaries(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -77,7 +80,8 @@ func TestCanaries(t *testing.T) {
 			{"c", "new", "X: beta"}, {"c", "next", "X: bee"}, {"c", "next", "X: Beta"},
 			{"d", "new"}, {"d", "main", "X: never"}, {"d", "main", "Cookie: c=never"},
 		} {
-			g.expectResponse("http://"+c[0]+".test/", "200 "+c[1], c[2:]...)
+			host, wantBackend, requestHeaders := c[0], c[1], c[2:]
+			g.expectResponse("http://"+host+".test/", "200 "+wantBackend, requestHeaders...)
 		}
 		g.explainSays("http://d.test/", "gets this request by chance")
 	})
@@ -98,11 +102,11 @@ func TestCanaries(t *testing.T) {
 		g.expectTrafficSplit("a", map[string]int{"main": 100})
 		g.expectTrafficSplit("b", map[string]int{"new": 100})
 		g.expectTrafficSplit("c", map[string]int{"new": 50, "next": 25, "main": 25})
-		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50})
+		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50}) // weights that add up to more than 100% are scaled down
 		g.await("requests are counted for the canary", func() bool {
 			_, series := scrape(g.t, metrics)
 			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 "+
-				"service=new status=200"] >= 50
+				"service=new status=200"] >= 50 // the requests that expectTrafficSplit has sent to b.test
 		})
 	})
 	g.subtest("K06 a canary that cannot be used costs only itself", func(*testing.T) {
@@ -132,12 +136,15 @@ func TestCanaries(t *testing.T) {
 	for _, mode := range []string{"balanced", "persistent"} {
 		g.subtest("sticky sessions, "+mode, func(t *testing.T) {
 			sticky := join(services, mainIngress("a", "affinity", "cookie", "affinity-mode", mode, "session-cookie-name", "route"))
+			// This function sends a request that must reach the backend. It returns the cookie that is set, as "name=value", or "".
 			session := func(backend string, header ...string) string {
-				cookie, _, _ := strings.Cut(g.expectResponse("http://a.test/", "200 "+backend, header...).Header.Get("Set-Cookie"), ";")
+				response := g.expectResponse("http://a.test/", "200 "+backend, header...)
+				cookie, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
 				return cookie
 			}
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-weight", "50", "canary-by-header", "X")))
 			onMain, onCanary := "Cookie: "+session("main", "X: never"), "Cookie: "+session("new", "X: always")
+			// An existing session takes precedence over the canary's header and weight.
 			g.expectTrafficSplit("a", map[string]int{"main": 100}, onMain, "X: always")
 			g.expectTrafficSplit("a", map[string]int{"new": 100}, onCanary)
 			if again := session("new", onCanary); again != "" {
