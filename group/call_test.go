@@ -39,6 +39,8 @@ func (c fakeChannel) Call(ctx context.Context, host string, request []byte) ([]b
 	return response.Body.Bytes(), nil
 }
 
+// CallAll sends one request to all other hosts of the group in parallel. A message's Head is its JSON payload. Here, the request is the
+// number 41, and the working host responds with that number plus one.
 func TestCallAllReportsEachHostSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		channel := fakeChannel{

@@ -18,6 +18,9 @@ import (
 	"headgate/test/kit/seed"
 )
 
+// Render turns a routing model and a Layout into nginx.conf. The Layout holds the host-specific values, such as paths and the features
+// of the installed nginx. Its Keep fields carry parts of the running configuration over, so that old routes still work after a reload.
+
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 func testLayout() Layout {
@@ -132,6 +135,7 @@ func http3Listeners(addresses ...string) []model.Listener {
 }
 
 // protocolModel has a route for each backend protocol, with and without TLS settings and other options.
+// An Identity holds the TLS settings for connections to a backend. Profiles refer to identities and to FastCGI parameters by ID.
 func protocolModel(s model.Settings) model.Model {
 	pem := []byte("-----BEGIN CERTIFICATE-----")
 	m := model.Model{
@@ -156,7 +160,7 @@ func protocolModel(s model.Settings) model.Model {
 		{Protocol: model.ProtocolFastCGI, PeerHost: true, BodyBuffer: 8},
 		{Protocol: model.ProtocolHTTPS},
 		{Protocol: model.ProtocolHTTPS, Identity: "0123456789ab"},
-		{Protocol: model.ProtocolHTTPS, Identity: "0123456789ab", Buffering: true}, // the same pool
+		{Protocol: model.ProtocolHTTPS, Identity: "0123456789ab", Buffering: true}, // shares the connection pool of the profile above
 		{Protocol: model.ProtocolHTTPS, Identity: "bcdef0123456"},
 		{Protocol: model.ProtocolGRPC, BufferSize: 64, RetryOn: model.RetryError | model.Retry502 | model.Retry504},
 		{Protocol: model.ProtocolGRPCS},
@@ -264,7 +268,7 @@ func TestNothingFromObjectsIsWritten(t *testing.T) {
 }
 
 // The daemon decides about reloads by comparing fields of Config. Each case makes one change, and its booleans say which fields must
-// differ.
+// differ. Globals is a hash of the global settings, which include the default profile.
 func TestWhichConfigFieldsChange(t *testing.T) {
 	base := func() (*model.Model, Layout) {
 		return &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}, testLayout()
@@ -332,6 +336,7 @@ func TestWhichConfigFieldsChange(t *testing.T) {
 	}
 }
 
+// nginx.conf must run Lua in the log phase, at the end of each request, only if the model or the running configuration needs it.
 func TestLogPhase(t *testing.T) {
 	m := &model.Model{Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")}}
 	for name, c := range map[string]struct {
@@ -451,6 +456,7 @@ func TestFilesOfIdentities(t *testing.T) {
 			t.Errorf("%s is written and not named", f.Path)
 		}
 	}
+	// The third identity, bcdef0123456, does not verify the backend's certificate, so it needs no CA file.
 	want := []string{"0123456789ab.ca", "abcdef012345.ca", "abcdef012345.key", "abcdef012345.pem"}
 	for i := range want {
 		want[i] = "/run/headgate/tls/" + want[i]
@@ -555,13 +561,14 @@ func TestListenersOfOlderProxies(t *testing.T) {
 		Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP, HTTP2: true,
 	})}
 	for _, c := range []struct {
-		http2Directive, http3 bool
-		want                  []string
-		directives            int // how often "http2 on" appears
+		http2Directive bool     // nginx has the directive "http2 on"; older versions enable HTTP/2 with a parameter of "listen"
+		http3          bool     // nginx supports HTTP/3
+		want           []string // the names of the listeners
+		directives     int      // how often "http2 on" appears
 	}{
-		{false, false, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, 0},
-		{true, false, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, 2},
-		{true, true, []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2 http3"}, 2},
+		{want: []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, directives: 0},
+		{http2Directive: true, want: []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2"}, directives: 2},
+		{http2Directive: true, http3: true, want: []string{"http 0.0.0.0:80 http2", "https 0.0.0.0:443 http2 http3"}, directives: 2},
 	} {
 		l := testLayout()
 		l.HTTP2Directive, l.HTTP3 = c.http2Directive, c.http3
@@ -584,7 +591,7 @@ func TestListenersOfOlderProxies(t *testing.T) {
 
 // A profile with Steps runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
 func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
-	for _, c := range []struct{ threads, steps bool }{{true, true}, {true, false}, {false, true}} {
+	for _, c := range []struct{ threads, steps bool }{{threads: true, steps: true}, {threads: true}, {steps: true}} {
 		l := testLayout()
 		l.NoThreads = !c.threads
 		m := &model.Model{

@@ -3,6 +3,8 @@
 local metrics = require "headgate.telemetry.metrics"
 
 -- A histogram is its sum in milliseconds, followed by the count of each bucket. Trailing zeros are omitted.
+-- For example, "14 2 1" means 14 ms in total, two values in the first bucket and one in the second.
+-- Prometheus buckets are cumulative, so the counts are added up. add(name, labels, value) stores one series.
 local function read_histogram(add, name, labels, field)
     local next_number = field:gmatch("%S+")
     add(name .. "_sum", labels, next_number() / 1000)
@@ -17,30 +19,33 @@ end
 
 -- The fields are: bytes received, bytes sent, two histograms, counts such as "GET/200=3", failures, and the route's labels.
 local function read_route(add, fields)
-    local host, ingress, service, port, kind = unpack(fields, 7)
+    local received_bytes, sent_bytes, request_durations, upstream_durations, request_counts = unpack(fields, 1, 5)
+    local host, ingress, service, port, kind = unpack(fields, 7) -- field 6, the failures, is not converted
     ingress = ingress or ""
     if not kind then -- the line omits the kind of an Ingress, and of requests without a route
         kind = ingress == "" and "" or "Ingress"
     end
     local labels = ('host="%s",kind="%s",ingress="%s",service="%s",port="%s"'):format(
         host, kind, ingress, service or "", port or "")
-    add("received_bytes_total", labels, fields[1])
-    add("sent_bytes_total", labels, fields[2])
-    read_histogram(add, "request_duration_seconds", labels, fields[3])
-    read_histogram(add, "upstream_duration_seconds", labels, fields[4])
-    for method, status, count in fields[5]:gmatch("(%u+)/(%w+)=(%d+)") do
+    add("received_bytes_total", labels, received_bytes)
+    add("sent_bytes_total", labels, sent_bytes)
+    read_histogram(add, "request_duration_seconds", labels, request_durations)
+    read_histogram(add, "upstream_duration_seconds", labels, upstream_durations)
+    for method, status, count in request_counts:gmatch("(%u+)/(%w+)=(%d+)") do
         add("requests_total", ('%s,method="%s",status="%s"'):format(labels, method, status), count)
     end
 end
 
 -- The fields are: the numbers of all, ejected and down endpoints, the panic flag, the requests in flight, and the upstream's ID.
+-- In panic mode, so many endpoints are ejected that the load balancer ignores the ejections.
 local function read_upstream(add, fields)
-    local label = 'upstream="' .. fields[6] .. '"'
+    local panic_flag, requests_in_flight, upstream_id = unpack(fields, 4, 6)
+    local label = 'upstream="' .. upstream_id .. '"'
     for i, state in ipairs({ "all", "ejected", "down" }) do
         add("upstream_peers", label .. ',state="' .. state .. '"', fields[i])
     end
-    add("upstream_panic", label, fields[4])
-    add("upstream_requests", label, fields[5])
+    add("upstream_panic", label, panic_flag)
+    add("upstream_requests", label, requests_in_flight)
 end
 
 local READERS = { ["#route"] = read_route, ["#upstream"] = read_upstream }

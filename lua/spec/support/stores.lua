@@ -125,16 +125,19 @@ end
 --- Create a store.
 -- @tparam table|nil options `now` is the clock, which stands still by default. The other fields override the arguments of store.new.
 -- @treturn table the store
--- @treturn table how often a namespace has exceeded its share, by "kind/namespace"
+-- @treturn table how often a namespace has exceeded its share of the store's entries, by "kind/namespace"
 function _M.new(options)
     options = options or {}
     local now = options.now or function() return 0 end
     local overflows = {}
     local instance = store.new({
-        entries = options.entries or _M.dict(now), index = options.index or _M.dict(now),
-        previous = options.previous, kinds = options.kinds, wall_clock = now,
+        entries = options.entries or _M.dict(now), -- holds the values
+        index = options.index or _M.dict(now), -- records which Kubernetes namespace owns each entry
+        previous = options.previous, -- the shared dict of release 0.3, or nil
+        kinds = options.kinds, -- replaces the built-in kinds of entries, such as "rates"
+        wall_clock = now,
         hash = function(text) return "#" .. text end,
-        lost_workers = options.lost_workers or function() return 0 end,
+        lost_workers = options.lost_workers or function() return 0 end, -- a changed number means that a worker has died
         overflow_counter = function(kind, namespace)
             local name = kind .. "/" .. namespace
             return function() overflows[name] = (overflows[name] or 0) + 1 end

@@ -20,6 +20,7 @@ func describeRequest(method, host, client, body string) string {
 }
 
 // awaitRequest waits until a backend has received a request for target, and checks that request.
+// X-Forwarded-For must hold the real client IP, 127.0.0.1, even if the client has sent another value.
 func (g *gateway) awaitRequest(b *backend.Backend, target, method, host, body string) {
 	g.t.Helper()
 	g.await("a request for "+target, func() bool { return b.LastFor(target) != nil })
@@ -44,16 +45,20 @@ func TestMirror(t *testing.T) {
 	mirrored := shadow.Backend
 	secure := httptest.NewTLSServer(mirrored)
 	t.Cleanup(secure.Close)
+	// mirroringIngress routes HOST.test to the Service "main" and mirrors the requests to target.
+	// pairs holds further annotations, as alternating names and values.
 	mirroringIngress := func(host, target string, pairs ...string) string {
 		return ingress(host, host+".test", "/", "Prefix", "main", annotations(append(pairs, "mirror-target", target)...))
 	}
 	const shadowHost = "shadow.default.svc.cluster.local"
-	g.apply(join(g.service("main"), g.service("shadow"), mirroringIngress("a", "http://"+shadowHost+"$request_uri", "proxy-body-size", "8m"),
+	g.apply(join(g.service("main"), g.service("shadow"),
+		mirroringIngress("a", "http://"+shadowHost+"$request_uri", "proxy-body-size", "8m"),
 		mirroringIngress("b", secure.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
 		mirroringIngress("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"),
 		mirroringIngress("inspected", shadow.URL, "enable-modsecurity", "true"),
-		mirroringIngress("dead", "http://"+product.FreeAddress(t)), mirroringIngress("missing", "http://missing.default.svc"),
-		mirroringIngress("wrong", "x y"),
+		mirroringIngress("dead", "http://"+product.FreeAddress(t)),
+		mirroringIngress("missing", "http://missing.default.svc"),
+		mirroringIngress("wrong", "x y"), // not a URL
 		mirroringIngress("slow", shadow.URL+"/stall")))
 	post := func(url, body string, want int) {
 		g.t.Helper()
@@ -74,6 +79,7 @@ func TestMirror(t *testing.T) {
 		g.awaitRequest(originals, "/b", "POST", "b.test", "abc")
 		g.awaitRequest(mirrored, "/copy/b", "POST", "other.test", "")
 	})
+	// A sender is an nginx timer that sends copies. Senders are reused, so each copy must keep its own path and body.
 	g.subtest("senders that take one copy after another", func(*testing.T) {
 		target := func(i int) string { return fmt.Sprintf("/%s/%d", strings.Repeat("p", 300), i) }
 		for i := range 50 {
@@ -85,6 +91,7 @@ func TestMirror(t *testing.T) {
 	})
 	g.subtest("bodies of unknown length", func(*testing.T) {
 		for target, http2 := range map[string]bool{"/chunked": false, "/http2": true} {
+			// MultiReader hides the body's length, so that the client sends no Content-Length.
 			g.requestOverTLS(tlsClient{http2: http2, body: io.MultiReader(strings.NewReader("abc"))}, "a.test"+target, 200)
 			g.awaitRequest(originals, target, "POST", "a.test", "abc")
 			g.awaitRequest(mirrored, target, "POST", shadowHost, "abc")
@@ -93,7 +100,8 @@ func TestMirror(t *testing.T) {
 	g.subtest("refused requests are not copied", func(t *testing.T) {
 		needDebianModule(t, "ModSecurity")
 		g.expectResponse("http://closed.test/refused", "403")
-		post("http://inspected.test/refused", "{", 400)
+		post("http://inspected.test/refused", "{", 400) // ModSecurity rejects invalid JSON
+		// `headgate explain` describes the mirror, but must not send a copy either.
 		g.explainSays("http://a.test/refused", "a copy of the request goes to default/shadow/80")
 		post("http://inspected.test/admitted", "{}", 200)
 		g.awaitRequest(mirrored, "/admitted", "POST", "127.0.0.1", "{}")

@@ -9,7 +9,9 @@ import (
 )
 
 // This file generates random requests for a site, which is a test scenario with three routes and many kinds of access control.
-//
+// s.world is the source of randomness. pick(s.world, "a", "a", "b") returns one of the values, so a repeated value is more likely.
+// s.oneIn(3) is true in one third of the calls. where filters a slice, and ifElse(condition, a, b) is a conditional expression.
+
 // proof is a credential that an access check requires. A client can have any combination of them.
 type proof string
 
@@ -86,8 +88,13 @@ func (s *site) drawCalls() (all []call) {
 		for _, accessCheck := range s.checksOf(s.routeFor(pathOf(req))) {
 			needed = append(needed, accessCheck.needs)
 		}
-		missing := pick(s.world, ifElse(needed == nil, allProofs, needed)...)
+		candidatesToOmit := needed
+		if needed == nil { // the route has no access checks, so omit any proof
+			candidatesToOmit = allProofs
+		}
+		missing := pick(s.world, candidatesToOmit...)
 		incomplete := where(allProofs, func(p proof) bool { return p != missing })
+		// The two sufficient sets of proofs are each sent twice, before the sets that lack a proof.
 		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, incomplete, nil} {
 			all = append(all, s.callWith(req, proofs, number))
 		}
@@ -95,8 +102,11 @@ func (s *site) drawCalls() (all []call) {
 	return all
 }
 
+// pathOf returns the request's path as nginx sees it: decoded, and without the query, dot segments and repeated slashes.
 func pathOf(req request) string { return nginxReading.normalize(strings.Split(req.target, "?")[0]) }
 
+// drawRequest returns a random request for a route, without credentials. One third of the requests have beta set, and so send the header
+// X-Beta, which some rules and canaries match.
 func (s *site) drawRequest(route *siteRoute) request {
 	req := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
 	req.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
@@ -108,8 +118,10 @@ func (s *site) drawRequest(route *siteRoute) request {
 		req.body = "\x00\x00\x00\x00\x00" // one empty message
 		req.target = route.prefix + pick(s.world, "/admin", "/healthz", "/missing")
 	case route.prefix == "" && s.oneIn(3):
+		// Request a pending ACME challenge, an unknown challenge, or a path that starts like a challenge but resolves to /admin.
 		req.target = pick(s.world, acmeToken, acmeToken, acme+"/other", acmeToken+"/../../../admin")
 	case s.oneIn(8):
+		// This path starts with the route's /healthz, but resolves to its /admin.
 		req.target = route.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
 	case s.oneIn(6):
 		req.protocol = webSocket
@@ -123,8 +135,10 @@ func (s *site) drawRequest(route *siteRoute) request {
 // callWith adds the given proofs and some forged identity headers to a request. urlNumber makes its client IP unique.
 func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 	c := call{request: req, path: pathOf(req), proofs: proofs, logins: map[*policy]string{}}
+	// The client IP is 127.1.STEP.URL inside the office, and 127.2.STEP.URL outside. s.step counts the steps of the scenario.
 	network := ifElse(c.has(officeAddress), "127.1", "127.2")
 	c.client = fmt.Sprintf("%s.%d.%d", network, s.step, urlNumber+1)
+	// The forged X-User header comes in normal spelling, in mixed case, or as the second of two header lines.
 	c.headers = []string{pick(s.world, "X-User: ", "x-uSER: ", "X-User: again\r\nX-User: ") + forgedUser}
 	c.headers = append(c.headers, "X-Access-Token: "+forgedToken)
 	if s.settings.twoClusters && !s.oneIn(4) {
@@ -139,7 +153,7 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 		case apiKey:
 			c.headers = append(c.headers, "X-Api-Key: "+annsKey)
 		case webToken:
-			c.headers = append(c.headers, "X-Token: "+tokenOf(right))
+			c.headers = append(c.headers, "X-Token: "+tokenOf(right)) // right selects the valid variant of a credential
 		case signature:
 			c.headers = append(c.headers, signatureOf(right, req.body))
 		case passphrase:
@@ -151,6 +165,7 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 	if realms != nil {
 		cookies = append(cookies, "sess="+strings.Join(realms, "."))
 	}
+	// A logged-in client has a session cookie of the user ann for each of the site's OIDC policies.
 	for _, p := range ifElse(c.has(loginCookie), s.logins(), nil) {
 		login := session.Login{Policy: p.String(), Issuer: "http://id." + p.namespace + ".svc", ClientID: "edge", ClientSecret: clientSecret}
 		login.CookieDomain = ifElse(p.features.has(domainLogin), s.domain, "")
@@ -161,7 +176,8 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 		cookies = append(cookies, cookie)
 	}
 	if cookies != nil {
-		c.headers = append(c.headers, "Cookie: "+strings.Join(cookies, pick(s.world, "; ", "; ", "\r\nCookie: ")))
+		separator := pick(s.world, "; ", "; ", "\r\nCookie: ") // sometimes, each cookie gets its own header line
+		c.headers = append(c.headers, "Cookie: "+strings.Join(cookies, separator))
 	}
 	return c
 }

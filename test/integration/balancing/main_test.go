@@ -16,6 +16,7 @@ import (
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
 func TestBalancing(t *testing.T) {
+	const clientsWait, clientsAbort = false, true // what the clients do while a pod hangs
 	scenarios := map[string]func(*site){
 		"queue-order":      queueServesInOrderOfArrival,
 		"queue-load":       queueServesEverybodyUnderLoad,
@@ -26,8 +27,8 @@ func TestBalancing(t *testing.T) {
 		"failures":         onlyFailuresInARowEject,
 		"retries":          retryBudgetIsShared,
 		"slow-start":       slowStartAppliesToUnusedUpstream,
-		"hung-waiting":     func(s *site) { hungPodIsEjected(s, false) },
-		"hung-aborting":    func(s *site) { hungPodIsEjected(s, true) },
+		"hung-waiting":     func(s *site) { hungPodIsEjected(s, clientsWait) },
+		"hung-aborting":    func(s *site) { hungPodIsEjected(s, clientsAbort) },
 		"long-polls":       longPollsAndAbortsEjectNobody,
 		"ignored-probes":   podThatServesClientsIsNotEjected,
 		"breaker":          breakerOpensForAHungService,

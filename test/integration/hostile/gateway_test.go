@@ -75,8 +75,12 @@ func (g *gateway) awaitProblem(origin string, words ...string) {
 	g.Await(g.t, fmt.Sprintf("a problem of %s says %q", origin, words), func(s admin.Status) bool {
 		return slices.ContainsFunc(s.Problems, func(p admin.Problem) bool {
 			text := strings.Join([]string{p.Kind, p.Name, p.Field, p.Reason, p.Message}, " ")
-			lacks := func(word string) bool { return !strings.Contains(text, word) }
-			return strings.HasPrefix(p.Origin, origin) && !slices.ContainsFunc(words, lacks)
+			for _, word := range words {
+				if !strings.Contains(text, word) {
+					return false
+				}
+			}
+			return strings.HasPrefix(p.Origin, origin)
 		})
 	})
 }

@@ -15,9 +15,14 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file inspects a site, which is the setup for replacing one Kubernetes cluster with another. The site has two gateway hosts
+// (s.hosts) in front of the test clusters (s.labs, by cluster name). s.await repeats a check until it returns nil.
+
 // addressesInStatus are the addresses that headgate has written into the statuses of the application's objects.
 type addressesInStatus struct{ ingress, gateway, service string }
 
+// publishedAddresses reads the addresses from a cluster. The entries of each status are concatenated, so an object without an address
+// gives "", and an object with a second address cannot compare equal to a single address.
 func (s *site) publishedAddresses(cluster string) (addresses addressesInStatus) {
 	ctx := s.t.Context()
 	client := s.labs[cluster].API.Client
@@ -47,7 +52,8 @@ func (s *site) acmeSecrets(cluster string) (secrets []string) {
 	list, err := s.labs[cluster].API.Client.CoreV1().Secrets("headgate-acme").List(s.t.Context(), metav1.ListOptions{})
 	product.Must(s.t, err)
 	for _, secret := range list.Items {
-		secrets = append(secrets, fmt.Sprintf("%s %.4x", secret.Name, sha256.Sum256(fmt.Append(nil, secret.Data))))
+		hash := sha256.Sum256(fmt.Append(nil, secret.Data)) // fmt prints a map sorted by key, so the hash is stable
+		secrets = append(secrets, fmt.Sprintf("%s %.4x", secret.Name, hash))
 	}
 	return secrets
 }
@@ -69,7 +75,8 @@ func (s *site) awaitCluster(name, expectation string, holds func(clusters.Detail
 	}
 }
 
-// awaitServing waits until a cluster has no problem, and all of its pods respond to requests that select it with the header.
+// awaitServing waits until a cluster has no problem, and all of its pods respond to requests that select it with the header
+// Headgate-Cluster. It checks the pods behind the plain Ingress and behind the Ingress with sticky sessions.
 func (s *site) awaitServing(cluster string) {
 	s.t.Helper()
 	s.awaitCluster(cluster, "serve all Services", func(c clusters.Details) bool {
@@ -84,7 +91,8 @@ func (s *site) awaitServing(cluster string) {
 // awaitRouted waits until the host sends requests directly to the pods of its only cluster.
 func (s *site) awaitRouted(host *cnilab.Edge, cluster string) {
 	s.t.Helper()
-	host.AwaitRoutes(s.labs[cluster].BlockRoutes()...)
+	host.AwaitRoutes(s.labs[cluster].BlockRoutes()...) // a kernel route to each node's pod network
+	// The Service "cart" has a pod on each of the nodes n1 to n3. The host must reach each pod by a route, and not by a NodePort.
 	host.AwaitPeers("cart", "n1 route, n2 route, n3 route")
 }
 
@@ -126,5 +134,5 @@ func (s *site) newReloads(host *cnilab.Edge) int {
 	if now == before {
 		return 0
 	}
-	return max(1, now.reloads-before.reloads)
+	return max(1, now.reloads-before.reloads) // a new master process counts even if the reload counter has not increased
 }

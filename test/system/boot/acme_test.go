@@ -15,12 +15,13 @@ import (
 // Two hosts start on an earlier release, without ACME, and are upgraded one after the other. The first host orders the certificate
 // from Pebble, a test CA, and the second host must get a copy. Finally, they renew it with a TLS-ALPN-01 challenge.
 func TestCertificatesDuringAnUpgrade(t *testing.T) {
-	skipUnlessVariants(t, "the tests of test/system/acme")
+	skipUnlessVariants(t, "the tests of test/system/acme") // this slow variant of those tests runs only with the flag -variants
 	if runInOwnProcess(t) {
-		return
+		return // a child process with its own network namespace has run the rest of this test
 	}
 	l := currentLab()
 	l.indexRepository(t)
+	// The hosts have the addresses 10.77.0.35 and 10.77.0.36. One of them, the owner, also holds the virtual IP address sharedAddress.
 	edges := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge15", 35), newHost(t, l, "edge16", 36)}}
 	edges.configure(t, oldVersion)
 	for _, h := range edges.hosts {
@@ -28,12 +29,14 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 	}
 	edges.awaitOwner(t, edges.hosts[0])
 
+	// The CA and its DNS server run in the test process, on serverAddress. Every name resolves to the virtual IP address.
 	pebble.DisableDelays()
 	nameServer := net.JoinHostPort(serverAddress, "53")
 	pebble.ServeNames(t, nameServer, sharedAddress)
 	listener, err := new(net.ListenConfig).Listen(t.Context(), "tcp", net.JoinHostPort(serverAddress, "0"))
 	product.Must(t, err)
-	ca := pebble.New(nameServer, 0)
+	const defaultCertificateLifetime = 0
+	ca := pebble.New(nameServer, defaultCertificateLifetime)
 	directoryURL, rootPEM := ca.Serve(t, listener)
 
 	upgradeAndEnableACME := func(h *host) {
@@ -59,7 +62,7 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 	}
 	upgradeAndEnableACME(edges.hosts[0])
 	firstSerial := awaitNewCertificate(edges.hosts[0], "")
-	edges.hosts[1].mustRun(t, "headgate status && headgate vip status")
+	edges.hosts[1].mustRun(t, "headgate status && headgate vip status") // the host with the earlier release must stay healthy
 	upgradeAndEnableACME(edges.hosts[1])
 	if copied := awaitNewCertificate(edges.hosts[1], ""); copied != firstSerial {
 		t.Errorf("the second host serves %s, and the first %s", copied, firstSerial)
@@ -70,7 +73,9 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 		h.mustRun(t, "systemctl restart headgate && headgate status --wait")
 	}
 	edges.hosts[1].mustRun(t, "headgate certificates renew "+hostName)
-	if one, other := awaitNewCertificate(edges.hosts[0], firstSerial), awaitNewCertificate(edges.hosts[1], firstSerial); one != other {
-		t.Errorf("after the renewal, the hosts serve %s and %s", one, other)
+	serialOnFirstHost := awaitNewCertificate(edges.hosts[0], firstSerial)
+	serialOnSecondHost := awaitNewCertificate(edges.hosts[1], firstSerial)
+	if serialOnFirstHost != serialOnSecondHost {
+		t.Errorf("after the renewal, the hosts serve %s and %s", serialOnFirstHost, serialOnSecondHost)
 	}
 }

@@ -51,6 +51,7 @@ func ingressProbes(address string) []featureProbe {
 }
 
 // allProbes returns probes for all virtual IP addresses: those of the Ingresses, the LoadBalancer Services and the Gateway.
+// The "routed" addresses are announced through BGP.
 func allProbes() []featureProbe {
 	probes := append(ingressProbes(sharedAddress), ingressProbes(routedAddress)...)
 	for _, target := range []string{balancerAddress + ":80", routedBalancerAddress + ":80", gatewayAddress + ":81"} {
@@ -80,10 +81,11 @@ func (p featureProbe) send(ctx context.Context, transport *http.Transport) error
 	}
 	got := httpclient.Client{Timeout: 5 * time.Second}.Do(ctx, request)
 	err := got.Err
+	hasWrongBody := p.wantBody != "" && got.Body != p.wantBody
 	switch {
 	case p.clientIP == bannedAddress && got.Status == http.StatusOK:
 		err = errBannedClientServed
-	case err == nil && (got.Status != p.wantStatus || p.wantBody != "" && got.Body != p.wantBody):
+	case err == nil && (got.Status != p.wantStatus || hasWrongBody):
 		err = fmt.Errorf("status %d with %.40q", got.Status, got.Body)
 	}
 	if err != nil {
@@ -139,11 +141,13 @@ func (s *site) startProbes(t *testing.T) *probeRunner {
 		r.running.Go(func() {
 			transport := s.transportFor(probe)
 			defer transport.CloseIdleConnections()
-			for ; ctx.Err() == nil; time.Sleep(250 * time.Millisecond) { // four requests a second
+			for ctx.Err() == nil {
 				sent := newTimestamp()
-				if err := probe.send(ctx, transport); ctx.Err() == nil {
-					r.record(i, probeResult{sent, err})
+				err := probe.send(ctx, transport)
+				if ctx.Err() == nil { // a request that was cancelled by stop is not a failure
+					r.record(i, probeResult{sent: sent, err: err})
 				}
+				time.Sleep(250 * time.Millisecond) // four requests a second
 			}
 		})
 	}
@@ -180,6 +184,7 @@ func (r *probeRunner) awaitStreaks(t *testing.T, n int) {
 	})
 }
 
+// lastErrors joins the errors of the last five failures. The caller must hold r.mu.
 func (r *probeRunner) lastErrors() error {
 	var errs []error
 	for _, failure := range r.failures[max(0, len(r.failures)-5):] {
@@ -199,7 +204,7 @@ const handoverLimit = 15 * time.Second
 // stopAndCheck waits until all clients are served, stops them, and checks that no request failed later than handoverLimit after the fault.
 func (r *probeRunner) stopAndCheck(t *testing.T, faultTime timestamp) {
 	t.Helper()
-	r.awaitStreaks(t, 8) // with ECMP, each new connection may reach either host
+	r.awaitStreaks(t, 8) // with ECMP, each new connection may reach either host, so a single success could be luck
 	r.stop()
 	for _, failure := range r.failures {
 		if errors.Is(failure.err, errBannedClientServed) {
@@ -224,6 +229,7 @@ type timestamp struct {
 	cpuWait time.Duration
 }
 
+// cpuPressure captures the total waiting time, in microseconds, from a line such as "some avg10=0.00 avg60=0.00 avg300=0.00 total=1234".
 var cpuPressure = regexp.MustCompile(`^some .* total=(\d+)`)
 
 func newTimestamp() timestamp {
@@ -238,6 +244,6 @@ func newTimestamp() timestamp {
 
 // since returns the time since an earlier timestamp, minus the time in which processes waited for a CPU.
 // A time limit is therefore exact on an idle machine, but does not fail the test on an overloaded machine.
-func (timestamp timestamp) since(earlier timestamp) time.Duration {
-	return timestamp.wall.Sub(earlier.wall) - (timestamp.cpuWait - earlier.cpuWait)
+func (ts timestamp) since(earlier timestamp) time.Duration {
+	return ts.wall.Sub(earlier.wall) - (ts.cpuWait - earlier.cpuWait)
 }
