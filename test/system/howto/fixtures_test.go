@@ -1,6 +1,7 @@
 package howto
 
 import (
+	"cmp"
 	"crypto/ed25519"
 	"crypto/tls"
 	"encoding/base64"
@@ -25,6 +26,7 @@ import (
 var fixtures = map[string]func(*host){
 	"authentication":      (*host).startAuthServers,
 	"certificates":        (*host).startCA,
+	"common-tasks":        (*host).prepareCommonTasks,
 	"control-plane":       (*host).startFirstControlPlaneNode,
 	"floating-ips":        (*host).startHetznerMock,
 	"from-ingress-nginx":  (*host).startCluster,
@@ -64,10 +66,13 @@ func whoami(name string) http.HandlerFunc {
 			}
 			return
 		}
+		if delay, err := time.ParseDuration(r.URL.Query().Get("wait")); err == nil {
+			time.Sleep(delay) // like the real image, act as a slow backend for a query such as ?wait=3s
+		}
 		if name != "" {
 			fmt.Fprintln(w, "Name:", name)
 		}
-		fmt.Fprintf(w, "Hostname: web-0\nRemoteAddr: %s\n", r.RemoteAddr)
+		fmt.Fprintf(w, "Hostname: %s\nRemoteAddr: %s\n", cmp.Or(os.Getenv("POD_NAME"), "web-0"), r.RemoteAddr)
 		_ = r.Write(w)
 	}
 }
