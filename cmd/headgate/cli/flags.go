@@ -1,0 +1,139 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"headgate/api/admin"
+	"headgate/config"
+	"headgate/ops/acceptedconfig"
+	"headgate/sync/assemble"
+)
+
+// keyFlag is a command-line flag that overrides one key of the configuration.
+type keyFlag struct{ name, key, usage string }
+
+// keyFlags lists the keys that have a flag of their own. --set covers all keys.
+func keyFlags() []keyFlag {
+	return []keyFlag{
+		{"kubeconfig", "kubeconfig", "`file` with the credentials of the cluster to read"},
+		{"manifests", "manifests", "`folder` of manifests to read instead of a cluster; may be given several times"},
+		{"standalone", "standalone", "read neither a cluster nor a folder: serve what 'headgate apply' stores"},
+		{"namespaces", "namespaces", "`namespaces` to read, separated by commas; no others are read"},
+		{"ingress-class", "ingressClass", "`name` of the Ingress class to serve"},
+		{"proxy-mode", "proxy.mode", "`mode`: external (systemd runs nginx) or managed (this daemon does)"},
+		{"stop-proxy-with-daemon", "proxy.stopWithDaemon", "managed only: stop nginx when the daemon stops"},
+		{"state-dir", "stateDir", "`folder` of files that must survive a reboot"},
+		{"runtime-dir", "runtimeDir", "`folder` of sockets, nginx.conf and temporary files"},
+		{"log-level", "log.level", "`level`: debug, info, warn or error"},
+		{"log-format", "log.format", "`format`: text, json or journal"},
+	}
+}
+
+// addAllConfigFlags adds --config, --set and all flags of keyFlags to a command.
+func addAllConfigFlags(cmd *cobra.Command) {
+	names := make([]string, 0, len(keyFlags()))
+	for _, f := range keyFlags() {
+		names = append(names, f.name)
+	}
+	addConfigFlags(cmd, names...)
+}
+
+// addConfigFlags adds --config, --set and the named flags of keyFlags to a command.
+func addConfigFlags(cmd *cobra.Command, names ...string) {
+	flags := cmd.Flags()
+	flags.String("config", "", "configuration `file` (default "+config.DefaultFile+", which may be missing)")
+	flags.StringArray("set", nil, "set a configuration key as `key=value`, with lists separated by commas; may be given several times")
+	for _, f := range keyFlags() {
+		if !slices.Contains(names, f.name) {
+			continue
+		}
+		switch f.name {
+		case "manifests":
+			flags.StringArray(f.name, nil, f.usage)
+		case "stop-proxy-with-daemon", "standalone":
+			flags.Bool(f.name, false, f.usage)
+		default:
+			flags.String(f.name, "", f.usage)
+		}
+	}
+}
+
+// acceptFormerFlags accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
+func acceptFormerFlags(cmd *cobra.Command) {
+	currentNames := map[string]string{"peer": "member", "cluster": "group"}
+	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
+		current := cmp.Or(currentNames[name], name)
+		return pflag.NormalizedName(current)
+	})
+}
+
+// loadConfig merges the configuration file, the environment and the flags. need says whether the configuration must name a source of
+// objects, such as a cluster.
+func loadConfig(cmd *cobra.Command, need config.SourceRequirement) (config.Config, error) {
+	overrides, err := flagOverrides(cmd)
+	if err != nil {
+		return config.Config{}, usageError(err)
+	}
+	file := cmd.Flag("config").Value.String()
+	c, err := assemble.DetectHost().Load(file, overrides, need)
+	if err != nil {
+		return config.Config{}, usageError(fmt.Errorf("configuration:\n%w", err))
+	}
+	return c, nil
+}
+
+// flagOverrides returns the configuration keys that the user has set with --set or with one of the keyFlags.
+func flagOverrides(cmd *cobra.Command) ([]config.Override, error) {
+	var overrides []config.Override
+	flags := cmd.Flags()
+	sets, err := flags.GetStringArray("set")
+	if err != nil {
+		return nil, fmt.Errorf("read --set: %w", err)
+	}
+	for _, s := range sets {
+		key, value, found := strings.Cut(s, "=")
+		if !found {
+			return nil, fmt.Errorf("--set %s: write key=value, such as --set proxy.workerProcesses=2", s)
+		}
+		overrides = append(overrides, config.Override{Flag: "--set", Key: key, Value: value})
+	}
+	for _, f := range keyFlags() {
+		if !flags.Changed(f.name) {
+			continue
+		}
+		var value any = flags.Lookup(f.name).Value.String()
+		if f.name == "manifests" {
+			if value, err = flags.GetStringArray(f.name); err != nil {
+				return nil, fmt.Errorf("read --manifests: %w", err)
+			}
+		}
+		overrides = append(overrides, config.Override{Flag: "--" + f.name, Key: f.key, Value: value})
+	}
+	return overrides, nil
+}
+
+// configLoader returns a loader that can fall back to the last configuration that the daemon has accepted, if the file is invalid.
+func configLoader(cmd *cobra.Command) acceptedconfig.Loader {
+	return acceptedconfig.Loader{
+		NamedFile: cmd.Flag("config").Value.String(),
+		Overrides: func() ([]config.Override, error) { return flagOverrides(cmd) },
+		Load:      func(need config.SourceRequirement) (config.Config, error) { return loadConfig(cmd, need) },
+	}
+}
+
+// runningConfig loads the configuration for a command that only talks to a running process, such as status or drain. If the file is
+// invalid, it prints a warning and returns the last accepted configuration.
+func runningConfig(cmd *cobra.Command) (config.Config, error) {
+	c, fileErr, err := configLoader(cmd).ForClient()
+	if fileErr != nil {
+		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "headgate: warning: the configuration file is invalid; run 'headgate check': %s\n",
+			admin.OneLine(config.Explain(fileErr)))
+	}
+	return c, err
+}

@@ -1,0 +1,181 @@
+package host
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+
+	"headgate/config"
+	"headgate/sync/assemble"
+)
+
+// configuredHost is a fixture for testing how headgate starts with an invalid configuration file. The daemon stores a copy of the last
+// valid ("accepted") configuration in its state directory, and all processes fall back to that copy.
+type configuredHost struct {
+	t                    *testing.T
+	stateDir, configFile string
+	cmd                  *cobra.Command
+	errorOutput          *bytes.Buffer
+}
+
+// These fragments are combined into configuration files. A valid file needs a source of Kubernetes objects, such as standalone mode.
+const (
+	withSource = "standalone: true\n"
+	withVIP    = "vip: {interface: eth0, addresses: [192.0.2.10]}\n"
+	withTypo   = "acessLog: {}\n"
+)
+
+func newConfiguredHost(t *testing.T) configuredHost {
+	t.Helper()
+	h := configuredHost{t: t, stateDir: t.TempDir(), cmd: &cobra.Command{}, errorOutput: new(bytes.Buffer)}
+	h.configFile = filepath.Join(t.TempDir(), "headgate.yaml")
+	addConfigFlags(h.cmd)
+	h.cmd.SetErr(h.errorOutput)
+	if err := h.cmd.ParseFlags([]string{"--config", h.configFile}); err != nil {
+		t.Fatal(err)
+	}
+	return h
+}
+
+func (h configuredHost) writeTo(path, text string) {
+	h.t.Helper()
+	if err := os.WriteFile(path, []byte("stateDir: "+h.stateDir+"\nruntimeDir: /run/elsewhere\n"+text), 0o644); err != nil {
+		h.t.Fatal(err)
+	}
+}
+
+func (h configuredHost) writeConfig(text string) { h.writeTo(h.configFile, text) }
+func (h configuredHost) writeAcceptedCopy(text string) {
+	h.writeTo(assemble.AcceptedFile(h.stateDir), text)
+}
+
+// ForStart returns the configuration to start with, the reason why the file was rejected (fileErr), and an error if the process cannot
+// start at all. SharesAddresses is true if a virtual IP address (VIP) is configured. Only the accepted copy has a VIP in these tests.
+func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
+	for name, broken := range map[string]struct{ text, wantErr string }{
+		"an unknown key":        {withSource + withTypo, "acessLog"},
+		"no YAML":               {withSource + "vip: {\n", "headgate.yaml"},
+		"an emptied file":       {"", "no source of objects"},
+		"a misspelt kubeconfig": {"kubeconfig: /nowhere/kubeconfig\n", "/nowhere/kubeconfig does not exist"},
+	} {
+		h := newConfiguredHost(t)
+		h.writeAcceptedCopy(withSource + withVIP)
+		h.writeConfig(broken.text)
+		for _, need := range []config.SourceRequirement{config.SourceRequired, config.SourceOptional} {
+			c, fileErr, err := configLoader(h.cmd).ForStart(need)
+			if err != nil || !c.SharesAddresses() {
+				t.Errorf("%s: want a start from the accepted copy; error: %v", name, err)
+			}
+			if !strings.Contains(config.Explain(fileErr), broken.wantErr) {
+				t.Errorf("%s: the file was rejected with %v, want %q", name, fileErr, broken.wantErr)
+			}
+		}
+	}
+}
+
+func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
+	h := newConfiguredHost(t)
+	h.writeAcceptedCopy(withSource + withVIP)
+	h.writeConfig(withSource)
+	c, fileErr, err := configLoader(h.cmd).ForStart(config.SourceRequired)
+	if err != nil || fileErr != nil {
+		t.Fatalf("the valid file was rejected: %v; error: %v", fileErr, err)
+	}
+	if c.SharesAddresses() {
+		t.Error("the accepted copy was used instead of the valid file")
+	}
+}
+
+func TestWithoutAnAcceptedConfigurationOnlyTheProxyStarts(t *testing.T) {
+	h := newConfiguredHost(t)
+	h.writeConfig(withSource + withTypo)
+	if _, _, err := configLoader(h.cmd).ForStart(config.SourceRequired); err == nil {
+		t.Error("the daemon starts")
+	}
+	c, fileErr, err := configLoader(h.cmd).ForStartOrDefaults()
+	if err != nil {
+		t.Fatalf("the proxy does not start: %v", err)
+	}
+	if fileErr == nil {
+		t.Error("the typo was not reported")
+	}
+	if c.StateDir != h.stateDir {
+		t.Errorf("the proxy gets stateDir %s, want %s", c.StateDir, h.stateDir)
+	}
+}
+
+func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
+	h := newConfiguredHost(t)
+	h.writeAcceptedCopy(withSource + withVIP)
+	h.writeConfig(withSource + withTypo)
+	c, err := runningConfig(h.cmd)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if c.RuntimeDir != "/run/elsewhere" || !c.SharesAddresses() {
+		t.Errorf("runtimeDir %s, has the VIP: %t; want the accepted copy", c.RuntimeDir, c.SharesAddresses())
+	}
+	if !strings.Contains(h.errorOutput.String(), "acessLog") {
+		t.Errorf("printed %q, want a warning about the typo", h.errorOutput)
+	}
+	if err := h.cmd.ParseFlags([]string{"--set", "maxBodySize=plenty"}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := runningConfig(h.cmd); err == nil {
+		t.Error("a wrong flag is ignored")
+	}
+}
+
+// The unprivileged daemon can write the accepted copy. The privileged process that manages virtual IPs (VIPs) must therefore never run
+// a hook from that copy. Once root has saved its own copy, the process takes both addresses and hooks from root's copy.
+func TestTheDaemonCannotPlantAddressesOrHooksInTheVIPProcess(t *testing.T) {
+	configWithVIP := func(address, hook string) string {
+		return withSource + "vip: {interface: eth0, addresses: [" + address + "], notify: [" + hook + "]}\n"
+	}
+	h := newConfiguredHost(t)
+	writeAndSaveRootCopy := func(text string) {
+		t.Helper()
+		h.writeConfig(text)
+		if err := configLoader(h.cmd).SaveRootCopy(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// expectFallback breaks the configuration file and checks the address and hook with which the VIP process would start. wantFault is
+	// the key that must be reported as untrusted, or "" if nothing may be reported.
+	expectFallback := func(address, hook, wantFault string) {
+		t.Helper()
+		for _, broken := range []string{withTypo, ""} {
+			writeAndSaveRootCopy(broken) // systemd attempts this before each start; it must not replace a good copy
+			c, fault, _, err := loadVIPConfig(h.cmd)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if !slices.Equal(c.VIP.Addresses, []string{address}) {
+				t.Errorf("got the addresses %q, want %s", c.VIP.Addresses, address)
+			}
+			if got := strings.Join(c.VIP.Notify, " "); got != hook {
+				t.Errorf("got the hook %q, want %q", got, hook)
+			}
+			if wantFault == "" && fault != "" {
+				t.Errorf("unexpected fault %q", fault)
+			}
+			if !strings.Contains(fault, wantFault) {
+				t.Errorf("got the fault %q, want it to name %s", fault, wantFault)
+			}
+		}
+	}
+	h.writeAcceptedCopy(configWithVIP("192.0.2.10", "/bin/planted"))
+	expectFallback("192.0.2.10", "", "vip.notify") // root has saved nothing yet
+
+	writeAndSaveRootCopy(configWithVIP("192.0.2.10", "/bin/good"))
+	h.writeAcceptedCopy(configWithVIP("192.0.2.1", "/bin/planted"))
+	expectFallback("192.0.2.10", "/bin/good", "vip.addresses")
+
+	h.writeAcceptedCopy(configWithVIP("192.0.2.10", "/bin/good"))
+	expectFallback("192.0.2.10", "/bin/good", "")
+}

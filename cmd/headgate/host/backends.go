@@ -1,0 +1,74 @@
+package host
+
+import (
+	"errors"
+	"net/url"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/text"
+	"headgate/ops/backends"
+)
+
+func newBackends() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:     "backends [UPSTREAM]",
+		Aliases: []string{"peers"},
+		Short:   "List the upstreams, or show the endpoints of one",
+		Long: `backends lists the upstreams of this host: the Service ports that get requests. With an argument it shows each
+endpoint (usually a pod) of that upstream: address, weight, state, requests in flight, consecutive failures, and
+the share of its weight that is in effect (less than 100% during a slow start). States:
+
+  up        gets requests
+  draining  its pod is terminating: it keeps sticky sessions, and gets new requests only if no other endpoint is left
+  down      its active health check fails: no requests while another endpoint is up
+  ejected   too many requests to it failed: no requests for the time shown
+
+UPSTREAM is namespace/service/port. It ends with # and some letters if several Ingresses balance one Service
+differently. A unique prefix is enough, such as namespace/service.
+
+Exit codes:
+  0  success
+  1  there is no such upstream, or the proxy does not respond; see the output
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate backends
+  headgate backends shop/web
+  headgate backends shop/web/80 -o json | jq '.peers[] | select(.ejectedMs > 0)'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := runningConfig(cmd)
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 {
+				list, err := backends.FetchList(cmd.Context(), c.RuntimeDir)
+				if err != nil {
+					return daemonCallError(err)
+				}
+				return printResult(cmd.OutOrStdout(), output, list, text.Upstreams)
+			}
+			if args[0] == "" {
+				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
+			}
+			// The API calls the endpoints of an upstream "peers". Alias is the path for a daemon of release 0.1.
+			// printCall sends the request to the daemon and prints the response. text.Endpoints formats the text output.
+			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), Alias: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
+			return printCall(cmd, output, request, text.Endpoints)
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}
+
+// daemonCallError attaches an exit code to the error of a request to the daemon: 1 if the daemon refused the request, and 2 if it
+// could not be reached.
+func daemonCallError(err error) error {
+	if errors.Is(err, admin.ErrRefused) {
+		return failed(err)
+	}
+	return &exitError{exitUnreachable, err}
+}

@@ -1,0 +1,67 @@
+package host
+
+import (
+	"github.com/spf13/cobra"
+
+	"headgate/api/vipclient"
+	"headgate/cmd/headgate/text"
+)
+
+func newBGP() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "bgp",
+		Short: "Show the BGP sessions of this host",
+		Long: `The VIP process announces VIPs and the addresses of pools to routers. That is configured in headgate.yaml:
+
+  bgp:
+    asn: 64512
+    peers: [{address: 10.0.0.1, asn: 64500, bfd: true}]
+    advertisements: [{from: all}]`,
+		Args: cobra.NoArgs,
+		RunE: needSubcommand,
+	}
+	cmd.AddCommand(newBGPStatus())
+	return cmd
+}
+
+func newBGPStatus() *cobra.Command {
+	format := textOutput
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of each peer, and the routes that this host announces",
+		Long: `status shows the BGP session with each peer, and the routes that were sent to it. For a session that is down, it shows
+the reason. DROPS counts lost sessions. BFD is the time that the router needs to detect a failure of this host. To see
+why an address is not announced, run 'headgate vip status'.
+
+Exit codes:
+  0  no faults, or BGP is not configured
+  1  a session or its BFD is down, or routes cannot be sent; the reason is printed
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate bgp status
+  headgate bgp status -o json | jq -r '.routes[].prefix'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cfg, err := runningConfig(cmd)
+			if err != nil {
+				return err
+			}
+			bgpStatus, err := vipclient.FetchBGP(cmd.Context(), vipclient.PathsOf(cfg))
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			processStatus, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(cfg))
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			// Also report if the running process has not applied the BGP settings of the configuration.
+			if message, fix := processStatus.UnappliedBGP(cfg); message != "" {
+				bgpStatus.Problems = append(bgpStatus.Problems, message+": "+fix)
+			}
+			return printWithFaults(cmd, format, bgpStatus, text.BGPStatus, len(bgpStatus.Problems)) // exit code 1 if there are problems
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &format)
+	return cmd
+}

@@ -1,0 +1,67 @@
+package host
+
+import (
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api"
+	"headgate/api/admin"
+)
+
+// exitCodesOfCalls ends the help text of the commands that only call the daemon's API.
+const exitCodesOfCalls = `
+
+Exit codes:
+  0  done
+  1  the daemon refused; the reason is printed
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`
+
+// callAPI sends a request to the daemon on this host, and decodes the response. A returned error carries the command's exit code.
+func callAPI[T any](cmd *cobra.Command, request admin.Request) (response T, err error) {
+	dir, err := runtimeDir(cmd)
+	if err != nil {
+		return response, err
+	}
+	if err := admin.Call(cmd.Context(), dir, request, &response); err != nil {
+		return response, daemonCallError(err)
+	}
+	return response, nil
+}
+
+// printCall sends a request and prints the response in the chosen format. writeText renders the text format.
+func printCall[T any](cmd *cobra.Command, format outputFormat, request admin.Request, writeText func(io.Writer, T) error) error {
+	response, err := callAPI[T](cmd, request)
+	if err != nil {
+		return err
+	}
+	return printResult(cmd.OutOrStdout(), format, response, writeText)
+}
+
+// printList fetches all pages of a list from the daemon, and prints them as a single list.
+func printList[T any](cmd *cobra.Command, format outputFormat, path string, writeText func(io.Writer, []T) error) error {
+	all := api.Page[T]{Items: []T{}}
+	for {
+		request := admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)}
+		page, err := callAPI[api.Page[T]](cmd, request)
+		if err != nil {
+			return err
+		}
+		all.Items = append(all.Items, page.Items...)
+		all.Total = page.Total
+		all.Next = page.Next // the offset of the next page, or 0 after the last page
+		if all.Next <= 0 {
+			break
+		}
+	}
+	return printAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
+}
+
+// withCallFlags adds the flags of every command that calls the API.
+func withCallFlags(cmd *cobra.Command, format *outputFormat) *cobra.Command {
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, format)
+	return cmd
+}

@@ -1,0 +1,70 @@
+package host
+
+import (
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/text"
+	"headgate/ops/certificates"
+)
+
+const certificateExitCodes = `
+
+Exit codes:
+  0  done
+  1  refused; the reason is printed
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`
+
+func newCertificates() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "certificates",
+		Short: "List and import certificates, and renew or revoke those from ACME",
+		Long: `certificates lists the certificates that this host serves, with their hostnames, issuer and expiry date. For ACME
+certificates, it also shows the next renewal. Hostnames whose certificate is pending or has failed are listed first,
+with the reason.` + certificateExitCodes,
+		Example: `  headgate certificates
+  headgate certificates -o json | jq '.items[] | select(.acme.state == "failing")'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return printList[certificates.Certificate](cmd, output, "/certificates", text.Certificates)
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	// The flag --reason writes directly into the body of the revoke request.
+	body := new(struct {
+		Reason string `json:"reason"`
+	})
+	revoke := certificateCommand(body, &cobra.Command{
+		Use:   "revoke NAME",
+		Short: "Revoke the certificate of a name, and order another one",
+		Long: "revoke has the CA revoke a certificate from ACME. If an object still asks for the name, " +
+			"it gets a new certificate with a new key.",
+		Example: "  headgate certificates revoke shop.example.com --reason keyCompromise",
+	})
+	revoke.Flags().StringVar(&body.Reason, "reason", "unspecified", "unspecified, keyCompromise, superseded or cessationOfOperation")
+	cmd.AddCommand(newCertificatesRenew(), newCertificatesNewAccount(), revoke)
+	cmd.AddCommand(newCertificatesImport())
+	return cmd
+}
+
+// certificateCommand completes a subcommand that acts on one certificate. For example, `revoke NAME` posts body to
+// /acme/certificates/NAME/revoke.
+func certificateCommand(body any, cmd *cobra.Command) *cobra.Command {
+	output := textOutput
+	cmd.Long += certificateExitCodes
+	cmd.Args = cobra.ExactArgs(1)
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		path := "/acme/certificates/" + url.PathEscape(strings.ToLower(args[0])) + "/" + cmd.Name()
+		return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: path, Body: body}, printDoneMessage)
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}

@@ -1,0 +1,64 @@
+package host
+
+import (
+	"errors"
+
+	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/ops/diff"
+)
+
+func newDiff() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "diff",
+		Short: "Show what would change if the running daemon served these manifests",
+		Long: `diff compares folders of manifests with what the running daemon serves, using that daemon's configuration. It shows which
+hosts, paths, upstreams, endpoints and certificates would be added (+), changed (~) or removed (-), whether nginx would be
+reloaded and why, and which problems would appear or disappear. Each detail names the annotation, field or configuration
+key that sets it. Nothing is changed. Of keys, passwords and header values, diff only says that they differ.
+
+The folders replace the daemon's cluster or folders in the comparison. Manifests stored with 'headgate apply' are
+still included. The running proxy validates regular expressions, and the daemon supplies the addresses of ExternalName
+Services.
+
+Exit codes:
+  0  nothing would change
+  1  something would change; see the output
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration, or a folder that cannot be read`,
+		Example: `  headgate diff --manifests ./site
+  headgate diff --manifests ./site -o json | jq '.reloads'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := loadConfig(cmd, config.SourceOptional)
+			if err != nil {
+				return err
+			}
+			if len(c.Manifests) == 0 {
+				return usageError(errors.New("nothing to compare with: give --manifests DIR"))
+			}
+			servedState, err := diff.FetchApplied(cmd.Context(), c.RuntimeDir)
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			report, err := diff.CompareRunning(cmd.Context(), servedState, c, version)
+			if err != nil {
+				return usageError(err)
+			}
+			if err := printResult(cmd.OutOrStdout(), output, report, text.Difference); err != nil {
+				return err
+			}
+			if report.Empty() {
+				return nil
+			}
+			// Like diff(1), exit with 1 if there are differences.
+			return &exitError{code: exitFailed}
+		},
+	}
+	addConfigFlags(cmd, "manifests", "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}

@@ -1,0 +1,91 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/vipclient"
+	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/ops/doctor"
+	"headgate/ops/setup"
+)
+
+func newDrain() *cobra.Command {
+	wait := time.Minute
+	cmd := &cobra.Command{
+		Use:   "drain",
+		Short: "Move all VIPs away from this host, for maintenance",
+		Long: `drain moves all VIPs from this host to other hosts, and waits until they have taken over. No connection is refused. A
+drained host takes a VIP only if no other host can serve it. The host stays drained until you run 'headgate undrain'
+or reboot it, even if the VIP process restarts.
+
+With vip.hook, drain also waits until the new owner's hook has moved the floating IPs. If that takes longer than
+vip.hookTimeout, drain fails, and this host takes the VIPs back and keeps serving.
+
+drain then waits up to --wait for open connections to close, and prints how many are left. If the kernel supports it,
+the new owner forwards these connections to this host (vip.keepFlows). The host counts as drained even if connections
+are left.` + exitCodesOfVIPCommands,
+		Example: `  headgate drain && systemctl restart headgate-proxy && headgate undrain
+  headgate drain --wait 0s`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if wait < 0 {
+				return usageError(errors.New("--wait is negative: write a time such as 1m, or 0s not to wait"))
+			}
+			c, err := runningConfig(cmd)
+			if err != nil {
+				return err
+			}
+			if err := sendVIPCommand(cmd, c, "drain", vipclient.Order{}); err != nil {
+				return err
+			}
+			return awaitConnections(cmd, c, wait)
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	cmd.Flags().DurationVar(&wait, "wait", wait, "`time` to wait until connections have ended; 0s does not wait")
+	return cmd
+}
+
+// awaitConnections shows the number of open connections to the virtual IP addresses (VIPs) until it reaches zero or the timeout passes.
+func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration) error {
+	status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
+	if err != nil {
+		return &exitError{exitUnreachable, err}
+	}
+	for _, v := range status.VIPs {
+		if string(v.Owner) == string(status.Host) {
+			return nil // this host still owns a VIP and gets new connections, so waiting is pointless
+		}
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), timeout)
+	defer cancel()
+	progress := text.Progress{W: cmd.OutOrStdout(), Overwrite: setup.IsTerminal(cmd.InOrStdin())}
+	stillOpen, err := progress.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
+	switch {
+	case err != nil:
+		return failed(err)
+	case stillOpen == 0:
+		err = progress.End("no connection to the VIPs is open")
+	case cmd.Context().Err() != nil:
+		return failed(errors.New("interrupted; the host stays drained"))
+	default:
+		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
+	}
+	return failed(err) // nil stays nil; an error gets the exit code 1
+}
+
+func newUndrain() *cobra.Command {
+	return forwardToVIPProcess(&cobra.Command{
+		Use:   "undrain",
+		Short: "Let this host take VIPs again",
+		Long: `undrain ends 'headgate drain' and 'headgate vip release'. VIPs that prefer this host come back after their preempt
+delay.` + exitCodesOfVIPCommands,
+		Example: `  headgate undrain`,
+		Args:    cobra.NoArgs,
+	}, "undrain")
+}

@@ -1,0 +1,53 @@
+package host
+
+import (
+	"fmt"
+	"net/http"
+	"net/url"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/text"
+	"headgate/ops/gateways"
+)
+
+func newGateways() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "gateways [NAMESPACE[/NAME]]",
+		Short: "List the Gateways with their addresses, listeners and routes",
+		Long: `gateways lists the Gateways that this host is responsible for, and shows why a listener or a route is not served. The
+daemon computes this status itself, so the command also works without a cluster.
+
+Routes that are not served come first. Without an argument, the text shows 20 routes of each Gateway. Manifests that name a
+missing class or parent are not listed here: 'headgate status' reports them.
+
+Exit codes:
+  0  success
+  1  there is no such Gateway, or the daemon has not read its source yet
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate gateways
+  headgate gateways infra/edge
+  headgate gateways -o json | jq '.gateways[].routes[]? | select(.state != "serving")'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			query := url.Values{"name": args}
+			if len(args) == 0 && output == textOutput {
+				query.Set("routes", "20") // limit the routes shown for each Gateway
+			}
+			list, err := callAPI[gateways.List](cmd, admin.Request{Method: http.MethodGet, Path: "/gateways?" + query.Encode()})
+			if err != nil {
+				return err
+			}
+			if len(args) == 1 && len(list.Gateways) == 0 {
+				return failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them", args[0]))
+			}
+			return printResult(cmd.OutOrStdout(), output, list, text.Gateways)
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}

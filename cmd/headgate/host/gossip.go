@@ -1,0 +1,173 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/vipclient"
+	"headgate/cmd/headgate/text"
+	"headgate/group/gossip"
+)
+
+func newGossip() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "gossip",
+		Short: "Show the members of the group, and manage the group's secret",
+		Long: `The hosts that share VIPs form a group. Its members find each other by gossip, encrypted with one shared secret. These
+commands create that secret, show the members and why other hosts are not members, and replace the secret on all hosts
+without an interruption.`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
+	}
+	cmd.AddCommand(newGossipGenkey(), newGossipStatus(), newGossipRotate())
+	return cmd
+}
+
+func newGossipGenkey() *cobra.Command {
+	out := ""
+	cmd := &cobra.Command{
+		Use:   "genkey",
+		Short: "Create a new secret",
+		Long: `genkey creates a secret of 32 random bytes. Write it to a file that only root and the daemon can read ` +
+			`(mode 0600 or 0640), copy that
+file to all hosts, and name it in the configuration (gossip.keyFile). An existing file is never overwritten.
+
+Exit codes:
+  0  written
+  1  the file cannot be written
+  3  invalid usage`,
+		Example: `  headgate gossip genkey --out /etc/headgate/gossip.key
+  headgate gossip genkey | ssh edge2 'umask 077; cat > /etc/headgate/gossip.key'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			secret := gossip.NewSecret()
+			var err error
+			if out != "" {
+				err = gossip.WriteSecretFile(out, secret)
+			} else {
+				_, err = io.WriteString(cmd.OutOrStdout(), secret.Reveal()+"\n")
+			}
+			return failed(err) // nil stays nil; an error gets the exit code 1
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "new `file` to write to, with mode 0600, instead of standard output")
+	return cmd
+}
+
+func newGossipStatus() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the members, the IDs of the keys, and why hosts are not members",
+		Long: `status asks the VIP process of this host for the members of the group, the valid keys, and faults
+between this host and others: a different key, another group name, two hosts with one name, a host that cannot be reached. Faults
+are printed first. A key is shown by its ID, which reveals nothing about it.
+
+Exit codes:
+  0  no faults
+  1  there is a fault; see the output
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate gossip status
+  headgate gossip status -o json | jq '.conditions[] | .kind + " " + .peer + ": " + .message'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			socket, err := gossipSocket(cmd)
+			if err != nil {
+				return err
+			}
+			status, err := gossip.FetchStatus(cmd.Context(), socket)
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			if err := printResult(cmd.OutOrStdout(), output, status, text.GossipStatus); err != nil {
+				return err
+			}
+			if status.Degraded() {
+				return &exitError{code: exitFailed}
+			}
+			return nil
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}
+
+func newGossipRotate() *cobra.Command {
+	output := textOutput
+	finish := false
+	cmd := &cobra.Command{
+		Use:   "rotate-key",
+		Short: "Replace the secret on all hosts, without an interruption",
+		Long: `rotate-key creates a new secret and distributes it in three steps: all members accept it, then all use it, then they stop
+accepting the old one. If a member cannot take it, nothing changes. The command prints what each host did.
+
+If a member is down, the other members keep accepting the old secret, and the member fetches the new one when it comes
+back. Then run rotate-key --finish. A host that is still down at that point is rejected afterwards, and both sides
+report it. To bring it back, copy gossip.keyring from another host's state directory, and use it as that host's
+gossip.keyFile.
+
+Each host keeps its secrets in gossip.keyring in its state directory, and ignores gossip.keyFile until somebody
+changes it. A new host needs a copy of that keyring as its gossip.keyFile.
+
+The new secret is sent encrypted with the old one. If the old one has leaked, do not rotate: write a new gossip.keyFile on all
+hosts, remove gossip.keyring, and restart the VIP process.
+
+Exit codes:
+  0  the new key is in use on all members
+  1  the key was not rotated, or a host lacks the new one; see the output
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate gossip rotate-key
+  headgate gossip rotate-key --finish`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			socket, err := gossipSocket(cmd)
+			if err != nil {
+				return err
+			}
+			sendRequest := gossip.RequestRotation
+			if finish {
+				sendRequest = gossip.RequestFinishRotation
+			}
+			return runKeyRotation(cmd, socket, sendRequest, output)
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	cmd.Flags().BoolVar(&finish, "finish", false, "stop accepting the old secret, and create no new one")
+	return cmd
+}
+
+// runKeyRotation sends the rotation request and prints the result. It also prints the result after a failure, to show what each host did.
+func runKeyRotation(
+	cmd *cobra.Command, socket string, sendRequest func(context.Context, string) (gossip.Rotation, error), format outputFormat,
+) error {
+	rotation, err := sendRequest(cmd.Context(), socket)
+	if errors.Is(err, gossip.ErrUnreachable) {
+		return &exitError{exitUnreachable, err}
+	}
+	if printErr := printResult(cmd.OutOrStdout(), format, rotation, text.Rotation); printErr != nil {
+		return printErr
+	}
+	if err != nil {
+		return failed(err)
+	}
+	if !rotation.Finished { // Some host lacks the new key.
+		return &exitError{code: exitFailed}
+	}
+	return nil
+}
+
+// gossipSocket returns the path of the admin socket of the VIP process, which runs the gossip.
+func gossipSocket(cmd *cobra.Command) (string, error) {
+	c, err := runningConfig(cmd)
+	if err != nil {
+		return "", err
+	}
+	return vipclient.PathsOf(c).Socket, nil
+}

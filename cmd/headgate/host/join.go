@@ -1,0 +1,259 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/vipclient"
+	"headgate/config"
+	"headgate/group/gossip"
+	"headgate/internal/account"
+	"headgate/internal/shell"
+	"headgate/ops/setup"
+)
+
+// joinFlags holds the flags of `headgate join`, which sets up another host for a group of gateway hosts that share virtual IPs (VIPs).
+// Its methods wrap errors to choose the exit code: usageError gives 3, and failed gives 1.
+type joinFlags struct {
+	// setupFlags has the flags that `headgate init` has too, such as config (the file to write), address (this host's IP address) and
+	// start (start the systemd units afterwards). Its method writeMode says whether existing files may be replaced (--force).
+	setupFlags
+	show bool
+}
+
+func newJoin() *cobra.Command {
+	f := &joinFlags{}
+	cmd := &cobra.Command{
+		Use:   "join [STRING | -]",
+		Short: "Add this host to a group, with the string that 'headgate init' printed",
+		Long: `join reads the string that 'headgate init' printed on the first host. It contains the name of the group, its members,
+the VIPs, and its SECRET. Whoever has the string can take the VIPs: treat it as a password. With -, join reads it from standard
+input, so that it does not appear in the list of processes or in the shell's history.
+
+join writes the same files as init. The string does not contain the settings that differ between hosts, so pass
+--interface and a source of objects: --kubeconfig, --api-server with --token-file and --ca, --manifests, or
+--standalone. In a terminal, join prompts for them. The string does contain the group's BGP routers, but not their
+passwords. On a host in another subnet, override them with --bgp-peer. If you passed --acme-email to init, pass it
+to join, too.
+
+--show prints the string on a host that is already set up.
+
+Exit codes:
+  0  written, or shown
+  1  not written; the reason is printed
+  3  invalid usage, or an invalid string or answer`,
+		Example: `  ssh edge1 headgate join --show | ssh edge2 headgate join - --kubeconfig /etc/headgate/kubeconfig
+  headgate join headgate-join-1.… --interface eth0 --kubeconfig /root/headgate.kubeconfig`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if f.show {
+				return f.showJoinString(cmd, args)
+			}
+			return f.run(cmd, args)
+		},
+	}
+	f.addTo(cmd)
+	cmd.Flags().BoolVar(&f.show, "show", false, "print the string for the next host, with the secret, and write nothing")
+	return cmd
+}
+
+// maxJoinStringBytes limits how much is read from standard input.
+const maxJoinStringBytes = 64 << 10
+
+func readJoinString(cmd *cobra.Command, args []string) (string, error) {
+	switch {
+	case len(args) == 0:
+		return "", errors.New("write the string that 'headgate init' printed on another host, or - to read it from standard input")
+	case args[0] != "-":
+		return args[0], nil
+	}
+	text, err := io.ReadAll(io.LimitReader(cmd.InOrStdin(), maxJoinStringBytes))
+	if err != nil {
+		return "", fmt.Errorf("read the string from standard input: %w", err)
+	}
+	// The user may have pasted the whole command that init has printed.
+	return strings.TrimPrefix(strings.TrimSpace(string(text)), "headgate join "), nil
+}
+
+func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
+	if err := f.validate(); err != nil {
+		return usageError(err)
+	}
+	text, err := readJoinString(cmd, args)
+	if err != nil {
+		return usageError(err)
+	}
+	invitation, err := setup.ParseJoin(text)
+	if err != nil {
+		return usageError(err)
+	}
+	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
+		return failed(err)
+	}
+	invitation.BGP, err = f.routers.ApplyTo(invitation.BGP) // the --bgp-* flags override the group's routers
+	if err != nil {
+		return usageError(err)
+	}
+	// The addresses of the VIPs and of the routers reveal which network interface to use. ControlPlane is set if the group also
+	// load-balances the Kubernetes API servers, which takes one more VIP.
+	vips := config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}
+	allVIPs := setup.WithControlPlane(vips, invitation.ControlPlane)
+	neighbours := setup.InterfaceHints(allVIPs, invitation.BGP)
+	// Prompt for missing values, unless standard input has already been used for the join string.
+	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
+		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
+		// A load balancer for the API servers may be set up before the cluster exists, so there may be no kubeconfig yet.
+		if invitation.ControlPlane == nil {
+			err = f.promptForKubeconfig(cmd.Context(), t)
+		}
+		if err == nil {
+			err = f.promptForInterface(cmd.Context(), t, neighbours)
+		}
+		if err != nil {
+			return failed(err)
+		}
+	}
+	c, kubeconfig, err := f.buildConfig(invitation, neighbours)
+	if err != nil {
+		return usageError(err)
+	}
+	if err := setup.InstallSecret(c.Gossip.KeyFile, invitation.Secret, f.writeMode()); err != nil {
+		return failed(err)
+	}
+	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
+		return failed(err)
+	}
+	if err := f.printNextSteps(cmd, c, invitation); err != nil {
+		return err
+	}
+	if !f.start {
+		return nil
+	}
+	return startUnits(cmd)
+}
+
+func joinedVIPs(invitation setup.Join) []string {
+	vips := slices.Clone(invitation.Addresses)
+	for _, g := range invitation.Groups {
+		vips = append(vips, g.Addresses...)
+	}
+	if invitation.ControlPlane != nil {
+		vips = append(vips, invitation.ControlPlane.Address)
+	}
+	return vips
+}
+
+// buildConfig combines the group's settings from the join string with this host's flags. It also returns the kubeconfig to write, if any.
+func (f *joinFlags) buildConfig(invitation setup.Join, neighbours []string) (c config.Config, kubeconfig []byte, err error) {
+	if err := f.detectNetwork(neighbours); err != nil {
+		return c, nil, err
+	}
+	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail}
+	answers.Kubeconfig, kubeconfig, err = f.prepareKubeconfig()
+	if err != nil {
+		return c, nil, err
+	}
+	answers.Standalone = f.standalone
+	answers.Manifests, err = f.manifestDirs()
+	if err != nil {
+		return c, nil, err
+	}
+	answers.KeyFile, err = f.pathInConfigDir("gossip.key")
+	if err != nil {
+		return c, nil, err
+	}
+	c, err = answers.BuildJoinConfig(invitation)
+	return c, kubeconfig, err
+}
+
+func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitation setup.Join) error {
+	var b strings.Builder
+	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster, strings.Join(joinedVIPs(invitation), ", "))
+	var steps []string
+	if !f.start {
+		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.config),
+			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
+	}
+	// Remind the user if the other hosts' configuration does not list this host yet.
+	if !slices.Contains(invitation.Peers, f.address) {
+		steps = append(steps, "add "+f.address+" to gossip.peers (or gossip.members) on the other hosts, "+
+			"so that each finds this one by itself, and restart headgate-vip there")
+	}
+	for i, step := range steps {
+		if i == 0 {
+			b.WriteString("Next:\n")
+		}
+		fmt.Fprintf(&b, "  %d. %s\n", i+1, step)
+	}
+	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
+		return failed(fmt.Errorf("print: %w", err))
+	}
+	return nil
+}
+
+// showJoinString implements --show: it prints the join string of a host that is already set up.
+func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
+	if len(args) > 0 {
+		return usageError(errors.New("--show takes no string: it prints one"))
+	}
+	// Load the file without overrides, and accept it even if it names no source of Kubernetes objects.
+	c, err := config.Load(f.config, nil, config.SourceOptional)
+	if err != nil {
+		return usageError(fmt.Errorf("configuration:\n%w", err))
+	}
+	if len(c.VIP.All()) == 0 || len(c.Gossip.Peers) == 0 {
+		return usageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.config))
+	}
+	secret, err := secretInUse(cmd, c)
+	if err != nil {
+		return failed(err)
+	}
+	invitation := setup.JoinFromConfig(c, secret)
+	if _, err := fmt.Fprintln(cmd.OutOrStdout(), invitation.Reveal()); err != nil {
+		return failed(fmt.Errorf("print: %w", err))
+	}
+	if setup.IsTerminal(cmd.InOrStdin()) {
+		_, _ = fmt.Fprint(cmd.ErrOrStderr(), joinWarning) // a failed warning must not fail the command
+	}
+	return nil
+}
+
+// secretInUse returns the group's current secret. After a rotation it is in the keyring, a file in the state directory, while
+// gossip.keyFile still has the old secret. The VIP process knows which one is in use. If it is not running, the keyring takes precedence.
+func secretInUse(cmd *cobra.Command, c config.Config) (gossip.Secret, error) {
+	paths := vipclient.PathsOf(c)
+	var secrets []gossip.Secret
+	// Read the keyring as the user who owns the state directory, even if this command runs as root.
+	err := account.AsOwner(func() (err error) {
+		secrets, err = gossip.ReadSecretFile(paths.Keyring)
+		return err
+	}, c.StateDir)
+	if errors.Is(err, fs.ErrNotExist) {
+		secrets, err = gossip.ReadSecretFile(c.Gossip.KeyFile)
+	}
+	if err != nil {
+		return gossip.Secret{}, err
+	}
+	status, err := gossip.FetchStatus(cmd.Context(), paths.Socket)
+	if err != nil || len(status.Keys) == 0 {
+		return secrets[0], nil //nolint:nilerr // the VIP process is not running
+	}
+	if fromKeyFile, err := gossip.ReadSecretFile(c.Gossip.KeyFile); err == nil {
+		secrets = append(secrets, fromKeyFile...)
+	}
+	// The first key ID in the status is that of the key in use.
+	for _, s := range secrets {
+		if s.ID() == status.Keys[0] {
+			return s, nil
+		}
+	}
+	return gossip.Secret{},
+		fmt.Errorf("the running VIP process uses the key %s, which is neither in %s nor in %s: restart it, or see headgate gossip status",
+			status.Keys[0], paths.Keyring, c.Gossip.KeyFile)
+}

@@ -1,0 +1,90 @@
+package host
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+
+	slogjournal "github.com/systemd/slog-journal"
+
+	"headgate/api/loglevel"
+	"headgate/config"
+	"headgate/internal/logqueue"
+	"headgate/sync/source/kubewatch"
+)
+
+// newLogger returns a logger that writes to w. With log.format "journal", it writes to systemd's journal instead if the process runs
+// under systemd (JOURNAL_STREAM in systemd.exec(5)). client-go's log is redirected to the same logger. The returned level may be
+// changed at any time.
+func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) {
+	return newQueuedLogger(c, w, nil)
+}
+
+// newQueuedLogger is like newLogger, but writes through a queue, so that a stalled journal cannot block a long-running process. Flush
+// the queue before exiting. With a nil queue, the logger writes directly.
+func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
+	// Test this before w is wrapped, because only the original file shows whether it leads to the journal.
+	toJournal := isJournal(w)
+	if queue != nil {
+		w = queue.Writer(w)
+	}
+	if toJournal {
+		w = priorityWriter{w} // Prefixes each line with its journal priority.
+	}
+	level := new(slog.LevelVar)
+	level.Set(loglevel.ToSlog(c.Level))
+	options := &slog.HandlerOptions{Level: level}
+	var handler slog.Handler
+	switch {
+	case c.Format == config.JSON:
+		handler = slog.NewJSONHandler(w, options)
+	case c.Format == config.Journal && os.Getenv("JOURNAL_STREAM") != "":
+		h, err := slogjournal.NewHandler(&slogjournal.Options{Level: options.Level, ReplaceGroup: journalKey, ReplaceAttr: journalAttr})
+		if err != nil {
+			return nil, nil, fmt.Errorf("open the journal (log.format journal; write text to do without): %w", err)
+		}
+		handler = h
+		if queue != nil {
+			handler = queue.Handler(h)
+		}
+	default:
+		handler = slog.NewTextHandler(w, options)
+	}
+	log := slog.New(legacyKeyHandler{handler})
+	if queue != nil {
+		queue.OnRecovery = func(dropped int) { log.Warn("log lines were dropped while the log was stalled", "lines", dropped) }
+	}
+	kubewatch.RouteKlog(log)
+	return log, level, nil
+}
+
+// legacyKeyHandler logs the attribute "component" a second time as "room", which was its name in releases 0.1 and 0.2.
+type legacyKeyHandler struct{ slog.Handler }
+
+func (h legacyKeyHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	if i := slices.IndexFunc(attrs, func(a slog.Attr) bool { return a.Key == "component" }); i >= 0 {
+		attrs = append(slices.Clip(attrs), slog.Attr{Key: "room", Value: attrs[i].Value})
+	}
+	return legacyKeyHandler{h.Handler.WithAttrs(attrs)}
+}
+
+// journalKey converts a key to the characters that the journal accepts: upper-case letters, digits and '_'.
+func journalKey(key string) string {
+	return strings.Map(func(r rune) rune {
+		switch {
+		case r >= 'a' && r <= 'z':
+			return r - 'a' + 'A'
+		case r >= 'A' && r <= 'Z', r >= '0' && r <= '9':
+			return r
+		}
+		return '_'
+	}, key)
+}
+
+func journalAttr(_ []string, a slog.Attr) slog.Attr {
+	a.Key = journalKey(a.Key)
+	return a
+}

@@ -1,0 +1,93 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"headgate/config"
+	"headgate/daemon"
+	"headgate/internal/logqueue"
+)
+
+func newRun() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "run",
+		Short: "Run the daemon",
+		Long: `run is the daemon. It reads a cluster or folders of manifests, keeps nginx on this host up to date, and writes
+status and Events to the cluster. nginx keeps serving while the daemon is stopped, restarted or upgraded.
+
+Flags override HEADGATE_… variables, which override ` + config.DefaultFile + `. 'headgate help keys' lists
+the keys. 'headgate reload' applies a change; SIGHUP does not, and stops the daemon only with --stop-proxy-with-daemon.
+
+If the file is invalid, the daemon starts with the configuration that it accepted last, and 'headgate status' is degraded.
+
+Started as root, it switches to the user who owns runtimeDir or stateDir, and can still listen on all ports.
+
+Exit codes:
+  0  stopped by a signal
+  1  something failed; the reason is printed
+  3  invalid usage; or an invalid configuration, and none was accepted before`,
+		Example: `  headgate run --kubeconfig /etc/headgate/kubeconfig
+  headgate run --manifests ./site --proxy-mode managed --stop-proxy-with-daemon \
+      --set listeners.http=127.0.0.1:8080 --set listeners.https=127.0.0.1:8443 \
+      --state-dir /tmp/headgate/state --runtime-dir /tmp/headgate/run
+  HEADGATE_LOG_LEVEL=debug headgate run`,
+		Args: cobra.NoArgs,
+		// serveAs switches from root to the daemon's user, as the help text describes, before the function runs.
+		RunE: serveAs(daemonUnit(), func(cmd *cobra.Command, _ []string) error {
+			// If the file is invalid, fileErr says why, and cfg is the configuration that the daemon accepted last.
+			// SourceRequired means that the configuration must name a source of objects: a cluster or manifests.
+			cfg, fileErr, err := configLoader(cmd).ForStart(config.SourceRequired)
+			if err != nil {
+				return err
+			}
+			if configLoader(cmd).NamedFileIsMissing() {
+				return fileErr // a misspelt --config must not start the daemon with that earlier configuration
+			}
+			// Log lines are written from a queue, so that a slow log destination cannot block the daemon.
+			var queue logqueue.Queue
+			defer queue.Flush()
+			log, level, err := newQueuedLogger(cfg.Log, cmd.ErrOrStderr(), &queue)
+			if err != nil {
+				return usageError(err)
+			}
+			file, err := configLoader(cmd).Path()
+			if err != nil {
+				return err
+			}
+			if file == "" && fileErr != nil {
+				file = config.DefaultFile // the file was deleted; let the daemon notice when it is back
+			}
+			ctx, done := handleHangup(cmd.Context(), cfg.Proxy, log)
+			defer done()
+			options := daemon.Options{
+				Version: version, Log: log, Level: level, File: file, ConfigErr: fileErr,
+				Load:         func() (config.Config, error) { return loadConfig(cmd, config.SourceRequired) },
+				LoadAccepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceRequired) },
+			}
+			if err := daemon.Run(ctx, cfg, options); err != nil {
+				if errors.As(err, new(*config.FieldError)) {
+					return usageError(err)
+				}
+				return failed(err)
+			}
+			return nil
+		}),
+	}
+	addAllConfigFlags(cmd)
+	return cmd
+}
+
+// newKeysTopic is 'headgate help keys'. cobra shows a command that cannot run as a help topic.
+func newKeysTopic() *cobra.Command {
+	help := `These are the keys of the configuration and their values. The key proxy.mode, for example, is "proxy: {mode: …}" in
+the file, HEADGATE_PROXY_MODE in the environment, and --set proxy.mode=… on the command line.
+/usr/share/doc/headgate/reference/configuration.md has their meanings and defaults.
+`
+	for _, k := range config.Keys() {
+		help += fmt.Sprintf("\n  %-43s  %s", k.Name, k.Values)
+	}
+	return &cobra.Command{Use: "keys", Short: "The keys of the configuration", Long: help}
+}

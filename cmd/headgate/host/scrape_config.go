@@ -1,0 +1,125 @@
+package host
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/api/admin"
+	"headgate/component/remotemetrics"
+	"headgate/ops/scrapeconfig"
+)
+
+type scrapeFlags struct {
+	scrapeconfig.Options
+	format, caFile string
+}
+
+func newScrapeConfig() *cobra.Command {
+	f := &scrapeFlags{}
+	cmd := &cobra.Command{
+		Use:   "scrape-config",
+		Short: "Print what Prometheus needs to scrape this host",
+		Long: `scrape-config prints a ScrapeConfig of the Prometheus Operator for metrics.remote.listen, and a ConfigMap with the
+certificate to trust. Both are named after this host, so run it on each one. The output holds no secret: it refers to
+a Secret with the key token, or with tls.crt and tls.key.
+
+--format prometheus prints an entry for scrape_configs in prometheus.yml instead, which refers to files beside that one.
+--format certificate prints the content of its ca_file.` + exitCodesOfCalls,
+		Example: `  headgate scrape-config --label release=kube-prometheus-stack | kubectl apply -f -
+  headgate scrape-config --address 192.0.2.11 --client-certificate
+  headgate scrape-config --format prometheus`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	flags := cmd.Flags()
+	flags.StringVar(&f.format, "format", "operator", "`format`: operator, prometheus or certificate")
+	flags.StringVar(&f.Address,
+		"address", "", "IP `address` or DNS name at which Prometheus reaches this host (default: that of metrics.remote.listen)")
+	flags.StringVar(&f.Namespace, "namespace", "monitoring", "`namespace` of the objects and of the Secret")
+	flags.StringToStringVar(&f.Labels, "label", nil,
+		"label of the objects as `key=value`, for the scrapeConfigSelector of Prometheus; may be given several times")
+	flags.StringVar(&f.Credentials,
+		"credentials", "headgate-metrics", "`name` of the Secret, or of the files NAME.token, NAME.crt and NAME.key")
+	flags.BoolVar(&f.ClientCertificate, "client-certificate", false, "authenticate with a client certificate instead of a token")
+	flags.StringVar(&f.caFile,
+		"ca-file", "", "PEM `file` with the authority of metrics.remote.certificateFile (default: the last certificate of that chain)")
+	flags.BoolVar(&f.KeepNamespace, "keep-namespace", false,
+		"with metrics.ingressNginx: do not rename the label namespace to exported_namespace")
+	return cmd
+}
+
+func (f *scrapeFlags) run(cmd *cobra.Command) error {
+	formats := map[string]func(*scrapeconfig.Scrape) ([]byte, error){
+		"operator":    (*scrapeconfig.Scrape).Operator,
+		"prometheus":  (*scrapeconfig.Scrape).Prometheus,
+		"certificate": (*scrapeconfig.Scrape).Certificate,
+	}
+	write := formats[f.format]
+	if write == nil {
+		return usageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
+	}
+	if err := f.validateAndReadCA(); err != nil {
+		return usageError(err)
+	}
+	target, err := fetchScrapeTarget(cmd)
+	if err != nil {
+		return err
+	}
+	scrape, err := scrapeconfig.New(target, f.Options)
+	if err != nil {
+		return usageError(err)
+	}
+	// If the CA that issued the host's certificate is not known here, the output pins that certificate instead of trusting the CA.
+	if scrape.Pinned() {
+		cmd.PrintErrln(
+			"headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
+	}
+	text, err := write(scrape)
+	if err == nil {
+		_, err = cmd.OutOrStdout().Write(text)
+	}
+	return failed(err)
+}
+
+// validateAndReadCA checks the Kubernetes names and labels in the flags, and reads --ca-file.
+func (f *scrapeFlags) validateAndReadCA() (err error) {
+	if len(validation.IsDNS1123Label(f.Namespace)) > 0 {
+		return fmt.Errorf("--namespace %q: write the name of a namespace, such as monitoring", f.Namespace)
+	}
+	if len(validation.IsDNS1123Subdomain(f.Credentials)) > 0 {
+		return fmt.Errorf("--credentials %q: write the name of a Secret, such as headgate-metrics", f.Credentials)
+	}
+	for key, value := range f.Labels {
+		labelErrors := slices.Concat(validation.IsQualifiedName(key), validation.IsValidLabelValue(value))
+		if len(labelErrors) > 0 {
+			return fmt.Errorf("--label %q: write a label of Kubernetes, such as release=kube-prometheus-stack", key+"="+value)
+		}
+	}
+	if f.caFile != "" {
+		if f.Authority, err = os.ReadFile(f.caFile); err != nil {
+			return fmt.Errorf("read --ca-file: %w", err)
+		}
+	}
+	return nil
+}
+
+// fetchScrapeTarget gets the address and certificate of the metrics endpoint from the daemon, because only the daemon can read that
+// certificate. A returned error carries an exit code.
+func fetchScrapeTarget(cmd *cobra.Command) (target remotemetrics.Target, err error) {
+	dir, err := runtimeDir(cmd)
+	if err != nil {
+		return target, err
+	}
+	body, err := admin.Send(cmd.Context(), dir, admin.Request{Path: remotemetrics.TargetPath})
+	if err != nil {
+		return target, daemonCallError(err)
+	}
+	err = json.Unmarshal(body, &target)
+	return target, failed(err)
+}

@@ -1,0 +1,56 @@
+package host
+
+import (
+	"fmt"
+	"net/http"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/text"
+	"headgate/ops/services"
+)
+
+func newServices() *cobra.Command {
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "services [NAMESPACE[/NAME]]",
+		Short: "List the TCP and UDP services and the address pools",
+		Long: `services lists the TCP and UDP ports that this host serves: those of Services of type LoadBalancer, of
+tcp-services and udp-services, and of hosts whose TLS is passed through. It also lists load balancers that wait for an
+address, and why. For the Services behind HTTP routes, see 'headgate backends'.
+
+PODS counts ready endpoints and all endpoints. OPEN and TOTAL count connections through this host, so ask the owner of the
+address ('headgate vip status'). Methods:
+
+  kernel   the kernel forwards the packets; connections can survive a failover
+  direct   the kernel hands the packets to nodes, which reply to the clients (direct server return)
+  process  the stream process proxies the connections
+
+Exit codes:
+  0  success
+  1  there is no such service, or the daemon has not read its source yet
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate services
+  headgate services shop/postgres
+  headgate services -o json | jq '.services[] | select(.state != "serving")'`,
+		Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			list, err := callAPI[services.List](cmd, admin.Request{Method: http.MethodGet, Path: "/services"})
+			if err != nil {
+				return err
+			}
+			if len(args) == 1 {
+				list = list.FilterByName(args[0])
+				if len(list.Services) == 0 {
+					return failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
+				}
+			}
+			return printResult(cmd.OutOrStdout(), output, list, text.Services)
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}

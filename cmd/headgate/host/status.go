@@ -1,0 +1,89 @@
+package host
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/text"
+)
+
+func newStatus() *cobra.Command {
+	output := textOutput
+	var wait time.Duration
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the health of this host, and the problems of objects",
+		Long: `status shows the state of this host: whether its cluster or folders can be read, the desired revision and
+the one that the proxy acknowledged, each worker, the VIP process and the stream process, the last reload and its
+reason, the state log, and every problem of an object with what to change. It begins with the state of the host and
+its conditions, each with a code and a remedy:
+
+  ok               there is no condition; single objects may still have problems
+  NEEDS ATTENTION  the host does its work, but for example a route fails, a worker has crashed, or a partner is down
+  DRAINED          'headgate drain' has moved the traffic away
+  DEGRADED         the host cannot do all of its own work
+
+A host is degraded unless all required processes respond and run the version of this binary, the kernel forwards the
+TCP and UDP services, and every VIP has an owner and could fail over to this host. Only that state changes the exit
+code, so a broken application or a fault of another host does not stop a script.
+
+With --wait, the daemon rereads its folders and applies all pending changes. The command returns when every worker,
+the kernel and the stream process have those changes, and the host is not degraded. It also waits for a daemon that is
+still starting. After a timeout, it prints what is missing.
+
+Exit codes:
+  0  the host does its work, even if something needs attention
+  1  degraded: the gateway cannot do all of its work; the reason is printed
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate status
+  headgate status --wait && headgate undrain
+  headgate status --wait=30s
+  headgate status -o json | jq '.problems[] | .namespace + "/" + .name + ": " + .message'
+  headgate status --runtime-dir /run/headgate`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 1 && cmd.Flags().Changed("wait") {
+				return usageError(fmt.Errorf("unexpected argument %q: write the time with an equals sign, such as --wait=30s", args[0]))
+			}
+			return cobra.NoArgs(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if wait < 0 {
+				return usageError(fmt.Errorf("--wait: %s is negative: write a time such as --wait=30s", wait))
+			}
+			c, err := runningConfig(cmd)
+			if err != nil {
+				return err
+			}
+			status, err := fetchStatus(cmd.Context(), c.RuntimeDir, wait)
+			if errors.Is(err, admin.ErrUnreachable) {
+				return &exitError{exitUnreachable, err}
+			}
+			if err != nil {
+				return &exitError{exitUnreachable, fmt.Errorf("ask the daemon: %w", err)}
+			}
+			// Normalized completes and sorts the status for output. The exit code is 1 if there is any reason why the host is degraded.
+			return printWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
+		},
+	}
+	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")
+	cmd.Flags().Lookup("wait").NoOptDefVal = "2m" // the value of --wait without a time
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}
+
+// fetchStatus returns the daemon's status. If wait is positive, it first waits up to that long for the host to be current and healthy.
+func fetchStatus(ctx context.Context, runtimeDir string, wait time.Duration) (admin.Status, error) {
+	if wait > 0 {
+		return admin.Await(ctx, runtimeDir, version, wait)
+	}
+	status, err := admin.FetchStatus(ctx, runtimeDir)
+	status.BinaryVersion = version // the host counts as degraded if a process runs another version than this binary
+	return status, err
+}

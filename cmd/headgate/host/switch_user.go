@@ -1,0 +1,107 @@
+package host
+
+import (
+	"os"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
+
+	"headgate/config"
+	"headgate/internal/account"
+)
+
+// unit describes the user and the capabilities of one of headgate's systemd units. If root starts a unit's command by hand, the
+// command first switches to that user, and keeps only these capabilities.
+type unit struct {
+	user         string // "" stands for the owner of stateDir and runtimeDir
+	capabilities []int
+}
+
+func daemonUnit() unit { return unit{capabilities: []int{unix.CAP_NET_BIND_SERVICE}} }
+func proxyUnit() unit {
+	return unit{user: account.Proxy, capabilities: []int{unix.CAP_NET_BIND_SERVICE}}
+}
+func vipUnit() unit {
+	return unit{capabilities: []int{unix.CAP_NET_ADMIN, unix.CAP_NET_RAW, unix.CAP_SYS_NICE}}
+}
+
+// targetAccount returns the user to which root must switch, or false if no switch is needed. A switch is needed if stateDir and
+// runtimeDir belong to another user. That user controls the programs and modules in them, so root must not execute those.
+func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwitch bool, err error) {
+	if os.Geteuid() != 0 {
+		return target, false, nil
+	}
+	folders, err := dataDirs(cmd)
+	if err != nil {
+		return target, false, err
+	}
+	target, mustSwitch = account.Owner(folders...) // the owner of the first folder that is not root's
+	switch target.Name {
+	case account.Daemon, account.Proxy:
+		// The owner is one of the users that headgate's package creates. Use the unit's own user if it has one.
+		const noRootPrefix = ""
+		if unitAccount, found := account.Find(noRootPrefix, u.user); found {
+			target = unitAccount
+		}
+	default:
+		// Switch only if the same user owns both folders. Otherwise only root can use both.
+		for _, folder := range folders {
+			owner, ownedByOther := account.Owner(folder)
+			if !ownedByOther || owner.UID != target.UID {
+				mustSwitch = false
+			}
+		}
+	}
+	return target, mustSwitch, nil
+}
+
+// dataDirs returns runtimeDir and stateDir. If the configuration is invalid, it still tries to read these two keys from it.
+func dataDirs(cmd *cobra.Command) ([]string, error) {
+	c, loadErr := loadConfig(cmd, config.SourceOptional)
+	if loadErr == nil {
+		return []string{c.RuntimeDir, c.StateDir}, nil
+	}
+	runtimeDir, stateDir := configLoader(cmd).SalvageFolders()
+	if runtimeDir == "" || stateDir == "" {
+		return nil, loadErr
+	}
+	return []string{runtimeDir, stateDir}, nil
+}
+
+type runFunc = func(*cobra.Command, []string) error
+
+// runAs wraps a command so that it runs as the user of a unit. If a switch from root is needed, a child process does the work.
+func runAs(u unit, run runFunc) runFunc { return switchUser(u, run, runInChild) }
+
+// serveAs is like runAs, but for a long-running process. Without a terminal, it replaces the current process instead of starting a
+// child, so that systemd keeps watching the same PID.
+func serveAs(u unit, run runFunc) runFunc {
+	return switchUser(u, run, func(cmd *cobra.Command, target account.Account, u unit) error {
+		if account.HasTerminal() {
+			return runInChild(cmd, target, u)
+		}
+		return failed(target.ReplaceProcess(u.capabilities))
+	})
+}
+
+func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Account, unit) error) runFunc {
+	return func(cmd *cobra.Command, args []string) error {
+		target, mustSwitch, err := u.targetAccount(cmd)
+		if err != nil {
+			return err
+		}
+		if mustSwitch {
+			return runAsOther(cmd, target, u)
+		}
+		return run(cmd, args)
+	}
+}
+
+// runInChild runs the current command line again in a child process, as the target user.
+func runInChild(cmd *cobra.Command, target account.Account, u unit) error {
+	code, err := target.Reexec(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
+	if err == nil && code != 0 {
+		return &exitError{code: code}
+	}
+	return failed(err)
+}

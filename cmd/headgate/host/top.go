@@ -1,0 +1,188 @@
+package host
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/text"
+	"headgate/internal/wakeup"
+	"headgate/ops/overview"
+	"headgate/ops/services"
+)
+
+// top holds the flags and the state of `headgate top`, the live overview in a terminal.
+type top struct {
+	runtimeDir        string
+	host              string       // --host; "" shows the whole group
+	view              text.TopView // its method Top renders the page, and Fit truncates a text to the terminal's size
+	interval          time.Duration
+	maxRoutes         int
+	servicesFetchedAt time.Time
+}
+
+// servicesInterval is how often the TCP and UDP services are refreshed. It is long, because counting their connections scans the whole
+// conntrack table.
+const servicesInterval = 10 * time.Second
+
+func newTop() *cobra.Command {
+	var t top
+	var once bool
+	output := textOutput
+	cmd := &cobra.Command{
+		Use:   "top",
+		Short: "Show traffic, hosts, VIPs and what needs attention, live",
+		Long: `top is the dashboard's overview in a terminal. It shows what needs attention, the traffic of the group now and over the last
+hour, its hosts with their shares, the owners of the VIPs, and the busiest routes. "Now" is the last 30 to 40 seconds.
+In JSON, traffic is that of this host, and groupTraffic that of the group, or of --host.
+The TCP and UDP services with the most open connections through this host are updated every 10 seconds;
+for JSON, use headgate services.
+
+Keys: e switches between the busiest routes and those with the most errors, q quits. It keeps running while the daemon restarts.
+With --once or -o json, or without a terminal, it prints once.
+
+Exit codes:
+  0  success
+  1  the daemon refused; the reason is printed
+  2  the daemon does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate top
+  headgate top --once --errors
+  headgate top --host edge2
+  headgate top -o json | jq .traffic.now`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if t.interval < 100*time.Millisecond {
+				return usageError(fmt.Errorf("--interval %s is too short: write 100ms or more", t.interval))
+			}
+			if t.maxRoutes < 1 || t.maxRoutes > 200 {
+				return usageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.maxRoutes))
+			}
+			c, err := runningConfig(cmd)
+			if err != nil {
+				return err
+			}
+			t.runtimeDir = c.RuntimeDir
+			current, err := t.fetchOverview(cmd.Context())
+			if err != nil {
+				return daemonCallError(err)
+			}
+			screen, isFile := cmd.OutOrStdout().(*os.File)
+			canRedraw := isFile && term.IsTerminal(int(screen.Fd())) && os.Getenv("TERM") != "dumb"
+			if once || output != textOutput || !canRedraw {
+				return printResult(cmd.OutOrStdout(), output, current, t.view.Top)
+			}
+			return t.runLive(cmd.Context(), screen)
+		},
+	}
+	cmd.Flags().BoolVar(&once, "once", false, "print once and exit")
+	cmd.Flags().BoolVar(&t.view.Failing, "errors", false, "list the routes with the most errors instead of the busiest")
+	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
+	cmd.Flags().IntVar(&t.maxRoutes, "routes", 50, "maximum `number` of routes in a list, up to 200")
+	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the host of this `name`")
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &output)
+	return cmd
+}
+
+// fetchOverview gets the overview from the daemon, and refreshes the services in t.view if they are due.
+func (t *top) fetchOverview(ctx context.Context) (current overview.Overview, err error) {
+	path := fmt.Sprint("/overview?routes=", t.maxRoutes)
+	if t.host != "" { // send the parameter only if needed, because an older daemon does not know it
+		path += "&host=" + url.QueryEscape(t.host)
+	}
+	err = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: path}, &current)
+	if err == nil && time.Since(t.servicesFetchedAt) > servicesInterval {
+		var list services.List
+		// Ignore errors: the request fails until the daemon has read its objects, and there are no services until then.
+		_ = admin.Call(ctx, t.runtimeDir, admin.Request{Method: http.MethodGet, Path: "/services"}, &list)
+		t.view.Services = list.Services
+		t.servicesFetchedAt = time.Now()
+	}
+	return current, err
+}
+
+// runLive redraws the screen until the user quits or a signal arrives, and then restores the terminal.
+func (t *top) runLive(ctx context.Context, screen *os.File) error {
+	// These escape sequences switch to the alternate screen and hide the cursor, and undo that.
+	const enter, leave = "\x1b[?1049h\x1b[?25l", "\x1b[?25h\x1b[?1049l"
+	ctx, quit := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer quit()
+	toggled := make(chan struct{}, 1)
+	resized := make(chan os.Signal, 1)
+	signal.Notify(resized, syscall.SIGWINCH)
+	defer signal.Stop(resized)
+	if before, err := term.MakeRaw(syscall.Stdin); err == nil {
+		defer func() { _ = term.Restore(syscall.Stdin, before) }() // the terminal may be gone
+		go readTopKeys(os.Stdin, toggled, quit)
+	}
+	fmt.Fprint(screen, enter)
+	defer fmt.Fprint(screen, leave)
+	ticker := time.NewTicker(t.interval)
+	defer ticker.Stop()
+	for {
+		if err := t.draw(ctx, screen); err != nil {
+			return failed(fmt.Errorf("print: %w", err))
+		}
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-toggled:
+			t.view.Failing = !t.view.Failing
+		case <-resized:
+		case <-ticker.C:
+		}
+	}
+}
+
+func readTopKeys(in io.Reader, toggled chan<- struct{}, quit func()) {
+	const ctrlC, ctrlD = 3, 4
+	defer quit()
+	key := make([]byte, 1)
+	for {
+		if _, err := io.ReadFull(in, key); err != nil {
+			return
+		}
+		switch key[0] {
+		case 'q', ctrlC, ctrlD:
+			return
+		case 'e':
+			wakeup.Send(toggled) // never blocks
+		}
+	}
+}
+
+// draw overwrites the previous page instead of clearing the screen, to avoid flicker. It leaves the last column empty, because "erase
+// to the end of the line" would delete a character in that column.
+func (t *top) draw(ctx context.Context, screen *os.File) error {
+	const cursorToTopLeft, eraseLine, eraseBelow = "\x1b[H", "\x1b[K", "\x1b[J"
+	width, height, err := term.GetSize(int(screen.Fd()))
+	if err != nil || width < 2 || height < 2 {
+		width = 80
+		height = 24
+	}
+	t.view.Width = width - 1
+	t.view.Height = height - 1
+	var page strings.Builder
+	if current, err := t.fetchOverview(ctx); err != nil {
+		page.WriteString(t.view.Fit("Waiting for the daemon:\n" + admin.OneLine(err.Error())))
+	} else if err := t.view.Top(&page, current); err != nil {
+		return err
+	}
+	keys := strings.TrimSpace(t.view.Fit("q: quit  e: busiest or failing routes"))
+	body := strings.ReplaceAll(page.String(), "\n", eraseLine+"\r\n") // raw mode needs \r\n
+	cursorToLastRow := fmt.Sprintf("\x1b[%dH", height)
+	_, err = fmt.Fprint(screen, cursorToTopLeft+body+eraseBelow+cursorToLastRow+keys)
+	return err
+}

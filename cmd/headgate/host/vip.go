@@ -1,0 +1,325 @@
+package host
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/loglevel"
+	"headgate/api/vipclient"
+	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/daemon/vipd"
+	"headgate/internal/health"
+	"headgate/internal/logqueue"
+	"headgate/ops/acceptedconfig"
+)
+
+// newVIP returns the command `headgate vip`. A VIP is a virtual IP address that moves between edge hosts. The subcommand `run` is the
+// long-running "VIP process" that manages these addresses. Most other subcommands are clients of that process.
+func newVIP() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "vip",
+		Short: "Show and move the virtual IP addresses (VIPs) that the group shares",
+		Long: `Each VIP has one owner among the members of the group. If the owner fails, another member takes over.
+'headgate vip run' is the process that does this. It needs neither the daemon nor the cluster, and
+asks the proxy on this host whether it can serve. The other commands talk to that process.
+
+A VIP is configured in headgate.yaml:
+
+  gossip: {members: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
+  vip: {interface: eth0, addresses: [192.0.2.10]}`,
+		Args: cobra.NoArgs,
+		RunE: needSubcommand,
+	}
+	legacyImport := newMigrateKeepalived()
+	// Release 0.2 offered `headgate migrate keepalived` as `headgate vip import`. The old name still works.
+	legacyImport.Use = "import FILE"
+	legacyImport.Hidden = true
+	cmd.AddCommand(newVIPRun(), newVIPStatus(), newVIPMove(), newVIPRelease(), newVIPCleanup(), newVIPConfigured(), legacyImport)
+	cmd.AddCommand(newVIPSaveConfig())
+	return cmd
+}
+
+func newVIPRun() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "run",
+		Short: "Run the process that manages VIPs and routes to pods",
+		Long: `run shares the VIPs of the configuration with the hosts in gossip.members, until SIGTERM or SIGINT. Then it hands
+them over, without refusing a connection. Addresses that no other host could take stay in the kernel for a minute, for the next start.
+
+It also keeps the routes to pods that the daemon asks for, and so runs on hosts without a VIP, too. The routes stay when it stops.
+
+If the configuration file is invalid, the process starts with the configuration that the daemon accepted last.
+
+It needs the capabilities NET_ADMIN and NET_RAW, and SYS_NICE for the real-time scheduler (vip.realtime).
+
+Exit codes:
+  0  stopped by a signal
+  1  something failed; see the output
+  3  invalid usage or configuration`,
+		Example: `  headgate vip run --config /etc/headgate/headgate.yaml
+  headgate vip run --set vip.interface=eth0 --set vip.addresses=192.0.2.10`,
+		Args: cobra.NoArgs,
+		RunE: serveAs(vipUnit(), runVIP), // if root starts the command, it switches to the user of the systemd unit headgate-vip
+	}
+	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
+	return cmd
+}
+
+// loadVIPConfig loads the configuration for the VIP process. If the configuration file is invalid, fileErr says why, and c is the last
+// configuration that the daemon accepted. The daemon has fewer privileges than the VIP process, so some keys of its copy are not
+// trusted. The message in fault names the keys that were ignored for this reason. err is set if there is no usable configuration.
+func loadVIPConfig(cmd *cobra.Command) (c config.Config, fault string, fileErr, err error) {
+	c, fileErr, err = configLoader(cmd).ForStart(config.SourceOptional)
+	if fileErr != nil {
+		c, fault = configLoader(cmd).TrustedByVIP(c)
+	}
+	return c, fault, fileErr, err
+}
+
+// runVIP runs the VIP process until the context ends. If the process asks for a restart, runVIP loads the configuration again and
+// starts a new instance.
+func runVIP(cmd *cobra.Command, _ []string) error {
+	c, fault, fileErr, err := loadVIPConfig(cmd)
+	if err != nil {
+		return err
+	}
+	var queue logqueue.Queue
+	defer queue.Flush()
+	log, level, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
+	if err != nil {
+		return usageError(err)
+	}
+	acceptedconfig.LogRefused(log, fileErr) // logs why the file was invalid, if it was
+	// Only a host that has VIPs, or may get some from an address pool, needs the real-time scheduler to send its heartbeats on time.
+	if c.VIP.Realtime && c.SharesAddresses() {
+		if err := vipd.EnableRealtime(); err != nil {
+			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, "+
+				"or write vip.realtime: false", "err", err)
+		}
+	}
+	process, err := vipd.New(cmd.Context(), c, version, log)
+	if err != nil {
+		return failed(err)
+	}
+	process.LogLevel = loglevel.Handler(level, log) // lets a client change the log level at run time
+	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
+	if fault != "" {
+		log.Error("a part of the last accepted configuration is not used", "err", fault)
+		process.ConfigFaults = append(process.ConfigFaults, fault)
+	}
+	process.Reread = func() (config.Config, error) {
+		next, _, _, err := loadVIPConfig(cmd)
+		return next, err
+	}
+	err = process.Run(cmd.Context())
+	if errors.Is(err, vipd.ErrStartOver) {
+		log.Info("the VIP process starts over", "reason", vipd.ErrStartOver)
+		return runVIP(cmd, nil)
+	}
+	if err != nil {
+		return failed(err)
+	}
+	log.Info("the VIP process stopped")
+	return nil
+}
+
+func newVIPStatus() *cobra.Command {
+	format := textOutput
+	watch := false
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the owner of each VIP, and the state of the other members",
+		Long: `status shows the owner of each VIP and the reason, the heartbeats of the other members, and the latest changes.
+The term of a VIP rises with each new owner. Faults are printed first.
+
+Exit codes:
+  0  no faults
+  1  this host or another member needs attention; the reason is printed
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`,
+		Example: `  headgate vip status
+  headgate vip status --watch
+  headgate vip status -o json | jq '.vips[] | {name, owner, term}'`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := runningConfig(cmd)
+			if err != nil {
+				return err
+			}
+			if watch {
+				return watchVIP(cmd, vipclient.PathsOf(c), format)
+			}
+			status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
+			if err != nil {
+				return &exitError{exitUnreachable, err}
+			}
+			if status.StartedWithoutVIPs(c) {
+				restartNeeded := health.New(health.VIPRestartNeeded,
+					"the VIP process was started before a VIP was configured: systemctl restart headgate-vip")
+				status.Conditions = append(status.AllConditions(), restartNeeded)
+				status.Degraded = status.Conditions.Messages()
+			}
+			// Degraded has one message for each fault. The exit code is 1 if there is any.
+			return printWithFaults(cmd, format, status, text.VIPStatus, len(status.Degraded))
+		},
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	addOutputFlag(cmd, &format)
+	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted; with -o json, one line each time")
+	return cmd
+}
+
+// clearScreen holds two terminal escape sequences (ECMA-48): move the cursor to the top left, and erase the screen.
+const clearScreen = "\x1b[H\x1b[2J"
+
+// watchVIP prints the status of the VIP process every second until the command is interrupted.
+func watchVIP(cmd *cobra.Command, paths vipclient.Paths, format outputFormat) error {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	if format == jsonOutput {
+		format = jsonLine
+	}
+	w := cmd.OutOrStdout()
+	for {
+		if format == textOutput {
+			_, _ = io.WriteString(w, clearScreen) // the next write reports the error
+		}
+		s, err := vipclient.FetchStatus(cmd.Context(), paths)
+		if err == nil {
+			err = printResult(w, format, s, text.VIPStatus)
+		} else if cmd.Context().Err() == nil {
+			_, err = fmt.Fprintln(w, err) // keep watching: the process may come back
+		}
+		if err != nil && cmd.Context().Err() == nil {
+			return failed(err)
+		}
+		select {
+		case <-cmd.Context().Done():
+			return nil
+		case <-ticker.C:
+		}
+	}
+}
+
+// exitCodesOfVIPCommands ends the help of the commands that the VIP process carries out.
+const exitCodesOfVIPCommands = `
+
+Exit codes:
+  0  done
+  1  not done; the reason is printed
+  2  the VIP process does not respond, or this user has no access to it
+  3  invalid usage or configuration`
+
+func newVIPMove() *cobra.Command {
+	return forwardToVIPProcess(&cobra.Command{
+		Use:   "move VIP HOST",
+		Short: "Move a VIP to another host, without refusing a connection",
+		Long: `move asks the owner of the VIP, this host or another, to give it to HOST, and waits until it is there. HOST keeps it for
+as long as it can serve it, even if another host has a higher priority. VIP is a name or an address.` + exitCodesOfVIPCommands,
+		Example: `  headgate vip move 192.0.2.10 edge2`,
+		Args:    requireArgs("VIP", "HOST"),
+	}, "move")
+}
+
+func newVIPRelease() *cobra.Command {
+	return forwardToVIPProcess(&cobra.Command{
+		Use:   "release VIP",
+		Short: "Give up a VIP on this host",
+		Long: `release gives the VIP to another host, or to nobody if no other host can serve it. This host does not take it again
+until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfVIPCommands,
+		Example: `  headgate vip release 192.0.2.10`,
+		Args:    requireArgs("VIP"),
+	}, "release")
+}
+
+// requireArgs returns a validator that requires exactly one argument for each name. The names appear in its error message.
+func requireArgs(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == len(names) {
+			return nil
+		}
+		return fmt.Errorf("%d arguments are given: write %s; see '%s --help'", len(args), strings.Join(names, " and "), cmd.CommandPath())
+	}
+}
+
+// sendVIPCommand sends a command, such as "move", to the VIP process and prints the response.
+func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, order vipclient.Order) error {
+	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, order)
+	if errors.Is(err, vipclient.ErrRefused) {
+		return failed(err)
+	}
+	if err != nil {
+		return &exitError{exitUnreachable, err}
+	}
+	_, err = fmt.Fprintln(cmd.OutOrStdout(), message)
+	return err
+}
+
+// forwardToVIPProcess sets up cmd to send the named command to the VIP process. The first argument of cmd, if present, is the VIP, and
+// the second is the target host.
+func forwardToVIPProcess(cmd *cobra.Command, name string) *cobra.Command {
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		c, err := runningConfig(cmd)
+		if err != nil {
+			return err
+		}
+		var order vipclient.Order
+		if len(args) > 0 {
+			order.VIP = args[0]
+		}
+		if len(args) > 1 {
+			order.Host = args[1]
+		}
+		return sendVIPCommand(cmd, c, name, order)
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	return cmd
+}
+
+func newVIPCleanup() *cobra.Command {
+	removeRoutes := false
+	cmd := &cobra.Command{
+		Use:   "cleanup",
+		Short: "Remove the VIPs from this host after its VIP process died (for ExecStopPost)",
+		Long: `cleanup removes the addresses that a crashed VIP process has left in the kernel. They would otherwise expire after two
+seconds, and open requests get that long to finish (unless vip.keepFlows is 0s). If no other host can take the
+addresses, cleanup leaves them in place, so that a restart causes no outage. It does nothing while the VIP process is
+running.
+
+The routes to pods and the rules of TCP and UDP services stay, because traffic uses them.
+--routes removes them and all addresses at once; the package does that when it is removed.`,
+		Example: `  ExecStopPost=/usr/bin/headgate vip cleanup
+  systemctl stop headgate-vip && headgate vip cleanup --routes`,
+		Args: cobra.NoArgs,
+		RunE: runAs(vipUnit(), func(cmd *cobra.Command, _ []string) error {
+			c, _, err := configLoader(cmd).ForStartOrDefaults() // remove the addresses even if the configuration is invalid
+			if err != nil {
+				return err
+			}
+			log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
+			if err != nil {
+				return usageError(err)
+			}
+			var summary string
+			if removeRoutes {
+				summary, err = vipd.RemoveAll(c)
+			} else {
+				summary, err = vipd.Cleanup(c, log)
+			}
+			if err != nil {
+				return failed(err)
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), summary)
+			return err
+		}),
+	}
+	addConfigFlags(cmd, "runtime-dir")
+	cmd.Flags().BoolVar(&removeRoutes, "routes", false, "also remove the routes and tunnels to pods, and the TCP and UDP services")
+	return cmd
+}

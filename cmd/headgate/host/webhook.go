@@ -1,0 +1,280 @@
+package host
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"net/netip"
+	"time"
+
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+
+	"headgate/component/webhook"
+	"headgate/config"
+	"headgate/ops/webhooksetup"
+	"headgate/sync/assemble"
+)
+
+const webhookExitCodes = `
+
+Exit codes:
+  0  the API server has called the webhook, and got a verdict
+  1  the API server could not call the webhook, or the cluster cannot be read or written
+  3  invalid usage or configuration`
+
+// webhookFlags holds the flags of the `headgate webhook` subcommands, which manage the registration of headgate's Kubernetes admission
+// webhook.
+type webhookFlags struct {
+	kubeconfig, address, policy string
+	print                       bool
+	wait                        time.Duration
+	output                      outputFormat
+}
+
+func newWebhook() *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "webhook",
+		Short: "Register the admission webhook, which refuses broken Ingresses, routes, Gateways and policies",
+		Long: `The edge hosts serve the webhook on webhook.listen. These commands manage its two objects in the cluster: the
+ValidatingWebhookConfiguration, and a Secret from which all hosts take the CA and the secret path. They need an
+administrator's kubeconfig, which they find as kubectl does, and can run on any machine.`,
+		Example: `  headgate webhook install --address 192.0.2.10:9443
+  headgate webhook status`,
+		Args: cobra.NoArgs,
+		RunE: needSubcommand,
+	}
+	cmd.AddCommand(newWebhookInstall(), newWebhookStatus(), newWebhookRotate(), newWebhookUninstall())
+	return cmd
+}
+
+// setUpCommand adds the flags that all webhook subcommands share, and makes cmd load the configuration before it calls run.
+func (f *webhookFlags) setUpCommand(cmd *cobra.Command, run func(*cobra.Command, config.Config) error) *cobra.Command {
+	cmd.Args = cobra.NoArgs
+	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
+		c, err := loadConfig(cmd, config.SourceOptional)
+		if err != nil {
+			return err
+		}
+		return run(cmd, c)
+	}
+	addConfigFlags(cmd)
+	cmd.Flags().StringVar(&f.kubeconfig,
+		"kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
+	return cmd
+}
+
+// addProbeFlags adds --wait and --output to a subcommand that tests whether the API server can reach the webhook.
+func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Duration) *cobra.Command {
+	f.output = textOutput
+	cmd.Flags().DurationVar(&f.wait, "wait", defaultWait, "how long to wait for the webhook to answer")
+	addOutputFlag(cmd, &f.output)
+	return cmd
+}
+
+func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
+	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
+	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
+	// failed gives an error the exit code 1, and returns nil for nil.
+	return cluster, failed(err)
+}
+
+func newWebhookInstall() *cobra.Command {
+	f := &webhookFlags{}
+	cmd := f.setUpCommand(&cobra.Command{
+		Use:   "install",
+		Short: "Register the webhook in the cluster, or print the registration",
+		Long: `install creates a CA and a secret URL path, stores both objects in the cluster, and waits until the API server can
+reach the webhook. If you run it again, it keeps the keys. It also keeps the address and the failure policy, unless
+you pass new ones. If the configuration sets namespaces, only objects in those namespaces are validated.
+
+The failure policy decides what happens while the webhook is unreachable. With Ignore, objects are stored without
+validation. With Fail, nobody can create or change an EdgePolicy, Ingress, route or Gateway, even for another
+controller. install sets Fail only after the webhook has responded.
+
+--print writes both objects with new keys to standard output, and asks no cluster. Keep that output secret.` + webhookExitCodes,
+		Example: `  headgate webhook install
+  headgate webhook install --address edge.example.com:9443 --failure-policy Fail
+  headgate webhook install --print | kubectl apply -f -`,
+	}, f.install)
+	cmd.Flags().StringVar(&f.address,
+		"address", "", "`host:port` at which the API server calls (default webhook.listen, or the first VIP with its port)")
+	cmd.Flags().StringVar(&f.policy, "failure-policy", "", "`policy` while the webhook does not answer: Ignore (the default) or Fail")
+	cmd.Flags().BoolVar(&f.print, "print", false, "print the objects as YAML instead of storing them")
+	return f.addProbeFlags(cmd, 15*time.Second)
+}
+
+// install registers the webhook. An unreachable webhook with the failure policy Fail would block changes in the whole cluster. A new
+// registration therefore starts with Ignore, and is switched to Fail only after the API server has reached the webhook.
+func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
+	finalPolicy := webhooksetup.Policy(f.policy)
+	if finalPolicy != "" && finalPolicy != webhooksetup.Ignore && finalPolicy != webhooksetup.Fail {
+		return usageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
+	}
+	if f.address != "" {
+		if err := webhook.CheckAddress(f.address); err != nil {
+			return usageError(fmt.Errorf("--address: %w", err))
+		}
+	}
+	if f.print {
+		return f.printRegistration(cmd, c, cmp.Or(finalPolicy, webhooksetup.Ignore))
+	}
+	cluster, err := f.connectToCluster(cmd, c)
+	if err != nil {
+		return err
+	}
+	keys, err := cluster.Keys() // the CA, the secret URL path and the address of the existing registration
+	firstInstall := errors.Is(err, webhooksetup.ErrNotInstalled)
+	if firstInstall {
+		if keys, err = f.newKeys(c); err != nil {
+			return err
+		}
+	} else if err != nil {
+		return failed(err)
+	}
+	// The webhook is registered with initialPolicy and tested, and then gets finalPolicy. Both default to the policy that is registered now.
+	initialPolicy := cluster.Policy()
+	address := cmp.Or(f.address, keys.Address)
+	finalPolicy = cmp.Or(finalPolicy, initialPolicy)
+	isUntested := firstInstall || address != keys.Address
+	if isUntested || finalPolicy == webhooksetup.Ignore {
+		initialPolicy = webhooksetup.Ignore
+	}
+	keys.Address = address
+	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, initialPolicy); err != nil {
+		return failed(err)
+	}
+	status, err := cluster.Status(cmd.Context(), f.wait)
+	// Switch to Fail only if the test has shown that the API server can reach the webhook.
+	if err == nil && status.Problem == "" && finalPolicy == webhooksetup.Fail {
+		status.FailurePolicy = finalPolicy
+		err = cluster.Install(cmd.Context(), keys, c.Namespaces, finalPolicy)
+	}
+	return f.printStatus(cmd, status, err)
+}
+
+// newKeys generates the CA and the secret URL path for a new registration. The webhook's address is --address or else webhook.listen.
+// If webhook.listen is a wildcard such as 0.0.0.0:9443, the first virtual IP is used with that port. A returned error already carries
+// its exit code.
+func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
+	address := f.address
+	listen, enabled := c.Webhook.Address()
+	if address == "" && enabled {
+		vips := assemble.BuildOptions(c).VIPs
+		if listen.Addr().IsUnspecified() && len(vips) > 0 {
+			listen = netip.AddrPortFrom(vips[0], listen.Port())
+		}
+		address = listen.String()
+	}
+	if webhook.CheckAddress(address) != nil {
+		return nil,
+			usageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
+	}
+	keys, err := webhook.NewKeys(address, time.Now())
+	return keys, failed(err)
+}
+
+func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, policy webhooksetup.Policy) error {
+	keys, err := f.newKeys(c)
+	if err != nil {
+		return err
+	}
+	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
+	objects := []any{keys.Secret(name), keys.Registration(name.Name, c.Namespaces, policy)}
+	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
+	// With "-o json", printAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.
+	return printAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
+		for _, o := range objects {
+			text, err := yaml.Marshal(o)
+			if err == nil {
+				_, err = fmt.Fprintf(w, "---\n%s", text)
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// printStatus prints the status of the webhook, unless err is set. The command fails if the status reports a problem.
+func (f *webhookFlags) printStatus(cmd *cobra.Command, status webhooksetup.Status, err error) error {
+	if err != nil {
+		return failed(err)
+	}
+	text := linePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
+		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem, "it answers the API server"))
+	if err := printAs(cmd.OutOrStdout(), f.output, status, text); err != nil {
+		return err
+	}
+	if status.Problem != "" {
+		return &exitError{code: exitFailed}
+	}
+	return nil
+}
+
+func newWebhookStatus() *cobra.Command {
+	f := &webhookFlags{}
+	cmd := f.setUpCommand(&cobra.Command{
+		Use:   "status",
+		Short: "Show whether the API server reaches the webhook",
+		Long: `status shows the registration, and has the API server call the webhook by a dry run of an Ingress. That tests the VIP,
+the firewall and the certificates together.` + webhookExitCodes,
+		Example: `  headgate webhook status -o json`,
+	}, func(cmd *cobra.Command, c config.Config) error {
+		cluster, err := f.connectToCluster(cmd, c)
+		if err != nil {
+			return err
+		}
+		status, err := cluster.Status(cmd.Context(), f.wait)
+		return f.printStatus(cmd, status, err)
+	})
+	return f.addProbeFlags(cmd, 0) // by default, status does not wait
+}
+
+func newWebhookRotate() *cobra.Command {
+	f := &webhookFlags{}
+	cmd := f.setUpCommand(&cobra.Command{
+		Use:   "rotate",
+		Short: "Change the webhook's CA and secret path without a gap",
+		Long: `rotate moves on to the next CA and path, which hosts and API servers already accept. The former ones stay valid until
+the next rotation. Serving certificates need no command: each host renews its own.` + webhookExitCodes,
+		Example: `  headgate webhook rotate`,
+	}, func(cmd *cobra.Command, c config.Config) error {
+		cluster, err := f.connectToCluster(cmd, c)
+		if err != nil {
+			return err
+		}
+		if err := cluster.Rotate(cmd.Context(), time.Now()); err != nil {
+			return failed(err)
+		}
+		status, err := cluster.Status(cmd.Context(), f.wait)
+		return f.printStatus(cmd, status, err)
+	})
+	return f.addProbeFlags(cmd, 15*time.Second)
+}
+
+func newWebhookUninstall() *cobra.Command {
+	f := &webhookFlags{}
+	return f.setUpCommand(&cobra.Command{
+		Use:   "uninstall",
+		Short: "Remove the webhook's registration and keys from the cluster",
+		Long: `uninstall deletes the ValidatingWebhookConfiguration and the Secret. It needs no edge host.
+
+Exit codes:
+  0  both objects were deleted
+  1  the cluster cannot be read or written
+  3  invalid usage or configuration`,
+		Example: `  headgate webhook uninstall`,
+	}, func(cmd *cobra.Command, c config.Config) error {
+		cluster, err := f.connectToCluster(cmd, c)
+		if err != nil {
+			return err
+		}
+		if err := cluster.Uninstall(cmd.Context()); err != nil {
+			return failed(err)
+		}
+		return printAs(cmd.OutOrStdout(), textOutput, nil, linePrinter("the webhook is not registered any more"))
+	})
+}

@@ -1,0 +1,70 @@
+package findings
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"headgate/gateway/problem"
+	"headgate/gateway/snapshot"
+	"headgate/ops/lint"
+)
+
+// Lint prints the findings of `headgate lint` in the "file:line: message" format of compilers, so that editors can jump to them.
+func Lint(w io.Writer, report lint.Report) error {
+	// A page collects lines, and replaces their control characters. addLine takes the line's label, and then a format with its arguments.
+	p := page{controlReplacement: ' '}
+	for _, f := range report.Findings {
+		template := ""
+		if f.Template != "" { // the Helm template that produced the object
+			template = " (from " + f.Template + ")"
+		}
+		p.addLine(fmt.Sprintf("%s:%d:", f.File, f.Line), "%s: %s [%s]%s", f.Severity, findingText(f), f.Reason, template)
+	}
+	// If the user asked for it, the report also lists the access checks that protect each URL path.
+	for _, path := range report.Paths {
+		p.addLine("checks:", "%s %s: %s", path.Kind, path.Object, path)
+	}
+	for _, note := range report.Notes {
+		p.addLine("note:", "%s", note)
+	}
+	p.text.WriteString(lintSummary(report))
+	return p.writeTo(w)
+}
+
+// LintForGitHub prints the findings as workflow commands of GitHub Actions, such as "::error file=a.yaml,line=3::message". GitHub
+// shows them as annotations in a pull request.
+func LintForGitHub(w io.Writer, report lint.Report) error {
+	// GitHub requires different escaping for the message of a command and for its properties.
+	messageEscaper := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A")
+	propertyEscaper := strings.NewReplacer("%", "%25", "\r", "%0D", "\n", "%0A", ":", "%3A", ",", "%2C")
+	var b strings.Builder
+	for _, f := range report.Findings {
+		location := fmt.Sprintf("file=%s,line=%d", propertyEscaper.Replace(f.File), f.Line)
+		if f.File == lint.Stdin && f.Template != "" { // line numbers in Helm's output do not match those in the template
+			location = "file=" + propertyEscaper.Replace(f.Template)
+		}
+		fmt.Fprintf(&b, "::%s %s,title=%s::%s\n", f.Severity, location, propertyEscaper.Replace(f.Reason), messageEscaper.Replace(findingText(f)))
+	}
+	for _, path := range report.Paths {
+		fmt.Fprintf(&b, "::notice title=Checks::%s %s: %s\n",
+			path.Kind, messageEscaper.Replace(path.Object), messageEscaper.Replace(path.String()))
+	}
+	for _, note := range report.Notes {
+		fmt.Fprintf(&b, "::notice::%s\n", messageEscaper.Replace(note))
+	}
+	_, err := io.WriteString(w, b.String()+lintSummary(report))
+	return err
+}
+
+func findingText(f lint.Finding) string {
+	text := problem.Text(f.Field, f.Message)
+	if f.Name == "" {
+		return text
+	}
+	return fmt.Sprintf("%s %s: %s", f.Kind, snapshot.Key{Namespace: f.Namespace, Name: f.Name}, text)
+}
+
+func lintSummary(report lint.Report) string {
+	return fmt.Sprintf("objects judged: %d; errors: %d; warnings: %d\n", report.Objects, report.Errors, report.Warnings)
+}

@@ -1,0 +1,257 @@
+package workstation
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/net/http/httpguts"
+	"golang.org/x/term"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+
+	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/gateway/snapshot"
+	"headgate/migrate/clusterinput"
+	"headgate/ops/compare"
+	"headgate/sync/source/manifests"
+)
+
+type compareFlags struct {
+	plan                   compare.Plan
+	options                compare.Options
+	oldAddress, newAddress string
+	logs, headers, ignore  []string
+	output                 outputFormat
+}
+
+// compareHelp is the help text of `headgate compare`. With several Kubernetes clusters, the "home" is the one that defines the routes.
+const compareHelp = `compare sends the same requests to any two gateways, and shows how their responses differ, grouped by cause and object.
+It compares status, redirects, certificate, cookies' attributes, headers and bodies. It asks the old gateway twice, and ignores
+whatever varies between those responses. Built-in error pages, self-signed placeholder certificates and headers such as Date
+and Server do not count.
+
+ADDRESS is an IP address or a name, with the ports 80 and 443. Write other ports as 192.0.2.10:30080,30443, and a single
+scheme as http://192.0.2.10:8080 or https://192.0.2.10. Requests go only to these two addresses, with the name of their host
+in SNI and Host. No redirect is followed. The values of queries and cookies, and bodies, are never printed.
+
+Requests are made from all hosts and paths of Ingresses, HTTPRoutes and GRPCRoutes, over http and https. The objects are read
+from files, folders or - (standard input); without those, from the configured cluster or folders. With --access-log, the
+requests of the log are sent instead. It may have the format of ingress-nginx or headgate, nginx's combined format, or JSON.
+For a line without a host, the objects say which hosts lead to its upstream; otherwise give --host.
+
+With --cluster, compare tests one of several clusters against the home, even at weight 0. All requests go to one gateway:
+this host, or the address in --new. The header Headgate-Cluster selects the cluster, so the client IP must be in
+clusterTestNetworks. To prove that the header works, compare repeats each request for a cluster that does not exist, and
+expects an error. These errors appear in the gateway's logs and metrics.
+
+The requests reach your applications, each at least three times, and without a body.
+
+Exit codes:
+  0  the responses match
+  1  the responses differ
+  2  a gateway or the cluster does not respond, the gateway ignores --cluster, or the comparison was interrupted
+  3  invalid usage, a file that cannot be read, or no request to send`
+
+func newCompare() *cobra.Command {
+	f := &compareFlags{output: textOutput}
+	cmd := &cobra.Command{
+		Use:   "compare [FILE...] --old ADDRESS --new ADDRESS",
+		Short: "Send the same requests to two gateways and show the differences",
+		Long:  compareHelp,
+		Example: `  headgate compare --old 192.0.2.50 --new 192.0.2.10 --class nginx
+  kubectl get ingresses -A -o yaml | headgate compare --old 192.0.2.50 --new 192.0.2.10 -
+  headgate compare --old 192.0.2.50 --new 192.0.2.10 --access-log access.log --host shop.example.com
+  headgate compare --old node1:30080,30443 --new 192.0.2.10 ./site --ignore header:Vary -o json
+  headgate compare --cluster green --new 192.0.2.10`,
+		RunE: f.run,
+	}
+	addConfigFlags(cmd, "kubeconfig", "manifests", "namespaces")
+	flags := cmd.Flags()
+	flags.StringVar(&f.oldAddress, "old", "", "`address` of the gateway that serves today")
+	flags.StringVar(&f.newAddress, "new", "", "`address` of the gateway that is to replace it")
+	flags.StringVar(&f.options.NewCluster, "cluster", "", "compare the cluster with this `name` with the home, through one gateway")
+	flags.StringVar(&f.options.OldCluster, "old-cluster", "", "`name` of the cluster to compare --cluster with (default: the home)")
+	flags.StringArrayVar(&f.logs, "access-log", nil, "send the requests of this `file`; - is standard input; may be given several times")
+	flags.IntVar(&f.plan.MaxFromLog, "max-requests", 2000, "`number` of different requests to take from access logs; 0 means all")
+	flags.StringSliceVar(&f.plan.Hosts, "host", nil, "ask only for these `names`; also the host of log lines that have none")
+	flags.StringSliceVar(&f.plan.Classes, "class", nil, "use only the objects of these Ingress or Gateway `classes`; - stands for none")
+	flags.StringSliceVar(&f.plan.Methods, "methods", []string{http.MethodGet, http.MethodHead}, "the only `methods` that are sent")
+	flags.StringArrayVarP(&f.headers, "header", "H", nil, "add a header to each request, as `'Name: value'`; may be given several times")
+	flags.StringSliceVar(&f.ignore, "ignore", nil,
+		fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
+	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
+	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
+	addOutputFlag(cmd, &f.output)
+	return cmd
+}
+
+func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
+	c, err := loadConfig(cmd, config.SourceOptional)
+	if err != nil {
+		return err
+	}
+	if err := f.parseAddresses(c); err != nil {
+		return usageError(err)
+	}
+	if err := f.parseOptions(files); err != nil {
+		return usageError(err)
+	}
+	if err := f.selectClusters(cmd.Context(), &c); err != nil {
+		return usageError(err)
+	}
+	if err := f.planRequests(cmd, c, files); err != nil {
+		return err
+	}
+	// Show a progress bar, which overwrites its line if standard error is a terminal.
+	stderrFile, isFile := cmd.ErrOrStderr().(*os.File)
+	isTerminal := isFile && term.IsTerminal(int(stderrFile.Fd()))
+	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isTerminal}
+	began := time.Now()
+	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
+	report, err := compare.Run(cmd.Context(), &f.plan, f.options)
+	bar.End()
+	if errors.Is(err, compare.ErrNoCommonScheme) {
+		return usageError(err)
+	}
+	if err != nil {
+		return &exitError{exitUnreachable, err}
+	}
+	// Print the report. If any responses differ, this returns an error with the exit code 1.
+	if err := printWithFaults(cmd, f.output, report, text.Comparison, report.Different); err != nil {
+		return err
+	}
+	// No responses differed. That is a success only if the run was complete and at least one pair of responses matched.
+	switch {
+	case cmd.Context().Err() != nil:
+		return &exitError{exitUnreachable, errors.New("interrupted")}
+	case report.Alike == 0 && report.Unselected > 0: // The gateway ignored the header that selects a cluster.
+		return &exitError{exitUnreachable, errNoClusterSelected}
+	case report.Alike == 0:
+		return &exitError{exitUnreachable, errors.New("neither gateway answered a request; check the addresses and ports")}
+	}
+	return nil
+}
+
+// parseOptions validates the flags other than the addresses and clusters, and stores their values in f.options and f.plan.
+func (f *compareFlags) parseOptions(files []string) (err error) {
+	options := &f.options
+	options.Ignore, err = compare.ParseIgnore(f.ignore)
+	if err != nil {
+		return fmt.Errorf("--ignore: %w", err)
+	}
+	switch {
+	case !(options.Rate >= 0.01 && options.Rate <= 10000): // negated, so that NaN is rejected too
+		return fmt.Errorf("--rate %v: write 0.01 to 10000", options.Rate)
+	case options.Timeout <= 0:
+		return fmt.Errorf("--timeout %s: write a time such as 10s", options.Timeout)
+	case f.plan.MaxFromLog < 0:
+		return fmt.Errorf("--max-requests %d: write 0 or more", f.plan.MaxFromLog)
+	case slices.Contains(files, "-") && slices.Contains(f.logs, "-"):
+		return errors.New("standard input can hold the objects or the log, not both")
+	}
+	for i, method := range f.plan.Methods {
+		f.plan.Methods[i] = strings.ToUpper(method)
+		// A method has the same syntax as a header name.
+		if !httpguts.ValidHeaderFieldName(method) || f.plan.Methods[i] == http.MethodConnect {
+			return fmt.Errorf("--methods %q: write methods such as GET,HEAD,OPTIONS", method)
+		}
+	}
+	for i, host := range f.plan.Hosts {
+		f.plan.Hosts[i] = strings.ToLower(host)
+		if !compare.IsHostName(f.plan.Hosts[i]) {
+			return fmt.Errorf("--host %q: write a name such as shop.example.com", host)
+		}
+	}
+	options.Header = http.Header{}
+	for _, header := range f.headers {
+		name, value, found := strings.Cut(header, ":")
+		isWellFormed := found && httpguts.ValidHeaderFieldName(name) && httpguts.ValidHeaderFieldValue(value)
+		if !isWellFormed || strings.EqualFold(name, "Host") {
+			return errors.New("--header: write 'Name: value'; for Host, use --host") // do not echo the value, which may be a secret
+		}
+		options.Header.Add(name, strings.TrimSpace(value))
+	}
+	return nil
+}
+
+// planRequests collects the requests to send, from the access logs if there are any, and otherwise from the routes. A returned error
+// carries an exit code.
+func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files []string) error {
+	// The running daemon may have switched to another home cluster than the configuration file names. withActiveHome follows the daemon.
+	objects, err := f.readObjects(cmd, withActiveHome(cmd, c), files)
+	if err != nil {
+		return err
+	}
+	f.plan.AnnotationPrefix = c.AnnotationsPrefix
+	f.plan.AddObjects(objects)
+	if len(f.logs) == 0 {
+		f.plan.FromObjects() // derives one or more requests from each route
+	}
+	for _, name := range f.logs {
+		if err := f.readLog(cmd.InOrStdin(), name); err != nil {
+			return usageError(err)
+		}
+	}
+	if f.plan.Len() == 0 {
+		const advice = "no request to send: give files with Ingresses or routes, --kubeconfig or --access-log, and check --host and --class"
+		lines := append([]string{advice}, f.plan.Notes()...)
+		return usageError(errors.New(strings.Join(lines, "\n")))
+	}
+	return nil
+}
+
+func (f *compareFlags) readLog(stdin io.Reader, name string) error {
+	if name == "-" {
+		return f.plan.FromLog("stdin", stdin)
+	}
+	file, err := os.Open(name)
+	if err != nil {
+		return fmt.Errorf("--access-log: %w", err)
+	}
+	defer func() { _ = file.Close() }()
+	return f.plan.FromLog(name, file)
+}
+
+// readObjects reads the Ingresses and Gateway API objects from the files. Without files, it reads the configured cluster or folders.
+func (f *compareFlags) readObjects(cmd *cobra.Command, c config.Config, files []string) (*snapshot.Snapshot, error) {
+	all := &snapshot.Snapshot{}
+	add := func(name string, content []byte) {
+		s := manifests.Decode(name, content)
+		all.Ingresses = append(all.Ingresses, s.Ingresses...)
+		all.Faults = append(all.Faults, s.Faults...)
+		all.HTTPRoutes = append(all.HTTPRoutes, s.HTTPRoutes...)
+		all.GRPCRoutes = append(all.GRPCRoutes, s.GRPCRoutes...)
+		all.Gateways = append(all.Gateways, s.Gateways...)
+		all.ListenerSets = append(all.ListenerSets, s.ListenerSets...)
+	}
+	if len(files) == 0 {
+		if c.Kubeconfig != "" && !cmd.Flags().Changed("manifests") {
+			return all, f.readFromCluster(cmd.Context(), c, add)
+		}
+		files = c.Manifests
+	}
+	if _, err := readManifests(cmd, files, add); err != nil {
+		return nil, usageError(err)
+	}
+	return all, nil
+}
+
+func (f *compareFlags) readFromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
+	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
+		err := clusterinput.ListManifests(ctx, c, version, kind, add)
+		if kind != "Ingress" && apierrors.IsForbidden(err) {
+			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")
+		} else if err != nil {
+			return &exitError{exitUnreachable, err}
+		}
+	}
+	return nil
+}

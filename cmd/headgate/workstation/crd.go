@@ -1,0 +1,28 @@
+package workstation
+
+import (
+	"github.com/spf13/cobra"
+
+	"headgate/gateway/edgepolicy/schema"
+)
+
+func newCRD() *cobra.Command {
+	return &cobra.Command{
+		Use:   "crd",
+		Short: "Print the CustomResourceDefinition of EdgePolicy",
+		Long: `crd prints the definition of the kind EdgePolicy, ready for kubectl apply. headgate notices it without a restart.
+The roles of 'headgate rbac' allow reading the kind and writing its status; apply them again if an older release printed yours.
+
+A folder of manifests and 'headgate apply' take the same objects without this definition.
+
+Exit codes:
+  0  printed
+  3  invalid usage`,
+		Example: "  headgate crd | kubectl apply -f -",
+		Args:    cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			_, err := cmd.OutOrStdout().Write(schema.CRD())
+			return failed(err) // nil stays nil; an error gets the exit code 1
+		},
+	}
+}

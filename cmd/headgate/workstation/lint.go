@@ -1,0 +1,113 @@
+package workstation
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/cmd/headgate/text"
+	"headgate/config"
+	"headgate/daemon"
+	"headgate/gateway/admission"
+	"headgate/ops/lint"
+)
+
+type lintFlags struct {
+	format, gatewayClass, namespace string
+	strict, checks                  bool
+}
+
+func newLint() *cobra.Command {
+	f := &lintFlags{}
+	cmd := &cobra.Command{
+		Use:   "lint [FILE...]",
+		Short: "Check Ingresses, routes, Gateways and policies as the admission webhook would, without a cluster",
+		Long: `lint validates manifests as the admission webhook would, and prints each finding with its file and line. Use it in CI.
+It reads files and folders, or standard input if you pass none or -. A mistake that would make headgate reject
+requests or ignore part of an object is an error. Other findings are warnings, including references to a Service,
+Secret, policy or ReferenceGrant that is not in the files. In a conflict, the object that comes first in the files
+counts as older.
+
+Pass the edge hosts' configuration with --config to get exactly their results. Without it, lint checks the Ingress
+classes headgate and nginx. It always checks Ingresses without a class. If a route's Gateway is not in the files, lint
+assumes that the Gateway accepts the route.
+
+If nginx with Lua is installed, lint starts it on unix sockets to check regular expressions and cipher lists.
+Otherwise a note says what was not checked.
+
+Exit codes:
+  0  no errors; there may be warnings
+  1  there are errors, or with --strict: warnings
+  3  invalid usage or configuration, or an input that cannot be read`,
+		Example: `  headgate lint ingress.yaml deploy/
+  helm template shop ./chart -n shop | headgate lint -n shop
+  headgate lint --config headgate.yaml -o github deploy/`,
+		RunE: f.run,
+	}
+	addConfigFlags(cmd, "ingress-class")
+	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
+	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
+	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the checks of each path, with the objects that ask for them")
+	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")
+	cmd.Flags().StringVarP(&f.format, "output", "o", string(textOutput), "`format` of the output: text, json or github")
+	return cmd
+}
+
+func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
+	format := textOutput
+	printer := text.Lint
+	switch f.format {
+	case string(textOutput):
+	case string(jsonOutput):
+		format = jsonOutput
+	case "github":
+		printer = text.LintForGitHub
+	default:
+		return usageError(fmt.Errorf("-o %q: write text, json or github", f.format))
+	}
+	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
+		return usageError(fmt.Errorf("--namespace %q: write a name such as shop", f.namespace))
+	}
+	c, err := loadConfig(cmd, config.SourceOptional)
+	if err != nil {
+		return err
+	}
+	// Unless the user has chosen the classes, also check the Ingresses of the class nginx.
+	if !classIsConfigured(cmd) {
+		c.TakeOverIngressNginx = true
+	}
+	files, err := lint.ReadFiles(cmd.InOrStdin(), args)
+	if err != nil {
+		return usageError(err)
+	}
+	report := lint.Run(cmd.Context(), files, lint.Options{
+		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace, Checks: f.checks,
+		// WithProxy starts a temporary nginx, which checks regular expressions and cipher lists.
+		WithProxy: func(ctx context.Context, c config.Config, use func(admission.Proxy)) error {
+			return daemon.WithProxy(ctx, c, version, use)
+		},
+	}, time.Now())
+	faults := report.Errors
+	if f.strict {
+		faults += report.Warnings
+	}
+	return printWithFaults(cmd, format, report, printer, faults) // exits with 1 if there are any faults
+}
+
+// classIsConfigured reports whether a configuration file or a flag determines which Ingress classes headgate serves.
+func classIsConfigured(cmd *cobra.Command) bool {
+	// Both errors are ignored, because loadConfig has already reported them.
+	file, _ := configLoader(cmd).Path()
+	overrides, _ := cmd.Flags().GetStringArray("set")
+	if file != "" || cmd.Flags().Changed("ingress-class") {
+		return true
+	}
+	return slices.ContainsFunc(overrides, func(override string) bool {
+		return strings.HasPrefix(override, "takeOverIngressNginx=") || strings.HasPrefix(override, "ingressClass=")
+	})
+}

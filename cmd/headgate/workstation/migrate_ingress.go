@@ -1,0 +1,137 @@
+package workstation
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"headgate/config"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/translate/ingress"
+	"headgate/migrate/clusterinput"
+	"headgate/migrate/ingresses"
+	"headgate/sync/source/manifests"
+)
+
+type migrateIngressFlags struct {
+	ingresses.Options        // the settings of the translation, such as Class, Gateway and GatewayClass
+	gateway           string // the text of --gateway, which run parses into Options.Gateway
+	output            outputFormat
+}
+
+func newMigrateIngress() *cobra.Command {
+	f := &migrateIngressFlags{output: textOutput}
+	cmd := &cobra.Command{
+		Use:   "ingress [FILE...]",
+		Short: "Translate Ingresses into a Gateway and its routes",
+		Long: `ingress reads Ingresses and their Services from files; - is standard input. Without files it reads the configured cluster.
+It prints a Gateway, its routes and their EdgePolicies, and changes nothing. Comments list what is not translated.
+
+Source ranges, basic authentication and rate limits become EdgePolicies. Other access control fails closed: the path
+becomes a rule that returns 500. Pass all Ingresses of a hostname together, because the command cannot know that a
+missing Ingress protects a path.
+
+Exit codes:
+  0  everything is translated
+  1  something is closed or not translated, or the Ingresses cannot be read
+  3  invalid usage, or a file cannot be read`,
+		Example: `  kubectl get ingresses,services -A -o yaml | headgate migrate ingress - > routes.yaml
+  headgate migrate ingress --kubeconfig ~/.kube/config --class nginx --gateway edge/public`,
+		RunE: f.run,
+	}
+	addConfigFlags(cmd, "kubeconfig", "namespaces")
+	cmd.Flags().StringVar(&f.Class,
+		"class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
+	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
+	cmd.Flags().StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of its GatewayClass")
+	addOutputFlag(cmd, &f.output)
+	return cmd
+}
+
+func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
+	c, err := loadConfig(cmd, config.SourceOptional)
+	if err != nil {
+		return err
+	}
+	// Interpret the annotations with the same settings as the daemon.
+	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
+	f.Gateway, err = parseGateway(f.gateway)
+	if err != nil {
+		return usageError(err)
+	}
+	input := &snapshot.Snapshot{}
+	add := func(name string, content []byte) {
+		s := manifests.Decode(name, content)
+		input.Ingresses = append(input.Ingresses, s.Ingresses...)
+		input.Services = append(input.Services, s.Services...)
+		input.Faults = append(input.Faults, s.Faults...)
+	}
+	for _, file := range files {
+		name, content, err := readFileOrStdin(cmd, file)
+		if err != nil {
+			return usageError(err)
+		}
+		add(name, content)
+	}
+	// Without files, read the cluster. With several clusters, that is the "home", from which the daemon reads its routes.
+	// withActiveHome selects it. version is the version of this program.
+	if len(files) == 0 {
+		if c.Kubeconfig == "" {
+			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
+		}
+		for _, kind := range []string{"Ingress", "Service"} {
+			if err := clusterinput.ListManifests(cmd.Context(), withActiveHome(cmd, c), version, kind, add); err != nil {
+				return failed(err)
+			}
+		}
+	}
+	return f.translate(cmd.OutOrStdout(), input)
+}
+
+func parseGateway(text string) (snapshot.Key, error) {
+	namespace, name, _ := strings.Cut(text, "/")
+	key := snapshot.Key{Namespace: namespace, Name: name}
+	namespaceErrors := validation.IsDNS1123Label(namespace)
+	nameErrors := validation.IsDNS1123Label(name)
+	if len(namespaceErrors) > 0 || len(nameErrors) > 0 {
+		return key, fmt.Errorf("--gateway %q: write namespace/name, such as edge/public", text)
+	}
+	return key, nil
+}
+
+// translate converts the Ingresses and prints the result. It fails if a rule fails closed or a feature could not be translated.
+func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
+	result, err := ingresses.Translate(input, f.Options)
+	if err != nil {
+		return failed(err)
+	}
+	err = printAs(out, f.output, result, func(w io.Writer) error {
+		text, err := result.YAML()
+		if err == nil {
+			_, err = w.Write(text)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if len(result.Closed) > 0 || len(result.Lost) > 0 {
+		return failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
+	}
+	return nil
+}
+
+// readFileOrStdin reads a file, or standard input for "-". It also returns the name to use in messages.
+func readFileOrStdin(cmd *cobra.Command, file string) (name string, content []byte, err error) {
+	if file == "-" {
+		content, err = io.ReadAll(cmd.InOrStdin())
+		return "stdin", content, err
+	}
+	content, err = os.ReadFile(file)
+	return file, content, err
+}

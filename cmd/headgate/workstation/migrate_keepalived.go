@@ -1,0 +1,122 @@
+package workstation
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"headgate/migrate/fileinput"
+	"headgate/migrate/keepalived"
+)
+
+type keepalivedFlags struct {
+	out      string
+	include  bool
+	configID string
+	members  []string
+}
+
+func newMigrateKeepalived() *cobra.Command {
+	flagValues := &keepalivedFlags{}
+	cmd := &cobra.Command{
+		Use:   "keepalived FILE",
+		Short: "Translate a keepalived.conf into headgate.yaml",
+		Long: `keepalived reads a keepalived.conf (- is standard input) and writes the sections gossip and vip of headgate.yaml to standard
+output. On standard error it reports every line that has no counterpart, or that means something else, with what to do
+instead. It changes nothing on this host, runs no script, and shows no password.
+
+An instance becomes an entry of vip.groups, named after its virtual_router_id (vrrp-51), because that is the same on all hosts;
+the instances of a vrrp_sync_group become one entry. Translate the file of each host on that host, because priorities differ.
+
+Exit codes:
+  0  translated; read the messages on standard error
+  1  there is no VIP in the file, or it cannot be read or written
+  3  invalid usage`,
+		Example: `  headgate migrate keepalived /etc/keepalived/keepalived.conf
+  headgate migrate keepalived /etc/keepalived/keepalived.conf --member 10.0.0.11 --member 10.0.0.12 --out vip.yaml
+  ssh edge2 cat /etc/keepalived/keepalived.conf | headgate migrate keepalived - --config-id edge2`,
+		Args: requireArgs("FILE"),
+		RunE: flagValues.run,
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&flagValues.out, "out", "", "new `file` to write to, instead of standard output")
+	flags.BoolVar(&flagValues.include, "include", false, "read the files that are included, too")
+	flags.StringVar(&flagValues.configID,
+		"config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
+	flags.StringArrayVar(&flagValues.members, "member", nil,
+		"`address` of a host, this one or another; may be given several times (default those that the file names)")
+	acceptFormerFlags(cmd) // --peer, the name in release 0.2, still works for --member
+	return cmd
+}
+
+func (f *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
+	options, err := f.options()
+	if err != nil {
+		return usageError(err)
+	}
+	mainFile, err := fileinput.ReadKeepalived(args[0], cmd.InOrStdin())
+	if err != nil {
+		return failed(err)
+	}
+	result, err := keepalived.Import(mainFile, options)
+	// Print the findings even after an error, because they may explain it.
+	for _, finding := range result.Findings {
+		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), finding); err != nil {
+			return failed(fmt.Errorf("print what was found: %w", err))
+		}
+	}
+	if errors.Is(err, keepalived.ErrNothing) { // The file has no VIP.
+		err = fmt.Errorf("%s: %w", args[0], err)
+	}
+	if err != nil {
+		return failed(err)
+	}
+	if f.out == "" {
+		_, err = cmd.OutOrStdout().Write(result.Text)
+	} else {
+		err = writeNewFile(f.out, result.Text)
+	}
+	if err != nil {
+		return failed(fmt.Errorf("write the configuration: %w", err))
+	}
+	return nil
+}
+
+func (f *keepalivedFlags) options() (keepalived.Options, error) {
+	options := keepalived.Options{ID: f.configID}
+	if options.ID == "" {
+		// If the host name is unknown, the ID stays empty, as it does in keepalived.
+		name, _ := os.Hostname()
+		options.ID, _, _ = strings.Cut(name, ".")
+	}
+	if f.include {
+		options.Include = fileinput.ReadKeepalivedIncludes
+	}
+	for _, text := range f.members {
+		address, err := netip.ParseAddr(text)
+		isPlainUnicast := address.IsGlobalUnicast() && address.Zone() == "" && !address.Is4In6()
+		if err != nil || !isPlainUnicast {
+			return options, fmt.Errorf("--member %s: write a unicast address by which the others reach the host, such as 10.0.0.12", text)
+		}
+		options.Peers = append(options.Peers, address)
+	}
+	return options, nil
+}
+
+// writeNewFile creates a file, and fails if it already exists. If writing fails, it removes the file again.
+func writeNewFile(name string, text []byte) error {
+	const mode = 0o644 // it holds no secret
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(text)
+	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(name))
+	}
+	return nil
+}

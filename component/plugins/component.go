@@ -1,0 +1,21 @@
+package plugins
+
+import "headgate/component"
+
+// Component makes the daemon load the administrator's Lua plugins from a folder, and follow their changes. If a plugin cannot be
+// loaded and has no earlier working version, the routes that use it reject all requests (they fail closed).
+func Component(h *component.Host) component.Component {
+	source := New(Config{
+		Path:     h.Config.PluginDir,
+		StateDir: h.Config.StateDir,
+		Proxy:    h.Proxy,
+		Logger:   h.Log.With("component", "plugins"),
+	})
+	return component.Component{
+		Name:    "plugins",
+		Tasks:   []component.Task{{Run: source.Run}},
+		Stop:    component.StopWithSources, // at shutdown, stop together with the other providers of objects
+		Layer:   source,                    // adds the plugins to every snapshot of the Kubernetes objects
+		CatchUp: source.Rescan,             // lets `headgate status --wait` see the latest changes of the folder
+	}
+}

@@ -1,0 +1,107 @@
+package routing
+
+import (
+	"net/netip"
+
+	"headgate/config"
+	"headgate/gateway/claim"
+	"headgate/gateway/edgepolicy"
+	"headgate/gateway/foreign"
+	"headgate/gateway/snapshot"
+	"headgate/gateway/translate/gatewayapi"
+	"headgate/sync/source/kubewatch"
+)
+
+// Adoption returns which objects of other controllers the daemon must read from the cluster. During a migration, headgate can "adopt"
+// the Gateways and Ingresses of another product, such as Traefik, and serve them unchanged.
+func Adoption(c config.Config) kubewatch.Adoption {
+	// Filters are the other product's middlewares and plugins.
+	return kubewatch.Adoption{Gateways: len(c.Gateways) > 0, Filters: c.ReadsForeignFilters()}
+}
+
+// adoptedGateways converts the "gateways" list of the configuration, which names the other controller's Gateways that headgate serves.
+func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
+	for _, g := range c.Gateways {
+		list = append(list, gatewayapi.Adopted{
+			Key:       objectKeys(g.Name)[0], // objectKeys returns one key for each "namespace/name" that it is given
+			Addresses: g.Addresses,
+			// Shadow means that the other controller still serves the Gateway too.
+			Shadow: g.Shadow,
+			// ExposesIngresses means that clients can reach the Ingresses on an address of this Gateway, although that address is not
+			// published for the Ingresses.
+			ExposesIngresses: c.ExposesIngresses(g),
+		})
+	}
+	return list
+}
+
+// exclusiveAddresses returns the Gateways that own each exclusive address, or nil if there is no such address. Ingresses and other
+// Gateways are not served on an exclusive address.
+func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
+	owners := map[netip.Addr][]snapshot.Key{}
+	for _, g := range c.Gateways {
+		if !g.Exclusive {
+			continue
+		}
+		for _, address := range g.Addresses {
+			owners[address] = append(owners[address], objectKeys(g.Name)...)
+		}
+	}
+	if len(owners) == 0 {
+		return nil
+	}
+	return owners
+}
+
+func adoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
+	for _, g := range adoptedGateways(c) {
+		keys = append(keys, g.Key)
+	}
+	return keys
+}
+
+// topLevelPolicies converts the top-level "policies" list of the configuration.
+//
+// An entry can replace another product's access control, such as a Traefik Middleware. If the entry has neither namespaces nor
+// targets, it applies to every object that references that Middleware (WhereNamed). In the policy list of an Ingress class, the same
+// entry would apply to the whole class instead.
+func topLevelPolicies(c config.Config) []edgepolicy.Default {
+	list := defaultPolicies(c.Policies)
+	for i, d := range list {
+		list[i].WhereNamed = len(d.Replaces) > 0 && len(d.Namespaces) == 0 && len(d.Targets) == 0
+	}
+	return list
+}
+
+// defaultPolicies parses policy entries of the configuration. Each entry attaches an EdgePolicy to routes without editing the routes.
+// EdgePolicy is headgate's custom resource for access control.
+func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
+	for _, p := range entries {
+		// Use is the "namespace/name" of the EdgePolicy.
+		d := edgepolicy.Default{Policy: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
+		for _, target := range p.Targets {
+			d.Targets = append(d.Targets, claim.ParseTarget(target))
+		}
+		// Each item names an object or annotation of the other product. The fingerprint identifies the version of its rules that the
+		// administrator has confirmed.
+		for _, r := range p.Replaces {
+			object := claim.ParseTarget(r.Object).Object
+			d.Replaces = append(d.Replaces, claim.Replaced{Object: object, Annotation: r.Annotation, Fingerprint: r.Fingerprint})
+		}
+		list = append(list, d)
+	}
+	return list
+}
+
+// foreignMappings collects the policy entries that can stand in for another product's access control: entries with "targets" or
+// "replaces".
+func foreignMappings(c config.Config) foreign.Mappings {
+	// Adopting is set during a migration. Following keeps watching the old product's objects for changes afterwards.
+	m := foreign.Mappings{Adopting: c.Adopting(), Following: c.FollowOldGateway}
+	for _, d := range topLevelPolicies(c) {
+		if len(d.Targets) > 0 || len(d.Replaces) > 0 {
+			m.Entries = append(m.Entries, d)
+		}
+	}
+	return m
+}

@@ -1,0 +1,131 @@
+package routing
+
+import (
+	"slices"
+	"time"
+
+	"headgate/config"
+	"headgate/config/configmap"
+	"headgate/gateway/compose"
+	"headgate/gateway/filter/all"
+	"headgate/gateway/model"
+	"headgate/gateway/problem"
+	"headgate/sync/nginx/nginxproc"
+)
+
+// httpSettings returns nginx's global settings for headers, logging, compression, TLS and keep-alive.
+func httpSettings(c config.Config) *model.HTTPSettings {
+	headers := c.Headers
+	tlsConfig := c.TLS
+	pool := c.UpstreamKeepAlive
+	if headers.OriginalURI {
+		headers.Request = append([]string{"X-Original-URI: $request_uri"}, headers.Request...)
+	}
+	if !tlsConfig.SessionCache {
+		tlsConfig.SessionCacheSize = 0
+	}
+	format, _ := model.ParseLogFormat(c.AccessLog.Template) // the config package has already validated the template
+	return &model.HTTPSettings{
+		HeaderBufferBytes: int64(c.HTTP.HeaderBufferSize), HeaderTimeout: time.Duration(c.HTTP.HeaderTimeout),
+		LargeHeaderBuffers: c.HTTP.LargeHeaderBuffers, LargeHeaderBufferBytes: int64(c.HTTP.LargeHeaderBufferSize),
+		KeepAliveTimeout: time.Duration(c.HTTP.KeepAliveTimeout), KeepAliveRequests: c.HTTP.KeepAliveRequests,
+		MaxConcurrentStreams: c.HTTP.MaxConcurrentStreams,
+
+		Underscores: headers.Underscores, InvalidHeaders: !headers.IgnoreInvalid, ServerTokens: headers.ServerTokens,
+		// This setting passes the backend's Server header on to the client.
+		PeerServerHeader: headers.BackendServer,
+		RealIP:           headers.RealIP, ClientHeader: headers.ForwardedFor, FullForwardedFor: headers.FullForwardedFor,
+		NoRequestID:    !headers.GenerateRequestID,
+		RequestHeaders: parseAll(headers.Request, model.ParseFormatHeader),
+
+		LogFormat: format, LogEscape: c.AccessLog.Escape,
+		// The Brotli settings have the same fields as the gzip settings, so one conversion serves both.
+		Gzip: compression(c.Gzip), Brotli: compression(config.Gzip(c.Brotli)),
+		TLS: model.TLSSettings{
+			Protocols: tlsConfig.Protocols, Ciphers: tlsConfig.Ciphers, Curves: tlsConfig.Curves, BufferBytes: int64(tlsConfig.BufferSize),
+			SessionCacheBytes: int64(tlsConfig.SessionCacheSize), SessionTimeout: time.Duration(tlsConfig.SessionTimeout),
+			SessionTickets: tlsConfig.SessionTickets,
+		},
+		Pool: model.PoolSettings{
+			Connections: pool.Connections, Requests: pool.Requests, Time: time.Duration(pool.Time), Timeout: time.Duration(pool.Timeout),
+		},
+	}
+}
+
+func compression(c config.Gzip) model.Compression {
+	if !c.Enabled {
+		return model.Compression{}
+	}
+	return model.Compression{Level: c.Level, MinBytes: int64(c.MinLength), Types: c.Types}
+}
+
+// globalRules returns the rules that apply to all routes, such as block lists and response headers. It returns nil if there are none.
+func globalRules(c config.Config) *model.GlobalRules {
+	rules := &model.GlobalRules{
+		Clients:    model.NewIPAllowList(nil, c.Block.CIDRs), // allows everybody except the blocked ranges
+		UserAgents: parseAll(c.Block.UserAgents, model.ParseTextPattern), Referers: parseAll(c.Block.Referers, model.ParseTextPattern),
+		ResponseHeaders: parseAll(c.Headers.Response, model.ParseFormatHeader), HiddenHeaders: c.Headers.Hide,
+		RejectUnknownNames: c.TLS.RejectUnknownNames,
+	}
+	if accessLogPath(c) != "" {
+		rules.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern)
+	}
+	if !rules.HasRequestRules() && !rules.HasResponseRules() && !rules.RejectUnknownNames {
+		return nil
+	}
+	return rules
+}
+
+func accessLogPath(c config.Config) string {
+	if c.AccessLog.Disabled {
+		return ""
+	}
+	return c.AccessLog.Path
+}
+
+// parseAll parses each text. It ignores errors, because the config package has already validated the texts.
+func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
+	var all []T
+	for _, text := range texts {
+		if value, err := parse(text); err == nil {
+			all = append(all, value)
+		}
+	}
+	return all
+}
+
+// defaultProfile returns the profile (the buffer and retry settings in nginx.conf) of routes that override nothing.
+// It includes the configured annotation defaults, so that an Ingress without annotations needs no profile of its own.
+func defaultProfile(c config.Config) model.Profile {
+	p := retryProfile(c.Upstreams)
+	// Read the annotations of an imaginary Ingress that has none, which yields the defaults. The package "all" knows every annotation.
+	const useDefaultPrefix = ""
+	reader := all.NewReader(useDefaultPrefix).WithDefaults(c.IngressDefaults.Annotations())
+	values, _ := reader.Read(nil)
+	if values.Proxying != nil {
+		compose.ApplyProxySettings(&p, values.Proxying)
+	}
+	// The default profile always buffers request bodies. Only a profile's name tells the proxy that it streams bodies, and the default
+	// profile has no name. So routes that stream bodies need a named profile, even if streaming is the configured default.
+	p.RequestUnbuffered = false
+	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
+	return p
+}
+
+// WarnOfMissingFeatures adds a warning to r if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
+func WarnOfMissingFeatures(r *configmap.Result, features nginxproc.Features) {
+	if r.Config.Brotli.Enabled && features.Brotli == "" {
+		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
+	}
+}
+
+// WithProblems returns the result of a build with additional problems (errors and warnings about objects). It does not modify r.
+func WithProblems(r *compose.Result, more []problem.Problem) *compose.Result {
+	if len(more) == 0 {
+		return r
+	}
+	out := *r
+	out.Problems = slices.Concat(r.Problems, more)
+	slices.SortFunc(out.Problems, problem.Compare)
+	return &out
+}
