@@ -6,6 +6,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/geoip"
 )
 
@@ -39,7 +40,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 	machine := ct.env.machine
 	machine.OpenFiles = assemble.OpenFilesLimit(c)
 	active := &activeConfig{
-		config: c, options: assemble.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles,
+		config: c, options: routing.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles,
 	}
 	// A private gateway is the temporary gateway of a command such as `headgate explain`. It listens only on Unix sockets.
 	active.layout.Private = ct.env.private

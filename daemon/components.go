@@ -9,7 +9,7 @@ import (
 	"headgate/component/clusters"
 	"headgate/component/clusters/home"
 	"headgate/component/groupsync"
-	"headgate/component/pluginfolder"
+	"headgate/component/plugins"
 	"headgate/component/proxyupdate"
 	"headgate/component/quarantine"
 	"headgate/component/remotemetrics"
@@ -55,7 +55,7 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 			localMetrics(host),
 			remotemetrics.Component(host),
 			webhook.Component(host),
-			pluginfolder.Component(host),
+			plugins.Component(host),
 			appliedManifests(host), // the objects stored by `headgate apply`
 			acmeComponent,
 			clustersComponent,

@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/snippet"
 	"headgate/ops/diff"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/reconcile"
 )
@@ -43,7 +44,7 @@ func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
 	if len(s.wanted) == 0 {
 		return r
 	}
-	out := *assemble.WithProblems(r, s.Problems)
+	out := *routing.WithProblems(r, s.Problems)
 	keys := slices.Concat(r.ConfigMaps, s.wanted)
 	slices.SortFunc(keys, snapshot.Key.Compare)
 	out.ConfigMaps = slices.Compact(keys)
@@ -149,7 +150,7 @@ func (ct *configTranslator) applyConfigMap(ctx context.Context, active *activeCo
 // verifyTLS asks nginx whether OpenSSL supports the ciphers and curves. If nginx cannot be run, the settings are accepted.
 func (ct *configTranslator) verifyTLS(ctx context.Context, c config.Config, layout nginxconf.Layout) error {
 	layout.Private = true // Use only Unix sockets, so that the test binds no public port.
-	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
+	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}, layout)
 	if err != nil {
 		return err
 	}

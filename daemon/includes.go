@@ -7,6 +7,7 @@ import (
 	"headgate/config/configmap"
 	"headgate/gateway/model"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/includes"
 )
 
@@ -55,7 +56,7 @@ func (ct *configTranslator) newIncludeValidator(c config.Config) includes.Valida
 	return includes.Validator{
 		Dir: c.Proxy.IncludeDir, Layout: assemble.Layout(c, ct.env.paths, ct.env.machine), Test: ct.plane.proxy.Test,
 		Model: &model.Model{
-			Settings: assemble.Settings(c), Listeners: assemble.EffectiveListeners(assemble.Listeners(c), ct.env.machine.Features),
+			Settings: routing.Settings(c), Listeners: assemble.EffectiveListeners(routing.Listeners(c), ct.env.machine.Features),
 		},
 	}
 }

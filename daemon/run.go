@@ -15,7 +15,6 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/internal/shutdown"
 	"headgate/ops/acceptedconfig"
-	"headgate/sync/assemble"
 )
 
 // Options holds what the calling program provides to the daemon.
@@ -38,7 +37,7 @@ type Options struct {
 // Run runs the daemon until ctx ends or one of its parts fails. It tunes the garbage collector of the whole process.
 func Run(ctx context.Context, c config.Config, opts Options) error {
 	setGCPercent(gcPercentWhileLoading)
-	if assemble.DetectHost().NoIPv6 {
+	if config.DetectHost().NoIPv6 {
 		opts.Log.Info("this kernel has no IPv6: the proxy listens on IPv4 only")
 	}
 	d, configErr, err := openOrFallBack(ctx, c, opts)

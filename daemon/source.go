@@ -10,12 +10,14 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/api/vipclient"
 	"headgate/component"
 	"headgate/component/clusters/home"
 	"headgate/config"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/reconcile"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lossguard"
@@ -165,7 +167,8 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 		secrets:    watcher,
 		configMaps: watcher.ConfigMaps(),
 		cluster: &component.Cluster{
-			Client: watcher.Client, Lookup: watcher.Lookup, APIServers: watcher.APIServers, Credentials: watcher.CheckCredentials,
+			Client: watcher.Client, Lookup: watcher.Lookup, APIServers: watcher.APIServers,
+			Credentials: func() vipclient.ClusterCredentials { return vipclient.ClusterCredentials(watcher.CheckCredentials()) },
 		},
 
 		setControllers: watcher.SetControllers,
@@ -177,7 +180,7 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 	writer, err = kubestatus.New(kubestatus.Config{
 		Observed: watcher.Observed, Programmed: host.Query,
 		Client: watcher.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
-		ClassAddresses: assemble.PublishedByClass(c),
+		ClassAddresses: routing.PublishedByClass(c),
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),
 	})
 	if err != nil {

@@ -28,7 +28,7 @@ rm -rf "$out"
 mkdir -p "$out" dist
 
 binary() { # path architecture
-  GOOS=linux GOARCH=$2 scripts/go-env.sh go build -ldflags "-s -w -X main.version=$PACKAGE_VERSION" -o "$1" ./cmd/headgate
+  GOOS=linux GOARCH=$2 scripts/go-env.sh go build -ldflags "-s -w -X headgate/cmd/headgate/cli.version=$PACKAGE_VERSION" -o "$1" ./cmd/headgate
 }
 
 pages() {

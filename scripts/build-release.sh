@@ -17,5 +17,7 @@ fi
 source_dir=$(mktemp -d)
 trap 'rm -rf "$source_dir"' EXIT
 git archive "$commit" | tar -C "$source_dir" -xf -
+# Older commits keep the version in the package main. The linker ignores the variable that does not exist.
+set_version="-X main.version=$version -X headgate/cmd/headgate/cli.version=$version"
 # Today's compiler flags let Go find all dependencies in its build cache.
-scripts/go-env.sh go build -C "$source_dir" -ldflags "-s -w -X main.version=$version" -o "$root/$output" ./cmd/headgate
+scripts/go-env.sh go build -C "$source_dir" -ldflags "-s -w $set_version" -o "$root/$output" ./cmd/headgate

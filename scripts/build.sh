@@ -22,4 +22,5 @@ report_progress() {
   done
 }
 
-scripts/go-env.sh go build -v -ldflags "-s -w -X main.version=$(packaging/version.sh)" -o bin/headgate ./cmd/headgate 2>&1 | report_progress
+link_flags="-s -w -X headgate/cmd/headgate/cli.version=$(packaging/version.sh)"
+scripts/go-env.sh go build -v -ldflags "$link_flags" -o bin/headgate ./cmd/headgate 2>&1 | report_progress

@@ -1,5 +1,5 @@
-// Command headgate is an edge gateway for Kubernetes. This one binary contains the daemon and all tools around it. This package only
-// parses flags, calls the other packages and prints their results. Each subcommand has its own file.
+// Command headgate is an edge gateway for Kubernetes. This one binary contains the daemon and all tools around it. The subcommands are
+// in the packages workstation and host. The build for macOS leaves out the latter.
 package main
 
 import (
@@ -9,6 +9,7 @@ import (
 	"os/signal"
 	"syscall"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/sync/source/kubewatch"
 )
 
@@ -17,13 +18,10 @@ import (
 //go:generate go run . dev api --openapi ../../docs/reference/openapi.json --typescript ../../web/src/api.gen.ts
 //go:generate go run . rbac --config /dev/null --out ../../packaging/rbac.yaml
 
-// version is set by the linker.
-var version = "unknown"
-
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 	context.AfterFunc(ctx, stop) // a second Ctrl-C exits at once
 	// Discard client-go's log, which would otherwise be mixed into a command's output. Commands that have a logger redirect it there.
 	kubewatch.RouteKlog(slog.New(slog.DiscardHandler))
-	os.Exit(execute(ctx, os.Args[1:], os.Stdout, os.Stderr))
+	os.Exit(cli.Execute(ctx, cli.NewRoot(commands()), os.Args[1:], os.Stdout, os.Stderr))
 }

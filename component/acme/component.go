@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/group/gossip"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 // topic names the channel through which gateway hosts exchange certificates and challenges.
@@ -113,7 +114,7 @@ func publicAddresses(h *component.Host) []netip.Addr {
 
 // addProblems reports failed orders on the objects that requested the certificates.
 func (m *Manager) addProblems(r *compose.Result) *compose.Result {
-	return assemble.WithProblems(withoutProblemsOfStore(r), m.Problems())
+	return routing.WithProblems(withoutProblemsOfStore(r), m.Problems())
 }
 
 // withoutProblemsOfStore removes the problems that concern ACME's synthetic Secrets, because users can neither see nor edit them.

@@ -17,6 +17,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/internal/account"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
 )
@@ -113,7 +114,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 	layout = assemble.Layout(c, paths, machine)
 	layout.Private = true  // listen only on unix sockets
 	layout.ErrorQueue = "" // do not queue error messages, because firstError reads the log right after a failure
-	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
+	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}, layout)
 	if err != nil {
 		return layout, "", err
 	}

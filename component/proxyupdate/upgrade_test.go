@@ -8,6 +8,7 @@ import (
 	"headgate/gateway/model"
 	"headgate/gateway/nginxconf"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 // An upgrade of nginx is refused if it would lose a feature. That is only the case if the old nginx has the feature, the new nginx
@@ -17,7 +18,7 @@ func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
 	render := func(inUse string) []byte {
 		c := config.Default()
 		listener := model.Listener{Scheme: model.HTTP, Address: netip.MustParseAddrPort("127.0.0.1:80"), HTTP2: inUse == "h2c"}
-		m := &model.Model{Settings: assemble.Settings(c), Listeners: []model.Listener{listener}}
+		m := &model.Model{Settings: routing.Settings(c), Listeners: []model.Listener{listener}}
 		layout := assemble.Layout(c, assemble.PathsOf(c), assemble.Machine{LuaDir: "/lua", LuaBuild: "0"})
 		profile := m.Settings.DefaultProfile
 		profile.Cache = inUse == "cache"

@@ -21,7 +21,7 @@ import (
 	"headgate/migrate/framework"
 	"headgate/migrate/report"
 	"headgate/migrate/settings"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/rbac"
 )
 
@@ -116,7 +116,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 		return nil, err
 	}
 	// Run the converters. They need to know the ports that the edge hosts already use.
-	buildOptions := assemble.BuildOptions(m.configFile.Config)
+	buildOptions := routing.BuildOptions(m.configFile.Config)
 	m.Result = framework.Convert(in, o.Products, framework.Options{
 		Gateway: o.Gateway, OwnNamespace: m.configFile.Status.LeaseNamespace, GatewayClass: o.GatewayClass,
 		Controller: cmp.Or(m.configFile.ControllerNames...), // the first name

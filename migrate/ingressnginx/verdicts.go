@@ -13,7 +13,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/report"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 // evaluateIngresses computes the routes that headgate would serve with the generated configuration. It then gives each Ingress a
@@ -112,7 +112,7 @@ func (m *migration) buildRoutes() *compose.Result {
 	if m.class != nil && applied.Config.OfClass[m.class.Name] != nil {
 		m.effective = *applied.Config.OfClass[m.class.Name]
 	}
-	options := assemble.BuildOptions(applied.Config)
+	options := routing.BuildOptions(applied.Config)
 	options.Firewall.HasModule = true
 	options.Firewall.HasCoreRules = true
 	options.Firewall.Block = m.effective.ModSecurity.Block
@@ -127,7 +127,7 @@ func (m *migration) buildRoutes() *compose.Result {
 		builder.LearnRegexes(valid)
 		result = builder.Build(&objects, m.Now)
 	}
-	return assemble.WithProblems(result, applied.Problems)
+	return routing.WithProblems(result, applied.Problems)
 }
 
 func (m *migration) addVerdict(ing Ingress, findings []Finding) {

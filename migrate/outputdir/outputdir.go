@@ -17,7 +17,6 @@ import (
 	"headgate/internal/statefile"
 	"headgate/migrate/edits"
 	"headgate/migrate/report"
-	"headgate/ops/setup"
 )
 
 const (
@@ -137,7 +136,7 @@ func Write(folder string, names []string, files map[string][]byte, generated []b
 		// headgate.yaml is the first name, and writing it with WriteWithBackup also creates the folder.
 		_, edited := last.editedContent(folder, name)
 		if edited || name == "headgate.yaml" {
-			backup, err = setup.WriteWithBackup(path, files[name], mode)
+			backup, err = statefile.WriteWithBackup(path, files[name], mode)
 		} else {
 			err = statefile.Write(path, files[name], mode)
 		}

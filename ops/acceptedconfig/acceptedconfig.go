@@ -47,7 +47,7 @@ func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, erro
 		return config.Config{}, errNeverAccepted
 	}
 	overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
-	return assemble.DetectHost().Load(accepted, overrides, need)
+	return config.DetectHost().Load(accepted, overrides, need)
 }
 
 // ForStart loads the configuration that a unit starts with. If the file on disk is invalid, it returns the last accepted
@@ -115,7 +115,7 @@ func (l Loader) ForClient() (c config.Config, refused, err error) {
 	// These commands run no program from the configuration, so even root may use the copy. It reads the copy with its owner's permissions.
 	_ = account.AsOwner(func() error {
 		overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
-		accepted, err := assemble.DetectHost().Load(assemble.AcceptedFile(stateDir), overrides, config.SourceOptional)
+		accepted, err := config.DetectHost().Load(assemble.AcceptedFile(stateDir), overrides, config.SourceOptional)
 		if err == nil {
 			c = accepted
 		}
@@ -134,7 +134,7 @@ func (l Loader) isFaultOfFile() bool {
 		return false
 	}
 	// If the flags are valid with an empty file, the file must be at fault.
-	_, err = assemble.DetectHost().Load(os.DevNull, overrides, config.SourceOptional)
+	_, err = config.DetectHost().Load(os.DevNull, overrides, config.SourceOptional)
 	return err == nil
 }
 

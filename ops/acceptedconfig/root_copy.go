@@ -10,7 +10,6 @@ import (
 
 	"headgate/config"
 	"headgate/internal/statefile"
-	"headgate/sync/assemble"
 )
 
 // The VIP process, which manages the host's virtual IP addresses, has the capability NET_ADMIN, and the daemon does not. While the
@@ -35,7 +34,7 @@ func (l Loader) loadRootCopy() (config.Config, error) {
 	if err != nil {
 		return config.Config{}, err
 	}
-	return assemble.DetectHost().Load(l.RootCopyPath(), overrides, config.SourceOptional)
+	return config.DetectHost().Load(l.RootCopyPath(), overrides, config.SourceOptional)
 }
 
 // SaveRootCopy replaces root's copy with the configuration file. It does nothing while that file is invalid.

@@ -13,7 +13,6 @@ import (
 
 	"headgate/config"
 	"headgate/ops/setup"
-	"headgate/sync/assemble"
 )
 
 // Options describes how the host being restored differs from the host that was backed up. With the zero value, that is detected
@@ -149,7 +148,7 @@ func parseConfig(e Entry) (config.Config, error) {
 		return config.Config{}, err
 	}
 	// Load the file without overrides from flags (nil), and accept it even if it names no source of Kubernetes objects.
-	c, err := assemble.DetectHost().Load(file, nil, config.SourceOptional)
+	c, err := config.DetectHost().Load(file, nil, config.SourceOptional)
 	if err != nil {
 		return c, errors.New(strings.ReplaceAll(err.Error(), file, e.Path))
 	}

@@ -148,3 +148,16 @@ func (c *Cluster) verify(ctx context.Context, cluster *api.Cluster, token string
 	}
 	return nil
 }
+
+// AdminConfig reads an administrator's kubeconfig. If kubeconfig is "", it finds the file as kubectl does.
+func AdminConfig(kubeconfig string) (*rest.Config, error) {
+	rules := clientcmd.NewDefaultClientConfigLoadingRules()
+	rules.ExplicitPath = kubeconfig
+	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
+	if clientcmd.IsEmptyConfig(err) {
+		return nil, errors.New("there is no kubeconfig: name an administrator's with --kubeconfig or KUBECONFIG")
+	} else if err != nil {
+		return nil, fmt.Errorf("read the kubeconfig: %w", err)
+	}
+	return config, nil
+}

@@ -12,7 +12,6 @@ import (
 	"headgate/api/admin"
 	"headgate/api/diffreport"
 	"headgate/component/acme"
-	"headgate/component/pluginfolder"
 	"headgate/gateway/claim"
 	"headgate/gateway/compose"
 	"headgate/gateway/filter/authenticate/provider"
@@ -22,9 +21,11 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfolder"
 )
 
 // Daemon gives a comparison access to the running daemon and its nginx. The daemon pushes hosts, upstreams and certificates to nginx
@@ -175,7 +176,7 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	if provider.Pending(result.Providers) {
 		c.addNote("an identity provider has not been fetched: its keys and endpoints are not compared")
 	}
-	return assemble.WithProblems(result, configMapProblems)
+	return routing.WithProblems(result, configMapProblems)
 }
 
 // desiredState renders nginx.conf and encodes the objects to push. It never shrinks nginx's shared memory below its current size.

@@ -25,6 +25,7 @@ import (
 	"headgate/gateway/plan"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/source/manifests"
 )
@@ -79,7 +80,7 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	t.Helper()
 	c := config.Default()
 	c.StateDir, c.RuntimeDir = t.TempDir(), "/run/headgate"
-	options := assemble.BuildOptions(c)
+	options := routing.BuildOptions(c)
 	options.ProfileName = nginxconf.ProfileName
 	s, err := manifests.Read(manifests.Config{Folders: []string{folder}}, now)
 	if err != nil {

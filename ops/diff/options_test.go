@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"headgate/config"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 // The daemon sends its build options to `headgate diff` as JSON. They must survive the round trip, and the command of headgate's first
@@ -14,7 +14,7 @@ import (
 func TestOptionsSurviveJSON(t *testing.T) {
 	c := config.Default()
 	c.ACME.Email, c.ACME.Domains = "ops@example.com", []string{"example.com"}
-	want := Options{assemble.BuildOptions(c)}
+	want := Options{routing.BuildOptions(c)}
 	text, err := json.Marshal(want)
 	if err != nil {
 		t.Fatal(err)

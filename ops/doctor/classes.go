@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"headgate/config"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 // checkIngressClasses reports where each Ingress class in the setting ingressClasses is served. A class may reserve IP addresses for
@@ -19,7 +19,7 @@ func (r *checker) checkIngressClasses(context.Context) {
 	if len(r.Config.IngressClasses) == 0 {
 		return
 	}
-	vips := assemble.BuildOptions(r.Config).VIPs
+	vips := routing.BuildOptions(r.Config).VIPs
 	for _, class := range r.Config.IngressClasses {
 		for _, address := range class.Addresses {
 			if !slices.Contains(vips, address) && !r.hasAddress(address) {
@@ -31,8 +31,8 @@ func (r *checker) checkIngressClasses(context.Context) {
 	}
 	// Ingresses of classes that are not listed get publish.addresses in their status, but are not reachable on a reserved address.
 	for _, text := range r.Config.Publish.Addresses {
-		address, _ := netip.ParseAddr(text)                            // a DNS name belongs to no class
-		reservedFor := assemble.Settings(r.Config).Classes.At(address) // the name of a class, or "" for a shared address
+		address, _ := netip.ParseAddr(text)                           // a DNS name belongs to no class
+		reservedFor := routing.Settings(r.Config).Classes.At(address) // the name of a class, or "" for a shared address
 		if reservedFor != "" && r.servesUnlistedClasses() {
 			r.warn("write a shared address into publish.addresses, or add the other classes to ingressClasses",
 				"publish.addresses has %s, which serves only class %s, so it is the wrong address for the other Ingresses", address, reservedFor)

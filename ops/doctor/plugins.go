@@ -4,8 +4,8 @@ import (
 	"context"
 	"strings"
 
-	"headgate/component/pluginfolder"
 	"headgate/gateway/snapshot"
+	"headgate/sync/source/pluginfolder"
 )
 
 // checkPlugins parses the Lua plugins in pluginDir. It reports each invalid file or, if all are valid, lists the plugins. Without

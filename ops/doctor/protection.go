@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	"headgate/component/pluginfolder"
 	"headgate/config"
 	"headgate/config/configmap"
 	"headgate/gateway/admission"
@@ -17,10 +16,12 @@ import (
 	"headgate/gateway/snapshot"
 	"headgate/internal/account"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/lastgood"
 	"headgate/sync/source/manifests"
 	"headgate/sync/source/manifeststore"
+	"headgate/sync/source/pluginfolder"
 )
 
 // listTimeout bounds the reading of all objects of a cluster.
@@ -130,7 +131,7 @@ func (r *checker) buildFrom(
 	r.objects = objects
 	// Merge the settings of ingress-nginx's ConfigMap into the configuration. nil leaves out the optional verification of the values.
 	c = configmap.Apply(c, objects, lastGoodSettings, nil).Config
-	builder := compose.New(assemble.BuildOptions(c))
+	builder := compose.New(routing.BuildOptions(c))
 	builder.Restore(lastGoodObjects)
 	result := builder.Build(objects, r.Host.Now())
 	// The daemon would have nginx validate new regular expressions. Here their validity is estimated instead. An invalid one brings back

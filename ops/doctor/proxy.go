@@ -16,6 +16,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/internal/account"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/nginxproc"
 )
 
@@ -176,7 +177,7 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 	}
 	layout := assemble.Layout(c, paths, machine)
 	layout.PIDFile = paths.PID
-	conf, err := nginxconf.Render(&model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}, layout)
+	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}, layout)
 	if err != nil {
 		return err
 	}
@@ -244,7 +245,7 @@ func (r *checker) checkStockService(name string) {
 	if hasDropIn && !isOverridden {
 		return
 	}
-	for _, l := range assemble.Listeners(r.Config) {
+	for _, l := range routing.Listeners(r.Config) {
 		if l.Address.Port() == stockPort {
 			r.warn("systemctl disable --now "+name, "%s is enabled and takes port %d when this host boots", name, stockPort)
 			return

@@ -15,6 +15,7 @@ import (
 	"headgate/gateway/reach"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/backend/hostnet"
 )
 
@@ -124,7 +125,7 @@ func (r *checker) podsToTestDirectly(ctx context.Context, client kubernetes.Inte
 		return nil
 	}
 	// Run the daemon's route planner to learn which routes it would add. This does not change the host's routes.
-	options := assemble.BuildOptions(r.Config)
+	options := routing.BuildOptions(r.Config)
 	hostNetwork, err := hostnet.Read(assemble.ReachOptions(r.Config).VIPs)
 	if err != nil {
 		return pods

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"headgate/component/pluginfolder"
 	"headgate/config"
 	"headgate/config/configmap"
 	"headgate/gateway/admission"
@@ -22,8 +21,9 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/routecheck"
 	"headgate/gateway/snapshot"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/pluginfolder"
 )
 
 // Stdin is the File.Name of standard input.
@@ -102,7 +102,7 @@ func Run(ctx context.Context, files []File, options Options, now time.Time) Repo
 	invalidValues := checkSchemas(objects)
 	// Add placeholders for the objects that a chart expects in the cluster: the IngressClass, the GatewayClass and parent Gateways.
 	assumed := addAssumedObjects(objects, cfg, options.GatewayClass)
-	settings := admission.Config{Options: assemble.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
+	settings := admission.Config{Options: routing.BuildOptions(cfg), StrictPathTypes: cfg.Webhook.StrictPathTypes}
 	verdict, built := admission.New(settings).ReviewAll(ctx, objects, now)
 	// Only nginx can validate some values, such as regular expressions. If there are any, start nginx and review everything again.
 	if len(verdict.Unchecked) > 0 && options.WithProxy != nil {

@@ -19,6 +19,7 @@ import (
 	"headgate/config/configmap"
 	"headgate/ops/acceptedconfig"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/includes"
 	"headgate/sync/nginx/luapush"
 	"headgate/sync/nginx/nginxproc"
@@ -80,7 +81,7 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 		return err
 	}
 	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
-	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: assemble.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.Applied})
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: routing.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.Applied})
 	if err := p.nginx.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
@@ -123,8 +124,8 @@ func (p *Proxy) installLastApplied(
 	c = configmap.Restore(c, savedConfigMap).Config
 	machine.OpenFiles = assemble.OpenFilesLimit(c)
 	renderInput = reconcile.Config{
-		Layout: assemble.Layout(c, p.paths, machine), Settings: assemble.Settings(c),
-		Listeners: assemble.Listeners(c), Ports: p.nginx, AppliedFile: p.paths.Applied,
+		Layout: assemble.Layout(c, p.paths, machine), Settings: routing.Settings(c),
+		Listeners: routing.Listeners(c), Ports: p.nginx, AppliedFile: p.paths.Applied,
 	}
 	included, includesErr := includes.Load(p.paths.Includes)
 	renderInput.Layout.Includes = included

@@ -13,7 +13,6 @@ import (
 
 	"headgate/api/admin"
 	"headgate/component/acme"
-	"headgate/component/pluginfolder"
 	"headgate/config"
 	"headgate/config/configmap"
 	"headgate/gateway/compose"
@@ -23,9 +22,11 @@ import (
 	"headgate/internal/account"
 	"headgate/lua"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 	"headgate/sync/source/manifests"
+	"headgate/sync/source/pluginfolder"
 )
 
 // Output is the generated configuration and the problems found in the manifests.
@@ -91,7 +92,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	// Merge in the settings of an ingress-nginx ConfigMap among the manifests. There are no earlier values to fall back on.
 	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
 	c = effective.Config
-	options := assemble.BuildOptions(c)
+	options := routing.BuildOptions(c)
 	hostLayout := detectLayout(ctx, c)
 	options.Firewall = assemble.Firewall(c, hostLayout) // the web application firewall depends on the installed modules
 	builder := compose.New(options)
@@ -124,7 +125,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 		output.routes += len(host.Routes)
 	}
 	// Convert the problems of the build and of the ConfigMap to the format of the admin API.
-	for _, problem := range assemble.WithProblems(result, effective.Problems).Problems {
+	for _, problem := range routing.WithProblems(result, effective.Problems).Problems {
 		output.Problems = append(output.Problems, assemble.Problem(problem))
 	}
 	return output, nil

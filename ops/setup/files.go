@@ -67,62 +67,14 @@ func WriteConfig(path string, text []byte) (backup string, err error) {
 	return writeFile(path, text, configMode, Replace)
 }
 
-// WriteWithBackup writes any file atomically. If the file existed with other content, it returns the path of the backup.
-func WriteWithBackup(path string, text []byte, mode fs.FileMode) (backup string, err error) {
-	return writeFile(path, text, mode, Replace)
-}
-
 // writeFile writes a file atomically, unless it has that content already. If the file exists with other content, the policy decides:
 // Replace backs it up first, and KeepExisting returns ErrExists.
 func writeFile(path string, text []byte, mode fs.FileMode, policy OverwritePolicy) (backup string, err error) {
-	if err := os.MkdirAll(filepath.Dir(path), folderMode); err != nil { // secret files have their own mode
-		return "", fmt.Errorf("make the folder: %w", err)
+	old, err := os.ReadFile(path) // WriteWithBackup reports a file that cannot be read
+	if err == nil && policy != Replace && !bytes.Equal(old, text) {
+		return "", fmt.Errorf("%s %w", path, ErrExists)
 	}
-	old, err := os.ReadFile(path)
-	exists := err == nil
-	if !exists && !errors.Is(err, fs.ErrNotExist) {
-		return "", fmt.Errorf("read the old file: %w", err)
-	}
-	if exists {
-		if bytes.Equal(old, text) {
-			return "", nil
-		}
-		if policy != Replace {
-			return "", fmt.Errorf("%s %w", path, ErrExists)
-		}
-		backup, err = writeBackup(path, old)
-		if err != nil {
-			return "", err
-		}
-	}
-	if err := statefile.WriteExact(path, text, mode); err != nil {
-		return backup, fmt.Errorf("write %s: %w", path, err)
-	}
-	return backup, nil
-}
-
-// writeBackup writes text to the first unused name among path.bak, path.bak.1, path.bak.2 and so on, and returns that name.
-func writeBackup(path string, text []byte) (string, error) {
-	const maxBackups = 1000
-	for n := range maxBackups {
-		name := path + ".bak"
-		if n > 0 {
-			name += "." + strconv.Itoa(n)
-		}
-		f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, secretMode)
-		if errors.Is(err, fs.ErrExist) {
-			continue
-		}
-		if err != nil {
-			return "", fmt.Errorf("back up the old file: %w", err)
-		}
-		_, err = f.Write(text)
-		if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-			return "", fmt.Errorf("back up the old file: %w", err)
-		}
-		return name, nil
-	}
-	return "", fmt.Errorf("back up the old file: %s.bak and %d more exist: remove them", path, maxBackups-1)
+	return statefile.WriteWithBackup(path, text, mode)
 }
 
 // WriteCredentials writes a file, such as a kubeconfig, that only root and the daemon's Unix group can read. If the file exists with
@@ -170,7 +122,7 @@ func InstallSecret(path string, secret gossip.Secret, policy OverwritePolicy) er
 	if err != nil {
 		return fmt.Errorf("read the old secret: %w", err)
 	}
-	if _, err := writeBackup(path, old); err != nil {
+	if _, err := statefile.WriteBackup(path, old); err != nil {
 		return err
 	}
 	if err := os.Remove(path); err != nil {

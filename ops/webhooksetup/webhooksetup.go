@@ -19,10 +19,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 
 	"headgate/component/webhook"
 	"headgate/gateway/snapshot"
+	"headgate/ops/clustersetup"
 )
 
 const (
@@ -62,23 +62,10 @@ type Cluster struct {
 	registration *admissionregistrationv1.ValidatingWebhookConfiguration
 }
 
-// AdminConfig reads an administrator's kubeconfig. If kubeconfig is "", it finds the file as kubectl does.
-func AdminConfig(kubeconfig string) (*rest.Config, error) {
-	rules := clientcmd.NewDefaultClientConfigLoadingRules()
-	rules.ExplicitPath = kubeconfig
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(rules, nil).ClientConfig()
-	if clientcmd.IsEmptyConfig(err) {
-		return nil, errors.New("there is no kubeconfig: name an administrator's with --kubeconfig or KUBECONFIG")
-	} else if err != nil {
-		return nil, fmt.Errorf("read the kubeconfig: %w", err)
-	}
-	return config, nil
-}
-
 // Open connects to the cluster, and reads the Secret and the registration with the given name, if they exist. If kubeconfig is "",
 // Open finds the file as kubectl does.
 func Open(ctx context.Context, kubeconfig string, name snapshot.Key) (*Cluster, error) {
-	config, err := AdminConfig(kubeconfig)
+	config, err := clustersetup.AdminConfig(kubeconfig)
 	if err != nil {
 		return nil, err
 	}

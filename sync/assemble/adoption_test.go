@@ -17,7 +17,7 @@ import (
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 // The tests name an object as "Kind.group namespace/name". The first two constants are prefixes of such names.
@@ -75,7 +75,7 @@ func (a *adoptionFixture) restartWithPolicies(policies ...string) {
 	if err != nil {
 		a.t.Fatal(err)
 	}
-	a.Options = assemble.BuildOptions(c)
+	a.Options = routing.BuildOptions(c)
 	a.Build()
 	a.Restart()
 }

@@ -19,6 +19,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/defaultcert"
 )
 
@@ -55,7 +56,7 @@ func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
 // TestDefaultsRender checks that the default configuration produces an nginx.conf.
 func TestDefaultsRender(t *testing.T) {
 	c := newTestConfig(t)
-	m := &model.Model{Settings: Settings(c), Listeners: Listeners(c)}
+	m := &model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}
 	layout := Layout(c, PathsOf(c), Machine{
 		LuaDir: "/lua", LuaBuild: "abc", Worker: Account{User: "www-data", Group: "www-data"},
 		Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"},
@@ -77,7 +78,7 @@ func TestTheLongestRuntimeDirRenders(t *testing.T) {
 	c := newTestConfig(t)
 	c.RuntimeDir = "/" + strings.Repeat("r", 79)
 	layout := Layout(c, PathsOf(c), Machine{LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"}})
-	if _, err := nginxconf.Render(&model.Model{Settings: Settings(c), Listeners: Listeners(c)}, layout); err != nil {
+	if _, err := nginxconf.Render(&model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}, layout); err != nil {
 		t.Error(err)
 	}
 	for _, socket := range layout.Sockets() {
@@ -94,7 +95,7 @@ func TestBuildOptions(t *testing.T) {
 	c.SSLRedirect = false
 	c.Upstreams.AllowLoopback = true
 	c.MaxBodySize = 8 * config.MiB
-	options := BuildOptions(c)
+	options := routing.BuildOptions(c)
 	source := options.Sources[0].(ingress.Source)
 	if !source.TakeOver || !source.WatchWithoutClass || source.SSLRedirect {
 		t.Errorf("source %+v, want TakeOver and WatchWithoutClass, but no SSLRedirect", source)
@@ -268,10 +269,10 @@ func TestUpstreamDefaults(t *testing.T) {
 		Algorithm: model.RoundRobin,
 		Timeouts:  model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Minute}, Retry: model.Retry{Tries: 3},
 	}
-	if diff := cmp.Diff(wantDefaults, BuildOptions(c).Defaults); diff != "" {
+	if diff := cmp.Diff(wantDefaults, routing.BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("default configuration (-want +got):\n%s", diff)
 	}
-	if p := BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{}) {
+	if p := routing.BuildOptions(c).Settings.DefaultProfile; p != (model.Profile{}) {
 		t.Errorf("default profile %+v", p)
 	}
 	upstreams := &c.Upstreams
@@ -290,22 +291,22 @@ func TestUpstreamDefaults(t *testing.T) {
 		Timeouts: model.Timeouts{Connect: 5 * time.Second, Send: time.Minute, Read: time.Hour},
 		Retry:    model.Retry{Tries: annotations.UnlimitedTries, Total: 4 * time.Second},
 	}
-	if diff := cmp.Diff(want, BuildOptions(c).Defaults); diff != "" {
+	if diff := cmp.Diff(want, routing.BuildOptions(c).Defaults); diff != "" {
 		t.Errorf("-want +got:\n%s", diff)
 	}
 	wantProfile := model.Profile{RetryOn: model.RetryError | model.Retry503, RetryNonIdempotent: true}
-	if got := BuildOptions(c).Settings.DefaultProfile; got != wantProfile {
+	if got := routing.BuildOptions(c).Settings.DefaultProfile; got != wantProfile {
 		t.Errorf("profile %+v, want %+v", got, wantProfile)
 	}
-	if BuildOptions(c).Settings.StrictAnswers {
+	if routing.BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is on by default")
 	}
 	upstreams.StrictAnswers = true
-	if !BuildOptions(c).Settings.StrictAnswers {
+	if !routing.BuildOptions(c).Settings.StrictAnswers {
 		t.Error("strict validation of responses is off although it is configured")
 	}
 	upstreams.Eject = false
-	if e := BuildOptions(c).Defaults.Ejection; !cmp.Equal(e, model.Ejection{Off: true}) {
+	if e := routing.BuildOptions(c).Defaults.Ejection; !cmp.Equal(e, model.Ejection{Off: true}) {
 		t.Errorf("ejection %+v although it is off", e)
 	}
 }

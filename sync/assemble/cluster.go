@@ -63,3 +63,10 @@ func withoutPassword(server string) string {
 	}
 	return ""
 }
+
+// Adoption returns which objects of other controllers the daemon must read from the cluster. During a migration, headgate can "adopt"
+// the Gateways and Ingresses of another product, such as Traefik, and serve them unchanged.
+func Adoption(c config.Config) kubewatch.Adoption {
+	// Filters are the other product's middlewares and plugins.
+	return kubewatch.Adoption{Gateways: len(c.Gateways) > 0, Filters: c.ReadsForeignFilters()}
+}

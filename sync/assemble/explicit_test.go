@@ -11,6 +11,7 @@ import (
 	"headgate/gateway/nginxconf"
 	"headgate/gateway/snapshot"
 	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/defaultcert"
 )
 
@@ -60,7 +61,7 @@ func TestReloadNoticesExplicitDefaultRetries(t *testing.T) {
 	}
 	retriesAfterTimeout := func(c config.Config) bool {
 		machine := assemble.Machine{LuaDir: "/lua", LuaBuild: "abc", Certificate: defaultcert.Files{Certificate: "/c", Key: "/k"}}
-		m := &model.Model{Settings: assemble.Settings(c), Listeners: assemble.Listeners(c)}
+		m := &model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}
 		rendered, err := nginxconf.Render(m, assemble.Layout(c, assemble.PathsOf(c), machine))
 		if err != nil {
 			t.Fatal(err)
@@ -90,7 +91,7 @@ func TestConfigMapSetsAnExplicitDefault(t *testing.T) {
 	var noLastGoodValues configmap.Kept
 	var noVerification configmap.Verify
 	applied := configmap.Apply(fileConfig, &snapshot.Snapshot{ConfigMaps: []*snapshot.ConfigMap{settings}}, noLastGoodValues, noVerification)
-	if !assemble.BuildOptions(applied.Config).Defaults.ExplicitReadTimeout {
+	if !routing.BuildOptions(applied.Config).Defaults.ExplicitReadTimeout {
 		t.Error("the read timeout of the ConfigMap counts as unset")
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"headgate/config"
 	"headgate/gateway/filter"
 	"headgate/gateway/nginxconf"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/nginx/defaultcert"
 	"headgate/sync/nginx/nginxproc"
 )
@@ -43,7 +44,7 @@ func Layout(c config.Config, p Paths, m Machine) nginxconf.Layout {
 		OpenFiles: m.OpenFiles, CAPaths: m.CAPaths,
 		PIDFile: pid, TempDir: p.Temp, ControlSocket: p.ControlSocket,
 		ErrorLog: p.ErrorLog, ErrorQueue: p.ErrorQueue, StateLog: p.StateLog, TLSDir: p.TLS,
-		AccessLog: accessLogPath(c), AccessLogFormat: format,
+		AccessLog: routing.AccessLogPath(c), AccessLogFormat: format,
 		LuaDir: m.LuaDir, LuaBuild: m.LuaBuild, LuaPath: m.LuaPath, LuaCPath: m.LuaCPath,
 		DefaultCertificate: m.Certificate.Certificate, DefaultKey: m.Certificate.Key,
 		// Gateway API routes retry after a read timeout only if the administrator has written the retry conditions explicitly.

@@ -156,17 +156,6 @@ func CheckBinary(path string) error {
 	return nil
 }
 
-// DetectHost reports whether the kernel lacks IPv6. It opens a socket to find out. /proc/net/if_inet6 is no good test, because that
-// file is empty if IPv6 is supported but turned off on the interfaces.
-func DetectHost() config.Host {
-	fd, err := unix.Socket(unix.AF_INET6, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return config.Host{NoIPv6: errors.Is(err, unix.EAFNOSUPPORT)}
-	}
-	_ = unix.Close(fd) // it was never bound
-	return config.Host{}
-}
-
 // NginxSearch returns the options for finding the nginx binary. If several are installed, the search prefers the binary that Prepare
 // has recorded since the last boot, because a different binary would not understand the running configuration.
 func NginxSearch(c config.Config) nginxproc.Search {

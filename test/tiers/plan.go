@@ -38,7 +38,7 @@ const (
 )
 
 // withoutGoroutines matches the unit packages that only compute, and so gain nothing from the race detector.
-var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(reference|text)|ops/diff|config.*|` +
+var withoutGoroutines = regexp.MustCompile(`^(gateway/.*|migrate/.*|cmd/headgate/(cli|reference|text.*)|ops/diff|config.*|` +
 	`internal/(shell|sorted|spelling|textfile|units)|` +
 	`vip/(election|speaker)|bench/(churn|cpu|figure|planning|propagation|report)|lua|web)$`)
 

@@ -2,17 +2,17 @@ package cli
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"headgate/api/admin"
 	"headgate/config"
-	"headgate/ops/acceptedconfig"
-	"headgate/sync/assemble"
 )
 
 // keyFlag is a command-line flag that overrides one key of the configuration.
@@ -35,17 +35,17 @@ func keyFlags() []keyFlag {
 	}
 }
 
-// addAllConfigFlags adds --config, --set and all flags of keyFlags to a command.
-func addAllConfigFlags(cmd *cobra.Command) {
+// AddAllConfigFlags adds --config, --set and all flags of keyFlags to a command.
+func AddAllConfigFlags(cmd *cobra.Command) {
 	names := make([]string, 0, len(keyFlags()))
 	for _, f := range keyFlags() {
 		names = append(names, f.name)
 	}
-	addConfigFlags(cmd, names...)
+	AddConfigFlags(cmd, names...)
 }
 
-// addConfigFlags adds --config, --set and the named flags of keyFlags to a command.
-func addConfigFlags(cmd *cobra.Command, names ...string) {
+// AddConfigFlags adds --config, --set and the named flags of keyFlags to a command.
+func AddConfigFlags(cmd *cobra.Command, names ...string) {
 	flags := cmd.Flags()
 	flags.String("config", "", "configuration `file` (default "+config.DefaultFile+", which may be missing)")
 	flags.StringArray("set", nil, "set a configuration key as `key=value`, with lists separated by commas; may be given several times")
@@ -64,8 +64,8 @@ func addConfigFlags(cmd *cobra.Command, names ...string) {
 	}
 }
 
-// acceptFormerFlags accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
-func acceptFormerFlags(cmd *cobra.Command) {
+// AcceptDeprecatedFlagNames accepts --peer and --cluster, the names in release 0.2, as hidden aliases of --member and --group.
+func AcceptDeprecatedFlagNames(cmd *cobra.Command) {
 	currentNames := map[string]string{"peer": "member", "cluster": "group"}
 	cmd.Flags().SetNormalizeFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		current := cmp.Or(currentNames[name], name)
@@ -73,23 +73,23 @@ func acceptFormerFlags(cmd *cobra.Command) {
 	})
 }
 
-// loadConfig merges the configuration file, the environment and the flags. need says whether the configuration must name a source of
+// LoadConfig merges the configuration file, the environment and the flags. need says whether the configuration must name a source of
 // objects, such as a cluster.
-func loadConfig(cmd *cobra.Command, need config.SourceRequirement) (config.Config, error) {
-	overrides, err := flagOverrides(cmd)
+func LoadConfig(cmd *cobra.Command, need config.SourceRequirement) (config.Config, error) {
+	overrides, err := FlagOverrides(cmd)
 	if err != nil {
-		return config.Config{}, usageError(err)
+		return config.Config{}, UsageError(err)
 	}
 	file := cmd.Flag("config").Value.String()
-	c, err := assemble.DetectHost().Load(file, overrides, need)
+	c, err := config.DetectHost().Load(file, overrides, need)
 	if err != nil {
-		return config.Config{}, usageError(fmt.Errorf("configuration:\n%w", err))
+		return config.Config{}, UsageError(fmt.Errorf("configuration:\n%w", err))
 	}
 	return c, nil
 }
 
-// flagOverrides returns the configuration keys that the user has set with --set or with one of the keyFlags.
-func flagOverrides(cmd *cobra.Command) ([]config.Override, error) {
+// FlagOverrides returns the configuration keys that the user has set with --set or with one of the keyFlags.
+func FlagOverrides(cmd *cobra.Command) ([]config.Override, error) {
 	var overrides []config.Override
 	flags := cmd.Flags()
 	sets, err := flags.GetStringArray("set")
@@ -118,22 +118,11 @@ func flagOverrides(cmd *cobra.Command) ([]config.Override, error) {
 	return overrides, nil
 }
 
-// configLoader returns a loader that can fall back to the last configuration that the daemon has accepted, if the file is invalid.
-func configLoader(cmd *cobra.Command) acceptedconfig.Loader {
-	return acceptedconfig.Loader{
-		NamedFile: cmd.Flag("config").Value.String(),
-		Overrides: func() ([]config.Override, error) { return flagOverrides(cmd) },
-		Load:      func(need config.SourceRequirement) (config.Config, error) { return loadConfig(cmd, need) },
+// HasConfigFile reports whether the command reads a configuration file, either from --config or from the default path.
+func HasConfigFile(cmd *cobra.Command) bool {
+	if cmd.Flag("config").Value.String() != "" {
+		return true
 	}
-}
-
-// runningConfig loads the configuration for a command that only talks to a running process, such as status or drain. If the file is
-// invalid, it prints a warning and returns the last accepted configuration.
-func runningConfig(cmd *cobra.Command) (config.Config, error) {
-	c, fileErr, err := configLoader(cmd).ForClient()
-	if fileErr != nil {
-		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "headgate: warning: the configuration file is invalid; run 'headgate check': %s\n",
-			admin.OneLine(config.Explain(fileErr)))
-	}
-	return c, err
+	_, err := os.Stat(config.DefaultFile)
+	return !errors.Is(err, fs.ErrNotExist)
 }

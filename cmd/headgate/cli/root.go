@@ -1,3 +1,4 @@
+// Package cli has the parts that all commands share: the root command, exit codes, configuration flags and output formats.
 package cli
 
 import (
@@ -13,46 +14,46 @@ import (
 
 // These exit codes are shared by all commands. Each command's help text says what exactly they mean for it.
 const (
-	exitFailed      = 1
-	exitUnreachable = 2
-	exitUsage       = 3
+	ExitFailed      = 1
+	ExitUnreachable = 2
+	ExitUsage       = 3
 )
 
-// exitError is an error with the exit code of the command. If err is nil, the command has already printed everything.
-type exitError struct {
-	code int
-	err  error
+// ExitError is an error with the exit code of the command. If Err is nil, the command has already printed everything.
+type ExitError struct {
+	Code int
+	Err  error
 }
 
 // Error implements error.
-func (e *exitError) Error() string {
-	if e.err == nil {
+func (e *ExitError) Error() string {
+	if e.Err == nil {
 		return ""
 	}
-	return e.err.Error()
+	return e.Err.Error()
 }
 
 // Unwrap returns the underlying error.
-func (e *exitError) Unwrap() error { return e.err }
+func (e *ExitError) Unwrap() error { return e.Err }
 
-func usageError(err error) error { return &exitError{exitUsage, err} }
+// UsageError gives an error the exit code 3.
+func UsageError(err error) error { return &ExitError{Code: ExitUsage, Err: err} }
 
-// failed gives an error the exit code 1. It returns nil for nil.
-func failed(err error) error {
+// Failed gives an error the exit code 1. It returns nil for nil.
+func Failed(err error) error {
 	if err == nil {
 		return nil
 	}
-	return &exitError{exitFailed, err}
+	return &ExitError{Code: ExitFailed, Err: err}
 }
 
-// needSubcommand is the RunE of a command that does nothing without a subcommand.
-func needSubcommand(cmd *cobra.Command, _ []string) error {
-	return usageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
+// NeedSubcommand is the RunE of a command that does nothing without a subcommand.
+func NeedSubcommand(cmd *cobra.Command, _ []string) error {
+	return UsageError(fmt.Errorf("write what to do; see '%s --help'", cmd.CommandPath()))
 }
 
-// execute runs the command line and returns the exit code.
-func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
-	root := newRoot() //nolint:contextcheck // commands get the context from cobra: cmd.Context()
+// Execute runs the command line and returns the exit code.
+func Execute(ctx context.Context, root *cobra.Command, args []string, out, errOut io.Writer) int {
 	root.SetArgs(args)
 	root.SetOut(out)
 	root.SetErr(errOut)
@@ -60,18 +61,37 @@ func execute(ctx context.Context, args []string, out, errOut io.Writer) int {
 	if err == nil {
 		return 0
 	}
-	code := exitUsage // errors without a code come from cobra's parsing
-	var coded *exitError
+	code := ExitUsage // errors without a code come from cobra's parsing
+	var coded *ExitError
 	if errors.As(err, &coded) {
-		code = coded.code
+		code = coded.Code
 	}
 	if text := err.Error(); text != "" {
-		printError(errOut, text)
+		PrintError(errOut, text)
 	}
 	return code
 }
 
-func newRoot() *cobra.Command {
+// commandGroup is a section of `headgate --help`.
+type commandGroup struct {
+	title    string
+	commands string // names, separated by spaces
+}
+
+// commandGroups lists every public command, including those that the build for this operating system lacks.
+func commandGroups() []commandGroup {
+	return []commandGroup{
+		{title: "Set up", commands: "bootstrap init join rbac crd webhook scrape-config check doctor migrate compare"},
+		{title: "Inspect", commands: "status top dashboard explain backends reach services gateways certificates support-bundle version"},
+		{title: "Operate", commands: "reload drain undrain vip bgp gossip accept log-level token clusters backup restore"},
+		{title: "Manifests", commands: "lint apply get delete rollback diff render plugin"},
+		{title: "Run by systemd", commands: "run proxy stream"},
+	}
+}
+
+// NewRoot returns the command `headgate` with the given subcommands. For each public command that is not among them, it adds a stub
+// that tells the user to run the command on an edge host.
+func NewRoot(commands []*cobra.Command) *cobra.Command {
 	root := &cobra.Command{
 		Use:   "headgate",
 		Short: "Edge gateway for Kubernetes, outside the cluster",
@@ -85,31 +105,46 @@ Start with 'headgate init'. 'headgate help keys' lists the keys of the configura
   headgate status                                   see whether everything is served
   headgate explain https://shop.example.com/cart    see how a request is routed
   headgate run --manifests ./site                   serve a folder of manifests`,
+		Version:       VersionLine(),
 		SilenceErrors: true,
 		SilenceUsage:  true,
 	}
 	root.CompletionOptions.HiddenDefaultCmd = true
 	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return usageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
+		return UsageError(fmt.Errorf("%w; see '%s --help'", err, cmd.CommandPath()))
 	})
 	root.SetHelpFunc(printHelp)
-	addGroup := func(title string, commands ...*cobra.Command) {
-		root.AddGroup(&cobra.Group{ID: title, Title: title + ":"})
-		for _, cmd := range commands {
-			cmd.GroupID = title
-		}
-		root.AddCommand(commands...)
+	root.Flags().Bool("version", false, "print the version") // without this line, cobra would also take -v
+	root.SetVersionTemplate("{{.Version}}\n")
+	root.AddCommand(commands...)
+	byName := map[string]*cobra.Command{}
+	for _, cmd := range commands {
+		byName[cmd.Name()] = cmd
 	}
-	addGroup("Set up", newBootstrap(), newInit(), newJoin(), newRBAC(), newCRD(), newWebhook(),
-		newScrapeConfig(), newCheck(), newDoctor(), newMigrate(), newCompare())
-	addGroup("Inspect", newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(),
-		newCertificates(), newSupportBundle(), newVersion())
-	addGroup("Operate", newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
-		newClusters(), newBackup(), newRestore())
-	addGroup("Manifests", newLint(), newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin())
-	addGroup("Run by systemd", newRun(), newProxy(), newStream())
-	root.AddCommand(newKeysTopic(), newDev())
+	for _, group := range commandGroups() {
+		root.AddGroup(&cobra.Group{ID: group.title, Title: group.title + ":"})
+		for name := range strings.FieldsSeq(group.commands) {
+			cmd, found := byName[name]
+			if !found {
+				cmd = newHostCommandStub(name)
+				root.AddCommand(cmd)
+			}
+			cmd.GroupID = group.title
+		}
+	}
 	return root
+}
+
+// newHostCommandStub returns a command that accepts any arguments, and fails with a message that says where to run it.
+func newHostCommandStub(name string) *cobra.Command {
+	message := fmt.Sprintf("'headgate %s' needs an edge host, which runs Linux: log in to one, and run the command there", name)
+	return &cobra.Command{
+		Use:                name,
+		Short:              "(needs an edge host)",
+		Long:               message,
+		DisableFlagParsing: true,
+		RunE:               func(*cobra.Command, []string) error { return UsageError(errors.New(message)) },
+	}
 }
 
 // printHelp prints the usage first. By default cobra prints it after the description.
@@ -121,4 +156,14 @@ func printHelp(cmd *cobra.Command, _ []string) {
 		help = usage + "\n\n" + help + "\n" + details
 	}
 	_, _ = io.WriteString(cmd.OutOrStdout(), help) // cobra takes no error from a help function
+}
+
+// RequireArgs returns a validator that requires exactly one argument for each name. The names appear in its error message.
+func RequireArgs(names ...string) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if len(args) == len(names) {
+			return nil
+		}
+		return fmt.Errorf("%d arguments are given: write %s; see '%s --help'", len(args), strings.Join(names, " and "), cmd.CommandPath())
+	}
 }

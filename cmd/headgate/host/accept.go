@@ -6,11 +6,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 )
 
 // newAccept builds `headgate accept`. When the daemon distrusts a change, such as a sudden mass deletion, this command confirms it.
 func newAccept() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "accept",
 		Short: "Confirm a mass deletion, and stop serving the old objects",
@@ -49,21 +50,21 @@ Exit codes:
 			if err := admin.Call(cmd.Context(), cfg.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/accept"}, &accepted); err != nil {
 				return daemonCallError(err)
 			}
-			printMessage := linePrinter("there is no loss to accept: exactly what the source lists is served")
+			printMessage := cli.LinePrinter("there is no loss to accept: exactly what the source lists is served")
 			switch {
 			case accepted.Held != nil: // A deletion was being held back.
-				printMessage = linePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)
+				printMessage = cli.LinePrinter("accepted: the source listed %s before, and now lists %s", accepted.Held.Before, accepted.Held.Now)
 			case accepted.Endpoints > 0:
-				printMessage = linePrinter("accepted: the quarantine of endpoints has ended (%d)", accepted.Endpoints)
+				printMessage = cli.LinePrinter("accepted: the quarantine of endpoints has ended (%d)", accepted.Endpoints)
 			case accepted.Group != "": // Group describes a change that concerns all edge hosts, such as a switch to a new cluster.
-				printMessage = linePrinter("accepted: %s", accepted.Group)
+				printMessage = cli.LinePrinter("accepted: %s", accepted.Group)
 			case accepted.Dismissed: // Only a warning was cleared.
-				printMessage = linePrinter("accepted: the status no longer reports the loss of routes or endpoints")
+				printMessage = cli.LinePrinter("accepted: the status no longer reports the loss of routes or endpoints")
 			}
-			return printAs(cmd.OutOrStdout(), output, accepted, printMessage)
+			return cli.PrintAs(cmd.OutOrStdout(), output, accepted, printMessage)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

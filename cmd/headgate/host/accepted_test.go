@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/sync/assemble"
 )
@@ -34,7 +35,7 @@ func newConfiguredHost(t *testing.T) configuredHost {
 	t.Helper()
 	h := configuredHost{t: t, stateDir: t.TempDir(), cmd: &cobra.Command{}, errorOutput: new(bytes.Buffer)}
 	h.configFile = filepath.Join(t.TempDir(), "headgate.yaml")
-	addConfigFlags(h.cmd)
+	cli.AddConfigFlags(h.cmd)
 	h.cmd.SetErr(h.errorOutput)
 	if err := h.cmd.ParseFlags([]string{"--config", h.configFile}); err != nil {
 		t.Fatal(err)

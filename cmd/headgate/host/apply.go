@@ -15,6 +15,7 @@ import (
 
 	"headgate/api"
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/ops/apply"
 	"headgate/sync/source/manifeststore"
@@ -32,13 +33,13 @@ Exit codes:
 // changeFlags holds the flags that the commands apply, delete and rollback share. These commands manage manifests: named files of
 // Kubernetes objects that the daemon stores on this host.
 type changeFlags struct {
-	output        outputFormat
+	output        cli.OutputFormat
 	dryRun, force bool
 	ifVersion     int
 }
 
 func (f *changeFlags) addTo(cmd *cobra.Command) *cobra.Command {
-	f.output = textOutput
+	f.output = cli.TextOutput
 	cmd.Flags().BoolVar(&f.dryRun, "dry-run", false, "check and show the change, without making it")
 	cmd.Flags().BoolVar(&f.force, "force", false, "make the change even if it causes problems, such as a missing Service")
 	cmd.Flags().IntVar(&f.ifVersion, "if-version", 0, "only if the manifest is at this `version`; 0: only if it does not exist")
@@ -60,11 +61,11 @@ func (f *changeFlags) send(cmd *cobra.Command, request admin.Request, query url.
 	if err != nil {
 		return err
 	}
-	if err := printResult(cmd.OutOrStdout(), f.output, result, text.Applied); err != nil {
+	if err := cli.PrintResult(cmd.OutOrStdout(), f.output, result, text.Applied); err != nil {
 		return err
 	}
 	if !result.Served && !result.DryRun {
-		return failed(errors.New("the change is stored, but the proxy has not confirmed it yet: see 'headgate status'"))
+		return cli.Failed(errors.New("the change is stored, but the proxy has not confirmed it yet: see 'headgate status'"))
 	}
 	return nil
 }
@@ -77,13 +78,13 @@ func manifestPath(args []string, file string) (string, error) {
 	if len(args) > 0 {
 		name = args[0]
 	} else if file == "" || file == "-" || strings.HasPrefix(file, "/dev/") {
-		return "", usageError(errors.New("the manifest has no name: give one as an argument, such as shop"))
+		return "", cli.UsageError(errors.New("the manifest has no name: give one as an argument, such as shop"))
 	}
 	if filepath.Ext(file) == pluginfile.Extension {
 		name = strings.TrimSuffix(name, pluginfile.Extension) + pluginfile.Extension
 	}
 	if err := manifeststore.CheckName(name); err != nil {
-		return "", usageError(err)
+		return "", cli.UsageError(err)
 	}
 	return "/manifests/" + name, nil
 }
@@ -138,7 +139,7 @@ A file whose name ends in .lua is a plugin, and is stored under that name. Only 
 		RunE: func(cmd *cobra.Command, args []string) error {
 			content, err := file.read(cmd.InOrStdin())
 			if err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
 			path, err := manifestPath(args, file.String())
 			if err != nil {
@@ -197,7 +198,7 @@ rollback creates a new version, so a second rollback undoes the first. The last 
 		Example: `  headgate rollback shop
   headgate get shop --history
   headgate rollback shop --to 3`,
-		Args: requireArgs("NAME"),
+		Args: cli.RequireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path, err := manifestPath(args, "")
 			if err != nil {
@@ -211,7 +212,7 @@ rollback creates a new version, so a second rollback undoes the first. The last 
 }
 
 func newGet() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	var history bool
 	var version uint
 	cmd := &cobra.Command{

@@ -7,12 +7,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/ops/backends"
 )
 
 func newBackends() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:     "backends [UPSTREAM]",
 		Aliases: []string{"peers"},
@@ -48,10 +49,10 @@ Exit codes:
 				if err != nil {
 					return daemonCallError(err)
 				}
-				return printResult(cmd.OutOrStdout(), output, list, text.Upstreams)
+				return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Upstreams)
 			}
 			if args[0] == "" {
-				return usageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
+				return cli.UsageError(errors.New("the name of the upstream is empty: write namespace/service/port, or nothing"))
 			}
 			// The API calls the endpoints of an upstream "peers". Alias is the path for a daemon of release 0.1.
 			// printCall sends the request to the daemon and prints the response. text.Endpoints formats the text output.
@@ -59,8 +60,8 @@ Exit codes:
 			return printCall(cmd, output, request, text.Endpoints)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
@@ -68,7 +69,7 @@ Exit codes:
 // could not be reached.
 func daemonCallError(err error) error {
 	if errors.Is(err, admin.ErrRefused) {
-		return failed(err)
+		return cli.Failed(err)
 	}
-	return &exitError{exitUnreachable, err}
+	return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 }

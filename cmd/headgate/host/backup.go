@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/ops/backup"
 	"headgate/ops/setup"
-	"headgate/sync/assemble"
 )
 
 type backupFlags struct {
@@ -49,53 +49,53 @@ Exit codes:
 	return cmd
 }
 
-// run writes the backup. usageError and failed give an error the exit code 3 or 1. failed(nil) is nil.
+// run writes the backup. UsageError and failed give an error the exit code 3 or 1. failed(nil) is nil.
 func (f *backupFlags) run(cmd *cobra.Command) error {
 	if f.out == "-" && isTerminalOutput(cmd) {
-		return usageError(errors.New("--out -: standard output is a terminal; redirect it, or write a file name"))
+		return cli.UsageError(errors.New("--out -: standard output is a terminal; redirect it, or write a file name"))
 	}
 	inputs, err := f.loadBackupInputs()
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	host, err := backup.ThisHost()
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	archive, err := host.Collect(inputs)
 	if errors.Is(err, os.ErrPermission) && os.Geteuid() != 0 {
 		err = fmt.Errorf("%w\nrun the command as root", err)
 	}
 	if err != nil {
-		return failed(fmt.Errorf("no backup was written:\n%w", err))
+		return cli.Failed(fmt.Errorf("no backup was written:\n%w", err))
 	}
 	for _, warning := range archive.Warnings {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", warning) // the archive has the warnings, too
 	}
 	if f.out == "-" {
-		return failed(archive.Write(cmd.OutOrStdout()))
+		return cli.Failed(archive.Write(cmd.OutOrStdout()))
 	}
 	if f.out == "" {
 		f.out = fmt.Sprintf("headgate-backup-%s-%s.tar.gz", archive.Member, inputs.Now.UTC().Format("20060102T150405Z"))
 	}
 	if err := writeBackupFile(f.out, archive); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	_, err = fmt.Fprintf(cmd.OutOrStdout(), "wrote %s: %d files, including private keys and credentials\n", f.out, archive.FileCount())
-	return failed(err)
+	return cli.Failed(err)
 }
 
 // loadBackupInputs returns what to back up: the configuration and the extra paths. It loads the configuration only from its file. It never
 // falls back to the daemon's last accepted copy, because this command runs as root and the daemon's user can modify that copy.
 func (f *backupFlags) loadBackupInputs() (backup.Subject, error) {
-	s := backup.Subject{Version: version, Now: time.Now()}
+	s := backup.Subject{Version: cli.Version(), Now: time.Now()}
 	var err error
 	s.ConfigFile, err = filepath.Abs(f.config)
 	if err != nil {
 		return s, fmt.Errorf("--config: %w", err)
 	}
 	// Load gets no overrides (nil). SourceOptional also accepts a configuration that names no source of Kubernetes objects.
-	s.Config, err = assemble.DetectHost().Load(s.ConfigFile, nil, config.SourceOptional)
+	s.Config, err = config.DetectHost().Load(s.ConfigFile, nil, config.SourceOptional)
 	if err != nil {
 		return s, fmt.Errorf("no backup was written, because no host could start from this configuration:\n%w", err)
 	}

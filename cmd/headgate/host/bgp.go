@@ -4,6 +4,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 )
 
@@ -18,14 +19,14 @@ func newBGP() *cobra.Command {
     peers: [{address: 10.0.0.1, asn: 64500, bfd: true}]
     advertisements: [{from: all}]`,
 		Args: cobra.NoArgs,
-		RunE: needSubcommand,
+		RunE: cli.NeedSubcommand,
 	}
 	cmd.AddCommand(newBGPStatus())
 	return cmd
 }
 
 func newBGPStatus() *cobra.Command {
-	format := textOutput
+	format := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the state of each peer, and the routes that this host announces",
@@ -48,20 +49,20 @@ Exit codes:
 			}
 			bgpStatus, err := vipclient.FetchBGP(cmd.Context(), vipclient.PathsOf(cfg))
 			if err != nil {
-				return &exitError{exitUnreachable, err}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
 			processStatus, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(cfg))
 			if err != nil {
-				return &exitError{exitUnreachable, err}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
 			// Also report if the running process has not applied the BGP settings of the configuration.
 			if message, fix := processStatus.UnappliedBGP(cfg); message != "" {
 				bgpStatus.Problems = append(bgpStatus.Problems, message+": "+fix)
 			}
-			return printWithFaults(cmd, format, bgpStatus, text.BGPStatus, len(bgpStatus.Problems)) // exit code 1 if there are problems
+			return cli.PrintWithFaults(cmd, format, bgpStatus, text.BGPStatus, len(bgpStatus.Problems)) // exit code 1 if there are problems
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &format)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &format)
 	return cmd
 }

@@ -8,6 +8,7 @@ import (
 
 	"headgate/api"
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 )
 
 // exitCodesOfCalls ends the help text of the commands that only call the daemon's API.
@@ -32,16 +33,16 @@ func callAPI[T any](cmd *cobra.Command, request admin.Request) (response T, err 
 }
 
 // printCall sends a request and prints the response in the chosen format. writeText renders the text format.
-func printCall[T any](cmd *cobra.Command, format outputFormat, request admin.Request, writeText func(io.Writer, T) error) error {
+func printCall[T any](cmd *cobra.Command, format cli.OutputFormat, request admin.Request, writeText func(io.Writer, T) error) error {
 	response, err := callAPI[T](cmd, request)
 	if err != nil {
 		return err
 	}
-	return printResult(cmd.OutOrStdout(), format, response, writeText)
+	return cli.PrintResult(cmd.OutOrStdout(), format, response, writeText)
 }
 
 // printList fetches all pages of a list from the daemon, and prints them as a single list.
-func printList[T any](cmd *cobra.Command, format outputFormat, path string, writeText func(io.Writer, []T) error) error {
+func printList[T any](cmd *cobra.Command, format cli.OutputFormat, path string, writeText func(io.Writer, []T) error) error {
 	all := api.Page[T]{Items: []T{}}
 	for {
 		request := admin.Request{Path: fmt.Sprintf("%s?limit=1000&offset=%d", path, all.Next)}
@@ -56,12 +57,12 @@ func printList[T any](cmd *cobra.Command, format outputFormat, path string, writ
 			break
 		}
 	}
-	return printAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
+	return cli.PrintAs(cmd.OutOrStdout(), format, all, func(w io.Writer) error { return writeText(w, all.Items) })
 }
 
 // withCallFlags adds the flags of every command that calls the API.
-func withCallFlags(cmd *cobra.Command, format *outputFormat) *cobra.Command {
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, format)
+func withCallFlags(cmd *cobra.Command, format *cli.OutputFormat) *cobra.Command {
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, format)
 	return cmd
 }

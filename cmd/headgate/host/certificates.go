@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/ops/certificates"
 )
@@ -21,7 +22,7 @@ Exit codes:
   3  invalid usage or configuration`
 
 func newCertificates() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "certificates",
 		Short: "List and import certificates, and renew or revoke those from ACME",
@@ -35,8 +36,8 @@ with the reason.` + certificateExitCodes,
 			return printList[certificates.Certificate](cmd, output, "/certificates", text.Certificates)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	// The flag --reason writes directly into the body of the revoke request.
 	body := new(struct {
 		Reason string `json:"reason"`
@@ -57,14 +58,14 @@ with the reason.` + certificateExitCodes,
 // certificateCommand completes a subcommand that acts on one certificate. For example, `revoke NAME` posts body to
 // /acme/certificates/NAME/revoke.
 func certificateCommand(body any, cmd *cobra.Command) *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd.Long += certificateExitCodes
 	cmd.Args = cobra.ExactArgs(1)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		path := "/acme/certificates/" + url.PathEscape(strings.ToLower(args[0])) + "/" + cmd.Name()
 		return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: path, Body: body}, printDoneMessage)
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

@@ -8,13 +8,14 @@ import (
 
 	"headgate/api"
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/component/acme"
 	"headgate/ops/certfiles"
 )
 
 func newCertificatesImport() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	return withCallFlags(&cobra.Command{
 		Use:   "import PATH...",
 		Short: "Import existing certificates from Traefik's acme.json or from PEM files",
@@ -49,7 +50,7 @@ Exit codes:
 				report.Items = append(report.Items, item)
 			}
 			// Print the report. The exit code is 1 if anything was refused.
-			return printWithFaults(cmd, output, report, text.Imports, refused)
+			return cli.PrintWithFaults(cmd, output, report, text.Imports, refused)
 		},
 	}, &output)
 }

@@ -11,10 +11,11 @@ import (
 
 	"headgate/api/admin"
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 )
 
 func newCertificatesRenew() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	var all bool
 	var body struct {
 		Force bool `json:"force"`
@@ -50,13 +51,13 @@ have moved an address to this gateway or opened a firewall. Valid certificates a
 	}
 	cmd.Flags().BoolVar(&all, "all", false, "order every name that is pending or failing")
 	cmd.Flags().BoolVar(&body.Force, "force", false, "with --all, also replace the valid certificates")
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
 func newCertificatesNewAccount() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "new-account",
 		Short: "Replace the ACME account",
@@ -69,13 +70,13 @@ the CA refuses the new account.` + certificateExitCodes,
 			return printCall(cmd, output, admin.Request{Method: http.MethodPost, Path: "/acme/new-account"}, printDoneMessage)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
 // printDoneMessage prints the daemon's confirmation as one line.
 func printDoneMessage(w io.Writer, d vipclient.Done) error {
-	printLine := linePrinter("%s", d.Message)
+	printLine := cli.LinePrinter("%s", d.Message)
 	return printLine(w)
 }

@@ -5,10 +5,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/config"
 	"headgate/ops/doctor"
-	"headgate/sync/assemble"
 )
 
 func newCheck() *cobra.Command {
@@ -41,7 +41,7 @@ Exit codes:
 
 // checkCommand adds the flags and the run function that `check` and `doctor` share. It runs the given checks and prints their report.
 func checkCommand(cmd *cobra.Command, checks func(context.Context, doctor.Subject) doctor.Report) *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
 		report, err := runCheck(cmd, checks)
@@ -49,21 +49,21 @@ func checkCommand(cmd *cobra.Command, checks func(context.Context, doctor.Subjec
 			return err
 		}
 		failedChecks := report.Count(doctor.Fail) // the command exits with 1 if there are any
-		return printWithFaults(cmd, output, report, text.Checks, failedChecks)
+		return cli.PrintWithFaults(cmd, output, report, text.Checks, failedChecks)
 	}
-	addAllConfigFlags(cmd)
-	addOutputFlag(cmd, &output)
+	cli.AddAllConfigFlags(cmd)
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
 // runCheck loads the configuration and runs the checks. An invalid configuration is reported as a failed check.
 func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) doctor.Report) (doctor.Report, error) {
-	overrides, err := flagOverrides(cmd)
+	overrides, err := cli.FlagOverrides(cmd)
 	if err != nil {
-		return doctor.Report{}, usageError(err)
+		return doctor.Report{}, cli.UsageError(err)
 	}
 	file := cmd.Flag("config").Value.String()
-	c, err := assemble.DetectHost().Load(file, overrides, config.SourceRequired)
+	c, err := config.DetectHost().Load(file, overrides, config.SourceRequired)
 	if err != nil {
 		return doctor.InvalidConfigReport(err), nil
 	}
@@ -73,6 +73,6 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) d
 	// With several clusters, the daemon reads its routes from the "home" cluster. Check the home that it really uses, which may
 	// differ from the one in the file.
 	c = withActiveHome(cmd, c)
-	subject := doctor.Subject{Config: c, File: file, Version: version, Host: doctor.LocalHost()}
+	subject := doctor.Subject{Config: c, File: file, Version: cli.Version(), Host: doctor.LocalHost()}
 	return checks(cmd.Context(), subject), nil
 }

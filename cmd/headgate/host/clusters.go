@@ -10,12 +10,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/component/clusters"
 )
 
 func newClusters() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "clusters",
 		Short: "Show the clusters behind the gateway, and move traffic between them",
@@ -40,7 +41,7 @@ Exit codes:
 				return err
 			}
 			faults := clusterFaults(overview, func(c clusters.Details) bool { return c.InUse || c.Home })
-			return printWithFaults(cmd, output, overview, text.Clusters, faults)
+			return cli.PrintWithFaults(cmd, output, overview, text.Clusters, faults)
 		},
 	}
 	cmd.AddCommand(newClustersShiftCommand(), newClustersHomeCommand(), newClustersWaitCommand())
@@ -64,7 +65,7 @@ func clusterFaults(overview clusters.Overview, isRelevant func(clusters.Details)
 }
 
 func newClustersShiftCommand() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	var shift clusters.Shift
 	cmd := &cobra.Command{
 		Use:   "shift CLUSTER=PERCENT|standby...",
@@ -87,17 +88,17 @@ Exit codes:
   headgate clusters shift --reset`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if cmd.Flags().Changed("namespace") && shift.Namespace == "" {
-				return usageError(errors.New("--namespace is empty: write a namespace, or leave the flag out to shift all traffic"))
+				return cli.UsageError(errors.New("--namespace is empty: write a namespace, or leave the flag out to shift all traffic"))
 			}
 			if err := parseShares(args, &shift); err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
 			overview, err := callAPI[clusters.Overview](cmd, admin.Request{Method: http.MethodPost, Path: "/clusters/shift", Body: shift})
 			if err != nil {
 				return err
 			}
 			faults := clusterFaults(overview, func(c clusters.Details) bool { return c.InUse })
-			return printWithFaults(cmd, output, overview, text.ClustersShifted, faults)
+			return cli.PrintWithFaults(cmd, output, overview, text.ClustersShifted, faults)
 		},
 	}
 	flags := cmd.Flags()

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/component/clusters/home"
 	"headgate/config"
@@ -14,7 +15,7 @@ import (
 )
 
 func newClustersHomeCommand() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	var request home.Request
 	cmd := &cobra.Command{
 		Use:   "home CLUSTER",
@@ -44,13 +45,13 @@ Exit codes:
 			if err != nil {
 				return err
 			}
-			if err := printResult(cmd.OutOrStdout(), output, change, text.HomeChange); err != nil {
+			if err := cli.PrintResult(cmd.OutOrStdout(), output, change, text.HomeChange); err != nil {
 				return err
 			}
 			someHostsLag := len(change.Pending) > 0
 			wouldLoseSomething := !change.Changed && len(change.Losses) > 0
 			if someHostsLag || wouldLoseSomething {
-				return &exitError{code: exitFailed}
+				return &cli.ExitError{Code: cli.ExitFailed}
 			}
 			return nil
 		},

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/component/clusters"
 )
 
@@ -19,7 +20,7 @@ import (
 const drainPollInterval = 1200 * time.Millisecond
 
 func newClustersWaitCommand() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	var timeout, sessionIdle time.Duration
 	cmd := &cobra.Command{
 		Use:   "wait CLUSTER",
@@ -41,7 +42,7 @@ Exit codes:
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if timeout <= 0 || sessionIdle < 0 {
-				return usageError(errors.New("--timeout must be positive, and --session-idle must not be negative: write a time such as 10m"))
+				return cli.UsageError(errors.New("--timeout must be positive, and --session-idle must not be negative: write a time such as 10m"))
 			}
 			path := fmt.Sprintf("/clusters/%s/drain?sessionIdleSeconds=%.0f", url.PathEscape(args[0]), math.Ceil(sessionIdle.Seconds()))
 			drain, err := awaitClusterDrain(cmd, timeout, func() (clusters.Drain, error) {
@@ -51,7 +52,7 @@ Exit codes:
 				return err
 			}
 			hostsWithTraffic := len(remainingTraffic(drain)) // the command exits with 1 if there are any
-			return printWithFaults(cmd, output, drain, printClusterDrain, hostsWithTraffic)
+			return cli.PrintWithFaults(cmd, output, drain, printClusterDrain, hostsWithTraffic)
 		},
 	}
 	cmd.Flags().DurationVar(&timeout, "timeout", 10*time.Minute, "give up after this `time`")
@@ -102,8 +103,8 @@ func remainingTraffic(drain clusters.Drain) []string {
 
 func printClusterDrain(w io.Writer, drain clusters.Drain) error {
 	if drain.Drained {
-		return linePrinter("cluster %s has drained on all hosts", drain.Cluster)(w)
+		return cli.LinePrinter("cluster %s has drained on all hosts", drain.Cluster)(w)
 	}
 	remaining := strings.Join(remainingTraffic(drain), "\n  ")
-	return linePrinter("cluster %s has not drained in time:\n  %s", drain.Cluster, remaining)(w)
+	return cli.LinePrinter("cluster %s has not drained in time:\n  %s", drain.Cluster, remaining)(w)
 }

@@ -16,6 +16,7 @@ import (
 	"headgate/api/admin"
 	"headgate/api/auth"
 	"headgate/api/dashboard"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 )
 
@@ -43,17 +44,17 @@ func (g *grantFlags) addTo(cmd *cobra.Command, lifetimeUsage string) {
 func (g *grantFlags) grant() (auth.Grant, error) {
 	const maxLifetime = 87600 * time.Hour // ten years
 	if !slices.Contains(g.kind.Roles(), g.role) {
-		return auth.Grant{}, usageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
+		return auth.Grant{}, cli.UsageError(fmt.Errorf("--role %q: write viewer or admin, or for a token also metrics", g.role))
 	}
 	outOfRange := g.lifetime < time.Second || g.lifetime > maxLifetime
 	if g.lifetime != 0 && outOfRange { // 0 is passed on as "not set".
-		return auth.Grant{}, usageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
+		return auth.Grant{}, cli.UsageError(fmt.Errorf("--valid-for %s: write a time from 1s to 87600h", g.lifetime))
 	}
 	return auth.Grant{Role: g.role, Seconds: int32(g.lifetime.Seconds())}, nil
 }
 
 func newDashboard() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	flags := grantFlags{kind: auth.Session, role: api.Admin, lifetime: auth.SessionLifetime}
 	cmd := &cobra.Command{
 		Use:   "dashboard",
@@ -93,21 +94,21 @@ func newToken() *cobra.Command {
 For one token on many hosts, use dashboard.tokens in the configuration.`,
 		Example: "  headgate token create terraform --role admin",
 		Args:    cobra.NoArgs,
-		RunE:    needSubcommand,
+		RunE:    cli.NeedSubcommand,
 	}
 	cmd.AddCommand(newTokenCreate(), newTokenList(), newTokenRevoke())
 	return cmd
 }
 
 func newTokenCreate() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	flags := grantFlags{kind: auth.Token, role: api.Viewer}
 	cmd := &cobra.Command{
 		Use:     "create NAME",
 		Short:   "Create a token and print it",
 		Long:    `create prints a new token, which cannot be shown again. Each change made with it is logged under its NAME.` + exitCodesOfCalls,
 		Example: "  headgate token create terraform --role admin --valid-for 2160h",
-		Args:    requireArgs("NAME"),
+		Args:    cli.RequireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			grant, err := flags.grant()
 			if err != nil {
@@ -125,7 +126,7 @@ func newTokenCreate() *cobra.Command {
 }
 
 func newTokenList() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	return withCallFlags(&cobra.Command{
 		Use:     "list",
 		Short:   "List the tokens and the sessions of browsers",
@@ -137,13 +138,13 @@ func newTokenList() *cobra.Command {
 }
 
 func newTokenRevoke() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	return withCallFlags(&cobra.Command{
 		Use:     "revoke NAME",
 		Short:   "Revoke a token or a session",
 		Long:    `revoke ends a token or a session at once, with the sessions and event streams that were opened with it.` + exitCodesOfCalls,
 		Example: "  headgate token revoke terraform",
-		Args:    requireArgs("NAME"),
+		Args:    cli.RequireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			r := admin.Request{Method: http.MethodDelete, Path: "/tokens/" + url.PathEscape(args[0])}
 			return printCall(cmd, output, r, func(w io.Writer, c auth.Credential) error {

@@ -5,13 +5,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/config"
 	"headgate/ops/diff"
 )
 
 func newDiff() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "diff",
 		Short: "Show what would change if the running daemon served these manifests",
@@ -33,32 +34,32 @@ Exit codes:
   headgate diff --manifests ./site -o json | jq '.reloads'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.SourceOptional)
+			c, err := cli.LoadConfig(cmd, config.SourceOptional)
 			if err != nil {
 				return err
 			}
 			if len(c.Manifests) == 0 {
-				return usageError(errors.New("nothing to compare with: give --manifests DIR"))
+				return cli.UsageError(errors.New("nothing to compare with: give --manifests DIR"))
 			}
 			servedState, err := diff.FetchApplied(cmd.Context(), c.RuntimeDir)
 			if err != nil {
-				return &exitError{exitUnreachable, err}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
-			report, err := diff.CompareRunning(cmd.Context(), servedState, c, version)
+			report, err := diff.CompareRunning(cmd.Context(), servedState, c, cli.Version())
 			if err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
-			if err := printResult(cmd.OutOrStdout(), output, report, text.Difference); err != nil {
+			if err := cli.PrintResult(cmd.OutOrStdout(), output, report, text.Difference); err != nil {
 				return err
 			}
 			if report.Empty() {
 				return nil
 			}
 			// Like diff(1), exit with 1 if there are differences.
-			return &exitError{code: exitFailed}
+			return &cli.ExitError{Code: cli.ExitFailed}
 		},
 	}
-	addConfigFlags(cmd, "manifests", "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "manifests", "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

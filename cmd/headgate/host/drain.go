@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/config"
 	"headgate/ops/doctor"
@@ -34,7 +35,7 @@ are left.` + exitCodesOfVIPCommands,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if wait < 0 {
-				return usageError(errors.New("--wait is negative: write a time such as 1m, or 0s not to wait"))
+				return cli.UsageError(errors.New("--wait is negative: write a time such as 1m, or 0s not to wait"))
 			}
 			c, err := runningConfig(cmd)
 			if err != nil {
@@ -46,7 +47,7 @@ are left.` + exitCodesOfVIPCommands,
 			return awaitConnections(cmd, c, wait)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
+	cli.AddConfigFlags(cmd, "runtime-dir")
 	cmd.Flags().DurationVar(&wait, "wait", wait, "`time` to wait until connections have ended; 0s does not wait")
 	return cmd
 }
@@ -55,7 +56,7 @@ are left.` + exitCodesOfVIPCommands,
 func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration) error {
 	status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
 	if err != nil {
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
 	for _, v := range status.VIPs {
 		if string(v.Owner) == string(status.Host) {
@@ -68,15 +69,15 @@ func awaitConnections(cmd *cobra.Command, c config.Config, timeout time.Duration
 	stillOpen, err := progress.Wait(ctx, func() (int, error) { return doctor.VIPConnections(c) })
 	switch {
 	case err != nil:
-		return failed(err)
+		return cli.Failed(err)
 	case stillOpen == 0:
 		err = progress.End("no connection to the VIPs is open")
 	case cmd.Context().Err() != nil:
-		return failed(errors.New("interrupted; the host stays drained"))
+		return cli.Failed(errors.New("interrupted; the host stays drained"))
 	default:
 		err = progress.End("%d connections to the VIPs are still open after %s; the host is drained nevertheless", stillOpen, timeout)
 	}
-	return failed(err) // nil stays nil; an error gets the exit code 1
+	return cli.Failed(err) // nil stays nil; an error gets the exit code 1
 }
 
 func newUndrain() *cobra.Command {

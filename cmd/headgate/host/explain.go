@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/config"
 	"headgate/daemon"
@@ -20,11 +21,11 @@ import (
 
 type explainFlags struct {
 	request explain.Query
-	output  outputFormat
+	output  cli.OutputFormat
 }
 
 func newExplain() *cobra.Command {
-	f := &explainFlags{output: textOutput}
+	f := &explainFlags{output: cli.TextOutput}
 	cmd := &cobra.Command{
 		Use:   "explain URL",
 		Short: "Show how a request is routed, and why",
@@ -59,7 +60,7 @@ Exit codes:
   headgate explain http://shop.example.com/ -o json | jq -r .reason`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError(fmt.Errorf("write one URL, such as https://shop.example.com/cart; see '%s --help'", cmd.CommandPath()))
+				return cli.UsageError(fmt.Errorf("write one URL, such as https://shop.example.com/cart; see '%s --help'", cmd.CommandPath()))
 			}
 			return nil
 		},
@@ -68,13 +69,13 @@ Exit codes:
 			return f.run(cmd)
 		},
 	}
-	addConfigFlags(cmd, "manifests", "ingress-class", "runtime-dir")
+	cli.AddConfigFlags(cmd, "manifests", "ingress-class", "runtime-dir")
 	flags := cmd.Flags()
 	flags.StringArrayVarP(&f.request.Header, "header", "H", nil, "request `header`, as 'Name: value'; may be given several times")
 	flags.StringVarP(&f.request.Method, "method", "X", http.MethodGet, "request `method`")
 	flags.StringVar(&f.request.Client, "client", "", "`address` of the client (default: an unassigned one)")
 	flags.StringVar(&f.request.Address, "address", "", "`address` that the client connects to (default: one that serves the host)")
-	addOutputFlag(cmd, &f.output)
+	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
 
@@ -84,18 +85,18 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	useTemporaryProxy := cmd.Flags().Changed("manifests")
 	load := runningConfig
 	if useTemporaryProxy {
-		load = func(cmd *cobra.Command) (config.Config, error) { return loadConfig(cmd, config.SourceOptional) }
+		load = func(cmd *cobra.Command) (config.Config, error) { return cli.LoadConfig(cmd, config.SourceOptional) }
 	}
 	c, err := load(cmd)
 	if err != nil {
 		return err
 	}
 	if err := f.request.Check(); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	explainRequest := func(request explain.Query) (explanation explain.Explanation, err error) {
 		if useTemporaryProxy {
-			return daemon.ExplainManifests(cmd.Context(), c, version, request)
+			return daemon.ExplainManifests(cmd.Context(), c, cli.Version(), request)
 		}
 		err = admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Method: http.MethodPost, Path: "/explain", Body: request}, &explanation)
 		return explanation, err
@@ -110,11 +111,11 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 	if err != nil {
 		return withExplainExitCode(err)
 	}
-	if err := printResult(cmd.OutOrStdout(), f.output, explanation, text.Explanation); err != nil {
+	if err := cli.PrintResult(cmd.OutOrStdout(), f.output, explanation, text.Explanation); err != nil {
 		return err
 	}
 	if explanation.Outcome == explain.Failure {
-		return &exitError{code: exitFailed}
+		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	return nil
 }
@@ -123,9 +124,9 @@ func (f *explainFlags) run(cmd *cobra.Command) error {
 func withExplainExitCode(err error) error {
 	switch {
 	case errors.Is(err, explain.ErrInvalidQuery):
-		return usageError(err)
+		return cli.UsageError(err)
 	case errors.Is(err, admin.ErrUnreachable), errors.Is(err, admin.ErrRefused):
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
-	return &exitError{exitFailed, err}
+	return &cli.ExitError{Code: cli.ExitFailed, Err: err}
 }

@@ -8,12 +8,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/ops/gateways"
 )
 
 func newGateways() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "gateways [NAMESPACE[/NAME]]",
 		Short: "List the Gateways with their addresses, listeners and routes",
@@ -34,7 +35,7 @@ Exit codes:
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query := url.Values{"name": args}
-			if len(args) == 0 && output == textOutput {
+			if len(args) == 0 && output == cli.TextOutput {
 				query.Set("routes", "20") // limit the routes shown for each Gateway
 			}
 			list, err := callAPI[gateways.List](cmd, admin.Request{Method: http.MethodGet, Path: "/gateways?" + query.Encode()})
@@ -42,12 +43,13 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 && len(list.Gateways) == 0 {
-				return failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them", args[0]))
+				return cli.Failed(fmt.Errorf("%q has no Gateway of headgate: write NAMESPACE or NAMESPACE/NAME, as headgate gateways lists them",
+					args[0]))
 			}
-			return printResult(cmd.OutOrStdout(), output, list, text.Gateways)
+			return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Gateways)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

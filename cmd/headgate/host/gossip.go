@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/group/gossip"
 )
@@ -50,7 +51,7 @@ Exit codes:
 			} else {
 				_, err = io.WriteString(cmd.OutOrStdout(), secret.Reveal()+"\n")
 			}
-			return failed(err) // nil stays nil; an error gets the exit code 1
+			return cli.Failed(err) // nil stays nil; an error gets the exit code 1
 		},
 	}
 	cmd.Flags().StringVar(&out, "out", "", "new `file` to write to, with mode 0600, instead of standard output")
@@ -58,7 +59,7 @@ Exit codes:
 }
 
 func newGossipStatus() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the members, the IDs of the keys, and why hosts are not members",
@@ -81,24 +82,24 @@ Exit codes:
 			}
 			status, err := gossip.FetchStatus(cmd.Context(), socket)
 			if err != nil {
-				return &exitError{exitUnreachable, err}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
-			if err := printResult(cmd.OutOrStdout(), output, status, text.GossipStatus); err != nil {
+			if err := cli.PrintResult(cmd.OutOrStdout(), output, status, text.GossipStatus); err != nil {
 				return err
 			}
 			if status.Degraded() {
-				return &exitError{code: exitFailed}
+				return &cli.ExitError{Code: cli.ExitFailed}
 			}
 			return nil
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
 func newGossipRotate() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	finish := false
 	cmd := &cobra.Command{
 		Use:   "rotate-key",
@@ -137,28 +138,28 @@ Exit codes:
 			return runKeyRotation(cmd, socket, sendRequest, output)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&finish, "finish", false, "stop accepting the old secret, and create no new one")
 	return cmd
 }
 
 // runKeyRotation sends the rotation request and prints the result. It also prints the result after a failure, to show what each host did.
 func runKeyRotation(
-	cmd *cobra.Command, socket string, sendRequest func(context.Context, string) (gossip.Rotation, error), format outputFormat,
+	cmd *cobra.Command, socket string, sendRequest func(context.Context, string) (gossip.Rotation, error), format cli.OutputFormat,
 ) error {
 	rotation, err := sendRequest(cmd.Context(), socket)
 	if errors.Is(err, gossip.ErrUnreachable) {
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
-	if printErr := printResult(cmd.OutOrStdout(), format, rotation, text.Rotation); printErr != nil {
+	if printErr := cli.PrintResult(cmd.OutOrStdout(), format, rotation, text.Rotation); printErr != nil {
 		return printErr
 	}
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if !rotation.Finished { // Some host lacks the new key.
-		return &exitError{code: exitFailed}
+		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	return nil
 }

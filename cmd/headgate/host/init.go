@@ -13,6 +13,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/internal/shell"
 	"headgate/ops/setup"
@@ -72,7 +73,8 @@ func startUnits(cmd *cobra.Command) error {
 		systemctl := exec.CommandContext(cmd.Context(), "systemctl", args...)
 		systemctl.Stderr = cmd.ErrOrStderr()
 		if err := systemctl.Run(); err != nil {
-			return failed(fmt.Errorf("the configuration is written, but systemctl %s failed: %w; run headgate doctor", strings.Join(args, " "), err))
+			return cli.Failed(fmt.Errorf("the configuration is written, but systemctl %s failed: %w; run headgate doctor",
+				strings.Join(args, " "), err))
 		}
 	}
 	cmd.PrintErrln("headgate is running; check this host with 'headgate doctor'")
@@ -237,40 +239,40 @@ Exit codes:
 		"`VIP=NODE,NODE,...`: balance the API servers on these nodes; write VIP:PORT unless they use port 6443")
 	cmd.Flags().IntSliceVar(&f.controlPlanePorts, "control-plane-port", nil,
 		"further `port` to forward to the control-plane nodes, such as 9345 for RKE2; may be given several times")
-	acceptFormerFlags(cmd)
+	cli.AcceptDeprecatedFlagNames(cmd)
 	return cmd
 }
 
 func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := f.validate(); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
 		if err := f.prompt(setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr()), cmd); err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 	}
 	// Parse the network flags. The VIPs and the routers' addresses then reveal the host's interface and its own address.
 	bgp, err := f.routers.ApplyTo(config.BGP{})
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	controlPlane, err := setup.ParseControlPlane(f.controlPlane, f.controlPlanePorts)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	vips := setup.WithControlPlane(config.VIP{Addresses: f.vips}, controlPlane)
 	neighbours := setup.InterfaceHints(vips, bgp)
 	if err := f.detectNetwork(neighbours); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	// Collect all values, and build the configuration from them. Nothing is written before it is known to be valid.
 	kubeconfigPath, kubeconfig, err := f.prepareKubeconfig()
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	answers := setup.Answers{
 		Kubeconfig: kubeconfigPath, Interface: f.iface, VIPs: f.vips, OwnAddress: f.address, Peers: f.members, GroupName: f.group, BGP: bgp,
@@ -280,18 +282,18 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	answers.ACMEEmail = f.acmeEmail
 	answers.Manifests, err = f.manifestDirs()
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	answers.KeyFile, err = f.pathInConfigDir("gossip.key")
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	c, err := answers.BuildConfig()
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if f.start {
 		return startUnits(cmd)
@@ -439,20 +441,20 @@ func printInitNextSteps(cmd *cobra.Command, c config.Config, file string) error 
 		addStep("on each of the other hosts, run the line below")
 		secret, _, err := setup.LoadOrCreateSecret(c.Gossip.KeyFile)
 		if err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 		b.WriteString(joinWarning)
 		fmt.Fprintf(&b, "headgate join %s\n", setup.JoinFromConfig(c, secret).Reveal())
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
-		return failed(fmt.Errorf("print the next steps: %w", err))
+		return cli.Failed(fmt.Errorf("print the next steps: %w", err))
 	}
 	if c.Kubeconfig == "" {
 		return nil
 	}
 	manifest := rbac.YAML(rbac.From(c), "headgate rbac")
 	if _, err := cmd.OutOrStdout().Write(manifest); err != nil {
-		return failed(fmt.Errorf("print the roles: %w", err))
+		return cli.Failed(fmt.Errorf("print the roles: %w", err))
 	}
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/group/gossip"
 	"headgate/internal/account"
@@ -19,7 +20,7 @@ import (
 )
 
 // joinFlags holds the flags of `headgate join`, which sets up another host for a group of gateway hosts that share virtual IPs (VIPs).
-// Its methods wrap errors to choose the exit code: usageError gives 3, and failed gives 1.
+// Its methods wrap errors to choose the exit code: UsageError gives 3, and failed gives 1.
 type joinFlags struct {
 	// setupFlags has the flags that `headgate init` has too, such as config (the file to write), address (this host's IP address) and
 	// start (start the systemd units afterwards). Its method writeMode says whether existing files may be replaced (--force).
@@ -83,22 +84,22 @@ func readJoinString(cmd *cobra.Command, args []string) (string, error) {
 
 func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err := f.validate(); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	text, err := readJoinString(cmd, args)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	invitation, err := setup.ParseJoin(text)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	invitation.BGP, err = f.routers.ApplyTo(invitation.BGP) // the --bgp-* flags override the group's routers
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	// The addresses of the VIPs and of the routers reveal which network interface to use. ControlPlane is set if the group also
 	// load-balances the Kubernetes API servers, which takes one more VIP.
@@ -116,18 +117,18 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 			err = f.promptForInterface(cmd.Context(), t, neighbours)
 		}
 		if err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 	}
 	c, kubeconfig, err := f.buildConfig(invitation, neighbours)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := setup.InstallSecret(c.Gossip.KeyFile, invitation.Secret, f.writeMode()); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if err := f.writeFiles(cmd.ErrOrStderr(), c, kubeconfig); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if err := f.printNextSteps(cmd, c, invitation); err != nil {
 		return err
@@ -192,7 +193,7 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 		fmt.Fprintf(&b, "  %d. %s\n", i+1, step)
 	}
 	if _, err := io.WriteString(cmd.ErrOrStderr(), b.String()); err != nil {
-		return failed(fmt.Errorf("print: %w", err))
+		return cli.Failed(fmt.Errorf("print: %w", err))
 	}
 	return nil
 }
@@ -200,23 +201,23 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 // showJoinString implements --show: it prints the join string of a host that is already set up.
 func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 	if len(args) > 0 {
-		return usageError(errors.New("--show takes no string: it prints one"))
+		return cli.UsageError(errors.New("--show takes no string: it prints one"))
 	}
 	// Load the file without overrides, and accept it even if it names no source of Kubernetes objects.
 	c, err := config.Load(f.config, nil, config.SourceOptional)
 	if err != nil {
-		return usageError(fmt.Errorf("configuration:\n%w", err))
+		return cli.UsageError(fmt.Errorf("configuration:\n%w", err))
 	}
 	if len(c.VIP.All()) == 0 || len(c.Gossip.Peers) == 0 {
-		return usageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.config))
+		return cli.UsageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.config))
 	}
 	secret, err := secretInUse(cmd, c)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	invitation := setup.JoinFromConfig(c, secret)
 	if _, err := fmt.Fprintln(cmd.OutOrStdout(), invitation.Reveal()); err != nil {
-		return failed(fmt.Errorf("print: %w", err))
+		return cli.Failed(fmt.Errorf("print: %w", err))
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
 		_, _ = fmt.Fprint(cmd.ErrOrStderr(), joinWarning) // a failed warning must not fail the command

@@ -11,6 +11,7 @@ import (
 	slogjournal "github.com/systemd/slog-journal"
 
 	"headgate/api/loglevel"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/internal/logqueue"
 	"headgate/sync/source/kubewatch"
@@ -27,7 +28,7 @@ func newLogger(c config.Log, w io.Writer) (*slog.Logger, *slog.LevelVar, error) 
 // the queue before exiting. With a nil queue, the logger writes directly.
 func newQueuedLogger(c config.Log, w io.Writer, queue *logqueue.Queue) (*slog.Logger, *slog.LevelVar, error) {
 	// Test this before w is wrapped, because only the original file shows whether it leads to the journal.
-	toJournal := isJournal(w)
+	toJournal := cli.IsJournal(w)
 	if queue != nil {
 		w = queue.Writer(w)
 	}

@@ -10,6 +10,7 @@ import (
 	"headgate/api/admin"
 	"headgate/api/loglevel"
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 )
 
@@ -20,7 +21,7 @@ const (
 )
 
 func newLogLevel() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	processName := processDaemon
 	cmd := &cobra.Command{
 		Use:   "log-level [debug|info|warn|error]",
@@ -45,12 +46,12 @@ Exit codes:
 				return err
 			}
 			if processName != processDaemon && processName != processVIP {
-				return usageError(fmt.Errorf("--process %q: write daemon or vip", processName))
+				return cli.UsageError(fmt.Errorf("--process %q: write daemon or vip", processName))
 			}
 			var wanted config.LogLevel // empty: only show the level
 			if len(args) > 0 {
 				if wanted, err = loglevel.Parse(args[0]); err != nil {
-					return usageError(err)
+					return cli.UsageError(err)
 				}
 			}
 			var response loglevel.Answer
@@ -65,15 +66,15 @@ Exit codes:
 			}
 			switch {
 			case errors.Is(err, loglevel.ErrRefused):
-				return &exitError{exitFailed, err}
+				return &cli.ExitError{Code: cli.ExitFailed, Err: err}
 			case err != nil:
 				return daemonCallError(err)
 			}
-			return printAs(cmd.OutOrStdout(), output, response, linePrinter("%s", response.Level))
+			return cli.PrintAs(cmd.OutOrStdout(), output, response, cli.LinePrinter("%s", response.Level))
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	cmd.Flags().StringVar(&processName, "process", processDaemon, "`name` of the process: daemon or vip")
 	return cmd
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 )
 
@@ -28,7 +29,7 @@ func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Setenv("JOURNAL_STREAM", "1:1") // inherited from a parent whose output goes elsewhere
-		printError(journal, "redirected")
+		cli.PrintError(journal, "redirected")
 		t.Setenv("JOURNAL_STREAM", fmt.Sprintf("%d:%d", stat.Dev, stat.Ino))
 		log, _, err := newLogger(config.Log{Level: config.Debug, Format: format}, journal)
 		if err != nil {
@@ -38,7 +39,7 @@ func TestLinesInTheJournalHaveTheirPriority(t *testing.T) {
 		log.Info("two level=ERROR")
 		log.Warn("three")
 		log.Error("four")
-		printError(journal, "configuration:\nline 3")
+		cli.PrintError(journal, "configuration:\nline 3")
 
 		text, err := os.ReadFile(journal.Name())
 		if err != nil {

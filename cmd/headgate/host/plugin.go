@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/daemon"
 	"headgate/gateway/filter/plugins"
@@ -26,7 +27,7 @@ pluginDir or with 'headgate apply', and an EdgePolicy turns it on. /usr/share/do
 		Example: `  headgate plugin new tenant
   headgate plugin test tenant.lua`,
 		Args: cobra.NoArgs,
-		RunE: needSubcommand,
+		RunE: cli.NeedSubcommand,
 	}
 	cmd.AddCommand(newPluginNew(), newPluginTest())
 	return cmd
@@ -44,18 +45,18 @@ Exit codes:
   1  a file exists already, or cannot be written
   3  invalid usage`,
 		Example: `  headgate plugin new tenant`,
-		Args:    requireArgs("NAME"),
+		Args:    cli.RequireArgs("NAME"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path := strings.TrimSuffix(args[0], pluginfile.Extension)
 			if err := plugins.CheckName(filepath.Base(path)); err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
 			path += pluginfile.Extension
 			if err := plugintest.WriteTemplate(path); err != nil {
-				return failed(err)
+				return cli.Failed(err)
 			}
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "wrote %s and %s\nnext: headgate plugin test %[1]s\n", path, plugintest.CasesPath(path))
-			return failed(err) // failed adds exit code 1 to an error, and returns nil for nil
+			return cli.Failed(err) // failed adds exit code 1 to an error, and returns nil for nil
 		},
 	}
 }
@@ -76,9 +77,9 @@ Exit codes:
   headgate plugin test /usr/share/headgate/plugins/*.lua`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
-				return usageError(errors.New("name the file of a plugin, such as tenant.lua"))
+				return cli.UsageError(errors.New("name the file of a plugin, such as tenant.lua"))
 			}
-			c, err := loadConfig(cmd, config.SourceOptional)
+			c, err := cli.LoadConfig(cmd, config.SourceOptional)
 			if err != nil {
 				return err
 			}
@@ -87,29 +88,29 @@ Exit codes:
 				suite, err := plugintest.Read(path)
 				// A mistake in the plugin counts as a failed test. Unreadable test cases are a usage error.
 				if _, isPluginError := errors.AsType[*pluginfile.Error](err); isPluginError {
-					return failed(err)
+					return cli.Failed(err)
 				} else if err != nil {
-					return usageError(err)
+					return cli.UsageError(err)
 				}
 				suites = append(suites, suite)
 			}
 			// startGateway runs a private gateway, and calls use with the problems of its objects and the path of nginx's error log.
 			startGateway := func(ctx context.Context, c config.Config, use func([]problem.Problem, string)) error {
-				return daemon.WithListeners(ctx, c, version, use)
+				return daemon.WithListeners(ctx, c, cli.Version(), use)
 			}
 			results, failures, err := plugintest.Run(cmd.Context(), c.Proxy, startGateway, suites)
 			_, printErr := fmt.Fprint(cmd.OutOrStdout(), results)
 			switch {
 			case err != nil:
-				return failed(err)
+				return cli.Failed(err)
 			case printErr != nil:
-				return failed(printErr)
+				return cli.Failed(printErr)
 			case failures > 0:
-				return &exitError{code: exitFailed} // the results already say what has failed
+				return &cli.ExitError{Code: cli.ExitFailed} // the results already say what has failed
 			}
 			return nil
 		},
 	}
-	addConfigFlags(cmd)
+	cli.AddConfigFlags(cmd)
 	return cmd
 }

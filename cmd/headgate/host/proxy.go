@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/ops/proxyunit"
 	"headgate/sync/assemble"
@@ -22,7 +23,7 @@ root must not execute anything in them.
 
 Except for upgrade, the commands are for proxy.mode external. The daemon runs a managed proxy itself.`,
 		Args: cobra.NoArgs,
-		RunE: needSubcommand,
+		RunE: cli.NeedSubcommand,
 	}
 	cmd.AddCommand(newProxyBootstrap(), newProxyStart(), newProxyReload(), newProxyStop(), newProxyUpgrade(), newProxyRepair())
 	return cmd
@@ -42,9 +43,9 @@ func proxyCommandAs(runAsUnit unit, cmd *cobra.Command, run func(*cobra.Command,
 			return err
 		}
 		defer proxy.Close()
-		return failed(run(cmd, proxy)) // failed gives an error the exit code 1, and returns nil for nil
+		return cli.Failed(run(cmd, proxy)) // failed gives an error the exit code 1, and returns nil for nil
 	})
-	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
+	cli.AddConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
 }
 
@@ -56,18 +57,18 @@ func openProxy(cmd *cobra.Command) (*proxyunit.Proxy, error) {
 		return nil, err
 	}
 	if c.Proxy.Mode != config.External {
-		return nil, usageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it",
+		return nil, cli.UsageError(fmt.Errorf("proxy.mode is %s: the daemon runs nginx; write external, or nothing, for %s to do it",
 			c.Proxy.Mode, assemble.ProxyUnit))
 	}
 	log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
 	if err != nil {
-		return nil, usageError(err)
+		return nil, cli.UsageError(err)
 	}
 	if err := assemble.CheckBinary(c.Proxy.Binary); err != nil {
-		return nil, usageError(err)
+		return nil, cli.UsageError(err)
 	}
 	proxy, err := proxyunit.Open(cmd.Context(), c, fileErr, log)
-	return proxy, failed(err)
+	return proxy, cli.Failed(err)
 }
 
 func newProxyBootstrap() *cobra.Command {

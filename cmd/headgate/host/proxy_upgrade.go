@@ -8,6 +8,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/component/proxyupdate"
 	"headgate/config"
 	"headgate/ops/proxyunit"
@@ -41,10 +42,10 @@ Exit codes:
 	upgradeUnit := withMainPIDUpdate(cmd.RunE)
 	// If the daemon runs nginx itself (proxy.mode managed), it must perform the upgrade. Otherwise nginx belongs to its systemd unit.
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		c, err := loadConfig(cmd, config.SourceOptional)
+		c, err := cli.LoadConfig(cmd, config.SourceOptional)
 		if err == nil && c.Proxy.Mode == config.Managed {
 			result, err := proxyupdate.Upgrade{Config: c, Force: force}.RunInDaemon(cmd.Context())
-			return failed(reportUpgrade(cmd, result, err)) // failed gives an error the exit code 1, and returns nil for nil
+			return cli.Failed(reportUpgrade(cmd, result, err)) // failed gives an error the exit code 1, and returns nil for nil
 		}
 		return upgradeUnit(cmd, args)
 	}

@@ -7,13 +7,14 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/gateway/reach"
 )
 
 // newReach builds `headgate reach`. The gateway host is outside the cluster, and this command shows by which route it reaches each pod.
 func newReach() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "reach [NODE | NAMESPACE/SERVICE]",
 		Short: "Show how this host reaches the pods of each node and Service",
@@ -46,7 +47,7 @@ Exit codes:
 				return err
 			}
 			if len(args) == 1 && args[0] == "" {
-				return usageError(errors.New("the name is empty: write a node, namespace/service, or nothing"))
+				return cli.UsageError(errors.New("the name is empty: write a node, namespace/service, or nothing"))
 			}
 			var report reach.Report
 			if err := admin.Call(cmd.Context(), c.RuntimeDir, admin.Request{Path: "/reach"}, &report); err != nil {
@@ -55,13 +56,13 @@ Exit codes:
 			if len(args) == 1 {
 				report = report.FilterByName(args[0])
 				if len(report.Nodes) == 0 && len(report.Services) == 0 {
-					return &exitError{exitFailed, fmt.Errorf("%q is neither a node nor a served Service: headgate reach lists them", args[0])}
+					return cli.Failed(fmt.Errorf("%q is neither a node nor a served Service: headgate reach lists them", args[0]))
 				}
 			}
-			return printResult(cmd.OutOrStdout(), output, report, text.Reach)
+			return cli.PrintResult(cmd.OutOrStdout(), output, report, text.Reach)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

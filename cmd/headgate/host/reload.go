@@ -11,11 +11,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 )
 
 func newReload() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	dryRun := false
 	cmd := &cobra.Command{
 		Use:   "reload",
@@ -48,7 +49,7 @@ Exit codes:
 			}
 			result, err := callAPI[admin.Reconfiguration](cmd, request)
 			if errors.Is(err, admin.ErrRefused) {
-				return &exitError{exitFailed, fmt.Errorf("nothing is changed, the configuration in force stays: %w", err)}
+				return &cli.ExitError{Code: cli.ExitFailed, Err: fmt.Errorf("nothing is changed, the configuration in force stays: %w", err)}
 			} else if err != nil {
 				return err
 			}
@@ -57,11 +58,11 @@ Exit codes:
 				refreshRootCopy(cmd)
 			}
 			// Print the result. The exit code is 1 if any file of proxy.includeDir was refused.
-			return printWithFaults(cmd, output, result, writeReload, len(result.Refused))
+			return cli.PrintWithFaults(cmd, output, result, writeReload, len(result.Refused))
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what a reload would do, without doing it")
 	return cmd
 }
@@ -69,7 +70,7 @@ Exit codes:
 // runtimeDir returns the directory that holds the daemon's socket. It also works with an invalid configuration file, so that the
 // command can still reach the daemon and report the daemon's error.
 func runtimeDir(cmd *cobra.Command) (string, error) {
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional)
 	if err == nil {
 		return c.RuntimeDir, nil
 	}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/ops/render"
 )
@@ -17,11 +18,11 @@ import (
 type renderFlags struct {
 	out    string
 	strict bool
-	output outputFormat
+	output cli.OutputFormat
 }
 
 func newRender() *cobra.Command {
-	f := &renderFlags{output: textOutput}
+	f := &renderFlags{output: cli.TextOutput}
 	cmd := &cobra.Command{
 		Use:   "render",
 		Short: "Print the proxy's configuration for a folder of manifests",
@@ -44,48 +45,49 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd.Context(), cmd) },
 	}
-	addConfigFlags(cmd, "manifests", "ingress-class")
+	cli.AddConfigFlags(cmd, "manifests", "ingress-class")
 	cmd.Flags().StringVar(&f.out, "out", "", "`folder` to write nginx.conf and state.json to; without it they are printed")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail if there are problems")
-	addOutputFlag(cmd, &f.output)
+	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
 
-// run implements `headgate render`. An error wrapped by failed gives the exit code 1, and one wrapped by usageError gives 3.
+// run implements `headgate render`. An error wrapped by failed gives the exit code 1, and one wrapped by UsageError gives 3.
 func (f *renderFlags) run(ctx context.Context, cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.SourceOptional) // A missing source of objects gets a more specific message below.
+	c, err := cli.LoadConfig(cmd, config.SourceOptional) // A missing source of objects gets a more specific message below.
 	if err != nil {
 		return err
 	}
 	if len(c.Manifests) == 0 {
-		return usageError(errors.New("no folder to render: give --manifests DIR"))
+		return cli.UsageError(errors.New("no folder to render: give --manifests DIR"))
 	}
 	rendered, err := render.Render(ctx, c)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if err := writeRendered(cmd, rendered, f.out, f.output); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if n := rendered.Errors(); f.strict && n > 0 {
-		return failed(fmt.Errorf("%d problems", n))
+		return cli.Failed(fmt.Errorf("%d problems", n))
 	}
 	return nil
 }
 
 // writeRendered writes nginx.conf and state.json into outDir, or to standard output if outDir is empty. Problems go to standard error.
-func writeRendered(cmd *cobra.Command, rendered render.Output, outDir string, format outputFormat) error {
+func writeRendered(cmd *cobra.Command, rendered render.Output, outDir string, format cli.OutputFormat) error {
 	if outDir != "" {
 		if err := writeRenderedFiles(rendered, outDir); err != nil {
 			return err
 		}
 	}
 	// The text output is either the two files themselves, or a line that says where they were written.
-	printText := linePrinter("%s\n%s", rendered.NginxConf, rendered.State)
+	printText := cli.LinePrinter("%s\n%s", rendered.NginxConf, rendered.State)
 	if outDir != "" {
-		printText = linePrinter("%s, in %s and %s", rendered.Summary(), filepath.Join(outDir, "nginx.conf"), filepath.Join(outDir, "state.json"))
+		printText = cli.LinePrinter("%s, in %s and %s", rendered.Summary(),
+			filepath.Join(outDir, "nginx.conf"), filepath.Join(outDir, "state.json"))
 	}
-	if err := printAs(cmd.OutOrStdout(), format, rendered, printText); err != nil {
+	if err := cli.PrintAs(cmd.OutOrStdout(), format, rendered, printText); err != nil {
 		return err
 	}
 	return printProblems(cmd.ErrOrStderr(), rendered)

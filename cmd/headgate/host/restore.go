@@ -13,6 +13,7 @@ import (
 
 	"headgate/api/admin"
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/internal/adminfile"
 	"headgate/internal/socket"
@@ -67,17 +68,17 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 	for _, text := range f.addresses {
 		address, err := netip.ParseAddr(text)
 		if err != nil {
-			return usageError(fmt.Errorf("--address %q is not an IP address: write one such as 192.0.2.11", text))
+			return cli.UsageError(fmt.Errorf("--address %q is not an IP address: write one such as 192.0.2.11", text))
 		}
 		f.options.Addresses = append(f.options.Addresses, address)
 	}
 	archive, err := readBackup(cmd, source)
 	if err != nil {
-		return failed(fmt.Errorf("nothing was restored: %w", err))
+		return cli.Failed(fmt.Errorf("nothing was restored: %w", err))
 	}
 	host, err := backup.ThisHost()
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	// Work out all changes first. A real restore also needs stopped services, and consent to replace files.
 	plan, err := host.Plan(archive, f.options)
@@ -85,7 +86,7 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 		err = errors.Join(requireStopped(plan.Config), f.requireConsent(plan))
 	}
 	if err != nil {
-		return failed(fmt.Errorf("nothing was restored:\n%w", err))
+		return cli.Failed(fmt.Errorf("nothing was restored:\n%w", err))
 	}
 	report := describeRestore(archive, plan)
 	if f.dryRun {
@@ -102,13 +103,13 @@ func (f *restoreFlags) run(cmd *cobra.Command, source string) error {
 			err = fmt.Errorf("%w; the earlier files are saved in %s", err, savedArchive)
 		}
 		if err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 		report += "\nRestored. Next:\n  1. check this host: headgate doctor\n" +
 			"  2. start it: systemctl enable --now headgate && headgate status --wait\n"
 	}
 	_, err = io.WriteString(cmd.OutOrStdout(), report)
-	return failed(err) // failed attaches the exit code 1, and returns nil for nil.
+	return cli.Failed(err) // failed attaches the exit code 1, and returns nil for nil.
 }
 
 // readBackup reads an archive from a file, or from standard input for "-". It refuses a file that anyone but root could have changed,

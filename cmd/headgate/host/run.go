@@ -2,10 +2,10 @@ package host
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/daemon"
 	"headgate/internal/logqueue"
@@ -51,7 +51,7 @@ Exit codes:
 			defer queue.Flush()
 			log, level, err := newQueuedLogger(cfg.Log, cmd.ErrOrStderr(), &queue)
 			if err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
 			file, err := configLoader(cmd).Path()
 			if err != nil {
@@ -63,31 +63,19 @@ Exit codes:
 			ctx, done := handleHangup(cmd.Context(), cfg.Proxy, log)
 			defer done()
 			options := daemon.Options{
-				Version: version, Log: log, Level: level, File: file, ConfigErr: fileErr,
-				Load:         func() (config.Config, error) { return loadConfig(cmd, config.SourceRequired) },
+				Version: cli.Version(), Log: log, Level: level, File: file, ConfigErr: fileErr,
+				Load:         func() (config.Config, error) { return cli.LoadConfig(cmd, config.SourceRequired) },
 				LoadAccepted: func() (config.Config, error) { return configLoader(cmd).LastAccepted(config.SourceRequired) },
 			}
 			if err := daemon.Run(ctx, cfg, options); err != nil {
 				if errors.As(err, new(*config.FieldError)) {
-					return usageError(err)
+					return cli.UsageError(err)
 				}
-				return failed(err)
+				return cli.Failed(err)
 			}
 			return nil
 		}),
 	}
-	addAllConfigFlags(cmd)
+	cli.AddAllConfigFlags(cmd)
 	return cmd
-}
-
-// newKeysTopic is 'headgate help keys'. cobra shows a command that cannot run as a help topic.
-func newKeysTopic() *cobra.Command {
-	help := `These are the keys of the configuration and their values. The key proxy.mode, for example, is "proxy: {mode: …}" in
-the file, HEADGATE_PROXY_MODE in the environment, and --set proxy.mode=… on the command line.
-/usr/share/doc/headgate/reference/configuration.md has their meanings and defaults.
-`
-	for _, k := range config.Keys() {
-		help += fmt.Sprintf("\n  %-43s  %s", k.Name, k.Values)
-	}
-	return &cobra.Command{Use: "keys", Short: "The keys of the configuration", Long: help}
 }

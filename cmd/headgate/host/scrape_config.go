@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/component/remotemetrics"
 	"headgate/ops/scrapeconfig"
 )
@@ -36,7 +37,7 @@ a Secret with the key token, or with tls.crt and tls.key.
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	addConfigFlags(cmd, "runtime-dir")
+	cli.AddConfigFlags(cmd, "runtime-dir")
 	flags := cmd.Flags()
 	flags.StringVar(&f.format, "format", "operator", "`format`: operator, prometheus or certificate")
 	flags.StringVar(&f.Address,
@@ -62,10 +63,10 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	}
 	write := formats[f.format]
 	if write == nil {
-		return usageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
+		return cli.UsageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
 	}
 	if err := f.validateAndReadCA(); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	target, err := fetchScrapeTarget(cmd)
 	if err != nil {
@@ -73,7 +74,7 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	}
 	scrape, err := scrapeconfig.New(target, f.Options)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	// If the CA that issued the host's certificate is not known here, the output pins that certificate instead of trusting the CA.
 	if scrape.Pinned() {
@@ -84,7 +85,7 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	if err == nil {
 		_, err = cmd.OutOrStdout().Write(text)
 	}
-	return failed(err)
+	return cli.Failed(err)
 }
 
 // validateAndReadCA checks the Kubernetes names and labels in the flags, and reads --ca-file.
@@ -121,5 +122,5 @@ func fetchScrapeTarget(cmd *cobra.Command) (target remotemetrics.Target, err err
 		return target, daemonCallError(err)
 	}
 	err = json.Unmarshal(body, &target)
-	return target, failed(err)
+	return target, cli.Failed(err)
 }

@@ -7,12 +7,13 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/ops/services"
 )
 
 func newServices() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "services [NAMESPACE[/NAME]]",
 		Short: "List the TCP and UDP services and the address pools",
@@ -44,13 +45,13 @@ Exit codes:
 			if len(args) == 1 {
 				list = list.FilterByName(args[0])
 				if len(list.Services) == 0 {
-					return failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
+					return cli.Failed(fmt.Errorf("%q has no TCP or UDP service: headgate services lists them", args[0]))
 				}
 			}
-			return printResult(cmd.OutOrStdout(), output, list, text.Services)
+			return cli.PrintResult(cmd.OutOrStdout(), output, list, text.Services)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

@@ -9,11 +9,12 @@ import (
 	"github.com/spf13/cobra"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 )
 
 func newStatus() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	var wait time.Duration
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -48,13 +49,13 @@ Exit codes:
   headgate status --runtime-dir /run/headgate`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 1 && cmd.Flags().Changed("wait") {
-				return usageError(fmt.Errorf("unexpected argument %q: write the time with an equals sign, such as --wait=30s", args[0]))
+				return cli.UsageError(fmt.Errorf("unexpected argument %q: write the time with an equals sign, such as --wait=30s", args[0]))
 			}
 			return cobra.NoArgs(cmd, args)
 		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if wait < 0 {
-				return usageError(fmt.Errorf("--wait: %s is negative: write a time such as --wait=30s", wait))
+				return cli.UsageError(fmt.Errorf("--wait: %s is negative: write a time such as --wait=30s", wait))
 			}
 			c, err := runningConfig(cmd)
 			if err != nil {
@@ -62,28 +63,28 @@ Exit codes:
 			}
 			status, err := fetchStatus(cmd.Context(), c.RuntimeDir, wait)
 			if errors.Is(err, admin.ErrUnreachable) {
-				return &exitError{exitUnreachable, err}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
 			if err != nil {
-				return &exitError{exitUnreachable, fmt.Errorf("ask the daemon: %w", err)}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: fmt.Errorf("ask the daemon: %w", err)}
 			}
 			// Normalized completes and sorts the status for output. The exit code is 1 if there is any reason why the host is degraded.
-			return printWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
+			return cli.PrintWithFaults(cmd, output, status.Normalized(), text.Status, len(status.Degraded()))
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait at most this `time` until the newest state is in force and the host is not degraded")
 	cmd.Flags().Lookup("wait").NoOptDefVal = "2m" // the value of --wait without a time
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
 // fetchStatus returns the daemon's status. If wait is positive, it first waits up to that long for the host to be current and healthy.
 func fetchStatus(ctx context.Context, runtimeDir string, wait time.Duration) (admin.Status, error) {
 	if wait > 0 {
-		return admin.Await(ctx, runtimeDir, version, wait)
+		return admin.Await(ctx, runtimeDir, cli.Version(), wait)
 	}
 	status, err := admin.FetchStatus(ctx, runtimeDir)
-	status.BinaryVersion = version // the host counts as degraded if a process runs another version than this binary
+	status.BinaryVersion = cli.Version() // the host counts as degraded if a process runs another version than this binary
 	return status, err
 }

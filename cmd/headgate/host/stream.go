@@ -8,6 +8,7 @@ import (
 	systemd "github.com/coreos/go-systemd/v22/daemon"
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/internal/fdstore"
 	"headgate/internal/logqueue"
 	"headgate/ops/acceptedconfig"
@@ -25,7 +26,7 @@ func newStream() *cobra.Command {
 		Long: `The stream process serves the TCP and UDP services that the kernel cannot forward alone: those with TLS passthrough, the PROXY
 protocol, retries or an access log. 'headgate services' shows its connections.`,
 		Args: cobra.NoArgs,
-		RunE: needSubcommand,
+		RunE: cli.NeedSubcommand,
 	}
 	run := &cobra.Command{
 		Use:   "run",
@@ -39,7 +40,7 @@ connections. So does a restart by systemd. Stopping the process closes them.`,
 		Args:    cobra.NoArgs,
 		RunE:    serveAs(proxyUnit(), runStream), // runs as the same system user as the proxy
 	}
-	addConfigFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
+	cli.AddConfigFlags(run, "state-dir", "runtime-dir", "log-level", "log-format")
 	run.Flags().Bool(waitForDaemonFlag, false, "serve nothing until the daemon sends the ports")
 	run.Flags().Bool(relay.FormatFlag, false, "print the formats in which this binary can take over connections, and exit")
 	cmd.AddCommand(run, &cobra.Command{
@@ -69,7 +70,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	defer queue.Flush()
 	log, _, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	acceptedconfig.LogRefused(log, fileErr) // logs nothing if fileErr is nil
 	const maxEventLoops = 16
@@ -78,7 +79,7 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		Dir: paths.ProxyDir, Loops: min(runtime.GOMAXPROCS(0), maxEventLoops), MaxConnections: relay.Capacity(),
 		Log:     log.With("component", "relay"),
 		TLSArgs: []string{"stream", "tls"}, // the relay starts `headgate stream tls` to handle TLS
-		Version: version,
+		Version: cli.Version(),
 		Ready:   func() { _, _ = systemd.SdNotify(false, systemd.SdNotifyReady) }, // systemd reports a missing notification itself
 	}
 	if waits, _ := cmd.Flags().GetBool(waitForDaemonFlag); !waits {
@@ -90,11 +91,11 @@ func runStream(cmd *cobra.Command, _ []string) error {
 		relayConfig.Keep = fdstore.Put
 		relayConfig.Kept, err = fdstore.Take()
 		if err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 	}
 	relayConfig.Binary, _ = os.Executable() // if the path is unknown, the process cannot upgrade itself
 	// Allow one thread for each event loop, and one for all other goroutines.
 	runtime.GOMAXPROCS(relayConfig.Loops + 1)
-	return failed(relay.Run(cmd.Context(), relayConfig)) // failed adds the exit code 1 to an error, and returns nil for nil
+	return cli.Failed(relay.Run(cmd.Context(), relayConfig)) // failed adds the exit code 1 to an error, and returns nil for nil
 }

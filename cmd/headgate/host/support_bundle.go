@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/ops/bundle"
 	"headgate/ops/doctor"
-	"headgate/sync/assemble"
 )
 
 func newSupportBundle() *cobra.Command {
@@ -52,7 +52,7 @@ Exit codes:
 			return writeBundle(cmd, out, subject)
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir", "state-dir", "kubeconfig", "manifests")
+	cli.AddConfigFlags(cmd, "runtime-dir", "state-dir", "kubeconfig", "manifests")
 	cmd.Flags().StringVar(&out, "out", "", "new `file` to write (default headgate-support-HOST-TIME.tar.gz here)")
 	return cmd
 }
@@ -64,11 +64,11 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	if err != nil {
 		return bundle.Subject{}, err
 	}
-	overrides, err := flagOverrides(cmd)
+	overrides, err := cli.FlagOverrides(cmd)
 	if err != nil {
-		return bundle.Subject{}, usageError(err)
+		return bundle.Subject{}, cli.UsageError(err)
 	}
-	c, err := assemble.DetectHost().Load(file, overrides, config.SourceOptional)
+	c, err := config.DetectHost().Load(file, overrides, config.SourceOptional)
 	if err != nil {
 		c = config.Default()
 		if dir, found := config.RuntimeDirOf(file, overrides); found {
@@ -79,7 +79,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 	return bundle.Subject{
 		// withActiveHome selects the cluster from which the daemon really reads its routes, which may differ from the file.
 		Config: withActiveHome(cmd, c), File: file, Now: time.Now(),
-		Version: versions(),
+		Version: cli.Versions(),
 		Doctor: func(context.Context) ([]byte, error) {
 			report, err := runCheck(cmd, doctor.Doctor) //nolint:contextcheck // it takes the command's context
 			if err != nil {
@@ -93,7 +93,7 @@ func bundleSubject(cmd *cobra.Command) (bundle.Subject, error) {
 func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error {
 	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
-		return failed(fmt.Errorf("write the bundle: %w", err))
+		return cli.Failed(fmt.Errorf("write the bundle: %w", err))
 	}
 	manifest, err := bundle.Write(cmd.Context(), f, subject)
 	closeErr := f.Close()
@@ -102,7 +102,7 @@ func writeBundle(cmd *cobra.Command, path string, subject bundle.Subject) error 
 	}
 	if err != nil {
 		_ = os.Remove(path) // leave no partial bundle
-		return failed(err)
+		return cli.Failed(err)
 	}
 	for name, why := range manifest.Missing {
 		_, _ = fmt.Fprintf(cmd.ErrOrStderr(), "%s is missing or incomplete: %s\n", name, why)

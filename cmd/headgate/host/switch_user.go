@@ -6,6 +6,7 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/sys/unix"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/internal/account"
 )
@@ -57,7 +58,7 @@ func (u unit) targetAccount(cmd *cobra.Command) (target account.Account, mustSwi
 
 // dataDirs returns runtimeDir and stateDir. If the configuration is invalid, it still tries to read these two keys from it.
 func dataDirs(cmd *cobra.Command) ([]string, error) {
-	c, loadErr := loadConfig(cmd, config.SourceOptional)
+	c, loadErr := cli.LoadConfig(cmd, config.SourceOptional)
 	if loadErr == nil {
 		return []string{c.RuntimeDir, c.StateDir}, nil
 	}
@@ -80,7 +81,7 @@ func serveAs(u unit, run runFunc) runFunc {
 		if account.HasTerminal() {
 			return runInChild(cmd, target, u)
 		}
-		return failed(target.ReplaceProcess(u.capabilities))
+		return cli.Failed(target.ReplaceProcess(u.capabilities))
 	})
 }
 
@@ -101,7 +102,7 @@ func switchUser(u unit, run runFunc, runAsOther func(*cobra.Command, account.Acc
 func runInChild(cmd *cobra.Command, target account.Account, u unit) error {
 	code, err := target.Reexec(cmd.Context(), u.capabilities, cmd.OutOrStdout(), cmd.ErrOrStderr())
 	if err == nil && code != 0 {
-		return &exitError{code: code}
+		return &cli.ExitError{Code: code}
 	}
-	return failed(err)
+	return cli.Failed(err)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/test/kit/needs"
 )
 
@@ -35,7 +36,7 @@ func TestDaemonSwitchesToOwnerOfItsDirectories(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			cmd := &cobra.Command{}
-			addConfigFlags(cmd, "runtime-dir", "state-dir")
+			cli.AddConfigFlags(cmd, "runtime-dir", "state-dir")
 			file := filepath.Join(t.TempDir(), "headgate.yaml")
 			if err := os.WriteFile(file, nil, 0o600); err != nil {
 				t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
 	"headgate/internal/wakeup"
 	"headgate/ops/overview"
@@ -39,7 +40,7 @@ const servicesInterval = 10 * time.Second
 func newTop() *cobra.Command {
 	var t top
 	var once bool
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "top",
 		Short: "Show traffic, hosts, VIPs and what needs attention, live",
@@ -64,10 +65,10 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if t.interval < 100*time.Millisecond {
-				return usageError(fmt.Errorf("--interval %s is too short: write 100ms or more", t.interval))
+				return cli.UsageError(fmt.Errorf("--interval %s is too short: write 100ms or more", t.interval))
 			}
 			if t.maxRoutes < 1 || t.maxRoutes > 200 {
-				return usageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.maxRoutes))
+				return cli.UsageError(fmt.Errorf("--routes %d is out of range: write 1 to 200", t.maxRoutes))
 			}
 			c, err := runningConfig(cmd)
 			if err != nil {
@@ -80,8 +81,8 @@ Exit codes:
 			}
 			screen, isFile := cmd.OutOrStdout().(*os.File)
 			canRedraw := isFile && term.IsTerminal(int(screen.Fd())) && os.Getenv("TERM") != "dumb"
-			if once || output != textOutput || !canRedraw {
-				return printResult(cmd.OutOrStdout(), output, current, t.view.Top)
+			if once || output != cli.TextOutput || !canRedraw {
+				return cli.PrintResult(cmd.OutOrStdout(), output, current, t.view.Top)
 			}
 			return t.runLive(cmd.Context(), screen)
 		},
@@ -91,8 +92,8 @@ Exit codes:
 	cmd.Flags().DurationVar(&t.interval, "interval", 2*time.Second, "`time` between two updates")
 	cmd.Flags().IntVar(&t.maxRoutes, "routes", 50, "maximum `number` of routes in a list, up to 200")
 	cmd.Flags().StringVar(&t.host, "host", "", "show only the traffic of the host of this `name`")
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &output)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
@@ -133,7 +134,7 @@ func (t *top) runLive(ctx context.Context, screen *os.File) error {
 	defer ticker.Stop()
 	for {
 		if err := t.draw(ctx, screen); err != nil {
-			return failed(fmt.Errorf("print: %w", err))
+			return cli.Failed(fmt.Errorf("print: %w", err))
 		}
 		select {
 		case <-ctx.Done():

@@ -4,14 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"headgate/api/loglevel"
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/cli"
 	"headgate/cmd/headgate/text"
+	"headgate/cmd/headgate/workstation"
 	"headgate/config"
 	"headgate/daemon/vipd"
 	"headgate/internal/health"
@@ -34,9 +35,9 @@ A VIP is configured in headgate.yaml:
   gossip: {members: [192.0.2.11, 192.0.2.12], keyFile: /etc/headgate/gossip.key}
   vip: {interface: eth0, addresses: [192.0.2.10]}`,
 		Args: cobra.NoArgs,
-		RunE: needSubcommand,
+		RunE: cli.NeedSubcommand,
 	}
-	legacyImport := newMigrateKeepalived()
+	legacyImport := workstation.NewMigrateKeepalived()
 	// Release 0.2 offered `headgate migrate keepalived` as `headgate vip import`. The old name still works.
 	legacyImport.Use = "import FILE"
 	legacyImport.Hidden = true
@@ -67,7 +68,7 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: serveAs(vipUnit(), runVIP), // if root starts the command, it switches to the user of the systemd unit headgate-vip
 	}
-	addConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
+	cli.AddConfigFlags(cmd, "state-dir", "runtime-dir", "log-level", "log-format")
 	return cmd
 }
 
@@ -93,7 +94,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	defer queue.Flush()
 	log, level, err := newQueuedLogger(c.Log, cmd.ErrOrStderr(), &queue)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	acceptedconfig.LogRefused(log, fileErr) // logs why the file was invalid, if it was
 	// Only a host that has VIPs, or may get some from an address pool, needs the real-time scheduler to send its heartbeats on time.
@@ -103,12 +104,12 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 				"or write vip.realtime: false", "err", err)
 		}
 	}
-	process, err := vipd.New(cmd.Context(), c, version, log)
+	process, err := vipd.New(cmd.Context(), c, cli.Version(), log)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	process.LogLevel = loglevel.Handler(level, log) // lets a client change the log level at run time
-	log.Info("the VIP process starts", "version", version, "scheduler", vipd.Scheduler())
+	log.Info("the VIP process starts", "version", cli.Version(), "scheduler", vipd.Scheduler())
 	if fault != "" {
 		log.Error("a part of the last accepted configuration is not used", "err", fault)
 		process.ConfigFaults = append(process.ConfigFaults, fault)
@@ -123,14 +124,14 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 		return runVIP(cmd, nil)
 	}
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	log.Info("the VIP process stopped")
 	return nil
 }
 
 func newVIPStatus() *cobra.Command {
-	format := textOutput
+	format := cli.TextOutput
 	watch := false
 	cmd := &cobra.Command{
 		Use:   "status",
@@ -157,7 +158,7 @@ Exit codes:
 			}
 			status, err := vipclient.FetchStatus(cmd.Context(), vipclient.PathsOf(c))
 			if err != nil {
-				return &exitError{exitUnreachable, err}
+				return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 			}
 			if status.StartedWithoutVIPs(c) {
 				restartNeeded := health.New(health.VIPRestartNeeded,
@@ -166,11 +167,11 @@ Exit codes:
 				status.Degraded = status.Conditions.Messages()
 			}
 			// Degraded has one message for each fault. The exit code is 1 if there is any.
-			return printWithFaults(cmd, format, status, text.VIPStatus, len(status.Degraded))
+			return cli.PrintWithFaults(cmd, format, status, text.VIPStatus, len(status.Degraded))
 		},
 	}
-	addConfigFlags(cmd, "runtime-dir")
-	addOutputFlag(cmd, &format)
+	cli.AddConfigFlags(cmd, "runtime-dir")
+	cli.AddOutputFlag(cmd, &format)
 	cmd.Flags().BoolVarP(&watch, "watch", "w", false, "refresh every second until interrupted; with -o json, one line each time")
 	return cmd
 }
@@ -179,25 +180,25 @@ Exit codes:
 const clearScreen = "\x1b[H\x1b[2J"
 
 // watchVIP prints the status of the VIP process every second until the command is interrupted.
-func watchVIP(cmd *cobra.Command, paths vipclient.Paths, format outputFormat) error {
+func watchVIP(cmd *cobra.Command, paths vipclient.Paths, format cli.OutputFormat) error {
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
-	if format == jsonOutput {
-		format = jsonLine
+	if format == cli.JSONOutput {
+		format = cli.JSONLine
 	}
 	w := cmd.OutOrStdout()
 	for {
-		if format == textOutput {
+		if format == cli.TextOutput {
 			_, _ = io.WriteString(w, clearScreen) // the next write reports the error
 		}
 		s, err := vipclient.FetchStatus(cmd.Context(), paths)
 		if err == nil {
-			err = printResult(w, format, s, text.VIPStatus)
+			err = cli.PrintResult(w, format, s, text.VIPStatus)
 		} else if cmd.Context().Err() == nil {
 			_, err = fmt.Fprintln(w, err) // keep watching: the process may come back
 		}
 		if err != nil && cmd.Context().Err() == nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 		select {
 		case <-cmd.Context().Done():
@@ -223,7 +224,7 @@ func newVIPMove() *cobra.Command {
 		Long: `move asks the owner of the VIP, this host or another, to give it to HOST, and waits until it is there. HOST keeps it for
 as long as it can serve it, even if another host has a higher priority. VIP is a name or an address.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip move 192.0.2.10 edge2`,
-		Args:    requireArgs("VIP", "HOST"),
+		Args:    cli.RequireArgs("VIP", "HOST"),
 	}, "move")
 }
 
@@ -234,28 +235,18 @@ func newVIPRelease() *cobra.Command {
 		Long: `release gives the VIP to another host, or to nobody if no other host can serve it. This host does not take it again
 until 'headgate undrain', a 'headgate vip move' to it, or a restart of its VIP process.` + exitCodesOfVIPCommands,
 		Example: `  headgate vip release 192.0.2.10`,
-		Args:    requireArgs("VIP"),
+		Args:    cli.RequireArgs("VIP"),
 	}, "release")
-}
-
-// requireArgs returns a validator that requires exactly one argument for each name. The names appear in its error message.
-func requireArgs(names ...string) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		if len(args) == len(names) {
-			return nil
-		}
-		return fmt.Errorf("%d arguments are given: write %s; see '%s --help'", len(args), strings.Join(names, " and "), cmd.CommandPath())
-	}
 }
 
 // sendVIPCommand sends a command, such as "move", to the VIP process and prints the response.
 func sendVIPCommand(cmd *cobra.Command, c config.Config, name string, order vipclient.Order) error {
 	message, err := vipclient.Command(cmd.Context(), vipclient.PathsOf(c), name, order)
 	if errors.Is(err, vipclient.ErrRefused) {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if err != nil {
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
 	_, err = fmt.Fprintln(cmd.OutOrStdout(), message)
 	return err
@@ -278,7 +269,7 @@ func forwardToVIPProcess(cmd *cobra.Command, name string) *cobra.Command {
 		}
 		return sendVIPCommand(cmd, c, name, order)
 	}
-	addConfigFlags(cmd, "runtime-dir")
+	cli.AddConfigFlags(cmd, "runtime-dir")
 	return cmd
 }
 
@@ -304,7 +295,7 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 			}
 			log, _, err := newLogger(c.Log, cmd.ErrOrStderr())
 			if err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
 			var summary string
 			if removeRoutes {
@@ -313,13 +304,13 @@ The routes to pods and the rules of TCP and UDP services stay, because traffic u
 				summary, err = vipd.Cleanup(c, log)
 			}
 			if err != nil {
-				return failed(err)
+				return cli.Failed(err)
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), summary)
 			return err
 		}),
 	}
-	addConfigFlags(cmd, "runtime-dir")
+	cli.AddConfigFlags(cmd, "runtime-dir")
 	cmd.Flags().BoolVar(&removeRoutes, "routes", false, "also remove the routes and tunnels to pods, and the TCP and UDP services")
 	return cmd
 }

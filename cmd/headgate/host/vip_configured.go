@@ -3,6 +3,7 @@ package host
 import (
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/daemon/vipd"
 )
@@ -21,7 +22,7 @@ Exit codes:
 		Example: `  ExecCondition=/usr/bin/headgate vip configured`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			c, err := loadConfig(cmd, config.SourceOptional) // The file need not name a cluster or manifests.
+			c, err := cli.LoadConfig(cmd, config.SourceOptional) // The file need not name a cluster or manifests.
 			if err != nil {
 				// Exit with 0 for an invalid configuration, so that systemd starts the unit's main process, which reports the error. If this
 				// ExecCondition failed, systemd would either restart the unit forever or skip it silently, depending on the exit code. Only the
@@ -29,11 +30,11 @@ Exit codes:
 				return nil //nolint:nilerr // see above
 			}
 			if !c.SharesAddresses() { // The host has no VIP, so exit with 1.
-				return failed(vipd.ErrNoVIP)
+				return cli.Failed(vipd.ErrNoVIP)
 			}
 			return nil
 		},
 	}
-	addConfigFlags(cmd)
+	cli.AddConfigFlags(cmd)
 	return cmd
 }

@@ -5,6 +5,8 @@ import (
 	"os"
 
 	"github.com/spf13/cobra"
+
+	"headgate/cmd/headgate/cli"
 )
 
 // newVIPSaveConfig returns the command `headgate vip save-config`. It saves a fallback configuration for the VIP process, the
@@ -19,9 +21,9 @@ the file is invalid at a later start, the VIP process takes the keys below vip a
 The units run this command when they start or reload. It changes nothing while the configuration file is invalid.`,
 		Example: `  ExecStartPre=-+/usr/bin/headgate vip save-config`,
 		Args:    cobra.NoArgs,
-		RunE:    func(cmd *cobra.Command, _ []string) error { return failed(configLoader(cmd).SaveRootCopy()) },
+		RunE:    func(cmd *cobra.Command, _ []string) error { return cli.Failed(configLoader(cmd).SaveRootCopy()) },
 	}
-	addConfigFlags(cmd)
+	cli.AddConfigFlags(cmd)
 	return cmd
 }
 

@@ -11,10 +11,11 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/component/webhook"
 	"headgate/config"
 	"headgate/ops/webhooksetup"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 )
 
 const webhookExitCodes = `
@@ -30,7 +31,7 @@ type webhookFlags struct {
 	kubeconfig, address, policy string
 	print                       bool
 	wait                        time.Duration
-	output                      outputFormat
+	output                      cli.OutputFormat
 }
 
 func newWebhook() *cobra.Command {
@@ -43,7 +44,7 @@ administrator's kubeconfig, which they find as kubectl does, and can run on any 
 		Example: `  headgate webhook install --address 192.0.2.10:9443
   headgate webhook status`,
 		Args: cobra.NoArgs,
-		RunE: needSubcommand,
+		RunE: cli.NeedSubcommand,
 	}
 	cmd.AddCommand(newWebhookInstall(), newWebhookStatus(), newWebhookRotate(), newWebhookUninstall())
 	return cmd
@@ -53,13 +54,13 @@ administrator's kubeconfig, which they find as kubectl does, and can run on any 
 func (f *webhookFlags) setUpCommand(cmd *cobra.Command, run func(*cobra.Command, config.Config) error) *cobra.Command {
 	cmd.Args = cobra.NoArgs
 	cmd.RunE = func(cmd *cobra.Command, _ []string) error {
-		c, err := loadConfig(cmd, config.SourceOptional)
+		c, err := cli.LoadConfig(cmd, config.SourceOptional)
 		if err != nil {
 			return err
 		}
 		return run(cmd, c)
 	}
-	addConfigFlags(cmd)
+	cli.AddConfigFlags(cmd)
 	cmd.Flags().StringVar(&f.kubeconfig,
 		"kubeconfig", "", "`file` with an administrator's credentials (default $KUBECONFIG or ~/.kube/config)")
 	return cmd
@@ -67,9 +68,9 @@ func (f *webhookFlags) setUpCommand(cmd *cobra.Command, run func(*cobra.Command,
 
 // addProbeFlags adds --wait and --output to a subcommand that tests whether the API server can reach the webhook.
 func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Duration) *cobra.Command {
-	f.output = textOutput
+	f.output = cli.TextOutput
 	cmd.Flags().DurationVar(&f.wait, "wait", defaultWait, "how long to wait for the webhook to answer")
-	addOutputFlag(cmd, &f.output)
+	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
 
@@ -77,7 +78,7 @@ func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*w
 	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
 	// failed gives an error the exit code 1, and returns nil for nil.
-	return cluster, failed(err)
+	return cluster, cli.Failed(err)
 }
 
 func newWebhookInstall() *cobra.Command {
@@ -110,11 +111,11 @@ controller. install sets Fail only after the webhook has responded.
 func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	finalPolicy := webhooksetup.Policy(f.policy)
 	if finalPolicy != "" && finalPolicy != webhooksetup.Ignore && finalPolicy != webhooksetup.Fail {
-		return usageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
+		return cli.UsageError(fmt.Errorf("--failure-policy %q: write Ignore or Fail", f.policy))
 	}
 	if f.address != "" {
 		if err := webhook.CheckAddress(f.address); err != nil {
-			return usageError(fmt.Errorf("--address: %w", err))
+			return cli.UsageError(fmt.Errorf("--address: %w", err))
 		}
 	}
 	if f.print {
@@ -131,7 +132,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 			return err
 		}
 	} else if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	// The webhook is registered with initialPolicy and tested, and then gets finalPolicy. Both default to the policy that is registered now.
 	initialPolicy := cluster.Policy()
@@ -143,7 +144,7 @@ func (f *webhookFlags) install(cmd *cobra.Command, c config.Config) error {
 	}
 	keys.Address = address
 	if err := cluster.Install(cmd.Context(), keys, c.Namespaces, initialPolicy); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	status, err := cluster.Status(cmd.Context(), f.wait)
 	// Switch to Fail only if the test has shown that the API server can reach the webhook.
@@ -161,7 +162,7 @@ func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	address := f.address
 	listen, enabled := c.Webhook.Address()
 	if address == "" && enabled {
-		vips := assemble.BuildOptions(c).VIPs
+		vips := routing.BuildOptions(c).VIPs
 		if listen.Addr().IsUnspecified() && len(vips) > 0 {
 			listen = netip.AddrPortFrom(vips[0], listen.Port())
 		}
@@ -169,10 +170,10 @@ func (f *webhookFlags) newKeys(c config.Config) (*webhook.Keys, error) {
 	}
 	if webhook.CheckAddress(address) != nil {
 		return nil,
-			usageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
+			cli.UsageError(errors.New("the configuration does not say where the API server can call: give --address, such as 192.0.2.10:9443"))
 	}
 	keys, err := webhook.NewKeys(address, time.Now())
-	return keys, failed(err)
+	return keys, cli.Failed(err)
 }
 
 func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, policy webhooksetup.Policy) error {
@@ -183,8 +184,8 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
 	objects := []any{keys.Secret(name), keys.Registration(name.Name, c.Namespaces, policy)}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
-	// With "-o json", printAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.
-	return printAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
+	// With "-o json", PrintAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.
+	return cli.PrintAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {
 		for _, o := range objects {
 			text, err := yaml.Marshal(o)
 			if err == nil {
@@ -201,15 +202,15 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 // printStatus prints the status of the webhook, unless err is set. The command fails if the status reports a problem.
 func (f *webhookFlags) printStatus(cmd *cobra.Command, status webhooksetup.Status, err error) error {
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
-	text := linePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
+	text := cli.LinePrinter("the webhook is registered at %s with failurePolicy %s; its CA is valid until %s\n%s",
 		status.Address, status.FailurePolicy, status.CAExpiry.Format(time.DateOnly), cmp.Or(status.Problem, "it answers the API server"))
-	if err := printAs(cmd.OutOrStdout(), f.output, status, text); err != nil {
+	if err := cli.PrintAs(cmd.OutOrStdout(), f.output, status, text); err != nil {
 		return err
 	}
 	if status.Problem != "" {
-		return &exitError{code: exitFailed}
+		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	return nil
 }
@@ -247,7 +248,7 @@ the next rotation. Serving certificates need no command: each host renews its ow
 			return err
 		}
 		if err := cluster.Rotate(cmd.Context(), time.Now()); err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 		status, err := cluster.Status(cmd.Context(), f.wait)
 		return f.printStatus(cmd, status, err)
@@ -273,8 +274,8 @@ Exit codes:
 			return err
 		}
 		if err := cluster.Uninstall(cmd.Context()); err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
-		return printAs(cmd.OutOrStdout(), textOutput, nil, linePrinter("the webhook is not registered any more"))
+		return cli.PrintAs(cmd.OutOrStdout(), cli.TextOutput, nil, cli.LinePrinter("the webhook is not registered any more"))
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"headgate/cmd/headgate/reference/proofs"
 	"headgate/config/configmap"
 	"headgate/gateway/filter"
 	"headgate/gateway/filter/all"
@@ -53,7 +54,7 @@ func writeAnnotationSupport(b *strings.Builder) {
 	b.WriteString("\n## Annotations\n\nValues and defaults are in [the reference of annotations](annotations.md).\n" +
 		supportTableHeader("annotation"))
 	for _, a := range all.Annotations() {
-		proof, found := findProof(a.Name)
+		proof, found := proofs.Find(a.Name)
 		// Besides "yes", the column can say "reported" (headgate ignores the annotation and warns) or "accepted" (it is allowed, but has no
 		// effect).
 		support := "yes"

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"headgate/cmd/headgate/reference/proofs"
 	"headgate/config/configmap"
 	"headgate/gateway/filter/all"
 )
@@ -62,7 +63,7 @@ func TestEveryRowOfTheCompatibilityPageNamesATest(t *testing.T) {
 func TestEveryIngressNginxAnnotationIsListed(t *testing.T) {
 	count := 0
 	for _, a := range all.Annotations() {
-		if _, found := findProof(a.Name); found {
+		if _, found := proofs.Find(a.Name); found {
 			count++
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/component/clusters"
 )
 
@@ -26,8 +27,8 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 		return err
 	}
 	// A page collects lines that consist of a label and a text. It replaces control characters in the text with spaces.
-	p := &page{labelWidth: 10, controlReplacement: ' '}
-	table := tabwriter.NewWriter(&p.text, 0, 0, columnGap, ' ', 0)
+	p := &terminal.Page{LabelWidth: 10, ControlReplacement: ' '}
+	table := tabwriter.NewWriter(&p.Text, 0, 0, columnGap, ' ', 0)
 	fmt.Fprintln(table, "CLUSTER\tTRAFFIC\tAPI SERVER\tSERVICES\tENDPOINTS\tNAMESPACES")
 	for _, c := range overview.Clusters {
 		// The SERVICES column shows served/expected. Lacking returns the Services that the cluster should serve but does not.
@@ -37,22 +38,22 @@ func Clusters(w io.Writer, overview clusters.Overview) error {
 	if err := table.Flush(); err != nil {
 		return fmt.Errorf("write the clusters: %w", err)
 	}
-	p.addLine("", "") // an empty line
-	p.printShifts(overview)
+	p.AddLine("", "") // an empty line
+	printShifts(p, overview)
 	for _, c := range overview.Clusters {
-		p.printClusterFindings(c)
+		printClusterFindings(p, c)
 	}
 	for _, host := range overview.Hosts {
 		if host.Error == "" {
-			p.addLine("host", "%s applies the same shares", host.Name)
+			p.AddLine("host", "%s applies the same shares", host.Name)
 		} else {
-			p.addLine("PROBLEM", "host %s does not apply these shares: %s", host.Name, host.Error)
+			p.AddLine("PROBLEM", "host %s does not apply these shares: %s", host.Name, host.Error)
 		}
 		for _, warning := range host.Warnings {
-			p.addLine("warning", "host %s: %s", host.Name, warning)
+			p.AddLine("warning", "host %s: %s", host.Name, warning)
 		}
 	}
-	return p.writeTo(w)
+	return p.Print(w)
 }
 
 // ClustersShifted prints the result of a shift. It confirms the shift before the table, because a problem can make the command exit
@@ -83,11 +84,11 @@ func apiServerState(c admin.Cluster) string {
 }
 
 // printShifts prints whether the shares come from the configuration or from a shift, and lists the namespaces with their own shares.
-func (p *page) printShifts(overview clusters.Overview) {
+func printShifts(p *terminal.Page, overview clusters.Overview) {
 	if overview.Shifted.IsZero() {
-		p.addLine("shares", "from headgate.yaml")
+		p.AddLine("shares", "from headgate.yaml")
 	} else {
-		p.addLine("shares", "shifted at %s; `headgate clusters shift --reset` returns to headgate.yaml",
+		p.AddLine("shares", "shifted at %s; `headgate clusters shift --reset` returns to headgate.yaml",
 			overview.Shifted.UTC().Format(time.RFC3339))
 	}
 	byNamespace := map[string][]string{}
@@ -98,33 +99,33 @@ func (p *page) printShifts(overview clusters.Overview) {
 		}
 	}
 	for _, namespace := range slices.Sorted(maps.Keys(byNamespace)) {
-		p.addLine("", "namespace %s has its own: %s", namespace, strings.Join(byNamespace[namespace], ", "))
+		p.AddLine("", "namespace %s has its own: %s", namespace, strings.Join(byNamespace[namespace], ", "))
 	}
 }
 
-func (p *page) printClusterFindings(c clusters.Details) {
+func printClusterFindings(p *terminal.Page, c clusters.Details) {
 	for _, problem := range c.Problems {
 		// A problem is only a warning if the cluster supplies no routes and cannot get traffic, not even as a standby.
-		p.addLine(ifElse(c.InUse || c.Home, "PROBLEM", "warning"), "%s: %s", c.Name, problem)
+		p.AddLine(ifElse(c.InUse || c.Home, "PROBLEM", "warning"), "%s: %s", c.Name, problem)
 	}
 	if !c.StoredAt.IsZero() { // The cluster has not been read since the daemon started, so a copy from disk is in use.
-		p.addLine("note", "%s: its endpoints are those that were stored at %s", c.Name, c.StoredAt.UTC().Format(time.RFC3339))
+		p.AddLine("note", "%s: its endpoints are those that were stored at %s", c.Name, c.StoredAt.UTC().Format(time.RFC3339))
 	}
 	if c.Overlaps != "" {
-		p.addLine("note", "%s: its pod network overlaps that of %s, so it is reached only through NodePorts", c.Name, c.Overlaps)
+		p.AddLine("note", "%s: its pod network overlaps that of %s, so it is reached only through NodePorts", c.Name, c.Overlaps)
 	}
-	p.printMissingServices("missing", c.Name, c.Lacking())
+	printMissingServices(p, "missing", c.Name, c.Lacking())
 	// Some Services are missing on purpose, because only the home may serve them, such as an authentication server.
-	p.printMissingServices("home only", c.Name,
+	printMissingServices(p, "home only", c.Name,
 		slices.DeleteFunc(slices.Clone(c.Missing), func(m clusters.Missing) bool { return !m.HomeOnly }))
 }
 
-func (p *page) printMissingServices(label, cluster string, missing []clusters.Missing) {
+func printMissingServices(p *terminal.Page, label, cluster string, missing []clusters.Missing) {
 	for _, m := range missing[:min(len(missing), maxPrintedMissing)] {
-		p.addLine(label, "%s does not serve %s: %s", cluster, m.Service, m.Why)
+		p.AddLine(label, "%s does not serve %s: %s", cluster, m.Service, m.Why)
 	}
 	if rest := len(missing) - maxPrintedMissing; rest > 0 {
-		p.addLine("", "and %d more; -o json lists them", rest)
+		p.AddLine("", "and %d more; -o json lists them", rest)
 	}
 }
 
@@ -136,13 +137,13 @@ func (p *statusPage) printClusters(s admin.Status) {
 		if usedOnlyBySomeNamespaces {
 			share += " except in shifted namespaces"
 		}
-		p.addLine(labelIfFirst(i, "clusters"), "%s: %s, API server %s%s",
+		p.AddLine(labelIfFirst(i, "clusters"), "%s: %s, API server %s%s",
 			clusterName(c), share, apiServerState(c), p.forDuration(c.Source.Since))
 		if c.InUse {
 			continue // the summary of the status already lists the problems of clusters in use
 		}
 		for _, problem := range c.Problems {
-			p.addLine("", "- %s", problem)
+			p.AddLine("", "- %s", problem)
 		}
 	}
 }

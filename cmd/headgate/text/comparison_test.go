@@ -1,38 +1,12 @@
 package text
 
 import (
-	"strings"
 	"testing"
-	"time"
+
+	"headgate/cmd/headgate/text/findings"
 )
 
 // The test formats each sample report in ops/compare/testdata and compares the text with the golden file in testdata/comparison.
-func TestComparison(t *testing.T) { checkGoldenOutputs(t, "ops/compare", "comparison", Comparison) }
-
-// The test runs 200 steps of one second each. In a log, the bar prints 11 lines (0%, 10%, … 100%). On a terminal, it redraws one line
-// and erases it at the end.
-func TestProgressBarInLogAndOnTerminal(t *testing.T) {
-	var log, screen strings.Builder
-	inLog, onScreen := Bar{W: &log}, Bar{W: &screen, Overwrite: true}
-	for done := range 201 {
-		inLog.Show(done, 200, time.Duration(done)*time.Second)
-		onScreen.Show(done, 200, time.Duration(done)*time.Second)
-	}
-	inLog.End()
-	onScreen.End()
-	const halfwayBar = "[===============               ] 100 of 200, 1m40s left"
-	logged := log.String()
-	if strings.Count(logged, "\n") != 11 || !strings.Contains(logged, halfwayBar+"\n") {
-		t.Errorf("want 11 lines in the log, including the bar at 50%%, got:\n%s", logged)
-	}
-	if strings.Contains(logged, eraseLine) {
-		t.Errorf("the log contains an escape sequence: %q", logged)
-	}
-	drawn := screen.String()
-	if strings.Contains(drawn, "\n") || !strings.Contains(drawn, halfwayBar) {
-		t.Errorf("want one line on the terminal, including the bar at 50%%, got %q", drawn)
-	}
-	if !strings.HasSuffix(drawn, "200 of 200"+eraseLine) {
-		t.Errorf("the finished bar was not erased: %q", drawn)
-	}
+func TestComparison(t *testing.T) {
+	checkGoldenOutputs(t, "ops/compare", "comparison", findings.Comparison)
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/failure"
 	"headgate/ops/explain"
 	"headgate/sync/nginx/luapush"
@@ -17,18 +18,18 @@ import (
 func Explanation(w io.Writer, e explain.Explanation) error {
 	// A page collects lines that consist of a label and a text. An empty label continues the previous entry.
 	// Control characters in a text are printed as the Unicode replacement character.
-	p := &explainPage{page{labelWidth: 12, controlReplacement: '�'}}
+	p := &explainPage{terminal.Page{LabelWidth: 12, ControlReplacement: '�'}}
 	p.printOutcome(e)
 	p.printRouting(e)
 	p.printEndpoints(e)
 	p.printCertificate(e.Certificate)
 	for i, problem := range e.Problems {
-		p.addLine(labelIfFirst(i, "problems"), "%s", problem.Line())
+		p.AddLine(labelIfFirst(i, "problems"), "%s", problem.Line())
 	}
-	return p.writeTo(w)
+	return p.Print(w)
 }
 
-type explainPage struct{ page }
+type explainPage struct{ terminal.Page }
 
 // labelIfFirst returns the label for item 0 of a list and "" for the other items, so that the label is printed once.
 func labelIfFirst(i int, label string) string {
@@ -41,42 +42,42 @@ func labelIfFirst(i int, label string) string {
 func (p *explainPage) printOutcome(e explain.Explanation) {
 	switch e.Outcome {
 	case explain.Backend:
-		p.addLine("BACKEND", "routed to %s", e.Upstream.ID)
+		p.AddLine("BACKEND", "routed to %s", e.Upstream.ID)
 	case explain.Redirect:
-		p.addLine(fmt.Sprint(e.Status), "redirect to %s", e.Location)
+		p.AddLine(fmt.Sprint(e.Status), "redirect to %s", e.Location)
 	case explain.DirectResponse:
 		label := "GATEWAY"
 		if e.Status != 0 {
 			label = fmt.Sprint(e.Status)
 		}
-		p.addLine(label, "the gateway answers")
+		p.AddLine(label, "the gateway answers")
 	case explain.Failure:
 		label := "ERROR"
 		if e.Status != 0 {
 			label = fmt.Sprint(e.Status)
 		}
-		p.addLine(label, "%s: %s", e.Reason, e.Why)
+		p.AddLine(label, "%s: %s", e.Reason, e.Why)
 	}
 	for _, hint := range e.Hints {
-		p.addLine("", "- %s", hint)
+		p.AddLine("", "- %s", hint)
 	}
 	// FailureReason is a code such as "rate-limited", for which package failure has advice.
 	if e.FailureReason != "" {
-		p.addLine("reason", "%s. %s", e.FailureReason, failure.Describe(e.FailureReason).Advice)
+		p.AddLine("reason", "%s. %s", e.FailureReason, failure.Describe(e.FailureReason).Advice)
 	}
-	p.printFailures(e.Failures)
+	printFailures(&p.Page, e.Failures)
 }
 
 func (p *explainPage) printRouting(e explain.Explanation) {
-	p.addLine("request", "%s", strings.TrimSpace(e.Request.Method+" "+e.Request.URL))
+	p.AddLine("request", "%s", strings.TrimSpace(e.Request.Method+" "+e.Request.URL))
 	if e.Listener != "" {
-		p.addLine("listener", "%s", e.Listener)
+		p.AddLine("listener", "%s", e.Listener)
 	}
 	if e.Class != "" {
-		p.addLine("class", "%s", e.Class)
+		p.AddLine("class", "%s", e.Class)
 	}
 	if g := e.Gateway; g != nil {
-		p.addLine("gateway", "%s, listener %s%s", g.Name, g.Listener, ifElse(g.ListenerSet == "", "", " of ListenerSet "+g.ListenerSet))
+		p.AddLine("gateway", "%s, listener %s%s", g.Name, g.Listener, ifElse(g.ListenerSet == "", "", " of ListenerSet "+g.ListenerSet))
 	}
 	if e.Host != nil {
 		name := e.Host.Name
@@ -86,37 +87,37 @@ func (p *explainPage) printRouting(e explain.Explanation) {
 		if e.Host.TLS {
 			name += ", with TLS"
 		}
-		p.addLine("host", "%s", name)
+		p.AddLine("host", "%s", name)
 	}
 	if e.Match != nil {
-		p.addLine("rule", "%s", e.Match)
+		p.AddLine("rule", "%s", e.Match)
 	}
 	if e.Request.Path != "" {
-		p.addLine("path", "%s", e.Request.Path)
+		p.AddLine("path", "%s", e.Request.Path)
 	}
 	// Source is the Kubernetes object that defines the matched route, such as an Ingress.
 	if s := e.Source; s != nil {
-		p.addLine(strings.ToLower(s.Kind), "%s %s", withOrigin(s.Namespace+"/"+s.Name, s.Origin), s.Rule)
+		p.AddLine(strings.ToLower(s.Kind), "%s %s", withOrigin(s.Namespace+"/"+s.Name, s.Origin), s.Rule)
 		if s.Service != "" {
 			service := s.ServiceKey().String()
 			if s.Port != "" {
 				service += " port " + s.Port
 			}
-			p.addLine("service", "%s", service)
+			p.AddLine("service", "%s", service)
 		}
 	}
 	if len(e.Policies) > 0 {
-		p.addLine("policies", "%s", strings.Join(e.Policies, ", "))
+		p.AddLine("policies", "%s", strings.Join(e.Policies, ", "))
 	}
 	for i, c := range e.Checks {
-		p.addLine(labelIfFirst(i, "checks"), "%s", c)
+		p.AddLine(labelIfFirst(i, "checks"), "%s", c)
 	}
 	for i, f := range listFilters(e) {
-		p.addLine(labelIfFirst(i, "filters"), "%s", f)
+		p.AddLine(labelIfFirst(i, "filters"), "%s", f)
 	}
 	// Sent is the request as the backend would receive it.
 	if s := e.Sent; s != nil {
-		p.addLine("sent", "%s %s, Host: %s", s.Method, s.URI, s.Host)
+		p.AddLine("sent", "%s %s, Host: %s", s.Method, s.URI, s.Host)
 	}
 	p.printProfile(e.Profile)
 }
@@ -128,14 +129,14 @@ func (p *explainPage) printProfile(profile *explain.Profile) {
 	}
 	if profile.Tries > 0 {
 		ms := func(n int) time.Duration { return time.Duration(n) * time.Millisecond }
-		p.addLine("timeouts", "connect %s, send %s, read %s; %d tries",
+		p.AddLine("timeouts", "connect %s, send %s, read %s; %d tries",
 			ms(profile.ConnectMs), ms(profile.SendMs), ms(profile.ReadMs), profile.Tries)
 	} else {
-		p.addLine("timeouts", "connect 5s, send 1m0s, read 1m0s; 3 tries (the defaults)")
+		p.AddLine("timeouts", "connect 5s, send 1m0s, read 1m0s; 3 tries (the defaults)")
 	}
-	p.addLine("buffering", "requests %s, responses %s",
+	p.AddLine("buffering", "requests %s, responses %s",
 		ifElse(profile.StreamsRequests, "off", "on"), ifElse(profile.BuffersResponses, "on", "off"))
-	p.addLine("body limit", "%s", ifElse(profile.MaxBodyBytes > 0, fmt.Sprintf("%d bytes", profile.MaxBodyBytes), "none"))
+	p.AddLine("body limit", "%s", ifElse(profile.MaxBodyBytes > 0, fmt.Sprintf("%d bytes", profile.MaxBodyBytes), "none"))
 }
 
 // printEndpoints prints the backend (upstream) of the route and the state of its first endpoints (peers).
@@ -145,21 +146,21 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 		return
 	}
 	if upstream.Algorithm == "" {
-		p.addLine("upstream", "%s", upstream.ID)
+		p.AddLine("upstream", "%s", upstream.ID)
 	} else {
-		p.addLine("upstream", "%s, %s", upstream.ID, upstream.Algorithm)
+		p.AddLine("upstream", "%s, %s", upstream.ID, upstream.Algorithm)
 	}
 	// If the route splits its traffic, Among lists all of its upstreams. The upstream above was picked for this request.
 	if len(upstream.Among) > 0 {
-		p.addLine("", "one of %s, by weight", strings.Join(upstream.Among, ", "))
+		p.AddLine("", "one of %s, by weight", strings.Join(upstream.Among, ", "))
 	}
 	if upstream.Clusters != nil {
-		p.addLine("clusters", "%s", formatClusterShares(upstream.Clusters))
+		p.AddLine("clusters", "%s", formatClusterShares(upstream.Clusters))
 	}
 	const maxEndpoints = 10
 	for i, peer := range upstream.Peers {
 		if i == maxEndpoints {
-			p.addLine("", "and %d more", len(upstream.Peers)-maxEndpoints)
+			p.AddLine("", "and %d more", len(upstream.Peers)-maxEndpoints)
 			break
 		}
 		text := addressInCluster(peer.Address, peer.Cluster)
@@ -177,10 +178,10 @@ func (p *explainPage) printEndpoints(e explain.Explanation) {
 		if state.LastError != nil {
 			text += "; last error: " + formatLastError(state.LastError)
 		}
-		p.addLine(labelIfFirst(i, "endpoints"), "%s", text)
+		p.AddLine(labelIfFirst(i, "endpoints"), "%s", text)
 	}
 	if len(upstream.Peers) == 0 {
-		p.addLine("endpoints", "none")
+		p.AddLine("endpoints", "none")
 	}
 }
 
@@ -195,9 +196,9 @@ func (p *explainPage) printCertificate(c *explain.Certificate) {
 	if c.Subject != "" { // a CA may issue certificates without a subject
 		id += ", " + c.Subject
 	}
-	p.addLine("certificate", "%s, until %s", id, c.NotAfter.UTC().Format(time.DateOnly))
+	p.AddLine("certificate", "%s, until %s", id, c.NotAfter.UTC().Format(time.DateOnly))
 	if len(c.Names) > 0 {
-		p.addLine("", "for %s", strings.Join(c.Names, ", "))
+		p.AddLine("", "for %s", strings.Join(c.Names, ", "))
 	}
 }
 

@@ -7,21 +7,22 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/failure"
 )
 
 const maxFailureRows = 10
 
 // printFailures prints why requests have failed in the last five minutes, with advice for each reason.
-func (p *page) printFailures(list []failure.Summary) {
+func printFailures(p *terminal.Page, list []failure.Summary) {
 	for i, s := range list {
 		if i == maxFailureRows {
-			p.addLine("", "and %d more; add -o json to see them", len(list)-i)
+			p.AddLine("", "and %d more; add -o json to see them", len(list)-i)
 			break
 		}
-		p.addLine(labelIfFirst(i, "failures"), "%s: %d in 5 minutes, last at %s UTC, for %s",
+		p.AddLine(labelIfFirst(i, "failures"), "%s: %d in 5 minutes, last at %s UTC, for %s",
 			s.Reason, s.Recent, s.Last.UTC().Format(time.TimeOnly), describeFailedRoute(s))
-		p.addLine("", "  %s. %s", s.Explanation, s.Advice)
+		p.AddLine("", "  %s. %s", s.Explanation, s.Advice)
 	}
 }
 

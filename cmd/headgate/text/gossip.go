@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/group/gossip"
 )
 
@@ -13,33 +14,33 @@ import (
 // followed by the member hosts and the encryption keys.
 func GossipStatus(w io.Writer, status gossip.Status) error {
 	// A page prints a label and a formatted text on each line, and replaces any control characters in the text.
-	p := &page{labelWidth: 11, controlReplacement: ' '}
+	p := &terminal.Page{LabelWidth: 11, ControlReplacement: ' '}
 	if status.Clash != "" { // this host must not serve, because another host has the same name
-		p.addLine("REFUSED", "%s", status.Clash)
+		p.AddLine("REFUSED", "%s", status.Clash)
 	}
 	for _, c := range status.Conditions {
-		p.addLine("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
+		p.AddLine("problem", "%s %s for %s: %s", c.Kind, c.Peer, time.Since(c.Since).Round(time.Second), c.Message)
 	}
-	p.addLine("host", "%s at %s, group %s", status.Host, status.Address, status.Cluster)
+	p.AddLine("host", "%s at %s, group %s", status.Host, status.Address, status.Cluster)
 	for _, m := range status.Members {
 		if m.LegacyProtocol {
-			p.addLine("member", "%s at %s (release 0.3 or older: messages have no forward secrecy until you upgrade it)", m.Name, m.Address)
+			p.AddLine("member", "%s at %s (release 0.3 or older: messages have no forward secrecy until you upgrade it)", m.Name, m.Address)
 			continue
 		}
-		p.addLine("member", "%s at %s", m.Name, m.Address)
+		p.AddLine("member", "%s at %s", m.Name, m.Address)
 	}
 	// The first key encrypts messages. Further keys exist only during a rotation.
 	for i, id := range status.Keys {
 		if i == 0 {
-			p.addLine("key", "%s in use", id)
+			p.AddLine("key", "%s in use", id)
 			continue
 		}
-		p.addLine("key", "%s accepted: the rotation is not finished", id)
+		p.AddLine("key", "%s accepted: the rotation is not finished", id)
 	}
 	for _, r := range status.Retired {
-		p.addLine("key", "%s retired at %s", r.ID, r.At.UTC().Format(time.RFC3339))
+		p.AddLine("key", "%s retired at %s", r.ID, r.At.UTC().Format(time.RFC3339))
 	}
-	return p.writeTo(w)
+	return p.Print(w)
 }
 
 // Rotation prints the result of rotating the gossip key: one line for each host, and then the keys that are now valid.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"time"
+
+	"headgate/cmd/headgate/text/terminal"
 )
 
 // Progress shows how many client connections to the virtual IPs (VIPs) are still open while a host is drained. W is the only required
@@ -17,12 +19,8 @@ type Progress struct {
 	lastShown int // 0 until a count has been shown
 }
 
-const (
-	// pollInterval is how often the open connections are counted.
-	pollInterval = 500 * time.Millisecond
-	// eraseLine moves the cursor to the start of the line and erases the line (an ECMA-48 escape sequence).
-	eraseLine = "\r\x1b[K"
-)
+// pollInterval is how often the open connections are counted.
+const pollInterval = 500 * time.Millisecond
 
 // Wait polls count and shows the result until it is zero or ctx is done. It returns the last count. A cancelled or expired ctx is not
 // an error.
@@ -51,7 +49,7 @@ func (p *Progress) show(open int) {
 	prefix := ""
 	suffix := "\n"
 	if p.Overwrite {
-		prefix = eraseLine
+		prefix = terminal.EraseLine
 		suffix = ""
 	}
 	_, _ = fmt.Fprintf(p.W, "%s%s to the VIPs open%s", prefix, formatConnectionCount(open), suffix) // if W is broken, End reports the error
@@ -68,7 +66,7 @@ func formatConnectionCount(n int) string {
 func (p *Progress) End(format string, args ...any) error {
 	prefix := ""
 	if p.Overwrite && p.lastShown > 0 {
-		prefix = eraseLine
+		prefix = terminal.EraseLine
 	}
 	if _, err := fmt.Fprintf(p.W, prefix+format+"\n", args...); err != nil {
 		return fmt.Errorf("print: %w", err)

@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"headgate/cmd/headgate/text/terminal"
 )
 
 // fakeCounter returns a connection counter that yields the given numbers in order, and then keeps repeating the last number.
@@ -61,7 +63,7 @@ func TestProgressStopsOnTimeoutOrError(t *testing.T) {
 		if took := time.Since(start); took != time.Minute {
 			t.Errorf("Wait took %s, want one minute", took)
 		}
-		if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, eraseLine+"7 left\n") {
+		if got := out.String(); strings.Count(got, "\n") != 1 || !strings.HasSuffix(got, terminal.EraseLine+"7 left\n") {
 			t.Errorf("got %q, want one line that ends with the final message", got)
 		}
 	})

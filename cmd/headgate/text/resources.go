@@ -33,9 +33,9 @@ func (p *statusPage) printResources(s admin.Status) {
 			case r.Kind != fullest.Kind:
 				continue
 			case r.State != admin.ResourceOK:
-				p.addLine(label, "%s %s", strings.ToUpper(string(r.State)), r.String())
+				p.AddLine(label, "%s %s", strings.ToUpper(string(r.State)), r.String())
 			case r.Name == fullest.Name:
-				p.addLine(label, "%s", r.String())
+				p.AddLine(label, "%s", r.String())
 			default:
 				continue
 			}
@@ -43,7 +43,7 @@ func (p *statusPage) printResources(s admin.Status) {
 		}
 	}
 	if s.Proxy.DroppedLogLines > 0 {
-		p.addLine("logs", "nginx has dropped %d lines since it started; check the journal and the reader of the access log",
+		p.AddLine("logs", "nginx has dropped %d lines since it started; check the journal and the reader of the access log",
 			s.Proxy.DroppedLogLines)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"headgate/api/admin"
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/internal/health"
 )
 
@@ -18,7 +19,7 @@ import (
 // A "revision" numbers the routing state that the daemon pushes to nginx, and a "generation" identifies an nginx configuration. The
 // "grade" is the health rating by which the hosts decide who owns a virtual IP.
 func Status(w io.Writer, s admin.Status) error {
-	p := &statusPage{page: page{labelWidth: 13, controlReplacement: ' '}, now: s.Time}
+	p := &statusPage{Page: terminal.Page{LabelWidth: 13, ControlReplacement: ' '}, now: s.Time}
 	p.printSummary(s)
 	p.printSource(s)
 	p.printClusters(s)
@@ -30,19 +31,19 @@ func Status(w io.Writer, s admin.Status) error {
 	p.printHealthChecks(s.Health)
 	p.printResources(s)
 	p.printActivity(s)
-	p.printFailures(s.FailedRequests)
+	printFailures(&p.Page, s.FailedRequests)
 	for i, line := range s.IgnoredIngresses {
-		p.addLine(labelIfFirst(i, "ignored"), "%s", line)
+		p.AddLine(labelIfFirst(i, "ignored"), "%s", line)
 	}
 	p.printProblems(s.Problems)
-	return p.writeTo(w)
+	return p.Print(w)
 }
 
 // statusPage builds the status output. It shows times relative to now, which is the time at which the status was taken.
 type statusPage struct {
-	// page lays out two columns, and replaces control characters. Its addLine takes the label for the left column, and then a format and
+	// page lays out two columns, and replaces control characters. Its AddLine takes the label for the left column, and then a format and
 	// its arguments. An empty label continues the previous entry.
-	page
+	terminal.Page
 	now time.Time
 }
 
@@ -68,26 +69,26 @@ func formatState(state health.State) string {
 
 func (p *statusPage) printSummary(s admin.Status) {
 	conditions := s.AllConditions()
-	p.addLine("headgate", "%s", formatState(conditions.State()))
+	p.AddLine("headgate", "%s", formatState(conditions.State()))
 	for _, c := range conditions.Abridged() { // at most ten of each kind
-		p.addLine("", "- %s", admin.OneLine(c.Message))
-		p.addLine("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
+		p.AddLine("", "- %s", admin.OneLine(c.Message))
+		p.AddLine("", "  %s (%s) → %s", c.Code, c.Severity, c.Remedy)
 	}
 	if s.Grade.Grade != "" { // daemons of older releases report no grade
-		p.addLine("grade", "%s", s.Grade)
+		p.AddLine("grade", "%s", s.Grade)
 	}
-	p.addLine("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
+	p.AddLine("daemon", "%s, PID %d, started %s", s.Version, s.PID, p.ago(s.Started))
 }
 
 // printSource prints where the Kubernetes objects come from, such as an API server or files, and whether that source works.
 func (p *statusPage) printSource(s admin.Status) {
-	p.addLine("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
+	p.AddLine("source", "%s %s: %s, %s%s", s.Source.Kind, s.Source.Detail,
 		ifElse(s.Source.Synced, "synced", "NOT SYNCED"), ifElse(s.Source.Healthy, "healthy", "UNHEALTHY"), p.forDuration(s.Source.Since))
 	if others := s.Source.OtherAPIServers; len(others) > 0 {
-		p.addLine("", "API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
+		p.AddLine("", "API server %s; if it fails: %s", s.Source.APIServer, strings.Join(others, ", "))
 	}
 	if c := s.ConfigMap; c != nil {
-		p.addLine("configmap", "%s changes %s", c.Name, ifElse(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
+		p.AddLine("configmap", "%s changes %s", c.Name, ifElse(len(c.Settings) > 0, strings.Join(c.Settings, ", "), "nothing"))
 	}
 }
 
@@ -100,12 +101,12 @@ func ifElse(condition bool, ifTrue, ifFalse string) string { //nolint:revive // 
 }
 
 func (p *statusPage) printRevision(s admin.Status) {
-	p.addLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
+	p.AddLine("revision", "desired %d, applied %d", s.Revision.Desired, s.Revision.Applied)
 	// LastKnownGood means that nginx serves the state saved on disk (the state log), because the source has not been read yet.
 	if s.LastKnownGood && s.Counts == (admin.Counts{}) {
-		p.addLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
+		p.AddLine("serves", "the state in the proxy; it cannot be counted, because the state log has another revision")
 	} else {
-		p.addLine("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
+		p.AddLine("serves", "%d hosts, %d routes, %d upstreams, %d endpoints, %d certificates",
 			s.Counts.Hosts, s.Counts.Routes, s.Counts.Upstreams, s.Counts.Peers, s.Counts.Certificates)
 	}
 	if l := s.LastKnownGoodState; l != nil {
@@ -113,38 +114,38 @@ func (p *statusPage) printRevision(s admin.Status) {
 		if !l.Pushed.IsZero() {
 			age = ", pushed " + p.ago(l.Pushed)
 		}
-		p.addLine("", "the last known good state, revision %d%s", l.Revision, age)
+		p.AddLine("", "the last known good state, revision %d%s", l.Revision, age)
 	}
 	if len(s.Certificates) > 0 {
 		first := s.Certificates[0] // the list is sorted by expiry
-		p.addLine("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
+		p.AddLine("", "first to expire: %s on %s", first.ID, first.NotAfter.UTC().Format(time.DateOnly))
 	}
 	if c := s.Counts; c.Gateways > 0 {
-		p.addLine("gateways", "%d of %d programmed; `headgate gateways` lists them", c.Gateways-c.UnprogrammedGateways, c.Gateways)
+		p.AddLine("gateways", "%d of %d programmed; `headgate gateways` lists them", c.Gateways-c.UnprogrammedGateways, c.Gateways)
 	}
 }
 
 func (p *statusPage) printProxy(s admin.Status) {
 	proxy := s.Proxy
 	if !proxy.Reachable {
-		p.addLine("proxy", "%s, DOES NOT ANSWER", proxy.Mode)
+		p.AddLine("proxy", "%s, DOES NOT ANSWER", proxy.Mode)
 		return
 	}
-	p.addLine("proxy", "%s, nginx %s, master PID %d, generation %s",
+	p.AddLine("proxy", "%s, nginx %s, master PID %d, generation %s",
 		proxy.Mode, proxy.NginxVersion, proxy.MasterPID, shortenHash(proxy.Generation))
 	if proxy.DictCapacityBytes > 0 { // the shared memory that holds the routing state
 		used := proxy.DictCapacityBytes - proxy.DictFreeBytes
-		p.addLine("", "state memory %s of %s used", formatBytes(used), formatBytes(proxy.DictCapacityBytes))
+		p.AddLine("", "state memory %s of %s used", formatBytes(used), formatBytes(proxy.DictCapacityBytes))
 	}
 	if proxy.WorkerCrashes > 0 {
-		p.addLine("", "worker crashes: %d, the last %s ago",
+		p.AddLine("", "worker crashes: %d, the last %s ago",
 			proxy.WorkerCrashes, (time.Duration(proxy.LastCrashMs) * time.Millisecond).Round(time.Second))
 	}
 	for _, w := range proxy.Workers {
-		p.addLine("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, shortenHash(w.Generation),
+		p.AddLine("  worker", "PID %d: revision %d, generation %s, seen %s ago", w.PID, w.Revision, shortenHash(w.Generation),
 			(time.Duration(w.SeenMs) * time.Millisecond).String())
 		for _, e := range w.Errors {
-			p.addLine("", "ERROR %s", admin.OneLine(e))
+			p.AddLine("", "ERROR %s", admin.OneLine(e))
 		}
 	}
 }
@@ -154,9 +155,9 @@ func (p *statusPage) printProcess(label string, process *admin.Process) {
 	switch {
 	case process == nil:
 	case process.Error != "":
-		p.addLine(label, "DOES NOT ANSWER")
+		p.AddLine(label, "DOES NOT ANSWER")
 	default:
-		p.addLine(label, "%s, PID %d", cmp.Or(process.Version, "an older release"), process.PID)
+		p.AddLine(label, "%s, PID %d", cmp.Or(process.Version, "an older release"), process.PID)
 	}
 }
 
@@ -167,7 +168,7 @@ func (p *statusPage) printGroup(g admin.Group) {
 	if g.Compared == 0 && len(g.Replication.Behind) == 0 {
 		return
 	}
-	p.addLine("group", "compared with %d other host%s: %s",
+	p.AddLine("group", "compared with %d other host%s: %s",
 		g.Compared, ifElse(g.Compared == 1, "", "s"), ifElse(len(g.Differences) == 0, "no difference", "THEY DIFFER"))
 }
 
@@ -191,14 +192,14 @@ func (p *statusPage) printHealthChecks(h admin.Health) {
 	if h.Up+h.Down+h.Unknown == 0 {
 		return
 	}
-	p.addLine("checks", "%d endpoints up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
+	p.AddLine("checks", "%d endpoints up, %d down, %d not yet known", h.Up, h.Down, h.Unknown)
 	if len(h.AllDown) > 0 {
-		p.addLine("", "%d upstreams have only endpoints that are down, such as %s; those still get requests", len(h.AllDown), h.AllDown[0])
+		p.AddLine("", "%d upstreams have only endpoints that are down, such as %s; those still get requests", len(h.AllDown), h.AllDown[0])
 	}
 }
 
 func (p *statusPage) printActivity(s admin.Status) {
-	p.addLine("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
+	p.AddLine("sync runs", "%d (%d failed), %d pushes", s.Passes, s.Failures, s.Pushes)
 	var reloads []string
 	for _, reason := range slices.Sorted(maps.Keys(s.Reloads)) {
 		reloads = append(reloads, fmt.Sprintf("%s %d", reason, s.Reloads[reason]))
@@ -206,24 +207,24 @@ func (p *statusPage) printActivity(s admin.Status) {
 	if len(reloads) == 0 {
 		reloads = []string{"none"}
 	}
-	p.addLine("reloads", "%s", strings.Join(reloads, ", "))
+	p.AddLine("reloads", "%s", strings.Join(reloads, ", "))
 	if r := s.LastReload; r != nil {
-		p.addLine("", "last %s for %s", p.ago(r.Time), strings.Join(r.Reasons, ", "))
+		p.AddLine("", "last %s for %s", p.ago(r.Time), strings.Join(r.Reasons, ", "))
 		if r.Error != "" {
-			p.addLine("", "it FAILED: %s", admin.OneLine(r.Error))
+			p.AddLine("", "it FAILED: %s", admin.OneLine(r.Error))
 		}
 	}
-	p.addLine("state log", "revision %d, %s, %s",
+	p.AddLine("state log", "revision %d, %s, %s",
 		s.StateLog.Revision, formatBytes(s.StateLog.SizeBytes), ifElse(s.StateLog.Error == "", "healthy", "FAILING"))
 }
 
 func (p *statusPage) printProblems(problems []admin.Problem) {
 	if len(problems) == 0 {
-		p.addLine("problems", "none")
+		p.AddLine("problems", "none")
 		return
 	}
-	p.addLine("problems", "%d", len(problems))
+	p.AddLine("problems", "%d", len(problems))
 	for _, problem := range problems {
-		p.addLine("", "%s", problem.Line())
+		p.AddLine("", "%s", problem.Line())
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"headgate/api/vipclient"
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/vip/heartbeat"
 	"headgate/vip/speaker"
 )
@@ -17,35 +18,35 @@ import (
 // state of the other edge hosts ("members"). The "term" of a VIP is a counter that rises with each new owner. A host's "grade" is the
 // health rating by which the owner is chosen.
 func VIPStatus(w io.Writer, s vipclient.Status) error {
-	p := &vipPage{page: page{labelWidth: 13, controlReplacement: ' '}, now: s.Time}
+	p := &vipPage{Page: terminal.Page{LabelWidth: 13, ControlReplacement: ' '}, now: s.Time}
 	p.printSummary(s)
 	for _, v := range s.VIPs {
 		p.printVIP(v)
 		if a, found := s.Assignment(v.Name); found { // only if a hosting provider's API routes the VIP
-			p.addLine("provider", "%s", a)
+			p.AddLine("provider", "%s", a)
 		}
 	}
 	if s.RoutesOnly {
-		p.addLine("", "no VIP: the process only keeps the routes to pods")
+		p.AddLine("", "no VIP: the process only keeps the routes to pods")
 	} else {
 		p.printHosts(s)
 	}
 	if s.Routes != (vipclient.Routes{}) {
-		p.addLine("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
+		p.AddLine("routes", "%d to pods installed, %d failed; see 'headgate reach'", s.Routes.Installed, s.Routes.Failed)
 	}
 	for i, e := range s.ControlPlane { // the Kubernetes API servers behind a control plane VIP
-		p.addLine(ifElse(i == 0, "API servers", ""), "%s: %s%s", e.Address, ifElse(e.Down, "DOWN: ", ""), e.Detail)
+		p.AddLine(ifElse(i == 0, "API servers", ""), "%s: %s%s", e.Address, ifElse(e.Down, "DOWN: ", ""), e.Detail)
 	}
 	p.printServices(s.Services)
 	p.printFlows(s.Flows)
 	p.printTransitions(s.Recent)
-	return p.writeTo(w)
+	return p.Print(w)
 }
 
 // vipPage builds the output. It shows times relative to now. Times under a second keep their milliseconds.
-// The page has two columns: addLine takes a label for the left column, or "" to continue the entry above, and a format for the text.
+// The page has two columns: AddLine takes a label for the left column, or "" to continue the entry above, and a format for the text.
 type vipPage struct {
-	page
+	terminal.Page
 	now time.Time
 }
 
@@ -74,22 +75,22 @@ func (p *vipPage) age(t time.Time) string {
 
 func (p *vipPage) printSummary(s vipclient.Status) {
 	if len(s.Degraded) == 0 {
-		p.addLine("vip", "ok")
+		p.AddLine("vip", "ok")
 	} else {
-		p.addLine("vip", "%s", formatState(s.AllConditions().State()))
+		p.AddLine("vip", "%s", formatState(s.AllConditions().State()))
 		for _, why := range s.Degraded {
-			p.addLine("", "- %s", why)
+			p.AddLine("", "- %s", why)
 		}
 	}
-	p.addLine("process", "%s, PID %d, started %s, %s, stalled %d times",
+	p.AddLine("process", "%s, PID %d, started %s, %s, stalled %d times",
 		s.Version, s.PID, p.ago(s.Started), s.Scheduler, s.Stalls+s.DetectorStalls)
 	ready := "ready"
 	if !s.Ready {
 		ready = "NOT READY"
 	}
-	p.addLine("host", "%s: %s: %s%s", s.Host, ready, s.Health, hostNotes(s))
+	p.AddLine("host", "%s: %s: %s%s", s.Host, ready, s.Health, hostNotes(s))
 	if s.Grade.Grade != "" {
-		p.addLine("grade", "%s%s", s.Grade, ifElse(s.Recovering, "; it had a fault, and waits before it takes VIPs back", ""))
+		p.AddLine("grade", "%s%s", s.Grade, ifElse(s.Recovering, "; it had a fault, and waits before it takes VIPs back", ""))
 	}
 }
 
@@ -99,19 +100,19 @@ func (p *vipPage) printServices(s *vipclient.Services) {
 	if s == nil {
 		return
 	}
-	p.addLine("services", "%d addresses, %d ports forwarded by the kernel; see 'headgate services'", s.Addresses, s.InKernel)
+	p.AddLine("services", "%d addresses, %d ports forwarded by the kernel; see 'headgate services'", s.Addresses, s.InKernel)
 	for _, h := range s.Copies.Hosts {
 		if h.InSync {
-			p.addLine("", "%d connections are copied to %s", s.Copies.Flows, h.Host)
+			p.AddLine("", "%d connections are copied to %s", s.Copies.Flows, h.Host)
 		} else {
-			p.addLine("", "%s is not in sync", h.Host)
+			p.AddLine("", "%s is not in sync", h.Host)
 		}
 	}
 	if s.Unprotected > 0 {
-		p.addLine("", "%d connections so far could not have survived a failover: see vip.snat", s.Unprotected)
+		p.AddLine("", "%d connections so far could not have survived a failover: see vip.snat", s.Unprotected)
 	}
 	if s.Uncopied+s.Copies.Refused > 0 {
-		p.addLine("", "%d connections were taken over without their state, and the kernel refused the state of %d", s.Uncopied, s.Copies.Refused)
+		p.AddLine("", "%d connections were taken over without their state, and the kernel refused the state of %d", s.Uncopied, s.Copies.Refused)
 	}
 }
 
@@ -139,33 +140,33 @@ func (p *vipPage) printVIP(v speaker.VIPStatus) {
 	owner := cmp.Or(strings.Join(v.ServingHosts(), ", "), "NOBODY")
 	switch v.Mode {
 	case speaker.ByAll:
-		p.addLine("VIP", "%s: announced by BGP from all healthy hosts: %s", v.Name, owner)
+		p.AddLine("VIP", "%s: announced by BGP from all healthy hosts: %s", v.Name, owner)
 	case speaker.ByOwner:
-		p.addLine("VIP", "%s: announced by BGP from its owner %s, term %d", v.Name, owner, v.Term)
+		p.AddLine("VIP", "%s: announced by BGP from its owner %s, term %d", v.Name, owner, v.Term)
 	default:
-		p.addLine("VIP", "%s: owner %s, term %d", v.Name, owner, v.Term)
+		p.AddLine("VIP", "%s: owner %s, term %d", v.Name, owner, v.Term)
 	}
 	const maxAddresses = 4
 	shown := v.Addresses[:min(len(v.Addresses), maxAddresses)]
-	p.addLine("", "%s%s", strings.Join(shown, ", "), andMore(len(v.Addresses)-len(shown)))
+	p.AddLine("", "%s%s", strings.Join(shown, ", "), andMore(len(v.Addresses)-len(shown)))
 	// Intent is a phrase such as "stands by".
-	p.addLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Intent)
+	p.AddLine("", "this host is %s with priority %d, and %s", v.State, v.Priority, v.Intent)
 	if v.Reason != "" {
-		p.addLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
+		p.AddLine("", "it has been %s%s, because %s", v.State, p.forDuration(v.Since), explainReason(v.Reason))
 	}
 	if v.Manual {
-		p.addLine("", "moved here by the administrator: it stays while this host can serve it")
+		p.AddLine("", "moved here by the administrator: it stays while this host can serve it")
 	}
 	if v.Obstacle != "" {
-		p.addLine("", "cannot be taken here: %s", v.Obstacle)
+		p.AddLine("", "cannot be taken here: %s", v.Obstacle)
 	}
 	if v.Conflicts > 0 {
 		// Rival is the MAC address of the other machine that has announced the VIP.
-		p.addLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
+		p.AddLine("", "%d conflicting announcements while this host owned it, the last by %s", v.Conflicts, v.Rival)
 	}
 	for _, s := range v.Servers { // with BGP, the hosts that have or are about to get connections
 		if s.Role != speaker.Serving {
-			p.addLine("", "%s is %s", s.Host, s.Role)
+			p.AddLine("", "%s is %s", s.Host, s.Role)
 		}
 	}
 	if v.Mode != speaker.ByAll { // a VIP that all hosts announce has no owner to agree on
@@ -180,7 +181,7 @@ func (p *vipPage) printMemberViews(views []speaker.View) {
 		if !view.Able {
 			eligibility = ", not eligible"
 		}
-		p.addLine("", "%s says: %s, term %d, priority %d%s", view.Host, view.Claim, view.Term, view.Priority, eligibility)
+		p.AddLine("", "%s says: %s, term %d, priority %d%s", view.Host, view.Claim, view.Term, view.Priority, eligibility)
 	}
 }
 
@@ -204,11 +205,11 @@ func (p *vipPage) printHosts(s vipclient.Status) {
 	}
 	for _, d := range s.Detectors {
 		if _, notPrinted := detectors[d.Host]; notPrinted {
-			p.addLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
+			p.AddLine("member", "%s at %s: no heartbeat yet", d.Host, d.Address)
 		}
 	}
 	for _, sender := range s.RejectedSenders {
-		p.addLine("unknown host", "%s over %s: %d packets, the last %s: %s",
+		p.AddLine("unknown host", "%s over %s: %d packets, the last %s: %s",
 			sender.From, sender.Detector, sender.Count, p.ago(sender.Last), sender.Reason)
 	}
 }
@@ -224,19 +225,19 @@ func (p *vipPage) printMember(member speaker.MemberStatus, heartbeats heartbeat.
 	state += ifElse(member.Crashed, "; its process ended", "")
 	state += ifElse(member.Draining, "; it is drained", "")
 	state += ifElse(member.Leaving, "; it is stopping", "")
-	p.addLine("member", "%s: %s", member.Host, state)
+	p.AddLine("member", "%s: %s", member.Host, state)
 	if member.Alive && member.Grade.Grade != "" {
-		p.addLine("", "grade %s", member.Grade)
+		p.AddLine("", "grade %s", member.Grade)
 	}
 	for _, detector := range heartbeats.Detectors { // one for each way in which heartbeats are received
 		lost := ""
 		if detector.Lost {
 			lost = ", LOST"
 		}
-		p.addLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.LastReceived), detector.Heartbeats, lost)
+		p.AddLine("", "%s: heard %s, %d heartbeats%s", detector.Detector, p.ago(detector.LastReceived), detector.Heartbeats, lost)
 	}
 	if heartbeats.Host != "" { // there are heartbeat statistics for this member
-		p.addLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",
+		p.AddLine("", "declared dead: %d times after a crash (%d wrongly), %d times after silence (%d wrongly)",
 			heartbeats.Crashes, heartbeats.FalseCrashes, heartbeats.Silences, heartbeats.FalseSilences)
 	}
 }
@@ -248,7 +249,7 @@ func (p *vipPage) printFlows(list []vipclient.Flow) {
 		if f.To != "" {
 			to = " to " + f.To
 		}
-		p.addLine("connections", "of %s: %s%s for %s", f.VIP, f.Role, to, f.Until.Sub(p.now).Round(time.Second))
+		p.AddLine("connections", "of %s: %s%s for %s", f.VIP, f.Role, to, f.Until.Sub(p.now).Round(time.Second))
 	}
 }
 
@@ -264,6 +265,6 @@ func (p *vipPage) printTransitions(list []speaker.Transition) {
 		if t.Detail != "" {
 			detail += " (" + t.Detail + ")"
 		}
-		p.addLine("transition", "%s: %s %s → %s: %s%s", p.ago(t.At), t.VIP, t.From, t.To, t.Reason, detail)
+		p.AddLine("transition", "%s: %s %s → %s: %s%s", p.ago(t.At), t.VIP, t.From, t.To, t.Reason, detail)
 	}
 }

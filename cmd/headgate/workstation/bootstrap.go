@@ -16,10 +16,10 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/internal/statefile"
 	"headgate/ops/clustersetup"
-	"headgate/ops/webhooksetup"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 )
@@ -79,7 +79,7 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	addConfigFlags(cmd, "namespaces", "ingress-class")
+	cli.AddConfigFlags(cmd, "namespaces", "ingress-class")
 	f.roles.addTo(cmd)
 	flags := cmd.Flags()
 	flags.StringVar(&f.adminKubeconfig, "kubeconfig", "", "`file` with an administrator's credentials (default: the one that kubectl uses)")
@@ -94,52 +94,52 @@ Exit codes:
 	return cmd
 }
 
-// run prepares the cluster. usageError and failed give an error the exit code 3 or 1. failed(nil) is nil.
+// run prepares the cluster.
 func (f *bootstrapFlags) run(cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
 	plan, err := f.buildPlan(cmd, c)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if f.print {
 		return printPlan(cmd, plan)
 	}
-	adminConfig, err := webhooksetup.AdminConfig(f.adminKubeconfig)
+	adminConfig, err := clustersetup.AdminConfig(f.adminKubeconfig)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	cluster, err := clustersetup.New(adminConfig, cmd.OutOrStdout())
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	ctx := cmd.Context()
 	// Do not widen an existing installation to all namespaces by accident.
 	currentNamespaces, err := cluster.LimitedTo(ctx, plan.Roles.Account)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if len(currentNamespaces) > 0 && len(plan.Roles.Namespaces) == 0 && !f.allNamespaces {
-		return failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
+		return cli.Failed(fmt.Errorf("headgate is limited to some namespaces, and this run would let it read all of them: "+
 			"pass --namespaces %s to keep the limit, or --all-namespaces to lift it", strings.Join(currentNamespaces, ",")))
 	}
 	grantsByNamespace, err := cluster.GrantsSecretsByNamespace(ctx, plan.Roles.Account)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	// Without --secrets, keep the mode that the cluster already has: access to all Secrets, or only to those of granted namespaces.
 	if f.roles.secrets == "" && !plan.Roles.EndpointsOnly {
 		plan.Roles.GrantedSecrets = grantsByNamespace
 	}
 	if err := cluster.Apply(ctx, plan); err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if f.out == "" {
 		return nil
 	}
-	return failed(f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account))
+	return cli.Failed(f.writeKubeconfigs(ctx, cmd.OutOrStdout(), cluster, plan.Roles.Account))
 }
 
 // writeKubeconfigs writes one kubeconfig for all edge hosts, or one for each host in --hosts.
@@ -255,10 +255,10 @@ func checkOverwrite(path string) error {
 func printPlan(cmd *cobra.Command, plan clustersetup.Plan) error {
 	text, err := plan.Manifest("headgate bootstrap --print")
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	cmd.PrintErrln("Note: kubectl apply replaces existing roles, and so removes the permissions that this manifest lacks. " +
 		"Check that with kubectl diff first.")
 	_, err = cmd.OutOrStdout().Write(text)
-	return failed(err)
+	return cli.Failed(err)
 }

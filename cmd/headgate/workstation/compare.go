@@ -16,7 +16,9 @@ import (
 	"golang.org/x/term"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"headgate/cmd/headgate/text"
+	"headgate/cmd/headgate/cli"
+	"headgate/cmd/headgate/text/findings"
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/clusterinput"
@@ -25,11 +27,12 @@ import (
 )
 
 type compareFlags struct {
+	machine                Machine
 	plan                   compare.Plan
 	options                compare.Options
 	oldAddress, newAddress string
 	logs, headers, ignore  []string
-	output                 outputFormat
+	output                 cli.OutputFormat
 }
 
 // compareHelp is the help text of `headgate compare`. With several Kubernetes clusters, the "home" is the one that defines the routes.
@@ -60,8 +63,8 @@ Exit codes:
   2  a gateway or the cluster does not respond, the gateway ignores --cluster, or the comparison was interrupted
   3  invalid usage, a file that cannot be read, or no request to send`
 
-func newCompare() *cobra.Command {
-	f := &compareFlags{output: textOutput}
+func newCompare(machine Machine) *cobra.Command {
+	f := &compareFlags{machine: machine, output: cli.TextOutput}
 	cmd := &cobra.Command{
 		Use:   "compare [FILE...] --old ADDRESS --new ADDRESS",
 		Short: "Send the same requests to two gateways and show the differences",
@@ -73,7 +76,7 @@ func newCompare() *cobra.Command {
   headgate compare --cluster green --new 192.0.2.10`,
 		RunE: f.run,
 	}
-	addConfigFlags(cmd, "kubeconfig", "manifests", "namespaces")
+	cli.AddConfigFlags(cmd, "kubeconfig", "manifests", "namespaces")
 	flags := cmd.Flags()
 	flags.StringVar(&f.oldAddress, "old", "", "`address` of the gateway that serves today")
 	flags.StringVar(&f.newAddress, "new", "", "`address` of the gateway that is to replace it")
@@ -89,23 +92,23 @@ func newCompare() *cobra.Command {
 		fmt.Sprintf("accept differences of these `causes`: header:NAME, cookie:NAME, or one of %v", compare.Causes()))
 	flags.Float64Var(&f.options.Rate, "rate", 20, "most `requests` per second, to both gateways together")
 	flags.DurationVar(&f.options.Timeout, "timeout", 10*time.Second, "longest wait for one answer")
-	addOutputFlag(cmd, &f.output)
+	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
 	if err := f.parseAddresses(c); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := f.parseOptions(files); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := f.selectClusters(cmd.Context(), &c); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err := f.planRequests(cmd, c, files); err != nil {
 		return err
@@ -113,29 +116,29 @@ func (f *compareFlags) run(cmd *cobra.Command, files []string) error {
 	// Show a progress bar, which overwrites its line if standard error is a terminal.
 	stderrFile, isFile := cmd.ErrOrStderr().(*os.File)
 	isTerminal := isFile && term.IsTerminal(int(stderrFile.Fd()))
-	bar := text.Bar{W: cmd.ErrOrStderr(), Overwrite: isTerminal}
+	bar := terminal.Bar{W: cmd.ErrOrStderr(), Overwrite: isTerminal}
 	began := time.Now()
 	f.options.Progress = func(done, total int) { bar.Show(done, total, time.Since(began)) }
 	report, err := compare.Run(cmd.Context(), &f.plan, f.options)
 	bar.End()
 	if errors.Is(err, compare.ErrNoCommonScheme) {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	if err != nil {
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
 	// Print the report. If any responses differ, this returns an error with the exit code 1.
-	if err := printWithFaults(cmd, f.output, report, text.Comparison, report.Different); err != nil {
+	if err := cli.PrintWithFaults(cmd, f.output, report, findings.Comparison, report.Different); err != nil {
 		return err
 	}
 	// No responses differed. That is a success only if the run was complete and at least one pair of responses matched.
 	switch {
 	case cmd.Context().Err() != nil:
-		return &exitError{exitUnreachable, errors.New("interrupted")}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errors.New("interrupted")}
 	case report.Alike == 0 && report.Unselected > 0: // The gateway ignored the header that selects a cluster.
-		return &exitError{exitUnreachable, errNoClusterSelected}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errNoClusterSelected}
 	case report.Alike == 0:
-		return &exitError{exitUnreachable, errors.New("neither gateway answered a request; check the addresses and ports")}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: errors.New("neither gateway answered a request; check the addresses and ports")}
 	}
 	return nil
 }
@@ -185,8 +188,8 @@ func (f *compareFlags) parseOptions(files []string) (err error) {
 // planRequests collects the requests to send, from the access logs if there are any, and otherwise from the routes. A returned error
 // carries an exit code.
 func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files []string) error {
-	// The running daemon may have switched to another home cluster than the configuration file names. withActiveHome follows the daemon.
-	objects, err := f.readObjects(cmd, withActiveHome(cmd, c), files)
+	// The running daemon may have switched to another home cluster than the configuration file names. WithActiveHome follows the daemon.
+	objects, err := f.readObjects(cmd, f.machine.WithActiveHome(cmd, c), files)
 	if err != nil {
 		return err
 	}
@@ -197,13 +200,13 @@ func (f *compareFlags) planRequests(cmd *cobra.Command, c config.Config, files [
 	}
 	for _, name := range f.logs {
 		if err := f.readLog(cmd.InOrStdin(), name); err != nil {
-			return usageError(err)
+			return cli.UsageError(err)
 		}
 	}
 	if f.plan.Len() == 0 {
 		const advice = "no request to send: give files with Ingresses or routes, --kubeconfig or --access-log, and check --host and --class"
 		lines := append([]string{advice}, f.plan.Notes()...)
-		return usageError(errors.New(strings.Join(lines, "\n")))
+		return cli.UsageError(errors.New(strings.Join(lines, "\n")))
 	}
 	return nil
 }
@@ -239,18 +242,18 @@ func (f *compareFlags) readObjects(cmd *cobra.Command, c config.Config, files []
 		files = c.Manifests
 	}
 	if _, err := readManifests(cmd, files, add); err != nil {
-		return nil, usageError(err)
+		return nil, cli.UsageError(err)
 	}
 	return all, nil
 }
 
 func (f *compareFlags) readFromCluster(ctx context.Context, c config.Config, add func(name string, content []byte)) error {
 	for _, kind := range []string{"Ingress", "HTTPRoute", "GRPCRoute", "Gateway", "ListenerSet"} {
-		err := clusterinput.ListManifests(ctx, c, version, kind, add)
+		err := clusterinput.ListManifests(ctx, c, cli.Version(), kind, add)
 		if kind != "Ingress" && apierrors.IsForbidden(err) {
 			f.plan.Note("this kubeconfig may not list all objects of Gateway API, so routes may be missing")
 		} else if err != nil {
-			return &exitError{exitUnreachable, err}
+			return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 		}
 	}
 	return nil

@@ -9,8 +9,6 @@ import (
 	"slices"
 	"strings"
 
-	"headgate/api/admin"
-	"headgate/component/clusters"
 	"headgate/config"
 	"headgate/gateway/model"
 	"headgate/ops/compare"
@@ -80,7 +78,7 @@ func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) err
 		return nil
 	}
 	var names []string
-	home := currentHome(ctx, *c)
+	home := f.currentHome(ctx, *c)
 	for _, cluster := range c.Clusters {
 		names = append(names, cluster.Name)
 		if cluster.Name == home {
@@ -104,13 +102,14 @@ func (f *compareFlags) selectClusters(ctx context.Context, c *config.Config) err
 
 // currentHome returns the name of the home cluster, or "" if no clusters are configured. It asks the daemon first, because `headgate
 // clusters home` overrides the configuration file.
-func currentHome(ctx context.Context, c config.Config) string {
-	status, _ := admin.FetchStatus(ctx, c.RuntimeDir) // if the daemon is not running, use the file
-	for _, cluster := range status.Clusters {
+func (f *compareFlags) currentHome(ctx context.Context, c config.Config) string {
+	if name := f.machine.RunningHome(ctx, c); name != "" {
+		return name
+	}
+	for _, cluster := range c.Clusters {
 		if cluster.Home {
 			return cluster.Name
 		}
 	}
-	// An empty Record has no override, so this returns the home that the file names.
-	return clusters.Record{}.HomeAmong(c.Clusters)
+	return ""
 }

@@ -1,7 +1,6 @@
 package workstation
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -10,20 +9,20 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"headgate/cmd/headgate/text"
+	"headgate/cmd/headgate/cli"
+	"headgate/cmd/headgate/text/findings"
 	"headgate/config"
-	"headgate/daemon"
-	"headgate/gateway/admission"
 	"headgate/ops/lint"
 )
 
 type lintFlags struct {
+	machine                         Machine
 	format, gatewayClass, namespace string
 	strict, checks                  bool
 }
 
-func newLint() *cobra.Command {
-	f := &lintFlags{}
+func newLint(machine Machine) *cobra.Command {
+	f := &lintFlags{machine: machine}
 	cmd := &cobra.Command{
 		Use:   "lint [FILE...]",
 		Short: "Check Ingresses, routes, Gateways and policies as the admission webhook would, without a cluster",
@@ -49,31 +48,31 @@ Exit codes:
   headgate lint --config headgate.yaml -o github deploy/`,
 		RunE: f.run,
 	}
-	addConfigFlags(cmd, "ingress-class")
+	cli.AddConfigFlags(cmd, "ingress-class")
 	cmd.Flags().StringVar(&f.gatewayClass, "gateway-class", "headgate", "`name` of the GatewayClass to judge, unless the files define it")
 	cmd.Flags().StringVarP(&f.namespace, "namespace", "n", "default", "`namespace` of the objects that name none")
 	cmd.Flags().BoolVar(&f.checks, "checks", false, "list the checks of each path, with the objects that ask for them")
 	cmd.Flags().BoolVar(&f.strict, "strict", false, "fail on warnings, too")
-	cmd.Flags().StringVarP(&f.format, "output", "o", string(textOutput), "`format` of the output: text, json or github")
+	cmd.Flags().StringVarP(&f.format, "output", "o", string(cli.TextOutput), "`format` of the output: text, json or github")
 	return cmd
 }
 
 func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
-	format := textOutput
-	printer := text.Lint
+	format := cli.TextOutput
+	printer := findings.Lint
 	switch f.format {
-	case string(textOutput):
-	case string(jsonOutput):
-		format = jsonOutput
+	case string(cli.TextOutput):
+	case string(cli.JSONOutput):
+		format = cli.JSONOutput
 	case "github":
-		printer = text.LintForGitHub
+		printer = findings.LintForGitHub
 	default:
-		return usageError(fmt.Errorf("-o %q: write text, json or github", f.format))
+		return cli.UsageError(fmt.Errorf("-o %q: write text, json or github", f.format))
 	}
 	if len(validation.IsDNS1123Label(f.namespace)) > 0 {
-		return usageError(fmt.Errorf("--namespace %q: write a name such as shop", f.namespace))
+		return cli.UsageError(fmt.Errorf("--namespace %q: write a name such as shop", f.namespace))
 	}
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
@@ -83,28 +82,24 @@ func (f *lintFlags) run(cmd *cobra.Command, args []string) error {
 	}
 	files, err := lint.ReadFiles(cmd.InOrStdin(), args)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	report := lint.Run(cmd.Context(), files, lint.Options{
 		Config: c, GatewayClass: f.gatewayClass, Namespace: f.namespace, Checks: f.checks,
 		// WithProxy starts a temporary nginx, which checks regular expressions and cipher lists.
-		WithProxy: func(ctx context.Context, c config.Config, use func(admission.Proxy)) error {
-			return daemon.WithProxy(ctx, c, version, use)
-		},
+		WithProxy: f.machine.WithProxy,
 	}, time.Now())
 	faults := report.Errors
 	if f.strict {
 		faults += report.Warnings
 	}
-	return printWithFaults(cmd, format, report, printer, faults) // exits with 1 if there are any faults
+	return cli.PrintWithFaults(cmd, format, report, printer, faults) // exits with 1 if there are any faults
 }
 
 // classIsConfigured reports whether a configuration file or a flag determines which Ingress classes headgate serves.
 func classIsConfigured(cmd *cobra.Command) bool {
-	// Both errors are ignored, because loadConfig has already reported them.
-	file, _ := configLoader(cmd).Path()
-	overrides, _ := cmd.Flags().GetStringArray("set")
-	if file != "" || cmd.Flags().Changed("ingress-class") {
+	overrides, _ := cmd.Flags().GetStringArray("set") // LoadConfig has already reported the error
+	if cli.HasConfigFile(cmd) || cmd.Flags().Changed("ingress-class") {
 		return true
 	}
 	return slices.ContainsFunc(overrides, func(override string) bool {

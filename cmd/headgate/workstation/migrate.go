@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/clusterinput"
 	"headgate/migrate/convert"
@@ -21,7 +22,7 @@ import (
 	"headgate/migrate/report"
 )
 
-func newMigrate() *cobra.Command {
+func newMigrate(machine Machine) *cobra.Command {
 	all := products.All()
 	var names []string
 	for _, p := range all {
@@ -77,7 +78,7 @@ Exit codes:
 			Example: "  headgate migrate " + p.Command + " --kubeconfig ~/.kube/config",
 		}, []framework.Product{p}))
 	}
-	cmd.AddCommand(newMigrateIngressNginx(), newMigrateIngress(), newMigrateMetalLB(), newMigrateKeepalived())
+	cmd.AddCommand(newMigrateIngressNginx(), newMigrateIngress(machine), newMigrateMetalLB(), NewMigrateKeepalived())
 	return cmd
 }
 
@@ -117,11 +118,11 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	files, err := f.readFiles(cmd, paths)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	f.InPlace, err = f.inPlace.parse()
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	// Collect the input from the files, and then from the cluster. Read replaces template variables by placeholders, and returns the
 	// function that restores them in the output.
@@ -144,7 +145,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 	if secretErr != nil {
 		return secretErr
 	} else if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	// Record the generated objects and the reasons why routes fail closed, so that a later run can recognize the user's edits.
 	f.generatedObjects = result.Objects
@@ -160,7 +161,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 		return err
 	}
 	if !result.Ready() { // The result needs manual changes.
-		return &exitError{code: exitFailed}
+		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	return nil
 }
@@ -168,7 +169,7 @@ func (f *convertFlags) run(cmd *cobra.Command, paths []string) error {
 // readCluster adds the objects of the cluster to the input. Secrets are fetched later, when the conversion needs them, and errors in
 // fetching them go to onSecretError. All errors carry an exit code.
 func (f *convertFlags) readCluster(ctx context.Context, input *framework.Input, onSecretError func(error)) error {
-	cluster, err := clusterinput.NewReader(f.kubeconfig, version, func(_ framework.Kind, finding report.Finding) {
+	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), func(_ framework.Kind, finding report.Finding) {
 		input.Findings = append(input.Findings, finding)
 	})
 	if err != nil {
@@ -226,7 +227,7 @@ func clusterError(err error) error {
 	case err == nil:
 		return nil
 	case errors.As(err, new(*clusterinput.KubeconfigError)):
-		return usageError(err)
+		return cli.UsageError(err)
 	}
-	return &exitError{exitUnreachable, err}
+	return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 }

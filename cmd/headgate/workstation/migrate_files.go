@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/migrate/outputdir"
 	"headgate/migrate/report"
-	"headgate/ops/setup"
 )
 
 // migrationFlags holds the flags that the `headgate migrate` commands share. These commands read a cluster or files, and write their
@@ -24,7 +24,7 @@ type migrationFlags struct {
 	kubeconfig, namespace, out string
 	set, accept                []string
 	force                      bool
-	output                     outputFormat
+	output                     cli.OutputFormat
 	// generatedObjects is the content of objects.yaml before the user's edits from an earlier run were merged into it.
 	generatedObjects []byte
 	// closingCauses holds the reasons why routes in generatedObjects fail closed, such as access control that could not be converted.
@@ -40,8 +40,8 @@ func (f *migrationFlags) addTo(cmd *cobra.Command) {
 	flags.StringVar(&f.out, "out", "headgate-migration", "`folder` to write to")
 	flags.BoolVar(&f.force, "force", false, "replace the files in that folder, and keep a backup of each that you have edited")
 	flags.StringSliceVar(&f.accept, "accept", nil, "treat the cause with this `ID` in the report as harmless; may be given several times")
-	f.output = textOutput
-	addOutputFlag(cmd, &f.output)
+	f.output = cli.TextOutput
+	cli.AddOutputFlag(cmd, &f.output)
 }
 
 // validate checks the flags, and that no output file would be overwritten without --force. inputPaths are the command's arguments, and
@@ -56,25 +56,25 @@ func (f *migrationFlags) validate(inputPaths []string, outputFiles ...string) er
 	for _, name := range append(outputFiles, "report.txt", "report.html") {
 		path := filepath.Join(f.out, name)
 		if _, err := os.Lstat(path); err == nil && !f.force {
-			return fmt.Errorf("%s %w: give --force to replace it, or another --out", path, setup.ErrExists)
+			return fmt.Errorf("%s exists already: give --force to replace it, or another --out", path)
 		}
 	}
 	return nil
 }
 
 // writeResults writes the files and the report into the output folder. It then prints the report, or with -o json the value result.
-// These commands use the exit code exitUnreachable (2) also for files that cannot be written.
+// These commands use the exit code ExitUnreachable (2) also for files that cannot be written.
 func (f *migrationFlags) writeResults(cmd *cobra.Command, result any, page *report.Page, files map[string][]byte) (err error) {
 	names := append(slices.Sorted(maps.Keys(files)), "report.txt", "report.html")
 	files["report.txt"] = page.Text()
 	if files["report.html"], err = page.HTML(); err != nil {
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
 	backups, err := outputdir.Write(f.out, names, files, f.generatedObjects, f.closingCauses)
 	if err != nil {
-		return &exitError{exitUnreachable, err}
+		return &cli.ExitError{Code: cli.ExitUnreachable, Err: err}
 	}
-	return printAs(cmd.OutOrStdout(), f.output, result, func(w io.Writer) error {
+	return cli.PrintAs(cmd.OutOrStdout(), f.output, result, func(w io.Writer) error {
 		text := fmt.Sprintf("%s\n%s.\nWrote %s into %s.\n", files["report.txt"], page.Counts, strings.Join(names, ", "), f.out)
 		if len(backups) > 0 {
 			text += "The earlier versions are in " + strings.Join(backups, ", ") + ".\n"

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/ingress"
@@ -19,13 +20,14 @@ import (
 )
 
 type migrateIngressFlags struct {
+	machine           Machine
 	ingresses.Options        // the settings of the translation, such as Class, Gateway and GatewayClass
 	gateway           string // the text of --gateway, which run parses into Options.Gateway
-	output            outputFormat
+	output            cli.OutputFormat
 }
 
-func newMigrateIngress() *cobra.Command {
-	f := &migrateIngressFlags{output: textOutput}
+func newMigrateIngress(machine Machine) *cobra.Command {
+	f := &migrateIngressFlags{machine: machine, output: cli.TextOutput}
 	cmd := &cobra.Command{
 		Use:   "ingress [FILE...]",
 		Short: "Translate Ingresses into a Gateway and its routes",
@@ -44,17 +46,17 @@ Exit codes:
   headgate migrate ingress --kubeconfig ~/.kube/config --class nginx --gateway edge/public`,
 		RunE: f.run,
 	}
-	addConfigFlags(cmd, "kubeconfig", "namespaces")
+	cli.AddConfigFlags(cmd, "kubeconfig", "namespaces")
 	cmd.Flags().StringVar(&f.Class,
 		"class", "", "translate only Ingresses of these `classes`, separated by commas; "+ingresses.NoClass+" stands for none")
 	cmd.Flags().StringVar(&f.gateway, "gateway", "default/headgate", "`namespace/name` of the Gateway")
 	cmd.Flags().StringVar(&f.GatewayClass, "gateway-class", "headgate", "`name` of its GatewayClass")
-	addOutputFlag(cmd, &f.output)
+	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
@@ -62,7 +64,7 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 	f.Source = ingress.Source{AnnotationPrefix: c.AnnotationsPrefix, SSLRedirect: c.SSLRedirect}
 	f.Gateway, err = parseGateway(f.gateway)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	input := &snapshot.Snapshot{}
 	add := func(name string, content []byte) {
@@ -74,19 +76,19 @@ func (f *migrateIngressFlags) run(cmd *cobra.Command, files []string) error {
 	for _, file := range files {
 		name, content, err := readFileOrStdin(cmd, file)
 		if err != nil {
-			return usageError(err)
+			return cli.UsageError(err)
 		}
 		add(name, content)
 	}
 	// Without files, read the cluster. With several clusters, that is the "home", from which the daemon reads its routes.
-	// withActiveHome selects it. version is the version of this program.
+	// WithActiveHome selects it.
 	if len(files) == 0 {
 		if c.Kubeconfig == "" {
-			return usageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
+			return cli.UsageError(errors.New("nothing to read: give files, - for standard input, or --kubeconfig FILE"))
 		}
 		for _, kind := range []string{"Ingress", "Service"} {
-			if err := clusterinput.ListManifests(cmd.Context(), withActiveHome(cmd, c), version, kind, add); err != nil {
-				return failed(err)
+			if err := clusterinput.ListManifests(cmd.Context(), f.machine.WithActiveHome(cmd, c), cli.Version(), kind, add); err != nil {
+				return cli.Failed(err)
 			}
 		}
 	}
@@ -108,9 +110,9 @@ func parseGateway(text string) (snapshot.Key, error) {
 func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot) error {
 	result, err := ingresses.Translate(input, f.Options)
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
-	err = printAs(out, f.output, result, func(w io.Writer) error {
+	err = cli.PrintAs(out, f.output, result, func(w io.Writer) error {
 		text, err := result.YAML()
 		if err == nil {
 			_, err = w.Write(text)
@@ -121,7 +123,7 @@ func (f *migrateIngressFlags) translate(out io.Writer, input *snapshot.Snapshot)
 		return err
 	}
 	if len(result.Closed) > 0 || len(result.Lost) > 0 {
-		return failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
+		return cli.Failed(fmt.Errorf("closed rules: %d, not translated: %d; the output lists them", len(result.Closed), len(result.Lost)))
 	}
 	return nil
 }

@@ -7,7 +7,8 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"headgate/cmd/headgate/reference"
+	"headgate/cmd/headgate/cli"
+	"headgate/cmd/headgate/reference/proofs"
 	"headgate/gateway/snapshot"
 	"headgate/migrate/clusterinput"
 	"headgate/migrate/framework"
@@ -67,9 +68,9 @@ Exit codes:
 func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	// Check the flags, and that the output files would not be overwritten without --force.
 	if err := f.validate(paths, "headgate.yaml", "rbac.yaml"); err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
-	f.CompatibilityNote = reference.Difference // looks up how headgate treats an annotation differently
+	f.CompatibilityNote = proofs.Difference // looks up how headgate treats an annotation differently
 	f.Now = time.Now()
 	// Pass the flags --set and --accept on to the migration's options.
 	f.Set = f.set
@@ -77,7 +78,7 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	input := ingressnginx.NewInput()
 	sources, err := readGitOps(cmd, paths, f.namespace, f.variables)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	releases := input.AddFiles(sources) // returns the Helm releases that the files define
 	// Derive the controller from the Helm releases only if no cluster is read, because the cluster has the real objects.
@@ -88,21 +89,21 @@ func (f *ingressNginxFlags) run(cmd *cobra.Command, paths []string) error {
 	}
 	result, err := ingressnginx.Migrate(input, f.Options)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	files := map[string][]byte{"headgate.yaml": result.Config, "rbac.yaml": result.Roles}
 	if err := f.writeResults(cmd, result, result.Page(), files); err != nil {
 		return err
 	}
 	if !result.Ready() { // The result needs manual changes.
-		return &exitError{code: exitFailed}
+		return &cli.ExitError{Code: cli.ExitFailed}
 	}
 	return nil
 }
 
 // readCluster adds the objects of the cluster to the input. Its errors have an exit code.
 func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx.Input) error {
-	cluster, err := clusterinput.NewReader(f.kubeconfig, version, input.AddUnreadable)
+	cluster, err := clusterinput.NewReader(f.kubeconfig, cli.Version(), input.AddUnreadable)
 	if err != nil {
 		return clusterError(err)
 	}
@@ -120,7 +121,7 @@ func (f *ingressNginxFlags) readCluster(ctx context.Context, input *ingressnginx
 	for range 2 {
 		missing, err := input.MissingReferences(f.Options)
 		if err != nil {
-			return usageError(err)
+			return cli.UsageError(err)
 		}
 		for _, ref := range missing {
 			if err := cluster.Get(ctx, ingressnginx.KindOf(ref), ref.Key, add); err != nil {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/migrate/fileinput"
 	"headgate/migrate/keepalived"
 )
@@ -20,7 +21,8 @@ type keepalivedFlags struct {
 	members  []string
 }
 
-func newMigrateKeepalived() *cobra.Command {
+// NewMigrateKeepalived returns `headgate migrate keepalived`. Edge hosts also offer it as `headgate vip import`.
+func NewMigrateKeepalived() *cobra.Command {
 	flagValues := &keepalivedFlags{}
 	cmd := &cobra.Command{
 		Use:   "keepalived FILE",
@@ -39,7 +41,7 @@ Exit codes:
 		Example: `  headgate migrate keepalived /etc/keepalived/keepalived.conf
   headgate migrate keepalived /etc/keepalived/keepalived.conf --member 10.0.0.11 --member 10.0.0.12 --out vip.yaml
   ssh edge2 cat /etc/keepalived/keepalived.conf | headgate migrate keepalived - --config-id edge2`,
-		Args: requireArgs("FILE"),
+		Args: cli.RequireArgs("FILE"),
 		RunE: flagValues.run,
 	}
 	flags := cmd.Flags()
@@ -49,31 +51,31 @@ Exit codes:
 		"config-id", "", "`id` whose lines (@id) are read, as keepalived's -i (default the host name up to its first dot)")
 	flags.StringArrayVar(&flagValues.members, "member", nil,
 		"`address` of a host, this one or another; may be given several times (default those that the file names)")
-	acceptFormerFlags(cmd) // --peer, the name in release 0.2, still works for --member
+	cli.AcceptDeprecatedFlagNames(cmd) // --peer, the name in release 0.2, still works for --member
 	return cmd
 }
 
 func (f *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 	options, err := f.options()
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
 	mainFile, err := fileinput.ReadKeepalived(args[0], cmd.InOrStdin())
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	result, err := keepalived.Import(mainFile, options)
 	// Print the findings even after an error, because they may explain it.
 	for _, finding := range result.Findings {
 		if _, err := fmt.Fprintln(cmd.ErrOrStderr(), finding); err != nil {
-			return failed(fmt.Errorf("print what was found: %w", err))
+			return cli.Failed(fmt.Errorf("print what was found: %w", err))
 		}
 	}
 	if errors.Is(err, keepalived.ErrNothing) { // The file has no VIP.
 		err = fmt.Errorf("%s: %w", args[0], err)
 	}
 	if err != nil {
-		return failed(err)
+		return cli.Failed(err)
 	}
 	if f.out == "" {
 		_, err = cmd.OutOrStdout().Write(result.Text)
@@ -81,7 +83,7 @@ func (f *keepalivedFlags) run(cmd *cobra.Command, args []string) error {
 		err = writeNewFile(f.out, result.Text)
 	}
 	if err != nil {
-		return failed(fmt.Errorf("write the configuration: %w", err))
+		return cli.Failed(fmt.Errorf("write the configuration: %w", err))
 	}
 	return nil
 }

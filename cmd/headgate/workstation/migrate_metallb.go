@@ -6,12 +6,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/migrate/metallb"
 	"headgate/sync/source/manifests"
 )
 
 func newMigrateMetalLB() *cobra.Command {
-	output := textOutput
+	output := cli.TextOutput
 	cmd := &cobra.Command{
 		Use:   "metallb FILE",
 		Short: "Translate the address pools and BGP objects of MetalLB into headgate.yaml",
@@ -29,30 +30,30 @@ Exit codes:
   headgate migrate metallb pools.yaml >> /etc/headgate/headgate.yaml`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if len(args) != 1 {
-				return usageError(fmt.Errorf("write one file, or - for standard input; see '%s --help'", cmd.CommandPath()))
+				return cli.UsageError(fmt.Errorf("write one file, or - for standard input; see '%s --help'", cmd.CommandPath()))
 			}
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			name, content, err := readFileOrStdin(cmd, args[0])
 			if err != nil {
-				return usageError(err)
+				return cli.UsageError(err)
 			}
 			result, err := metallb.Translate(manifests.Decode(name, content))
 			if err != nil {
-				return failed(err)
+				return cli.Failed(err)
 			}
 			// Print the result as JSON if --output asks for it. The callback prints the default form, the sections for headgate.yaml.
-			err = printAs(cmd.OutOrStdout(), output, result, func(w io.Writer) error {
+			err = cli.PrintAs(cmd.OutOrStdout(), output, result, func(w io.Writer) error {
 				_, err := fmt.Fprint(w, result)
 				return err
 			})
 			if err == nil && len(result.Lost) > 0 {
-				return failed(fmt.Errorf("not everything would be served: %s", result.Lost[0]))
+				return cli.Failed(fmt.Errorf("not everything would be served: %s", result.Lost[0]))
 			}
 			return err
 		},
 	}
-	addOutputFlag(cmd, &output)
+	cli.AddOutputFlag(cmd, &output)
 	return cmd
 }

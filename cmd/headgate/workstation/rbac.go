@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 	"k8s.io/apimachinery/pkg/util/validation"
 
+	"headgate/cmd/headgate/cli"
 	"headgate/config"
 	"headgate/sync/source/rbac"
 )
@@ -81,7 +82,7 @@ func (f *roleFlags) options(cmd *cobra.Command, c config.Config) (rbac.Options, 
 type rbacFlags struct {
 	roleFlags
 	out    string
-	output outputFormat
+	output cli.OutputFormat
 }
 
 const noConfigWarning = `WARNING: this machine has no ` + config.DefaultFile + `, so these roles fit only the default configuration.
@@ -89,7 +90,7 @@ If the edge hosts use more, such as ACME or address pools, kubectl apply takes p
 Pass their configuration with --config, or use 'headgate bootstrap', which only adds permissions.`
 
 func newRBAC() *cobra.Command {
-	f := &rbacFlags{output: yamlOutput}
+	f := &rbacFlags{output: cli.YAMLOutput}
 	cmd := &cobra.Command{
 		Use:   "rbac",
 		Short: "Print the roles that headgate needs in the cluster",
@@ -129,29 +130,29 @@ Exit codes:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	addConfigFlags(cmd, "namespaces")
+	cli.AddConfigFlags(cmd, "namespaces")
 	f.addTo(cmd)
 	cmd.Flags().StringVar(&f.out, "out", "", "`file` to write to instead of standard output")
-	addOutputFlag(cmd, &f.output)
+	cli.AddOutputFlag(cmd, &f.output)
 	return cmd
 }
 
 func (f *rbacFlags) run(cmd *cobra.Command) error {
-	c, err := loadConfig(cmd, config.SourceOptional)
+	c, err := cli.LoadConfig(cmd, config.SourceOptional)
 	if err != nil {
 		return err
 	}
 	options, err := f.options(cmd, c)
 	if err != nil {
-		return usageError(err)
+		return cli.UsageError(err)
 	}
-	if file, err := configLoader(cmd).Path(); err == nil && file == "" {
+	if !cli.HasConfigFile(cmd) {
 		cmd.PrintErrln(noConfigWarning)
 	}
 	text := rbac.YAML(options, f.commandLine(c))
-	if f.output == jsonOutput {
+	if f.output == cli.JSONOutput {
 		if text, err = rbac.JSON(options); err != nil {
-			return failed(err)
+			return cli.Failed(err)
 		}
 	}
 	if f.out == "" {
@@ -160,7 +161,7 @@ func (f *rbacFlags) run(cmd *cobra.Command) error {
 		err = os.WriteFile(f.out, text, 0o644) // nothing in it is secret
 	}
 	if err != nil {
-		return failed(fmt.Errorf("write the roles: %w", err))
+		return cli.Failed(fmt.Errorf("write the roles: %w", err))
 	}
 	return nil
 }

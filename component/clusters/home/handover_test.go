@@ -15,7 +15,7 @@ import (
 	"headgate/gateway/ipam"
 	"headgate/gateway/luastate"
 	"headgate/gateway/snapshot"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/manifests"
 )
 
@@ -50,7 +50,7 @@ func build(t *testing.T, objects *snapshot.Snapshot) gatewayState {
 	must(t, os.WriteFile(file, []byte(settings), 0o600))
 	c, err := config.Load(file, nil, config.SourceRequired)
 	must(t, err)
-	return gatewayState{objects, compose.New(assemble.BuildOptions(c)).Build(objects, time.Now())}
+	return gatewayState{objects, compose.New(routing.BuildOptions(c)).Build(objects, time.Now())}
 }
 
 func statusWith(address string) snapshot.AddressStatus {

@@ -9,15 +9,7 @@ import (
 	"headgate/gateway/foreign"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
-	"headgate/sync/source/kubewatch"
 )
-
-// Adoption returns which objects of other controllers the daemon must read from the cluster. During a migration, headgate can "adopt"
-// the Gateways and Ingresses of another product, such as Traefik, and serve them unchanged.
-func Adoption(c config.Config) kubewatch.Adoption {
-	// Filters are the other product's middlewares and plugins.
-	return kubewatch.Adoption{Gateways: len(c.Gateways) > 0, Filters: c.ReadsForeignFilters()}
-}
 
 // adoptedGateways converts the "gateways" list of the configuration, which names the other controller's Gateways that headgate serves.
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
@@ -53,7 +45,7 @@ func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
 	return owners
 }
 
-func adoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
+func AdoptedGatewayKeys(c config.Config) (keys []snapshot.Key) {
 	for _, g := range adoptedGateways(c) {
 		keys = append(keys, g.Key)
 	}

@@ -5,12 +5,10 @@ import (
 	"time"
 
 	"headgate/config"
-	"headgate/config/configmap"
 	"headgate/gateway/compose"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/model"
 	"headgate/gateway/problem"
-	"headgate/sync/nginx/nginxproc"
 )
 
 // httpSettings returns nginx's global settings for headers, logging, compression, TLS and keep-alive.
@@ -67,7 +65,7 @@ func globalRules(c config.Config) *model.GlobalRules {
 		ResponseHeaders: parseAll(c.Headers.Response, model.ParseFormatHeader), HiddenHeaders: c.Headers.Hide,
 		RejectUnknownNames: c.TLS.RejectUnknownNames,
 	}
-	if accessLogPath(c) != "" {
+	if AccessLogPath(c) != "" {
 		rules.Unlogged = parseAll(c.AccessLog.Skip, model.ParseTextPattern)
 	}
 	if !rules.HasRequestRules() && !rules.HasResponseRules() && !rules.RejectUnknownNames {
@@ -76,7 +74,7 @@ func globalRules(c config.Config) *model.GlobalRules {
 	return rules
 }
 
-func accessLogPath(c config.Config) string {
+func AccessLogPath(c config.Config) string {
 	if c.AccessLog.Disabled {
 		return ""
 	}
@@ -110,13 +108,6 @@ func defaultProfile(c config.Config) model.Profile {
 	p.RequestUnbuffered = false
 	p.RetryNonIdempotent = p.RetryNonIdempotent || c.Upstreams.RetryNonIdempotent
 	return p
-}
-
-// WarnOfMissingFeatures adds a warning to r if an ingress-nginx ConfigMap enables a feature that the installed nginx lacks.
-func WarnOfMissingFeatures(r *configmap.Result, features nginxproc.Features) {
-	if r.Config.Brotli.Enabled && features.Brotli == "" {
-		r.Warn("enable-brotli", problem.PackageMissing, "has no effect because this host needs "+nginxproc.NeededForBrotli)
-	}
 }
 
 // WithProblems returns the result of a build with additional problems (errors and warnings about objects). It does not modify r.

@@ -194,3 +194,9 @@ func (w *Watch) Close() {
 	}
 	<-w.ended
 }
+
+// activity records the events on a file since a writer last closed it.
+type activity struct {
+	opens            int // the number of opens that have not been closed yet
+	created, written bool
+}

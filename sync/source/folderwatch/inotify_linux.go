@@ -45,12 +45,6 @@ type fileKey struct {
 	name  string
 }
 
-// activity records the events on a file since a writer last closed it.
-type activity struct {
-	opens            int // the number of opens that have not been closed yet
-	created, written bool
-}
-
 func newInotify(changed func(path string)) (*inotify, error) {
 	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
 	if err != nil {

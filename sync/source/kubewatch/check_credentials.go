@@ -1,22 +1,28 @@
 package kubewatch
 
-import "headgate/api/vipclient"
+// HealthCheckCredentials authenticate a health check of an API server. CA, Certificate and Key are in PEM format.
+type HealthCheckCredentials struct {
+	CA, ServerName, Token, Certificate, Key string
+}
+
+// String hides the secrets, in case the value is printed by accident.
+func (HealthCheckCredentials) String() string { return "[redacted]" }
 
 // CheckCredentials returns the credentials that the VIP process uses for health checks of the Kubernetes API servers. They come from
 // the newest connection to the cluster. The result is empty if the kubeconfig cannot verify individual API servers, because it has no
 // CA or points to a proxy. Credentials from an exec plugin are left out.
-func (s *Source) CheckCredentials() vipclient.ClusterCredentials {
+func (s *Source) CheckCredentials() HealthCheckCredentials {
 	sessions := s.sessions()
 	if len(sessions) == 0 {
-		return vipclient.ClusterCredentials{}
+		return HealthCheckCredentials{}
 	}
 	// A session is one connection to the cluster. Take the client configuration of the newest one.
 	config := sessions[len(sessions)-1].restConfig
 	token, err := bearerToken(config)
 	if err != nil || !canFailOver(config) { // canFailOver is false without a CA, or with a proxy
-		return vipclient.ClusterCredentials{}
+		return HealthCheckCredentials{}
 	}
-	return vipclient.ClusterCredentials{
+	return HealthCheckCredentials{
 		// ServerName is "kubernetes.default.svc", the name for which each API server's certificate is verified.
 		CA: string(config.CAData), ServerName: ServerName, Token: token, Certificate: string(config.CertData), Key: string(config.KeyData),
 	}

@@ -306,7 +306,7 @@ func stampOf(info fs.FileInfo) fileStamp {
 	s := fileStamp{size: info.Size(), mtime: info.ModTime()}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		s.device, s.inode = uint64(sys.Dev), sys.Ino // Dev is narrower on some architectures
-		s.ctime = time.Unix(sys.Ctim.Unix())
+		s.ctime = folderwatch.ChangeTime(sys)
 	}
 	return s
 }

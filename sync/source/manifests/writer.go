@@ -1,15 +1,13 @@
 package manifests
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"slices"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"headgate/gateway/snapshot"
+	"headgate/sync/source/folderwatch"
 )
 
 // This file detects manifest files that another program is still writing. A half-written file must not be applied, because its missing
@@ -37,26 +35,16 @@ const (
 	activeWriter
 )
 
-// writerByLease detects a writer by requesting a read lease, which the kernel grants only if nobody has the file open for writing
-// (fcntl(2)). Only root and the file's owner may request one.
+// writerByLease asks the kernel whether a program has the file open for writing.
 func writerByLease(opened *os.File) writerState {
-	fd := opened.Fd()
-	_, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_RDLCK)
-	if err == nil {
-		_, _ = unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_UNLCK) // Ignore errors: closing the file also ends the lease.
-		return noWriter
-	}
-	if !errors.Is(err, unix.EAGAIN) {
+	hasWriter, known := folderwatch.HasWriter(opened)
+	switch {
+	case !known:
 		return unknownWriter
-	}
-	// Trust a refusal only on local file systems, because network file systems also refuse leases for other reasons.
-	local := []uint32{unix.EXT4_SUPER_MAGIC, unix.XFS_SUPER_MAGIC, unix.BTRFS_SUPER_MAGIC, unix.TMPFS_MAGIC, unix.OVERLAYFS_SUPER_MAGIC}
-	var system unix.Statfs_t
-	err = unix.Fstatfs(int(fd), &system)
-	if err == nil && slices.Contains(local, uint32(system.Type)) {
+	case hasWriter:
 		return activeWriter
 	}
-	return unknownWriter
+	return noWriter
 }
 
 // beingWritten reports whether the content that was just read may be incomplete. known is the state of the file from earlier scans. A

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/programmed"
 	"headgate/test/kit/apiserver"
@@ -34,7 +34,7 @@ func TestPoliciesOfOtherProducts(t *testing.T) {
 		fixture.manifest("Gateway/web", plainGateway)+
 		fixture.manifest("HTTPRoute/shop", "parentRefs: [{name: web}], rules: [{backendRefs: [{name: shop, port: 80}]}]"))
 	routeIsClosed := func(s *snapshot.Snapshot) bool {
-		result := compose.New(assemble.BuildOptions(fixture.settings)).Build(s, time.Now())
+		result := compose.New(routing.BuildOptions(fixture.settings)).Build(s, time.Now())
 		return slices.ContainsFunc(result.Problems, func(p problem.Problem) bool { return p.Reason == problem.ForeignAccessControl })
 	}
 	const resolvedRefsReason = `{.status.parents[*].conditions[?(@.type=="ResolvedRefs")].reason}`

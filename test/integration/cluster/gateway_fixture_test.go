@@ -19,7 +19,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/snapshot"
 	"headgate/gateway/translate/gatewayapi"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/kubewatch"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/kubestatus"
@@ -65,7 +65,7 @@ func (g *gatewayFixture) startHost(t *testing.T, extraFeatures ...snapshot.Featu
 		})
 	}
 	product.Must(t, err)
-	builder := compose.New(assemble.BuildOptions(g.settings))
+	builder := compose.New(routing.BuildOptions(g.settings))
 	stopSource, stopWriter := runInBackground(t, source.Run), runInBackground(t, writer.Run)
 	runInBackground(t, func(ctx context.Context) error {
 		for {

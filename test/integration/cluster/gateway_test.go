@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/compose"
 	"headgate/gateway/filter/delivery"
 	"headgate/gateway/snapshot"
-	"headgate/sync/assemble"
+	"headgate/sync/assemble/routing"
 	"headgate/sync/source/rbac"
 	"headgate/sync/status/programmed"
 	"headgate/test/kit/apiserver"
@@ -266,7 +266,7 @@ func TestBackendTLSPolicyV1alpha2(t *testing.T) {
 	host := g.startHost(t)
 	g.awaitJSONPath(t,
 		"BackendTLSPolicy/shop", "{.status.ancestors[*].ancestorRef.name} {.status.ancestors[*]."+acceptedCondition+".status}", "web True")
-	builder := compose.New(assemble.BuildOptions(g.settings))
+	builder := compose.New(routing.BuildOptions(g.settings))
 	result := builder.Build(awaitFirstSnapshot(t, host.Source), time.Now())
 	if len(result.Model.Shared) != 1 {
 		t.Fatalf("shared settings %+v, want only the backend's TLS settings; problems %v", result.Model.Shared, result.Problems)

@@ -1,3 +1,5 @@
+// Package proofs lists, for each annotation of ingress-nginx, the test that covers it and how headgate differs. The compatibility
+// page and the report of `headgate migrate ingress-nginx` both use this list.
 package proofs
 
 import (
@@ -13,13 +15,13 @@ import (
 // Difference describes how headgate's handling of an annotation differs from ingress-nginx. The text is empty if there is no
 // difference. known is false if ingress-nginx has no such annotation.
 func Difference(annotation string) (text string, known bool) {
-	p, found := findProof(annotation)
+	p, found := Find(annotation)
 	return p.Difference, found && slices.ContainsFunc(all.Annotations(), func(a annotations.Annotation) bool { return a.Name == annotation })
 }
 
-// findProof returns the first filter.Proof that matches an annotation. A proof is an entry of the compatibility page: it names the
+// Find returns the first filter.Proof that matches an annotation. A proof is an entry of the compatibility page: it names the
 // test that covers the annotation, and any difference from ingress-nginx. Annotations that only headgate has have no proof.
-func findProof(annotation string) (_ filter.Proof, found bool) {
+func Find(annotation string) (_ filter.Proof, found bool) {
 	// An annotation that belongs to a request filter is looked up in that filter's proofs. All others are routing annotations.
 	proofs := routingProofs()
 	for _, kind := range all.Kinds() {

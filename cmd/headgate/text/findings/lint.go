@@ -1,3 +1,5 @@
+// Package findings formats the results of `headgate lint` and `headgate compare`. It is separate from its parent package, which imports
+// Linux-only code, so that these two commands also build for macOS.
 package findings
 
 import (
@@ -5,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"headgate/cmd/headgate/text/terminal"
 	"headgate/gateway/problem"
 	"headgate/gateway/snapshot"
 	"headgate/ops/lint"
@@ -12,24 +15,24 @@ import (
 
 // Lint prints the findings of `headgate lint` in the "file:line: message" format of compilers, so that editors can jump to them.
 func Lint(w io.Writer, report lint.Report) error {
-	// A page collects lines, and replaces their control characters. addLine takes the line's label, and then a format with its arguments.
-	p := page{controlReplacement: ' '}
+	// A page collects lines, and replaces their control characters. AddLine takes the line's label, and then a format with its arguments.
+	p := terminal.Page{ControlReplacement: ' '}
 	for _, f := range report.Findings {
 		template := ""
 		if f.Template != "" { // the Helm template that produced the object
 			template = " (from " + f.Template + ")"
 		}
-		p.addLine(fmt.Sprintf("%s:%d:", f.File, f.Line), "%s: %s [%s]%s", f.Severity, findingText(f), f.Reason, template)
+		p.AddLine(fmt.Sprintf("%s:%d:", f.File, f.Line), "%s: %s [%s]%s", f.Severity, findingText(f), f.Reason, template)
 	}
 	// If the user asked for it, the report also lists the access checks that protect each URL path.
 	for _, path := range report.Paths {
-		p.addLine("checks:", "%s %s: %s", path.Kind, path.Object, path)
+		p.AddLine("checks:", "%s %s: %s", path.Kind, path.Object, path)
 	}
 	for _, note := range report.Notes {
-		p.addLine("note:", "%s", note)
+		p.AddLine("note:", "%s", note)
 	}
-	p.text.WriteString(lintSummary(report))
-	return p.writeTo(w)
+	p.Text.WriteString(lintSummary(report))
+	return p.Print(w)
 }
 
 // LintForGitHub prints the findings as workflow commands of GitHub Actions, such as "::error file=a.yaml,line=3::message". GitHub

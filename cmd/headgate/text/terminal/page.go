@@ -1,3 +1,4 @@
+// Package terminal has the building blocks of text output: a page with two columns, and a progress bar.
 package terminal
 
 import (
@@ -8,22 +9,23 @@ import (
 	"headgate/internal/textfile"
 )
 
-// page builds terminal output in two columns: a label, padded to labelWidth, and a text.
-type page struct {
-	text       strings.Builder
-	labelWidth int
-	// controlReplacement is printed in place of each control character. This keeps text from a client or another host from forging lines
+// Page builds terminal output in two columns: a label, padded to LabelWidth, and a text.
+type Page struct {
+	Text       strings.Builder
+	LabelWidth int
+	// ControlReplacement is printed in place of each control character. This keeps text from a client or another host from forging lines
 	// or sending escape sequences to the terminal.
-	controlReplacement rune
+	ControlReplacement rune
 }
 
-// addLine appends one line. Pass an empty label to continue the previous entry.
-func (p *page) addLine(label, format string, args ...any) {
-	text := textfile.Printable(fmt.Sprintf(format, args...), p.controlReplacement)
-	p.text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.labelWidth, label, text), " ") + "\n")
+// AddLine appends one line. Pass an empty label to continue the previous entry.
+func (p *Page) AddLine(label, format string, args ...any) {
+	text := textfile.Printable(fmt.Sprintf(format, args...), p.ControlReplacement)
+	p.Text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.LabelWidth, label, text), " ") + "\n")
 }
 
-func (p *page) writeTo(w io.Writer) error {
-	_, err := io.WriteString(w, p.text.String())
+// Print writes all lines to w.
+func (p *Page) Print(w io.Writer) error {
+	_, err := io.WriteString(w, p.Text.String())
 	return err
 }

@@ -1,0 +1,52 @@
+// Package host has the commands that need an edge host, and therefore Linux. It only parses flags, calls other packages and prints
+// their results. Each command has its own file.
+package host
+
+import (
+	"context"
+
+	"github.com/spf13/cobra"
+
+	"headgate/api/admin"
+	"headgate/cmd/headgate/cli"
+	"headgate/config"
+	"headgate/daemon"
+	"headgate/gateway/admission"
+)
+
+// Commands returns the host commands. A new command also needs an entry in commandGroups of the package cli.
+func Commands() []*cobra.Command {
+	return []*cobra.Command{
+		newInit(), newJoin(), newWebhook(), newScrapeConfig(), newCheck(), newDoctor(),
+		newStatus(), newTop(), newDashboard(), newExplain(), newBackends(), newReach(), newServices(), newGateways(),
+		newCertificates(), newSupportBundle(),
+		newReload(), newDrain(), newUndrain(), newVIP(), newBGP(), newGossip(), newAccept(), newLogLevel(), newToken(),
+		newClusters(), newBackup(), newRestore(),
+		newApply(), newGet(), newDelete(), newRollback(), newDiff(), newRender(), newPlugin(),
+		newRun(), newProxy(), newStream(), newDev(),
+	}
+}
+
+// Machine implements workstation.Machine with the nginx and the daemon of this host.
+type Machine struct{}
+
+// WithProxy implements workstation.Machine.
+func (Machine) WithProxy(ctx context.Context, c config.Config, use func(admission.Proxy)) error {
+	return daemon.WithProxy(ctx, c, cli.Version(), use)
+}
+
+// WithActiveHome implements workstation.Machine.
+func (Machine) WithActiveHome(cmd *cobra.Command, c config.Config) config.Config {
+	return withActiveHome(cmd, c)
+}
+
+// RunningHome implements workstation.Machine.
+func (Machine) RunningHome(ctx context.Context, c config.Config) string {
+	status, _ := admin.FetchStatus(ctx, c.RuntimeDir) // without a daemon, the status lists no clusters
+	for _, cluster := range status.Clusters {
+		if cluster.Home {
+			return cluster.Name
+		}
+	}
+	return ""
+}

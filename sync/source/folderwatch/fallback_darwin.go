@@ -1,0 +1,33 @@
+package folderwatch
+
+import (
+	"errors"
+	"os"
+	"syscall"
+	"time"
+)
+
+// The workstation commands import the packages that read manifests and kubeconfigs, but never watch a file. This file lets those
+// packages build for macOS. A Watch then sends no signals, as on a Linux host where inotify is unavailable.
+
+const (
+	changeEvents = 0
+	accessEvents = 0
+)
+
+// inotify is never created on macOS, so its methods are never called.
+type inotify struct{ file *os.File }
+
+func newInotify(func(path string)) (*inotify, error) { return nil, errors.ErrUnsupported }
+
+func (*inotify) add(string, uint32) error   { return errors.ErrUnsupported }
+func (*inotify) remove(string)              {}
+func (*inotify) watched() []string          { return nil }
+func (*inotify) listen()                    {}
+func (*inotify) activityOf(string) activity { return activity{} }
+
+// HasWriter always reports that the result is unknown, because macOS has no file leases for ordinary programs.
+func HasWriter(*os.File) (hasWriter, known bool) { return false, false }
+
+// ChangeTime returns when a file's content or metadata last changed.
+func ChangeTime(stat *syscall.Stat_t) time.Time { return time.Unix(stat.Ctimespec.Unix()) }
