@@ -1,0 +1,72 @@
+package findings
+
+import (
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"headgate/cmd/headgate/text/terminal"
+	"headgate/ops/compare"
+)
+
+// maxPrintedObjects is the maximum number of Kubernetes objects that are listed, each with an example request, for one difference.
+const maxPrintedObjects = 10
+
+// Comparison prints the report of `headgate compare`, which sends the same requests to an old gateway and to its replacement. The
+// differences between the responses come first, and the totals last.
+func Comparison(w io.Writer, report compare.Report) error {
+	// A page collects lines that consist of a label and a text. An empty label continues the previous entry.
+	// Control characters in the texts are replaced by spaces.
+	p := &terminal.Page{LabelWidth: 9, ControlReplacement: ' '}
+	for _, difference := range report.Differences {
+		p.AddLine("differs", "%s (requests: %d, objects: %d)", difference.Title(), difference.Requests, len(difference.Objects))
+		for _, object := range difference.Objects[:min(len(difference.Objects), maxPrintedObjects)] {
+			more := ""
+			if object.Requests > 1 {
+				more = fmt.Sprintf(", and %d more", object.Requests-1)
+			}
+			p.AddLine("", "%s: %s%s", object.Name, object.Examples[0].Request, more)
+			p.AddLine("", "  old  %s", object.Examples[0].Old)
+			p.AddLine("", "  new  %s", object.Examples[0].New)
+		}
+		if rest := len(difference.Objects) - maxPrintedObjects; rest > 0 {
+			p.AddLine("", "more objects: %d; -o json lists them", rest)
+		}
+		p.AddLine("", "")
+	}
+	if len(report.Noise) > 0 {
+		p.AddLine("noise", "not compared where the old gateway's own answers vary: %s", formatCounts(report.Noise))
+	}
+	if len(report.Ignored) > 0 {
+		p.AddLine("ignored", "%s", formatCounts(report.Ignored))
+	}
+	for _, note := range report.Notes {
+		p.AddLine("note", "%s", note)
+	}
+	if report.Unselected > 0 {
+		p.AddLine("skipped", "responses that did not depend on the cluster, such as redirects, refusals and cached pages: %d", report.Unselected)
+	}
+	if len(report.Untested) > 0 {
+		p.AddLine("untested", "%s; for a Gateway or class with its own address, repeat with --new ADDRESS", strings.Join(report.Untested, ", "))
+	}
+	if report.Alike > 0 {
+		p.AddLine("alike", "with status %s", formatCounts(report.Statuses))
+	}
+	unanswered := ""
+	if report.Unanswered > 0 {
+		unanswered = fmt.Sprintf(", %d answered by neither gateway", report.Unanswered)
+	}
+	p.AddLine("requests", "%d: %d alike, %d different%s", report.Requests, report.Alike, report.Different, unanswered)
+	return p.Print(w)
+}
+
+// formatCounts lists each key with its count, sorted by key, for example "200 (12), 404 (3)".
+func formatCounts[K int | string](counts map[K]int) string {
+	var parts []string
+	for _, key := range slices.Sorted(maps.Keys(counts)) {
+		parts = append(parts, fmt.Sprintf("%v (%d)", key, counts[key]))
+	}
+	return strings.Join(parts, ", ")
+}

@@ -1,0 +1,31 @@
+// Package terminal has the building blocks of text output: a page with two columns, and a progress bar.
+package terminal
+
+import (
+	"fmt"
+	"io"
+	"strings"
+
+	"headgate/internal/textfile"
+)
+
+// Page builds terminal output in two columns: a label, padded to LabelWidth, and a text.
+type Page struct {
+	Text       strings.Builder
+	LabelWidth int
+	// ControlReplacement is printed in place of each control character. This keeps text from a client or another host from forging lines
+	// or sending escape sequences to the terminal.
+	ControlReplacement rune
+}
+
+// AddLine appends one line. Pass an empty label to continue the previous entry.
+func (p *Page) AddLine(label, format string, args ...any) {
+	text := textfile.Printable(fmt.Sprintf(format, args...), p.ControlReplacement)
+	p.Text.WriteString(strings.TrimRight(fmt.Sprintf("%-*s %s", p.LabelWidth, label, text), " ") + "\n")
+}
+
+// Print writes all lines to w.
+func (p *Page) Print(w io.Writer) error {
+	_, err := io.WriteString(w, p.Text.String())
+	return err
+}

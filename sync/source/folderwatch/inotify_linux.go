@@ -1,0 +1,199 @@
+package folderwatch
+
+import (
+	"encoding/binary"
+	"errors"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// changeEvents are requested for every watched folder.
+	changeEvents = unix.IN_CREATE | unix.IN_MODIFY | unix.IN_CLOSE_WRITE | unix.IN_ATTRIB | unix.IN_MOVE | unix.IN_DELETE |
+		unix.IN_MOVE_SELF | unix.IN_DELETE_SELF
+	// accessEvents are used to count a file's open descriptors. They are requested only for the folders that hold the files of interest.
+	// They are left out for the parents of those, because a folder such as /etc produces very many of them.
+	accessEvents = unix.IN_OPEN | unix.IN_CLOSE_NOWRITE
+)
+
+// inotify wraps an inotify(7) instance, and tracks which files are being written. It is used instead of the fsnotify library, which
+// does not report that a writer has closed a file.
+type inotify struct {
+	file *os.File
+	conn syscall.RawConn
+	// changed is called with the path of each change, or with "" when events were lost.
+	changed func(path string)
+
+	mu      sync.Mutex         // guards the fields below, and ensures that events are handled in order
+	folders map[string]int32   // the watch descriptor of each folder
+	paths   map[int32][]string // the folders of each descriptor; mounts can give one folder several paths
+	files   map[fileKey]activity
+	moved   activity // the state of the most recently renamed file
+	cookie  uint32   // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
+	buffer  [16 << 10]byte
+}
+
+// fileKey identifies a file by its folder's watch descriptor and its name.
+type fileKey struct {
+	watch int32
+	name  string
+}
+
+func newInotify(changed func(path string)) (*inotify, error) {
+	fd, err := unix.InotifyInit1(unix.IN_CLOEXEC | unix.IN_NONBLOCK)
+	if err != nil {
+		return nil, os.NewSyscallError("inotify_init1", err)
+	}
+	n := &inotify{
+		file: os.NewFile(uintptr(fd), "inotify"), changed: changed,
+		folders: map[string]int32{}, paths: map[int32][]string{}, files: map[fileKey]activity{},
+	}
+	if n.conn, err = n.file.SyscallConn(); err != nil {
+		return nil, errors.Join(err, n.file.Close())
+	}
+	return n, nil
+}
+
+// add watches a folder for the given events, in addition to any that were requested earlier.
+func (n *inotify) add(folder string, events uint32) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	var watch int
+	var addErr error
+	err := n.conn.Control(func(fd uintptr) {
+		watch, addErr = unix.InotifyAddWatch(int(fd), folder, events|unix.IN_MASK_ADD|unix.IN_EXCL_UNLINK)
+	})
+	err = errors.Join(err, addErr)
+	if err != nil {
+		return err
+	}
+	if _, known := n.folders[folder]; !known {
+		n.folders[folder] = int32(watch)
+		n.paths[int32(watch)] = append(n.paths[int32(watch)], folder)
+	}
+	return nil
+}
+
+func (n *inotify) remove(folder string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	watch, known := n.folders[folder]
+	if !known {
+		return
+	}
+	delete(n.folders, folder)
+	n.paths[watch] = slices.DeleteFunc(n.paths[watch], func(path string) bool { return path == folder })
+	if len(n.paths[watch]) == 0 {
+		// The kernel may have removed it already.
+		_ = n.conn.Control(func(fd uintptr) { _, _ = unix.InotifyRmWatch(int(fd), uint32(watch)) })
+		n.forget(watch)
+	}
+}
+
+func (n *inotify) forget(watch int32) {
+	for _, folder := range n.paths[watch] {
+		delete(n.folders, folder)
+	}
+	delete(n.paths, watch)
+	maps.DeleteFunc(n.files, func(e fileKey, _ activity) bool { return e.watch == watch })
+}
+
+// watched returns the watched folders, sorted.
+func (n *inotify) watched() []string {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return slices.Sorted(maps.Keys(n.folders))
+}
+
+// listen handles events until the file is closed.
+func (n *inotify) listen() {
+	_ = n.conn.Read(func(fd uintptr) bool { // Returning false waits for more data. Read fails only when the file is closed.
+		n.drain(fd)
+		return false
+	})
+}
+
+// activityOf returns the activity of a file, after handling all events that the kernel has queued.
+func (n *inotify) activityOf(path string) activity {
+	_ = n.conn.Control(n.drain) // This fails only if the instance is closed, and then there are no events.
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	watch := n.folders[filepath.Dir(path)]
+	return n.files[fileKey{watch: watch, name: filepath.Base(path)}]
+}
+
+// drain handles all queued events. Each consists of a fixed header and a name that is padded with zero bytes.
+func (n *inotify) drain(fd uintptr) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for {
+		size, err := unix.Read(int(fd), n.buffer[:])
+		if err != nil || size == 0 {
+			return // the queue is empty
+		}
+		for rest := n.buffer[:size]; len(rest) >= unix.SizeofInotifyEvent; {
+			var event unix.InotifyEvent
+			headerSize, _ := binary.Decode(rest, binary.NativeEndian, &event) // The loop condition guarantees enough bytes.
+			end := headerSize + int(event.Len)
+			n.handle(event, unix.ByteSliceToString(rest[headerSize:end]))
+			rest = rest[end:]
+		}
+	}
+}
+
+func (n *inotify) handle(event unix.InotifyEvent, name string) {
+	if event.Mask&unix.IN_Q_OVERFLOW != 0 {
+		clear(n.files) // If a close event was lost, its file would count as being written forever.
+		n.changed("")
+		return
+	}
+	// Track only files in folders that are still watched. An event without a name is about the folder itself.
+	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.paths[event.Wd] != nil {
+		n.updateActivity(event, fileKey{event.Wd, name})
+	}
+	if event.Mask&accessEvents == 0 { // Opening or reading a file is no change.
+		for _, folder := range n.paths[event.Wd] {
+			n.changed(filepath.Join(folder, name))
+		}
+	}
+	if event.Mask&unix.IN_IGNORED != 0 { // The kernel has removed the watch.
+		n.forget(event.Wd)
+	}
+}
+
+func (n *inotify) updateActivity(event unix.InotifyEvent, file fileKey) {
+	state := n.files[file]
+	switch event.Mask {
+	case unix.IN_CREATE:
+		state = activity{created: true}
+	case unix.IN_OPEN:
+		state.opens++
+	case unix.IN_CLOSE_NOWRITE:
+		state.opens = max(0, state.opens-1)
+		// A link causes IN_CREATE too, but has no writer whose IN_CLOSE_WRITE would reset the flag. So reset it when the last reader closes.
+		state.created = state.created && state.opens > 0
+	case unix.IN_MODIFY:
+		state.written = true
+	case unix.IN_MOVED_FROM:
+		n.moved = state
+		n.cookie = event.Cookie
+		state = activity{}
+	case unix.IN_MOVED_TO:
+		state = n.moved
+		if event.Cookie != n.cookie { // The file comes from a folder that is not watched.
+			state = activity{}
+		}
+	case unix.IN_CLOSE_WRITE, unix.IN_DELETE:
+		state = activity{}
+	}
+	n.files[file] = state
+	if state == (activity{}) {
+		delete(n.files, file)
+	}
+}
