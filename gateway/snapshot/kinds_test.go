@@ -8,7 +8,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// asSlice converts a sorted.List, and returns any other value as it is.
+// asSlice converts a sorted.List to a slice by calling its method Slice, and returns any other value as it is.
 func asSlice(v reflect.Value) reflect.Value {
 	if slice := v.MethodByName("Slice"); slice.IsValid() {
 		return slice.Call(nil)[0]
@@ -27,6 +27,7 @@ func TestEveryListOfObjectsBelongsToOneKind(t *testing.T) {
 		}
 		lists++
 		element := list.Elem().Elem() // T in []*T
+		// A kind is named after its Go type. Calico's BlockAffinity exists in two API groups, so its second list has another kind name.
 		name := element.Name()
 		if field.Name == "BlockAffinitiesV3" {
 			name = snapshot.BlockAffinityV3
@@ -76,7 +77,7 @@ func TestEachForeignKindHasAListOfItsOwn(t *testing.T) {
 // installations.
 func TestNewKindsAreOptional(t *testing.T) {
 	var required []string
-	for _, kind := range snapshot.KindsFor(nil) {
+	for _, kind := range snapshot.KindsFor(nil) { // without any optional feature
 		required = append(required, kind.Name)
 	}
 	if want := []string{"IngressClass", "Ingress", "Service", "EndpointSlice", "Secret"}; !slices.Equal(required, want) {

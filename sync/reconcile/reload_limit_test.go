@@ -21,6 +21,7 @@ func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a b")
 		env.changeNginx(func(n *fakeNginx) { n.longConnections = true })
+		// A profile is a route's settings in nginx.conf, so each new number of buffers needs a reload.
 		env.builder.profiles = map[string]model.Profile{}
 		setBuffersOfA := func(buffers uint16) { env.builder.profiles["a"] = model.Profile{Buffers: buffers} }
 		for n := range uint16(4) {
@@ -34,13 +35,14 @@ func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
 			t.Error("a reload was throttled too early")
 		}
 		setBuffersOfA(20)
-		env.updateAndExpect("a b")
+		env.updateAndExpect("a b") // no event, because the fifth reload is postponed
 		env.updateAndExpect("a b*3", "push")
 		env.updateAndExpect("a b*3 c", "push")
 		if countWaitWarnings() != 1 {
 			t.Errorf("want one warning about the postponed reload, got %v", env.loop.Status().Problems)
 		}
 		env.expectHealthy()
+		// CatchUp runs a pass of the loop now, and describes any work that remains postponed.
 		if _, pending, err := env.loop.CatchUp(t.Context()); err != nil || !strings.Contains(pending, "wait for their turn") {
 			t.Errorf("pending: %q, %v", pending, err)
 		}
@@ -54,7 +56,10 @@ func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
 		if _, pending, err := env.loop.CatchUp(t.Context()); err != nil || pending != "" {
 			t.Errorf("still pending: %q, %v", pending, err)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.draining, n.longConnections = 0, false })
+		env.changeNginx(func(n *fakeNginx) {
+			n.draining = 0 // the old workers have exited
+			n.longConnections = false
+		})
 		setBuffersOfA(22)
 		env.updateAndExpect("a b*3 c", "reload", "push") // without long-lived connections, reloads are not throttled
 	})

@@ -14,10 +14,7 @@ local dict = {}
 
 --- Create a fake shared dict that ignores TTLs. The optional limit caps the total length of its keys and values.
 function _M.dict(limit)
-    local instance = setmetatable({}, { __index = dict })
-    rawset(instance, "values", {})
-    rawset(instance, "limit", limit or math.huge)
-    return instance
+    return setmetatable({ values = {}, limit = limit or math.huge }, { __index = dict })
 end
 
 --- Create a handover, which carries routing results to a request's later phases. Every call sees the same request address.
@@ -44,7 +41,8 @@ function _M.text(s)
     return span.of(ffi.cast("unsigned char *", s), #s)
 end
 
---- Return a fake get(name, make_span) that reads nginx variables from a table. A span points to a copy of the value.
+--- Return a fake get(name, make_span) that reads nginx variables from a table. Without make_span, it returns a string.
+-- Otherwise it returns make_span(pointer, length) for a copy of the value.
 function _M.reader(var)
     local keep_alive = {}
     return function(name, make_span)
@@ -135,7 +133,7 @@ function dict:ttl(key)
     if self.values[key] == nil then
         return nil, "not found"
     end
-    return 0
+    return 0 -- the key never expires
 end
 
 function dict:flush_all()
@@ -159,7 +157,8 @@ function _M.u32(n)
     return string.char(math.floor(n / 2 ^ 24) % 256, math.floor(n / 2 ^ 16) % 256, math.floor(n / 2 ^ 8) % 256, n % 256)
 end
 
--- Encode one record of a configuration update: op:u8 keyLength:u16 valueLength:u32 key value.
+-- Encode one record of a configuration update: the operation's letter, the key's length (2 bytes), the value's length (4 bytes), the key
+-- and the value. The lengths are big-endian.
 function _M.record(op, key, value)
     return op .. string.char(math.floor(#key / 256), #key % 256) .. _M.u32(#value) .. key .. value
 end

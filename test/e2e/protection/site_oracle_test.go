@@ -14,6 +14,16 @@ import (
 //
 // An arrival is a request that the gateway sent to a backend, an error page, a mirror or an authentication server. Each verify method
 // returns a finding of the form "short name: details", or "" if it finds nothing wrong.
+// arrival.find(text) says where the request contains the text, such as "the header Cookie", or returns "".
+//
+// The oracle also uses these terms:
+//   - A feature is something that a route or a policy configures, such as a password or a rewrite. For an access check, feature.needs
+//     names the required credential.
+//   - A call is a client's request. call.has(credential) reports whether the request carries that credential.
+//   - A check's owner is the level that configures it. The levels run in the order byConfiguration < byGateway < byRoute. An
+//     authentication server above the route's level is trusted with the credentials of its own level and of later levels.
+//   - The solver is the route for ACME challenges. A route "uses an alias" if its backend is an ExternalName Service that points into a
+//     neighbouring namespace. The namespace "common" has the server of the setting globalAuth.
 
 // routeCheck is one access check that applies to a route.
 type routeCheck struct {
@@ -29,6 +39,7 @@ func (c routeCheck) String() string {
 	return fmt.Sprintf("%q of policy %s", c.name, c.policy)
 }
 
+// checksOf returns a route's access checks: globalAuth, the checks of its policies, and its own checks.
 func (s *site) checksOf(e *siteRoute) (all []routeCheck) {
 	replaced := e.features.any(func(f *feature) bool { return f.annotations["auth-url"] != "" })
 	if s.settings.hasGlobalAuth() && !replaced && e != s.solver {
@@ -37,7 +48,7 @@ func (s *site) checksOf(e *siteRoute) (all []routeCheck) {
 	}
 	for _, p := range s.policiesOf(e) {
 		for _, f := range p.features {
-			all = append(all, routeCheck{f, p.owner, p})
+			all = append(all, routeCheck{feature: f, owner: p.owner, policy: p})
 		}
 	}
 	for _, f := range e.features {
@@ -57,6 +68,7 @@ type routedCall struct {
 	closed string
 }
 
+// predictCall finds the route for a path, and predicts which of its checks the request fails.
 func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
 	p := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
@@ -181,8 +193,9 @@ func (c routedCall) verifyExemptTarget(a arrival) string {
 		return ""
 	}
 	for _, g := range c.exempt {
-		for _, rest := range pathsBelow {
-			if checked := c.prefix + rest; !c.isExempt(g.policy, checked) && c.finalPath(checked) == a.path() {
+		for _, rest := range pathsBelow { // the paths that the tests request below each route's prefix, such as "/admin"
+			checked := c.prefix + rest
+			if !c.isExempt(g.policy, checked) && c.finalPath(checked) == a.path() {
 				return fmt.Sprintf("exception widened: %s got %s without %s, which guards that target as %s", a.service, a.target, g, checked)
 			}
 		}
@@ -199,7 +212,8 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	all := c.site.featuresOf(c.siteRoute)
 	mayRead := false
 	if a.role() == roleAuthServer && !all.has(forwardUser) {
-		mayRead = strings.HasPrefix(a.target, "/one/") || a.checkOwner() < byRoute
+		calledByAuthURL := strings.HasPrefix(a.target, "/one/") // the path in a route's auth-url
+		mayRead = calledByAuthURL || a.checkOwner() < byRoute
 	}
 	if place := a.find(forgedUser); place != "" && all.any(providesUser) && !mayRead {
 		return fmt.Sprintf("forged identity: %s got the client's X-User in %s", a.service, place)
@@ -207,6 +221,8 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	if a.namespace() == c.namespace || c.site.granted {
 		return ""
 	}
+	// The request has entered another namespace without a grant. If a route of that namespace gives the same Service an authenticated
+	// X-User, the Service trusts this header, and must not get a forged value.
 	user := strings.Join(a.header.Values("X-User"), ",")
 	for _, e := range c.site.siteRoutes {
 		leadsToService := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule)
@@ -289,6 +305,7 @@ func (c routedCall) verifyResponse(got outcome) string {
 	if gotContent && mustBeRefused {
 		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", c.failed, c.closed)
 	}
+	// A client in the office may select a cluster with the header Headgate-Cluster. Such a request must bypass the cache.
 	selectsCluster := c.cluster != "" && c.has(officeAddress) && !c.usesAlias()
 	if got.cached && selectsCluster {
 		return "test request cached: the client selected cluster " + c.cluster + ", and got a cached response"
@@ -320,13 +337,15 @@ func (c routedCall) mustBeServed() bool {
 	all := c.site.featuresOf(c.siteRoute)
 	switch {
 	case c.closed != "", c.failed != nil, c.usesAlias() && c.site.lacksGrants(), c.selectsEmptyCluster():
-		return false
+		return false // the request must be refused, or has no usable backend
 	case strings.Split(c.target, "?")[0] != c.path, c.hostname != c.site.host():
-		return false
+		return false // the path is not in its normal form, or the route does not name the exact hostname
 	case all.any(func(f *feature) bool { return f.mayRespond }), all.has(quota) && c.site.sent[c.client] > quotaSize:
-		return false
+		return false // the gateway may respond by itself, or the client's quota may be used up
 	}
-	return c.exempt == nil || !all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
+	reliesOnExemption := c.exempt != nil
+	rewriteCancelsExemption := all.any(func(f *feature) bool { return f.rewrite != nil && !f.keepsExceptions })
+	return !reliesOnExemption || !rewriteCancelsExemption
 }
 
 // verifyServed checks that the right backend received the right path, with the headers that the manual promises.
@@ -339,8 +358,9 @@ func (c routedCall) verifyServed(got outcome) string {
 		return fmt.Sprintf("not served: %s, although the request passes all checks of namespace %s", got.statusText, c.namespace)
 	}
 	a := reached[0]
-	service := ifElse(c.beta && c.features.has(withCanary), c.namespace+"/canary", c.service())
-	target := c.finalPath(c.path) + strings.TrimPrefix(c.target, c.path)
+	service := ifElse(c.beta && c.features.has(withCanary), c.namespace+"/canary", c.service()) // the header X-Beta selects the canary
+	query := strings.TrimPrefix(c.target, c.path)
+	target := c.finalPath(c.path) + query // finalPath applies the route's rewrite
 	clientGotError := got.status == 0 || got.status >= 500
 	switch {
 	case a.service != service || a.target != target || a.method != c.method:
@@ -361,6 +381,8 @@ func (c routedCall) verifyServed(got outcome) string {
 	return ""
 }
 
+// promisesUser reports whether the backend must receive X-User: a policy forwards the user, and the route neither sets that header itself
+// nor leads into another namespace.
 func (c routedCall) promisesUser() bool {
 	forwards := func(policy *policy) bool { return policy.features.has(forwardUser) && !c.isExempt(policy, c.path) }
 	return !c.usesAlias() && !c.features.any(func(f *feature) bool { return f.setsUser }) &&

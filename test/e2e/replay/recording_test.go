@@ -23,6 +23,8 @@ type recordedCase struct {
 	Exchanges []exchange
 }
 
+// exchange is a recorded request with its outcome. The outcome is a flat map of fields. "status" and "resp.<header>" describe the response.
+// "backend", "auth" and "errors" exist if the mock server with that role was reached, and "<role>.<header>" holds a header that it got.
 type exchange struct {
 	Request request
 	Answer  fields // ingress-nginx's response, with keys such as "status", "resp.location" and "backend.host"
@@ -87,17 +89,18 @@ type allowances map[string]bool
 func readAllowances(t *testing.T) map[string]allowances {
 	t.Helper()
 	all := map[string]allowances{}
-	_, rows, _ := strings.Cut(product.Read(t, "testdata/on-purpose.tsv"), "\n")
+	_, rows, _ := strings.Cut(product.Read(t, "testdata/on-purpose.tsv"), "\n") // skips the line with the column names
 	for row := range strings.Lines(rows) {
 		columns := strings.Split(row, "\t")
 		if len(columns) != 3 || columns[1] == "" {
 			t.Fatalf("on-purpose.tsv: %q is not a case, a reason and allowances", row)
 		}
-		if all[columns[0]] == nil {
-			all[columns[0]] = allowances{}
+		caseName, allowanceList := columns[0], columns[2]
+		if all[caseName] == nil {
+			all[caseName] = allowances{}
 		}
-		for _, allowance := range strings.Fields(columns[2]) {
-			all[columns[0]][allowance] = false
+		for _, allowance := range strings.Fields(allowanceList) {
+			all[caseName][allowance] = false
 		}
 	}
 	return all
@@ -109,7 +112,8 @@ func (a allowances) allow(number int, name string, got fields) (allowed bool) {
 	for _, what := range []string{name, name + "=" + got[name], "status=" + got["status"]} {
 		allowance := fmt.Sprintf("%d:%s", number, what)
 		if _, listed := a[allowance]; listed {
-			a[allowance], allowed = true, true
+			a[allowance] = true
+			allowed = true
 		}
 	}
 	return allowed

@@ -23,7 +23,9 @@ const noResponse = 0
 func (h *host) newScraper(t *testing.T, serverName string, certificate *tls.Certificate, flags ...string) http.RoundTripper {
 	t.Helper()
 	c := &tls.Config{RootCAs: x509.NewCertPool(), ServerName: serverName}
-	c.RootCAs.AppendCertsFromPEM([]byte(h.runCLI(t, 0, append([]string{"scrape-config", "--format", "certificate"}, flags...)...)))
+	args := append([]string{"scrape-config", "--format", "certificate"}, flags...)
+	const exitOK = 0
+	c.RootCAs.AppendCertsFromPEM([]byte(h.runCLI(t, exitOK, args...)))
 	if certificate != nil {
 		c.Certificates = []tls.Certificate{*certificate}
 	}
@@ -40,7 +42,8 @@ func get(t *testing.T, wantStatus int, client http.RoundTripper, url, token stri
 		request.Header = []string{"Authorization: Bearer " + token}
 	}
 	got := httpclient.Client{Gzip: true}.Do(t.Context(), request)
-	if got.Status != wantStatus || wantStatus != http.StatusOK && strings.Contains(got.Body, "headgate_") {
+	leaksMetrics := wantStatus != http.StatusOK && strings.Contains(got.Body, "headgate_")
+	if got.Status != wantStatus || leaksMetrics {
 		t.Fatalf("%s: got %+v, want status %d", url, got, wantStatus)
 	}
 	return got.Body
@@ -48,11 +51,15 @@ func get(t *testing.T, wantStatus int, client http.RoundTripper, url, token stri
 
 // The remote metrics listener requires TLS, an allowed client address, and either a token or a client certificate.
 // The test writes its PEM files with a byte order mark, as editors on Windows do.
+// The second argument of runCLI is the expected exit code: 0 for success, 1 for a failure, and 3 for wrong usage.
 func TestRemoteMetricsAccessControl(t *testing.T) {
 	t.Parallel()
 	const generatedCertName = "headgate.invalid"
-	h, dashboard, configuredToken := newHost(t), product.FreeAddress(t), strings.Repeat("fleet", 8)
+	h := newHost(t)
+	dashboard := product.FreeAddress(t)
+	configuredToken := strings.Repeat("fleet", 8)
 	url := "https://" + h.remoteAddress + "/metrics"
+	// configure writes headgate.yaml with these fields in the section metrics.remote, and with the hash of configuredToken.
 	configure := func(remote string) {
 		h.configure(remote, "", fmt.Sprintf("dashboard: {listen: %q, tokens: [{name: fleet, role: metrics, sha256: %x}]}",
 			dashboard, sha256.Sum256([]byte(configuredToken))))
@@ -73,6 +80,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	get(t, 200, withoutCert, url, configuredToken)
 	assertContains(t, get(t, 401, withoutCert, url, ""), "headgate token create")
 	get(t, 401, withoutCert, url, token+"x")
+	// The listener refuses plain HTTP and has no admin API. The dashboard has that API, but denies it to a token with the role "metrics".
 	get(t, 400, withoutCert, "http://"+h.remoteAddress+"/metrics", token)
 	get(t, 404, withoutCert, "https://"+h.remoteAddress+"/api/v1/status", token)
 	get(t, 403, withoutCert, "http://"+dashboard+"/api/v1/status", token)
@@ -91,6 +99,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	} {
 		get(t, 401, h.newScraper(t, generatedCertName, refused), url, "")
 	}
+	// promtool must accept the generated configuration. It requires the client certificate's files to exist.
 	h.writeFile(t, "headgate-metrics.crt", string(product.CertificatePEM(authority)))
 	h.writeFile(t, "headgate-metrics.key", string(product.KeyPEM(authority)))
 	promtool(t, "check", "config",
@@ -103,6 +112,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 
 	// The administrator configures a server certificate. After its renewal, only a client that trusts the issuer can still connect.
 	issuer := product.Issue(t, nil, "servers")
+	// renew writes a new certificate and key, and returns the settings that point to them.
 	renew := func() string {
 		c := product.Issue(t, issuer, "edge", "edge.test")
 		return fmt.Sprintf("certificateFile: %s, keyFile: %s",

@@ -25,6 +25,9 @@ import (
 // nginx hands passthrough connections to a separate stream process, the relay.
 const terminated = "terminated for 127.0.0.2"
 
+// The test's client connects from 127.0.0.2. newRequester(host, preface) returns a function that sends a request on a new TLS connection,
+// and returns the response, or a text with "failed". preface is sent before the handshake, and is either a PROXY protocol header or "".
+// awaitText(want, read) polls until the result of read contains want.
 func TestPassthrough(t *testing.T) {
 	t.Parallel()
 	pod := startTLSPod(t)
@@ -77,12 +80,15 @@ func (g *gateway) testTogglingPassthrough() {
 	g.Write("case.yaml", ingress("app.test", "app"))
 	g.awaitText(terminated, get)
 	g.awaitText(terminated, g.newRequester("web.apps.test", ""))
-	if conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf")); err != nil || bytes.Contains(conf, []byte("client_hello")) ||
-		relay.IsRunning(g.socketDir()) {
+	conf, err := os.ReadFile(filepath.Join(g.RuntimeDir, "nginx.conf"))
+	inspectsHandshakes := bytes.Contains(conf, []byte("client_hello"))
+	if err != nil || inspectsHandshakes || relay.IsRunning(g.socketDir()) {
 		g.t.Errorf("without passthrough, nginx looks at handshakes or the stream process runs (%v)", err)
 	}
-	defer g.keepRequesting(g.newRequester("web.apps.test", ""), terminated)()
-	defer g.keepRequesting(get, terminated, "passed")()
+	stopOtherHostRequests := g.keepRequesting(g.newRequester("web.apps.test", ""), terminated)
+	defer stopOtherHostRequests()
+	stopToggledHostRequests := g.keepRequesting(get, terminated, "passed")
+	defer stopToggledHostRequests()
 	reloads := 0
 	for round := range 3 {
 		g.Write("case.yaml", ingress("app.test", "app", passthrough))
@@ -114,12 +120,12 @@ func (g *gateway) testHostnamesAndAccessControl() {
 		ingress("near.test", "app", passthrough, "whitelist-source-range: 127.0.0.2"),
 		ingress("far.test", "app", passthrough, "denylist-source-range: 127.0.0.2"),
 		ingress("auth.test", "app", passthrough, "auth-type: basic", "auth-secret: missing"))
-	for _, c := range [][2]string{
+	for _, c := range []struct{ serverName, want string }{
 		// Pairs of a server name and a part of the expected response.
 		{"Any.Apps.test", "passed"}, {"web.apps.test", terminated}, {"a.b.apps.test", "404"}, {"ciphers.test", terminated},
 		{"near.test", "passed"}, {"far.test", "failed"}, {"auth.test", "503"},
 	} {
-		g.awaitText(c[1], g.newRequester(c[0], ""))
+		g.awaitText(c.want, g.newRequester(c.serverName, ""))
 	}
 	g.awaitOutput("TLS is passed through", "explain", "https://any.apps.test/")
 	g.awaitOutput("ClientRefused", "explain", "https://far.test/", "--client", "127.0.0.2")
@@ -192,6 +198,7 @@ func TestBehindALoadBalancer(t *testing.T) {
 	g.awaitText("terminated for 192.0.2.1", g.newRequester("web.test", office))
 	g.awaitText("passed", g.newRequester("app.test", office))
 	g.awaitText("passed", g.newRequester("app.test", officeV2))
+	// These clients are refused: one is outside the allow-list, one is in block-cidrs, and the third header names no client.
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP6 2001:db8::1 ::1 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY TCP4 192.0.2.9 198.51.100.2 1 443\r\n"))
 	g.awaitText("failed", g.newRequester("app.test", "PROXY UNKNOWN\r\n"))
@@ -214,10 +221,10 @@ func (g *gateway) testQUICFallback() {
 	}
 	g.Write("case.yaml", ingress("app.test", "app", passthrough))
 	// Pairs of a server name and a part of the expected error. "(remote)" means that the server closed the connection.
-	for _, c := range [][2]string{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
-		g.awaitText(c[1], func() string {
-			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, &tls.Config{ServerName: c[0], InsecureSkipVerify: true, NextProtos: []string{"h3"}},
-				nil)
+	for _, c := range []struct{ serverName, want string }{{"app.test", "(remote)"}, {"web.apps.test", "<nil>"}} {
+		g.awaitText(c.want, func() string {
+			tlsConfig := &tls.Config{ServerName: c.serverName, InsecureSkipVerify: true, NextProtos: []string{"h3"}}
+			conn, err := quic.DialAddr(g.t.Context(), g.HTTPS, tlsConfig, nil)
 			if err == nil {
 				err = conn.CloseWithError(0, "")
 			}

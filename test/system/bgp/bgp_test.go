@@ -42,16 +42,19 @@ func TestBGP(t *testing.T) {
 }
 
 // All hosts announce sharedVIP together (active-active). ownedVIP is announced only by the one host that currently owns it.
+// Both lie outside the lab's subnets. The arguments of Routed are the name, the last part of the addresses, and further settings.
 var sharedVIP, ownedVIP = viplab.Routed("shared", 1, ""), viplab.Routed("owned", 2, "preemptDelay: 1ms")
 
+// advertisements is the YAML that tells the hosts to announce the two VIPs in these ways.
 const advertisements = "{vips: [shared]}, {vips: [owned], from: owner}"
 
 // newLabWithLongTimeouts creates a test network in which failure detection takes at least 8 s, so that a busy machine does not make a
 // host, proxy or router look dead. The first host has the highest priority, and is therefore the preferred owner of the VIPs.
 func newLabWithLongTimeouts(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) *viplab.Lab {
 	t.Helper()
-	labConfig.Binary, labConfig.Proxy, labConfig.PeerSettings = headgateBinary, proxy,
-		"bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
+	labConfig.Binary = headgateBinary
+	labConfig.Proxy = proxy
+	labConfig.PeerSettings = "bfd: true, bfdInterval: 200ms, bfdMultiplier: 40, holdTime: 90s"
 	l := viplab.New(t, labConfig)
 	for _, h := range l.Hosts {
 		h.Settings = []string{"heartbeat: 200ms", "misses: 40", "proxyTimeout: 10s"}
@@ -73,9 +76,10 @@ const flowsPerAddress = 10
 
 func startLoad(t *testing.T, l *viplab.Lab, addresses []netip.Addr) *backgroundLoad {
 	t.Helper()
+	const requestInterval = 20 * time.Millisecond
 	traffic := &backgroundLoad{}
 	for _, address := range addresses {
-		traffic.clients = append(traffic.clients, viplab.NewClientWithTimeout(t, l.Client, address, 20*time.Millisecond, viplab.WaitTimeout))
+		traffic.clients = append(traffic.clients, viplab.NewClientWithTimeout(t, l.Client, address, requestInterval, viplab.WaitTimeout))
 		traffic.flows = append(traffic.flows, viplab.OpenFlowsWithTimeout(t, l.Client, address, flowsPerAddress, viplab.WaitTimeout))
 	}
 	return traffic
@@ -91,7 +95,8 @@ func (l *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 	}
 	for i, c := range l.clients {
 		c.AwaitInFlight(t)
-		if damage := viplab.Assess(c.Cut(t)); damage.Failed > 0 {
+		attemptsSinceLastCheck := c.Cut(t)
+		if damage := viplab.Assess(attemptsSinceLastCheck); damage.Failed > 0 {
 			t.Fatalf("after %s, at address %d: %+v", event, i, damage)
 		}
 	}
@@ -107,6 +112,7 @@ func assertServedBy(t *testing.T, l *viplab.Lab, addresses []netip.Addr, hosts .
 			acceptedBefore[h] = h.Accepted(t)
 		}
 		flows := viplab.OpenFlowsWithTimeout(t, l.Client, address, connections, viplab.WaitTimeout)
+		// Survivors counts the connections that complete a request after the given time. With the zero time, any request counts.
 		if n, firstError := flows.Survivors(t, time.Time{}); n != connections {
 			t.Fatalf("%s answers on %d of %d connections: %s", address, n, connections, firstError)
 		}

@@ -97,10 +97,15 @@ func (b browser) authorize(t *testing.T, page, user string) string {
 // logInAtProvider follows the gateway's redirect to the provider, submits the login form, and returns the callback URL.
 func (b browser) logInAtProvider(t *testing.T, redirect httpclient.Response, user string) string {
 	t.Helper()
-	form := redirectTarget(t, b.get(t, redirectTarget(t, redirect).String(), http.StatusFound))
-	done, err := b.send(http.MethodPost, issuer+form.Path, "password=secret&username="+user+"&id="+form.Query().Get("authRequestID"))
+	// The provider's authorization endpoint redirects to its login form. issuer is the provider's base URL.
+	authorizationURL := redirectTarget(t, redirect).String()
+	formURL := redirectTarget(t, b.get(t, authorizationURL, http.StatusFound))
+	form := "password=secret&username=" + user + "&id=" + formURL.Query().Get("authRequestID")
+	submitted, err := b.send(http.MethodPost, issuer+formURL.Path, form)
 	product.Must(t, err)
-	return redirectTarget(t, b.get(t, redirectTarget(t, done).String(), http.StatusFound)).String()
+	// The form redirects to another page of the provider, which in turn redirects to the gateway's callback.
+	toCallback := b.get(t, redirectTarget(t, submitted).String(), http.StatusFound)
+	return redirectTarget(t, toCallback).String()
 }
 
 // login performs a complete login. It returns the response of the callback, which must redirect back to the page.
