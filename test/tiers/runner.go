@@ -36,6 +36,7 @@ func (r *runner) runStage(ctx context.Context, s stage) ([]result, error) {
 	if err := os.MkdirAll(filepath.Join(r.root, r.logs), 0o755); err != nil {
 		return nil, err
 	}
+	// Move the cached test binaries into a private folder for the duration of the stage.
 	binaries, err := takeBinaries(r.cache, s.jobs)
 	if err != nil {
 		return nil, err
@@ -91,10 +92,12 @@ func (r *runner) runCommand(j job, cmd *exec.Cmd) result {
 	return res
 }
 
+// runTests runs a package's test binary, and derives the results of its tests from the output.
 func (r *runner) runTests(ctx context.Context, j job, binary, logName string) result {
 	cmd := r.command(ctx, binary, j.testFlags()...)
 	cmd.Dir = filepath.Join(r.root, j.pkg)
-	if withoutGoroutines.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/") {
+	onlyComputes := withoutGoroutines.MatchString(j.pkg) || strings.HasPrefix(j.pkg, "test/check/")
+	if onlyComputes {
 		// Collect garbage less often. These tests allocate a lot on a small heap, and start no daemon that would inherit the setting.
 		cmd.Env = append(cmd.Env, "GOGC=600")
 	}
@@ -109,7 +112,7 @@ func (r *runner) runTests(ctx context.Context, j job, binary, logName string) re
 	switch {
 	case err != nil:
 		res.failures = append(res.failures, failure{lines: []string{"read the output of the tests: " + err.Error()}})
-	case exitErr != nil && !res.failed():
+	case exitErr != nil && !res.failed(): // the binary has failed outside of any test, for example in TestMain
 		res.failures = []failure{{lines: failureExcerpt(string(output) + exitErr.Error())}}
 	case res.passed == 0 && len(res.skips) == 0 && !res.failed():
 		res.failures = []failure{{lines: []string{"the package ran no test"}}}
@@ -121,6 +124,7 @@ func (r *runner) runTests(ctx context.Context, j job, binary, logName string) re
 }
 
 // execute runs a command. Its output goes straight to the log file, so that one can watch a job that hangs.
+// It returns a result with only the timings and the log's path, the command's output, and the command's error.
 func (r *runner) execute(j job, cmd *exec.Cmd, logName string) (result, []byte, error) {
 	res := result{job: j, log: filepath.Join(r.logs, logName+".log")}
 	log, err := os.Create(filepath.Join(r.root, res.log))

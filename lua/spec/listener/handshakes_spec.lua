@@ -16,12 +16,13 @@ local function offered(listener, server_name)
                 return true
             end,
         },
+        -- Every connection arrives on a TLS port of a Gateway, and selects the given listener.
         listeners = {
             in_use = succeed,
             port = function() return { tls = true } end,
             choose = function() return listener end,
         },
-        state = { stamp = function() return 1 end },
+        state = { stamp = function() return 1 end }, -- the version of the configuration, which never changes here
         connection = {
             destination = function() return "192.0.2.10", 443 end,
             authorities = function() return "the old CAs" end,
@@ -55,6 +56,7 @@ describe("the certificates of a listener", function()
         } }
         assert.equal("imported", offered(listener, "a.apps.test"))
         assert.equal("wildcard", offered(listener, "b.apps.test"))
+        -- Without an assigned certificate, the listener's own certificates are offered, one for each algorithm.
         assert.equal("own-ecdsa own-rsa", offered(listener, "other.test"))
     end)
 

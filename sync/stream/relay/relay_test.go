@@ -16,6 +16,14 @@ import (
 	"headgate/gateway/model"
 )
 
+// The relay is a TCP and UDP proxy. A stream is one listening address with its backends (peers). The tests use these helpers:
+//   - startRelay(t, n) starts a relay that allows n connections, and env.load(streams...) replaces its configuration.
+//   - env.startPod("a") starts a TCP backend that sends "a\n" and then echoes its input. The backend of startUDPPod("a") replies to each
+//     datagram with "a" and that datagram.
+//   - env.sendAndExpect(c, text, want) sends text, which may be empty, and expects to read want. An empty want means that the connection
+//     must be closed.
+//   - headerV1 and headerV2 are PROXY protocol headers for the client 192.0.2.1.
+
 // The connections of an event loop share one pipe and one buffer. Their data must not get mixed up, even when the receivers are slower
 // than the senders.
 func TestBytesArriveUnchanged(t *testing.T) {
@@ -31,7 +39,7 @@ func TestBytesArriveUnchanged(t *testing.T) {
 		c := env.dial(s)
 		wg.Go(func() {
 			sent := make([]byte, size)
-			_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(sent)
+			_, _ = rand.NewChaCha8([32]byte{byte(i)}).Read(sent) // each client has its own seed, and so its own data
 			_, _ = c.Write(sent)
 			_ = c.Conn.(*net.TCPConn).CloseWrite()
 			if got, err := io.ReadAll(c); err != nil || !bytes.Equal(got, sent) {
@@ -46,7 +54,7 @@ func TestBytesArriveUnchanged(t *testing.T) {
 }
 
 // A TCP reset (close with linger 0) from the backend or from the client releases the connection. Data sent before the reset still
-// arrives. In this file, an empty last argument of sendAndExpect means that the connection must be closed.
+// arrives.
 func TestResetsEndConnections(t *testing.T) {
 	env := startRelay(t, 100)
 	resetting := env.newStream(model.TCP, env.startTCPServer(func(c *net.TCPConn) {
@@ -118,7 +126,7 @@ func TestRetryAndAccessLog(t *testing.T) {
 func TestProxyProtocol(t *testing.T) {
 	env := startRelay(t, 100)
 	s := env.newStream(model.TCP, env.startPod("a"))
-	s.SendProxy = 1
+	s.SendProxy = 1 // the version of the PROXY protocol
 	env.load(s)
 	c := env.dial(s)
 	from := netip.MustParseAddrPort(c.LocalAddr().String())
@@ -207,7 +215,7 @@ func TestServerNames(t *testing.T) {
 	env.load(wild, exact)
 	for name, pod := range map[string]string{"A.example.com": "exact\n", "b.example.com": "wild\n"} {
 		c, hello := env.dial(exact), clientHello(name)
-		_, _ = io.WriteString(c, hello[:50])
+		_, _ = io.WriteString(c, hello[:50]) // the ClientHello is written in two pieces
 		env.sendAndExpect(c, hello[50:], pod+hello)
 	}
 	env.sendAndExpect(env.dial(exact), clientHello("a.b.example.com"), "")

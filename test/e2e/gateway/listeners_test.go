@@ -17,6 +17,11 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The fixture, a site, is a namespace with its own IP address on a shared daemon. s.applyGateway(listeners...) creates the Gateway "edge"
+// on that address, by default with the listener "http" on port 80. All requests of the site go to that address, whatever their hostname.
+// hostAddress is the address of the host itself, which serves the Ingresses. The last argument of awaitWithCertificate is the expected
+// common name of the server's certificate.
+
 // routeListenersToEchoes gives each named listener of the Gateway "edge" a route to an echo backend with the listener's name. Tests
 // then expect that name as the result of a request. The other possible results are a status code, and "closed" for a failed
 // connection.
@@ -88,16 +93,16 @@ func TestTheMostSpecificListenerGetsTheRequest(t *testing.T) {
 		"{name: empty, port: 80, protocol: HTTP, hostname: empty.iso.example}",
 		"{name: other, port: 443, protocol: HTTP, hostname: a.b.iso.example}")
 	// Each row is a requested host and the expected result. The listener "empty" has no route, and must not fall back to a wildcard.
-	for _, c := range [][2]string{
+	for _, c := range []struct{ host, want string }{
 		{"iso.example", "any"}, {"x.y.iso.example", "wide"}, {"b.iso.example", "wide"}, {"x.a.b.iso.example", "narrow"},
 		{"A.b.iso.example.", "exact"},
 		{"a.b.iso.example:443", "other"}, {"empty.iso.example", "404"}, {"iso.example:443", "404"},
 	} {
-		s.awaitResponse(httpclient.Request{URL: "http://" + c[0] + "/"}, c[1])
+		s.awaitResponse(httpclient.Request{URL: "http://" + c.host + "/"}, c.want)
 	}
 	// The port of the connection selects the listener. The port in the Host header does not.
-	got := s.expectResponse(httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}},
-		"other").Echo.Header
+	withOtherPort := httpclient.Request{URL: "http://a.b.iso.example:443/", Header: []string{"Host: a.b.iso.example:80"}}
+	got := s.expectResponse(withOtherPort, "other").Echo.Header
 	if got.Get("X-Forwarded-Port") != "443" || got.Get("X-Forwarded-Proto") != "http" {
 		t.Errorf("the backend got %v", got)
 	}
@@ -171,9 +176,11 @@ func TestListenerPortConflictsAndReloads(t *testing.T) {
 
 	t.Log("after a reboot with the cluster unreachable, the saved state is served on all ports that are still free")
 	s.Stop()
-	product.Must(t,
-		errors.Join(os.RemoveAll(s.Path("run")),
-			os.WriteFile(s.Path("kubeconfig"), fmt.Appendf(nil, unreachableKubeconfig, product.FreeAddress(t)), 0o600)))
+	kubeconfig := fmt.Appendf(nil, unreachableKubeconfig, product.FreeAddress(t))
+	product.Must(t, errors.Join(
+		os.RemoveAll(s.Path("run")), // a reboot empties the runtime folder
+		os.WriteFile(s.Path("kubeconfig"), kubeconfig, 0o600),
+	))
 	s.Configure(baseSettings + listeners + "\nmanifests: []\nkubeconfig: " + s.Path("kubeconfig"))
 	s.occupyPort("0.0.0.0:8112")
 	s.Start()

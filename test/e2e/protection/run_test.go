@@ -19,12 +19,17 @@ import (
 // sites (many features on one route). In each step, the test edits all scenarios, sends requests, and has an oracle check the
 // outcomes.
 //
+// A plan describes one run: its seed, its number of scenarios, and whether the objects come from a folder or from an API server. The range
+// of the seed selects the kind of scenario. An "arrival" is a request as a backend has received it, and a "tally" counts events by name
+// for the coverage report.
+
 // step is one way to apply the edits, with or without a restart.
 type step struct {
 	name string
 	do   func(gw *testGateway, write func())
 }
 
+// drawSteps returns the steps of a run: the first start, plain edits, and then four further steps in a random order.
 func drawSteps(seed uint64) []step {
 	edits := step{"edits", func(_ *testGateway, write func()) { write() }}
 	later := []step{
@@ -90,10 +95,14 @@ func (p plan) run(t *testing.T, b *backends) tally {
 		var group errgroup.Group
 		group.SetLimit(4)
 		for _, s := range scenarios {
-			group.Go(func() error { s.verify(r, status, deadline); return nil })
+			group.Go(func() error {
+				s.verify(r, status, deadline)
+				return nil
+			})
 		}
 		_ = group.Wait()
 	}
+	// Look at the arrivals that no check has collected. Only mirrored requests may arrive after the client's response.
 	for _, a := range b.takeRest() {
 		if a.role() == roleMirror {
 			r.seen["copies that came too late to be judged"]++
@@ -122,13 +131,14 @@ func (r *testRun) drawScenarios() (all []scenario) {
 		}
 		return all
 	}
+	// The worlds of a "focused" seed each concentrate on one access check. For such a seed, world 0 stays empty.
 	r.hostless = &world{}
 	if !isFocused(r.seed) {
 		r.hostless = newWorld(r.seed, 0, r.source)
 		all = append(all, r.hostless)
 	}
 	for number := 1; number < r.worlds; number++ {
-		if !r.alone || number == r.worlds-1 {
+		if !r.alone || number == r.worlds-1 { // the replay of a single world runs only the last one
 			all = append(all, newWorld(r.seed, number, r.source))
 		}
 	}
@@ -188,6 +198,7 @@ func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violat
 		got := c.sendWithNewID(req)
 		got.arrivals = r.backends.take(got.id)
 		seen["requests"]++
+		// If the world's access check is a quota, a request with a wrong credential may pass until the quota is used up.
 		if why := s.findViolation(req, got, seen); why != "" && !w.withinQuota(req, got) {
 			return &violation{req, got, why}, seen
 		}
@@ -195,6 +206,7 @@ func (r *testRun) firstViolation(w *world, s scene, requests []request) (*violat
 	return nil, seen
 }
 
+// certificateText matches the base64 body of a PEM block in a quoted string, so that descriptions can omit it.
 var certificateText = regexp.MustCompile(`-----\\n[^-]+-----END`)
 
 // describe returns the details of a failure: the request, and the versions of all objects that could affect it.
@@ -204,9 +216,11 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 	if v.port != httpPort {
 		fmt.Fprintf(&text, ", server name %s, client certificate %q", v.serverName, v.certificate)
 	}
-	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s",
-		strings.ReplaceAll(strings.TrimSpace(v.text("1")), "\r", ""), v.statusText, v.arrivals, r.settings)
+	const requestID = "1"
+	requestText := strings.ReplaceAll(strings.TrimSpace(v.text(requestID)), "\r", "")
+	fmt.Fprintf(&text, ":\n%s\nanswer: %s\nreached: %+v\n\nheadgate.yaml:\n%s", requestText, v.statusText, v.arrivals, r.settings)
 
+	// The namespaces of world 0 start with "w0-".
 	involvesWorldZero := slices.ContainsFunc(v.arrivals, func(a arrival) bool { return strings.HasPrefix(a.service, "w0-") }) ||
 		strings.Contains(v.why, " w0-")
 	involvedWorlds := []*world{w}
@@ -214,6 +228,7 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 		involvedWorlds = append(involvedWorlds, r.hostless)
 	}
 	for _, w := range involvedWorlds {
+		// Describe the objects that could match the request, and the objects that they refer to, such as Secrets.
 		concerned := where(w.objects, v.mayInvolveObject)
 		for _, o := range w.objects {
 			if slices.Contains(concerned, o) || slices.ContainsFunc(concerned, func(user *object) bool { return user.needs(o) }) {

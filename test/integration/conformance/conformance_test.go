@@ -30,6 +30,7 @@ var (
 	update     = flag.Bool("update", false, "with -tests all: replace the report in docs/conformance")
 )
 
+// TestMain builds the suite's programs, and runs the tests in their own network namespace.
 func TestMain(m *testing.M) { apiserver.Main(m, "testconformance") }
 
 func TestGatewayAPI(t *testing.T) {
@@ -67,7 +68,8 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 		"-gateway-class=headgate",
 		"-conformance-profiles=GATEWAY-HTTP,GATEWAY-GRPC,GATEWAY-TLS,GATEWAY-TCP,GATEWAY-UDP",
 		"-usable-address="+usableAddress, "-unusable-address="+unusableAddress, "-cleanup-base-resources=false")
-	cmd.Args = append(append(cmd.Args, arguments...), strings.Fields(*suiteFlags)...)
+	cmd.Args = append(cmd.Args, arguments...)
+	cmd.Args = append(cmd.Args, strings.Fields(*suiteFlags)...)
 	cmd.Env = []string{"KUBECONFIG=" + l.api.KubeconfigPath}
 	file, err := os.Create(filepath.Join(resultsDir, "suite.log"))
 	must(t, err)
@@ -77,7 +79,7 @@ func (l *lab) runSuite(t *testing.T, arguments ...string) {
 
 	log, err := os.ReadFile(file.Name())
 	must(t, err)
-	passed := strings.Count(string(log), "\n    --- PASS: ")
+	passed := strings.Count(string(log), "\n    --- PASS: ") // each conformance test is a subtest, and so is indented once
 	t.Logf("%d tests passed; the logs are in build/conformance", passed)
 	if failure != nil || passed == 0 {
 		t.Fatalf("the suite failed or ran no test: %v\n%s", failure, summarizeFailures(string(log)))
@@ -93,13 +95,22 @@ var (
 // returns the end of the log.
 func summarizeFailures(log string) string {
 	var text strings.Builder
-	lines, current := map[string][]string{}, ""
+	outputByTest := map[string][]string{}
+	current := "" // the test to which the following output belongs
 	for line := range strings.Lines(log) {
 		if m := testStartLine.FindStringSubmatch(line); m != nil {
 			current = m[1]
-		} else if m := testResultLine.FindStringSubmatch(line); m == nil {
-			lines[current] = append(lines[current], fmt.Sprintf("%.500s\n", strings.TrimRight(line, "\n")))
-		} else if testOutput := lines[m[2]]; m[1] == "FAIL" {
+			continue
+		}
+		m := testResultLine.FindStringSubmatch(line)
+		if m == nil {
+			shortened := fmt.Sprintf("%.500s\n", strings.TrimRight(line, "\n"))
+			outputByTest[current] = append(outputByTest[current], shortened)
+			continue
+		}
+		result, testName := m[1], m[2]
+		if result == "FAIL" {
+			testOutput := outputByTest[testName]
 			text.WriteString(line + strings.Join(testOutput[max(0, len(testOutput)-15):], ""))
 		}
 	}

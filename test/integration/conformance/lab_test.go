@@ -58,12 +58,14 @@ func newLab(t *testing.T) *lab {
 		apiserver.WithImage("*/coredns/coredns:*", filepath.Join(programs, "dns")))
 	l.api.InstallGatewayAPI(t, apiserver.Experimental)
 	l.client = l.connect(t, labhost.New(t, "client"), "192.0.2.3")
+	// The flag -hosts sets the number of edge hosts. Several hosts form a gossip group with a shared key.
 	var peers []string
 	for i := range *hosts {
 		peers = append(peers, fmt.Sprint("192.0.2.", 11+i))
 	}
 	key := filepath.Join(t.TempDir(), "gossip.key")
-	must(t, os.WriteFile(key, []byte(runOnHost(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))), 0o600))
+	randomKey := runOnHost(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))
+	must(t, os.WriteFile(key, []byte(randomKey), 0o600))
 	for i, ip := range peers {
 		gossip := ""
 		if len(peers) > 1 {
@@ -83,6 +85,7 @@ func (l *lab) joinNode(t *testing.T) {
 	temporary := netns.New(t)
 	l.lan.Join(t, temporary, "eth0")
 	must(t, temporary.Netlink().LinkSetNsFd(temporary.Link(t, "eth0"), int(testNamespace)))
+	// apiserver.Main has made all pod addresses local. The script removes that route, because the pods get their own namespaces here.
 	const script = `ip route del local 10.244.0.0/16 dev lo
 ip link set eth0 up
 ip address add ` + nodeIP + `/24 dev eth0

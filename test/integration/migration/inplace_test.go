@@ -32,8 +32,9 @@ func TestTheMoveInPlace(t *testing.T) {
 }
 
 // inPlaceMigration is the test's environment: a cluster with Traefik's objects and the test charts, and a headgate host.
+// Traefik (old) listens on oldAddress, and headgate (edge) on newAddress.
 type inPlaceMigration struct {
-	*operator
+	*operator   // runs the administrator's commands; the first argument of runCLI is the expected exit code
 	certificate *tls.Certificate
 	// pods has the address of each chart's backend.
 	pods map[string]string
@@ -51,6 +52,7 @@ func prepareInPlaceMigration(t *testing.T) *inPlaceMigration {
 	product.Must(t, err)
 	m.cluster.Apply(t, string(crd))
 	m.cluster.AwaitResource(t, "headgate.io/v1alpha1", "edgepolicies")
+	// TLSSecret inserts its first argument into "metadata: {name: …}", so the argument can also add the namespace.
 	m.cluster.Apply(t, product.Read(t, "testdata/traefik.yaml")+product.TLSSecret("wildcard, namespace: shop", m.certificate))
 	return m
 }
@@ -111,7 +113,8 @@ func (m *inPlaceMigration) fakeTraefikSite() site {
 
 var traefikClass = class{name: "traefik", oldAddress: oldAddress, newAddress: newAddress}
 
-// chartVisits are the clients' requests. name is the expected start of the response body, in which a pod echoes "POD HOST PATH".
+// chartVisits are the clients' requests. A visit is a URL, and a kind that describes the expected response.
+// The kind's name is the expected start of the response body, in which a pod echoes "POD HOST PATH".
 var chartVisits = []visit{
 	{"http://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200}},
 	{"https://shop.example.test/cart", kind{name: "shop shop.example.test /cart", status: 200, tls: true}},
@@ -119,6 +122,7 @@ var chartVisits = []visit{
 	{"http://hooks.example.test/push", kind{name: "api hooks.example.test /push", status: 200}},
 }
 
+// refusedWiki is denied, because the chart "wiki" admits only the network in its value "office", which does not contain the client.
 var refusedWiki = visit{"https://wiki.example.test/", kind{status: 403, tls: true}}
 
 // runMigration follows docs/howto/from-other-gateways.md, and then upgrades two charts.
@@ -127,6 +131,7 @@ func (m *inPlaceMigration) runMigration() {
 	m.setPublished("shop", oldAddress)
 	before := m.ingressVersions()
 	load := startVisits(t, traefikClass, append(slices.Clone(chartVisits), refusedWiki))
+	// switchDNSTo sends the clients' new requests to an address, and waits until each visit has been made there twice.
 	load.switchDNSTo(t, oldAddress)
 
 	// migrate exits with 1, because it has to copy the Ingress and IngressRoute of the chart "api". Upgrades will not update those copies.
@@ -145,7 +150,7 @@ func (m *inPlaceMigration) runMigration() {
 	m.old.stop()
 	m.upgrade("shop", map[string]string{"secondHost": "outlet.example.test"})
 	m.awaitResponse(visit{"http://outlet.example.test/", kind{name: "shop", status: 200}})
-	load.switchDNSTo(t, newAddress)
+	load.switchDNSTo(t, newAddress) // the address is unchanged; this only waits for more visits after the upgrade
 	load.finish(t)
 
 	// If a chart upgrade changes Traefik's access rules, the route fails closed until the migration is run again.

@@ -15,6 +15,9 @@ const (
 // Its content is really Debian's nginx with the Lua modules.
 func (l lab) addFakeOpenResty(t *testing.T) {
 	t.Helper()
+	// $1 is the repository's folder. The script unpacks Debian's packages into "from", and copies their files to OpenResty's paths in "tree".
+	// The new package depends on the same libraries (lib*) as nginx and its Lua module, but on no nginx package. Its postinst script enables
+	// and starts a unit that listens on port 80.
 	err := shell(t.Context(), t.TempDir(), `modules='libnginx-mod-http-lua libnginx-mod-http-ndk'
 for name in nginx $modules lua-resty-core lua-resty-lrucache lua-cjson; do
 	for deb in "$1/$name"_*.deb; do dpkg-deb -x "$deb" from; break; done
@@ -125,14 +128,14 @@ func (h *host) testOpenRestyInstalledLater(t *testing.T, l lab) {
 // TestOpenRestyAlreadyRunning installs headgate while OpenResty's own unit holds port 80. The installation must not stop that unit or
 // pull in nginx. `headgate status` must print the command that frees the port, and headgate must serve once that command has run.
 func TestOpenRestyAlreadyRunning(t *testing.T) {
-	skipUnlessVariants(t, "TestNginxAlreadyRunning")
-	if runInOwnProcess(t) {
+	skipUnlessVariants(t, "TestNginxAlreadyRunning") // this slow variant of the named test needs the flag -variants
+	if runInOwnProcess(t) {                          // true in the parent, after a child process has run the rest of this test
 		return
 	}
 	l := currentLab()
 	l.addFakeOpenResty(t)
 	startBackend(t)
-	h := newHost(t, l, "edge8", 28)
+	h := newHost(t, l, "edge8", 28) // boots a Debian container with the address 10.77.0.28
 	h.apt(t, "install openresty")
 	if out := h.apt(t, "install headgate="+newVersion); !strings.Contains(out, "openresty.service is left running") {
 		t.Errorf("the install does not tell of openresty.service:\n%s", out)
