@@ -74,7 +74,8 @@ func newTestPlan(p Plan, text string) *Plan {
 func describePlan(p *Plan) (lines []string) {
 	for _, r := range p.requests {
 		if r.scheme == schemeHTTPS {
-			lines = append(lines, strings.Join(strings.Fields(r.method+" "+r.host+r.target+" "+r.header.Get("X-Beta")+" "+r.object), " "))
+			line := r.method + " " + r.host + r.target + " " + r.header.Get("X-Beta") + " " + r.object
+			lines = append(lines, strings.Join(strings.Fields(line), " ")) // removes the extra spaces that empty parts leave
 		}
 	}
 	return append(lines, p.Notes()...)
@@ -82,6 +83,8 @@ func describePlan(p *Plan) (lines []string) {
 
 // TestFromObjects checks which requests are derived from the manifests when the plan is limited to certain classes, hosts or methods.
 // The class "-" selects Ingresses without a class. "headgate-compare" is the placeholder that fills wildcards.
+// A plan requests each path of each host, one path below each prefix, and the root of each host. A rule without a host gets the host
+// headgate-compare.invalid, and www.shop.test comes from the annotation from-to-www-redirect.
 func TestFromObjects(t *testing.T) {
 	const (
 		postSkippedNote      = "HTTPRoute blog/posts: its matches for POST are not asked; --methods allows them"
@@ -166,6 +169,7 @@ func TestFromLog(t *testing.T) {
 			shopOnly, logLine("GET /?a=1", "") + logLine("GET /?a=2", "") + logLine("GET /?b=1", ""),
 			[]string{"GET shop.test/?a=1", "GET shop.test/?b=1"},
 		},
+		// The first line uses up the limit of 2, because it is planned for both HTTP and HTTPS.
 		"more than --max-requests": {
 			Plan{Hosts: shopOnly.Hosts, MaxFromLog: 2}, logLine("GET /a", "") + logLine("GET /b", ""),
 			[]string{"GET shop.test/a", "log: lines left out because of --max-requests: 1"},
@@ -201,8 +205,8 @@ func TestSamples(t *testing.T) {
 		`/(?!admin(/|$))(.+)`:     {"/x"},
 		`(?i)/Files/?`:            {"/files", "/files/"},
 		`/[^/]+\.(css|js)`:        {"/x.css", "/x.js"},
-		`/(a)\1`:                  nil,
-		`/(?!`:                    {"/"},
+		`/(a)\1`:                  nil,   // backreferences are not supported
+		`/(?!`:                    {"/"}, // a lookahead is removed, even if it is not closed
 	} {
 		if got := samples(pattern); !slices.Equal(got, want) {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
@@ -214,12 +218,24 @@ func TestSamples(t *testing.T) {
 // means that the input must be rejected.
 func TestParseAddress(t *testing.T) {
 	for text, want := range map[string]Address{
-		"192.0.2.10": {"192.0.2.10", 80, 443}, "Node1:30080,30443": {"node1", 30080, 30443},
-		"2001:db8::1": {"2001:db8::1", 80, 443}, "[::1]": {"::1", 80, 443}, "[::1]:1,2": {"::1", 1, 2},
-		"a:8080": {"a", 8080, 0}, "a:443": {"a", 0, 443}, "http://a/": {"a", 80, 0}, "https://a": {"a", 0, 443}, "https://a:8443": {"a", 0, 8443},
+		"192.0.2.10":        {"192.0.2.10", 80, 443},
+		"Node1:30080,30443": {"node1", 30080, 30443},
+		"2001:db8::1":       {"2001:db8::1", 80, 443},
+		"[::1]":             {"::1", 80, 443},
+		"[::1]:1,2":         {"::1", 1, 2},
+		"a:8080":            {"a", 8080, 0},
+		"a:443":             {"a", 0, 443},
+		"http://a/":         {"a", 80, 0},
+		"https://a":         {"a", 0, 443},
+		"https://a:8443":    {"a", 0, 8443},
+
+		// These inputs are invalid.
 		"": {}, "a:": {}, "a:0": {}, "a:70000": {}, "a:1,2,3": {}, "https://a:1,2": {}, "ftp://a": {}, "http://a/b": {}, "user@a": {},
 	} {
-		if got, err := ParseAddress(text); got != want || (err == nil) != (want != Address{}) {
+		got, err := ParseAddress(text)
+		gotError := err != nil
+		wantError := want == Address{}
+		if got != want || gotError != wantError {
 			t.Errorf("%q: %v, %v; want %v", text, got, err, want)
 		}
 	}

@@ -22,6 +22,10 @@ import (
 	"headgate/internal/sorted"
 )
 
+// The test and the benchmark in this file start the test binary again as a child process. The environment variable named by roleVariable
+// makes TestMain run a health checker or an HTTP server there, instead of the tests. A peer is one endpoint of an upstream.
+// The upstream ID "n/s/80" consists of a namespace, a Service and a port.
+
 // sensitiveCheck returns a health check that runs every 300 ms, and marks the endpoint as down after a single failure.
 func sensitiveCheck(address string) sorted.List[*compose.Check] {
 	return sorted.Of(upstreamCheck("n/s/80", model.HealthCheck{
@@ -33,7 +37,7 @@ func sensitiveCheck(address string) sorted.List[*compose.Check] {
 func checkForever(address string) {
 	c := New(Config{})
 	go func() { panic(c.Run(context.Background())) }()
-	c.Want(sensitiveCheck(address))
+	c.Want(sensitiveCheck(address)) // sets the checks to run
 	for range c.Changed() {
 		fmt.Println("down:", downPeers(c))
 	}
@@ -91,7 +95,9 @@ func TestFrozenCheckerDoesNotMarkPeerDown(t *testing.T) {
 		if err := child.Process.Signal(syscall.SIGCONT); err != nil {
 			t.Fatal(err)
 		}
-		for seen := requests.Load(); requests.Load() < seen+3; { // the checker must continue, and must print nothing
+		// The checker must send three more requests, and must print nothing meanwhile.
+		requestsAtResume := requests.Load()
+		for requests.Load() < requestsAtResume+3 {
 			select {
 			case releaseRequest <- struct{}{}:
 			case line := <-lines:
@@ -135,7 +141,8 @@ func freezeProcess(t *testing.T, pid int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, rest, _ := strings.Cut(string(text), ") "); strings.HasPrefix(rest, "T") {
+		// The file starts with "PID (NAME) STATE".
+		if _, afterName, _ := strings.Cut(string(text), ") "); strings.HasPrefix(afterName, "T") {
 			return
 		}
 	}
@@ -161,7 +168,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	}
 	defer func() { _ = child.Wait() }()
 	defer func() { _ = child.Process.Kill() }()
-	line, err := bufio.NewReader(stderr).ReadString('\n')
+	line, err := bufio.NewReader(stderr).ReadString('\n') // the server prints the address that it listens on
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -171,8 +178,9 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 		b.Fatal(err)
 	}
 	upstream := upstreamCheck("n/s/80", model.HealthCheck{Protocol: protocol, Interval: 10 * time.Second, Timeout: 5 * time.Second})
-	for i := range peers { // all of 127.0.0.0/8 is this host
-		a := netip.MustParseAddrPort(fmt.Sprintf("127.%d.%d.%d:%s", 1+i>>16, byte(i>>8), byte(i), port))
+	// The endpoints' addresses count up from 127.1.0.0. All of 127.0.0.0/8 is this host, so they all reach the one server.
+	for i := range peers {
+		a := netip.MustParseAddrPort(fmt.Sprintf("127.%d.%d.%d:%s", 1+(i>>16), byte(i>>8), byte(i), port))
 		upstream.Peers = append(upstream.Peers, model.Peer{Address: a, Weight: 1})
 	}
 	c := New(Config{})
@@ -180,6 +188,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(ctx) }()
 	c.Want(sorted.Of(upstream))
+	// Start measuring only after every endpoint has its first result.
 	for c.Stats().Unknown != 0 || c.Stats().Up == 0 {
 		<-time.After(tickInterval)
 	}

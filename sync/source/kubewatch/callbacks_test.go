@@ -22,6 +22,8 @@ func (b errorBody) Read([]byte) (int, error) { return 0, b.err }
 func (errorBody) Close() error               { return nil }
 
 // Each case sends one request to a fake API server through the health monitor's transport, and checks which connection fault is recorded.
+// A fault is any sign of an unstable connection. Even a successful full list counts after the initial sync, because an informer lists
+// again only if it has lost its watch. A watch with sendInitialEvents is also a full list, whereas a probe with limit=1 is not.
 func TestHealthMonitorRecordsConnectionFaults(t *testing.T) {
 	const list, watch = "/apis/networking.k8s.io/v1/ingresses", "/apis/networking.k8s.io/v1/ingresses?watch=true"
 	for _, c := range []struct {
@@ -50,7 +52,8 @@ func TestHealthMonitorRecordsConnectionFaults(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			var got []string
-			monitor := newHealthMonitor(slog.New(slog.DiscardHandler), "k")
+			const kubeconfigPath = "k" // appears only in messages
+			monitor := newHealthMonitor(slog.New(slog.DiscardHandler), kubeconfigPath)
 			monitor.recordFault = func(reason string) { got = append(got, reason) }
 			monitor.synced.Store(!c.stillSyncing)
 			transport := monitor.wrap(roundTrip(func(*http.Request) (*http.Response, error) {

@@ -26,17 +26,22 @@ func verifyingIngress(host string, pairs ...string) string {
 
 // This test covers mutual TLS through the auth-tls-* annotations. Each host has another configuration.
 // The client "good" has a valid certificate, "revoked" has one that is revoked near the end, and "stranger" has one from another CA.
+//
+// issueCertificate(t, issuer, commonName) creates a certificate, or a root CA if issuer is nil. The last argument of caSecret is a
+// certificate to revoke, or nil. g.requestOverTLS(client, target, statuses...) checks that the response has one of the given statuses.
 func TestClientCertificates(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	// Both CAs have the same name on purpose, because nginx separates TLS sessions only by the names of their CAs.
 	ca, otherCA := issueCertificate(t, nil, "ca"), issueCertificate(t, nil, "ca")
-	good, revoked, stranger := tlsClient{certificate: issueCertificate(t, ca, "b")}, tlsClient{certificate: issueCertificate(t, ca, "c")},
-		tlsClient{certificate: issueCertificate(t, otherCA, "b")}
-	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test"
+	good := tlsClient{certificate: issueCertificate(t, ca, "b")}
+	revoked := tlsClient{certificate: issueCertificate(t, ca, "c")}
+	stranger := tlsClient{certificate: issueCertificate(t, otherCA, "b")}
+	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test" // 252 characters, close to the DNS limit of 253
 	hosts := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
 		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname),
 		tlsIngress("other.test", "auth-tls-secret", "other"),
+		// The next three Ingresses add paths to on.test. Over HTTPS, they inherit the host's client verification and cannot turn it off.
 		ingress("neighbour", "on.test", "/neighbour", "Prefix", "echo", annotations("proxy-buffer-size", "64k", "auth-tls-verify-client", "off")),
 		ingress("clear", "on.test", "/clear", "Prefix", "echo", annotations("ssl-redirect", "false")),
 		ingress("solver", "on.test", "/.well-known/acme-challenge/token", "Exact", "echo"),
@@ -56,11 +61,22 @@ func TestClientCertificates(t *testing.T) {
 	g.subtest("A12 modes", func(*testing.T) {
 		// The expected statuses are for no certificate, a valid certificate, and a certificate from another CA.
 		for target, want := range map[string][3]int{
-			"on.test": {400, 200, 400}, "on.test/neighbour": {400, 200, 400}, "on.test/clear": {400, 200, 400}, "other.test": {400, 400, 200},
-			"any.test": {400, 200, 400}, "alias.test": {400, 200, 400}, "alias.test/neighbour": {400, 200, 400},
-			"optional.test": {200, 200, 400}, "no-ca.test": {200, 200, 200}, "off.test": {200, 200, 200}, "page.test": {302, 200, 302},
-			"a.wild.test": {400, 200, 400}, "own.wild.test": {200, 200, 200}, "ON.test.": {400, 200, 400}, longHostname: {400, 200, 400},
-			"pass.test": {400, 200, 400},
+			"on.test":              {400, 200, 400},
+			"on.test/neighbour":    {400, 200, 400},
+			"on.test/clear":        {400, 200, 400},
+			"other.test":           {400, 400, 200}, // trusts only the other CA
+			"any.test":             {400, 200, 400}, // "satisfy: any" does not make the certificate optional
+			"alias.test":           {400, 200, 400},
+			"alias.test/neighbour": {400, 200, 400},
+			"optional.test":        {200, 200, 400},
+			"no-ca.test":           {200, 200, 200},
+			"off.test":             {200, 200, 200},
+			"page.test":            {302, 200, 302},
+			"a.wild.test":          {400, 200, 400},
+			"own.wild.test":        {200, 200, 200}, // has its own Ingress, so the wildcard's settings do not apply
+			"ON.test.":             {400, 200, 400},
+			longHostname:           {400, 200, 400},
+			"pass.test":            {400, 200, 400},
 		} {
 			for i, c := range []tlsClient{{}, good, stranger} {
 				g.requestOverTLS(c, target, want[i])
@@ -97,12 +113,18 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.subtest("A14 subject, and depth", func(t *testing.T) {
 		g.requestOverTLS(good, "cn.test", 200)
-		g.requestOverTLS(revoked, "cn.test", 403)
-		deep := tlsClient{certificate: issueCertificate(t, issueCertificate(t, issueCertificate(t, ca, "one"), "two"), "b")}
+		g.requestOverTLS(revoked, "cn.test", 403) // the certificate is not revoked yet, but its subject CN=c does not match
+
+		// A chain with two intermediate CAs is too long for the default verification depth.
+		firstIntermediate := issueCertificate(t, ca, "one")
+		secondIntermediate := issueCertificate(t, firstIntermediate, "two")
+		deep := tlsClient{certificate: issueCertificate(t, secondIntermediate, "b")}
 		g.requestOverTLS(deep, "on.test", 400)
 		g.requestOverTLS(deep, "deep.test", 200)
 	})
 	g.subtest("explain", func(*testing.T) { g.explainSays("https://on.test/", "requires a client certificate") })
+	// Over plain HTTP, a client has no certificate, and forged headers must not replace one. Only the paths of the Ingresses "clear" and
+	// "solver" are served. Those Ingresses ask for no certificate themselves, and are not redirected to HTTPS.
 	g.subtest("http", func(*testing.T) {
 		for target, want := range map[string]string{
 			"on.test/": "308", "on.test/clear": "200 echo", "on.test/.well-known/acme-challenge/token": "200 echo",
@@ -111,6 +133,7 @@ func TestClientCertificates(t *testing.T) {
 			g.expectResponse("http://"+target, want, "X-Forwarded-Proto: https", "Ssl-Client-Verify: SUCCESS")
 		}
 	})
+	// The SNI name differs from the Host header, which gives 421 Misdirected Request. For an IP address, the client sends no SNI at all.
 	g.subtest("a connection to another name", func(*testing.T) {
 		for sni, want := range map[string]int{"other.test": 421, "open.test": 421, "127.0.0.1": 400} {
 			for _, http2 := range []bool{false, true} {
@@ -145,7 +168,7 @@ func TestClientCertificates(t *testing.T) {
 	g.subtest("a session of another host, TLS 1.2", func(t *testing.T) {
 		resume := g.startTLS12Session(stranger.certificate, "other.test")
 		for _, sni := range []string{"-servername=on.test", "-noservername"} {
-			if out := resume("on.test", sni); !strings.Contains(out, "HTTP/1.1 4") {
+			if out := resume("on.test", sni); !strings.Contains(out, "HTTP/1.1 4") { // any 4xx status
 				t.Errorf("%s:\n%s", sni, out)
 			}
 		}
@@ -219,14 +242,15 @@ func TestCiphersOfOneHost(t *testing.T) {
 			t.Errorf("%s chose %s", host, tls.CipherSuiteName(got))
 		}
 	}
-	if got := g.requestOverTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t).
-		TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
+	tls13Response := g.requestOverTLS(tlsClient{version: tls.VersionTLS13}, "only.test", 200).Must(g.t)
+	if got := tls13Response.TLS.CipherSuite; got != tls.TLS_AES_256_GCM_SHA384 {
 		t.Errorf("with TLS 1.3, a host with its own ciphers chose %s instead of OpenSSL's default", tls.CipherSuiteName(got))
 	}
-	g.requestOverTLS(offering(cbc), "usual.test", 0)
-	g.requestOverTLS(offering(gcm), "only.test", 0)
-	if chain := g.requestOverTLS(offering(cbc), "only.test", 200).Must(g.t).TLS.PeerCertificates; len(chain) == 0 ||
-		chain[0].Subject.CommonName != "own" {
+	const connectionFails = 0 // takes the place of an HTTP status
+	g.requestOverTLS(offering(cbc), "usual.test", connectionFails)
+	g.requestOverTLS(offering(gcm), "only.test", connectionFails)
+	chain := g.requestOverTLS(offering(cbc), "only.test", 200).Must(g.t).TLS.PeerCertificates
+	if len(chain) == 0 || chain[0].Subject.CommonName != "own" {
 		t.Error("the host does not show its own certificate")
 	}
 	g.requestOverTLS(tlsClient{}, "guarded.test", 400)

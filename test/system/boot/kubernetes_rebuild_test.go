@@ -13,6 +13,9 @@ import (
 
 // This file has the later stages of TestTheLifeOfACluster. They replace the Kubernetes cluster behind two running edge hosts. The
 // new cluster has two API servers, which the edge hosts load-balance on a virtual IP address (VIP).
+//
+// s.deploy(t, "shop") starts a web application in the namespace shop, and its responses contain the name of that namespace.
+// s.awaitOnEdges(t, command, text) repeats a shell command on each edge host until the command prints the text.
 
 func (s *clusterSite) podAddresses(t *testing.T, namespace string) []string {
 	return strings.Fields(s.cluster.Kubectl(t, "-n "+namespace+" get pods -o jsonpath={.items[*].status.podIP}"))
@@ -30,6 +33,7 @@ func (s *clusterSite) testClusterRebuild(t *testing.T) {
 	shopIPs := s.podAddresses(t, "shop")
 	s.cluster.PowerOff()
 
+	// Add the new cluster's API servers, 10.77.0.21 and 10.77.0.22, to the section "vip" of headgate.yaml.
 	s.addToSection(t, "vip",
 		fmt.Sprintf("controlPlane: {address: %s, nodes: [%s, %s]}", controlPlaneVIP, kubelab.Address(21), kubelab.Address(22)))
 	s.runOnEdges(t, "headgate reload && systemctl restart headgate-vip")
@@ -135,6 +139,6 @@ func (s *clusterSite) testTotalPowerLoss(t *testing.T) {
 	s.cluster.PowerOn()
 	s.cluster.AwaitNodes(t)
 	s.awaitReadyServers(t)
-	s.rollOut(t)
+	s.rollOut(t) // restarts the shop's pods, and checks that the edge hosts learn their new addresses
 	s.runOnEdges(t, "headgate status --wait")
 }

@@ -24,6 +24,12 @@ import (
 //   - "left": it has shut down gracefully.
 //   - "lost" and "regained": a single detector has failed or recovered.
 //   - "clash": two processes use the same host name.
+//
+// For example, a.awaitEvent(t, "crashed", "b") waits until host a reports that host b has crashed.
+// FalseCrashes and FalseSilences in the status count the reports that turned out to be false alarms.
+
+// packetLossSeed seeds a simulated switch, so that its random losses are the same in each run.
+const packetLossSeed = 1
 
 func TestHealthyHostsUseAllThreeDetectors(t *testing.T) {
 	_, hosts := newHostsOnLAN(t, "a", "b", "c")
@@ -86,7 +92,7 @@ func TestCutCableCausesSilenceUntilRepaired(t *testing.T) {
 
 // The network drops 20 % of the frames, duplicates 20 %, and delays all of them. No host may be declared dead.
 func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
-	faultySwitch := netns.NewSwitch(t, 1)
+	faultySwitch := netns.NewSwitch(t, packetLossSeed)
 	hosts := newHosts(t, faultySwitch, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
@@ -106,12 +112,12 @@ func TestLossDuplicatesAndDelayAreTolerated(t *testing.T) {
 }
 
 func TestOneWayCutIsSilenceOnlyForTheReceiver(t *testing.T) {
-	faultySwitch := netns.NewSwitch(t, 1)
+	faultySwitch := netns.NewSwitch(t, packetLossSeed)
 	hosts := newHosts(t, faultySwitch, "a", "b")
 	startAll(t, hosts...)
 	a, b := hosts[0], hosts[1]
 	ends := []netns.End{{Namespace: a.Namespace, Interface: "eth0"}, {Namespace: b.Namespace, Interface: "eth0"}}
-	faultySwitch.Set(ends[0], ends[1], netns.Fault{Cut: true})
+	faultySwitch.Set(ends[0], ends[1], netns.Fault{Cut: true}) // drops the frames from a to b, but not those from b to a
 	b.awaitEvent(t, "silent", "a")
 	a.awaitEvent(t, "lost", "b") // a's TCP session fails, because it needs both directions
 	if unexpected := a.eventsOfKind("silent", "crashed"); len(unexpected) > 0 {
@@ -262,7 +268,8 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	before := a.status(t)
 	send := func(frame []byte) {
 		t.Helper()
-		if _, err := conn.WriteTo(frame, &packet.Addr{HardwareAddr: frame[:6]}); err != nil {
+		destinationMAC := frame[:6]
+		if _, err := conn.WriteTo(frame, &packet.Addr{HardwareAddr: destinationMAC}); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -276,12 +283,15 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	}
 	netns.Eventually(t, waitTimeout, "both are counted", func() bool {
 		now := a.status(t)
+		// Unproven counts authentic packets from a process that has not proved to be alive.
 		replaysCounted := now.Status[0].Detectors[2].Unproven >= before.Status[0].Detectors[2].Unproven+20
 		forgeriesCounted := slices.ContainsFunc(now.Strangers, func(s heartbeat.RejectedSender) bool {
 			return s.Detector == "link:eth0" && s.From == mac.String() && s.ClaimedHost == "b" && s.Count >= 20
 		})
 		return replaysCounted && forgeriesCounted
 	})
+
+	// The recorded frame must also have no effect after b has restarted.
 	b.start(t)
 	a.awaitEvent(t, "up", "b")
 	fresh := a.status(t).Status[0]
@@ -315,7 +325,8 @@ func captureFrame(t *testing.T, conn *packet.Conn, from net.HardwareAddr) []byte
 		if err != nil {
 			t.Fatal(err)
 		}
-		if net.HardwareAddr(buffer[6:12]).String() == from.String() {
+		sourceMAC := net.HardwareAddr(buffer[6:12])
+		if sourceMAC.String() == from.String() {
 			return slices.Clone(buffer[:n])
 		}
 	}

@@ -24,6 +24,12 @@ import (
 
 // This file has the scenarios with misconfigured hosts, foreign machines and changing interfaces.
 // The "owner" is the edge host that holds the virtual IP address (VIP).
+//
+// Each host runs nginx (StartProxy) and the VIP process (StartVIP), and KillBoth kills the two. The hosts share the dual-stack VIP "web",
+// whose addresses are viplab.Web4() and viplab.Web6(). lab.AwaitSettled waits until the hosts agree on an owner, and returns that host.
+//
+// A takeover means that a host adds the VIP to its interface. For example, lab.assertTakeoversWithoutOverlap(t, "a stop", 1) expects one
+// takeover since lab.beginObservation, and checks that two hosts never held the VIP at once. The string is only for failure messages.
 
 // A host that joins under the owner's name must not take the VIP, and its status must report the duplicate name.
 func testDuplicateHostName(t *testing.T, proxy *viplab.Proxy) {
@@ -70,6 +76,7 @@ func testWrongGossipKey(t *testing.T, proxy *viplab.Proxy) {
 	})
 	time.Sleep(time.Second) // gives an unwanted move time to happen
 	lab.assertTakeoversWithoutOverlap(t, "a host has another key", 0)
+	// Occupant is the MAC address of a machine that already uses the VIP.
 	if s := b.Status(t); s.VIPs[0].Occupant != a.Namespace.HardwareAddr(t, viplab.Interface).String() {
 		t.Errorf("occupant %q", s.VIPs[0].Occupant)
 	}
@@ -79,19 +86,21 @@ func testWrongGossipKey(t *testing.T, proxy *viplab.Proxy) {
 	lab.AwaitSettled(t)
 }
 
+// If another program listens on the gossip port, the VIP process must exit with an error that names the port, and must not take the VIP.
 func testGossipPortInUse(t *testing.T, proxy *viplab.Proxy) {
+	const gossipPort = 7946
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("")})
 	a := lab.Hosts[0]
 	var listener net.Listener
 	err := a.Namespace.Do(func() (err error) {
-		listener, err = net.Listen("tcp", netip.AddrPortFrom(viplab.Address4(a.Number), 7946).String())
+		listener, err = net.Listen("tcp", netip.AddrPortFrom(viplab.Address4(a.Number), gossipPort).String())
 		return err
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = listener.Close() }()
-	a.SpawnVIP(t)
+	a.SpawnVIP(t) // starts the process without waiting for it
 	netns.Eventually(t, viplab.WaitTimeout, "the process gives up", func() bool { return !a.Running() })
 	if log := a.Log(); !strings.Contains(log, "7946") || !strings.Contains(log, "in use") {
 		t.Errorf("it says:\n%s", log)
@@ -221,7 +230,7 @@ func testForgedHeartbeats(t *testing.T, proxy *viplab.Proxy) {
 				t.Fatal(err)
 			}
 		}
-		if p := other.Status(t).Members[0]; p.Alive {
+		if p := other.Status(t).Members[0]; p.Alive { // the only other member is the killed owner
 			t.Fatalf("recordings brought %s back: %+v", p.Host, p)
 		}
 	}
@@ -276,7 +285,7 @@ func testDeletedAddressIsRestored(t *testing.T, proxy *viplab.Proxy) {
 			len(lab.kernel.Events(t, viplab.Web6(), lab.observedSince)) >= 2
 	})
 	lab.awaitSoleOwner(t, owner, "somebody deleted the addresses")
-	lab.assertTakeoversWithoutOverlap(t, "somebody deleted the addresses", 1)
+	lab.assertTakeoversWithoutOverlap(t, "somebody deleted the addresses", 1) // the owner has added the addresses again
 	lab.assertClientsRecovered(t, "somebody deleted the addresses")
 	if !strings.Contains(owner.Log(), "somebody else removed an address") {
 		t.Error("the removal is not logged")
@@ -338,7 +347,7 @@ func renameInterface(t *testing.T, n *netns.Namespace, from, to string) {
 	t.Helper()
 	var own []netip.Prefix
 	for _, a := range n.Addresses(t, from) {
-		if a.Addr().Is6() && a.Bits() < 128 {
+		if a.Addr().Is6() && a.Bits() < 128 { // skips the VIP, which is a /128
 			own = append(own, a)
 		}
 	}
@@ -352,6 +361,7 @@ func renameInterface(t *testing.T, n *netns.Namespace, from, to string) {
 	}
 }
 
+// A graceful handover must lose no request with an MTU of 1280 bytes, the minimum for IPv6.
 func testSmallMTU(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true")})
 	for _, h := range lab.Hosts {
@@ -379,7 +389,8 @@ func testIPv6OnlyHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab.Start(t)
 	owner := lab.AwaitSettled(t)
 	lab.awaitSoleOwner(t, owner, "a start")
-	client := viplab.NewClient(t, lab.Client, viplab.Web6(), 4*time.Millisecond)
+	const requestInterval = 4 * time.Millisecond
+	client := viplab.NewClient(t, lab.Client, viplab.Web6(), requestInterval)
 	lab.clients = []*viplab.Client{client}
 	lab.awaitClientsServed(t)
 	lab.beginObservation(t)
