@@ -19,7 +19,11 @@ import (
 var update = flag.Bool("update", false, "rewrite the expected files")
 
 // TestImport is a golden test. Each archive has the input keepalived.conf, any included files, and the expected headgate.yaml and
-// findings. The archive's comment may set options, one per line: "id: edge1", "include" or "peer: 10.0.0.1".
+// findings (the importer's messages to the user). The archive's comment may set options, one per line:
+//
+//	id: edge1       selects the conditional lines that begin with @edge1
+//	include         follows include statements to other files of the archive
+//	peer: 10.0.0.1  adds a host to the unicast peers of the input
 func TestImport(t *testing.T) {
 	names, err := filepath.Glob("testdata/*.txtar")
 	if err != nil || len(names) == 0 {
@@ -96,7 +100,7 @@ func updateGolden(t *testing.T, name string, archive *txtar.Archive, got map[str
 	t.Helper()
 	var kept []txtar.File
 	for _, f := range archive.Files {
-		if _, ours := got[f.Name]; !ours {
+		if _, isOutput := got[f.Name]; !isOutput {
 			kept = append(kept, f)
 		}
 	}
@@ -156,7 +160,8 @@ func TestSyntaxErrors(t *testing.T) {
 	}
 }
 
-// manyParameters returns a file that defines n parameters. Their names are made distinct by writing their number in base 26, with letters.
+// manyParameters returns a file that defines n parameters, which are keepalived's variables: "$P_=x", "$PB_=x", "$PC_=x" and so on.
+// Each name contains the parameter's index in base 26, written with letters.
 func manyParameters(n int) string {
 	var b strings.Builder
 	for i := range n {
@@ -169,15 +174,20 @@ func manyParameters(n int) string {
 	return b.String()
 }
 
-// doubling returns a file in which each parameter expands to two copies of the previous one.
+// doubling returns a file in which each parameter expands to two copies of the previous one. For n = 3:
+//
+//	$A=x
+//	$AA=${A}${A}
+//	$AAA=${AA}${AA}
+//	b ${AAA}
 func doubling(n int) string {
 	var b strings.Builder
 	b.WriteString("$A=x\n")
 	for i := 1; i < n; i++ {
-		last := "A" + strings.Repeat("A", i-1)
-		b.WriteString("$" + last + "A=${" + last + "}${" + last + "}\n")
+		name, previous := strings.Repeat("A", i+1), strings.Repeat("A", i)
+		b.WriteString("$" + name + "=${" + previous + "}${" + previous + "}\n")
 	}
-	b.WriteString("b ${A" + strings.Repeat("A", n-1) + "}\n")
+	b.WriteString("b ${" + strings.Repeat("A", n) + "}\n")
 	return b.String()
 }
 
@@ -203,14 +213,15 @@ func TestIncludesAreLimited(t *testing.T) {
 func TestManyFindingsAreBounded(t *testing.T) {
 	var b strings.Builder
 	for range 300 {
-		b.WriteString("nonsense" + strings.Repeat("x", b.Len()%977) + "\n")
+		padding := b.Len() % 977 // an arbitrary prime, so that the length varies from line to line
+		b.WriteString("nonsense" + strings.Repeat("x", padding) + "\n")
 	}
 	b.WriteString("vrrp_instance A {\nvirtual_router_id 1\nvirtual_ipaddress {\n192.0.2.1\n}\n}\n")
 	result, err := Import(Source{"k.conf", []byte(b.String())}, Options{})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n := len(result.Findings); n > maxFindings+1 {
+	if n := len(result.Findings); n > maxFindings+1 { // one extra finding says how many were dropped
 		t.Errorf("%d findings", n)
 	}
 	for _, f := range result.Findings {
@@ -290,6 +301,8 @@ auth_pass hunter2
 	}
 }
 
+// A line that names a script has the form: KEYWORD "PROGRAM ARGUMENTS" [USER [GROUP]]. readCommand first splits the line into words and
+// resolves the escapes. It then splits the second word again, into the program and its arguments.
 func TestCommands(t *testing.T) {
 	for _, c := range []struct {
 		raw  string
@@ -301,6 +314,7 @@ func TestCommands(t *testing.T) {
 		{raw: `notify /bin/x nobody nogroup`, argv: []string{"/bin/x"}, user: []string{"nobody", "nogroup"}},
 		{raw: `notify "/bin/x a 'b c' d''e" nobody`, argv: []string{"/bin/x", "a", "b c", "de"}, user: []string{"nobody"}},
 		{raw: `notify '/bin/x a'`, argv: []string{"/bin/x", "a"}},
+		// \x41 is a hexadecimal "A", \102 is an octal "B", and \cA is Control-A. The tab separates two arguments.
 		{raw: `notify "/bin/x \"a\" \\ \x41\102\cA\t1"`, argv: []string{"/bin/x", `"a"`, `\`, "AB\x01", "1"}},
 		{raw: `notify abc" efg h "jkl`, argv: []string{"abc", "efg", "h", "jkl"}},
 		{raw: `notify`, err: errNoProgram},

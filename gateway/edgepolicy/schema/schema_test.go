@@ -28,6 +28,7 @@ func TestGeneratedFilesAreCurrent(t *testing.T) {
 	}
 }
 
+// Every field of an EdgePolicy's spec, at any depth, needs a description that ends with a period.
 func TestEveryFieldIsDocumented(t *testing.T) {
 	var check func(path string, fields []filter.SpecField)
 	check = func(path string, fields []filter.SpecField) {
@@ -35,7 +36,7 @@ func TestEveryFieldIsDocumented(t *testing.T) {
 			if !strings.HasSuffix(f.Doc, ".") {
 				t.Errorf("%s.%s needs a sentence: in the tag doc, or for a block from a method Doc of its type", path, f.Name)
 			}
-			schemaType, goType := openAPIType(f.Type)
+			schemaType, goType := openAPIType(f.Type) // for example, *[]string gives "array" and []string
 			// Unwrap lists and maps to reach their element type.
 			for {
 				isMap := schemaType == objectType && goType.Kind() == reflect.Map
@@ -79,7 +80,8 @@ func TestCRDPreservesUnknownFieldsAndNulls(t *testing.T) {
 		}
 		prunesNull := !n.Nullable && path != "spec"
 		canHaveFields := n.Type == objectType || n.Type == anyType
-		prunesUnknownFields := canHaveFields && !n.PreservesUnknown && n.AdditionalProperties == nil
+		isMap := n.AdditionalProperties != nil // a map accepts any key
+		prunesUnknownFields := canHaveFields && !n.PreservesUnknown && !isMap
 		if prunesNull || prunesUnknownFields {
 			t.Errorf("the API server would prune values at %s: %+v", path, n)
 		}

@@ -4,7 +4,14 @@ local fixture = require "spec.support.fixture"
 local UPGRADE_RESPONSE = "HTTP/1.1 101 Echo\r\n\r\n"
 
 --- Run the liveness probe GET /v1/echo against a fake proxy. The client sends "a", "b" and "c", and the result is all that it receives.
--- `proxy` describes the proxy's state. The optional change(proxy, meta) modifies that state just before "b" arrives.
+-- The endpoint must echo only while the proxy can serve traffic.
+-- @tparam table proxy the proxy's state
+--   revision: the version number of the loaded configuration; nil or 0 means that there is no configuration
+--   listeners: the number of listeners, 2 by default
+--   retired: true once a reload has replaced this nginx worker
+--   dropped: the number of connections that nginx has dropped, 3 by default; the endpoint must ignore it
+-- @tparam[opt] function change is called as change(proxy, meta) to modify the state just before "b" arrives.
+--   `meta` is the shared dict from which the endpoint reads the revision.
 local function run_echo(proxy, change)
     local meta, sent, client_bytes = fixture.dict(), {}, { "a", "b", "c" }
     meta:safe_set("revision", proxy.revision)
@@ -21,12 +28,13 @@ local function run_echo(proxy, change)
             return table.remove(client_bytes, 1)
         end,
     }
-    echo.new({
+    local handle_request = echo.new({
         ngx = { req = { socket = function() return socket end }, exit = function() end },
         meta = meta, config = { listeners = proxy.listeners or 2 },
         retired = function() return proxy.retired end,
         exposition = { connections = function() return { dropped = proxy.dropped or 3 } end },
-    })()
+    })
+    handle_request()
     return table.concat(sent)
 end
 
@@ -51,7 +59,8 @@ describe("the echo endpoint", function()
     end)
 
     it("goes on when nginx has dropped a connection, because a full proxy is alive", function()
-        assert.equal(run_echo({ revision = 1 }, function() end),
-            run_echo({ revision = 1 }, function(p) p.dropped = 4 end))
+        local without_drop = run_echo({ revision = 1 }, function() end)
+        local with_drop = run_echo({ revision = 1 }, function(p) p.dropped = 4 end)
+        assert.equal(without_drop, with_drop)
     end)
 end)

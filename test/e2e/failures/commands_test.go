@@ -13,27 +13,32 @@ import (
 )
 
 // This test installs four Ingresses that fail for different reasons: a wrong backend port, a rate limit, an IP allow-list and a
-// missing class. The diagnostic commands and the logs must name each reason. Every Ingress serves <name>.test.
+// missing class. The diagnostic commands and the logs must name each reason. failureCase.install creates an Ingress and a Service
+// with the case's name, which serve http://<name>.test/app.
 func TestCommandsReportFailureReasons(t *testing.T) {
 	t.Parallel()
 	s := newTestGateway(t, "")
 	s.Configure("accessLog: {path: " + s.accessLog + "}") // the default format
+	// refusingEndpoints are port 81 of three loopback addresses, where nothing listens.
 	failureCase{name: "port", endpoints: refusingEndpoints}.install(t, s)
 	failureCase{name: "limit", annotations: annotate("limit-rpm=1")}.install(t, s)
 	failureCase{name: "office", annotations: annotate("whitelist-source-range=198.51.100.0/24")}.install(t, s)
-	failureCase{name: "classless", edit: [2]string{"  ingressClassName: edge\n", ""}}.install(t, s)
+	removeClass := [2]string{"  ingressClassName: edge\n", ""} // a text of the Ingress manifest, and its replacement
+	failureCase{name: "classless", edit: removeClass}.install(t, s)
 	s.Start()
 	s.Settle(t)
 	// command returns a function that runs a headgate command and returns its output. Some commands show only the last 30 seconds, so the
 	// function first sends ten more requests to each of two failing routes.
 	command := func(args ...string) func() string {
 		return func() string {
-			sendGETs("/app", 10)(t, s, "port.test")
-			sendGETs("/app", 10)(t, s, "limit.test")
+			sendTenRequests := sendGETs("/app", 10)
+			sendTenRequests(t, s, "port.test")
+			sendTenRequests(t, s, "limit.test")
 			return s.Output(args...)
 		}
 	}
 
+	// awaitLineContaining repeats the command until a single line of its output contains all the given texts.
 	awaitLineContaining(t, command("status"), "% of the requests for port.test", "connection-refused", "Check targetPort")
 	awaitLineContaining(t, command("top", "--once"), "limit.test to Ingress default/limit", "rate-limited", "limit-rpm")
 	if top := s.Output("top", "--once"); strings.Contains(top, "backends default/limit") {
@@ -70,6 +75,8 @@ func TestNginxErrorIsLoggedAsInternalError(t *testing.T) {
 	s.awaitAccessLog(t, logLine{Host: "upload.test", Reason: "internal-error", Status: 500})
 }
 
+// The daemon reports the condition MostRoutesLost when most of its routes disappear. A restart must not clear that warning, although the
+// new process has never served those routes.
 func TestLostRoutesAreStillReportedAfterRestart(t *testing.T) {
 	t.Parallel()
 	s := newTestGateway(t, "")

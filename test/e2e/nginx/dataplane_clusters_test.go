@@ -14,13 +14,20 @@ import (
 	"headgate/test/kit/product"
 )
 
+// In these tests, startProxyWithUpstream and serveUpstream start a real nginx that routes the host a.test to one upstream.
+// requestFromEach sends one request from each client. It returns the number of requests per backend name, and the number of clients that
+// reached a different backend than with their previous request.
+
 // twoClusters returns an upstream whose endpoints (peers) are spread over two Kubernetes clusters, blue and green. The weights of the
 // clusters add up to 100, so an empty greenShare sends all traffic to blue.
 func twoClusters(blue, green []model.Peer, greenShare model.ClusterShare) *model.Upstream {
 	greenShare.Name = "green"
 	u := &model.Upstream{ID: testUpstreamID, Clusters: &model.Clusters{
 		Shares: []model.ClusterShare{{Name: "blue", Weight: 100 - greenShare.Weight}, greenShare},
-		First:  "blue", TestNetworks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
+		// Sticky sessions that began before there was a second cluster belong to this cluster.
+		First: "blue",
+		// Clients in these networks may select a cluster with a request header.
+		TestNetworks: []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")},
 	}}
 	u.Peers = append(u.Peers, blue...)
 	for _, p := range green {
@@ -65,6 +72,7 @@ func TestClusterHeader(t *testing.T) {
 	t.Parallel()
 	blue, green := startClusterPods(t, "blue", 1), startClusterPods(t, "green", 1)
 	p := startProxyWithUpstream(t, twoClusters(blue, green, model.ClusterShare{}))
+	// want is the name of the backend that must respond, or the status code if the request must reach no backend.
 	expect := func(cluster, want string) {
 		t.Helper()
 		header := map[string]string{model.ClusterHeader: cluster, "X-Forwarded-For": "192.0.2.1"}
@@ -79,7 +87,7 @@ func TestClusterHeader(t *testing.T) {
 	}
 	expect("green", "green-0")
 	expect("blue", "blue-0")
-	expect("gren", "503")
+	expect("gren", "503") // misspelled on purpose
 
 	p.setUpstream(twoClusters(blue, nil, model.ClusterShare{}))
 	expect("green", "503")
@@ -115,8 +123,13 @@ func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		blue      []model.Peer
-		reconnect time.Duration
-	}{"refusing": {refusing, 0}, "silent": {silent, 0}, "silent with reconnects": {silent, 10 * time.Millisecond}} {
+		reconnect time.Duration // if positive, the proxy abandons a connection attempt after this time and starts a new one
+	}{
+		"refusing":               {blue: refusing},
+		"silent":                 {blue: silent},
+		"silent with reconnects": {blue: silent, reconnect: 10 * time.Millisecond},
+	} {
+		// Green may take over if it has any weight, or if it is a standby, which gets traffic only when the weighted clusters fail.
 		for _, share := range []model.ClusterShare{{Weight: 1}, {Standby: true}} {
 			u := twoClusters(c.blue, green, share)
 			u.Reconnect = c.reconnect
@@ -132,6 +145,8 @@ func TestRequestsFailOverFromDeadCluster(t *testing.T) {
 	}
 }
 
+// Sticky sessions begin while blue is the only cluster, and more begin as the weight shifts to green. No session may change its backend,
+// even when blue's weight reaches 0.
 func TestSessionsStayInTheirCluster(t *testing.T) {
 	t.Parallel()
 	blue, green := startClusterPods(t, "blue", 3), startClusterPods(t, "green", 1)
@@ -149,7 +164,9 @@ func TestSessionsStayInTheirCluster(t *testing.T) {
 				t.Errorf("%+v: %d sessions moved when green got weight %d", cookie, moved, weight)
 			}
 		}
-		if got := (&sessionClient{cookie: "INGRESSCOOKIE=0123456789abcdef"}).get(p, "/"); got != "green-0" {
+		// Blue now has weight 0, so a client with an invalid cookie must go to green, like any new client.
+		clientWithInvalidCookie := &sessionClient{cookie: "INGRESSCOOKIE=0123456789abcdef"}
+		if got := clientWithInvalidCookie.get(p, "/"); got != "green-0" {
 			t.Errorf("%+v: a made-up cookie has reached %s at weight 0", cookie, got)
 		}
 	}
@@ -175,7 +192,9 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 					idle++
 				}
 			}
-			if idle != wantIdle || len(open)-idle != wantBusy || activity.LastRequest == nil || activity.LastSession != nil {
+			busy := len(open) - idle
+			sawRequest, sawStickySession := activity.LastRequest != nil, activity.LastSession != nil
+			if idle != wantIdle || busy != wantBusy || !sawRequest || sawStickySession {
 				return fmt.Errorf("the connections are %v, and the activity is %+v", open, activity)
 			}
 			return nil
@@ -191,9 +210,9 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 	defer webSocket.Close()
 	_, err = fmt.Fprint(webSocket, "GET / HTTP/1.1\r\nHost: a.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 	product.Must(t, err)
-	expect(1, 0)
+	expect(1, 0) // the WebSocket keeps its backend connection busy
 	p.get("a.test", "/")
-	expect(1, 1)
+	expect(1, 1) // the finished request has left an idle connection
 	webSocket.Close()
 	expect(0, 1)
 }

@@ -9,20 +9,27 @@ import (
 	"headgate/test/kit/product"
 )
 
+// Each test has a site: a namespace such as "test-101", a hostname (s.host, or $HOST in manifests), and a backend named "web".
+//
+//   - applyPolicy(name, spec) creates an EdgePolicy.
+//   - applySecret(name, key, value) creates a Secret.
+//   - applyIngress(name, pathPrefix, policies, annotation, value) routes a path of s.host to the backend. The annotation is optional.
+//   - applyGateway(policies) and applyHTTPRoute(name, policies, rule) serve a second hostname, s.routeHost, with the Gateway API.
+//   - expectResponse sends a request once, and awaitResponse retries it. Both expect a status code, or "web" for the backend's response.
+
 const (
 	// officeAddress is the client IP that the test policies allow. Requests without a From address count as outsiders.
 	officeAddress = "127.0.0.2"
 	onlyOffice    = "clients: {allow: [" + officeAddress + "]}"
 )
 
-// The list "except" of a policy exempts requests from that policy only, and an ambiguous path cannot use an exemption. Each Ingress is
-// given as a name, a path prefix and the policies that it references. The result "web" means that the backend responded.
+// The list "except" of a policy exempts requests from that policy only, and an ambiguous path cannot use an exemption.
 func TestExceptExemptsOnlyFromItsOwnPolicy(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.applyPolicy("office",
 		onlyOffice+", except: [{path: /public}, {path: /both/public}, {path: /old/public}, {methods: [HEAD]}, {host: alias.$HOST}]")
-	s.applyPolicy("closed", "maintenance: {}")
+	s.applyPolicy("closed", "maintenance: {}") // responds with 503
 	s.applyIngress("site", "/", "office", "server-alias", "alias."+s.host+", other."+s.host)
 	s.applyIngress("both", "/both", "office, closed")
 	s.applyGateway("office")
@@ -35,9 +42,15 @@ func TestExceptExemptsOnlyFromItsOwnPolicy(t *testing.T) {
 	s.expectResponse(httpclient.Request{Method: "HEAD", URL: "/"}, "200")
 	s.expectResponse(httpclient.Request{Method: "HEAD", URL: "/", Header: []string{"X-HTTP-Method-Override: GET"}}, "403")
 	for url, want := range map[string]string{
-		"/": "403", "/public": "web", "/public/a?b": "web", "/publicity": "403", "/?/public": "403", "/both/public": "503",
+		// An exempt path is a prefix of whole path segments.
+		"/": "403", "/public": "web", "/public/a?b": "web", "/publicity": "403", "/?/public": "403",
+		// This path is exempt from "office", but "closed" still applies.
+		"/both/public": "503",
+		// Paths with any form of ".." are ambiguous.
 		"/public/../a": "403", "/public/..;/a": "403", "/public/%2e%2e/a": "403", "/public/%252e%252e/a": "403", "/a/../public": "403",
+		// Only one of the two aliases is exempt.
 		"http://alias." + s.host + "/": "web", "http://other." + s.host + "/": "403",
+		// The HTTPRoute inherits "office" and its exemptions from the Gateway.
 		httpRouteURL + "/old/a": "403", httpRouteURL + "/old/public": "web", httpRouteURL + "/old/public/..%2fa": "403",
 	} {
 		s.expectResponse(get(url), want)
@@ -53,6 +66,7 @@ func TestAuthURLDoesNotBypassPoliciesOfItsTarget(t *testing.T) {
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}]")
 	s.applyPolicy("office", onlyOffice)
 	s.applyPolicy("closed", "maintenance: {bypass: ["+officeAddress+"]}")
+	// Each policy gets two routes. For example, /office has no policy itself, but its auth-url calls /server/office, which has "office".
 	for _, name := range []string{"keys", "office", "closed"} {
 		s.applyIngress("server-"+name, "/server/"+name, name)
 		s.applyIngress(name, "/"+name, "", "auth-url", "http://$host/server/"+name)
@@ -80,7 +94,7 @@ func TestHostPoliciesNeedNoReloadAndSurviveReboot(t *testing.T) {
 
 	applyBasePolicy(onlyOffice)
 	s.awaitResponse(get("/"), "403")
-	conf, err := os.Stat(d.Path("run/nginx.conf"))
+	confBefore, errBefore := os.Stat(d.Path("run/nginx.conf"))
 	s.applySecret("keys", "ann", "0123456789abcdef0123")
 	s.applyPolicy("keys", "authenticate: [{apiKey: {secret: keys}}]")
 	s.applyIngress("site", "/", "keys")
@@ -89,8 +103,9 @@ func TestHostPoliciesNeedNoReloadAndSurviveReboot(t *testing.T) {
 	s.expectResponse(get("/"), "401")
 	s.expectResponse(get("/", key), "web")
 	s.expectResponse(httpclient.Request{URL: "/", From: officeAddress, Header: []string{key}}, "403")
-	if now, nowErr := os.Stat(d.Path("run/nginx.conf")); err != nil || nowErr != nil || !now.ModTime().Equal(conf.ModTime()) {
-		t.Errorf("nginx.conf was written again (%v, %v)", err, nowErr)
+	confAfter, errAfter := os.Stat(d.Path("run/nginx.conf"))
+	if errBefore != nil || errAfter != nil || !confAfter.ModTime().Equal(confBefore.ModTime()) {
+		t.Errorf("nginx.conf was written again (%v, %v)", errBefore, errAfter)
 	}
 
 	// Simulate a reboot: start nginx alone, without the daemon, the manifests or the runtime folder.

@@ -21,8 +21,12 @@ const (
 	// proxyPackages are the dependencies of headgate's package. They are downloaded into the image's folder /closure but not installed,
 	// so that the tests can install them without internet access.
 	proxyPackages = "nginx libnginx-mod-http-lua lua-resty-core lua-resty-lrucache lua-cjson"
-	// buildImageScript takes the codename, basePackages, proxyPackages and the output folder as arguments.
-	// Its last step masks the units that would open a login terminal or access the internet.
+	// buildImageScript takes the codename ($1), basePackages ($2), proxyPackages ($3) and the output folder ($4) as arguments.
+	//
+	// The variable "download" holds a second script, which mmdebstrap runs after it has installed the base packages. In that script, $1 is
+	// the root folder of the new image. Only $3 stands outside the single quotes, so the outer script inserts proxyPackages there.
+	//
+	// The loop at the end masks the units that would open a login terminal or access the internet.
 	buildImageScript = `download='rm -f "$1"/var/cache/apt/archives/*.deb
 	APT_CONFIG="$MMDEBSTRAP_APT_CONFIG" apt-get -qq --yes --no-install-recommends --download-only install '$3'
 	mkdir "$1/closure" && mv "$1"/var/cache/apt/archives/*.deb "$1/closure/"'
@@ -35,9 +39,10 @@ done`
 
 // ensureBaseImage returns the folder of the base image, and builds the image first if it is not in the cache.
 func ensureBaseImage(ctx context.Context) (string, error) {
-	suite := debianCodenames[*debian]
+	suite := debianCodenames[*debian] // the test flag -debian selects the version
 	return cachedFolder(suite, []string{basePackages, proxyPackages, buildImageScript}, func(dir string) error {
-		return shell(ctx, "", buildImageScript, suite, basePackages, proxyPackages, dir)
+		const currentDir = "" // the script's working directory
+		return shell(ctx, currentDir, buildImageScript, suite, basePackages, proxyPackages, dir)
 	})
 }
 
@@ -61,7 +66,8 @@ func cachedFolder(name string, inputs []string, fill func(dir string) error) (st
 		return "", err
 	}
 	defer func() { _ = os.RemoveAll(tempDir) }()
-	if err := os.Chmod(tempDir, 0o755); err != nil { // the root folder of a system
+	// MkdirTemp creates a private folder, but this folder may become "/" of a test host, which all of its users must be able to read.
+	if err := os.Chmod(tempDir, 0o755); err != nil {
 		return "", err
 	}
 	if err := fill(tempDir); err != nil {

@@ -12,8 +12,19 @@ import (
 )
 
 // This file tests how an edge host falls back between its paths to a pod: a direct route, a VXLAN tunnel, a NodePort, or the default
-// route. AwaitPeers waits for the path to each node, as in "n1 route, n2 nodeport". Expect takes the name of the step and the number
-// of requests that may have failed in it.
+// route. An edge host is a machine outside the cluster that runs headgate.
+//
+// newLab starts the nodes n1 to n3 with one pod each, and a NodePort Service "web" that selects all pods. lab.Local is the nodes' own
+// network, and lab.Remote is a network behind a router. The tests use these helpers:
+//
+//   - lab.Expose(name, annotations, spec) adds another Service for the same pods, with an Ingress.
+//   - node.Drop discards the incoming packets that match an nftables expression, until node.Accept. node.Cut simulates a power loss.
+//   - edge.AwaitPeers waits for a Service's endpoints, each given as a node and the path to it: "n1 route, n2 nodeport". allRouted and
+//     allNodePorts are such lists for all three nodes, and twoRouted is "n1 route, n2 route".
+//   - edge.AwaitRoutes waits until headgate has installed exactly the given kernel routes, so no arguments means no routes.
+//     lab.BlockRoutes lists a route to each node's pod CIDR, which the lab calls a block.
+//   - traffic.AwaitPods(source, pods...) waits until each pod has served a request that arrived with that source IP.
+//   - traffic.Expect(step, maxFailures) checks how many requests failed in a step. cnilab.InFlight is the number of concurrent requests.
 
 // awaitOutput waits until the output of a headgate command contains all the words.
 func awaitOutput(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {
@@ -38,7 +49,10 @@ func checkNetworkPolicyRejection(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edg
 	}
 	edge.AwaitReport(func(r reach.Report) error {
 		for _, n := range r.Nodes {
-			if n.Way != wantPath || n.State != reach.Down || !strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects") || r.Frozen != "" {
+			isDownOnSamePath := n.Way == wantPath && n.State == reach.Down
+			namesCause := strings.Contains(n.Why, "a NetworkPolicy or a firewall rejects")
+			blamesEdgeHost := r.Frozen != "" // set if most nodes are lost at once, and headgate suspects a fault of its own host
+			if !isDownOnSamePath || !namesCause || blamesEdgeHost {
 				return fmt.Errorf("%+v, frozen: %q", n, r.Frozen)
 			}
 		}
@@ -92,7 +106,7 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 
 	for _, node := range lab.Nodes {
-		node.Drop("ip saddr %s tcp dport != 6443", edge.IPv4)
+		node.Drop("ip saddr %s tcp dport != 6443", edge.IPv4) // 6443 is the port of the Kubernetes API
 	}
 	traffic.AwaitPods(edge.IPv6, lab.Pods()...)
 	edge.AwaitPeers("web", allRouted)
@@ -107,7 +121,8 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	}
 	edge.AwaitReport(func(r reach.Report) error {
 		for _, n := range r.Nodes {
-			if (n.State == reach.Up) != n.Address.Is4() {
+			isUp, wantUp := n.State == reach.Up, n.Address.Is4()
+			if isUp != wantUp {
 				return fmt.Errorf("%s is %s by %s", n.Node, n.State, n.Family)
 			}
 		}
@@ -125,7 +140,7 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	lab.AddNode(4) // this node has no pod, so it drops traffic for the Service "local"
 	lab.AwaitNodePorts()
 	edge := lab.Local.AddEdge("reach: {mode: nodeport, probeInterval: 1s}")
-	edge.Shell("ip route add 10.96.0.0/16 via %s", lab.Nodes[0].IPv4)
+	edge.Shell("ip route add 10.96.0.0/16 via %s", lab.Nodes[0].IPv4) // send traffic for ClusterIPs to n1
 	clusterPolicyTraffic := startEdgeWithTraffic(t, lab, edge, allNodePorts)
 	edge.AwaitPeers("local", allNodePorts)
 	edge.AwaitRoutes()
@@ -133,7 +148,9 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	lab.Expose("virtual", "headgate.io/reach: service", servicePortSpec)
 	edge.AwaitPeers("virtual", "service")
 	clusterIPTraffic := lab.StartTraffic(edge.IPv4, "virtual")
-	clusterIPTraffic.AwaitPods(lab.Nodes[0].Blocks[0].Addr(), lab.Pods()[1:]...) // masqueraded by the first node
+	// n1 masquerades the requests, so the pods on other nodes see the first address of n1's pod CIDR.
+	masqueradedSource, podsOnOtherNodes := lab.Nodes[0].Blocks[0].Addr(), lab.Pods()[1:]
+	clusterIPTraffic.AwaitPods(masqueradedSource, podsOnOtherNodes...)
 	clusterIPTraffic.Expect("the ClusterIP", 0)
 	clusterIPTraffic.Stop()
 	localPolicyTraffic := lab.StartTraffic(edge.IPv4, "local")
@@ -167,13 +184,13 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 	}
 	edge.AwaitPeers("web", allNodePorts)
 	awaitOutput(t, lab, edge, "reach", "reach.vxlanPort", "4789 on Talos")
-	edge.Reload("  vxlanPort: 4789\n")
+	edge.Reload("  vxlanPort: 4789\n") // appends the line to the section "reach" of the configuration above
 	expectTunnelled("since the first response, with the wrong port and then the right one")
 
 	traffic.Stop()
 	checkNetworkPolicyRejection(t, lab, edge, reach.WayVXLAN)
 	for _, node := range lab.Nodes {
-		node.Shell("iptables -F policy")
+		node.Shell("iptables -F policy") // removes the rules of the emulated NetworkPolicy
 	}
 	traffic = lab.StartTraffic(edge.IPv4, "web")
 
@@ -184,9 +201,9 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 	expectTunnelled("the firewall allows the tunnel again")
 
 	node := lab.Nodes[2]
-	evictPod(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan")
+	evictPod(t, node.Pods[0], edge, traffic, "n1 vxlan, n2 vxlan") // the pod serves until only these endpoints remain
 	node.Leave()
-	node.Join(3)
+	node.Join(3) // the number selects the node's pod CIDR
 	lab.AwaitNodePorts()
 	node.AddPod()
 	expectTunnelled("a node returns with another MAC address")

@@ -22,6 +22,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The gateway of these tests serves two applications: flood.Healthy, and flood.Hung, whose backend never responds.
+// startEdge(t, workers, extraConfig) starts it with workerConnections (512) connections per nginx worker.
+
 // Requests pile up at a backend that never responds, while the nginx worker has fewer file descriptors than proxy.workerConnections
 // needs. The proxy must start rejecting those requests before the descriptors run out, so that other Services keep working.
 func TestHungServiceWithFewFileDescriptors(t *testing.T) {
@@ -30,6 +33,7 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	gateway := edge{site: flood.NewSite(t, "127.0.0.1")}
 	gateway.Gateway = product.NewGateway(t, "proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 1}")
 	gateway.Write("site.yaml", gateway.site.Manifests())
+	// Start `headgate run` under prlimit, so that the daemon and its nginx may open only 512 files each.
 	gateway.Cmd = exec.Command("prlimit", append([]string{"--nofile=512"}, gateway.Command("run").Args...)...)
 	gateway.Cmd.Env = gateway.Command("run").Env
 	gateway.Cmd.Stderr = gateway.Log
@@ -38,9 +42,11 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 	gateway.Settle(t)
 
 	client := gateway.client(flood.HTTP1, floodIP)
-	check := gateway.expectUndisturbed(t, client, 5)
-	gateway.floodHungBackend(t, client, flood.Hung, 512)
-	check()
+	// WebSockets that were opened before the flood must survive it, and a new route must still take effect without a reload.
+	const webSockets, floodRequests = 5, 512
+	checkUndisturbed := gateway.expectUndisturbed(t, client, webSockets)
+	gateway.floodHungBackend(t, client, flood.Hung, floodRequests) // each request must wait at the backend or get 503
+	checkUndisturbed()
 	wantStatus := regexp.MustCompile(`file-descriptors \(fullest-worker\).*Service hung/hung`)
 	product.Until(t, "the status names the Service that holds the descriptors", func() bool {
 		return wantStatus.MatchString(gateway.Output("status"))
@@ -52,6 +58,8 @@ func TestHungServiceWithFewFileDescriptors(t *testing.T) {
 func TestSlowUploadsOverHTTP2(t *testing.T) {
 	t.Parallel()
 	const openFiles = 2*workerConnections + 1024 // the worker's limit of file descriptors
+	const maxAcceptedUploads = openFiles / 2
+	// 22 HTTP/2 connections with 100 streams each carry 2,200 uploads, which is more than the 2,048 file descriptors.
 	const sessions = 22
 	const streams = 100
 	gateway := startEdge(t, 1, "")
@@ -64,7 +72,8 @@ func TestSlowUploadsOverHTTP2(t *testing.T) {
 			body, sender := io.Pipe()
 			t.Cleanup(func() { _ = sender.Close() })
 			go func() {
-				err := session.Post(t.Context(), flood.Hung, body, 2*int64(len(halfBody)))
+				contentLength := 2 * int64(len(halfBody))
+				err := session.Post(t.Context(), flood.Hung, body, contentLength)
 				if err != nil && strings.Contains(err.Error(), "status 507") {
 					refused.Add(1)
 				}
@@ -73,7 +82,7 @@ func TestSlowUploadsOverHTTP2(t *testing.T) {
 		}
 		mustGet(t, gateway.client(flood.HTTP2, neighbourIP), flood.Healthy)
 	}
-	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= sessions*streams-openFiles/2 })
+	product.Until(t, "the excess uploads are refused", func() bool { return refused.Load() >= sessions*streams-maxAcceptedUploads })
 	neighbour := gateway.client(flood.HTTP2, neighbourIP).NewSession()
 	defer neighbour.Close()
 	product.Must(t, neighbour.Post(t.Context(), flood.Healthy, strings.NewReader(string(halfBody)), int64(len(halfBody))))
@@ -101,6 +110,8 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 	flooder.Stall(flooding, gateway.client(flood.HTTP1, floodIP), flood.PartialHeaders, 2*openFiles)
 	product.Mentions(t, "Too many open files", func() string { return product.ErrorLogs(gateway.Dir) })
 
+	// Query the worker's state through its control socket, as the daemon does. The worker reserves spare descriptors for that socket, so
+	// each query may either succeed or report a full worker.
 	socket := filepath.Join(gateway.RuntimeDir, "proxy", "control.sock")
 	control := luapush.New(luapush.Config{Socket: socket, FailFastWhenFull: true})
 	for range 50 {
@@ -109,7 +120,7 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 		}
 	}
 	product.Until(t, "the proxy is full once its spare descriptors are taken too", func() bool {
-		holdConnections(flooding, socket)
+		holdConnections(flooding, socket) // opens up to 16 more connections, which stay open until the flood stops
 		_, err := control.State(t.Context())
 		return errors.Is(err, luapush.ErrFull)
 	})

@@ -14,24 +14,36 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These tests overload nginx from floodIP, and check that an unrelated client, the neighbour, is still served. They use these helpers:
+//
+//   - startEdge(t, workers, extraConfig) starts a gateway with workerConnections (512) connections per nginx worker. It serves two
+//     applications: flood.Healthy, and flood.Hung, whose backend never responds.
+//   - expectUndisturbed(t, client, n) opens n WebSockets and returns a check, which the tests defer. The check requires that the WebSockets
+//     still work, that a new route takes effect, and that nginx was not reloaded.
+//   - floodHungBackend(t, client, application, n) sends n requests. Some must be shed with 503, and all others must wait at the backend.
+//   - floodInBatches(t, neighbour, n, add) adds n flooding clients, eight at a time. A request of the neighbour must succeed after each batch.
+
 // Requests to a backend that never responds would use up all of nginx's connections. The proxy must shed the excess requests and
-// report the Service, while an unrelated client (the neighbour) notices nothing.
+// report the Service, while the neighbour notices nothing.
 func TestHungService(t *testing.T) {
 	t.Parallel()
 	for _, tc := range []struct {
 		protocol          flood.Protocol
 		workers, requests int
 	}{
-		{flood.HTTP1, 4, 4 * workerConnections},
-		{flood.TLS, 1, workerConnections},
-		{flood.HTTP2, 1, 2 * workerConnections}, // streams share the client connection, so each needs only a backend connection
+		// Each case sends twice as many requests as fit. An HTTP/1 request takes two connections: to the client and to the backend.
+		{protocol: flood.HTTP1, workers: 4, requests: 4 * workerConnections},
+		{protocol: flood.TLS, workers: 1, requests: workerConnections},
+		// HTTP/2 streams share the client connection, so each request takes only a backend connection.
+		{protocol: flood.HTTP2, workers: 1, requests: 2 * workerConnections},
 	} {
 		t.Run(string(tc.protocol), func(t *testing.T) {
 			t.Parallel()
 			gateway := startEdge(t, tc.workers, "")
 			defer gateway.expectUndisturbed(t, gateway.client(tc.protocol, neighbourIP), 5)()
 			gateway.floodHungBackend(t, gateway.client(tc.protocol, floodIP), flood.Hung, tc.requests)
-			if waiting := gateway.site.Waiting.Load(); waiting < int64(tc.requests/4) {
+			halfOfCapacity := int64(tc.requests / 4)
+			if waiting := gateway.site.Waiting.Load(); waiting < halfOfCapacity {
 				t.Errorf("only %d requests were admitted: one Service may use most of the host", waiting)
 			}
 			product.Mentions(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, gateway.metrics)
@@ -48,10 +60,11 @@ func TestHungServiceBesideALargerHealthyOne(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, "")
 	client := gateway.client(flood.HTTP1, floodIP)
-	defer gateway.expectUndisturbed(t, client, workerConnections/4)()
+	defer gateway.expectUndisturbed(t, client, workerConnections/4)() // each WebSocket takes two connections
 	gateway.floodHungBackend(t, client, flood.Hung, workerConnections)
 }
 
+// The auth-url of the application "login" points to the hung backend, so requests pile up during authentication. They must be shed too.
 func TestHungAuthenticationServer(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, "")
@@ -115,7 +128,7 @@ func TestReconnectingSlowClientIsClosedBeforeTheHandshake(t *testing.T) {
 			t.Cleanup(func() { _ = conn.Close() })
 			_, _ = io.WriteString(conn, flood.PartialHTTP2) // the proxy may have closed it already
 		}
-		if attempt%32 == 0 {
+		if attempt%32 == 0 { // check now and then that the neighbour is still served
 			mustGet(t, gateway.client(flood.HTTP2, neighbourIP), flood.Healthy)
 		}
 	}
@@ -144,7 +157,7 @@ func TestSmallWorkerHasRoomForABurstBesideSlowClients(t *testing.T) {
 	for range 15 {
 		burst = append(burst, beginRequest(t, neighbour, ""))
 	}
-	mustGet(t, neighbour, flood.Healthy) // now the worker has accepted all of them
+	mustGet(t, neighbour, flood.Healthy) // the 16th connection; its response shows that the worker has accepted the other 15
 	for _, finish := range burst {
 		finish(flood.PartialHeaders + "Connection: close\r\n\r\n")
 	}
@@ -192,7 +205,7 @@ func TestTrustedProxyHasNoLimitByAddress(t *testing.T) {
 		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, floodIP), flood.PartialBody, count)
 	})
 	for _, finish := range uploads {
-		finish(strings.Repeat("x", 99)) // the rest of the body
+		finish(strings.Repeat("x", 99)) // PartialBody announces 100 bytes and contains the first one
 	}
 }
 
@@ -203,6 +216,7 @@ func TestIdleBackendConnectionsAreReclaimed(t *testing.T) {
 	gateway := startEdge(t, 1, "upstreamKeepAlive: {timeout: 60s}")
 	var arrived atomic.Int64
 	complete := make(chan struct{})
+	// The backend delays its responses until the whole burst has arrived, so that each request needs its own connection.
 	backend := flood.Serve(t, "127.0.0.1", func(http.ResponseWriter, *http.Request) {
 		if arrived.Add(1) == burst {
 			close(complete)
@@ -216,10 +230,13 @@ func TestIdleBackendConnectionsAreReclaimed(t *testing.T) {
 	flooder.Request(t.Context(), client, "burst", burst)
 	flooder.Wait()
 
+	// Try to open more WebSockets than fit. They can fill 75 % of the worker only if it closes idle connections, which take a third.
 	open, err := client.OpenWebSockets(t.Context(), workerConnections)
 	defer open.CheckAndClose()
 	// Each WebSocket takes two connections: one to the client and one to the backend.
-	if percent := 100 * 2 * len(open) / workerConnections; percent < 75 || err == nil || !strings.Contains(err.Error(), "503") {
+	percent := 100 * 2 * len(open) / workerConnections
+	nextWasShed := err != nil && strings.Contains(err.Error(), "503")
+	if percent < 75 || !nextWasShed {
 		t.Errorf("WebSockets could use %d %% of the connections, and the next one got: %v", percent, err)
 	}
 }
@@ -227,7 +244,7 @@ func TestIdleBackendConnectionsAreReclaimed(t *testing.T) {
 func TestConnectionsSpreadOverWorkers(t *testing.T) {
 	t.Parallel()
 	const workers = 16
-	const webSockets = workers * workerConnections / 8 // four times what one worker can hold
+	const webSockets = workers * workerConnections / 8 // with two connections each, they would fill four of the 16 workers
 	gateway := startEdge(t, workers, "")
 	open, err := gateway.client(flood.HTTP1, neighbourIP).OpenWebSockets(t.Context(), webSockets)
 	defer open.CheckAndClose()

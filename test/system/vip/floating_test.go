@@ -16,12 +16,14 @@ import (
 
 // mockProvider simulates a cloud with floating IPs. There, a virtual IP address (VIP) moves only when its new owner calls the cloud's
 // API from a hook script. The mock uses static routes on the client, so that the hosts' ARP announcements have no effect.
+//
+// The test has one VIP, named "web", with the IPv4 address viplab.Web4() and the IPv6 address viplab.Web6().
 type mockProvider struct {
-	*failoverLab
-	dir string
+	*failoverLab        // the test network, with the edge hosts and the client's network namespace
+	dir          string // holds the hook script, and the files through which the script and the test communicate
 }
 
-// providerHook is the hook script, whose first argument is the host's name. It fails if the file refuse-HOST exists.
+// providerHook is the hook script. Its arguments are the host's name and the VIP's addresses. It fails if the file refuse-HOST exists.
 // Otherwise it writes its arguments to request-HOST, and waits until the test creates routed-HOST.
 const providerHook = `#!/bin/sh
 cd "$(dirname "$0")"
@@ -55,6 +57,8 @@ func (p *mockProvider) grantRequest(t *testing.T, h *viplab.Host) {
 	product.Must(t, os.WriteFile(p.path("routed-"+h.Name), nil, 0o600))
 }
 
+// awaitHookState waits until h reports the wanted result for the last hook run of the VIP's owner, which may be another host.
+// floating.Assigned means that the run succeeded, and floating.Failing means that it failed and will be retried.
 func awaitHookState(t *testing.T, h *viplab.Host, want floating.State) {
 	t.Helper()
 	netns.Eventually(t, viplab.WaitTimeout, fmt.Sprintf("%s reports the hook as %s", h.Name, want), func() bool {
@@ -72,6 +76,7 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 	a.Settings = provider.hookSettings(a, "2s")
 	b.Settings = provider.hookSettings(b, "10m")
 	product.Must(t, os.WriteFile(provider.path("refuse-b"), nil, 0o600))
+	// Host a starts first and takes the VIP. With nopreempt, it keeps the VIP when b joins.
 	a.StartProxy(t)
 	a.StartVIP(t)
 	provider.grantRequest(t, a)
@@ -105,7 +110,9 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 			t.Errorf("vip status on %s:\n%s", h.Name, out)
 		}
 	}
-	if faults := b.Status(t).HostConditions(config.Default()).Degrading().Messages(); !strings.Contains(fmt.Sprint(faults), failure) {
+	// `headgate status` must list the failure among the conditions that make b degraded.
+	faults := b.Status(t).HostConditions(config.Default()).Degrading().Messages()
+	if !strings.Contains(fmt.Sprint(faults), failure) {
 		t.Errorf("headgate status would show %q", faults)
 	}
 	lab.assertNoRequestFailed(t, "a move whose hook fails")
@@ -115,6 +122,7 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 	lab.awaitClientsServed(t)
 
 	t.Log("A drain returns only after the hook of the new owner has succeeded")
+	// Remove the files from the earlier hook runs of host a, so that its next run blocks until grantRequest.
 	product.Must(t, os.Remove(provider.path("routed-a")))
 	product.Must(t, os.Remove(provider.path("request-a")))
 	drained := make(chan error, 1)
