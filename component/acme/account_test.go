@@ -14,6 +14,10 @@ import (
 	"headgate/config"
 )
 
+// The test environment embeds the Manager, which orders certificates, and also acts as the fake CA. env.accounts holds the CA's accounts
+// with their status, and env.refusal is the CA's response to every new order. env.wantState(name, state, texts...) checks a certificate's
+// state, and that its error contains the texts.
+
 // issueShop starts a Manager with a fake CA and a fake clock, and waits until it has a certificate for the host name shop. The name is
 // requested by the namespace "a".
 func (e *testEnv) issueShop() {
@@ -44,6 +48,7 @@ func TestAnAccountThatTheCAHasLostIsRegisteredAgain(t *testing.T) {
 func TestADeactivatedAccountCanBeReplaced(t *testing.T) {
 	simulate(t, func(t *testing.T, env *testEnv) {
 		env.issueShop()
+		// The account's key is stored in a record that the hosts replicate, just like a certificate.
 		old := env.store.Get(accountPrefix + env.settings.CA)
 		env.withLock(func() {
 			for account := range env.accounts {
@@ -102,6 +107,7 @@ func TestTheCertificatesKeySignsARevocationOnlyIfItIsCompromised(t *testing.T) {
 			env.advance(5 * time.Second)
 		}
 		env.stop()
+		// The CA has recorded which key signed each of the three revocations.
 		if want := []string{"account", "account", "certificate"}; !slices.Equal(env.revokedBy, want) {
 			t.Errorf("signed by %v, want %v", env.revokedBy, want)
 		}
@@ -113,7 +119,7 @@ func TestKeyTypes(t *testing.T) {
 		env.issueShop()
 		for keyType, want := range map[config.KeyType]int{config.RSA2048: 2048, config.ECDSAP384: 384, config.ECDSAP256: 256} {
 			env.settings.KeyType = keyType
-			env.start()
+			env.start() // restarts the Manager with the new setting
 			env.renewShop()
 			var bits int
 			switch key := env.store.Get(shop).Leaf().PublicKey.(type) {

@@ -19,6 +19,7 @@ import (
 func worldWithClasses() *composetest.World {
 	w := composetest.NewWorld()
 	internal := netip.MustParseAddr("10.0.0.10")
+	// The first source translates Ingresses. It needs the names of the classes, and the proxy's settings need their addresses.
 	source := w.Options.Sources[0].(ingress.Source)
 	source.Classes = []ingress.Class{{Name: "internal", Aliases: []string{"private"}, OwnAddresses: true}, {Name: "traefik"}}
 	w.Options.Sources[0] = source
@@ -52,6 +53,8 @@ func wantHosts(t *testing.T, w *composetest.World, want ...string) {
 	}
 }
 
+// A class that the configuration lists is served even if its IngressClass is missing or names another controller.
+// ListedClasses maps each such Ingress to its class, with aliases resolved.
 func TestAListedClassIsServedByItsName(t *testing.T) {
 	w := worldWithClasses()
 	w.Spec("IngressClass traefik", "controller: traefik.io/ingress-controller")
@@ -78,12 +81,14 @@ func TestAManifestWithoutAClassFollowsTheDefaultClass(t *testing.T) {
 	w := worldWithClasses()
 	putInClass(w, "web", "", nil)
 	wantHosts(t, w)
-	w.Spec("IngressClass internal", "controller: example.org/other").(*snapshot.IngressClass).Default = true
+	class := w.Spec("IngressClass internal", "controller: example.org/other").(*snapshot.IngressClass)
+	class.Default = true
 	wantHosts(t, w, "shop.test/@internal: web")
-	w.Put("IngressClass internal", nil)
+	w.Put("IngressClass internal", nil) // deletes the class
 	wantHosts(t, w)
 }
 
+// A class can have its own tcp-services ConfigMap. Its ports (streams) must open only on the address of that class.
 func TestThePortsOfAClassAreOnItsAddresses(t *testing.T) {
 	w := worldWithClasses()
 	maps := []services.ClassPortMaps{{Class: "internal", TCP: snapshot.Key{Namespace: "a", Name: "tcp"}}}
@@ -94,6 +99,8 @@ func TestThePortsOfAClassAreOnItsAddresses(t *testing.T) {
 	}
 }
 
+// If auth-url points at one of the gateway's own addresses, the call is routed among the hosts of the class with that address.
+// "" is the class of the shared addresses. The settings of auth-url are stored in the field External of basicauth.Filter.
 func TestTheAddressOfAnAuthURLSelectsTheClass(t *testing.T) {
 	for url, want := range map[string]model.ClassName{"http://10.0.0.10/check": "internal", "http://192.0.2.1/check": ""} {
 		w := worldWithClasses()

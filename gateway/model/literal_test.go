@@ -27,17 +27,17 @@ func TestLiteralStart(t *testing.T) {
 		`/a\(b|c`:               "",
 		`/a\(b\|c`:              "/a(b|c",
 		`/a\d`:                  "/a",
-		`/a[](]|b`:              "",
+		`/a[](]|b`:              "", // a "]" at the start of a class is a literal, so the class includes the "("
 		`/a[]|(]b`:              "/a",
 		`/a[[:alpha:](]|b`:      "",
 		`/a\Q(\E|b`:             "",
-		`/a\c(|b`:               "",
+		`/a\c(|b`:               "", // \c turns the next character into a control character
 		"/a(?x)# (\n|b":         "",
 		"/a(?#()|b":             "",
 		"/a(*FAIL:()|b":         "",
 		"/a(?:b|c)":             "/a",
 		"/a(?<name>b|c)":        "/a",
-		"/straße":               "/stra",
+		"/straße":               "/stra", // the prefix ends at the first non-ASCII character
 		"/a)|b(":                "",
 		`/a\`:                   "",
 		`(?-i)/A\.b(?:/|\z)`:    "/a.b",
@@ -49,7 +49,7 @@ func TestLiteralStart(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: %q, want %q", pattern, got, want)
 		}
-		// The first length bytes of the pattern, without their backslashes, must spell the same prefix.
+		// The first length bytes of the pattern, without a leading "(?-i)" and without their backslashes, must spell the same prefix.
 		start := strings.TrimPrefix(pattern[:length], caseSensitivePrefix)
 		written := regexp.MustCompile(`\\(.)`).ReplaceAllString(start, "$1")
 		if strings.ToLower(written) != got {

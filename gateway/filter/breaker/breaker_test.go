@@ -8,9 +8,10 @@ import (
 )
 
 // TestPushedJSON checks the JSON that the proxy receives for an empty block, which has all the defaults.
+// The block is the field spec.breaker of an EdgePolicy, which configures a circuit breaker. The test's policy is named shop/p.
 func TestPushedJSON(t *testing.T) {
-	filtertest.Pushes(t, new(blocktest.World).Pushed(t, Kind(), `{}`),
-		`{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
+	got := new(blocktest.World).Pushed(t, Kind(), `{}`)
+	filtertest.Pushes(t, got, `{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.

@@ -4,9 +4,12 @@ local router = require "headgate.route.router"
 local rule_hosts = require "headgate.route.matching.hosts"
 local state = require "headgate.shared.state"
 
-local LISTENER = "shop/edge/http"
+-- The configuration lives in a shared dict. HOST_KEY holds the hash of the host's current version, and "body/<hash>" holds the JSON of
+-- that version. A worker decodes and caches a host on first use, and looks for a new version when config_version changes.
+local LISTENER = "shop/edge/http" -- namespace/Gateway/listener
 local HOST_KEY = "host/a.test/" .. LISTENER
 
+-- Describe where a route comes from: the object's kind, namespace and name, and the Service and its port.
 local function source(service)
     return { "HTTPRoute", "shop", "web", service, "80" }
 end
@@ -34,8 +37,10 @@ describe("the hosts of a Gateway's listener", function()
         config_version = config_version + 1
     end
 
+    -- Return the backend that serves a path of a.test, or the router's error.
     local function backend_for(path)
-        local route, _, err = test_router:match(test_router:host_on(LISTENER, "a.test", config_version), path)
+        local host = test_router:host_on(LISTENER, "a.test", config_version)
+        local route, _, err = test_router:match(host, path)
         return route and route.backend or err
     end
 
@@ -58,7 +63,7 @@ describe("the hosts of a Gateway's listener", function()
         test_router = router.new({ hosts = hosts, re_find = function() return nil, nil, "match limit" end })
         store_object("old", page("prefix", "/a", "old"))
         store_object("new", page("prefix", "/a", "new"))
-        store_object("root", page("prefix", "", "root"))
+        store_object("root", page("prefix", "", "root")) -- the empty prefix matches every path
         update_host("1", { "old", "root" })
     end)
 
@@ -79,6 +84,7 @@ describe("the hosts of a Gateway's listener", function()
     end)
 
     it("keep their indexes only while no path changes", function()
+        -- host.prefix is the lookup table of the path prefixes.
         local function index() return test_router:host_on(LISTENER, "a.test", config_version).prefix end
         local first = index()
         update_host("2", { "new", "root" })
@@ -117,7 +123,9 @@ describe("the hosts of a Gateway's listener", function()
 
     it("are reported as broken if a page is missing", function()
         dict:delete("body/old")
-        assert.same({ nil, true }, { test_router:host_on(LISTENER, "a.test", config_version) })
+        local host, is_broken = test_router:host_on(LISTENER, "a.test", config_version)
+        assert.is_nil(host)
+        assert.is_true(is_broken)
     end)
 
     it("do not fall through to the next rule when a regex fails", function()
@@ -132,7 +140,7 @@ describe("the hosts of a Gateway's listener", function()
 
     it("report which metrics labels still exist, without scanning the dict", function()
         function dict.get_keys() error("listing all keys stalls the workers of a large site") end
-        local listeners = { covering = function() return { [LISTENER] = true } end }
+        local listeners = { covering = function() return { [LISTENER] = true } end } -- the listeners that match a hostname
         local has_label = rule_hosts.label_finder({ state = worker_state, hosts = hosts, listeners = listeners })
         assert.is_true(has_label("a.test", label("a.test", source("old"))))
         assert.is_true(has_label("a.test", label("a.test")))

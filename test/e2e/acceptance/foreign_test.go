@@ -1,7 +1,6 @@
 package acceptance
 
 import (
-	"cmp"
 	"fmt"
 	"net"
 	"strings"
@@ -16,6 +15,7 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	_, port, _ := net.SplitHostPort(g.HTTP)
+	// metadata is the object's name, optionally followed by further fields, as in "office, annotations: {…}".
 	object := func(kind, metadata, spec string) string {
 		return fmt.Sprintf("{apiVersion: gateway.networking.k8s.io/v1, kind: %s, metadata: {name: %s}, spec: {%s}}\n", kind, metadata, spec)
 	}
@@ -55,9 +55,14 @@ func TestAccessControlOfOtherProducts(t *testing.T) {
 		}, &last, &err)
 	}
 	for name, annotation := range accessAnnotations {
-		reason := cmp.Or(map[string]string{"own": "PolicyNotFound"}[name], "ForeignAccessControl")
 		problems := fmt.Sprint(g.problemsOf(name))
-		if name != "own" && !strings.Contains(problems, annotation) || !strings.Contains(problems, reason) {
+		var isReported bool
+		if name == "own" {
+			isReported = strings.Contains(problems, "PolicyNotFound")
+		} else {
+			isReported = strings.Contains(problems, "ForeignAccessControl") && strings.Contains(problems, annotation)
+		}
+		if !isReported {
 			t.Errorf("the problems of %s: %s", name, problems)
 		}
 	}

@@ -26,6 +26,7 @@ import (
 // because it is ordinary PEM and its private key should not be in the repository.
 const release02 = "testdata/0.2"
 
+// settings02 is the configuration that goes with those files. Its format argument is the path of the gossip key.
 const settings02 = `
 dashboard: {listen: "127.0.0.1:9792"}
 compat: {ingressNginx: {configMap: default/settings}}
@@ -71,12 +72,14 @@ func TestRelease02IsServedWithoutASource(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
 	h.start(t)
-	// a pattern, followed by the command that must print it
+	// awaitOutput takes a regular expression, and the headgate command that must print it. The numbers count the objects of the sample.
 	h.awaitOutput(t, `it listed 14 routes, 4 endpoints, 4 services, 1 secrets`, "status")
 	h.awaitOutput(t, `serves +9 hosts`, "status")
 	h.checkServesSample02(t)
 }
 
+// With the sample's manifests, the daemon must reach the same decisions as release 0.2: the winner of a path conflict, the last good
+// versions of invalid objects, and the address of the Service "kernel". The stored API token must still work.
 func TestRelease02KeepsGoodVersionsAddressesAndCredentials(t *testing.T) {
 	t.Parallel()
 	h := newHost02(t)
@@ -110,10 +113,12 @@ func (h host) checkServesWithoutDaemon(t *testing.T, keyID string) {
 	}
 	h.awaitOutput(t, `routes +1 to pods installed`, "vip", "status")
 	h.awaitOutput(t, `services +3 addresses, 1 ports`, "vip", "status")
-	h.awaitOutput(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status")
+	h.awaitOutput(t, keyID+` in use\s+key +9a3d15a7 retired`, "gossip", "status") // the key from before the rotation
 	product.Until(t, "the stream to be served", func() bool { return h.curl(t, "http://192.0.2.29:7000/relayed") == "/relayed" })
 }
 
+// checkServesSample02 checks the routes that all samples have, and those that are new in the sample of release 0.2.
+// The backend responds with the request's path, so "200 /" is the status and the body.
 func (h host) checkServesSample02(t *testing.T) {
 	t.Helper()
 	h.checkServesSample(t)
@@ -130,10 +135,10 @@ func (h host) checkServesSample02(t *testing.T) {
 // curl runs curl in the host's network namespace, and returns its output or its error message.
 func (h host) curl(t *testing.T, arguments ...string) string {
 	t.Helper()
+	allArguments := append([]string{"--fail", "--silent", "--show-error", "--noproxy", "*"}, arguments...)
 	var out []byte
 	product.Must(t, h.network.Do(func() error {
-		out, _ = exec.CommandContext(t.Context(),
-			"curl", append([]string{"--fail", "--silent", "--show-error", "--noproxy", "*"}, arguments...)...).CombinedOutput()
+		out, _ = exec.CommandContext(t.Context(), "curl", allArguments...).CombinedOutput()
 		return nil
 	}))
 	return string(out)

@@ -33,6 +33,7 @@ const (
 
 // newProductionInventory returns a control node for the hosts edge1 and edge2, with the variables of a typical installation.
 // The role writes each host's files into a folder that is named after the host.
+// A control node is a temporary folder in which playbooks run locally, with a fake systemctl that records the restarted units.
 func newProductionInventory(t *testing.T) *controlNode {
 	t.Helper()
 	node := newControlNode(t, "edge1", "edge2")
@@ -69,8 +70,10 @@ func (n *controlNode) addBGP() {
 // The role runs three times: as a dry run, for real, and again to check that it is idempotent. Its output must contain no secret.
 func TestRoleWritesValidConfig(t *testing.T) {
 	node := newProductionInventory(t)
-	node.vars["edge_metrics_listen"], node.vars["edge_metrics_allow"] = "0.0.0.0:9789", []string{"10.0.0.0/24"}
-	node.vars["edge_metrics_token"], node.vars["edge_metrics_ingress_nginx"] = metricsToken, true
+	node.vars["edge_metrics_listen"] = "0.0.0.0:9789"
+	node.vars["edge_metrics_allow"] = []string{"10.0.0.0/24"}
+	node.vars["edge_metrics_token"] = metricsToken
+	node.vars["edge_metrics_ingress_nginx"] = true
 	node.addBGP()
 	const dnsToken = "token-of-the-dns-provider"
 	dnsFile := filepath.Join(node.dir, "edge1", "dns.env")
@@ -206,7 +209,9 @@ func TestConfigChangeRestartsOnlyAffectedUnits(t *testing.T) {
 		t.Errorf("the role did not reload the daemon: %v\n%s", err, out)
 	}
 	applyChange("a key that the daemon reads only at startup", "metrics", map[string]any{"listen": product.FreeAddress(t)}, "headgate")
+	// The fake systemctl has not really restarted the daemon, so restore the value with which the daemon runs.
 	set("metrics", map[string]any{"listen": ""})
+	// Two of the next steps change only a variable of the role, and pass maxBodySize with its unchanged value.
 	node.addBGP()
 	applyChange("a change from ARP to BGP", "maxBodySize", "9MiB", "headgate-vip")
 	applyChange("a key of the VIP process", "vip", map[string]any{"priority": 90}, "headgate-vip")
@@ -273,8 +278,9 @@ func (n *controlNode) runDaemon(file string) {
 			n.t.Logf("the daemon:\n%s", log.String())
 		}
 	})
-	awaitReady(n.t, n.vars["edge_config"].(map[string]any)["runtimeDir"].(string))
-	writeFile(n.t, filepath.Join(n.dir, "running"), "")
+	settings := n.vars["edge_config"].(map[string]any)
+	awaitReady(n.t, settings["runtimeDir"].(string))
+	writeFile(n.t, filepath.Join(n.dir, "running"), "") // the fake systemctl looks for this file
 }
 
 // Each case is one host of the inventory, so that a single playbook run checks all cases. Only the host "good" has valid variables.
@@ -314,7 +320,9 @@ func TestRoleExplainsInvalidVariables(t *testing.T) {
 	result := node.runPlaybook("variables.yml")
 	for name, c := range cases {
 		_, failed := node.taskCounts(result, name)
-		if wantFailure := c.wantMessage != ""; (failed != "0") != wantFailure {
+		hasFailed := failed != "0"
+		wantFailure := c.wantMessage != ""
+		if hasFailed != wantFailure {
 			t.Errorf("%s: %s failed tasks", name, failed)
 		}
 		if !strings.Contains(result.output, c.wantMessage) {

@@ -25,6 +25,7 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 	a, b, c := lab.Hosts[0], lab.Hosts[1], lab.Hosts[2]
 	const pod = 50 // the last part of the pod's address
 	pods := lab.NewPods(t, pod)
+	// The pod must ignore ICMP redirects, so that its replies keep going through the router.
 	for _, key := range []string{"ipv4/conf/all", "ipv4/conf/" + viplab.Interface, "ipv6/conf/" + viplab.Interface} {
 		pods.Namespace.Sysctl(t, "net/"+key+"/accept_redirects", "0")
 	}
@@ -32,7 +33,8 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 	for _, address := range slices.Concat(sharedVIP.Addrs(), ownedVIP.Addrs()) {
 		services = append(services, viplab.Service(model.TCP, address, 5432, pod), viplab.Service(model.UDP, address, 53, pod))
 	}
-	var flows []*viplab.Flow
+	var flows []*viplab.Flow // a flow's Source is the address that the pod saw in the latest round trip
+	anyClientAddress := netip.AddrPort{}
 	// checkFlows waits until the router sends ownedVIP to owner and sharedVIP to all announcers. It then uses every open flow.
 	checkFlows := func(event string, owner *viplab.Host, announcers ...*viplab.Host) {
 		t.Helper()
@@ -51,7 +53,7 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		t.Helper()
 		checkFlows(event, owner, announcers...)
 		for _, service := range slices.Repeat(services, 3) {
-			flow, err := viplab.Dial(t.Context(), lab.Client, netip.AddrPort{}, service.Key)
+			flow, err := viplab.Dial(t.Context(), lab.Client, anyClientAddress, service.Key)
 			if err != nil {
 				t.Fatalf("after %s, %s: %v", event, service.Key, err)
 			}
@@ -71,7 +73,7 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 			return tunnel != nil && tunnel.Hosts == 3
 		})
 	}
-	checkAndOpenFlows("the start", a, a, b, c)
+	checkAndOpenFlows("the start", a, a, b, c) // a is the owner, and a, b and c are the announcers
 	c.Order(t, "drain", vipclient.Order{})
 	checkAndOpenFlows("a drain", a, a, b)
 	c.Order(t, "undrain", vipclient.Order{})
@@ -89,20 +91,23 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		return b.CountTracked(t, flows) == len(flows) && c.CountTracked(t, flows) == len(flows)
 	})
 	lab.LAN.Cut(t, a.Namespace, viplab.Interface)
-	a.KillBoth(t)
+	a.KillBoth(t) // the VIP process and nginx
 	checkFlows("a death", b, b, c)
 	// The heartbeat timeout is so long in this test that the tunnel detects the dead host first. Until the heartbeats time out too, the
 	// source of a new flow is the host's address instead of the Service's address.
 	lab.AwaitSettled(t)
 	product.Until(t, "both hosts use the service address again", func() bool {
-		return !slices.ContainsFunc(slices.Repeat(services, 8), func(service forward.Service) bool {
-			flow, err := viplab.Dial(t.Context(), lab.Client, netip.AddrPort{}, service.Key)
+		for _, service := range slices.Repeat(services, 8) { // enough flows to reach both hosts
+			flow, err := viplab.Dial(t.Context(), lab.Client, anyClientAddress, service.Key)
 			if err != nil {
 				t.Fatalf("after a death, %s: %v", service.Key, err)
 			}
 			t.Cleanup(func() { _ = flow.Close() })
-			return flow.Source.Addr() != service.Address.Addr()
-		})
+			if flow.Source.Addr() != service.Address.Addr() {
+				return false
+			}
+		}
+		return true
 	})
 	checkAndOpenFlows("a death", b, b, c)
 }

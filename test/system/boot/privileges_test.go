@@ -18,13 +18,14 @@ exec -a /usr/sbin/nginx /usr/sbin/nginx.real "$@"
 `
 
 // testRootCommandsDropPrivileges runs headgate's commands as root. They must run nginx only as the unprivileged users headgate (the
-// daemon's) and headgate-proxy (nginx's), and large uploads must keep working afterwards.
+// daemon's) and headgate-proxy (nginx's), and large uploads, which need nginx's temporary folders, must keep working afterwards.
 // The test also checks that neither user can gain privileges by planting a binary or a symlink.
 func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	t.Helper()
 	assertLargeUploadWorks(t, h.address)
 	h.write(t, "/root/recorder", nginxWrapper)
 	h.write(t, "/root/site/shop.yaml", shopManifests)
+	// Make the manifests readable only by root, create a log that every user can write, and put the wrapper in the place of nginx.
 	h.mustRun(t, "chmod 0700 /root /root/site && install -m 0666 /dev/null /run/ran-nginx && "+
 		"mv /usr/sbin/nginx /usr/sbin/nginx.real && install -m 0755 /root/recorder /usr/sbin/nginx")
 	// takeNginxUsers returns the users who have run nginx since the previous call.
@@ -66,6 +67,7 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 			t.Errorf("%s with a mistake in the configuration: nginx was run by %v", command, got)
 		}
 	}
+	// Restore both configurations and the real nginx binary.
 	h.write(t, "/etc/headgate/headgate.yaml", validConfig)
 	h.write(t, "/var/lib/headgate/headgate.yaml", fallbackConfig)
 	h.mustRun(t, "mv /usr/sbin/nginx.real /usr/sbin/nginx && "+
@@ -82,7 +84,7 @@ func (h *host) testRootCommandsDropPrivileges(t *testing.T) {
 	// A reload must not follow a symlink that the proxy's user has created.
 	h.mustRun(t, "setpriv --reuid=headgate-proxy --regid=headgate-proxy --clear-groups "+
 		"ln -sf /var/lib/headgate/marker /run/headgate/proxy/errors.queue")
-	h.write(t, "/etc/headgate/headgate.yaml", validConfig+"\ngzip: {enabled: true}\n")
+	h.write(t, "/etc/headgate/headgate.yaml", validConfig+"\ngzip: {enabled: true}\n") // a change that makes nginx reload
 	h.mustRun(t, "headgate reload && test ! -e /var/lib/headgate/marker && test ! -L /run/headgate/proxy/errors.queue")
 	h.write(t, "/etc/headgate/headgate.yaml", validConfig)
 	h.mustRun(t, "headgate reload")

@@ -16,7 +16,7 @@ import (
 // When the partner goes down, `headgate status` on the owner must name it, but still exit with 0.
 func TestWorkerCrashesKeepVIPAndDownPartnerIsReported(t *testing.T) {
 	l := newLab(t, 2)
-	owner, partner := l.hosts[0], l.hosts[1]
+	owner, partner := l.hosts[0], l.hosts[1] // named "a" and "b"
 	l.MoveVIP(owner)
 	takeoversByPartner := func() uint64 {
 		s, err := vipclient.FetchStatus(t.Context(), vipclient.Paths{Socket: filepath.Join(partner.RuntimeDir, "vip", "vip.sock")})
@@ -25,13 +25,14 @@ func TestWorkerCrashesKeepVIPAndDownPartnerIsReported(t *testing.T) {
 	}
 
 	t.Log("the only worker of the owner is killed three times")
-	owner.ProxyIsKilled = true
+	owner.ProxyIsKilled = true // skips the check of nginx's error log, which will report the crashes
 	before := takeoversByPartner()
 	// awaitWorkerAfter waits until the status shows that many crashes and a running worker, and returns the worker's PID.
 	awaitWorkerAfter := func(crashes uint64) (pid int) {
-		return owner.Await(t, "a new worker reports", func(s admin.Status) bool {
+		status := owner.Await(t, "a new worker reports", func(s admin.Status) bool {
 			return s.Proxy.WorkerCrashes == crashes && len(s.Proxy.Workers) == 1
-		}).Proxy.Workers[0].PID
+		})
+		return status.Proxy.Workers[0].PID
 	}
 	for crashes := range uint64(3) {
 		product.Must(t, syscall.Kill(awaitWorkerAfter(crashes), syscall.SIGKILL))

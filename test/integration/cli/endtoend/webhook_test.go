@@ -34,9 +34,16 @@ func newFakeVIP(t *testing.T, holder string) *fakeVIP {
 	l, err := net.Listen("tcp", product.FreeAddress(t))
 	product.Must(t, err)
 	v := &fakeVIP{Listener: l, holder: holder}
-	t.Cleanup(func() { l.Close(); v.move("") })
+	t.Cleanup(func() {
+		l.Close()
+		v.move("") // closes the open connections
+	})
 	go func() {
-		for in, err := l.Accept(); err == nil; in, err = l.Accept() {
+		for {
+			in, err := l.Accept()
+			if err != nil {
+				return
+			}
 			v.forward(in)
 		}
 	}()
@@ -106,6 +113,7 @@ func startJWKSServer(t *testing.T) (url string, caPEM []byte) {
 
 // Two gateway hosts serve headgate's validating admission webhook behind one shared address. The test installs the webhook, submits
 // valid and invalid objects with kubectl, and then covers failover, rotation and removal. Expected outputs are regular expressions.
+// ingress(name, host, tlsSecret) returns an Ingress of the class "edge" in the namespace shop. With "", it has no TLS.
 func TestTheWebhookWithKubectl(t *testing.T) {
 	t.Parallel()
 	needs.OrSkip(t, needs.Programs("kubectl"))
@@ -160,6 +168,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	var hosts []*gateway
 	port := func(address string) string { return address[strings.LastIndex(address, ":")+1:] }
 	httpPort, httpsPort := port(product.FreeAddress(t)), port(product.FreeAddress(t))
+	// The two hosts use the same HTTP and HTTPS ports, on 127.0.0.1 and on 127.0.0.2.
 	for i, listen := range webhookAddresses {
 		hosts = append(hosts, startGateway(t, kubeconfig, "namespaces: [shop]", fmt.Sprintf("webhook: {listen: %q}", listen),
 			fmt.Sprintf(`listeners: {http: ["127.0.0.%d:%s"], https: ["127.0.0.%[1]d:%[3]s"]}`, i+1, httpPort, httpsPort)))
@@ -219,6 +228,7 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 			`(created|configured)\n$`)
 		product.Eventually(t, func() error { return matches(kubectl("", "-n", "shop", "get", "edgepolicies"), want) })
 	}
+	// Without the provider's CA, the keys cannot be fetched, so the columns READY and PROVIDER are False. With the CA, they become True.
 	expectJWTPolicyStatus("", `^NAME +READY +ACCEPTED +RESOLVED +PROVIDER +USERS +AGE\napi +False +True +True +False +0 `)
 	cluster.Apply(t,
 		fmt.Sprintf("---\n{apiVersion: v1, kind: ConfigMap, metadata: {name: ca, namespace: shop}, data: {ca.crt: %q}}", providerCA))
@@ -249,8 +259,10 @@ func TestTheWebhookWithKubectl(t *testing.T) {
 	sharedAddress.move(webhookAddresses[0])
 	expect(headgate("webhook", "status", "--wait", "1m"), webhookWorks)
 	expect(apply(invalidIngress("new")), `denied the request: InvalidAnnotation: `)
+	// The last segment of the webhook's URL is a secret, which the rotation has replaced.
+	oldSecret := oldURL[strings.LastIndex(oldURL, "/")+1:]
 	for _, h := range hosts {
-		if strings.Contains(h.Log.String(), oldURL[strings.LastIndex(oldURL, "/")+1:]) {
+		if strings.Contains(h.Log.String(), oldSecret) {
 			t.Error("the log has the secret path")
 		}
 	}
