@@ -21,7 +21,7 @@ import (
 //   - expectUndisturbed(t, client, n) opens n WebSockets and returns a check, which the tests defer. The check requires that the WebSockets
 //     still work, that a new route takes effect, and that nginx was not reloaded.
 //   - floodHungBackend(t, client, application, n) sends n requests. Some must be shed with 503, and all others must wait at the backend.
-//   - floodInBatches(t, neighbour, n, add) adds n flooding clients, eight at a time. A request of the neighbour must succeed after each batch.
+//   - floodInBatches(t, neighbour, n, add) adds n flooding clients, eight at a time. The neighbour must be served after each batch.
 
 // Requests to a backend that never responds would use up all of nginx's connections. The proxy must shed the excess requests and
 // report the Service, while the neighbour notices nothing.
