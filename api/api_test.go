@@ -15,6 +15,9 @@ import (
 	"headgate/api/audit"
 )
 
+// A Server is built from operations. Write(id, route, summary, handler) declares an endpoint that changes state. Event(name, summary)
+// declares a type of server-sent event, and Poll declares an event that carries a polled value. These tests leave the summaries empty.
+
 func TestPagingEndPlusOneDoesNotOverflow(t *testing.T) {
 	if n := (Paging{Limit: maxLimit, Offset: math.MaxInt}).End() + 1; n < 0 {
 		t.Errorf("End() + 1 is %d", n)
@@ -24,7 +27,8 @@ func TestPagingEndPlusOneDoesNotOverflow(t *testing.T) {
 func TestPaginate(t *testing.T) {
 	items := []string{"Shop web", "shop cart", "blog web"}
 	searchText := func(item string) string { return item }
-	// The expected pages are printed as {[items] total next}.
+	// Q holds the search words. The expected pages are printed as {[items] total next}. For example, "{[Shop web] 2 1}" is a page with
+	// one of 2 matching items, whose next page starts at offset 1. On the last page, next is 0.
 	for paging, want := range map[Paging]string{
 		{}:                               "{[Shop web shop cart blog web] 3 0}",
 		{Q: "WEB shop"}:                  "{[Shop web] 1 0}",
@@ -72,6 +76,7 @@ func TestRequestDecodingAndErrors(t *testing.T) {
 }
 
 // readEventStream returns what an event stream receives within 10.5 s of synctest's fake time.
+// types selects the event types to receive, and "" selects all of them.
 func readEventStream(t *testing.T, s *Server, types string, lastEventID uint64) string {
 	ctx, cancel := context.WithTimeout(t.Context(), 10500*time.Millisecond)
 	defer cancel()

@@ -13,6 +13,10 @@ import (
 	"headgate/api"
 )
 
+// A Keyring holds three kinds of credentials: API tokens, one-time login links, and sessions. LogIn opens a session with a token, and
+// Redeem opens one with a link. The last argument of CreateToken and CreateLink, "root" in these tests, is the user who asks for it.
+// Configure sets the tokens from the configuration file, keyed by the SHA-256 hashes of their secrets.
+
 func openKeyring(dir string) *Keyring { return Open(dir, slog.New(slog.DiscardHandler)) }
 
 // assertValidAs checks whether the keyring accepts the issued secret as a credential of the given kind.
@@ -26,7 +30,7 @@ func assertValidAs(t *testing.T, keyring *Keyring, kind Kind, issued Issued, wan
 func TestCredentialsExpireAndAreBoundToTheirKind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		keyring := openKeyring(t.TempDir())
-		token, _ := keyring.CreateToken(TokenRequest{"ci", Grant{api.Admin, 60}}, "root") // valid for 60 s
+		token, _ := keyring.CreateToken(TokenRequest{Name: "ci", Grant: Grant{Role: api.Admin, Seconds: 60}}, "root")
 		tokenSession, _ := keyring.LogIn(token.Secret)
 		usedLink, _ := keyring.CreateLink(Grant{Role: api.Viewer}, "root")
 		unusedLink, _ := keyring.CreateLink(Grant{Role: api.Viewer}, "root")
@@ -34,7 +38,7 @@ func TestCredentialsExpireAndAreBoundToTheirKind(t *testing.T) {
 		assertValidAs(t, keyring, Session, tokenSession, true)
 		assertValidAs(t, keyring, Token, linkSession, false)
 		assertValidAs(t, keyring, Session, unusedLink, false)
-		time.Sleep(linkLifetime) // advances synctest's fake clock
+		time.Sleep(linkLifetime) // advances synctest's fake clock by ten minutes, so the token and its session expire too
 		assertValidAs(t, keyring, Token, token, false)
 		assertValidAs(t, keyring, Session, tokenSession, false)
 		assertValidAs(t, keyring, link, unusedLink, false)
@@ -47,7 +51,8 @@ func TestCredentialsExpireAndAreBoundToTheirKind(t *testing.T) {
 // Too many logins with one token must evict only that token's oldest session. Changing the token's role must end its sessions.
 func TestATokenDisplacesOnlyItsOwnSessions(t *testing.T) {
 	keyring := openKeyring(filepath.Join(t.TempDir(), "missing")) // sessions must work even if they cannot be saved
-	_, token := generateSecret(Credential{}, 0)
+	const neverExpires = 0
+	_, token := generateSecret(Credential{}, neverExpires)
 	keyring.Configure(map[string]Credential{hashSecret(token.Secret): {Name: "wall", Role: api.Admin}})
 	code, _ := keyring.CreateLink(Grant{Role: api.Admin}, "root")
 	linkSession, _ := keyring.Redeem(code.Secret)
@@ -70,15 +75,18 @@ func TestWeakTokensInvalidRequestsAndDamagedFileAreRejected(t *testing.T) {
 		keyring.Configure(map[string]Credential{fmt.Sprintf("%x", sha256.Sum256([]byte(weak))): {Role: api.Admin}})
 		assertValidAs(t, keyring, Token, Issued{Secret: weak}, false)
 	}
-	token, _ := keyring.CreateToken(TokenRequest{"ci", Grant{Role: api.Admin}}, "root")
-	// A duplicate name, an invalid name, a role that tokens cannot have, and a negative lifetime.
+	token, _ := keyring.CreateToken(TokenRequest{Name: "ci", Grant: Grant{Role: api.Admin}}, "root")
 	for _, r := range []TokenRequest{
-		{"ci", Grant{Role: api.Admin}}, {"a b", Grant{Role: api.Admin}}, {"x", Grant{Role: api.Local}}, {"x", Grant{api.Admin, -1}},
+		{Name: "ci", Grant: Grant{Role: api.Admin}},             // a duplicate name
+		{Name: "a b", Grant: Grant{Role: api.Admin}},            // an invalid name
+		{Name: "x", Grant: Grant{Role: api.Local}},              // a role that tokens cannot have
+		{Name: "x", Grant: Grant{Role: api.Admin, Seconds: -1}}, // a negative lifetime
 	} {
 		if _, err := keyring.CreateToken(r, "root"); err == nil {
 			t.Errorf("%+v is accepted", r)
 		}
 	}
+	// A reopened keyring accepts the saved token, but not after its file has been cut short.
 	assertValidAs(t, openKeyring(dir), Token, token, true)
 	if err := os.Truncate(keyring.file, 50); err != nil {
 		t.Fatal(err)

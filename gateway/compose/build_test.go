@@ -19,6 +19,10 @@ import (
 	"headgate/internal/sorted"
 )
 
+// A Builder turns a snapshot of Kubernetes objects into the routing model. If an object becomes invalid, the Builder keeps using its last
+// good version. LastGood returns those versions for saving, and Restore loads them into a new Builder after a restart.
+// In the YAML of these tests, the test-only kind TestCertificate stands for a TLS Secret with a generated certificate.
+
 // snapshotWithHosts returns a snapshot in which each host has an Ingress with five paths and a Service with five endpoints.
 func snapshotWithHosts(hosts int) *snapshot.Snapshot {
 	s := &snapshot.Snapshot{}
@@ -55,7 +59,7 @@ func appIngress(key snapshot.Key, i int, pathFormat string) *snapshot.Ingress {
 	}
 }
 
-// appSlice returns the EndpointSlice for host number i.
+// appSlice returns the EndpointSlice for host number i. The two middle bytes of each address encode i, so host 7 has 10.0.7.1 and up.
 func appSlice(key snapshot.Key, i, endpoints int) *snapshot.EndpointSlice {
 	s := &snapshot.EndpointSlice{
 		Meta: snapshot.Meta{Key: snapshot.Key{Namespace: key.Namespace, Name: key.Name + "-1"}}, Service: key,
@@ -123,7 +127,7 @@ func TestOnlyChangedObjectsGetNewPointers(t *testing.T) {
 		t.Error("an earlier model was changed, or the new one was not")
 	}
 
-	// Change the paths of host 5.
+	// Change the paths of host 5, and point them to the Service of host 7. The Ingress keeps its own name.
 	again := touched
 	again.Ingresses = withReplaced(touched.Ingresses, 5, appIngress(key, 5, "/new/%d"))
 	again.Ingresses[5].Key = s.Ingresses[5].Key
@@ -145,7 +149,7 @@ func TestRejectProfile(t *testing.T) {
 	builder := compose.New(options)
 	s := snapshotWithHosts(1)
 	builder.Build(s, composetest.Now())
-	builder.RejectProfile("", "the default is never rejected")
+	builder.RejectProfile("", "the default is never rejected") // "" names the default profile, so this call is ignored
 	builder.RejectProfile("16m", `unknown directive "x"`)
 	r := builder.Build(s, composetest.Now())
 	for _, route := range r.Model.Hosts[0].Routes {
@@ -175,7 +179,7 @@ func TestLastGoodOverRestart(t *testing.T) {
 		t.Errorf("last good versions although none is broken: %v", kept)
 	}
 	broken := appIngress(s.Ingresses[1].Key, 1, "/new/%d")
-	broken.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "perhaps"
+	broken.Annotations["nginx.ingress.kubernetes.io/use-regex"] = "perhaps" // not a valid boolean
 	next := *s
 	next.Ingresses = withReplaced(s.Ingresses, 1, broken)
 	before := builder.Build(&next, composetest.Now())
@@ -225,7 +229,7 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		r := builder.Build(s, composetest.Now())
 		verdicts := map[string]string{}
 		for _, pattern := range r.UnknownRegexes {
-			verdicts[pattern] = ""
+			verdicts[pattern] = "" // an empty error message means that the pattern is valid
 		}
 		builder.LearnRegexes(verdicts)
 		return builder.Build(s, composetest.Now())
@@ -372,7 +376,8 @@ func BenchmarkOneEndpoint(b *testing.B) {
 	builder.Build(s, composetest.Now())
 	for n := 0; b.Loop(); n++ {
 		next := *s
-		next.EndpointSlices = s.EndpointSlices.With(appSlice(s.Services[5_000].Key, 5_000, 4+n%2))
+		endpointCount := 4 + n%2 // alternates, so that every build sees a change
+		next.EndpointSlices = s.EndpointSlices.With(appSlice(s.Services[5_000].Key, 5_000, endpointCount))
 		builder.Build(&next, composetest.Now())
 	}
 }

@@ -12,7 +12,7 @@ describe("the preloading of certificates", function()
     local meta, cache, preloader, keys, warmed, freed, clock, slept_seconds, exiting
 
     -- A fake parser. It takes PARSE_SECONDS for a new or changed certificate, and fails for an ID that is not in `keys`.
-    local function parsed(id)
+    local function parse_certificate(id)
         local known = cache:get(id)
         local is_current = known and known.key == keys[id]
         if keys[id] and not is_current then
@@ -30,15 +30,16 @@ describe("the preloading of certificates", function()
         exiting = false
         cache = lru_cache.new(1024, function(value) freed[#freed + 1] = value.key end)
         preloader = preload.new({
-            meta = meta, cache = cache, parsed = parsed,
+            meta = meta, cache = cache, parsed = parse_certificate,
             warm_key = function(key) warmed[#warmed + 1] = key end,
             now = function() return clock end,
             sleep = function(seconds) slept_seconds = slept_seconds + seconds end,
-            later = function(_, run) run() end,
+            later = function(_, run) run() end, -- a timer that ignores its delay, so each tick() finishes its work at once
             exiting = function() return exiting end,
         })
     end)
 
+    -- Add or renew a certificate. Its fake private key is a string, which defaults to the ID.
     local function add_certificate(id, key)
         keys[id] = key or id
         preload_list.add(meta, "cert/" .. id)
@@ -51,10 +52,10 @@ describe("the preloading of certificates", function()
     end
 
     it("prepares each new or renewed certificate once, and sleeps four times as long as it works", function()
-        for _, pushed in ipairs({ { "shop/a" }, { "shop/b" }, { "shop/a", "renewed" } }) do
-            add_certificate(unpack(pushed))
+        for _, pushed in ipairs({ { id = "shop/a" }, { id = "shop/b" }, { id = "shop/a", key = "renewed" } }) do
+            add_certificate(pushed.id, pushed.key)
             preloader.tick()
-            preloader.tick()
+            preloader.tick() -- the second tick must find nothing to do
         end
         assert.same({ "shop/a", "shop/b", "renewed" }, warmed)
         assert.near(4 * clock, slept_seconds, 1e-9)
@@ -74,11 +75,11 @@ describe("the preloading of certificates", function()
 
     it("does not let long names fill the dict", function()
         add_certificates(512, ("n"):rep(300))
-        assert.is_true(#meta:get("preload/ids") <= 48 * 1024)
+        assert.is_true(#meta:get("preload/ids") <= 48 * 1024) -- the list is one string, limited to 48 KiB
     end)
 
     it("evicts no certificate that clients use", function()
-        for i = 1, cache.size do
+        for i = 1, cache.size do -- fills the cache to its capacity
             cache:set("used/" .. i, { key = i })
         end
         add_certificate("shop/a")
@@ -112,6 +113,7 @@ describe("the preloading of certificates", function()
 
     it("builds its list once from the existing certificates after an upgrade from release 0.4", function()
         keys["shop/a"] = "old"
+        -- The second argument is a fake of the shared dict that holds the hosts and certificates.
         preload_list.ensure(meta, { get_keys = function() return { "host/a", "cert/shop/a" } end })
         preload_list.ensure(meta, { get_keys = error }) -- a second scan would raise an error
         preloader.tick()

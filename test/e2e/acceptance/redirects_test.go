@@ -6,6 +6,7 @@ import (
 )
 
 // annotatedIngress returns an Ingress that routes <name>.test to the Service echo. pairs holds annotation names and values.
+// The arguments of ingress are the name, the host, the path, the path type and the Service.
 func annotatedIngress(name string, pairs ...string) string {
 	return ingress(name, name+".test", "/", "Prefix", "echo", annotations(pairs...))
 }
@@ -15,8 +16,9 @@ func annotatedIngress(name string, pairs ...string) string {
 func (g *gateway) expectHeaderPairs(header interface{ Values(string) []string }, pairs ...string) {
 	g.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
-		if got := strings.Join(header.Values(pairs[i]), " | "); got != pairs[i+1] {
-			g.t.Errorf("%s is %q, want %q", pairs[i], got, pairs[i+1])
+		name, want := pairs[i], pairs[i+1]
+		if got := strings.Join(header.Values(name), " | "); got != want {
+			g.t.Errorf("%s is %q, want %q", name, got, want)
 		}
 	}
 }
@@ -70,20 +72,21 @@ func TestRedirectAnnotations(t *testing.T) {
 		"http://both.test/":                  {"302", "http://t.example.com"},
 		"http://code.test/a%20b?c=d":         {"308", "https://new.test/a%20b?c=d"},
 		"http://choices.test/":               {"300", "http://choices.test/list"},
-		"http://wrong.test/":                 {"301", "https://new.test"},
-		"http://gone.test/old/a%0d%0aX:%20y": {"301", "https://new.test/a%0D%0AX:%20y"},
-		"http://slashes.test/?to=/x.test":    {"302", "/x.test"},
+		"http://wrong.test/":                 {"301", "https://new.test"},               // the invalid code 200 falls back to the default
+		"http://gone.test/old/a%0d%0aX:%20y": {"301", "https://new.test/a%0D%0AX:%20y"}, // the line break stays encoded
+		"http://slashes.test/?to=/x.test":    {"302", "/x.test"},                        // "//x.test" would lead to another host
 		"http://www.bar.test/foo/":           {"308", "http://bar.test:80/foo"},
 		"https://www.bar.test/":              {"308", "https://bar.test:443"},
 		"http://baz.test:8080/a?b":           {"308", "http://www.baz.test:8080/a?b"},
-		"http://www.own.test/":               {"200 echo"},
+		"http://www.own.test/":               {"200 echo"}, // this host has its own Ingress
 		"http://moved.test/a?b":              {"302", "https://new.test/a?b"},
 		"http://inner.test/old/a%20b?c":      {"302", "http://www.inner.test/a%20b?c"},
 		"http://named.test/":                 {"302", "https://new.test/default/named/echo/80"},
 		"http://port.test/a":                 {"308", "https://port.test:443/a"},
 		"http://push.test/":                  {"200 echo"},
 	} {
-		g.expectHeaderPairs(g.expectResponse(url, want[0]).Header, "Location", want[1])
+		wantStatus, wantLocation := want[0], want[1]
+		g.expectHeaderPairs(g.expectResponse(url, wantStatus).Header, "Location", wantLocation)
 	}
 	if leaf := g.expectResponse("https://www.bar.test/", "308").CommonName(); leaf != "bar" {
 		t.Errorf("the other name has the certificate %q", leaf)
@@ -93,6 +96,8 @@ func TestRedirectAnnotations(t *testing.T) {
 	g.expectOneProblem("push", "UnusedAnnotation", "dropped HTTP/2 push")
 }
 
+// The annotation server-alias serves a host's routes under further names. An alias gets its own certificate if spec.tls has one for it,
+// and the host's certificate otherwise. An alias that is a regular expression is ignored and reported.
 func TestServerAlias(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")

@@ -14,7 +14,8 @@ import (
 func (s *site) expectPage(r httpclient.Request, status, body, header string) {
 	s.t.Helper()
 	got := s.expectResponse(r, status)
-	if name, value, _ := strings.Cut(header, ": "); got.Body != body || !strings.HasPrefix(got.Header.Get(name), value) {
+	name, valuePrefix, _ := strings.Cut(header, ": ")
+	if got.Body != body || !strings.HasPrefix(got.Header.Get(name), valuePrefix) {
 		s.t.Errorf("%s %q: got %q with %v; want %q with %s", r.URL, r.Header, got.Body, got.Header, body, header)
 	}
 }
@@ -27,10 +28,11 @@ func TestPages(t *testing.T) {
 	// The query selects the backend's status, as in /?404, and the body is always "own". /?hang never responds, and /?abort disconnects.
 	s.startBackend("web", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var status int
-		switch _, err := fmt.Sscan(r.URL.RawQuery, &status); {
+		_, err := fmt.Sscan(r.URL.RawQuery, &status)
+		switch {
 		case r.URL.RawQuery == "hang":
 			<-r.Context().Done()
-		case err != nil:
+		case err != nil: // the query is not a number, as in /?abort
 			panic(http.ErrAbortHandler)
 		default:
 			w.Header().Set("Retry-After", "7")
@@ -38,16 +40,21 @@ func TestPages(t *testing.T) {
 			fmt.Fprint(w, "own")
 		}
 	}))
-	s.applyConfigMap("pages", "404.html", "gone", "401.html", "who", "429.html", "slow", "5xx.html", "error ${status}",
+	s.applyConfigMap("pages",
+		"404.html", "gone",
+		"401.html", "who",
+		"429.html", "slow",
+		"5xx.html", "error ${status}",
 		"5xx.json", `{"status":${status}}`)
 	s.applySecret("users", "auth", "ann:{PLAIN}secret")
 	s.applyPolicy("pages", "pages: {configMap: pages}")
 	s.applyPolicy("login", "authenticate: [{basic: {secret: users}}]")
 	s.applyPolicy("closed", "maintenance: {retryAfter: 30m}")
 	s.applyPolicy("once", "limits: [{requests: 1, per: month}]")
+	// The arguments are the name, the path prefix, the policies, and then annotation names and values.
 	s.applyIngress("web", "/", "pages")
 	s.applyIngress("own", "/own", "pages", "custom-http-errors", "418", "disable-proxy-intercept-errors", "true")
-	s.applyGateway("pages")
+	s.applyGateway("pages") // the HTTPRoute below inherits this policy, and some of its rules add another policy
 	ruleWithTimeout := func(path, timeout string) string {
 		return "{matches: [{path: {value: " + path + "}}], timeouts: {request: " + timeout + "}, backendRefs: [{name: web, port: 80}]}"
 	}
@@ -57,14 +64,16 @@ func TestPages(t *testing.T) {
 	s.awaitResponse(get(httpRouteURL+"/timed?200"), "200")
 
 	const html = "Content-Type: text/html"
+	// A URL without a host goes to the Ingress.
 	for _, url := range []string{"/", httpRouteURL + "/", httpRouteURL + "/timed"} {
 		s.expectPage(get(url+"?404"), "404", "gone", html)
 		s.expectPage(httpclient.Request{Method: http.MethodPost, URL: url + "?503", Body: "a=b"}, "503", "error 503", "Retry-After: 7")
 		s.expectPage(get(url+"?502", "Accept: application/json"), "502", `{"status":502}`, "Content-Type: application/json")
 		s.expectPage(get(url+"?abort"), "502", "error 502", html)
-		s.expectPage(get(url+"?403"), "403", "own", "Retry-After: 7")
+		s.expectPage(get(url+"?403"), "403", "own", "Retry-After: 7") // the ConfigMap has no page for 403
 	}
 	s.expectPage(get(httpRouteURL+"/short?hang"), "504", "error 504", html)
+	// With disable-proxy-intercept-errors, the backend's errors pass through, but the gateway's own errors still get a page.
 	s.expectPage(get("/own?500"), "500", "own", "Retry-After: 7")
 	s.expectPage(get("/own?abort"), "502", "error 502", html)
 	s.expectPage(get(httpRouteURL+"/login"), "401", "who", "WWW-Authenticate: Basic")
@@ -86,9 +95,12 @@ func TestPages(t *testing.T) {
 	s.expectPage(get("/?404"), "404", "own", "Retry-After: 7")
 }
 
+// A custom error page must keep the rate limit headers. The test data has two policies: "site" sets the pages, and "api" requires an API
+// key from the Secret free-users and allows 50 requests per second. The backend responds to /status/N with the status N.
 func TestPagesTogetherWithLimits(t *testing.T) {
 	t.Parallel()
-	s, key := newSite(t), strings.Repeat("key", 12)
+	s := newSite(t)
+	key := strings.Repeat("key", 12)
 	s.apply("policies", product.Read(t, "testdata/pages-and-limits.yaml"))
 	s.applySecret("free-users", "ann", key)
 	s.applyIngress("web", "/", "site, api")

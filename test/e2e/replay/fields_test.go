@@ -24,7 +24,7 @@ func (f *fields) UnmarshalJSON(text []byte) error {
 	err := json.Unmarshal(text, &values)
 	*f = fields{}
 	for name, value := range values {
-		if number, is := value.(float64); is {
+		if number, isNumber := value.(float64); isNumber {
 			value = int(number)
 		}
 		(*f)[name] = fmt.Sprint(value)
@@ -73,15 +73,19 @@ func normalizeValue(value string) string {
 	for i := range letters {
 		letters[i] = rune(value[i])
 	}
-	if len(letters) < 400 {
+	const minLengthToShorten, prefixLength, hashBytes = 400, 40, 3
+	if len(letters) < minLengthToShorten {
 		return string(letters)
 	}
 	sum := sha1.Sum([]byte(string(letters)))
-	return fmt.Sprintf("%s…(%d, %x)", string(letters[:40]), len(letters), sum[:3])
+	return fmt.Sprintf("%s…(%d, %x)", string(letters[:prefixLength]), len(letters), sum[:hashBytes])
 }
 
 var (
-	sessionCookie     = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`) // an affinity cookie of either product
+	// sessionCookie matches a normalized affinity cookie of either product, such as "route=<id>; Path=/; HttpOnly". Its value is an ID,
+	// any text followed by "|" and an ID, or a token of at least 16 characters.
+	sessionCookie = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`)
+	// builtInErrorPage matches nginx's HTML error pages, a plain line such as "404 Not Found", and the text of the default backend.
 	builtInErrorPage  = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
 	mockControlHeader = regexp.MustCompile(`^x-(auth-|error-)?want-`) // request headers that only tell a mock how to respond
 	notRecorded       = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
@@ -94,14 +98,16 @@ func (r response) flatten() fields {
 	if r.certificate != "" {
 		f["cert"] = r.certificate
 	}
+	// Each header is a pair of a name and a value. Sort by name, and then by value.
 	slices.SortFunc(r.headers, func(a, b header) int { return cmp.Or(cmp.Compare(a[0], b[0]), cmp.Compare(a[1], b[1])) })
 	for _, h := range r.headers {
 		name, value := h[0], h[1]
 		if name == "set-cookie" && sessionCookie.MatchString(normalizeValue(value)) {
 			parts := strings.Split(value, "; ")
-			cookie, _, _ := strings.Cut(parts[0], "=")
-			slices.Sort(parts[1:])
-			value = cookie + "=<value>; " + strings.Join(parts[1:], "; ")
+			cookieName, _, _ := strings.Cut(parts[0], "=")
+			attributes := parts[1:]
+			slices.Sort(attributes)
+			value = cookieName + "=<value>; " + strings.Join(attributes, "; ")
 		}
 		if !slices.Contains(notRecorded, name) {
 			f.add("resp."+name, value)
@@ -112,6 +118,8 @@ func (r response) flatten() fields {
 		f["body"] = "<own page>"
 		delete(f, "resp.content-type")
 	}
+	// A call is a request that a mock server received, and its role is the kind of that mock. Only the first call of each role is stored in
+	// detail. Further calls are only counted.
 	calls := map[string]int{}
 	for _, c := range r.calls {
 		calls[c.role]++
@@ -127,7 +135,7 @@ func (r response) flatten() fields {
 func (f fields) addCall(c call) {
 	line := c.line
 	if c.role == "errors" {
-		line = line[:strings.LastIndex(line, " ")] // without the version
+		line = line[:strings.LastIndex(line, " ")] // removes the HTTP version from the request line
 	}
 	f[c.role] = c.service + " " + normalizeValue(line)
 	if c.bodyBytes > 0 {
@@ -137,8 +145,13 @@ func (f fields) addCall(c call) {
 		f[c.role+".sni"] = c.serverName
 	}
 	for _, h := range c.headers {
-		if name := h[0]; name != "cdn-loop" && (name != "connection" || c.role == "backend") && !mockControlHeader.MatchString(name) {
-			f.add(c.role+"."+name, h[1])
+		name, value := h[0], h[1]
+		if name == "connection" && c.role != "backend" {
+			continue // this header is compared only for requests to a backend
 		}
+		if name == "cdn-loop" || mockControlHeader.MatchString(name) {
+			continue
+		}
+		f.add(c.role+"."+name, value)
 	}
 }

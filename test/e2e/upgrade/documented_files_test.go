@@ -13,8 +13,9 @@ import (
 )
 
 // The upgrade tests check that the current code can read sample files that release 0.4 wrote. This file makes sure that there is a
-// sample for every path that docs/reference/files.md documents.
-//
+// sample for every path that docs/reference/files.md documents. A sample is a file in the test data folder release04, or an entry
+// of the backup archive in that folder.
+
 // sampleFolders maps each documented folder to the glob pattern of its samples in the test data.
 var sampleFolders = map[string]string{
 	"/etc/headgate/":     "etc",
@@ -61,13 +62,16 @@ func hasSample(path string) bool {
 }
 
 // documentedPaths returns the paths in the first column of the tables in files.md. A relative path continues the last absolute path.
+// For example, `served.json` after `/var/lib/headgate/` stands for /var/lib/headgate/served.json.
 func documentedPaths(t *testing.T) []string {
 	t.Helper()
+	// The page lists the cache folders as a range. Turn that range into one glob pattern.
 	page := strings.Replace(string(read(t, "../../../docs/reference/files.md")), "cache00/` to `cache63/", "cache*/", 1)
 	inBackticks := regexp.MustCompile("`([^`]+)`")
+	firstCellOfRow := regexp.MustCompile(`(?m)^\|[^|]*`)
 	var paths []string
 	var folder string
-	for _, cell := range regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(page, -1) {
+	for _, cell := range firstCellOfRow.FindAllString(page, -1) {
 		for _, match := range inBackticks.FindAllStringSubmatch(cell, -1) {
 			if name := match[1]; filepath.IsAbs(name) {
 				folder = name

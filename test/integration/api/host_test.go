@@ -34,7 +34,7 @@ type host struct {
 func newHost(t *testing.T, settings string) *host {
 	t.Helper()
 	h := &host{Gateway: product.NewGateway(t, ""), dashboard: product.FreeAddress(t), document: loadOpenAPIDocument(t)}
-	h.Env = append(h.Env, "SUDO_USER=alice")
+	h.Env = append(h.Env, "SUDO_USER=alice") // CLI commands tell the daemon that they run on behalf of this user
 	h.configure(settings)
 	return h
 }
@@ -71,7 +71,8 @@ func (h *host) runCLI(t *testing.T, wantExitCode int, args ...string) string {
 	var out, errOut bytes.Buffer
 	cmd := h.Command(args...)
 	cmd.Stdout, cmd.Stderr = &out, &errOut
-	if err := cmd.Run(); cmd.ProcessState.ExitCode() != wantExitCode {
+	err := cmd.Run()
+	if cmd.ProcessState.ExitCode() != wantExitCode {
 		t.Fatalf("headgate %v: %v, want exit code %d\n%s%s", args, err, wantExitCode, &out, &errOut)
 	}
 	if wantExitCode != 0 {

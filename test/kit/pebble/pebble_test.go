@@ -20,7 +20,7 @@ import (
 
 // An edge host with many new names creates orders while it polls the authorizations of others. The CA must not deadlock over that.
 func TestConcurrentOrders(t *testing.T) {
-	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0")
+	t.Setenv("PEBBLE_WFE_NONCEREJECT", "0") // by default, the Pebble test CA rejects some valid nonces on purpose
 	client := startCA(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	product.Must(t, err)
@@ -48,7 +48,8 @@ func startCA(t *testing.T) *acme.Client {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	directory, rootPEM := pebble.New("", 0).Serve(t, listener)
+	const noNameServer, defaultCertificateLifetime = "", 0 // the test validates no challenge, so the CA needs no DNS
+	directory, rootPEM := pebble.New(noNameServer, defaultCertificateLifetime).Serve(t, listener)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(rootPEM)
 	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, MaxIdleConnsPerHost: 16}

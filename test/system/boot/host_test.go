@@ -84,6 +84,7 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 	if err := os.RemoveAll(h.path("/etc/apt/sources.list.d")); err != nil {
 		t.Fatal(err)
 	}
+	// Enable systemd-networkd with the symlink that `systemctl enable` would create.
 	wants := h.path("/etc/systemd/system/multi-user.target.wants/systemd-networkd.service")
 	if err := os.Symlink("/usr/lib/systemd/system/systemd-networkd.service", wants); err != nil && !errors.Is(err, os.ErrExist) {
 		t.Fatal(err)
@@ -112,6 +113,7 @@ func (h *host) makeCgroups(t *testing.T) {
 	t.Helper()
 	roots := []string{"/sys/fs/cgroup"}
 	if _, err := os.Stat("/sys/fs/cgroup/cgroup.procs"); err != nil {
+		// The machine uses the hybrid cgroup layout, in which systemd has one hierarchy for cgroup v2 and one for v1.
 		roots = []string{"/sys/fs/cgroup/unified", "/sys/fs/cgroup/systemd"}
 	}
 	for _, r := range roots {
@@ -168,7 +170,8 @@ func (h *host) boot(t *testing.T, l lab) {
 	}
 	defer func() { _ = console.Close() }() // nspawn has its own copy of the descriptor
 	// The script moves itself into the host's cgroups, and then executes systemd-nspawn.
-	// Its arguments are a placeholder, the number of cgroups, their paths, and the command.
+	// $0 is "bash", $1 is an unused "-", and $2 is the number of cgroups. Their paths start at $3, and are followed by the command.
+	// "${@:3:$2}" selects the paths, and shift removes all arguments before the command.
 	joinCgroups := `for c in "${@:3:$2}"; do echo $$ > "$c/cgroup.procs"; done; shift $(($2 + 2)); exec "$@"`
 	arguments := append([]string{"-c", joinCgroups, "bash", "-", strconv.Itoa(len(h.cgroups))}, h.cgroups...)
 	arguments = append(arguments, "systemd-nspawn", "--quiet", "-D", h.root, "-M", h.name, "--boot", "--register=no", "--keep-unit",
@@ -204,7 +207,9 @@ func (h *host) awaitBoot(t *testing.T) {
 		return nil
 	})
 	// Treat a timeout as a problem of the test machine only if headgate is not installed. Otherwise its units may have blocked the boot.
-	if _, notInstalled := os.Stat(h.path("/usr/bin/headgate")); err != nil && notInstalled != nil {
+	_, statErr := os.Stat(h.path("/usr/bin/headgate"))
+	isInstalled := statErr == nil
+	if err != nil && !isInstalled {
 		needs.SetupTimedOut(t, err)
 	}
 	product.Must(t, err)
@@ -238,6 +243,7 @@ func (h *host) runTo(ctx context.Context, w io.Writer, command ...string) error 
 	if pid == 0 {
 		return errors.New(h.name + " is down")
 	}
+	// nsenter joins the mount, UTS, IPC, network, PID and cgroup namespaces of the host's systemd, and takes its root and working directory.
 	arguments := append([]string{"-t", strconv.Itoa(pid), "-m", "-u", "-i", "-n", "-p", "-C", "-r", "-w", "--",
 		"systemd-run", "--quiet", "--pipe", "--wait", "--collect", "--"}, command...)
 	cmd := exec.CommandContext(ctx, "nsenter", arguments...) // the commands are the tests' own
@@ -275,7 +281,7 @@ func (h *host) apt(t *testing.T, arguments string) string {
 // unitState returns the ActiveState of a systemd unit, such as "active", "inactive", "failed" or "activating".
 func (h *host) unitState(t *testing.T, unit string) string {
 	t.Helper()
-	// on an error, the output matches no state
+	// The error can be ignored, because the output of a failed command matches no state.
 	out, _ := h.run(t.Context(), "systemctl", "show", "--value", "-p", "ActiveState", unit)
 	return strings.TrimSpace(out)
 }
@@ -297,6 +303,7 @@ func (h *host) awaitShutdown(t *testing.T) {
 }
 
 // powerOff simulates a power failure. It takes the link down first, so that the dying processes cannot close their connections.
+// systemd-nspawn names the bridge's end of that link "vb-" followed by the host's name.
 func (h *host) powerOff() {
 	_ = exec.CommandContext(context.Background(), "ip", "link", "set", "vb-"+h.name, "down").Run() // the link may be gone
 	if pid := h.initPID(); pid > 1 {
@@ -311,7 +318,7 @@ func (h *host) powerOff() {
 // Waiting is necessary because a worker may still be exiting or be a zombie, and because the daemon's `nginx -t` briefly opens the port.
 func (h *host) assertStopped(t *testing.T, pattern string) {
 	t.Helper()
-	if get(newClient(h.address)) == nil {
+	if err := get(newClient(h.address)); err == nil {
 		t.Error("a request is answered after a stop")
 	}
 	product.Within(t, bootTimeout, func() error {
