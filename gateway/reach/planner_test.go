@@ -14,6 +14,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The planner decides how the gateway host reaches each pod: over the host's existing routes, over a kernel route or a VXLAN tunnel that
+// headgate adds, or through a NodePort. It uses TCP probes to find out which of these "ways" works. The addresses that it chooses for
+// load balancing are called peers. A separate process, the VIP process, installs the routes and reports them in w.Observed.
+//
 // These tests run the planner in a simulated network (newWorld). The nodes n1 to n3 are 10.50.0.11 to .13, on the host's subnet. Node
 // i has the pod CIDR 10.244.i.0/24 and the pod 10.244.i.2 of the Service w.web.
 //
@@ -24,9 +28,17 @@ import (
 //	1.2         the pod 10.244.1.2
 //	13:30000*2  the NodePort 10.50.0.13:30000 with weight 2
 //
-// w.expectWay(node, method, text) checks the node's line in the report. w.drops selects the packets that a firewall drops.
-// w.replan only runs the planner. w.step also lets the network install the routes and run the probes, and w.settle repeats that until
-// the plan is stable. w.wait advances the clock. w.choice returns the endpoints chosen for w.web. The drain time is one minute.
+// The simulation has these further controls:
+//   - w.replan only runs the planner. w.step first installs the planned routes and runs the probes.
+//   - w.settle repeats w.step until the plan is stable. w.wait advances the clock and then settles.
+//   - w.restart replaces the planner with a new one. The installed routes remain.
+//   - w.drops selects the packets that a firewall drops silently, and w.rejects the packets that get an ICMP error.
+//     For example, the filter podTraffic matches packets to pods, but not packets to NodePorts.
+//   - w.expectWay(node, way, text) checks that the planner reports this way for the node, with an explanation that contains the text.
+//   - w.choice returns the peers chosen for w.web.
+//
+// The probe interval is 10 seconds. The drain time, for which an unused route is kept so that requests can finish, is one minute.
+// If no peer is reachable, the planner keeps them all, because probes can be wrong. So some tests expect allPods during an outage.
 const (
 	twoRoutes    = "1.0/24>11 2.0/24>12"
 	allRoutes    = twoRoutes + " 3.0/24>13"
@@ -36,11 +48,11 @@ const (
 
 func TestADefaultRouteThatWorksIsEnough(t *testing.T) {
 	w := newWorld(t)
-	w.routerKnowsPods = true
+	w.routerKnowsPods = true // the host's default route leads to the pods
 	w.expect("", allPods)
 	w.expectWay("n1", reach.WayDefault, "pods answer")
 	w.drops = podTraffic
-	w.expect("", allPods) // routes were tried, and did not help
+	w.expect("", allPods) // the planner has tried its own routes, and has removed them again because they did not help
 	w.drops = noTraffic
 	w.routerKnowsPods = false
 	w.wait(w.plan.Next.Sub(w.Now)) // until the planner tries its routes again
@@ -52,7 +64,7 @@ func TestRoutesMadeByHand(t *testing.T) {
 	w := newWorld(t)
 	w.Host.Routes = []reach.ForeignRoute{
 		{To: cidr("10.244.1.0/24"), Via: ip("10.50.0.11")}, {To: cidr("10.244.2.0/24"), Via: ip("10.50.0.99")},
-		{To: cidr("10.0.0.0/8"), Via: ip("10.50.0.1")},
+		{To: cidr("10.0.0.0/8"), Via: ip("10.50.0.1")}, // this broad route does not prevent a more specific route for n3
 	}
 	w.expect("3.0/24>13", "1.2 3.2")
 	w.expectWay("n1", reach.WayExisting, "pods answer")
@@ -69,9 +81,10 @@ func TestANewPodIsUsedOnlyAfterItsRouteAndProbe(t *testing.T) {
 	w.replan()
 	w.expectNow(allRoutes, allPods)
 	const more = allRoutes + " 4.0/24>14 5.0/24>15" // n5 has its route before its first pod
-	w.step()
+
+	w.step() // installs the routes
 	w.expectNow(more, allPods)
-	w.step()
+	w.step() // probes the new pod
 	w.expectNow(more, allPods+" 4.2")
 }
 
@@ -85,12 +98,12 @@ func TestARouteIsRemovedOnlyAfterDraining(t *testing.T) {
 		w.expect(allRoutes, allPods)
 	}
 	w.removePods("n3")
-	w.Applied = false
+	w.Applied = false // the proxy still uses the old list of endpoints
 	for range 3 {
 		w.wait(time.Hour)
 	}
 	w.Applied = true
-	w.wait(time.Hour)
+	w.wait(time.Hour) // the planner runs at the end of this hour, so the drain time starts only then
 	w.wait(59 * time.Second)
 	w.expect(allRoutes, "1.2 2.2")
 	w.wait(time.Second)
@@ -120,7 +133,8 @@ func TestARestartChangesNothing(t *testing.T) {
 	}
 }
 
-// An earlier run has left three routes via n3. Those that misdirect a pod are fixed at once, and the unused one is drained.
+// An earlier run has left three routes via n3. The first two send the traffic for the pods of n1 and n2 to the wrong node, so the planner
+// corrects them at once. The route to 10.244.9.0/24 affects no pod, and is removed after the drain time.
 func TestStaleRoutes(t *testing.T) {
 	w := newWorld(t)
 	w.Observed.Routes = map[netip.Prefix]reach.RouteState{}
@@ -147,6 +161,7 @@ func TestWithoutTheVIPProcess(t *testing.T) {
 }
 
 // Each CNI plugin publishes a node's pod CIDRs ("blocks") in its own place. A pod outside all known blocks gets a /32 route.
+// Calico ignores the pod CIDRs in the Node objects, so in its cases n1 and n2 have no block and get no route.
 func TestBlocksByCNI(t *testing.T) {
 	block := []netip.Prefix{cidr("10.244.7.0/26")}
 	for name, c := range map[string]struct {
@@ -171,6 +186,7 @@ func TestBlocksByCNI(t *testing.T) {
 	}
 }
 
+// A BlockAffinity assigns a pod CIDR to a node. During a migration, Calico has such objects in both API versions, and the v3 object wins.
 func TestCalicoMigratesToItsV3CRDs(t *testing.T) {
 	w := newWorld(t)
 	block := func(node string, number int) *snapshot.BlockAffinity {
@@ -178,7 +194,7 @@ func TestCalicoMigratesToItsV3CRDs(t *testing.T) {
 	}
 	w.cluster.BlockAffinities = []*snapshot.BlockAffinity{block("n1", 1), block("n2", 2), block("n3", 3), block("n1", 7)}
 	w.expect(allRoutes+" 7.0/24>11", allPods)
-	w.cluster.BlockAffinitiesV3 = []*snapshot.BlockAffinity{block("n1", 1), block("n2", 7)} // some are copied, and one has moved since
+	w.cluster.BlockAffinitiesV3 = []*snapshot.BlockAffinity{block("n1", 1), block("n2", 7)} // block 7 has moved from n1 to n2
 	w.expect(allRoutes+" 7.0/24>12", allPods)
 	if len(w.plan.Problems) > 0 {
 		t.Errorf("want no problems, got %+v", w.plan.Problems)
@@ -198,6 +214,8 @@ func TestABorrowedAddress(t *testing.T) {
 	w.expect(allRoutes, "1.2 3.2 3.9")
 }
 
+// A hostNetwork pod has its node's address, here 10.50.0.12, and responds without any added route. The planner must not conclude from
+// this that the other pods of n2 need no route.
 func TestAPodInTheHostNetworkProvesNothing(t *testing.T) {
 	w := newWorld(t)
 	w.addPod("n2", ip("10.50.0.12"))
@@ -220,13 +238,14 @@ func TestABlockedPodNetwork(t *testing.T) {
 	w.addPod("n3", ip("10.244.3.3"))
 	w.expect(allRoutes, allNodePorts+"*2") // n3, the last in the list, now has two pods
 	w.expectWay("n1", reach.WayNodePort, "NetworkPolicy")
-	w.web.Mode = model.ReachPod
+	w.web.Mode = model.ReachPod // forbids the fallback to NodePorts
 	w.expect(allRoutes, allPods+" 3.3")
 	w.web.Mode = model.ReachAuto
 	w.drops = func(a netip.AddrPort) bool { return a.Addr() == ip("10.244.2.2") }
 	w.expect(allRoutes, "1.2 12:30000 3.2 3.3")
 }
 
+// Node n1 has the pods 10.244.1.2 to .9, and a firewall blocks all of them up to .7. The probes must go on until they reach .8 or .9.
 func TestProbesMoveOnFromPodsThatAreDenied(t *testing.T) {
 	w := newWorld(t)
 	for i := 3; i <= 9; i++ {
@@ -275,9 +294,9 @@ func TestVXLAN(t *testing.T) {
 	w := behindARouter(t)
 	w.drops = podTraffic
 	w.expect("", allNodePorts)
-	w.expectWay("n1", reach.WayNodePort, "rp_filter")
+	w.expectWay("n1", reach.WayNodePort, "rp_filter") // the report names this sysctl as a possible cause of the tunnel's failure
 	w.drops = noTraffic
-	w.wait(30 * time.Second)
+	w.wait(30 * time.Second) // until the planner tries the tunnel again
 	w.expect(allRoutes, allPods)
 	routeToN2 := w.plan.Desired.Routes[1]
 	wantTunnel := reach.Tunnel{VNI: 1, Port: 8472, MAC: "a2:00:00:00:00:01"}
@@ -295,7 +314,7 @@ func TestAnotherVXLANPortIsTriedAtOnce(t *testing.T) {
 	w := behindARouter(t)
 	w.drops = podTraffic
 	w.expect("", allNodePorts)
-	w.expectWay("n1", reach.WayNodePort, "4789 on Talos")
+	w.expectWay("n1", reach.WayNodePort, "4789 on Talos") // the report suggests this port instead of the default, 8472
 	w.drops = noTraffic
 	w.Options.VXLANPort = 4789
 	w.expect(allRoutes, allPods)
@@ -303,9 +322,9 @@ func TestAnotherVXLANPortIsTriedAtOnce(t *testing.T) {
 
 // A rejection shows that the node lives and that the route or the tunnel to it works.
 func TestAPolicyThatRejects(t *testing.T) {
-	for way, world := range map[reach.Way]func(*testing.T) *world{reach.WayRoute: newWorld, reach.WayVXLAN: behindARouter} {
+	for way, createWorld := range map[reach.Way]func(*testing.T) *world{reach.WayRoute: newWorld, reach.WayVXLAN: behindARouter} {
 		t.Run(string(way), func(t *testing.T) {
-			w := world(t)
+			w := createWorld(t)
 			expect := func(rejected bool, why string) {
 				t.Helper()
 				w.expect(allRoutes, allPods)
@@ -313,6 +332,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 				if c := w.choice(); c.Rejected != rejected || c.AllDown != rejected {
 					t.Fatalf("want Rejected and AllDown to be %v: %+v", rejected, c)
 				}
+				// LowerPriorityReason would ask other gateway hosts to take over the VIPs, but this host is not at fault.
 				if reason := w.plan.Desired.LowerPriorityReason; reason != "" {
 					t.Fatalf("the planner suspects its own host: %s", reason)
 				}
@@ -332,11 +352,12 @@ func TestAPolicyThatRejects(t *testing.T) {
 // A dead node loses its traffic. But if most nodes die at once, the planner suspects its own host: it keeps their endpoints
 // ("freezes"), and sets LowerPriorityReason to a message such as "2 of 3 ready nodes …".
 func TestDeathAndFreeze(t *testing.T) {
-	for name, world := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
+	for name, createWorld := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
 		t.Run(name, func(t *testing.T) {
-			w := world(t)
+			w := createWorld(t)
 			// Add a second namespace, because the failure of a single namespace could be its NetworkPolicy and causes no freeze.
 			w.others = []*reach.Backend{{BackendSettings: reach.BackendSettings{Upstream: "blog/web/80"}, Endpoints: w.web.Endpoints}}
+			// wantLost is the node count at the start of that message, such as "2 of 3", or "" if the planner must not freeze.
 			expect := func(peers, wantLost string) {
 				t.Helper()
 				w.expect(allRoutes, peers)
@@ -357,7 +378,7 @@ func TestDeathAndFreeze(t *testing.T) {
 			expect("2.2 3.2", "3 of 3") // n1 died long before the others, so it stays excluded
 			w.deadNodes = []string{"n1", "n2"}
 			w.changeNode(1, func(n *snapshot.Node) { n.Ready = false })
-			expect("3.2", "")
+			expect("3.2", "") // only ready nodes count, and one dead node of two is no majority
 			w.deadNodes = nil
 			expect(allPods, "")
 		})
@@ -397,17 +418,25 @@ func TestADualStackPodIsOnePeer(t *testing.T) {
 	w.expect(routes, "1.2")
 	w.drops = podTraffic
 	w.expect(routes, "[fd00:50::11]:30000")
-	w.cluster.Nodes = nil // then the host's routes decide
+	w.cluster.Nodes = nil // without Nodes there is no NodePort address, and the host has a default route only for IPv4
 	w.expect(routes, "1.2")
 }
 
 // Each case gives n3 a dangerous pod CIDR, and names a part of the expected problem message.
 func TestRefusedBlocks(t *testing.T) {
 	for block, why := range map[string]string{
-		"0.0.0.0/0": "larger than", "10.50.9.0/24": "connected", "127.0.0.0/24": "reserved", "169.254.0.0/24": "reserved",
-		"fe80::/64":    "reserved",
-		"10.53.0.0/24": "name server", "10.1.0.0/24": "virtual address", "10.2.0.0/24": "API server", "10.3.0.0/24": "an edge host",
-		"10.4.0.0/16": "upstreams.deny", "10.244.1.0/25": "older node n1", "172.16.0.0/24": "reach.podCIDRs",
+		"0.0.0.0/0":      "larger than",
+		"10.50.9.0/24":   "connected", // part of the host's subnet, 10.50.0.0/16
+		"127.0.0.0/24":   "reserved",
+		"169.254.0.0/24": "reserved",
+		"fe80::/64":      "reserved",
+		"10.53.0.0/24":   "name server", // the host's name server is 10.53.0.53
+		"10.1.0.0/24":    "virtual address",
+		"10.2.0.0/24":    "API server",
+		"10.3.0.0/24":    "an edge host",
+		"10.4.0.0/16":    "upstreams.deny",
+		"10.244.1.0/25":  "older node n1",  // overlaps the pod CIDR of n1
+		"172.16.0.0/24":  "reach.podCIDRs", // outside the allowed range, which is set below
 	} {
 		w := newWorld(t)
 		w.Options.PodCIDRs = []netip.Prefix{cidr("10.0.0.0/8")}
@@ -454,8 +483,11 @@ func TestRandomHistories(t *testing.T) {
 				events := []func(){
 					func() { w.addPod(node, ip("10.244.%d.%d", 1+r.IntN(4), 10+i)) },
 					func() { w.removePods(node) },
-					func() { w.deadNodes = append(w.deadNodes[:r.IntN(len(w.deadNodes)+1)], node) }, // others may recover
-					func() { w.cluster.Nodes = nodes[r.IntN(4):] },                                  // the first 0 to 3 Nodes are deleted
+					func() { // the node dies, and a random number of the dead nodes recover
+						stillDeadCount := r.IntN(len(w.deadNodes) + 1)
+						w.deadNodes = append(w.deadNodes[:stillDeadCount], node)
+					},
+					func() { w.cluster.Nodes = nodes[r.IntN(4):] }, // the first 0 to 3 Nodes are deleted
 					func() { w.drops = podTraffic },
 					func() {
 						w.drops = noTraffic
@@ -465,7 +497,7 @@ func TestRandomHistories(t *testing.T) {
 						w.web.NodePort = uint16(30000 * r.IntN(2)) // 0 or 30000
 						w.web.Mode = model.ReachModes()[r.IntN(3)]
 					},
-					func() { w.Observed.UnavailableReason = []string{"", "gone"}[r.IntN(2)] },
+					func() { w.Observed.UnavailableReason = []string{"", "gone"}[r.IntN(2)] }, // the VIP process is up or down
 					func() { w.routerKnowsPods = !w.routerKnowsPods },
 					func() { w.Now = w.Now.Add(40 * time.Second) },
 					w.restart, w.step,

@@ -27,34 +27,39 @@ import (
 	"headgate/sync/nginx/statelog"
 )
 
+// This file has the fakes for tests of the control loop. The loop takes a snapshot of the Kubernetes objects (fakeSource), builds a
+// routing model from it (fakeBuilder), and brings nginx up to date (fakeNginx). A change to nginx.conf needs a reload. Routes and
+// endpoints need only a "push", which writes them into nginx's shared memory over a control socket (fakeControlClient).
+// The daemon also saves the pushed objects in a file, the state log, from which a restarted nginx loads them.
+
 // fakeNginx simulates nginx for the control loop. It has a configuration, whose ID is called the generation, and a shared dict that
 // receives pushes of routes and endpoints. Tests set its fields to inject faults.
 type fakeNginx struct {
 	mu      sync.Mutex
-	changed chan struct{}
-	logPath string // the state log that it loads
+	changed chan struct{} // wakes the loop when nginx has stopped
+	logPath string
 	// external simulates an nginx that systemd runs, which Apply and Resume cannot start.
 	external bool
 
 	running          bool
 	onDisk           string           // generation of the configuration on disk
-	files            []nginxproc.File // of the configuration that was applied last
-	generation       string
-	luaBuild         string
-	capacity         int64 // size of the dict in bytes
-	boots            int
+	files            []nginxproc.File // the files that came with the last applied nginx.conf
+	generation       string           // generation of the loaded configuration
+	luaBuild         string           // version of the loaded Lua code
+	capacity         int64            // size of the dict in bytes
+	boots            int              // how often the dict was created, by a start or by a resize
 	dict             dict
-	pusher           string // the daemon that pushed last
-	lockHolder       string // if set, this other daemon holds the push lock
-	noMemory         bool   // reject every push as out of memory
-	unreachable      bool   // the control socket does not respond
-	socketDeleted    bool   // the control socket's file was deleted
-	staleResponses   int    // after a reload, this many responses still come from an old worker
-	oldWorkerReports int    // after a reload, this many responses list an old worker as still active
-	beforeReload     luapush.State
-	draining         int  // number of old configurations that still have connections
-	longConnections  bool // each reload increases draining
-	loseAcks         int  // this many pushes are applied, but their response is lost
+	pusher           string        // the daemon that pushed last
+	lockHolder       string        // if set, this other daemon holds the push lock
+	noMemory         bool          // reject every push as out of memory
+	unreachable      bool          // the control socket does not respond
+	socketDeleted    bool          // the control socket's file was deleted
+	staleResponses   int           // after a reload, this many responses still come from an old worker
+	oldWorkerReports int           // after a reload, this many responses list an old worker as still active
+	beforeReload     luapush.State // the generation and the Lua version that an old worker reports
+	draining         int           // number of old configurations that still have connections
+	longConnections  bool          // each reload increases draining
+	loseAcks         int           // this many pushes are applied, but their response is lost
 
 	invalidTexts     map[string]string // text in nginx.conf → error message of nginx -t
 	failsToLoad      string            // an nginx.conf with this text passes nginx -t, but fails to load
@@ -66,6 +71,8 @@ type fakeNginx struct {
 	pushes                   []time.Time
 }
 
+// dict simulates nginx's shared memory. The JSON of each object (its body) is stored under its hash, and a name such as "host/shop.test"
+// (a pointer) refers to that hash. The revision is the number of the last committed push.
 type dict struct {
 	pointers map[string]string // object name → hash
 	bodies   map[string]string // hash → JSON
@@ -86,6 +93,7 @@ var dictSizePattern = regexp.MustCompile(`lua_shared_dict headgate_state (\d+)`)
 
 func (n *fakeNginx) Changed() <-chan struct{} { return n.changed }
 
+// HandOver reports whether an upgraded nginx binary has taken over, which never happens in this fake.
 func (n *fakeNginx) HandOver(context.Context) (bool, error) { return false, nil }
 
 func (n *fakeNginx) DrainingGenerations() (current, limit int) {
@@ -94,12 +102,14 @@ func (n *fakeNginx) DrainingGenerations() (current, limit int) {
 	return n.draining, 8
 }
 
+// Adopt reports whether there is a running nginx that the daemon can take over.
 func (n *fakeNginx) Adopt(context.Context) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.running && !n.socketDeleted
 }
 
+// Resume is like Adopt, but first starts a stopped nginx with the configuration on disk.
 func (n *fakeNginx) Resume(context.Context) (bool, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -126,9 +136,9 @@ func (n *fakeNginx) recreateDict() {
 	stateLog, _ := statelog.Open(statelog.Config{Path: n.logPath}) // the daemon holds the lock, so this only reads
 	defer func() { _ = stateLog.Close() }()
 	n.dict.revision = stateLog.Revision()
-	pointers, bodies := stateLog.Held()
+	pointers, bodySizesByHash := stateLog.Held()
 	n.dict.pointers = pointers
-	for hash := range bodies {
+	for hash := range bodySizesByHash {
 		b, err := stateLog.Body(hash)
 		if err != nil {
 			panic(err)
@@ -137,6 +147,7 @@ func (n *fakeNginx) recreateDict() {
 	}
 }
 
+// Test simulates nginx -t.
 func (n *fakeNginx) Test(ctx context.Context, c nginxproc.Conf) error {
 	n.mu.Lock()
 	slow := n.testDuration
@@ -154,7 +165,8 @@ func (n *fakeNginx) Test(ctx context.Context, c nginxproc.Conf) error {
 func (n *fakeNginx) test(text []byte) error {
 	n.tests++
 	missing := func(part string) bool { return !strings.Contains(string(text), part) }
-	if len(n.conflictingTexts) > 0 && !slices.ContainsFunc(n.conflictingTexts, missing) {
+	hasAllConflictingTexts := len(n.conflictingTexts) > 0 && !slices.ContainsFunc(n.conflictingTexts, missing)
+	if hasAllConflictingTexts {
 		return &nginxproc.ConfError{Message: "not together"}
 	}
 	for bad, complaint := range n.invalidTexts {
@@ -165,6 +177,7 @@ func (n *fakeNginx) test(text []byte) error {
 	return nil
 }
 
+// Apply validates and saves a configuration, and then starts or reloads nginx. Both count as the event "reload".
 func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -272,6 +285,7 @@ func (c fakeControlClient) Keys(context.Context) (luapush.Keys, error) {
 	return luapush.Keys{Pointers: maps.Clone(c.dict.pointers), Bodies: slices.Collect(maps.Keys(c.dict.bodies))}, c.checkReachable()
 }
 
+// CheckRegexes returns the compile error of each pattern, or "" for a valid pattern. This fake rejects every pattern that contains "(".
 func (c fakeControlClient) CheckRegexes(_ context.Context, patterns []string) (map[string]string, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -286,6 +300,8 @@ func (c fakeControlClient) CheckRegexes(_ context.Context, patterns []string) (m
 	return verdicts, c.checkReachable()
 }
 
+// Push applies a list of changes (records) to the dict, and returns the new revision. p.Base is the revision against which the daemon
+// has computed the changes. It must be the dict's current revision, unless p.AnyBase is set.
 func (c fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -345,13 +361,14 @@ func (c fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 //   - "big-16m", "big-256m" and "buffered" need their own profile (a set of nginx settings), and so a reload.
 //   - "tls-" needs a profile with TLS to the backend. With "tls-lost", the model lacks the TLS identity.
 //   - "regex" uses the name as a regular expression, which nginx must validate.
-//   - "cert-X" has a valid certificate. "keep-X" has the same certificate with an invalid Secret.
+//   - "cert-X" has a valid certificate. "keep-X" has the same certificate ID, but its Secret has become invalid, so nginx must keep
+//     the certificate that it already has.
 type fakeBuilder struct {
 	hostTLS       model.HostTLS
 	settings      model.Settings
 	listeners     []model.Listener
 	verdicts      map[string]string // regular expression → compile error
-	mu            *sync.Mutex       // guards rejected, upstreams and profiles; shared by copies of the builder
+	mu            *sync.Mutex       // guards the three maps below; shared by copies of the builder
 	rejected      map[string]string // profile name → why nginx has rejected it
 	builds        int
 	externalNames []string                 // the DNS names of ExternalName Services
@@ -388,7 +405,8 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		Model: &model.Model{Settings: b.settings, Listeners: b.listeners, HostTLS: b.hostTLS}, ExternalNames: b.externalNames,
 	}
 	for _, ingress := range s.Ingresses {
-		path := "/" + strings.Repeat("x", int(ingress.Generation)) // Generation is the N of "name*N"; see setIngresses
+		// Tests change a route through the Ingress's metadata.generation, which is unrelated to nginx's generation. 3 gives the path "/xxx".
+		path := "/" + strings.Repeat("x", int(ingress.Generation))
 		route := &model.Route{
 			Match:    model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path}},
 			Timeouts: model.Timeouts{Connect: time.Second, Send: time.Second, Read: time.Second}, Retry: model.Retry{Tries: 1},
@@ -403,9 +421,9 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 				route.Unavailable = verdict
 			}
 		case strings.HasPrefix(ingress.Name, "big-16m"):
-			route.Profile = newProfile(model.Body16M, false)
+			route.Profile = model.Profile{BodyClass: model.Body16M}
 		case strings.HasPrefix(ingress.Name, "big-256m"):
-			route.Profile = newProfile(model.Body256M, false)
+			route.Profile = model.Profile{BodyClass: model.Body256M}
 		case strings.HasPrefix(ingress.Name, "tls-"):
 			id := fakeIdentity(ingress.Name)
 			route.Profile = model.Profile{Protocol: model.ProtocolHTTPS, Identity: id.ID}
@@ -413,7 +431,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 				result.Model.Identities = append(result.Model.Identities, id)
 			}
 		case strings.HasPrefix(ingress.Name, "buffered"):
-			route.Profile = newProfile("", true)
+			route.Profile = model.Profile{Buffering: true}
 		case strings.HasPrefix(ingress.Name, "keep-"):
 			result.Model.Certificates = append(result.Model.Certificates,
 				&model.Certificate{ID: model.CertificateID("ns/" + ingress.Name), Keep: true})
@@ -473,7 +491,7 @@ type fakeSource struct {
 	changed  chan struct{}
 	mu       sync.Mutex
 	snap     *snapshot.Snapshot
-	complete bool
+	complete bool // all objects have been read once; the loop builds nothing before that
 }
 
 func (s *fakeSource) Changed() <-chan struct{} { return s.changed }
@@ -513,7 +531,7 @@ type loopTestEnv struct {
 	source  *fakeSource
 	log     *statelog.Log
 	loop    *Loop
-	passes  []Pass
+	passes  []Pass // one entry for each successful iteration of the loop
 	cfg     Config
 	stop    func()
 }

@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"encoding/binary"
 	"fmt"
 	"net/http"
 	"slices"
@@ -13,6 +14,13 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// The ExternalAuth filter of an HTTPRoute makes the gateway ask an authentication server whether a request may pass.
+//
+// In these tests, newSite provides a namespace and an address on a running gateway. serveRules adds an HTTPRoute for shop.test and its
+// backend "web", which reports the request that it received in the response's field Echo. Expectations have these formats:
+//   - expectResponse takes "web" if the request must reach that backend, and otherwise a status such as "403".
+//   - expectHeaders takes "Name: a|b" for a header with the two values a and b, and "Name:" for a header that must be absent.
+
 // externalAuthFilter returns an ExternalAuth filter that calls the named Service. fields holds further YAML fields of the filter.
 func externalAuthFilter(name, fields string) string {
 	return fmt.Sprintf(`{type: ExternalAuth, externalAuth: {backendRef: {name: %s, port: 80}, %s}}`, name, fields)
@@ -20,32 +28,33 @@ func externalAuthFilter(name, fields string) string {
 
 // serveHTTPAuth is a fake authentication server. The Authorization header selects its response: "ann" is allowed, and an unknown user
 // is redirected to a login page. The response header Saw summarizes the request that the server received.
+// For example, "PUT shop.test/check tenant=a cookie= 0" is a request with a Tenant header, without a cookie, and with a body of 0 bytes.
 func serveHTTPAuth(w http.ResponseWriter, r *http.Request) {
-	received := backend.Read("", r)
-	w.Header().
-		Set("Saw", fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d", received.Method, received.Host, received.URI, received.Header.Get("Tenant"),
-			received.Header.Get("Cookie"), len(received.Body)))
+	received := backend.Read("", r) // the first argument is a backend name, which these tests do not need
+	summary := fmt.Sprintf("%s %s%s tenant=%s cookie=%s %d",
+		received.Method, received.Host, received.URI, received.Header.Get("Tenant"), received.Header.Get("Cookie"), len(received.Body))
+	w.Header().Set("Saw", summary)
 	switch r.Header.Get("Authorization") {
 	case "ann":
 		w.Header().Set("User", "ann")
 		_, _ = w.Write([]byte("welcome"))
 	case "no content":
 		w.WriteHeader(http.StatusNoContent)
-	case "new session":
+	case "new session": // a redirect with a very large cookie of 16 KiB
 		w.Header().Set("Set-Cookie", strings.Repeat("x", 16<<10))
 		w.WriteHeader(http.StatusFound)
 	case "crash":
 		panic(http.ErrAbortHandler)
 	default:
-		w.Header()["Set-Cookie"], w.Header()["Location"] = []string{"a=1", "b=2"}, []string{"https://login.test/"}
+		w.Header()["Set-Cookie"] = []string{"a=1", "b=2"}
+		w.Header()["Location"] = []string{"https://login.test/"}
 		w.Header()["Www-Authenticate"] = []string{"Negotiate", "Bearer"}
 		w.WriteHeader(http.StatusFound)
 		_, _ = w.Write(make([]byte, 50_000)) // large enough to be sent in chunks
 	}
 }
 
-// This test checks which parts of a request reach the authentication server, and how its response affects the request. The expected
-// result "web" means that the request reached the backend. An expected header without a value must be absent.
+// This test checks which parts of a request reach the authentication server, and how its response affects the request.
 func TestExternalAuthOverHTTP(t *testing.T) {
 	s := newSite(t)
 	s.applyGateway()
@@ -65,6 +74,8 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		}}
 	}
 	for _, path := range []string{"/plain", "/secured"} {
+		// Both servers must get the normalized path, without "/x/..". Only the authentication server may supply the allowedResponseHeaders,
+		// so the gateway removes the client's Role header. The server's User header is not in that list, and is not copied.
 		received := s.expectResponse(requestAs("ann", "/x/.."+path+"?q", "body"), "web").Echo
 		expectHeaders(t, received.Header, "Saw: PUT shop.test/check"+path+"?q tenant=a cookie= 0", "Role:", "User:")
 		if received.URI != path+"?q" || string(received.Body) != "body" {
@@ -84,7 +95,8 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	s.expectResponse(requestAs("ann", "/both", ""), "500")
 	s.expectResponse(requestAs("ann", "/away", ""), "307")
 	s.expectResponse(requestAs("bob", "/away", ""), "302")
-	// forwardBody.maxSize applies both with and without a Content-Length.
+	// forwardBody.maxSize applies both with a Content-Length (the default transport, nil) and without one.
+	// The rule for /body has no allowedResponseHeaders to limit the copied headers, so the server's User header reaches the backend.
 	chunked := s.transport(nil)
 	chunked.DisableKeepAlives = true
 	for _, via := range []http.RoundTripper{nil, httpclient.WithoutLength(chunked)} {
@@ -99,13 +111,15 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 	defer h2c.CloseIdleConnections()
 	h2c.Protocols = &http.Protocols{}
 	h2c.Protocols.SetUnencryptedHTTP2(true)
-	// has no Content-Length
+	// An HTTP/2 request that has neither a body nor a Content-Length must pass too.
 	s.awaitResponse(httpclient.Request{URL: "http://shop.test/body", Header: []string{"Authorization: ann"}, Via: h2c}, "web")
 }
 
-// grpcFrame adds gRPC's five-byte prefix (compression flag and length) to a message of less than 64 KiB.
+// grpcFrame adds gRPC's five-byte prefix (compression flag and length) to a message.
 func grpcFrame(message []byte) []byte {
-	return append([]byte{0, 0, 0, byte(len(message) >> 8), byte(len(message))}, message...)
+	const uncompressed = 0
+	prefix := binary.BigEndian.AppendUint32([]byte{uncompressed}, uint32(len(message)))
+	return append(prefix, message...)
 }
 
 // protoBytes encodes a length-delimited protobuf field, such as a string or a nested message.
@@ -129,52 +143,99 @@ func protoFields(message []byte, path ...protowire.Number) (values []string) {
 	return values
 }
 
+// The protobuf field numbers of envoy.service.auth.v3, grouped by message.
+const (
+	// CheckRequest.attributes.request.http is the client's HTTP request.
+	fieldAttributes = 1
+	fieldRequest    = 4
+	fieldHTTP       = 2
+
+	// Fields of that HTTP request.
+	fieldHTTPMethod  = 2
+	fieldHTTPHeaders = 3
+	fieldHTTPPath    = 4
+	fieldHTTPHost    = 5
+	fieldHTTPBody    = 11
+
+	// Fields of CheckResponse.
+	fieldDeniedResponse = 2
+	fieldOKResponse     = 3
+
+	// Fields of denied_response.
+	fieldDeniedHeader = 2
+	fieldDeniedBody   = 3
+
+	// Fields of ok_response.
+	fieldSetRequestHeader     = 2
+	fieldRemoveRequestHeader  = 5
+	fieldAddResponseHeader    = 6
+	fieldSetQueryParameter    = 7
+	fieldRemoveQueryParameter = 8
+
+	// Fields of a header or a query parameter.
+	fieldPairName  = 1
+	fieldPairValue = 2
+)
+
+// protoPair encodes a field that holds a name and a value, such as a query parameter.
+func protoPair(fieldNumber protowire.Number, name, value string) []byte {
+	return protoBytes(fieldNumber, protoBytes(fieldPairName, []byte(name)), protoBytes(fieldPairValue, []byte(value)))
+}
+
+// protoHeader encodes a field of Envoy's type HeaderValueOption, which wraps the name and the value in a further message.
+func protoHeader(fieldNumber protowire.Number, name, value string) []byte {
+	const fieldHeader = 1
+	return protoBytes(fieldNumber, protoPair(fieldHeader, name, value))
+}
+
+// protoStatus encodes the field status.code. It holds a gRPC status in a CheckResponse, and an HTTP status in a denied_response.
+func protoStatus(code uint64) []byte {
+	const fieldStatus, fieldCode = 1, 1
+	return protoBytes(fieldStatus, protowire.AppendVarint(protowire.AppendTag(nil, fieldCode, protowire.VarintType), code))
+}
+
 // serveGRPCAuth is a fake authentication server for Envoy's gRPC protocol, envoy.service.auth.v3. The Authorization header of the
-// checked request selects its response. It works on raw protobuf, with these field numbers:
-//
-//   - CheckRequest: the path 1, 4, 2 leads to the HTTP request, with 2 method, 3 headers, 4 path, 5 host and 11 body.
-//   - CheckResponse: 1 status, 2 denied_response, 3 ok_response.
-//   - denied_response: 1 HTTP status, 2 headers, 3 body.
-//   - ok_response: 2 and 5 set and remove request headers, 6 adds response headers, 7 and 8 set and remove query parameters.
+// checked request selects its response. If the server allows the request, it adds the request header Saw, which summarizes the call as
+// "<gRPC method>[<HTTP method>] [<host>] [<path>] [<body>]<Tenant header>".
 func serveGRPCAuth(w http.ResponseWriter, r *http.Request) {
 	checkRequest := backend.Read("", r).Body[5:] // skips the gRPC prefix
 	requestField := func(path ...protowire.Number) []string {
-		return protoFields(checkRequest, append([]protowire.Number{1, 4, 2}, path...)...)
+		return protoFields(checkRequest, append([]protowire.Number{fieldAttributes, fieldRequest, fieldHTTP}, path...)...)
 	}
 	headers := map[string]string{}
-	for i, name := range requestField(3, 1) {
-		headers[name] = requestField(3, 2)[i]
+	for i, name := range requestField(fieldHTTPHeaders, fieldPairName) {
+		headers[name] = requestField(fieldHTTPHeaders, fieldPairValue)[i]
 	}
-	encodePair := func(n protowire.Number, name, value string) []byte {
-		return protoBytes(n, protoBytes(1, []byte(name)), protoBytes(2, []byte(value)))
-	}
-	encodeStatus := func(n uint64) []byte {
-		return protoBytes(1, protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), n))
-	}
-	summary := fmt.Sprint(r.URL.Path, requestField(2), requestField(5), requestField(4), requestField(11), headers["tenant"])
-	response := protoBytes(3,
-		protoBytes(2, encodePair(1, "saw", summary)),
-		protoBytes(2, encodePair(1, "content-length", "1")), // must not truncate the request body
-		protoBytes(5, []byte("authorization")),
-		protoBytes(6, encodePair(1, "left", "9")),
-		encodePair(7, "user", "a&b"),
-		protoBytes(8, []byte("token")))
-	status := "0"
+	summary := fmt.Sprint(r.URL.Path, requestField(fieldHTTPMethod), requestField(fieldHTTPHost), requestField(fieldHTTPPath),
+		requestField(fieldHTTPBody), headers["tenant"])
+	response := protoBytes(fieldOKResponse,
+		protoHeader(fieldSetRequestHeader, "saw", summary),
+		protoHeader(fieldSetRequestHeader, "content-length", "1"), // must not truncate the request body
+		protoBytes(fieldRemoveRequestHeader, []byte("authorization")),
+		protoHeader(fieldAddResponseHeader, "left", "9"),
+		protoPair(fieldSetQueryParameter, "user", "a&b"),
+		protoBytes(fieldRemoveQueryParameter, []byte("token")))
+	status := "0" // the gRPC status of the call itself; 0 is OK
 	switch headers["authorization"] {
 	case "ann": // allowed, with the response above
 	case "error":
 		status = "13" // INTERNAL
-	case "broken":
+	case "broken": // a truncated message
 		response = response[:len(response)-1]
 	case "two lines": // a header value with a line break
-		response = protoBytes(3, protoBytes(2, encodePair(1, "x-real-ip", "192.0.2.1\r\nRole: admin")))
+		response = protoBytes(fieldOKResponse, protoHeader(fieldSetRequestHeader, "x-real-ip", "192.0.2.1\r\nRole: admin"))
 	case "endless": // too many headers
-		response = protoBytes(3, slices.Repeat(protoBytes(2, encodePair(1, "a", "b")), 300))
-	case "terse":
-		response = encodeStatus(7) // PERMISSION_DENIED, without an HTTP response
-	default: // 16 is UNAUTHENTICATED
-		response = append(encodeStatus(16),
-			protoBytes(2, encodeStatus(401), protoBytes(2, encodePair(1, "www-authenticate", "Bearer")), protoBytes(3, []byte("sign in")))...)
+		response = protoBytes(fieldOKResponse, slices.Repeat(protoHeader(fieldSetRequestHeader, "a", "b"), 300))
+	case "terse": // a denial that does not specify an HTTP response
+		const permissionDenied = 7
+		response = protoStatus(permissionDenied)
+	default:
+		const unauthenticated = 16
+		denial := protoBytes(fieldDeniedResponse,
+			protoStatus(http.StatusUnauthorized),
+			protoHeader(fieldDeniedHeader, "www-authenticate", "Bearer"),
+			protoBytes(fieldDeniedBody, []byte("sign in")))
+		response = append(protoStatus(unauthenticated), denial...)
 	}
 	w.Header().Set("Content-Type", "application/grpc")
 	_, _ = w.Write(grpcFrame(response))
@@ -191,8 +252,10 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		ruleWithFilters("/not-grpc", externalAuthFilter("web", "protocol: GRPC")),
 		ruleWithFilters("/secured",
 			externalAuthFilter("secured", "protocol: GRPC, grpc: {allowedHeaders: [Authorization]}, forwardBody: {maxSize: 9}")))
-	// The map holds the body, in brackets, and the Tenant header that the server must receive. The invalid UTF-8 byte becomes "!".
-	for path, wantBodyAndTenant := range map[string]string{"/plain": "[]a!", "/secured": "[bödy]"} {
+	for path, wantBodyAndTenant := range map[string]string{
+		"/plain":   "[]a!",   // the server gets no body; in the Tenant header, "!" replaces the invalid UTF-8 byte
+		"/secured": "[bödy]", // the server gets the body, but Tenant is not among the allowedHeaders
+	} {
 		requestAs := func(user string) httpclient.Request {
 			return httpclient.Request{
 				Method: "PUT", URL: "http://shop.test" + path + "?token=1&q", Body: "bödy", Header: []string{"Authorization: " + user, "Tenant: a\xff"},

@@ -10,8 +10,16 @@ import (
 	"headgate/test/kit/product"
 )
 
-// testStreamsAreNotBuffered checks that a route with a response cache still passes streams on at once. It reads the first line of
-// responses that never end, which the query parameter "live" requests. If the gateway buffered them, the test would time out.
+// These subtests of TestCache run against a gateway that caches the responses of the fake backend s.origin.
+//
+//   - s.client(t, "plain") sends requests to http://plain.test, which caches for one hour. The host "live" also has a read timeout of
+//     one hour, and the host "keys" requires an API key in the header X-Badge.
+//   - The query controls the backend's response. withResponseHeaders(path, headers...) returns the path with a query that asks for
+//     these response headers, and "&status=201" sets the status.
+//   - s.origin.failures maps a path to an error status that the backend returns instead.
+
+// testStreamsAreNotBuffered checks that a route with a response cache still passes streams on at once. With the query parameter
+// "live", the backend sends one line and then keeps the response open. If the gateway buffered the response, that line would never arrive.
 func (s *cacheSite) testStreamsAreNotBuffered(t *testing.T) {
 	c := s.client(t, "live")
 	for i, stream := range []struct{ method, contentType, cacheControl, cookie string }{
@@ -36,6 +44,7 @@ func (s *cacheSite) testStreamsAreNotBuffered(t *testing.T) {
 			_ = events.Close()
 		}
 	}
+	// s.origin.live counts the responses that are still open.
 	product.Until(t, "the backend notices that the clients have left", func() bool { return s.origin.live.Load() == 0 })
 }
 
@@ -52,6 +61,7 @@ func (s *cacheSite) testSignedURLsBypassCache(t *testing.T) {
 		}
 	}
 	c.expectMissThenHit("/search?keyword=signature") // an ordinary query is still cached
+	// A signed URL also bypasses the cache if the client has authenticated with a valid API key.
 	s.client(t, "keys").expectCacheStatus("BYPASS", "/signed?sig=ab12", "X-Badge: key-of-ann-0123456789")
 }
 
@@ -67,9 +77,11 @@ func (s *cacheSite) testLocationHeaderInvalidatesEntry(t *testing.T) {
 	c.expectMissThenHit("/orders/7")
 	s.origin.failures.Delete("/orders/7")
 
+	// Neither a URL on another host nor a failed write removes the entry.
 	put(http.StatusCreated, "Location: http://other.test/orders/7")
 	put(http.StatusConflict, "Location: /orders/7")
 	c.expectCacheStatus("HIT", "/orders/7")
+	// Each of these headers removes it. "7" is a relative URL, which is resolved against /orders/new.
 	for _, header := range []string{"Location: https://plain.test/orders/7", "Location: 7", "Content-Location: /orders/7"} {
 		put(http.StatusCreated, header)
 		c.expectMissThenHit("/orders/7")

@@ -2,11 +2,15 @@
 //
 // The samples in testdata were written by the released binaries, and must never be regenerated. Their keys and tokens protect nothing.
 //
-// testdata/first-release comes from release 0.1, which served the manifests in that folder with this history:
-//   - The Ingress z-younger was added later, so it loses a conflict against a-older.
-//   - The Ingress "broken" (for kept.test) and the Service "plain" (with the algorithm p2c) were valid at first.
-//     The mistake in "broken" was then a wrong value for ssl-redirect, which today falls back to a default.
-//   - The Ingress "closed" returned 503 because of its auth-url annotation.
+// testdata/first-release holds the state directory that release 0.1 wrote, and a directory of manifests. These objects are special:
+//   - The Ingresses a-older and z-younger both define contested.test. The daemon saw a-older first, so a-older wins.
+//   - The Ingress "broken" was valid and served kept.test. Its manifest now names moved.test, but has an invalid annotation.
+//     The daemon must therefore go on using the stored last valid version.
+//   - The Service "plain" was valid with the load-balancing algorithm p2c. Its manifest now names an unknown algorithm.
+//   - The Ingress "closed" has an access control annotation that cannot be enforced, so it fails closed with 503.
+//
+// When release 0.1 wrote the state, the offending annotations were ssl-redirect in "broken" and auth-url in "closed".
+// The manifests use other annotations, which have the same effect on the current daemon.
 //
 // The sample of the gossip keyring is in group/gossip.
 package upgrade
@@ -38,15 +42,16 @@ const (
 
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) }
 
-// Without any manifests, the daemon must keep serving the saved routes in state.log. lossguard.json tells it that objects have
-// vanished, and applied.json supplies the nginx settings that those routes need.
+// The daemon starts with an empty manifest directory. The file lossguard.json records how many objects there were before, so the daemon
+// notices the sudden loss and does not apply it. It must keep serving the routes that are saved in state.log, with the nginx settings
+// that are saved in applied.json.
 func TestStoredStateIsServedWithoutASource(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, firstRelease, "")
 	h.start(t)
-	h.awaitOutput(t, `it listed 12 routes, 2 endpoints, 2 services, 1 secrets`, "status")
-	h.awaitOutput(t, `applied [1-9]`, "status")
-	h.awaitOutput(t, `serves +6 hosts, 11 routes`, "status")
+	h.awaitOutput(t, `it listed 12 routes, 2 endpoints, 2 services, 1 secrets`, "status") // the counts in lossguard.json
+	h.awaitOutput(t, `applied [1-9]`, "status")                                           // nginx has a routing state: its revision is not 0
+	h.awaitOutput(t, `serves +6 hosts, 11 routes`, "status")                              // all 12 routes except that of z-younger
 	h.checkServesSample(t)
 }
 
@@ -69,11 +74,17 @@ func TestModesOfStoredSecrets(t *testing.T) {
 	product.Must(t, os.RemoveAll(filepath.Join(h.Dir, "state")))
 	product.Must(t, os.CopyFS(h.Manifests, os.DirFS(firstRelease+"/manifests")))
 	h.start(t)
-	h.awaitOutput(t, `PathConflict`, "status")
+	h.awaitOutput(t, `PathConflict`, "status") // the conflict over contested.test shows that the daemon has read the manifests
 	for pattern, maxMode := range map[string]fs.FileMode{
-		"state": 0o750, "state/state.log": 0o640, "state/applied.json": 0o640, "state/last-good.json": 0o640,
+		"state":                       0o750,
+		"state/state.log":             0o640,
+		"state/applied.json":          0o640,
+		"state/last-good.json":        0o640,
 		"state/manifests-last-good/*": 0o600,
-		"state/bodies/*":              0o700, "run/tls/*": 0o640, "run/admin": 0o750, "run/proxy": 0o750,
+		"state/bodies/*":              0o700,
+		"run/tls/*":                   0o640,
+		"run/admin":                   0o750,
+		"run/proxy":                   0o750,
 	} {
 		product.Until(t, pattern+" is written", func() bool {
 			files, _ := filepath.Glob(filepath.Join(h.Dir, pattern))
@@ -83,7 +94,8 @@ func TestModesOfStoredSecrets(t *testing.T) {
 					return false // a temporary file was renamed meanwhile
 				}
 				product.Must(t, err)
-				if mode := info.Mode().Perm(); mode&^maxMode != 0 {
+				mode := info.Mode().Perm()
+				if excessPermissions := mode &^ maxMode; excessPermissions != 0 {
 					t.Errorf("%s has mode %#o, want at most %#o", file, mode, maxMode)
 				}
 			}
@@ -99,6 +111,7 @@ type host struct {
 }
 
 // newHost copies a sample's state folder and starts its backends, but not the daemon.
+// settings is additional YAML for headgate.yaml, and may be empty.
 func newHost(t *testing.T, sample, settings string) host {
 	t.Helper()
 	h := host{product.NewGateway(t, settings), netns.New(t)}
@@ -154,14 +167,20 @@ func (h host) awaitOutput(t *testing.T, pattern string, command ...string) {
 func (h host) checkServesSample(t *testing.T) {
 	t.Helper()
 	for url, want := range map[string]string{
-		"http://shop.test/": "308", "https://shop.test/a": "200 /a from shop.test", "http://rewrite.test/api/x": "200 /v1/x",
-		"http://closed.test/": "503", "http://mutual.test/": "200 /", "http://kept.test/": "200 /", "http://moved.test/": "404",
-		"http://contested.test/": "200 /",
+		"http://shop.test/":         "308",                   // the redirect to HTTPS
+		"https://shop.test/a":       "200 /a from shop.test", // the status, the path at the backend, and the certificate's name
+		"http://rewrite.test/api/x": "200 /v1/x",
+		"http://closed.test/":       "503",
+		"http://mutual.test/":       "200 /", // the backend requires a client certificate from the gateway
+		"http://kept.test/":         "200 /", // the last valid version of the Ingress "broken"
+		"http://moved.test/":        "404",   // the invalid version of that Ingress
+		"http://contested.test/":    "200 /", // a-older serves it; the Service of z-younger does not exist
 	} {
 		if got := h.get(t, url); got != want {
 			t.Errorf("GET %s: %q, want %q", url, got, want)
 		}
 	}
+	// If the daemon cannot use a state file, it sets the file aside as <name>.refused.
 	if refused, _ := filepath.Glob(filepath.Join(h.Dir, "state", "*.refused")); len(refused) > 0 {
 		t.Errorf("files were refused: %v", refused)
 	}

@@ -14,27 +14,33 @@ import (
 // so the orders must run one after the other. The test then revokes one certificate, replaces the ACME account, and renews both
 // certificates.
 func TestRSAKeysAndANewAccount(t *testing.T) {
-	l := newLab(t, 0)
+	// The lab is a test network with a name server and an ACME certificate authority (CA), both at servicesIP.
+	const defaultCertLifetime = 0
+	l := newLab(t, defaultCertLifetime)
+	// Inspect the TXT record whenever the gateway asks the CA to validate a challenge.
 	l.ca.intercept(challengePath, func(http.ResponseWriter) bool {
 		if values := l.lookUp("_acme-challenge.apps.example.com.", dns.TypeTXT); len(values) > 1 {
 			t.Errorf("two orders use the record at once: %v", values)
 		}
-		return false
+		return false // the CA still handles the request
 	})
-	h := l.startHosts(1, fmt.Sprintf(`acme:
+	settings := fmt.Sprintf(`acme:
   email: ops@example.com
   keyType: rsa-2048
   challenge: dns-01
   wildcards: ["*.apps.example.com"]
   dns:
     rfc2136: {server: "%s:53", keyName: headgate, keyFile: %s/tsig.key}
-`, l.Address(servicesIP), l.Dir))[0]
+`, l.Address(servicesIP), l.Dir)
+	h := l.startHosts(1, settings)[0] // a single gateway host; h.Run and h.Output run the headgate command on it
 	l.apply(ingress("shop", acmeAnnotation, "apps.example.com", "shop.apps.example.com"))
+	// awaitCertificate waits until the gateway serves a certificate that differs from the second argument. With nil, any certificate will do.
 	domainCert := l.awaitCertificate("apps.example.com", nil)
 	wildcardCert := l.awaitCertificate("shop.apps.example.com", nil)
 	if domainCert.PublicKeyAlgorithm != x509.RSA {
 		t.Errorf("the key is of the type %s", domainCert.PublicKeyAlgorithm)
 	}
+	// Without --force, the command leaves both valid certificates alone.
 	if out := h.Output("certificates", "renew", "--all"); !strings.Contains(out, "valid and not replaced: 2") {
 		t.Errorf("renew --all says: %s", out)
 	}
@@ -46,6 +52,7 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 	}
 	domainCert = l.awaitCertificate("apps.example.com", domainCert)
 
+	// The host stores the ACME account, including its key, in a record with this name.
 	account := "account " + l.ca.directoryURL
 	oldKey := h.readRecord(account).Issued.Key
 	h.Run("certificates", "new-account")

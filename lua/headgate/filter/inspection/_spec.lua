@@ -3,9 +3,14 @@ local run_filter = require "spec.support.filter"
 
 describe("inspection", function()
     it("rejects nothing itself, but counts as an access check of the route", function()
-        -- ModSecurity does the inspection inside nginx, so the Lua filter lets the request reach the backend "main".
+        -- The inspection filter marks a route that the web application firewall ModSecurity protects. ModSecurity runs inside nginx, so
+        -- the Lua filter lets every request pass. run_filter sends one request through the given filters to a backend named "main".
         assert.equal("main", run_filter({ inspection = {} }).backend)
-        -- checks.cover reports whether its first route enforces all checks of its second. A route without checks does not.
-        assert.is_false(checks.cover({}, checks.build({ steps = { inspection = {} } })))
+
+        -- A request that has passed no checks does not meet the requirements of a route with this filter.
+        local route = { steps = { inspection = {} } } -- "steps" holds the configuration of the route's filters
+        local required_checks = checks.build(route)
+        local passed_checks = {}
+        assert.is_false(checks.cover(passed_checks, required_checks))
     end)
 end)
