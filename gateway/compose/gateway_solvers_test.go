@@ -15,7 +15,7 @@ import (
 func solverWorld() *composetest.World {
 	const all = "allowedRoutes: {namespaces: {from: All}}"
 	w := composetest.NewWorld()
-	w.Options.Addresses.Pools = nil
+	w.Options.Addresses.Pools = nil // without a pool, a Gateway gets no address of its own
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
 	w.Spec("IngressClass headgate", "controller: headgate.io/ingress")
 	for _, namespace := range []string{"edge", "shop", "other"} {
@@ -53,6 +53,7 @@ func describeSolverPlacement(m *model.Model) string {
 func TestWhereASolverIsServed(t *testing.T) {
 	const challenge = "/.well-known/acme-challenge/t"
 	type object struct{ name, spec string }
+	// With an empty host, a route serves all hostnames. With an empty match, it serves all paths.
 	route := func(name, listener, host, match string) object {
 		return object{"HTTPRoute " + name, fmt.Sprintf("parentRefs: [{name: edge, namespace: edge, sectionName: %s}], hostnames: [%s], "+
 			"rules: [{matches: [{%s}], backendRefs: [{name: app, port: 80}]}]", listener, host, match)}
@@ -70,7 +71,7 @@ func TestWhereASolverIsServed(t *testing.T) {
 	for name, c := range map[string]struct {
 		objects      []object // oldest first
 		want         string   // see describeSolverPlacement
-		wantConflict bool
+		wantConflict bool     // whether a HostConflict must be reported
 	}{
 		"in the route's namespace":   {[]object{plain, secure, solver("shop")}, "http exact, 80, 443", false},
 		"in the Gateway's namespace": {[]object{plain, solver("edge")}, "http exact, 80", false},
@@ -159,7 +160,7 @@ func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 		gatewayOwnsHost := strings.HasSuffix(describeSolverPlacement(m), "80")
 		for _, h := range m.Hosts {
 			for _, r := range h.Routes {
-				servesAllRequests := r.Unavailable == "" && r.Closings == nil
+				servesAllRequests := r.Unavailable == "" && r.Closings == nil // a closing makes the route reject certain requests
 				if r.Source.Name == "open" && gatewayOwnsHost && servesAllRequests {
 					t.Errorf("%s gets the requests of the alias", name)
 				} else if r.Source.Name == "solver" && r.Unavailable != "" {
@@ -167,6 +168,7 @@ func TestSolverDoesNotExposeAProtectedAlias(t *testing.T) {
 				}
 			}
 		}
+		// Delete the Ingress with the alias. The incremental build must then equal a full build.
 		w.Put("Ingress shop/site", nil)
 		got := composetest.Dump(w.Build())
 		want := composetest.Dump(w.FromScratch())

@@ -20,7 +20,8 @@ import (
 // ingressRoute returns a route of the Ingress shop/<name> that leads to port 80 of the Service with the same name.
 func ingressRoute(kind model.PathType, path, name string, filters ...model.Filter) *model.Route {
 	return &model.Route{
-		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Filters: filters, Profile: model.Profile{Steps: len(filters) > 0},
+		Match: model.Match{Path: model.PathMatch{Type: kind, Value: path}}, Filters: filters,
+		Profile:  model.Profile{Steps: len(filters) > 0}, // enables the Lua phases that run filters
 		Source:   model.Source{Kind: "Ingress", Namespace: "shop", Name: name, Service: name, Port: "80"},
 		Backends: []model.Backend{{Upstream: model.UpstreamID("shop/" + name + "/80"), Weight: 1}},
 	}
@@ -63,7 +64,7 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 	table := shopTable()
 	cart, web := table.Model.Hosts[0].Routes[0], table.Model.Hosts[0].Routes[1]
 	cart.Unavailable = "its allow-list is invalid"
-	web.Closings = []model.Closing{{Match: cart.Match, For: cart.Source}}
+	web.Closings = []model.Closing{{Match: cart.Match, For: cart.Source}} // web rejects the requests that match cart's path
 	// A label identifies a route in the traffic statistics by its host, Ingress, Service and port.
 	for label, want := range map[string]string{
 		"a.test\nshop/cart\ncart\n80":   "/Cart is closed: its allow-list is invalid",
@@ -78,6 +79,7 @@ func TestClosedExplainsRejectedPaths(t *testing.T) {
 }
 
 func TestSearch(t *testing.T) {
+	// The second argument of Search limits the returned hits. Troubled selects the routes with a problem or without endpoints.
 	// Each expected text has the total number of matches, and the paths of the first two.
 	for q, want := range map[Query]string{
 		{}:                             "3: /Cart /",
@@ -108,7 +110,8 @@ func TestSettingsAreNamedAfterAnnotations(t *testing.T) {
 	hit, _ := table.Find(Route{Host: "a.test", Type: model.PathExact, Path: "/Cart"})
 	hit.route.Timeouts.Read = 7 * time.Second
 	hit.route.Profile.Buffering = true
-	got := table.Settings(hit, 0)
+	const defaultMaxBodyBytes = 0
+	got := table.Settings(hit, defaultMaxBodyBytes)
 	for _, want := range []Setting{{"proxy-read-timeout", "7s"}, {"enable-cors", "true"}, {"proxy-buffering", "on"}} {
 		if !slices.Contains(got, want) {
 			t.Errorf("%v lacks %v", got, want)

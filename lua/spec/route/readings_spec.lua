@@ -27,6 +27,7 @@ describe("readings", function()
     end)
 
     it("are bounded", function()
+        -- This path is percent-encoded 300 times over, so it has too many readings.
         assert.is_nil(readings.of_path("/%" .. ("25"):rep(300)))
     end)
 
@@ -43,15 +44,17 @@ describe("checks", function()
         local function set(route) return checks.of({ checks = checks.build(route) }) end
         return checks.cover(set(passed), set(wanted))
     end
+    -- Build a route with an authentication filter, and optionally with the name of an IP allow-list.
     local function auth(conf, clients) return { steps = { auth = conf }, clients = clients } end
-    local staff, server = { users = "staff", realm = "a" }, { target = "/auth" }
+    local staff = { users = "staff", realm = "a" } -- a password check
+    local server = { target = "/auth" } -- a call to an external authentication server
 
     it("include any unknown filter, to be safe", function()
-        local route = { steps = { later = { a = 1 } } }
+        local route = { steps = { later = { a = 1 } } } -- "later" stands for a filter that a later release adds
         assert.is_false(implies({}, route))
         assert.is_false(implies({ steps = { later = { a = 2 } } }, route))
         assert.is_true(implies(route, route))
-        assert.is_true(implies({}, { steps = { cors = {} } }))
+        assert.is_true(implies({}, { steps = { cors = {} } })) -- CORS is known not to be an access check
     end)
 
     it("are compared by the users that they allow, not by the realm", function()
@@ -63,6 +66,7 @@ describe("checks", function()
     end)
 
     it("do not count as passed under 'satisfy: any'", function()
+        -- This route accepts either a password or an office address, so passing it proves neither.
         local any = auth({ password = staff, any = true, byAddress = true }, "office")
         assert.is_false(implies(any, auth({ password = staff })))
         assert.is_false(implies(any, { clients = "office" }))
@@ -84,16 +88,19 @@ describe("a route with denied paths", function()
     local function rejection_for(target, name, loose)
         local source = { "Ingress", "n", "i" }
         local host = router.build_host({
+            -- The host matches every name. Its only path prefix is "", which has the length 0 and leads to route 1.
             name = "", prefix = { [""] = 1 }, lengths = { 0 },
             routes = { { backends = { "u" }, source = source, closings = { {
                 type = "exact", path = "/Key", host = "a.test", except = {}, source = source,
             } } } },
         })
-        local function get(variable) return ({ host = name, request_uri = target })[variable] end
+        local nginx_variables = { host = name, request_uri = target }
+        local function get(variable) return nginx_variables[variable] end
         local hosts = { get = function() return host end, held = function() end }
         local detector = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,
         })
+        -- judge() examines all readings of the request, and refusal() returns the resulting reason. host[1] is the host's first route.
         return detector.refusal(detector.judge({
             host = host, route = host[1], path = target,
             phase = { get = get, ngx = { req = { is_internal = function() end } } },

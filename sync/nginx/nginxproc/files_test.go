@@ -121,6 +121,7 @@ func TestAdoptRemovesLeftovers(t *testing.T) {
 		t.Fatal(err)
 	}
 	cfg.PIDFile = env.path("nginx.pid")
+	// A process that runs "nginx -t" uses a temporary PID file, whose name ends in that process's own PID.
 	testPIDFile := func(pid int) string { return fmt.Sprintf("%s.test-%d", cfg.PIDFile, pid) }
 	wantRemoved := []string{
 		env.path("nginx.conf.new"),

@@ -21,7 +21,7 @@ import (
 // These tests cover stray nginx processes: workers whose master has died ("orphans"), and second masters.
 // Each Proxy plays one run of the daemon. Adopt takes over a running master, and Resume also starts one if there is none.
 // env.conf("one", initLua, "") is a minimal nginx.conf that responds with "one". env.eventually waits until a condition holds.
-//
+
 // crashOnLog is a log writer that simulates a crash of the daemon. It ends the goroutine that logs the given text.
 type crashOnLog string
 
@@ -106,6 +106,7 @@ func TestTwoMasters(t *testing.T) {
 	}
 
 	proxy := New(env.proxyConfig())
+	// The master inherits the listening sockets of the orphans, as open files whose numbers are passed in its environment.
 	inherited := proxy.copyOrphanSockets()
 	slow := exec.CommandContext(t.Context(), env.installation.Binary, proxy.arguments(env.path("nginx.conf"))...)
 	slow.Env = append(nginxEnv(), inherited.environment()...)
@@ -137,6 +138,7 @@ func TestTwoMasters(t *testing.T) {
 func TestStartingWorkerIsNotAdoptedAsMaster(t *testing.T) {
 	env := newNginxTestEnv(t)
 	c := env.conf("one", "", "")
+	// Put the pause at the start of each worker's initialization.
 	c.Text = []byte(strings.Replace(string(c.Text), "init_worker_by_lua_block { ", "init_worker_by_lua_block { "+env.pauseLua(), 1))
 	master := env.startUnsupervised(c)
 	if err := os.Chmod(env.dir, 0o777); err != nil { // under root, the workers run as the user "nobody"

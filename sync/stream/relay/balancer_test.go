@@ -19,7 +19,7 @@ func numberedAddr(n int) netip.AddrPort {
 // clients each of the peers 0 to 3 got.
 func pickFor600Clients(b *balancer, now time.Time) (peerNumbers []uint16, counts [4]int) {
 	for i := range 600 {
-		p, _ := b.pick(numberedAddr(i).Addr(), nil, now)
+		p, _ := b.pick(numberedAddr(i).Addr(), nil, now) // the client has not tried any peer yet
 		peerNumbers = append(peerNumbers, p.Port())
 		counts[p.Port()]++
 	}
@@ -30,13 +30,14 @@ func pickFor600Clients(b *balancer, now time.Time) (peerNumbers []uint16, counts
 func TestWeightsAndFailures(t *testing.T) {
 	var b balancer
 	now := time.Now()
-	b.update(Backend{Peers: []Peer{{numberedAddr(1), 1}, {numberedAddr(2), 2}}}, 0)
+	const maxRememberedClients = 0 // only session affinity remembers clients
+	b.update(Backend{Peers: []Peer{{Address: numberedAddr(1), Weight: 1}, {Address: numberedAddr(2), Weight: 2}}}, maxRememberedClients)
 	b.markFailed(numberedAddr(2), now)
 	if _, counts := pickFor600Clients(&b, now); counts[1] != 600 {
 		t.Errorf("after peer 2 failed, the clients per peer are %v, want all on peer 1", counts)
 	}
 	b.markFailed(numberedAddr(1), now)
-	for _, when := range []time.Time{now, now.Add(2 * avoidFor)} {
+	for _, when := range []time.Time{now, now.Add(2 * avoidFor)} { // a failed peer recovers after avoidFor
 		if _, counts := pickFor600Clients(&b, when); counts != [4]int{0, 200, 400} {
 			t.Errorf("with equally healthy peers, the clients per peer are %v, want a ratio of 1:2", counts)
 		}
@@ -60,6 +61,7 @@ func TestAffinity(t *testing.T) {
 	if got, _ := pickFor600Clients(&thisHost, now); !slices.Equal(got, first) {
 		t.Error("a new peer has moved clients")
 	}
+	// Once the affinity has expired, each of the peers 1 to 3 gets about 200 clients.
 	if _, counts := pickFor600Clients(&thisHost, now.Add(2*time.Hour)); slices.Min(counts[1:]) < 160 {
 		t.Errorf("after the timeout: %v", counts)
 	}

@@ -117,6 +117,8 @@ func (l *typeLoader) check(path string, syntax []*ast.File) *types.Package {
 	return checked
 }
 
+// These patterns recognize the code that encodes JSON. statefile stores values in JSON files, and group.Message is a JSON message between
+// hosts.
 var (
 	encodingCall    = regexp.MustCompile(`^(json\.Marshal(Indent)?|statefile\.Save|(encoder|json\.NewEncoder\(.*\))\.Encode)$`)
 	jsonName        = regexp.MustCompile(`json:"\w`)

@@ -14,6 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The fixture, a site, is a namespace with the Gateway "edge" on its own IP address. routeManifest(kind, name, hostnames, rules...)
+// attaches a route to that Gateway. ruleWithFilters(prefix, filters...) is a rule that sends a path prefix to the Service "web".
+
 // sendRaw writes text, which may be an incomplete request, to a port of the Gateway. It leaves the connection open.
 func (s *site) sendRaw(port, text string) (net.Conn, *bufio.Reader) {
 	s.t.Helper()
@@ -55,6 +58,7 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	}))
 	const authFilter = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: other, port: 80}, http: " +
 		"{allowedResponseHeaders: [none]}%s}}"
+	// ruleWithField returns a rule that has the given YAML field in place of its empty list of filters.
 	ruleWithField := func(prefix, field string) string {
 		return strings.Replace(ruleWithFilters(prefix), "filters: []", field, 1)
 	}
@@ -68,7 +72,8 @@ func TestUploadsAreStreamedUnlessTheBodyIsNeeded(t *testing.T) {
 	// exceeds the memory buffer for streaming, so nginx cannot read it in one piece by chance.
 	const largeSize, streamed = 300_000, -1
 	for path, wantContentLength := range map[string]int{
-		"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize, "/body": 50_000,
+		"/plain": streamed, "/auth": streamed, "/timeouts": streamed, "/retry": largeSize, "/mirror": largeSize,
+		"/body": 50_000, // below the maxSize of forwardBody
 	} {
 		size := wantContentLength
 		if wantContentLength == streamed {

@@ -14,6 +14,10 @@ import (
 	"headgate/test/kit/product"
 )
 
+// The fixture, a site, is a namespace whose Gateway has its own IP address. hostAddress is the host's address, which serves Ingresses.
+// product.Issue(t, issuer, commonName, hostnames...) creates a certificate. With a nil issuer it is self-signed, and without hostnames it
+// is a CA. That is why client certificates get a dummy hostname such as "e".
+
 // awaitWithCertificate repeats a request until it has the result want, and the server's certificate has the given common name. A
 // result is a status code, "closed" for a failed connection, or the name of a backend. In this file, each listener has a backend with
 // the same name.
@@ -89,13 +93,16 @@ func clientTLSConfig(clientCert *tls.Certificate, maxVersion uint16) *tls.Config
 // Port 443 requires a client certificate from the staff CA, and port 8121 from the partners' CA. Port 8122 accepts every client.
 func TestClientCertificatesPerPort(t *testing.T) {
 	s := newSite(t)
-	staffCA, partnerCA := product.Issue(s.t, nil, "staff"), product.Issue(s.t, product.Issue(s.t, nil, "root"), "partners")
-	employee, partner, noCertificate := product.Issue(s.t, staffCA, "employee", "e"), product.Issue(s.t, partnerCA,
-		"partner", "p"), &tls.Certificate{}
+	staffCA := product.Issue(s.t, nil, "staff")
+	rootCA := product.Issue(s.t, nil, "root")
+	partnerCA := product.Issue(s.t, rootCA, "partners") // an intermediate CA, which must be trusted without its root
+	employee := product.Issue(s.t, staffCA, "employee", "e")
+	partner := product.Issue(s.t, partnerCA, "partner", "p")
+	noCertificate := &tls.Certificate{}
 	// This CA has the same name as the staff CA, so only the signature check rejects its certificates. That check leaves entries in
 	// OpenSSL's error queue, which nginx must not log as alerts.
 	fakeStaffCA := product.Issue(s.t, nil, "staff")
-	fakeStaffCA.Leaf.SubjectKeyId = nil
+	fakeStaffCA.Leaf.SubjectKeyId = nil // otherwise the key ID would already tell the two CAs apart
 	stranger := product.Issue(s.t, fakeStaffCA, "stranger", "s")
 	s.applyCABundle("staff", staffCA)
 	s.applyCABundle("partners", partnerCA)
@@ -120,6 +127,7 @@ func TestClientCertificatesPerPort(t *testing.T) {
 			s.awaitResponse(httpclient.Request{URL: c.url, TLS: client}, c.want)
 			s.expectResponse(httpclient.Request{URL: staffURL, TLS: client}, "closed")
 		}
+		// A client that connects to the IP address sends no SNI, and still needs a certificate.
 		s.expectResponse(httpclient.Request{URL: "https://" + s.address + "/", TLS: clientTLSConfig(noCertificate, version)}, "closed")
 	}
 	s.awaitOutput("explain "+staffURL+" --address "+s.address, "requires a valid client certificate")

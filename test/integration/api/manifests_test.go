@@ -15,6 +15,9 @@ import (
 
 // This test follows a named, versioned manifest through apply, restart, rollback and delete, with both the CLI and the REST API.
 // In the helper calls, the number is the expected HTTP status or exit code.
+// callAPI authenticates with the admin token "ci", and runCLI runs a command as if the user alice had used sudo.
+// startBackend starts a server, and returns the manifest of its Service. ingress takes a name, which further metadata fields may follow,
+// a hostname and a Service.
 func TestApplyWithoutACluster(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
@@ -29,8 +32,11 @@ func TestApplyWithoutACluster(t *testing.T) {
 	h.expectProxyStatus(t, "one.test", 200)
 	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(ingressOne)), "shop: unchanged (version 1)")
 	// PowerShell writes files as UTF-16LE with a byte order mark and CRLF. That encoding does not make a new version.
-	powerShell := "\xff\xfe" + strings.Join(strings.Split(strings.ReplaceAll(ingressOne, "\n", "\r\n"), ""), "\x00") + "\x00"
-	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(powerShell)), "shop: unchanged (version 1)")
+	powerShell := []byte{0xff, 0xfe}
+	for _, asciiCharacter := range []byte(strings.ReplaceAll(ingressOne, "\n", "\r\n")) {
+		powerShell = append(powerShell, asciiCharacter, 0)
+	}
+	assertContains(t, h.runCLI(t, 0, "apply", "-f", writeShopFile(string(powerShell))), "shop: unchanged (version 1)")
 
 	// Lua plugins can only be changed with the local CLI, not with an API token.
 	t.Run("no token changes a plugin", func(t *testing.T) {
@@ -64,7 +70,7 @@ func TestApplyWithoutACluster(t *testing.T) {
 		}
 		assertContains(t, h.runCLI(t, 1, "delete", "web"), "BackendNotFound")
 		h.callAPI(t, 400, "PUT /manifests/..%2Fx", ingressTwo)
-		h.callAPI(t, 400, "PUT /manifests/shop?dryrun=true", ingressTwo)
+		h.callAPI(t, 400, "PUT /manifests/shop?dryrun=true", ingressTwo) // a misspelled parameter must not turn into a real change
 		h.expectProxyStatus(t, "one.test", 200)
 		h.expectProxyStatus(t, "two.test", 404)
 	})
@@ -92,18 +98,21 @@ func TestApplyWithoutACluster(t *testing.T) {
 	t.Run("Secrets are never given back", func(t *testing.T) {
 		const value = "bob:{PLAIN}open-sesame"
 		encoded := base64.StdEncoding.EncodeToString([]byte(value))
-		allOutput := h.callAPI(t, 200, "PUT /manifests/users", fmt.Sprintf(`# %s
+		// The secret value appears in a comment, an annotation, stringData and data.
+		secrets := fmt.Sprintf(`# %s
 {apiVersion: v1, kind: SecretList, items: [{metadata: {name: users, annotations: {copy: %[1]q}},
     stringData: {auth: %[1]q}, data: {other: %q}}]}
-`, value, encoded)+ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, "+
-			"nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")).Body
+`, value, encoded)
+		protectedIngress := ingress("closed, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, "+
+			"nginx.ingress.kubernetes.io/auth-secret: users}", "closed.test", "web")
+		allOutput := h.callAPI(t, 200, "PUT /manifests/users", secrets+protectedIngress).Body
 		h.expectProxyStatus(t, "closed.test", 401)
 		got := h.runCLI(t, 0, "get", "users")
 		assertContains(t, got, "auth: '[redacted]'", "closed.test")
 		assertContains(t, h.callAPI(t, 422, "PUT /manifests/users?force", got).Body, "write the real values")
 		allOutput += got + h.callAPI(t, 200, "DELETE /manifests/users?purge", "").Body
 		assertNotContains(t, allOutput+h.Log.String(), "sesame", encoded)
-		h.callAPI(t, 409, "POST /manifests/users/rollback", "")
+		h.callAPI(t, 409, "POST /manifests/users/rollback", "") // purge has removed the earlier versions
 	})
 
 	// Manifests and their history survive a restart.

@@ -16,7 +16,7 @@ import (
 // hostsAgreeOnIngressesWithoutAClass checks how a new host learns which Ingresses without an ingressClassName it must serve. The
 // leader lists them in an annotation of the leader-election Lease, and each host reads that list when it starts.
 func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster) {
-	kubeconfig := applyShippedRoles(t, cluster)
+	kubeconfig := applyShippedRoles(t, cluster) // has only the permissions of packaging/rbac.yaml
 	watchConfig := kubewatch.Config{
 		Kubeconfig: kubeconfig, Version: "test", Lease: snapshot.Key{Namespace: "headgate-system", Name: "edge-status"},
 	}
@@ -40,7 +40,7 @@ func hostsAgreeOnIngressesWithoutAClass(t *testing.T, cluster *apiserver.Cluster
 	expectNewHostReads(&snapshot.Classless{All: true})
 
 	// A current host becomes the leader and writes its list. The list remains after that host stops.
-	leader := startEdgeHostWithConfig(t, watchConfig, "host-1", nil)
+	leader := startEdgeHostWithConfig(t, watchConfig, "host-1", nil) // with the default settings of the status writer
 	web := []snapshot.Key{{Namespace: "shop", Name: "web"}}
 	leader.update(func() { leader.classless = web })
 	leader.awaitLeadership(t)

@@ -19,8 +19,11 @@ var releases = map[string]struct{ commit, version string }{
 
 // buildPackages builds the deb and rpm packages of the working tree and of the selected earlier release.
 // It puts them into the package repository of the lab, the working folder from which the test hosts install.
+// In the lab, "source" is a copy of the working tree, and "repo" is the package repository.
+// shell(ctx, dir, script, arguments...) runs a bash script in dir, with the arguments as $1, $2 and so on.
 func (l lab) buildPackages(ctx context.Context) error {
 	// Copy the working tree, including untracked files that are not ignored, and link the packaging tool nfpm into the lab.
+	// The loop skips files that git still tracks but that have been deleted. "go tool -n" prints the path of a tool.
 	err := shell(ctx, "../../..", `mkdir "$1" && git ls-files -coz --exclude-standard |
 		while IFS= read -r -d '' f; do [ ! -f "$f" ] || printf '%s\0' "$f"; done |
 		tar --null -T - -cf - | tar -C "$1" -xf -
@@ -28,6 +31,7 @@ func (l lab) buildPackages(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	// The earlier release (version oldVersion) is built only once, and is then kept in the user's cache.
 	releasePackagesDir, err := cachedFolder("headgate-"+*release, []string{oldVersion}, func(dir string) error {
 		return l.buildRelease(ctx, dir)
 	})
@@ -68,6 +72,7 @@ func (l lab) buildRelease(ctx context.Context, outDir string) error {
 }
 
 // build builds the source in dir, and writes the packages to dir/dist. setupScript runs first in the same shell, for example "umask 022".
+// The fixed SOURCE_DATE_EPOCH makes the packages reproducible.
 func (l lab) build(ctx context.Context, dir, version, setupScript string) error {
 	return shell(ctx, dir, setupScript+`; PACKAGE_VERSION=$1 SOURCE_DATE_EPOCH=1700000000 ARCHES=$2 NFPM=$3 packaging/build.sh`, version,
 		runtime.GOARCH, l.nfpm())
