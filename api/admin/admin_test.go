@@ -35,6 +35,8 @@ func TestMain(m *testing.M) {
 func testTime() time.Time { return time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC) }
 
 // healthyStatus returns the status of a working host. It includes problems of single objects, which do not degrade a host.
+// A revision numbers the routing state that the daemon sends to nginx, and a generation is the hash of nginx.conf.
+// SeenMs is the time since a worker's last report. An idle worker may show an older revision without being faulty.
 func healthyStatus() Status {
 	return Status{
 		Version: "v1.2.3", PID: 42, Started: testTime().Add(-26 * time.Hour), Time: testTime(),
@@ -86,7 +88,7 @@ func brokenStatus() Status {
 	s.StateLog.Error = "no space left on device"
 	s.VIPProcess, s.StreamProcess = &Process{PID: 43, Version: "v1.2.2"}, &Process{Error: "it is not running"}
 	s.Health = Health{
-		// results of health checks
+		// These are the results of the endpoints' health checks. Void counts the checks without a conclusive result.
 		Up: 5, Down: 3, Unknown: 1, AllDown: []string{"shop/web/80"}, Running: 2, LateMs: 1500, Succeeded: 100, Failed: 20, Void: 1,
 		WentDown: 4, CameUp: 1,
 	}
@@ -127,6 +129,7 @@ func compareGolden(t *testing.T, name string, got []byte) {
 	}
 }
 
+// Normalized fills in the status's conditions, replaces nil lists and maps with empty ones, and sorts the certificates by expiry.
 // The tests in cmd/headgate/text use the same golden files as their input.
 func TestJSON(t *testing.T) {
 	for name, s := range sampleStatuses() {
@@ -479,6 +482,7 @@ func TestCertificateSeriesAreBounded(t *testing.T) {
 	if n := strings.Count(text, "\nheadgate_build_certificate_expiry_timestamp_seconds{"); n != maxCertificates {
 		t.Errorf("%d series, want %d", n, maxCertificates)
 	}
+	// shop/tls has already expired, and blog/tls expires last of all.
 	if !strings.Contains(text, `certificate="shop/tls"`) || strings.Contains(text, `certificate="blog/tls"`) {
 		t.Error("the reported certificates are not the first to expire")
 	}
@@ -494,16 +498,15 @@ func TestFetchApplied(t *testing.T) {
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error, 1)
+	echoURL := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Get("pointer") == "host/a b&c" {
+			http.Error(w, "busy\nindeed", http.StatusServiceUnavailable)
+			return
+		}
+		_, _ = w.Write([]byte(r.URL.String()))
+	})
 	go func() {
-		ended <- socket.Serve(ctx, Handlers{
-			Status: healthyStatus, Routes: map[string]http.Handler{"GET /v1/applied": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				if pointer := r.URL.Query().Get("pointer"); pointer == "host/a b&c" {
-					http.Error(w, "busy\nindeed", http.StatusServiceUnavailable)
-					return
-				}
-				_, _ = w.Write([]byte(r.URL.String()))
-			})},
-		})
+		ended <- socket.Serve(ctx, Handlers{Status: healthyStatus, Routes: map[string]http.Handler{"GET /v1/applied": echoURL}})
 	}()
 	t.Cleanup(func() {
 		cancel()

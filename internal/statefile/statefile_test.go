@@ -46,7 +46,8 @@ func TestModes(t *testing.T) {
 	previousUmask := syscall.Umask(0o077)
 	defer syscall.Umask(previousUmask)
 	plain, exact := filepath.Join(t.TempDir(), "plain"), filepath.Join(t.TempDir(), "exact")
-	if err := errors.Join(Save(plain, 1, 0o640), WriteExact(exact, nil, 0o640), Save(exact, 1, 0o600)); err != nil {
+	const anyValue = 1 // only the modes of the files matter
+	if err := errors.Join(Save(plain, anyValue, 0o640), WriteExact(exact, nil, 0o640), Save(exact, anyValue, 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	for path, want := range map[string]fs.FileMode{plain: 0o600, exact: 0o640} {

@@ -72,7 +72,7 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 		tracker.Claim(ipv4, macA)
 		tracker.Claim(ipv6, macA)
 		synctest.Wait()
-		tracker.Watch([]netip.Addr{ipv6})
+		tracker.Watch([]netip.Addr{ipv6}) // replaces the watched set, which drops the undelivered conflict of ipv4
 		if c, ok := nextConflict(tracker); !ok || c.IP != ipv6 {
 			t.Errorf("got %+v, %t; want only the conflict of %s", c, ok, ipv6)
 		}
@@ -82,6 +82,8 @@ func TestOnlyWatchedAddressesAreConflicts(t *testing.T) {
 	})
 }
 
+// Probe returns a channel for the MAC address of the next machine that claims an IP. While a probe runs, the IP counts as watched, but
+// claims for it are not reported as conflicts.
 func TestProbeGetsTheFirstResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		tracker := addrconflict.Open()

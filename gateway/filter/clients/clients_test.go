@@ -15,6 +15,7 @@ import (
 
 // TestPushedJSON checks the JSON that the proxy receives for the clients block of an EdgePolicy, which allows or denies client IPs and
 // countries. The networks are pushed separately, under a name that contains their ID.
+// blocktest.World is a fake cluster. Its method Pushed parses a block as part of the policy shop/p, and returns that JSON.
 func TestPushedJSON(t *testing.T) {
 	var w blocktest.World
 	allowed := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)

@@ -27,6 +27,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// The Writer reports back to Kubernetes. It publishes the gateway's addresses in the status of each served Ingress, and creates Events
+// for problems. A job is one pending write. The writeTracker remembers the results of jobs, to delay retries and to avoid repeated writes.
+// A resolution is the Event which says that a problem has ended.
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 func newWriter(t *testing.T, addresses ...string) *Writer {
@@ -39,6 +43,7 @@ func newWriter(t *testing.T, addresses ...string) *Writer {
 }
 
 // ingress returns an Ingress with this resourceVersion, and with these addresses in its status.
+// For example, ingress("a", "1", "5") is shop/a with the UID 1, the resourceVersion 5 and an empty status.
 func ingress(name, uid, version string, published ...networkingv1.IngressLoadBalancerIngress) *snapshot.Ingress {
 	return &snapshot.Ingress{
 		Meta:      snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}, UID: uid, ResourceVersion: version},
@@ -217,21 +222,23 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 
 // If a problem ends while its Warning is being written, users will still see the Warning. So its resolution must be reported too.
 func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
+	const occurrences = 1
+	key := eventKey{uid: "1", reason: problem.BackendNotFound, message: "no web"}
 	events := newEventTracker()
 	withProblem := Desired{Snapshot: &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{ingress("a", "1", "1")}}}
 	withoutProblem := withProblem
 	withProblem.Problems = []problem.Problem{problemWith("1", problem.BackendNotFound, "no web")}
 	events.update(&withProblem, time.Unix(1, 0))
-	tracked := events.warnings[eventKey{"1", problem.BackendNotFound, "no web"}]
+	tracked := events.warnings[key]
 	events.update(&withoutProblem, time.Unix(2, 0))
 	if len(events.resolutions) != 0 {
 		t.Fatalf("a resolution for an unreported problem: %v", events.resolutions)
 	}
-	resolutionAdded := events.markReported(tracked, 1)
+	resolutionAdded := events.markReported(tracked, occurrences)
 	if !resolutionAdded || len(events.resolutions) != 1 {
 		t.Fatalf("the problem was reported after it ended: got the resolutions %v, want one", events.resolutions)
 	}
-	if events.markReported(tracked, 1) {
+	if events.markReported(tracked, occurrences) {
 		t.Error("the resolution was added twice")
 	}
 
@@ -239,10 +246,10 @@ func TestAProblemThatEndsWhileItsEventIsWritten(t *testing.T) {
 	events = newEventTracker()
 	withProblem.Problems = append(withProblem.Problems, problemWith("1", problem.BackendNotFound, "no api"))
 	events.update(&withProblem, time.Unix(1, 0))
-	tracked = events.warnings[eventKey{"1", problem.BackendNotFound, "no web"}]
+	tracked = events.warnings[key]
 	withProblem.Problems = withProblem.Problems[1:]
 	events.update(&withProblem, time.Unix(2, 0))
-	resolutionAdded = events.markReported(tracked, 1)
+	resolutionAdded = events.markReported(tracked, occurrences)
 	if resolutionAdded || len(events.resolutions) != 0 {
 		t.Errorf("got the resolutions %v, want none while a problem with the same reason remains", events.resolutions)
 	}
@@ -258,7 +265,7 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 		{Kind: "IngressClass", Name: "headgate", UID: "2"},
 		{Kind: "Secret", Namespace: "shop", Name: "tls", UID: "3"},
 	} {
-		e := w.buildEvent(&trackedEvent{key: eventKey{o.UID, problem.HostConflict, long}, object: o, eventType: "Warning"})
+		e := w.buildEvent(&trackedEvent{key: eventKey{uid: o.UID, reason: problem.HostConflict, message: long}, object: o, eventType: "Warning"})
 		if errs := validation.IsDNS1123Subdomain(e.Name); len(errs) > 0 || seen[e.Name] {
 			t.Errorf("name %q: %v", e.Name, errs)
 		}
@@ -270,10 +277,14 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 			t.Errorf("the Event lacks a namespace or a complete reference to its object: %+v", e)
 		}
 	}
-	clusterScoped := &trackedEvent{key: eventKey{"2", "R", "m"}, object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"}}
+	clusterScoped := &trackedEvent{
+		key:    eventKey{uid: "2", reason: "R", message: "m"},
+		object: problem.Object{Kind: "IngressClass", Name: "x", UID: "2"},
+	}
 	if got := w.buildEvent(clusterScoped).Namespace; got != "default" {
 		t.Errorf("the Event of a cluster-scoped object is in namespace %s, want default", got)
 	}
+	// The limit is 8 bytes. Each umlaut takes two bytes, and the ellipsis takes three.
 	for in, want := range map[string]string{"": "", "abc": "abc", "äöüä": "äöüä", "äöüäö": "äö…"} {
 		if got := truncate(in, 8); got != want {
 			t.Errorf("%q: got %q, want %q", in, got, want)
@@ -281,6 +292,8 @@ func TestEventsRespectAPIServerLimits(t *testing.T) {
 	}
 }
 
+// dueJobs returns at most batchSize jobs to run now, and the time at which the next of the remaining jobs is due.
+// The delay of a failed job doubles with each failure, from firstRetry up to longestRetry.
 func TestWriteTrackerBatchesAndBacksOff(t *testing.T) {
 	tracker := newWriteTracker()
 	now := time.Now()
@@ -307,7 +320,7 @@ func TestWriteTrackerBatchesAndBacksOff(t *testing.T) {
 	if _, next := tracker.dueJobs(firstJob, now); next.Sub(now) != longestRetry {
 		t.Errorf("at the end: %v", next.Sub(now))
 	}
-	tracker.pruneFailures(nil)
+	tracker.pruneFailures(nil) // with an empty list of jobs, this forgets all failures
 	if due, next := tracker.dueJobs(firstJob, now); len(due) != 1 || !next.IsZero() {
 		t.Errorf("a forgotten failure: %d due, next %v", len(due), next)
 	}
@@ -419,6 +432,8 @@ func TestProblemLog(t *testing.T) {
 	NewProblemLog(nil).Observe(many) // A nil logger must not cause a panic.
 }
 
+// The hosts elect a leader through a Lease, and a term is one period of leadership.
+// ledAtStop reports whether this process was still the leader when it was stopped, as opposed to having lost the Lease before.
 func TestLeadership(t *testing.T) {
 	var l leadership
 	cancelled, cancel := context.WithCancelCause(t.Context())

@@ -23,9 +23,17 @@ func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * 
 // errors took more than 10 s.
 func encodeRecord(second int, host model.HostName, requests, errors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
-	words := [recordBytes / 4]uint32{uint32(atSecond(second).Unix()), uint32(len(label)), requests, 0, errors, 0, math.Float32bits(1000)}
-	histogram := words[7:] // follows the seven words above
-	histogram[2] = requests - errors
+	// A record is an array of 32-bit words, followed by the label that identifies the route.
+	words := [recordBytes / bytesPerWord]uint32{
+		wordUnixTime:     uint32(atSecond(second).Unix()),
+		wordLabelLength:  uint32(len(label)),
+		wordRequests:     requests,
+		wordServerErrors: errors,
+		wordBytesSent:    math.Float32bits(1000),
+	}
+	const bucket10To25Ms = 2
+	histogram := words[wordFirstBucket:]
+	histogram[bucket10To25Ms] = requests - errors
 	histogram[Buckets-1] = errors
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
@@ -51,7 +59,7 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 		t.Errorf("the busiest routes are %+v, want only a.test", all.Busiest)
 	}
 	failing := all.Failing[0]
-	wantKey := RouteKey{"b.test", "Ingress", "shop/web", "web", "80"}
+	wantKey := RouteKey{Host: "b.test", Kind: "Ingress", Object: "shop/web", Service: "web", Port: "80"}
 	if failing.RouteKey != wantKey || failing.ErrorShare != 0.5 || failing.P99Ms != 10000 {
 		t.Errorf("the failing route is %+v, want b.test with half errors and a p99 of 10 s", failing)
 	}
@@ -59,13 +67,15 @@ func TestFiguresFollowTheWindow(t *testing.T) {
 	if got := m.Traffic(1).Unavailable; got != "no proxy" {
 		t.Errorf("unavailable: %q", got)
 	}
+	// The next two polls succeed, but report no requests.
 	m.Add(atSecond(55), nil)
 	m.Add(atSecond(60), nil)
 	all = m.Traffic(1)
 	if len(m.routes) > 0 || all.Now != (Figures{}) {
 		t.Errorf("got %d routes and %+v, want an empty window", len(m.routes), all.Now)
 	}
-	lastMinute := all.Hour.Rate[hourSteps-6:] // in steps of 10 seconds
+	// Hour.Rate is the history of the last hour, oldest first, in steps of 10 seconds. For example, lastMinute[3] covers seconds 30 to 39.
+	lastMinute := all.Hour.Rate[hourSteps-6:]
 	withTraffic, failedPoll, idle := lastMinute[1], lastMinute[3], lastMinute[5]
 	if *withTraffic != 110 || *idle != 0 {
 		t.Errorf("the history has the rates %v and %v, want 110 and 0", *withTraffic, *idle)
@@ -86,6 +96,7 @@ func TestTheHourSurvivesARestart(t *testing.T) {
 	restarted.load(file, atSecond(100))
 	restarted.Add(atSecond(100), encodeRecord(15, "a.test", 50, 0)) // the proxy buffered this record while the daemon was down
 	all := restarted.Traffic(1)
+	// The history ends at second 100, so second 1 is in the tenth step from the end, and second 15 is in the ninth.
 	saved, buffered := *all.Hour.Rate[hourSteps-10], *all.Hour.Rate[hourSteps-9]
 	if saved != 10 || buffered != 5 {
 		t.Errorf("the history has the rates %v and %v, want 10 and 5", saved, buffered)
@@ -100,7 +111,9 @@ func TestTheHourSurvivesARestart(t *testing.T) {
 func TestClockSetBackAndTruncatedReport(t *testing.T) {
 	var m Meter
 	m.Add(atSecond(7200), encodeRecord(7200, "a.test", 100, 0))
-	m.Add(atSecond(1), append(encodeRecord(1, "a.test", 7, 0), encodeRecord(1, "b.test", 1, 0)[:recordBytes+1]...))
+	complete := encodeRecord(1, "a.test", 7, 0)
+	truncated := encodeRecord(1, "b.test", 1, 0)[:recordBytes+1] // ends after the first byte of the label
+	m.Add(atSecond(1), append(complete, truncated...))
 	if all := m.Traffic(5); all.Now.Rate != 7 || all.Unavailable == "" {
 		t.Errorf("got %+v, want the rate 7 and a reported error", all)
 	}

@@ -45,6 +45,7 @@ func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 		listed = append(listed, listedKeys(downgradeSection(t, "Back to "+release))...)
 		known := strings.Fields(string(read(t, "testdata/keys-"+release+".txt")))
 		for _, key := range config.Keys() {
+			// A listed entry also covers the keys below it. For example, "acme" covers "acme.email".
 			covers := func(entry string) bool { return key.Name == entry || strings.HasPrefix(key.Name, entry+".") }
 			if !slices.Contains(known, key.Name) && !slices.ContainsFunc(listed, covers) {
 				t.Errorf("release %s refuses %s: list the key in \"Back to %[1]s\" of docs/operations/upgrade.md", release, key.Name)

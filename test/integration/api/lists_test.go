@@ -22,7 +22,9 @@ func TestServiceAndGatewayListsSupportPagingAndSearch(t *testing.T) {
     spec: {type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, ports: [{port: 25}]}}
 `, gatewayAPIPrefix, name)
 	}
+	// The arguments of callAPI are the expected status, the request and its body. "force" accepts objects even if they have problems.
 	h.callAPI(t, 200, "PUT /manifests/lists?force", manifests)
+	// "next" is the offset of the next page. A closing brace directly after "total" shows that there is no next page.
 	for _, list := range []string{"GET /services", "GET /gateways"} {
 		assertContains(t, h.callAPI(t, 200, list, "").Body, "first", "second", `"total":2}`)
 		page := h.callAPI(t, 200, list+"?limit=1", "").Body

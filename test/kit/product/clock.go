@@ -37,7 +37,7 @@ func NewClock(tb testing.TB) *Clock {
 	Must(tb, err)
 	tb.Cleanup(func() { _ = file.Close() })
 	c := &Clock{Variables: map[string]string{"LD_PRELOAD": library, "HEADGATE_TEST_CLOCK": file.Name()}, file: file}
-	c.Jump(tb, 0)
+	c.Jump(tb, 0) // writes the initial offset into the empty file
 	return c
 }
 

@@ -67,6 +67,7 @@ func (n Neighbor) Name() string { return cmp.Or(n.Port, n.Address.String()) }
 func NewRouter(t testing.TB, software Software) *Router {
 	t.Helper()
 	n := netns.New(t)
+	// Hash policy 1 includes the ports in the ECMP hash, so that the connections of a single client are spread over the next hops.
 	for _, key := range []string{
 		"ipv4/ip_forward", "ipv6/conf/all/forwarding", "ipv4/fib_multipath_hash_policy", "ipv6/fib_multipath_hash_policy",
 	} {
@@ -148,7 +149,9 @@ func (r *Router) Start(t testing.TB) {
 		return
 	}
 	// Without --v6-rr-semantics, zebra changes an IPv6 route by deleting it first. -s sets the size of its netlink buffer.
-	r.runFRR(t, "zebra", "", "-s", "16777216", "--v6-rr-semantics")
+	// zebra is the FRR daemon that writes routes into the kernel.
+	const emptyConfig = ""
+	r.runFRR(t, "zebra", emptyConfig, "-s", "16777216", "--v6-rr-semantics")
 	if slices.ContainsFunc(r.Neighbors, func(n Neighbor) bool { return n.BFD }) {
 		r.runFRR(t, "bfdd", bfddConfig, "--bfdctl", r.path("bfdd.sock"))
 	}
@@ -158,11 +161,19 @@ func (r *Router) Start(t testing.TB) {
 // runFRR starts one of FRR's daemons. The daemon gets a private /var/tmp/frr, because it leaves log buffers there when it is killed.
 func (r *Router) runFRR(t testing.TB, daemon, config string, extraArgs ...string) {
 	t.Helper()
-	r.startDaemon(t, daemon+".vty", append([]string{
+	withPrivateTempDir := []string{
 		"unshare", "--mount", "sh", "-c", `mkdir -p /var/tmp/frr && mount -t tmpfs none /var/tmp/frr && exec "$@"`, "sh",
-		"/usr/lib/frr/" + daemon, "-f", r.writeConfig(t, daemon, config), "-i", r.path(daemon + ".pid"), "-z", r.path("zserv.api"),
-		"--vty_socket", r.machine.LogDir, "-P", "0", "--log", "stdout",
-	}, extraArgs...)...)
+	}
+	command := []string{
+		"/usr/lib/frr/" + daemon,
+		"-f", r.writeConfig(t, daemon, config),
+		"-i", r.path(daemon + ".pid"),
+		"-z", r.path("zserv.api"), // the socket over which the other daemons talk to zebra
+		"--vty_socket", r.machine.LogDir, // the folder for the control socket
+		"-P", "0", // opens no TCP port for the command line
+		"--log", "stdout",
+	}
+	r.startDaemon(t, daemon+".vty", slices.Concat(withPrivateTempDir, command, extraArgs)...)
 }
 
 // startDaemon runs argv, and waits until the daemon has created its control socket.
@@ -171,13 +182,15 @@ func (r *Router) startDaemon(t testing.TB, socket string, argv ...string) {
 	_ = os.Remove(r.path(socket)) // an earlier run may have left its socket behind
 	p := r.machine.Run(t, "router", argv...)
 	r.processes = append(r.processes, p)
-	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
+	deadline := time.Now().Add(WaitTimeout)
+	for {
 		if _, err := os.Stat(r.path(socket)); err == nil {
 			return
 		}
 		if !p.Running() || time.Now().After(deadline) {
 			t.Fatalf("%s did not start (`make deps` installs it):\n%s", r.software, p.Tail())
 		}
+		sleepPollInterval()
 	}
 }
 
@@ -229,7 +242,7 @@ func (r *Router) Routes(t testing.TB) map[netip.Prefix][]netip.Addr {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const protocolBGP = 186
+	const protocolBGP = 186 // RTPROT_BGP, with which FRR marks its routes
 	routes := map[netip.Prefix][]netip.Addr{}
 	for _, route := range list {
 		if route.Protocol != protocolBGP && route.Protocol != syscall.RTPROT_BIRD {
