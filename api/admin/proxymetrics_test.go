@@ -22,7 +22,12 @@ import (
 
 // A scrape combines the daemon's metrics with those of the proxy (nginx). The daemon's metrics must be served whatever the proxy
 // returns. headgate_proxy_up must be 0 if the proxy's response is missing or malformed, or has metrics that are not the proxy's own.
+//
+// The proxy's response is Prometheus text, mixed with compact "#route" and "#upstream" lines that the daemon expands into series.
 func TestProxyMetrics(t *testing.T) {
+	// The fields are the numbers of all, ejected and down endpoints, the panic flag, the requests in flight (empty), and the upstream's ID.
+	const upstreamLine = "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n"
+	// The host label contains an escaped quote, backslash and newline, which must all reach the scraper unchanged.
 	const good = "# HELP headgate_proxy_requests_total Requests.\n# TYPE headgate_proxy_requests_total counter\n" +
 		"headgate_proxy_requests_total{host=\"a\\\"\\\\b\\n.test\"} 7\n"
 	for name, c := range map[string]struct {
@@ -34,7 +39,7 @@ func TestProxyMetrics(t *testing.T) {
 		"nothing counted":    {proxyResponse: "", wantUp: true},
 		"no response":        {err: errors.New("the control socket is gone")},
 		"garbage":            {proxyResponse: "<html>503</html>"},
-		"compact lines":      {proxyResponse: string(routeLines(2)) + "#upstream\t1\t0\t0\t0\t\tshop/cart/80\n", wantUp: true},
+		"compact lines":      {proxyResponse: string(routeLines(2)) + upstreamLine, wantUp: true},
 		"a bad compact line": {proxyResponse: "#route\tx\n"},
 		"cut in a line":      {proxyResponse: good[:len(good)-10]},
 		"a foreign family":   {proxyResponse: good + "# TYPE go_goroutines gauge\ngo_goroutines 1\n"},
@@ -111,7 +116,8 @@ func TestLargeProxyMetrics(t *testing.T) {
 }
 
 // When all of headgate's processes hang, a scrape must take only as long as the longest timeout.
-// It must still contain the daemon's metrics and the translator's output.
+// Here the status and two collectors take 3 s each, and the request to the proxy ends after proxyTimeout (5 s). The scrape must still
+// contain the daemon's metrics, and the output of the translator: a callback that derives extra series from the proxy's metrics.
 func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hang := func(context.Context) Collector { <-time.After(3 * time.Second); return nil }
@@ -121,8 +127,8 @@ func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 			s.VIPProcess = &Process{Error: "it has been silent"}
 			return s
 		})
-		m.Include(hang)
-		m.IncludeForHost(hang)
+		m.Include(hang)        // a collector for every scrape
+		m.IncludeForHost(hang) // a collector only for ServeHostScrape, which covers all of headgate's processes
 		m.IncludeProxy(func(ctx context.Context) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() })
 		m.SetTranslator(func(w *proxymetrics.Writer, _ proxymetrics.Report) { w.Sample("translated", 1) })
 		w := httptest.NewRecorder()
@@ -140,7 +146,14 @@ func TestHungProcessesAreScrapedConcurrently(t *testing.T) {
 }
 
 // routeLines returns a response of the proxy in its compact format, with one tab-separated line of counters per route.
-// Each route has had one request.
+// Each route has had one request. The fields are:
+//
+//	90, 1200          the bytes received and sent
+//	"2 1", "1 1"      the request and upstream durations: the sum in milliseconds, and the count of the first histogram bucket
+//	GET/200=1         the requests by method and status
+//	(empty)           the failures by reason
+//	h0.test, shop/h0  the host and the Ingress
+//	cart, 80          the Service and its port
 func routeLines(routes int) (text []byte) {
 	for i := range routes {
 		text = fmt.Appendf(text, "#route\t90\t1200\t2 1\t1 1\tGET/200=1 \t\th%d.test\tshop/h%[1]d\tcart\t80\n", i)
@@ -164,7 +177,8 @@ func TestProtobufHasTheSameSeriesAsText(t *testing.T) {
 	text := scrapeRoutes(t, routeLines(3), nil).Body.String()
 	decoder := expfmt.NewDecoder(scrapeRoutes(t, routeLines(3), accept).Body, protobuf)
 	compared := 0
-	for family := new(dto.MetricFamily); decoder.Decode(family) == nil; {
+	family := new(dto.MetricFamily)
+	for decoder.Decode(family) == nil {
 		if !strings.HasPrefix(family.GetName(), proxyPrefix) {
 			continue
 		}
@@ -174,9 +188,11 @@ func TestProtobufHasTheSameSeriesAsText(t *testing.T) {
 			t.Errorf("the text lacks this (%v):\n%s", err, &want)
 		}
 	}
-	if want := strings.Count(text, "# TYPE "+proxyPrefix); compared != want || compared < 6 {
+	const minFamilies = 6 // keeps the test from passing if both formats lack the route metrics
+	if want := strings.Count(text, "# TYPE "+proxyPrefix); compared != want || compared < minFamilies {
 		t.Errorf("protobuf has %d families of the proxy, and the text %d", compared, want)
 	}
+	// Protobuf requires parsing the proxy's metrics. With too many routes for that, the daemon falls back to the text format.
 	if large := scrapeRoutes(t, routeLines(5000), accept); expfmt.ResponseFormat(large.Header()).FormatType() != expfmt.TypeTextPlain {
 		t.Errorf("a site that is too large to parse gets %v", large.Header())
 	}
@@ -186,8 +202,9 @@ func TestProtobufHasTheSameSeriesAsText(t *testing.T) {
 func TestAScrapeAllocatesLittleForEachRoute(t *testing.T) {
 	const routes = 2000
 	response := routeLines(routes)
-	if each := testing.AllocsPerRun(1, func() { scrapeRoutes(t, response, nil) }) / routes; each > 15 {
-		t.Errorf("%.0f allocations for each route, want at most 15", each)
+	allocations := testing.AllocsPerRun(1, func() { scrapeRoutes(t, response, nil) })
+	if perRoute := allocations / routes; perRoute > 15 {
+		t.Errorf("%.0f allocations for each route, want at most 15", perRoute)
 	}
 }
 

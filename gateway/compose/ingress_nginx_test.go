@@ -16,6 +16,9 @@ import (
 )
 
 // compatWorld is a test cluster for checking that Ingresses behave as they did with ingress-nginx. It starts with the Service t/web.
+//
+// Objects are named "Kind namespace/name", and the tests use the namespaces t and u. Apply stores an object from its YAML, Spec from
+// only the entries of its spec, and Put from a Go value. Put with nil deletes the object. An object that is created earlier is older.
 type compatWorld struct {
 	*composetest.World
 	t *testing.T
@@ -40,7 +43,7 @@ func (w compatWorld) putService(key, spec, address string) {
 func (w compatWorld) putIngress(key, host, path, backend, tls string, annotations ...string) {
 	service, port, _ := strings.Cut(backend, ":")
 	field := "number"
-	if port[0] > '9' { // The port starts with a letter.
+	if startsWithLetter := port[0] > '9'; startsWithLetter {
 		field = "name"
 	}
 	allAnnotations := []string{"kubernetes.io/ingress.class: headgate"}
@@ -78,6 +81,7 @@ func (w compatWorld) findHost(r *compose.Result, name model.HostName) *model.Hos
 }
 
 // expectEndpoints checks the endpoint addresses of h.test, followed by the reasons of all problems. step labels a failure.
+// For example, want is "10.244.0.1:8080" for a working backend, "PortNotFound" for a broken one, or "" for neither endpoints nor problems.
 func (w compatWorld) expectEndpoints(step, want string) {
 	w.t.Helper()
 	r := w.build()
@@ -95,11 +99,13 @@ func (w compatWorld) expectEndpoints(step, want string) {
 	}
 }
 
+// setDNSResult replaces all DNS results with this one. Unknown means that the name does not exist, as opposed to a failed lookup.
 func (w compatWorld) setDNSResult(resolution snapshot.Resolution) {
 	w.Snapshot = new(*w.Snapshot) // modify a copy, because earlier builds still use the original
 	w.Snapshot.Resolutions = []*snapshot.Resolution{&resolution}
 }
 
+// An Ingress backend may give a Service's targetPort instead of its port. 9090 does not match, because the Service calls that port "ops".
 func TestBackendMayNameTargetPort(t *testing.T) {
 	w := newCompatWorld(t)
 	for port, want := range map[string]string{
@@ -108,6 +114,7 @@ func TestBackendMayNameTargetPort(t *testing.T) {
 		w.putIngress("t/a", "h.test", "/", "web:"+port, "")
 		w.expectEndpoints(port, want)
 	}
+	// Now 81 is both the targetPort of "web" and the port of "admin". It must select "admin", which the EndpointSlice maps to 9090.
 	w.Spec("Service t/web", "ports: [{name: web, port: 80, targetPort: 81}, {name: admin, port: 81}]")
 	w.putIngress("t/a", "h.test", "/", "web:81", "")
 	w.expectEndpoints("a port goes before a targetPort", "10.244.0.1:9090")
@@ -173,7 +180,8 @@ func (w compatWorld) expectTLS(step string, name model.HostName, want string) {
 
 const tlsType = "kubernetes.io/tls"
 
-// A Secret of type Opaque can hold a certificate, but it must be fetched by name. So must a missing Secret, whose type is unknown.
+// A Secret of type Opaque can hold a certificate too. Unlike a Secret of type kubernetes.io/tls, the daemon must fetch it by name, so the
+// build lists it in CertificateSecrets. A referenced Secret that is missing is also listed, because it may turn out to be Opaque.
 func TestCertificateOfTypeOpaque(t *testing.T) {
 	w := newCompatWorld(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
@@ -225,6 +233,8 @@ func TestCertificateOfAWildcardIngress(t *testing.T) {
 	w.expectTLS("the wildcard is gone", "own.a.test", "")
 }
 
+// A host without a certificate of its own gets HSTS if the default certificate is valid for its name. The host "" is the catch-all host
+// of an Ingress rule without a hostname. It gets HSTS as soon as a default certificate exists.
 func TestMatchingDefaultCertificateEnablesHSTS(t *testing.T) {
 	w := newCompatWorld(t)
 	w.Options.Settings.DefaultCertificate = "edge/default"
@@ -254,11 +264,14 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 		{"h.test", "/app", nil, ""},
 		{"h.test", "/app", []string{"force-ssl-redirect: 'true'"}, "https"},
 		{"h.test", "/app", []string{redirect}, "redirect"},
+		// The rewrite becomes a filter of the kind "rules". CORS, the allow-list and added headers are not inherited.
 		{"h.test", "/app", []string{rewrite, "enable-cors: 'true'", "whitelist-source-range: 192.0.2.0/24"}, "rules"},
 		{"h.test", "/app", []string{"configuration-snippet: 'add_header A b;'"}, ""},
-		// the fake proxy rejects this regex
+		// The test's fake nginx rejects this regex as invalid, so there is no rule to inherit.
 		{"h.test", "/app", []string{"configuration-snippet: 'rewrite ^/broken /app/ redirect;'"}, ""},
+		// The prefix "/" leaves no path unmatched.
 		{"h.test", "/", []string{redirect}, ""},
+		// The catch-all host does not inherit the redirect.
 		{"", "/app", []string{redirect}, ""},
 	} {
 		w := newCompatWorld(t)
@@ -267,7 +280,7 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 		r := w.build()
 		var got []string
 		if rest := w.findHost(r, model.HostName(c.host)).Rest; rest != nil {
-			if len(rest.Inline) > 0 {
+			if len(rest.Inline) > 0 { // the redirect to HTTPS is stored in Inline, apart from the other filters
 				got = append(got, "https")
 			}
 			for _, f := range rest.Filters {
@@ -291,6 +304,7 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	const fixedResponse = `server-snippet: 'location = /key { return 200 a; }'`
 	const verify = "auth-tls-secret: t/ca"
 	w := newCompatWorld(t)
+	// want lists the filter kinds of the route for unmatched paths. "rules" is the snippet's response, so "" means that it is not served.
 	expectFilters := func(step, want string) {
 		t.Helper()
 		var got []string

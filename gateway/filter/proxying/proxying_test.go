@@ -11,7 +11,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// recordingWorld is a fake filter.World that records the proxy settings that the filter applies.
+// recordingWorld is a fake filter.World, the interface through which a filter changes the route that is being built.
+// It records the timeouts and buffer settings (claim.Proxying) that the filter applies with Tune.
 type recordingWorld struct {
 	filter.World
 	applied claim.Proxying
@@ -21,9 +22,11 @@ func (w *recordingWorld) Tune(p *claim.Proxying) { w.applied = *p }
 
 // A policy that sets every field is applied to different routes. Explicit annotations take precedence over it, but defaults do not.
 func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
+	// Parse the block spec.proxy of an EdgePolicy. Its idleTimeout becomes the timeouts Send and Read, and headerBuffer becomes BufferSize.
 	block := blocktest.Read(t, Kind(), `{maxBodySize: "0", idleTimeout: 1h, bufferRequests: false, headerBuffer: 64KiB}`)
 	f := block.Filters[0].(Filter)
 	fromPolicy := claim.Proxying{MaxBody: new(int64(0)), Send: time.Hour, Read: time.Hour, RequestBuffering: new(false), BufferSize: 64}
+	// These settings conflict with the policy. They stand for the values that an Ingress or a Gateway API rule already has.
 	fromObject := &claim.Proxying{MaxBody: new(int64(5)), Read: time.Second, RequestBuffering: new(true), BufferSize: 40}
 	policyWithoutBuffering := fromPolicy
 	policyWithoutBuffering.RequestBuffering = nil
@@ -41,6 +44,7 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 			settings: claim.Settings{Proxying: fromObject, OwnBuffering: true, OwnBuffers: true},
 			want:     claim.Proxying{MaxBody: fromObject.MaxBody, Send: time.Hour, Read: time.Second},
 		},
+		// On a Gateway API rule, these settings are only defaults, so the policy replaces all of them.
 		"the defaults of a rule": {
 			isGatewayAPIRule: true, streamsRequests: true, settings: claim.Settings{Proxying: fromObject}, want: fromPolicy,
 		},
@@ -48,6 +52,8 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		"a rule that needs the whole body": {isGatewayAPIRule: true, want: policyWithoutBuffering},
 	} {
 		w := &recordingWorld{}
+		// Fit applies the filter to one route. Claim describes the object that defines the route, and Derived marks a Gateway API object.
+		// This filter only changes settings, so Fit must return no filter for nginx to run on each request.
 		pushed, err := f.Fit(&filter.Env{
 			World: w, Claim: &claim.Claim{Derived: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},
 			Route: &model.Route{Profile: model.Profile{RequestUnbuffered: c.streamsRequests}},

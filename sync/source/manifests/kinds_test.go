@@ -12,6 +12,7 @@ import (
 func kindNames() string {
 	var names []string
 	for _, k := range snapshot.Kinds() {
+		// Leave out the kinds whose Name is qualified with an API group, as in "Kind.example.com". BareName strips that suffix.
 		if k.Name == k.BareName() {
 			names = append(names, k.Name)
 		}
@@ -19,8 +20,8 @@ func kindNames() string {
 	return strings.Join(names, ", ")
 }
 
-// None of these manifests may yield an object. Each has a part of the expected error, or "" if it must be skipped silently, as a
-// deleted or pending Calico address block is.
+// None of these manifests may yield an object. want is a part of the expected error, or "" if the manifest must be skipped silently.
+// Calico's BlockAffinity assigns a block of pod addresses to a node. If it is deleted or pending, it is not in use, but it is no error.
 func TestInvalidNodesAndInactiveBlocksAreSkipped(t *testing.T) {
 	for _, c := range []struct{ text, want string }{
 		{`apiVersion: v1, kind: Node, spec: {podCIDRs: [10.244.1.0]}`, `spec.podCIDRs[0]: "10.244.1.0" is not a network`},
@@ -101,6 +102,8 @@ func TestV1alpha2BackendTLSPolicyIsConverted(t *testing.T) {
 	}
 }
 
+// Redacted prints the manifests without secrets. The password "sesame" must also disappear from the annotation that repeats it, and the
+// large AS number must stay an integer instead of becoming 4.2e+09.
 func TestPasswordOfABGPPeerIsRedacted(t *testing.T) {
 	const peer = "{apiVersion: metallb.io/v1beta2, kind: BGPPeer, metadata: {name: tor, annotations: {copy: sesame}}, spec: {myASN: " +
 		"4200000000, password: sesame}}"

@@ -21,7 +21,7 @@ import (
 func applied(generation int64, vip string, listener metav1.ConditionStatus) Applied {
 	gateway := &gatewayapi.Status[gatewayv1.GatewayStatus]{
 		Meta:   &snapshot.Meta{Generation: generation},
-		Parent: &gatewayapi.Parent{OnHosts: true},
+		Parent: &gatewayapi.Parent{OnHosts: true}, // the Gateway has no address of its own, and uses the shared virtual IP
 		Status: gatewayv1.GatewayStatus{
 			Conditions: []metav1.Condition{{Type: "Programmed", Status: metav1.ConditionTrue}},
 			Listeners:  []gatewayv1.ListenerStatus{{Conditions: []metav1.Condition{{Type: "Programmed", Status: listener}}}},
@@ -37,6 +37,7 @@ func applied(generation int64, vip string, listener metav1.ConditionStatus) Appl
 // host, "b", which holds its virtual IP.
 func TestTheHolderDecides(t *testing.T) {
 	var holder Host
+	// The writer asks the holder through CallHolder. This fake calls the holder's HTTP handler directly, and returns its name and response.
 	writer := Host{CallHolder: func(ctx context.Context, _ netip.Addr, question []byte) (string, []byte, error) {
 		w := httptest.NewRecorder()
 		holder.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, "/", bytes.NewReader(question)))
@@ -48,10 +49,14 @@ func TestTheHolderDecides(t *testing.T) {
 		wantGatewayProgrammed bool
 		wantListenerReason    string // a part of the reason why the listener is not programmed; "" if it is
 	}{
-		{applied(2, "192.0.2.1", "True"), true, ""},
-		{applied(2, "192.0.2.1", "False"), true, "does not serve this listener"},
-		{applied(1, "192.0.2.1", "True"), false, "edge host b holds 192.0.2.1: this generation"},
-		{applied(2, "192.0.2.2", "True"), false, "the address is not served"},
+		// The holder has the same state as the writer.
+		{holder: applied(2, "192.0.2.1", "True"), wantGatewayProgrammed: true},
+		// The holder serves the Gateway, but not its listener.
+		{holder: applied(2, "192.0.2.1", "False"), wantGatewayProgrammed: true, wantListenerReason: "does not serve this listener"},
+		// The holder still has the previous generation.
+		{holder: applied(1, "192.0.2.1", "True"), wantListenerReason: "edge host b holds 192.0.2.1: this generation"},
+		// The holder serves the Gateway on a different virtual IP.
+		{holder: applied(2, "192.0.2.2", "True"), wantListenerReason: "the address is not served"},
 	} {
 		holder.Set(c.holder)
 		response := writer.Query(t.Context(), Request{Kind: "Gateway", Generation: 2})
@@ -59,7 +64,8 @@ func TestTheHolderDecides(t *testing.T) {
 		if gatewayProgrammed != c.wantGatewayProgrammed {
 			t.Errorf("%+v: Gateway programmed = %v, want %v", response, gatewayProgrammed, c.wantGatewayProgrammed)
 		}
-		reason := response.PendingReason(0)
+		const listenerIndex = 0
+		reason := response.PendingReason(listenerIndex)
 		if c.wantListenerReason == "" && reason != "" {
 			t.Errorf("the listener must be programmed, but is pending: %s", reason)
 		}

@@ -32,6 +32,7 @@ import (
 	"headgate/test/kit/product"
 )
 
+// TestMain runs the tests in a network namespace of their own.
 func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run)) }
 
 // testProxy is a real nginx that runs headgate's Lua code on loopback, with all its files in one temporary folder.
@@ -109,7 +110,7 @@ func defaultSettings() model.Settings {
 	return model.Settings{
 		HTTP:            httpSettings,
 		WorkerProcesses: 2, WorkerConnections: 1024, StateMemoryBytes: 8 << 20, RedirectPort: 443,
-		HSTS:                  model.HSTS{Enabled: true, MaxAge: 31536000 * time.Second, IncludeSubdomains: true},
+		HSTS:                  model.HSTS{Enabled: true, MaxAge: 365 * 24 * time.Hour, IncludeSubdomains: true},
 		NoTLSRedirectPrefixes: []string{"/.well-known/acme-challenge"},
 	}
 }
@@ -188,6 +189,7 @@ func (p *testProxy) awaitIdleWorkers() {
 	for _, pid := range p.workerPIDs() {
 		p.eventually("the worker is idle", func() error {
 			stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // the worker may have exited
+			// The state follows the process name, as in "1234 (nginx) R ...".
 			if bytes.Contains(stat, []byte(") R ")) || bytes.Contains(stat, []byte(") D ")) {
 				return fmt.Errorf("%s", stat)
 			}
@@ -225,15 +227,15 @@ func (p *testProxy) stopAndCheckLog() {
 // isCausedByFastShutdown recognises the alerts that SIGTERM itself can cause. In nginx 1.22, a worker that is still draining after a
 // reload reports its open connections as leaked. And the master removes a socket that a worker may be using for its self-test.
 func isCausedByFastShutdown(line string) bool {
-	return strings.Contains(line, " left in connection ") || strings.HasSuffix(line, ": aborting\n") ||
-		strings.Contains(line, "/retry.sock failed (2: ")
+	reportsLeak := strings.Contains(line, " left in connection ") || strings.HasSuffix(line, ": aborting\n")
+	return reportsLeak || strings.Contains(line, "/retry.sock failed (2: ") // error 2 is ENOENT
 }
 
 // isAboutKilledWorker reports whether a log line is nginx's alert about a worker that the test killed.
 func (p *testProxy) isAboutKilledWorker(line string) bool {
 	return slices.ContainsFunc(p.killedPIDs, func(pid int) bool {
 		return strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(": worker process %d exited on signal 9", pid)) ||
-			strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(" was locked by %d", pid)) // the master unlocks the dict
+			strings.HasSuffix(strings.TrimSpace(line), fmt.Sprintf(" was locked by %d", pid)) // the worker died holding a shared dict's lock
 	})
 }
 
@@ -246,7 +248,7 @@ func (p *testProxy) kill() {
 	}
 	_ = p.cmd.Wait()
 	p.eventually("the workers are gone", func() error {
-		for _, pid := range pids[1:] {
+		for _, pid := range pids[1:] { // pids[0] is the master, which Wait has already reaped
 			stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 			threads, _ := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))  // the sockets stay open until the last thread exits
 			alive := err == nil && !bytes.Contains(stat, []byte(") Z ")) // Z marks a zombie.
@@ -270,7 +272,7 @@ func (p *testProxy) errorLog() string {
 	var queued []byte
 	_ = product.Poll(2*time.Second, func() error {
 		queued, _ = os.ReadFile(p.dir + "/errors.queue") // a missing file counts as empty
-		queued = bytes.Trim(queued, "\x00")
+		queued = bytes.Trim(queued, "\x00")              // lines that were already moved leave a hole in the file, which reads as zero bytes
 		nginxHasExited := p.cmd != nil && p.cmd.ProcessState != nil
 		if len(queued) > 0 && !nginxHasExited {
 			return errors.New("lines are queued")
@@ -296,7 +298,8 @@ func (p *testProxy) eventually(description string, check func() error) {
 func (p *testProxy) callControl(method, path string, header map[string]string, body []byte) (response httpclient.Response, err error) {
 	product.Until(p.t, "a worker answers that is not exiting", func() bool {
 		response, err = p.callControlOnce(method, path, header, body)
-		return err != nil || response.Status != http.StatusServiceUnavailable || !strings.Contains(response.Body, `"exiting"`)
+		workerIsExiting := err == nil && response.Status == http.StatusServiceUnavailable && strings.Contains(response.Body, `"exiting"`)
+		return !workerIsExiting
 	})
 	return response, err
 }
@@ -319,16 +322,23 @@ func (p *testProxy) mustCallControl(method, path string, header map[string]strin
 
 // proxyState is the response to GET /v1/state. Generation identifies a version of nginx.conf, and Revision identifies a push.
 type proxyState struct {
-	Boot, LuaBuild, Generation, NginxVersion, Pusher string
-	Schema, MasterPid                                int
-	Revision                                         uint64
-	Workers                                          []struct {
-		PID, SeenMs int
-		Generation  string
-		Revision    uint64
-		Errors      []string
+	Boot         string // an ID that changes whenever nginx recreates the shared dict that holds the pushed state
+	LuaBuild     string // the version of the loaded Lua code
+	Generation   string
+	NginxVersion string
+	Pusher       string // the process that committed the last push
+	Schema       int    // the version of the push format
+	MasterPid    int
+	Revision     uint64
+	Workers      []struct {
+		PID        int
+		SeenMs     int // the age of the worker's report, in milliseconds
+		Generation string
+		Revision   uint64
+		Errors     []string
 	}
-	Dict   struct{ Capacity, Free int64 }
+	Dict struct{ Capacity, Free int64 }
+	// Loaded describes the state with which nginx started. From is "log" if it was restored from disk, and otherwise "empty".
 	Loaded struct {
 		From, Error string
 		Revision    uint64
@@ -351,6 +361,7 @@ func (p *testProxy) storedKeys() (map[string]string, map[string]bool) {
 	p.t.Helper()
 	pointers, bodies := map[string]string{}, map[string]bool{}
 	for line := range strings.Lines(string(p.mustCallControl(http.MethodGet, "/v1/keys", nil, nil).Body)) {
+		// A line is either a pointer, "host/a.test HASH", or a body, "body/HASH".
 		key, hash, isPointer := strings.Cut(strings.TrimSpace(line), " ")
 		if isPointer {
 			pointers[key] = hash
@@ -370,6 +381,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	used := map[string]bool{}
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
 		storedHash, known := pointers[object.Pointer]
+		// The pointers that remain after this loop are no longer in the model, and are deleted from the proxy below.
 		delete(pointers, object.Pointer)
 		if object.Keep { // The proxy keeps its stored version of this object.
 			used[storedHash] = true
@@ -436,7 +448,8 @@ func pushHeaders(revision uint64, base, part string) map[string]string {
 func (p *testProxy) tryPush() httpclient.Response {
 	p.t.Helper()
 	p.revision++
-	parts := encodeInParts(p.diffRecords(p.revision), 256<<10)
+	const partBytes = 256 << 10
+	parts := encodeInParts(p.diffRecords(p.revision), partBytes)
 	for i, part := range parts {
 		header := pushHeaders(p.revision, "*", fmt.Sprintf("%d/%d", i+1, len(parts)))
 		response := p.mustCallControl(http.MethodPut, "/v1/state", header, part)

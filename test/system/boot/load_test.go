@@ -17,6 +17,7 @@ type traffic struct {
 	result *load.Segment // set by stop
 }
 
+// loadWorkers is the number of clients that send requests concurrently.
 const loadWorkers = 4
 
 // hostName is the hostname of the tests' Ingress.
@@ -43,21 +44,23 @@ func get(client *http.Client) error {
 }
 
 // awaitRequests waits until n more requests have completed.
-func (traffic *traffic) awaitRequests(t *testing.T, n int) {
+func (tr *traffic) awaitRequests(t *testing.T, n int) {
 	t.Helper()
-	if err := traffic.Await(n, 30*time.Second); err != nil {
+	if err := tr.Await(n, 30*time.Second); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // stop ends the load, logs a summary under the name of the event, and returns the number of failed requests.
-func (traffic *traffic) stop(t *testing.T, event string) (failed int) {
+func (tr *traffic) stop(t *testing.T, event string) (failed int) {
 	t.Helper()
-	result := traffic.Stop()
-	traffic.result = result
+	result := tr.Stop()
+	tr.result = result
+	slowest := result.Latency(1) // the argument is a quantile, and 1 selects the maximum
 	t.Logf("%s: %d of %d requests failed, the slowest good one took %s",
-		event, result.Failed, result.Requests, result.Latency(1).Round(time.Millisecond))
-	for _, response := range result.Failures[:min(result.Failed, 5)] {
+		event, result.Failed, result.Requests, slowest.Round(time.Millisecond))
+	const maxLoggedFailures = 5
+	for _, response := range result.Failures[:min(result.Failed, maxLoggedFailures)] {
 		t.Logf("%s: %s", response.Sent.Format("15:04:05.000"), response)
 	}
 	if result.Requests < loadWorkers {
@@ -67,8 +70,8 @@ func (traffic *traffic) stop(t *testing.T, event string) (failed int) {
 }
 
 // newConnectionFailures counts the failed requests that used a new connection instead of a keep-alive connection. Call it after stop.
-func (traffic *traffic) newConnectionFailures() (n int) {
-	for _, response := range traffic.result.Failures {
+func (tr *traffic) newConnectionFailures() (n int) {
+	for _, response := range tr.result.Failures {
 		if response.Fresh {
 			n++
 		}
@@ -81,7 +84,7 @@ func (traffic *traffic) newConnectionFailures() (n int) {
 func assertNoLossDuring(t *testing.T, address, event string, action func()) {
 	t.Helper()
 	clients := startLoad(t, address)
-	clients.awaitRequests(t, loadWorkers)
+	clients.awaitRequests(t, loadWorkers) // make sure that the load is running before the action starts
 	action()
 	clients.awaitRequests(t, requestsAfterEvent)
 	if failed := clients.stop(t, event); failed > 0 {

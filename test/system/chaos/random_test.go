@@ -25,12 +25,13 @@ func testRandomKills(env *environment) {
 	apiUp := true
 	for end := time.Now().Add(duration); time.Now().Before(end); {
 		if apiUp {
-			env.applyChange() // does not wait until the change is served
+			env.applyChange() // replaces an Ingress with a new one, and does not wait until nginx serves it
 		}
 		// Depending on the delay, the kill happens while the daemon sends the change to nginx, or shortly or long after that.
 		pause(time.Duration(random.IntN(600)) * time.Millisecond)
 		// A name is repeated to make that process a more likely victim.
-		victim := []string{"daemon", "daemon", "master", "master", "worker", "worker", "worker", "API server"}[random.IntN(8)]
+		victims := []string{"daemon", "daemon", "master", "master", "worker", "worker", "worker", "API server"}
+		victim := victims[random.IntN(len(victims))]
 		killCounts[victim]++
 		switch victim {
 		case "daemon":
@@ -44,7 +45,7 @@ func testRandomKills(env *environment) {
 			if workers := env.workerPIDs(); len(workers) > 1 {
 				clients.allowInFlightFailures(func() { killProcesses(env.t, workers[random.IntN(len(workers))]) })
 			}
-		case "API server":
+		case "API server": // it stays down until it is drawn again
 			if apiUp {
 				env.cluster.Kill(env.t)
 			} else {
@@ -56,6 +57,8 @@ func testRandomKills(env *environment) {
 	if !apiUp {
 		env.cluster.Resume(env.t)
 	}
+	// The gateway must have recovered: it serves a new Ingress and writes that Ingress's status. Only requests that were in flight while a
+	// worker was killed may have failed.
 	env.applyChange()
 	env.awaitChangeServed()
 	clients.stopAndCheck()

@@ -4,50 +4,77 @@ local crypt = require "headgate.filter.basicauth.crypt"
 local fixture = require "spec.support.fixture"
 local run_filter = require "spec.support.filter"
 
+-- Forward authentication asks an external server whether a request may pass. There are two variants: auth-url and ext_authz.
+--
+-- run_filter(filters, options) sends GET http://a.test/a/b through the real filters, on a route whose backend is named "main".
+--   options.var: nginx variables
+--   options.sent: the client's request headers
+--   options.objects: the upstreams and user lists that the filters refer to by name; `count` is an upstream's number of endpoints
+--   options.answer: the response of the external server
+-- In the result, `backend` is set if the request passed, and `status` and `body` describe a rejection. `sent` has the request headers
+-- after the filters, and `calls` lists the requests to the external server.
+
 describe("a cached response of an authentication server", function()
     it("lives as long as both the configuration and the server allow", function()
         -- Return the seconds to cache a response with this status and Cache-Control. The configuration allows 60 s for 200, and 5 s
         -- for others.
         local function lifetime(status, control)
             local response = { status = status, headers = { ["cache-control"] = { control } } }
-            return cache.lifetime({ { 200, 60000 }, { 0, 5000 } }, response)
+            local any_status = 0
+            return cache.lifetime({ { 200, 60000 }, { any_status, 5000 } }, response)
         end
-        assert.same({ 60, 5, 10, 60, 0 }, {
-            lifetime(200), lifetime(403), lifetime(200, "max-age=10"), lifetime(200, "max-age=99"),
-            lifetime(200, "Private"),
-        })
+        assert.equal(60, lifetime(200))
+        assert.equal(5, lifetime(403))
+        assert.equal(10, lifetime(200, "max-age=10"))
+        assert.equal(60, lifetime(200, "max-age=99"))
+        assert.equal(0, lifetime(200, "Private"))
     end)
 
     it("is reused by a worker for a second, but never beyond its shared TTL", function()
+        -- The cache has two levels: a dict that all workers share, and a short-lived copy in each worker. All times are in seconds.
         for shared_ttl, worker_ttl in pairs({ [60] = 1, [0.25] = 0.25 }) do
-            local now, text = 0, '{"status":200}'
-            local results = cache.new({
-                ttl = function() return text and shared_ttl end, get = function() return text end,
-            }, function() return now end)
-            -- The second argument of get is the configuration version. After the first read, the shared entry disappears.
-            local first = results:get("key", 1)
-            now, text = worker_ttl - 0.001, nil
-            assert.same({ { status = 200 }, first }, { first, results:get("key", 1) })
-            assert.same({}, { results:get("key", 2), (results:get("other", 1)) })
+            local now = 0
+            local shared_entry = '{"status":200}'
+            local shared_dict = {
+                ttl = function() return shared_entry and shared_ttl end,
+                get = function() return shared_entry end,
+            }
+            local results = cache.new(shared_dict, function() return now end)
+            local config_version = 1
+            assert.same({ status = 200 }, results:get("key", config_version))
+
+            -- Remove the shared entry, so that any further result must come from the worker's copy.
+            shared_entry = nil
+            now = worker_ttl - 0.001
+            assert.same({ status = 200 }, results:get("key", config_version))
+            assert.is_nil(results:get("key", config_version + 1))
+            assert.is_nil(results:get("other", config_version))
             now = worker_ttl
-            assert.is_nil(results:get("key", 1))
+            assert.is_nil(results:get("key", config_version))
         end
     end)
 
     it("has a key that depends on all credentials, but not on the order of names", function()
-        -- `type` is only a no-op that writes no URL
-        local write = cache.key_writer({ key = "${cookie_a}${cookie_b}", scope = "s" }, type)
+        -- A key begins with the fixed text `scope` and the auth-url, which this test leaves out. It also covers the variables of the
+        -- template `key`, and the request headers.
+        local function write_no_url() end
+        local write_key = cache.key_writer({ key = "${cookie_a}${cookie_b}", scope = "s" }, write_no_url)
         -- Return the cache key for some nginx variables and { name, value } headers, or false if the request must not be cached.
         local function key(variables, ...)
             local out, sent = buffer.new(), { ... }
-            return write(out, {
+            local request = {
                 append = function(_, name) out:put(variables[name] or "") end,
                 scheme = function() return "http" end, authority = function() return "a.test" end,
                 header_list = function() return fixture.header_list(sent) end,
-            }) and out:get()
+            }
+            local is_cacheable = write_key(out, request)
+            return is_cacheable and out:get()
         end
-        local variables, x1, x2, y1 = { cookie_a = "12" }, { "x", "1" }, { "x", "2" }, { "y", "1" }
+        local variables = { cookie_a = "12" }
+        local x1, x2, y1 = { "x", "1" }, { "x", "2" }, { "y", "1" } -- request headers
+        -- A request that has neither of the template's cookies is not cached.
         assert.is_false(key({ args = "1" }, x1))
+        -- The key ignores the order of different headers, and headers such as Accept that cannot identify a user.
         assert.equal(key(variables, x1, x2, y1), key(variables, y1, x1, { "accept", "*" }, x2))
         -- All these requests must get different keys. The last one tries to imitate the encoding of two headers.
         local seen = {}
@@ -63,18 +90,21 @@ describe("a cached response of an authentication server", function()
 end)
 
 describe("auth-url", function()
+    -- Replace the password hash function, so that the user list below can hold a readable password.
     crypt.hash = function(text) return "{PLAIN}" .. text end
 
     -- Send a request with a forged X-User to a route whose authentication server responds with `status`. If `password` is given, the
-    -- route also has Basic authentication, which accepts "right". conf.any is "satisfy: any".
+    -- route also has Basic authentication, which accepts "right". With conf.any ("satisfy: any"), one successful check is enough.
     local function send_request(status, password, conf)
         conf = conf or {}
         conf.password = password and { users = "staff", realm = "r", namespace = "n" }
         conf.external = {
             upstream = "server", method = "GET", target = "/?p=${uri}", timeoutMs = 1,
-            headers = { { "X-Path", "at ${uri}" } }, copied = { "X-User" },
+            headers = { { "X-Path", "at ${uri}" } }, -- extra headers of the request to the server
+            copied = { "X-User" }, -- headers that are copied from the server's response to the backend request
         }
         return run_filter({ auth = conf }, {
+            -- The fake nginx does not decode Base64. The URI has characters that need escaping.
             var = { http_authorization = password and "Basic ann:" .. password, uri = "/&\r\nA" },
             sent = { ["x-user"] = "claimed", authorization = password },
             objects = { server = { count = 1 }, staff = { ann = "{PLAIN}right" } },
@@ -91,8 +121,9 @@ describe("auth-url", function()
 
     it("admits only with 2xx, and then replaces the copied headers", function()
         assert.same({ ["x-user"] = "ann" }, send_request(204, "right").sent)
-        assert.same({ "main after 1", "403 after 1", "500 after 1" },
-            { outcome(200), outcome(403), outcome(302) })
+        assert.equal("main after 1", outcome(200))
+        assert.equal("403 after 1", outcome(403))
+        assert.equal("500 after 1", outcome(302))
     end)
 
     it("escapes client-controlled values in the URL and in headers", function()
@@ -103,8 +134,9 @@ describe("auth-url", function()
     end)
 
     it("needs the password too", function()
-        assert.same({ "main after 1", "401 after 0", "403 after 1" },
-            { outcome(200, "right"), outcome(200, "wrong"), outcome(403, "right") })
+        assert.equal("main after 1", outcome(200, "right"))
+        assert.equal("401 after 0", outcome(200, "wrong"))
+        assert.equal("403 after 1", outcome(403, "right"))
     end)
 
     it("needs only the password or the server with satisfy any", function()
@@ -114,17 +146,22 @@ describe("auth-url", function()
     end)
 
     it("removes the client's headers if the client IP alone allows the request", function()
+        -- With byAddress, a client that passes the route's IP allow-list needs no authentication.
         local result = send_request(403, "wrong", { any = true, byAddress = true })
-        assert.same({ "main", {}, {} }, { result.backend, result.calls, result.sent })
+        assert.equal("main", result.backend)
+        assert.same({}, result.calls)
+        assert.same({}, result.sent)
     end)
 end)
 
 describe("ext_authz", function()
-    -- Send a request. The authorization server has that many endpoints, and responds with `status`.
-    local function send_request(status, endpoints)
+    -- Send a request. The authorization server has `endpoint_count` endpoints, and responds with `status`.
+    local function send_request(status, endpoint_count)
+        -- `after` is the number of the route's header edits that precede the call. An empty list `copied` copies all of the server's
+        -- response headers to the backend request.
         local check = { to = { upstream = "server" }, after = 0, headers = {}, copied = {} }
         return run_filter({ ext_authz = { checks = { check } } }, {
-            objects = { server = { count = endpoints } },
+            objects = { server = { count = endpoint_count } },
             answer = { status = status, headers = { ["x-user"] = { "ann" } }, body = "no" },
         })
     end
@@ -132,7 +169,9 @@ describe("ext_authz", function()
     it("admits with 200, and passes a refusal on", function()
         assert.same({ ["x-user"] = "ann" }, send_request(200, 1).sent)
         local result = send_request(401, 1)
-        assert.same({ 401, "no" }, { result.status, result.body, result.backend })
+        assert.equal(401, result.status)
+        assert.equal("no", result.body)
+        assert.is_nil(result.backend)
     end)
 
     it("answers 500 if the server has no endpoints", function()

@@ -90,7 +90,7 @@ local function write_headers(out, headers, n)
         end
     end
     sort(names)
-    -- A repeated header is in `names` several lifetimes_by_status. Each visit writes one value, going from the last to the first.
+    -- A repeated header is in `names` several times. Each visit writes one value, going from the last to the first.
     for _, name in ipairs(names) do
         local position = last_position[name]
         local value = headers[position - 1].value
