@@ -11,6 +11,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// The arguments of Load are the file, the overrides from command-line flags (nil for none), and whether the configuration must name a
+// source of Kubernetes objects, such as a kubeconfig. An empty file name stands for DefaultFile.
+
 // writeConfigFile writes a temporary headgate.yaml, and returns its path.
 func writeConfigFile(t *testing.T, text string) string {
 	t.Helper()
@@ -367,9 +370,9 @@ func TestPrecedence(t *testing.T) {
 	t.Setenv("HEADGATE_LISTENERS_HTTPS", "")
 	t.Setenv("HEADGATE_TEST_ANYTHING", "variables with this prefix are ignored")
 	got, err := Load(file, []Override{
-		{"--set", "proxy.workerProcesses", "3"},
-		{"--manifests", "manifests", []string{"/with,comma", "/b"}},
-		{"--set", "maxBodySize", "2MiB"},
+		{Flag: "--set", Key: "proxy.workerProcesses", Value: "3"},
+		{Flag: "--manifests", Key: "manifests", Value: []string{"/with,comma", "/b"}},
+		{Flag: "--set", Key: "maxBodySize", Value: "2MiB"},
 	}, SourceRequired)
 	if err != nil {
 		t.Fatal(err)
@@ -418,7 +421,7 @@ func TestErrorsNameTheVariableOrFlag(t *testing.T) {
 			if c.env != "" {
 				t.Setenv(c.env, c.value)
 			} else {
-				overrides = []Override{{"--set", c.key, c.value}}
+				overrides = []Override{{Flag: "--set", Key: c.key, Value: c.value}}
 			}
 			_, err := Load(writeConfigFile(t, ""), overrides, SourceOptional)
 			if err == nil || err.Error() != c.want {
@@ -460,7 +463,7 @@ func TestSources(t *testing.T) {
 		!strings.Contains(err.Error(), DefaultFile+" does not exist: give --kubeconfig") {
 		t.Errorf("no default file, no source: %v", err)
 	}
-	if _, err := Load("", []Override{{"--manifests", "manifests", []string{"/m"}}}, SourceRequired); err != nil {
+	if _, err := Load("", []Override{{Flag: "--manifests", Key: "manifests", Value: []string{"/m"}}}, SourceRequired); err != nil {
 		t.Errorf("no default file, but --manifests: %v", err)
 	}
 }
@@ -592,6 +595,8 @@ func TestAllMistakesAtOnce(t *testing.T) {
 	}
 }
 
+// Changes lists the keys that differ between two configurations, and each key's Change says how a new value takes effect.
+// Reloaded returns the configuration after `headgate reload`, in which only the keys that need a restart of the daemon keep their values.
 func TestChangesNameTheKeys(t *testing.T) {
 	old, next := Default(), Default()
 	if got := old.Changes(next); len(got) != 0 {
@@ -636,6 +641,7 @@ func TestChangesNameTheKeys(t *testing.T) {
 	}
 }
 
+// Commands need runtimeDir to reach the socket of a running daemon, even if the rest of the configuration is invalid.
 func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 	for _, c := range []struct {
 		text      string
@@ -643,12 +649,15 @@ func TestRuntimeDirIsFoundInAnInvalidFile(t *testing.T) {
 		want      string
 		found     bool
 	}{
-		{"runtimeDir: /run/x\nlog: {level: loud}\n", nil, "/run/x", true},
-		{"log: {level: loud}\n", nil, "/run/headgate", true},
-		{"no: [yaml", nil, "/run/headgate", true},
-		{"runtimeDir: /run/x\n", []Override{{Flag: "--runtime-dir", Key: "runtimeDir", Value: "/run/y"}}, "/run/y", true},
-		{"runtimeDir: relative\n", nil, "", false},
-		{"runtimeDir: [list]\n", nil, "/run/headgate", true},
+		{text: "runtimeDir: /run/x\nlog: {level: loud}\n", want: "/run/x", found: true},
+		{text: "log: {level: loud}\n", want: "/run/headgate", found: true},
+		{text: "no: [yaml", want: "/run/headgate", found: true},
+		{
+			text: "runtimeDir: /run/x\n", overrides: []Override{{Flag: "--runtime-dir", Key: "runtimeDir", Value: "/run/y"}},
+			want: "/run/y", found: true,
+		},
+		{text: "runtimeDir: relative\n", want: "", found: false},
+		{text: "runtimeDir: [list]\n", want: "/run/headgate", found: true},
 	} {
 		got, found := RuntimeDirOf(writeConfigFile(t, c.text), c.overrides)
 		if got != c.want || found != c.found {

@@ -18,7 +18,7 @@ func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"enable-opentelemetry":              filtertest.Boolean,
 		"opentelemetry-trust-incoming-span": filtertest.Boolean,
-		"opentelemetry-operation-name":      filtertest.Match,
+		"opentelemetry-operation-name":      filtertest.Match, // any single line without control characters
 	}
 	for _, a := range Kind().Annotations {
 		filtertest.Hostile(t, a.Name, a.Example, grammars[a.Name], a.Parse)

@@ -23,7 +23,7 @@ describe("the name of a user", function()
             ["3"] = { sub = "3", email = {} },
         }) do
             local session_claims = { sub = claims.sub }
-            user.keep(claims, session_claims)
+            user.keep(claims, session_claims) -- copies the other claims that name() and display_name() read
             assert.equal(display_name, user.display_name(session_claims))
             assert.equal(user.name(claims), user.name(session_claims))
         end

@@ -11,13 +11,16 @@ local SOURCE = { "Ingress", "shop", "web", "cart", "80" }
 local function noop() end
 
 -- Each worker counts requests locally. tick(false) flushes its counts to a shared dict, and tick(true) also marks the worker as exiting.
+-- sweep() deletes the series of routes and upstreams that were deleted at least GONE_SECONDS ago.
 describe("metrics", function()
+    -- `vars` holds the nginx variables of the current request. vars.age is the request's duration in seconds.
     local dict, vars, now, deleted_labels, yields, handover
     local worker
 
     local function new_worker()
         return metrics.new({
             dict = dict, get = function(name) return vars[name] end,
+            -- `fields` normally reads nginx's request struct. These fakes return nothing, so the values come from `vars` instead.
             fields = { bytes_sent = function() end, response_time = function() end },
             numbers = {
                 whole = function(name) return tonumber(vars[name]) end,
@@ -62,6 +65,8 @@ describe("metrics", function()
     end
 
     --- Render the metrics, and return the value of each series by its name and labels.
+    -- options.used lists the upstreams in use, and options.alive(pid) reports whether a worker is alive.
+    -- options.counted holds nginx's totals of accepted and dropped connections.
     local function scrape(options)
         options = options or {}
         local text = {}
@@ -79,7 +84,7 @@ describe("metrics", function()
         local lines = {}
         for line in table.concat(text):gmatch("[^\n]+") do
             read_compact(line, lines) -- expands the one-line form of a route's or upstream's series
-            local name, value = line:match("^([^#].*) (%S+)$")
+            local name, value = line:match("^([^#].*) (%S+)$") -- an ordinary sample, such as "headgate_proxy_revision 12"
             if name then
                 assert.is_nil(lines[name], name)
                 lines[name] = tonumber(value)
@@ -105,6 +110,7 @@ describe("metrics", function()
         count_request(worker, label, { method = "POST", status = 503 })
         count_request(worker, label, { method = "BREW" })
         count_request(worker, label, { method = "BEFORE" })
+        -- The counts appear only after a flush. The two unknown methods then count as OTHER.
         assert.is_nil(scrape()["headgate_proxy_requests_total{" .. LABELS
             .. ',method="GET",status="200"}'])
         worker:tick(false)
@@ -183,9 +189,9 @@ describe("metrics", function()
     end)
 
     it("has one series for requests that match nothing", function()
-        for _, label in ipairs({ "", "" }) do
-            count_request(worker, label, { status = 404 })
-        end
+        -- An empty label and a missing label both mean that no host has matched.
+        count_request(worker, "", { status = 404 })
+        count_request(worker, "", { status = 404 })
         count_request(worker, nil, { status = 400 })
         worker:tick(false)
         local scraped = scrape()
@@ -294,6 +300,7 @@ describe("metrics", function()
         -- `refused` counts denied retries. `broken` and `overflowed` count the requests that a concurrency limit or its queue rejected.
         local counts = { retries = 2, refused = 1, ejections = 1, returns = 0, broken = 3,
             overflowed = 4 }
+        -- The fake hands its counts over only once, so the second tick must add nothing.
         worker.peers = { take_counts = function(_, each)
             if counts then
                 each("shop/cart/80#x", counts)
@@ -326,7 +333,7 @@ describe("metrics", function()
         local worker2 = new_worker()
         worker2.pid = 8
         local request_key
-        handover.place = function() return request_key end
+        handover.place = function() return request_key end -- place() identifies the current request
         -- Open one WebSocket in the first worker and two in the second. Each is followed by an ordinary request.
         for i, collector in ipairs({ worker, worker2, worker2 }) do
             request_key = i
@@ -340,7 +347,7 @@ describe("metrics", function()
         worker2:tick(false)
         assert.equal(3, scrape().headgate_proxy_websockets)
         assert.equal(2, scrape().headgate_proxy_workers)
-        request_key = 2
+        request_key = 2 -- the second worker's first WebSocket ends
         count_request(worker2, "", { status = 101, upgrade = "websocket" })
         count_request(worker2, "", { status = 404, upgrade = "websocket", id = false }) -- rejected before it was counted as open
         worker2:tick(false)
@@ -359,6 +366,7 @@ describe("metrics", function()
             count_request(worker, metrics.label("host" .. i .. ".test", SOURCE))
         end
         worker:tick(false)
+        -- A sweep yields after every 10 routes, and the exposition writes 64 routes per piece.
         assert.is_true(yields >= 100, "adding and sweeping: " .. yields)
         yields = 0
         local pieces, longest = 0, 0
@@ -366,7 +374,7 @@ describe("metrics", function()
             dict = dict, dicts = {}, get = noop, each_used = noop, revision = 1,
             alive = function() return true end, counted = {},
         }, function(piece)
-            local _, lines = piece:gsub("\n", "\n")
+            local _, lines = piece:gsub("\n", "\n") -- counts the line feeds
             pieces = pieces + 1
             longest = math.max(longest, lines)
         end, function() yields = yields + 1 end)
@@ -400,7 +408,7 @@ describe("metrics", function()
 
     it("keeps only as many local entries as there are active routes per second", function()
         local function entries()
-            local n = #worker.idle
+            local n = #worker.idle -- the pool of unused entries
             for _ in pairs(worker.entries) do
                 n = n + 1
             end

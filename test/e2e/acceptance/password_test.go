@@ -28,6 +28,7 @@ func basicAuth(user, password string) string {
 
 // This test covers basic authentication: hash formats, both Secret formats, the combination with IP lists, and changes of the Secret.
 // The expected response "200 echo" means status 200 from the echo backend.
+// echoIngress(name, pairs...) routes NAME.test to that backend. pairs holds alternating annotation names and values.
 func TestBasicAuth(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, trustLoopbackProxies)
@@ -49,19 +50,22 @@ func TestBasicAuth(t *testing.T) {
 	for line := range strings.Lines(passwordFile) {
 		user, hash, _ := strings.Cut(strings.TrimSpace(line), ":")
 		for range 2 { // the second result comes from the cache
-			g.expectHeaderPairs(g.expectResponse("http://basic.test/", "200 echo", basicAuth(user, "secret")).Echo.Header, "Authorization", "")
+			response := g.expectResponse("http://basic.test/", "200 echo", basicAuth(user, "secret"))
+			g.expectHeaderPairs(response.Echo.Header, "Authorization", "") // the backend must not receive the credentials
 			for _, wrong := range []string{"wrong", "", "secret\x00x", hash} {
 				g.expectResponse("http://basic.test/", "401", basicAuth(user, wrong))
 			}
 		}
 	}
 	validLogin := basicAuth("bcrypt", "secret")
+	// map.test knows only the user ann, so it rejects that login as well as malformed headers.
 	for _, header := range []string{
 		validLogin, basicAuth("", ""), "Authorization: Basic", "Authorization: Basic !", "Authorization: Bearer x",
 	} {
 		g.expectResponse("http://map.test/", "401", header)
 	}
 	g.expectResponse("http://map.test/", "200 echo", basicAuth("ann", "other"))
+	// A path of an Ingress for an ACME challenge is exempt from authentication. Any other challenge path falls under the protected "/".
 	g.expectResponse("http://basic.test/.well-known/acme-challenge/x", "200 echo")
 	g.expectResponse("http://basic.test/.well-known/acme-challenge/y", "401")
 
@@ -70,7 +74,7 @@ func TestBasicAuth(t *testing.T) {
 	for host, want := range map[string][4]string{
 		"all":  {"401", "200 echo", "403", "403"},
 		"any":  {"200 echo", "200 echo", "401", "200 echo"},
-		"deny": {"401", "200 echo", "401", "200 echo"},
+		"deny": {"401", "200 echo", "401", "200 echo"}, // with "satisfy: any", a password admits even a client on the deny list
 	} {
 		for i, headers := range [][]string{{inside}, {inside, validLogin}, {outside}, {outside, validLogin}} {
 			g.expectResponse("http://"+host+".test/", want[i], headers...)
@@ -83,6 +87,7 @@ func TestBasicAuth(t *testing.T) {
 	apply(usersSecret("users", "auth", "bcrypt:{PLAIN}changed"))
 	g.expectResponse("http://basic.test/", "401", validLogin)
 	g.expectResponse("http://basic.test/", "200 echo", basicAuth("bcrypt", "changed"))
+	// If the Secret is missing or has no users, the protected routes fail closed.
 	for reason, secret := range map[string]string{"SecretNotFound": "", "InvalidUsers": usersSecret("users", "auth", "")} {
 		apply(secret)
 		g.expectResponse("http://basic.test/", "503", basicAuth("bcrypt", "changed"))
@@ -97,6 +102,7 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	const basic, allowLoopback = "auth-type basic auth-secret users ", "allowlist-source-range 127.0.0.0/8 "
+	// before and after hold the annotations of the old and the new version, as names and values that are separated by spaces.
 	cases := map[string]struct{ before, after, want string }{
 		"added":     {"", basic, "503"},
 		"same":      {basic, basic, "401"},
@@ -131,17 +137,24 @@ func TestDigestAuth(t *testing.T) {
 		t.Fatalf("challenge %q", challenge)
 	}
 	digest := func(password, nonce, count string) string {
+		// RFC 7616 defines the response as MD5(HA1:nonce:nc:cnonce:qop:HA2).
+		ha1, ha2 := sum("ann", "Staff", password), sum("GET", uri)
 		return fmt.Sprintf(`Authorization: Digest username="ann", realm="Staff", nonce=%q, uri=%q, qop=auth, nc=%s, cnonce="x", response=%q`,
-			nonce, uri, count, sum(sum("ann", "Staff", password), nonce, count, "x", "auth", sum("GET", uri)))
+			nonce, uri, count, sum(ha1, nonce, count, "x", "auth", ha2))
 	}
 	nonce := found[1]
 	// Nonce counts may arrive out of order, but each is valid only once.
 	g.expectResponse(url, "200 echo", digest("secret", nonce, "00000002"))
 	g.expectResponse(url, "200 echo", digest("secret", nonce, "00000001"))
-	g.expectResponse("http://digest.test/other", "401", digest("secret", nonce, "00000003"))
+	g.expectResponse("http://digest.test/other", "401", digest("secret", nonce, "00000003")) // the digest is for another URI
+	// stale=true tells a client that its password was right, and that it only needs a new nonce.
 	for header, stale := range map[string]bool{
-		digest("secret", nonce, "00000001"): true, digest("secret", "unknown", "00000001"): true, digest("wrong", nonce, "00000004"): false,
-		basicAuth("ann", "secret"): false, `Authorization: Digest username="ann`: false, `Authorization: Digest username="ann"`: false,
+		digest("secret", nonce, "00000001"):     true, // this count has already been used
+		digest("secret", "unknown", "00000001"): true,
+		digest("wrong", nonce, "00000004"):      false,
+		basicAuth("ann", "secret"):              false,
+		`Authorization: Digest username="ann`:   false,
+		`Authorization: Digest username="ann"`:  false,
 	} {
 		if got := g.expectResponse(url, "401", header).Header.Get("WWW-Authenticate"); strings.Contains(got, "stale=true") != stale {
 			t.Errorf("%s: challenge %q, want stale=%v", header, got, stale)

@@ -39,6 +39,7 @@ func (s smallSite) expectStatuses(t *testing.T, statuses map[string]int) {
 	}
 }
 
+// flowManifest returns a manifest in YAML's flow style. name may be followed by more metadata fields, as in "web, annotations: {}".
 func flowManifest(apiVersion, kind, name, body string) string {
 	return fmt.Sprintf("---\n{apiVersion: %s, kind: %s, metadata: {name: %s}, %s}\n", apiVersion, kind, name, body)
 }
@@ -51,12 +52,15 @@ func smallIngress(name, class, service, annotations string) string {
 }
 
 // gatewayWithRoute returns a Gateway with a listener for hostname, and an HTTPRoute for <name>.test.
+// addresses holds the entries of spec.addresses, such as "{value: 127.0.0.1}". If it is empty, the Gateway requests no address.
 func (s smallSite) gatewayWithRoute(name, hostname, addresses string) string {
 	const api = "gateway.networking.k8s.io/v1"
-	return flowManifest(api, "Gateway", name, fmt.Sprintf(
+	gatewayYAML := flowManifest(api, "Gateway", name, fmt.Sprintf(
 		"spec: {gatewayClassName: ours, addresses: [%s], listeners: [{name: web, protocol: HTTP, port: %s, hostname: %q}]}",
-		addresses, s.port, hostname)) + flowManifest(api, "HTTPRoute", name, fmt.Sprintf(
+		addresses, s.port, hostname))
+	routeYAML := flowManifest(api, "HTTPRoute", name, fmt.Sprintf(
 		"spec: {parentRefs: [{name: %s}], hostnames: [%[1]s.test], rules: [{backendRefs: [{name: web, port: 80}]}]}", name))
+	return gatewayYAML + routeYAML
 }
 
 // The configuration reserves 127.0.0.2 for the Gateway "public". No Ingress or other Gateway may be served there, except for an ACME
@@ -102,6 +106,7 @@ func TestUnenforceableHostSettingsFailClosed(t *testing.T) {
 		smallIngress("list", "ext", "web", nginx+"whitelist-source-range: 127.0.0.0/8"),
 		smallIngress("snippet", "ext", "web", nginx+"configuration-snippet: 'allow 127.0.0.0/8; deny all;'"),
 		smallIngress("policy", "ext", "web", "headgate.io/policies: local"),
+		// The Service "empty" has no endpoints, so these two fall back to "vault". Only "checked" has the policy that "vault" requires.
 		smallIngress("unchecked", "headgate", "empty", nginx+"default-backend: vault"),
 		smallIngress("checked", "headgate", "empty", nginx+"default-backend: vault, headgate.io/policies: local"))
 	s.Start()

@@ -20,11 +20,13 @@ import (
 func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	cluster.Install(t, snapshot.Kinds()...)
+	cluster.Install(t, snapshot.Kinds()...) // creates the CRDs
 	shop := cluster.Namespace(t, "shop")
-	settings := newConfig("", []string{shop}, "")
+	settings := newConfig("", []string{shop}, "") // watches one namespace; there is no kubeconfig yet, and no default certificate
 	// Apply only the first part of the manifest, which creates the ServiceAccount without any role.
-	manifest := string(rbac.YAML(rbac.From(settings), "test"))
+	// That part ends at the next document that starts with a comment.
+	const commandInHeader = "test"
+	manifest := string(rbac.YAML(rbac.From(settings), commandInHeader))
 	account, _, _ := strings.Cut(manifest, "---\n# ")
 	cluster.Apply(t, account)
 	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
@@ -53,7 +55,7 @@ func TestDoctorReportsEachMissingRBACRule(t *testing.T) {
 		t.Errorf("pods: %v, want one warning that the test was skipped", pods)
 	}
 
-	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), commandInHeader)))
 	awaitRoles(t, settings.Kubeconfig, rules)
 	lines = runDoctor(t, settings)
 	for area, want := range map[string]string{
