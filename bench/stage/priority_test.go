@@ -16,6 +16,8 @@ import (
 )
 
 // The requested CPU priority must apply to all threads of a child process, and to its session (autogroup).
+// The session matters because Linux divides CPU time among sessions first. A stage.Priority is a nice value, and a stage.Stage runs
+// the child processes of one benchmark.
 func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 	needRoot(t)
 	s, err := stage.New()
@@ -33,7 +35,9 @@ func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 	}
 	for _, priority := range []stage.Priority{stage.HighPriority, stage.NormalPriority, stage.IdlePriority} {
 		// Use the test binary itself as a multithreaded child; see TestMain.
-		p, err := s.StartWithPriority(t.Context(), priority, fmt.Sprint("child", priority), nil, "env", childVariable+"=1", self)
+		command := []string{"env", childVariable + "=1", self}
+		var noDetachedPIDs func() []int // the child starts no processes of its own
+		p, err := s.StartWithPriority(t.Context(), priority, fmt.Sprint("child", priority), noDetachedPIDs, command...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -52,6 +56,7 @@ func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 		for _, thread := range threads {
 			checkThread(t, thread.Name(), priority)
 		}
+		// The file reads like "/autogroup-42 nice 19". It is missing on a kernel without autogroup scheduling.
 		session, err := os.ReadFile(fmt.Sprintf("/proc/%d/autogroup", p.PID()))
 		if err == nil && !strings.HasSuffix(strings.TrimSpace(string(session)), fmt.Sprint(" nice ", int(priority))) {
 			t.Errorf("priority %d: the session is %q", priority, session)

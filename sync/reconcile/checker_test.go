@@ -26,6 +26,7 @@ func (c *fakeChecker) Delayed() []string { return c.delayed }
 
 func (c *fakeChecker) Changed() <-chan struct{} { return c.changed }
 
+// Want records the health checks that the control loop asks the checker to run.
 func (c *fakeChecker) Want(checks sorted.List[*compose.Check]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -39,6 +40,7 @@ func (c *fakeChecker) Verdicts() []snapshot.Verdict {
 }
 
 // healthCheckBuilder requests a health check for each virtual host. It makes each verdict visible by adding a host "z-down-<upstream>".
+// The prefix "z-" keeps the list of hosts sorted. The embedded fakeBuilder turns each Ingress into a virtual host of the same name.
 type healthCheckBuilder struct{ *fakeBuilder }
 
 func (b healthCheckBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
@@ -59,7 +61,7 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 		checker := &fakeChecker{changed: make(chan struct{}, 1)}
 		env.cfg.Checker = checker
 		env.cfg.Builder = healthCheckBuilder{env.builder}
-		env.startAndServe("a")
+		env.startAndServe("a") // starts the control loop with a fake nginx and the Ingress "a"
 		checker.mu.Lock()
 		if len(checker.wanted) != 1 || checker.wanted[0].Upstream != "a" {
 			t.Errorf("the checker got %v, want one check for a", checker.wanted)
@@ -68,7 +70,7 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 		checker.mu.Unlock()
 		checker.changed <- struct{}{}
 		env.settle()
-		env.expectHostsAndEvents("a z-down-a", "push")
+		env.expectHostsAndEvents("a z-down-a", "push") // nginx has both hosts, after one update and without a reload
 		m, err := env.loop.CurrentState(t.Context())
 		if err != nil || len(m.Verdicts) != 1 {
 			t.Errorf("the loop reports the verdicts %v, %v", m.Verdicts, err)
@@ -76,7 +78,8 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 	})
 }
 
-// Only slow/web must get a warning, and only one: it has health checks, and its namespace is delayed.
+// The health checks in the namespace "slow" run late. The Service slow/web must get a single warning, although it has two checks.
+// slow/unchecked has no checks and shop/web is in another namespace, so these two get no warning.
 func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	s := &snapshot.Snapshot{}
 	for _, key := range []snapshot.Key{
@@ -84,6 +87,7 @@ func TestLateChecksAreReportedOnTheirServices(t *testing.T) {
 	} {
 		s.Services = append(s.Services, &snapshot.Service{Meta: snapshot.Meta{Key: key, UID: key.String()}})
 	}
+	// An upstream is named "namespace/service/port". A suffix after "#" marks a variant with other load-balancing settings.
 	r := &compose.Result{Checks: sorted.Of(
 		&compose.Check{Upstream: "shop/web/80"},
 		&compose.Check{Upstream: "slow/web/80"},

@@ -8,8 +8,11 @@ import (
 	"testing"
 )
 
-// fakeRecorder records one line per reload of nginx, with its reasons. For each virtual host that a push changes, it records the
-// revision, the name, and whether the host has a version before and after the push.
+// fakeRecorder receives the control loop's history of nginx reloads and of pushes, which are route updates that need no reload.
+// It records them as lines of text:
+//   - A reload becomes the list of its reasons, such as "[first-start]".
+//   - A push becomes one line for each changed virtual host. For example, "2 a before true after false" means that the host "a" existed
+//     before the push with revision 2, and that the push has deleted it.
 type fakeRecorder struct {
 	mu    sync.Mutex // guards lines
 	lines []string
@@ -25,6 +28,7 @@ func (f *fakeRecorder) Pushed(_ uint64, p Push) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range p.Edits {
+		// Pointer is the name of the changed object, such as "host/a". Only the first letter of the hostname is recorded.
 		if name, isHost := strings.CutPrefix(e.Pointer, "host/"); isHost {
 			f.lines = append(f.lines, fmt.Sprintf("%d %.1s before %t after %t", p.Revision, name, e.Before != nil, e.After != nil))
 		}
@@ -38,9 +42,9 @@ func TestRecorderGetsOldVersionsAfterARestart(t *testing.T) {
 		var recorder fakeRecorder
 		env.cfg.Recorder = &recorder
 		env.startAndServe("a")
-		env.updateAndExpect("b", "push")
+		env.updateAndExpect("b", "push") // the fake nginx must serve only "b", after one push and no reload
 		env.stop()
-		env.newDaemon("second")
+		env.newDaemon("second") // keeps nginx and the state files, but resets env.cfg
 		env.cfg.Recorder = &recorder
 		env.start()
 		env.updateAndExpect("c", "push")

@@ -16,6 +16,7 @@ func formatQuoted(list []Directive) string {
 			b.WriteString(" '" + escaper.Replace(arg) + "'")
 		}
 		if d.HasBlock {
+			// A *_by_lua_block directive has its unparsed code in Lua. Any other block has its nested directives in Block.
 			b.WriteString("{" + d.Lua + formatQuoted(d.Block) + "}")
 		} else {
 			b.WriteString(";")
@@ -26,10 +27,16 @@ func formatQuoted(list []Directive) string {
 
 // cases maps an input to the expected result of formatQuoted, or to the beginning of the expected error.
 var cases = map[string]string{
-	"a b;# c; } '\nd;":       `'a' 'b';'d';`,
-	`a "b; }" '' c#d e}f;`:   `'a' 'b; }' '' 'c#d' 'e}f';`,
-	`a "\"\n" \.\;${b}c;`:    "'a' '\"\n' '\\\\.\\\\;${b}c';",
-	`if ($a = "b"){c;}`:      `'if' '($a' '=' 'b' ')'{'c';}`,
+	// A comment hides all special characters up to the end of its line.
+	"a b;# c; } '\nd;": `'a' 'b';'d';`,
+	// Quotes protect ";" and "}", and may be empty. In the middle of a word, "#" and "}" are ordinary characters.
+	`a "b; }" '' c#d e}f;`: `'a' 'b; }' '' 'c#d' 'e}f';`,
+	// The parser decodes \" and \n. It keeps the backslashes of \. and \; and formatQuoted doubles them. ${b} does not open a block.
+	`a "\"\n" \.\;${b}c;`: `'a' '"` + "\n" + `' '\\.\\;${b}c';`,
+	// A ")" may directly follow a closing quote, and becomes a word of its own.
+	`if ($a = "b"){c;}`: `'if' '($a' '=' 'b' ')'{'c';}`,
+
+	// Syntax errors.
 	"a;\nb c":                `line 2: directive "b" does not end`,
 	"a { b }":                `line 1: directive "b" does not end`,
 	"\na {\nb;":              "line 2: the block is never closed",
@@ -40,7 +47,8 @@ var cases = map[string]string{
 	`a \`:                    `line 1: directive "a" does not end`,
 	strings.Repeat("a{", 99): "line 1: blocks are nested too deeply",
 
-	// Braces inside Lua strings and Lua comments do not end the block.
+	// Braces inside Lua strings and Lua comments do not end the block. This block contains a table with a string, {'}'},
+	// a long string, [=[...]=], a long comment, --[[...]], and a line comment.
 	"a_by_lua_block {{'}'} [=[}]]]=] --[[\n}]] -- }\n} b;": "'a_by_lua_block'{{'}'} [=[}]]]=] --[[\n}]] -- }\n}'b';",
 }
 

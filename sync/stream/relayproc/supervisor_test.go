@@ -12,15 +12,19 @@ import (
 	"headgate/sync/stream/relay"
 )
 
-// No stream process is running in this test. After the tolerated number of failed syncs, the stream in "shop" is reported as not
-// served, and the stream in "greedy" as over its quota. The table is stored all the same. An empty model then clears the file and the
-// problems.
+// The stream process is headgate's proxy for TCP, UDP and TLS routes, which are called streams. In each sync, the Supervisor sends the
+// list of streams (the table) to that process. It also stores the table in a file.
+//
+// In this test, the process is not running, so sending fails. After the tolerated number of failures, the Supervisor must report the
+// stream in the namespace "shop" as not served, and the stream in "greedy" as over its quota. It must store the table all the same.
 func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	dir := t.TempDir()
 	config := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
+	// Sources lists a stream's allowed client networks. Each network counts against the namespace's quota, which is maxEntries.
 	stream := func(namespace string, sources int) relay.Stream {
 		return relay.Stream{
-			Key: relay.Key{Kind: "Service", Namespace: namespace, Name: "db", Transport: model.TCP}, Sources: make([]netip.Prefix, sources),
+			Key:     relay.Key{Kind: "Service", Namespace: namespace, Name: "db", Transport: model.TCP},
+			Sources: make([]netip.Prefix, sources),
 		}
 	}
 	snap := &snapshot.Snapshot{
@@ -53,10 +57,12 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	if stored.hash != supervisor.desired.hash {
 		t.Errorf("the stored table differs from the desired table: %s", stored.encoded)
 	}
+	// Only the stream of "shop" is left. Its empty list allows no client, whereas nil would allow every client.
 	if stored.Streams[0].Sources == nil {
 		t.Errorf("an empty list of client networks became nil: %s", stored.encoded)
 	}
 
+	// A configuration without any streams removes the file and ends the problems.
 	supervisor.Apply(t.Context(), &model.Model{})
 	supervisor.syncOnce(t.Context())
 	if _, err := os.Stat(config.File); err == nil {

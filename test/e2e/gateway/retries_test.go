@@ -22,6 +22,7 @@ import (
 // Attempts are counted per URL, so tests append a unique parameter to start again.
 //
 // The response header Try holds the number of the attempt, the Host and the values of the request header Added.
+// For example, "2 b.test [once]" is the second attempt, with "Host: b.test" and "Added: once". The response body echoes the request body.
 type scriptedBackend struct {
 	mu    sync.Mutex
 	tries map[string][]time.Time // arrival times by request URI
@@ -39,8 +40,12 @@ func (b *scriptedBackend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	earlierAttempts := len(b.tries[r.RequestURI])
 	b.tries[r.RequestURI] = append(b.tries[r.RequestURI], time.Now())
 	b.mu.Unlock()
-	script := append(strings.FieldsFunc(r.URL.Query().Get("do"), func(c rune) bool { return c == ',' }), "200")
-	action, hinted := strings.CutPrefix(script[min(earlierAttempts, len(script)-1)], "103-")
+	script := strings.FieldsFunc(r.URL.Query().Get("do"), func(c rune) bool { return c == ',' })
+	step := "200"
+	if earlierAttempts < len(script) {
+		step = script[earlierAttempts]
+	}
+	action, hinted := strings.CutPrefix(step, "103-")
 	if hinted {
 		w.WriteHeader(http.StatusEarlyHints)
 	}
@@ -90,6 +95,8 @@ func (s *site) serveScriptedRules(rules map[string]string) *scriptedBackend {
 	return b
 }
 
+// TestRetries checks the retry field of an HTTPRoute rule. Its "attempts" counts only the retries, so "attempts: 2" allows three tries.
+// In the table, each target consists of a rule's name and the backend's script, and want is the status that the client gets.
 func TestRetries(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -106,17 +113,19 @@ func TestRetries(t *testing.T) {
 			method, target, want string
 			tries, bodyBytes     int
 		}{
-			{"GET", "two?do=409,599", "200", 3, 0},
-			{"GET", "two?do=409,599,502", "502", 3, 0},
-			{"GET", "two?do=504", "504", 1, 0},
-			{"GET", "two?do=reset,reset", "200", 3, 0},
-			{"GET", "two?do=reset,409,reset", "502", 3, 0},
-			{"POST", "two?do=409", "200", 2, 10},
-			{"PUT", "two?do=599,reset", "200", 3, 40_000},
-			{"POST", "two?do=reset", "502", 1, 10}, // a POST is not retried after a lost connection
-			{"GET", "most?do=" + strings.Repeat("500,", 8), "200", 9, 0},
-			{"GET", "most?do=" + strings.Repeat("reset,", 8) + "reset", "502", 9, 0}, // retries are capped at eight
-			{"GET", "pause?do=503", "200", 2, 0},
+			{method: "GET", target: "two?do=409,599", want: "200", tries: 3},
+			{method: "GET", target: "two?do=409,599,502", want: "502", tries: 3},
+			{method: "GET", target: "two?do=504", want: "504", tries: 1}, // 504 is not among the rule's codes
+			{method: "GET", target: "two?do=reset,reset", want: "200", tries: 3},
+			{method: "GET", target: "two?do=reset,409,reset", want: "502", tries: 3},
+			{method: "POST", target: "two?do=409", bodyBytes: 10, want: "200", tries: 2},
+			{method: "PUT", target: "two?do=599,reset", bodyBytes: 40_000, want: "200", tries: 3},
+			// A POST is not retried after a lost connection.
+			{method: "POST", target: "two?do=reset", bodyBytes: 10, want: "502", tries: 1},
+			// The gateway makes at most eight retries, although the rule asks for 50.
+			{method: "GET", target: "most?do=" + strings.Repeat("500,", 8), want: "200", tries: 9},
+			{method: "GET", target: "most?do=" + strings.Repeat("reset,", 8) + "reset", want: "502", tries: 9},
+			{method: "GET", target: "pause?do=503", want: "200", tries: 2},
 		} {
 			body := strings.Repeat("0123456789", c.bodyBytes/10)
 			got := s.expectResponse(httpclient.Request{Method: c.method, URL: "http://a.test" + service + c.target, Body: body}, c.want)
@@ -124,7 +133,8 @@ func TestRetries(t *testing.T) {
 				t.Errorf("%s%s: %d tries, want %d", service, c.target, n, c.tries)
 			}
 			// Unless the last attempt lost its connection, the client must get the response to that attempt.
-			if !strings.HasSuffix(c.target, "reset") || c.want == "200" {
+			lastAttemptWasReset := strings.HasSuffix(c.target, "reset") && c.want != "200"
+			if !lastAttemptWasReset {
 				if try := strings.Join(got.Header["Try"], ","); got.Body != body || try != fmt.Sprint(c.tries, " a.test []") {
 					t.Errorf("%s%s: try %q with %d bytes is not the last response", service, c.target, try, len(got.Body))
 				}
@@ -141,18 +151,23 @@ func TestRetries(t *testing.T) {
 		if times := pod.attemptTimes(service + "pause?do=503"); len(times) == 2 && times[1].Sub(times[0]) < 80*time.Millisecond {
 			t.Errorf("the retry came after %v", times[1].Sub(times[0]))
 		}
+		// A retry must keep the effects of the filters, and must not add the header a second time. Both Services see the path /new, so the
+		// end of the query keeps their attempts apart.
 		got := s.expectResponse(httpclient.Request{URL: "http://a.test" + service + "filters?do=503&" + service}, "200")
 		if got.Header.Get("Try") != "2 b.test [once]" || len(pod.attemptTimes("/new?do=503&"+service)) != 2 {
 			t.Errorf("the retry differs from the first try: %v", got.Header)
 		}
 	}
-	for i := range 50 { // the retry budget must not limit retries that a rule asks for
+	// The retry budget normally limits retries to a share of all requests. It must not limit the retries that a rule asks for.
+	for i := range 50 {
 		s.expectResponse(httpclient.Request{URL: fmt.Sprint("http://a.test/http/two?do=409,reset&", i)}, "200")
 	}
 	// A large body is streamed to an h2c backend, so the request cannot be retried.
 	s.expectResponse(httpclient.Request{Method: "PUT", URL: "http://a.test/h2c/two?do=409&large", Body: strings.Repeat("x", 100_000)}, "409")
 }
 
+// TestDeadlines checks the timeouts of an HTTPRoute rule. "request" limits the whole request, including its retries and their backoff.
+// "backendRequest" limits each attempt. The value 0s disables a timeout.
 func TestDeadlines(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
@@ -177,7 +192,8 @@ func TestDeadlines(t *testing.T) {
 			n++
 			truncated := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", n)})
 			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", n)})
-			if truncated.Status != 200 || fmt.Sprint(truncated.Err) != io.ErrUnexpectedEOF.Error() || retried.String() != "200" {
+			bodyWasCutOff := truncated.Status == http.StatusOK && fmt.Sprint(truncated.Err) == io.ErrUnexpectedEOF.Error()
+			if !bodyWasCutOff || retried.String() != "200" {
 				return fmt.Errorf("a trickling response: %d, %s; a second try: %s", truncated.Status, fmt.Sprint(truncated.Err), retried)
 			}
 			return nil
@@ -209,6 +225,7 @@ func TestDeadlines(t *testing.T) {
 	}
 }
 
+// A client disconnects during the backoff before a retry. nginx must close the connection instead of keeping it for the whole hour.
 func TestAPauseEndsWhenItsClientLeaves(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)

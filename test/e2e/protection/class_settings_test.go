@@ -20,6 +20,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// classSettingsManifests holds the objects other than Ingresses. The test replaces PORT with the gateway's HTTP port.
+// Two things in it must be rejected: use-gzip cannot be set for a single class, and the Gateway "intruder" asks for the address of the
+// class internal.
 const classSettingsManifests = `
 {apiVersion: v1, kind: ConfigMap, metadata: {name: common}, data: {proxy-body-size: 5m, proxy-buffering: "on", app-root: /common}}
 ---
@@ -44,15 +47,21 @@ const classSettingsManifests = `
 // annotations, "~" stands for the ingress-nginx prefix.
 func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Parallel()
-	internal, external, shared := ingressClasses[0], ingressClasses[1], ingressClasses[2]
-	// The class internal has its own ConfigMap, and the class external has a policy.
-	s := newClassSite(t, "configMap: default/internal", "policies: [{use: default/closed, namespaces: [guarded]}]",
-		"compat: {ingressNginx: {configMap: default/common}}")
+	internal := ingressClasses[0] // served on 127.0.0.2
+	external := ingressClasses[1] // served on 127.0.0.3
+	shared := ingressClasses[2]   // the class "headgate", served on all other addresses; the test uses 127.0.0.1
+	const (
+		internalSettings = "configMap: default/internal" // replaces the common ConfigMap
+		externalSettings = "policies: [{use: default/closed, namespaces: [guarded]}]"
+		globalSettings   = "compat: {ingressNginx: {configMap: default/common}}"
+	)
+	s := newClassSite(t, internalSettings, externalSettings, globalSettings)
 	refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusForbidden) }))
 	t.Cleanup(refusing.Close)
-	// Both CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
+	// Both self-signed CAs have the same subject, so nginx alone would let a TLS session of one class resume in the other.
 	staffCA, partnerCA := product.Issue(t, nil, "clients"), product.Issue(t, nil, "clients")
-	// In the class external, auth.test leads to a Service that denies every request.
+	// A classIngress prints as an Ingress that routes the path "/" to the Service that is named after its class.
+	// For auth.test in the class external, replace that Service with one that denies every request.
 	externalAuth := classIngress{name: "auth", class: external, host: "auth.test"}.String()
 	externalAuth = strings.Replace(externalAuth, "{name: external,", "{name: refusing,", 1)
 	documents := []string{
@@ -76,7 +85,9 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		withAuthURL := classIngress{
 			name: "checked-" + class.name, class: class, host: "auth.test", annotations: "~auth-url: 'http://$host/check'",
 		}
-		documents = append(documents, withClientCerts.String(), strings.Replace(withAuthURL.String(), "path: /,", "path: /app,", 1))
+		// Protect only /app. The authentication request for /check then goes to the class's other Ingress for auth.test, defined above.
+		protectedApp := strings.Replace(withAuthURL.String(), "path: /,", "path: /app,", 1)
+		documents = append(documents, withClientCerts.String(), protectedApp)
 	}
 	s.Write("objects.yaml", documents...)
 	s.Start()
@@ -94,6 +105,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Run("ConfigMap", func(t *testing.T) {
 		expect(t, classRequest{to: internal, host: "a.test", target: "/"}, http.StatusOK)
 		expect(t, classRequest{to: external, host: "a.test", target: "/"}, http.StatusFound) // app-root of the common ConfigMap
+		// Only the class internal denies this client IP. In the class external, the request goes to the Service default/external.
 		s.expectExplain(t, "ClientRefused", "http://a.test/x", "--address", internal.address, "--client", "127.0.0.9")
 		s.expectExplain(t, "default/external", "http://a.test/x", "--address", external.address, "--client", "127.0.0.9")
 		// The class internal has the default limit of 1 MiB. The class external gets 5 MiB from the common ConfigMap.
@@ -112,17 +124,18 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		expect(t, classRequest{to: external, host: "auth.test", target: "/app"}, http.StatusForbidden)
 	})
 	t.Run("client certificates", func(t *testing.T) {
+		// Each client is a tls.Config. The class internal trusts only employees, and the class external only partners.
 		partner := withServerName("b.test")
 		partner.Certificates = []tls.Certificate{*product.Issue(t, partnerCA, "partner", "partner")}
 		partner.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		employee := withServerName("b.test")
 		employee.Certificates = []tls.Certificate{*product.Issue(t, staffCA, "employee", "employee")}
-		expect(t, classRequest{internal, "b.test", "/x", employee}, http.StatusOK)
-		expect(t, classRequest{external, "b.test", "/x", employee}, http.StatusBadRequest)
+		expect(t, classRequest{to: internal, host: "b.test", target: "/x", config: employee}, http.StatusOK)
+		expect(t, classRequest{to: external, host: "b.test", target: "/x", config: employee}, http.StatusBadRequest)
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			partner.MaxVersion = version
-			expect(t, classRequest{external, "b.test", "/x", partner}, http.StatusOK)
-			got := expect(t, classRequest{internal, "b.test", "/x", partner}, http.StatusBadRequest)
+			expect(t, classRequest{to: external, host: "b.test", target: "/x", config: partner}, http.StatusOK)
+			got := expect(t, classRequest{to: internal, host: "b.test", target: "/x", config: partner}, http.StatusBadRequest)
 			if got.TLS != nil && got.TLS.DidResume {
 				t.Error("a TLS session of class external was resumed in class internal")
 			}
@@ -132,7 +145,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 			t.Error("the shared address asks for a client certificate")
 			return &tls.Certificate{}, nil
 		}
-		expect(t, classRequest{shared, "b.test", "/x", anonymous}, http.StatusOK)
+		expect(t, classRequest{to: shared, host: "b.test", target: "/x", config: anonymous}, http.StatusOK)
 	})
 	t.Run("Gateways", func(t *testing.T) {
 		expect(t, classRequest{to: shared, host: "route.test", target: "/"}, http.StatusOK)
@@ -143,6 +156,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		s.expectExplain(t, `"class": "internal"`, "https://private.test/", "-o", "json")
 		s.expectExplain(t, "class internal has host private.test on 127.0.0.2", "http://private.test/", "--address", external.address)
 		s.expectExplain(t, "HostNotFound", "http://private.test/", "--address", shared.address)
+		// The six Ingresses are auth-internal, private, guarded-internal, a-internal, mtls-internal and checked-internal.
 		expectContains(t, s.Output("check"), "class internal: served on 127.0.0.2; Ingresses: 6")
 		edited := t.TempDir()
 		moved := classIngress{name: "private", class: external, host: "private.test"}
@@ -154,6 +168,8 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 	t.Run("HTTP/3", func(t *testing.T) { s.checkClassesOverHTTP3(t) })
 }
 
+// checkClassesOverHTTP3 checks that the destination address also selects the class for QUIC connections.
+// The common name of each class's certificate is the name of that class.
 func (s *classSite) checkClassesOverHTTP3(t *testing.T) {
 	found, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	noError(t, err)

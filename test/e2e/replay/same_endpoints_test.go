@@ -24,12 +24,15 @@ func md5Of(text string) string { return fmt.Sprintf("%x", md5.Sum([]byte(text)))
 
 // podForKey implements consistent hashing. Each pod has 160 points on a ring, and the first point at or after the key's hash wins.
 func (b referenceBackend) podForKey(key string) (winner string) {
+	keyHash := crc32.ChecksumIEEE([]byte(key))
 	minDistance := uint32(math.MaxUint32)
 	for _, pod := range b.pods {
 		point := uint32(0)
 		for range 160 {
+			// Each point is the hash of the pod's address followed by the previous point.
 			point = crc32.ChecksumIEEE(binary.LittleEndian.AppendUint32([]byte(pod), point))
-			if distance := point - crc32.ChecksumIEEE([]byte(key)); distance < minDistance {
+			distance := point - keyHash // unsigned subtraction wraps around, which closes the ring
+			if distance < minDistance {
 				winner, minDistance = pod, distance
 			}
 		}
@@ -37,6 +40,7 @@ func (b referenceBackend) podForKey(key string) (winner string) {
 	return winner
 }
 
+// cookie returns a session cookie in the format of ingress-nginx: the key, "|", and a hash that identifies the backend.
 func (b referenceBackend) cookie(key string) string {
 	return "INGRESSCOOKIE=" + key + "|" + md5Of(md5Of(b.name)+b.name)
 }
@@ -48,7 +52,7 @@ func (b referenceBackend) session(mode string, n int) (cookie, pod string) {
 		pod = b.pods[n%len(b.pods)]
 		return b.cookie(md5Of(b.name + pod)), pod
 	}
-	key := fmt.Sprintf("1767225600.123.41.%d", n*7919)
+	key := fmt.Sprintf("1767225600.123.41.%d", n*7919) // the numbers are arbitrary; each client only needs a different key
 	return b.cookie(key), b.podForKey(key)
 }
 
@@ -67,9 +71,11 @@ func (b referenceBackend) podForCookie(mode, cookie string) string {
 	return ""
 }
 
+// ingress returns an Ingress in the namespace "t". port is YAML such as "number: 80" or "name: http".
 func ingress(name, host, service, port, annotations string) string {
 	// Add the ingress-nginx prefix to each of the comma-separated annotations.
-	annotations = strings.ReplaceAll(", "+annotations, ", ", ", nginx.ingress.kubernetes.io/")[2:]
+	const prefix = "nginx.ingress.kubernetes.io/"
+	annotations = prefix + strings.ReplaceAll(annotations, ", ", ", "+prefix)
 	return fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress, metadata: {name: %s, namespace: t, annotations: {%s}},
   spec: {ingressClassName: nginx, rules: [{host: %s, http: {paths: [
       {path: /, pathType: Prefix, backend: {service: {name: %s, port: {%s}}}}]}}]}}`,
@@ -84,7 +90,8 @@ type stickyHost struct {
 
 const clientCount = 20
 
-// visit returns the pod that got a request, and the cookie that was set, if any.
+// visit sends a request through the gateway. It returns the pod that got the request, and the cookie that was set, if any.
+// The environment's mock servers stand in for all pods, and record each request that they receive as a "call".
 func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
 	t.Helper()
 	r.Path = "/" + r.Path
@@ -93,7 +100,8 @@ func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
 		t.Fatalf("%+v: %+v", r, a)
 	}
 	cookie, _, _ = strings.Cut(a.headers.get("set-cookie"), ";")
-	return a.calls[0].service + ":8080", cookie
+	podIP := a.calls[0].service // this test gives the mocks no Service names, so they record the pod's IP instead
+	return podIP + ":8080", cookie
 }
 
 // expectSessionKept checks that a cookie leads to the pod want, and that the gateway does not replace it.
@@ -116,25 +124,33 @@ func (w *environment) expectIngressNginxCookiesWork(t *testing.T, sites []sticky
 
 // hashedRequests returns requests for the hosts that use upstream-hash-by. The map's keys are the resulting hash keys.
 func hashedRequests() map[string]request {
-	all := map[string]request{"user:": {Host: "user.test"}, "": {Host: "header.test"}}
+	// These two requests lack the header X-User, so $http_x_user is empty.
+	all := map[string]request{
+		"user:": {Host: "user.test"},   // hashes "user:$http_x_user"
+		"":      {Host: "header.test"}, // hashes "$http_x_user"
+	}
 	for n := range clientCount {
 		name, address := fmt.Sprint("ann", n), netip.AddrFrom4([4]byte{198, 51, 100, byte(n + 1)})
 		all["/"+name] = request{Host: "uri.test", Path: name}
 		all["user:"+name] = request{Host: "user.test", Headers: headers{{"X-User", name}}}
-		all[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()}
+		all[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()} // hashes the four bytes of the client IP
 	}
 	return all
 }
 
+// stickySites returns three hosts for each affinity mode, and their Ingresses. The first refers to the port of the Service web by number,
+// and the second by name. The third sends half of its new clients to a canary, the Service next.
 func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []string) {
-	byName := referenceBackend{"t-web-http", web.pods}
+	// The port's name becomes part of the backend's name, and so changes the cookies.
+	byName := referenceBackend{name: "t-web-http", pods: web.pods}
 	for _, mode := range []string{"balanced", "persistent"} {
 		cookie := "affinity: cookie, affinity-mode: " + mode
 		sites = append(sites, stickyHost{mode + ".test", mode, []referenceBackend{web}},
 			stickyHost{mode + "-named.test", mode, []referenceBackend{byName}},
 			stickyHost{mode + "-canary.test", mode, []referenceBackend{web, next}})
 		manifests = append(manifests,
-			ingress(mode, mode+".test", "web", "number: 80", cookie), ingress(mode+"-named", mode+"-named.test", "web", "name: http", cookie),
+			ingress(mode, mode+".test", "web", "number: 80", cookie),
+			ingress(mode+"-named", mode+"-named.test", "web", "name: http", cookie),
 			ingress(mode+"-main", mode+"-canary.test", "web", "number: 80", cookie),
 			ingress(mode+"-canary", mode+"-canary.test", "next", "number: 80", `canary: "true", canary-weight: "50"`))
 	}
@@ -144,7 +160,8 @@ func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []st
 // With the setting sameEndpoints, headgate chooses the same pods as ingress-nginx and writes cookies in its format, so that both can
 // serve the same clients. Cookies of ingress-nginx work even without the setting, and headgate's own sessions survive turning it on.
 func TestSameEndpoints(t *testing.T) {
-	w, g := newEnvironment(t), product.NewGateway(t, gatewayConfig("sameEndpoints: false"))
+	w := newEnvironment(t)
+	g := product.NewGateway(t, gatewayConfig("sameEndpoints: false"))
 	web := referenceBackend{
 		"t-web-80", []string{"10.244.0.9:8080", "10.244.0.10:8080", "10.244.1.11:8080", "10.244.2.12:8080", "10.244.130.7:8080"},
 	}
@@ -160,11 +177,14 @@ func TestSameEndpoints(t *testing.T) {
 	g.Start()
 	g.Settle(t)
 	w.expectIngressNginxCookiesWork(t, sites)
-	var nativeSessions [][3]string // host, cookie and pod
+
+	// Start sessions with cookies in headgate's own format, which has no "|".
+	type clientSession struct{ host, cookie, pod string }
+	var nativeSessions []clientSession
 	for _, s := range sites {
 		for range clientCount {
 			pod, cookie := w.visit(t, request{Host: s.host})
-			nativeSessions = append(nativeSessions, [3]string{s.host, cookie, pod})
+			nativeSessions = append(nativeSessions, clientSession{host: s.host, cookie: cookie, pod: pod})
 			if strings.Contains(cookie, "|") {
 				t.Errorf("%s sets %s without the setting", s.host, cookie)
 			}
@@ -176,8 +196,9 @@ func TestSameEndpoints(t *testing.T) {
 	g.Settle(t)
 	w.expectIngressNginxCookiesWork(t, sites)
 	for _, session := range nativeSessions {
-		w.expectSessionKept(t, session[0], session[1], session[2])
+		w.expectSessionKept(t, session.host, session.cookie, session.pod)
 	}
+	// New sessions must now get cookies that would lead to the same pod in ingress-nginx.
 	for _, s := range sites {
 		for range clientCount {
 			pod, cookie := w.visit(t, request{Host: s.host})

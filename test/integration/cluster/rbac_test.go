@@ -29,6 +29,13 @@ import (
 	"headgate/test/kit/product"
 )
 
+// These tests apply headgate's generated RBAC roles to a real API server, and run the two components that need them:
+//   - The source (kubewatch) watches the cluster, and provides snapshots of its objects.
+//   - The status writer (kubestatus) acquires a Lease to become the leader. It then writes the addresses 192.0.2.10 and edge.example.org
+//     into the status of each Ingress, and reports problems as Events. With ClearOnStop, it removes the addresses when it stops.
+//
+// startSource starts only the source, and startEdgeHostWithConfig starts both. product.Mentions waits until a log contains a text.
+
 // newConfig returns the default headgate configuration with these settings. Tests use it both to generate RBAC roles and to run the
 // code that needs those roles.
 func newConfig(kubeconfig string, namespaces []string, defaultCertificate string) config.Config {
@@ -73,7 +80,8 @@ func TestNamespacedRoles(t *testing.T) {
 	cluster.Apply(t, tlsSecretManifest(certs, "wildcard"))
 	cluster.Apply(t, tlsSecretManifest(certs, "private"))
 	settings := newConfig("", []string{shop, blog}, certs+"/wildcard")
-	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), "test")))
+	const headgateVersion = "test"
+	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), headgateVersion)))
 	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
 
@@ -100,8 +108,9 @@ func TestNamespacedRoles(t *testing.T) {
 		}
 		object := findIngress(s, shop, "a")
 		leader.setProblems(problemOf(object, problem.BackendNotFound, "Service web does not exist"))
-		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist")
+		awaitEvents(t, cluster, shop, object.UID, "Warning BackendNotFound 1: Service web does not exist") // 1 is the Event's count
 		leader.stop()
+		// Both statuses must be empty: the leader has cleared the first, and has never written the second.
 		awaitStatusAddresses(t, cluster, shop, "a")
 		awaitStatusAddresses(t, cluster, other, "a")
 		if h := leader.source.Health(); len(h.Forbidden) > 0 || strings.Contains(leader.log.String(), "refuses") {
@@ -112,6 +121,7 @@ func TestNamespacedRoles(t *testing.T) {
 		if failed := clusterCheckFailures(t, settings); len(failed) > 0 {
 			t.Errorf("check finds %v", failed)
 		}
+		// In a copy of the settings, add a namespace that the roles do not cover.
 		settings := settings
 		settings.Namespaces = append(slices.Clone(settings.Namespaces), other)
 		failed := clusterCheckFailures(t, settings)
@@ -149,7 +159,8 @@ func assertNoAccess(t *testing.T, client kubernetes.Interface, namespace string)
 		"deleting configmaps": func() error { return client.CoreV1().ConfigMaps(namespace).Delete(ctx, "any", metav1.DeleteOptions{}) },
 		"one secret": func() error {
 			if namespace == metav1.NamespaceAll {
-				return apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil) // a GET by name needs a namespace
+				// A request for a single object needs a namespace. Skip this operation and the next by returning the expected error.
+				return apierrors.NewForbidden(schema.GroupResource{Resource: "secrets"}, "", nil)
 			}
 			_, err := client.CoreV1().Secrets(namespace).Get(ctx, "tls", metav1.GetOptions{})
 			return err
@@ -195,17 +206,18 @@ func clusterCheckFailures(t *testing.T, c config.Config) []string {
 
 // TestEachRuleIsNeeded shows that the generated roles are minimal. It removes one permission at a time, and expects headgate to report
 // the missing rule. "list" is only removed together with "watch", because this API server streams the initial list through the watch
-// (see rbac.Rules).
+// (see rbac.Rules). The variant "cluster" tests the roles for all namespaces, and the variant "namespaces" those for a single namespace.
 func TestEachRuleIsNeeded(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
-	cluster.Install(t, snapshot.Kinds()...)
+	cluster.Install(t, snapshot.Kinds()...) // the CRDs of all kinds that headgate can watch
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	for name, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
 		options := rbac.From(newConfig("", namespaces, ""))
 		options.Account.Name = "headgate-" + name
-		cluster.Apply(t, rolesWithout(t, options, nil, nil))
+		completeRoles := rolesWithout(t, options, nil, nil)
+		cluster.Apply(t, completeRoles)
 		kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
 		awaitRoles(t, kubeconfig, rbac.Rules(options))
 		client := clientOf(t, kubeconfig)
@@ -213,13 +225,13 @@ func TestEachRuleIsNeeded(t *testing.T) {
 			for _, removedVerbs := range verbSetsToRemove(rule, name) {
 				t.Run(name+" "+strings.Join(removedVerbs, ",")+" "+rule.Resource, func(t *testing.T) {
 					cluster.Apply(t, rolesWithout(t, options, &rule, removedVerbs))
-					defer cluster.Apply(t, rolesWithout(t, options, nil, nil))
-					awaitPermission(t, client, rule, removedVerbs, false)
+					defer cluster.Apply(t, completeRoles)
+					awaitPermission(t, client, rule, removedVerbs, false) // until the verbs are denied
 					awaitMissingRuleReport(t, cluster,
 						kubewatch.Config{Kubeconfig: kubeconfig, Namespaces: namespaces, Features: options.Features, Version: "test"}, shop,
 						rule, removedVerbs)
 				})
-				awaitPermission(t, client, rule, removedVerbs, true)
+				awaitPermission(t, client, rule, removedVerbs, true) // until they are allowed again
 			}
 		}
 	}
@@ -309,11 +321,12 @@ func awaitRoles(t *testing.T, kubeconfig string, rules []rbac.Rule) {
 func awaitPermission(t *testing.T, client kubernetes.Interface, rule rbac.Rule, verbs []string, wantAllowed bool) {
 	t.Helper()
 	resource, sub, _ := strings.Cut(rule.Resource, "/")
+	objectName := strings.Join(rule.Names, "") // the name of the rule's single object, or "" for all objects
 	product.Eventually(t, func() error {
 		for _, verb := range verbs {
 			review, err := client.AuthorizationV1().SelfSubjectAccessReviews().Create(t.Context(), &authorizationv1.SelfSubjectAccessReview{
 				Spec: authorizationv1.SelfSubjectAccessReviewSpec{ResourceAttributes: &authorizationv1.ResourceAttributes{
-					Namespace: rule.Namespace, Group: rule.Group, Resource: resource, Subresource: sub, Verb: verb, Name: strings.Join(rule.Names, ""),
+					Namespace: rule.Namespace, Group: rule.Group, Resource: resource, Subresource: sub, Verb: verb, Name: objectName,
 				}},
 			}, metav1.CreateOptions{})
 			if err != nil {
@@ -328,10 +341,12 @@ func awaitPermission(t *testing.T, client kubernetes.Interface, rule rbac.Rule, 
 }
 
 // awaitMissingRuleReport starts the component that needs the rule, and waits until it reports that the permission is missing.
+// shop is the namespace that contains the Ingress "a".
 func awaitMissingRuleReport(
 	t *testing.T, cluster *apiserver.Cluster, watchConfig kubewatch.Config, shop string, rule rbac.Rule, removedVerbs []string,
 ) {
 	t.Helper()
+	// The source reads the EndpointSlice default/kubernetes to find API servers to which it can fail over.
 	if slices.Equal(rule.Names, []string{"kubernetes"}) {
 		_, log := startSource(t, watchConfig)
 		product.Mentions(t, "the other API servers cannot be listed", log.String)
@@ -339,6 +354,7 @@ func awaitMissingRuleReport(
 	}
 	if slices.Contains(removedVerbs, "watch") {
 		source, log := startSource(t, watchConfig)
+		// Want asks the source to read a Secret or a ConfigMap by name, as the daemon does when an Ingress refers to it.
 		if rule.Kind == "Secret" {
 			source.Want([]snapshot.Key{{Namespace: shop, Name: "users"}})
 			product.Until(t, "the namespace is reported as forbidden", func() bool {
@@ -351,7 +367,7 @@ func awaitMissingRuleReport(
 		}
 		product.Mentions(t, "resources: ["+rule.Resource+"], verbs: [list, watch]", log.String)
 		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
-			awaitFirstSnapshot(t, source)
+			awaitFirstSnapshot(t, source) // the source must become ready without an optional kind
 			return
 		}
 		if _, ok := source.Snapshot(); ok {
@@ -392,29 +408,29 @@ func awaitMissingRuleReport(
 	case "events":
 		leader.awaitLeadership(t)
 		object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
-		message := "told at " + time.Now().Format(time.RFC3339Nano)
+		message := "told at " + time.Now().Format(time.RFC3339Nano) // differs from the Events of earlier subtests
 		leader.setProblems(problemOf(object, problem.BackendNotFound, message))
 		// To make the writer patch an Event, let the problem end and then return.
 		if !slices.Contains(removedVerbs, "create") {
-			product.Eventually(t, func() error {
-				got := listEvents(t, cluster, shop, object.UID)
-				if !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, message) }) {
-					return fmt.Errorf("events %v", got)
-				}
-				return nil
-			})
-			leader.setProblems()
-			product.Eventually(t, func() error {
-				got := listEvents(t, cluster, shop, object.UID)
-				if !slices.ContainsFunc(got, func(s string) bool { return strings.HasSuffix(s, "is over: "+message) }) {
-					return fmt.Errorf("events %v", got)
-				}
-				return nil
-			})
+			awaitEventSuffix(t, cluster, shop, object.UID, message)
+			leader.setProblems() // clears the problem
+			awaitEventSuffix(t, cluster, shop, object.UID, "is over: "+message)
 			leader.setProblems(problemOf(object, problem.BackendNotFound, message))
 		}
 		product.Mentions(t, "resources: [events], verbs: [create, patch]", leader.log.String)
 	default:
 		t.Fatalf("nothing is known to need %s %s", removedVerbs, rule.Resource)
 	}
+}
+
+// awaitEventSuffix waits until the object with the given UID has an Event whose message ends with suffix.
+func awaitEventSuffix(t *testing.T, cluster *apiserver.Cluster, namespace, uid, suffix string) {
+	t.Helper()
+	product.Eventually(t, func() error {
+		got := listEvents(t, cluster, namespace, uid)
+		if !slices.ContainsFunc(got, func(event string) bool { return strings.HasSuffix(event, suffix) }) {
+			return fmt.Errorf("events %v", got)
+		}
+		return nil
+	})
 }

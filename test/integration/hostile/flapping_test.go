@@ -19,9 +19,12 @@ import (
 // make such an outage worse.
 func TestFlappingPeers(t *testing.T) {
 	const flappingCount, minKills = 4, 60
-	seed := seed.Of(t)
-	g := startGateway(t, "")
-	counter := &requestCounter{}
+	randomSeed := seed.Of(t)
+	g := startGateway(t, "")     // no additional settings
+	counter := &requestCounter{} // an HTTP handler that counts the requests of all endpoints together
+
+	// A flappingEndpoint is an HTTP server that can be killed and restarted on the same address. The first one stays up throughout.
+	// Starting it replaces port 0 in its address with a free port, which the other endpoints then use too.
 	steady := &flappingEndpoint{t: t, address: "127.3.0.1:0", handler: counter}
 	steady.start()
 	_, port, _ := net.SplitHostPort(steady.address)
@@ -29,21 +32,24 @@ func TestFlappingPeers(t *testing.T) {
 	for i := range flappingCount {
 		f := &flappingEndpoint{t: t, address: net.JoinHostPort(fmt.Sprintf("127.3.0.%d", i+2), port), handler: counter}
 		f.start()
-		peers, addresses = append(peers, f), append(addresses, f.address)
+		peers = append(peers, f)
+		addresses = append(addresses, f.address)
 	}
 	// Allow one attempt per endpoint. A request may hit several dying endpoints, especially if a busy machine fires their timers together.
 	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(peers)))
-	g.Write("site.yaml", product.Class("edge")+ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)+
-		serviceWithAnnotations("flapping", []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}, addresses...))
-	g.Settle(g.t)
+	ingressManifest := ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)
+	fastEjection := []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}
+	serviceManifest := serviceWithAnnotations("flapping", fastEjection, addresses...)
+	g.Write("site.yaml", product.Class("edge")+ingressManifest+serviceManifest)
+	g.Settle(g.t) // waits until the gateway serves these manifests
 	clients := g.startLoad("flapping.test")
 	clients.awaitResponses(50)
 
 	ctx, stop := context.WithCancel(t.Context())
 	var flaps sync.WaitGroup
 	var kills atomic.Int64
-	for i, f := range peers[1:] {
-		random := rand.New(rand.NewPCG(seed, uint64(i)))
+	for i, f := range peers[1:] { // all endpoints except the steady one
+		random := rand.New(rand.NewPCG(randomSeed, uint64(i)))
 		flaps.Go(func() {
 			defer f.kill()
 			for alive := true; ; alive = !alive {
@@ -69,7 +75,7 @@ func TestFlappingPeers(t *testing.T) {
 	product.Until(g.t, "peers died, were ejected and returned", func() bool {
 		return kills.Load() >= minKills && metric("ejections_total") >= 3 && metric("returns_total") >= 3
 	})
-	requests, elapsed := clients.stop()
+	requests, elapsed := clients.stop() // fails the test if any request has failed
 	stop()
 	flaps.Wait()
 	steady.kill()
