@@ -4,6 +4,10 @@ package speaker
 // cluster each host serves, so that tests can check that the VIP goes to the best host. It runs the real served.Tracker, which
 // compares the hosts' versions, and the real VIP state machine. To cover minutes quickly, it has a perfect network and steps of one
 // second. world_test.go simulates the network and the kernel instead.
+//
+// In each step, the hosts read the cluster, exchange reports about their versions, assess their own health and elect the VIP's owner.
+// A host's grade is its level of health. Each observed problem (a grade.Fact), such as a full disk, can lower it.
+// There is only one VIP, so vipStates[0] is always its state.
 
 import (
 	"fmt"
@@ -71,29 +75,31 @@ type edgeHost struct {
 	off             bool
 	daemonStoppedAt time.Time // zero while the daemon runs
 
-	version          int         // the index in site.versions of the version that the proxy serves
-	appliedAt        []time.Time // by version
-	misconfigured    bool        // its proxy serves another cluster, outdated shares or no routes
-	state            *served.State
-	lastListStart    time.Time // the start of the last completed listing of the cluster
-	pendingListStart time.Time // the start of a listing that has not finished
-	listings         int       // how often the tracker has asked for a new listing
+	version          int           // the index in site.versions of the version that the proxy serves
+	appliedAt        []time.Time   // by version
+	misconfigured    bool          // its proxy serves another cluster, outdated shares or no routes
+	state            *served.State // describes the served version to the tracker; nil until the daemon's first listing has finished
+	lastListStart    time.Time     // the start of the last completed listing of the cluster
+	pendingListStart time.Time     // the start of a listing that has not finished
+	listings         int           // how often the tracker has asked for a new listing
 	tracker          *served.Tracker
 	sent             served.Report // the last report that this host has sent to the others
-	fitness          Fitness
-	machines         [2]*machine // by group
-	published        [2]*message // the last message of each machine
+	fitness          Fitness       // the grade and a summary of the served version, which are the inputs of the state machines
+	machines         [2]*machine   // by group
+	published        [2]*message   // the last message of each machine
 }
 
+// newSite returns a site whose hosts are named a, b, c and so on, in order of falling priority. They are all powered off.
 func newSite(t *testing.T, seed uint64, hosts int, v VIP) *site {
 	s := &site{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 7)), now: time.Unix(1000, 0), vip: v}
-	s.versions = []clusterVersion{{&served.Sums{1}, s.now}}
+	s.versions = []clusterVersion{{sums: &served.Sums{1}, at: s.now}}
 	for i := range hosts {
 		s.edges = append(s.edges, &edgeHost{site: s, name: string(rune('a' + i)), priority: uint8(150 - i), off: true})
 	}
 	return s
 }
 
+// start boots all hosts and gives them four seconds for the first election, which does not count as a move.
 func (s *site) start() *site {
 	for _, e := range s.edges {
 		e.boot()
@@ -120,6 +126,7 @@ func (s *site) changeCluster() {
 	s.versions = append(s.versions, clusterVersion{&sums, s.now})
 }
 
+// serving returns the running hosts that own the VIP in the given group's election.
 func (s *site) serving(group int) (edges []*edgeHost) {
 	for _, e := range s.edges {
 		if !e.off && e.machines[group].vipStates[0].state == Active {
@@ -194,6 +201,7 @@ func (e *edgeHost) updateHealth(group int) bool {
 	}
 	m.loadedConfig = e.fitness.LoadedConfig
 	state := m.vipStates[0]
+	// A host that should not get the VIP may publish the lowest priority, which is the only signal that older releases understand.
 	if lowered := m.lowersPriority(state, e.site.now); lowered != state.priorityLowered {
 		state.priorityLowered = lowered
 		return true
@@ -201,6 +209,7 @@ func (e *edgeHost) updateHealth(group int) bool {
 	if newGrade || last == nil {
 		return true
 	}
+	// A host "holds back" while it takes no VIP from an equally healthy host, for example just after it has recovered.
 	return last.LoadedConfig != m.loadedConfig || last.HoldsBack != m.holdsBack(e.site.now) || last.Draining != m.draining
 }
 
@@ -208,13 +217,14 @@ func (e *edgeHost) updateHealth(group int) bool {
 func (e *edgeHost) decide(group int, now time.Time) bool {
 	m := e.machines[group]
 	state := m.vipStates[0]
-	claimBefore := m.claimOf(state)
-	successorBefore := state.offer.to
+	claimBefore := m.claimOf(state)   // a claim tells the others that this host owns the VIP, or is about to take it
+	successorBefore := state.offer.to // the host that this one has asked to take over the VIP
 	m.decide(state, now)
-	if state.takeoverProbe.token != 0 {
+	if state.takeoverProbe.token != 0 { // the machine waits for a probe
 		m.handleProbeResult(now, probeResult{token: state.takeoverProbe.token, vip: state.id})
 	}
 	changed := claimBefore != m.claimOf(state) || successorBefore != state.offer.to
+	// The machine waits a moment before it leaves the VIP to better BGP hosts, and before it takes a VIP that has no owner.
 	waitsForTimer := !state.bgp.leavingSince.IsZero() || !state.freeSince.IsZero()
 	return changed || waitsForTimer
 }
@@ -233,7 +243,7 @@ func (e *edgeHost) publish(group int, now time.Time) {
 		}
 		understood := *e.published[group]
 		if other.runsRelease04 {
-			understood.LoadedConfig = served.Summary{}
+			understood.LoadedConfig = served.Summary{} // release 0.4 does not know this field
 		}
 		before, _ := m.members[host].updateState(now, &understood, nil)
 		m.handleClaimChanges(now, m.members[host], before)
@@ -242,6 +252,7 @@ func (e *edgeHost) publish(group int, now time.Time) {
 
 func (e *edgeHost) hasDaemon() bool { return !e.off && e.daemonStoppedAt.IsZero() }
 
+// boot powers the host on. Its state machines start as backups that could serve at once: the proxy, the link and BGP are all up.
 func (e *edgeHost) boot() {
 	e.off = false
 	v := e.site.vip
@@ -258,7 +269,7 @@ func (e *edgeHost) boot() {
 		m.vipStates[0].bgp.path.Connected = true
 		e.machines[group] = m
 	}
-	e.machines[mainGroup].Observe = e.checkMove
+	e.machines[mainGroup].Observe = e.checkMove // counts each move, and fails the test if traffic moves to a worse host
 	e.startDaemon()
 }
 
@@ -272,6 +283,7 @@ func (e *edgeHost) powerOff() {
 	e.site.updateMembers()
 }
 
+// startDaemon starts or restarts the daemon, which begins by listing the cluster. The tracker's Memory survives, as it does on disk.
 func (e *edgeHost) startDaemon() {
 	var memory served.Memory
 	if e.tracker != nil {
@@ -318,8 +330,8 @@ func (e *edgeHost) readCluster() {
 		}
 	}
 	e.tracker.Observe(s.now, served.Observation{State: e.state, Busy: e.slowBuild, Sources: []served.Source{
-		{Bit: served.HomeBit, Failing: e.noSource || e.slowReadyz, Listed: e.lastListStart},
-		{Bit: 2, Failing: e.noStandby, Listed: e.lastListStart}, // the standby cluster
+		{Bit: served.HomeBit, Failing: e.noSource || e.slowReadyz, Listed: e.lastListStart}, // the main cluster
+		{Bit: 2, Failing: e.noStandby, Listed: e.lastListStart},                             // the standby cluster
 	}})
 	if e.tracker.StartListing(s.now) {
 		e.pendingListStart = s.now
@@ -327,6 +339,7 @@ func (e *edgeHost) readCluster() {
 	}
 }
 
+// serveVersion loads a version of the cluster into the host's proxy. A misconfigured host ends up with a different state.
 func (e *edgeHost) serveVersion(version int) {
 	e.version = version
 	for len(e.appliedAt) <= version {
@@ -359,7 +372,7 @@ func (e *edgeHost) exchangeReports() {
 			e.tracker.ReceiveReport(now, other.name, other.tracker.Clock(now), other.tracker.Report())
 		}
 	}
-	e.tracker.SkipCheck()
+	e.tracker.SkipCheck() // stop waiting for a first report, in case no other host could send one
 }
 
 // assessHealth derives the host's health grade from its faults, as the real daemon and VIP process would.
@@ -369,7 +382,7 @@ func (e *edgeHost) assessHealth() {
 		const daemonLostAfter = 8 * time.Second
 		if now.Sub(e.daemonStoppedAt) >= daemonLostAfter {
 			e.fitness.Assessment = e.fitness.Assessment.With(grade.DaemonLost, "")
-			e.fitness.LoadedConfig.Flags &^= served.Changing
+			e.fitness.LoadedConfig.Flags &^= served.Changing // without a daemon, the served version no longer changes
 		}
 		return
 	}

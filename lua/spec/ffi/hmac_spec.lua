@@ -2,6 +2,7 @@ local buffer = require "string.buffer"
 local ffi = require "ffi"
 local hmac = require "headgate.ffi.hmac"
 
+-- Declare OpenSSL's own HMAC function. pcall ignores the error in case another spec has made a conflicting declaration.
 pcall(ffi.cdef, [[
 void *EVP_sha1(void);
 const char *HMAC(void *md, const char *key, int n, const char *text, size_t m, char *out, void *o);
@@ -9,21 +10,27 @@ const char *HMAC(void *md, const char *key, int n, const char *text, size_t m, c
 
 -- hmac.new(key, reference, library) builds a fast HMAC-SHA1 from the library's SHA1 functions. It falls back to `reference` if they fail.
 describe("the keyed hash", function()
-    local crypto, KEY, reference_calls = ffi.load("libcrypto.so.3"), ("k\0"):rep(16), 0
+    local SHA1_BYTES = 20
+    local KEY = ("k\0"):rep(16) -- keys and texts may contain NUL bytes
+    local crypto = ffi.load("libcrypto.so.3")
+    local reference_calls = 0
+
+    --- Return the HMAC-SHA1 as OpenSSL computes it, and count the call.
     local function reference(key, text)
         reference_calls = reference_calls + 1
         local out = ffi.new("char[64]")
         crypto.HMAC(crypto.EVP_sha1(), key, #key, text, #text, out, nil)
-        return ffi.string(out, 20)
+        return ffi.string(out, SHA1_BYTES)
     end
 
     it("equals OpenSSL's HMAC, for strings and buffers", function()
-        local sign, out = hmac.new(KEY, reference, crypto), buffer.new()
+        local sign = hmac.new(KEY, reference, crypto)
+        local text_buffer = buffer.new()
         reference_calls = 0
-        for n = 0, 299 do
-            local text = ("a\0b"):rep(n):sub(1, n)
+        for length = 0, 299 do -- crosses several of SHA-1's 64-byte block boundaries
+            local text = ("a\0b"):rep(length):sub(1, length)
             local want = reference(KEY, text)
-            assert.same({ want, want }, { sign(text), sign(out:reset():put(text)) })
+            assert.same({ want, want }, { sign(text), sign(text_buffer:reset():put(text)) })
         end
         assert.equal(300, reference_calls) -- only the test's own calls, so the fallback was not used
     end)

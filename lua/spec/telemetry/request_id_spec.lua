@@ -1,7 +1,10 @@
 local request_id = require "headgate.telemetry.request_id"
 
+-- A request ID has 16 bytes. The first half is a counter whose bits are mixed as in the random number generator SplitMix64.
+-- The second half comes from the worker's 16-byte seed, and identifies the worker.
 describe("request_id", function()
     it("mixes as SplitMix64 does", function()
+        -- SplitMix64 adds `step` to its state before each output. The list holds its first three outputs for the seed 0.
         local step = 0x9e3779b97f4a7c15ULL
         for i, want in ipairs({
             0xe220a8397b1dcdafULL, 0x6e789e6aa1b965f4ULL, 0x06c45d188009454fULL,
@@ -14,11 +17,13 @@ describe("request_id", function()
     local function generate_ids(seed, n)
         local ids = {}
         local generator = request_id.new({
+            -- The generator stores each ID in the nginx variable $hg_id. `value` is a LuaJIT string buffer.
             set = function(name, value)
                 assert.equal("hg_id", name)
                 ids[#ids + 1] = value:tostring()
             end,
             nginx = {
+                -- Like nginx's C function, this fake writes two hex digits for each byte. Both arrays start at index 0.
                 ngx_hex_dump = function(to, from, size)
                     for i = 0, size - 1 do
                         local digits = string.format("%02x", from[i])
@@ -29,7 +34,7 @@ describe("request_id", function()
         })
         generator.seed(seed)
         for _ = 1, n do
-            generator.set()
+            generator.set() -- generates one ID, and passes it to the `set` callback above
         end
         return ids
     end
@@ -51,6 +56,7 @@ describe("request_id", function()
             local first = id:sub(1, 1)
             count[first] = (count[first] or 0) + 1
         end
+        -- Each of the 16 digits should start about 1000 of the 16000 IDs.
         for _, n in pairs(count) do
             assert.is_true(n > 800 and n < 1200, n)
         end

@@ -21,8 +21,11 @@ import (
 
 // This file tests the protocols between nginx and its backends (peers). A route's Profile holds the settings that are fixed in
 // nginx.conf, such as the protocol and buffer sizes. An Identity holds the TLS settings for a backend: CA, name and client
-// certificate.
+// certificate. Its flag ServerName makes nginx send that name as SNI.
 //
+// startRecordingBackend(t, tlsConfig, handler) starts a backend that records each request and its connection. A nil tlsConfig means
+// cleartext, and a nil handler echoes the request. Upstream IDs such as "d/clear/80" have the form namespace/Service/port.
+
 // serveGRPCEcho echoes each message of a gRPC stream, and ends with trailers. The header X-Saw summarizes the request.
 func serveGRPCEcho(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/grpc")
@@ -38,7 +41,7 @@ func serveGRPCEcho(w http.ResponseWriter, r *http.Request) {
 		_, _ = w.Write(encodeGRPCMessage(message))
 		_ = flush()
 	}
-	w.Header().Set("Grpc-Status", "7")
+	w.Header().Set("Grpc-Status", "7") // an arbitrary status, which must reach the client unchanged
 	w.Header().Set("Grpc-Message", "done")
 }
 
@@ -114,6 +117,7 @@ func TestGRPC(t *testing.T) {
 			if res.StatusCode != 200 || res.Trailer.Get("Grpc-Status") != "7" || res.Trailer.Get("Grpc-Message") != "done" {
 				t.Fatalf("%s: %d, trailers %v", path, res.StatusCode, res.Trailer)
 			}
+			// The backend must see the real client IP, not the forged X-Forwarded-For that callGRPCEcho sends.
 			if got, want := res.Header.Get("X-Saw"), "HTTP/2.0|g.test|mine|127.0.0.1|trailers"; got != want {
 				t.Errorf("%s: the peer saw %q, want %q", path, got, want)
 			}
@@ -142,23 +146,37 @@ func TestHTTPSBackends(t *testing.T) {
 	tls13Only := startRecordingBackend(t,
 		&tls.Config{Certificates: []tls.Certificate{backendCA.keyPair("api.internal")}, MinVersion: tls.VersionTLS13}, nil)
 	certificate, key := otherCA.issuePEM("client")
+	const ( // the IDs of the identities
+		noIdentity     = ""
+		verified       = "00000000000a"
+		wrongCA        = "00000000000b"
+		wrongName      = "00000000000c"
+		withClientCert = "00000000000d"
+		unverified     = "00000000000e"
+		tls12Only      = "00000000000f"
+	)
 	identities := []*model.Identity{
-		{ID: "00000000000a", CA: backendCA.pem, Verify: true, Name: "api.internal"},
-		{ID: "00000000000b", CA: otherCA.pem, Verify: true, Name: "api.internal"},     // wrong CA
-		{ID: "00000000000c", CA: backendCA.pem, Verify: true, Name: "wrong.internal"}, // wrong name
-		{ID: "00000000000d", CA: backendCA.pem, Verify: true, Name: "api.internal", ServerName: true, Certificate: certificate, Key: key},
-		{ID: "00000000000e", CA: otherCA.pem, Name: "wrong.internal", ServerName: true}, // nothing is verified
-		{ID: "00000000000f", CA: backendCA.pem, Verify: true, Name: "api.internal", Protocols: []string{"TLSv1.2"}, Ciphers: "ECDHE+AESGCM"},
+		{ID: verified, CA: backendCA.pem, Verify: true, Name: "api.internal"},
+		{ID: wrongCA, CA: otherCA.pem, Verify: true, Name: "api.internal"},
+		{ID: wrongName, CA: backendCA.pem, Verify: true, Name: "wrong.internal"},
+		{ID: withClientCert, CA: backendCA.pem, Verify: true, Name: "api.internal", ServerName: true, Certificate: certificate, Key: key},
+		{ID: unverified, CA: otherCA.pem, Name: "wrong.internal", ServerName: true},
+		{ID: tls12Only, CA: backendCA.pem, Verify: true, Name: "api.internal", Protocols: []string{"TLSv1.2"}, Ciphers: "ECDHE+AESGCM"},
 	}
 	route := func(path string, upstream model.UpstreamID, id model.IdentityID) *model.Route {
 		return routeWithProfile(path, upstream, model.Profile{Protocol: model.ProtocolHTTPS, Identity: id})
 	}
 	h := newHost("t.test",
-		route("/verified", "d/plain/443", "00000000000a"), route("/ca", "d/plain/443", "00000000000b"),
-		route("/name", "d/plain/443", "00000000000c"),
-		route("/blind", "d/plain/443", ""), route("/sni", "d/plain/443", "00000000000e"), route("/old", "d/plain/443", "00000000000f"),
-		route("/client", "d/strict/443", "00000000000d"), route("/nobody", "d/strict/443", "00000000000a"),
-		route("/new", "d/only13/443", ""), route("/mismatch", "d/only13/443", "00000000000f"),
+		route("/verified", "d/plain/443", verified),
+		route("/ca", "d/plain/443", wrongCA),
+		route("/name", "d/plain/443", wrongName),
+		route("/blind", "d/plain/443", noIdentity),
+		route("/sni", "d/plain/443", unverified),
+		route("/old", "d/plain/443", tls12Only),
+		route("/client", "d/strict/443", withClientCert),
+		route("/nobody", "d/strict/443", verified), // lacks the client certificate that this backend requires
+		route("/new", "d/only13/443", noIdentity),
+		route("/mismatch", "d/only13/443", tls12Only),
 	)
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Identities: identities, Hosts: []*model.Host{h},
@@ -289,7 +307,7 @@ func TestMissingProfileNeverDowngradesToCleartext(t *testing.T) {
 		routeWithProfile("/tls", "d/a/80", model.Profile{Protocol: model.ProtocolHTTPS}),
 		routeWithProfile("/buffered", "d/a/80", model.Profile{Buffering: true}),
 	)}
-	p.push() // without a reload
+	p.push() // sends the routes to the running nginx, without rewriting nginx.conf
 	if got := p.get("m.test", "/tls"); got.Status != 503 {
 		t.Errorf("another protocol: %d", got.Status)
 	}
@@ -392,7 +410,8 @@ func TestRetryConditions(t *testing.T) {
 	ok, bad, gone := backendWithStatus(200), backendWithStatus(502), backendWithStatus(404)
 	pairWithHealthy := func(id model.UpstreamID, failing *recordingBackend) *model.Upstream {
 		u := upstreamAt(id, failing.address, ok.address)
-		u.Ejection.Off, u.Budget.Unlimited = true, true
+		u.Ejection.Off = true     // keep sending requests to the failing backend
+		u.Budget.Unlimited = true // do not limit the share of requests that are retried
 		return u
 	}
 	route := func(path string, upstream model.UpstreamID, on model.RetryOn) *model.Route {
@@ -401,10 +420,12 @@ func TestRetryConditions(t *testing.T) {
 	p := startProxyWithModel(t, defaultSettings(), model.Model{
 		Upstreams: sorted.Of(pairWithHealthy("d/bad/80", bad), pairWithHealthy("d/gone/80", gone)),
 		Hosts: []*model.Host{newHost("r.test",
-			route("/502", "d/bad/80", model.RetryError|model.Retry502), route("/default", "d/bad/80", 0),
+			route("/502", "d/bad/80", model.RetryError|model.Retry502),
+			route("/default", "d/bad/80", 0), // by default, only connection errors and timeouts are retried
 			route("/404", "d/gone/80", model.Retry404), route("/never", "d/gone/80", model.RetryNever),
 		)},
 	})
+	// want is the set of statuses that the client sees. If the failure is retried, the client only ever sees 200.
 	for path, want := range map[string]map[int]bool{
 		"/502": {200: true}, "/404": {200: true}, "/default": {200: true, 502: true}, "/never": {200: true, 404: true},
 	} {
@@ -454,6 +475,7 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 		},
 	})
 	for _, path := range []string{"/plain", "/named"} {
+		// The first target is the profile's named location in nginx.conf.
 		for _, redirectTo := range []string{"@" + target.Name(), "/named", "/nowhere"} {
 			got := p.send(testRequest{host: "x.test", path: path, header: map[string]string{"X-Want": redirectTo}})
 			if got.Status != 200 || got.Body != "the answer itself" || got.Header.Get("X-Accel-Redirect") != "" {
@@ -464,7 +486,8 @@ func TestXAccelRedirectIsIgnored(t *testing.T) {
 }
 
 // 16 KiB of response headers must pass with every protocol. That includes BufferSize 8 (KiB), which users set to raise the smaller
-// default of older releases. 40 KiB of headers need a larger buffer.
+// default of older releases. 40 KiB of headers need a larger buffer. A BufferSize of up to 4 KiB is used as it is, so it cannot
+// hold even one of this test's 4 KiB cookies.
 func TestBuffersHoldLargeHeaders(t *testing.T) {
 	t.Parallel()
 	const cookieSize = 4 << 10

@@ -29,12 +29,14 @@ func sessionCookieHeader(t *testing.T, response httpclient.Response) string {
 
 // Clients of the REST API authenticate with a bearer token or with a session cookie. `headgate dashboard` prints a one-time login link
 // that starts a session.
-// In the helper calls, the number after t is the expected HTTP status or exit code. callAPI sends an admin token by default.
+// In the helper calls, the number after t is the expected HTTP status or exit code. The last arguments of callAPI and sendRequest are the
+// request's body and its header lines. callAPI sends the admin token h.token, unless it gets noToken or another token.
+// runCLI runs a command as if the user alice had called it with sudo.
 func TestAuthenticationAndAuthorization(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, standalone).start(t)
 	sameOrigin := "Origin: http://" + h.dashboard
-	viewerToken := h.runCLI(t, 0, "token", "create", "wall")
+	viewerToken := h.runCLI(t, 0, "token", "create", "wall") // "wall" is the token's name, and viewer is the default role
 	link := h.runCLI(t, 0, "dashboard")
 	// A HEAD request must not use up the one-time link.
 	sendRequest(t, anyStatus, "HEAD", link, "")
@@ -45,11 +47,13 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 			if operation.IsEvent() {
 				continue
 			}
+			// Fill in the path parameters: "/manifests/{name}" becomes "/manifests/x".
 			route := operation.Method + " " + regexp.MustCompile(`\{.*?\}`).ReplaceAllString(operation.Path, "x")
 			h.callAPI(t, 401, route, "", noToken)
 			h.callAPI(t, 401, route, "", bearer(h.token+"x"))
 			// A viewer may only read, explain a request, and log in or out.
-			if operation.Method != http.MethodGet && !strings.Contains("/explain /session", operation.Path) {
+			viewerMayCall := operation.Method == http.MethodGet || strings.Contains("/explain /session", operation.Path)
+			if !viewerMayCall {
 				h.callAPI(t, 403, route, "", bearer(viewerToken))
 			}
 		}
@@ -57,7 +61,9 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 		// Even an admin token cannot create further credentials.
 		h.callAPI(t, 403, "POST /tokens", `{"name": "more", "role": "admin"}`)
 		h.callAPI(t, 403, "POST /links", `{"role": "admin"}`)
+		// The log records the viewer's rejected calls from the loop above.
 		h.awaitLog(t, `who="token wall" action=drain err=`)
+		// The dashboard's port does not expose the daemon's other endpoints.
 		for _, path := range []string{"/v1/status", "/debug/pprof/", "/metrics"} {
 			sendRequest(t, 404, "GET", "http://"+h.dashboard+path, "", bearer(h.token))
 		}
@@ -79,7 +85,10 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 			assertContains(t, sendRequest(t, 403, "GET", "http://"+h.dashboard+"/", "", header).Header.Get("Content-Security-Policy"),
 				"default-src 'none'")
 		}
+		// localhost is accepted with another port, as with an SSH tunnel.
 		h.callAPI(t, 200, "GET /status", "", "Host: localhost:2222", "Origin: http://localhost:2222")
+		// To prevent cross-site request forgery, a cookie counts only for the dashboard's own origin, and a write must name that origin.
+		// POST /accept stands for any write.
 		h.callAPI(t, 403, "POST /accept", "", noToken, cookie)
 		h.callAPI(t, 403, "GET /status", "", noToken, cookie, "Sec-Fetch-Site: same-site")
 		h.callAPI(t, 200, "POST /accept", "", noToken, cookie, sameOrigin)
@@ -89,17 +98,18 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 		token := h.runCLI(t, 0, "token", "create", "brief")
 		session := sessionCookieHeader(t, h.callAPI(t, 200, "POST /session", `{"token": "`+token+`"}`, noToken, sameOrigin))
 		stream := openStream(t, "GET", "http://"+h.dashboard+"/api/v1/events", "", session)
-		awaitLine(t, stream, "retry")
+		awaitLine(t, stream, "retry") // the first line of the server-sent event stream
 		h.runCLI(t, 0, "token", "revoke", "brief")
 		rest, err := io.ReadAll(stream.Body)
 		product.Must(t, err)
-		assertNotContains(t, string(rest), "revokeToken")
+		assertNotContains(t, string(rest), "revokeToken") // the stream ends before the audit event of the revocation
 		h.callAPI(t, 401, "GET /status", "", bearer(token))
 		h.callAPI(t, 401, "GET /status", "", noToken, session)
 	})
 
 	t.Run("tokens of the configuration follow a reload", func(t *testing.T) {
 		token := strings.Repeat("fleet", 8)
+		// Indented lines at the start of the settings belong to the "dashboard:" section of the configuration.
 		h.configure(fmt.Sprintf("  tokens: [{name: fleet, role: viewer, sha256: %x}]\n%s", sha256.Sum256([]byte(token)), standalone))
 		h.runCLI(t, 0, "reload")
 		assertContains(t, h.callAPI(t, 200, "GET /session", "", bearer(token)).Body, "token fleet", "viewer")
@@ -130,7 +140,7 @@ func TestAuthenticationAndAuthorization(t *testing.T) {
 func TestProxyListenerWinsPortConflictWithDashboard(t *testing.T) {
 	t.Parallel()
 	h := newHost(t, "")
-	h.dashboard = h.HTTP
+	h.dashboard = h.HTTP // give the dashboard the address of the proxy's HTTP listener
 	h.configure(standalone)
 	h.start(t).expectProxyStatus(t, "localhost", 404)
 	assertContains(t, h.runCLI(t, 1, "dashboard"), "for something else")
@@ -146,6 +156,7 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 `+ingress("dashboard, namespace: edge", "edge.test", "dashboard"))
 	public := "https://" + h.HTTPS
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
+	// If basic authentication occupies the Authorization header, the token can be sent in X-Headgate-Token.
 	sendRequest(t, 200, "GET", public+"/api/v1/status", "", hostHeader, "Authorization: Basic eDp5", "X-Headgate-Token: "+h.token)
 	sendRequest(t, 403, "GET", "http://"+h.HTTP+"/api/v1/status", "", hostHeader, bearer(h.token))
 
@@ -157,8 +168,8 @@ func TestDashboardPublishedThroughIngress(t *testing.T) {
 	awaitLine(t, stream, `for alice from 127.0.0.1","action":"accept"`)
 
 	// Other namespaces can neither add a path to the dashboard's hostname nor route to a loopback address.
-	path := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
-	assertContains(t, h.callAPI(t, 200, "PUT /manifests/other?force", path).Body, "reserved for the dashboard")
+	foreignIngress := strings.Replace(ingress("other", "edge.test", "web"), "path: /", "path: /api", 1)
+	assertContains(t, h.callAPI(t, 200, "PUT /manifests/other?force", foreignIngress).Body, "reserved for the dashboard")
 	sendRequest(t, 401, "GET", public+"/api/v1/status", "", hostHeader)
 	assertContains(t,
 		h.callAPI(t, 422, "PUT /manifests/other", startBackend(t, "dashboard")+ingress("other", "other.test", "dashboard")).Body, "loopback")
@@ -172,15 +183,18 @@ func TestDashboardHostnameIsReserved(t *testing.T) {
 	annotated := func(annotation string) string {
 		return "other, annotations: {nginx.ingress.kubernetes.io/" + annotation + "}"
 	}
-	for _, c := range [][3]string{
-		// Columns: the Ingress's name and metadata, the host of its rule, and a hostname that it may serve.
-		{annotated("server-alias: edge.test"), "other.test", "other.test"},
-		{annotated("from-to-www-redirect: 'true'"), "www.edge.test", "www.edge.test"},
-		{"other", "'*.test'", "other.test"},
-		{"other", "''", "other.test"},
+	for _, c := range []struct {
+		metadata    string // the Ingress's name, optionally followed by more metadata
+		ruleHost    string
+		allowedHost string // a hostname that the Ingress may serve
+	}{
+		{metadata: annotated("server-alias: edge.test"), ruleHost: "other.test", allowedHost: "other.test"},
+		{metadata: annotated("from-to-www-redirect: 'true'"), ruleHost: "www.edge.test", allowedHost: "www.edge.test"},
+		{metadata: "other", ruleHost: "'*.test'", allowedHost: "other.test"},
+		{metadata: "other", ruleHost: "''", allowedHost: "other.test"},
 	} {
-		h.callAPI(t, 200, "PUT /manifests/other?force", startBackend(t, "web")+ingress(c[0], c[1], "web"))
-		sendRequest(t, 200, "GET", "http://"+h.HTTP+"/login", "", "Host: "+c[2])
+		h.callAPI(t, 200, "PUT /manifests/other?force", startBackend(t, "web")+ingress(c.metadata, c.ruleHost, "web"))
+		sendRequest(t, 200, "GET", "http://"+h.HTTP+"/login", "", "Host: "+c.allowedHost)
 		sendRequest(t, 404, "GET", "http://"+h.HTTP+"/login?code=abc", "", hostHeader)
 	}
 }

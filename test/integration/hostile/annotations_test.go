@@ -122,7 +122,8 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	files := map[string]string{}
 	var cases []annotationCase
 	// kind is "i" for Ingress annotations and "s" for Service annotations. It also prefixes the names of objects and files.
-	add := func(kind string, list []annotations.Annotation, object func(name, host string, pairs []string) string) {
+	// render returns the manifests of one case. Its pairs are alternating annotation names and values, starting with the tested one.
+	add := func(kind string, list []annotations.Annotation, render func(name, host string, pairs []string) string) {
 		for i, annotation := range list {
 			var b strings.Builder
 			for j, v := range hostileValues() {
@@ -139,11 +140,12 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 				pairs := []string{testCase.key, v}
 				prerequisites := prerequisiteAnnotations(annotation.Name)
 				for k := 0; k+1 < len(prerequisites); k += 2 {
-					if !strings.HasSuffix(testCase.key, prerequisites[k]) {
+					wouldReplaceTestedValue := strings.HasSuffix(testCase.key, prerequisites[k])
+					if !wouldReplaceTestedValue {
 						pairs = append(pairs, prerequisites[k], prerequisites[k+1])
 					}
 				}
-				b.WriteString(object(testCase.object, testCase.host, pairs))
+				b.WriteString(render(testCase.object, testCase.host, pairs))
 				cases = append(cases, testCase)
 			}
 			files[fmt.Sprintf("%s%d.yaml", kind, i)] = b.String()
@@ -152,7 +154,7 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 	add("i", filters.Annotations(), func(name, host string, pairs []string) string {
 		backend := "good"
 		if strings.Contains(strings.Join(pairs, " "), "backend-protocol") {
-			backend = "mute" // the regular backend speaks only plain HTTP
+			backend = "mute" // "good" speaks only plain HTTP, so use the Service that closes each connection at once
 		}
 		overridingIngress := ""
 		// Override the ciphers from a second Ingress, again to avoid runs of nginx -t. TestCiphersOfOneHost covers a rejected list.
@@ -171,7 +173,7 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 // problem of that annotation. No value may affect other hosts, or inject nginx directives or response headers.
 func TestHostileAnnotations(t *testing.T) {
 	g := startGateway(t, "")
-	serveGoodSite(g)
+	serveGoodSite(g) // routes good.test to the backend "good", which must keep working throughout
 	g.Write("mute.yaml", service("mute", startClosingServer(t))+tlsSecret(t, "peers", "peers.test"))
 	g.Write("users.yaml", "apiVersion: v1\nkind: Secret\nmetadata: {name: users}\nstringData: {auth: 'ann:{PLAIN}x'}\n")
 	files, cases := buildAnnotationCases(g)
@@ -184,9 +186,10 @@ func TestHostileAnnotations(t *testing.T) {
 	directives, err := parseConf(conf)
 	product.Must(t, err)
 	for _, v := range hostileValues() {
-		// these directives may contain the value as a single argument
+		// These directives may contain the value as a single argument, so exclude it from the search below.
 		removeArgument(directives, []string{"fastcgi_index", "proxy_ssl_name", "grpc_ssl_name"}, strings.TrimSpace(v))
 	}
+	// Search nginx.conf for unexpected directives, and for arguments with the word "evil", which marks the hostile strings.
 	if found := findInjections(directives, "", hostileMarker); len(found) > 0 {
 		t.Errorf("not expected: %s", truncate(strings.Join(found, ", "), 2000))
 	}
@@ -205,7 +208,15 @@ func TestHostileAnnotations(t *testing.T) {
 		for _, p := range status.Problems {
 			reported[p.Name+" "+p.Field] = true
 		}
-		return time.Now().After(deadline) || !slices.ContainsFunc(invalidFields, func(field string) bool { return !reported[field] })
+		if time.Now().After(deadline) {
+			return true
+		}
+		for _, field := range invalidFields {
+			if !reported[field] {
+				return false
+			}
+		}
+		return true
 	})
 	for _, p := range status.Problems {
 		if p.Message == "" || len(p.Message) > 2000 {
@@ -217,7 +228,8 @@ func TestHostileAnnotations(t *testing.T) {
 			t.Errorf("no problem is reported for %s of %s: %q", field, testCase.object, truncate(testCase.value, 80))
 		}
 	}
-	// nginx may only be reloaded for the few settings that are part of nginx.conf.
+	// nginx may only be reloaded for the few settings that are part of nginx.conf: a profile (a route's backend protocol and buffers),
+	// an identity (the TLS settings for a backend), or a host's own TLS settings.
 	for reason, n := range status.Reloads {
 		if reason == "listener" && n == 1 && g.hasTLSPassthrough() { // the first use of ssl-passthrough changes the listener
 			continue
@@ -226,6 +238,8 @@ func TestHostileAnnotations(t *testing.T) {
 			t.Errorf("reloads for other reasons than profiles: %v", status.Reloads)
 		}
 	}
+
+	// Send one request for each case, from 16 concurrent clients.
 	queue := make(chan annotationCase)
 	var clients sync.WaitGroup
 	for range 16 {
@@ -262,6 +276,7 @@ func checkAnnotationResponse(t *testing.T, testCase annotationCase, response cli
 	switch response.status {
 	case http.StatusOK, http.StatusServiceUnavailable, http.StatusPermanentRedirect, http.StatusBadGateway,
 		http.StatusGatewayTimeout, http.StatusNotFound:
+		// These statuses are acceptable with any annotation.
 	case http.StatusUnauthorized:
 		if !strings.HasPrefix(testCase.annotation, "auth-") || len(response.header.Values("WWW-Authenticate")) != 1 {
 			t.Errorf("%s: %s", label, response)
@@ -277,6 +292,7 @@ func checkAnnotationResponse(t *testing.T, testCase annotationCase, response cli
 	for name, values := range response.header {
 		switch name {
 		case "Server", "Content-Type", "Content-Length", "Connection", "Date", "Location", "Strict-Transport-Security", "Retry-After":
+			// These headers are acceptable with any annotation.
 		case "Vary", "Access-Control-Allow-Origin", "Access-Control-Allow-Methods", "Access-Control-Allow-Headers",
 			"Access-Control-Allow-Credentials", "Access-Control-Expose-Headers", "Access-Control-Max-Age":
 			if !strings.Contains(testCase.annotation, "cors") || len(values) != 1 {

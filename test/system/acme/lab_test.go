@@ -32,8 +32,8 @@ import (
 func TestMain(m *testing.M) {
 	needs.OrSkipPackage(needs.Programs("/usr/sbin/knotd"))
 	pebble.DisableDelays()
-	acmesh.Download()
-	apiserver.Main(m, product.Headgate)
+	acmesh.Download()                   // fetches acme.sh while the network is still reachable
+	apiserver.Main(m, product.Headgate) // builds headgate, and runs the tests in an isolated network namespace
 }
 
 // The last bytes of IP addresses on the lab's network, for use with Address and Listen.
@@ -68,6 +68,7 @@ func newLab(t *testing.T, certLifetime time.Duration) *lab {
 	return l
 }
 
+// host is an edge host: a machine of the lab that runs headgate.
 type host struct {
 	*hosts.Host
 	t *testing.T
@@ -151,10 +152,11 @@ func (l *lab) awaitCertificate(name string, old *x509.Certificate, hosts ...*hos
 		certificate = nil
 		for _, h := range hosts {
 			_, got, err := l.get(h.Address, "https://"+name+"/")
-			switch {
-			case err != nil:
+			if err != nil {
 				return fmt.Errorf("%s on %s: %w\n%s", name, h.Name, err, h.Output("certificates"))
-			case got.Equal(old) || certificate != nil && !got.Equal(certificate):
+			}
+			differsFromPreviousHost := certificate != nil && !got.Equal(certificate)
+			if got.Equal(old) || differsFromPreviousHost {
 				return fmt.Errorf("%s on %s: it is not the new certificate", name, h.Name)
 			}
 			certificate = got
@@ -183,7 +185,13 @@ func (h *host) awaitProblem(texts ...string) {
 	h.t.Helper()
 	h.Await(h.t, fmt.Sprintf("a problem with %q", texts), func(s admin.Status) bool {
 		return slices.ContainsFunc(s.Problems, func(p admin.Problem) bool {
-			return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(p.Reason+" "+p.Line()+p.Message, text) })
+			description := p.Reason + " " + p.Line() + p.Message
+			for _, text := range texts {
+				if !strings.Contains(description, text) {
+					return false
+				}
+			}
+			return true
 		})
 	})
 }

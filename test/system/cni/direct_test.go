@@ -18,6 +18,9 @@ import (
 // passes packets to a node without translating them, and kube-proxy delivers them, so the pods see the client IP. The function then
 // turns DSR off, and checks the transition.
 //
+// DSR depends on the ipMode in the Service's status. With ipMode VIP, kube-proxy handles packets that are addressed to the load
+// balancer's IP. With ipMode Proxy, it ignores that IP.
+//
 // All machines use strict reverse path filtering. The caller must make the pods serve UDP on port 5353.
 func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotations string, addresses ...string) {
 	for _, h := range []*cnilab.Host{edge.Host, lab.Nodes[0].Host, lab.Nodes[1].Host, lab.Nodes[2].Host} {
@@ -33,7 +36,8 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 		lab.Await(func() error {
 			service, err := lab.API.Client.CoreV1().Services("default").Get(t.Context(), "direct", metav1.GetOptions{})
 			entries := service.Status.LoadBalancer.Ingress
-			if len(entries) != len(addresses) || slices.ContainsFunc(entries, func(i corev1.LoadBalancerIngress) bool { return *i.IPMode != want }) {
+			hasOtherMode := func(entry corev1.LoadBalancerIngress) bool { return *entry.IPMode != want }
+			if len(entries) != len(addresses) || slices.ContainsFunc(entries, hasOtherMode) {
 				return fmt.Errorf("want the ipMode %s in %v (%w)", want, service.Status, err)
 			}
 			return nil
@@ -72,6 +76,7 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 		_, err := pods[0].RequestPod("tcp", addresses[0]+":80")
 		return err
 	})
+	// The output of each headgate command must match its pattern. `services` must show the port in the mode "direct", with 3 of 3 backends.
 	for pattern, command := range map[string][]string{
 		`default/direct +\S+ +80/tcp +3/3 +direct .* serving`: {"services"},
 		`hands packets to the node 10.50.0.12 with weight 1`:  {"explain", "tcp://" + addresses[0] + ":80"},
@@ -89,6 +94,7 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 	dsrConn := lab.Client.Connect(addresses[0] + ":80")
 	applyService("headgate.io/direct-return: 'false'")
 	lab.Await(func() error {
+		// The port's mode changes from "direct" to "kernel", in which the edge host translates the packets.
 		text, err := edge.Headgate("services")
 		if !regexp.MustCompile(regexp.QuoteMeta(addresses[0]) + ` +80/tcp .* kernel .* the ipMode stays VIP`).MatchString(text) {
 			return fmt.Errorf("the port is not draining: %s (%w)", text, err)
@@ -104,6 +110,7 @@ func checkDirectReturn(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, annotat
 	awaitIPMode(corev1.LoadBalancerIPModeProxy)
 	// Without DSR, the pods see the Service's address as the source.
 	awaitPods(func(serviceIP netip.Addr) netip.Addr { return serviceIP }, pods...)
+	// An Event must tell the Service's owner that the pods no longer see the client IP.
 	lab.Await(func() error {
 		events, err := lab.API.Client.CoreV1().Events("default").List(t.Context(),
 			metav1.ListOptions{FieldSelector: "involvedObject.name=direct,reason=NoDirectReturn"})

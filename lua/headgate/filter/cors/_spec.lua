@@ -1,3 +1,5 @@
+-- run_filter(settings by filter name, { var = nginx variables }) runs one request through the filters, on a fake nginx.
+-- In its result, `status` and `header` describe the response. `backend` is nil if the request was not proxied.
 local run_filter = require "spec.support.filter"
 
 describe("cors", function()
@@ -19,7 +21,10 @@ describe("cors", function()
         local long = ("x"):rep(60) .. parent
         local origins = { "https://*.a.test", "https://*" .. parent, "http://" .. long }
         -- Strict mode follows the Gateway API: it ignores a default port, and its "*" matches several labels.
-        local ALWAYS, ONLY_STRICT, NEVER = { default = true, strict = true }, { strict = true }, {}
+        -- Each of these sets lists the modes in which an origin is allowed.
+        local ALWAYS = { default = true, strict = true }
+        local ONLY_STRICT = { strict = true }
+        local NEVER = {}
         for origin, allowed_in in pairs({
             ["HTTP://" .. long] = ALWAYS,
             ["https://" .. long] = ALWAYS,
@@ -35,7 +40,11 @@ describe("cors", function()
                 local result = run_filter({ cors = { origins = origins, strict = mode == "strict" } },
                     { var = { http_origin = origin } })
                 local allow_origin = result.header["Access-Control-Allow-Origin"]
-                assert.equal(allowed_in[mode] and origin or nil, allow_origin)
+                if allowed_in[mode] then
+                    assert.equal(origin, allow_origin)
+                else
+                    assert.is_nil(allow_origin)
+                end
             end
         end
     end)
