@@ -11,14 +11,17 @@ import (
 )
 
 // The port check of "headgate doctor" runs on host a. The webhook listens on the VIP 192.0.2.10, which host b owns, and the metrics
-// listen on a private address of host a. Both ports must also be targets on b's own address.
+// listen on a private address of host a. Both ports must also be targets on b's own address, because host a does not know on
+// which address host b listens.
 func TestDoctorTriesThePortsOfTheDaemon(t *testing.T) {
 	c := config.Default()
 	c.Webhook.Listen = "192.0.2.10:9443"
 	c.Metrics.Remote.Listen = "10.0.0.11:9789"
 	hosts := map[string][]netip.Addr{"a": {netip.MustParseAddr("192.0.2.11")}, "b": {netip.MustParseAddr("192.0.2.12")}}
+	vipOwners := map[netip.Addr]string{netip.MustParseAddr("192.0.2.10"): "b"}
+	const localHost = "a"
 	var got []string
-	for _, target := range daemonTargets(c, "a", hosts, map[netip.Addr]string{netip.MustParseAddr("192.0.2.10"): "b"}) {
+	for _, target := range daemonTargets(c, localHost, hosts, vipOwners) {
 		got = append(got, fmt.Sprint(target.Host, " ", target.Address, " ", target.Use))
 	}
 	want := []string{

@@ -26,6 +26,9 @@ const (
 
 // policyWorld is a test cluster with the Service a/app, and with helpers for testing EdgePolicies. In these tests, a "check" is a
 // policy block that restricts access, such as an IP allow-list. A "closed" route rejects all requests.
+//
+// Objects are named like "Service a/app". Spec creates or replaces an object from the entries of its spec, and Apply does so from its
+// whole YAML. Put(name, nil) deletes an object. Restart simulates a restart of the daemon, and returns the state that was stored on disk.
 type policyWorld struct {
 	*composetest.World
 	t *testing.T
@@ -125,9 +128,11 @@ func TestAllChecksApplyAndTheMostSpecificBlockWins(t *testing.T) {
 	w.putWithPolicies("HTTPRoute a/r",
 		"route", "parentRefs: [{name: edge}], rules: ["+policyRule("/again", "edge")+", "+policyRule("/own", "rule")+", {"+toApp+"}]")
 	w.putIngress("a/i", "/ingress", "")
-	const outer = " clients:p/base:a/edge:a/route"
-	r := w.expectRoutes("/ breaker:a/route"+outer, "/again breaker:a/edge"+outer, "/ingress breaker:p/base clients:p/base",
-		"/own breaker:a/rule"+outer+":a/rule")
+	r := w.expectRoutes(
+		"/ breaker:a/route clients:p/base:a/edge:a/route",
+		"/again breaker:a/edge clients:p/base:a/edge:a/route", // the rule repeats a/edge, which makes it the most specific policy
+		"/ingress breaker:p/base clients:p/base",
+		"/own breaker:a/rule clients:p/base:a/edge:a/route:a/rule")
 	var users []int
 	for _, status := range r.Policies {
 		users = append(users, status.Users)
@@ -147,7 +152,7 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 		t.Helper()
 		r := w.expectRoutes("/ closed", "/ingress closed")
 		status := gatewayapi.StatusesOf(r.Report).Routes["HTTPRoute"][0].Status
-		if got := status.Parents[0].Conditions[1]; got.Reason != reason {
+		if got := status.Parents[0].Conditions[1]; got.Reason != reason { // the second condition is ResolvedRefs
 			t.Errorf("the route has %+v, want %s", got, reason)
 		}
 	}
@@ -161,7 +166,7 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 
 	w.Apply("Secret p/keys", someKeys)
 	before := w.expectRoutes("/ authenticate:p/login", "/ingress authenticate:p/login").Model.Shared
-	// Append a digit to the API key. The shared list of keys must get a new name.
+	// Append a digit to the API key. Model.Shared holds the list of keys that the routes refer to by name, and that name must change.
 	w.Apply("Secret p/keys", strings.TrimSuffix(someKeys, "}")+"4}")
 	after := w.Build().Model.Shared
 	if len(before) != 1 || len(after) != 1 || before[0].Name == after[0].Name {
@@ -215,7 +220,10 @@ func TestABrokenObjectNeverLosesAPolicy(t *testing.T) {
 	const invalidAnnotation = "load-balance: fastest"
 	const invalidRule = "{matches: [{path: {type: RegularExpression, value: '/(broken'}}]}"
 	for _, c := range []struct{ policyBefore, policyAfter, wantRoute string }{
-		{"", "p", "closed"}, {"q", "p", "closed"}, {"p", "p", "clients:a/p"}, {"p", "", "clients:a/p"},
+		{policyBefore: "", policyAfter: "p", wantRoute: "closed"},
+		{policyBefore: "q", policyAfter: "p", wantRoute: "closed"},
+		{policyBefore: "p", policyAfter: "p", wantRoute: "clients:a/p"},
+		{policyBefore: "p", policyAfter: "", wantRoute: "clients:a/p"},
 	} {
 		w := newPolicyWorld(t)
 		w.Spec("EdgePolicy a/p", officeOnly)
@@ -286,7 +294,13 @@ func TestChecksBlockTCPAndPassthrough(t *testing.T) {
 	for _, c := range []struct {
 		gatewayPolicy, routePolicy string
 		served                     bool
-	}{{"fast", "fast", true}, {"check", "", false}, {"", "check", false}, {"", "", true}, {"gone", "", false}} {
+	}{
+		{gatewayPolicy: "fast", routePolicy: "fast", served: true},
+		{gatewayPolicy: "check", served: false},
+		{routePolicy: "check", served: false},
+		{served: true},
+		{gatewayPolicy: "gone", served: false},
+	} {
 		w.putGateway(c.gatewayPolicy)
 		w.putWithPolicies("TCPRoute a/tcp", c.routePolicy, "parentRefs: [{name: edge}], rules: [{"+toApp+"}]")
 		ingressPolicy := c.routePolicy

@@ -70,6 +70,11 @@ func pick[T any](t *rapid.T, label string, from ...T) T {
 	return rapid.SampledFrom(from).Draw(t, label)
 }
 
+// oneIn returns true in about one of n draws.
+func oneIn(t *rapid.T, label string, n int) bool {
+	return rapid.IntRange(0, n-1).Draw(t, label) == 0
+}
+
 // The random objects draw from few values, so that they often conflict. Some values are invalid on purpose.
 var (
 	someNamespaces = []string{"n", "m"}
@@ -82,7 +87,7 @@ var (
 // edit changes one object, or removes it.
 func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 	namespace := pick(t, "namespace", someNamespaces...)
-	remove := rapid.IntRange(0, 4).Draw(t, "remove") == 0
+	remove := oneIn(t, "remove", 5)
 	switch pick(t, "kind", "ingress", "ingress", "ingress", "class", "service", "slice", "secret", "dns", "classless") {
 	case "ingress":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", "i", "j", "k")}
@@ -103,9 +108,10 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 		replaceOrDelete(w.slices, key, remove, func() *snapshot.EndpointSlice { return randomEndpointSlice(t, key) })
 	case "secret":
 		key := snapshot.Key{Namespace: namespace, Name: pick(t, "name", someSecrets...)}
-		if rapid.IntRange(0, 3).Draw(t, "issued") == 0 {
+		if oneIn(t, "issued", 4) {
+			// Edit the Secret that holds the ACME certificate of a.example or b.example instead.
 			key = claim.IssuedKey(model.HostName(pick(t, "name", someHosts[:2]...)))
-			certificates = certificates[:len(certificates)-1] // An ACME certificate is never broken, so drop the last one.
+			certificates = certificates[:len(certificates)-1] // The last test certificate is broken, which an ACME certificate never is.
 		}
 		replaceOrDelete(w.secrets, key, remove, func() *snapshot.Secret {
 			s := *pick(t, "certificate", certificates...)
@@ -132,15 +138,15 @@ func (w *world) edit(t *rapid.T, certificates []*snapshot.Secret) {
 
 // randomizeHealth imitates the health checker. It marks random endpoints as down, and keeps some of the earlier results.
 func (w *world) randomizeHealth(t *rapid.T, checks []*Check) {
-	if rapid.IntRange(0, 2).Draw(t, "skipHealthChecks") == 0 {
+	if oneIn(t, "skipHealthChecks", 3) {
 		return
 	}
 	verdicts := slices.DeleteFunc(slices.Clone(w.verdicts), func(snapshot.Verdict) bool { return rapid.Bool().Draw(t, "forget") })
 	for _, c := range checks {
 		for _, p := range c.Peers {
-			if rapid.IntRange(0, 2).Draw(t, "down") == 0 {
+			if oneIn(t, "down", 3) {
 				verdicts = append(verdicts, snapshot.Verdict{
-					Upstream: string(c.Upstream), Address: p.Address, Down: rapid.IntRange(0, 4).Draw(t, "verdict") > 0,
+					Upstream: string(c.Upstream), Address: p.Address, Down: !oneIn(t, "verdict", 5),
 				})
 			}
 		}
@@ -198,13 +204,14 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 		}
 		in.Spec.Rules = append(in.Spec.Rules, rule)
 	}
-	if rapid.IntRange(0, 3).Draw(t, "defaultBackend") == 0 {
+	if oneIn(t, "defaultBackend", 4) {
 		b := randomBackend(t)
 		in.Spec.DefaultBackend = &b
 	}
+	validHostnames := someHosts[:3]
 	for range rapid.IntRange(0, 2).Draw(t, "tls") {
 		in.Spec.TLS = append(in.Spec.TLS, networkingv1.IngressTLS{
-			Hosts:      rapid.SliceOfN(rapid.SampledFrom(someHosts[:3]), 0, 2).Draw(t, "tlsHosts"),
+			Hosts:      rapid.SliceOfN(rapid.SampledFrom(validHostnames), 0, 2).Draw(t, "tlsHosts"),
 			SecretName: pick(t, "secret", append(someSecrets, "", "gone")...),
 		})
 	}
@@ -212,7 +219,7 @@ func randomIngress(t *rapid.T, key snapshot.Key) *snapshot.Ingress {
 }
 
 func randomBackend(t *rapid.T) networkingv1.IngressBackend {
-	if rapid.IntRange(0, 9).Draw(t, "broken") == 0 {
+	if oneIn(t, "broken", 10) {
 		return networkingv1.IngressBackend{}
 	}
 	return networkingv1.IngressBackend{Service: &networkingv1.IngressServiceBackend{
@@ -266,7 +273,7 @@ func randomEndpointSlice(t *rapid.T, key snapshot.Key) *snapshot.EndpointSlice {
 }
 
 // The Builder's caches must never change its result. After each batch of random edits, the incremental build must equal a full build
-// by a new Builder that has inherited the same last good versions.
+// by a new Builder that has inherited the same last good versions. Those are the earlier, valid versions of objects that are now invalid.
 func TestIncrementalEqualsFromScratch(t *testing.T) {
 	certificates := testCertificates()
 	acme := claim.ACME{On: true, Namespaces: []string{"m"}}
@@ -323,7 +330,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 			case 0, 1, 2:
 				verdicts := map[string]string{}
 				for _, pattern := range got.UnknownRegexes {
-					verdicts[pattern] = ""
+					verdicts[pattern] = "" // an empty error message means that the pattern is valid
 					if pattern == "/(" {
 						verdicts[pattern] = "missing )"
 					}

@@ -16,6 +16,8 @@ local function batch(flags, revision, payload)
     return "HGB1" .. head .. fixture.u32(fixture.crc32(head .. payload)) .. payload
 end
 
+-- Each push starts with the version of its format (the schema). FIRST_PUSH sets host/a to "one" in revision 5, using two batches.
+-- SECOND_PUSH changes host/a to "two" in revision 6, and drops the old body.
 local SCHEMA = fixture.record("B", "schema", "1")
 local FIRST_PUSH = batch(MORE_BATCHES, 5, SCHEMA .. fixture.record("B", HASH_1, "one"))
     .. batch(LAST_BATCH, 5, fixture.record("P", "host/a", HASH_1) .. fixture.record("R", "", "5"))
@@ -24,6 +26,7 @@ local SECOND_PUSH = batch(LAST_BATCH, 6, SCHEMA .. fixture.record("B", HASH_2, "
     .. fixture.record("X", HASH_1, ""))
 
 --- Load a log with the given content. Return the loader's result and the entries of the dict.
+-- max_bytes, if given, limits the size of that shared dict.
 local function load_log(text, max_bytes)
     local dict, meta = fixture.dict(max_bytes), fixture.dict()
     local loaded = statelog.load({
@@ -93,10 +96,10 @@ describe("statelog", function()
     end)
 
     it("is silent about a file that is not there", function()
-        local function missing(err, code)
+        local function load_with_open_error(err, code)
             return statelog.load({ path = "x", open = function() return nil, err, code end })
         end
-        assert.same({ from = "empty", revision = 0 }, missing("x: No such file", ENOENT))
-        assert.equal("x: Permission denied", missing("x: Permission denied", EACCES).error)
+        assert.same({ from = "empty", revision = 0 }, load_with_open_error("x: No such file", ENOENT))
+        assert.equal("x: Permission denied", load_with_open_error("x: Permission denied", EACCES).error)
     end)
 end)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/http/fcgi" // G504 concerns Go before 1.6.3
+	"net/http/fcgi" // gosec's warning G504 (httpoxy) applies only to Go versions before 1.6.3
 	"strings"
 	"testing"
 
@@ -31,6 +31,8 @@ func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
 // CORS headers are added to every response, including errors and redirects, but only for allowed origins.
 // Each Ingress serves <name>.test, and the expected response "200 echo" means status 200 from the echo backend.
+// annotatedIngress and expectHeaderPairs take alternating names and values. An expected value of "" means that the header is absent.
+// response.Echo describes the request as the echo backend received it.
 func TestCORS(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
@@ -48,24 +50,35 @@ func TestCORS(t *testing.T) {
 		httpclient.Request
 		status int
 	}{
-		{httpclient.Request{URL: "http://any.test/"}, 200}, {httpclient.Request{URL: "http://any.test/", Method: "OPTIONS"}, 204},
+		{httpclient.Request{URL: "http://any.test/"}, 200},
+		{httpclient.Request{URL: "http://any.test/", Method: "OPTIONS"}, 204},
 		{httpclient.Request{URL: "http://any.test/", Method: "POST", Body: strings.Repeat("x", 2000)}, 413},
-		{httpclient.Request{URL: "http://closed.test/", Method: "OPTIONS"}, 204}, {httpclient.Request{URL: "http://closed.test/"}, 308},
-		{httpclient.Request{URL: "https://closed.test/"}, 403}, {httpclient.Request{URL: "http://broken.test/"}, 502},
+		{httpclient.Request{URL: "http://closed.test/", Method: "OPTIONS"}, 204}, // a preflight comes before the redirect and the allow-list
+		{httpclient.Request{URL: "http://closed.test/"}, 308},
+		{httpclient.Request{URL: "https://closed.test/"}, 403},
+		{httpclient.Request{URL: "http://broken.test/"}, 502},
 	} {
 		response := g.mustRequest(c.Request)
 		if response.Status != c.status {
 			t.Errorf("%s %s: status %d, want %d", c.Method, c.URL, response.Status, c.status)
 		}
-		g.expectHeaderPairs(response.Header, accessControl+"Allow-Origin", "*", accessControl+"Allow-Methods",
-			"GET, PUT, POST, DELETE, PATCH, OPTIONS",
-			accessControl+"Allow-Credentials", "true", accessControl+"Max-Age", "1728000", "Vary", "")
+		// These are the defaults of the CORS annotations.
+		g.expectHeaderPairs(response.Header,
+			accessControl+"Allow-Origin", "*",
+			accessControl+"Allow-Methods", "GET, PUT, POST, DELETE, PATCH, OPTIONS",
+			accessControl+"Allow-Credentials", "true",
+			accessControl+"Max-Age", "1728000",
+			"Vary", "")
 	}
 	for _, origin := range []string{"https://a.com", "https://A.com", "https://b.com:8080", "https://x-1.c.com"} {
-		g.expectHeaderPairs(g.expectResponse("http://list.test/", "200 echo", "Origin: "+origin).Header, accessControl+"Allow-Origin",
-			origin, "Vary", "Origin",
-			accessControl+"Allow-Credentials", "", accessControl+"Allow-Methods", "GET", accessControl+"Allow-Headers",
-			"X-A", accessControl+"Expose-Headers", "*, X-B", accessControl+"Max-Age", "0")
+		g.expectHeaderPairs(g.expectResponse("http://list.test/", "200 echo", "Origin: "+origin).Header,
+			accessControl+"Allow-Origin", origin,
+			"Vary", "Origin",
+			accessControl+"Allow-Credentials", "",
+			accessControl+"Allow-Methods", "GET",
+			accessControl+"Allow-Headers", "X-A",
+			accessControl+"Expose-Headers", "*, X-B",
+			accessControl+"Max-Age", "0")
 	}
 	// A preflight from any other origin gets no CORS headers, and is passed to the backend.
 	for _, origin := range []string{
@@ -125,9 +138,13 @@ func TestHeaderAnnotations(t *testing.T) {
 	if response.Echo.URI != "/a%2Fb?c" {
 		t.Errorf("the backend gets %s", response.Echo.URI)
 	}
+	// x-forwarded-prefix has no effect without rewrite-target, but the client's forged header is still removed.
 	g.expectHeaderPairs(g.expectResponse("http://idle.test/", "200 echo", forged...).Echo.Header,
 		"X-Forwarded-Prefix", "", "Connection", "keep-alive")
-	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header, "My-Custom-Header", "42", "X", "$remote_addr", "X_Y", "z",
+	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header,
+		"My-Custom-Header", "42",
+		"X", "$remote_addr", // nginx variables are not expanded
+		"X_Y", "z",
 		"Strict-Transport-Security", "max-age=7")
 	g.expectHeaderPairs(g.expectResponse("http://shared.test/", "200 echo").Header, "X", "shared")
 	g.expectHeaderPairs(g.expectResponse("http://app.test/", "302").Header, "Location", "http://app.test/shop/login",
@@ -140,6 +157,7 @@ func TestHeaderAnnotations(t *testing.T) {
 	g.expectHeaderPairs(g.expectResponse("https://custom.test/", "200 echo").Header, "My-Custom-Header", "", "X", "changed")
 	// Delete the ConfigMap "headers". A missing ConfigMap or a header that is not allowed gives 503.
 	g.apply(objects)
+	// In contrast, another namespace's ConfigMap that is not in sharedConfigMaps is only ignored and reported.
 	g.expectHeaderPairs(g.expectResponse("http://private.test/", "200 echo").Header, "X", "")
 	g.expectOneProblem("private", "InvalidConfigMap", "sharedConfigMaps")
 	for name, words := range map[string]string{"refused": "allowedResponseHeaders", "custom": "does not exist"} {

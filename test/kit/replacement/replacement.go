@@ -58,6 +58,9 @@ type Share struct {
 	Percent  float64 `json:"percent"`
 }
 
+// scenario is the state of one Run. The site holds the gateway hosts (s.hosts), the clusters (s.labs, by name), and the targets through
+// which clients reach the application, such as s.ingress. The clients keep steady load, long-lived connections ("conversations"), sticky
+// sessions and UDP flows going across the steps. s.sample(target, n) sends n requests, and counts the responses by cluster.
 type scenario struct {
 	*site
 	clients
@@ -126,11 +129,13 @@ func (s *scenario) addGreen() {
 	}
 	s.awaitServing(green)
 	s.expectOnly(blue)
+	// The pod networks overlap, and the hosts' kernel routes must still lead to blue's nodes.
 	for _, host := range s.hosts {
 		host.AwaitRoutes(s.labs[blue].BlockRoutes()...)
 	}
 }
 
+// testGreen sends requests to green while its weight is still 0, by selecting it with a request header.
 func (s *scenario) testGreen() {
 	for _, to := range []target{s.ingress, s.route} {
 		to.cluster = green
@@ -180,7 +185,7 @@ func (s *scenario) changeHome() {
 		}
 		return nil
 	})
-	s.publishNewHostname(green, "new-home.example.com")
+	s.publishNewHostname(green, "new-home.example.com") // a new Ingress in green shows that the routes now come from there
 	s.expectOnly(green)
 }
 
@@ -193,7 +198,7 @@ func (s *scenario) drainBlue() {
 		s.t.Errorf("blue has open connections, but `headgate clusters wait` prints %q (%v)", output, err)
 	}
 	s.closeConversations(blue)
-	s.sessions = slices.DeleteFunc(s.sessions, func(session session) bool { return session.with.Cluster == blue })
+	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool { return browser.with.Cluster == blue })
 	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "100s")
 }
 
@@ -229,6 +234,8 @@ func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }
 
+// bothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster with a
+// header. A companion is a NodePort Service that headgate creates for pods which it cannot reach in any other way.
 func (s *scenario) bothClusters(host *cnilab.Edge) string {
 	return fmt.Sprintf(`
 clusters:
