@@ -9,7 +9,10 @@ import (
 )
 
 // A shift sets the traffic percentages of some clusters. The other clusters split the rest in proportion to their weights, which start
-// as blue 2, green 0 and red 1.
+// as blue 2, green 0 and red 1. Blue is the home cluster, which defines the routes. Green may serve only the namespace "shop".
+//
+// A cluster's share prints as name:{weight standby}. For example, "blue:{0 true}" means that blue gets 0 % of the traffic, but is a standby
+// that takes over if no other cluster can serve.
 func TestShiftDividesTheTraffic(t *testing.T) {
 	clusters := []config.Cluster{
 		{Name: "blue", Home: true, Weight: new(2)},
@@ -19,7 +22,7 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 	type percent = map[string]int
 	for _, c := range []struct {
 		shift Shift
-		want  string // the shares as name:{weight standby}, or a part of the error
+		want  string // the shares, or a part of the error
 	}{
 		{Shift{Percent: percent{"green": 10}}, "blue:{60 false} green:{10 false} red:{30 false}"},
 		{Shift{Percent: percent{"green": 50}}, "blue:{33 false} green:{50 false} red:{17 false}"},
@@ -33,10 +36,11 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 		{Shift{Percent: percent{"gren": 1}}, "the clusters are blue, green, red"},
 		{Shift{Percent: percent{"green": 1}, Standby: []string{"green"}}, "named twice"},
 		{Shift{Percent: percent{"green": 1}, Namespace: "blog"}, "may not serve namespace blog"},
+		// Blue and red need at least 1 % each.
 		{Shift{Percent: percent{"green": 99}}, "cannot be divided among blue, red"},
 		{Shift{}, "give either"},
 	} {
-		record := Record{}.clone()
+		record := Record{}.clone() // a Record stores the shifted shares; clone allocates its map of namespaces
 		err := c.shift.applyTo(&record, clusters)
 		got := fmt.Sprint(record.sharesIn(c.shift.Namespace, clusters))
 		if err != nil {
@@ -48,6 +52,7 @@ func TestShiftDividesTheTraffic(t *testing.T) {
 	}
 }
 
+// The remaining 4 % are divided in the proportion 1:98:1. Plain rounding would leave a and c without traffic, but each must keep 1 %.
 func TestShiftRoundsNoClusterToZero(t *testing.T) {
 	shares, err := Shift{Percent: map[string]int{"d": 96}}.divide(Shares{"a": weighted(1), "b": weighted(98), "c": weighted(1), "d": {}})
 	if got, want := fmt.Sprint(shares), "map[a:{1 false} b:{2 false} c:{1 false} d:{96 false}]"; got != want || err != nil {

@@ -29,8 +29,9 @@ metadata: {name: web, namespace: shop}
 spec: {ports: [{port: 80}]}
 `
 
-// Renew creates a Builder with new options. It must apply them, keep serving the last good version of an invalid Ingress, and leave
-// the old Builder unchanged. The last good version is recognized by its timeout of 77 s, which prints as 1m17s.
+// A Builder turns Kubernetes objects into the proxy's configuration, and remembers the last good version of each Ingress.
+// Renew derives a Builder with new options from an existing one. The new Builder must apply the options and keep serving the last good
+// version of an invalid Ingress. The test recognizes that version by its timeout of 77 s, which prints as 1m17s.
 func TestRenew(t *testing.T) {
 	good, err := composetest.Snapshot([]byte(strings.Replace(renewManifests, "TIME", "77", 1)))
 	if err != nil {
@@ -57,15 +58,18 @@ func TestRenew(t *testing.T) {
 	if !strings.Contains(dump, "1m17s") {
 		t.Errorf("the last good version is not served:\n%s\n%s", dump, composetest.Problems(next))
 	}
+	// As a control, a Builder that has never seen the good version must not have that timeout.
 	fresh := compose.New(options).Build(broken, composetest.Now())
 	if strings.Contains(string(composetest.Dump(fresh)), "1m17s") {
 		t.Error("a Builder that remembers nothing serves the last good version: the test shows nothing")
 	}
 
+	// If the new options select another ingress class, even the last good version must no longer be served.
 	options.Sources = []claim.Source{ingress.Source{IngressClass: "another"}}
 	if r := old.Renew(options).Build(broken, composetest.Now()); len(r.Served[ingress.Kind]) != 0 {
 		t.Errorf("served %v of another class", r.Served[ingress.Kind])
 	}
+	// Renew must leave the old Builder's cache intact, so the same input must yield the very same Host pointers as before.
 	again := old.Build(broken, composetest.Now())
 	same := func(a, b *model.Host) bool { return a == b }
 	if !slices.EqualFunc(before.Model.Hosts, again.Model.Hosts, same) {

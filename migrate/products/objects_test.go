@@ -14,8 +14,11 @@ import (
 	"headgate/migrate/report"
 )
 
-// TestWrittenObjects converts the manifests in testdata/objects, and checks details of the output that HTTP requests cannot reveal.
+// TestWrittenObjects converts the manifests of other gateway products in testdata/objects to objects for headgate. It checks details of the
+// output that HTTP requests cannot reveal.
+//
 // A line "..." separates the test cases of a file. A comment "#= SUBJECT: TEXT" requires that the output for SUBJECT contains TEXT.
+// For example, `#= HTTPRoute shop/web: "port":80` would look for that text in the JSON of the generated HTTPRoute.
 func TestWrittenObjects(t *testing.T) {
 	files, _ := filepath.Glob("testdata/objects/*.yaml")
 	if len(files) == 0 {
@@ -30,7 +33,11 @@ func TestWrittenObjects(t *testing.T) {
 			got := convertToText(t, input)
 			for line := range strings.Lines(input) {
 				expectation, isExpectation := strings.CutPrefix(strings.TrimSpace(line), "#= ")
-				if subject, want, _ := strings.Cut(expectation, ": "); isExpectation && !strings.Contains(got[subject], want) {
+				if !isExpectation {
+					continue
+				}
+				subject, want, _ := strings.Cut(expectation, ": ")
+				if !strings.Contains(got[subject], want) {
 					t.Errorf("%s, %.60q: %s lacks %s:\n%s", file, input, subject, want, got[subject])
 				}
 			}
@@ -43,18 +50,18 @@ func TestWrittenObjects(t *testing.T) {
 //   - A key of headgate.yaml: the values that the conversion sets.
 //   - "plan" and "findings": the steps of the migration plan, and the general findings.
 func convertToText(t *testing.T, manifests string) map[string]string {
-	in := framework.NewInput(All())
+	in := framework.NewInput(All()) // All lists the supported products
 	for text := range strings.SplitSeq(manifests, "\n---\n") {
 		var manifest framework.Map
 		if err := yaml.Unmarshal([]byte(text), &manifest); err != nil {
 			t.Fatal(err)
 		}
-		in.Add(framework.NewObject("", manifest, "shop"))
+		in.Add(framework.NewObject("", manifest, "shop")) // the object has no source file, and "shop" is its default namespace
 	}
 	outputs := map[string]string{}
 	recordSetting := func(key, _ string, values ...string) bool {
 		outputs[key] = strings.Join(values, " ")
-		return true
+		return true // accepts the setting
 	}
 	result := framework.Convert(in, All(), framework.Options{
 		Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: recordSetting,

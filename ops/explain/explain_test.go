@@ -75,10 +75,15 @@ func testDaemonState() DaemonState {
 	meta := func(namespace, name, origin string) snapshot.Meta {
 		return snapshot.Meta{Key: snapshot.Key{Namespace: namespace, Name: name}, Origin: origin}
 	}
-	problemWith := func(kind, name string, reason problem.Reason, warning bool) problem.Problem {
+	errorFor := func(kind, name string, reason problem.Reason) problem.Problem {
 		return problem.Problem{
-			Object: problem.Object{Kind: kind, Namespace: "shop", Name: name}, Reason: reason, Message: "mend " + name, Warning: warning,
+			Object: problem.Object{Kind: kind, Namespace: "shop", Name: name}, Reason: reason, Message: "mend " + name,
 		}
+	}
+	warningFor := func(kind, name string, reason problem.Reason) problem.Problem {
+		p := errorFor(kind, name, reason)
+		p.Warning = true
+		return p
 	}
 	return DaemonState{
 		Listeners: testListeners(), Now: noon(),
@@ -92,17 +97,18 @@ func testDaemonState() DaemonState {
 						{Match: path("/empty"), Source: source("empty"), MaxBodyBytes: 1 << 20},
 					}},
 				},
+				// Keep marks a certificate whose Secret has become invalid. It has no chain, because the proxy keeps its previous version.
 				Certificates: []*model.Certificate{{ID: "shop/kept", Keep: true}, {ID: "shop/tls", Chain: [][]byte{[]byte("leaf")}}},
 			},
 			Problems: []problem.Problem{
-				problemWith("EndpointSlice", "empty-1", problem.AddressRefused, false),
-				problemWith("File", "", problem.UnreadableInput, false),
-				problemWith("Ingress", "late", problem.PathConflict, true),
-				problemWith("Ingress", "late", problem.Unsupported, true),
-				problemWith("Ingress", "web", problem.UnknownAnnotation, true),
-				problemWith("Ingress", "web", problem.BackendNotFound, false),
-				problemWith("Secret", "tls", problem.CertificateExpired, true),
-				problemWith("Service", "other", problem.PortNotFound, false),
+				errorFor("EndpointSlice", "empty-1", problem.AddressRefused),
+				errorFor("File", "", problem.UnreadableInput),
+				warningFor("Ingress", "late", problem.PathConflict),
+				warningFor("Ingress", "late", problem.Unsupported),
+				warningFor("Ingress", "web", problem.UnknownAnnotation),
+				errorFor("Ingress", "web", problem.BackendNotFound),
+				warningFor("Secret", "tls", problem.CertificateExpired),
+				errorFor("Service", "other", problem.PortNotFound),
 			},
 			Served: map[string][]snapshot.Key{"Ingress": {{Namespace: "shop", Name: "late"}, {Namespace: "shop", Name: "web"}}},
 		},
@@ -125,12 +131,14 @@ func testDaemonState() DaemonState {
 }
 
 // routerResult returns the router's report for a request that matched host. route and upstream are nil if routing did not get that far.
+// In the report, Name is the requested hostname, and Host is the configured host that matched it: "" for the catch-all host, nil for none.
 func routerResult(host string, route *luapush.RouteView, upstream *luapush.UpstreamView) *luapush.RouterView {
 	return &luapush.RouterView{Revision: 41, Name: host, Host: &host, Path: "/cart", Route: route, Upstream: upstream}
 }
 
 // cartRoute returns the proxy's view of the route /cart. Policy holds the connect, send and read timeouts in milliseconds, and the
-// number of tries.
+// number of tries. Source holds the kind, namespace and name of the defining object, followed by the Service and its port. Profile names
+// the set of nginx settings that the route uses.
 func cartRoute() *luapush.RouteView {
 	return &luapush.RouteView{
 		Type: "prefix", Path: "/cart", Source: [5]string{"Ingress", "shop", "web", "cart", "80"},
@@ -142,6 +150,7 @@ func leafCertificate(notAfter time.Time, names ...string) *x509.Certificate {
 	return &x509.Certificate{Raw: []byte("leaf"), Subject: pkix.Name{CommonName: "shop"}, DNSNames: names, NotAfter: notAfter}
 }
 
+// While the identity provider of a route is unavailable, real requests may fail although the probe succeeds. A hint must say so.
 func TestUnavailableProviderIsShownWithTheResult(t *testing.T) {
 	state := testDaemonState()
 	state.Result.Problems = []problem.Problem{{
@@ -162,8 +171,8 @@ type goldenCase struct {
 	name        string
 	query       Query
 	probeResult luapush.ProbeResult
-	peers       string
-	noObjects   bool // the daemon has not read any Kubernetes objects yet
+	peers       string // the upstream's endpoints as the proxy's JSON; Lua encodes an empty list as {}
+	noObjects   bool   // the daemon has not read any Kubernetes objects yet
 	wantOutcome Outcome
 }
 

@@ -43,6 +43,7 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 		Advertisements: []bgpconfig.Advertisement{{Ranges: bgpconfig.Ranges{{First: vip, Last: vip}}, From: bgpconfig.All}},
 	})
 	s.Announce([]netip.Addr{vip})
+	// t.Context ends before the cleanup functions run. Detach from it, so that the speaker runs until its own cleanup stops it.
 	ctx, cancel := context.WithCancel(context.WithoutCancel(t.Context()))
 	var running sync.WaitGroup
 	running.Go(func() { _ = s.Run(ctx) })
@@ -54,14 +55,17 @@ func establish(t *testing.T, holdTime time.Duration) (*Speaker, router) {
 	t.Cleanup(func() { conn.Close() })
 	conn.SetDeadline(time.Now().Add(time.Minute))
 	r := router{conn, t}
-	open, _ := packet.NewBGPOpenMessage(64500, 600, netip.MustParseAddr("192.0.2.1"), nil)
+	const routerASN, routerHoldSeconds = 64500, 600
+	routerID := netip.MustParseAddr("192.0.2.1")
+	open, _ := packet.NewBGPOpenMessage(routerASN, routerHoldSeconds, routerID, nil)
 	r.send(encode(open), encode(packet.NewBGPKeepAliveMessage()))
 	r.expect(packet.BGP_MSG_OPEN)
 	// The router lacks four-octet ASNs, so the AS_PATH must have the local ASN 64512 (0xfc00) in two bytes.
-	if update := r.expect(packet.BGP_MSG_UPDATE); !bytes.Contains(update, []byte{packet.BGP_ASPATH_ATTR_TYPE_SEQ, 1, 0xfc, 0}) {
+	wantASPath := []byte{packet.BGP_ASPATH_ATTR_TYPE_SEQ, 1, 0xfc, 0} // the segment type, the number of ASNs, and the ASN
+	if update := r.expect(packet.BGP_MSG_UPDATE); !bytes.Contains(update, wantASPath) {
 		t.Errorf("no path of two octets in % x", update)
 	}
-	r.expect(packet.BGP_MSG_UPDATE) // End-of-RIB
+	r.expect(packet.BGP_MSG_UPDATE) // End-of-RIB, the empty UPDATE that follows the initial routes
 	return s, r
 }
 
@@ -109,18 +113,20 @@ func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
 	nextHop, _ := packet.NewPathAttributeNextHop(netip.MustParseAddr("192.0.2.1"))
 	attributes := []packet.PathAttributeInterface{packet.NewPathAttributeOrigin(0), packet.NewPathAttributeAsPath(nil), nextHop}
 	update := encode(packet.NewBGPUpdateMessage(nil, attributes, nlri([]netip.Prefix{netip.MustParsePrefix("1.0.0.0/24")})))
-	// Repeat the UPDATE with different values in its last three bytes, which hold the /24 prefix.
+	// Repeat the UPDATE with different values in its last three bytes, which hold the /24 prefix. The prefixes count up from 1.0.0.0/24
+	// to 16.255.255.0/24.
+	const routeCount, maxAllocatedBytes = 1 << 20, 1 << 20
 	var table []byte
-	for i := range 1 << 20 {
+	for i := range routeCount {
 		table = append(table, update[:len(update)-3]...)
-		table = append(table, byte(1+i>>16), byte(i>>8), byte(i))
+		table = append(table, byte(1+(i>>16)), byte(i>>8), byte(i))
 	}
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	r.send(table, encode(packet.NewBGPRouteRefreshMessage(packet.AFI_IP, 0, packet.SAFI_UNICAST)))
 	refreshed := r.expect(packet.BGP_MSG_UPDATE)
 	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > 1<<20 {
+	if allocated := after.TotalAlloc - before.TotalAlloc; allocated > maxAllocatedBytes {
 		t.Errorf("a million routes took %d bytes", allocated)
 	}
 	if !bytes.HasSuffix(refreshed, []byte{32, 198, 51, 100, 1}) {
@@ -134,6 +140,7 @@ func TestFullTableTakesNoMemoryAndIsNotPassedOn(t *testing.T) {
 	}
 }
 
+// The speaker must end the session with a NOTIFICATION. The first byte of that message's body is the error code.
 func TestInvalidMessagesEndTheSession(t *testing.T) {
 	// A header has a marker of 16 bytes, the message's length (19 to 4096), and its type.
 	header := func(length uint16, kind byte) []byte {
@@ -164,6 +171,8 @@ func TestHoldTimerExpiresIfRouterIsSilent(t *testing.T) {
 	}
 }
 
+// These structs pass the keys for TCP-MD5 and TCP-AO (the TCP Authentication Option) to setsockopt. They must have the sizes of their C
+// counterparts in linux/tcp.h: 216 bytes for tcp_md5sig, and 288 bytes for tcp_ao_add.
 func TestAuthKeyStructsMatchKernelSizes(t *testing.T) {
 	if md5, ao := binary.Size(tcpMD5Sig{}), binary.Size(tcpAOAdd{}); md5 != 216 || ao != 288 {
 		t.Errorf("tcp_md5sig has %d bytes, tcp_ao_add %d", md5, ao)

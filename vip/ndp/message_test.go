@@ -30,6 +30,9 @@ func macOption(d ndp.Direction) []ndp.Option {
 
 // parseClaim must return the IP address that a Neighbor Discovery message binds to a hardware address. A zero want means that the
 // message binds no address.
+//
+// An advertisement binds its target address, if it has the option "target link-layer address". A solicitation binds the address of its
+// sender, if it has the option "source link-layer address". Each row has the message, its sender, and the bound address.
 func TestParseClaim(t *testing.T) {
 	target := netip.MustParseAddr("2001:db8::99")
 	for name, c := range map[string]struct {
@@ -61,12 +64,18 @@ func TestParseClaim(t *testing.T) {
 	}
 }
 
-func solicitationFrom(ip netip.Addr) func(net.HardwareAddr, netip.Addr) ([]byte, error) {
-	return func(own net.HardwareAddr, vip netip.Addr) ([]byte, error) { return buildSolicitation(own, ip, vip) }
+// solicitationFrom fixes the source IP of buildSolicitation, so that it takes the same arguments as buildAdvertisement.
+func solicitationFrom(sourceIP netip.Addr) func(net.HardwareAddr, netip.Addr) ([]byte, error) {
+	return func(sourceMAC net.HardwareAddr, target netip.Addr) ([]byte, error) {
+		return buildSolicitation(sourceMAC, sourceIP, target)
+	}
 }
 
 // The frames must have the addresses and the hop limit that RFC 2464 and RFC 4861 require. Their checksums are verified by the tests
 // that send them to a real kernel.
+//
+// An advertisement goes to the multicast group of all nodes, ff02::1. A solicitation goes to the solicited-node group, which ends with the
+// last three bytes of the VIP. The destination MAC is 33:33, followed by the last four bytes of the group.
 func TestFrames(t *testing.T) {
 	for name, c := range map[string]struct {
 		build      func(net.HardwareAddr, netip.Addr) ([]byte, error)
@@ -119,7 +128,7 @@ func FuzzClaim(f *testing.F) {
 }
 
 // The text has the format of /proc/net/if_inet6, whose second column is the interface index in hexadecimal. Global addresses and
-// malformed lines must be skipped.
+// malformed lines must be skipped. Interface 3 has no line, so its result is the unspecified address.
 func TestFindLinkLocal(t *testing.T) {
 	text := "fe800000000000000000000000000005 02 40 20 80 eth0\n20010db8000000000000000000000001 0a 40 00 80 eth1\n" +
 		"broken\nfe80 0a 40 20 80 eth1\nfe800000000000000000000000000006 0a 40 20 80 eth1\n"

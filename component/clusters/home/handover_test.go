@@ -20,7 +20,13 @@ import (
 )
 
 // These tests move the gateway's home, the Kubernetes cluster that defines the routes, from blue to green. A handover lets the objects in
-// green inherit the IP addresses and sticky sessions of their counterparts in blue. Both clusters get the manifests from siteManifests.
+// green inherit the IP addresses and sticky sessions of their counterparts in blue. Both clusters get the manifests from siteManifests:
+//
+//   - The Ingress "shop" (created in 2020) serves shop.test/ with the TLS Secret "tls" and a sticky cookie in the mode "persistent".
+//   - The Ingress "rival" (created in 2021) asks for the same path, and loses. Only its manifest has the text "Prefix, path: /,".
+//   - The Ingress "admin" protects shop.test/admin with the Secret "users", which holds the user ada and a key for login cookies.
+//   - A Gateway has an address from the pool. Its HTTPRoute serves blog.test with sticky sessions.
+//   - The Service "web" is the backend of all routes. The LoadBalancer Service "db" (Services[0]) accepts only clients in 10.0.0.0/8.
 //
 // next computes the handover for a move. changesTo returns the objects that it modifies, and withObjects puts them into a snapshot.
 // withoutFinished drops the entries that a cluster no longer needs, and returns the same pointer if there are none.
@@ -43,6 +49,7 @@ func objectsOf(t *testing.T, cluster, text string) *snapshot.Snapshot {
 	return s
 }
 
+// build computes the routes and addresses that a gateway with the address pool 192.0.2.20 to 192.0.2.29 would serve for the objects.
 func build(t *testing.T, objects *snapshot.Snapshot) gatewayState {
 	t.Helper()
 	file := filepath.Join(t.TempDir(), "headgate.yaml")
@@ -69,7 +76,8 @@ func blueHome(t *testing.T, text string) gatewayState {
 // moveTo makes the cluster with the given objects the home. It returns the new handover, and the state that the gateway then serves.
 func moveTo(t *testing.T, previous *handover, from gatewayState, objects *snapshot.Snapshot) (*handover, gatewayState) {
 	t.Helper()
-	h := previous.next(from, objects, snapshot.Key{})
+	var noWebhookSecret snapshot.Key
+	h := previous.next(from, objects, noWebhookSecret)
 	return h, build(t, withObjects(objects, h.changesTo(objects)))
 }
 
@@ -77,7 +85,7 @@ func moveTo(t *testing.T, previous *handover, from gatewayState, objects *snapsh
 func summarize(s gatewayState) string {
 	var text strings.Builder
 	for _, object := range luastate.NewEncoder().Encode(s.result.Model).Objects() {
-		fmt.Fprintf(&text, "%s %s\n", object.Pointer, digestOf(object.Body))
+		fmt.Fprintf(&text, "%s %s\n", object.Pointer, digestOf(object.Body)) // Pointer is the object's name, such as "host/shop.test"
 	}
 	for _, lease := range s.result.Leases {
 		fmt.Fprintln(&text, lease.Owner, ipam.Addresses(lease.Served))
@@ -94,6 +102,7 @@ func TestEqualManifestsAreServedAlikeAfterTwoChanges(t *testing.T) {
 		t.Fatalf("the handover is %+v, want the addresses and sessions of two objects each", first)
 	}
 	second, red := moveTo(t, first, green, objectsOf(t, "red", text))
+	// The gateway's hosts do not all switch at once, so the second handover must also work on a host that still reads green.
 	lagging := objectsOf(t, "green", text)
 	for name, s := range map[string]gatewayState{
 		"green": green, "red": red, "a host that still reads green": build(t, withObjects(lagging, second.changesTo(lagging))),
@@ -125,6 +134,7 @@ func TestBalancedCookiesKeepTheirKey(t *testing.T) {
 	}
 }
 
+// The handover carries an address until the object's status in the new home has that same address.
 func TestCarriedAddressEndsWithTheWrittenStatus(t *testing.T) {
 	text := siteManifests(t)
 	green := objectsOf(t, "green", text)

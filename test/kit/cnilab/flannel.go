@@ -10,16 +10,20 @@ func (n *Node) startFlannel() {
 	if l.config.DualStack {
 		ipv6 = fmt.Sprintf(`, "EnableIPv6": true, "IPv6Network": %q`, PodNetworkIPv6)
 	}
-	config := l.writeFile(n.Name+"-flannel.json", fmt.Sprintf(`{"Network": %q, "EnableNFTables": %t, "Backend": {"Type": %q, "Port": %d}%s}`,
-		l.PodNetwork(), !l.config.IPTables, l.config.CNI, l.config.VXLANPort, ipv6))
-	n.daemons = append(n.daemons, n.start("flannel", "env", "NODE_NAME="+n.Name, l.binary("testflannel"), l.API.KubeconfigPath, config))
+	// This is flannel's net-conf.json. The lab's name for the CNI is also flannel's backend type, such as "vxlan".
+	netConf := fmt.Sprintf(`{"Network": %q, "EnableNFTables": %t, "Backend": {"Type": %q, "Port": %d}%s}`,
+		l.PodNetwork(), !l.config.IPTables, l.config.CNI, l.config.VXLANPort, ipv6)
+	netConfPath := l.writeFile(n.Name+"-flannel.json", netConf)
+	// The first argument of start names the process, and the others are its command line.
+	daemon := n.start("flannel", "env", "NODE_NAME="+n.Name, l.binary("testflannel"), l.API.KubeconfigPath, netConfPath)
+	n.daemons = append(n.daemons, daemon)
 }
 
 // stopFlannel removes flannel's devices from a node whose daemons have been stopped.
 func (n *Node) stopFlannel() {
-	n.Shell("ip link del cni0")
+	n.Shell("ip link del cni0") // the pod bridge
 	if n.lab.config.CNI == FlannelVXLAN {
 		n.Shell("ip link del flannel.1") // as in a reboot, so the device returns with a new MAC address
 	}
-	n.Blocks = nil
+	n.Blocks = nil // the node no longer has pod CIDRs
 }

@@ -11,18 +11,29 @@ import (
 
 // diff returns the hunks that turn one nginx.conf, base, into another, text. Hunks have no line numbers. Each starts with "@@" and
 // anchor lines (prefix " "), which are the enclosing blocks and the line before the change. Removed ("-") and added ("+") lines follow.
+// For example, this hunk replaces the line after "listen 80;":
+//
+//	@@
+//	 server {
+//	     listen 80;
+//	-    gzip off;
+//	+    gzip on;
 func diff(base, text string) string {
 	from, to := fold(base), fold(text)
 	blocks := enclosingBlocks(from)
 	var out strings.Builder
-	next := 0 // the position in from that apply will have reached
-	for _, op := range difflib.NewMatcherWithJunk(withBlockContext(from), withBlockContext(to), false, nil).GetOpCodes() {
+	next := 0                         // the position in from that apply will have reached
+	const ignoreFrequentLines = false // difflib's "autojunk" heuristic
+	matcher := difflib.NewMatcherWithJunk(withBlockContext(from), withBlockContext(to), ignoreFrequentLines, nil)
+	// Each operation turns the lines from[op.I1:op.I2] into the lines to[op.J1:op.J2].
+	for _, op := range matcher.GetOpCodes() {
 		if op.Tag == 'e' { // an unchanged range
 			continue
 		}
 		out.WriteString("@@\n")
 		if before := op.I1 - 1; before >= 0 {
-			for _, anchor := range append(slices.Clone(blocks[before]), before) {
+			anchors := append(slices.Clone(blocks[before]), before) // line indexes, from the outermost block to the line before the change
+			for _, anchor := range anchors {
 				// apply skips to the next line with the anchor's text. So to reach the second "server {", the anchor must appear twice.
 				for ; next <= anchor; next++ {
 					if from[next] == from[anchor] {
@@ -47,14 +58,17 @@ func apply(base, hunks string) (string, error) {
 	rest := fold(base)
 	var out []string
 	for line := range strings.Lines(hunks) {
-		switch at := slices.Index(rest, line[1:]); {
-		case line == "@@\n":
-		case line[0] == '+':
-			out = append(out, line[1:])
-		case line[0] == '-' && at == 0:
+		prefix, text := line[0], line[1:]
+		at := slices.Index(rest, text)
+		switch {
+		case line == "@@\n": // only separates the hunks
+		case prefix == '+':
+			out = append(out, text)
+		case prefix == '-' && at == 0: // a removed line must be the very next line of base
 			rest = rest[1:]
-		case line[0] == ' ' && at >= 0:
-			out, rest = append(out, rest[:at+1]...), rest[at+1:]
+		case prefix == ' ' && at >= 0: // copy base up to and including the anchor
+			out = append(out, rest[:at+1]...)
+			rest = rest[at+1:]
 		default:
 			return "", fmt.Errorf("the line %q does not fit nginx.conf", line)
 		}
@@ -62,7 +76,7 @@ func apply(base, hunks string) (string, error) {
 	return unfold(strings.Join(append(out, rest...), "")), nil
 }
 
-// enclosingBlocks returns, for each line, the lines that open the blocks around it. A closing brace is inside its block.
+// enclosingBlocks returns, for each line, the indexes of the lines that open the blocks around it. A closing brace is inside its block.
 func enclosingBlocks(lines []string) [][]int {
 	blocks := make([][]int, len(lines))
 	var open []int
@@ -89,6 +103,7 @@ func withBlockContext(lines []string) []string {
 	return keys
 }
 
+// sameBody replaces the body of a folded upstream block, which then reads "upstream b { as above }".
 const sameBody = " as above }\n"
 
 // upstream matches an upstream block. Group 1 is its first line, and group 2 is its body, whether folded or not.
@@ -96,24 +111,28 @@ var upstream = regexp.MustCompile(`(?ms)^(    upstream \S+ \{)(` + sameBody + `|
 
 // fold splits text into lines. It shortens an upstream block to one line if it has the same body as the previous upstream block.
 func fold(text string) []string {
-	var last string
-	return slices.Collect(strings.Lines(upstream.ReplaceAllStringFunc(text, func(block string) string {
+	var previousBody string
+	folded := upstream.ReplaceAllStringFunc(text, func(block string) string {
 		m := upstream.FindStringSubmatch(block)
-		if m[2] == last {
-			return m[1] + sameBody
+		firstLine, body := m[1], m[2]
+		if body == previousBody {
+			return firstLine + sameBody
 		}
-		last = m[2]
+		previousBody = body
 		return block
-	})))
+	})
+	return slices.Collect(strings.Lines(folded))
 }
 
+// unfold restores the bodies of the upstream blocks that fold has shortened.
 func unfold(text string) string {
-	var last string
+	var lastFullBody string
 	return upstream.ReplaceAllStringFunc(text, func(block string) string {
 		m := upstream.FindStringSubmatch(block)
-		if m[2] != sameBody {
-			last = m[2]
+		firstLine, body := m[1], m[2]
+		if body != sameBody {
+			lastFullBody = body
 		}
-		return m[1] + last
+		return firstLine + lastFullBody
 	})
 }

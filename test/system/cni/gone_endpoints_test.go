@@ -24,10 +24,12 @@ import (
 type frontend struct{ name, address string }
 
 // TestStaleEndpoints covers two cases in which a pod no longer is at its address: its node has died, or the cluster has been rebuilt.
-// Both cases share one lab, because starting it takes most of the time.
+// Both cases share one lab, because starting it takes most of the time. The lab is a cluster of three nodes with one pod each.
 func TestStaleEndpoints(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	const balancer = ", type: LoadBalancer, loadBalancerClass: headgate.io/load-balancer, allocateLoadBalancerNodePorts: false"
+	// Expose(name, annotations, spec) creates a Service for all pods, and an Ingress whose host is the name. The kernel forwards a plain
+	// LoadBalancer Service. It cannot write an access log, so the second Service goes through the stream process.
 	lab.Expose("kernel", `metallb.io/loadBalancerIPs: "10.50.0.150,fd00:50::200"`, servicePortSpec+balancer)
 	lab.Expose("stream", `metallb.io/loadBalancerIPs: "10.50.0.151,fd00:50::201", headgate.io/access-log: "true"`,
 		"ports: [{port: 81, targetPort: 8080}]"+balancer)
@@ -40,7 +42,7 @@ loadBalancer: {pools: [{name: lan, addresses: [10.50.0.150/31, "fd00:50::200/127
 	}
 	pods := lab.Pods()
 	checkResetsForADeadNode(t, lab, frontends)
-	checkQuarantineAfterARebuild(t, lab, edge, frontends, pods[:2])
+	checkQuarantineAfterARebuild(t, lab, edge, frontends, pods[:2]) // the third pod's node stays dead
 }
 
 // checkResetsForADeadNode kills the third node, and marks the second pod as not ready. The edge host must close idle connections to
@@ -62,6 +64,7 @@ func checkResetsForADeadNode(t *testing.T, lab *cnilab.Lab, frontends []frontend
 		}
 	}
 	for _, via := range frontends {
+		// A round trip of one byte shows that the connection still works.
 		_, sendErr := toAlive[via].Write([]byte("?"))
 		if _, err := toAlive[via].Read(make([]byte, 1)); err != nil || sendErr != nil {
 			t.Errorf("the connection through %s to the living pod: %v, %v", via.name, sendErr, err)
@@ -78,6 +81,7 @@ func checkResetsForADeadNode(t *testing.T, lab *cnilab.Lab, frontends []frontend
 func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnilab.Edge, frontends []frontend, pods []*cnilab.Pod) {
 	t.Helper()
 	running := lab.Local.AddEdge(fastProbes + "status: {enabled: false}").Start()
+	frontendsOfRestarted := frontends
 	frontends = append(slices.Clone(frontends), frontend{"nginx of the other host", running.IPv4.String() + ":80"})
 	expectPods := func(want ...*cnilab.Pod) {
 		t.Helper()
@@ -100,15 +104,17 @@ func checkQuarantineAfterARebuild(t *testing.T, lab *cnilab.Lab, restarted *cnil
 			return nil
 		})
 	}
-	pods[1].Accept()
+	pods[1].Accept() // undoes Drop, so the pod responds again
 	awaitOutput(t, lab, running, "status", "may have been rebuilt", "unknown authority")
 	awaitOutput(t, lab, restarted, "status", "may have been rebuilt", "unknown authority")
 	expectPods(pods[0])
 
+	// End the quarantine on the restarted host by running `headgate accept`.
 	awaitOutput(t, lab, restarted, "accept", "quarantine of endpoints has ended")
-	for _, via := range frontends[:len(frontends)-1] {
+	for _, via := range frontendsOfRestarted {
 		lab.Await(func() error { return checkServedBy(t, lab, via, pods) })
 	}
+	// Remove the replacement and bring the original API server back. That must end the quarantine on the other host too.
 	lab.CloseAPI()
 	lab.OpenAPI()
 	expectPods(pods...)
@@ -144,7 +150,7 @@ func connectToPod(t *testing.T, lab *cnilab.Lab, via frontend, pod *cnilab.Pod) 
 		return nil
 	})
 	t.Cleanup(func() { _ = conn.Close() })
-	product.Must(t, conn.(*net.TCPConn).SetKeepAlive(false))
+	product.Must(t, conn.(*net.TCPConn).SetKeepAlive(false)) // the client must not detect a dead pod by itself
 	product.Must(t, conn.SetDeadline(time.Now().Add(cnilab.WaitTimeout)))
 	return conn
 }
@@ -157,7 +163,12 @@ func openWebSocket(t *testing.T, lab *cnilab.Lab, via frontend) (net.Conn, strin
 	// If the write fails, the read below fails too.
 	_, _ = fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: kernel\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\r\n")
 	lines := bufio.NewScanner(conn)
-	for upgraded := lines.Scan() && strings.Contains(lines.Text(), " 101 "); upgraded && lines.Scan(); {
+	upgraded := lines.Scan() && strings.Contains(lines.Text(), " 101 ")
+	if !upgraded {
+		return conn, ""
+	}
+	// Skip the response headers. The greeting is a line of JSON.
+	for lines.Scan() {
 		if strings.HasPrefix(lines.Text(), "{") {
 			return conn, lines.Text()
 		}

@@ -16,12 +16,21 @@ import (
 
 // This file tests the failover of TCP and UDP Services, which the kernel of one edge host forwards to pods. That host copies its
 // connection tracking entries to the other hosts. Numbers such as 50 (a pod) and 201 (a client) are the last parts of addresses.
+//
+//   - A flow is an open TCP connection or UDP exchange. CountTracked returns how many of the given flows a host has entries for.
+//   - pool4 and pool6 are virtual IPs (VIPs) from the LoadBalancer pool. viplab.Web4() and viplab.Web6() are statically configured VIPs.
+//   - viplab.Service(protocol, address, port, pods...) describes one Service. tcpAndUDPServices(v4, v6, port, pods...) describes four:
+//     TCP and UDP on both addresses. lab.Serve makes all hosts forward exactly the given Services.
+//   - pods.Push makes the pods send a word on every flow. CheckSurvived waits for that word, and then checks a round trip to the same pod.
+//   - StartVIP, StopVIP and KillVIP control a host's VIP process. The setting "misses" is the number of missed heartbeats after which a
+//     host counts as silent. With "nopreempt", a returning host does not take the VIPs back.
 
 // testServiceFailover checks that flows survive planned moves, the death of a host, and a stop. Only a copied entry can save these
 // flows: several clients use the same port, the TCP pods are no longer endpoints, and the pod sends first after each event.
 func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b"}, VIPs: viplab.Web(""), Pool: true})
-	a, b, pods := lab.Hosts[0], lab.Hosts[1], lab.NewPods(t, 50, 51, 52)
+	a, b := lab.Hosts[0], lab.Hosts[1]
+	pods := lab.NewPods(t, 50, 51, 52)
 	for _, h := range lab.Hosts {
 		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20")
 	}
@@ -31,6 +40,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	lab.Start(t)
 	localService := viplab.Service(model.TCP, pool4, 993)
 	localService.Local = true // a process on the edge host serves this port
+	// applyServices serves port 80 on the pool's VIPs, and port 5000 on all addresses. TCP goes to tcpPods, and UDP always to pods 50 and 51.
 	applyServices := func(tcpPods ...int) {
 		services := slices.Concat(tcpAndUDPServices(pool4, pool6, 80, 50, 51),
 			tcpAndUDPServices(netip.IPv4Unspecified(), netip.IPv6Unspecified(), 5000, 50, 51))
@@ -43,6 +53,7 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	}
 	var flows []*viplab.Flow
 	port := uint16(20000)
+	// openMoreFlows connects each of the four clients to each Service. For one Service, all clients use the same source port.
 	openMoreFlows := func() {
 		for _, s := range slices.Concat(tcpAndUDPServices(pool4, pool6, 80), tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5000)) {
 			port++
@@ -71,13 +82,18 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 		}
 		openMoreFlows()
 	}
+
+	// Open flows through host a, and then replace their TCP pods with pod 52.
 	applyServices(50, 51)
 	lab.MoveAllVIPs(t, a)
 	openMoreFlows()
 	applyServices(52)
 	for _, h := range lab.Hosts {
-		(&viplab.Pods{Namespace: h.Namespace}).Listen(t, localService.Address)
+		localProcess := &viplab.Pods{Namespace: h.Namespace} // the pods' test server, but running on the edge host itself
+		localProcess.Listen(t, localService.Address)
 	}
+
+	// Move the VIPs to b and back. Connections to a process on the previous owner must survive too.
 	var localFlows []*viplab.Flow
 	for _, newOwner := range []*viplab.Host{b, a} {
 		awaitCopied()
@@ -90,6 +106,8 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 			}
 		}
 	}
+
+	// Closing a connection on a must delete its copy on b.
 	awaitCopied()
 	_ = flows[0].Close()
 	netns.Eventually(t, viplab.WaitTimeout, "the copy of a closed connection is deleted", func() bool {
@@ -97,9 +115,12 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 	})
 	flows = flows[1:]
 
+	// Host a dies while it owns the VIPs.
 	lab.LAN.Unplug(t, a.Namespace, viplab.Interface)
 	a.KillVIP(t)
 	checkFlowsAfter("died")
+
+	// Host a returns as after a reboot, with empty connection tracking. It must get all entries from b, and take over when b stops.
 	a.Cleanup(t)
 	a.ForgetFlows(t)
 	lab.LAN.Plug(t, a.Namespace, viplab.Interface)
@@ -117,7 +138,7 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab := newFailoverLab(t, proxy, viplab.Config{Hosts: []string{"a", "b", "c"}, Pool: true})
 	pods := lab.NewPods(t, 50, 51, 52)
 	for i, h := range lab.Hosts {
-		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20", fmt.Sprint("priority: ", 150-i))
+		h.Settings = append(h.Settings, "nopreempt: true", "misses: 20", fmt.Sprint("priority: ", 150-i)) // a, then b, then c
 	}
 	const clients = 6
 	for n := range clients {
@@ -140,7 +161,8 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 				address = viplab.Address4
 			}
 			for n := range clients {
-				f := connect(t, lab.Client, netip.AddrPortFrom(address(201+n), uint16(20000+len(flows))), s)
+				unusedPort := uint16(20000 + len(flows))
+				f := connect(t, lab.Client, netip.AddrPortFrom(address(201+n), unusedPort), s)
 				flows = append(flows, f)
 				if f.Pod.Addr() != address(50) {
 					t.Fatalf("%s leads %s to %s", s.Key, f.LocalAddr(), f.Pod)
@@ -152,11 +174,14 @@ func testServiceAffinityWithThreeHosts(t *testing.T, proxy *viplab.Proxy) {
 	lab.MoveAllVIPs(t, lab.Hosts[0])
 	openMoreFlows()
 	applyServices(50, 51, 52)
+	// The binding of a client to a pod of one Service is stored in two nftables maps: one for the pod's address, and one for its port.
+	// nft prints each entry with the word "expires".
+	wantMapEntries := 2 * clients * len(services)
 	for i, owner := range lab.Hosts[:2] {
 		for _, h := range lab.Hosts[i+1:] {
 			netns.Eventually(t, viplab.WaitTimeout, h.Name+" knows all flows and bindings", func() bool {
 				return h.CountTracked(t, flows) == len(flows) &&
-					strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == 2*clients*len(services)
+					strings.Count(shell(t, h.Namespace, "nft list ruleset"), " expires ") == wantMapEntries
 			})
 		}
 		lab.LAN.Unplug(t, owner.Namespace, viplab.Interface)
