@@ -71,7 +71,8 @@ func TestWorstUpstreamsComeFirstEvenIfProxyIsDown(t *testing.T) {
 }
 
 // The clusters blue and green both have a pod at 10.0.0.1. The proxy connects to blue's pod directly, and reaches green's through a
-// NodePort, which is listed without a pod name. The two pods must not be confused.
+// NodePort, which is listed without a pod name. The two pods must not be confused. Green's pod itself has the state "indirect".
+// A peer's Cluster is an index into the list of shares, so 1 means green.
 func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	pod := netip.MustParseAddrPort("10.0.0.1:80")
 	upstream := &model.Upstream{
@@ -79,6 +80,7 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue", Weight: 3}, {Name: "green", Weight: 1}}},
 	}
 	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
+	// withPod adds a backend with the pod to built, and returns the objects of the pod's cluster.
 	withPod := func(qualifier, name string) *snapshot.Snapshot {
 		settings := reach.BackendSettings{Upstream: upstream.ID, Cluster: qualifier}
 		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: settings, Endpoints: []reach.Endpoint{{Address: pod}}})
@@ -87,7 +89,7 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 			Endpoints: []snapshot.Endpoint{{Addresses: []netip.Addr{pod.Addr()}, Pod: name, Ready: true}},
 		})}
 	}
-	s := withPod("", "old") // The home cluster, blue, has the empty qualifier.
+	s := withPod("", "old") // Blue is the home cluster, which supplies the routes. Its backends have an empty cluster name.
 	s.Clusters = []*snapshot.Cluster{{Name: "blue", Home: true}, {Name: "green", Objects: withPod("green", "new")}}
 	service, pods, err := backends.Pods(t.Context(), ejectingProxy{}, built, s, "shop/web")
 	var got []string

@@ -17,11 +17,17 @@ type fakeSecrets struct {
 	fetched []snapshot.Key
 }
 
+// Want records which Secrets the loop needs, and reports whether all of them have been fetched.
 func (s *fakeSecrets) Want(keys []snapshot.Key) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.wanted = slices.Clone(keys)
-	return !slices.ContainsFunc(keys, func(k snapshot.Key) bool { return !slices.Contains(s.fetched, k) })
+	for _, key := range keys {
+		if !slices.Contains(s.fetched, key) {
+			return false
+		}
+	}
+	return true
 }
 
 func (s *fakeSecrets) finishFetch(names ...string) {
@@ -45,6 +51,7 @@ func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Resul
 
 // TestAPassWaitsForSecrets checks that the loop applies nothing while a newly referenced Secret is being fetched, so that the Secret
 // is not reported as missing. The expectations list the Ingresses that nginx serves, and then any reload or push of routes.
+// For example, updateAndExpect("a b", "push") publishes the Ingresses a and b, and expects nginx to serve them after exactly one push.
 func TestAPassWaitsForSecrets(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		secrets := &fakeSecrets{}
@@ -70,6 +77,6 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		env.expectHostsAndEvents("a b")
 		env.wait(secretTimeout)
 		env.expectHostsAndEvents("a b c", "push")
-		env.updateAndExpect("a b c*1", "push") // an edit of c does not wait a second time
+		env.updateAndExpect("a b c*1", "push") // "c*1" is an edited version of c, for which the loop must not wait again
 	})
 }

@@ -18,12 +18,18 @@ func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 	// Each of the two receivers has its own handle on the same kernel table.
 	var tables [2]*conntrack.Table
 	for i := range tables {
-		if err := homeHost.Do(func() (err error) { tables[i], err = conntrack.Open(func() {}); return err }); err != nil {
+		err := homeHost.Do(func() (err error) {
+			neverYield := func() {}
+			tables[i], err = conntrack.Open(neverYield)
+			return err
+		})
+		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(tables[i].Close)
 	}
 	for port := range uint16(flows) {
+		// A "spread" flow is a flow to an address that all hosts serve. opPut creates its entry, and each opFIN reports one FIN.
 		f := flowFrom(20000 + port)
 		if err := copier.applySpreadRecord(tables[0], opPut, f); err != nil {
 			t.Fatal(err)

@@ -13,7 +13,7 @@ local FIRST_PUSH = record("B", HASH_A, "1") .. record("P", "host/a", HASH_A) .. 
     .. record("R", "", "1")
 
 describe("the checksum", function()
-    local dict, meta
+    local dict, meta -- fake shared dicts: `dict` holds the configuration, and `meta` holds facts about it, such as the revision
 
     -- Apply the records, and return the resulting checksum.
     local function push(records)
@@ -54,7 +54,7 @@ describe("the checksum", function()
     end)
 
     it("is unknown after a worker has died in a push", function()
-        dict.safe_add = error
+        dict.safe_add = error -- aborts the push when it stores a body
         assert.has_error(function() push(record("B", HASH_B, "2")) end)
         assert.is_nil(checksum.read(dict, meta))
     end)

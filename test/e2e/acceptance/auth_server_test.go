@@ -31,7 +31,7 @@ func respondWithVerdict(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	status, err := strconv.Atoi(cmp.Or(r.Header.Get("Verdict"), "401"))
-	if err != nil {
+	if err != nil { // the verdict is not a number, as with "hang"
 		<-r.Context().Done()
 		return
 	}
@@ -52,6 +52,7 @@ func echoIngress(name string, pairs ...string) string {
 }
 
 // runAuthCases runs each case as a subtest, against one shared gateway and authentication server.
+// The test seed determines the order of the cases, so that order-dependent failures are reproducible.
 func runAuthCases(t *testing.T, extraConfig string, cases map[string]func(*gateway, backendServer)) {
 	t.Helper()
 	g := startGateway(t, extraConfig)

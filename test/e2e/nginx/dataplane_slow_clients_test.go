@@ -37,7 +37,7 @@ func (p *testProxy) shortenClientTimeouts() {
 // A client that disconnects by itself is not tested here. It counts as 400 before the end of its headers, and as 499 afterwards.
 func TestSlowClientsAppearInMetrics(t *testing.T) {
 	t.Parallel()
-	p, _ := startProxyWithMetrics(t, defaultSettings())
+	p, _ := startProxyWithMetrics(t, defaultSettings()) // the Ingress d/one routes a.test to port 80 of the Service a
 	p.shortenClientTimeouts()
 	const clientsPerKind = 5
 	var conns []net.Conn
@@ -60,6 +60,8 @@ func TestSlowClientsAppearInMetrics(t *testing.T) {
 	connectAndStall("")                                                                  // sends nothing
 	p.eventually("the metrics show the connections", func() error {
 		state := valuesByLabels(p.metrics()["headgate_proxy_connections"])
+		// nginx counts all four kinds of clients as active. A silent client is waiting, and a client with incomplete headers is reading.
+		// Once the headers are complete, the connection counts as writing.
 		// These are lower bounds, because the metrics request itself counts as a writing connection.
 		if state["state=active"] < 4*clientsPerKind || state["state=waiting"] < clientsPerKind || state["state=reading"] < clientsPerKind ||
 			state["state=writing"] < clientsPerKind {

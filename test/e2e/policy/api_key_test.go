@@ -16,8 +16,9 @@ import (
 func (s *site) expectBackendHeaders(got httpclient.Response, headers ...string) {
 	s.t.Helper()
 	for pair := range slices.Chunk(headers, 2) {
-		if values := got.Echo.Header.Values(pair[0]); strings.Join(values, "|") != pair[1] {
-			s.t.Errorf("%s: the backend got %s: %q, want %q", got.Echo.URI, pair[0], values, pair[1])
+		name, want := pair[0], pair[1]
+		if values := got.Echo.Header.Values(name); strings.Join(values, "|") != want {
+			s.t.Errorf("%s: the backend got %s: %q, want %q", got.Echo.URI, name, values, want)
 		}
 	}
 }
@@ -46,8 +47,8 @@ func TestAPIKeysWithPlans(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.apply("api", product.Read(t, "testdata/api-keys.yaml"))
-	const acme, globex = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824",
-		"x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
+	const acme = "X-Api-Key: 3f9c1e7a52b84d06a1c7e93b5d2f8a40c6e1b7d9f3a5c824"
+	const globex = "x-api-key: b71d4c0e9a2f6385d1e7c4b90a3f5e8216d9c7b4a0e3f158"
 
 	s.expectBackendHeaders(s.awaitResponse(get("/orders", globex, "X-Plan: partner"), "web"),
 		"X-Consumer", "globex", "X-Plan", "free", "X-Api-Key", "")
@@ -63,6 +64,7 @@ func TestAPIKeysWithPlans(t *testing.T) {
 		"X-Consumer", "", "X-Plan", "", "X-Api-Key", "")
 	s.expectResponse(get("/healthz/../orders"), "401")
 
+	// `headgate explain` must name the policy, but must not show a key. 3f9c1e7a is the start of acme's key.
 	explained := s.Output("explain", "http://"+s.host+"/orders")
 	if !strings.Contains(explained, "EdgePolicy "+s.namespace+"/api: the client needs an API key;") ||
 		strings.Contains(explained, "3f9c1e7a") {
@@ -73,7 +75,7 @@ func TestAPIKeysWithPlans(t *testing.T) {
 func TestKeysAreReplacedAndRevoked(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
-	var manyKeys []string
+	var manyKeys []string // alternating consumer names and their keys
 	for i := range 6000 { // enough keys that the gateway splits the list into two pages
 		manyKeys = append(manyKeys, fmt.Sprint("c", i), apiKeyOf(fmt.Sprint("c", i)))
 	}
@@ -119,7 +121,10 @@ func TestAPIKeysAreNotLoggedAndIdentityHeadersCannotBeForged(t *testing.T) {
 
 	d.Stop()
 	logged, err := os.ReadFile(logPath)
-	if all := string(logged) + d.Log.String(); err != nil || !strings.Contains(all, "/last 401") || strings.Contains(all, apiKeyOf("")) {
+	allLogs := string(logged) + d.Log.String()
+	hasLastRequest := strings.Contains(allLogs, "/last 401")
+	leaksKey := strings.Contains(allLogs, apiKeyOf("")) // all test keys start with this prefix
+	if err != nil || !hasLastRequest || leaksKey {
 		t.Errorf("%v; the access log:\n%s", err, logged)
 	}
 }

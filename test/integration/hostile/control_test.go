@@ -42,6 +42,9 @@ func (p *standaloneProxy) pushSingleRoute(address string) {
 //   - 'P' points a name, such as "host/one.test", to a hash.
 //   - 'R' commits the push with its revision number.
 //   - 'D' deletes a pointer.
+//
+// On the wire, a record has one byte for the operation, a 16-bit key length, a 32-bit value length, the key and the value.
+// For example, "B\x00\x01\x00\x20\x00\x00x" has the key "x", and announces a value of 2 MiB.
 func TestHostileControl(t *testing.T) {
 	t.Parallel()
 	p := startProxy(t)
@@ -51,6 +54,8 @@ func TestHostileControl(t *testing.T) {
 	}
 	hash := luastate.Hash([]byte("{}"))
 	// pushHeaders returns the headers of a valid push of revision 99. overrides are alternating header names and values.
+	// Pusher identifies the daemon process. Base is the revision that nginx must currently have, or "*" for any revision.
+	// The optional header X-Headgate-Part, "k/n", numbers the requests of a push that is split into several parts.
 	pushHeaders := func(overrides ...string) map[string]string {
 		h := map[string]string{"X-Headgate-Schema": "1", "X-Headgate-Pusher": "x", "X-Headgate-Revision": "99", "X-Headgate-Base": "*"}
 		for i := 0; i+1 < len(overrides); i += 2 {
@@ -97,6 +102,7 @@ func TestHostileControl(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			status, text, err := put(c.header, c.body)
+			// A broken connection counts as a rejection. Status 500 does not, because it indicates a Lua error.
 			if err == nil && (status < 400 || status == 500) {
 				t.Errorf("%d %s", status, truncate(text, 300))
 			}

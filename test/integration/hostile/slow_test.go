@@ -14,6 +14,9 @@ import (
 	"headgate/test/kit/product"
 )
 
+// In these tests, serveTestSite routes one.test to the backend "one", and two.test/only to the backend "two". tls.test redirects to HTTPS,
+// and nobody.test is not configured.
+
 // A thousand clients stall in the middle of a header, a body or a TLS handshake, or send nothing (a Slowloris attack). Other clients
 // must still be served: "200 one" is a 200 from the backend "one". The test does not wait for nginx to disconnect the slow clients. It
 // only checks the timeouts in nginx.conf.
@@ -47,6 +50,7 @@ func TestSlowClients(t *testing.T) {
 	for range 50 {
 		g.expectGet("one.test", "/", "200 one")
 	}
+	// Each slow client sends one more byte, without completing its request.
 	for _, c := range conns {
 		_, _ = io.WriteString(c, "y")
 	}
@@ -145,7 +149,9 @@ func TestWebSockets(t *testing.T) {
 					t.Fatalf("through the tunnel came %q, %v, want %q", got, err, want)
 				}
 			}
-			if list := g.backendRequests(false); fmt.Sprint(list) != "[one /ws]" {
+			// The backends must have seen only the upgrade request. Each entry is "BACKEND TARGET".
+			const sentinelSent = false // this test sends no extra marker request that would have to be left out
+			if list := g.backendRequests(sentinelSent); fmt.Sprint(list) != "[one /ws]" {
 				t.Errorf("the backends saw %q", list)
 			}
 		})

@@ -37,6 +37,7 @@ const (
 	maxRuns = 5
 )
 
+// headgate is the path of the binary under test. TestMain sets it.
 var headgate string
 
 func TestMain(m *testing.M) {
@@ -84,7 +85,7 @@ type counts struct{ Base, Candidate, Ratio float64 }
 
 func countInstructions(t *testing.T, bench string) counts {
 	t.Helper()
-	const row = "instructions_1"
+	const row = "instructions_1" // the benchmark's case that counts instructions with one configured host
 	out := run(t, bench, "-only", row, "-headgate", headgate, "-nginx", product.Proxy())
 	_, last, _ := bytes.Cut(out, []byte("RESULT "))
 	var result struct{ Instructions map[string]counts }

@@ -63,6 +63,7 @@ func (b *Backend) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		Echo(w, received)
 		return
 	}
+	// Recording has consumed the body, so give the handler a copy of the request whose body can be read again.
 	withBody := *r
 	withBody.Body = io.NopCloser(bytes.NewReader(received.Body))
 	b.Handler(w, &withBody)

@@ -56,16 +56,28 @@ func New(nameServer string, lifetime time.Duration) *CA {
 	if lifetime > 0 {
 		profiles["short"] = ca.Profile{ValidityPeriod: uint64(lifetime.Seconds())}
 	}
-	issuer := ca.New(silent, c.Store, "", "ecdsa", 0, 1, profiles)
+	// Pebble has three parts: the issuer (ca), the validation authority (va), and the web front end (wfe), which serves the ACME API.
+	const (
+		noOCSPResponder   = ""
+		alternateRoots    = 0
+		chainLength       = 1
+		httpPort, tlsPort = 80, 443
+		strictMode        = true
+		retryAfterSeconds = 0 // for both authorizations and orders
+	)
+	issuer := ca.New(silent, c.Store, noOCSPResponder, "ecdsa", alternateRoots, chainLength, profiles)
 	c.Roots.AddCert(issuer.GetRootCert(0).Cert)
-	front := wfe.New(silent, c.Store, va.New(silent, 80, 443, true, nameServer, c.Store), issuer, []string{"pebble.test"},
-		true, lifetime > 0, 0, 0)
-	c.Handler = oneAtATime(front.Handler())
+	validator := va.New(silent, httpPort, tlsPort, strictMode, nameServer, c.Store)
+	caaIdentities := []string{"pebble.test"}
+	requireAccountBinding := lifetime > 0
+	frontEnd := wfe.New(silent, c.Store, validator, issuer, caaIdentities, strictMode, requireAccountBinding,
+		retryAfterSeconds, retryAfterSeconds)
+	c.Handler = oneAtATime(frontEnd.Handler())
 	return c
 }
 
-// oneAtATime keeps pebble 2.10 from deadlocking. It locks its store and then each authorization when it creates an order, but takes the
-// same locks in the opposite order when it shows an authorization. Challenges are still validated concurrently, in the background.
+// oneAtATime keeps pebble 2.10 from deadlocking. Pebble locks its store and then each authorization when it creates an order, but takes
+// the same locks in the opposite order when it shows an authorization. Challenges are still validated concurrently, in the background.
 func oneAtATime(pebble http.Handler) http.Handler {
 	var mu sync.Mutex
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

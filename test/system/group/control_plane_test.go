@@ -57,11 +57,12 @@ func startControlPlaneNode(t *testing.T, l *hosts.Lab, name string, address neti
 func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	t.Parallel()
 	l := hosts.New(t)
-	vip := l.Address(99).String()
+	vip := l.Address(99).String() // the argument is the last octet of an address in the lab's /24
 	first := startControlPlaneNode(t, l, "cp1", l.Address(21))
 	second := startControlPlaneNode(t, l, "cp2", l.Address(22))
+	// l.VIP holds the keys of the section "vip" in each edge host's headgate.yaml.
 	l.VIP += fmt.Sprintf(", controlPlane: {address: %s, nodes: [%s, %s], extraPorts: [9345]}", vip, l.Address(21), l.Address(22))
-	edges := l.Start(2, "")
+	edges := l.Start(2, "") // two edge hosts, without further settings
 	api := "https://" + vip + ":6443/"
 	// The client is on a control-plane node, so some of its connections lead back to that node.
 	client := httpclient.Client{Dial: first.Dial, Timeout: 2 * time.Second}
@@ -88,6 +89,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 		t.Errorf("nginx responds on the control plane's VIP: %v", response)
 	}
 
+	// Stop all of headgate's processes, including the daemon, which StopProxy stops too. From here on, only the VIP process is started.
 	for _, edge := range edges {
 		edge.StopVIP()
 		edge.StopProxy()
@@ -99,6 +101,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	awaitBackends("http://"+vip+":9345/", "cp1 cp2") // /readyz does not affect the extra port
 	product.Mentions(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
 
+	// The second edge host must take over when the first loses its link.
 	edges[1].StartVIP()
 	l.AwaitGroup()
 	l.LAN.Cut(t, edges[0].Namespace, "eth0")

@@ -84,10 +84,10 @@ func newHost(t *testing.T) *host {
 	h.env = append(product.ProxyVariables(), "HOME="+h.home, "SCRATCH="+scratch, "TESTDATA="+testdata,
 		"PATH="+scratch+"/bin:"+testdata+"/bin:"+os.Getenv("PATH"))
 	product.Must(t, os.Symlink(product.Binary(), scratch+"/bin/headgate"))
-	_, err = h.outside.Shell("ip netns attach outside $$")
+	_, err = h.outside.Shell("ip netns attach outside $$") // names the namespace, so that scripts can use `ip -n outside`
 	product.Must(t, err)
 	h.mustRun(`source "$TESTDATA/host.sh"`)
-	h.startServer(":8080", whoami(""))
+	h.startServer(":8080", whoami("")) // a backend that responds with the request that it received
 	return h
 }
 
@@ -103,7 +103,7 @@ func (h *host) setUpPrerequisites(links []string) {
 		case file == "../start/first-gateway.md":
 			h.cluster.InstallGatewayAPI(h.t, apiserver.Standard)
 			h.mustRun(`source "$TESTDATA/first-gateway.sh"`)
-		case !strings.Contains(file, "/"):
+		case !strings.Contains(file, "/"): // another guide in docs/howto
 			h.runPrerequisiteGuide(readPage(h.t, file), section)
 		}
 	}
@@ -133,6 +133,8 @@ func (h *host) startCluster() {
 	h.writeFile("headgate.kubeconfig", product.Read(h.t, h.cluster.ServiceAccountKubeconfig(h.t, "headgate-system", "headgate")))
 }
 
+// runStep carries out one code block of a guide. The block holds YAML keys to add to an existing file, a file to save, commands that
+// must succeed, or commands that must print the output which the guide shows.
 func (h *host) runStep(step Step) {
 	switch {
 	case step.Merge:
@@ -207,6 +209,7 @@ func (h *host) mustRun(commands string) {
 
 // run returns the combined stdout and stderr of shell commands. Variables carry over to the next call, as in one terminal session.
 func (h *host) run(commands string) (string, error) {
+	// Load the saved variables, save the exported variables again on exit, and export every new variable (set -a).
 	const keepVariables = `source "$SCRATCH/variables"; trap 'export -p >"$SCRATCH/variables"' EXIT; set -a` + "\n"
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(h.t.Context()), product.WaitTimeout)
 	defer cancel()
