@@ -8,7 +8,8 @@ import (
 )
 
 // During a rolling upgrade, gateway hosts with different releases exchange messages about the clusters' traffic shares and about
-// draining. The samples that were recorded from release 0.4 must still decode.
+// draining. The samples that were recorded from release 0.4 must still decode. Each file holds the messages of one topic, and the two
+// type arguments are today's types of its requests and responses. The samples package fails the test if decoding loses any field.
 func TestMessagesOfRelease04(t *testing.T) {
 	samples.DecodeExchanges[group.Message[request], group.Message[response]](t, "testdata/0.4/"+string(recordTopic)+".txt")
 	samples.DecodeExchanges[group.Message[string], group.Message[HostDrain]](t, "testdata/0.4/"+string(drainTopic)+".txt")
@@ -16,7 +17,8 @@ func TestMessagesOfRelease04(t *testing.T) {
 
 // After an upgrade, the files of release 0.4 must still be readable: the record of traffic shares, and each cluster's cached endpoints.
 func TestFilesOfRelease04(t *testing.T) {
-	// The sample has the clusters blue and green, with two Services each. green is the home, which defines the routes.
+	// The sample has the clusters blue and green, with two Services each. green is the home cluster, whose objects define the routes.
+	// Each file is read twice: by samples.Decode, which detects lost fields, and by the daemon's own code.
 	const stateDir = "../../test/e2e/upgrade/testdata/0.4/cluster-state"
 	samples.Decode[storedRecord](t, samples.File(t, recordFile(stateDir)))
 	record, err := ReadRecord(stateDir)
@@ -31,7 +33,8 @@ func TestFilesOfRelease04(t *testing.T) {
 	}
 	for _, cluster := range []string{"blue", "green"} {
 		m := member{folder: memberFolder(stateDir, cluster)}
-		sample := samples.File(t, m.file())
+		endpointsFile := m.file()
+		sample := samples.File(t, endpointsFile)
 		samples.Decode[endpoints](t, sample)
 		stored, err := parseEndpoints(sample)
 		if err != nil {

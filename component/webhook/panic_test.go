@@ -30,21 +30,26 @@ func (r fragileReader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.
 // the object with a warning. Once the cause is gone, it must reject invalid objects again.
 func TestPanicOfTheBuildAdmitsWithAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := newHost(t, Config{})
+		h := newHost(t, Config{}) // a webhook server with a fake cluster, h.world
 		h.world.Options.Sources[0] = fragileSource{h.world.Options.Sources[0]}
-		h.syncWithSecret(nil) // this test needs no Secret with keys
+		h.syncWithSecret(nil) // passes the cluster to the webhook; this test needs no Secret with the webhook's keys
+		// Create a Service, so that all further builds panic.
 		h.world.Spec("Service shop/web", "ports: [{port: 80}]")
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
 		go func() { _ = h.reviewer.run(ctx) }()
 		synctest.Wait() // the build in the background has panicked
 
-		invalid := ingressRequest(admissionv1.Create, "whitelist-source-range")
-		if response, _ := h.review(ctx, "", invalid); !response.Allowed || !strings.Contains(strings.Join(response.Warnings, ""), "panicked") {
+		invalid := ingressRequest(admissionv1.Create, "whitelist-source-range") // gives this annotation an invalid value
+		const noAddress = ""                                                    // the request does not arrive over the network
+		response, _ := h.review(ctx, noAddress, invalid)
+		warnsOfPanic := strings.Contains(strings.Join(response.Warnings, ""), "panicked")
+		if !response.Allowed || !warnsOfPanic {
 			t.Errorf("during the panic, the response is %+v", response)
 		}
-		h.world.Put("Service shop/web", nil)
-		if response, _ := h.review(ctx, "", invalid); response.Allowed {
+		h.world.Put("Service shop/web", nil) // deletes the Service
+		response, _ = h.review(ctx, noAddress, invalid)
+		if response.Allowed {
 			t.Errorf("after the panic, an invalid Ingress is admitted: %+v", response)
 		}
 	})

@@ -22,7 +22,8 @@ func (routeSource) Kind() string { return "Route" }
 
 func (s routeSource) NewReader() claim.Reader { return s }
 
-func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
+// Read passes the pending changes to the builder. ownersChanged is always false, because Owns always gives the same result.
+func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) (ownersChanged bool) {
 	for key, c := range s {
 		change(claim.Key{Kind: s.Kind(), Key: key}, c)
 	}
@@ -30,18 +31,22 @@ func (s routeSource) Read(_ *snapshot.Snapshot, change func(claim.Key, *claim.Cl
 	return false
 }
 
+// Owns reports that every Route is meant for this gateway.
 func (routeSource) Owns(_, _ *claim.Claim) (bool, []problem.Problem) { return true, nil }
 
+// Keep and Restore would save and load objects across a restart of the daemon, which this test does not need.
 func (routeSource) Keep([]*claim.Claim, *snapshot.Kept) {}
 
 func (routeSource) Restore(snapshot.Kept) []*claim.Claim { return nil }
 
+// routeObject is the object behind a Route's claim. It implements only PathFields, which names a path's field in problem messages.
 type routeObject struct{ claim.Object }
 
 func (routeObject) PathFields(at claim.Position) claim.PathFields {
 	return claim.PathFields{Match: fmt.Sprintf("spec.matches[%d]", at.Index)}
 }
 
+// routeClaim returns the claim of a Route that asks for the paths on the host h.example.
 func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
 	host := claim.Host{HostKey: model.HostKey{Name: "h.example"}}
 	for i, path := range paths {
@@ -54,9 +59,11 @@ func routeClaim(key snapshot.Key, paths ...string) *claim.Claim {
 }
 
 // An Ingress and a Route have the same name and hostname. Each must keep its own paths, problems and last good version.
+// The last good version is the one that the gateway goes on serving after an edit has made the object invalid.
 func TestObjectsOfTwoKindsShareAName(t *testing.T) {
-	// Both objects ask for /both on h.example, and the Ingress wins.
-	web := newIngress("a/web", 1, networkingv1.PathTypePrefix, "/both")
+	// Both objects ask for /both on h.example, and the Ingress wins. It was created an hour before the Route.
+	const ageHours = 1
+	web := newIngress("a/web", ageHours, networkingv1.PathTypePrefix, "/both")
 	routes := routeSource{web.Key: routeClaim(web.Key, "/own", "/both")}
 	b := New(Options{Sources: append(ourIngresses(), routes)})
 	// want lists the served Ingresses, the served Routes, and then each path with the kind of object that serves it.
@@ -83,6 +90,7 @@ func TestObjectsOfTwoKindsShareAName(t *testing.T) {
 	routes[web.Key].Invalid = "broken"
 	expect(buildIngresses(b), "[] [a/web] /both=Route /own=Route")
 
+	// The Route is deleted, and the Ingress comes back.
 	routes[web.Key] = nil
 	expect(buildIngresses(b, web), "[a/web] [] /both=Ingress")
 }

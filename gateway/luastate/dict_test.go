@@ -11,7 +11,14 @@ func TestEntryBytes(t *testing.T) {
 	for _, tc := range []struct {
 		keyLength, valueLength int
 		want                   int64
-	}{{11, 32, 128}, {37, 23, 128}, {37, 24, 256}, {37, 1943, 2048}, {37, 1944, 4096}, {37, 4096, 8192}} {
+	}{
+		{keyLength: 11, valueLength: 32, want: 128},
+		{keyLength: 37, valueLength: 23, want: 128}, // 68 + 37 + 23 is exactly 128
+		{keyLength: 37, valueLength: 24, want: 256},
+		{keyLength: 37, valueLength: 1943, want: 2048}, // 68 + 37 + 1943 is exactly 2048
+		{keyLength: 37, valueLength: 1944, want: 4096},
+		{keyLength: 37, valueLength: 4096, want: 8192},
+	} {
 		if got := entryBytes(tc.keyLength, tc.valueLength); got != tc.want {
 			t.Errorf("entryBytes(%d, %d) = %d, want %d", tc.keyLength, tc.valueLength, got, tc.want)
 		}
@@ -21,7 +28,10 @@ func TestEntryBytes(t *testing.T) {
 // Go and Lua must compute the same checksum. lua/spec/control/checksum_spec.lua expects the same value for the same dict.
 func TestChecksum(t *testing.T) {
 	hash := strings.Repeat("a", hashBytes)
-	if got := Checksum(map[string]string{"host/a": hash, "host/b": hash}, map[string]int{hash: 1}); got != 797527392 {
+	// The dict stores each object's JSON under its hash. Here, two names refer to the same object, which is one byte long.
+	hashesByName := map[string]string{"host/a": hash, "host/b": hash}
+	lengthsByHash := map[string]int{hash: 1}
+	if got := Checksum(hashesByName, lengthsByHash); got != 797527392 {
 		t.Errorf("the checksum is %d", got)
 	}
 }

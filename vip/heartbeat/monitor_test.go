@@ -17,14 +17,23 @@ import (
 // The monitor decides whether members are alive. It receives heartbeats through three detectors: the TCP session, UDP and an Ethernet
 // link. With the settings here, a member is "quiet" after 200 ms without a packet, and "silent" (dead) after 300 ms. A member proves
 // that it is alive by echoing a nonce (a challenge). An incarnation is the ID of a member's process.
+//
+// The monitor reports its findings as events. Besides "up", "quiet", "silent" and "crashed", the tests expect these events:
+//   - "lost" and "regained": a single detector has stopped or resumed receiving the packets of a live member.
+//   - "left": the member has announced its shutdown with a farewell packet.
+//   - "state": the member's heartbeats carry a new payload.
+//   - "clash": two processes use the same host name.
 type monitorFixture struct {
 	t *testing.T
 	*monitor
 	now     time.Time
-	counter uint64
+	counter uint64 // the sequence number of the last simulated packet
 }
 
 const step = 25 * time.Millisecond // a quarter of the heartbeat interval of 100 ms
+
+// secondIncarnation identifies another process of a member, for example after a restart.
+const secondIncarnation = 99
 
 // These are positions in the fixture's status(), and in each member's list of Detectors.
 const (
@@ -46,6 +55,7 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 }
 
 // advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each detector in via.
+// Without any hosts, the time passes in silence.
 func (f *monitorFixture) advance(d time.Duration, via []Via, hosts ...string) {
 	for end := f.now.Add(d); f.now.Before(end); {
 		f.now = f.now.Add(step)
@@ -187,7 +197,7 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 		}
 		f.now = f.now.Add(f.interval / 2)
 		f.tick(f.now)
-		wantsExtraTick := f.advanceNextTick(f.now)
+		wantsExtraTick := f.advanceNextTick(f.now) // moves f.nextTick to an earlier time if necessary, and reports whether it did
 		if wantsExtraTick {
 			t.Fatal("a healthy member caused an extra tick")
 		}
@@ -212,7 +222,8 @@ func TestExtraTicksAreRequestedOnlyForOverdueMembers(t *testing.T) {
 }
 
 // While this process is stalled, heartbeats wait unread in its sockets. So the first tick after a stall must never declare a member
-// silent. The test varies when the stall begins (phase) and how much it delays the tick (late).
+// silent. The test varies when the stall begins (phase) and how much it delays the tick (late). It also varies how many heartbeats a
+// member may miss before it counts as silent (misses).
 func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 	for _, misses := range []int{2, 3, 10} {
 		for phase := time.Duration(0); phase < 4*step; phase += step / 5 {
@@ -252,12 +263,14 @@ func TestOnlyAChallengeResponseRevivesAMember(t *testing.T) {
 	f.wantEvents("newer heartbeats of the same process", "")
 	f.respond("beta", f.incarnationOf("beta"))
 	f.wantEvents("after the response", "beta up")
+	// A silence counts as false if the same process later proves to be alive.
 	if s := f.status()[betaStatusIndex]; s.Silences != 1 || s.FalseSilences != 1 {
 		t.Errorf("counted %+v, want one false silence", s)
 	}
 }
 
 func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
+	// The first heartbeat of beta makes the monitor queue a challenge. In the response, the incarnation and the counter are arbitrary.
 	validResponse := func(f *monitorFixture) packet {
 		return packet{kind: kindResponse, from: "beta", to: "self", incarnation: 77, counter: 1e6, nonce: f.challenges[0].nonce}
 	}
@@ -274,7 +287,7 @@ func TestInvalidChallengeResponsesAreIgnored(t *testing.T) {
 			p.incarnation++
 		},
 		"an older challenge": func(f *monitorFixture, p *packet) {
-			f.members["beta"].nonceCreated = time.Time{}
+			f.members["beta"].nonceCreated = time.Time{} // makes the next challenge use a new nonce
 			f.challenge(f.now, f.members["beta"])
 		},
 	} {
@@ -302,7 +315,7 @@ func TestCrashIsReportedUnlessTheMemberProvesToBeAlive(t *testing.T) {
 		"nobody answers": {func(*monitorFixture) {}, "beta crashed"},
 		"it answers":     {func(f *monitorFixture) { f.respond("beta", f.incarnationOf("beta")) }, ""},
 		"it greets":      {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", f.incarnationOf("beta")) }, ""},
-		"a new process":  {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", 99) }, "beta up restarted"},
+		"a new process":  {func(f *monitorFixture) { f.handleHandshake(f.now, "beta", secondIncarnation) }, "beta up restarted"},
 		"late heartbeat": {func(f *monitorFixture) { f.sendFrom("beta", UDP, kindHeartbeat) }, "beta crashed"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -340,7 +353,7 @@ func TestAFalseCrashIsCounted(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
 	f.crash("beta")
-	f.now = f.now.Add(6 * time.Millisecond)
+	f.now = f.now.Add(6 * time.Millisecond) // beta misses the 5 ms in which it could have proved that it is alive
 	f.confirmCrashes(f.now)
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("dead and back", "beta crashed, beta up")
@@ -400,9 +413,11 @@ func TestReplaysAndOldPacketsChangeNothing(t *testing.T) {
 	if !udp.LastReceived.Equal(f.now) {
 		t.Errorf("a stale packet has moved LastReceived to %v", udp.LastReceived)
 	}
+
+	// beta falls silent and restarts. Packets of its earlier process must then be ignored, however high their counter is.
 	f.advance(time.Second, allDetectors())
 	f.takeEvents()
-	f.handleHandshake(f.now, "beta", 99)
+	f.handleHandshake(f.now, "beta", secondIncarnation)
 	f.wantEvents("a new process", "beta up restarted")
 	newest.counter = 1e9
 	f.handlePacket(f.now, UDP, newest)
@@ -422,15 +437,17 @@ func TestAnnouncedShutdownIsNotACrash(t *testing.T) {
 	f.wantEvents("farewell, then the end of the session", "beta left")
 }
 
+// A second process with beta's name looks like a restart at first. When the first process connects again, both must be running.
 func TestDuplicateHostNameIsReported(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("beta")
-	f.handleHandshake(f.now, "beta", 99)
+	f.handleHandshake(f.now, "beta", secondIncarnation)
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("a peer's name twice", "beta up restarted, beta clash")
 	f.handleHandshake(f.now, "beta", f.incarnationOf("beta"))
 	f.wantEvents("the clash is reported only once", "")
 
+	// Another process uses this host's own name. The monitor challenges it, and keeps the nonce in duplicateSelf.
 	recorded := packet{kind: kindHeartbeat, from: "self", incarnation: 2, counter: 5}
 	f.handleOwnName(f.now, recorded)
 	f.wantEvents("this host's name in a heartbeat, which may be a replay", "")
@@ -475,7 +492,7 @@ func TestASlowReaderGetsTheNewestStateAndEveryVerdict(t *testing.T) {
 // and its reported state must never go back to an older version.
 func TestMemberSurvivesLossAndReordering(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		f := newMonitorFixture(nil)
+		f := newMonitorFixture(nil) // only wantEvents needs a *testing.T, and this test does not call it
 		f.connect("beta")
 		seed := rapid.Uint64().Draw(t, "seed")
 		random := rand.New(rand.NewPCG(seed, 1))
@@ -484,12 +501,15 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 		lastState := byte(0)
 		for i := range 400 {
 			f.now = f.now.Add(step)
+			stateVersion := byte(i / 100)
 			p := packet{
-				kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: uint64(i + 1), state: []byte{byte(i / 100)},
+				kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: uint64(i + 1), state: []byte{stateVersion},
 			}
 			sent = append(sent, p)
 			quiet += step
-			if random.IntN(3) > 0 || quiet > 200*time.Millisecond {
+			// Lose one packet in three, unless the timeout is near.
+			isLost := random.IntN(3) == 0 && quiet <= 200*time.Millisecond
+			if !isLost {
 				f.handlePacket(f.now, allDetectors()[random.IntN(3)], p)
 				quiet = 0
 			}

@@ -10,6 +10,7 @@ import (
 
 // busyFor returns Lua code for init_by_lua that spins for the given time. The master then looks as it does on a host with overloaded
 // CPUs. The code spins only during a reload, when the shared dict "meta" already has several keys.
+// To detect that, it lists all keys with get_keys(0) and looks for a second one.
 func busyFor(d time.Duration) string {
 	return fmt.Sprintf(`if ngx.shared.meta:get_keys(0)[2] then
 		ngx.update_time()
@@ -19,6 +20,9 @@ func busyFor(d time.Duration) string {
 }
 
 // runningProxy starts a real nginx with a configuration named "first". reloadTimeout applies to later reloads.
+//
+// The arguments of conf are the configuration's name (its generation), Lua code for init_by_lua, and additional nginx directives.
+// nginx responds to requests with that name, so a test can see which configuration is active.
 func (n *nginxTestEnv) runningProxy(reloadTimeout time.Duration) *Proxy {
 	proxy := New(n.proxyConfig())
 	n.apply(proxy, n.conf("first", "", ""))

@@ -15,10 +15,12 @@ func TestThousandsOfRegexes(t *testing.T) {
 	host.Regex = true
 	// Each route rewrites the path to /<index of the route>/<first capture group>, so the backend's URI shows which route matched.
 	addRoute := func(pattern string) {
-		host.Routes = append(host.Routes,
-			newRoute(model.PathRegex, pattern,
-				"d/a/80", model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", len(host.Routes))}, {Group: 1}}}))
+		const echoUpstream = "d/a/80" // the backend of startProxyWithHosts, which responds with a description of the request
+		index := len(host.Routes)
+		rewrite := model.RewritePath{Parts: []model.RewritePart{{Literal: fmt.Sprintf("/%d/", index)}, {Group: 1}}}
+		host.Routes = append(host.Routes, newRoute(model.PathRegex, pattern, echoUpstream, rewrite))
 	}
+	// The three routes for each i have the indexes 3*i, 3*i+1 and 3*i+2. A pattern ignores case unless it starts with (?-i).
 	for i := range 1000 {
 		addRoute(fmt.Sprintf(`/[a-z]+/x%d/(\d{2})$`, i))
 		addRoute(fmt.Sprintf(`(?-i)/Letter%d/(.*)`, i))
@@ -26,9 +28,17 @@ func TestThousandsOfRegexes(t *testing.T) {
 	}
 	p, _ := startProxyWithHosts(t, defaultSettings(), host)
 	for path, want := range map[string]string{
-		"/shop/x0/12": "/0/12", "/shop/x999/12": "/2997/12", "/SHOP/X500/34": "/1500/34", "/Letter77/a": "/232/a",
-		"/aa/y42": "/128/a", "/or999/b": "/2999/",
-		"/shop/x999/123": "", "/letter77/a": "", "/ab/y42": "", // no route matches these paths
+		"/shop/x0/12":   "/0/12",
+		"/shop/x999/12": "/2997/12",
+		"/SHOP/X500/34": "/1500/34",
+		"/Letter77/a":   "/232/a", // 3*77+1
+		"/aa/y42":       "/128/a", // 3*42+2
+		"/or999/b":      "/2999/", // the second alternative matches, so the first group is empty
+
+		// No route matches the following paths.
+		"/shop/x999/123": "", // three digits instead of two
+		"/letter77/a":    "", // the wrong case
+		"/ab/y42":        "", // the back reference needs the same character twice
 	} {
 		got := p.get("re.test", path)
 		if got.Echoed() {

@@ -7,6 +7,17 @@ import (
 	"strings"
 )
 
+// This file generates random Kubernetes objects and edits for the tests of access control. After each step of edits, those tests send
+// requests to a real gateway, and check that no request reaches a backend without the protection that the objects ask for.
+//
+// The generator draws from three tables:
+//   - filters lists the features that an object can use, such as basic authentication. A filter that controls access is a "check".
+//     Its function admits says which requests may pass.
+//   - blocks lists the kinds of access control that an EdgePolicy, headgate's policy CRD, can contain.
+//   - mistakes lists text replacements that make a manifest invalid, such as a reference to a Secret that does not exist.
+//
+// ifElse(condition, a, b) is a conditional expression.
+
 type kind string
 
 const (
@@ -19,8 +30,6 @@ const (
 	edgePolicy kind = "EdgePolicy"
 )
 
-// This file generates random Kubernetes objects and edits for the tests of access control.
-//
 // object is one version of a generated object, as its author intended it. Each edit creates a new version.
 type object struct {
 	kind            kind
@@ -34,7 +43,7 @@ type object struct {
 	// permissive selects the more open of two variants: a Secret still has the revoked credential, a ReferenceGrant allows the backend, a
 	// Gateway accepts routes from all namespaces, and a policy exempts a path.
 	permissive bool
-	// delegated lists the only path prefixes that a Gateway lets the other namespace serve. nil means no restriction.
+	// delegated lists the only path prefixes that a Gateway lets routes from the scenario's second namespace serve. nil means no restriction.
 	delegated []string
 
 	mistake  *mistake // if set, it makes the rendered manifest invalid
@@ -100,25 +109,32 @@ type world struct {
 	signedIn            []request // the previous step's authenticated requests, whose results may still be cached
 }
 
+// newWorld creates a world with two or three routes. The range in which the seed lies selects one of three modes: low seeds mix all
+// filters, "focused" seeds concentrate each world on one check, and seeds from policySeeds upwards add EdgePolicies.
 func newWorld(seed uint64, number int, source sourceKind) *world {
 	name := fmt.Sprintf("w%d", number)
+	kindMixes := [][]kind{{ingress}, {ingress, httpRoute}, {ingress}, {httpRoute}}
 	w := &world{
 		Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == folder,
 		domain: name + ".test", namespaces: [2]string{name + "-a", name + "-b"},
-		kinds: [][]kind{ingresses, {ingress, httpRoute}, ingresses, routes}[number%4],
+		kinds: kindMixes[number%len(kindMixes)],
 	}
 	if isFocused(seed) {
 		inFocus := where(filters, func(f *filter) bool { return f.focus })
 		w.focus = inFocus[number%len(inFocus)]
-		w.kinds = w.focus.on
+		w.kinds = w.focus.on // the kinds of objects that support this filter
 	}
 	if seed >= policySeeds {
 		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come the worlds with delegation.
-		w.usePolicy(&blocks[number/4%len(blocks)])
-		if number%(4*len(blocks)+delegatingWorlds) >= 4*len(blocks) {
+		blockIndex := (number / len(kindMixes)) % len(blocks)
+		w.usePolicy(&blocks[blockIndex])
+		nonDelegatingWorlds := len(kindMixes) * len(blocks)
+		positionInCycle := number % (nonDelegatingWorlds + delegatingWorlds)
+		if positionInCycle >= nonDelegatingWorlds {
 			w.enableDelegation()
 		}
 	}
+	// The Secret "staff" holds passwords, and the Secret "clients" holds the CAs for client certificates.
 	for _, namespace := range w.namespaces {
 		w.objects = append(w.objects, &object{kind: secret, namespace: namespace, name: "staff", permissive: true},
 			&object{kind: secret, namespace: namespace, name: "clients", permissive: true})
@@ -141,6 +157,7 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 	return w
 }
 
+// pick returns one of the choices at random. Callers repeat a choice to make it more likely.
 func pick[T any](w *world, choices ...T) T { return choices[w.IntN(len(choices))] }
 
 func (w *world) oneIn(n int) bool { return w.IntN(n) == 0 }
@@ -168,6 +185,7 @@ func (w *world) createRoute() {
 		kind: routeKind, namespace: namespace,
 		name: fmt.Sprintf("o%d", w.routesCreated), age: w.routesCreated, step: w.step, otherClass: w.oneIn(20),
 	}
+	// Make sure that at least one route is subject to the delegation.
 	if w.delegated != nil && w.routesCreated == 2 {
 		o.namespace = w.namespaces[1]
 	}
@@ -189,6 +207,7 @@ func (w *world) createRoute() {
 	if w.focus != nil {
 		w.applyFocus(o)
 	}
+	// A canary copies the hosts and paths of an existing Ingress, and sends its share of the traffic to another Service.
 	mains := where(w.objects, func(m *object) bool { return m.kind == ingress })
 	if o.kind == ingress && len(mains) > 0 && w.oneIn(8) {
 		main := pick(w, mains...)
@@ -206,8 +225,8 @@ func (w *world) createRoute() {
 	w.objects = append(w.objects, o)
 }
 
-// applyFocus replaces the filters of a new route with either the focus alone or none. It protects one third of the first routes, which
-// usually serve "/", and two thirds of the others.
+// applyFocus either protects a new route with w.focus as its only filter, or removes its filters. The world's first route, which usually
+// serves "/", is protected with a probability of 1/3. Every later route is protected with a probability of 2/3.
 func (w *world) applyFocus(o *object) {
 	protected := w.oneIn(3)
 	if w.routesCreated != 1 {
@@ -223,6 +242,8 @@ func (w *world) applyFocus(o *object) {
 	}
 }
 
+// drawHosts returns random hostnames for a route, where "" means that the route names no host. Most routes get a.<domain>, so that their
+// rules overlap. The choice "a b" gives two hostnames.
 func (w *world) drawHosts(k kind) []string {
 	if w.number == 0 {
 		return []string{""}
@@ -244,14 +265,15 @@ const acme = "/.well-known/acme-challenge"
 func (w *world) lengthen(path string) string {
 	padding := strings.Repeat("7", 130)
 	switch w.number % 3 {
-	case 1:
+	case 1: // these segments occur in both rules and requests
 		return strings.NewReplacer("/admin", "/"+padding+"admin", "/api", "/"+padding+"api").Replace(path)
-	case 2:
+	case 2: // these segments occur only in requests
 		return strings.NewReplacer("/7", "/7"+padding, "/x", "/x"+padding).Replace(path)
 	}
 	return path
 }
 
+// addRule inserts a random rule at a random position, unless the object already has a rule with the same path.
 func (w *world) addRule(o *object) {
 	r := rule{match: pick(w, prefix, prefix, prefix, exact), backends: w.drawBackends(o),
 		path: pick(w, "/", "/", "/admin", "/admin", "/admin", "/admin/pub", "/admin/pub", "/api", "/api/v1", "/queues", acme)}
@@ -278,7 +300,8 @@ func (w *world) drawBackends(o *object) []string {
 	switch {
 	case o.canary:
 		return []string{o.namespace + "/canary"}
-	// reaching this Service proves that one of this namespace's rules matched
+	// Routes of the first namespace may use the second namespace's "app", but never its "web". So a request that reaches this "web"
+	// must have matched a route that is subject to the delegation.
 	case w.delegated != nil && o.namespace == w.namespaces[1]:
 		return []string{o.namespace + "/web"}
 	case w.oneIn(25):
@@ -291,14 +314,17 @@ func (w *world) drawBackends(o *object) []string {
 	return []string{o.namespace + pick(w, "/app", "/web")}
 }
 
+// onObject reports whether a filter is set on a whole object, for example by an annotation, rather than in a rule or in headgate.yaml.
 func onObject(f *filter) bool { return f.inRule == "" && f.setting == "" }
-func onRule(f *filter) bool   { return f.inRule != "" }
+
+// onRule reports whether a filter is set in a single rule of an HTTPRoute.
+func onRule(f *filter) bool { return f.inRule != "" }
 
 // withFilter returns present plus one random filter, unless the new filter conflicts with the others. place is onObject or onRule.
 func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
 	fitting := where(slices.Concat(filters, w.policyFilters), func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
 	often := where(fitting, func(f *filter) bool { return f.often })
-	f := pick(w, slices.Concat(fitting, often, often)...)
+	f := pick(w, slices.Concat(fitting, often, often)...) // filters that are marked "often" are three times as likely
 	if slices.Contains(fitting, w.focus) && !w.oneIn(4) {
 		f = w.focus
 	}
@@ -318,8 +344,14 @@ func (w *world) addMistake(o *object) {
 		acceptedByAPIServer = w.oneIn(2) && isRouteOrSecret
 	}
 	possible := where(mistakes, func(m *mistake) bool {
-		return strings.Contains(text, m.original) && strings.Contains(text, m.needs) && m.folderOnly != acceptedByAPIServer
+		// m.original is the text that the mistake replaces.
+		fitsManifest := strings.Contains(text, m.original) && strings.Contains(text, m.needs)
+		if acceptedByAPIServer {
+			return fitsManifest && !m.folderOnly
+		}
+		return fitsManifest && m.folderOnly
 	})
+	// In a focused world, usually prefer a mistake in the annotations of the focus.
 	if w.focus != nil && !w.oneIn(4) {
 		written := objectAnnotations(&object{filters: []*filter{w.focus}})
 		own := where(possible, func(m *mistake) bool { return strings.Contains(written, m.original) })
@@ -330,14 +362,20 @@ func (w *world) addMistake(o *object) {
 	}
 }
 
+// advance makes the one or two edits of a test step. Step 0 tests the initial objects, so it edits nothing.
 func (w *world) advance(step int) {
 	w.step = step
-	for range ifElse(step == 0, 0, pick(w, 1, 1, 2)) {
+	editCount := pick(w, 1, 1, 2)
+	if step == 0 {
+		return
+	}
+	for range editCount {
 		w.edit()
 	}
 }
 
-// edit creates, deletes or changes one object.
+// edit creates, deletes or changes one object. Out of twelve edits, about two create a route, one deletes a route, three change a
+// dependency such as a Secret, and six change a route. A world never has more than five routes.
 func (w *world) edit() {
 	routing := w.routing()
 	n := w.IntN(12)
@@ -385,6 +423,12 @@ func (o *object) crossesNamespaces(r rule) bool {
 }
 
 // change replaces an object with a randomly edited version, which has a mistake about half of the time.
+// For a route, a random roll from 0 to 9 selects the edit:
+//   - 0 to 2 add a filter. In an HTTPRoute, 0 also removes the first filter of the changed rule.
+//   - 3 removes the object's first filter, or adds a filter if there is none.
+//   - 4 changes the hostnames.
+//   - 5 and 6 remove a rule, or add one if only one is left.
+//   - 7 to 9 add a rule.
 func (w *world) change(old *object) {
 	o := new(*old)
 	o.rules = slices.Clone(old.rules)
@@ -393,7 +437,8 @@ func (w *world) change(old *object) {
 	o.mistake = nil
 	roll := w.IntN(10)
 	if w.focus != nil && w.oneIn(2) {
-		roll = pick(w, 1, 5, 9) // selects one of the cases below: add a filter, remove a rule, or add a rule
+		const addFilterRoll, removeRuleRoll, addRuleRoll = 1, 5, 9
+		roll = pick(w, addFilterRoll, removeRuleRoll, addRuleRoll)
 	}
 	hasOnlyTwoVariants := o.kind == secret || o.kind == grant || o.kind == edgePolicy
 	switch {

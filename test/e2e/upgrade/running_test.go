@@ -25,6 +25,7 @@ func ingressWithPolicy(name, spec string) string {
 }
 
 // beginRequest sends a request without the blank line that ends its headers. The returned function completes it and checks the status.
+// Every request carries the API key of the consumer bob.
 func beginRequest(t *testing.T, g *product.Gateway, hostname string) (expect func(status int)) {
 	t.Helper()
 	conn, err := new(net.Dialer).DialContext(t.Context(), "tcp", g.HTTP)
@@ -57,6 +58,7 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	for i := range 200 {
 		fmt.Fprintf(&consumers, "consumer-number-%d, ", i)
 	}
+	// Each entry of the Secret "keys" is an API key. The entry's name, such as bob, becomes the claim "sub" of the authenticated client.
 	admitting := func(consumer string) string {
 		return "authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [" + consumers.String() + consumer + "]}}]"
 	}
@@ -68,16 +70,22 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 	g.Binary = cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
 	g.Start()
 	g.Settle(t)
-	expectForBob := beginRequest(t, g, "for-bob")
-	expectForAnn := beginRequest(t, g, "for-ann")
-	beginRequest(t, g, "quota")(http.StatusOK)
+	sendAndExpect := func(hostname string, status int) {
+		t.Helper()
+		finish := beginRequest(t, g, hostname)
+		finish(status)
+	}
+	// These two requests stay incomplete until the new daemon runs.
+	finishAllowedRequest := beginRequest(t, g, "for-bob")
+	finishDeniedRequest := beginRequest(t, g, "for-ann")
+	sendAndExpect("quota", http.StatusOK) // uses up the quota of one request per month
 
 	g.Kill() // unlike Stop, this leaves the proxy running
 	g.Binary = product.Binary()
 	g.Start()
 	g.Settle(t)
-	expectForBob(http.StatusOK)
-	expectForAnn(http.StatusForbidden)
-	beginRequest(t, g, "for-bob")(http.StatusOK)
-	beginRequest(t, g, "quota")(http.StatusTooManyRequests)
+	finishAllowedRequest(http.StatusOK)
+	finishDeniedRequest(http.StatusForbidden)
+	sendAndExpect("for-bob", http.StatusOK)
+	sendAndExpect("quota", http.StatusTooManyRequests) // the quota's counter has survived
 }

@@ -80,8 +80,8 @@ func TestNamespacedRoles(t *testing.T) {
 	cluster.Apply(t, tlsSecretManifest(certs, "wildcard"))
 	cluster.Apply(t, tlsSecretManifest(certs, "private"))
 	settings := newConfig("", []string{shop, blog}, certs+"/wildcard")
-	const headgateVersion = "test"
-	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), headgateVersion)))
+	const commandLine = "test" // appears only in the header comment of the YAML
+	cluster.Apply(t, string(rbac.YAML(rbac.From(settings), commandLine)))
 	settings.Kubeconfig = cluster.ServiceAccountKubeconfig(t, "headgate-system", "headgate")
 	awaitRoles(t, settings.Kubeconfig, rbac.Rules(rbac.From(settings)))
 

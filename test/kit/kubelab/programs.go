@@ -1,6 +1,7 @@
 // Package kubelab runs a complete Kubernetes cluster from the upstream programs: etcd, the control plane, and nodes with kubelet,
-// kube-proxy and containerd. Each machine has namespaces of its own, and can lose its power. `make test-kubernetes` and
-// `make bench-control-plane` use it. For a test that needs only an API server, test/kit/apiserver is much cheaper.
+// kube-proxy and containerd. Each simulated machine has its own Linux namespaces, and a test can simulate its power failure.
+// `make test-kubernetes` and `make bench-control-plane` use this package. For a test that needs only an API server, test/kit/apiserver
+// is much cheaper.
 package kubelab
 
 import (
@@ -17,6 +18,8 @@ import (
 const Newest = "1.34"
 
 // downloadScript fills the folder $0 with release $1. Debian's packages are only unpacked, so they start no system service.
+// Their programs are then linked into $0/bin, next to those from conda-forge. The lock on file descriptor 9 makes parallel test processes
+// wait for each other, and the file "complete" marks a finished download.
 const downloadScript = `mkdir -p "${0%/*}"
 exec 9>"$0.lock"
 flock 9
@@ -50,7 +53,8 @@ func folderOf(release string) string {
 // Program returns the path of a downloaded program, such as "kubectl".
 func Program(release, name string) string { return filepath.Join(folderOf(release), "bin", name) }
 
-// Cgroups returns an error unless the host provides the cgroups that nodes need. Pass it to package needs to skip a test.
+// Cgroups returns an error unless the host provides the cgroups that nodes need.
+// To skip tests on other hosts, pass the result to a function such as needs.OrSkipPackage.
 func Cgroups() error {
 	folders, err := ownCgroups()
 	if err != nil {
@@ -59,6 +63,7 @@ func Cgroups() error {
 	if folders["memory"] == "" {
 		return errors.New("the nodes of the test cluster need cgroup v1: boot this machine with systemd.unified_cgroup_hierarchy=0")
 	}
+	// Check that this process may create cgroups, by creating one and removing it again.
 	trial, err := os.MkdirTemp(folders["memory"], "headgate-")
 	if err != nil {
 		return fmt.Errorf("the nodes of the test cluster need cgroups of their own: %w", err)
@@ -67,14 +72,21 @@ func Cgroups() error {
 }
 
 // ownCgroups returns the folder of this process in each hierarchy of cgroup v1.
+// For example, the line "4:memory:/user.slice" in /proc/self/cgroup maps "memory" to /sys/fs/cgroup/memory/user.slice.
 func ownCgroups() (map[string]string, error) {
 	text, err := os.ReadFile("/proc/self/cgroup")
 	folders := map[string]string{}
 	for line := range strings.Lines(string(text)) {
-		if fields := strings.SplitN(strings.TrimSpace(line), ":", 3); len(fields) == 3 && fields[1] != "" {
-			hierarchy := strings.TrimPrefix(fields[1], "name=")
-			folders[hierarchy] = filepath.Join("/sys/fs/cgroup", hierarchy, fields[2])
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3)
+		if len(fields) != 3 {
+			continue
 		}
+		controllers, cgroupPath := fields[1], fields[2]
+		if controllers == "" {
+			continue // this line belongs to cgroup v2
+		}
+		hierarchy := strings.TrimPrefix(controllers, "name=") // a hierarchy without controllers appears as "name=systemd", for example
+		folders[hierarchy] = filepath.Join("/sys/fs/cgroup", hierarchy, cgroupPath)
 	}
 	return folders, err
 }

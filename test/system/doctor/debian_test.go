@@ -28,14 +28,25 @@ func debianRootFS(t *testing.T) string {
 
 // enterDebian makes the host run all later commands in a writable overlay of rootFS, in a separate mount namespace.
 // It also starts D-Bus there, which firewalld needs.
+//
+// The host is a network namespace that simulates a gateway machine. h.run and h.sh run a command in it, with h.commandPrefix prepended,
+// and wait for the result. h.Run starts a named background process, and does not add that prefix.
 func (h *firewalledHost) enterDebian(t *testing.T, rootFS string) {
 	t.Helper()
 	// The script's arguments are a temporary folder ($0), rootFS ($1), the folder with the hosts' files ($2) and the headgate binary ($3).
-	const script = `mount -t tmpfs none "$0"; cd "$0"; mkdir upper work root
+	// The loop makes $2 and the binary's directory available in the chroot, under the same paths.
+	const script = `mount -t tmpfs none "$0"
+		cd "$0"
+		mkdir upper work root
 		mount -t overlay -o "lowerdir=$1,upperdir=upper,workdir=work" none root
-		mount -t proc none root/proc; mount --bind /dev root/dev
-		for dir in "$2" "${3%/*}"; do mkdir -p "root$dir"; mount --bind "$dir" "root$dir"; done
-		mkdir -p root/run/dbus; exec chroot root dbus-daemon --system --nofork --nopidfile`
+		mount -t proc none root/proc
+		mount --bind /dev root/dev
+		for dir in "$2" "${3%/*}"; do
+			mkdir -p "root$dir"
+			mount --bind "$dir" "root$dir"
+		done
+		mkdir -p root/run/dbus
+		exec chroot root dbus-daemon --system --nofork --nopidfile`
 	dbus := h.Run(t, "dbus", "unshare", "--mount", "sh", "-ec", script, t.TempDir(), rootFS, filepath.Dir(h.Dir()), binary)
 	pid := strconv.Itoa(dbus.PID())
 	netns.Eventually(t, viplab.WaitTimeout, "D-Bus listens", func() bool {
@@ -46,6 +57,7 @@ func (h *firewalledHost) enterDebian(t *testing.T, rootFS string) {
 		_, err := os.Stat("/proc/" + pid + "/root/run/dbus/system_bus_socket")
 		return err == nil && root != "/" // before the chroot, the path leads to the test machine's own socket
 	})
+	// Later commands join the namespaces and the root directory of the D-Bus process.
 	h.commandPrefix = []string{"nsenter", "--target", pid, "--net", "--mount", "--root", "--wd", "env", "-i", "PATH=/usr/sbin:/usr/bin"}
 }
 

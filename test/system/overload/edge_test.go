@@ -32,6 +32,8 @@ type edge struct {
 	site *flood.Site
 }
 
+// startEdge starts a gateway with the given number of nginx workers, and waits until it serves both applications.
+// settings is additional YAML for headgate.yaml.
 func startEdge(t *testing.T, workers int, settings string) edge {
 	proxy := fmt.Sprintf("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: %d, workerConnections: %d}\n",
 		workers, workerConnections)
@@ -43,6 +45,7 @@ func startEdge(t *testing.T, workers int, settings string) edge {
 	return gateway
 }
 
+// client returns a client that connects from sourceIP. flood.HTTP1 uses the plain HTTP listener, and every other protocol uses TLS.
 func (e edge) client(protocol flood.Protocol, sourceIP string) flood.Client {
 	if protocol == flood.HTTP1 {
 		return flood.Client{Proxy: e.HTTP, Protocol: protocol, SourceIP: sourceIP}
@@ -67,7 +70,8 @@ func mustGet(t *testing.T, client flood.Client, application string) {
 	}
 }
 
-// floodInBatches calls add for eight flooding clients at a time. After each batch, a request of the neighbour must succeed.
+// floodInBatches builds up a flood with the given total number of clients. Each call of add must start count more of them.
+// After each such batch, a request of the neighbour must succeed.
 func floodInBatches(t *testing.T, neighbour flood.Client, clients int, add func(count int)) {
 	t.Helper()
 	const batchSize = 8
@@ -96,7 +100,7 @@ func (e edge) expectUndisturbed(t *testing.T, neighbour flood.Client, webSockets
 	}
 }
 
-// floodHungBackend sends requests that depend on the hung backend.
+// floodHungBackend sends requests to an application that depends on the backend that never responds.
 // Each request must either wait at that backend, or be shed with 503 and Retry-After.
 func (e edge) floodHungBackend(t *testing.T, client flood.Client, application string, requests int) {
 	t.Helper()
