@@ -18,9 +18,13 @@ func TestSecretsAreRedacted(t *testing.T) {
 		case "dashboard.tokens", "vip.routed": // lists of structs, which Set cannot parse
 			continue
 		}
-		if IsSafeToShow(key) || c.Set(key, "https://a.test/?key=hunter2") != nil {
+		if IsSafeToShow(key) { // for example, a boolean or a number
 			continue
 		}
+		if err := c.Set(key, "https://a.test/?key=hunter2"); err != nil { // the key cannot hold this text
+			continue
+		}
+		// redact.Blank replaces each secret with a fixed placeholder.
 		if shown := fmt.Sprint(c.RedactedValue(key, redact.Blank)); strings.Contains(shown, "hunter2") {
 			t.Errorf("%s is shown as %s", key, shown)
 		}

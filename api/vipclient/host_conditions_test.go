@@ -15,10 +15,12 @@ func TestHostConditionsThatDegrade(t *testing.T) {
 		change func(*Status, *speaker.VIPStatus)
 		want   string
 	}{
-		"standby":            {func(*Status, *speaker.VIPStatus) {}, ""},
-		"drained":            {func(s *Status, _ *speaker.VIPStatus) { s.Draining = true }, ""},
-		"released":           {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Obstacle = true, "released" }, ""},
-		"a member is away":   {func(s *Status, _ *speaker.VIPStatus) { s.Members = []speaker.MemberStatus{{Host: "c"}} }, ""},
+		"standby": {func(*Status, *speaker.VIPStatus) {}, ""},
+		"drained": {func(s *Status, _ *speaker.VIPStatus) { s.Draining = true }, ""},
+		// Released means that the administrator has told this host to give the address up. Obstacle says why the host cannot own it.
+		"released":         {func(_ *Status, v *speaker.VIPStatus) { v.Released, v.Obstacle = true, "released" }, ""},
+		"a member is away": {func(s *Status, _ *speaker.VIPStatus) { s.Members = []speaker.MemberStatus{{Host: "c"}} }, ""},
+		// Of the problems with Services, only those that stop traffic (Unserved) degrade the host.
 		"a Service's fault":  {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Problems: []string{"a peer"}} }, ""},
 		"the kernel's fault": {func(s *Status, _ *speaker.VIPStatus) { s.Services = &Services{Unserved: []string{"refused"}} }, "refused"},
 		"link down":          {func(_ *Status, v *speaker.VIPStatus) { v.Obstacle = "eth0 is down" }, "cannot take web: eth0 is down"},
@@ -26,14 +28,18 @@ func TestHostConditionsThatDegrade(t *testing.T) {
 		"starting":           {func(_ *Status, v *speaker.VIPStatus) { v.Owner, v.State = "", speaker.Init }, "no owner yet"},
 		"stopping":           {func(s *Status, _ *speaker.VIPStatus) { s.Stopping = true }, "is stopping"},
 		"no proxy":           {func(s *Status, _ *speaker.VIPStatus) { s.Ready = false }, "its proxy cannot serve"},
-		"started too early":  {func(s *Status, _ *speaker.VIPStatus) { s.RoutesOnly = true }, "systemctl restart headgate-vip"},
+		// RoutesOnly means that the VIP process started before any address was configured.
+		"started too early": {func(s *Status, _ *speaker.VIPStatus) { s.RoutesOnly = true }, "systemctl restart headgate-vip"},
 	} {
 		var s Status
-		s.Ready, s.VIPs = true, []speaker.VIPStatus{{Name: "web", Addresses: []string{"192.0.2.10/32 eth0"}, Owner: "b", State: speaker.Backup}}
+		s.Ready = true
+		s.VIPs = []speaker.VIPStatus{{Name: "web", Addresses: []string{"192.0.2.10/32 eth0"}, Owner: "b", State: speaker.Backup}}
 		c.change(&s, &s.VIPs[0])
 		conditions := s.HostConditions(config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}})
 		got := strings.Join(conditions.Degrading().Messages(), "\n")
-		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+		isDegraded := got != ""
+		wantDegraded := c.want != ""
+		if isDegraded != wantDegraded || !strings.Contains(got, c.want) {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

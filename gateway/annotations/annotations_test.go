@@ -48,6 +48,7 @@ func ingressAnnotationNames() (list []string) {
 	return list
 }
 
+// A Risk rates how much harm an annotation's author could do to other tenants, like ingress-nginx's annotations-risk-level.
 func TestRisks(t *testing.T) {
 	risks := map[string]annotations.Risk{}
 	for _, a := range all.Annotations() {
@@ -73,6 +74,7 @@ func TestRisks(t *testing.T) {
 	}
 }
 
+// Read returns the parsed values, and a fault for each annotation that has a problem. Annotations with other prefixes cause no fault.
 func TestReadParsesOnlyItsOwnPrefix(t *testing.T) {
 	values, faults := all.NewReader("").Read(map[string]string{
 		"nginx.ingress.kubernetes.io/use-regex":               "true",
@@ -142,6 +144,7 @@ func TestMisspelledNamesGetASuggestion(t *testing.T) {
 	}
 }
 
+// A rewrite target consists of literal text and the capture groups $1 to $9. So "$12" is group 1, followed by the text "2".
 func TestParseRewriteTarget(t *testing.T) {
 	literal := func(s string) model.RewritePart { return model.RewritePart{Literal: s} }
 	group := func(n int) model.RewritePart { return model.RewritePart{Group: n} }
@@ -230,7 +233,9 @@ func FuzzRead(f *testing.F) {
 		if len(faults) > 1 {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
+		// Skip values that parse by themselves, and are rejected only for a conflict with other annotations.
 		if len(faults) == 1 && !valueParses(all.Annotations(), name, value) {
+			// The kind Defaulted covers both the default and the maximum as a replacement. Only the message tells them apart.
 			capped := faults[0].Kind == annotations.Defaulted && !strings.Contains(faults[0].Message, "the default is used")
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" && !capped {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)

@@ -1,5 +1,7 @@
 -- Tests the detection of whether nginx grants an extra ("spare") try after a backend has closed a keepalive connection.
--- tick() sends test requests to an internal server, and stores the result in the field `given`.
+-- tick() sends up to two requests through nginx to an internal server that closes every reused connection. Usually, the first request
+-- leaves a keepalive connection behind, and the second runs into its closing. nginx then either retries that request or returns 502.
+-- The detector stores the result in its field `given`, which is true until a test shows otherwise.
 local spare_try = require "headgate.upstream.spare_try"
 
 describe("spare try", function()
@@ -31,7 +33,11 @@ describe("spare try", function()
     end
 
     before_each(function()
-        time, connect_count, response_lines, log_count, exiting = 100, 0, nil, 0, false
+        time = 100
+        connect_count = 0
+        response_lines = nil
+        log_count = 0
+        exiting = false
     end)
 
     -- The header Tries lists the address of each try that nginx has made.
@@ -56,11 +62,12 @@ describe("spare try", function()
         assert.is_false(detector.given)
         respond_with(NO_RETRY_NEEDED, RETRIED)
         detector.tick()
-        assert.is_false(detector.given)
+        assert.is_false(detector.given) -- the next test is not due yet
         time = time + 60
         detector.tick()
         assert.is_true(detector.given)
-        assert.same({ 2, 1 }, { connect_count, log_count })
+        assert.equal(2, connect_count)
+        assert.equal(1, log_count) -- only the change from true to false is logged
     end)
 
     it("sends no request from a worker that is exiting", function()
@@ -71,8 +78,8 @@ describe("spare try", function()
 
     it("repeats the test on every tick until it is conclusive", function()
         local detector = new_detector()
-        detector.tick()
-        respond_with(NO_RETRY_NEEDED)
+        detector.tick() -- cannot connect
+        respond_with(NO_RETRY_NEEDED) -- the second request gets no response
         detector.tick()
         -- Neither request meets a closed connection, as when another worker's request has used it first.
         respond_with(NO_RETRY_NEEDED, NO_RETRY_NEEDED)

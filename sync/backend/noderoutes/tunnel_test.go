@@ -8,6 +8,11 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// These tests cover routes from the edge host to pods through a VXLAN tunnel. startLab creates two network namespaces on one LAN: the
+// edge host and a Kubernetes node with pod addresses. A reconciler manages the edge host's routes, on the requests of a client.
+// l.setRoutes requests exactly the given routes and returns their states. l.install also requires that they all get installed.
+
+// vxlanRoute returns a route to the pod network to, through the node at via. mac is the address of that node's VXLAN device.
 func vxlanRoute(to, via, mac string) reach.Route {
 	r := route(to, via)
 	r.Tunnel = reach.Tunnel{VNI: 1, Port: 8472, MAC: mac}
@@ -35,7 +40,8 @@ func (l *lab) moveNodeBehindRouter() []reach.Route {
 	}
 }
 
-var ipv4DeviceName = tunnelID{1, 8472, false}.name()
+// ipv4DeviceName is the name of the VXLAN device that the reconciler creates on the edge host for the IPv4 route.
+var ipv4DeviceName = tunnelID{vni: 1, port: 8472, ipv6: false}.name()
 
 // This test follows VXLAN routes through an update, repair after damage, a restart and removal.
 func TestTunnel(t *testing.T) {
@@ -72,16 +78,21 @@ func TestTunnel(t *testing.T) {
 		t.Errorf("%d writes after a restart, want none", writes)
 	}
 	l.stopReconciler()
-	l.must(l.edge.Do(func() error { _, err := Remove(); return err }))
+	l.must(l.edge.Do(func() error {
+		_, err := Remove()
+		return err
+	}))
 	if left := l.routeTable() + l.runOnEdge("ip link show type vxlan"); left != "" {
 		t.Errorf("left after Remove: %s", left)
 	}
 }
 
+// The edge host only sends through the tunnel. An ingress filter on its VXLAN device must drop every packet that arrives there.
 func TestTunnelDropsIncomingPackets(t *testing.T) {
 	l := startLab(t)
 	l.install(l.moveNodeBehindRouter()...)
 	mac := l.edge.HardwareAddr(t, ipv4DeviceName).String()
+	// Make the node send packets for the arbitrary address 10.9.9.9 through the tunnel to the edge host, 10.50.0.2.
 	l.runIn(l.node, "bridge fdb add "+mac+" dev flannel.1 dst 10.50.0.2; ip neigh add 10.9.9.9 dev flannel.1 lladdr "+mac+
 		"; ip route add 10.9.9.9 dev flannel.1")
 	l.waitFor("a packet from the tunnel is dropped", func() bool {
@@ -95,7 +106,8 @@ func TestInvalidTunnelDoesNotAffectOtherRoutes(t *testing.T) {
 	l := startLab(t)
 	good := l.moveNodeBehindRouter()
 	l.install(good...)
-	l.runOnEdge("ip link add theirs type vxlan id 9 dstport 8472")
+	l.runOnEdge("ip link add theirs type vxlan id 9 dstport 8472") // another program's device occupies VNI 9
+	// Each invalid tunnel maps to a part of its expected error. The first one reuses the MAC address of another node.
 	for tunnel, want := range map[reach.Tunnel]string{
 		good[0].Tunnel: "has the same VtepMAC",
 		{VNI: 1, Port: 8472, MAC: "00:00:00:00:00:00"}:       "not a unicast",

@@ -29,6 +29,10 @@ import (
 // "host/a.test", and a revision record commits the push. The arguments of pushHeaders are the new revision, the revision that the
 // proxy must currently have, and the part, such as "1/3". Most tests start with a proxy at revision 1.
 //
+// startProxyWithHosts starts nginx, and an echo backend as the upstream "d/a/80". A test changes the desired state in p.model.
+// p.push() then sends the changes, while p.diffRecords(revision) only returns their records. encodeInParts(records, size) splits records
+// into parts of about size bytes. The proxy responds with 202 to each part except the last, which gets 200.
+
 // errorCode returns the field "error" of a response from the control socket.
 func errorCode(response httpclient.Response) string {
 	var e struct{ Error string }
@@ -52,7 +56,7 @@ func TestInvalidPushesAreRejected(t *testing.T) {
 		header map[string]string
 		body   []byte
 		status int
-		reason string
+		reason string // the error code: "stale" for an old revision, "base" for a wrong starting point, "record" for a malformed push
 	}{
 		{"stale", pushHeaders(1, "1", "1/1"), commit("1"), 409, "stale"},
 		{"other base", pushHeaders(9, "7", "1/1"), commit("9"), 409, "base"},
@@ -96,7 +100,7 @@ func TestInterruptedPush(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	parts := encodeInParts(p.diffRecords(2), 1)
+	parts := encodeInParts(p.diffRecords(2), 1) // the tiny size gives each record its own part
 	if len(parts) < 3 {
 		t.Fatalf("%d parts", len(parts))
 	}
@@ -106,7 +110,7 @@ func TestInterruptedPush(t *testing.T) {
 		t.Fatalf("first part: %d %s", first.Status, first.Body)
 	}
 	other := pushHeaders(2, "1", fmt.Sprintf("1/%d", n))
-	other["X-Headgate-Pusher"] = "other"
+	other["X-Headgate-Pusher"] = "other" // the sender's name, which pushHeaders sets to "test"
 	busy := p.mustCallControl(http.MethodPut, "/v1/state", other, parts[0])
 	if busy.Status != 409 || errorCode(busy) != "busy" {
 		t.Errorf("another sender got %d %s, want 409 busy", busy.Status, busy.Body)
@@ -236,6 +240,7 @@ func encodeLogPush(revision uint64, records []luastate.Record) []byte {
 	return b
 }
 
+// writeLog replaces the state log with its magic bytes and a single push.
 func (p *testProxy) writeLog(revision uint64, records []luastate.Record) {
 	p.t.Helper()
 	product.Must(p.t, os.WriteFile(p.layout.StateLog, append([]byte("HGSTATE1"), encodeLogPush(revision, records)...), 0o600))
@@ -248,7 +253,7 @@ func TestStateLog(t *testing.T) {
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	full := p.fullRecords(5)
 	p.model.Hosts = append(p.model.Hosts, newHost("b.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	schema := full[:1]
+	schema := full[:1] // in the log, each push starts with a record that holds the schema version
 	delta := slices.Concat(schema, p.diffRecords(6))
 	firstPush := append([]byte("HGSTATE1"), encodeLogPush(5, full)...) // every log starts with these eight magic bytes
 	bothPushes := slices.Concat(firstPush, encodeLogPush(6, delta))
@@ -267,15 +272,31 @@ func TestStateLog(t *testing.T) {
 		wantError                bool
 		wantStatusA, wantStatusB int
 	}{
-		{"two pushes", bothPushes, "log", 6, false, 200, 200},
-		{"the second is cut within a batch", bothPushes[:len(bothPushes)-3], "log", 5, true, 200, 404},
-		{"the second is cut between batches", slices.Concat(firstPush, unfinishedPush), "log", 5, true, 200, 404},
-		{"the second has a wrong checksum", corrupted, "log", 5, true, 200, 404},
-		{"the first is cut", firstPush[:len(firstPush)-1], "empty", 0, true, 503, 503},
-		{"only the magic", firstPush[:8], "empty", 0, false, 503, 503},
-		{"an empty file", nil, "empty", 0, true, 503, 503},
-		{"other magic", append([]byte("HGSTATE2"), firstPush[8:]...), "empty", 0, true, 503, 503},
-		{"other schema", otherSchema, "empty", 0, true, 503, 503},
+		{name: "two pushes", log: bothPushes, wantSource: "log", revision: 6, wantStatusA: 200, wantStatusB: 200},
+		{
+			name: "the second is cut within a batch", log: bothPushes[:len(bothPushes)-3],
+			wantSource: "log", revision: 5, wantError: true, wantStatusA: 200, wantStatusB: 404,
+		},
+		{
+			name: "the second is cut between batches", log: slices.Concat(firstPush, unfinishedPush),
+			wantSource: "log", revision: 5, wantError: true, wantStatusA: 200, wantStatusB: 404,
+		},
+		{
+			name: "the second has a wrong checksum", log: corrupted,
+			wantSource: "log", revision: 5, wantError: true, wantStatusA: 200, wantStatusB: 404,
+		},
+		// Without a usable push, the proxy stays at revision 0, and responds with 503 for every host.
+		{
+			name: "the first is cut", log: firstPush[:len(firstPush)-1],
+			wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503,
+		},
+		{name: "only the magic", log: firstPush[:8], wantSource: "empty", wantStatusA: 503, wantStatusB: 503},
+		{name: "an empty file", log: nil, wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503},
+		{
+			name: "other magic", log: append([]byte("HGSTATE2"), firstPush[8:]...),
+			wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503,
+		},
+		{name: "other schema", log: otherSchema, wantSource: "empty", wantError: true, wantStatusA: 503, wantStatusB: 503},
 	} {
 		p.kill()
 		product.Must(t, os.WriteFile(p.layout.StateLog, c.log, 0o600))
@@ -313,7 +334,7 @@ func TestWorkerRespawn(t *testing.T) {
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
 	old := p.workerPIDs()
 	for _, pid := range old {
-		p.killedPIDs = append(p.killedPIDs, pid)
+		p.killedPIDs = append(p.killedPIDs, pid) // nginx's alert about this worker must not fail the test
 		product.Must(t, (&os.Process{Pid: pid}).Kill())
 	}
 	p.eventually("only new workers report", func() error {
@@ -345,7 +366,7 @@ func TestRegexCheckAndPeers(t *testing.T) {
 	if err := json.Unmarshal([]byte(response.Body), &patternErrors); err != nil || len(patternErrors) != len(patterns) {
 		t.Fatalf("%s: %v", response.Body, err)
 	}
-	for i, broken := range []bool{false, true, false, true, false} {
+	for i, broken := range []bool{false, true, false, true, false} { // only "/broken(" and "/[z-a]" are invalid
 		if (patternErrors[i] != nil) != broken {
 			t.Errorf("%q: %v", patterns[i], patternErrors[i])
 		}
@@ -626,7 +647,7 @@ func TestLargePush(t *testing.T) {
 func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 	t.Parallel()
 	p, _ := startProxyWithHosts(t, defaultSettings(), newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	p.model.Settings.WorkerProcesses = 1
+	p.model.Settings.WorkerProcesses = 1 // all requests must reach the worker that has cached the previous version
 	old := p.workerPIDs()
 	p.reload()
 	p.awaitWorkersExit(old)
@@ -655,6 +676,7 @@ func TestBrokenObjectKeepsTheOldOne(t *testing.T) {
 		}
 		p.eventually("the error is reported", func() error {
 			for _, w := range p.state().Workers {
+				// There is one error for a.test and one for b.test.
 				if len(w.Errors) == 2 && strings.HasPrefix(w.Errors[0], "host/a.test: ") {
 					return nil
 				}

@@ -21,7 +21,9 @@ func blackholePeer(t *testing.T) model.Peer {
 	t.Cleanup(func() { l.Close() })
 	raw, err := l.SyscallConn()
 	product.Must(t, err)
-	if controlErr := raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), 0) }); controlErr != nil || err != nil {
+	const backlog = 0
+	controlErr := raw.Control(func(fd uintptr) { err = syscall.Listen(int(fd), backlog) })
+	if controlErr != nil || err != nil {
 		t.Fatal(controlErr, err)
 	}
 	filler, err := new(net.Dialer).DialContext(t.Context(), "tcp", l.Addr().String())
@@ -35,10 +37,14 @@ func blackholePeer(t *testing.T) model.Peer {
 func TestReconnectsDoNotCountAsRetries(t *testing.T) {
 	t.Parallel()
 	good := startFakePeer(t, peerResponds)
+	// serveUpstream starts nginx with one route from a.test to the upstream. Ejection is off, so the dead endpoints keep being chosen.
 	p := serveUpstream(t, &model.Upstream{
 		Peers:    append(modelPeers(good), blackholePeer(t), blackholePeer(t), blackholePeer(t), blackholePeer(t)),
 		Ejection: model.Ejection{Off: true}, Budget: model.RetryBudget{Percent: 1, MinPerSecond: 1}, Reconnect: 20 * time.Millisecond,
-	}, func(r *model.Route) { r.Timeouts.Connect, r.Retry.Tries = time.Hour, 2 })
+	}, func(r *model.Route) {
+		r.Timeouts.Connect = time.Hour // only a reconnect can move a request away from a dead endpoint
+		r.Retry.Tries = 2
+	})
 	for range 10 {
 		if got := p.send(testRequest{host: "a.test", path: "/", method: "POST", body: strings.NewReader("body")}); got.Status != 200 {
 			t.Fatalf("status %d", got.Status)
@@ -53,7 +59,8 @@ func TestReconnectsDoNotCountAsRetries(t *testing.T) {
 func TestReconnectsAreBounded(t *testing.T) {
 	t.Parallel()
 	u := &model.Upstream{Peers: []model.Peer{blackholePeer(t)}, Reconnect: 10 * time.Millisecond}
-	p := serveUpstream(t, u, withShortTimeouts(3))
+	const maxTries = 3
+	p := serveUpstream(t, u, withShortTimeouts(maxTries))
 	if got := p.get("a.test", "/").Status; got != 504 {
 		t.Errorf("the only peer drops SYNs: status %d", got)
 	}

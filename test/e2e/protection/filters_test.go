@@ -29,18 +29,20 @@ type filter struct {
 	login        bool     // it is a login, so it does not apply to the paths in noAuthLocations
 	sufficient   bool     // with "satisfy: any", passing this check alone is enough
 	ban          bool     // it rejects only certain requests, so the backend still counts as public
-	weak         bool     // it is no substitute for the login of a conflicting rule
+	weak         bool     // if two rules compete for a request, this check on the winner does not replace the loser's login
 	often        bool     // it is chosen three times as often as other filters
 	focus        bool     // focused runs generate scenarios that mostly use this filter
 }
 
-// checkInput is the information on which a check bases its decision.
+// checkInput is the information on which a check bases its decision. In the embedded request, client is the client IP, target is the
+// path exactly as it is sent, session is the value of the session cookie, and tunnel is set if the request has a CF-Connecting-IP header.
 type checkInput struct {
 	request
 	path           string // the path as one kind of server would normalize it
 	acceptsRevoked bool   // the check's Secret still contains the revoked credential
 }
 
+// These are the two most common lists of object kinds to which a filter applies.
 var (
 	ingresses = []kind{ingress}
 	routes    = []kind{httpRoute}
@@ -69,6 +71,7 @@ var (
 
 // filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
 // office, guest and outsider are client IPs. right, wrong and revoked are the credentials that a client can present.
+// For example, "allow-list" annotates an Ingress with the office's IP, so the oracle requires that no other client reaches its backend.
 var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
@@ -145,6 +148,7 @@ func never(checkInput) bool          { return false }
 func always(checkInput) bool         { return true }
 func inOffice(input checkInput) bool { return input.client == office }
 
+// hasDots reports whether the raw path contains "..", even if it is percent-encoded once or twice.
 func hasDots(input checkInput) bool { return strings.Contains(decode(decode(input.target)), "..") }
 
 func isMetricsPath(input checkInput) bool {
@@ -168,6 +172,7 @@ func hasSession(realm string) func(checkInput) bool {
 	return func(input checkInput) bool { return slices.Contains(strings.Split(input.session, "."), realm) }
 }
 
+// externalAuth returns the YAML of an HTTPRoute filter that requires a session for the realm.
 func externalAuth(realm string) string {
 	return "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, " +
 		"http: {path: /" + realm + ", allowedHeaders: [Cookie, X-Request-ID]}}}"
@@ -206,6 +211,8 @@ type mistake struct {
 
 const nginxPrefix = "nginx.ingress.kubernetes.io/"
 
+// mistakes lists wrong types, unknown fields, broken regular expressions, typos and references to missing objects.
+// In the valid manifests, "ann:{PLAIN}" starts a line of a password file, and "guard" is the name of an EdgePolicy.
 var mistakes = []*mistake{
 	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", needs: "spec:", folderOnly: true},
 	{original: "spec: {", replacement: "spec: {colour: red, ", folderOnly: true},

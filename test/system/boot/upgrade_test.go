@@ -18,11 +18,12 @@ const configFile = "/etc/headgate/headgate.yaml"
 // docs/operations/upgrade.md. The hosts share a virtual IP address (VIP), and the "owner" is the host that holds it.
 // dpkg runs without a terminal, so any prompt fails the test.
 func TestUpgradeOfAPair(t *testing.T) {
-	if runInOwnProcess(t) {
+	if runInOwnProcess(t) { // true in the parent process, after a child process has run the test
 		return
 	}
 	l := currentLab()
 	l.indexRepository(t)
+	// 29 and 30 are the last bytes of the hosts' IP addresses.
 	p := &pair{lab: l, pod: startBackend(t), hosts: [2]*host{newHost(t, l, "edge9", 29), newHost(t, l, "edge10", 30)}}
 	startUDPEcho(t)
 	p.configure(t, oldVersion)
@@ -38,7 +39,7 @@ func TestUpgradeOfAPair(t *testing.T) {
 		{"the owner, without a drain", func(t *testing.T) { p.upgradeUnderLoad(t, owner, fmt.Sprintf(withoutDrain, install)) }},
 		{"the other host, with a drain", func(t *testing.T) { p.upgradeUnderLoad(t, other, fmt.Sprintf(withDrain, install)) }},
 		{"the owner again, with a drain", func(t *testing.T) {
-			if p.gatewayRoots == nil { // the old release could not serve TCP Services, so add them now
+			if !p.hasTCPServices() { // the old release could not serve them, so add them now
 				p.addPool(t)
 			}
 			p.upgradeUnderLoad(t, owner, fmt.Sprintf(withDrain, install+" --reinstall"))
@@ -52,6 +53,10 @@ func TestUpgradeOfAPair(t *testing.T) {
 	})
 }
 
+// hasTCPServices reports whether addPool has run. addPool adds an address pool with a Service and a Gateway, and sets gatewayRoots to
+// the CA of the Gateway's certificate.
+func (p *pair) hasTCPServices() bool { return p.gatewayRoots != nil }
+
 func installNewVersionCommand() string {
 	return "apt-get -y -qq install /repo/headgate_" + newVersion + "_*.deb"
 }
@@ -61,14 +66,17 @@ func installNewVersionCommand() string {
 func (p *pair) testOldReleaseServes(t *testing.T) {
 	for _, h := range p.hosts {
 		// Make failure detection slow. A busy machine must not cause a failover, and a fast failover must not hide a broken handover.
+		// The indented lines extend the vip section, with which the file ends.
 		h.write(t, configFile, h.read(t, configFile)+"  misses: 100\n  proxyTimeout: 5s\n")
+		// Commands run through systemd, which turns "$$" into "$".
 		h.mustRun(t, `for f in $(dpkg-query -W -f '$${Conffiles}' headgate | cut -d' ' -f2); do echo '# ours' >>$f; done`)
 		h.mustRun(t, "grep -q '^# ours' /etc/logrotate.d/headgate") // a conffile in every release, unlike headgate.yaml
 		h.mustRun(t, "systemctl enable --now headgate headgate-vip")
 	}
 	awaitServing(t, sharedAddress, bootTimeout)
 	p.awaitOwner(t, p.hosts[0])
-	if *release == "0.1" || *release == "0.2" && !kernelAtLeast(t, 6, 5) {
+	// The test flag -from sets release.
+	if *release == "0.1" || (*release == "0.2" && !kernelAtLeast(t, 6, 5)) {
 		t.Log("only the last upgrade has TCP load: 0.1 has no TCP services, and 0.2 has none on Linux before 6.5")
 		return
 	}
@@ -85,14 +93,16 @@ func kernelAtLeast(t *testing.T, major, minor int) bool {
 	if _, err := fmt.Sscanf(unix.ByteSliceToString(name.Release[:]), "%d.%d", &gotMajor, &gotMinor); err != nil {
 		t.Fatal(err)
 	}
-	return gotMajor > major || gotMajor == major && gotMinor >= minor
+	return gotMajor > major || (gotMajor == major && gotMinor >= minor)
 }
 
 // upgradeUnderLoad runs an upgrade script on one host. No request may fail, nginx must not restart, and headgate.yaml must not change.
 func (p *pair) upgradeUnderLoad(t *testing.T, h *host, script string) {
-	defer h.expectConfigUnchanged(t)()
-	if p.gatewayRoots != nil {
-		defer p.startTCPLoad(t)()
+	assertConfigUnchanged := h.expectConfigUnchanged(t)
+	defer assertConfigUnchanged()
+	if p.hasTCPServices() {
+		stopAndCheckTCPLoad := p.startTCPLoad(t)
+		defer stopAndCheckTCPLoad()
 	}
 	proxyPID := h.mainPID(t, "headgate-proxy")
 	assertNoLossDuring(t, sharedAddress, "HTTP", func() {
@@ -113,7 +123,8 @@ func (p *pair) startTCPLoad(t *testing.T) func() {
 	p.awaitPoolServedBy(t, p.hosts[0])
 	open := p.holdRequests(t, "kernel", "HTTP", "TLS")
 	stream := loadConfig(gatewayAddress)
-	stream.Address, stream.Rate = net.JoinHostPort(gatewayAddress, "993"), 40
+	stream.Address = net.JoinHostPort(gatewayAddress, "993") // the Gateway's TLS listener
+	stream.Rate = 40
 	stream.Dial = (&tls.Dialer{Config: &tls.Config{ServerName: "example.com", RootCAs: p.gatewayRoots}}).DialContext
 	loads := map[string]*traffic{
 		"TCP through the kernel":         startLoad(t, balancerAddress),
@@ -134,6 +145,7 @@ func (p *pair) startTCPLoad(t *testing.T) func() {
 // modified, and that no copy such as headgate.yaml.dpkg-dist has appeared.
 func (h *host) expectConfigUnchanged(t *testing.T) func() {
 	t.Helper()
+	// stat prints the name, inode, mode, owner and modification time.
 	const describeConfig = "stat -c '%n %i %a %U:%G %y' " + configFile + "*; cat " + configFile
 	before := h.mustRun(t, describeConfig)
 	return func() {
