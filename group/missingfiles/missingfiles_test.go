@@ -18,6 +18,12 @@ import (
 	"headgate/group/gossip"
 )
 
+// When a host joins a group, its Checker asks the other hosts which files they have, such as plugins. It then reports those files as
+// missing until the administrator has installed them.
+
+// These are the values for the argument isNew of start. Only the very first start of a host counts as new.
+const asNewHost, asExistingHost = true, false
+
 const (
 	plugin     = "plugin tenant.lua"
 	directives = "nginx file server/site.conf"
@@ -41,8 +47,8 @@ func startPair(t *testing.T, files ...string) (established, newcomer *host) {
 	established = &host{stateFile: filepath.Join(t.TempDir(), "expected.json"), files: files}
 	newcomer = &host{stateFile: filepath.Join(t.TempDir(), "expected.json"), partner: established}
 	established.partner = newcomer
-	established.start(t, false)
-	newcomer.start(t, true)
+	established.start(t, asExistingHost)
+	newcomer.start(t, asNewHost)
 	return established, newcomer
 }
 
@@ -91,6 +97,7 @@ func (h *host) Call(_ context.Context, _ string, text []byte) (_ []byte, err err
 }
 
 // expectMissingAfter advances the fake clock by wait, and checks that exactly the files in want are reported as missing.
+// A call without file names therefore expects that nothing is missing.
 func (h *host) expectMissingAfter(t *testing.T, wait time.Duration, want ...string) {
 	t.Helper()
 	<-time.After(wait)
@@ -108,7 +115,7 @@ func TestNewHostReportsMissingFilesUntilInstalled(t *testing.T) {
 
 		// The list survives a restart, even while the partner is unreachable.
 		established.setFault(errors.New("its daemon does not run"))
-		newcomer.start(t, false)
+		newcomer.start(t, asExistingHost)
 		newcomer.expectMissingAfter(t, time.Minute, directives, plugin)
 
 		newcomer.setFiles(plugin)
@@ -134,8 +141,9 @@ func TestAHostThatRestartsBeforeItMeetsItsGroupStillAsks(t *testing.T) {
 		established, newcomer := startPair(t, plugin)
 		established.setFault(errors.New("its daemon does not run"))
 		newcomer.expectMissingAfter(t, time.Hour)
-		newcomer.start(t, false)
+		newcomer.start(t, asExistingHost)
 		established.setFault(nil)
+		// CatchUp asks the partner at once, without waiting for the next poll.
 		if err := newcomer.checker.CatchUp(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -153,7 +161,7 @@ func TestLaterChangesDoNotCountAsMissing(t *testing.T) {
 		established.setFiles(plugin, directives)
 		newcomer.expectMissingAfter(t, time.Hour)
 		newcomer.setFiles(directives)
-		newcomer.start(t, false)
+		newcomer.start(t, asExistingHost)
 		newcomer.expectMissingAfter(t, time.Hour)
 		established.expectMissingAfter(t, 0)
 	})

@@ -56,7 +56,8 @@ func TestNetworkPoliciesAreReported(t *testing.T) {
 			// LoadBalancer Service and no host port. extraFlag extends the YAML list of the controller's arguments, and so starts with a comma.
 			fill := strings.NewReplacer("SERVICE", "type: LoadBalancer", " HOSTPORT", "", controllerBinary, controllerBinary+c.extraFlag)
 			in := NewInput()
-			in.AddFile("all.yaml", []byte(fill.Replace(controllerBehindService)+c.objects), "edge")
+			const defaultNamespace = "edge"
+			in.AddFile("all.yaml", []byte(fill.Replace(controllerBehindService)+c.objects), defaultNamespace)
 			r, err := Migrate(in, testOptions())
 			if err != nil {
 				t.Fatal(err)

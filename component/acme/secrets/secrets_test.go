@@ -41,11 +41,13 @@ func TestWatchMovesToTheNewHome(t *testing.T) {
 	green, greenWatched := emptyCluster(t)
 	var home atomic.Pointer[kubernetes.Clientset]
 	home.Store(blue)
-	c := New("headgate-acme", func() kubernetes.Interface { return home.Load() })
-	store := replica.New(t.TempDir(), "edge1", func() {})
+	const namespace, hostName = "headgate-acme", "edge1"
+	ignoreChanges := func() {}
+	c := New(namespace, func() kubernetes.Interface { return home.Load() })
+	store := replica.New(t.TempDir(), hostName, ignoreChanges) // Follow copies the Secrets into this local store
 	var following sync.WaitGroup
 	t.Cleanup(following.Wait)
-	following.Go(func() { c.Follow(t.Context(), store, func() {}) })
+	following.Go(func() { c.Follow(t.Context(), store, ignoreChanges) })
 
 	<-blueWatched
 	home.Store(green)

@@ -7,6 +7,7 @@ local support = require "spec.support.stores"
 
 -- The store is a shared key-value store for filters. Each kind of entry, such as "rates" or "logouts", has a capacity,
 -- of which one namespace may use only a share. The calls are set(key, value, TTL) and incr(key, amount, initial value, TTL).
+-- flush() records a worker's new entries in the shared index, and sweep() releases the shares that are no longer used.
 describe("the store", function()
     local CAPACITY, NAMESPACE_SHARE = 1000, 800
     local time, lost_workers, options, stores, overflows
@@ -20,7 +21,7 @@ describe("the store", function()
             now = now, kinds = {}, entries = support.dict(now, 2 * CAPACITY),
             index = support.dict(now), lost_workers = function() return lost_workers end,
         }
-        for i, kind in ipairs(KINDS) do
+        for i, kind in ipairs(KINDS) do -- the real kinds, but each with the small capacity of this test
             options.kinds[i] = setmetatable({ capacity = CAPACITY }, { __index = kind })
         end
         stores, overflows = support.new(options) -- overflows counts by "kind/namespace" how often a share was exceeded
@@ -42,7 +43,7 @@ describe("the store", function()
             bytes = bytes + kind.capacity * entry_bytes
         end
         -- Add 12.5% for the reserve of small namespaces, and 1% for nginx's 24 bytes per page. The dict has 128 MiB.
-        assert.is_true(bytes * 1.125 * 1.01 <= 2 ^ 27, "raise storeBytes in gateway/nginxconf")
+        assert.is_true(bytes * 1.125 * 1.01 <= 128 * 1024 * 1024, "raise storeBytes in gateway/nginxconf")
     end)
 
     for _, flooded in ipairs(KINDS) do
@@ -115,16 +116,19 @@ describe("the store", function()
             counters = fixture.counters(), now = now, place = function() return request end,
         })
         -- Each request comes from another client, which may have one request in flight. The last client exceeds the share.
+        -- enter(store, client key, limit) returns whether the request is allowed.
         for i = 1, NAMESPACE_SHARE + 1 do
             request = i
             assert.equal(i <= NAMESPACE_SHARE, limiter:enter(store, i .. " ", 1))
         end
+        -- End all requests except that of client 1.
         for i = 2, NAMESPACE_SHARE do
             request = i
             limiter:leave()
         end
         stores:sweep()
         assert.is_true(limiter:enter(store, "2 ", 1)) -- its count of zero was about to expire
+        -- A day later, the requests of the clients 1 and 2 are still running, so those clients may not start another.
         time = time + 86400
         stores:sweep()
         assert.equal(2, stores:usage().requests.used)
@@ -156,8 +160,9 @@ describe("the store", function()
         local session = { id = "ann", began = time - 5 }
         flood("logouts", "shop", NAMESPACE_SHARE)
         assert.is_false(logout.is_logged_out(conf, session))
-        conf.logouts:set("oidc ended ann", true, 60)
+        conf.logouts:set("oidc ended ann", true, 60) -- this logout exceeds the namespace's share
         assert.is_true(logout.is_logged_out(conf, session))
+        -- The namespace now has room again, and a session that begins afterwards is not affected.
         time = time + 1
         flood("logouts", "shop", NAMESPACE_SHARE / 2)
         assert.is_false(logout.is_logged_out(conf, { id = "bob", began = time }))

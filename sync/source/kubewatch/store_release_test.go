@@ -36,13 +36,16 @@ func TestFilesOfRelease04LoseNoField(t *testing.T) {
 	}
 }
 
+// checkStoreOfRelease loads the sample files of a release. Each kind must be known, and must have at least one object with a name.
 func checkStoreOfRelease(t *testing.T, release, server string) {
 	st := &store{dir: "../../../test/e2e/upgrade/testdata/" + release + "/gateway-api", log: slog.New(slog.DiscardHandler)}
-	state := st.load(server, func(string) bool { return true })
+	wantEveryKind := func(string) bool { return true }
+	state := st.load(server, wantEveryKind)
 	for name := range strings.FieldsSeq(
 		"GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)
-		if objects := slices.Collect(kind.All(state.lists)); !state.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
+		objects := slices.Collect(kind.All(state.lists))
+		if !state.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
 			t.Fatalf("%s: known %t, objects %+v", name, state.known[name], objects)
 		}
 	}

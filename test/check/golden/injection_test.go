@@ -9,6 +9,7 @@ import (
 	"headgate/gateway/compose/composetest"
 	"headgate/gateway/filter/all"
 	"headgate/gateway/nginxconf"
+	"headgate/gateway/snapshot"
 )
 
 // An Ingress annotation must not be able to inject text into nginx.conf. The test sets each supported annotation to values that
@@ -50,9 +51,9 @@ spec: {rules: [{host: h.example, http: {paths: [{path: /, pathType: Prefix, back
 					ingress.Annotations[annotations.DefaultPrefix+"/"+name] = value
 				}
 				modified := *baseSnapshot
-				modified.Ingresses = modified.Ingresses[:0:0] // zero capacity, so append leaves the base snapshot unchanged
-				modified.Ingresses = append(modified.Ingresses, &ingress)
-				config, err := nginxconf.Render(compose.New(composetest.Defaults()).Build(&modified, composetest.Now()).Model, fixedLayout())
+				modified.Ingresses = []*snapshot.Ingress{&ingress}
+				built := compose.New(composetest.Defaults()).Build(&modified, composetest.Now())
+				config, err := nginxconf.Render(built.Model, fixedLayout())
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -32,6 +32,8 @@ func TestEveryConditionHasACause(t *testing.T) {
 	}
 }
 
+// Each cause changes a simulated healthy host so that it has exactly one condition. The cause's effect says whether `headgate status` and
+// `headgate doctor` must then exit with an error.
 func TestEveryConsumerShowsEveryCondition(t *testing.T) {
 	if got := healthyHost().status().Normalized(); got.State != health.OK {
 		t.Fatalf("the healthy host has the conditions %+v", got.Conditions)
@@ -161,7 +163,8 @@ func (e expectation) checkSystemdStatus(t *testing.T, h *host) {
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel() // with a cancelled context, notify.Run reports once and returns
 	var sent []string
-	product.Must(t, notify.Run(ctx, h.status, func() uint64 { return 0 }, func(message string) error {
+	heartbeatCount := func() uint64 { return 0 } // only matters for systemd's watchdog
+	product.Must(t, notify.Run(ctx, h.status, heartbeatCount, func(message string) error {
 		sent = append(sent, message)
 		return nil
 	}))

@@ -31,6 +31,7 @@ func TestClientsAndMaintenance(t *testing.T) {
 	s.expectResponse(fromClient("127.0.0.3", "/"), "403")
 	s.expectResponse(fromClient("127.0.0.9", "/"), "403")
 	s.expectResponse(fromClient("127.0.0.9", "/healthz"), "web")
+	// A forged X-Forwarded-For does not change the client IP.
 	s.expectResponse(
 		httpclient.Request{URL: "/", From: "127.0.0.9", Method: "POST", Body: "a", Header: []string{"X-Forwarded-For: 127.0.0.2"}}, "403")
 	s.expectResponse(fromClient("127.0.0.2", "/nobody"), "403")
@@ -47,7 +48,7 @@ func TestApplyCommandWithPolicies(t *testing.T) {
 	t.Parallel()
 	s := newSite(t)
 	s.applyIngress("web", "/", "applied")
-	s.expectResponse(get("/"), "503")
+	s.expectResponse(get("/"), "503") // the route fails closed, because its policy "applied" does not exist yet
 	writePolicyFile := func(spec string) string {
 		path := filepath.Join(product.PublicDir(t), "policy.yaml")
 		product.Replace(t, path,
@@ -91,11 +92,16 @@ func TestCountryRulesFollowGeoIPDatabase(t *testing.T) {
 	s.expectResponse(fromClient("127.0.0.9", "/embargo"), "503")
 	s.awaitProblem("home", "geoipDatabase cannot be used")
 
+	// Nested is the record layout of MaxMind's databases. Flat, used below, is the layout of IPinfo's.
 	writeDatabase(mmdb.Database(t, mmdb.Nested, map[string]string{"127.0.0.2/32": "DE", "127.0.0.3/32": "AT"}))
 	s.awaitResponse(fromClient("127.0.0.2", "/"), "web")
-	for client, want := range map[string][2]string{"127.0.0.3": {"403", "403"}, "127.0.0.4": {"403", "web"}, "127.0.0.9": {"web", "web"}} {
-		s.awaitResponse(fromClient(client, "/"), want[0])
-		s.awaitResponse(fromClient(client, "/embargo"), want[1])
+	for client, want := range map[string]struct{ home, embargo string }{
+		"127.0.0.3": {home: "403", embargo: "403"}, // in AT
+		"127.0.0.4": {home: "403", embargo: "web"}, // in no country
+		"127.0.0.9": {home: "web", embargo: "web"}, // in no country, but allowed by its IP
+	} {
+		s.awaitResponse(fromClient(client, "/"), want.home)
+		s.awaitResponse(fromClient(client, "/embargo"), want.embargo)
 	}
 
 	// A database that is overwritten in place takes effect without a reload.

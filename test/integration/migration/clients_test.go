@@ -13,7 +13,8 @@ import (
 	"headgate/test/kit/product"
 )
 
-// visit is a URL that the simulated clients request. The embedded value holds the expected status and pod name.
+// visit is a URL that the simulated clients request. The embedded kind describes the Ingress behind that URL, such as a plain Ingress or
+// an Ingress with a redirect. It holds the expected status, and the name with which the pod starts its response.
 type visit struct {
 	url string
 	kind
@@ -23,7 +24,7 @@ type visit struct {
 func siteVisits() (visits []visit) {
 	for i := range ingressesPerKind {
 		for _, k := range kinds {
-			visits = append(visits, visit{strings.Replace(k.request, "HOST", k.host(i), 1), k})
+			visits = append(visits, visit{url: strings.Replace(k.request, "HOST", k.host(i), 1), kind: k})
 		}
 	}
 	return visits
@@ -32,7 +33,7 @@ func siteVisits() (visits []visit) {
 // clients generates load while a test migrates from an old gateway to headgate. It repeats its visits over keepalive connections, and
 // records every failure. Like real clients, it follows a (simulated) DNS record from the old address to the new one.
 type clients struct {
-	class  class
+	class  class // the IngressClass that is being migrated, with its old and new gateway address
 	visits []visit
 	stop   func()
 
@@ -98,10 +99,11 @@ func (c *clients) sendNextRequest(transports map[string]*http.Transport) {
 // checkResponse requests a URL, and checks the status, the pod's name at the start of the body, and the TLS certificate.
 func checkResponse(transport *http.Transport, url string, want kind) error {
 	response := httpclient.Client{}.Do(context.Background(), httpclient.Request{URL: url, Via: transport})
+	isFromWrongPod := want.status == http.StatusOK && !strings.HasPrefix(response.Body, want.name+" ")
 	switch {
 	case response.Err != nil:
 		return response.Err
-	case response.Status != want.status || want.status == http.StatusOK && !strings.HasPrefix(response.Body, want.name+" "):
+	case response.Status != want.status || isFromWrongPod:
 		return fmt.Errorf("status %d: %q", response.Status, response.Body)
 	case want.tls:
 		return response.TLS.PeerCertificates[0].VerifyHostname(response.Request.URL.Host)
@@ -120,7 +122,9 @@ func (c *clients) switchDNSTo(t *testing.T, address string) {
 	product.Until(t, "the clients use "+address, func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		return c.completed[address] >= goal && c.inFlight[c.class.oldAddress]+c.inFlight[c.class.newAddress] == c.inFlight[address]
+		totalInFlight := c.inFlight[c.class.oldAddress] + c.inFlight[c.class.newAddress]
+		otherAddressIsIdle := totalInFlight == c.inFlight[address]
+		return c.completed[address] >= goal && otherAddressIsIdle
 	})
 }
 

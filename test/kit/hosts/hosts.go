@@ -46,11 +46,11 @@ type Lab struct {
 	Prepare func(*Host)
 
 	t       testing.TB
-	number  byte
+	number  byte // the third octet of the lab's subnet, 10.77.NUMBER.0/24
 	started []*Host
 }
 
-// New makes the Ethernet, without hosts.
+// New creates the Ethernet segment and connects the test process to it. Call Start to add the hosts.
 func New(t testing.TB) *Lab {
 	t.Helper()
 	l := &Lab{t: t, number: byte(labs.Add(1)), Dir: product.PublicDir(t), LAN: netns.NewLAN(t)}
@@ -104,6 +104,7 @@ func (l *Lab) Start(count int, settings string) []*Host {
 	for i := range count {
 		members = append(members, l.Address(firstHost+byte(i)).String())
 	}
+	stopNginxWithDaemon := count == 1
 	for i := range count {
 		h := &Host{t: l.t, Host: labhost.NewEdge(l.t, string(rune('a'+i))), Address: l.Address(firstHost + byte(i))}
 		preemption := "nopreempt: true"
@@ -120,7 +121,7 @@ func (l *Lab) Start(count int, settings string) []*Host {
 		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 proxy: {mode: managed, stopWithDaemon: %t, %s}
 reach: {mode: pod}
-%s%s`, count == 1, l.Proxy, group, settings))
+%s%s`, stopNginxWithDaemon, l.Proxy, group, settings))
 		if count > 1 {
 			l.t.Cleanup(h.StopProxy)
 		}
@@ -186,12 +187,18 @@ func (h *Host) StopVIP() { h.stopVIP() }
 func (h *Host) StopProxy() {
 	h.Stop()
 	file := filepath.Join(h.RuntimeDir, "nginx.pid")
-	if pid, err := strconv.Atoi(strings.TrimSpace(product.Read(h.t, file))); err == nil && syscall.Kill(pid, syscall.SIGTERM) == nil {
-		product.Until(h.t, "the proxy has ended", func() bool {
-			_, err := os.Stat(file)
-			return err != nil || syscall.Kill(pid, 0) != nil
-		})
+	pid, err := strconv.Atoi(strings.TrimSpace(product.Read(h.t, file)))
+	if err != nil {
+		return // the file holds no PID
 	}
+	if err := syscall.Kill(pid, syscall.SIGTERM); err != nil {
+		return // nginx has already exited
+	}
+	// nginx removes its PID file when it exits. Signal 0 only checks whether the process still exists.
+	product.Until(h.t, "the proxy has ended", func() bool {
+		_, err := os.Stat(file)
+		return err != nil || syscall.Kill(pid, 0) != nil
+	})
 }
 
 // Run runs a headgate command for the host, and fails the test if the command fails.

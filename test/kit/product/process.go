@@ -72,7 +72,7 @@ func checkLogForCrashes(tb testing.TB, text string) {
 	}
 }
 
-// Children is [netns.Children] for a process that must be running.
+// Children returns the PIDs of the child processes of pid. It fails the test if that process is not running.
 func Children(tb testing.TB, pid int) []int {
 	tb.Helper()
 	children, err := netns.Children(pid)

@@ -16,7 +16,8 @@ import (
 	"headgate/test/kit/seed"
 )
 
-// This file tests a crash of the daemon while it writes a new nginx.conf.
+// This file tests a crash of the daemon while it writes a new nginx.conf. The daemon first writes the key files, then tests a candidate
+// as nginx.conf.new, and finally replaces nginx.conf. A fileGateway is a gateway under test that reads its manifests from files.
 
 // reloadManifests returns an Ingress that uses a new client certificate towards its backend. Serving it takes a new nginx.conf and a
 // new private key file. Each round has its own proxy buffer size, which shows from which round an nginx.conf is.
@@ -47,7 +48,8 @@ func (f *fileGateway) killPoints(random *rand.Rand) []killPoint {
 	before, _ := os.Stat(conf)
 	keyFileCount := len(f.listRuntimeFiles("tls"))
 	randomTime := time.Now().Add(time.Duration(random.IntN(200)) * time.Millisecond)
-	candidateExists, sawCandidate := func() bool { return exists(conf + ".new") }, false
+	candidateExists := func() bool { return exists(conf + ".new") }
+	sawCandidate := false
 	installed := func() bool {
 		now, err := os.Stat(conf)
 		return err == nil && !os.SameFile(before, now)
@@ -56,9 +58,10 @@ func (f *fileGateway) killPoints(random *rand.Rand) []killPoint {
 		{"a new key file", func() bool { return len(f.listRuntimeFiles("tls")) > keyFileCount || installed() }},
 		{"the creation of nginx.conf.new", func() bool { return candidateExists() || installed() }},
 		{"the removal of nginx.conf.new", func() bool {
-			now := candidateExists()
-			sawCandidate = sawCandidate || now
-			return sawCandidate && !now || installed()
+			existsNow := candidateExists()
+			sawCandidate = sawCandidate || existsNow
+			wasRemoved := sawCandidate && !existsNow
+			return wasRemoved || installed()
 		}},
 		{"the replacement of nginx.conf", installed},
 		{"a random time", func() bool { return time.Now().After(randomTime) }},
@@ -102,10 +105,12 @@ func testDaemonKilledBeforeReload(f *fileGateway) {
 		point := points[n%len(points)]
 		next := f.reloadManifests(n)
 		f.Write("peers.yaml", next...)
-		for end := time.Now().Add(product.WaitTimeout); !point.reached(); pause(time.Millisecond) {
-			if time.Now().After(end) {
+		deadline := time.Now().Add(product.WaitTimeout)
+		for !point.reached() {
+			if time.Now().After(deadline) {
 				f.t.Fatalf("round %d: never saw %s", n, point.name)
 			}
+			pause(time.Millisecond)
 		}
 		f.Kill()
 		if n%4 == 0 { // in some rounds, nginx also restarts before the daemon is back

@@ -14,6 +14,10 @@ import (
 	"headgate/test/kit/viplab"
 )
 
+// In these scenarios, each host runs nginx (the proxy) and the VIP process, and KillBoth kills the two. lab.AwaitSettled waits until the
+// hosts agree on an owner for each VIP, and returns the owner of the first VIP, "web". lab.kernel.Holders lists the hosts that really have
+// an address on their interface. The strings that are passed to the lab's assertions only appear in failure messages.
+
 // Five hosts share three virtual IP addresses (VIPs). A rolling restart must not fail any request.
 // Then four hosts die one after the other, and the last host must end up with all VIPs.
 func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
@@ -93,7 +97,7 @@ func testGarbageOnAdminSocket(t *testing.T, proxy *viplab.Proxy) {
 	}
 	time.Sleep(time.Second) // gives an unwanted move time to happen
 	lab.assertNoRequestFailed(t, "garbage on the admin socket")
-	lab.assertTakeoversWithoutOverlap(t, "garbage on the admin socket", 0)
+	lab.assertTakeoversWithoutOverlap(t, "garbage on the admin socket", 0) // no host has taken the VIP over
 	if s := owner.Status(t); s.Stalls > 0 || len(s.Degraded) > 0 {
 		t.Errorf("stalled %d times, degraded: %q", s.Stalls, s.Degraded)
 	}
@@ -117,6 +121,7 @@ func testVIPIsAHostsOwnAddress(t *testing.T, proxy *viplab.Proxy) {
 	b.StartVIP(t)
 	netns.Eventually(t, viplab.WaitTimeout, "the other one says who has the VIP", func() bool {
 		v := b.Status(t).VIPs[0]
+		// Occupant is the MAC address of a machine that already uses the VIP.
 		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, viplab.Interface).String()
 	})
 	if holders := lab.kernel.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
