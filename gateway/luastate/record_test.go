@@ -9,6 +9,12 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// The daemon sends its state to nginx as a sequence of records. A body record stores an object under its hash of 32 hexadecimal digits.
+// A pointer record maps a name such as "host/a.test" to a hash, and a revision record commits the changes.
+//
+// An encoded record has the operation (one letter), the length of the key (2 bytes), the length of the value (4 bytes), the key and the
+// value. The lengths are big-endian.
+
 func TestRecordsRoundTrip(t *testing.T) {
 	records := []Record{
 		{Op: OpBody, Key: strings.Repeat("0", 32), Value: []byte(`{"a":1}`)},
@@ -37,7 +43,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(want.Value) == 0 {
-			want.Value = []byte{}
+			want.Value = []byte{} // ParseRecord returns an empty slice, which cmp.Diff distinguishes from nil
 		}
 		if diff := cmp.Diff(want, got); diff != "" {
 			t.Errorf("record %d: %s", i, diff)
@@ -50,19 +56,21 @@ func TestRecordsRoundTrip(t *testing.T) {
 
 func TestRecordLayout(t *testing.T) {
 	got := AppendRecord(nil, Record{Op: OpPointer, Key: "host/a", Value: []byte("xyz")})
-	if want := "P\x00\x06\x00\x00\x00\x03host/axyz"; string(got) != want {
+	const keyLength, valueLength = "\x00\x06", "\x00\x00\x00\x03"
+	if want := "P" + keyLength + valueLength + "host/a" + "xyz"; string(got) != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
 
 func TestRecordErrors(t *testing.T) {
 	whole := AppendRecord(nil, Record{Op: OpBody, Key: "k", Value: []byte("v")})
+	// Each truncated form of the record must be reported as too short, and ParseRecord must consume none of it.
 	for n := range len(whole) {
 		if _, rest, err := ParseRecord(whole[:n]); !errors.Is(err, ErrShortRecord) || len(rest) != n {
 			t.Errorf("%d bytes: %v, rest %d", n, err, len(rest))
 		}
 	}
-	// These inputs have an unknown operation, a value one byte above the limit, and a lower-case operation.
+	// These inputs have an unknown operation, a value length one above the limit of 1 MiB (0x00100001), and a lower-case operation.
 	for _, bad := range []string{"Z", "B\x00\x00\x00\x10\x00\x01", "b\x00\x00\x00\x00\x00\x00"} {
 		if _, _, err := ParseRecord([]byte(bad)); !errors.Is(err, ErrBadRecord) {
 			t.Errorf("%q: %v", bad, err)

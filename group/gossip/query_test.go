@@ -7,12 +7,13 @@ import (
 	"headgate/test/kit/netns"
 )
 
-// Host a sends queries to host b, whose handler supports the topic Holder but not the topic Connect.
+// A query is a request from one edge host to another, and its topic names the kind of request. Host a sends queries to host b, whose
+// handler supports the topic Holder but not the topic Connect. The real meaning of these two topics does not matter here.
 // The first query must return b's response. The second must fail with a hint that b runs an older release.
 func TestQueries(t *testing.T) {
-	s := NewSecret()
-	a := startHost(t, hostSpec{"a", s, nil})
-	b := startHost(t, hostSpec{"b", s, nil}, a)
+	secret := NewSecret()
+	a := startHost(t, hostSpec{name: "a", secret: secret})
+	b := startHost(t, hostSpec{name: "b", secret: secret}, a) // b joins a in the background, so the queries below need retries
 	b.HandleQueries(func(topic Topic, question []byte) ([]byte, error) {
 		if topic != Holder {
 			return nil, ErrOlderRelease

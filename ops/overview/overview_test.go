@@ -43,6 +43,7 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 	facts.Status.Certificates = []admin.Certificate{
 		{ID: "shop/new", NotBefore: now.AddDate(0, -1, 0), NotAfter: now.AddDate(0, 2, 0)},
 		{ID: "shop/old", NotBefore: now.AddDate(0, 0, -87), NotAfter: now.AddDate(0, 0, 3)},
+		// This certificate also expires in three days, but it still has half of its lifetime left.
 		{ID: "shop/short-lived", NotBefore: now.AddDate(0, 0, -3), NotAfter: now.AddDate(0, 0, 3)},
 	}
 	facts.Status.Problems = []admin.Problem{
@@ -62,6 +63,7 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 	figures := traffic.Figures{Requests: 3000, Rate: 100, ErrorShare: 0.2, P50Ms: 3, P99Ms: 1800}
 	// A route label consists of the host, the Ingress, the Service and the port.
 	routes := []traffic.RouteFigures{{RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: figures}}
+	// Hour holds the request rates of the last hour, the oldest first. nil marks a step that was not measured.
 	facts.Traffic = traffic.Traffic{
 		Now: figures, Busiest: routes, Failing: routes, Hour: traffic.Series{Rate: []*float64{nil, new(0.0), new(60.0), new(120.0)}},
 	}
@@ -81,6 +83,8 @@ func TestUnhealthyGroupMatchesGoldenFile(t *testing.T) {
 }
 
 // Each fault must produce exactly one attention item, whose remedy is the command in the map's key.
+// LossGuard.Held means that the gateway keeps serving objects after a suspicious mass deletion. Reach.Frozen means that most Kubernetes
+// nodes became unreachable at once. AllDown lists the upstreams without a healthy endpoint; the "#" in this one's ID needs shell quoting.
 func TestEachFaultHasARemedy(t *testing.T) {
 	if o := Of(healthyFacts()); len(o.Attention) > 0 || o.Hosts[0].Health != "healthy" {
 		t.Errorf("want a healthy host without attention items, got %+v", o)

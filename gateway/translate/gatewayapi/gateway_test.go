@@ -14,11 +14,23 @@ func httpsListener(name, more string) string {
 	return "{name: " + name + ", protocol: HTTPS, tls: {certificateRefs: [{name: cert}]}, " + more + "}"
 }
 
-// In this file's expected strings, "edge = ok" is the status of an object, and "edge.web = 1 ok" is a listener's number of routes and its
-// status. "!Type:Reason" is a False condition, and an empty value means that there is no status or no problem.
-// The GatewayClass "us" belongs to headgate. s.putGateway stores the Gateway a/edge with the given listeners, and s.Spec stores any
-// other object. webListener is an HTTP listener named "web" on port 80. toEdge attaches a route to the Gateway, and toApp gives it a
-// backend.
+// newScene returns a test cluster with headgate's GatewayClass "us", and a TLS Secret "cert" in each of the namespaces a and b.
+// s.putGateway stores the Gateway a/edge with the given listeners and further fields of its spec. s.Spec and s.Apply store other objects,
+// and s.Put with nil deletes one. webListener is an HTTP listener named "web" on port 80. toEdge attaches a route to the Gateway, and toApp
+// gives the route a backend.
+//
+// s.expect builds the configuration and checks lines of the form "subject = value". An empty value means that there is none.
+//
+//	edge = ok                    the conditions of the object "edge"
+//	edge.web = 1 ok              the number of routes on the listener "web", and its conditions
+//	edge sets = 1                the number of attached ListenerSets
+//	edge addresses = 192.0.2.20  the addresses in the Gateway's status
+//	edge problems = spec.x       the fields for which headgate reports a problem
+//	hosts = @web                 the served hosts as HOSTNAME@LISTENER; an empty hostname matches any host
+//
+// "ok" means that all conditions are normal. Otherwise "!Type:Reason" is a False condition, and "Type:Reason" is a True condition.
+
+// Once the GatewayClass names another controller, headgate must neither serve its objects nor write their status.
 func TestOnlyOurClassesAreServed(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener)
@@ -28,12 +40,13 @@ func TestOnlyOurClassesAreServed(t *testing.T) {
 	s.expect("us =", "edge =", "shop =", "hosts =", "edge problems =")
 
 	// Objects from manifest files cannot be meant for another controller, so a missing class or parent is reported as a problem.
-	s.Origin = "site.yaml:1"
+	s.Origin = "site.yaml:1" // the objects stored from now on count as read from this file
 	s.putGateway(webListener)
 	s.Spec("HTTPRoute a/shop", "parentRefs: [{name: typo}]")
 	s.expect("edge problems = spec.gatewayClassName", "shop problems = spec.parentRefs[0]")
 }
 
+// Each case has the fields of a second listener named "bad", the field that must be reported, and the listener's expected conditions.
 func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 	const unsupported = "!Accepted:UnsupportedValue !Programmed:Invalid"
 	const https = "port: 443, protocol: HTTPS, tls: "
@@ -60,6 +73,8 @@ func TestInvalidListenerDoesNotAffectOthers(t *testing.T) {
 	}
 }
 
+// Conflicting listeners within one Gateway are all rejected. Otherwise the Gateway wins over a ListenerSet, and an older ListenerSet wins
+// over a younger one.
 func TestListenerConflicts(t *testing.T) {
 	conflicted := func(reason string) string {
 		return fmt.Sprintf("0 !Accepted:%[1]s !Programmed:%[1]s Conflicted:%[1]s", reason+"Conflict")
@@ -82,6 +97,8 @@ func TestListenerConflicts(t *testing.T) {
 	s.expect("older =", "younger = ok")
 }
 
+// The Gateway requires client certificates on all ports except 8443, with the CA in the ConfigMap b/ca. Until that CA is both permitted and
+// valid, the affected listeners must fail closed, including the listener that a ListenerSet adds.
 func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(httpsListener("strict", "port: 443")+","+httpsListener("exempt", "port: 8443"), allowAllListenerSets,
@@ -97,7 +114,7 @@ func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	if watched := s.Build().ConfigMaps; len(watched) > 0 {
 		t.Errorf("%v are read without a grant", watched)
 	}
-	s.putReferenceGrant("b/ca", "Gateway", "a", "kind: ConfigMap")
+	s.putReferenceGrant("b/ca", "Gateway", "a", "kind: ConfigMap") // lets Gateways in namespace a use ConfigMaps in namespace b
 	expect(closed + "InvalidCACertificateRef")
 	if watched := s.Build().ConfigMaps; !slices.Equal(watched, []snapshot.Key{{Namespace: "b", Name: "ca"}}) {
 		t.Errorf("the build asks for the ConfigMaps %v", watched)
@@ -108,6 +125,7 @@ func TestAListenerThatCannotVerifyClientsIsClosed(t *testing.T) {
 	expect(closed + "InvalidCACertificateRef")
 }
 
+// A Gateway can request addresses in spec.addresses. The test cluster can assign 192.0.2.20, but not 198.51.100.1.
 func TestWantedAddresses(t *testing.T) {
 	s := newScene(t)
 	s.putGateway(webListener, "addresses: [{type: NamedAddress, value: x}]")

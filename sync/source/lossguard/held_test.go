@@ -14,11 +14,16 @@ func TestOptionalKindsAreHeldWithTheRestButCauseNoHold(t *testing.T) {
 	for i := range 40 {
 		withNodes.Nodes = append(withNodes.Nodes, &snapshot.Node{Meta: snapshot.Meta{Key: appKey(i)}})
 	}
-	s.injectFault()
+	withoutNodes := s.snapshot()
+	s.injectFault() // marks the connection to the API server as faulty in s.health
+
+	// Pass takes the cluster's current objects, and returns the objects to serve. First, only the Nodes disappear.
 	s.filter.Pass(s.now, withNodes, s.health)
-	if out := s.pass(); len(out.Nodes) != 0 || s.filter.Holding() {
+	if out := s.filter.Pass(s.now, withoutNodes, s.health); len(out.Nodes) != 0 || s.filter.Holding() {
 		t.Errorf("only the nodes are gone, and %d are held", len(out.Nodes))
 	}
+
+	// The Nodes return, and then all objects disappear at once.
 	s.filter.Pass(s.now, withNodes, s.health)
 	if out := s.filter.Pass(s.now, &snapshot.Snapshot{}, s.health); len(out.Nodes) != 40 {
 		t.Errorf("everything is gone, and %d of 40 nodes are held", len(out.Nodes))

@@ -25,7 +25,7 @@ import (
 // are required.
 type request struct {
 	Host, Path, Method, Version string
-	Headers                     headers // the value "<none>" leaves out a header, such as Host
+	Headers                     headers // {name, value} pairs; the value "<none>" leaves out a header, such as Host
 	Body                        *int    // the size of the body in bytes, or nil for none
 	Chunked, H2, TLS            bool
 	SNI                         string
@@ -83,31 +83,35 @@ func (r request) encodeHTTP1() []byte {
 		all = slices.Insert(all, 0, header{"Host", r.Host})
 	}
 	if r.Chunked {
-		all, body = append(all, header{"Transfer-Encoding", "chunked"}), fmt.Appendf(nil, "%x\r\n%s\r\n0\r\n\r\n", len(body), body)
+		all = append(all, header{"Transfer-Encoding", "chunked"})
+		body = fmt.Appendf(nil, "%x\r\n%s\r\n0\r\n\r\n", len(body), body) // one chunk with the whole body, and the final empty chunk
 	} else if r.Body != nil {
 		all = append(all, header{"Content-Length", strconv.Itoa(*r.Body)})
 	}
 	text := fmt.Appendf(nil, "%s %s HTTP/%s\r\n", r.Method, r.Path, cmp.Or(r.Version, "1.1"))
 	for _, h := range all {
-		if h[1] != "<none>" {
-			text = fmt.Appendf(text, "%s: %s\r\n", h[0], h[1])
+		if name, value := h[0], h[1]; value != "<none>" {
+			text = fmt.Appendf(text, "%s: %s\r\n", name, value)
 		}
 	}
 	return slices.Concat(text, []byte("\r\n"), body)
 }
 
+// overHTTP1 sends the request as raw HTTP/1 text, after a TLS handshake if r.TLS is set, and parses the response.
 func (w *environment) overHTTP1(conn net.Conn, r request) (result response, err error) {
 	if r.TLS {
 		secure := tls.Client(conn, &tls.Config{
 			ServerName: cmp.Or(r.SNI, r.Host), InsecureSkipVerify: true,
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-				return cmp.Or(w.certificates[r.Cert], &tls.Certificate{}), nil
+				return cmp.Or(w.certificates[r.Cert], &tls.Certificate{}), nil // an empty Certificate means that the client sends none
 			},
 		})
 		if err := secure.Handshake(); err != nil {
 			return result, err
 		}
-		conn, result.certificate = secure, secure.ConnectionState().PeerCertificates[0].Subject.CommonName
+		conn = secure
+		result.certificate = secure.ConnectionState().PeerCertificates[0].Subject.CommonName
+		// w.certificates has the test's certificates by common name. Any other certificate is the gateway's own fallback.
 		if w.certificates[result.certificate] == nil {
 			result.certificate = "built-in"
 		}
@@ -115,17 +119,21 @@ func (w *environment) overHTTP1(conn net.Conn, r request) (result response, err 
 	_, _ = conn.Write(r.encodeHTTP1()) // the gateway may respond and close before it has read the whole body
 	in := bufio.NewReader(conn)
 	// Skip informational responses.
-	for result.status = "100"; result.status == "100" || result.status == "103"; {
-		var first string
-		first, result.headers = readHead(in)
-		if first == "" {
+	for {
+		var statusLine string // such as "HTTP/1.1 200 OK"
+		statusLine, result.headers = readHead(in)
+		if statusLine == "" {
 			return result, io.ErrUnexpectedEOF
 		}
-		result.status = strings.Fields(first)[1]
+		result.status = strings.Fields(statusLine)[1]
+		if result.status != "100" && result.status != "103" {
+			break
+		}
 	}
 	if r.Method == http.MethodHead || slices.Contains([]string{"101", "204", "304"}, result.status) {
-		return result, nil
+		return result, nil // these responses have no body
 	}
+	// The last argument is read to its end if the response is not chunked and has no Content-Length.
 	body, err := readBody(in, result.headers, in)
 	if err == nil && result.headers.get("content-encoding") == "gzip" {
 		body, err = gunzip(body)
@@ -146,7 +154,7 @@ func gunzip(packed []byte) ([]byte, error) {
 func (r request) overHTTP2(conn net.Conn) (result response, err error) {
 	var body io.Reader = bytes.NewReader(r.body())
 	if r.Chunked {
-		body = io.MultiReader(body) // hides the length
+		body = io.MultiReader(body) // hides the length from net/http, so that it sends no Content-Length
 	}
 	httpRequest, err := http.NewRequest(r.Method, "https://"+r.Host+r.Path, body)
 	if err != nil {
@@ -165,7 +173,9 @@ func (r request) overHTTP2(conn net.Conn) (result response, err error) {
 		return result, err
 	}
 	defer got.Body.Close()
-	result.status, result.headers = strconv.Itoa(got.StatusCode), headers{{":protocol", strings.TrimSuffix(got.Proto, ".0")}}
+	result.status = strconv.Itoa(got.StatusCode)
+	// Record the negotiated protocol, such as "HTTP/2", as an extra header.
+	result.headers = headers{{":protocol", strings.TrimSuffix(got.Proto, ".0")}}
 	for name, values := range got.Header {
 		for _, value := range values {
 			result.headers = append(result.headers, header{strings.ToLower(name), value})

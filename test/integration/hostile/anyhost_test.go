@@ -23,6 +23,8 @@ func hostileHostHeaders() []string {
 func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
+	// ingress(name, host, options...) returns a manifest, and the host "" makes it a catch-all. prefix(path, service) adds a route.
+	// g.service returns the manifests of a Service whose backend records the requests that it receives.
 	g.Write("any.yaml", product.Class("edge")+
 		ingress("any", "", prefix("/", "any"), prefix("/safe", "safe"))+
 		ingress("force", "*.force.test", prefix("/", "safe"), annotated("force-ssl-redirect", "true"))+
@@ -31,7 +33,8 @@ func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 	g.Settle(g.t)
 	for _, h := range hostileHostHeaders() {
 		t.Run("served/"+truncate(h, 20), func(t *testing.T) {
-			// Each accepted outcome has the form "STATUS BACKEND → request that the backend received".
+			// In an outcome, the response is left of the arrow, and the requests that reached a backend are right of it. So either "any"
+			// responds with 200 and has received /x, or the status is 400 and no backend has received anything.
 			g.checkOutcome(t, rawRequestCase{raw: rawGet("/x", "Host: "+h, "Connection: close"), wants: []string{"200 any → any /x", "400 → "}})
 		})
 	}
@@ -43,7 +46,9 @@ func TestCatchAllWithHostileHostHeaders(t *testing.T) {
 			if err != nil || response.status == 400 {
 				continue
 			}
-			if host := response.echo.header("Host"); len(host) != 1 || strings.Count(host[0], ":") > 1 || host[0] == "" {
+			host := response.echo.header("Host") // all Host values that the backend received
+			isOnePlainHost := len(host) == 1 && strings.Count(host[0], ":") <= 1 && host[0] != ""
+			if !isOnePlainHost {
 				t.Errorf("%q reached the backend with Host %q", raw, host)
 			}
 		}
@@ -93,7 +98,7 @@ func expectRedirectOrRejection(t *testing.T, g *gateway, raw string) {
 		return // closing the connection counts as a rejection
 	}
 	switch response.status {
-	case 400:
+	case 400: // rejected
 	case 308:
 		location, err := url.Parse(response.header.Get("Location"))
 		if err != nil {
@@ -102,10 +107,11 @@ func expectRedirectOrRejection(t *testing.T, g *gateway, raw string) {
 		if location.Scheme != "https" || location.Host == "" || location.User != nil {
 			t.Fatalf("%q: Location %q, want an HTTPS URL with a host and without a user name", truncate(raw, 200), location)
 		}
-		// The text search cannot find the host in a bracketed IPv6 address or in a list, so those requests are exempt.
-		isRequestedHost := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(location.Hostname())) ||
-			location.Hostname() == "::1" || strings.Contains(raw, ", ")
-		if !isRequestedHost {
+		// The redirect's hostname must appear in the request's Host or X-Forwarded-Host header.
+		isRequestedHost := strings.Contains(strings.ToLower(raw), "host: "+strings.ToLower(location.Hostname()))
+		// That text search cannot find the hostname in "[::1]" or in a comma-separated list, so such requests are exempt.
+		isExempt := location.Hostname() == "::1" || strings.Contains(raw, ", ")
+		if !isRequestedHost && !isExempt {
 			t.Fatalf("%q: led to %q", truncate(raw, 200), location.Host)
 		}
 	default:

@@ -23,11 +23,15 @@ type Login struct {
 
 // Cookie returns "name=value" for a host, under the scheme http or https. The session has just begun, and has no refresh token.
 func (l Login) Cookie(scheme, host string, claims map[string]any) string {
+	// The ID tells the cookies of different logins apart. It has 12 hexadecimal digits.
 	hash := sha256.Sum256([]byte(l.Policy + "\n" + l.Issuer + "\n" + l.ClientID))
 	id := fmt.Sprintf("%x", hash[:6])
-	key := hmac.New(sha256.New, []byte(l.ClientSecret))
-	key.Write([]byte("headgate login cookies"))
-	sealer := must(cipher.NewGCMWithRandomNonce(must(aes.NewCipher(key.Sum(nil)))))
+
+	// The cookie is encrypted with AES-256-GCM. The key is derived from the client secret, as the HMAC of a fixed label.
+	mac := hmac.New(sha256.New, []byte(l.ClientSecret))
+	mac.Write([]byte("headgate login cookies"))
+	blockCipher := must(aes.NewCipher(mac.Sum(nil)))
+	aead := must(cipher.NewGCMWithRandomNonce(blockCipher))
 
 	fields := map[string]any{"id": "1", "began": time.Now().Unix(), "claims": claims}
 	if l.AccessToken != "" {
@@ -44,7 +48,8 @@ func (l Login) Cookie(scheme, host string, claims map[string]any) string {
 	}
 	text := must(json.Marshal(fields))
 	// The associated data binds the encrypted cookie to its policy, scheme, and host or domain.
-	sealed := sealer.Seal(nil, nil, text, []byte(strings.Join([]string{"session", l.Policy, id, scheme, scope}, "\n")))
+	associatedData := strings.Join([]string{"session", l.Policy, id, scheme, scope}, "\n")
+	sealed := aead.Seal(nil, nil, text, []byte(associatedData)) // Seal generates the nonce, and puts it before the ciphertext
 	if scheme == "https" {
 		name = securePrefix + name
 	}

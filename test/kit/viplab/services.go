@@ -31,7 +31,12 @@ func (h *Host) Daemon(t testing.TB) *forwarding.Client {
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { _ = client.Run(ctx) })
-		h.daemon, h.StopDaemon = client, func() { cancel(); running.Wait(); h.daemon = nil }
+		h.daemon = client
+		h.StopDaemon = func() {
+			cancel()
+			running.Wait()
+			h.daemon = nil
+		}
 		t.Cleanup(h.StopDaemon)
 	}
 	return h.daemon
@@ -44,7 +49,7 @@ func DesiredState(services ...forward.Service) forward.Desired {
 	for _, s := range services {
 		d.Services[s.Key] = &s
 		if !s.Address.Addr().IsUnspecified() {
-			d.Addresses[s.Address.Addr()] = ""
+			d.Addresses[s.Address.Addr()] = "" // the network interface; "" selects it by the address's subnet
 		}
 	}
 	return d
@@ -63,17 +68,23 @@ func (l *Lab) MoveAllVIPs(t testing.TB, target *Host) {
 	netns.Eventually(t, WaitTimeout, "all VIPs are at "+target.Name, func() bool {
 		l.AwaitSettled(t)
 		status := target.Status(t)
-		done := status.Services != nil && len(status.Services.Copies.Hosts) == len(l.Hosts)-1
+		ownsAll := true
 		for _, v := range status.VIPs {
 			if v.Owner != status.Host {
-				done = false
+				ownsAll = false
 				_ = target.moveVIPHere(t.Context(), v.Name) // a failed move is retried in the next round
 			}
 		}
-		for i := 0; done && i < len(status.Services.Copies.Hosts); i++ {
-			done = status.Services.Copies.Hosts[i].InSync
+		if !ownsAll || status.Services == nil {
+			return false
 		}
-		return done
+		replicas := status.Services.Copies.Hosts
+		for _, replica := range replicas {
+			if !replica.InSync {
+				return false
+			}
+		}
+		return len(replicas) == len(l.Hosts)-1
 	})
 	l.AwaitSettled(t) // the last move may have started after the previous check
 }
@@ -84,12 +95,17 @@ func (h *Host) CountTracked(t testing.TB, flows []*Flow) (n int) {
 	// The key is "<is UDP> <client> <service>". An entry without a TCP state belongs to a UDP flow.
 	known := map[string]bool{}
 	err := h.Namespace.Do(func() error {
-		table, err := conntrack.Open(func() {})
+		noYield := func() {} // the test has no urgent work to run during a long listing
+		table, err := conntrack.Open(noYield)
 		if err != nil {
 			return err
 		}
 		defer table.Close()
-		return table.List(conntrack.Mark, func(f conntrack.Flow) { known[fmt.Sprint(f.State == 0, f.Client, f.Service)] = true })
+		// conntrack.Mark selects the flows of the services that headgate forwards.
+		return table.List(conntrack.Mark, func(f conntrack.Flow) {
+			isUDP := f.State == 0
+			known[fmt.Sprint(isUDP, f.Client, f.Service)] = true
+		})
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -114,8 +130,11 @@ func (h *Host) ForgetFlows(t testing.TB) {
 // address that it sees.
 type Pods struct {
 	Namespace *netns.Namespace
-	clients   sync.Map // maps "<is UDP> <pod> <source>" to a function that writes to that client
+	clients   sync.Map // maps "<is UDP> <pod> <source>" to a clientWriter
 }
+
+// clientWriter sends data from a pod to one of its clients.
+type clientWriter = func([]byte) (int, error)
 
 // PodPort is where pods listen.
 const PodPort = 8080
@@ -125,7 +144,7 @@ const PodPort = 8080
 func (l *Lab) NewPods(t testing.TB, numbers ...int) *Pods {
 	p := &Pods{Namespace: l.Join(t, numbers[0])}
 	for i, n := range numbers {
-		if i > 0 {
+		if i > 0 { // Join has already added the addresses of the first number
 			AddAddresses(t, p.Namespace, n)
 		}
 		p.Listen(t, netip.AddrPortFrom(Address4(n), PodPort))
@@ -157,8 +176,11 @@ func Service(transport model.Transport, ip netip.Addr, port uint16, pods ...int)
 func WithDirectReturn(s forward.Service) forward.Service {
 	s.Direct = &forward.Direct{On: true, Controls: map[netip.Addr]netip.AddrPort{}}
 	for _, p := range s.Peers {
-		s.Direct.Controls[p.Address.Addr()] = p.Address
-		s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(p.Address.Addr(), 0), Weight: p.Weight})
+		nodeIP := p.Address.Addr()
+		// If a node fails a DSR probe, the edge host tries a normal connection to this endpoint, to find out whether DSR is the cause.
+		s.Direct.Controls[nodeIP] = p.Address
+		// A node has no port, because DSR passes the packets on unchanged.
+		s.Direct.Nodes = append(s.Direct.Nodes, forward.Peer{Address: netip.AddrPortFrom(nodeIP, 0), Weight: p.Weight})
 	}
 	return s
 }
@@ -169,7 +191,7 @@ func (p *Pods) Listen(t testing.TB, address netip.AddrPort) {
 	var listener net.Listener
 	var packets net.PacketConn
 	err := p.Namespace.Do(func() (err error) {
-		config := net.ListenConfig{KeepAlive: -1}
+		config := net.ListenConfig{KeepAlive: -1} // no TCP keep-alive probes
 		listener, err = config.Listen(t.Context(), "tcp", address.String())
 		if err == nil {
 			packets, err = config.ListenPacket(t.Context(), "udp", address.String())
@@ -181,26 +203,34 @@ func (p *Pods) Listen(t testing.TB, address netip.AddrPort) {
 	}
 	t.Cleanup(func() { _, _ = listener.Close(), packets.Close() })
 	go func() {
-		for conn, err := listener.Accept(); err == nil; conn, err = listener.Accept() {
+		for {
+			conn, err := listener.Accept()
+			if err != nil {
+				return
+			}
 			go p.serveTCP(t.Context(), conn)
 		}
 	}()
 	go func() {
-		for buffer := make([]byte, 64); ; {
+		const isUDP = true
+		buffer := make([]byte, 64)
+		for {
 			_, from, err := packets.ReadFrom(buffer)
 			if err != nil {
 				return
 			}
-			p.clients.Store(fmt.Sprint(true, address, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
+			p.clients.Store(fmt.Sprint(isUDP, address, from), func(b []byte) (int, error) { return packets.WriteTo(b, from) })
 			_, _ = packets.WriteTo(fmt.Appendln(nil, address, from), from) // the client retries if this fails
 		}
 	}()
 }
 
 func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
-	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	stopWatchingContext := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stopWatchingContext()
 	defer func() { _ = conn.Close() }()
-	key := fmt.Sprint(false, conn.LocalAddr(), conn.RemoteAddr())
+	const isUDP = false
+	key := fmt.Sprint(isUDP, conn.LocalAddr(), conn.RemoteAddr())
 	p.clients.Store(key, conn.Write)
 	defer p.clients.Delete(key)
 	for lines := bufio.NewScanner(conn); lines.Scan(); {
@@ -211,14 +241,14 @@ func (p *Pods) serveTCP(ctx context.Context, conn net.Conn) {
 // Push sends a word to all clients without waiting for a request.
 func (p *Pods) Push(word string) {
 	for _, write := range p.clients.Range {
-		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // a failure shows as a timeout in the client
+		_, _ = write.(clientWriter)([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
 
 // PushTo sends a word to one client.
 func (p *Pods) PushTo(f *Flow, word string) {
 	if write, known := p.clients.Load(fmt.Sprint(f.udp, f.Pod, f.Source)); known {
-		_, _ = write.(func([]byte) (int, error))([]byte(word + "\n")) // a failure shows as a timeout in the client
+		_, _ = write.(clientWriter)([]byte(word + "\n")) // a failure shows as a timeout in the client
 	}
 }
 
@@ -234,7 +264,8 @@ type Flow struct {
 // Dial connects to a service and performs one round trip. from is the source address, or the zero value for any address. The caller
 // must close the Flow.
 func Dial(ctx context.Context, n *netns.Namespace, from netip.AddrPort, to forward.Key) (*Flow, error) {
-	f, dialer := &Flow{udp: to.Transport == model.UDP}, net.Dialer{Timeout: WaitTimeout, KeepAlive: -1}
+	f := &Flow{udp: to.Transport == model.UDP}
+	dialer := net.Dialer{Timeout: WaitTimeout, KeepAlive: -1}
 	if from.IsValid() {
 		dialer.LocalAddr = net.TCPAddrFromAddrPort(from)
 		if f.udp {
@@ -260,7 +291,7 @@ func (f *Flow) RoundTrip(ctx context.Context) error {
 	send := func() { _, _ = f.Write([]byte("?\n")) } // after a write error, the read fails too
 	send()
 	return f.Await(ctx, send, func(line string) bool {
-		pod, source, isResponse := strings.Cut(line, " ")
+		pod, source, isResponse := strings.Cut(line, " ") // a word from Push has no space, and is skipped
 		if isResponse {
 			f.Pod, f.Source = netip.MustParseAddrPort(pod), netip.MustParseAddrPort(source)
 		}
@@ -286,10 +317,13 @@ func (f *Flow) CheckSurvived(ctx context.Context, p *Pods, word string) error {
 // Await reads lines until isWanted accepts one. On a UDP flow, it calls resend after each 200 ms of silence, because a datagram may be
 // lost.
 func (f *Flow) Await(ctx context.Context, resend func(), isWanted func(string) bool) error {
-	for line, deadline := "", time.Now().Add(WaitTimeout); ; {
+	deadline := time.Now().Add(WaitTimeout)
+	line := ""
+	for {
 		_ = f.SetReadDeadline(time.Now().Add(200 * time.Millisecond)) // if this fails, the read fails too
 		part, err := f.lines.ReadString('\n')                         // may return a partial line on a timeout
-		switch line += part; {
+		line += part
+		switch {
 		case err == nil && isWanted(strings.TrimSpace(line)):
 			return nil
 		case err == nil:

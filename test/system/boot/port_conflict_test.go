@@ -13,12 +13,12 @@ const rebindTimeout = 30 * time.Second
 // that nginx. Every diagnostic must name the process that holds the port, and headgate must bind the port once it is free.
 func TestNginxAlreadyRunning(t *testing.T) {
 	if runInOwnProcess(t) {
-		return
+		return // a child process with its own network namespace has run the rest of this test
 	}
 	l := currentLab()
-	l.indexRepository(t)
+	l.indexRepository(t) // prepares the local apt repository from which the host installs its packages
 	startBackend(t)
-	h := newHost(t, l, "edge7", 27)
+	h := newHost(t, l, "edge7", 27) // boots a Debian host with the address 10.77.0.27
 	h.apt(t, "install nginx")
 	if s := h.unitState(t, "nginx"); s != "active" {
 		t.Fatalf("the distribution's nginx is %s", s)
@@ -51,7 +51,8 @@ func TestNginxAlreadyRunning(t *testing.T) {
 		}
 	}
 	h.mustRun(t, fixCommand)
-	t.Logf("served %s after the port was free", awaitServing(t, h.address, rebindTimeout).Round(time.Millisecond))
+	rebindDelay := awaitServing(t, h.address, rebindTimeout)
+	t.Logf("served %s after the port was free", rebindDelay.Round(time.Millisecond))
 	h.awaitReady(t)
 
 	// After a reboot, the distribution's nginx must not start and take the port again.

@@ -10,6 +10,7 @@ import (
 
 // hetznerMock is a fake Hetzner Cloud API for the test of docs/howto/floating-ips.md. The guide moves floating IP 7 from server 4712
 // to server 4711, the edge host. As in the real API, the move is an asynchronous action, which the client must poll.
+// The mock always gives that action the ID 13.
 type hetznerMock struct {
 	mu            sync.Mutex // guards the fields below
 	pendingServer int        // the target of the pending action
@@ -19,6 +20,7 @@ type hetznerMock struct {
 
 const hetznerToken = "token-of-the-mock"
 
+// startHetznerMock serves the mock under the hostname of the real API, and passes its token to the guide's commands.
 func (h *host) startHetznerMock() {
 	m := &hetznerMock{currentServer: 4712}
 	mux := http.NewServeMux()
@@ -62,7 +64,9 @@ func (m *hetznerMock) assign(w http.ResponseWriter, r *http.Request) {
 
 // finishAction handles the poll. It completes the move by routing the floating IP to the edge host.
 func (m *hetznerMock) finishAction(w http.ResponseWriter, _ *http.Request) {
-	output, err := exec.Command("ip", "-n", "outside", "route", "replace", "203.0.113.10", "via", "192.0.2.11").CombinedOutput()
+	const floatingIP, edgeHostIP = "203.0.113.10", "192.0.2.11"
+	// The network namespace "outside" stands for the network in front of the edge host.
+	output, err := exec.Command("ip", "-n", "outside", "route", "replace", floatingIP, "via", edgeHostIP).CombinedOutput()
 	if err != nil {
 		fmt.Fprintf(w, `{"action": {"id": 13, "status": "error", "error": {"message": %q}}}`, output)
 		return

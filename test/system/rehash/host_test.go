@@ -41,10 +41,11 @@ const (
 )
 
 type hostConfig struct {
-	Name, Settings string       // Settings is the path of the state file of vip/nat
-	Own            netip.Addr   // the host's own address, which the tunnel uses
-	Shared, Pods   []netip.Addr // the virtual IP addresses and the pod's addresses: IPv4, then IPv6
-	HostSource     bool         // the pod sees the host's own address, as with vip.snat: host
+	Name         string
+	Settings     string       // the path of the file in which vip/nat records the sysctls that it has changed
+	Own          netip.Addr   // the host's own address, which the tunnel uses
+	Shared, Pods []netip.Addr // the virtual IP addresses and the pod's addresses: IPv4, then IPv6
+	HostSource   bool         // the pod sees the host's own address, as with vip.snat: host
 }
 
 // hostCommand is a message from the test to a host's process. An empty command only requests the status.
@@ -55,8 +56,8 @@ type hostCommand struct {
 
 type hostStatus struct {
 	Tunnel   *drain.TunnelStatus
-	Copies   conntracksync.Status
-	Prepared bool // whether the router may send packets to this host
+	Copies   conntracksync.Status // the replication of connection tracking entries
+	Prepared bool                 // whether the router may send packets to this host
 }
 
 func TestMain(m *testing.M) {
@@ -83,24 +84,33 @@ type hostProcess struct {
 	shares atomic.Pointer[drain.Shares] // how the NAT source ports are divided among the hosts
 }
 
+// run starts the three packages under test, and then executes commands until stdin is closed.
+//
+// The packages call a virtual IP "routed" if it is announced to a router, and "spread" if all hosts serve it at once. Here every virtual IP
+// is both. Because the hosts also share it as their NAT source address, each host may use only its own range of source ports.
 func (p *hostProcess) run(ctx context.Context) {
-	log, listen, rules := slog.Default().With("host", p.Name), netip.AddrPortFrom(p.Own, flowPort), p.installServiceRules()
+	log := slog.Default().With("host", p.Name)
+	listen := netip.AddrPortFrom(p.Own, flowPort)
+	rules := p.installServiceRules()
 	p.hosts.Store(new([]drain.Host))
 	p.shares.Store(new(drain.Shares))
 	copier := conntracksync.New(conntracksync.Config{
 		Listen: listen, Edge: p, Host: p.Name, Yield: func() {}, Log: log,
 		Spread: func(a netip.Addr) bool { return slices.Contains(p.Shared, a) },
-		Home:   func(port uint16) string { return p.shares.Load().HostOfPort(port) },
+		Home:   func(port uint16) string { return p.shares.Load().HostOfPort(port) }, // the host that allocates this source port
 	})
+	// When the ring changes, the ports are divided again. Shares lists the host names in ring order, and a host's position selects its range.
 	tunnel := drain.NewTunnel(drain.TunnelConfig{Host: p.Name, Listen: listen, Log: log, OnRingChange: func(s drain.Shares) {
 		p.shares.Store(&s)
-		must(rules.SetPorts(s.Ports(slices.Index(s, p.Name))))
+		position := slices.Index(s, p.Name)
+		must(rules.SetPorts(s.Ports(position)))
 		copier.NotifyPortsReassigned()
 	}})
 	tunnel.Set(drain.Plan{Routed: p.Shared, Spread: p.Shared})
 	go func() { must(copier.Run(ctx)) }()
 	go func() { must(tunnel.Run(ctx)) }()
-	for input := json.NewDecoder(os.Stdin); ; {
+	input := json.NewDecoder(os.Stdin)
+	for {
 		var command hostCommand
 		if input.Decode(&command) != nil {
 			return
@@ -131,20 +141,23 @@ func (p *hostProcess) installServiceRules() *nat.Rules {
 	}
 	links, err := net.Interfaces()
 	must(err)
+	// Returns says that the pods behind eth0 can reply to a virtual IP, so NAT uses that IP as the source. Without it, NAT uses the host's IP.
 	network := &nat.Network{
 		Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, Returns: []nat.Return{{Interface: "eth0", Routed: true}},
 	}
 	if p.HostSource {
 		network.Returns = nil
 	}
-	rules, err := nat.Open(p.Settings, func() {})
+	noYield := func() {} // this process has no urgent work to run during bulk operations
+	rules, err := nat.Open(p.Settings, noYield)
 	must(err)
-	rules.LimitEvents()
+	rules.LimitEvents() // the kernel reports only the connection tracking events that replication needs
 	must(rules.Apply(services, network))
 	return rules
 }
 
-// Members and the methods below give conntracksync its view of the group of hosts.
+// Members and the methods below implement conntracksync.Edge, which describes the group of hosts. In this test, no virtual IP has a
+// single owner, all hosts authenticate with one fixed key, and there are no session affinity entries (bindings).
 func (p *hostProcess) Members() map[string]netip.Addr {
 	members := map[string]netip.Addr{}
 	for _, h := range *p.hosts.Load() {

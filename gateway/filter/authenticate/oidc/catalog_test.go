@@ -18,6 +18,12 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// headgate has a catalog of known OpenID providers. It recognizes a provider by its URLs, and derives the login settings (oidc.Flow) from
+// the catalog's entry. Each entry also has a recipe, which is the manual's example policy for that provider.
+//
+// A session without a refresh token is verified by a "recheck": after recheckAfter, the next page load silently redirects the browser to
+// the provider. Other requests pass until recheckDeadline.
+
 // discovery holds what a provider publishes in its discovery document. A URL that begins with a slash is on the host of the issuer.
 type discovery struct {
 	authorization, token, keys, endSession string
@@ -44,6 +50,7 @@ func providerCases() map[string]providerCase {
 	const realm = "/realms/REALM/protocol/openid-connect"
 	const tenant = "/TENANT-ID/oauth2/v2.0"
 	const pool = "https://shop.auth.eu-west-1.amazoncognito.com"
+	// Each discovery lists the URLs for authorization, tokens, keys and logout ("" for none), and whether offline_access is supported.
 	return map[string]providerCase{
 		"keycloak": {
 			discovery{realm + "/auth", realm + "/token", realm + "/certs", realm + "/logout", true},
@@ -105,14 +112,15 @@ func providerCases() map[string]providerCase {
 	}
 }
 
-// resolveAt resolves a login at a provider whose discovery document has been fetched.
+// resolveAt builds the filter of the policy shop/p, which has one OIDC login at issuer. d stands for the fetched discovery document, and
+// fields is YAML that is added to the login's settings, such as "scopes: [email]".
 func resolveAt(t *testing.T, issuer string, d discovery, fields string) authenticate.Filter {
 	t.Helper()
 	absolute := func(url string) string {
 		if !strings.HasPrefix(url, "/") {
 			return url
 		}
-		issuerHost := strings.Split(issuer, "/")[2]
+		issuerHost := strings.Split(issuer, "/")[2] // "https://host/path" splits into "https:", "", "host" and "path"
 		return "https://" + issuerHost + url
 	}
 	w := &blocktest.World{
@@ -135,6 +143,7 @@ func resolveRecipe(t *testing.T, name, fields string) authenticate.Filter {
 	return resolveAt(t, catalog.Named(name).Recipe.Issuer, providerCases()[name].discovery, fields)
 }
 
+// loginOf returns the OIDC settings of the filter's only policy, which has only one authentication method.
 func loginOf(f authenticate.Filter) *oidc.Conf { return f.List[0].Methods[0].OIDC }
 
 func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
@@ -155,6 +164,7 @@ func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
 			if got.TrustEmail {
 				t.Error("unverified email addresses are trusted")
 			}
+			// The recipe also suggests a condition on the user's claims, which must be valid in a policy's allow block.
 			if rule := blocktest.Read(t, allow.Kind(), "[{claims: {"+entry.Recipe.Rule+"}}]"); len(rule.Problems) > 0 {
 				t.Errorf("the rule of the recipe has problems: %s", blocktest.Texts(rule.Problems))
 			}
@@ -214,6 +224,7 @@ func TestFieldsOverrideTheCatalog(t *testing.T) {
 	}
 }
 
+// A nil Logout means that headgate uses the end_session_endpoint from discovery, instead of a URL that is specific to the provider.
 func TestAuth0UsesTheStandardLogoutIfItsTenantOffersIt(t *testing.T) {
 	d := providerCases()["auth0"].discovery
 	d.endSession = "/oidc/logout"
@@ -239,6 +250,7 @@ func TestTheStatusNamesTheModeAndTheLongestDelay(t *testing.T) {
 	}
 }
 
+// Anyone can get a Google account, so a login there admits everyone, unless an allow block after the login restricts the users.
 func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 	for _, c := range []struct {
 		provider string
@@ -247,12 +259,14 @@ func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 		allowIn  string // the policy that has an allow block, if any
 		warns    bool
 	}{
-		{"google", []string{"shop/p"}, "", true},
-		{"google", []string{"shop/p"}, "shop/p", false},
-		{"google", []string{"shop/p", "shop/later"}, "shop/later", false},
-		{"google", []string{"shop/earlier", "shop/p"}, "shop/earlier", true}, // that policy does not see the claims
-		{"keycloak", []string{"shop/p"}, "", false},
+		{provider: "google", policies: []string{"shop/p"}, warns: true},
+		{provider: "google", policies: []string{"shop/p"}, allowIn: "shop/p"},
+		{provider: "google", policies: []string{"shop/p", "shop/later"}, allowIn: "shop/later"},
+		// A policy that comes before the login does not see the user's claims.
+		{provider: "google", policies: []string{"shop/earlier", "shop/p"}, allowIn: "shop/earlier", warns: true},
+		{provider: "keycloak", policies: []string{"shop/p"}},
 	} {
+		// Describe a route that references the policies. Package claim models the routes that objects request, not the claims of OIDC.
 		attached := &claim.Attached{Mentions: c.policies}
 		if c.allowIn != "" {
 			attached.Filters = []model.Filter{allow.Filter{List: []allow.Entry{{Origin: filter.Origin{Policy: c.allowIn}}}}}
@@ -260,6 +274,7 @@ func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 		w := &blocktest.World{}
 		env := w.Env()
 		env.Path = &claim.Path{Filters: &claim.Filters{Attached: attached}}
+		// Fit applies the login to that route, and reports warnings to w.
 		if _, err := resolveRecipe(t, c.provider, "").Fit(env); err != nil {
 			t.Fatal(err)
 		}
