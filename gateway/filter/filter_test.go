@@ -28,8 +28,8 @@ func TestEncode(t *testing.T) {
 		Path:     "/\xff\"<\t", // invalid UTF-8 and "<" are kept as they are
 		List:     nil,          // becomes [], not null
 		Unset:    []string{},   // an empty list counts as zero
-		Zero:     new(0),
-		Key:      "k", // a Secret is written in plain text
+		Zero:     new(0),       // a pointer to 0 is not omitted
+		Key:      "k",          // a Secret is written in plain text
 		Excluded: "a",
 		Untagged: "b", // a field without a tag is left out
 	}
@@ -47,6 +47,8 @@ func TestSecretIsNotPrinted(t *testing.T) {
 	}
 }
 
+// Once caches the result of parsing a Kubernetes object in env.Memo. The cache key consists of the object's pointer and a variant, which
+// stands for any other input of the parser.
 func TestOnceCachesByObjectAndVariant(t *testing.T) {
 	env := &Env{Memo: Memo{}}
 	secret := &snapshot.Secret{}
@@ -66,6 +68,7 @@ func TestOnceCachesByObjectAndVariant(t *testing.T) {
 	expectCall(secret, "b", 2)
 	expectCall(&snapshot.Secret{}, "a", 3)
 	expectCall(&snapshot.ConfigMap{}, "a", 4)
+	// Prune keeps only the results for the Secrets that its argument reports as in use. Here, these are the results of calls 1 and 2.
 	env.Memo.Prune(func(s *snapshot.Secret) bool { return s == secret })
 	expectCall(secret, "a", 1)
 	if len(env.Memo) != 2 {

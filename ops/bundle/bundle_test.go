@@ -28,6 +28,10 @@ import (
 	"headgate/group/gossip"
 )
 
+// A support bundle is an archive of a host's configuration and diagnostics. A scrubber replaces each secret in it with a placeholder
+// such as "[secret 0a1b2c3d4e5f]", which contains a keyed hash. The scrubber finds the secrets that were registered with learn, and
+// recognizes others by their shape. scrubLog does the same as scrubText, and also hides query strings.
+
 // unpack extracts a support bundle, and returns the content of each file by name.
 func unpack(t *testing.T, in io.Reader) map[string]string {
 	t.Helper()
@@ -93,6 +97,7 @@ func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 		return path
 	}
 	key, defaultKey, peerKey := privateKey(t), privateKey(t), privateKey(t)
+	// The gossip key protects the messages between gateway hosts. The state directory holds a second key, from a key rotation.
 	secret, rotated := gossip.NewSecret(), gossip.NewSecret()
 	c = config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
@@ -135,7 +140,8 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	c, secrets := hostWithSecrets(t)
 	unknownKey := privateKey(t)
 	jwt := "eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJoZWFkZ2F0ZSJ9.c2lnbmF0dXJlLXNpZ25hdHVyZQ"
-	// Simulate the worst case: doctor's output leaks all known secrets, plus others that can only be recognized by their shape.
+	// The bundle includes the output of `headgate doctor`. Simulate the worst case: that output leaks all known secrets, plus others that
+	// can only be recognized by their shape.
 	leak := []byte(strings.Join(secrets, " ") + "\n" + unknownKey + jwt +
 		"\nAuthorization: Basic YWRtaW46aHVudGVyMg==\nCookie: session=cookie-of-somebody\nheadgate join headgate-join-1.abcdef.0123\n" +
 		"password=\"of-nobody\"\n")
@@ -167,10 +173,15 @@ func TestNoSecretIsInABundle(t *testing.T) {
 	}
 	// The useful content must still be there, and the manifest must name the files that could not be collected.
 	for name, want := range map[string]string{
-		"version.json": `"version": "v1"`, "config.txt": `vip.notify = ["/usr/local/bin/notify","[secret `,
-		"kubeconfig.txt": "user basic: password [secret ", "nginx.conf": "daemon off;", "files.txt": "default.key",
-		"network.txt": "== neighbours", "host.txt": "== /proc/meminfo", "doctor.json": "[secret ",
-		manifestName: `"status.json": "no headgate daemon answers`,
+		"version.json":   `"version": "v1"`,
+		"config.txt":     `vip.notify = ["/usr/local/bin/notify","[secret `,
+		"kubeconfig.txt": "user basic: password [secret ",
+		"nginx.conf":     "daemon off;",
+		"files.txt":      "default.key",
+		"network.txt":    "== neighbours",
+		"host.txt":       "== /proc/meminfo",
+		"doctor.json":    "[secret ",
+		manifestName:     `"status.json": "no headgate daemon answers`,
 	} {
 		if !strings.Contains(files[name], want) {
 			t.Errorf("%s does not hold %q:\n%.2000s", name, want, files[name])
@@ -214,27 +225,30 @@ func TestHashesMatchOnlyForEqualSecretsInOneBundle(t *testing.T) {
 	}
 }
 
-// After scrubbing in, the text must contain mustKeep and must not contain mustDrop.
+// The scrubber knows no secrets here, so it must recognize them by their shape. Harmless text must not get a placeholder.
 func TestScrubbedTexts(t *testing.T) {
-	for _, c := range []struct{ name, in, mustKeep, mustDrop string }{
-		{"query", `request: "GET /cart?token=abc&x=1 HTTP/1.1", host: "shop"`, `GET /cart?[secret `, "abc"},
-		{"key in JSON", `{"key":"-----BEGIN EC PRIVATE KEY-----\nMHcCAQ\n-----END EC PRIVATE KEY-----\n"}`, `{"key":"[secret `, "MHcCAQ"},
-		{"key cut off", "x -----BEGIN PRIVATE KEY-----\nMHcCAQ", "x [secret ", "MHcCAQ"},
-		{"bearer", "authorization: Bearer abcdefghijkl", "authorization: Bearer [secret ", "abcdefghijkl"},
-		{"URL", "proxy http://user:hunter2@10.0.0.1/", "http://user:[secret ", "hunter2"},
-		{"token in a URL", "clone https://glpat-12345@git.example.com/x", "https://[secret ", "glpat"},
-		{"no user in a URL", "see https://example.com/a@b", "https://example.com/a@b", "[secret"},
-		{"cookie", `"Set-Cookie": "INGRESSCOOKIE=12345; Path=/"`, `"Set-Cookie": "[secret `, "12345"},
-		{"password", `{"password": "hunter2", "user": "x"}`, `"user": "x"`, "hunter2"},
+	for _, c := range []struct{ name, in, mustHave, mustLack string }{
+		{name: "query", in: `request: "GET /cart?token=abc&x=1 HTTP/1.1", host: "shop"`, mustHave: `GET /cart?[secret `, mustLack: "abc"},
 		{
-			"words", "the token expires on Sunday, the secret shop/tls is missing", "the token expires on Sunday, the secret shop/tls is missing",
-			"[secret",
+			name: "key in JSON", in: `{"key":"-----BEGIN EC PRIVATE KEY-----\nMHcCAQ\n-----END EC PRIVATE KEY-----\n"}`,
+			mustHave: `{"key":"[secret `, mustLack: "MHcCAQ",
 		},
-		{"certificate", "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----", "MIIB", "[secret"},
+		{name: "key cut off", in: "x -----BEGIN PRIVATE KEY-----\nMHcCAQ", mustHave: "x [secret ", mustLack: "MHcCAQ"},
+		{name: "bearer", in: "authorization: Bearer abcdefghijkl", mustHave: "authorization: Bearer [secret ", mustLack: "abcdefghijkl"},
+		{name: "URL", in: "proxy http://user:hunter2@10.0.0.1/", mustHave: "http://user:[secret ", mustLack: "hunter2"},
+		{name: "token in a URL", in: "clone https://glpat-12345@git.example.com/x", mustHave: "https://[secret ", mustLack: "glpat"},
+		{name: "no user in a URL", in: "see https://example.com/a@b", mustHave: "https://example.com/a@b", mustLack: "[secret"},
+		{name: "cookie", in: `"Set-Cookie": "INGRESSCOOKIE=12345; Path=/"`, mustHave: `"Set-Cookie": "[secret `, mustLack: "12345"},
+		{name: "password", in: `{"password": "hunter2", "user": "x"}`, mustHave: `"user": "x"`, mustLack: "hunter2"},
+		{
+			name: "words", in: "the token expires on Sunday, the secret shop/tls is missing",
+			mustHave: "the token expires on Sunday, the secret shop/tls is missing", mustLack: "[secret",
+		},
+		{name: "certificate", in: "-----BEGIN CERTIFICATE-----\nMIIB\n-----END CERTIFICATE-----", mustHave: "MIIB", mustLack: "[secret"},
 	} {
 		got := string(newScrubber().scrubLog([]byte(c.in)))
-		if !strings.Contains(got, c.mustKeep) || strings.Contains(got, c.mustDrop) {
-			t.Errorf("%s: got %q, want a text with %q and without %q", c.name, got, c.mustKeep, c.mustDrop)
+		if !strings.Contains(got, c.mustHave) || strings.Contains(got, c.mustLack) {
+			t.Errorf("%s: got %q, want a text with %q and without %q", c.name, got, c.mustHave, c.mustLack)
 		}
 	}
 }

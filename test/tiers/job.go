@@ -43,7 +43,8 @@ func (j job) fileName() string {
 // testFlags returns the arguments of the test binary. The tests are shuffled with the seed in HEADGATE_TEST_SEED, which defaults to 1.
 // The value "random" becomes -test.shuffle=on, with which Go picks a seed.
 func (j job) testFlags() []string {
-	shuffle := strings.Replace(cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1"), "random", "on", 1)
+	seed := cmp.Or(os.Getenv("HEADGATE_TEST_SEED"), "1")
+	shuffle := strings.Replace(seed, "random", "on", 1)
 	return append([]string{
 		"-test.v=test2json", "-test.paniconexit0", "-test.timeout=30m", "-test.parallel=4",
 		"-test.shuffle=" + shuffle, "-test.run=" + j.run, "-test.skip=" + j.skip,
@@ -60,6 +61,8 @@ func (j job) rerunCommand(test string) string {
 	if test != "" {
 		command += " TESTS=" + topLevelTest(test)
 	}
+	// HEADGATE_TEST_PROXY selects the nginx binary. It matters for the jobs of `make test-proxy`, which test a particular nginx build.
+	// Only those jobs set mustNotSkip.
 	if proxy := os.Getenv("HEADGATE_TEST_PROXY"); proxy != "" && j.mustNotSkip {
 		command = "HEADGATE_TEST_PROXY=" + proxy + " " + command
 	}

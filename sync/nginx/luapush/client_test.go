@@ -20,6 +20,10 @@ import (
 	"headgate/gateway/luastate"
 )
 
+// nginx keeps its routing state in shared memory. Each object's JSON (its body) is stored under its hash, and a name such as
+// "host/a.example" (a pointer) refers to that hash. A push changes this state with a list of records: OpBody stores a body, OpRevision
+// commits the new revision number, and OpDeleteBody removes a body. The base of a push is the revision that it builds on.
+
 // startFakeProxy serves h on a Unix socket in place of nginx's control socket, and returns a client for it. The daemon uses such a
 // client to push numbered revisions of the configuration into nginx. Pusher is the name by which the client identifies itself.
 func startFakeProxy(t *testing.T, h http.HandlerFunc) *Client {
@@ -50,6 +54,7 @@ func respondWith(status int, body string) http.HandlerFunc {
 	}
 }
 
+// TestState decodes nginx's status report. Lua encodes an empty list as {}, so "errors":{} must be accepted as a list.
 func TestState(t *testing.T) {
 	c := startFakeProxy(t, respondWith(200, `{"boot":"b","schema":1,"luaBuild":"l","generation":"g","revision":41,
 		"nginxVersion":"1.22.1","masterPid":7,"workers":[{"pid":8,"generation":"g","revision":40,"seenMs":12,"errors":{}},
@@ -103,13 +108,15 @@ func TestErrorResponses(t *testing.T) {
 		want     error  // the sentinel error, if any
 		wantText string // must appear in the error message
 	}{
-		"stale":      {409, `{"error":"stale","revision":9}`, ErrStale, "(revision 9)"},
-		"base":       {409, `{"error":"base","revision":9,"pusher":"other"}`, ErrBaseMismatch, "(pusher other)"},
-		"busy":       {409, `{"error":"busy","revision":9,"pusher":"other"}`, ErrBusy, "(pusher other)"},
-		"schema":     {409, `{"error":"schema","revision":9}`, ErrSchema, "schema"},
-		"memory":     {507, `{"error":"memory","revision":9}`, ErrMemory, "full"},
-		"bad record": {400, `{"error":"record","message":"a second commit"}`, nil, "the proxy answered 400: record: a second commit"},
-		"not ours":   {502, "<html>\nBad", nil, "the proxy answered 502: <html>"},
+		"stale":  {status: 409, body: `{"error":"stale","revision":9}`, want: ErrStale, wantText: "(revision 9)"},
+		"base":   {status: 409, body: `{"error":"base","revision":9,"pusher":"other"}`, want: ErrBaseMismatch, wantText: "(pusher other)"},
+		"busy":   {status: 409, body: `{"error":"busy","revision":9,"pusher":"other"}`, want: ErrBusy, wantText: "(pusher other)"},
+		"schema": {status: 409, body: `{"error":"schema","revision":9}`, want: ErrSchema, wantText: "schema"},
+		"memory": {status: 507, body: `{"error":"memory","revision":9}`, want: ErrMemory, wantText: "full"},
+		"bad record": {
+			status: 400, body: `{"error":"record","message":"a second commit"}`, wantText: "the proxy answered 400: record: a second commit",
+		},
+		"not ours": {status: 502, body: "<html>\nBad", wantText: "the proxy answered 502: <html>"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := startFakeProxy(t, respondWith(tc.status, tc.body))
@@ -147,7 +154,7 @@ func TestPush(t *testing.T) {
 		}
 		parts = append(parts, b)
 		headers = append(headers, r.Header.Clone())
-		// The header has the form "3/42". The fake proxy commits the new revision with the last part.
+		// The header is "3/5" for the third of five parts. The fake proxy commits the new revision with the last part.
 		index, total, _ := strings.Cut(r.Header.Get("X-Headgate-Part"), "/")
 		if index == total {
 			_, _ = io.WriteString(w, `{"revision":42}`)
@@ -168,7 +175,7 @@ func TestPush(t *testing.T) {
 	}
 	var received []luastate.Record
 	for i, part := range parts {
-		// Only the part with the single huge record may exceed the size limit.
+		// Only the part with the single huge record may exceed the size limit. The first byte of a record is its operation.
 		holdsHugeRecord := len(part) >= luastate.MaxValueBytes && part[0] == byte(luastate.OpBody)
 		if len(part) > PartBytes && !holdsHugeRecord {
 			t.Errorf("part %d has %d bytes", i+1, len(part))
@@ -218,6 +225,8 @@ func TestWrongAcknowledgement(t *testing.T) {
 	}
 }
 
+// The proxy responds with one result per pattern: null if it is valid, and otherwise the compile error. The client reports a valid
+// pattern as "", so it must replace an empty error message with a text of its own.
 func TestCheckRegexes(t *testing.T) {
 	var bodies []string
 	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
@@ -279,6 +288,7 @@ func TestDeadline(t *testing.T) {
 	}
 }
 
+// Peers requests the endpoints of an upstream. It must escape the upstream's name in the query, and return the JSON response unchanged.
 func TestPeers(t *testing.T) {
 	c := startFakeProxy(t, func(w http.ResponseWriter, r *http.Request) {
 		if got := r.URL.Query().Get("upstream"); got != "shop/cart & co/80" {
@@ -338,9 +348,9 @@ func TestRequestsRejectedByExitingWorkersAreRetried(t *testing.T) {
 			return
 		}
 		switch r.Method {
-		case http.MethodPost:
+		case http.MethodPost: // CheckRegexes
 			_, _ = io.WriteString(w, `[null]`)
-		default:
+		default: // State (GET) and Push (PUT)
 			_, _ = io.WriteString(w, `{"revision":2,"luaBuild":"new"}`)
 		}
 	}

@@ -54,20 +54,23 @@ func exchangeLines(address, text string) string {
 func TestTCPServices(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "compat: {ingressNginx: {tcpServices: ingress-nginx/tcp-services}}")
-	address, one, two := product.FreeAddress(t), startLineServer(t, "one"), startLineServer(t, "two")
-	const header = "PROXY TCP4 192.0.2.7 192.0.2.8 7 8\r\n"
+	address := product.FreeAddress(t) // the gateway will listen on this port
+	portOne := startLineServer(t, "one")
+	portTwo := startLineServer(t, "two")
+	const header = "PROXY TCP4 192.0.2.7 192.0.2.8 7 8\r\n" // describes a connection from 192.0.2.7:7 to 192.0.2.8:8
+	// Each case reconfigures the same port. want is a regular expression for the response.
 	for _, c := range []struct {
 		suffix     string
 		podPort    int
 		ready      bool
 		send, want string
 	}{
-		{"", one, true, "hi", `^one\|hi$`},
-		{"", two, true, "hi", `^two\|hi$`},
-		{":PROXY", two, true, header + "hi", `^two\|hi$`},
-		{"::PROXY", two, true, "hi", `^two\|PROXY TCP4 127.0.0.1 127.0.0.1 \d+ \d+\|hi$`},
-		{":PROXY:PROXY", one, true, header + "hi", `^one\|PROXY TCP4 192.0.2.7 [^|]+\|hi$`},
-		{"", one, false, "hi", "connection refused"},
+		{podPort: portOne, ready: true, send: "hi", want: `^one\|hi$`},
+		{podPort: portTwo, ready: true, send: "hi", want: `^two\|hi$`},
+		{suffix: ":PROXY", podPort: portTwo, ready: true, send: header + "hi", want: `^two\|hi$`},
+		{suffix: "::PROXY", podPort: portTwo, ready: true, send: "hi", want: `^two\|PROXY TCP4 127.0.0.1 127.0.0.1 \d+ \d+\|hi$`},
+		{suffix: ":PROXY:PROXY", podPort: portOne, ready: true, send: header + "hi", want: `^one\|PROXY TCP4 192.0.2.7 [^|]+\|hi$`},
+		{podPort: portOne, ready: false, send: "hi", want: "connection refused"},
 	} {
 		g.apply(fmt.Sprintf(`
 apiVersion: v1

@@ -9,6 +9,15 @@ import (
 	"headgate/test/kit/httpclient"
 )
 
+// Each test has a site: its own namespace on a real gateway, with a backend named "web". A request that gives only a path goes to the
+// site's main hostname ($HOST in manifests). The site's Gateway serves a second hostname, s.routeHost.
+//
+//   - applyPolicy(name, spec) creates an EdgePolicy. requireKeys is a spec that demands an API key, which the user bob has.
+//     "maintenance: {}" responds with 503.
+//   - The argument of applyGateway and the second argument of applyHTTPRoute name the policies that the object references.
+//   - A recording backend logs the URL and headers of its requests. It responds with 404 if the path contains "missing", and otherwise
+//     with 200. expectNotRecorded checks that none of the given texts is in that log.
+
 // The policies of a Gateway run before the policies and filters of its routes. A request that the Gateway rejects must therefore never
 // reach a route's authentication server. In this file, an expected result is a status or the name of the backend that responded.
 func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
@@ -20,7 +29,7 @@ func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 	s.applyPolicy("closed", "maintenance: {}")
 	s.applyGateway("gateway")
 	s.applyHTTPRoute("all", "", ruleWithPolicies("/server", "server"), ruleWithPolicies("/closed", "closed"),
-		ruleWithPolicies("/again", "server", "gateway"),
+		ruleWithPolicies("/again", "server", "gateway"), // naming the Gateway's policy again must not move it behind "server"
 		ruleWithFilter("/filter", "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {}}}"))
 
 	for path, wantIfAllowed := range map[string]string{"/filter": "web", "/server": "web", "/again": "web", "/closed": "503"} {
@@ -29,10 +38,12 @@ func TestAGatewayChecksBeforeItsRoutes(t *testing.T) {
 		s.expectResponse(postRequest(url+"/refused", withAPIKey("bob")), "403")
 		s.expectResponse(get(url, withAPIKey("bob")), wantIfAllowed)
 	}
+	// The authentication server must have seen neither the rejected requests nor bob's API key.
 	s.expectNotRecorded(auth, "refused", apiKeyOf("bob"))
 }
 
-// The host's configuration imposes API keys on /keys and a quota on /quota. No annotation or nginx snippet may bypass them.
+// The administrator's headgate.yaml imposes two policies on all test namespaces: API keys for /keys, and a quota of two requests per
+// client for /quota. No annotation or nginx snippet may bypass them.
 func TestRouteCannotBypassHostPolicies(t *testing.T) {
 	t.Parallel()
 	d := newDaemon(t, "policies: [{use: platform/keys, namespaces: [test-*]}, {use: platform/quota, namespaces: [test-*]}]")
@@ -46,15 +57,18 @@ func TestRouteCannotBypassHostPolicies(t *testing.T) {
 	s.startRecordingBackend("web")
 	side := s.startRecordingBackend("side")
 	// The arguments are the name, the path, the policies and annotation pairs.
+	// The first three Ingresses try to act before the key is checked: by calling the backend "side" as an authentication server, by adding
+	// a valid key themselves, and by using "side" for error pages.
 	s.applyIngress("server", "/keys/server", "", "auth-url", s.serviceURL("side"))
 	s.applyIngress("inject", "/keys/inject", "", "configuration-snippet", `more_set_input_headers "X-Api-Key: `+apiKeyOf("bob")+`";`)
 	s.applyIngress("page", "/keys/page", "", "custom-http-errors", "401,404", "default-backend", "side",
 		"configuration-snippet", "if ($arg_early) { return 404; }")
+	// The next three use error_page to route a request again: after the quota's 429, after an early return, and after the backend's 404.
 	s.applyIngress("retry", "/quota/retry", "", "configuration-snippet", "error_page 429 = $uri;")
 	s.applyIngress("skip", "/quota/skip", "", "configuration-snippet", "error_page 418 = $uri; if ($arg_skip) { return 418; }")
 	s.applyIngress("once", "/quota/once", "", "configuration-snippet", "proxy_intercept_errors on; error_page 404 = /quota/once;")
 	s.applyPolicy("closed", "maintenance: {}")
-	s.applyGateway("closed")
+	s.applyGateway("closed") // even a Gateway's policy runs later, so a client without a key gets 401 rather than 503
 	s.applyHTTPRoute("all", "", ruleWithPolicies("/"))
 	d.Start()
 
@@ -102,6 +116,7 @@ func TestAListenerSetChecksBetweenItsGatewayAndItsRoutes(t *testing.T) {
 	s.expectResponse(get("/"), "web")
 	s.expectResponse(postRequest("/"), "403")
 	authCalls := regexp.MustCompile(`/of-\w+`).FindAllString(requestLog(auth)[before:], -1)
+	// The GET causes the first three calls, and the POST the last two.
 	if want := []string{"/of-gateway", "/of-set", "/of-route", "/of-gateway", "/of-set"}; !slices.Equal(authCalls, want) {
 		t.Errorf("the authentication server got %q, want %q", authCalls, want)
 	}

@@ -14,8 +14,12 @@ import (
 
 // testCertificates holds the server certificate with its CA, and the client certificates with theirs.
 type testCertificates struct {
-	issuer, server       *tls.Certificate
-	authorities, clients map[credential]*tls.Certificate
+	issuer *tls.Certificate
+	server *tls.Certificate // valid for *.test, and explicitly for vaultName, the hostname of the backend "vault"
+
+	// A credential says what a test client presents: the right certificate, a wrong one, a revoked one, or none.
+	authorities map[credential]*tls.Certificate
+	clients     map[credential]*tls.Certificate
 }
 
 // pki creates the certificates once. The right, the wrong and the revoked client each have their own CA, so a test decides which

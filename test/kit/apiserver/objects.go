@@ -27,8 +27,8 @@ import (
 
 const requestTimeout = time.Minute // generous, for heavily loaded test hosts
 
-// Apply applies every document of manifests (server-side, taking over fields that others own), in order. Objects of a
-// namespaced kind without a namespace go to "default". After a Namespace it waits until pods can be created there.
+// Apply applies the YAML or JSON documents in order, like `kubectl apply --server-side --force-conflicts`. A namespaced object that names
+// no namespace goes to "default". After applying a Namespace, Apply waits until pods can be created in it.
 func (c *Cluster) Apply(t testing.TB, manifests string) {
 	t.Helper()
 	c.forEachObject(t, manifests, func(ctx context.Context, client dynamic.ResourceInterface, o *unstructured.Unstructured) error {
@@ -88,6 +88,7 @@ func (c *Cluster) ServiceAccountKubeconfig(t testing.TB, namespace, name string)
 	return path
 }
 
+// waitServiceAccount waits until a new namespace has its ServiceAccount "default". Before that, the API server rejects pods there.
 func (c *Cluster) waitServiceAccount(ctx context.Context, namespace string) error {
 	return product.Poll(requestTimeout, func() error {
 		_, err := c.Client.CoreV1().ServiceAccounts(namespace).Get(ctx, "default", metav1.GetOptions{})
@@ -122,7 +123,7 @@ func (c *Cluster) callWithClient(ctx context.Context, client dynamic.Interface, 
 	// Retry, because a kind becomes available only shortly after its CRD was applied.
 	if err := product.Poll(requestTimeout, func() (err error) {
 		if mapping, err = c.mapper.RESTMapping(kind.GroupKind(), kind.Version); err != nil {
-			c.mapper.Reset()
+			c.mapper.Reset() // discards the cached API discovery results
 		}
 		return err
 	}); err != nil {
@@ -137,10 +138,11 @@ func (c *Cluster) callWithClient(ctx context.Context, client dynamic.Interface, 
 	return f(ctx, client.Resource(mapping.Resource).Namespace(o.GetNamespace()), o)
 }
 
-// decode splits manifests into objects; Lists are taken apart, empty documents left out.
+// decode parses manifests into objects. It replaces a List with its items, and skips empty documents.
 func decode(manifests string) ([]*unstructured.Unstructured, error) {
 	var objects []*unstructured.Unstructured
-	decoder := yaml.NewYAMLOrJSONDecoder(strings.NewReader(manifests), 4096)
+	const lookaheadBytes = 4096 // how far the decoder reads to tell JSON from YAML
+	decoder := yaml.NewYAMLOrJSONDecoder(strings.NewReader(manifests), lookaheadBytes)
 	for n := 1; ; n++ {
 		o := &unstructured.Unstructured{}
 		err := decoder.Decode(&o.Object)

@@ -20,6 +20,7 @@ import (
 // AddressWatcher records when IP addresses are added to and removed from the lab's hosts. Tests use it to check that a virtual IP
 // address (VIP) was never on two hosts, or on none. The kernel's notifications for all hosts arrive on one netlink socket in the order
 // of the changes, so no change is missed or reordered, even on a busy machine.
+// Each host of the lab is a network namespace.
 type AddressWatcher struct {
 	namespace *netns.Namespace // the watcher's own namespace, which holds the socket
 	fd        int
@@ -48,7 +49,8 @@ func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 		namespace: netns.New(t), hosts: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
 	}
 	for i, h := range l.Hosts {
-		if err := w.registerHost(h, i+1); err != nil {
+		namespaceID := i + 1 // 0 stands for the watcher's own namespace
+		if err := w.registerHost(h, namespaceID); err != nil {
 			t.Fatalf("make the namespace of %s known: %v", h.Name, err)
 		}
 	}
@@ -63,6 +65,7 @@ func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 		reader.Wait()
 		_ = unix.Close(w.fd)
 	})
+	// Record the addresses that the hosts already have.
 	for _, h := range l.Hosts {
 		for _, a := range h.Namespace.Addresses(t, Interface) {
 			w.recordEvent(Event{At: time.Now(), Host: h.Name, IP: a.Addr(), Added: true})
@@ -94,6 +97,7 @@ const (
 	readTimeout = 50 * time.Millisecond
 )
 
+// subscribe opens the netlink socket. NETLINK_LISTEN_ALL_NSID makes it receive the notifications of all registered namespaces.
 func (w *AddressWatcher) subscribe() error {
 	fd, err := unix.Socket(unix.AF_NETLINK, unix.SOCK_RAW|unix.SOCK_CLOEXEC, unix.NETLINK_ROUTE)
 	if err != nil {
@@ -113,7 +117,8 @@ func (w *AddressWatcher) subscribe() error {
 }
 
 func (w *AddressWatcher) readNotifications(stop <-chan struct{}) {
-	buffer, control := make([]byte, 64<<10), make([]byte, 128)
+	buffer := make([]byte, 64<<10)
+	control := make([]byte, 128) // for the ancillary data, which identifies the sender's namespace
 	for {
 		select {
 		case <-stop:
@@ -194,12 +199,14 @@ func (w *AddressWatcher) Mark(t testing.TB) time.Time {
 	t.Helper()
 	w.mu.Lock()
 	w.markCount++
+	// Each call uses the next address of 127.1.0.0/16, starting with 127.1.0.1.
 	ip := netip.AddrFrom4([4]byte{127, 1, byte(w.markCount >> 8), byte(w.markCount)})
 	w.mu.Unlock()
 	mark := netip.PrefixFrom(ip, ip.BitLen())
 	w.namespace.AddAddress(t, "lo", mark)
 	defer w.namespace.RemoveAddress(t, "lo", mark)
-	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
+	deadline := time.Now().Add(WaitTimeout)
+	for {
 		w.mu.Lock()
 		at, failure := w.marks[ip], w.failure
 		delete(w.marks, ip)
@@ -213,6 +220,7 @@ func (w *AddressWatcher) Mark(t testing.TB) time.Time {
 		if time.Now().After(deadline) {
 			t.Fatal("the notification for the marker address did not arrive")
 		}
+		sleepPollInterval()
 	}
 }
 
@@ -279,6 +287,7 @@ func (w *AddressWatcher) Ownership(t testing.TB, ip netip.Addr, since time.Time)
 	defer w.mu.Unlock()
 	var stats OwnershipStats
 	holders := 0
+	// Divide the time into periods. Each period is a gap, an overlap, or a time with a single owner.
 	periodStart := since
 	endPeriod := func(periodEnd time.Time) {
 		d := periodEnd.Sub(periodStart)

@@ -25,12 +25,14 @@ import (
 //   - No name server listens at the address in dns.servers, so the order succeeds only if headgate uses acme.dns.resolvers.
 func TestAcmeShWithKnot(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nsupdate"))
-	l := newLab(t, 0)
+	// The lab is a test network. Knot and an ACME certificate authority run at servicesIP, and only an HTTP server runs at backendIP.
+	const defaultCertLifetime = 0
+	l := newLab(t, defaultCertLifetime)
 	key := fmt.Sprintf("key \"headgate\" { algorithm hmac-sha256; secret %q; };\n", tsigSecret)
 	product.Must(t, os.WriteFile(l.Path("update.key"), []byte(key), 0o600))
 	credentials := fmt.Sprintf("NSUPDATE_SERVER=%s\nNSUPDATE_KEY=%s\nNSUPDATE_ZONE=example.com\n", l.Address(servicesIP), l.Path("update.key"))
 	product.Must(t, os.WriteFile(l.Path("dns.env"), []byte(credentials), 0o600))
-	h := l.Start(1, fmt.Sprintf(`dns: {servers: ["%s:53"]}
+	settings := fmt.Sprintf(`dns: {servers: ["%s:53"]}
 acme:
   email: ops@example.com
   ca: %s
@@ -39,10 +41,13 @@ acme:
   dns:
     resolvers: [%s]
     acmeSh: {provider: dns_nsupdate, credentialsFile: %s, program: %s}
-`, l.Address(backendIP), l.ca.directoryURL, l.Path("ca.pem"), l.Address(servicesIP), l.Path("dns.env"), acmesh.Program(t)))[0]
+`, l.Address(backendIP), l.ca.directoryURL, l.Path("ca.pem"), l.Address(servicesIP), l.Path("dns.env"), acmesh.Program(t))
+	// Start one gateway host and register it with the lab. The usual helper, startHosts, would put the working name server in dns.servers.
+	h := l.Start(1, settings)[0]
 	l.hosts = []*host{{h, t}}
 	l.apply(ingress("nas", acmeAnnotation, "nas.home.example.com"))
-	l.awaitCertificate("nas.home.example.com", nil)
+	l.awaitCertificate("nas.home.example.com", nil) // nil: there is no earlier certificate from which it must differ
+	// The TXT record must be gone. The DNS response may still contain the wildcard CNAME.
 	for _, record := range l.lookUp("_acme-challenge.home.example.com.", dns.TypeTXT) {
 		if record.Header().Rrtype == dns.TypeTXT {
 			t.Errorf("left in DNS: %v", record)
@@ -79,20 +84,25 @@ func copyAcmeShWithProviders(t *testing.T, scripts map[string]string) string {
 func TestAcmeShWithAnHTTPProvider(t *testing.T) {
 	t.Parallel()
 	const token = `it's $(not) "code" \ ; #`
-	published := make(chan []string, 10)
+	published := make(chan []string, 10) // receives the values of the TXT record after each update
 	api := httptest.NewServer(&acmesh.PowerDNS{Token: token, Publish: func(_ string, values []string) { published <- values }})
 	defer api.Close()
 	provider, log := newAcmeSh(t, acmesh.Program(t), "dns_pdns", "PDNS_Url="+api.URL+"\nPDNS_ServerId=localhost\nPDNS_Token="+token)
-	if err := provider.Add(t.Context(), challengeRecord); err != nil || len(published) != 1 || !slices.Equal(<-published, []string{"first"}) {
+	// updatedOnceTo reports whether exactly one update is pending, and has left the record with these values.
+	updatedOnceTo := func(want []string) bool {
+		return len(published) == 1 && slices.Equal(<-published, want)
+	}
+	if err := provider.Add(t.Context(), challengeRecord); err != nil || !updatedOnceTo([]string{"first"}) {
 		t.Fatalf("the record was not added: %v\n%s", err, log)
 	}
-	if err := provider.Remove(t.Context(), challengeRecord); err != nil || len(published) != 1 || len(<-published) != 0 {
+	if err := provider.Remove(t.Context(), challengeRecord); err != nil || !updatedOnceTo([]string{}) {
 		t.Fatalf("the record was not removed: %v\n%s", err, log)
 	}
 }
 
 // The fake provider saves, reads and prints its settings with acme.sh's own functions, as real providers do.
 // Its removal function prints the password in three encodings and then fails. The password must appear in no file, log or error.
+// The adapter gives the script a temporary $HOME. The script writes that path to the file $OUT, so that the test can check its removal.
 func TestAcmeShKeepsCredentialsOutOfFilesAndLogs(t *testing.T) {
 	t.Parallel()
 	program := copyAcmeShWithProviders(t, map[string]string{"dns_test": `
@@ -110,6 +120,7 @@ dns_test_rm() {
 	out := filepath.Join(t.TempDir(), "out")
 	provider, log := newAcmeSh(t, program, "dns_test", "PASSWORD=open's/esame\nOUT="+out)
 	product.Must(t, provider.Add(t.Context(), challengeRecord))
+	// The script's output, such as the line "plain: ...", belongs only in the log and not in the error.
 	if err := provider.Remove(t.Context(), challengeRecord); err == nil || strings.Contains(err.Error(), "plain") {
 		t.Errorf("the error, which tenants can read, is: %v", err)
 	}
@@ -129,6 +140,7 @@ func TestAcmeShLoadsItsProviders(t *testing.T) {
 	t.Parallel()
 	scripts, err := filepath.Glob(filepath.Join(filepath.Dir(acmesh.Program(t)), "dnsapi", "dns_*.sh"))
 	product.Must(t, err)
+	// The fake provider dns_probe sources the real script. SCRIPT and PROVIDER are passed as credentials, which become its environment.
 	const probe = `. "$SCRIPT"
 dns_probe_add() { _exists "${PROVIDER}_add" && _exists "${PROVIDER}_rm"; }
 dns_probe_rm() { :; }

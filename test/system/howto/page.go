@@ -31,10 +31,16 @@ type Step struct {
 }
 
 var (
+	// introduction matches the start of a guide: the title, a paragraph, the section "Prerequisites" and the heading of step 1.
+	// It captures the text of the prerequisites.
 	introduction = regexp.MustCompile(`(?s)\A# [^\n]+\n\n[^#\s].*?\n## Prerequisites\n(.*?)\n## 1\. `)
-	stepHeading  = regexp.MustCompile(`(?m)^## (\d+)\. `)
-	linkTarget   = regexp.MustCompile(`\]\(([^)\s]+)\)`)
-	fileComment  = regexp.MustCompile(`\A(?:#|--) (Add to )?(\S+\.\w+)\n`)
+	// stepHeading captures the number in a heading such as "## 2. Apply the policy".
+	stepHeading = regexp.MustCompile(`(?m)^## (\d+)\. `)
+	// linkTarget captures the target of a Markdown link, [text](target).
+	linkTarget = regexp.MustCompile(`\]\(([^)\s]+)\)`)
+	// fileComment matches a first line such as "# Add to headgate.yaml" or, in Lua, "-- plugin.lua".
+	// It captures the optional "Add to " and the file name.
+	fileComment = regexp.MustCompile(`\A(?:#|--) (Add to )?(\S+\.\w+)\n`)
 )
 
 // Parse returns an error if the page lacks a goal, prerequisites, numbered steps or expected output, or if it has a code block
@@ -52,7 +58,8 @@ func Parse(text string) (Page, error) {
 	}
 	steps, err := parseSteps(blocks)
 	page := Page{Steps: steps}
-	for _, link := range linkTarget.FindAllStringSubmatch(found[1], -1) {
+	prerequisitesText := found[1]
+	for _, link := range linkTarget.FindAllStringSubmatch(prerequisitesText, -1) {
 		page.Prerequisites = append(page.Prerequisites, link[1])
 	}
 	return page, err
@@ -65,17 +72,20 @@ func parseSteps(blocks []markdown.Block) ([]Step, error) {
 	showsOutput := false
 	for i, block := range blocks {
 		file := fileComment.FindStringSubmatch(block.Text)
+		followsCommands := i > 0 && blocks[i-1].Language == "sh" && blocks[i-1].Section == block.Section
 		switch {
 		case block.Language == "sh":
 			steps = append(steps, Step{Block: block})
-		case block.Language == "text" && i > 0 && blocks[i-1].Language == "sh" && blocks[i-1].Section == block.Section:
+		case block.Language == "text" && followsCommands:
+			// In expected output, "..." is a wildcard. A block with nothing else would check nothing.
 			if strings.Trim(block.Text, ".\n ") == "" {
 				return nil, fmt.Errorf("line %d: this expected output matches anything", block.Line)
 			}
 			steps[len(steps)-1].Output = block.Text
 			showsOutput = true
 		case file != nil:
-			steps = append(steps, Step{Block: block, File: file[2], Merge: file[1] != ""})
+			addToPrefix, fileName := file[1], file[2]
+			steps = append(steps, Step{Block: block, File: fileName, Merge: addToPrefix != ""})
 		default:
 			return nil, fmt.Errorf("line %d: a block must be commands (sh), their output (text), or a file that begins with a comment "+
 				"such as '# policy.yaml'; move other examples to docs/reference", block.Line)
@@ -101,6 +111,7 @@ func (s Step) Matches(output string) bool {
 	return regexp.MustCompile(`\A` + pattern.String() + `\z`).MatchString(normalize(output))
 }
 
+// normalize removes empty lines, and separates the words of each remaining line by single spaces.
 func normalize(text string) string {
 	var result strings.Builder
 	for line := range strings.Lines(text) {

@@ -1,6 +1,11 @@
 local new_fake_pdk = require "spec.support.clocked"
 local handler = require "headgate.filter.breaker.handler"
 
+-- The circuit breaker opens when too many requests to a backend fail, and then rejects requests for a pause. After the pause, it lets
+-- one trial request through, and closes if that request succeeds.
+--
+-- The tests call the filter's hooks as the proxy would: `build` prepares the settings, `choose` runs before a request is forwarded,
+-- `header` when the response begins, and `log` at the end.
 describe("breaker", function()
     -- `pdk` fakes the proxy's services for filters. Tests advance its clock, pdk.time, in seconds.
     local pdk, hooks, conf
@@ -14,6 +19,7 @@ describe("breaker", function()
     -- Start a request. An open breaker overrides r.backend, and the request is then not forwarded.
     local function start_request(backend)
         local r = { route = { backend = backend or "web" } }
+        -- In the proxy, this method translates the 502 that nginx reports when the load balancer gives up. The fake changes nothing.
         function r.real_status(_, status) return status end
         hooks.choose(conf, r)
         r.forwarded = r.backend == nil
@@ -57,7 +63,7 @@ describe("breaker", function()
         assert.same({ 500, 404, 200, 200, 502, 504, "wait 30" },
             send_requests(500, 404, 200, 200, 502, 504, 200))
         assert.equal(200, finish_request(start_request("other"), 200))
-        assert.same({ breaker_opened_total = 1, breaker_refusals_total = 1 }, pdk.counts)
+        assert.same({ breaker_opened_total = 1, breaker_refusals_total = 1 }, pdk.counts) -- the filter's metrics
     end)
 
     it("counts a client that gives up only if the endpoint hangs", function()
@@ -78,7 +84,8 @@ describe("breaker", function()
 
     it("forgets failures that are older than the window", function()
         send_requests(500, 500, 500)
-        pdk.time = pdk.time + 12 -- beyond the 10 s window, which moves in steps of 2 s
+        -- The window consists of five complete buckets of 2 s plus the current bucket. So a failure counts for 10 to 12 s.
+        pdk.time = pdk.time + 12
         assert.same({ 500, 500, 500 }, send_requests(500, 500, 500))
         pdk.time = pdk.time + 10 -- still within the window
         assert.same({ 500, "wait 30" }, send_requests(500, 200))
@@ -97,11 +104,12 @@ describe("breaker", function()
         send_requests(500, 500, 500, 500)
         pdk.time = pdk.time + 30
         local trial = start_request()
-        assert.same({ "wait 1" }, send_requests(200))
+        assert.same({ "wait 1" }, send_requests(200)) -- during the trial, other requests get the shortest Retry-After
         assert.equal(500, finish_request(trial, 500))
         assert.same({ "wait 30" }, send_requests(200))
         pdk.time = pdk.time + 30
         finish_request(start_request(), nil) -- a trial that never reaches the backend decides nothing
+        -- The next trial succeeds and closes the breaker. A single failure does not open it again.
         assert.same({ 200, 500, 200 }, send_requests(200, 500, 200))
     end)
 end)
