@@ -17,6 +17,8 @@ import (
 
 var update = flag.Bool("update", false, "rewrite descriptions.gen.json")
 
+// Each key of headgate.yaml is a field of Config, whose struct tags describe it. The tag "change" says whether a new value needs a reload
+// or a restart, and the tag "show" says how the value is redacted for display.
 func TestEveryKeyIsDeclaredCompletely(t *testing.T) {
 	for _, k := range Keys() {
 		if k.Values == "" {
@@ -45,6 +47,7 @@ func TestDescriptionsMatchTheComments(t *testing.T) {
 	byKey := map[string]string{}
 	for _, k := range Keys() {
 		config := reflect.TypeFor[Config]()
+		// k.index is the path to the key's field. Without its last element, it leads to the struct that declares the field.
 		section := config.FieldByIndex(k.index[:len(k.index)-1]).Type
 		f := config.FieldByIndex(k.index)
 		byKey[k.Name] = comments[section.Name()+"."+f.Name]
@@ -64,7 +67,7 @@ func TestDescriptionsMatchTheComments(t *testing.T) {
 		if err := os.WriteFile("descriptions.gen.json", want, 0o644); err != nil {
 			t.Fatal(err)
 		}
-	} else if !bytes.Equal(descriptions, want) {
+	} else if !bytes.Equal(descriptions, want) { // descriptions is the embedded file
 		t.Error("descriptions.gen.json is out of date: run make generate")
 	}
 }
@@ -78,7 +81,7 @@ func fieldComments(t *testing.T) map[string]string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		typeName := ""
+		typeName := "" // the walk visits each type before its fields
 		for node := range ast.Preorder(file) {
 			switch node := node.(type) {
 			case *ast.TypeSpec:

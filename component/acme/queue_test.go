@@ -14,6 +14,7 @@ import (
 // These tests check that slow or failing ACME orders do not block other orders. simulate provides a fake CA and a fake clock.
 // setValidation takes the CA's behaviour, the address to which the names resolve, and the names. A challenge that "stalls" stays open
 // with an error, and one that "hangs" stays open without an error. "a" and "b" are namespaces, and shop is a host name.
+// wantState checks the state of a name's certificate, and that its error contains the given texts.
 
 func TestTheErrorOfAStalledChallengeIsShown(t *testing.T) {
 	simulate(t, func(_ *testing.T, env *testEnv) {
@@ -71,10 +72,11 @@ func idleScheduler(t *testing.T, settings config.ACME) *scheduler {
 
 // newCandidate returns a name without a certificate that is due to be ordered. p says how likely the order is to succeed.
 func newCandidate(name, namespace string, p prospect) candidate {
-	return candidate{&replica.Record{Name: name}, namespace, p}
+	return candidate{Record: &replica.Record{Name: name}, namespace: namespace, prospect: p}
 }
 
 // Names under slow.test use the slow DNS-01 challenge. admit opens an order if the limits allow it, and reports whether it did.
+// The DNS-01 orders of one namespace may take only half of the slots for open orders.
 func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: config.ACMEDNS{Domains: []string{"slow.test"}}})
@@ -96,6 +98,8 @@ func TestOrdersThatWaitForDNSHoldUpNoOthers(t *testing.T) {
 	})
 }
 
+// A wildcard always needs DNS-01, so its order's timeout must include the time for DNS propagation. The same goes for the lock with
+// which another host marks the name as being ordered.
 func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 	slow := config.ACMEDNS{PropagationTimeout: config.Duration(time.Hour)}
 	s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.HTTP01, DNS: slow})
@@ -118,7 +122,7 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 		if s.admit(newCandidate(fmt.Sprint("old", i, ".test"), "a", failedBefore)) {
 			admitted++
 		}
-		clear(s.openOrders)
+		clear(s.openOrders) // finish each order at once, so that only the rate limit applies
 	}
 	if admitted < 100 || admitted > 105 {
 		t.Errorf("%d retries were admitted, want about 100", admitted)
@@ -129,6 +133,7 @@ func TestRetriesLeaveLetsEncryptsOrdersToOtherNames(t *testing.T) {
 	}
 }
 
+// example.com and *.example.com are validated through the same TXT record, so their orders must not overlap, even on different hosts.
 func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := idleScheduler(t, config.ACME{CA: theCA, Challenge: config.DNS01})
@@ -137,6 +142,7 @@ func TestOneOrderAtATimeUsesATXTRecord(t *testing.T) {
 			t.Error("the wildcard is ordered while another host orders its domain")
 		}
 
+		// Within one host, each TXT record has a lock. acquire waits until the record is free, or until its context ends.
 		release, _ := s.txtRecords.acquire(t.Context(), "shared.")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
 		defer cancel()

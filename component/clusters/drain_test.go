@@ -16,8 +16,9 @@ import (
 )
 
 // A Kubernetes cluster is drained when no gateway host has traffic to it any more. In each case, one of two hosts reports some
-// activity. The key is the expected reason, or "" if the cluster is drained. Times are in seconds, and sticky sessions count for a
-// minute.
+// activity. The key is the expected reason, or "" if the cluster is drained. LastRequest and LastSession say how many
+// seconds ago the last request, and the last request of a sticky session, went to the cluster. The first keeps the cluster in use for
+// 3 seconds, and the second for a minute.
 func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 	for want, host := range map[string]HostDrain{
 		"":                                 {LastRequest: new(4.0), LastSession: new(61.0)},
@@ -31,7 +32,7 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 		"connections in the kernel: 1, of dns/resolver (udp)": {KernelConnections: 1, KernelServices: []string{"dns/resolver (udp)"}},
 	} {
 		d := summarizeDrain("blue", []HostDrain{host, {}}, time.Minute)
-		got := strings.Join(d.Hosts[0].Left, "; ")
+		got := strings.Join(d.Hosts[0].Left, "; ") // the reasons why the first host still uses the cluster
 		wantDrained := want == ""
 		if got != want || d.Drained != wantDrained {
 			t.Errorf("drained: %t with %q left, want %q", d.Drained, got, want)
@@ -42,6 +43,7 @@ func TestOneHostKeepsAClusterFromDraining(t *testing.T) {
 // Waiting for a cluster to drain is pointless while it still gets new traffic. The home cluster, which defines the routes, also keeps
 // the traffic of Services that only it serves. The key is a part of the expected reason, or "" for none.
 func TestClustersThatNeverDrain(t *testing.T) {
+	// The Service auth/login has one endpoint, in the home cluster.
 	login := &reach.Backend{
 		BackendSettings: reach.BackendSettings{Service: snapshot.Key{Namespace: "auth", Name: "login"}}, Endpoints: []reach.Endpoint{{}},
 	}
@@ -73,6 +75,7 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		counters.AddActive(pod)
 	}
 	stream := &model.Stream{Namespace: "shop", Name: "db", Address: netip.MustParseAddrPort("192.0.2.1:80"), Transport: model.TCP}
+	// A peer is an endpoint that gets new traffic, so the terminating pod is none. Peer.Cluster is an index into Shares: 1 is green.
 	served := &model.Model{Streams: []*model.Stream{stream}, Upstreams: sorted.Of(&model.Upstream{
 		Peers:    []model.Peer{{Address: ready}, {Address: sharedWithGreen, Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},

@@ -22,9 +22,16 @@ import (
 // must then reject ("close") those requests. Objects that are created earlier are older, and win conflicts.
 //
 // A draft is the readable part of an invalid manifest. It is never served, but its restrictions apply to the last good version.
+//
+// w.Spec("Kind namespace/name", entries...) creates or replaces an object from the YAML entries of its spec, and returns it.
+// w.Put stores a ready-made object, or deletes the object if it gets nil. w.Build computes the gateway's routes from all objects.
+
 const (
 	officeAllowList    = "nginx.ingress.kubernetes.io/allowlist-source-range: 192.0.2.0/24"
 	externalAuthFilter = "filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: web, port: 80}}}], "
+
+	// requireClientCertificates is an entry for a Gateway's spec, which applies to its HTTPS listeners.
+	requireClientCertificates = "tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}"
 )
 
 // worldWithSharedPorts returns a test cluster in which the Gateway a/edge shares the ports 80 and 443 with Ingresses.
@@ -32,7 +39,7 @@ func worldWithSharedPorts(extraGatewaySpec ...string) *composetest.World {
 	w := composetest.NewWorld()
 	w.Options.Addresses.Pools = nil
 	w.Options.Listeners = append(w.Options.Listeners, model.Listener{Scheme: model.HTTPS, Address: netip.MustParseAddrPort("0.0.0.0:443")})
-	certificate := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"a.test"}, CA: "too"})
+	certificate := composetest.Certificate(composetest.CertificateSpec{DNSNames: []string{"a.test"}, CA: "too"}) // includes ca.crt
 	w.Put("Secret a/tls", certificate)
 	for _, namespace := range []string{"a", "b"} {
 		w.Spec("Service "+namespace+"/web", "ports: [{port: 80}]")
@@ -64,7 +71,8 @@ func putRoute(w *composetest.World, name, filters, host, path string) {
 func closedPaths(r *compose.Result) (list []string) {
 	for _, host := range r.Model.Hosts {
 		for _, route := range host.Routes {
-			if route.Unavailable != "" && host.Listener == "" {
+			isIngressHost := host.Listener == "" // the host belongs to no Gateway listener
+			if route.Unavailable != "" && isIngressHost {
 				list = append(list, route.Source.Name+" "+route.Match.Path.Value)
 			}
 			for _, c := range route.Closings {
@@ -85,18 +93,18 @@ func wantClosed(t *testing.T, w *composetest.World, want ...string) {
 // The HTTPS listener requires client certificates, which protects its HTTPRoute. The older Ingress wins the hostname, so it must
 // reject /admin on that port.
 func TestListenerClientCertificatesCountAsProtection(t *testing.T) {
-	w := worldWithSharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
+	w := worldWithSharedPorts(requireClientCertificates)
 	putIngress(w, "a/site", "", "a.test", "/")
 	putRoute(w, "a/admin", "", "a.test", "/admin")
 	wantClosed(t, w, "site prefix /admin on port 443")
 }
 
 func TestListenerClientCertificatesApplyToDrafts(t *testing.T) {
-	w := worldWithSharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
+	w := worldWithSharedPorts(requireClientCertificates)
 	putIngress(w, "a/site", "", "a.test", "/")
 	putRoute(w, "a/admin", "", "a.test", "/admin")
 	route := w.Snapshot.HTTPRoutes[0]
-	route.Draft = route
+	route.Draft = route // an identical draft must not change the result
 	wantClosed(t, w, "site prefix /admin on port 443")
 
 	// Now only the draft of the Gateway requires client certificates.
@@ -129,11 +137,18 @@ func TestADraftOfAGatewayWithdrawsNamespaces(t *testing.T) {
 	const selector = "Selector, selector: {matchLabels: {kubernetes.io/metadata.name: %s}}"
 	onlyA, onlyB := fmt.Sprintf(selector, "a"), fmt.Sprintf(selector, "b")
 	for _, c := range []struct {
-		lastGood, draft string
-		routes          int
-	}{{"All", "All", 2}, {"All", "Same", 1}, {"All", onlyB, 1}, {"Same", "All", 1}, {onlyB, onlyB, 1}, {onlyB, onlyA, 0}} {
+		lastGood, draft string // allowedRoutes.namespaces.from in the two versions
+		routes          int    // how many of the two routes, from the namespaces a and b, must be admitted
+	}{
+		{lastGood: "All", draft: "All", routes: 2},
+		{lastGood: "All", draft: "Same", routes: 1},
+		{lastGood: "All", draft: onlyB, routes: 1},
+		{lastGood: "Same", draft: "All", routes: 1},
+		{lastGood: onlyB, draft: onlyB, routes: 1},
+		{lastGood: onlyB, draft: onlyA, routes: 0},
+	} {
 		w := worldWithSharedPorts()
-		w.Origin = "site.yaml:1"
+		w.Origin = "site.yaml:1" // the following objects come from a manifest file
 		gateway := func(from string) snapshot.Object {
 			return w.Spec("Gateway a/edge", "gatewayClassName: us",
 				"listeners: [{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: "+from+"}}}]")
@@ -161,7 +176,7 @@ func TestTooManyClosingsCostOnlyTheNamespaceAtFault(t *testing.T) {
 }
 
 func TestListenerClosesIfOnlyItsDraftRequiresClientCertificates(t *testing.T) {
-	w := worldWithSharedPorts("tls: {frontend: {default: {validation: {caCertificateRefs: [{group: '', kind: Secret, name: tls}]}}}}")
+	w := worldWithSharedPorts(requireClientCertificates)
 	draft := w.Snapshot.Gateways[0]
 	w = worldWithSharedPorts()
 	lastGood := *w.Snapshot.Gateways[0]
@@ -194,15 +209,18 @@ func TestGapsAreTheSameAsFromScratch(t *testing.T) {
 			name := pick("a/one", "a/two", "a/three", "b/one")
 			host := pick("a.test", "b.test", "*.test")
 			path := pick("/", "/admin", "/admin/help")
-			switch kind := pick("Ingress", "HTTPRoute"); {
-			case pick("edit", "edit", "edit", "delete") == "delete":
+			kind := pick("Ingress", "HTTPRoute")
+			action := pick("edit", "edit", "edit", "delete") // edits are more frequent than deletions
+			switch {
+			case action == "delete":
 				w.Put(kind+" "+name, nil)
 			case kind == "Ingress":
 				putIngress(w, name, pick("", officeAllowList, officeAllowList+", nginx.ingress.kubernetes.io/server-alias: b.test"), host, path)
 			default:
 				putRoute(w, name, pick("", externalAuthFilter), host, path)
 			}
-			got, want := w.Build(), compose.New(w.Options).Build(w.Snapshot, composetest.Now())
+			got := w.Build()
+			want := compose.New(w.Options).Build(w.Snapshot, composetest.Now())
 			text := func(r *compose.Result) string { return string(composetest.Dump(r)) + string(composetest.Problems(r)) }
 			if diff := cmp.Diff(text(want), text(got)); diff != "" {
 				t.Fatalf("(-from scratch +incremental):\n%s", diff)

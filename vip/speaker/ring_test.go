@@ -10,6 +10,9 @@ import (
 
 // After a virtual IP (VIP) is handed over, the old owner drains its open connections. All hosts that may hold connections (the holders)
 // form a ring, along which they forward each other's packets. These tests simulate three hosts, and check each host's list of holders.
+//
+// sim.runUntil(description, timeout, condition) advances the simulated time until the condition is true, or fails the test. A host's step
+// method runs its state machine once. With noPreempt, the VIP stays on the host to which a test has moved it.
 
 // moveTo moves the first VIP to h, and waits until h owns it.
 func (s *simulation) moveTo(h *simHost) {
@@ -92,13 +95,15 @@ func TestStoppedHostIsDrainingEvenIfItsLastMessageIsLost(t *testing.T) {
 // There is no ring (the lists are nil) while one host runs a release without ring support. Once that host is upgraded, it joins the
 // ring with the connections that it was already draining.
 func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
-	sim := newSimulation(t, 1, 3, newVIP("192.0.2.10", noPreempt))
+	const seed, hostCount = 1, 3
+	sim := newSimulation(t, seed, hostCount, newVIP("192.0.2.10", noPreempt))
 	a, b, c := sim.hosts[0], sim.hosts[1], sim.hosts[2]
 	a.lacksRingSupport = true
 	for _, h := range sim.hosts {
 		h.start()
 	}
 	sim.runUntil("one owner each", time.Second, sim.oneOwnerEach)
+	// Pass the VIP around, so that c owns it in the end, while a and b are draining.
 	for _, h := range []*simHost{b, a, c} {
 		if sim.owner() != h {
 			sim.moveTo(h)
@@ -121,7 +126,9 @@ func TestNoRingWhileAHostRunsAnOlderRelease(t *testing.T) {
 }
 
 // The ring is ordered by name, except that hosts whose VIP process has ended come last. Here the order is a, c, d, b.
+// Next returns the host to which a given host forwards packets. The test follows the ring from each running host.
 func TestNext(t *testing.T) {
+	wantPathFrom := map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "b"}, "d": {"b"}}
 	ring := []Holder{{Host: "a"}, {Host: "b", Ended: true}, {Host: "c"}, {Host: "d"}}
 	for _, begin := range ring {
 		if begin.Ended {
@@ -136,7 +143,7 @@ func TestNext(t *testing.T) {
 				break // b no longer runs Next, and keeps forwarding to its last known successor
 			}
 		}
-		want := map[election.Host][]election.Host{"a": {"c", "d", "b"}, "c": {"d", "b"}, "d": {"b"}}[begin.Host]
+		want := wantPathFrom[begin.Host]
 		if !slices.Equal(path, want) {
 			t.Errorf("from %s: %v, want %v", begin.Host, path, want)
 		}

@@ -17,6 +17,8 @@ import (
 	"headgate/test/kit/product"
 )
 
+// This file has the helpers for tests of client certificates (mutual TLS).
+
 // issueCertificate creates a certificate that can also sign others, and appends its issuer's chain.
 // With a nil issuer, it creates a root CA.
 func issueCertificate(t *testing.T, issuer *tls.Certificate, name string) *tls.Certificate {
@@ -57,7 +59,7 @@ func (s *crossHostSessionCache) Put(_ string, state *tls.ClientSessionState) { s
 type tlsClient struct {
 	certificate *tls.Certificate
 	sni         string // the default is the URL's host; with an IP address, no SNI is sent
-	version     uint16
+	version     uint16 // the highest TLS version to offer; 0 means Go's default
 	ciphers     []uint16
 	sessions    tls.ClientSessionCache
 	http2       bool
@@ -70,7 +72,7 @@ type tlsResponse struct {
 }
 
 // requestOverTLS requests https://target on a new connection, and checks that the status is one of want. Status 0 means that the connection
-// failed.
+// failed. Without want, any status is accepted.
 // Every request carries forged Ssl-Client-* headers, which the gateway must not pass on.
 func (g *gateway) requestOverTLS(options tlsClient, target string, want ...int) (response tlsResponse) {
 	g.t.Helper()
@@ -83,7 +85,7 @@ func (g *gateway) requestOverTLS(options tlsClient, target string, want ...int) 
 		ClientSessionCache: options.sessions,
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 			response.certificateRequested = true
-			return cmp.Or(options.certificate, &tls.Certificate{}), nil
+			return cmp.Or(options.certificate, &tls.Certificate{}), nil // with an empty value, the client sends no certificate
 		},
 	}
 	request := httpclient.Request{URL: "https://" + target, BodyReader: options.body}

@@ -76,12 +76,18 @@ func readRequestHead(r *bufio.Reader) (string, error) {
 	}
 }
 
+// These values for replyWith say what the peer does with the connection after its reply.
+const (
+	thenKeepOpen = true
+	thenClose    = false
+)
+
 // replyWith returns a handler that reads the request body and then writes text.
 func replyWith(text string, keepOpen bool) rawHandler {
 	return func(conn net.Conn, r *bufio.Reader, head string) bool {
 		var n int64
 		for line := range strings.Lines(head) {
-			_, _ = fmt.Sscanf(line, "Content-Length: %d", &n)
+			_, _ = fmt.Sscanf(line, "Content-Length: %d", &n) // other lines do not match, and change nothing
 		}
 		if _, err := io.CopyN(io.Discard, r, n); err != nil {
 			return false
@@ -107,60 +113,65 @@ func malformedCases() map[string]malformedCase {
 	head := func(lines string) string { return "HTTP/1.1 200 OK\r\n" + lines + "\r\n\r\n" }
 	twice := func(s string) string { return s + ", " + s }
 	return map[string]malformedCase{
-		"garbage behind the answer": {handler: replyWith(ok+"GARBAGE", true), wantResponses: twice("200 ok"), wantCounts: map[int]int{200: 2},
+		"garbage behind the answer": {handler: replyWith(ok+"GARBAGE", thenKeepOpen),
+			wantResponses: twice("200 ok"), wantCounts: map[int]int{200: 2},
 			wantLog: "upstream sent more data than specified"},
-		"a second answer behind the first": {handler: replyWith(ok+strings.Replace(ok, "ok\n", "no\n", 1), true), wantResponses: twice("200 ok"),
-			wantCounts: map[int]int{200: 2}, wantLog: "upstream sent more data than specified"},
+		"a second answer behind the first": {handler: replyWith(ok+strings.Replace(ok, "ok\n", "no\n", 1), thenKeepOpen),
+			wantResponses: twice("200 ok"),
+			wantCounts:    map[int]int{200: 2}, wantLog: "upstream sent more data than specified"},
 		"an answer behind one without a body": {
-			handler: replyWith("HTTP/1.1 204 No Content\r\n\r\n"+ok, true), wantResponses: twice("204 "), wantCounts: map[int]int{204: 2},
+			handler:       replyWith("HTTP/1.1 204 No Content\r\n\r\n"+ok, thenKeepOpen),
+			wantResponses: twice("204 "), wantCounts: map[int]int{204: 2},
 			wantLog: "upstream sent more data than specified",
 		},
 		"length and chunks at once": {
-			handler:       replyWith(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", true),
+			handler:       replyWith(head("Content-Length: 3\r\nTransfer-Encoding: chunked")+"3\r\nok\n\r\n0\r\n\r\n", thenKeepOpen),
 			wantResponses: twice("200 ok"),
 			wantCounts:    map[int]int{200: 2},
 		},
 		"garbage in place of a chunk": {
-			handler: replyWith(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", true), wantResponses: "broken",
+			handler: replyWith(head("Transfer-Encoding: chunked")+"xyz\r\nok\n\r\n0\r\n\r\n", thenKeepOpen), wantResponses: "broken",
 			wantCounts: map[int]int{200: 1},
 			wantLog:    "upstream sent invalid chunked response",
 		},
 		"the end in the middle of chunks": {
-			handler: replyWith(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			handler:       replyWith(head("Transfer-Encoding: chunked")+"3\r\nok\n\r\n", thenClose),
+			wantResponses: "broken", wantCounts: map[int]int{200: 1},
 			wantLog: "upstream prematurely closed connection",
 		},
 		"the end in the middle of a body": {
-			handler: replyWith(head("Content-Length: 5")+"ok\n", false), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			handler: replyWith(head("Content-Length: 5")+"ok\n", thenClose), wantResponses: "broken", wantCounts: map[int]int{200: 1},
 			wantLog: "upstream prematurely closed connection",
 		},
 		"silence in the middle of a body": {
-			handler: replyWith(head("Content-Length: 5")+"ok\n", true), wantResponses: "broken", wantCounts: map[int]int{200: 1},
+			handler: replyWith(head("Content-Length: 5")+"ok\n", thenKeepOpen), wantResponses: "broken", wantCounts: map[int]int{200: 1},
 			wantLog: "upstream timed out",
 		},
 		"the end in the middle of a head": {
-			handler: replyWith("HTTP/1.1 200 OK\r\nContent-Le", false), wantResponses: twice("502 "),
+			handler: replyWith("HTTP/1.1 200 OK\r\nContent-Le", thenClose), wantResponses: twice("502 "),
 			wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream prematurely closed connection while reading response header",
 		},
-		"the end at once": {handler: replyWith("", false), wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
+		"the end at once": {handler: replyWith("", thenClose),
+			wantResponses: twice("502 "), wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream prematurely closed connection while reading response header"},
 		"silence": {
-			handler: replyWith("", true), wantResponses: twice("504 "), wantCounts: map[int]int{504: 2}, wantFailures: 2,
+			handler: replyWith("", thenKeepOpen), wantResponses: twice("504 "), wantCounts: map[int]int{504: 2}, wantFailures: 2,
 			wantLog: "upstream timed out",
 		},
 		"a head of 64 KiB": {
-			handler: replyWith(head("X: "+strings.Repeat("x", 64<<10)), true), wantResponses: twice("502 "),
+			handler: replyWith(head("X: "+strings.Repeat("x", 64<<10)), thenKeepOpen), wantResponses: twice("502 "),
 			wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream sent too big header",
 		},
 		"a NUL in the head": {
-			handler: replyWith(head("X: a\x00b\r\nContent-Length: 0"), true), wantResponses: twice("502 "),
+			handler: replyWith(head("X: a\x00b\r\nContent-Length: 0"), thenKeepOpen), wantResponses: twice("502 "),
 			wantCounts: map[int]int{502: 2}, wantFailures: 2,
 			wantLog: "upstream sent invalid header",
 		},
 		// nginx treats a response that is not HTTP/1 as HTTP/0.9, which has no status line, and records it as status 9.
 		"no HTTP": {
-			handler: replyWith("hello\r\n\r\n", false), wantResponses: "broken", wantCounts: map[int]int{9: 2}, wantFailures: 2,
+			handler: replyWith("hello\r\n\r\n", thenClose), wantResponses: "broken", wantCounts: map[int]int{9: 2}, wantFailures: 2,
 			wantLog: "upstream sent no valid HTTP/1.0 header",
 		},
 	}
@@ -182,6 +193,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 		both.wantLog = `sent "Content-Length" and "Transfer-Encoding" headers at the same time`
 		cases["length and chunks at once"] = both
 	}
+	// Each case gets its own hostname, route and peer. For example, "no HTTP" is served at no-http.test.
 	addresses := map[string]model.Peer{}
 	for name, c := range cases {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
@@ -205,6 +217,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 			}
 			p.eventually("the requests are counted", func() error {
 				got := map[int]int{}
+				// A series is named by its labels, as in "host=silence.test,...,status=504".
 				for series, n := range valuesByLabels(p.metrics()[requestsTotalMetric]) {
 					var status int
 					if strings.HasPrefix(series, "host="+host+",") {
@@ -294,9 +307,11 @@ func unframedResponses(t *testing.T) map[string]string {
 func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 	t.Parallel()
 	settings := defaultSettings()
-	settings.RequestMetrics, settings.StrictAnswers = true, true
+	settings.RequestMetrics = true
+	settings.StrictAnswers = true
 	p := startProxy(t, settings)
 	texts := unframedResponses(t)
+	// The next three responses are unusual, but must pass.
 	texts["999"] = "HTTP/1.1 999 High\r\n\r\nok\n"
 	texts["204 with a body"] = "HTTP/1.1 204 No Content\r\nContent-Length: 3\r\n\r\nok\n"
 	texts["a list of codings"] = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nok\n\r\n0\r\n\r\n"
@@ -312,10 +327,10 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 		})
 	}
 	for name, text := range texts {
-		add(name, startRawPeer(t, replyWith(text, false)))
+		add(name, startRawPeer(t, replyWith(text, thenClose)))
 	}
 	// Each case pipelines a second request to this host. Its response shows whether the connection stayed open.
-	add("sentinel", startRawPeer(t, replyWith("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", true)))
+	add("sentinel", startRawPeer(t, replyWith("HTTP/1.1 200 OK\r\nContent-Length: 8\r\n\r\nsentinel", thenKeepOpen)))
 	p.push()
 	for name := range texts {
 		t.Run(name, func(t *testing.T) {
@@ -329,6 +344,8 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 				return valuesByLabels(p.metrics()[requestsTotalMetric])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
 			}
 			_, refused := unframedResponses(t)[name]
+			isSingleResponse := strings.Count(got, "HTTP/1.1 ") == 1
+			isComplete502Page := first == "HTTP/1.1 502 Bad Gateway" && strings.HasSuffix(got, "</html>\r\n")
 			switch {
 			case !refused:
 				if strings.HasPrefix(first, "HTTP/1.1 502") || !strings.HasSuffix(got, "sentinel") {
@@ -339,7 +356,7 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 				if got != "" {
 					t.Errorf("the client read %q, want the end of the connection", got)
 				}
-			case first != "HTTP/1.1 502 Bad Gateway" || strings.Count(got, "HTTP/1.1 ") != 1 || !strings.HasSuffix(got, "</html>\r\n"):
+			case !isSingleResponse || !isComplete502Page:
 				t.Errorf("the client read %q, want 502 and the end of the connection", got)
 			default:
 				p.eventually("it is counted", func() error {
@@ -377,7 +394,7 @@ func TestStrictModeAllowsWebSockets(t *testing.T) {
 	settings.StrictAnswers = true
 	p := startProxy(t, settings)
 	peer := startRawPeer(t,
-		replyWith("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", false))
+		replyWith("HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\nthrough the tunnel", thenClose))
 	p.model.Hosts = []*model.Host{newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80"))}
 	p.model.Upstreams = sorted.Of(&model.Upstream{ID: "d/a/80", Peers: []model.Peer{peer}})
 	p.push()
@@ -398,9 +415,9 @@ func TestLateContinue(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			late := func(conn net.Conn, r *bufio.Reader, head string) bool {
 				if strings.HasPrefix(head, "POST") {
-					return replyWith(text+ok, true)(conn, r, head)
+					return replyWith(text+ok, thenKeepOpen)(conn, r, head)
 				}
-				return replyWith(ok, true)(conn, r, head)
+				return replyWith(ok, thenKeepOpen)(conn, r, head)
 			}
 			p := serveUpstream(t, &model.Upstream{Peers: []model.Peer{startRawPeer(t, late)}}, func(r *model.Route) {
 				withLongTimeouts(1)(r)

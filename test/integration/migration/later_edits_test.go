@@ -65,37 +65,69 @@ func editsOfRoutes() []laterEdit {
 	copied := func(name string, more ...string) string { return traefikIngress(name, name, append(more, "hsts")...) }
 	inOtherNamespace := strings.Replace(ingressRoute("stranger", "other/admin", "missing"), "namespace: shop", "namespace: default", 1)
 	return []laterEdit{
-		{allowList("office", "0.0.0.0/0") + copied("narrowed", "office"), allowList("office", "10.9.0.0/16"), "", "narrowed/", 403, 500},
-		{copied("password"), copied("password", "staff"), "", "password/", 401, 500},
-		{copied("deleted"), "", copied("deleted"), "deleted/", 404, 500},
-		{copied("moved"), traefikIngress("moved", "moved/public", "hsts"), "", "moved/", 404, 500},
-		{ingressRoute("route", "route", "hsts"), ingressRoute("route", "route", "staff"), "", "route/", 401, 500},
-		{adopted("admin"), ingressRoute("admin", "admin/admin", "staff"), "", "admin/admin", 401, 503},
-		{copied("panel"), ingressRoute("panel", "panel/admin", "staff"), "", "panel/admin", 401, 500},
-		{adopted("blog"), traefikIngress("login", "blog/wp-login", "staff"), "", "blog/wp-login.php", 401, 503},
-		{copied("news"), traefikIngress("editor", "news/wp-login", "staff"), "", "news/wp-login.php", 401, 503},
+		// The original of a copy is restricted, deleted or moved to another path.
+		{
+			before: allowList("office", "0.0.0.0/0") + copied("narrowed", "office"), applied: allowList("office", "10.9.0.0/16"),
+			request: "narrowed/", traefik: 403, headgate: 500,
+		},
+		{before: copied("password"), applied: copied("password", "staff"), request: "password/", traefik: 401, headgate: 500},
+		{before: copied("deleted"), deleted: copied("deleted"), request: "deleted/", traefik: 404, headgate: 500},
+		{before: copied("moved"), applied: traefikIngress("moved", "moved/public", "hsts"), request: "moved/", traefik: 404, headgate: 500},
+		{
+			before: ingressRoute("route", "route", "hsts"), applied: ingressRoute("route", "route", "staff"),
+			request: "route/", traefik: 401, headgate: 500,
+		},
+
+		// A new object puts a password on one path of a migrated hostname.
+		{
+			before: adopted("admin"), applied: ingressRoute("admin", "admin/admin", "staff"),
+			request: "admin/admin", traefik: 401, headgate: 503,
+		},
+		{
+			before: copied("panel"), applied: ingressRoute("panel", "panel/admin", "staff"),
+			request: "panel/admin", traefik: 401, headgate: 500,
+		},
+		{
+			before: adopted("blog"), applied: traefikIngress("login", "blog/wp-login", "staff"),
+			request: "blog/wp-login.php", traefik: 401, headgate: 503,
+		},
+		{
+			before: copied("news"), applied: traefikIngress("editor", "news/wp-login", "staff"),
+			request: "news/wp-login.php", traefik: 401, headgate: 503,
+		},
 
 		// These edits must not make the requested path fail closed.
-		{"", "", "", "blog/about", 200, 200},
-		{traefikIngress("mapped", "mapped", "staff"), "", "", "mapped/", 401, 401},
-		{adopted("docs"), traefikIngress("drafts", "docs/drafts/", "staff"), "", "docs/drafts.html", 200, 200},
-		{copied("tuned"), traefikObject("Middleware", "gzip", "compress: {}") + copied("tuned", "gzip"), "", "tuned/", 200, 200},
-		{copied("longer"), traefikObject("Middleware", "hsts", "headers: {stsSeconds: 200}"), "", "longer/", 200, 200},
-		{adopted("extra"), ingressRoute("extra", "extra/more", "hsts"), "", "extra/", 200, 200},
-		{adopted("other"), inOtherNamespace, "", "other/", 200, 200},
+		{request: "blog/about", traefik: 200, headgate: 200}, // another path of the blog from above
+		{before: traefikIngress("mapped", "mapped", "staff"), request: "mapped/", traefik: 401, headgate: 401},
+		{
+			before: adopted("docs"), applied: traefikIngress("drafts", "docs/drafts/", "staff"),
+			request: "docs/drafts.html", traefik: 200, headgate: 200,
+		},
+		{
+			before: copied("tuned"), applied: traefikObject("Middleware", "gzip", "compress: {}") + copied("tuned", "gzip"),
+			request: "tuned/", traefik: 200, headgate: 200,
+		},
+		{
+			before: copied("longer"), applied: traefikObject("Middleware", "hsts", "headers: {stsSeconds: 200}"),
+			request: "longer/", traefik: 200, headgate: 200,
+		},
+		{before: adopted("extra"), applied: ingressRoute("extra", "extra/more", "hsts"), request: "extra/", traefik: 200, headgate: 200},
+		{before: adopted("other"), applied: inOtherNamespace, request: "other/", traefik: 200, headgate: 200},
 	}
 }
 
 // TestLaterEdits checks headgate's statuses. `make test-traefik` also checks Traefik's.
+// m.cluster is a cluster with a Traefik installation, and m.edge is the headgate host, which serves at newAddress.
 func TestLaterEdits(t *testing.T) {
 	edits := editsOfRoutes()
 	m := prepareInPlaceMigration(t)
-	m.migrateBefore(edits, 0)
+	const exitSuccess = 0
+	m.migrateBefore(edits, exitSuccess)
 	m.applyAndCheckEdits(edits)
 
 	// Before Traefik is removed, the migration guide turns off followOldGateway. A copy is then served even if its original is deleted.
 	product.Replace(t, m.edge.Config, strings.Replace(product.Read(t, m.edge.Config), "followOldGateway: true", "", 1))
-	m.runCLI(0, "reload")
+	m.runCLI(exitSuccess, "reload")
 	m.awaitStatus(newAddress, "deleted/", 200)
 }
 

@@ -41,12 +41,15 @@ type Gateway struct {
 // and fails the test if the logs show a crash or another serious error.
 func NewGateway(tb testing.TB, settings string) *Gateway {
 	tb.Helper()
-	DependOnSources(tb)
+	DependOnSources(tb) // a change to headgate's sources must invalidate the cached test result
 	g := &Gateway{
 		Dir: PublicDir(tb), HTTP: FreeAddress(tb), HTTPS: FreeAddress(tb), Metrics: FreeAddress(tb),
 		Binary: Binary(), Env: Environment(), Log: &Log{}, tb: tb,
 	}
-	g.Manifests, g.RuntimeDir, g.StateDir, g.Config = g.Path("manifests"), g.Path("run"), g.Path("state"), g.Path("headgate.yaml")
+	g.Manifests = g.Path("manifests")
+	g.RuntimeDir = g.Path("run")
+	g.StateDir = g.Path("state")
+	g.Config = g.Path("headgate.yaml")
 	Must(tb, os.Mkdir(g.Manifests, 0o755))
 	g.Configure(settings)
 	tb.Cleanup(func() {
@@ -78,8 +81,7 @@ func (g *Gateway) Path(name string) string { return filepath.Join(g.Dir, name) }
 // Configure writes headgate.yaml with test defaults. settings are top-level YAML keys, which replace the defaults of the same name.
 func (g *Gateway) Configure(settings string) {
 	g.tb.Helper()
-	var text strings.Builder
-	for line := range strings.Lines(fmt.Sprintf(`manifests: [%q]
+	defaults := fmt.Sprintf(`manifests: [%q]
 listeners: {http: [%q], https: [%q]}
 proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 2}
 upstreams: {allowLoopback: true}
@@ -87,8 +89,12 @@ metrics: {listen: %q}
 dashboard: {listen: ""}
 stateDir: %q
 runtimeDir: %q
-`, g.Manifests, g.HTTP, g.HTTPS, g.Metrics, g.StateDir, g.RuntimeDir)) {
-		if key, _, _ := strings.Cut(line, " "); !strings.Contains("\n"+settings, "\n"+key) {
+`, g.Manifests, g.HTTP, g.HTTPS, g.Metrics, g.StateDir, g.RuntimeDir)
+	var text strings.Builder
+	for line := range strings.Lines(defaults) {
+		key, _, _ := strings.Cut(line, " ")                       // such as "proxy:"
+		isOverridden := strings.Contains("\n"+settings, "\n"+key) // a line of settings starts with the key
+		if !isOverridden {
 			text.WriteString(line)
 		}
 	}
@@ -168,11 +174,16 @@ func (g *Gateway) Await(tb testing.TB, what string, holds func(admin.Status) boo
 func (g *Gateway) Settle(tb testing.TB) admin.Status {
 	tb.Helper()
 	fetchOnce := func(ctx context.Context, runtimeDir string) (admin.Status, error) {
-		return admin.Await(ctx, runtimeDir, "", 0)
+		const noClientVersion, noWait = "", 0
+		return admin.Await(ctx, runtimeDir, noClientVersion, noWait)
 	}
 	return g.await(tb, "the newest state is in force", fetchOnce, func(s admin.Status) bool {
 		vipProcessDown := s.VIPProcess != nil && s.VIPProcess.Error != ""
-		blocks := func(why string) bool { return !vipProcessDown || !strings.Contains(why, "VIP process") }
+		// s.Pending has one message for each change that is still being applied.
+		blocks := func(pending string) bool {
+			waitsForStoppedProcess := vipProcessDown && strings.Contains(pending, "VIP process")
+			return !waitsForStoppedProcess
+		}
 		return s.Ready && s.Error == "" && !slices.ContainsFunc(s.Pending, blocks)
 	})
 }

@@ -15,6 +15,10 @@ import (
 
 // This file tests how an edge host updates its routes to pods when nodes and pods change. AwaitPeers waits for the node and the path of
 // each endpoint, as in "n1 route, n2 route". Expect takes the name of a step and the number of requests that may have failed in it.
+//
+// A lab starts with the nodes n1 to n3, each with one pod of the Service "web". "n1 route" means that the edge host reaches the pod on n1
+// through an IP route. allRouted lists all three pods in that way, and twoRouted lacks n3. BlockRoutes lists the route to each node's
+// pod network. AwaitPods(source, pods...) waits until each pod has served another request from that source address.
 
 // evictPod terminates a pod gracefully. The pod keeps serving until the edge host has only the remaining endpoints.
 func evictPod(t *testing.T, pod *cnilab.Pod, edge *cnilab.Edge, traffic *cnilab.Traffic, remainingEndpoints string) {
@@ -36,7 +40,10 @@ func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
 	for _, move := range []struct {
 		to            *cnilab.Node
 		wantEndpoints string
-	}{{lab.Nodes[1], "n1 route, n2 route, n2 route"}, {lab.Nodes[0], "n1 route, n1 route, n2 route"}} {
+	}{
+		{to: lab.Nodes[1], wantEndpoints: "n1 route, n2 route, n2 route"},
+		{to: lab.Nodes[0], wantEndpoints: "n1 route, n1 route, n2 route"},
+	} {
 		evictPod(t, pod, edge, traffic, twoRouted)
 		pod = move.to.AddPodAt(pod.IPv4)
 		edge.AwaitRoutes(append(lab.BlockRoutes(), fmt.Sprintf("%s via %s", pod.IPv4, move.to.IPv4))...)
@@ -89,7 +96,8 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 // its report calls "frozen", and hand the virtual IP address (VIP) to the other host.
 func TestAnEdgeHostLosesMostNodes(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.Cilium})
-	vip, keyFile := lab.Local.IPv4(200), filepath.Join(t.TempDir(), "gossip.key")
+	vip := lab.Local.IPv4(200) // the number is the address's last byte; the edge hosts get 101 and 102
+	keyFile := filepath.Join(t.TempDir(), "gossip.key")
 	if err := os.WriteFile(keyFile, []byte(lab.Client.Shell("head -c 32 /dev/urandom | base64")), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -113,6 +121,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 	traffic.AwaitPods(first.IPv4, lab.Pods()...) // the pods must see the host's own address, not the VIP
 	traffic.Expect("two hosts serve", 0)
 
+	// Two nodes drop all packets from the first host, until Accept is called.
 	lab.Nodes[1].Ignore(first.Host)
 	lab.Nodes[2].Ignore(first.Host)
 	first.AwaitReport(func(r reach.Report) error {
@@ -123,7 +132,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 	})
 	first.AwaitRoutes(lab.BlockRoutes()...)
 	traffic.AwaitPods(second.IPv4, lab.Nodes[1].Pods[0], lab.Nodes[2].Pods[0])
-	traffic.Expect("the owner loses two of three nodes", cnilab.InFlight)
+	traffic.Expect("the owner loses two of three nodes", cnilab.InFlight) // only the requests in flight may fail
 
 	lab.Nodes[1].Accept()
 	lab.Nodes[2].Accept()
