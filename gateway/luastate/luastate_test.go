@@ -34,7 +34,10 @@ func newTestPeer(address string, weight uint16) model.Peer {
 
 // This test pins the exact JSON that nginx's Lua code receives for hosts, upstreams and global settings. In a host, each path maps to
 // an index into "routes", starting at 1. "lengths" lists the lengths of the prefixes, and "policy" holds a route's timeouts and
-// retries.
+// retries. Paths with equal routes share one entry. A prefix loses its trailing slash, so "/" becomes "".
+//
+// For example, the policy "1000,60000,90000,2,1500,1" has the connect, send and read timeouts in milliseconds, then 2 tries within
+// 1500 ms. The final 1 forbids the proxy to shorten the connect timeout.
 func TestEncodedJSON(t *testing.T) {
 	const source = `"source":["Ingress","d","a","a","80"]`
 	tuned := newTestRoute(model.PathExact, "/x")
@@ -110,7 +113,7 @@ func TestEncodedJSON(t *testing.T) {
 		`{"cookie":{"name":"c","persistent":true,"key":"k","path":"/p","domain":"a.test","expires":172800,"maxAge":60,"sameSite":"None",` +
 			`"conditionalNone":true,"secure":false,"changeOnFailure":true},"peers":[]}`: {Cookie: &model.Cookie{
 			Name: "c", Persistent: true, Key: "k", Path: "/p", Domain: "a.test", Expires: 48 * time.Hour, MaxAge: time.Minute,
-			SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: new(bool), ChangeOnFailure: true,
+			SameSite: model.SameSiteNone, ConditionalSameSiteNone: true, Secure: new(false), ChangeOnFailure: true,
 		}},
 		`{"limits":{"peer":5,"queue":7,"queueMs":250,"requests":9},"slowStartMs":30000,"peers":[]}`: {
 			Limits: model.Limits{PeerRequests: 5, Queue: 7, QueueTimeout: 250 * time.Millisecond, Requests: 9}, SlowStart: 30 * time.Second,
@@ -199,6 +202,7 @@ func TestEncode(t *testing.T) {
 	}
 }
 
+// Hosts and SNI entries refer to other objects, such as upstreams and certificates. The prefix of the key says which kind an object is.
 func TestHasReferences(t *testing.T) {
 	for pointer, want := range map[string]bool{
 		"host/a": true, "host/": true, "sni/a": true, "upstream/host/sni": false, "cert/a": false, "setting/global": false,
@@ -248,6 +252,7 @@ func TestOrderOfListsDoesNotMatter(t *testing.T) {
 	}
 }
 
+// Redacted formats the state as JSON for display. It must replace private keys and the keys of sticky cookies with their hashes.
 func TestRedacted(t *testing.T) {
 	s := NewEncoder().Encode(testModel(1))
 	got := string(Redacted(s))
@@ -347,6 +352,7 @@ func TestCachedEncoderMatchesFreshEncoder(t *testing.T) {
 	})
 }
 
+// listOf returns the values of the map, sorted by name. If shuffled is true, it returns them in a random order instead.
 func listOf[T any](t *rapid.T, parts map[int]*T, shuffled bool, name func(*T) string) []*T {
 	list := slices.SortedFunc(maps.Values(parts), func(a, b *T) int { return strings.Compare(name(a), name(b)) })
 	if shuffled {

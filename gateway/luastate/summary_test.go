@@ -12,6 +12,7 @@ import (
 )
 
 // The test encodes a small model, and counts its contents from the encoded objects alone. The routes come from the Ingresses d/a and d/b.
+// newTestRoute returns a route of d/a, and the second argument of newTestPeer is the endpoint's weight.
 func TestSummarize(t *testing.T) {
 	draining := newTestPeer("10.0.0.2:80", 1)
 	draining.Draining = true
@@ -36,7 +37,7 @@ func TestSummarize(t *testing.T) {
 		}
 		return nil, os.ErrNotExist
 	}
-	want := Summary{Hosts: 2, Routes: 3, Upstreams: 1, Peers: 2, Ingresses: []Owner{{"d", "a"}, {"d", "b"}}}
+	want := Summary{Hosts: 2, Routes: 3, Upstreams: 1, Peers: 2, Ingresses: []Owner{{Namespace: "d", Name: "a"}, {Namespace: "d", Name: "b"}}}
 	got, err := Summarize(pointers, loadBody)
 	if diff := cmp.Diff(want, got); diff != "" || err != nil {
 		t.Errorf("%v (-want +got):\n%s", err, diff)
@@ -44,7 +45,7 @@ func TestSummarize(t *testing.T) {
 	// If a host's JSON is missing, Summarize returns an error, but still counts everything else.
 	delete(bodies, pointers["host/a.test"])
 	got, err = Summarize(pointers, loadBody)
-	if err == nil || got.Hosts != 2 || !slices.Equal(got.Ingresses, []Owner{{"d", "a"}}) {
+	if err == nil || got.Hosts != 2 || !slices.Equal(got.Ingresses, []Owner{{Namespace: "d", Name: "a"}}) {
 		t.Errorf("without a body: %+v, %v", got, err)
 	}
 }

@@ -19,7 +19,11 @@ const (
 	fromBothEdgeHosts = `from: [{ipBlock: {cidr: 192.0.2.0/24}}]`
 )
 
+// These are the possible results of review. If the policies admit the edge hosts, there is no finding.
+const admitted, lockedOut, needsReview = "", "notServed", "different"
+
 // networkPolicy returns the YAML of a standard NetworkPolicy with the given pod selector and ingress rules.
+// An empty selector selects all pods.
 func networkPolicy(selector string, rules ...string) string {
 	const format = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: p}, spec: {podSelector: {%s}, ingress: [%s]}}`
 	return fmt.Sprintf(format, selector, strings.Join(rules, ", "))
@@ -52,7 +56,6 @@ func review(t *testing.T, members []string, objects ...string) string {
 // Each policy is reviewed twice: with and without the StatefulSet in the input. Without it, the pods' label "tier" and the name of
 // their port are unknown, so a policy that depends on them must be left to the user for review.
 func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
-	const admitted, lockedOut, needsReview = "", "notServed", "different"
 	const cilium, calico = "cilium.io/v2", "crd.projectcalico.org/v1"
 	const frontTier = "matchLabels: {tier: front}"
 	for name, c := range map[string]struct{ policy, withWorkload, withoutWorkload string }{
@@ -89,9 +92,9 @@ func TestPoliciesThatLockTheEdgeHostsOut(t *testing.T) {
 
 func TestIPBlockNeedsReviewIfEdgeHostAddressesAreUnknown(t *testing.T) {
 	for rule, want := range map[string]string{
-		"{" + fromBothEdgeHosts + "}":            "different",
-		"{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}": "",
-		fromOldGateway:                           "notServed",
+		"{" + fromBothEdgeHosts + "}":            needsReview,
+		"{from: [{ipBlock: {cidr: 0.0.0.0/0}}]}": admitted,
+		fromOldGateway:                           lockedOut,
 	} {
 		if got := review(t, nil, service, networkPolicy("", rule)); got != want {
 			t.Errorf("%s: got %q, want %q", rule, got, want)

@@ -19,6 +19,8 @@ var _ testing.T
 
 // Each case makes the test runner build and run a generated package. The wanted text must be in the last 60 lines of the report,
 // because CI may show no more than that.
+// A stage is a group of test jobs. If a test fails only because its setup has timed out, the runner repeats it once, and reports it as
+// FLAKY if it then passes. A skipped test counts as failed, unless it gives an accepted reason.
 func TestReportOfAStage(t *testing.T) {
 	const timeout = `t.Fatal("` + needs.SetupTimeout + `no host")`
 	for name, c := range map[string]struct {
@@ -100,8 +102,11 @@ func runSamplePackage(t *testing.T, cache, source string) string {
 		t.Fatal(err)
 	}
 	var out strings.Builder
-	report(&out, results, 0, 0)
+	const wallTime, cpuTime = 0, 0
+	report(&out, results, wallTime, cpuTime)
+	const linesShownByCI = 60
 	const linesAfterTheReport = 3 // the runner and make print these when they exit
 	lines := strings.SplitAfter(out.String(), "\n")
-	return strings.Join(lines[max(0, len(lines)-60+linesAfterTheReport):], "")
+	firstShownLine := max(0, len(lines)+linesAfterTheReport-linesShownByCI)
+	return strings.Join(lines[firstShownLine:], "")
 }

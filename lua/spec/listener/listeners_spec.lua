@@ -4,6 +4,8 @@ local CONFIG_VERSION = 1
 
 --- Create a listener lookup with two Ingress classes that have their own addresses. Other addresses, such as 192.0.2.11, are shared.
 -- `hosts` is the set of configured hostnames, where "wiki.test/@internal" is wiki.test in the class "internal".
+-- `gateway_ports` lists the ports that nginx has opened only for Gateways. lookup:port(address, port) describes what is served there, and
+-- returns nil for a shared address.
 local function new_lookup(hosts, gateway_ports)
     local ports = {
         addresses = {}, ports = {},

@@ -1,5 +1,8 @@
 -- Load balancing must give the same results regardless of how requests are spread over the nginx workers.
 -- Every test has one upstream, "u". A "runtime" is one worker's state for that upstream, and a "peer" is one of its endpoints.
+-- runtime.ready[1] is the peer a:1. registry:finished(upstream, status, variables) records the end of a request, as the log phase does.
+-- admission:enter() takes one of the upstream's request slots, and waits in the queue if necessary. It returns false if it gets none.
+-- queue:join(maximum length, deadline) only adds a request to the queue.
 local crowd = require "spec.support.crowd"
 local peers_fixture = require "spec.support.peers_fixture"
 
@@ -132,6 +135,7 @@ describe("the queue", function()
         local proxy = start_proxy(1, WITH_QUEUE, { client_closed = function() return closed end })
         local admission = proxy.any().admission
         admission:enter()
+        -- While the second request waits, its client disconnects, and then the first request frees the only slot.
         proxy.on_wait = function()
             closed = true
             admission:leave()
@@ -145,10 +149,12 @@ describe("a peer", function()
     it("is not blamed when the host lacks source ports or sockets", function()
         local proxy = start_proxy(1, FOUR_PEERS, { get = FAILURE, lacks_ports = function() return true end })
         local runtime = proxy.any()
+        -- Report a failed connection in every possible way, three times. That would normally eject the peer.
+        local header_time, no_mark = "- : ", "" -- this $upstream_header_time means that the attempt got no response
         for _ = 1, 3 do
             runtime.registry:finished("u", 502, FAILURE)
             runtime.registry:finished("u", 500, FAILURE)
-            runtime:failed("a:1", 502, "- : ", "")
+            runtime:failed("a:1", 502, header_time, no_mark)
             runtime:unreachable(runtime.ready[1])
         end
         assert.same({}, proxy.logged)

@@ -62,10 +62,12 @@ func Isolate(run func() int) int {
 // inUserNamespace starts the test binary again in a user namespace, with the same user ID and the capabilities that Isolate needs.
 func inUserNamespace(run func() int) int {
 	if os.Getenv(userNamespaceVariable) != "" {
-		return run() // a security module has withheld the capabilities
+		// This process is already in the user namespace, but a security module has withheld the capabilities.
+		return run()
 	}
 	runtime.LockOSThread()
-	code, err := runAgain("true", userNamespaceVariable, &syscall.SysProcAttr{
+	const noSetup = "true" // the shell command that does nothing
+	code, err := runAgain(noSetup, userNamespaceVariable, &syscall.SysProcAttr{
 		Cloneflags:  syscall.CLONE_NEWUSER,
 		UidMappings: []syscall.SysProcIDMap{{ContainerID: os.Getuid(), HostID: os.Getuid(), Size: 1}},
 		GidMappings: []syscall.SysProcIDMap{{ContainerID: os.Getgid(), HostID: os.Getgid(), Size: 1}},
@@ -109,6 +111,7 @@ func runAgain(setup, marker string, attributes *syscall.SysProcAttr) (code int, 
 		}
 	}()
 	err = cmd.Wait()
+	// A failing exit code is a normal result. ExitCode is -1 if a signal has killed the child, which is returned as an error.
 	if exit := new(exec.ExitError); errors.As(err, &exit) && exit.ExitCode() >= 0 {
 		return exit.ExitCode(), nil
 	}
@@ -121,15 +124,22 @@ func killAllIn(namespace *os.File) error {
 	if err != nil {
 		return err
 	}
-	for found := true; found; {
-		found = false
+	for {
+		killedAny := false
 		links, _ := filepath.Glob("/proc/[0-9]*/ns/net") // the pattern is valid
 		for _, link := range links {
-			pid, _ := strconv.Atoi(strings.Split(link, "/")[2])
-			if theirs, err := os.Stat(link); err == nil && os.SameFile(ours, theirs) && pid != os.Getpid() {
-				found = syscall.Kill(pid, syscall.SIGKILL) == nil || found
+			pid, _ := strconv.Atoi(strings.Split(link, "/")[2]) // the link is /proc/PID/ns/net
+			theirs, err := os.Stat(link)
+			isInNamespace := err == nil && os.SameFile(ours, theirs)
+			if !isInNamespace || pid == os.Getpid() {
+				continue
+			}
+			if err := syscall.Kill(pid, syscall.SIGKILL); err == nil {
+				killedAny = true
 			}
 		}
+		if !killedAny {
+			return nil
+		}
 	}
-	return nil
 }

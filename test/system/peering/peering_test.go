@@ -37,7 +37,7 @@ var (
 // host is a BGP speaker in its own network namespace, with its own link and subnet to the router.
 type host struct {
 	*bgp.Speaker
-	viplab.Subnet
+	viplab.Subnet // the addresses on that link, such as Host4 and Router4 for IPv4
 	namespace     *netns.Namespace
 	router        *viplab.Router
 	peer          bgpconfig.Peer // the speaker's configuration of the router
@@ -60,9 +60,10 @@ func withEachRouter(t *testing.T, test func(*testing.T, *viplab.Router, viplab.S
 func attachHost(t *testing.T, router *viplab.Router, customize func(*host, *viplab.Neighbor)) *host {
 	h := &host{
 		namespace: labhost.NewEdge(t, "edge").Namespace, router: router,
-		advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, From: bgpconfig.All},
+		advertisement: bgpconfig.Advertisement{Ranges: allTestRanges, From: bgpconfig.All}, // all healthy hosts announce the VIPs
 	}
-	h.Subnet = router.Connect(t, h.namespace, len(router.Neighbors)+1)
+	subnetNumber := len(router.Neighbors) + 1
+	h.Subnet = router.Connect(t, h.namespace, subnetNumber)
 	h.peer = bgpconfig.Peer{
 		Name: "router", Address: netip.AddrPortFrom(h.Router4, 179), ASN: viplab.RouterASN, LocalASN: viplab.HostASN, HoldTime: 10 * time.Minute,
 	}
@@ -93,7 +94,11 @@ func (h *host) start(t *testing.T, addresses ...netip.Addr) {
 
 // session returns the status of the first BGP session, or the zero value if there is none.
 func (h *host) session() bgpconfig.Session {
-	return append(h.Status().Sessions, bgpconfig.Session{})[0]
+	sessions := h.Status().Sessions
+	if len(sessions) == 0 {
+		return bgpconfig.Session{}
+	}
+	return sessions[0]
 }
 
 func (h *host) waitUntil(t *testing.T, description string, condition func() bool) {
@@ -131,7 +136,12 @@ func (h *host) awaitRouteDetails(t *testing.T, prefix string, texts ...string) {
 	}()
 	h.waitUntil(t, prefix+" has "+strings.Join(texts, " and "), func() bool {
 		shown = h.router.Show(t, netip.MustParsePrefix(prefix))
-		return !slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(shown, text) })
+		for _, text := range texts {
+			if !strings.Contains(shown, text) {
+				return false
+			}
+		}
+		return true
 	})
 }
 

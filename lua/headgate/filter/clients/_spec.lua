@@ -2,6 +2,7 @@ local run_filter = require "spec.support.filter"
 
 describe("clients", function()
     -- Two named IP lists. "all" contains every IPv4 address, and "none" is empty.
+    -- A list holds the boundaries of its ranges, so { 0 } is a single range that starts at 0.0.0.0 and never ends.
     local lists = { all = { ipv4 = { 0 }, ipv6 = {} }, none = { ipv4 = {}, ipv6 = {} } }
 
     -- Return the status of a request. `country` is the client's country code, false if GeoIP does not know the client, or nil if there
