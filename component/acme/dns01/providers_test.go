@@ -12,6 +12,7 @@ import (
 	"testing"
 )
 
+// record is the TXT record of an ACME DNS-01 challenge. Real values are base64url, so they can start with "-" like this one.
 var record = Record{Zone: "example.com.", Name: "_acme-challenge.shop.example.com.", Value: "-value"}
 
 func writeTempFile(t *testing.T, text string) string {
@@ -23,8 +24,11 @@ func writeTempFile(t *testing.T, text string) string {
 	return path
 }
 
-// The hook is a program that changes TXT records. It must get the documented arguments and the proxy variables, but no other variables
-// such as KUBE_TOKEN. This script fails for "cleanup", and its output must not appear in the error.
+// The hook is an administrator's program that changes TXT records. Add runs "PROGRAM present NAME VALUE", and Remove runs
+// "PROGRAM cleanup NAME VALUE". The program must get the zone and the proxy variables, but not an unrelated variable such as KUBE_TOKEN.
+//
+// This script logs each call to the file <program>.calls, prints "credential", and fails for "cleanup". Its output must not appear in
+// the error, because the output of a real hook could contain secrets.
 func TestHook(t *testing.T) {
 	t.Setenv("KUBE_TOKEN", "secret")
 	t.Setenv("HTTPS_PROXY", "http://127.0.0.1:3128")
@@ -75,7 +79,7 @@ func (f *fakeCloudflare) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestCloudflare(t *testing.T) {
 	api := new(fakeCloudflare)
-	// a byte order mark and CRLF must be ignored
+	// The provider must ignore a byte order mark and a CRLF in the token file.
 	provider := cloudflareAPI{tokenFile: writeTempFile(t, "\ufefftoken\r\n"), client: &http.Client{Transport: api}}
 	if err := provider.Add(t.Context(), record); err != nil {
 		t.Errorf("add: %v", err)
@@ -86,6 +90,7 @@ func TestCloudflare(t *testing.T) {
 	if want := []string{"add true", "DELETE r1"}; !slices.Equal(api.changes, want) {
 		t.Errorf("got the changes %q, want %q", api.changes, want)
 	}
+	// The file must contain only the token. A malformed file may still hold a real token, so the error must not reveal its content.
 	provider.tokenFile = writeTempFile(t, "CF_API_TOKEN = token\n")
 	if err := provider.Add(t.Context(), record); err == nil || strings.Contains(err.Error(), "CF_API") {
 		t.Errorf("want an error that does not quote the malformed file, got: %v", err)

@@ -28,6 +28,7 @@ type connectionKey struct {
 	certificate credential // selects the client certificate
 }
 
+// dial connects to the gateway from the key's client IP. Every port other than httpPort uses TLS.
 func (k connectionKey) dial() (net.Conn, error) {
 	dialer := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(k.source)}, Timeout: waitTimeout}
 	conn, err := dialer.Dial("tcp", net.JoinHostPort(edgeAddress, strconv.Itoa(k.port)))
@@ -57,7 +58,8 @@ func (c rawClient) sendWithNewID(req request) outcome {
 	got.status = response.StatusCode
 	got.location = response.Header.Get("Location")
 	got.servedBy = response.Header.Get("X-Served-By")
-	// Backends return the request ID in X-Served-For, so another ID means that the response came from the cache.
+	// Only a backend's response has X-Served-By. Backends also return the request ID in X-Served-For, so another ID means that the
+	// response came from the cache.
 	got.cached = got.servedBy != "" && response.Header.Get("X-Served-For") != got.id
 	return got
 }
@@ -65,6 +67,7 @@ func (c rawClient) sendWithNewID(req request) outcome {
 // exchangeHTTP2 converts the text of an HTTP/1.1 request to cleartext HTTP/2, and sends it on a new connection.
 func (k connectionKey) exchangeHTTP2(text string) (*http.Response, error) {
 	r := must(http.ReadRequest(bufio.NewReader(strings.NewReader(text))))
+	// ReadRequest returns a server-side request. A client request needs an absolute URL and no RequestURI.
 	r.RequestURI = ""
 	r.URL.Scheme = "http"
 	r.URL.Host = r.Host
@@ -86,6 +89,8 @@ func (k connectionKey) exchangeHTTP2(text string) (*http.Response, error) {
 	return response, err
 }
 
+// send sends a request with the given request ID, and discards the response body. req.text renders the request in HTTP/1.1 wire format.
+// For HTTP/1.1, send takes a connection out of the pool, and puts it back afterwards if it can carry another request.
 func (c rawClient) send(req request, id string) (response *http.Response, err error) {
 	key := connectionKey{source: req.source(), port: req.port}
 	if req.protocol == grpc || req.protocol == http2 {
@@ -108,7 +113,7 @@ func (c rawClient) send(req request, id string) (response *http.Response, err er
 		c[key] = conn
 	}
 	if response == nil && reused {
-		return c.send(req, id) // a server may close an idle connection at any time
+		return c.send(req, id) // the gateway may have closed the idle connection, so retry once on a new one
 	}
 	return response, err
 }

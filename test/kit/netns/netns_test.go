@@ -11,6 +11,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
+// The tests connect two network namespaces, a and b, which have these addresses.
 var (
 	left   = netip.MustParsePrefix("192.0.2.1/24")
 	right  = netip.MustParsePrefix("192.0.2.2/24")
@@ -44,6 +45,7 @@ func datagramArrives(t *testing.T, sender, receiver *netns.Namespace, to netip.A
 	return err == nil
 }
 
+// A LAN is a Linux bridge to which namespaces are attached. Cut makes it silently drop the frames of one interface, and Heal undoes that.
 func TestLANCarriesUntilItIsCut(t *testing.T) {
 	lan, a, b := netns.NewLAN(t), netns.New(t), netns.New(t)
 	lan.Join(t, a, "eth0", left, left6)
@@ -53,6 +55,7 @@ func TestLANCarriesUntilItIsCut(t *testing.T) {
 			t.Errorf("no datagram to %s over a good LAN", to)
 		}
 	}
+	// The ARP cache of a must now have the MAC address of b.
 	if got, want := a.Neighbour(t, "eth0", right.Addr()).String(), b.HardwareAddr(t, "eth0").String(); got != want {
 		t.Errorf("the neighbour is %s, want %s", got, want)
 	}
@@ -77,11 +80,14 @@ func TestUnplugTakesTheCarrier(t *testing.T) {
 	netns.Eventually(t, 5*time.Second, "carrier again", carrier)
 }
 
+// A Switch forwards frames inside the test process. Set(from, to, fault) replaces the fault for one direction.
 func TestSwitchCutsOneWayLosesAndDelays(t *testing.T) {
-	s, a, b := netns.NewSwitch(t, 1), netns.New(t), netns.New(t)
+	const lossSeed = 1 // makes the random packet loss repeatable
+	s, a, b := netns.NewSwitch(t, lossSeed), netns.New(t), netns.New(t)
 	s.Join(t, a, "tap0", left)
 	s.Join(t, b, "tap0", right)
-	portB, portA := netns.End{Namespace: b, Interface: "tap0"}, netns.End{Namespace: a, Interface: "tap0"}
+	portA := netns.End{Namespace: a, Interface: "tap0"}
+	portB := netns.End{Namespace: b, Interface: "tap0"}
 	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) || !datagramArrives(t, b, a, left.Addr(), 5*time.Second) {
 		t.Fatal("no datagram over a good switch")
 	}
@@ -105,7 +111,7 @@ func TestSwitchCutsOneWayLosesAndDelays(t *testing.T) {
 			passed++
 		}
 	}
-	if passed < 8 || passed > 32 {
+	if passed < 8 || passed > 32 { // about 20 should pass; the margin allows for chance
 		t.Errorf("%d of 40 datagrams passed at half loss", passed)
 	}
 }
