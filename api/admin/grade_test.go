@@ -6,11 +6,15 @@ import (
 	"headgate/vip/grade"
 )
 
-// A host's health grade decides whether its traffic fails over to another host. Current is the best grade.
+// A host's health grade decides whether its traffic fails over to another host. Current means that nothing is wrong. An Impaired host
+// fails some requests, a Stale host may serve an outdated or incomplete configuration, and a Down host cannot serve most requests.
+//
 // Only faults of the host itself may lower the grade, and each of them must also show as degraded in the status.
 func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 	fullDisk := Resource{Kind: "disk", Name: "stateDir", Used: 96, Limit: 100, State: ResourceLow}
 	noConnections := Resource{Kind: "connections", Used: 100, Limit: 100, State: ResourceExhausted}
+	uploadsOnDisk := Resource{Kind: "body-space", Used: 30} // the part of the disk that buffered request bodies take
+	// The daemon could not send revision 8 of the configuration to nginx, which still serves revision 7.
 	failedPush := func(s *Status) {
 		s.Error = "push: timeout"
 		s.Revision = Revision{Desired: 8, Applied: 7}
@@ -27,9 +31,10 @@ func TestOnlyFactsAboutTheHostSetTheGrade(t *testing.T) {
 		{"missing directives", func(s *Status) { s.MissingIncludes = []string{"site.conf"} }, grade.Stale},
 		{"a full disk", func(s *Status) { s.Resources = []Resource{fullDisk} }, grade.Impaired},
 		{"a read-only disk", func(s *Status) { s.StateLog.Error = "read-only file system" }, grade.Impaired},
+		// Frozen is set if most Kubernetes nodes become unreachable at once, which points to a fault of this host.
 		{"lost nodes", func(s *Status) { s.Reach.Frozen = "3 of 3 nodes" }, grade.Down},
 		// A failover would not help in the following cases, so the grade must stay Current.
-		{"uploads that fill the disk", func(s *Status) { s.Resources = []Resource{fullDisk, {Kind: "body-space", Used: 30}} }, grade.Current},
+		{"uploads that fill the disk", func(s *Status) { s.Resources = []Resource{fullDisk, uploadsOnDisk} }, grade.Current},
 		{"overload", func(s *Status) { failedPush(s); s.Resources = []Resource{noConnections} }, grade.Current},
 		{"a broken Ingress", func(s *Status) { s.Problems, s.TooLarge = []Problem{{Name: "shop"}}, []string{"shop"} }, grade.Current},
 		{"a dead Service", func(s *Status) { s.Health.AllDown = []string{"shop/web/80"} }, grade.Current},

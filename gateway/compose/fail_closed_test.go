@@ -10,24 +10,35 @@ import (
 	"headgate/gateway/snapshot"
 )
 
+// newPolicyWorld returns a test cluster with the Service a/app. w.putIngress(name, path, policies, annotations...) routes a path to that
+// Service, and w.putGateway(policies) creates the Gateway a/edge with the listeners "web" (HTTP) and "tcp". The policy spec officeOnly is
+// an IP allow-list, and withKeys requires an API key.
+//
+// w.expectRoutes builds the configuration, and expects one string for each route:
+//
+//	"/i"                  the path /i is served without filters
+//	"/ clients:a/office"  the path / is served with the filter "clients" (IP lists) of the EdgePolicy a/office
+//	"/i closed"           the path /i fails closed: it rejects all requests
+
 // Two Ingresses have the same path, and the older one wins. If the loser restricts access and the winner's restriction is of a weaker
-// kind, the path must fail closed. want is either "/ closed", or the path with its filter and that filter's policy.
+// kind, the path must fail closed. A default policy comes from the gateway's configuration, and applies to both Ingresses.
 func TestAWeakerCheckDoesNotWinAProtectedPath(t *testing.T) {
 	const denyList = "denylist-source-range: 198.51.100.7"
+	const denyMetrics = `server-snippet: "location /metrics { deny all; }"`
 	for name, c := range map[string]struct {
 		defaultPolicy, winnerPolicy, loserPolicy string
 		winnerAnnotations                        []string
 		want                                     string
 	}{
-		"a deny-list of the configuration":   {"ban", "", "keys", nil, "/ closed"},
-		"an allow-list of the configuration": {"office", "", "keys", nil, "/ closed"},
-		"a deny-list of the winner":          {"", "ban", "keys", nil, "/ closed"},
-		"a deny-list in an annotation":       {"", "", "keys", []string{denyList}, "/ closed"},
-		"a banned location":                  {"", "", "keys", []string{`server-snippet: "location /metrics { deny all; }"`}, "/ closed"},
-		"a list of methods":                  {"", "reads", "keys", nil, "/ closed"},
-		"a limit against a deny-list":        {"", "rate", "ban", nil, "/ closed"},
-		"an allow-list of the winner":        {"", "office", "keys", nil, "/ clients:a/office"},
-		"a loser without checks of its own":  {"ban", "", "", nil, "/ clients:a/ban"},
+		"a deny-list of the configuration":   {defaultPolicy: "ban", loserPolicy: "keys", want: "/ closed"},
+		"an allow-list of the configuration": {defaultPolicy: "office", loserPolicy: "keys", want: "/ closed"},
+		"a deny-list of the winner":          {winnerPolicy: "ban", loserPolicy: "keys", want: "/ closed"},
+		"a deny-list in an annotation":       {winnerAnnotations: []string{denyList}, loserPolicy: "keys", want: "/ closed"},
+		"a banned location":                  {winnerAnnotations: []string{denyMetrics}, loserPolicy: "keys", want: "/ closed"},
+		"a list of methods":                  {winnerPolicy: "reads", loserPolicy: "keys", want: "/ closed"},
+		"a limit against a deny-list":        {winnerPolicy: "rate", loserPolicy: "ban", want: "/ closed"},
+		"an allow-list of the winner":        {winnerPolicy: "office", loserPolicy: "keys", want: "/ clients:a/office"},
+		"a loser without checks of its own":  {defaultPolicy: "ban", want: "/ clients:a/ban"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newPolicyWorld(t)
@@ -57,7 +68,7 @@ func TestTargetsOfAPolicyFailClosed(t *testing.T) {
 	for _, c := range []struct{ targets, wantIngress, wantRoute string }{
 		{"targetRefs: [{group: networking.k8s.io, kind: Ingress, name: i}]", "/i closed", "/r"},
 		{"targetRef: {kind: HTTPRoute, name: r}", "/i", "/r closed"},
-		{"targetrefs: [{name: i}]", "/i closed", "/r"},
+		{"targetrefs: [{name: i}]", "/i closed", "/r"}, // even with a misspelled field name and no kind
 		{"targetRefs: [{kind: Gateway, name: edge}]", "/i", "/r closed"},
 		{"targetRefs: [{kind: Gateway, name: edge, sectionName: tcp}]", "/i", "/r"},
 		{"targetSelectors: [{kind: HTTPRoute}]", "/i", "/r closed"},
@@ -80,6 +91,7 @@ func TestTargetsOfAPolicyFailClosed(t *testing.T) {
 func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 	for _, value := range []string{"whsec_ExampleOnly", "f00dfacef00dfacef00dfacef00dface", "1234567890123456"} {
 		w := newPolicyWorld(t)
+		// Each method is the beginning of a YAML mapping, which the loop completes, for example to "apiKey: {secret: VALUE}".
 		for i, method := range []string{"hmac: {style: stripe, ", "apiKey: {", "basic: {", "oidc: {issuer: 'https://id.example', "} {
 			w.Spec(fmt.Sprint("EdgePolicy a/p", i), "authenticate: [{"+method+"secret: "+value+"}}]")
 		}
@@ -91,7 +103,7 @@ func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 		r := w.expectRoutes("/a closed", "/b closed", "/c closed", "/d closed")
 		shown := string(composetest.Problems(r))
 		for _, route := range r.Model.Hosts[0].Routes {
-			shown += route.Unavailable + "\n"
+			shown += route.Unavailable + "\n" // the reason why the route is closed
 		}
 		if strings.Contains(shown, value) {
 			t.Errorf("the value is printed:\n%s", shown)
@@ -99,6 +111,7 @@ func TestACredentialInThePlaceOfASecretNameIsNotPrinted(t *testing.T) {
 	}
 }
 
+// The size limit of custom error pages also applies to pages from a ConfigMap. The route is then served without the oversized page.
 func TestPagesAreBoundedWhateverTheirSource(t *testing.T) {
 	w := newPolicyWorld(t)
 	w.Apply("ConfigMap a/pages", "data: {404.html: "+strings.Repeat("x", 66_000)+"}")

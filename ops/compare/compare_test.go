@@ -31,6 +31,9 @@ import (
 	"github.com/google/go-cmp/cmp"
 )
 
+// `headgate compare` sends the same requests to an old and a new gateway, and reports how their responses differ. Each request goes to the
+// old gateway at least twice. Anything that varies between those responses, such as a random token, does not count as a difference.
+
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 // selfSigned always makes the same certificate for a name.
@@ -80,9 +83,14 @@ func reply(status int, body string, headers ...string) http.HandlerFunc {
 // roundRobin uses the handlers in turn, like pods that respond differently.
 func roundRobin(handlers ...http.HandlerFunc) http.HandlerFunc {
 	var turn atomic.Int64
-	return func(w http.ResponseWriter, r *http.Request) { handlers[int(turn.Add(1)-1)%len(handlers)](w, r) }
+	return func(w http.ResponseWriter, r *http.Request) {
+		earlierRequests := int(turn.Add(1) - 1)
+		handler := handlers[earlierRequests%len(handlers)]
+		handler(w, r)
+	}
 }
 
+// hangUp makes the server close the connection without a response.
 func hangUp(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
 func testOptions(before, after Address) Options {
@@ -235,6 +243,8 @@ func TestOnlyTheTwoAddressesGetRequests(t *testing.T) {
 
 // Every secret value contains the word SECRET, and the gateways echo them in many places. The word must not appear in the report.
 func TestNoSecretIsReported(t *testing.T) {
+	// leak returns a handler that puts the request's secrets, and secrets of its own, into all parts of a redirect URL, into headers and into
+	// cookies. The values include the gateway's name, side, so that they differ between the gateways and the report has to mention them.
 	leak := func(side string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			own := "SECRET" + side + "own"
@@ -246,6 +256,7 @@ func TestNoSecretIsReported(t *testing.T) {
 			)(w, r)
 		}
 	}
+	// This response has a malformed header line, which Go's HTTP client quotes in its error.
 	broken := func(w http.ResponseWriter, r *http.Request) {
 		if c, _, err := http.NewResponseController(w).Hijack(); err == nil {
 			_, _ = io.WriteString(c, "HTTP/1.1 200 OK\r\nSECRETline\r\n\r\n")
@@ -272,7 +283,7 @@ func TestNoSecretIsReported(t *testing.T) {
 	}
 }
 
-// closedPort reserves a port of loopback that refuses connections.
+// closedPort reserves a port of loopback that refuses connections, by binding a socket without listening on it.
 func closedPort(t *testing.T) uint16 {
 	socket, err := syscall.Socket(syscall.AF_INET, syscall.SOCK_STREAM, 0)
 	if err != nil {
@@ -288,6 +299,7 @@ func closedPort(t *testing.T) uint16 {
 }
 
 func TestDifferentAndClosedPorts(t *testing.T) {
+	// Each gateway redirects to its own HTTPS port, which is known only after the gateway has started.
 	redirecting := func() Address {
 		var port atomic.Uint32
 		a := startGateway(t, func(w http.ResponseWriter, r *http.Request) {
@@ -370,6 +382,7 @@ func TestReportMatchesGoldenFile(t *testing.T) {
 			reply(200, "RANDOM", "X-Team: a")(w, r)
 		}
 	}
+	// Plan requests for all hosts and paths in testManifests, which has two Ingresses and an HTTPRoute.
 	p := newTestPlan(Plan{}, testManifests)
 	p.FromObjects()
 	o := testOptions(startGateway(t, before, "fake.old", "blog.test"), startGateway(t, after, "fake.new"))

@@ -11,22 +11,24 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// A companion is a NodePort Service that headgate creates to reach a Service's pods. An unneeded port of it is marked as unused after
-// 5 minutes, and removed after 5 more. If a route still uses the port, both delays are 12 times as long.
+// A companion is a NodePort Service that headgate creates to reach another Service's pods. A gateway host needs a port of the companion
+// (Demand.Needed) if it has no other way to those pods. An unneeded port is marked as unused after defaultLinger, which is 5 minutes, and
+// is removed after 5 more. If the host still sends traffic to the port in another way (Demand.Routed), both delays are 12 times as long.
 func TestWhenAPortIsRemoved(t *testing.T) {
-	const port, never = Port("80/TCP"), -1
+	const port = Port("80/TCP")
+	const never = -1
 	key := snapshot.Key{Namespace: "shop", Name: "web"}
 	for name, c := range map[string]struct {
 		demand      Demand
 		otherNeeds  bool // another gateway host clears the mark every minute
-		outageAt    int  // the minute at which the API server is briefly unreachable
+		outageAt    int  // the minute at which the API server is briefly unreachable; 0 has no effect, because no wait has begun yet
 		wantMinutes int  // when the port is removed
 	}{
 		"no route":                        {wantMinutes: 10},
 		"a route that reaches the pods":   {demand: Demand{Routed: []Port{port}}, wantMinutes: 120},
 		"this host needs it":              {demand: Demand{Needed: []Port{port}}, wantMinutes: never},
 		"another host needs it":           {otherNeeds: true, wantMinutes: never},
-		"an outage starts the wait again": {outageAt: 9, wantMinutes: 14},
+		"an outage starts the wait again": {outageAt: 9, wantMinutes: 14}, // the port is already marked, so 5 minutes remain
 	} {
 		reconciler := New(Config{})
 		reconciler.SetUpToDate(true)
@@ -38,6 +40,7 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 				reconciler.SetUpToDate(false)
 				reconciler.SetUpToDate(true)
 			}
+			// Run one round of the reconciler by hand. takeDemands updates the Service's entry, and retire marks or deletes its idle ports.
 			reconciler.takeDemands()
 			reconciler.entries[key].retire(ports, defaultLinger, time.Unix(int64(60*minute), 0))
 			if len(ports) == 0 {

@@ -8,26 +8,32 @@ import (
 	"headgate/test/kit/filtertest"
 )
 
-// TestPushedJSON checks the JSON that the proxy receives for the filter.
+// TestPushedJSON checks the JSON that the proxy receives for the filter. The filter combines a password check with an external
+// authentication server. With Any, one successful check is enough, and with ByAddress, so is a client IP on the route's allow-list.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{
 		Any: true, ByAddress: true, Password: &Password{Digest: true, Realm: "staff", Users: "users-abc", Namespace: "shop"},
 		External: &forwardauth.Server{
 			Upstream: "shop/web/80", TLS: true, Host: "auth.test", Target: "/check", Method: "POST", TimeoutMs: 1000,
 			Headers: [][2]string{{"Token", "very secret"}}, Copied: []string{"User"}, SignIn: "/login", AlwaysSetCookie: true,
-			Keepalive: [3]int64{1, 2, 1000}, Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", Times: [][2]int64{{200, 60_000}}},
+			// Keep one idle connection, which serves up to two requests and closes after 1000 ms without one.
+			Keepalive: [3]int64{1, 2, 1000},
+			// Cache responses with status 200 for 60,000 ms.
+			Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", Times: [][2]int64{{200, 60_000}}},
 		},
 	}
 	filtertest.Pushes(t, filter.Encode(f),
 		`{"any":true,"byAddress":true,"password":{"digest":true,"realm":"staff","users":"users-abc","namespace":"shop"},`+
 			`"external":{"upstream":"shop/web/80",`+
-			`"tls":true,"host":"auth.test","target":"/check","method":"POST","timeoutMs":1000,"headers":[["Token","very `+
-			`secret"]],"copied":["User"],`+
+			`"tls":true,"host":"auth.test","target":"/check","method":"POST","timeoutMs":1000,"headers":[["Token","very secret"]],`+
+			`"copied":["User"],`+
 			`"signIn":"/login","alwaysCookie":true,"keepalive":[1,2,1000],"cache":{"key":"${http_cookie}","scope":"abc","times":[[200,60000]]}}}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
+	// A realm either has only printable characters (\PC), or contains a Unicode format character (\p{Cf}), such as a zero-width joiner.
+	// Spaced also allows white space around a value.
 	grammars := map[string]string{
 		"auth-realm":       filtertest.Spaced(`\PC*|.*\p{Cf}.*`),
 		"auth-secret":      filtertest.Spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`),

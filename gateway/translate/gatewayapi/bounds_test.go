@@ -7,7 +7,10 @@ import (
 	"testing"
 )
 
-// listOf returns a YAML list with n copies of entry. Each "#" is replaced by the index of the copy.
+// newScene returns a test cluster with headgate's GatewayClass "us", the Service a/app and the TLS Secret a/cert. s.Spec stores an object
+// with the given fields in its spec, and s.Build translates all objects to the proxy's configuration.
+
+// listOf returns a YAML list with n copies of entry. Each "#" is replaced by the index of the copy, so listOf(2, "g#") is "[g0, g1]".
 func listOf(n int, entry string) string {
 	entries := make([]string, n)
 	for i := range entries {
@@ -16,7 +19,7 @@ func listOf(n int, entry string) string {
 	return "[" + strings.Join(entries, ", ") + "]"
 }
 
-// One route attaches to four Gateways, of which only g2 presents a client certificate to backends.
+// One route attaches to four Gateways, g0 to g3, of which only g2 presents a client certificate to backends.
 // The first two must share the translated route, and only g2 may get the private key.
 func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 	s := newScene(t)
@@ -24,15 +27,18 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 		s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us",
 			fmt.Sprintf("listeners: [{name: l, port: 100%d, protocol: HTTP}], tls: {%s}", i, tls))
 	}
-	s.putTLSPolicy("policy", "", systemCAValidation)
+	s.putTLSPolicy("policy", "", systemCAValidation) // a BackendTLSPolicy that turns on TLS for all ports of a/app
 	s.Spec("HTTPRoute a/r", "parentRefs: "+listOf(4, "{name: g#}"), "rules: [{backendRefs: [{name: app, port: 80}]}]")
 	m := s.Build().Model
-	hosts := m.Hosts
+	hosts := m.Hosts // one virtual host for each Gateway, in the same order
 	if len(hosts) != 4 || hosts[0].Routes[0] != hosts[1].Routes[0] {
 		t.Fatalf("the first two of %d hosts do not share their route", len(hosts))
 	}
 	for i, host := range hosts {
-		if _, tls := deliveryOf(m, host); (len(tls.Key) > 0) != (i == 2) {
+		_, tls := deliveryOf(m, host) // the settings for TLS connections to the backend
+		hasKey := len(tls.Key) > 0
+		wantKey := i == 2
+		if hasKey != wantKey {
 			t.Errorf("%s has a client key of %d bytes", host.Name, len(tls.Key))
 		}
 	}
@@ -42,20 +48,22 @@ func TestOnlyGatewaysWithoutAClientCertificateShareRules(t *testing.T) {
 // of combinations. Translating them must stay cheap, because it blocks all other updates. Allocated memory measures the work.
 func TestHugeRoutesTranslateWithBoundedWork(t *testing.T) {
 	mirrors := listOf(16, "{type: RequestMirror, requestMirror: {backendRef: {name: gone#, port: 80}}}")
+	backendsWithMirrors := listOf(16, "{name: app, port: 80, filters: "+mirrors+"}")
 	for kind, c := range map[string]struct{ listeners, spec string }{
 		"TLSRoute": {
-			listOf(64, "{name: l#, port: 10#, protocol: TLS, hostname: '*.example', tls: {mode: Passthrough}}"),
-			toApp + ", hostnames: " + listOf(4096, "h#.example"),
+			listeners: listOf(64, "{name: l#, port: 10#, protocol: TLS, hostname: '*.example', tls: {mode: Passthrough}}"),
+			spec:      toApp + ", hostnames: " + listOf(4096, "h#.example"), // toApp is one rule with the backend a/app
 		},
-		"HTTPRoute": {listOf(64, "{name: l#, port: 10#, protocol: HTTP}"),
-			"rules: [{matches: " + listOf(64, "{path: {value: /#}}") + ", backendRefs: " +
-				listOf(16, "{name: app, port: 80, filters: "+mirrors+"}") + "}]"},
+		"HTTPRoute": {
+			listeners: listOf(64, "{name: l#, port: 10#, protocol: HTTP}"),
+			spec:      "rules: [{matches: " + listOf(64, "{path: {value: /#}}") + ", backendRefs: " + backendsWithMirrors + "}]",
+		},
 	} {
 		s := newScene(t)
 		for i := range 32 {
 			s.Spec(fmt.Sprint("Gateway a/g", i), "gatewayClassName: us, listeners: "+c.listeners)
 		}
-		s.Build()
+		s.Build() // builds are incremental, so the next build measures the cost of adding the route
 		s.Spec(kind+" a/r", "parentRefs: "+listOf(32, "{name: g#}"), c.spec)
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)

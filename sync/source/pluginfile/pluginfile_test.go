@@ -7,10 +7,12 @@ import (
 
 const accessHook = "access = function(r) end"
 
-// Each invalid Lua plugin maps to a part of the expected error.
+// A plugin is a Lua file that returns a table with its hooks, such as access and log, and an optional schema of its settings.
+// Parse takes the plugin's name, its file name and its source. Each invalid source below maps to a part of the expected error.
 func TestParseRejectsInvalidPlugins(t *testing.T) {
 	// withField returns a plugin whose schema declares the field "a" in line 2.
 	withField := func(text string) string { return "return { " + accessHook + ", schema = {\na = " + text + " } }" }
+	const luaJITBytecode = "\x1bLJ\x02\xff"
 	for source, want := range map[string]string{
 		"":                                                             "p.lua:1: a plugin ends by returning a table",
 		"local M = {}\nreturn M\n":                                     "p.lua:2: a plugin ends by returning a table",
@@ -19,7 +21,7 @@ func TestParseRejectsInvalidPlugins(t *testing.T) {
 		"return {\nacess = function() end }":                           `p.lua:2: a plugin has no field "acess"`,
 		"return { schema = {} }":                                       "p.lua:1: the plugin has no hook",
 		"return { log = f, log = g }":                                  "log is written twice",
-		"\x1bLJ\x02\xff":                                               "p.lua: a plugin is a text in UTF-8",
+		luaJITBytecode:                                                 "p.lua: a plugin is a text in UTF-8",
 		strings.Repeat(" ", MaxBytes+1):                                "at most 256 KiB",
 		"return { schema = make(), log = f }":                          "the schema is read without running the plugin",
 		withField(`{ type = "str" .. "ing" }`):                         "p.lua:2: schema.a: the schema is read without",
@@ -44,14 +46,15 @@ func TestParseRejectsInvalidPlugins(t *testing.T) {
 // A plugin is Finite if it has no loops, gotos or functions other than its hooks, and then runs without an execution budget. Keywords
 // inside strings and comments must not count.
 func TestFiniteDetectsLoopsAndRecursion(t *testing.T) {
+	const byteOrderMark = "\xef\xbb\xbf"
 	for source, want := range map[string]bool{
-		"\xef\xbb\xbfreturn { " + accessHook + ", log = function(r) r:log('info', 'for a while') end } -- function": true,
-		"return { log = function() while x do end end }":                                                            false,
-		"return { log = function() for _ in x do end end }":                                                         false,
-		"return { log = function() repeat until x end }":                                                            false,
-		"return { log = function() ::a:: goto a end }":                                                              false,
-		"local function f() return f() end return { log = f }":                                                      false,
-		"return { log = function() local function f() return f() end f() end }":                                     false,
+		byteOrderMark + "return { " + accessHook + ", log = function(r) r:log('info', 'for a while') end } -- function": true,
+		"return { log = function() while x do end end }":                                                                false,
+		"return { log = function() for _ in x do end end }":                                                             false,
+		"return { log = function() repeat until x end }":                                                                false,
+		"return { log = function() ::a:: goto a end }":                                                                  false,
+		"local function f() return f() end return { log = f }":                                                          false,
+		"return { log = function() local function f() return f() end f() end }":                                         false,
 	} {
 		if p, err := Parse("p", "p.lua", []byte(source)); err != nil || p.Finite != want {
 			t.Errorf("%q: got %+v, %v", source, p, err)
@@ -64,7 +67,9 @@ func FuzzParse(f *testing.F) {
 	f.Add(`return { log = f, schema = { a = { type = "list", default = {}, items = { type = "integer", enum = { 1, -2e3 } } } } }`)
 	f.Add("--[==[ ]==] return { " + accessHook + " }")
 	f.Fuzz(func(t *testing.T, source string) {
-		if p, err := Parse("p", "p.lua", []byte(source)); (p == nil) == (err == nil) {
+		p, err := Parse("p", "p.lua", []byte(source))
+		hasPlugin, hasError := p != nil, err != nil
+		if hasPlugin == hasError {
 			t.Errorf("got %v and %v", p, err)
 		}
 	})

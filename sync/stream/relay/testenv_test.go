@@ -18,7 +18,7 @@ import (
 const waitTimeout = time.Minute
 
 // testEnv is the fixture of this package's tests. It runs a relay (the TCP and UDP proxy) inside the test process, and provides fake pods
-// and clients. dir holds the relay's sockets and its access log.
+// and clients. dir holds the relay's sockets and its access log. A "stream" is one listening port of the relay, with its endpoints.
 type testEnv struct {
 	*testing.T
 	dir string
@@ -35,7 +35,8 @@ func (e testEnv) run(c Config) (stop func()) {
 	ready := make(chan struct{})
 	ended := make(chan error, 1)
 	c.Dir = e.dir
-	c.Loops = 2
+	c.Loops = 2 // event loops
+	// The relay handles TLS in a child process. With this argument, the test binary itself acts as that child.
 	c.TLSArgs = []string{tlsChildArg}
 	c.Ready = func() { close(ready) }
 	c.Log = slog.New(slog.DiscardHandler)
@@ -98,11 +99,13 @@ func (e testEnv) waitForStatus(description string, done func([]StreamStatus) boo
 // unusedAddr returns an address on which nothing listens. The same port is kept open on 127.0.0.1, so that the kernel does not assign it to
 // another test.
 func (e testEnv) unusedAddr(transport model.Transport) netip.AddrPort {
-	reserve := e.startPod
+	startPod := e.startPod
 	if transport == model.UDP {
-		reserve = e.startUDPPod
+		startPod = e.startUDPPod
 	}
-	return netip.AddrPortFrom(netip.MustParseAddr("127.18.0.1"), reserve("").Port())
+	reservedPort := startPod("").Port() // this nameless pod only occupies the port
+	otherLoopbackIP := netip.MustParseAddr("127.18.0.1")
+	return netip.AddrPortFrom(otherLoopbackIP, reservedPort)
 }
 
 // newStream returns the configuration of a stream that listens on an unused address and forwards to the given endpoints.
@@ -191,7 +194,7 @@ func (e testEnv) dial(s Stream) client {
 func (e testEnv) sendAndExpect(c client, text, want string) {
 	e.Helper()
 	_, _ = io.WriteString(c, text)
-	got := make([]byte, max(len(want), 1))
+	got := make([]byte, max(len(want), 1)) // a read of zero bytes would not notice whether the connection is closed
 	n, err := io.ReadFull(c.in, got)
 	netErr, ok := err.(net.Error) //nolint:errorlint // not wrapped
 	timedOut := ok && netErr.Timeout()

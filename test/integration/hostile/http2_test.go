@@ -41,9 +41,12 @@ func requestFields(method, authority, target string, extra ...headerField) []hea
 	return append([]headerField{{":method", method}, {":scheme", "https"}, {":authority", authority}, {":path", target}}, extra...)
 }
 
+// http2Cases returns the requests for the site that serveTestSite configures. There, one.test/ leads to the backend "one", one.test/admin
+// to "admin", two.test/only to "two", and tls.test/ to "tls". No route matches nobody.test.
 func http2Cases() []http2Case {
 	const reset = "reset → "
-	refused := []string{"400 → ", reset, "closed → "}
+	refused := []string{"400 → ", reset, "closed → "} // nothing follows the arrow, because no backend may receive a request
+	// A backend would see this text as a second request if the proxy translated the first one to HTTP/1.1 carelessly.
 	smuggled := "GET /admin HTTP/1.1\r\nHost: one.test\r\n\r\n"
 	large := headerField{"x", strings.Repeat("x", 64<<10)}
 	return []http2Case{
@@ -210,6 +213,7 @@ func http2Cases() []http2Case {
 			wants: append(refused, "200 one → one /"),
 		},
 		{name: "many cookies", fields: requestFields("GET", "one.test", "/", cookies(100)...), wants: []string{"200 one → one /"}},
+		// 494 is nginx's own status for a request header that is too large.
 		{name: "a header of 64 KiB", fields: requestFields("GET", "one.test", "/", large), wants: append(refused, "431 → ", "494 → ")},
 		{name: "a path of 64 KiB", fields: requestFields("GET", "one.test", "/"+large[1]), wants: append(refused, "414 → ", "431 → ")},
 		{
@@ -266,7 +270,7 @@ func TestHTTP2(t *testing.T) {
 type rawHTTP2Client struct {
 	conn   net.Conn
 	framer *http2.Framer
-	block  bytes.Buffer
+	block  bytes.Buffer // the HPACK-encoded header fields that have not been sent yet
 	hpack  *hpack.Encoder
 }
 
@@ -307,22 +311,26 @@ func (c *rawHTTP2Client) writeHeaders(id uint32, fields []headerField, endStream
 		StreamID: id, BlockFragment: first, EndStream: endStream, EndHeaders: c.block.Len() == 0,
 	})
 	for err == nil && c.block.Len() > 0 {
-		err = c.framer.WriteContinuation(id, c.block.Len() <= maxFrameSize, c.block.Next(maxFrameSize))
+		isLastFragment := c.block.Len() <= maxFrameSize
+		err = c.framer.WriteContinuation(id, isLastFragment, c.block.Next(maxFrameSize))
 	}
 	return err
 }
 
 // writeRequest sends the headers, body and trailer of a case on the stream id.
 func (c *rawHTTP2Client) writeRequest(id uint32, testCase http2Case) error {
-	if err := c.writeHeaders(id, testCase.fields, testCase.body == "" && testCase.trailer == nil); err != nil {
+	// The last part that the request has carries the flag END_STREAM.
+	endsWithTrailer := testCase.trailer != nil
+	endsWithHeaders := testCase.body == "" && !endsWithTrailer
+	if err := c.writeHeaders(id, testCase.fields, endsWithHeaders); err != nil {
 		return err
 	}
 	if testCase.body != "" {
-		if err := c.framer.WriteData(id, testCase.trailer == nil, []byte(testCase.body)); err != nil {
+		if err := c.framer.WriteData(id, !endsWithTrailer, []byte(testCase.body)); err != nil {
 			return err
 		}
 	}
-	if testCase.trailer != nil {
+	if endsWithTrailer {
 		return c.writeHeaders(id, testCase.trailer, true)
 	}
 	return nil
@@ -331,7 +339,8 @@ func (c *rawHTTP2Client) writeRequest(id uint32, testCase http2Case) error {
 // readResponse reads frames until the stream has ended. It decodes the body if it is a backend's echo of the request.
 func (c *rawHTTP2Client) readResponse(id uint32) (clientResponse, error) {
 	var response clientResponse
-	decoder := hpack.NewDecoder(4096, func(f hpack.HeaderField) {
+	const defaultHeaderTableSize = 4096
+	decoder := hpack.NewDecoder(defaultHeaderTableSize, func(f hpack.HeaderField) {
 		if f.Name == ":status" {
 			_, _ = fmt.Sscan(f.Value, &response.status)
 		}
@@ -361,7 +370,8 @@ func (c *rawHTTP2Client) readResponse(id uint32) (clientResponse, error) {
 			body.Write(frame.Data())
 		}
 		h := frame.Header()
-		if h.StreamID == id && h.Flags.Has(http2.FlagDataEndStream) && (h.Type == http2.FrameHeaders || h.Type == http2.FrameData) {
+		canEndStream := h.Type == http2.FrameHeaders || h.Type == http2.FrameData // both use the same bit for END_STREAM
+		if h.StreamID == id && h.Flags.Has(http2.FlagDataEndStream) && canEndStream {
 			if bytes.HasPrefix(body.Bytes(), []byte(`{"backend"`)) {
 				return response, json.Unmarshal(body.Bytes(), &response.echo)
 			}
@@ -387,10 +397,13 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 		return "handshake → "
 	}
 	defer func() { _ = c.conn.Close() }()
-	if err := c.writeRequest(1, testCase); err != nil {
-		return "closed → " + strings.Join(g.backendRequests(false), ", ")
+	const caseStream, sentinelStream = 1, 3 // a client's stream IDs are odd
+	// backendRequests lists the requests that reached a backend. Its argument says whether to leave out the sentinel request (see below).
+	const noSentinel = false
+	if err := c.writeRequest(caseStream, testCase); err != nil {
+		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")
 	}
-	response, err := c.readResponse(1)
+	response, err := c.readResponse(caseStream)
 	got := response.String()
 	switch {
 	case errors.Is(err, errReset):
@@ -398,13 +411,13 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		return "waits → "
 	case err != nil:
-		return "closed → " + strings.Join(g.backendRequests(false), ", ")
+		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")
 	}
 	// If the connection is still open, a harmless second request (the sentinel) must get its own response.
 	follow := http2Case{fields: requestFields("GET", "sentinel.test", "/sentinel")}
-	err = c.writeRequest(3, follow)
+	err = c.writeRequest(sentinelStream, follow)
 	if err == nil {
-		response, err = c.readResponse(3)
+		response, err = c.readResponse(sentinelStream)
 	}
 	alive := err == nil
 	if alive && response.String() != "200 sentinel" {
@@ -416,6 +429,8 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 // testFrameFloods sends 2,000 frames of one kind on a connection. The gateway may close that connection, but must keep serving other
 // clients.
 func testFrameFloods(t *testing.T, g *gateway) {
+	// Each function sends one step of a flood, and is called with the stream IDs 1, 3, 5 and so on. "empty data" and "continuations" open
+	// stream 1 in their first step. They then send empty frames on it, whose flag (false) says that the body or the headers go on.
 	for name, flood := range map[string]func(*rawHTTP2Client, uint32) error{
 		"rapid reset": func(c *rawHTTP2Client, id uint32) error {
 			if err := c.writeHeaders(id, requestFields("GET", "one.test", "/x"), true); err != nil {
@@ -440,7 +455,10 @@ func testFrameFloods(t *testing.T, g *gateway) {
 		"priorities": func(c *rawHTTP2Client, id uint32) error {
 			return c.framer.WritePriority(id, http2.PriorityParam{StreamDep: id, Weight: 1})
 		},
-		"window updates": func(c *rawHTTP2Client, _ uint32) error { return c.framer.WriteWindowUpdate(0, 1<<31-1) },
+		"window updates": func(c *rawHTTP2Client, _ uint32) error {
+			const wholeConnection, maxIncrement = 0, 1<<31 - 1
+			return c.framer.WriteWindowUpdate(wholeConnection, maxIncrement)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c, err := g.dialHTTP2("one.test")
@@ -453,7 +471,7 @@ func testFrameFloods(t *testing.T, g *gateway) {
 				}
 			}
 			g.expectGet("one.test", "/", "200 one")
-			if name == "rapid reset" {
+			if name == "rapid reset" { // nginx records a request that the client has canceled with the status 499
 				product.Until(g.t, "the streams are counted", func() bool {
 					s, err := g.scrape()
 					return err == nil && s.sum("headgate_proxy_requests_total", `host="one.test"`, `status="499"`) > 0

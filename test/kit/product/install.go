@@ -8,10 +8,12 @@ import (
 )
 
 // Install puts the command `headgate` into a folder, for scripts that call it hundreds of times.
-// TestMain must have passed RacedHeadgate to Isolate.
+// The package's TestMain must have called Isolate with RacedHeadgate, which builds the program that Binary returns. Under `go test -race`,
+// that program has the race detector.
 //
-// Under `go test -race`, only the commands that keep running or work concurrently get the race detector. It adds more than half a second
-// to the start of each process, and the packages behind the other commands are tested with it on their own.
+// The race detector adds more than half a second to the start of each process. So in that case, Install writes a wrapper script that uses
+// the detector only for subcommands that keep running or work concurrently, such as `headgate run`. Other subcommands, such as
+// `headgate status`, use a second binary without it. The tests of their own packages still check them for races.
 func Install(tb testing.TB, dir string) {
 	tb.Helper()
 	command := filepath.Join(dir, "headgate")

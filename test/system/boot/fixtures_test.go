@@ -19,6 +19,7 @@ import (
 )
 
 // This file has the servers that the booted hosts talk to, a backend and an API server, and basic checks of a host from a client's side.
+// The servers listen on backendAddress and serverAddress. The hosts reach both through the network bridge that makeBridge sets up.
 
 // backendBody is the body of the backend's responses.
 const backendBody = "the shop is open"
@@ -80,7 +81,8 @@ const filler = "."
 func (b *backend) serveHeld(w http.ResponseWriter, r *http.Request) {
 	const half = len(backendBody) / 2
 	w.Header().Set("Source", r.RemoteAddr)
-	for text := backendBody[:half]; ; text = filler {
+	text := backendBody[:half]
+	for {
 		_, _ = io.WriteString(w, text) // Flush reports the error
 		if err := http.NewResponseController(w).Flush(); err != nil {
 			return // the client has left
@@ -92,6 +94,7 @@ func (b *backend) serveHeld(w http.ResponseWriter, r *http.Request) {
 		case <-r.Context().Done():
 			return
 		case <-time.After(30 * time.Second):
+			text = filler
 		}
 	}
 }
@@ -172,6 +175,7 @@ func exposeToHosts(t *testing.T, target string) string {
 	return listener.Addr().String()
 }
 
+// relayAll forwards each connection of the listener to the TCP address target, until the test ends.
 func relayAll(t *testing.T, listener net.Listener, target string) {
 	t.Cleanup(func() { _ = listener.Close() })
 	go func() {

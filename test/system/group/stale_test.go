@@ -16,8 +16,9 @@ import (
 // The edge host that holds the virtual IP address (VIP) loses its manifest folder, and therefore misses that a pod has moved.
 // Its health grade must drop from Current to Stale, with the unreadable source as the reason. The VIP must move to the up-to-date host.
 func TestStaleHostGivesWay(t *testing.T) {
-	l := newLab(t, 2)
+	l := newLab(t, 2) // two edge hosts that share a VIP, each with its own manifest folder
 	staleHost, currentHost := l.hosts[0], l.hosts[1]
+	// manifestsForPod returns a Service whose only endpoint is the given pod address, and an Ingress for it.
 	manifestsForPod := func(pod string) []string {
 		return []string{product.Service{Name: "moving"}.At(pod), ingress("moving", "moving")}
 	}
@@ -34,6 +35,7 @@ func TestStaleHostGivesWay(t *testing.T) {
 	if !staleStatus.Grade.Has(grade.Source) || len(staleStatus.Degraded()) == 0 {
 		t.Errorf("the stale host says %q and %q", staleStatus.Grade, staleStatus.Degraded())
 	}
+	// The current host must own the VIP, and know why its partner is stale. Members lists the other hosts, so Members[0] is the stale host.
 	product.Eventually(t, func() error {
 		vipStatus, err := vipclient.FetchStatus(t.Context(), vipclient.Paths{Socket: filepath.Join(currentHost.RuntimeDir, "vip", "vip.sock")})
 		switch {
@@ -46,6 +48,7 @@ func TestStaleHostGivesWay(t *testing.T) {
 		}
 		return nil
 	})
+	// Each pod responds with its own address.
 	product.Eventually(t, func() error {
 		if got := l.newClient().get(l.Address(hosts.VIP), "moving").Body; got != l.pods[1] {
 			return fmt.Errorf("the VIP leads to %q, want the new pod %s", got, l.pods[1])
