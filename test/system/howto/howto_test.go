@@ -56,7 +56,7 @@ func TestPages(t *testing.T) {
 		t.Fatalf("no pages in %s: %v", pagesDir, err)
 	}
 	// The slowest pages start first.
-	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"})
+	groups := append(slices.Clone(sharedClusters), []string{quickStart}, []string{"replace-a-cluster"}, []string{"common-tasks"})
 	for _, file := range files {
 		name := strings.TrimSuffix(filepath.Base(file), ".md")
 		if !slices.Contains(slices.Concat(groups...), name) {
