@@ -33,8 +33,8 @@ type Component struct {
 	Name string
 	// Tasks are the component's background work. Each task fails and restarts independently of the others.
 	Tasks []Task
-	// Stop says when the tasks are stopped during shutdown.
-	Stop Stage
+	// ShutdownStage says when the tasks are stopped during shutdown.
+	ShutdownStage Stage
 
 	// Layer adds objects to every snapshot.
 	Layer layers.Layer

@@ -35,8 +35,8 @@ type Host struct {
 	Name string
 	// Version is the version of headgate.
 	Version string
-	// Private is true in the temporary gateway of a command such as `headgate explain`. Components must then not contact other machines.
-	Private bool
+	// IsTemporary is true in the temporary gateway of a command such as `headgate explain`. Components must then not contact other machines.
+	IsTemporary bool
 	// FirstStart is true if the daemon found no saved proxy state at its start, as on a newly installed host.
 	FirstStart bool
 
@@ -96,7 +96,7 @@ type Cluster struct {
 
 // InGroup reports whether this host is configured as a member of a group. A reload can change the result.
 func (h *Host) InGroup() bool {
-	return !h.Private && h.CurrentConfig().InGroup()
+	return !h.IsTemporary && h.CurrentConfig().InGroup()
 }
 
 // Channel returns an RPC client, not a Go channel, with which a component sends requests to the other hosts. On each host, the requests

@@ -18,8 +18,8 @@ import (
 // function that runs the tasks of one shutdown stage until its context ends. The default stage is StopFirst.
 // If a task's Start or Run fails, the Set reports the error, pauses, and begins again with Start.
 
-// wantFailures waits until all goroutines are idle, and checks that the status lists exactly these failures.
-func wantFailures(t *testing.T, s *Set, want ...admin.FailedComponent) {
+// assertFailures waits until all goroutines are idle, and checks that the status lists exactly these failures.
+func assertFailures(t *testing.T, s *Set, want ...admin.FailedComponent) {
 	t.Helper()
 	synctest.Wait()
 	var status admin.Status
@@ -49,19 +49,19 @@ func TestAFailedTaskIsReportedAndRetried(t *testing.T) {
 			},
 		}}})
 		s.Start(t.Context())
-		wantFailures(t, s, admin.FailedComponent{Name: "example", Error: "no file"})
+		assertFailures(t, s, admin.FailedComponent{Name: "example", Error: "no file"})
 		go func() { _ = s.Runner(StopFirst)(t.Context()) }()
 		time.Sleep(time.Minute) // on the fake clock
-		wantFailures(t, s, admin.FailedComponent{Name: "example", Error: "no file"})
+		assertFailures(t, s, admin.FailedComponent{Name: "example", Error: "no file"})
 
 		fixed.Store(true)
 		time.Sleep(time.Minute) // on the fake clock
-		wantFailures(t, s)
+		assertFailures(t, s)
 
 		crash <- errors.New("crashed")
-		wantFailures(t, s, admin.FailedComponent{Name: "example", Error: "crashed"})
+		assertFailures(t, s, admin.FailedComponent{Name: "example", Error: "crashed"})
 		time.Sleep(time.Minute) // on the fake clock
-		wantFailures(t, s)
+		assertFailures(t, s)
 		if runs.Load() != 2 || strings.Count(log.String(), "no file") != 1 {
 			t.Errorf("%d runs, want 2; the log must have each error once:\n%s", runs.Load(), &log)
 		}
@@ -70,14 +70,14 @@ func TestAFailedTaskIsReportedAndRetried(t *testing.T) {
 
 func TestARunnerWaitsForTheTasksOfItsStageOnly(t *testing.T) {
 	var stopped []string
-	named := func(name string, stage Stage) Component {
-		return Component{Name: name, Stop: stage, Tasks: []Task{{Run: func(ctx context.Context) error {
+	newComponent := func(name string, stage Stage) Component {
+		return Component{Name: name, ShutdownStage: stage, Tasks: []Task{{Run: func(ctx context.Context) error {
 			<-ctx.Done()
 			stopped = append(stopped, name)
 			return ctx.Err()
 		}}}}
 	}
-	s := NewSet(slog.New(slog.DiscardHandler), named("last", StopLast), named("first", StopFirst))
+	s := NewSet(slog.New(slog.DiscardHandler), newComponent("last", StopLast), newComponent("first", StopFirst))
 	ctx, cancel := context.WithCancel(t.Context())
 	s.Start(ctx)
 	cancel()

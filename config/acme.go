@@ -134,24 +134,24 @@ func (a ACME) StorageNamespace() string {
 	return a.SecretNamespace
 }
 
-// validateACME checks the acme section. checker.fail records an error for a configuration key.
-func (checker *checker) validateACME(a ACME) {
+// validateACME checks the acme section. v.fail records an error for a configuration key.
+func (v *checker) validateACME(a ACME) {
 	// Require a bare address. The parser would also accept "Name <ops@example.com>".
 	address, err := mail.ParseAddress(a.Email)
 	isBareAddress := err == nil && address.Address == a.Email
 	if a.Enabled() && !isBareAddress {
-		checker.fail("acme.email", "%q is not an email address: write one such as ops@example.com", a.Email)
+		v.fail("acme.email", "%q is not an email address: write one such as ops@example.com", a.Email)
 	}
 	directory, err := url.Parse(a.Directory())
 	isHTTPS := err == nil && directory.Scheme == "https" && directory.Host != ""
 	if !isHTTPS || directory.User != nil {
-		checker.fail("acme.ca", "it is not a CA: write letsencrypt, staging, or the https URL of an ACME directory")
+		v.fail("acme.ca", "it is not a CA: write letsencrypt, staging, or the https URL of an ACME directory")
 	}
 	if !slices.Contains([]Challenge{HTTP01, TLSALPN01, DNS01}, a.Challenge) {
-		checker.fail("acme.challenge", "%q is not a challenge: write http-01, tls-alpn-01 or dns-01", a.Challenge)
+		v.fail("acme.challenge", "%q is not a challenge: write http-01, tls-alpn-01 or dns-01", a.Challenge)
 	}
 	if (a.EAB.KeyID == "") != (a.EAB.KeyFile == "") {
-		checker.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
+		v.fail("acme.eab.keyID", "it goes together with acme.eab.keyFile: write both, or neither")
 	}
 	for _, entry := range []struct{ key, path string }{
 		{"caFile", a.CAFile}, {"eab.keyFile", a.EAB.KeyFile}, {"dns.rfc2136.keyFile", a.DNS.RFC2136.KeyFile},
@@ -160,12 +160,12 @@ func (checker *checker) validateACME(a ACME) {
 	} {
 		if entry.path != "" && !filepath.IsAbs(entry.path) {
 			// The message does not quote the value, because the user may have pasted the secret instead of its path.
-			checker.fail("acme."+entry.key, "it is not an absolute path: write one that begins with /etc/headgate/")
+			v.fail("acme."+entry.key, "it is not an absolute path: write one that begins with /etc/headgate/")
 		}
 	}
-	checker.validateDomains("acme.domains", a.Domains, "")
-	checker.validateDomains("acme.dns.domains", a.DNS.Domains, "")
-	checker.validateDomains("acme.wildcards", a.Wildcards, "*.")
+	v.validateDomains("acme.domains", a.Domains, "")
+	v.validateDomains("acme.dns.domains", a.DNS.Domains, "")
+	v.validateDomains("acme.wildcards", a.Wildcards, "*.")
 	for _, namespace := range append([]string{a.SecretNamespace}, a.Namespaces...) {
 		// ParseKey expects "namespace/name", so a dummy name is added.
 		if _, ok := ParseKey(namespace + "/a"); !ok {
@@ -173,20 +173,20 @@ func (checker *checker) validateACME(a ACME) {
 			if namespace == a.SecretNamespace {
 				key = "acme.secretNamespace"
 			}
-			checker.fail(key, "%q is not a namespace: write a name such as shop", namespace)
+			v.fail(key, "%q is not a namespace: write a name such as shop", namespace)
 		}
 	}
-	checker.validateACMEDNS(a)
+	v.validateACMEDNS(a)
 }
 
 // validateDomains requires valid host names in lower case. prefix is "*." if every name must be a wildcard, and "" if none may be.
-func (checker *checker) validateDomains(key string, list []string, prefix string) {
+func (v *checker) validateDomains(key string, list []string, prefix string) {
 	wantWildcard := prefix != ""
 	for _, text := range list {
 		name, err := model.ParseHostName(text)
 		isCanonical := err == nil && string(name) == text // the parser normalizes a name
 		if text == "" || !isCanonical || name.Wildcard() != wantWildcard {
-			checker.fail(key, "%q is not valid: write a name such as %sexample.com, in lower case", text, prefix)
+			v.fail(key, "%q is not valid: write a name such as %sexample.com, in lower case", text, prefix)
 		}
 	}
 }

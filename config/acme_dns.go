@@ -66,7 +66,7 @@ type RFC2136 struct {
 
 // validateACMEDNS requires exactly one DNS provider if any setting needs the dns-01 challenge, and at most one otherwise. It also adds
 // the default port to resolvers that have none.
-func (checker *checker) validateACMEDNS(a ACME) {
+func (v *checker) validateACMEDNS(a ACME) {
 	providerCount := 0
 	for _, setting := range []string{a.DNS.RFC2136.Server, a.DNS.CloudflareTokenFile, a.DNS.AcmeSh.Provider, a.DNS.Hook} {
 		if setting != "" {
@@ -76,17 +76,17 @@ func (checker *checker) validateACMEDNS(a ACME) {
 	const advice = "write one of acme.dns.rfc2136.server, acme.dns.cloudflareTokenFile, acme.dns.acmeSh.provider and acme.dns.hook"
 	switch {
 	case providerCount > 1:
-		checker.fail("acme.dns.hook", "there are several ways to change DNS: "+advice)
+		v.fail("acme.dns.hook", "there are several ways to change DNS: "+advice)
 	case providerCount == 1: // valid; the cases below apply if no provider is set
 	case len(a.Wildcards) > 0:
-		checker.fail("acme.wildcards", "wildcards are proved by DNS: "+advice)
+		v.fail("acme.wildcards", "wildcards are proved by DNS: "+advice)
 	case len(a.DNS.Domains) > 0:
-		checker.fail("acme.dns.domains", "there is no way to change DNS: "+advice)
+		v.fail("acme.dns.domains", "there is no way to change DNS: "+advice)
 	case a.Challenge == DNS01:
-		checker.fail("acme.challenge", "there is no way to change DNS: "+advice)
+		v.fail("acme.challenge", "there is no way to change DNS: "+advice)
 	}
-	checker.validateRFC2136(a.DNS.RFC2136)
-	checker.validateAcmeSh(a.DNS.AcmeSh)
+	v.validateRFC2136(a.DNS.RFC2136)
+	v.validateAcmeSh(a.DNS.AcmeSh)
 	addDNSPort(a.DNS.Resolvers)
 }
 
@@ -94,27 +94,27 @@ func (checker *checker) validateACMEDNS(a ACME) {
 // function's name.
 var acmeShProvider = regexp.MustCompile(`^dns_[A-Za-z0-9_]{1,60}$`)
 
-func (checker *checker) validateAcmeSh(a AcmeSh) {
+func (v *checker) validateAcmeSh(a AcmeSh) {
 	switch {
 	case a.Provider == "" && a != AcmeSh{}: // other keys of acmeSh are set
-		checker.fail("acme.dns.acmeSh.provider", "it is missing: write the name of a DNS provider of acme.sh, such as dns_hetzner")
+		v.fail("acme.dns.acmeSh.provider", "it is missing: write the name of a DNS provider of acme.sh, such as dns_hetzner")
 	case a.Provider != "" && !acmeShProvider.MatchString(a.Provider):
-		checker.fail("acme.dns.acmeSh.provider", "%q is not a DNS provider of acme.sh: write a name such as dns_hetzner, without .sh", a.Provider)
+		v.fail("acme.dns.acmeSh.provider", "%q is not a DNS provider of acme.sh: write a name such as dns_hetzner, without .sh", a.Provider)
 	}
 }
 
-func (checker *checker) validateRFC2136(server RFC2136) {
+func (v *checker) validateRFC2136(server RFC2136) {
 	if server.Server == "" {
 		return
 	}
 	if _, err := netip.ParseAddrPort(server.Server); err != nil {
-		checker.fail("acme.dns.rfc2136.server", "%q is not address:port: write one such as 192.0.2.53:53", server.Server)
+		v.fail("acme.dns.rfc2136.server", "%q is not address:port: write one such as 192.0.2.53:53", server.Server)
 	}
 	if server.KeyName == "" || server.KeyFile == "" {
-		checker.fail("acme.dns.rfc2136.server", "updates must be signed: write acme.dns.rfc2136.keyName and acme.dns.rfc2136.keyFile")
+		v.fail("acme.dns.rfc2136.server", "updates must be signed: write acme.dns.rfc2136.keyName and acme.dns.rfc2136.keyFile")
 	}
 	algorithms := []string{"hmac-sha1", "hmac-sha224", "hmac-sha256", "hmac-sha384", "hmac-sha512"}
 	if !slices.Contains(algorithms, server.Algorithm) {
-		checker.fail("acme.dns.rfc2136.algorithm", "%q is not known: write hmac-sha256, or the same with 1, 224, 384 or 512", server.Algorithm)
+		v.fail("acme.dns.rfc2136.algorithm", "%q is not known: write hmac-sha256, or the same with 1, 224, 384 or 512", server.Algorithm)
 	}
 }

@@ -15,10 +15,10 @@ func loadACMETestConfig(t *testing.T, text string) (Config, error) {
 // TestACMEValidation maps the contents of an "acme" section to a part of the expected error, or to "" if the section is valid.
 // "hidden" stands for a secret that was pasted into the wrong key, and must not appear in any error.
 func TestACMEValidation(t *testing.T) {
-	const openRFC2136 = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k` // each case adds the closing brace
+	const unclosedRFC2136 = `rfc2136: {server: "192.0.2.53:53", keyName: k, keyFile: /k` // each case adds the closing brace
 	for text, want := range map[string]string{
 		`ca: staging, domains: [example.com], namespaces: [shop], eab: {keyID: a, keyFile: /k}`: "",
-		`challenge: dns-01, wildcards: ["*.example.com"], dns: {` + openRFC2136 + `}}`:          "",
+		`challenge: dns-01, wildcards: ["*.example.com"], dns: {` + unclosedRFC2136 + `}}`:      "",
 
 		`ca: "http://ca.test/directory"`:                        "acme.ca",
 		`ca: "https://ann:hidden@ca.test/directory"`:            "acme.ca",
@@ -42,7 +42,7 @@ func TestACMEValidation(t *testing.T) {
 		`dns: {cloudflareTokenFile: hidden}`:                    "acme.dns.cloudflareTokenFile",
 		`dns: {rfc2136: {server: "192.0.2.53:53"}}`:             "must be signed",
 		`dns: {rfc2136: {server: ns, keyName: k, keyFile: /k}}`: "is not address:port",
-		`dns: {` + openRFC2136 + `, algorithm: hmac-md5}}`:      "acme.dns.rfc2136.algorithm",
+		`dns: {` + unclosedRFC2136 + `, algorithm: hmac-md5}}`:  "acme.dns.rfc2136.algorithm",
 
 		`challenge: dns-01, dns: {acmeSh: {provider: dns_cf}, propagationTimeout: 1h}`: "",
 

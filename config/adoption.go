@@ -57,19 +57,19 @@ var (
 	fingerprintPattern = regexp.MustCompile(`^(|` + foreign.Unchecked + `|[0-9a-f]{16}(\.[0-9a-f]{16})*)$`)
 )
 
-// validateGateways checks the gateways list. checker.fail records an error for a configuration key. checker.requireMatch records
+// validateGateways checks the gateways list. v.fail records an error for a configuration key. v.requireMatch records
 // one if a value does not match a pattern; its last argument completes the message "<value> is not …".
-func (checker *checker) validateGateways(c *Config) {
+func (v *checker) validateGateways(c *Config) {
 	var names []string
 	for i, g := range c.Gateways {
 		key := fmt.Sprintf("gateways[%d]", i)
-		checker.requireMatch(key+".name", g.Name, objectKey, "the name of a Gateway: write namespace/name")
+		v.requireMatch(key+".name", g.Name, objectKeyPattern, "the name of a Gateway: write namespace/name")
 		if slices.Contains(names, g.Name) {
-			checker.fail(key+".name", "%q is listed twice: keep one entry", g.Name)
+			v.fail(key+".name", "%q is listed twice: keep one entry", g.Name)
 		}
 		names = append(names, g.Name)
 		if len(g.Addresses) == 0 {
-			checker.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
+			v.fail(key+".addresses", "the Gateway needs an address on the edge hosts: write one of vip.addresses, such as [192.0.2.20]")
 		}
 		for k, address := range g.Addresses {
 			addressKey := fmt.Sprintf("%s.addresses[%d]", key, k)
@@ -77,17 +77,17 @@ func (checker *checker) validateGateways(c *Config) {
 			hasAddressExclusively := func(other Gateway) bool { return other.Exclusive && slices.Contains(other.Addresses, address) }
 			switch {
 			case slices.ContainsFunc(c.IngressClasses, classHasAddress):
-				checker.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
+				v.fail(addressKey, "%s belongs to an entry of ingressClasses: give the Gateway another address", address)
 			case g.Exclusive && c.Publishes(address):
-				checker.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address",
+				v.fail(addressKey, "%s is in publish.addresses, but an exclusive address serves no Ingress: give the Gateway another address",
 					address)
 			case !g.Exclusive && slices.ContainsFunc(c.Gateways, hasAddressExclusively):
-				checker.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
+				v.fail(addressKey, "%s is exclusive to another Gateway: write another address, or exclusive: true in both entries", address)
 			case c.isOwnAddress(address): // valid
 			// Any other address would have to come from a load balancer pool. Such an address is only served once it is in the Gateway's
 			// status, which headgate does not write in shadow mode.
 			case g.Shadow || !c.LoadBalancer.Enabled():
-				checker.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
+				v.fail(addressKey, "%s is not an address of the edge hosts: add it to vip.addresses, or to listeners.http and listeners.https",
 					address)
 			}
 		}
@@ -121,47 +121,47 @@ func (c Config) isOwnAddress(a netip.Addr) bool {
 }
 
 // validatePolicyAttachments validates the fields targets and replaces of each policy in the list at listKey.
-func (checker *checker) validatePolicyAttachments(c *Config, listKey string, list []DefaultPolicy) {
+func (v *checker) validatePolicyAttachments(c *Config, listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		switch {
 		case p.Targets == nil: // the key is absent, which is valid
 		case listKey != "policies": // the list belongs to an entry of ingressClasses
-			checker.fail(key+".targets", "a policy of a class applies to the whole class: move the entry to the top-level key policies")
+			v.fail(key+".targets", "a policy of a class applies to the whole class: move the entry to the top-level key policies")
 		case len(p.Targets) == 0:
-			checker.fail(key+".targets", "the list is empty: name an object, or remove the entry")
+			v.fail(key+".targets", "the list is empty: name an object, or remove the entry")
 		case len(p.Namespaces) > 0:
-			checker.fail(key+".targets", "targets and namespaces cannot be combined: write two entries")
+			v.fail(key+".targets", "targets and namespaces cannot be combined: write two entries")
 		}
-		checker.requireEachMatches(key+".targets", p.Targets, targetPattern,
+		v.requireEachMatches(key+".targets", p.Targets, targetPattern,
 			"a target: write Kind/namespace/name for an Ingress, Service, HTTPRoute, GRPCRoute, "+
 				"Gateway or ListenerSet (the last four may end in #section), or GatewayClass/name; for an Ingress class, use ingressClasses")
 		for k, r := range p.Replaces {
-			checker.validateReplaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
+			v.validateReplaced(c, fmt.Sprintf("%s.replaces[%d]", key, k), r)
 		}
 	}
 }
 
-func (checker *checker) validateReplaced(c *Config, key string, r Replaced) {
-	checker.requireMatch(key+".fingerprint", r.Fingerprint, fingerprintPattern,
+func (v *checker) validateReplaced(c *Config, key string, r Replaced) {
+	v.requireMatch(key+".fingerprint", r.Fingerprint, fingerprintPattern,
 		"a fingerprint: copy it from 'headgate status', or write "+foreign.Unchecked)
 	switch {
 	case (r.Object == "") == (r.Annotation == ""): // both or neither
-		checker.fail(key, "write either object, such as Middleware/shop/auth, or annotation, such as haproxy.org/allow-list")
+		v.fail(key, "write either object, such as Middleware/shop/auth, or annotation, such as haproxy.org/allow-list")
 	case r.Object != "":
-		checker.validateReplacedObject(c, key, r)
+		v.validateReplacedObject(c, key, r)
 	case foreign.ReferredKind(r.Annotation) != "": // the annotation lists objects, such as Traefik Middlewares
-		checker.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
+		v.fail(key+".annotation", "%s only names other objects: replace each of them, with object: %s/NAMESPACE/NAME",
 			r.Annotation, foreign.ReferredKind(r.Annotation))
 	default:
-		checker.requireMatch(key+".annotation", r.Annotation, annotationName,
+		v.requireMatch(key+".annotation", r.Annotation, annotationName,
 			"the name of an annotation: write one such as haproxy.org/allow-list")
 	}
 }
 
 // validateReplacedObject rejects an object that headgate cannot read, unless its fingerprint check is turned off. Such an object would
 // look deleted, so the replacement would stay in force however the object changes.
-func (checker *checker) validateReplacedObject(c *Config, key string, r Replaced) {
+func (v *checker) validateReplacedObject(c *Config, key string, r Replaced) {
 	object := claim.ParseTarget(r.Object).Object
 	// A name with "@", such as auth@file, comes from a Traefik provider and has no namespace.
 	needsNamespace := object.Kind != "KongClusterPlugin" && !strings.Contains(object.Name, "@")
@@ -169,14 +169,14 @@ func (checker *checker) validateReplacedObject(c *Config, key string, r Replaced
 	isWatched := len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, object.Namespace) // an empty list means all namespaces
 	switch {
 	case !foreign.ValidObject(r.Object) || needsNamespace != hasNamespace:
-		checker.fail(key+".object", "%q does not name an object: write Kind/namespace/name, KongClusterPlugin/name, or Middleware/name@file",
+		v.fail(key+".object", "%q does not name an object: write Kind/namespace/name, KongClusterPlugin/name, or Middleware/name@file",
 			r.Object)
 	case r.Fingerprint == foreign.Unchecked: // valid: the check is turned off
 	case !foreign.Readable(object):
-		checker.fail(key+".object", "headgate cannot read %s, so it would not notice a change: correct the kind, or write fingerprint: %s",
+		v.fail(key+".object", "headgate cannot read %s, so it would not notice a change: correct the kind, or write fingerprint: %s",
 			r.Object, foreign.Unchecked)
 	case needsNamespace && !isWatched:
-		checker.fail(key+".object", "the namespace of %s is not watched, so headgate would not notice a change: add it to namespaces, "+
+		v.fail(key+".object", "the namespace of %s is not watched, so headgate would not notice a change: add it to namespaces, "+
 			"or write fingerprint: %s", r.Object, foreign.Unchecked)
 	}
 }

@@ -86,15 +86,15 @@ func (g *GlobalAuth) Annotations() map[string]string {
 }
 
 // validateGlobalAuth validates globalAuth with the annotation parser, and the list of paths that are exempt from authentication.
-func (checker *checker) validateGlobalAuth(c *Config) {
+func (v *checker) validateGlobalAuth(c *Config) {
 	// Package all combines the parsers of all annotations. errs has the errors by annotation name.
 	const useDefaultPrefix = ""
 	_, errs := all.NewReader(useDefaultPrefix).Parse(c.GlobalAuth.Annotations())
 	for _, s := range c.GlobalAuth.settings() {
 		if err := errs[s.annotation]; err != nil {
-			checker.fail("globalAuth."+s.key, "%v", err)
+			v.fail("globalAuth."+s.key, "%v", err)
 		}
 	}
-	checker.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath,
+	v.requireEachMatches("noAuthLocations", c.NoAuthLocations, urlPath,
 		"a path prefix: write one that begins with '/' and has no spaces")
 }

@@ -139,9 +139,9 @@ func (a BGPAdvertisement) mode() bgpconfig.Mode { return cmp.Or(bgpconfig.Mode(a
 
 func (a BGPAdvertisement) selectsAll() bool { return len(a.VIPs)+len(a.Pools) == 0 }
 
-// namesVIP reports whether text refers to the VIP group g. An entry of vip.addresses forms a group that is named after its address, so
+// refersToVIP reports whether text refers to the VIP group g. An entry of vip.addresses forms a group that is named after its address, so
 // other spellings of that address also match, such as "192.0.2.10/24".
-func namesVIP(text string, g VIPGroup) bool {
+func refersToVIP(text string, g VIPGroup) bool {
 	if text == g.Name {
 		return true
 	}
@@ -150,7 +150,7 @@ func namesVIP(text string, g VIPGroup) bool {
 }
 
 func (a BGPAdvertisement) selectsVIP(g VIPGroup) bool {
-	return a.selectsAll() || slices.ContainsFunc(a.VIPs, func(text string) bool { return namesVIP(text, g) })
+	return a.selectsAll() || slices.ContainsFunc(a.VIPs, func(text string) bool { return refersToVIP(text, g) })
 }
 
 func (a BGPAdvertisement) selectsPool(p Pool) bool {

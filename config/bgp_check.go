@@ -15,21 +15,21 @@ import (
 //
 // An advertisement's mode is its key `from`, which says which hosts announce an address: all healthy hosts (All), only the elected
 // owner (Owner), or the host that also responds to ARP for it (ARPOwner).
-func (checker *checker) validateBGP(c *Config) {
+func (v *checker) validateBGP(c *Config) {
 	section := &c.BGP
-	checker.validateASN("bgp.asn", section.ASN)
+	v.validateASN("bgp.asn", section.ASN)
 	routerID := addrOrZero(section.RouterID)
 	validRouterID := routerID.Is4() && !routerID.IsUnspecified()
 	if section.RouterID != "" && !validRouterID {
-		checker.fail("bgp.routerID", "%q is not a router ID: write an IPv4 address of this host, or remove the key", section.RouterID)
+		v.fail("bgp.routerID", "%q is not a router ID: write an IPv4 address of this host, or remove the key", section.RouterID)
 	}
 	for i, p := range section.Peers {
 		key := fmt.Sprintf("bgp.peers[%d]", i)
-		checker.validateBGPPeer(key, p)
-		checker.validateBGPTimers(key, p)
-		checker.validateBGPPassword(key, p)
+		v.validateBGPPeer(key, p)
+		v.validateBGPTimers(key, p)
+		v.validateBGPPassword(key, p)
 		if section.ASN == 0 && p.LocalASN == 0 {
-			checker.fail(key, "this host has no ASN: write bgp.asn, such as 64512, or the peer's localASN")
+			v.fail(key, "this host has no ASN: write bgp.asn, such as 64512, or the peer's localASN")
 		}
 		for j, earlier := range section.Peers[:i] {
 			// A peer without a list of hosts applies to every edge host.
@@ -40,20 +40,20 @@ func (checker *checker) validateBGP(c *Config) {
 			}
 			sameSession := earlier.address() == p.address() && earlier.Source == p.Source
 			if sameSession || earlier.name() == p.name() {
-				checker.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
+				v.fail(key, "bgp.peers[%d] has the same name or address: keep one, or give them different hosts", j)
 			}
 		}
 	}
 	for i, a := range section.Advertisements {
 		key := fmt.Sprintf("bgp.advertisements[%d]", i)
-		checker.validateBGPSelection(key, a, c)
-		checker.validateBGPAttributes(key, a)
+		v.validateBGPSelection(key, a, c)
+		v.validateBGPAttributes(key, a)
 		for j, earlier := range section.Advertisements[:i] {
 			sharesVIP := slices.ContainsFunc(c.VIP.All(), func(g VIPGroup) bool { return a.selectsVIP(g) && earlier.selectsVIP(g) })
 			sharesPool := slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return a.selectsPool(p) && earlier.selectsPool(p) })
 			sharesAddresses := sharesVIP || sharesPool
 			if sharesAddresses && a.mode() != earlier.mode() {
-				checker.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both",
+				v.fail(key+".from", "bgp.advertisements[%d] announces some of the same addresses from %s: write the same in both",
 					j, earlier.mode())
 			}
 		}
@@ -63,23 +63,23 @@ func (checker *checker) validateBGP(c *Config) {
 	readsMetalLB := c.LoadBalancer.MetalLBNamespace != ""
 	switch {
 	case len(section.Peers) > 0 && len(section.Advertisements) == 0 && !readsMetalLB:
-		checker.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
+		v.fail("bgp.advertisements", "nothing is announced to the peers: write [{from: all}] for all VIPs and pools")
 	case len(section.Peers) == 0 && len(section.Advertisements) > 0 && !readsMetalLB:
-		checker.fail("bgp.peers", "nobody hears the advertisements: write the routers, such as [{address: 192.0.2.1, asn: 64500}]")
+		v.fail("bgp.peers", "nobody hears the advertisements: write the routers, such as [{address: 192.0.2.1, asn: 64500}]")
 	}
 }
 
 // validateASN validates an autonomous system number. It accepts 0, which means that the key is not set.
-func (checker *checker) validateASN(key string, n int) {
+func (v *checker) validateASN(key string, n int) {
 	const asTrans = 23456 // reserved by RFC 6793
 	if n < 0 || n >= math.MaxUint32 || n == asTrans {
-		checker.fail(key, "%d is not a valid ASN: write one from 1 to 4294967294, such as the private 64512", n)
+		v.fail(key, "%d is not a valid ASN: write one from 1 to 4294967294, such as the private 64512", n)
 	}
 }
 
-func (checker *checker) validateBGPPeer(key string, p BGPPeer) {
+func (v *checker) validateBGPPeer(key string, p BGPPeer) {
 	if p.Name != "" {
-		checker.requireMatch(key+".name", p.Name, groupName, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
+		v.requireMatch(key+".name", p.Name, groupNamePattern, "a name: write letters, digits, '.', ':', '-' and '_', such as tor1")
 	}
 	address := p.address()
 	linkLocal := address.Is6() && address.IsLinkLocalUnicast()
@@ -87,102 +87,102 @@ func (checker *checker) validateBGPPeer(key string, p BGPPeer) {
 	hasRoutingOptions := p.Multihop || p.Source != ""
 	switch {
 	case p.Interface != "" && p.Address != "":
-		checker.fail(key+".interface",
+		v.fail(key+".interface",
 			"the peer has both an address and an interface: keep the address, or only the interface for unnumbered BGP")
 	case p.Interface != "" && hasRoutingOptions:
-		checker.fail(key+".interface", "an unnumbered peer is reached directly, from a link-local address: remove multihop and source")
+		v.fail(key+".interface", "an unnumbered peer is reached directly, from a link-local address: remove multihop and source")
 	case p.Interface != "":
-		checker.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+		v.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 	case !address.IsValid() || address.IsUnspecified() || address.IsMulticast():
-		checker.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
+		v.fail(key+".address", "%q is not the address of a router: write one such as 192.0.2.1 or 2001:db8::1", p.Address)
 	// A link-local address must have an interface as its zone, and any other address must not.
 	case linkLocal != hasInterfaceZone:
-		checker.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
+		v.fail(key+".address", "%q: a link-local IPv6 address needs an interface, and no other takes one: write one such as fe80::1%%eth0",
 			p.Address)
 	}
 	source := addrOrZero(p.Source)
 	validSource := source.IsValid() && !source.IsUnspecified() && source.Is4() == address.Is4()
 	if p.Source != "" && !validSource {
-		checker.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)
+		v.fail(key+".source", "%q is not an address of the peer's family: write one of this host, or remove the key", p.Source)
 	}
-	requireInRange(checker, key+".port", p.Port, 0, 65535)
+	requireInRange(v, key+".port", p.Port, 0, 65535)
 	if p.ASN == 0 {
-		checker.fail(key+".asn", "the router's ASN is missing: write it, such as 64500")
+		v.fail(key+".asn", "the router's ASN is missing: write it, such as 64500")
 	}
-	checker.validateASN(key+".asn", p.ASN)
-	checker.validateASN(key+".localASN", p.LocalASN)
-	checker.requireEachMatches(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
+	v.validateASN(key+".asn", p.ASN)
+	v.validateASN(key+".localASN", p.LocalASN)
+	v.requireEachMatches(key+".hosts", p.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
 	for i, f := range p.Families {
-		requireOneOf(checker, fmt.Sprintf("%s.families[%d]", key, i), bgpconfig.Family(f), bgpconfig.IPv4, bgpconfig.IPv6)
+		requireOneOf(v, fmt.Sprintf("%s.families[%d]", key, i), bgpconfig.Family(f), bgpconfig.IPv4, bgpconfig.IPv6)
 		if slices.Index(p.Families, f) < i {
-			checker.fail(key+".families", "%q is listed twice: keep one", f)
+			v.fail(key+".families", "%q is listed twice: keep one", f)
 		}
 	}
 }
 
-func (checker *checker) validateBGPTimers(key string, p BGPPeer) {
+func (v *checker) validateBGPTimers(key string, p BGPPeer) {
 	if p.HoldTime != 0 {
-		requireInRange(checker, key+".holdTime", p.HoldTime, Duration(3*time.Second), Duration(math.MaxUint16*time.Second))
+		requireInRange(v, key+".holdTime", p.HoldTime, Duration(3*time.Second), Duration(math.MaxUint16*time.Second))
 	}
 	if p.BFDInterval != 0 {
-		requireInRange(checker, key+".bfdInterval", p.BFDInterval, Duration(10*time.Millisecond), Duration(time.Minute))
+		requireInRange(v, key+".bfdInterval", p.BFDInterval, Duration(10*time.Millisecond), Duration(time.Minute))
 	}
 	if p.BFDMultiplier != 0 {
-		requireInRange(checker, key+".bfdMultiplier", p.BFDMultiplier, 2, 255)
+		requireInRange(v, key+".bfdMultiplier", p.BFDMultiplier, 2, 255)
 	}
 	hasBFDTimers := p.BFDInterval != 0 || p.BFDMultiplier != 0
 	if hasBFDTimers && !p.BFD {
-		checker.fail(key+".bfd", "the peer has timers for BFD, which is off: write bfd: true, or remove them")
+		v.fail(key+".bfd", "the peer has timers for BFD, which is off: write bfd: true, or remove them")
 	}
 }
 
-func (checker *checker) validateBGPPassword(key string, p BGPPeer) {
+func (v *checker) validateBGPPassword(key string, p BGPPeer) {
 	// The message does not quote the value, because the user may have pasted the password instead of its path.
 	if p.PasswordFile != "" && !safePath.MatchString(p.PasswordFile) {
-		checker.fail(key+".passwordFile",
+		v.fail(key+".passwordFile",
 			"this is not an absolute path of letters, digits and ._+-: write one such as /etc/headgate/bgp.password")
 	}
 	if p.TCPAO == (TCPAO{}) {
 		return
 	}
-	requireOneOf(checker, key+".tcpAO.algorithm", p.TCPAO.Algorithm, bgpconfig.HMACSHA1, bgpconfig.AES128CMAC, bgpconfig.HMACSHA256)
-	requireInRange(checker, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
-	requireInRange(checker, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
+	requireOneOf(v, key+".tcpAO.algorithm", p.TCPAO.Algorithm, bgpconfig.HMACSHA1, bgpconfig.AES128CMAC, bgpconfig.HMACSHA256)
+	requireInRange(v, key+".tcpAO.sendID", p.TCPAO.SendID, 0, 255)
+	requireInRange(v, key+".tcpAO.receiveID", p.TCPAO.ReceiveID, 0, 255)
 	if p.PasswordFile == "" {
-		checker.fail(key+".tcpAO", "TCP-AO has no key: write the peer's passwordFile")
+		v.fail(key+".tcpAO", "TCP-AO has no key: write the peer's passwordFile")
 	}
 }
 
 // validateBGPSelection validates the VIPs, pools, peers and hosts that an advertisement selects, and its aggregation lengths.
-func (checker *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config) {
-	requireOneOf(checker, key+".from", a.mode(), bgpconfig.All, bgpconfig.Owner, bgpconfig.ARPOwner)
+func (v *checker) validateBGPSelection(key string, a BGPAdvertisement, c *Config) {
+	requireOneOf(v, key+".from", a.mode(), bgpconfig.All, bgpconfig.Owner, bgpconfig.ARPOwner)
 	vips := c.VIP.All()
 	for i, name := range a.VIPs {
-		if !slices.ContainsFunc(vips, func(g VIPGroup) bool { return namesVIP(name, g) }) {
-			checker.fail(fmt.Sprintf("%s.vips[%d]", key, i), "%q is not a VIP: write an address of vip.addresses, or a name of vip.groups", name)
+		if !slices.ContainsFunc(vips, func(g VIPGroup) bool { return refersToVIP(name, g) }) {
+			v.fail(fmt.Sprintf("%s.vips[%d]", key, i), "%q is not a VIP: write an address of vip.addresses, or a name of vip.groups", name)
 		}
 	}
 	for i, name := range a.Pools {
 		if !slices.ContainsFunc(c.LoadBalancer.Pools, func(p Pool) bool { return p.Name == name }) {
-			checker.fail(fmt.Sprintf("%s.pools[%d]", key, i), "%q is not a pool: write a name of loadBalancer.pools", name)
+			v.fail(fmt.Sprintf("%s.pools[%d]", key, i), "%q is not a pool: write a name of loadBalancer.pools", name)
 		}
 	}
 	if a.selectsAll() && len(vips)+len(c.LoadBalancer.Pools) == 0 { // an advertisement that names no VIPs and no pools selects all
-		checker.fail(key, "there is nothing to announce: write vip.addresses or loadBalancer.pools")
+		v.fail(key, "there is nothing to announce: write vip.addresses or loadBalancer.pools")
 	}
 	for i, name := range a.Peers {
 		// With MetalLB, the peer may be defined in the cluster, so its name cannot be checked here.
 		if c.LoadBalancer.MetalLBNamespace == "" && !slices.ContainsFunc(c.BGP.Peers, func(p BGPPeer) bool { return p.name() == name }) {
-			checker.fail(fmt.Sprintf("%s.peers[%d]", key, i),
+			v.fail(fmt.Sprintf("%s.peers[%d]", key, i),
 				"%q is not a peer: write a name of bgp.peers, or the address of one that has no name", name)
 		}
 	}
-	checker.requireEachMatches(key+".hosts", a.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
+	v.requireEachMatches(key+".hosts", a.Hosts, hostName, "a host name: write it as in gossip.host, such as edge1")
 	if a.AggregationLength != 0 {
-		requireInRange(checker, key+".aggregationLength", a.AggregationLength, 8, 32)
+		requireInRange(v, key+".aggregationLength", a.AggregationLength, 8, 32)
 	}
 	if a.AggregationLengthV6 != 0 {
-		requireInRange(checker, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
+		requireInRange(v, key+".aggregationLengthV6", a.AggregationLengthV6, 16, 128)
 	}
 	// An aggregate is one route for several addresses. If only their owner announces it, they must all belong to the same VIP.
 	const ipv4Bits, ipv6Bits = 32, 128 // By default, each address has its own route.
@@ -191,24 +191,24 @@ func (checker *checker) validateBGPSelection(key string, a BGPAdvertisement, c *
 	aggregates := ipv4Length < ipv4Bits || ipv6Length < ipv6Bits
 	selectsOneVIP := len(a.VIPs) == 1 && len(a.Pools) == 0
 	if aggregates && a.mode() == bgpconfig.Owner && !selectsOneVIP {
-		checker.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
+		v.fail(key+".from", "the addresses of an aggregate may have different owners: write from: all, or select one VIP and no pool")
 	}
 }
 
-func (checker *checker) validateBGPAttributes(key string, a BGPAdvertisement) {
+func (v *checker) validateBGPAttributes(key string, a BGPAdvertisement) {
 	for i, text := range a.Communities {
 		if _, err := bgpconfig.ParseCommunity(text); err != nil {
-			checker.fail(fmt.Sprintf("%s.communities[%d]", key, i), "%v", err)
+			v.fail(fmt.Sprintf("%s.communities[%d]", key, i), "%v", err)
 		}
 	}
 	if len(a.Communities) > bgpconfig.MaxCommunities {
-		checker.fail(key+".communities", "%d communities are too many: write at most %d", len(a.Communities), bgpconfig.MaxCommunities)
+		v.fail(key+".communities", "%d communities are too many: write at most %d", len(a.Communities), bgpconfig.MaxCommunities)
 	}
 	if a.LocalPref != nil {
-		requireInRange(checker, key+".localPref", *a.LocalPref, 0, math.MaxUint32)
+		requireInRange(v, key+".localPref", *a.LocalPref, 0, math.MaxUint32)
 	}
 	if a.MED != nil {
-		requireInRange(checker, key+".med", *a.MED, 0, math.MaxUint32)
+		requireInRange(v, key+".med", *a.MED, 0, math.MaxUint32)
 	}
-	requireInRange(checker, key+".prepend", a.Prepend, 0, bgpconfig.MaxPrepend)
+	requireInRange(v, key+".prepend", a.Prepend, 0, bgpconfig.MaxPrepend)
 }

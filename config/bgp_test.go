@@ -77,7 +77,7 @@ bgp:
 	if !plan.Peers[0].HoldTimeIsDefault || plan.Peers[1].HoldTimeIsDefault {
 		t.Errorf("want the default hold time only for the first peer, got %+v", plan.Peers)
 	}
-	if !plan.AddsToARP(netip.MustParseAddr("198.51.100.7")) {
+	if !plan.UsesARPAndBGP(netip.MustParseAddr("198.51.100.7")) {
 		t.Errorf("advertisements: %+v", plan.Advertisements)
 	}
 }

@@ -60,33 +60,33 @@ func (c Config) Kubeconfigs() []string {
 }
 
 // validateClusters validates the clusters list. It also modifies c to complete the home cluster's settings.
-func (checker *checker) validateClusters(c *Config) {
+func (v *checker) validateClusters(c *Config) {
 	if len(c.Clusters) == 0 {
 		return
 	}
 	if len(c.Clusters) > maxClusters {
-		checker.fail("clusters", "%d clusters are too many: list at most %d", len(c.Clusters), maxClusters)
+		v.fail("clusters", "%d clusters are too many: list at most %d", len(c.Clusters), maxClusters)
 	}
 	c.Clusters = slices.Clone(c.Clusters) // other copies of the Config share the list
 	home := slices.IndexFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Home })
 	if home < 0 {
-		checker.fail("clusters", "no cluster is the home: list the cluster that has the routes too, such as {name: blue, home: true}")
+		v.fail("clusters", "no cluster is the home: list the cluster that has the routes too, such as {name: blue, home: true}")
 		return
 	}
-	checker.completeHomeCluster(fmt.Sprintf("clusters[%d]", home), c, &c.Clusters[home])
+	v.completeHomeCluster(fmt.Sprintf("clusters[%d]", home), c, &c.Clusters[home])
 	for i, cluster := range c.Clusters {
 		key := fmt.Sprintf("clusters[%d]", i)
-		checker.validateCluster(key, cluster)
-		checker.rejectDuplicateCluster(key, cluster, c.Clusters[:i])
+		v.validateCluster(key, cluster)
+		v.rejectDuplicateCluster(key, cluster, c.Clusters[:i])
 	}
 	if !slices.ContainsFunc(c.Clusters, func(cluster Cluster) bool { return cluster.Share().Weight > 0 }) {
-		checker.fail("clusters", "no cluster would get traffic: give one of them a weight above 0")
+		v.fail("clusters", "no cluster would get traffic: give one of them a weight above 0")
 	}
 }
 
 // completeHomeCluster lets the home cluster cover all namespaces by default. Its kubeconfig can be given in its entry or in the
 // top-level key kubeconfig. The value is copied to the other place, and two different values are an error.
-func (checker *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
+func (v *checker) completeHomeCluster(key string, c *Config, home *Cluster) {
 	if len(home.Namespaces) == 0 {
 		home.Namespaces = []string{snapshot.AllNamespaces}
 	}
@@ -98,39 +98,39 @@ func (checker *checker) completeHomeCluster(key string, c *Config, home *Cluster
 		// In the second case, this clears the entry's kubeconfig.
 		home.Kubeconfig = c.Kubeconfig
 	case home.Kubeconfig != c.Kubeconfig:
-		checker.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",
+		v.fail(key+".kubeconfig", "the home is read with %s, but the key kubeconfig names %s: remove that key",
 			home.Kubeconfig, c.Kubeconfig)
 	}
 }
 
-func (checker *checker) validateCluster(key string, cluster Cluster) {
-	checker.requireMatch(key+".name", cluster.Name, dnsLabel, "a valid name: use lower-case letters, digits and hyphens, such as green")
+func (v *checker) validateCluster(key string, cluster Cluster) {
+	v.requireMatch(key+".name", cluster.Name, dnsLabel, "a valid name: use lower-case letters, digits and hyphens, such as green")
 	if cluster.Weight != nil {
-		requireInRange(checker, key+".weight", *cluster.Weight, 0, MaxClusterWeight)
+		requireInRange(v, key+".weight", *cluster.Weight, 0, MaxClusterWeight)
 		if cluster.Standby && *cluster.Weight > 0 {
-			checker.fail(key+".standby", "a standby has no weight: remove weight or standby")
+			v.fail(key+".standby", "a standby has no weight: remove weight or standby")
 		}
 	}
 	if !cluster.Home && cluster.Kubeconfig == "" {
-		checker.fail(key+".kubeconfig", "cluster %s has no kubeconfig: write the path of the file that `headgate bootstrap` makes", cluster.Name)
+		v.fail(key+".kubeconfig", "cluster %s has no kubeconfig: write the path of the file that `headgate bootstrap` makes", cluster.Name)
 	}
 	if !cluster.Home && len(cluster.Namespaces) == 0 {
-		checker.fail(key+".namespaces", `list the namespaces in which cluster %s may receive traffic, or write ["*"] for all`, cluster.Name)
+		v.fail(key+".namespaces", `list the namespaces in which cluster %s may receive traffic, or write ["*"] for all`, cluster.Name)
 	}
 	if !slices.Equal(cluster.Namespaces, []string{snapshot.AllNamespaces}) {
-		checker.requireEachMatches(key+".namespaces", cluster.Namespaces, dnsLabel, `the name of a namespace: write names, or only "*"`)
+		v.requireEachMatches(key+".namespaces", cluster.Namespaces, dnsLabel, `the name of a namespace: write names, or only "*"`)
 	}
 }
 
-func (checker *checker) rejectDuplicateCluster(key string, cluster Cluster, earlier []Cluster) {
+func (v *checker) rejectDuplicateCluster(key string, cluster Cluster, earlier []Cluster) {
 	for _, other := range earlier {
 		switch {
 		case other.Name == cluster.Name:
-			checker.fail(key+".name", "%q is listed twice: give each cluster its own name", cluster.Name)
+			v.fail(key+".name", "%q is listed twice: give each cluster its own name", cluster.Name)
 		case other.Home && cluster.Home:
-			checker.fail(key+".home", "cluster %s is the home already: keep home: true on one cluster", other.Name)
+			v.fail(key+".home", "cluster %s is the home already: keep home: true on one cluster", other.Name)
 		case other.Kubeconfig == cluster.Kubeconfig && cluster.Kubeconfig != "":
-			checker.fail(key+".kubeconfig", "%s belongs to cluster %s: give each cluster its own kubeconfig", cluster.Kubeconfig, other.Name)
+			v.fail(key+".kubeconfig", "%s belongs to cluster %s: give each cluster its own kubeconfig", cluster.Kubeconfig, other.Name)
 		}
 	}
 }

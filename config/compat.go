@@ -52,12 +52,12 @@ func ParseKey(text string) (key snapshot.Key, ok bool) {
 	return snapshot.Key{Namespace: namespace, Name: name}, true
 }
 
-func (checker *checker) validateCompat(ingressNginx *IngressNginx) {
+func (v *checker) validateCompat(ingressNginx *IngressNginx) {
 	for _, k := range []struct{ key, value string }{
 		{"configMap", ingressNginx.ConfigMap}, {"tcpServices", ingressNginx.TCPServices}, {"udpServices", ingressNginx.UDPServices},
 	} {
 		if _, ok := ParseKey(k.value); !ok && k.value != "" {
-			checker.fail("compat.ingressNginx."+k.key, "%q does not name a ConfigMap: write namespace/name", k.value)
+			v.fail("compat.ingressNginx."+k.key, "%q does not name a ConfigMap: write namespace/name", k.value)
 		}
 	}
 }

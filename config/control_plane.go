@@ -68,17 +68,17 @@ func (v VIP) IsControlPlane(g VIPGroup) bool {
 }
 
 // validateControlPlane validates the nodes and ports. The address is validated together with the other VIPs.
-func (checker *checker) validateControlPlane(c *Config) {
+func (v *checker) validateControlPlane(c *Config) {
 	const section = "vip.controlPlane."
 	plane := c.VIP.ControlPlane
 	if !plane.Enabled() {
 		if len(plane.Nodes)+len(plane.ExtraPorts) > 0 {
-			checker.fail(section+"address", "the control plane has nodes or ports, but no VIP: write an unused address, such as 192.0.2.9")
+			v.fail(section+"address", "the control plane has nodes or ports, but no VIP: write an unused address, such as 192.0.2.9")
 		}
 		return
 	}
 	if len(plane.Nodes) == 0 || len(plane.Nodes) > maxControlPlaneNodes {
-		checker.fail(section+"nodes", "the list has %d nodes: write 1 to %d addresses, such as [192.0.2.21]",
+		v.fail(section+"nodes", "the list has %d nodes: write 1 to %d addresses, such as [192.0.2.21]",
 			len(plane.Nodes), maxControlPlaneNodes)
 	}
 	var seen []netip.Addr
@@ -88,25 +88,25 @@ func (checker *checker) validateControlPlane(c *Config) {
 		isPlainUnicast := node.IsGlobalUnicast() && !node.Is4In6() && node.Zone() == ""
 		switch {
 		case err != nil || !isPlainUnicast:
-			checker.fail(key, "%q is not the IP address of a node: write one without a port, such as 192.0.2.21", text)
+			v.fail(key, "%q is not the IP address of a node: write one without a port, such as 192.0.2.21", text)
 		case plane.VIP().IsValid() && node.Is4() != plane.VIP().Is4():
-			checker.fail(key, "%s and the VIP %s are of different IP families: write addresses of one family", node, plane.VIP())
+			v.fail(key, "%s and the VIP %s are of different IP families: write addresses of one family", node, plane.VIP())
 		case node == plane.VIP() || c.isOwnAddress(node) || c.Gossip.hasMember(node): // a VIP, a listener or an edge host
-			checker.fail(key, "%s is an address of the edge hosts, which cannot forward to themselves: write that of another machine", node)
+			v.fail(key, "%s is an address of the edge hosts, which cannot forward to themselves: write that of another machine", node)
 		case slices.Contains(seen, node):
-			checker.fail(key, "%s is listed twice: keep one", node)
+			v.fail(key, "%s is listed twice: keep one", node)
 		}
 		seen = append(seen, node)
 	}
 	if len(plane.ExtraPorts) > maxExtraPorts {
-		checker.fail(section+"extraPorts", "the list has %d ports: write at most %d", len(plane.ExtraPorts), maxExtraPorts)
+		v.fail(section+"extraPorts", "the list has %d ports: write at most %d", len(plane.ExtraPorts), maxExtraPorts)
 	}
 	for i, port := range plane.ExtraPorts {
 		key := fmt.Sprintf("%sextraPorts[%d]", section, i)
-		requireInRange(checker, key, port, 1, 65535)
+		requireInRange(v, key, port, 1, 65535)
 		listedBefore := slices.Contains(plane.ExtraPorts[:i], port)
 		if port == plane.Port || listedBefore {
-			checker.fail(key, "port %d is already forwarded: remove it", port)
+			v.fail(key, "port %d is already forwarded: remove it", port)
 		}
 	}
 }

@@ -27,8 +27,8 @@ func TestControlPlaneIsValidated(t *testing.T) {
 		c.VIP.Addresses = []string{"192.0.2.10"}
 		c.VIP.ControlPlane = ControlPlane{Address: "192.0.2.9", Nodes: []string{"192.0.2.21", "192.0.2.22"}, Port: 6443}
 		// Before the change, the configuration is valid. It has two VIPs that are announced on the link (by ARP): 192.0.2.10 and 192.0.2.9.
-		if err := c.Check(); err != nil || len(c.OnLink().All()) != 2 {
-			t.Fatalf("a valid configuration has the VIPs %v and the error %v", c.OnLink().All(), err)
+		if err := c.Check(); err != nil || len(c.OnLinkVIPs().All()) != 2 {
+			t.Fatalf("a valid configuration has the VIPs %v and the error %v", c.OnLinkVIPs().All(), err)
 		}
 		makeInvalid(&c.VIP.ControlPlane)
 		if err := c.Check(); err == nil || !strings.Contains(err.Error(), "vip.controlPlane."+want) {

@@ -75,7 +75,7 @@ func (v *checker) validateDashboard(d *Dashboard) {
 		}
 	}
 	if d.Service != "" {
-		v.requireMatch("dashboard.service", d.Service, objectKey, "namespace/name: write one such as headgate-system/dashboard")
+		v.requireMatch("dashboard.service", d.Service, objectKeyPattern, "namespace/name: write one such as headgate-system/dashboard")
 		if d.URL == "" {
 			v.fail("dashboard.service", "dashboard.url is empty: write there the URL of the Ingress that leads to this Service")
 		}

@@ -26,4 +26,4 @@ func (c Config) GroupWideValues() map[string]string {
 }
 
 // InGroup reports whether this host shares virtual IPs with other edge hosts.
-func (c Config) InGroup() bool { return c.SharesAddresses() && len(c.Gossip.Peers) > 0 }
+func (c Config) InGroup() bool { return c.UsesVIPs() && len(c.Gossip.Peers) > 0 }

@@ -207,28 +207,28 @@ const (
 	maxListBytes = 32 << 10
 )
 
-func (checker *checker) validateHTTPSettings(c *Config) {
+func (v *checker) validateHTTPSettings(c *Config) {
 	const maxRequests = 1<<31 - 1
-	requireInRange(checker, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, maxRequests)
-	requireInRange(checker, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, maxRequests)
-	checker.validateGlobalHeaders(&c.Headers)
-	checker.validateTLS(&c.TLS)
-	checker.validateList("gzip.types", c.Gzip.Types, model.CheckMediaType)
-	checker.validateList("brotli.types", c.Brotli.Types, model.CheckMediaType)
-	checker.validateNetworkCount("block.cidrs", c.Block.CIDRs)
-	checker.validateList("block.userAgents", c.Block.UserAgents, validatorFor(model.ParseTextPattern))
-	checker.validateList("block.referers", c.Block.Referers, validatorFor(model.ParseTextPattern))
-	checker.validateList("accessLog.skip", c.AccessLog.Skip, validatorFor(model.ParseTextPattern))
+	requireInRange(v, "http.keepAliveRequests", c.HTTP.KeepAliveRequests, 1, maxRequests)
+	requireInRange(v, "upstreamKeepAlive.requests", c.UpstreamKeepAlive.Requests, 1, maxRequests)
+	v.validateGlobalHeaders(&c.Headers)
+	v.validateTLS(&c.TLS)
+	v.validateList("gzip.types", c.Gzip.Types, model.CheckMediaType)
+	v.validateList("brotli.types", c.Brotli.Types, model.CheckMediaType)
+	v.validateNetworkCount("block.cidrs", c.Block.CIDRs)
+	v.validateList("block.userAgents", c.Block.UserAgents, validatorFor(model.ParseTextPattern))
+	v.validateList("block.referers", c.Block.Referers, validatorFor(model.ParseTextPattern))
+	v.validateList("accessLog.skip", c.AccessLog.Skip, validatorFor(model.ParseTextPattern))
 	_, templateErr := model.ParseLogFormat(c.AccessLog.Template)
-	checker.failOnError("accessLog.template", templateErr)
-	checker.validateIngressDefaults(&c.IngressDefaults)
+	v.failOnError("accessLog.template", templateErr)
+	v.validateIngressDefaults(&c.IngressDefaults)
 }
 
-func (checker *checker) validateGlobalHeaders(h *Headers) {
-	checker.validateList("headers.request", h.Request, checkRequestHeader)
-	checker.validateList("headers.response", h.Response, validatorFor(model.ParseFormatHeader))
-	checker.validateList("headers.hide", h.Hide, checkHeaderName)
-	checker.failOnError("headers.forwardedFor", checkHeaderName(h.ForwardedFor))
+func (v *checker) validateGlobalHeaders(h *Headers) {
+	v.validateList("headers.request", h.Request, checkRequestHeader)
+	v.validateList("headers.response", h.Response, validatorFor(model.ParseFormatHeader))
+	v.validateList("headers.hide", h.Hide, checkHeaderName)
+	v.failOnError("headers.forwardedFor", checkHeaderName(h.ForwardedFor))
 }
 
 func checkHeaderName(name string) error {
@@ -260,36 +260,36 @@ func checkRequestHeader(line string) error {
 	return checkHeaderName(h.Name)
 }
 
-func (checker *checker) validateTLS(t *TLS) {
+func (v *checker) validateTLS(t *TLS) {
 	if len(t.Protocols) == 0 {
-		checker.fail("tls.protocols", "the list is empty: write [TLSv1.2, TLSv1.3]")
+		v.fail("tls.protocols", "the list is empty: write [TLSv1.2, TLSv1.3]")
 	}
 	for i, p := range t.Protocols {
-		requireOneOf(checker, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
+		requireOneOf(v, fmt.Sprintf("tls.protocols[%d]", i), p, "TLSv1", "TLSv1.1", "TLSv1.2", "TLSv1.3")
 	}
 	_, ciphersErr := model.ParseCiphers(t.Ciphers)
-	checker.failOnError("tls.ciphers", ciphersErr)
-	checker.failOnError("tls.curves", model.CheckCurves(t.Curves))
+	v.failOnError("tls.ciphers", ciphersErr)
+	v.failOnError("tls.curves", model.CheckCurves(t.Curves))
 }
 
-func (checker *checker) validateNetworkCount(key string, list []netip.Prefix) {
+func (v *checker) validateNetworkCount(key string, list []netip.Prefix) {
 	if len(list) > maxNetworks {
-		checker.fail(key, "the list has %d entries: write at most %d, with larger networks", len(list), maxNetworks)
+		v.fail(key, "the list has %d entries: write at most %d, with larger networks", len(list), maxNetworks)
 	}
 }
 
-func (checker *checker) validateList(key string, list []string, check func(string) error) {
+func (v *checker) validateList(key string, list []string, check func(string) error) {
 	if size := len(strings.Join(list, ", ")); size > maxListBytes {
-		checker.fail(key, "the list has %d bytes: write at most %d", size, maxListBytes)
+		v.fail(key, "the list has %d bytes: write at most %d", size, maxListBytes)
 	}
 	for i, entry := range list {
-		checker.failOnError(fmt.Sprintf("%s[%d]", key, i), check(entry))
+		v.failOnError(fmt.Sprintf("%s[%d]", key, i), check(entry))
 	}
 }
 
-func (checker *checker) failOnError(key string, err error) {
+func (v *checker) failOnError(key string, err error) {
 	if err != nil {
-		checker.fail(key, "%v", err)
+		v.fail(key, "%v", err)
 	}
 }
 

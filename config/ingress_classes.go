@@ -134,8 +134,8 @@ type classChecker struct {
 	reservedBy map[string]string
 }
 
-func (checker *checker) validateIngressClassList(c *Config) {
-	classes := classChecker{checker: checker, config: c, reservedBy: map[string]string{}}
+func (v *checker) validateIngressClassList(c *Config) {
+	classes := classChecker{checker: v, config: c, reservedBy: map[string]string{}}
 	// The global settings come first: they reserve their ConfigMaps of ports, and the Ingresses without a class.
 	classes.reservedBy["ports "+c.Compat.IngressNginx.TCPServices] = "compat.ingressNginx.tcpServices"
 	classes.reservedBy["ports "+c.Compat.IngressNginx.UDPServices] = "compat.ingressNginx.udpServices"
@@ -145,12 +145,12 @@ func (checker *checker) validateIngressClassList(c *Config) {
 	for i, class := range c.IngressClasses {
 		key := fmt.Sprintf("ingressClasses[%d]", i)
 		classes.validateClassNames(key, class)
-		checker.requireEachMatches(key+".except", class.Except, objectKey, "the name of an Ingress: write namespace/name")
+		v.requireEachMatches(key+".except", class.Except, objectKeyPattern, "the name of an Ingress: write namespace/name")
 		classes.validateClassAddresses(key, class)
 		classes.validateClassReferences(key, class)
-		checker.validatePublishedAddresses(key+".publishAddresses", class.PublishAddresses)
-		checker.validatePolicyList(key+".policies", class.Policies)
-		checker.validatePolicyAttachments(c, key+".policies", class.Policies)
+		v.validatePublishedAddresses(key+".publishAddresses", class.PublishAddresses)
+		v.validatePolicyList(key+".policies", class.Policies)
+		v.validatePolicyAttachments(c, key+".policies", class.Policies)
 	}
 }
 

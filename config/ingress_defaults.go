@@ -104,15 +104,15 @@ func describeAnnotationType(field reflect.Type) string {
 }
 
 // validateIngressDefaults validates each changed value with the parser of its annotation.
-func (checker *checker) validateIngressDefaults(d *IngressDefaults) {
+func (v *checker) validateIngressDefaults(d *IngressDefaults) {
 	// reader knows the parsers of all annotations. It writes into a throwaway value, because only its error matters.
 	changed := d.Annotations().Values
 	reader := all.NewReader("")
 	d.forEachField(func(key, name string, value any) {
 		if list, isIPList := value.([]netip.Prefix); isIPList {
-			checker.validateNetworkCount(key, list)
+			v.validateNetworkCount(key, list)
 		} else if text, set := changed[name]; set {
-			checker.failOnError(key, reader.Set(name, text, &annotations.Values{}))
+			v.failOnError(key, reader.Set(name, text, &annotations.Values{}))
 		}
 	})
 }
@@ -122,9 +122,9 @@ func (checker *checker) validateIngressDefaults(d *IngressDefaults) {
 // expressed as an annotation.
 func (c Config) ClassAnnotations(common Config) annotations.Defaults {
 	defaults := c.IngressDefaults.Annotations()
-	commonValues := common.asAnnotations()
+	globalValues := common.asAnnotations()
 	for name, text := range c.asAnnotations() {
-		if text == "" || text == commonValues[name] {
+		if text == "" || text == globalValues[name] {
 			continue
 		}
 		if defaults.Values == nil {

@@ -87,58 +87,58 @@ func (p Pool) Parsed() ipam.Pool {
 
 var loadBalancerClass = regexp.MustCompile(`^([a-z0-9.-]+/)?[A-Za-z0-9][\w.-]*$`)
 
-func (checker *checker) validateLoadBalancer(c *Config) {
+func (v *checker) validateLoadBalancer(c *Config) {
 	lb := &c.LoadBalancer
 	// The last argument of requireMatch completes the message "<value> is not ...".
-	checker.requireMatch("loadBalancer.class", lb.Class, loadBalancerClass, "a class: write one such as headgate.io/load-balancer")
+	v.requireMatch("loadBalancer.class", lb.Class, loadBalancerClass, "a class: write one such as headgate.io/load-balancer")
 	if name := lb.MetalLBNamespace; name != "" {
-		checker.requireMatch("loadBalancer.metallbNamespace", name, dnsLabel, "a namespace: write one such as metallb-system")
+		v.requireMatch("loadBalancer.metallbNamespace", name, dnsLabel, "a namespace: write one such as metallb-system")
 		if len(c.Namespaces) > 0 && !slices.Contains(c.Namespaces, name) {
-			checker.fail("loadBalancer.metallbNamespace", "namespace %s is not read: add it to namespaces", name)
+			v.fail("loadBalancer.metallbNamespace", "namespace %s is not read: add it to namespaces", name)
 		}
 	}
 	for i, port := range c.ReservedPorts {
-		requireInRange(checker, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)
+		requireInRange(v, fmt.Sprintf("reservedPorts[%d]", i), port, 1, 65535)
 	}
 	// To find overlaps, wrap each range in a pool of its own, named after its configuration key.
 	var ranges []ipam.Pool
 	for i, p := range lb.Pools {
 		key := fmt.Sprintf("loadBalancer.pools[%d]", i)
-		checker.validatePool(key, p)
+		v.validatePool(key, p)
 		if slices.ContainsFunc(lb.Pools[:i], func(o Pool) bool { return o.Name == p.Name }) {
-			checker.fail(key+".name", "two pools are named %q: rename one", p.Name)
+			v.fail(key+".name", "two pools are named %q: rename one", p.Name)
 		}
 		for j, text := range p.Addresses {
 			r, err := ipam.ParseRange(text)
 			current := ipam.Pool{Name: fmt.Sprintf("%s.addresses[%d]", key, j), Ranges: []ipam.Range{r}}
 			if err != nil {
-				checker.fail(current.Name, "%v", err)
+				v.fail(current.Name, "%v", err)
 			} else if overlapping := slices.IndexFunc(ranges, func(o ipam.Pool) bool { return o.Overlaps(&current) }); overlapping >= 0 {
-				checker.fail(current.Name, "%q overlaps %s: write each address once", text, ranges[overlapping].Name)
+				v.fail(current.Name, "%q overlaps %s: write each address once", text, ranges[overlapping].Name)
 			}
 			ranges = append(ranges, current)
 		}
 	}
 }
 
-func (checker *checker) validatePool(key string, p Pool) {
-	checker.requireMatch(key+".name", p.Name, dnsName, "a name for a pool: write lower-case letters, digits, '-' and '.'")
+func (v *checker) validatePool(key string, p Pool) {
+	v.requireMatch(key+".name", p.Name, dnsName, "a name for a pool: write lower-case letters, digits, '-' and '.'")
 	if len(p.Addresses) == 0 {
-		checker.fail(key, "the pool has no addresses: write some, such as addresses: [192.0.2.20-192.0.2.29]")
+		v.fail(key, "the pool has no addresses: write some, such as addresses: [192.0.2.20-192.0.2.29]")
 	}
 	if p.Interface != "" {
-		checker.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+		v.requireMatch(key+".interface", p.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 	}
-	requireInRange(checker, key+".priority", p.Priority, 0, math.MaxInt32)
-	checker.requireEachMatches(key+".namespaces", p.Namespaces, dnsLabel, "a namespace: write lower-case letters, digits and '-'")
-	checker.validateSelectors(key+".namespaceSelectors", p.NamespaceSelectors)
-	checker.validateSelectors(key+".serviceSelectors", p.ServiceSelectors)
+	requireInRange(v, key+".priority", p.Priority, 0, math.MaxInt32)
+	v.requireEachMatches(key+".namespaces", p.Namespaces, dnsLabel, "a namespace: write lower-case letters, digits and '-'")
+	v.validateSelectors(key+".namespaceSelectors", p.NamespaceSelectors)
+	v.validateSelectors(key+".serviceSelectors", p.ServiceSelectors)
 }
 
-func (checker *checker) validateSelectors(key string, texts []string) {
+func (v *checker) validateSelectors(key string, texts []string) {
 	for i, selector := range ipam.Selectors(texts) {
 		if err := selector.Validate(); err != nil {
-			checker.fail(fmt.Sprintf("%s[%d]", key, i), "%v", err)
+			v.fail(fmt.Sprintf("%s[%d]", key, i), "%v", err)
 		}
 	}
 }

@@ -59,45 +59,45 @@ func (r RemoteMetrics) Address() netip.AddrPort {
 }
 
 // validateMetrics requires a loopback address, because this listener has no authentication, and the metrics reveal hostnames and Services.
-func (checker *checker) validateMetrics(m *Metrics) {
+func (v *checker) validateMetrics(m *Metrics) {
 	if m.Listen == "" {
 		return
 	}
 	a, err := netip.ParseAddrPort(m.Listen)
 	if err != nil {
-		checker.fail("metrics.listen", "%q is not address:port: write 127.0.0.1:9790, or \"\" to turn metrics off", m.Listen)
+		v.fail("metrics.listen", "%q is not address:port: write 127.0.0.1:9790, or \"\" to turn metrics off", m.Listen)
 		return
 	}
 	if !a.Addr().IsLoopback() {
-		checker.fail("metrics.listen", "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen",
+		v.fail("metrics.listen", "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen",
 			m.Listen, a.Port())
 	}
 }
 
-func (checker *checker) validateRemoteMetrics(c *Config) {
+func (v *checker) validateRemoteMetrics(c *Config) {
 	const prefix = "metrics.remote."
 	remote := c.Metrics.Remote
 	for _, file := range []struct{ key, path string }{
 		{"certificateFile", remote.CertificateFile}, {"keyFile", remote.KeyFile}, {"clientCAFile", remote.ClientCAFile},
 	} {
 		if file.path != "" {
-			checker.requireMatch(prefix+file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
+			v.requireMatch(prefix+file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
 	if (remote.CertificateFile == "") != (remote.KeyFile == "") {
-		checker.fail(prefix+"keyFile", "certificateFile and keyFile belong together: write both, or neither for the self-signed certificate")
+		v.fail(prefix+"keyFile", "certificateFile and keyFile belong together: write both, or neither for the self-signed certificate")
 	}
 	address := remote.Address()
 	switch {
 	case remote.Listen == "": // the listener is off
 	case address.Port() == 0: // also if Listen cannot be parsed
-		checker.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all",
+		v.fail(prefix+"listen", "%q is not address:port: write an address of this host, such as 192.0.2.11:9789, or 0.0.0.0:9789 for all",
 			remote.Listen)
 	case len(remote.Allow) == 0:
-		checker.fail(prefix+"listen",
+		v.fail(prefix+"listen",
 			"metrics.remote.allow is empty, so nobody could connect: write there the networks of Prometheus, such as [10.0.0.0/24]")
 	case c.conflictsWithListener(address):
-		checker.fail(prefix+"listen", "the configuration uses port %d for something else: write another one, such as 9789", address.Port())
+		v.fail(prefix+"listen", "the configuration uses port %d for something else: write another one, such as 9789", address.Port())
 	}
 }
 

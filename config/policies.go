@@ -19,19 +19,19 @@ type DefaultPolicy struct {
 
 var namespacePattern = regexp.MustCompile(`^[a-z0-9*-]{1,63}$`)
 
-func (checker *checker) validatePolicies(list []DefaultPolicy) {
-	checker.validatePolicyList("policies", list)
+func (v *checker) validatePolicies(list []DefaultPolicy) {
+	v.validatePolicyList("policies", list)
 }
 
 // validatePolicyList validates the top-level list of policies, or the list of an ingress class. listKey is the list's path in
 // headgate.yaml, for error messages. The last argument of each check tells the user what kind of value is expected.
-func (checker *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
+func (v *checker) validatePolicyList(listKey string, list []DefaultPolicy) {
 	for i, p := range list {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		// Use may be empty in an entry with Replaces. In all other cases, it must name a policy.
 		if p.Use != "" || len(p.Replaces) == 0 {
-			checker.requireMatch(key+".use", p.Use, objectKey, "the name of an EdgePolicy: write namespace/name")
+			v.requireMatch(key+".use", p.Use, objectKeyPattern, "the name of an EdgePolicy: write namespace/name")
 		}
-		checker.requireEachMatches(key+".namespaces", p.Namespaces, namespacePattern, "a namespace: write its name, or a pattern such as team-*")
+		v.requireEachMatches(key+".namespaces", p.Namespaces, namespacePattern, "a namespace: write its name, or a pattern such as team-*")
 	}
 }

@@ -6,14 +6,14 @@ import (
 )
 
 // keyRename holds the former and the current name of a configuration key.
-type keyRename struct{ former, key string }
+type keyRename struct{ former, current string }
 
 // renamedKeys lists the configuration keys that have been renamed. The former names still work. headgate also uses them in the files
 // that it writes, so that release 0.2 can read these files after a rollback.
 func renamedKeys() []keyRename {
 	return []keyRename{
-		{former: "gossip.cluster", key: "gossip.group"},
-		{former: "gossip.peers", key: "gossip.members"},
+		{former: "gossip.cluster", current: "gossip.group"},
+		{former: "gossip.peers", current: "gossip.members"},
 	}
 }
 
@@ -21,7 +21,7 @@ func renamedKeys() []keyRename {
 // scripts parse.
 func FormerName(key string) string {
 	for _, r := range renamedKeys() {
-		if r.key == key {
+		if r.current == key {
 			return r.former
 		}
 	}
@@ -34,11 +34,11 @@ func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 	for _, r := range renamedKeys() {
 		switch {
 		case !l.isSet(r.former): // there is nothing to move
-		case !l.isSet(r.key):
-			fieldByKey(c, r.key).Set(fieldByKey(c, r.former))
-		case !reflect.DeepEqual(c.Value(r.key), c.Value(r.former)):
+		case !l.isSet(r.current):
+			fieldByKey(c, r.current).Set(fieldByKey(c, r.former))
+		case !reflect.DeepEqual(c.Value(r.current), c.Value(r.former)):
 			errs = append(errs, &FieldError{Place: l.originOf(r.former), Key: r.former,
-				Message: "this is the former name of " + r.key + ", which has another value (" + l.originOf(r.key) + "): keep one"})
+				Message: "this is the former name of " + r.current + ", which has another value (" + l.originOf(r.current) + "): keep one"})
 		}
 		fieldByKey(c, r.former).SetZero()
 	}
@@ -49,7 +49,7 @@ func (l *loader) moveRenamed(c *Config) (errs []*FieldError) {
 // "gossip.peers[1]" if the configuration sets gossip.peers.
 func (l *loader) asWritten(key string) string {
 	for _, r := range renamedKeys() {
-		if index, ok := strings.CutPrefix(key, r.key); ok && l.isSet(r.former) { // the rest is a list index such as "[1]", or ""
+		if index, ok := strings.CutPrefix(key, r.current); ok && l.isSet(r.former) { // the rest is a list index such as "[1]", or ""
 			return r.former + index
 		}
 	}

@@ -24,19 +24,19 @@ func (v VIP) RoutedTo(a netip.Addr) (vip netip.Addr, routed bool) {
 	return vip, false
 }
 
-func (checker *checker) validateRoutedBlocks(section *VIP) {
+func (v *checker) validateRoutedBlocks(section *VIP) {
 	var blocks []netip.Prefix
 	for i, block := range section.Routed {
 		key := fmt.Sprintf("vip.routed[%d]", i)
 		to, err := netip.ParsePrefix(block.To)
 		switch {
 		case err != nil || to.Addr().Is4In6():
-			checker.fail(key+".to", "%q is not a network: write one such as 198.51.100.0/28", block.To)
+			v.fail(key+".to", "%q is not a network: write one such as 198.51.100.0/28", block.To)
 			continue
 		case to != to.Masked():
-			checker.fail(key+".to", "%s is not the first address of its network: write %s", to, to.Masked())
+			v.fail(key+".to", "%s is not the first address of its network: write %s", to, to.Masked())
 		case slices.ContainsFunc(blocks, to.Overlaps):
-			checker.fail(key+".to", "%s overlaps an earlier block: list each address once", to)
+			v.fail(key+".to", "%s overlaps an earlier block: list each address once", to)
 		}
 		blocks = append(blocks, to)
 		via, _ := netip.ParseAddr(block.Via) // an invalid address matches no VIP, and is reported below
@@ -46,10 +46,10 @@ func (checker *checker) validateRoutedBlocks(section *VIP) {
 		}
 		containsVia := func(g VIPGroup) bool { return slices.ContainsFunc(g.Addresses, isVia) }
 		if !slices.ContainsFunc(section.All(), containsVia) {
-			checker.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s",
+			v.fail(key+".via", "%q is not a VIP: write the address from vip.addresses or vip.groups to which the router sends %s",
 				block.Via, to)
 		} else if via.Is4() != to.Addr().Is4() {
-			checker.fail(key+".via", "%s and %s are of different families: write a VIP of the same family", via, to)
+			v.fail(key+".via", "%s and %s are of different families: write a VIP of the same family", via, to)
 		}
 	}
 }

@@ -92,38 +92,38 @@ func (t Tracing) Sampling() model.Tracing {
 	}
 }
 
-func (checker *checker) validateTracing(t *Tracing) {
+func (v *checker) validateTracing(t *Tracing) {
 	if t.Endpoint != "" {
-		checker.validateTracingEndpoint(t.Endpoint)
+		v.validateTracingEndpoint(t.Endpoint)
 	}
 	for _, file := range []struct{ key, path string }{{"tracing.headersFile", t.HeadersFile}, {"tracing.caFile", t.CAFile}} {
 		if file.path != "" {
-			checker.requireMatch(file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
+			v.requireMatch(file.key, file.path, safePath, "an absolute path: write one of letters, digits and / . _ + -")
 		}
 	}
-	checker.requireMatch("tracing.serviceName", t.ServiceName, spanText, "a name: write one line of at most 256 characters")
+	v.requireMatch("tracing.serviceName", t.ServiceName, spanText, "a name: write one line of at most 256 characters")
 	if t.OperationName != "" {
-		checker.requireMatch("tracing.operationName", t.OperationName, spanText, "a name: write one line of at most 256 characters")
+		v.requireMatch("tracing.operationName", t.OperationName, spanText, "a name: write one line of at most 256 characters")
 	}
-	checker.requireMatch("tracing.share", t.Share, percentage, "a percentage: write 0% to 100% with at most four decimals, such as 0.5%")
+	v.requireMatch("tracing.share", t.Share, percentage, "a percentage: write 0% to 100% with at most four decimals, such as 0.5%")
 	if t.Slow != 0 {
-		requireInRange(checker, "tracing.slow", t.Slow, Duration(time.Millisecond), Duration(time.Hour))
+		requireInRange(v, "tracing.slow", t.Slow, Duration(time.Millisecond), Duration(time.Hour))
 	}
 }
 
 // validateTracingEndpoint never quotes the URL in an error, because the URL may contain a password.
-func (checker *checker) validateTracingEndpoint(endpoint string) {
+func (v *checker) validateTracingEndpoint(endpoint string) {
 	const key = "tracing.endpoint"
 	u, err := url.Parse(endpoint)
 	isHTTP := func(scheme string) bool { return scheme == "http" || scheme == "https" }
 	switch {
 	case err != nil || !isHTTP(u.Scheme) || u.Hostname() == "":
-		checker.fail(key, "the value is not an http or https URL: write that of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
+		v.fail(key, "the value is not an http or https URL: write that of an OTLP/HTTP receiver, such as http://127.0.0.1:4318")
 	case u.User != nil || u.RawQuery != "" || u.Fragment != "":
-		checker.fail(key, "the URL has a user, a query or a fragment: remove it, and write credentials into tracing.headersFile")
+		v.fail(key, "the URL has a user, a query or a fragment: remove it, and write credentials into tracing.headersFile")
 	case u.Port() != "":
 		if port, err := strconv.ParseUint(u.Port(), 10, 16); err != nil || port == 0 {
-			checker.fail(key, "%s is not a port: write 1 to 65535; that of OTLP/HTTP is 4318", u.Port())
+			v.fail(key, "%s is not a port: write 1 to 65535; that of OTLP/HTTP is 4318", u.Port())
 		}
 	}
 }

@@ -15,16 +15,16 @@ import (
 // These patterns validate names and paths. Values that are written into nginx.conf, such as paths and the user, may contain no
 // characters that are special to nginx.
 var (
-	dnsLabel       = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
-	dnsName        = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$`)
-	controller     = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9/_.-]+$`)
-	className      = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
-	safePath       = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)
-	userName       = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
-	luaSearch      = regexp.MustCompile(`^[A-Za-z0-9/._+?;-]+$`)
-	responseHeader = regexp.MustCompile(`^[\w-]+$`)
-	objectKey      = regexp.MustCompile(`^[a-z0-9-]+/[a-z0-9.-]+$`)
-	urlPath        = regexp.MustCompile(`^/[!-~]*$`)
+	dnsLabel              = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
+	dnsName               = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?(\.[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?)*$`)
+	controllerNamePattern = regexp.MustCompile(`^[a-z0-9]([-a-z0-9.]*[a-z0-9])?/[A-Za-z0-9/_.-]+$`)
+	className             = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]*[A-Za-z0-9])?$`)
+	safePath              = regexp.MustCompile(`^/[A-Za-z0-9/._+-]*$`)
+	userName              = regexp.MustCompile(`^[a-z_][a-z0-9_-]{0,31}$`)
+	luaSearchPathPattern  = regexp.MustCompile(`^[A-Za-z0-9/._+?;-]+$`)
+	responseHeader        = regexp.MustCompile(`^[\w-]+$`)
+	objectKeyPattern      = regexp.MustCompile(`^[a-z0-9-]+/[a-z0-9.-]+$`)
+	urlPath               = regexp.MustCompile(`^/[!-~]*$`)
 )
 
 // maxRuntimeDir is the maximum length of runtimeDir. A Unix socket's path may have 107 bytes (unix(7)), and the rest is needed for
@@ -34,23 +34,23 @@ const maxRuntimeDir = 80
 // checker collects validation errors, so that all mistakes are reported together.
 type checker struct{ errs []*FieldError }
 
-func (checker *checker) fail(key, format string, args ...any) {
-	checker.errs = append(checker.errs, &FieldError{Key: key, Message: fmt.Sprintf(format, args...)})
+func (v *checker) fail(key, format string, args ...any) {
+	v.errs = append(v.errs, &FieldError{Key: key, Message: fmt.Sprintf(format, args...)})
 }
 
 // requireMatch records an error unless value matches pattern. want completes the message "<value> is not …".
-func (checker *checker) requireMatch(key, value string, pattern *regexp.Regexp, want string) {
+func (v *checker) requireMatch(key, value string, pattern *regexp.Regexp, want string) {
 	if !pattern.MatchString(value) {
-		checker.fail(key, "%q is not %s", value, want)
+		v.fail(key, "%q is not %s", value, want)
 	}
 }
 
 // requireEachMatches is like requireMatch for a list, and also rejects duplicates.
-func (checker *checker) requireEachMatches(key string, values []string, pattern *regexp.Regexp, want string) {
+func (v *checker) requireEachMatches(key string, values []string, pattern *regexp.Regexp, want string) {
 	for i, value := range values {
-		checker.requireMatch(fmt.Sprintf("%s[%d]", key, i), value, pattern, want)
+		v.requireMatch(fmt.Sprintf("%s[%d]", key, i), value, pattern, want)
 		if slices.Index(values, value) < i {
-			checker.fail(fmt.Sprintf("%s[%d]", key, i), "%q is listed twice: keep one", value)
+			v.fail(fmt.Sprintf("%s[%d]", key, i), "%q is listed twice: keep one", value)
 		}
 	}
 }
@@ -111,75 +111,75 @@ func validate(c *Config) []*FieldError {
 
 // validateRangesAndEnums checks each key whose field has the struct tag "range" or "enum". It uses reflection: the field's value
 // and the limits low and high are reflect.Values, and the limits are the zero Value if the field has no range.
-func (checker *checker) validateRangesAndEnums(c *Config) {
+func (v *checker) validateRangesAndEnums(c *Config) {
 	for _, k := range declaredKeys() {
 		value := k.fieldIn(c)
 		if k.enum != nil {
-			requireOneOf(checker, k.Name, fmt.Sprint(value), k.enum...)
+			requireOneOf(v, k.Name, fmt.Sprint(value), k.enum...)
 		}
 		hasRange := k.low.IsValid()
 		if !hasRange {
 			continue
 		}
 		if value.Int() < k.low.Int() || value.Int() > k.high.Int() {
-			checker.fail(k.Name, outOfRange, value, k.low, k.high)
+			v.fail(k.Name, outOfRange, value, k.low, k.high)
 		}
 	}
 }
 
-func (checker *checker) validateSources(c *Config) {
+func (v *checker) validateSources(c *Config) {
 	for i, dir := range c.Manifests {
 		key := fmt.Sprintf("manifests[%d]", i)
 		if dir == "" {
-			checker.fail(key, "the path is empty: write a folder")
+			v.fail(key, "the path is empty: write a folder")
 			continue
 		}
 		abs, err := filepath.Abs(dir)
 		if err != nil {
-			checker.fail(key, "%q cannot be made absolute (%v): write an absolute path", dir, err)
+			v.fail(key, "%q cannot be made absolute (%v): write an absolute path", dir, err)
 			continue
 		}
 		if slices.Contains(c.Manifests[:i], abs) {
-			checker.fail(key, "%q is listed twice: keep one", dir)
+			v.fail(key, "%q is listed twice: keep one", dir)
 		}
 		c.Manifests[i] = abs
 	}
-	checker.requireEachMatches("namespaces", c.Namespaces, dnsLabel, "a namespace: write a DNS label such as shop")
+	v.requireEachMatches("namespaces", c.Namespaces, dnsLabel, "a namespace: write a DNS label such as shop")
 }
 
-func (checker *checker) validateControllerIdentity(c *Config) {
-	checker.requireMatch("ingressClass", c.IngressClass, className, "a class name: write letters, digits, '-', '_' and '.', such as headgate")
-	checker.requireEachMatches("controllerNames", c.ControllerNames, controller,
+func (v *checker) validateControllerIdentity(c *Config) {
+	v.requireMatch("ingressClass", c.IngressClass, className, "a class name: write letters, digits, '-', '_' and '.', such as headgate")
+	v.requireEachMatches("controllerNames", c.ControllerNames, controllerNamePattern,
 		"a controller name: write domain/path, such as headgate.io/ingress")
 	if len(c.ControllerNames) == 0 {
-		checker.fail("controllerNames", "the list is empty: write [headgate.io/ingress] or leave out the key")
+		v.fail("controllerNames", "the list is empty: write [headgate.io/ingress] or leave out the key")
 	}
-	checker.requireMatch("annotationsPrefix", c.AnnotationsPrefix, dnsName,
+	v.requireMatch("annotationsPrefix", c.AnnotationsPrefix, dnsName,
 		"a DNS name: write one without a slash, such as nginx.ingress.kubernetes.io")
 }
 
-func (checker *checker) validateListeners(l *Listeners) {
+func (v *checker) validateListeners(l *Listeners) {
 	if len(l.HTTP)+len(l.HTTPS) == 0 {
-		checker.fail("listeners", "both lists are empty: write at least one address, such as http: [\"0.0.0.0:80\"]")
+		v.fail("listeners", "both lists are empty: write at least one address, such as http: [\"0.0.0.0:80\"]")
 	}
 	keyByAddress := map[netip.AddrPort]string{}
 	check := func(key string, list []netip.AddrPort) {
 		for i, a := range list {
 			entryKey := fmt.Sprintf("%s[%d]", key, i)
 			if a.Port() == 0 {
-				checker.fail(entryKey, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), 8080))
+				v.fail(entryKey, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), 8080))
 			}
 			if other, found := keyByAddress[a]; found {
-				checker.fail(entryKey, "%s is already in %s: keep one", a, other)
+				v.fail(entryKey, "%s is already in %s: keep one", a, other)
 			}
 			keyByAddress[a] = entryKey
 		}
 	}
 	if l.HTTP3 && len(l.HTTPS) == 0 {
-		checker.fail("listeners.http3", "HTTP/3 is served where https is, and listeners.https is empty: write an address there, or http3: false")
+		v.fail("listeners.http3", "HTTP/3 is served where https is, and listeners.https is empty: write an address there, or http3: false")
 	}
 	if l.H2C && len(l.HTTP) == 0 {
-		checker.fail("listeners.h2c", "it is HTTP/2 on the http listeners, and listeners.http is empty: write an address there, or h2c: false")
+		v.fail("listeners.h2c", "it is HTTP/2 on the http listeners, and listeners.http is empty: write an address there, or h2c: false")
 	}
 	check("listeners.http", l.HTTP)
 	check("listeners.https", l.HTTPS)
@@ -201,85 +201,85 @@ func (h Host) checkSupported(c *Config) []*FieldError {
 	return v.errs
 }
 
-func (checker *checker) validateProxy(p *Proxy) {
+func (v *checker) validateProxy(p *Proxy) {
 	if p.StopWithDaemon && p.Mode == External {
-		checker.fail("proxy.stopWithDaemon", "true needs proxy.mode managed: an external proxy is stopped by systemd")
+		v.fail("proxy.stopWithDaemon", "true needs proxy.mode managed: an external proxy is stopped by systemd")
 	}
 	if p.Binary != "" {
-		checker.requireMatch("proxy.binary", p.Binary, safePath,
+		v.requireMatch("proxy.binary", p.Binary, safePath,
 			"an absolute path of letters, digits and ._+-: write one such as /usr/sbin/nginx")
 	}
-	checker.requireEachMatches("proxy.modules", p.Modules, safePath,
+	v.requireEachMatches("proxy.modules", p.Modules, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /usr/lib/nginx/modules/ndk_http_module.so")
 	const search = "a Lua search path: write patterns such as /usr/share/lua/5.1/?.lua, with ';' between them"
 	if p.LuaPath != "" {
-		checker.requireMatch("proxy.luaPath", p.LuaPath, luaSearch, search)
+		v.requireMatch("proxy.luaPath", p.LuaPath, luaSearchPathPattern, search)
 	}
 	if p.LuaCPath != "" {
-		checker.requireMatch("proxy.luaCPath", p.LuaCPath, luaSearch, search)
+		v.requireMatch("proxy.luaCPath", p.LuaCPath, luaSearchPathPattern, search)
 	}
 	if p.User != "" {
-		checker.requireMatch("proxy.user", p.User, userName, "a user name: write one such as www-data")
+		v.requireMatch("proxy.user", p.User, userName, "a user name: write one such as www-data")
 	}
-	checker.requireMatch("proxy.includeDir", p.IncludeDir, safePath,
+	v.requireMatch("proxy.includeDir", p.IncludeDir, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/nginx")
 }
 
-func (checker *checker) validateRouteSettings(c *Config) {
-	checker.requireEachMatches("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath,
+func (v *checker) validateRouteSettings(c *Config) {
+	v.requireEachMatches("noTLSRedirectLocations", c.NoTLSRedirectLocations, urlPath,
 		"a path prefix: write one that begins with '/' and has no spaces")
 	const tenYears = 10 * 365 * 24 * time.Hour
-	requireInRange(checker, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(tenYears))
+	requireInRange(v, "hsts.maxAge", c.HSTS.MaxAge, 0, Duration(tenYears))
 	if time.Duration(c.HSTS.MaxAge)%time.Second != 0 {
-		checker.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
+		v.fail("hsts.maxAge", "%s is not in whole seconds (RFC 6797): write one such as 31536000s", c.HSTS.MaxAge)
 	}
-	checker.requireEachMatches("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader,
+	v.requireEachMatches("allowedResponseHeaders", c.AllowedResponseHeaders, responseHeader,
 		"a header name: write letters, digits, '-' and '_'")
-	checker.requireEachMatches("sharedConfigMaps", c.SharedConfigMaps, objectKey, "the name of a ConfigMap: write namespace/name")
-	checker.validatePolicies(c.Policies)
-	checker.validatePolicyAttachments(c, "policies", c.Policies)
-	checker.validateGateways(c)
+	v.requireEachMatches("sharedConfigMaps", c.SharedConfigMaps, objectKeyPattern, "the name of a ConfigMap: write namespace/name")
+	v.validatePolicies(c.Policies)
+	v.validatePolicyAttachments(c, "policies", c.Policies)
+	v.validateGateways(c)
 	if c.ErrorBackend != "" {
-		checker.requireMatch("errorBackend", c.ErrorBackend, objectKey, "the name of a Service: write namespace/name")
+		v.requireMatch("errorBackend", c.ErrorBackend, objectKeyPattern, "the name of a Service: write namespace/name")
 	}
 	if c.DefaultCertificate != "" {
 		namespace, name, found := strings.Cut(c.DefaultCertificate, "/")
 		if !found || !dnsLabel.MatchString(namespace) || !dnsName.MatchString(name) {
-			checker.fail("defaultCertificate", "%q does not name a Secret: write namespace/name", c.DefaultCertificate)
+			v.fail("defaultCertificate", "%q does not name a Secret: write namespace/name", c.DefaultCertificate)
 		}
 	}
-	requireInRange(checker, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
+	requireInRange(v, "clientBodyTimeout", c.ClientBodyTimeout, Duration(time.Second), Duration(time.Hour))
 	if time.Duration(c.ClientBodyTimeout)%time.Second != 0 {
-		checker.fail("clientBodyTimeout", "%s is not in whole seconds: write one such as 60s", c.ClientBodyTimeout)
+		v.fail("clientBodyTimeout", "%s is not in whole seconds: write one such as 60s", c.ClientBodyTimeout)
 	}
 }
 
-func (checker *checker) validatePublishedAddresses(listKey string, addresses []string) {
+func (v *checker) validatePublishedAddresses(listKey string, addresses []string) {
 	for i, a := range addresses {
 		key := fmt.Sprintf("%s[%d]", listKey, i)
 		if addr, err := netip.ParseAddr(a); err == nil {
 			if addr.Zone() != "" || addr.IsUnspecified() {
-				checker.fail(key, "%q is not an address that clients can reach: write the one they use", a)
+				v.fail(key, "%q is not an address that clients can reach: write the one they use", a)
 			}
 			continue
 		}
-		checker.requireMatch(key, a, dnsName, "an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10")
+		v.requireMatch(key, a, dnsName, "an IP address or a DNS name in lower case, without a port: write one such as 192.0.2.10")
 	}
 }
 
-func (checker *checker) validateUpstreams(u *Upstreams) {
+func (v *checker) validateUpstreams(u *Upstreams) {
 	if _, _, err := annotations.ParseNextUpstream(u.NextUpstream); err != nil {
-		checker.fail("upstreams.nextUpstream", "%v", err)
+		v.fail("upstreams.nextUpstream", "%v", err)
 	}
 	if _, err := annotations.ParseRetryBudget(u.RetryBudget); err != nil {
-		checker.fail("upstreams.retryBudget", "%v", err)
+		v.fail("upstreams.retryBudget", "%v", err)
 	}
-	requireInRange(checker, "upstreams.ejectMaxTime", u.EjectMaxTime, u.EjectTime, Duration(24*time.Hour))
+	requireInRange(v, "upstreams.ejectMaxTime", u.EjectMaxTime, u.EjectTime, Duration(24*time.Hour))
 }
 
-func (checker *checker) validateStatus(s *Status) {
-	checker.requireMatch("status.leaseNamespace", s.LeaseNamespace, dnsLabel, "a namespace: write a DNS label such as headgate-system")
-	checker.requireMatch("status.leaseName", s.LeaseName, dnsName, "a name of a Lease: write a DNS name such as edge-status")
+func (v *checker) validateStatus(s *Status) {
+	v.requireMatch("status.leaseNamespace", s.LeaseNamespace, dnsLabel, "a namespace: write a DNS label such as headgate-system")
+	v.requireMatch("status.leaseName", s.LeaseName, dnsName, "a name of a Lease: write a DNS name such as edge-status")
 }
 
 // addDNSPort gives port 53 to the servers that were written without a port.
@@ -291,41 +291,41 @@ func addDNSPort(servers []netip.AddrPort) {
 	}
 }
 
-func (checker *checker) validateLossGuard(g *LossGuard) {
+func (v *checker) validateLossGuard(g *LossGuard) {
 	const year = 8760 * time.Hour
 	if g.MaxAge != 0 { // 0 means no limit.
-		requireInRange(checker, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
+		requireInRange(v, "lossGuard.maxAge", g.MaxAge, Duration(time.Minute), Duration(year))
 	}
 }
 
-func (checker *checker) validateAccessLog(a *AccessLog) {
+func (v *checker) validateAccessLog(a *AccessLog) {
 	if a.Path != "" {
-		checker.requireMatch("accessLog.path", a.Path, safePath,
+		v.requireMatch("accessLog.path", a.Path, safePath,
 			"an absolute path of letters, digits and ._+-: write one such as /var/log/headgate/access.log")
 	}
 }
 
-func (checker *checker) validateDirectories(c *Config) {
-	checker.requireMatch("pluginDir", c.PluginDir, safePath,
+func (v *checker) validateDirectories(c *Config) {
+	v.requireMatch("pluginDir", c.PluginDir, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/plugins")
 	if c.GeoIPDatabase != "" {
-		checker.requireMatch("geoipDatabase", c.GeoIPDatabase, safePath,
+		v.requireMatch("geoipDatabase", c.GeoIPDatabase, safePath,
 			"an absolute path of letters, digits and ._+-: write one such as /var/lib/GeoIP/GeoLite2-Country.mmdb")
 	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
-		checker.requireMatch(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
+		v.requireMatch(d.key, d.path, safePath, "an absolute path of letters, digits and ._+-: write one such as /var/lib/headgate")
 	}
 	c.StateDir, c.RuntimeDir = filepath.Clean(c.StateDir), filepath.Clean(c.RuntimeDir)
 	if len(c.RuntimeDir) > maxRuntimeDir {
-		checker.fail("runtimeDir", "the path has %d bytes, and the sockets in it leave room for %d: write a shorter one",
+		v.fail("runtimeDir", "the path has %d bytes, and the sockets in it leave room for %d: write a shorter one",
 			len(c.RuntimeDir), maxRuntimeDir)
 	}
 	for _, d := range []struct{ key, path string }{{"stateDir", c.StateDir}, {"runtimeDir", c.RuntimeDir}} {
 		if d.path == "/" {
-			checker.fail(d.key, "the root folder cannot be used: write a folder of its own")
+			v.fail(d.key, "the root folder cannot be used: write a folder of its own")
 		}
 	}
 	if c.StateDir == c.RuntimeDir {
-		checker.fail("runtimeDir", "it is the same folder as stateDir: write another; one survives a reboot, the other must not")
+		v.fail("runtimeDir", "it is the same folder as stateDir: write another; one survives a reboot, the other must not")
 	}
 }

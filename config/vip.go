@@ -202,8 +202,8 @@ func (g VIPGroup) Mode(plan bgpconfig.Plan) bgpconfig.Mode {
 	return bgpconfig.ARP
 }
 
-// OnLink returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. All of them are in Groups.
-func (c Config) OnLink() VIP {
+// OnLinkVIPs returns a copy of the VIP section that has only the VIPs announced by ARP and NDP. All of them are in Groups.
+func (c Config) OnLinkVIPs() VIP {
 	plan := c.BGPPlan()
 	v := c.VIP
 	v.Groups = slices.DeleteFunc(v.All(), func(g VIPGroup) bool { return g.Mode(plan) != bgpconfig.ARP })
@@ -250,9 +250,9 @@ func ParseVIP(text string) (netip.Prefix, error) {
 }
 
 var (
-	hostName      = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
-	groupName     = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._:-]{0,61}[A-Za-z0-9])?$`)
-	interfaceName = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
+	hostName         = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._-]{0,61}[A-Za-z0-9])?$`)
+	groupNamePattern = regexp.MustCompile(`^[A-Za-z0-9]([A-Za-z0-9._:-]{0,61}[A-Za-z0-9])?$`)
+	interfaceName    = regexp.MustCompile(`^[A-Za-z0-9._@-]{1,15}$`)
 )
 
 const (
@@ -260,13 +260,13 @@ const (
 	maxVIPAddresses = 2000 // total over all groups
 )
 
-func (checker *checker) validateGossip(g *Gossip) {
+func (v *checker) validateGossip(g *Gossip) {
 	// The last argument of requireMatch completes the error message "<value> is not ...".
-	checker.requireMatch("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
+	v.requireMatch("gossip.group", g.Cluster, hostName, "a name: write letters, digits, '.', '-' and '_', such as headgate")
 	if g.Host != "" {
-		checker.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
+		v.requireMatch("gossip.host", g.Host, hostName, "a host name: write letters, digits, '.', '-' and '_', such as edge1")
 	}
-	checker.requirePort("gossip.listen", g.Listen, 7946)
+	v.requirePort("gossip.listen", g.Listen, 7946)
 	for i, member := range g.Peers {
 		key := fmt.Sprintf("gossip.members[%d]", i)
 		host, port, err := net.SplitHostPort(member)
@@ -275,70 +275,70 @@ func (checker *checker) validateGossip(g *Gossip) {
 		} else {
 			number, parseErr := strconv.Atoi(port)
 			if parseErr != nil || number < 1 || number > 65535 {
-				checker.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
+				v.fail(key, "%q has no port from 1 to 65535: write %s:7946, or leave the port out", member, host)
 				continue
 			}
 		}
 		if _, err := netip.ParseAddr(strings.Trim(host, "[]")); err != nil && !dnsName.MatchString(host) {
-			checker.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
+			v.fail(key, "%q is neither an address nor a DNS name in lower case: write one such as 10.0.0.12 or edge2.example.com:7946", member)
 		}
 		if slices.Index(g.Peers, member) < i {
-			checker.fail(key, "%q is listed twice: keep one", member)
+			v.fail(key, "%q is listed twice: keep one", member)
 		}
 	}
-	checker.requireMatch("gossip.keyFile", g.KeyFile, safePath,
+	v.requireMatch("gossip.keyFile", g.KeyFile, safePath,
 		"an absolute path of letters, digits and ._+-: write one such as /etc/headgate/gossip.key")
 }
 
-func (checker *checker) requirePort(key string, a netip.AddrPort, suggestedPort uint16) {
+func (v *checker) requirePort(key string, a netip.AddrPort, suggestedPort uint16) {
 	if a.Port() == 0 {
-		checker.fail(key, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), suggestedPort))
+		v.fail(key, "%s lacks a port from 1 to 65535: write %s", a.Addr(), netip.AddrPortFrom(a.Addr(), suggestedPort))
 	}
 }
 
-func (checker *checker) validateVIP(c *Config) {
+func (v *checker) validateVIP(c *Config) {
 	section := &c.VIP
-	checker.requirePort("vip.listen", section.Listen, 7947)
+	v.requirePort("vip.listen", section.Listen, 7947)
 	if section.Listen == c.Gossip.Listen {
-		checker.fail("vip.listen", "%s is gossip.listen already: write another port", section.Listen)
+		v.fail("vip.listen", "%s is gossip.listen already: write another port", section.Listen)
 	}
 	if section.Heartbeat != 0 {
-		requireInRange(checker, "vip.heartbeat", section.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
+		requireInRange(v, "vip.heartbeat", section.Heartbeat, Duration(10*time.Millisecond), Duration(10*time.Second))
 	}
 	if !slices.Contains([]string{SNATAuto, SNATVIP, SNATHost}, section.SNAT) {
-		checker.fail("vip.snat", "%q is unknown: write auto, vip or host", section.SNAT)
+		v.fail("vip.snat", "%q is unknown: write auto, vip or host", section.SNAT)
 	}
 	if len(section.Notify) > 0 {
-		checker.requireMatch("vip.notify[0]", section.Notify[0], safePath,
+		v.requireMatch("vip.notify[0]", section.Notify[0], safePath,
 			"an absolute path of letters, digits and ._+-: write the program first, such as /usr/local/bin/vip-changed")
 	}
-	checker.validateVIPHook(c)
-	checker.requireLoopback("vip.metricsListen", section.MetricsListen, 9791)
-	checker.validateVIPGroups(section)
-	checker.validateAllVIPs(section, c.BGPPlan())
-	checker.validateRoutedBlocks(section)
-	checker.rejectVIPsAsHostAddresses(c)
-	checker.validateControlPlane(c)
+	v.validateVIPHook(c)
+	v.requireLoopback("vip.metricsListen", section.MetricsListen, 9791)
+	v.validateVIPGroups(section)
+	v.validateAllVIPs(section, c.BGPPlan())
+	v.validateRoutedBlocks(section)
+	v.rejectVIPsAsHostAddresses(c)
+	v.validateControlPlane(c)
 }
 
 // minKeepFlowsWithHook gives the old owner of a VIP time to learn that the new owner's hook is still running.
 const minKeepFlowsWithHook = Duration(10 * time.Second)
 
-func (checker *checker) validateVIPHook(c *Config) {
+func (v *checker) validateVIPHook(c *Config) {
 	if len(c.VIP.Hook) == 0 {
 		return
 	}
-	checker.requireMatch("vip.hook[0]", c.VIP.Hook[0], safePath,
+	v.requireMatch("vip.hook[0]", c.VIP.Hook[0], safePath,
 		"an absolute path of letters, digits and ._+-: write the program first, such as /etc/headgate/assign-ip")
 	if c.VIP.KeepFlows < minKeepFlowsWithHook {
-		checker.fail("vip.keepFlows",
+		v.fail("vip.keepFlows",
 			"%s is too short with vip.hook, because the old owner must serve until the provider has moved the address: "+
 				"write %s or more", c.VIP.KeepFlows, minKeepFlowsWithHook)
 	}
 }
 
 // rejectVIPsAsHostAddresses checks the keys that must identify one specific host. A VIP would lead to whichever host owns it.
-func (checker *checker) rejectVIPsAsHostAddresses(c *Config) {
+func (v *checker) rejectVIPsAsHostAddresses(c *Config) {
 	vips := map[netip.Addr]bool{}
 	for _, g := range c.VIP.All() {
 		for _, text := range g.Addresses {
@@ -349,7 +349,7 @@ func (checker *checker) rejectVIPsAsHostAddresses(c *Config) {
 	}
 	refuse := func(key string, a netip.Addr) {
 		if vips[a.Unmap()] {
-			checker.fail(key, "%s is a VIP: write an address that one host has all the time", a)
+			v.fail(key, "%s is a VIP: write an address that one host has all the time", a)
 		}
 	}
 	refuse("gossip.listen", c.Gossip.Listen.Addr())
@@ -361,39 +361,39 @@ func (checker *checker) rejectVIPsAsHostAddresses(c *Config) {
 }
 
 // requireLoopback checks that a metrics listener is either off or on a loopback address, because it has no authentication.
-func (checker *checker) requireLoopback(key, listen string, suggestedPort int) {
+func (v *checker) requireLoopback(key, listen string, suggestedPort int) {
 	if listen == "" {
 		return
 	}
 	a, err := netip.ParseAddrPort(listen)
 	if err != nil || a.Port() == 0 {
-		checker.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, suggestedPort)
+		v.fail(key, "%q is not address:port: write 127.0.0.1:%d, or \"\" to turn metrics off", listen, suggestedPort)
 	} else if !a.Addr().IsLoopback() {
-		checker.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen",
+		v.fail(key, "%s is not a loopback address: write 127.0.0.1:%d; to scrape from elsewhere, set metrics.remote.listen",
 			listen, a.Port())
 	}
 }
 
-func (checker *checker) validateVIPGroups(section *VIP) {
+func (v *checker) validateVIPGroups(section *VIP) {
 	for i, g := range section.Groups {
 		key := fmt.Sprintf("vip.groups[%d]", i)
-		checker.requireMatch(key+".name", g.Name, groupName,
+		v.requireMatch(key+".name", g.Name, groupNamePattern,
 			"a name: write letters, digits, '.', ':', '-' and '_', the same on all hosts, such as web")
 		if g.Priority != 0 {
-			requireInRange(checker, key+".priority", g.Priority, 1, 254)
+			requireInRange(v, key+".priority", g.Priority, 1, 254)
 		}
-		requireInRange(checker, key+".preemptDelay", g.PreemptDelay, 0, Duration(time.Hour))
+		requireInRange(v, key+".preemptDelay", g.PreemptDelay, 0, Duration(time.Hour))
 		if len(g.Addresses) == 0 {
-			checker.fail(key+".addresses", "the list is empty: write the addresses that move together, such as [192.0.2.11]")
+			v.fail(key+".addresses", "the list is empty: write the addresses that move together, such as [192.0.2.11]")
 		}
 	}
 }
 
 // validateAllVIPs checks the interface and the addresses of each VIP, and that no name or address is used twice.
-func (checker *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
+func (v *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 	all := section.All()
 	if len(all) > maxVIPs {
-		checker.fail("vip.addresses",
+		v.fail("vip.addresses",
 			"%d VIPs are too many, at most %d have an owner of their own: write a group of addresses that move together into vip.groups",
 			len(all), maxVIPs)
 	}
@@ -415,40 +415,40 @@ func (checker *checker) validateAllVIPs(section *VIP, plan bgpconfig.Plan) {
 			interfaceKey = key + ".interface"
 		}
 		if g.Interface != "" {
-			checker.requireMatch(interfaceKey, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
+			v.requireMatch(interfaceKey, g.Interface, interfaceName, "an interface: write one that 'ip link' shows, such as eth0")
 		} else if g.Mode(plan) == bgpconfig.ARP {
-			checker.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
+			v.fail("vip.interface", "no interface for %s: write the one that clients reach, such as eth0", key)
 		}
 		if other, found := keyByName[g.Name]; found {
-			checker.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)
+			v.fail(key, "the VIP %q is already in %s: keep one", g.Name, other)
 		}
 		keyByName[g.Name] = key
-		checker.validateVIPAddresses(g.Addresses, addressKey, keyByAddress)
+		v.validateVIPAddresses(g.Addresses, addressKey, keyByAddress)
 	}
 	if len(keyByAddress) > maxVIPAddresses {
-		checker.fail("vip.groups", "%d addresses are too many: at most %d", len(keyByAddress), maxVIPAddresses)
+		v.fail("vip.groups", "%d addresses are too many: at most %d", len(keyByAddress), maxVIPAddresses)
 	}
 }
 
-func (checker *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
+func (v *checker) validateVIPAddresses(list []string, addressKey func(int) string, keyByAddress map[netip.Addr]string) {
 	for j, text := range list {
 		a, err := ParseVIP(text)
 		if err != nil {
-			checker.fail(addressKey(j), "%v", err)
+			v.fail(addressKey(j), "%v", err)
 			continue
 		}
 		if other, found := keyByAddress[a.Addr()]; found {
-			checker.fail(addressKey(j), "%s is already in %s: keep one", a.Addr(), other)
+			v.fail(addressKey(j), "%s is already in %s: keep one", a.Addr(), other)
 		}
 		keyByAddress[a.Addr()] = addressKey(j)
 	}
 }
 
-// SharesAddresses reports whether this host has VIPs, or may get some from an address pool.
-func (c Config) SharesAddresses() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.Enabled() }
+// UsesVIPs reports whether this host has VIPs, or may get some from an address pool.
+func (c Config) UsesVIPs() bool { return len(c.VIP.All()) > 0 || c.LoadBalancer.Enabled() }
 
-// OtherMembers counts the entries of gossip.members that are neither the given name of this host nor one of its addresses.
-func (g Gossip) OtherMembers(name string) int {
+// CountOtherMembers counts the entries of gossip.members that are neither the given name of this host nor one of its addresses.
+func (g Gossip) CountOtherMembers(name string) int {
 	own := map[string]bool{name: true} // this host's name and IP addresses
 	if addresses, err := net.InterfaceAddrs(); err == nil {
 		for _, a := range addresses {

@@ -44,24 +44,24 @@ func (w Webhook) WatchedSecret() string {
 }
 
 // validateWebhook records an error for each invalid key of the "webhook" section.
-func (checker *checker) validateWebhook(c *Config) {
+func (v *checker) validateWebhook(c *Config) {
 	w := c.Webhook
 	if _, ok := ParseKey(w.Secret); !ok {
-		checker.fail("webhook.secret", "%q is not namespace/name: write one such as headgate-system/headgate-webhook", w.Secret)
+		v.fail("webhook.secret", "%q is not namespace/name: write one such as headgate-system/headgate-webhook", w.Secret)
 	}
 	if w.ClientCA != "" && !filepath.IsAbs(w.ClientCA) {
-		checker.fail("webhook.clientCA", "%q is not an absolute path: write one such as /etc/headgate/webhook-clients.crt", w.ClientCA)
+		v.fail("webhook.clientCA", "%q is not an absolute path: write one such as /etc/headgate/webhook-clients.crt", w.ClientCA)
 	}
 	if w.Listen == "" {
 		return
 	}
-	a, ok := w.Address()
-	samePort := func(l netip.AddrPort) bool { return l.Port() == a.Port() }
+	address, ok := w.Address()
+	samePort := func(proxyListener netip.AddrPort) bool { return proxyListener.Port() == address.Port() }
 	switch {
-	case !ok || a.Port() == 0:
-		checker.fail("webhook.listen", "%q is not address:port: write a VIP and a port, such as 192.0.2.10:9443, or \"\" to turn the webhook off",
+	case !ok || address.Port() == 0:
+		v.fail("webhook.listen", "%q is not address:port: write a VIP and a port, such as 192.0.2.10:9443, or \"\" to turn the webhook off",
 			w.Listen)
 	case slices.ContainsFunc(slices.Concat(c.Listeners.HTTP, c.Listeners.HTTPS), samePort):
-		checker.fail("webhook.listen", "the proxy listens on port %d: write another port, such as 9443", a.Port())
+		v.fail("webhook.listen", "the proxy listens on port %d: write another port, such as 9443", address.Port())
 	}
 }

@@ -37,19 +37,19 @@ func (rl *reloader) saveAcceptedConfig(c config.Config) {
 }
 
 func (rl *reloader) copyConfigFile(c config.Config) error {
-	accepted := assemble.AcceptedFile(rl.env.config.StateDir)
+	copyPath := assemble.AcceptedConfigFile(rl.env.config.StateDir)
 	if rl.file == "" { // The daemon runs without a configuration file, so an earlier copy is obsolete.
-		return statefile.Remove(accepted)
+		return statefile.Remove(copyPath)
 	}
 	text, err := os.ReadFile(rl.file)
 	if err != nil {
 		return err
 	}
 	// Testing c with nginx took a while, and the file may have been edited meanwhile.
-	if again, err := rl.load(); err != nil || len(c.Changes(again)) > 0 {
+	if onDisk, err := rl.load(); err != nil || len(c.Changes(onDisk)) > 0 {
 		return errors.New("the file has changed since it was loaded: run `headgate reload`")
 	}
-	return statefile.Write(accepted, text, acceptedMode)
+	return statefile.Write(copyPath, text, acceptedMode)
 }
 
 // testWithNginx returns a *nginxproc.ConfError if nginx rejects the settings of c, such as an unknown cipher. It ignores other errors.
@@ -71,9 +71,9 @@ type fileValidation struct {
 	errText string // why the file is invalid, or ""
 }
 
-// fileContent returns the content of headgate.yaml, or the error message if the file is unreadable. The result only serves to detect
+// fileContentOrError returns the content of headgate.yaml, or the error message if the file is unreadable. The result only serves to detect
 // changes, and a file that becomes unreadable must count as changed too.
-func (rl *reloader) fileContent() []byte {
+func (rl *reloader) fileContentOrError() []byte {
 	text, err := os.ReadFile(rl.file)
 	if err != nil {
 		return fmt.Append(nil, err)
@@ -89,7 +89,7 @@ func (rl *reloader) configFileError() string {
 	if rl.file == "" {
 		return rl.validation.errText
 	}
-	if content := rl.fileContent(); !rl.validation.checked || !bytes.Equal(content, rl.validation.content) {
+	if content := rl.fileContentOrError(); !rl.validation.checked || !bytes.Equal(content, rl.validation.content) {
 		_, err := rl.loadNext() // parses and validates the file, but does not apply it
 		rl.recordValidationLocked(content, err)
 	}
@@ -100,7 +100,7 @@ func (rl *reloader) configFileError() string {
 func (rl *reloader) recordValidation(validationErr error) {
 	rl.validation.mu.Lock()
 	defer rl.validation.mu.Unlock()
-	rl.recordValidationLocked(rl.fileContent(), validationErr)
+	rl.recordValidationLocked(rl.fileContentOrError(), validationErr)
 }
 
 // recordValidationLocked caches a result, and logs it if it has changed. The caller must hold the cache's mutex.

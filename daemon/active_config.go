@@ -43,7 +43,7 @@ func (ct *configTranslator) translate(c config.Config, includeFiles includedFile
 		config: c, options: routing.BuildOptions(c), layout: assemble.Layout(c, ct.env.paths, machine), included: includeFiles,
 	}
 	// A private gateway is the temporary gateway of a command such as `headgate explain`. It listens only on Unix sockets.
-	active.layout.Private = ct.env.private
+	active.layout.Private = ct.env.isTemporary
 	active.layout.Includes = includeFiles.Files
 	if ct.env.opensListeners { // `headgate plugin test` needs real ports on its temporary gateway.
 		active.layout.Private = false

@@ -26,24 +26,24 @@ import (
 // It also reports each build's duration to the metrics. Only the loop's goroutine may use it.
 type loopBuilder struct {
 	*compose.Builder
-	apiServers   func() []netip.Addr
-	edge         *edgeHosts           // the other gateway hosts
-	reachability *podreach.Manager    // nil if pods are neither routed nor probed
-	kernel       *forwarding.Client   // nil if the kernel forwards no TCP or UDP ports
-	reach        reach.Options        // the settings for reaching pods
-	configMap    configMapState       // the settings and problems of the ingress-nginx ConfigMap
-	components   *component.Set       // optional features, which may add to a build's result
-	observe      func(time.Duration)  // records a build's duration in the metrics
-	timer        *symptoms.BuildTimer // detects slow builds for the health report
-	log          *slog.Logger
+	apiServers     func() []netip.Addr
+	edge           *edgeHosts           // the other gateway hosts
+	reachability   *podreach.Manager    // nil if pods are neither routed nor probed
+	kernel         *forwarding.Client   // nil if the kernel forwards no TCP or UDP ports
+	reach          reach.Options        // the settings for reaching pods
+	configMap      configMapState       // the settings and problems of the ingress-nginx ConfigMap
+	components     *component.Set       // optional features, which may add to a build's result
+	recordDuration func(time.Duration)  // records a build's duration in the metrics
+	timer          *symptoms.BuildTimer // detects slow builds for the health report
+	log            *slog.Logger
 
 	options compose.Options
 	// unfinished stays set if a build panics. The caches of the Builder are then only partly updated.
 	unfinished bool
 }
 
-// renew returns a builder with new options. It keeps the last valid version of each object.
-func (b *loopBuilder) renew(o compose.Options) *loopBuilder {
+// withOptions returns a builder with new options. It keeps the last valid version of each object.
+func (b *loopBuilder) withOptions(o compose.Options) *loopBuilder {
 	next := *b
 	next.Builder = b.Renew(o)
 	return &next
@@ -59,14 +59,14 @@ func (b *loopBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result
 	if own, err := assemble.OwnAddresses(); err != nil {
 		b.log.Warn("addresses of this host not read: those known before are refused as upstreams", "err", err)
 	} else {
-		b.RefuseAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
+		b.ForbidBackendAddresses(own, b.apiServers(), b.edge.addresses(time.Now()))
 	}
 	if b.kernel != nil {
 		// Tell the builder which ports the hosts can serve with direct server return.
 		b.UseDirectVerdicts(b.kernel.Verdicts())
 	}
 	b.timer.Start(time.Now())
-	defer func() { b.observe(b.timer.Stop(time.Now())) }()
+	defer func() { b.recordDuration(b.timer.Stop(time.Now())) }()
 	result := b.Builder.Build(s, now)
 	result = b.planReachability(result, s, now) // Choose how to reach each backend: directly, or through a NodePort.
 	result = b.configMap.addToBuild(result)
@@ -92,15 +92,15 @@ func (dp *dataPlane) validator() nginxValidator {
 // ignores a port that is in use.
 const privateTestPort = 61080
 
-// Refused tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
-func (v nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string]string, error) {
+// TestSettings tests the model's settings with `nginx -t`, and returns the error message for each rejected setting.
+func (v nginxValidator) TestSettings(ctx context.Context, m *model.Model) (map[string]string, error) {
 	active := v.env.active.Load()
 	layout := active.layout
 	candidate := *m
 	// Render the public server blocks even in a private gateway, because they contain the settings to test.
 	layout.Private = false
 	candidate.Listeners = slices.Clone(active.options.Listeners)
-	if v.env.private {
+	if v.env.isTemporary {
 		loopback := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 		for i := range candidate.Listeners {
 			candidate.Listeners[i].Address = netip.AddrPortFrom(loopback, uint16(privateTestPort+i))
@@ -112,7 +112,7 @@ func (v nginxValidator) Refused(ctx context.Context, m *model.Model) (map[string
 // timedControl reports the duration of each successful configuration push to nginx.
 type timedControl struct {
 	*luapush.Client
-	observe func(time.Duration)
+	recordDuration func(time.Duration)
 }
 
 // Push implements the loop's Control.
@@ -120,7 +120,7 @@ func (t timedControl) Push(ctx context.Context, p luapush.Push) (uint64, error) 
 	start := time.Now()
 	revision, err := t.Client.Push(ctx, p)
 	if err == nil {
-		t.observe(time.Since(start))
+		t.recordDuration(time.Since(start))
 	}
 	return revision, err
 }

@@ -39,14 +39,14 @@ func TestBuilderIsRenewedAfterAPanic(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	// loopBuilder wraps the Builder, which turns Kubernetes objects into routes. Its other dependencies are stubs here.
 	builder := &loopBuilder{
-		Builder:    compose.New(world.Options),
-		options:    world.Options,
-		apiServers: func() []netip.Addr { return nil },
-		edge:       &edgeHosts{socket: filepath.Join(t.TempDir(), "absent.sock")},
-		components: component.NewSet(log),
-		observe:    func(time.Duration) {},
-		timer:      &symptoms.BuildTimer{},
-		log:        log,
+		Builder:        compose.New(world.Options),
+		options:        world.Options,
+		apiServers:     func() []netip.Addr { return nil },
+		edge:           &edgeHosts{socket: filepath.Join(t.TempDir(), "absent.sock")},
+		components:     component.NewSet(log),
+		recordDuration: func(time.Duration) {},
+		timer:          &symptoms.BuildTimer{},
+		log:            log,
 	}
 	addIngressAndBuild := func(name string) *compose.Result {
 		world.Spec("Ingress shop/"+name, "ingressClassName: headgate",

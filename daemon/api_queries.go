@@ -73,7 +73,7 @@ type problemsInput struct {
 }
 
 func (srv *apiServer) listProblems(_ context.Context, in problemsInput) (api.Page[admin.Problem], error) {
-	problems := slices.DeleteFunc(srv.reporter.ownStatus().Problems, func(p admin.Problem) bool {
+	problems := slices.DeleteFunc(srv.reporter.daemonStatus().Problems, func(p admin.Problem) bool {
 		return in.Namespace != "" && p.Namespace != in.Namespace
 	})
 	// The last argument returns the text in which the request's search words are looked up.

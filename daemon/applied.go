@@ -8,13 +8,13 @@ import (
 	"headgate/sync/assemble"
 )
 
-// appliedTimeout is shorter than the client's timeout, so that the client gets an error message.
-const appliedTimeout = 8 * time.Second
+// appliedStateTimeout is shorter than the client's timeout, so that the client gets an error message.
+const appliedStateTimeout = 8 * time.Second
 
 // appliedState returns the configuration that nginx currently serves, together with all inputs from which it was built.
 // `headgate diff` repeats the build with changed objects, and compares the results.
 func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
-	ctx, cancel := context.WithTimeout(ctx, appliedTimeout)
+	ctx, cancel := context.WithTimeout(ctx, appliedStateTimeout)
 	defer cancel()
 	// Get a consistent copy of the reconcile loop's state, taken between two passes.
 	loopState, err := sy.loop.CurrentState(ctx)
@@ -32,19 +32,19 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	loopStatus := sy.loop.Status()
 	inNginx := &loopState.Applied
 	response := diff.Applied{
-		Version: sy.env.base.Version,
+		Version: sy.env.baseStatus.Version,
 
 		// The state of nginx.
-		Revision:      inNginx.Revision,
-		Known:         inNginx.Known, // false if the daemon does not know what nginx holds
-		Config:        inNginx.Config,
-		LuaBuild:      inNginx.LuaBuild,
-		Schema:        inNginx.Schema,
-		StateBytes:    inNginx.StateBytes,
-		MemoryRefused: inNginx.MemoryRefused,
-		Pointers:      inNginx.Pointers,                      // the content hash of each object, by name
-		Bodies:        inNginx.Bodies,                        // the size of each object, by hash
-		Identities:    diff.Identities(loopState.Identities), // TLS settings for backends
+		Revision:        inNginx.Revision,
+		Known:           inNginx.Known, // false if the daemon does not know what nginx holds
+		Config:          inNginx.Config,
+		LuaBuild:        inNginx.LuaBuild,
+		Schema:          inNginx.Schema,
+		StateBytes:      inNginx.StateBytes,
+		MemoryRefused:   inNginx.MemoryRefused,
+		Pointers:        inNginx.Pointers,                      // the content hash of each object, by name
+		BodySizesByHash: inNginx.Bodies,                        // the size of each object, by hash
+		Identities:      diff.Identities(loopState.Identities), // TLS settings for backends
 
 		// The host's configuration.
 		Options:         diff.Options{Options: options},
@@ -53,19 +53,19 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 		IngressNginx:    sy.env.config.Compat.IngressNginx,
 		IngressClasses:  sy.env.config.IngressClasses,
 		StateDir:        sy.env.config.StateDir,
-		LastGood:        sy.env.paths.LastGood, // where the last valid version of each object is stored
+		LastGoodFile:    sy.env.paths.LastGood, // where the last valid version of each object is stored
 		Manifests:       sy.env.config.Manifests,
 
 		// The other inputs of the build.
-		Objects:     loopStatus.Objects,
-		Resolutions: loopState.Resolutions,     // DNS results
-		Verdicts:    loopState.Verdicts,        // results of the active health checks
-		Providers:   sy.inputs.issuers.Known(), // the discovered OpenID Connect providers
+		Objects:            loopStatus.Objects,
+		Resolutions:        loopState.Resolutions,     // DNS results
+		HealthCheckResults: loopState.Verdicts,        // results of the active health checks
+		Providers:          sy.inputs.issuers.Known(), // the discovered OpenID Connect providers
 	}
 	sy.addExtraSources(&response)
 	// Add the facts that only this host knows.
 	if build := loopStatus.Result; build != nil {
-		response.Ways = build.Ways                 // how it reaches the pods
+		response.PodReachability = build.Ways      // how it reaches the pods
 		response.Streams = build.Model.Streams     // its TCP and UDP services
 		response.Leases = build.Leases             // the addresses that are assigned from pools
 		response.RefusedPorts = build.RefusedPorts // the ports that it cannot open
@@ -74,7 +74,7 @@ func (sy *syncer) appliedState(ctx context.Context) (diff.DaemonState, error) {
 	for _, p := range loopState.Problems {
 		response.Problems = append(response.Problems, assemble.Problem(p))
 	}
-	return diff.DaemonState{Answer: response, State: loopState.State}, nil
+	return diff.DaemonState{Summary: response, State: loopState.State}, nil
 }
 
 // addExtraSources adds the inputs that do not come from the main cluster: plugins, additional clusters and ACME certificates.

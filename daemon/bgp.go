@@ -35,14 +35,14 @@ func markBGPKeysForRestart(r *admin.Reconfiguration) {
 // reloadBGP tells the VIP process to reread its BGP settings, address pools and passwords, and reports whether it needs a restart instead.
 // The process also checks which of its other settings have changed, for the status. If it is not running, it reads them when it starts.
 func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsRestart bool) {
-	if dp.env.private { // The temporary gateway of a command has no VIP process.
+	if dp.env.isTemporary { // The temporary gateway of a command has no VIP process.
 		return false
 	}
 	ctx, cancel := context.WithTimeout(ctx, kernelTimeout)
 	defer cancel()
 	_, err := vipclient.Command(ctx, vipclient.PathsOf(c), "bgp", vipclient.Order{}) // The command takes no arguments.
 	// Ignore errors if BGP is not in use, because a VIP process of an older release does not know the command.
-	if err == nil || c.BGPPlan().Empty() || !c.SharesAddresses() {
+	if err == nil || c.BGPPlan().Empty() || !c.UsesVIPs() {
 		return false
 	}
 	// A refusal or a timeout means that the process is running with its old settings. Other errors mean that it is probably not running.
@@ -56,9 +56,9 @@ func (dp *dataPlane) reloadBGP(ctx context.Context, c config.Config) (needsResta
 // passwordDigests maps each BGP password file to a hash of its content, so that a reload can detect changes without storing passwords.
 type passwordDigests map[string][sha256.Size]byte
 
-// hashPasswordFiles hashes the password file of each BGP peer. It skips unreadable files.
+// hashBGPPasswordFiles hashes the password file of each BGP peer. It skips unreadable files.
 // The VIP process reports them, and keeps the affected sessions.
-func hashPasswordFiles(c config.Config) *passwordDigests {
+func hashBGPPasswordFiles(c config.Config) *passwordDigests {
 	digests := passwordDigests{}
 	for _, peer := range c.BGP.Peers {
 		if info, err := os.Stat(peer.PasswordFile); err != nil || !info.Mode().IsRegular() {
@@ -78,7 +78,7 @@ func (p *passwordDigests) changedKeys(c config.Config) (keys []string) {
 		return nil
 	}
 	previous := *p
-	current := *hashPasswordFiles(c)
+	current := *hashBGPPasswordFiles(c)
 	for i, peer := range c.BGP.Peers {
 		digest, readable := current[peer.PasswordFile]
 		if readable && digest != previous[peer.PasswordFile] {

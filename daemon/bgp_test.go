@@ -31,7 +31,7 @@ func TestChangedBGPPasswordFileIsDetected(t *testing.T) {
 	c := config.Default()
 	c.BGP.Peers = []config.BGPPeer{{}, {PasswordFile: file}}
 	write("sesame\n")
-	before := hashPasswordFiles(c)
+	before := hashBGPPasswordFiles(c)
 	write("sesame") // A trailing newline is not part of the password.
 	if keys := before.changedKeys(c); len(keys) > 0 {
 		t.Errorf("the same password counts as a change: %q", keys)

@@ -44,7 +44,7 @@ type components struct {
 func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog.Log, getSyncer func() *syncer) *components {
 	// The functions named ...Access collect the parts of the daemon that a feature needs besides host.
 	clustersComponent, clusterManager := clusters.Component(host)
-	homeComponent, homeCoordinator := home.Component(host, homeAccess(inputs, clusterManager, getSyncer))
+	homeComponent, homeCoordinator := home.Component(host, homeDependencies(inputs, clusterManager, getSyncer))
 	acmeComponent, acmeManager := acme.Component(host)
 	groupComponent, groupTraffic := groupsync.Component(host)
 	stateComponent, stateMonitor := servedstate.Component(host, servedStateAccess(inputs, getSyncer), clusterManager)
@@ -80,10 +80,10 @@ func newComponents(host *component.Host, inputs *buildInputs, stateLog *statelog
 // servedStateAccess returns the callbacks for the feature that compares this host's routes with those of the other hosts.
 func servedStateAccess(inputs *buildInputs, getSyncer func() *syncer) servedstate.Daemon {
 	return servedstate.Daemon{
-		Watch:   inputs.source.watch,
-		Failing: func() bool { return inputs.source.health().Failing() },         // The cluster cannot be read.
-		Holding: func() bool { return !inputs.guard.Condition().Since.IsZero() }, // A suspicious mass deletion is held back.
-		Beats:   func() uint64 { return getSyncer().loop.Beats() },               // the loop's heartbeat counter
+		Watch:   inputs.source.watcher,
+		Failing: func() bool { return inputs.source.health().Failing() },             // The cluster cannot be read.
+		Holding: func() bool { return !inputs.lossGuard.Condition().Since.IsZero() }, // A suspicious mass deletion is held back.
+		Beats:   func() uint64 { return getSyncer().loop.Beats() },                   // the loop's heartbeat counter
 	}
 }
 

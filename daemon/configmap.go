@@ -29,8 +29,8 @@ import (
 type configMapState struct {
 	// Result has the merged configuration (Config), the mistakes in the ConfigMap (Problems), and its last good values (Kept).
 	configmap.Result
-	// file is the configuration from headgate.yaml alone.
-	file config.Config
+	// fileConfig is the configuration from headgate.yaml alone.
+	fileConfig config.Config
 	// inputs holds the ConfigMaps that were read. It is nil if the values were restored from disk.
 	inputs *snapshot.Snapshot
 	// wanted lists the ConfigMaps to watch, whether or not they exist.
@@ -56,7 +56,7 @@ func (s configMapState) addToBuild(r *compose.Result) *compose.Result {
 func (ct *configTranslator) restore(file config.Config, lastKnown configmap.Kept, includeFiles includedFiles) *activeConfig {
 	restored := configmap.Restore(file, lastKnown)
 	active := ct.translate(restored.Config, includeFiles)
-	active.configMap = configMapState{Result: restored, file: file}
+	active.configMap = configMapState{Result: restored, fileConfig: file}
 	return active
 }
 
@@ -85,7 +85,7 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
 			sy.env.active.Store(active) // The loop may have reverted to this configuration after a failed reload.
 			// If a ConfigMap of TCP or UDP services is unreadable, Complete puts its last good version into the snapshot.
-			return last.Kept.Complete(s), nil
+			return last.Kept.ReplaceUnreadablePorts(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, active, inputs)
 		// Unknown is the reason why a ConfigMap has never been read, so that there are no earlier values to fall back to.
@@ -104,14 +104,14 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		nextBuilder := builder
 		if !reflect.DeepEqual(result.Config, active.config) {
 			next = *sy.translator.translate(result.Config, active.included)
-			nextBuilder = builder.renew(next.options)
+			nextBuilder = builder.withOptions(next.options)
 			names := strings.Join(sy.env.config.SettingsConfigMaps(), ",")
 			sy.env.log.Info("the ConfigMap changes settings", "configMap", names, "keys", changedKeys(active.config, next.config))
 		}
-		next.configMap = configMapState{Result: result, file: last.file, inputs: inputs, wanted: wanted}
+		next.configMap = configMapState{Result: result, fileConfig: last.fileConfig, inputs: inputs, wanted: wanted}
 		sy.configure(c, &next, nextBuilder)
 		sy.env.active.Store(&next)
-		return result.Kept.Complete(s), nil
+		return result.Kept.ReplaceUnreadablePorts(s), nil
 	}
 }
 
@@ -140,8 +140,8 @@ func changedKeys(from, to config.Config) []string {
 // applyConfigMap merges the ConfigMaps in inputs with headgate.yaml, and has nginx validate regular expressions and TLS settings.
 func (ct *configTranslator) applyConfigMap(ctx context.Context, active *activeConfig, inputs *snapshot.Snapshot) configmap.Result {
 	checkTLS := configmap.VerifyTLS(active.config.TLS, func(c config.Config) error { return ct.verifyTLS(ctx, c, active.layout) })
-	result := configmap.Apply(active.configMap.file, inputs, active.configMap.Kept, func(c config.Config) error {
-		return errors.Join(ct.verifyPatterns(ctx, c, active.configMap.file), checkTLS(c))
+	result := configmap.Apply(active.configMap.fileConfig, inputs, active.configMap.Kept, func(c config.Config) error {
+		return errors.Join(ct.verifyPatterns(ctx, c, active.configMap.fileConfig), checkTLS(c))
 	})
 	assemble.WarnOfMissingFeatures(&result, ct.env.machine.Features)
 	return result

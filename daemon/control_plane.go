@@ -17,7 +17,7 @@ const credentialsInterval = 2 * time.Second
 func controlPlaneCredentials(host *component.Host) component.Component {
 	c := component.Component{Name: "control-plane"}
 	// There is nothing to do without a cluster, or in the temporary ("private") gateway of a command.
-	if host.Private || host.Cluster == nil {
+	if host.IsTemporary || host.Cluster == nil {
 		return c
 	}
 	run := func(ctx context.Context) error {

@@ -35,8 +35,8 @@ type daemon struct {
 	closers []func() error
 }
 
-// open creates a daemon without starting it. On an error, it closes everything that it has opened.
-func open(ctx context.Context, env *environment, o Options) (*daemon, error) {
+// openDaemon creates a daemon without starting it. On an error, it closes everything that it has opened.
+func openDaemon(ctx context.Context, env *environment, o Options) (*daemon, error) {
 	d := &daemon{env: env}
 	if err := d.build(ctx, o); err != nil {
 		return nil, errors.Join(err, d.close())
@@ -58,7 +58,7 @@ func (d *daemon) build(ctx context.Context, o Options) error {
 	if err != nil {
 		return err
 	}
-	src, err := newSource(env.config, env.base.Version, env.log) // the cluster, or a folder of manifests
+	src, err := newSource(env.config, env.baseStatus.Version, env.log) // the cluster, or a folder of manifests
 	if err != nil {
 		return err
 	}
@@ -108,8 +108,8 @@ func (d *daemon) componentHost(tokens *auth.Keyring) *component.Host {
 	env := d.env
 	return &component.Host{
 		Name:             env.hostName(),
-		Version:          env.base.Version,
-		Private:          env.private,                      // true in the temporary gateway of a command such as `headgate explain`
+		Version:          env.baseStatus.Version,
+		IsTemporary:      env.isTemporary,                  // true in the temporary gateway of a command such as `headgate explain`
 		FirstStart:       d.plane.stateLog.Revision() == 0, // Nothing has ever been sent to nginx.
 		Log:              env.log,
 		Paths:            env.paths,

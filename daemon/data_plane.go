@@ -59,7 +59,7 @@ func openDataPlane(env *environment, nginxBinary string) *dataPlane {
 	dp.openStateLog()
 	layout := assemble.Layout(env.config, env.paths, env.machine)
 	dp.proxy = nginxproc.New(dp.processConfig(nginxBinary, layout.Sockets()))
-	if !env.private {
+	if !env.isTemporary {
 		dp.relay = dp.newRelay()
 	}
 	return dp
@@ -90,7 +90,7 @@ func (dp *dataPlane) openStateLog() {
 func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Config {
 	c := nginxproc.Config{
 		Binary: binary, Prefix: dp.env.config.RuntimeDir, Conf: dp.env.paths.Conf, FilesDir: dp.env.paths.TLS, Sockets: sockets,
-		Output: dp.env.paths.Output, RunAs: dp.env.nginxAs, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
+		Output: dp.env.paths.Output, RunAs: dp.env.nginxUser, Observer: dp.control, Log: dp.env.log.With("component", "nginxproc"),
 		// nginx writes its error messages to this file, so the file must exist and be writable before `nginx -t` runs.
 		BeforeTest: func() error { return assemble.ShareErrorQueue(dp.env.paths.ErrorQueue) },
 	}
@@ -114,6 +114,6 @@ func (dp *dataPlane) processConfig(binary string, sockets []string) nginxproc.Co
 
 // loggedObjectKeys returns the keys of all objects in the state log, such as "host/shop.test".
 func (dp *dataPlane) loggedObjectKeys() []string {
-	hashByKey, _ := dp.stateLog.Held()
+	hashByKey, _ := dp.stateLog.PointersAndSizes()
 	return slices.Collect(maps.Keys(hashByKey))
 }

@@ -26,20 +26,20 @@ type environment struct {
 	paths   assemble.Paths   // the locations of the daemon's files and sockets
 	machine assemble.Machine // this host's nginx installation, and the files that were created for it
 	log     *slog.Logger
-	// base has the fields of the status that never change, such as the version and the PID.
-	base admin.Status
+	// baseStatus has the fields of the status that never change, such as the version and the PID.
+	baseStatus admin.Status
 
-	// private is set in the temporary gateway of a command such as `headgate explain`. Its proxy listens only on Unix sockets.
-	private bool
+	// isTemporary is set in the temporary gateway of a command such as `headgate explain`. Its proxy listens only on Unix sockets.
+	isTemporary bool
 	// opensListeners makes a private gateway open the configured TCP listeners anyway, for `headgate plugin test`.
 	// Such a gateway ignores the administrator's custom nginx directives, and writes its error log directly.
 	opensListeners bool
-	// nginxAs is the user under which nginx runs when this process is root. If it is nil, nginx runs as the same user as this process.
-	nginxAs *syscall.Credential
+	// nginxUser is the user under which nginx runs when this process is root. If it is nil, nginx runs as the same user as this process.
+	nginxUser *syscall.Credential
 }
 
 func newEnvironment(c config.Config, version string, log *slog.Logger) *environment {
-	return &environment{config: c, paths: assemble.PathsOf(c), log: log, base: assemble.BaseStatus(version, os.Getpid(), time.Now())}
+	return &environment{config: c, paths: assemble.PathsOf(c), log: log, baseStatus: assemble.BaseStatus(version, os.Getpid(), time.Now())}
 }
 
 // prepareMachine finds the nginx binary, and creates the files that nginx needs to start. The second result is the binary's path.
@@ -49,7 +49,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 		return machine, "", err
 	}
 	search := assemble.NginxSearch(env.config)
-	search.RunAs = env.nginxAs
+	search.RunAs = env.nginxUser
 	found, err := nginxproc.Detect(ctx, search)
 	if err != nil {
 		return machine, "", err
@@ -62,7 +62,7 @@ func (env *environment) prepareMachine(ctx context.Context) (assemble.Machine, s
 	if refused := machine.Certificate.SetAsideErr; refused != nil {
 		env.log.Warn("a new default certificate was made: the one that was there cannot be used", "err", refused)
 	}
-	env.base.Certificates = []admin.Certificate{{ID: "default", NotAfter: machine.Certificate.NotAfter}}
+	env.baseStatus.Certificates = []admin.Certificate{{ID: "default", NotAfter: machine.Certificate.NotAfter}}
 	return machine, found.Binary, nil
 }
 

@@ -18,16 +18,16 @@ type explainService struct {
 	luapush.Explainer                      // sends the request through nginx's real router, with an echo server in place of the backend
 	control           *luapush.Client      // the client of nginx's control socket
 	history           explain.History      // recent traffic statistics
-	active            func() *activeConfig // returns the current configuration
+	currentConfig     func() *activeConfig // returns the current configuration
 	status            func() reconcile.Status
-	observe           func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
+	observeStreams    func(context.Context, *model.Model) services.Observer // returns the state of the TCP and UDP services
 }
 
 func newExplainService(env *environment, plane *dataPlane, loop *reconcile.Loop, history explain.History) *explainService {
 	layout := env.active.Load().layout // the layout of nginx.conf, which includes the paths of its Unix sockets
 	return &explainService{
-		Explainer: luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)},
-		control:   plane.control, active: env.active.Load, observe: plane.observeStreams, history: history, status: loop.Status,
+		Explainer: luapush.Explainer{HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS)},
+		control:   plane.control, currentConfig: env.active.Load, observeStreams: plane.observeStreams, history: history, status: loop.Status,
 	}
 }
 
@@ -38,7 +38,7 @@ func (s *explainService) Peers(ctx context.Context, upstream string) (json.RawMe
 
 // explainRequest answers one query. It passes s itself as the explain.Proxy, through which the package explain talks to nginx.
 func (s *explainService) explainRequest(ctx context.Context, request explain.Query) (explain.Explanation, error) {
-	options := s.active().options
+	options := s.currentConfig().options
 	loopStatus := s.status()
 	return explain.Explain(ctx, request, s, explain.DaemonState{
 		Listeners:        options.Listeners,
@@ -47,7 +47,7 @@ func (s *explainService) explainRequest(ctx context.Context, request explain.Que
 		Result:           loopStatus.Result, // the latest build of the routes
 		Snapshot:         loopStatus.Objects,
 		Now:              time.Now(),
-		Observe:          s.observe,
+		Observe:          s.observeStreams,
 		History:          s.history,
 	})
 }

@@ -25,7 +25,7 @@ const (
 // It runs until ctx ends.
 func (rp *reporter) writeTrafficEvents(ctx context.Context) error {
 	if rp.inputs.source.reportTraffic == nil { // Events cannot be written, for example because the objects come from files.
-		return idle(ctx)
+		return blockUntilDone(ctx)
 	}
 	for {
 		select {
@@ -46,7 +46,7 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 	var groupTraffic *traffic.GroupTraffic
 	var fetching sync.WaitGroup
 	// Query the other hosts while the local status is computed. The temporary ("private") gateway of a command has no group.
-	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.private {
+	if c := rp.env.active.Load().config; c.InGroup() && !rp.env.isTemporary {
 		fetching.Go(func() {
 			const allHosts = ""
 			groupTraffic, _ = rp.components.groupTraffic.Traffic(ctx, maxFailingRoutes, allHosts) // Only a query for one host can fail.
@@ -58,13 +58,13 @@ func (rp *reporter) withFailures(ctx context.Context, localStatus func(context.C
 		s.FailedRequests = groupTraffic.Failures
 		// Add a health condition for each failing route, unless this host reports it already. whyClosed explains routes that fail closed.
 		for _, condition := range symptoms.FailingRoutes(groupTraffic.Failing, groupTraffic.Failures, rp.whyClosed) {
-			if !slices.ContainsFunc(s.Conditions, func(own health.Condition) bool { return isSameCondition(own, condition) }) {
+			if !slices.ContainsFunc(s.Conditions, func(local health.Condition) bool { return isSameCondition(local, condition) }) {
 				s.Conditions = append(s.Conditions, condition)
 			}
 		}
 	} else {
-		own := rp.telemetry.traffic.Failures()
-		s.FailedRequests = own[:min(len(own), maxFailingRoutes)]
+		local := rp.telemetry.traffic.Failures()
+		s.FailedRequests = local[:min(len(local), maxFailingRoutes)]
 	}
 	s.IgnoredIngresses = rp.ignoredIngresses()
 	return s

@@ -41,8 +41,8 @@ func newGrading() grading {
 	return grading{faulty: make(chan struct{}, 1), stopped: make(chan struct{})}
 }
 
-// assess computes the grade from the daemon's status. It ignores nginx, because the VIP process checks nginx itself, and much more often.
-func assess(s admin.Status, loop reconcile.Status) grade.Assessment {
+// assessGrade computes the grade from the daemon's status. It ignores nginx, because the VIP process checks nginx itself, and much more often.
+func assessGrade(s admin.Status, loop reconcile.Status) grade.Assessment {
 	if loop.LastPass.IsZero() { // The reconcile loop has not completed a pass yet.
 		return s.Assess().With(grade.Starting, "")
 	}
@@ -58,11 +58,11 @@ func (rp *reporter) displayedGrade(s admin.Status, ofVIPProcess grade.Assessment
 	// Without that assessment, take the daemon's own, and lower it for the processes that do not respond.
 	assessment := s.Grade
 	if !s.Proxy.Reachable {
-		assessment = assessment.With(grade.Proxy, "")
+		assessment = assessment.With(grade.ProxyDown, "")
 	}
 	vipProcessFails := s.VIPProcess != nil && s.VIPProcess.Error != ""
-	if vipProcessFails && rp.env.active.Load().config.SharesAddresses() { // That matters only if this host can have VIPs.
-		assessment = assessment.With(grade.Unheard, "its VIP process does not answer")
+	if vipProcessFails && rp.env.active.Load().config.UsesVIPs() { // That matters only if this host can have VIPs.
+		assessment = assessment.With(grade.NoHeartbeats, "its VIP process does not answer")
 	}
 	return assessment
 }

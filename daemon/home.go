@@ -14,18 +14,18 @@ import (
 	"headgate/sync/source/layers"
 )
 
-// homeAccess returns the callbacks for the component that manages the "home" cluster. With several Kubernetes clusters, the home is
+// homeDependencies returns the callbacks for the component that manages the "home" cluster. With several Kubernetes clusters, the home is
 // the cluster from which headgate reads its routes. An administrator can switch it with `headgate clusters home`.
 //
 // The syncer connects the reconcile loop, which builds the routes and applies them to nginx, to its inputs. These inputs form a stack:
 // the home's objects are at the bottom, and each component can add a layer that adds or changes objects, such as certificates.
-func homeAccess(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
+func homeDependencies(inputs *buildInputs, manager *clusters.Manager, getSyncer func() *syncer) home.Daemon {
 	return home.Daemon{
-		Watch:             inputs.source.watch,
-		Guarded:           inputs.guard, // the cluster's objects, protected against suspicious mass deletions
+		Watch:             inputs.source.watcher,
+		Guarded:           inputs.lossGuard, // the cluster's objects, protected against suspicious mass deletions
 		Clusters:          manager,
 		CurrentBaseline:   func(ctx context.Context) (home.Baseline, error) { return getSyncer().homeBaseline(ctx) },
-		ProxyObjectHashes: func() (map[string]string, bool) { return getSyncer().proxyPointers() },
+		ProxyObjectHashes: func() (map[string]string, bool) { return getSyncer().proxyObjectHashes() },
 		// PreviewAbove returns base as it would look after passing through all layers above the given layer.
 		PreviewAbove: func(layer layers.Layer, base *snapshot.Snapshot) *snapshot.Snapshot {
 			return getSyncer().objects.PreviewAbove(layer, base)
@@ -42,29 +42,29 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
 		// applied.Answer holds the inputs of the current build, which Compare repeats with the new home's objects.
 		// Use the new home's table of how pods are reached.
-		applied.Answer.Ways = reachability
+		applied.Summary.PodReachability = reachability
 		// Replace the previous objects too. Otherwise a broken route in the new home would fall back to the rules of the route with the
 		// same name in the old home.
-		applied.Answer.Objects = objects
+		applied.Summary.Objects = objects
 		return applied.Compare(ctx, objects, sy.plane.control)
 	}
-	return home.Baseline{Reachability: applied.Answer.Ways, Compare: compare}, nil
+	return home.Baseline{Reachability: applied.Summary.PodReachability, Compare: compare}, nil
 }
 
-// proxyPointers returns the content hash of each configuration object in nginx, by the object's name. The hashes come from the
+// proxyObjectHashes returns the content hash of each configuration object in nginx, by the object's name. The hashes come from the
 // state log, the record on disk of the objects that were sent to nginx. known is false until nginx has responded.
 // It is also false if nginx has a newer revision than the log, which happens after the disk was full.
-func (sy *syncer) proxyPointers() (pointers map[string]string, known bool) {
-	loop := sy.loop.Status()
-	pointers, _ = sy.plane.stateLog.Held()
-	nginxResponded := loop.ProxyErr == nil && loop.Proxy.Revision > 0
-	return pointers, nginxResponded && loop.Proxy.Revision <= sy.plane.stateLog.Revision()
+func (sy *syncer) proxyObjectHashes() (hashesByName map[string]string, known bool) {
+	loopStatus := sy.loop.Status()
+	hashesByName, _ = sy.plane.stateLog.PointersAndSizes()
+	nginxResponded := loopStatus.ProxyErr == nil && loopStatus.Proxy.Revision > 0
+	return hashesByName, nginxResponded && loopStatus.Proxy.Revision <= sy.plane.stateLog.Revision()
 }
 
 // stackLayers sets up the reconcile loop's input: the home cluster's objects, with the objects of each component layered on top.
 // A stored copy of the home cluster's objects can replace the live objects.
 func (sy *syncer) stackLayers() {
-	var base layers.Source = sy.inputs.guard
+	var base layers.Source = sy.inputs.lossGuard
 	if coordinator := sy.components.home; coordinator != nil {
 		base = coordinator.Source()
 		sy.inputs.source.secrets = storedCopyFetcher{sy.inputs.source.secrets, coordinator}
@@ -103,9 +103,9 @@ func (rl *reloader) checkClusters(next config.Config) error {
 // configAfterReload returns the current configuration, updated with the settings of next that a reload can change.
 // A new kubeconfig normally needs a restart. But if either configuration lists clusters, checkClusters has already approved the new
 // kubeconfig, and the reload applies it.
-func configAfterReload(file, next config.Config) config.Config {
-	if home.HandlesReload(file, next) {
-		file.Kubeconfig = next.Kubeconfig
+func configAfterReload(current, next config.Config) config.Config {
+	if home.HandlesReload(current, next) {
+		current.Kubeconfig = next.Kubeconfig
 	}
-	return file.Reloaded(next)
+	return current.Reloaded(next)
 }

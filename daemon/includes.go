@@ -20,7 +20,7 @@ type includedFiles = includes.Result
 // loadIncludesAtStart reads and tests the files. The last valid version of a file, if there is one, replaces an invalid version.
 // The temporary gateway of a command such as `headgate explain` uses no such files.
 func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapValues configmap.Kept) includedFiles {
-	if ct.env.private {
+	if ct.env.isTemporary {
 		return includedFiles{}
 	}
 	// Test with the effective settings: headgate.yaml plus the last known values of the ingress-nginx ConfigMap.
@@ -44,7 +44,7 @@ func (ct *configTranslator) loadIncludesAtStart(ctx context.Context, configMapVa
 func (ct *configTranslator) loadIncludesForReload(ctx context.Context, next config.Config) includedFiles {
 	active := ct.env.active.Load()
 	// Take the settings of next that a reload can change, and add the last known values of the ingress-nginx ConfigMap.
-	runningConfig := active.configMap.file // headgate.yaml alone, without the ConfigMap's values
+	runningConfig := active.configMap.fileConfig // headgate.yaml alone, without the ConfigMap's values
 	reloaded := runningConfig.Reloaded(next)
 	effective := configmap.Restore(reloaded, active.configMap.Kept).Config
 	validator := ct.newIncludeValidator(effective)

@@ -20,8 +20,8 @@ import (
 // this host's own checks of the backends.
 type buildInputs struct {
 	source source // the cluster, or a folder of manifests
-	// guard is the loss guard. It holds back an update in which suspiciously many objects have disappeared.
-	guard *lossguard.Guard
+	// lossGuard is the loss guard. It holds back an update in which suspiciously many objects have disappeared.
+	lossGuard *lossguard.Guard
 	// manifests are the objects that `headgate apply` has stored.
 	manifests *manifeststore.Overlay
 	// lastGood stores the last valid version of each object, which is served while a newer version is invalid.
@@ -43,7 +43,7 @@ func openInputs(env *environment, src source, stateLog *statelog.Log) (*buildInp
 	}
 	return &buildInputs{
 		source:    src,
-		guard:     guard,
+		lossGuard: guard,
 		manifests: manifeststore.NewOverlay(store),
 		lastGood:  lastgood.New(env.paths.LastGood, log.With("component", "lastgood")),
 		resolver:  externalname.New(externalname.Config{Servers: c.DNS.Servers, Logger: log.With("component", "externalname")}),

@@ -116,7 +116,7 @@ func (srv *apiServer) listCertificates(_ context.Context, in api.Paging) (api.Pa
 	r, _ := srv.syncer.latestResult()
 	// List the served certificates, including the generated default certificate, and the certificates that ACME manages.
 	served := certificates.List(r.Model, srv.env.machine.Certificate.NotAfter)
-	all := certificates.WithManaged(served, srv.components.managedCertificates())
+	all := certificates.WithACMEState(served, srv.components.managedCertificates())
 	page := api.Paginate(in, all, certificates.Use.Text)
 	return api.MapPage(page, func(u certificates.Use) certificates.Certificate { return u.Describe(r.Problems) }), nil
 }

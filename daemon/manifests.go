@@ -22,13 +22,13 @@ func appliedManifests(h *component.Host) component.Component {
 		Name:  "applied-manifests",
 		Layer: h.Manifests, // The stored objects are laid over the cluster's objects.
 		// Tell the store that the proxy now serves its objects, and which problems they have.
-		AfterSync: func(run component.Sync) { h.Manifests.Applied(run.Result.Problems) },
+		AfterSync: func(run component.Sync) { h.Manifests.MarkApplied(run.Result.Problems) },
 	}
 }
 
 // dryRun builds the configuration for a set of objects without applying it, and compares the result with the served configuration.
 func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffreport.Report, *compose.Result, error) {
-	applied, err := sy.appliedState(ctx)
+	servedState, err := sy.appliedState(ctx)
 	if err != nil {
 		return diffreport.Report{}, nil, withStatus(http.StatusServiceUnavailable, err)
 	}
@@ -36,7 +36,7 @@ func (sy *syncer) dryRun(ctx context.Context, objects *snapshot.Snapshot) (diffr
 	// the layers above it, such as ACME certificates.
 	allObjects := sy.objects.PreviewAbove(sy.inputs.manifests, objects)
 	proxyClient := sy.plane.control
-	return applied.Compare(ctx, allObjects, proxyClient)
+	return servedState.Compare(ctx, allObjects, proxyClient)
 }
 
 // newStandaloneSource returns an always empty, always healthy source. It is for a host that gets all objects from `headgate apply`.
@@ -44,12 +44,12 @@ func newStandaloneSource() source {
 	health := admin.Source{Kind: "standalone", Detail: "(headgate apply)", Healthy: true, Since: time.Now()}
 	// There is nothing to watch and no status to write, so the callbacks do nothing.
 	return source{
-		kind: health.Kind, objects: &noObjects{}, run: idle, runStatusWriter: idle,
-		health:     func() admin.Source { return health },
-		afterPass:  func(kubestatus.Desired) {},
-		publish:    func(config.Publish) error { return nil },
-		apiServers: func() []netip.Addr { return nil },
-		faultSigns: func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
+		kind: health.Kind, objects: &noObjects{}, run: blockUntilDone, runStatusWriter: blockUntilDone,
+		health:                func() admin.Source { return health },
+		afterReconcile:        func(kubestatus.Desired) {},
+		setPublishedAddresses: func(config.Publish) error { return nil },
+		apiServers:            func() []netip.Addr { return nil },
+		faultSigns:            func() lossguard.SourceHealth { return lossguard.SourceHealth{Healthy: true} },
 	}
 }
 

@@ -29,7 +29,7 @@ func (rp *reporter) registerMetrics() {
 
 // localMetrics is the component that serves the metrics on loopback.
 func localMetrics(h *component.Host) component.Component {
-	c := component.Component{Name: "metrics", Stop: component.StopLast}
+	c := component.Component{Name: "metrics", ShutdownStage: component.StopLast}
 	if address := h.Config.Metrics.Listen; address != "" {
 		serve := func(ctx context.Context, l net.Listener) error {
 			h.Log.Info("metrics are served", "address", l.Addr().String())

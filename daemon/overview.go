@@ -51,11 +51,11 @@ func (srv *apiServer) overview(ctx context.Context, q overviewQuery) (overview.O
 	}
 	return overview.Of(overview.Facts{
 		Host: srv.env.hostName(), Status: srv.reporter.status(ctx), Group: srv.plane.groupStatus(ctx),
-		Traffic:      srv.telemetry.traffic.Traffic(routeCount), // of this host only
-		GroupTraffic: groupTraffic,
-		Closed:       srv.reporter.whyClosed, // a function that explains why a route fails closed
-		Upstreams:    srv.syncer.upstreams(),
-		Leases:       srv.syncer.leases(), // the IP addresses that are assigned from pools
+		Traffic:         srv.telemetry.traffic.Traffic(routeCount), // of this host only
+		GroupTraffic:    groupTraffic,
+		RejectionReason: srv.reporter.whyClosed, // a function that explains why a route fails closed
+		Upstreams:       srv.syncer.upstreams(),
+		Leases:          srv.syncer.leases(), // the IP addresses that are assigned from pools
 	}), nil
 }
 
@@ -66,7 +66,7 @@ func (dp *dataPlane) groupStatus(ctx context.Context) overview.Group {
 	c := dp.env.active.Load().config
 	status, err := vipclient.FetchStatus(ctx, vipclient.PathsOf(c))
 	switch {
-	case !c.SharesAddresses(): // Without VIPs, it does not matter whether the process responds.
+	case !c.UsesVIPs(): // Without VIPs, it does not matter whether the process responds.
 		err = nil
 	case status.StartedWithoutVIPs(c):
 		err = errors.New("the VIP process was started before VIPs were configured")

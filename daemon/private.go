@@ -35,19 +35,19 @@ func ExplainManifests(ctx context.Context, c config.Config, version string, q ex
 }
 
 // WithProxy runs a private gateway without any objects. The callback can ask its nginx to validate settings, such as regular expressions.
-func WithProxy(ctx context.Context, c config.Config, version string, use func(admission.Proxy)) error {
+func WithProxy(ctx context.Context, c config.Config, version string, callback func(admission.Proxy)) error {
 	c.Manifests = nil
 	c.Compat = config.Compat{}
 	c.AccessLog.Path = ""
 	return runPrivately(ctx, c, version, nil, func(_ context.Context, d *daemon) error {
-		use(d.plane.validator())
+		callback(d.plane.validator())
 		return nil
 	})
 }
 
 // WithListeners runs a private gateway that opens the configured TCP listeners, so that the callback can send real requests.
 // The callback receives the problems of the objects, and the path of nginx's error log.
-func WithListeners(ctx context.Context, c config.Config, version string, use func(problems []problem.Problem, errorLog string)) error {
+func WithListeners(ctx context.Context, c config.Config, version string, callback func(problems []problem.Problem, errorLog string)) error {
 	listen := func(env *environment) {
 		env.opensListeners = true
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
@@ -61,7 +61,7 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 		}
 		s, _, err := d.syncer.loop.CatchUp(ctx) // runs one more reconciliation, and returns the status after it
 		if err == nil {
-			use(s.Result.Problems, d.env.paths.ErrorLog)
+			callback(s.Result.Problems, d.env.paths.ErrorLog)
 		}
 		return err
 	})
@@ -70,7 +70,7 @@ func WithListeners(ctx context.Context, c config.Config, version string, use fun
 // runPrivately starts a private gateway, runs the callback once the manifests are served, and then stops the gateway.
 // adapt can modify the environment before the start, and may be nil.
 func runPrivately(
-	ctx context.Context, c config.Config, version string, adapt func(*environment), use func(context.Context, *daemon) error,
+	ctx context.Context, c config.Config, version string, adapt func(*environment), callback func(context.Context, *daemon) error,
 ) (err error) {
 	dir, err := os.MkdirTemp("", "headgate-") // Keep the name short, because Unix socket paths have a length limit.
 	if err != nil {
@@ -109,16 +109,16 @@ func runPrivately(
 		c.Proxy.User = daemonAccount.Name // the folders that nginx writes to belong to this user
 	}
 	env := newEnvironment(c, version, slog.New(slog.DiscardHandler))
-	env.private = true
+	env.isTemporary = true
 	if switchUser {
-		env.nginxAs = daemonAccount.Credential()
+		env.nginxUser = daemonAccount.Credential()
 		env.paths.PID = filepath.Join(env.paths.ProxyDir, "nginx.pid")
 		env.paths.ErrorLog = filepath.Join(env.paths.ProxyDir, "error.log")
 	}
 	if adapt != nil {
 		adapt(env)
 	}
-	d, err := open(ctx, env, Options{Level: new(slog.LevelVar), Load: func() (config.Config, error) { return c, nil }})
+	d, err := openDaemon(ctx, env, Options{Level: new(slog.LevelVar), Load: func() (config.Config, error) { return c, nil }})
 	if err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func runPrivately(
 	if err := d.syncer.awaitReady(ctx); err != nil {
 		return err
 	}
-	return use(ctx, d)
+	return callback(ctx, d)
 }
 
 // awaitReady waits until nginx serves all manifests.

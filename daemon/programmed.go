@@ -11,9 +11,9 @@ import (
 	"headgate/sync/status/programmed"
 )
 
-// newProgrammed returns the helper that decides whether a Gateway's address is really served (its "Programmed" condition).
+// newProgrammedChecker returns the helper that decides whether a Gateway's address is really served (its "Programmed" condition).
 // The helper forwards its request, through the VIP process, to the host that currently has the virtual IP (VIP).
-func newProgrammed(c config.Config) *programmed.Host {
+func newProgrammedChecker(c config.Config) *programmed.Host {
 	return &programmed.Host{CallHolder: func(ctx context.Context, vip netip.Addr, request []byte) (string, []byte, error) {
 		host, response, err := vipclient.CallHolder(ctx, vipclient.PathsOf(c), vip, request)
 		// No host owns the VIP, but it is local anyway, for example through a local route for the whole pool. A nil response without an

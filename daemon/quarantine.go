@@ -30,13 +30,13 @@ func quarantineAccess(inputs *buildInputs, stateLog *statelog.Log, manager *clus
 				// The primary ("home") cluster is listed under the name "" instead.
 				delete(all, home)
 			}
-			if inputs.source.watch != nil {
-				all[""] = quarantine.Cluster{Watch: inputs.source.watch, LossGuard: inputs.guard}
+			if inputs.source.watcher != nil {
+				all[""] = quarantine.Cluster{Watch: inputs.source.watcher, LossGuard: inputs.lossGuard}
 			}
 			return all, home
 		},
 		StoredUpstreams: func() ([]luastate.StoredUpstream, error) {
-			pointers, _ := stateLog.Held() // the names and content hashes of the objects that nginx has stored on disk
+			pointers, _ := stateLog.PointersAndSizes() // the names and content hashes of the objects that nginx has stored on disk
 			return luastate.ReadUpstreams(pointers, stateLog.Body)
 		},
 	}

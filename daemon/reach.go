@@ -20,7 +20,7 @@ func (b *loopBuilder) planReachability(result *compose.Result, objects *snapshot
 		Options: b.reach, Deny: b.DenyList(), Snapshot: objects, Backends: result.Backends, Upstreams: result.Model.Upstreams, Now: now,
 	})
 	// Give the builder the chosen method for each node. The call reports whether that may change the result.
-	if b.UseWays(plan.Table, plan.Problems) {
+	if b.SetReachability(plan.Table, plan.Problems) {
 		result = b.Builder.Build(objects, now)
 	}
 	// Probe the Services from the source addresses that real traffic would have. Those depend on the source NAT settings,

@@ -28,7 +28,7 @@ func (dp *dataPlane) newRelay() *relayproc.Supervisor {
 				"stream", "run", "--config", os.DevNull,
 				"--runtime-dir", dp.env.config.RuntimeDir, "--state-dir", dp.env.config.StateDir, "--wait-for-daemon",
 			},
-			Output: filepath.Join(dp.env.config.RuntimeDir, "stream.out"), StopWithDaemon: dp.env.config.Proxy.StopWithDaemon,
+			LogPath: filepath.Join(dp.env.config.RuntimeDir, "stream.out"), StopWithDaemon: dp.env.config.Proxy.StopWithDaemon,
 		}
 		if w := dp.env.machine.Worker; w.User != "" { // Run it as the same user as nginx's workers.
 			c.Managed.RunAs = &syscall.Credential{Uid: uint32(w.UID), Gid: uint32(w.GID)}
@@ -57,8 +57,8 @@ func (dp *dataPlane) streamLogPath() string {
 
 // runRelay supervises the stream process until ctx ends.
 func (dp *dataPlane) runRelay(ctx context.Context) error {
-	if dp.env.private { // The temporary gateway of a command has no stream process.
-		return idle(ctx)
+	if dp.env.isTemporary { // The temporary gateway of a command has no stream process.
+		return blockUntilDone(ctx)
 	}
 	return dp.relay.Run(ctx)
 }

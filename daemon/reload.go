@@ -64,9 +64,9 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 	report := admin.Reconfiguration{File: rl.file, Refused: includeFiles.Refused}
 	current := rl.env.active.Load()
 	// Compare with configMap.file, the settings from headgate.yaml alone, without those from the ingress-nginx ConfigMap.
-	for _, key := range current.configMap.file.Changes(next) {
+	for _, key := range current.configMap.fileConfig.Changes(next) {
 		// A new kubeconfig normally needs a restart, but not when `headgate clusters home` manages the switch of clusters.
-		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.file, next) {
+		if key.Name == "kubeconfig" && home.HandlesReload(current.configMap.fileConfig, next) {
 			key.Change = config.ByReload
 		}
 		switch key.Change {
@@ -84,7 +84,7 @@ func (rl *reloader) classifyChanges(next config.Config, includeFiles includedFil
 		report.Reload = append(report.Reload, includeDirKey)
 	}
 	report.Reload = append(report.Reload, rl.passwords.Load().changedKeys(next)...)
-	if current.configMap.file.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
+	if current.configMap.fileConfig.CheckAnnouncementModes(next) != nil { // A VIP would change between ARP and BGP modes.
 		markBGPKeysForRestart(&report)
 	}
 	rl.addRestartForPools(next, &report) // An address pool that begins to select namespaces by label needs a restart.
@@ -114,7 +114,7 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 		rl.env.log.Warn("the configuration is not reloaded", "err", err)
 		err = fmt.Errorf("%s: %w", strings.Join(report.Reload, ", "), err)
 		// Mark the file as invalid only if it can be the cause: the reload was not cancelled, and the file has changes.
-		changedKeys := rl.env.active.Load().configMap.file.Changes(next)
+		changedKeys := rl.env.active.Load().configMap.fileConfig.Changes(next)
 		if ctx.Err() == nil && len(changedKeys) > 0 {
 			rl.recordValidation(err)
 		}
@@ -124,17 +124,17 @@ func (rl *reloader) Reload(ctx context.Context) (admin.Reconfiguration, error) {
 	rl.saveAcceptedConfig(next)
 	rl.recordValidation(nil)
 	rl.awaitingRestart.Store(new(slices.Clone(report.Restart)))
-	rl.passwords.Store(hashPasswordFiles(next))
+	rl.passwords.Store(hashBGPPasswordFiles(next))
 	// Finally update the VIP process. If this host had no virtual IPs so far, the first address pool makes that process reinitialize
 	// itself. RestartVIP then keeps only the keys that still need a restart.
-	if !before.config.SharesAddresses() {
+	if !before.config.UsesVIPs() {
 		report.RestartVIP = enablePoolsInVIPProcess(ctx, active.config, report.RestartVIP)
 	}
 	bgpNeedsRestart := rl.plane.reloadBGP(ctx, active.config)
-	if bgpNeedsRestart && before.config.SharesAddresses() {
+	if bgpNeedsRestart && before.config.UsesVIPs() {
 		markBGPKeysForRestart(&report)
 	}
-	report.Done = true
+	report.Applied = true
 	rl.env.log.Info("configuration reloaded", "keys", report.Reload, "restart", report.Restart, "restartVip", report.RestartVIP)
 	return report, nil
 }
@@ -151,10 +151,10 @@ func (rl *reloader) reconfigureLoop(
 			panic("the loop has a builder that nobody here gave it")
 		}
 		before = rl.env.active.Load()
-		fileSettings := change(before.configMap.file)
+		fileSettings := change(before.configMap.fileConfig)
 		// Combine the file's settings with the last good ingress-nginx ConfigMap (Kept), and with the custom nginx directives.
 		active = rl.translator.restore(fileSettings, before.configMap.Kept, includeFiles)
-		rl.syncer.configure(c, active, oldBuilder.renew(active.options))
+		rl.syncer.configure(c, active, oldBuilder.withOptions(active.options))
 	})
 	if err == nil || errors.Is(err, reconcile.ErrPending) {
 		// The swap fails if the loop has already stored a newer version that includes the ingress-nginx ConfigMap.
@@ -182,17 +182,17 @@ func (rl *reloader) watchGeoIPDatabase(ctx context.Context) error {
 func (rl *reloader) applyToOtherParts(active *activeConfig) {
 	configureTokens(rl.tokens, active.config.Dashboard.Tokens)
 	// The loss guard holds back sudden mass deletions of Kubernetes objects.
-	rl.inputs.guard.SetLimits(assemble.LossGuard(active.config), time.Duration(active.config.LossGuard.MaxAge))
-	if err := rl.inputs.source.publish(active.config.Publish); err != nil { // unlikely, because the addresses were validated
+	rl.inputs.lossGuard.SetLimits(assemble.LossGuard(active.config), time.Duration(active.config.LossGuard.MaxAge))
+	if err := rl.inputs.source.setPublishedAddresses(active.config.Publish); err != nil { // unlikely, because the addresses were validated
 		rl.env.log.Error("publish.addresses are not changed", "err", err)
 	}
 	if rl.inputs.source.setControllers != nil { // Both functions are set only if the objects come from a cluster.
 		rl.inputs.source.setControllers(active.config.ControllerNames)
 		rl.inputs.source.setAdoption(assemble.Adoption(active.config)) // which objects of other controllers are watched
 	}
-	if rl.inputs.source.watch != nil {
+	if rl.inputs.source.watcher != nil {
 		// An explicit reload allows the kubeconfig on disk to name another cluster.
-		rl.inputs.source.watch.ConfirmKubeconfig()
+		rl.inputs.source.watcher.ConfirmKubeconfig()
 	}
 	rl.components.all.Reconfigure(&active.config)
 	rl.level.Set(loglevel.ToSlog(active.config.Log.Level))

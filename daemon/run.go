@@ -49,7 +49,7 @@ func Run(ctx context.Context, c config.Config, opts Options) error {
 	if configErr == nil {
 		d.reloader.saveAcceptedConfig(c)
 	}
-	d.reloader.passwords.Store(hashPasswordFiles(c)) // lets a reload notice a changed BGP password
+	d.reloader.passwords.Store(hashBGPPasswordFiles(c)) // lets a reload notice a changed BGP password
 	// The first address pool for LoadBalancer Services may have been added while the daemon was not running. If so, the separate
 	// process that manages the virtual IPs (VIPs) must reinitialize itself. nil means that no changed settings wait for its restart.
 	enablePoolsInVIPProcess(ctx, c, nil)
@@ -101,7 +101,7 @@ func openWith(ctx context.Context, c config.Config, opts Options) (*daemon, erro
 	if err := acceptedconfig.CheckPools(opts.File, c, func() []ipam.Lease { return acceptedconfig.StoredLeases(env.paths) }); err != nil {
 		return nil, err
 	}
-	return open(ctx, env, opts)
+	return openDaemon(ctx, env, opts)
 }
 
 // run starts all parts, and blocks until they have stopped. They stop in five stages, each after the previous stage has finished:
@@ -130,7 +130,7 @@ func (d *daemon) run(ctx context.Context) error {
 		d.reporter.closeIdleConnectionsAfterHandover, d.components.all.Runner(component.StopFirst))
 	shutdown.StartStage(second, g, endThird, d.telemetry.traces.Run, d.inputs.source.runStatusWriter,
 		d.components.all.Runner(component.StopBeforeSources))
-	shutdown.StartStage(third, g, endFourth, d.inputs.source.run, d.inputs.guard.Run, d.syncer.objects.Run,
+	shutdown.StartStage(third, g, endFourth, d.inputs.source.run, d.inputs.lossGuard.Run, d.syncer.objects.Run,
 		d.components.all.Runner(component.StopWithSources), d.inputs.resolver.Run, d.inputs.issuers.Run, d.inputs.checker.Run,
 		d.inputs.reachability.Run, d.plane.kernel.Run, d.plane.stateLog.Run, d.inputs.lastGood.Run)
 	shutdown.StartStage(fourth, g, endFifth, d.plane.proxy.Run, d.plane.runRelay)

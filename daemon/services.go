@@ -80,7 +80,7 @@ func (rp *reporter) serviceMetrics(ctx context.Context) admin.Collector {
 // A port is forwarded either by the kernel, whose counters come from the VIP process, or by the user-space stream process.
 // A "private" gateway, which a command such as `headgate explain` starts temporarily, has neither process, so the result is nil there.
 func (dp *dataPlane) observeStreams(ctx context.Context, m *model.Model) services.Observer {
-	if dp.env.private || len(m.Streams) == 0 {
+	if dp.env.isTemporary || len(m.Streams) == 0 {
 		return nil
 	}
 	var stats streamStats

@@ -41,10 +41,10 @@ type source struct {
 	reportTraffic func(context.Context, []kubestatus.TrafficEvent)
 	// health is safe for concurrent use. It leaves the field Synced unset, because that comes from the reconcile loop.
 	health func() admin.Source
-	// afterPass is called after each successful pass of the reconcile loop, with the statuses to write. It does not block.
-	afterPass func(kubestatus.Desired)
-	// publish changes the addresses that are written to the status of Ingresses.
-	publish func(config.Publish) error
+	// afterReconcile is called after each successful pass of the reconcile loop, with the statuses to write. It does not block.
+	afterReconcile func(kubestatus.Desired)
+	// setPublishedAddresses changes the addresses that are written to the status of Ingresses.
+	setPublishedAddresses func(config.Publish) error
 	// setControllers changes the controller names whose GatewayClasses are watched. It is nil unless the source is a cluster.
 	setControllers func([]string)
 	// setAdoption changes which objects of other controllers are watched. It is nil unless the source is a cluster.
@@ -63,7 +63,7 @@ type source struct {
 	programmed *programmed.Host
 	// cluster and watch are nil unless the source is a cluster.
 	cluster *component.Cluster
-	watch   *kubewatch.Source
+	watcher *kubewatch.Source
 }
 
 // newLossGuard wraps the source in a loss guard, which holds back mass deletions while the source seems to be faulty.
@@ -71,8 +71,8 @@ type source struct {
 func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *lossguard.Guard {
 	var identityOf func(*snapshot.Snapshot) string
 	// `headgate clusters home` can switch to another cluster at runtime, so identify the cluster by each snapshot's kubeconfig.
-	if s.watch != nil {
-		c.Kubeconfig, _ = s.watch.Kubeconfig()
+	if s.watcher != nil {
+		c.Kubeconfig, _ = s.watcher.Kubeconfig()
 		identityOf = func(objects *snapshot.Snapshot) string {
 			return assemble.SourceIdentity(config.Config{Kubeconfig: objects.Kubeconfig, Namespaces: c.Namespaces})
 		}
@@ -85,16 +85,16 @@ func (s *source) newLossGuard(c config.Config, file string, log *slog.Logger) *l
 
 // newSource returns the kind of source that the configuration selects.
 func newSource(c config.Config, version string, log *slog.Logger) (s source, err error) {
-	host := newProgrammed(c)
+	programmedState := newProgrammedChecker(c)
 	switch {
 	case c.Standalone:
 		s = newStandaloneSource()
 	case c.Kubeconfig != "":
-		s, err = newClusterSource(c, version, host, log)
+		s, err = newClusterSource(c, version, programmedState, log)
 	default:
 		s, err = newFolderSource(c, log)
 	}
-	s.programmed = host
+	s.programmed = programmedState
 	return s, err
 }
 
@@ -106,15 +106,15 @@ func newFolderSource(c config.Config, log *slog.Logger) (source, error) {
 		return source{}, err
 	}
 	return source{
-		kind: "manifests", objects: folders, run: folders.Run, rescan: folders.Rescan, runStatusWriter: idle,
+		kind: "manifests", objects: folders, run: folders.Run, rescan: folders.Rescan, runStatusWriter: blockUntilDone,
 		health: func() admin.Source {
 			h := folders.Health()
 			return admin.Source{Kind: "manifests", Detail: strings.Join(c.Manifests, ", "), Healthy: h.Healthy, Since: h.Since, Error: h.Reason}
 		},
-		afterPass:  func(kubestatus.Desired) {},
-		publish:    func(config.Publish) error { return nil },
-		apiServers: func() []netip.Addr { return nil },
-		faultSigns: func() lossguard.SourceHealth { return assemble.FolderSourceHealth(folders.Health()) },
+		afterReconcile:        func(kubestatus.Desired) {},
+		setPublishedAddresses: func(config.Publish) error { return nil },
+		apiServers:            func() []netip.Addr { return nil },
+		faultSigns:            func() lossguard.SourceHealth { return assemble.FolderSourceHealth(folders.Health()) },
 	}, nil
 }
 
@@ -133,7 +133,7 @@ func shortenHTTP2Timeouts() error {
 }
 
 // newClusterSource returns a source that watches a cluster and, if enabled, writes statuses and Events to it.
-func newClusterSource(c config.Config, version string, host *programmed.Host, log *slog.Logger) (source, error) {
+func newClusterSource(c config.Config, version string, programmedState *programmed.Host, log *slog.Logger) (source, error) {
 	if err := shortenHTTP2Timeouts(); err != nil {
 		return source{}, err
 	}
@@ -154,21 +154,23 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 		return source{}, err
 	}
 	s := source{
-		kind: "cluster", objects: watcher, watch: watcher, run: watcher.Run, runStatusWriter: idle,
+		kind: "cluster", objects: watcher, watcher: watcher, run: watcher.Run, runStatusWriter: blockUntilDone,
 		health: func() admin.Source {
 			kubeconfig, _ := watcher.Kubeconfig()
 			return assemble.ClusterHealth(kubeconfig, watcher.Health())
 		},
-		afterPass:  func(kubestatus.Desired) {},
-		publish:    func(config.Publish) error { return nil },
-		apiServers: watcher.APIServers,
-		faultSigns: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(watcher.Health()) },
-		relist:     watcher.Relist,
-		secrets:    watcher,
-		configMaps: watcher.ConfigMaps(),
+		afterReconcile:        func(kubestatus.Desired) {},
+		setPublishedAddresses: func(config.Publish) error { return nil },
+		apiServers:            watcher.APIServers,
+		faultSigns:            func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(watcher.Health()) },
+		relist:                watcher.Relist,
+		secrets:               watcher,
+		configMaps:            watcher.ConfigMaps(),
 		cluster: &component.Cluster{
 			Client: watcher.Client, Lookup: watcher.Lookup, APIServers: watcher.APIServers,
-			Credentials: func() vipclient.ClusterCredentials { return vipclient.ClusterCredentials(watcher.CheckCredentials()) },
+			Credentials: func() vipclient.ClusterCredentials {
+				return vipclient.ClusterCredentials(watcher.HealthCheckCredentials())
+			},
 		},
 
 		setControllers: watcher.SetControllers,
@@ -178,7 +180,7 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 		return s, nil
 	}
 	writer, err = kubestatus.New(kubestatus.Config{
-		Observed: watcher.Observed, Programmed: host.Query,
+		Observed: watcher.Observed, Programmed: programmedState.Query,
 		Client: watcher.Client, Addresses: c.Publish.Addresses, ClearOnStop: c.Publish.ClearOnStop,
 		ClassAddresses: routing.PublishedByClass(c),
 		LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName, Logger: log.With("component", "kubestatus"),
@@ -186,11 +188,11 @@ func newClusterSource(c config.Config, version string, host *programmed.Host, lo
 	if err != nil {
 		return source{}, err
 	}
-	s.afterPass = writer.Update
+	s.afterReconcile = writer.Update
 	s.runStatusWriter = writer.Run
 	s.conflicts = writer.Conflicts
 	s.reportTraffic = writer.ReportTraffic
-	s.publish = func(p config.Publish) error {
+	s.setPublishedAddresses = func(p config.Publish) error {
 		return writer.Publish(kubestatus.Publishing{Addresses: p.Addresses, ClearOnStop: p.ClearOnStop})
 	}
 	return s, nil
@@ -211,8 +213,8 @@ func writePermissions(c config.Config) (permissions []kubewatch.Permission) {
 	return permissions
 }
 
-// idle blocks until ctx ends. It is the run function of a part that is switched off.
-func idle(ctx context.Context) error {
+// blockUntilDone blocks until ctx ends. It is the run function of a part that is switched off.
+func blockUntilDone(ctx context.Context) error {
 	<-ctx.Done()
 	return nil
 }

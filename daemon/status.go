@@ -47,27 +47,27 @@ type reporter struct {
 	otherProcesses atomic.Pointer[admin.Status]
 }
 
-// ownStatus returns the status without contacting the host's other processes. It is safe for concurrent use.
-func (rp *reporter) ownStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
+// daemonStatus returns the status without contacting the host's other processes. It is safe for concurrent use.
+func (rp *reporter) daemonStatus() admin.Status { return rp.statusAt(rp.syncer.loop.Status()) }
 
 // statusAt returns the daemon's status for the given status of the reconcile loop.
-func (rp *reporter) statusAt(loop reconcile.Status) admin.Status {
-	s := assemble.Status(rp.collectReports(loop))
-	s.Grade = assess(s, loop)
+func (rp *reporter) statusAt(loopStatus reconcile.Status) admin.Status {
+	s := assemble.Status(rp.collectReports(loopStatus))
+	s.Grade = assessGrade(s, loopStatus)
 	return s
 }
 
 // statusWithoutCertificates is a cheaper variant of statusAt, because the list of certificates can be very long.
-func (rp *reporter) statusWithoutCertificates(loop reconcile.Status) admin.Status {
-	s := assemble.StatusWithoutCertificates(rp.collectReports(loop))
-	s.Grade = assess(s, loop)
+func (rp *reporter) statusWithoutCertificates(loopStatus reconcile.Status) admin.Status {
+	s := assemble.StatusWithoutCertificates(rp.collectReports(loopStatus))
+	s.Grade = assessGrade(s, loopStatus)
 	return s
 }
 
 // collectReports gathers the raw state of each part of the daemon. It returns a partly filled status, and the reports from which
 // package assemble derives the remaining fields.
-func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assemble.Reports) {
-	base := rp.env.base
+func (rp *reporter) collectReports(loopStatus reconcile.Status) (admin.Status, assemble.Reports) {
+	base := rp.env.baseStatus
 	base.Time = time.Now()
 	base.Proxy.Mode = string(rp.env.config.Proxy.Mode)
 	base.Source = rp.inputs.source.health()
@@ -85,13 +85,13 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 	// Each component adds its own fields to the status.
 	rp.components.all.Status(&base)
 	if rp.inputs.source.conflicts != nil {
-		loop.Problems = slices.Concat(loop.Problems, rp.inputs.source.conflicts())
+		loopStatus.Problems = slices.Concat(loopStatus.Problems, rp.inputs.source.conflicts())
 	}
 	reports := assemble.Reports{
-		Loop: loop, Process: rp.plane.proxy.Condition(), LogRevision: rp.plane.stateLog.Revision(),
-		HealthChecks: rp.inputs.checker.Stats(), LossGuard: rp.inputs.guard.Condition(),
+		Loop: loopStatus, Process: rp.plane.proxy.Condition(), LogRevision: rp.plane.stateLog.Revision(),
+		HealthChecks: rp.inputs.checker.Stats(), LossGuard: rp.inputs.lossGuard.Condition(),
 	}
-	reports.MasterEnded = rp.plane.proxy.HasEnded(loop.Proxy.MasterPID)
+	reports.MasterEnded = rp.plane.proxy.HasEnded(loopStatus.Proxy.MasterPID)
 	// The state log is the file that stores the routes. While nginx serves the revision that was restored from it, describe that state.
 	if reports.Loop.LastKnownGood && reports.LogRevision == reports.Loop.Proxy.Revision {
 		reports.StoredState = rp.plane.storedState()
@@ -104,13 +104,13 @@ func (rp *reporter) collectReports(loop reconcile.Status) (admin.Status, assembl
 
 // status returns the status of the whole host, including the other processes.
 func (rp *reporter) status(ctx context.Context) admin.Status {
-	return rp.withProcesses(ctx, rp.ownStatus())
+	return rp.withProcesses(ctx, rp.daemonStatus())
 }
 
 // withProcesses adds the state of the VIP process and the stream process. A command such as `headgate explain` may start a temporary
 // gateway, which has neither process.
 func (rp *reporter) withProcesses(ctx context.Context, s admin.Status) admin.Status {
-	if rp.env.private {
+	if rp.env.isTemporary {
 		return s
 	}
 	ctx, cancel := context.WithTimeout(ctx, processTimeout)
@@ -145,7 +145,7 @@ func (dp *dataPlane) vipProcessStatus(ctx context.Context, reachability reach.Su
 	// The process is needed for VIPs, forwarded ports and IP routes. An unreachable node counts too, because it may just lack its route.
 	unreachableNodes := reachability.Ways[reach.WayNone]
 	needsIPRoutes := reachability.Routes > 0 || reachability.MissingRoutes > 0 || unreachableNodes > 0
-	if c.SharesAddresses() || dp.kernel.Needed() || needsIPRoutes {
+	if c.UsesVIPs() || dp.kernel.Needed() || needsIPRoutes {
 		return &admin.Process{Error: describeNoResponse(err)}, grade.Assessment{}, nil
 	}
 	return nil, grade.Assessment{}, nil
@@ -190,19 +190,19 @@ func (rp *reporter) awaitStatus(ctx context.Context) admin.Status {
 		addPendingIf(rescanErr != nil, "the folders of manifests are being read, or a file in them is still being written")
 	}
 	pending = append(pending, rp.components.all.CatchUp(ctx)...)
-	loop, unfinished, err := rp.syncer.loop.CatchUp(ctx)
+	loopStatus, unfinished, err := rp.syncer.loop.CatchUp(ctx)
 	addPendingIf(err != nil, "a sync run is under way")
 	addPendingIf(unfinished != "", unfinished)
-	if len(pending) == 0 && loop.Ready {
-		workersCaughtUp := rp.plane.awaitWorkers(ctx, &loop)
-		addPendingIf(!workersCaughtUp, fmt.Sprintf("not all workers of the proxy have reported revision %d", loop.Applied))
+	if len(pending) == 0 && loopStatus.Ready {
+		workersCaughtUp := rp.plane.awaitWorkers(ctx, &loopStatus)
+		addPendingIf(!workersCaughtUp, fmt.Sprintf("not all workers of the proxy have reported revision %d", loopStatus.Applied))
 	}
 	addPendingIf(!rp.plane.kernel.IsAcknowledged(), "the VIP process has not acknowledged the TCP and UDP services")
-	addPendingIf(!rp.env.private && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
-	own := rp.statusAt(loop)
-	s := rp.withProcesses(context.WithoutCancel(ctx), own)
+	addPendingIf(!rp.env.isTemporary && !rp.plane.relay.Condition().Current, "the stream process has not acknowledged its streams")
+	daemonOnly := rp.statusAt(loopStatus)
+	s := rp.withProcesses(context.WithoutCancel(ctx), daemonOnly)
 	// The daemon considers the host up to date, but the grade that the VIP process reports still says otherwise.
-	addPendingIf(own.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale,
+	addPendingIf(daemonOnly.Grade.Grade == grade.Current && s.Grade.Grade == grade.Stale,
 		"the VIP process does not know yet that this host is current")
 	s.Pending = pending
 	return s
@@ -236,6 +236,6 @@ func (rp *reporter) configMapStatus() *admin.ConfigMap {
 	}
 	return &admin.ConfigMap{
 		Name: rp.env.config.Compat.IngressNginx.ConfigMap, Keys: active.configMap.Applied,
-		Settings: changedKeys(active.configMap.file, active.config),
+		Settings: changedKeys(active.configMap.fileConfig, active.config),
 	}
 }

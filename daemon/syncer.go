@@ -59,7 +59,7 @@ func newSyncer(env *environment, inputs *buildInputs, plane *dataPlane, translat
 	}
 	sy.stackLayers()
 	readOutline := sync.OnceValue(func() *compose.Result {
-		hashByName, _ := plane.stateLog.Held() // the objects of nginx's configuration that are stored on disk
+		hashByName, _ := plane.stateLog.PointersAndSizes() // the objects of nginx's configuration that are stored on disk
 		return &compose.Result{Model: luastate.Outline(hashByName, plane.stateLog.Body)}
 	})
 	sy.outline.Store(&readOutline)
@@ -73,14 +73,14 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 	sy.env.active.Store(active)
 	builder := &loopBuilder{
 		Builder: compose.New(active.options), apiServers: sy.apiServers, edge: &edgeHosts{socket: vipclient.PathsOf(sy.env.config).Socket},
-		components: sy.components.all, observe: metrics.ObserveBuild, timer: &sy.buildTimer, log: sy.env.log,
+		components: sy.components.all, recordDuration: metrics.ObserveBuild, timer: &sy.buildTimer, log: sy.env.log,
 	}
 	// Restore the last valid versions of the objects that are currently invalid.
 	lastGood := sy.inputs.lastGood.Load()
 	// Classless lists the Ingresses without a class that stay served because they were served before.
 	// Older releases did not store that list, so use all Ingresses that they served.
 	if lastGood.Classless == nil {
-		lastGood.Classless = sy.plane.storedState().Served()
+		lastGood.Classless = sy.plane.storedState().ServedIngresses()
 	}
 	builder.Restore(lastGood)
 	sy.history = changes.New(sy.env.defaultMaxBodyBytes, func(e changes.Entry) { events.Publish("change", e) })
@@ -88,12 +88,12 @@ func (sy *syncer) buildLoop(ctx context.Context, metrics *admin.Metrics, events 
 		Source: sy.objects, Resolver: sy.inputs.resolver, Providers: sy.inputs.issuers,
 		Secrets: sy.inputs.source.secrets, ConfigMaps: sy.inputs.source.configMaps,
 		Proxy: sy.plane.proxy, Ports: sy.plane.proxy, StateLog: sy.plane.stateLog,
-		Control: timedControl{sy.plane.control, metrics.ObservePush}, AppliedFile: sy.env.paths.Applied,
+		Control: timedControl{sy.plane.control, metrics.ObservePush}, AppliedFile: sy.env.paths.AppliedConf,
 		Recorder: sy.history, Log: sy.env.log.With("component", "reconcile"),
 	}
 	// A "private" gateway is the temporary gateway of a command such as `headgate explain`. It must not contact backends or change the
 	// host's network.
-	if !sy.env.private {
+	if !sy.env.isTemporary {
 		c.Checker = sy.inputs.checker
 		c.Forward = sy.plane.applyForwarding
 		c.Forwarded = sy.plane.kernel.Changed() // signals changes that concern the kernel's forwarding
@@ -148,7 +148,7 @@ func (sy *syncer) configure(c *reconcile.Config, active *activeConfig, builder *
 		// Write no status or Events for "shadowed" objects, which another controller still owns.
 		ingresses, problems := withoutShadowed(pass.Result)
 		// Leases and Freed are the assigned and the released pool addresses. Direct lists the addresses with direct server return.
-		sy.inputs.source.afterPass(kubestatus.Desired{
+		sy.inputs.source.afterReconcile(kubestatus.Desired{
 			Snapshot: pass.Objects, Served: ingresses, Problems: problems, Classless: lastGood.Classless, Freed: lastGood.Freed,
 			Classes: pass.Result.ListedClasses,
 			Leases:  pass.Result.Leases, Direct: pass.Result.Direct.Addresses, Gateways: gateways, Policies: pass.Result.Policies,
@@ -197,7 +197,7 @@ func (sy *syncer) apiServers() []netip.Addr {
 // acceptLosses applies the mass deletions that the loss guards of all clusters are holding back.
 // If several guards hold something back, it returns the report for the primary cluster.
 func (sy *syncer) acceptLosses() lossguard.Report {
-	report := sy.inputs.guard.Accept()
+	report := sy.inputs.lossGuard.Accept()
 	if manager := sy.components.clusters; manager != nil {
 		reportOfOthers := manager.Accept()
 		report = cmp.Or(report, reportOfOthers)

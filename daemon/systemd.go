@@ -36,7 +36,7 @@ func (rp *reporter) notifySystemd(ctx context.Context) error {
 // watchdog messages.
 func (rp *reporter) watchProcesses(ctx context.Context) error {
 	if !notify.Enabled() {
-		return idle(ctx) // Without systemd, nothing needs the result, so just wait for the shutdown.
+		return blockUntilDone(ctx) // Without systemd, nothing needs the result, so just wait for the shutdown.
 	}
 	for pause := firstPollDelay; ; pause = processInterval {
 		select {

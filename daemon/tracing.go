@@ -10,11 +10,11 @@ import (
 )
 
 // openTracing creates the exporter for the trace spans that nginx records. It also links the latency histograms to example traces
-// (Prometheus exemplars). loop returns the latest build, in which the exporter looks up routes.
-func (tm *telemetry) openTracing(loop func() reconcile.Status) {
+// (Prometheus exemplars). loopStatus returns the latest build, in which the exporter looks up routes.
+func (tm *telemetry) openTracing(loopStatus func() reconcile.Status) {
 	settings := func() config.Tracing {
 		t := tm.env.active.Load().config.Tracing // Read it at each call, because a reload can change it.
-		if tm.env.private {                      // The temporary gateway of a command, such as `headgate explain`, exports no traces.
+		if tm.env.isTemporary {                  // The temporary gateway of a command, such as `headgate explain`, exports no traces.
 			t.Endpoint = ""
 		}
 		return t
@@ -22,10 +22,10 @@ func (tm *telemetry) openTracing(loop func() reconcile.Status) {
 	tm.traces = tracing.New(tracing.Config{
 		Settings:     settings,
 		FetchRecords: tm.plane.control.TakeTraces, // drains nginx's queue of spans through its control socket
-		Host:         tm.env.hostName(), Version: tm.env.base.Version,
+		Host:         tm.env.hostName(), Version: tm.env.baseStatus.Version,
 		Log: tm.env.log.With("component", "tracing"),
 		Model: func() *model.Model {
-			if r := loop().Result; r != nil {
+			if r := loopStatus().Result; r != nil {
 				return r.Model
 			}
 			return nil

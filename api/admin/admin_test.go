@@ -276,7 +276,7 @@ func TestCall(t *testing.T) {
 	if got, err := callExplain(dir, "good"); err != nil || got != "good" {
 		t.Errorf("got %q, %v; want the echoed body", got, err)
 	}
-	withAlias := Request{Method: http.MethodPost, Path: "/other", Alias: "/v1/explain", Body: "good"} // Alias names the legacy path
+	withAlias := Request{Method: http.MethodPost, Path: "/other", LegacyPath: "/v1/explain", Body: "good"} // Alias names the legacy path
 	if err := Call(t.Context(), dir, withAlias, new(string)); err != nil {
 		t.Errorf("by its alias: %v", err)
 	}
@@ -415,14 +415,14 @@ func scrape(t *testing.T, s Status) string {
 	if err != nil || res.StatusCode != http.StatusOK {
 		t.Fatal(res.Status, err)
 	}
-	var ours strings.Builder
+	var headgateLines strings.Builder
 	for line := range strings.Lines(string(body)) {
 		name := strings.TrimPrefix(strings.TrimPrefix(line, "# HELP "), "# TYPE ")
 		if strings.HasPrefix(name, "headgate_") && !strings.HasPrefix(line, "headgate_daemon_version_info") {
-			ours.WriteString(line)
+			headgateLines.WriteString(line)
 		}
 	}
-	return ours.String()
+	return headgateLines.String()
 }
 
 func TestMetrics(t *testing.T) {

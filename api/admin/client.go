@@ -29,11 +29,11 @@ const maxResponseBytes = 64 << 20
 
 // Request is an HTTP request to the daemon.
 type Request struct {
-	Method string // GET if empty
-	Path   string // including the query
-	Alias  string // the path for a daemon of release 0.1; "/v1" + Path if empty
-	Header http.Header
-	Body   any // encoded as JSON, except that api.YAML is sent as it is; nil for no body
+	Method     string // GET if empty
+	Path       string // including the query
+	LegacyPath string // the path for a daemon of release 0.1; "/v1" + Path if empty
+	Header     http.Header
+	Body       any // encoded as JSON, except that api.YAML is sent as it is; nil for no body
 	// Timeout defaults to 10 s for GET, and to one minute for other methods.
 	Timeout time.Duration
 }
@@ -45,7 +45,7 @@ func Call(ctx context.Context, runtimeDir string, r Request, response any) error
 	r.Path = api.Prefix + path
 	body, err := Send(ctx, runtimeDir, r)
 	if errors.Is(err, errTooOld) {
-		r.Path = cmp.Or(r.Alias, "/v1"+path)
+		r.Path = cmp.Or(r.LegacyPath, "/v1"+path)
 		body, err = Send(ctx, runtimeDir, r)
 	}
 	if err != nil {
@@ -146,7 +146,7 @@ const errTooOld refusal = "the daemon cannot answer: it is of a version without 
 func explainUnreachable(err error, path string) string {
 	if errors.Is(err, fs.ErrNotExist) {
 		// A running daemon holds a lock file. If that is still held, only the socket file is gone.
-		if pid := socket.Holder(lockPath(path)); pid != "" {
+		if pid := socket.LockHolderPID(lockPath(path)); pid != "" {
 			return "PID " + pid + " runs, but somebody removed its admin socket: restart the daemon; traffic goes on meanwhile"
 		}
 	}

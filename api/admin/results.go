@@ -9,8 +9,8 @@ type Reconfiguration struct {
 	Reload     []string `json:"reload"`
 	Restart    []string `json:"restart"`
 	RestartVIP []string `json:"restartVIP"`
-	// Done is true if the daemon has applied the keys in Reload. It is false for a dry run.
-	Done bool `json:"done"`
+	// Applied is true if the daemon has applied the keys in Reload. It is false for a dry run.
+	Applied bool `json:"done"`
 	// Pending explains why nginx does not have the applied changes yet. It is empty once nginx has them.
 	Pending string `json:"pending,omitempty"`
 	// Refused lists the custom nginx files in proxy.includeDir that were rejected, with the reasons. The rest of the reload is not affected.

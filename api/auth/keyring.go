@@ -43,8 +43,8 @@ type Credential struct {
 	Expires time.Time `json:"expires,omitzero"`
 }
 
-// Who returns the holder's name for the audit trail, such as "token ci" or "session-1a2b3c4d of root".
-func (c Credential) Who() string {
+// HolderName returns the holder's name for the audit trail, such as "token ci" or "session-1a2b3c4d of root".
+func (c Credential) HolderName() string {
 	if c.Kind == Token {
 		return "token " + c.Name
 	}

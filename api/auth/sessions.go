@@ -57,7 +57,7 @@ func (k *Keyring) LogIn(token string) (Issued, bool) {
 	if !ok || !slices.Contains(Session.Roles(), tokenEntry.Role) {
 		return Issued{}, false
 	}
-	session := Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.Who()}
+	session := Credential{Kind: Session, Role: tokenEntry.Role, Issuer: tokenEntry.HolderName()}
 	return k.openSession(session, SessionLifetime, tokenEntry.Hash), true
 }
 

@@ -47,13 +47,13 @@ func (k *Keyring) CreateToken(r TokenRequest, issuer string) (Issued, error) {
 	if slices.ContainsFunc(append(k.validIssued(), k.configured...), hasName(r.Name)) {
 		return Issued{}, api.Errorf(http.StatusConflict, "there is a token %s already: revoke it first, or choose another name", r.Name)
 	}
-	e, issued := generateSecret(Credential{Name: r.Name, Kind: Token, Role: r.Role, Issuer: issuer}, r.lifetime())
-	next := append(k.validIssued(), e)
+	hashedEntry, tokenWithSecret := generateSecret(Credential{Name: r.Name, Kind: Token, Role: r.Role, Issuer: issuer}, r.lifetime())
+	next := append(k.validIssued(), hashedEntry)
 	if err := k.save(next); err != nil {
 		return Issued{}, err
 	}
 	k.issued = next
-	return issued, nil
+	return tokenWithSecret, nil
 }
 
 // List returns all valid credentials: first the tokens and then the sessions, each sorted by name.

@@ -49,7 +49,7 @@ func (s *Site) Operations() []api.Operation {
 			}).WithRole(api.Local),
 		api.Read("listTokens", "GET /tokens", "Tokens and sessions, without their secrets.",
 			func(_ context.Context, in api.Paging) (api.Page[auth.Credential], error) {
-				searchText := auth.Credential.Who // the text of an item that the request's search words are matched against
+				searchText := auth.Credential.HolderName // the text of an item that the request's search words are matched against
 				return api.Paginate(in, s.Keyring.List(), searchText), nil
 			}).WithRole(api.Local),
 		api.Write("revokeToken", "DELETE /tokens/{name}", "End a token or a session.",

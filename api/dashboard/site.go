@@ -142,7 +142,7 @@ func (s *Site) authenticate(r *http.Request) (api.Caller, auth.Kind) {
 // auditName returns the caller's name for the audit trail. Behind the public reverse proxy, it adds the client IP from X-Real-IP.
 func (s *Site) auditName(r *http.Request, c auth.Credential) string {
 	if client, err := netip.ParseAddr(r.Header.Get("X-Real-Ip")); err == nil && s.isViaPublicURL(r) {
-		return c.Who() + " from " + client.WithZone("").String()
+		return c.HolderName() + " from " + client.WithZone("").String()
 	}
-	return c.Who()
+	return c.HolderName()
 }

@@ -167,7 +167,7 @@ func (p *parser) addHistogram(h *histogram, field string) {
 func (p *parser) addCounts(counts []namedCount, field string) []namedCount {
 	for word := range strings.FieldsSeq(field) {
 		name, value, _ := strings.Cut(word, "=")
-		name = escape(name)
+		name = escapeLabelValue(name)
 		i, found := slices.BinarySearchFunc(counts, name, func(c namedCount, name string) int { return strings.Compare(c.name, name) })
 		if !found {
 			counts = slices.Insert(counts, i, namedCount{name: name})

@@ -59,9 +59,9 @@ func appendNumber(text []byte, value float64) []byte {
 }
 
 // Label returns a text like host="shop.test", with the value escaped.
-func Label(name, value string) string { return name + `="` + escape(value) + `"` }
+func Label(name, value string) string { return name + `="` + escapeLabelValue(value) + `"` }
 
-func escape(value string) string {
+func escapeLabelValue(value string) string {
 	value = strings.ReplaceAll(value, `\`, `\\`)
 	value = strings.ReplaceAll(value, `"`, `\"`)
 	return strings.ReplaceAll(value, "\n", `\n`)

@@ -13,7 +13,7 @@ type object = map[string]any
 
 // OpenAPI returns the OpenAPI document for the operations, as JSON. It uses version 3.0, which most client generators support.
 func OpenAPI(operations []api.Operation) ([]byte, error) {
-	schemas := registry{} // schemaOf adds each named struct to this map, which becomes components.schemas
+	schemas := schemaRegistry{} // schemaOf adds each named struct to this map, which becomes components.schemas
 	paths := map[string]object{}
 	events := object{}
 	// An operation is either an HTTP endpoint or a type of server-sent event. Two are always present: the endpoint GET /events (Stream),
@@ -55,7 +55,7 @@ func OpenAPI(operations []api.Operation) ([]byte, error) {
 func pathTemplate(o api.Operation) string { return strings.ReplaceAll(o.Path, "...}", "}") }
 
 // describeOperation returns the Operation Object for an endpoint. The only endpoint without a response type is the event stream.
-func (r registry) describeOperation(o api.Operation) object {
+func (r schemaRegistry) describeOperation(o api.Operation) object {
 	response := content("text/event-stream", &schema{Type: "string"})
 	if o.Response != nil {
 		response = content("application/json", r.schemaOf(o.Response))

@@ -28,14 +28,14 @@ type schema struct {
 	Values     *schema            `json:"additionalProperties,omitempty"`
 	Required   []string           `json:"required,omitempty"`
 
-	order []string // the names of Properties, in the order of the struct's fields
+	propertyOrder []string // the names of Properties, in the order of the struct's fields
 }
 
-// registry holds the schemas of named structs.
-type registry map[string]*schema
+// schemaRegistry holds the schemas of named structs.
+type schemaRegistry map[string]*schema
 
 // schemaOf returns the schema of a Go type. Pointers, slices and maps are nullable.
-func (r registry) schemaOf(t reflect.Type) *schema {
+func (r schemaRegistry) schemaOf(t reflect.Type) *schema {
 	s := r.nonNullSchemaOf(t)
 	if k := t.Kind(); k == reflect.Pointer || k == reflect.Slice || k == reflect.Map {
 		if s.Ref != "" {
@@ -47,7 +47,7 @@ func (r registry) schemaOf(t reflect.Type) *schema {
 }
 
 // nonNullSchemaOf is like schemaOf, for values that are never nil. It adds a named struct to the registry, and returns a reference to it.
-func (r registry) nonNullSchemaOf(t reflect.Type) *schema {
+func (r schemaRegistry) nonNullSchemaOf(t reflect.Type) *schema {
 	zero := reflect.Zero(t)
 	switch k := t.Kind(); {
 	case k == reflect.Pointer:
@@ -84,7 +84,7 @@ func (r registry) nonNullSchemaOf(t reflect.Type) *schema {
 }
 
 // requestBodySchema returns the schema of a request body, in which every field is optional.
-func (r registry) requestBodySchema(t reflect.Type) *schema {
+func (r schemaRegistry) requestBodySchema(t reflect.Type) *schema {
 	s := r.structSchema(t)
 	s.Required = nil
 	return s
@@ -92,7 +92,7 @@ func (r registry) requestBodySchema(t reflect.Type) *schema {
 
 // structSchema returns the schema of a struct, including the fields of embedded structs. A field with omitempty or omitzero is
 // optional and never null. The tag nullable:"false" marks a required field that is never null.
-func (r registry) structSchema(t reflect.Type) *schema {
+func (r schemaRegistry) structSchema(t reflect.Type) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	var embedded []reflect.Type
 	for f := range t.Fields() {
@@ -105,7 +105,7 @@ func (r registry) structSchema(t reflect.Type) *schema {
 			continue
 		}
 		name = cmp.Or(name, f.Name)
-		s.order = append(s.order, name)
+		s.propertyOrder = append(s.propertyOrder, name)
 		optional := strings.Contains(options, "omit")
 		s.Properties[name] = r.schemaOf(f.Type)
 		if optional || f.Tag.Get("nullable") == "false" {
@@ -117,11 +117,11 @@ func (r registry) structSchema(t reflect.Type) *schema {
 	}
 	for _, e := range embedded {
 		inner := r.structSchema(pointee(e))
-		for _, name := range inner.order {
+		for _, name := range inner.propertyOrder {
 			if s.Properties[name] != nil {
 				continue // the outer field hides it
 			}
-			s.order = append(s.order, name)
+			s.propertyOrder = append(s.propertyOrder, name)
 			s.Properties[name] = inner.Properties[name]
 			// The fields of an embedded pointer are missing while it is nil, so they are never required.
 			if e.Kind() != reflect.Pointer && slices.Contains(inner.Required, name) {

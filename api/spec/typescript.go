@@ -16,7 +16,7 @@ import (
 //	/** SUMMARY */
 //	ID: { method: "GET"; path: "PATH"; query: { name?: string; }; body: undefined; response: Status; };
 func TypeScript(apiOperations []api.Operation) []byte {
-	schemas := registry{} // schemaOf adds the OpenAPI schema of each named struct that it meets to this map.
+	schemas := schemaRegistry{} // schemaOf adds the OpenAPI schema of each named struct that it meets to this map.
 	var operations, events strings.Builder
 	// api.Reset is the built-in event that tells a client that it has missed other events.
 	for _, o := range slices.Concat(apiOperations, []api.Operation{api.Reset()}) {
@@ -45,11 +45,11 @@ func TypeScript(apiOperations []api.Operation) []byte {
 }
 
 // querySchema returns the query parameters of an operation as one object, whose properties are all optional.
-func (r registry) querySchema(o api.Operation) *schema {
+func (r schemaRegistry) querySchema(o api.Operation) *schema {
 	s := &schema{Type: "object", Properties: map[string]*schema{}}
 	for _, p := range o.Input.Parameters {
 		if p.In == "query" {
-			s.order = append(s.order, p.Name)
+			s.propertyOrder = append(s.propertyOrder, p.Name)
 			s.Properties[p.Name] = r.schemaOf(p.Type)
 		}
 	}
@@ -84,11 +84,11 @@ func (s *schema) typeScript(indent string) string {
 }
 
 func (s *schema) typeScriptObject(indent string) string {
-	if len(s.order) == 0 {
+	if len(s.propertyOrder) == 0 {
 		return "{}"
 	}
 	var b strings.Builder
-	for _, name := range s.order {
+	for _, name := range s.propertyOrder {
 		optionalMark := "?"
 		if slices.Contains(s.Required, name) {
 			optionalMark = ""

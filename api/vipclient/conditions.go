@@ -66,7 +66,7 @@ func (s Status) ownConditions() (list health.List) {
 	if s.DegradedReason != "" {
 		ownGrade := cmp.Or(s.Grade.Grade, grade.Down) // a process of an older release lowers its priority only when it is down
 		command := "headgate status"
-		if s.Grade.Has(grade.Network) { // a network problem is one cause of the low grade
+		if s.Grade.Has(grade.NodesUnreachable) { // a network problem is one cause of the low grade
 			command = "headgate reach"
 		}
 		c := health.New(health.HostGivesWay, "this host is %s, and gives way to healthier hosts: %s; see '%s'",

@@ -24,8 +24,8 @@ type PortCheck struct {
 	// Both are sorted by address.
 	Inbound  []Attempt `json:"inbound"`
 	Outbound []Attempt `json:"outbound"`
-	// Unasked has the hosts that could not be asked to connect, each with the reason.
-	Unasked map[string]string `json:"unasked"`
+	// QueryErrorsByHost has the hosts that could not be asked to connect, each with the reason.
+	QueryErrorsByHost map[string]string `json:"unasked"`
 	// Drops has the counters of dropped packets, including the packets of this check.
 	Drops []nat.Drops `json:"drops"`
 }

@@ -107,4 +107,4 @@ type Services struct {
 }
 
 // StartedWithoutVIPs reports whether VIPs were configured only after the process had started.
-func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && c.SharesAddresses() }
+func (s Status) StartedWithoutVIPs(c config.Config) bool { return s.RoutesOnly && c.UsesVIPs() }

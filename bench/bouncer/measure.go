@@ -51,23 +51,23 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, 
 	ctx, cancel := context.WithCancel(ctx)
 	var servers errgroup.Group
 	defer func() { cancel(); _ = servers.Wait() }() // Closed servers return an error, which is expected.
-	b := testbed{api: newLocalAPI()}
-	api := &http.Server{Addr: fmt.Sprint(":", apiPort), Handler: b.api, ReadHeaderTimeout: time.Minute}
+	bed := testbed{api: newLocalAPI()}
+	api := &http.Server{Addr: fmt.Sprint(":", apiPort), Handler: bed.api, ReadHeaderTimeout: time.Minute}
 	servers.Go(api.ListenAndServe)
 	context.AfterFunc(ctx, func() { _ = api.Close() })
-	if err := errors.Join(cluster.ServeBackends(ctx, &servers), b.start(ctx, s, opts)); err != nil {
+	if err := errors.Join(cluster.ServeBackends(ctx, &servers), bed.start(ctx, s, opts)); err != nil {
 		return nil, err
 	}
-	if _, err := b.measureCPURatio(ctx); err != nil { // Warm up LuaJIT and the worker's buffers before measuring memory.
+	if _, err := bed.measureCPURatio(ctx); err != nil { // Warm up LuaJIT and the worker's buffers before measuring memory.
 		return nil, err
 	}
-	baseline, err := stage.MemoryOf(b.workerPID)
+	baseline, err := stage.MemoryOf(bed.workerPID)
 	if err != nil {
 		return nil, err
 	}
 	results := new(measurements)
 	for range opts.downloads {
-		if err := b.measureDownload(ctx, baseline, results); err != nil {
+		if err := bed.measureDownload(ctx, baseline, results); err != nil {
 			return nil, err
 		}
 	}
@@ -75,7 +75,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (*measurements, 
 		return nil, err
 	}
 	for range opts.pairs {
-		ratio, err := b.measureCPURatio(ctx)
+		ratio, err := bed.measureCPURatio(ctx)
 		if err != nil {
 			return nil, err
 		}
@@ -139,7 +139,7 @@ func (t *testbed) measureDownload(ctx context.Context, baseline stage.Memory, re
 	results.stallsMs = append(results.stallsMs, stalls.CPUMs)
 	results.downloadsMs = append(results.downloadsMs, figure.Milliseconds(cpu))
 	results.sharedMiB = append(results.sharedMiB, float64(memory.Zones-baseline.Zones)/mib)
-	results.workerMiB = append(results.workerMiB, float64(memory.Own-baseline.Own)/mib)
+	results.workerMiB = append(results.workerMiB, float64(memory.PrivateBytes-baseline.PrivateBytes)/mib)
 	return errors.Join(err, memoryErr)
 }
 

@@ -58,17 +58,17 @@ type proxyStats struct{ quiet, busy, churn load.Segment }
 
 // testbed holds the running API server and both proxies: headgate, and a plain nginx for comparison.
 type testbed struct {
-	opts    options
-	cluster *cluster.Cluster
-	gateway *edge.Gateway
-	nginx   *nginx
-	random  *rand.Rand
-	stale   *staleDetector
-	size    int    // current number of endpoints of the main Service
-	swapped []bool // for each other Service, whether it uses its second set of endpoints
-	changes int
-	writes  int // number of writes during busy phases
-	maxLag  time.Duration
+	opts              options
+	cluster           *cluster.Cluster
+	gateway           *edge.Gateway
+	nginx             *nginx
+	random            *rand.Rand
+	stale             *staleDetector
+	mainEndpointCount int    // current number of endpoints of the main Service
+	swapped           []bool // for each other Service, whether it uses its second set of endpoints
+	changes           int
+	writes            int // number of writes during busy phases
+	maxLag            time.Duration
 }
 
 // measure finds out how frequent endpoint changes ("churn") affect request latency. It sends requests at a constant rate, first to
@@ -81,28 +81,28 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (measurements, e
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
 		return measurements{}, err
 	}
-	b, err := setUp(ctx, s, opts)
+	bed, err := setUp(ctx, s, opts)
 	if err != nil {
 		return measurements{}, err
 	}
-	before, err := b.gateway.Status(ctx)
+	before, err := bed.gateway.Status(ctx)
 	if err != nil {
 		return measurements{}, err
 	}
 	results := measurements{}
 	for range opts.rounds {
-		if err := b.runRound(ctx, &results); err != nil {
+		if err := bed.runRound(ctx, &results); err != nil {
 			return measurements{}, err
 		}
 	}
-	after, err := b.gateway.Status(ctx)
+	after, err := bed.gateway.Status(ctx)
 	if err != nil {
 		return measurements{}, err
 	}
-	results.changes = b.changes
+	results.changes = bed.changes
 	results.reloads = edge.Reloads(after) - edge.Reloads(before)
-	results.maxLag = b.maxLag
-	results.stale, results.staleFirst = b.stale.result()
+	results.maxLag = bed.maxLag
+	results.stale, results.staleFirst = bed.stale.result()
 	return results, nil
 }
 
@@ -112,12 +112,12 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	if err != nil {
 		return nil, err
 	}
-	b := &testbed{
-		opts: opts, cluster: c, size: maxEndpoints, swapped: make([]bool, opts.upstreams), stale: newStaleDetector(maxEndpoints),
+	bed := &testbed{
+		opts: opts, cluster: c, mainEndpointCount: maxEndpoints, swapped: make([]bool, opts.upstreams), stale: newStaleDetector(maxEndpoints),
 		random: rand.New(rand.NewPCG(opts.seed, 0)), // only picks the Service to change
 	}
 	err = cluster.ForEachParallel(ctx, opts.upstreams, func(ctx context.Context, i int) error {
-		if err := c.CreateService(ctx, serviceName(i), b.endpointsOf(i)...); err != nil {
+		if err := c.CreateService(ctx, serviceName(i), bed.endpointsOf(i)...); err != nil {
 			return err
 		}
 		return c.CreateIngress(ctx, cluster.Ingress(serviceName(i), serviceName(i), "/"))
@@ -142,14 +142,14 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 		}
 		return nil
 	}
-	b.gateway, err = edge.Start(ctx, s, edge.Config{
+	bed.gateway, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Kubeconfig: c.Kubeconfig, HTTP: gatewayAddress, HTTPS: "127.0.0.1:8443", Workers: runtime.NumCPU(),
 	}, hasAllRoutes)
 	if err != nil {
 		return nil, err
 	}
-	b.nginx, err = startNginx(ctx, s, b)
-	return b, err
+	bed.nginx, err = startNginx(ctx, s, bed)
+	return bed, err
 }
 
 func serviceName(i int) string { return fmt.Sprintf("s%d", i) }
@@ -199,7 +199,7 @@ func (t *testbed) runRound(ctx context.Context, results *measurements) error {
 	}
 	generator = load.Start(ctx, load.Config{Address: nginxAddress, Rate: t.opts.rate, URL: t.url})
 	err = t.runQuietAndChurnPhases(ctx, generator, &results.nginx, func(ctx context.Context) error {
-		return t.churn(ctx, t.nginx.applyChange)
+		return t.applyChangesOnSchedule(ctx, t.nginx.applyChange)
 	})
 	generator.Stop()
 	return err
@@ -211,7 +211,7 @@ func (t *testbed) churnCluster(ctx context.Context, results *measurements) error
 	if err != nil {
 		return err
 	}
-	if err := t.churn(ctx, t.changeCluster); err != nil {
+	if err := t.applyChangesOnSchedule(ctx, t.changeCluster); err != nil {
 		return err
 	}
 	after, err := stage.ProcessCPU(t.gateway.PID())
@@ -225,9 +225,9 @@ func (t *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, r
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}
-	generator.Cut() // Discard the requests of the cooldown.
-	err := t.churn(ctx, t.writeUnwatched)
-	results.headgate.busy.Add(generator.Cut())
+	generator.TakeSegment() // Discard the requests of the cooldown.
+	err := t.applyChangesOnSchedule(ctx, t.writeUnwatched)
+	results.headgate.busy.Add(generator.TakeSegment())
 	return err
 }
 
@@ -237,18 +237,18 @@ func (t *testbed) runQuietAndChurnPhases(
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
 	}
-	generator.Cut() // Discard the requests of the cooldown.
+	generator.TakeSegment() // Discard the requests of the cooldown.
 	if err := stage.Wait(ctx, t.opts.phaseDuration); err != nil {
 		return err
 	}
-	stats.quiet.Add(generator.Cut())
+	stats.quiet.Add(generator.TakeSegment())
 	err := churn(ctx)
-	stats.churn.Add(generator.Cut())
+	stats.churn.Add(generator.TakeSegment())
 	return err
 }
 
-// churn calls apply at a fixed interval for one phase. It fails if it falls behind, because slower changes would flatter the result.
-func (t *testbed) churn(ctx context.Context, apply func(context.Context, change) error) error {
+// applyChangesOnSchedule calls apply at a fixed interval for one phase. It fails if it falls behind, because slower changes would flatter the result.
+func (t *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context.Context, change) error) error {
 	start := time.Now()
 	for n := 0; ; n++ {
 		due := start.Add(time.Duration(n) * changeInterval)
@@ -287,12 +287,12 @@ func (t *testbed) changeCluster(ctx context.Context, kind change) error {
 		t.swapped[i] = !t.swapped[i]
 		return t.cluster.SetEndpoints(ctx, serviceName(i), t.endpointsOf(i)...)
 	}
-	if t.size == maxEndpoints {
-		t.size = minEndpoints
+	if t.mainEndpointCount == maxEndpoints {
+		t.mainEndpointCount = minEndpoints
 	} else {
-		t.size = maxEndpoints
+		t.mainEndpointCount = maxEndpoints
 	}
-	endpoints := mainEndpoints(t.size)
+	endpoints := mainEndpoints(t.mainEndpointCount)
 	t.stale.markActive(endpoints)
 	if err := t.cluster.SetEndpoints(ctx, mainService, endpoints...); err != nil {
 		return err

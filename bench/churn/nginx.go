@@ -17,11 +17,11 @@ import (
 // nginx is the baseline that headgate is compared with: a plain nginx with a server block and an upstream block for each Service.
 // It has to reload to apply endpoint changes.
 type nginx struct {
-	testbed    *testbed
-	configFile string
-	process    *stage.Process
-	size       int    // current number of endpoints of the main Service, which grows and shrinks
-	swapped    []bool // for each other Service, whether it uses its second set of endpoints
+	testbed           *testbed
+	configFile        string
+	process           *stage.Process
+	mainEndpointCount int    // current number of endpoints of the main Service, which grows and shrinks
+	swapped           []bool // for each other Service, whether it uses its second set of endpoints
 }
 
 const nginxHead = `daemon off;
@@ -54,7 +54,7 @@ func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error)
 	}
 	n := &nginx{
 		testbed: b, configFile: filepath.Join(dir, "nginx.conf"),
-		size: maxEndpoints, swapped: make([]bool, b.opts.upstreams),
+		mainEndpointCount: maxEndpoints, swapped: make([]bool, b.opts.upstreams),
 	}
 	if err := n.writeConfig(); err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func startNginx(ctx context.Context, s *stage.Stage, b *testbed) (*nginx, error)
 func (n *nginx) writeConfig() error {
 	var b strings.Builder
 	fmt.Fprintf(&b, nginxHead, runtime.NumCPU(), nginxAddress)
-	n.writeService(&b, mainService, mainEndpoints(n.size))
+	n.writeService(&b, mainService, mainEndpoints(n.mainEndpointCount))
 	for i := range n.swapped {
 		// endpointsOf chooses the set of endpoints by testbed.swapped, which tracks the changes made for headgate. Put nginx's own
 		// value there for the duration of the call.
@@ -105,7 +105,7 @@ func (n *nginx) applyChange(_ context.Context, kind change) error {
 		n.swapped[i] = !n.swapped[i]
 		return nil
 	}
-	n.size = minEndpoints + maxEndpoints - n.size // toggle between the two sizes
+	n.mainEndpointCount = minEndpoints + maxEndpoints - n.mainEndpointCount // toggle between the two sizes
 	if err := n.writeConfig(); err != nil {
 		return err
 	}

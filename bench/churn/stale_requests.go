@@ -30,8 +30,8 @@ func newStaleDetector(initialEndpoints int) *staleDetector {
 func (d *staleDetector) markActive(endpoints []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, peer := range endpoints {
-		delete(d.removedAt, peer)
+	for _, endpoint := range endpoints {
+		delete(d.removedAt, endpoint)
 	}
 }
 
@@ -39,9 +39,9 @@ func (d *staleDetector) markActive(endpoints []string) {
 func (d *staleDetector) markOthersRemoved(endpoints []string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, peer := range mainEndpoints(maxEndpoints) {
-		if _, known := d.removedAt[peer]; !known && !slices.Contains(endpoints, peer) {
-			d.removedAt[peer] = time.Now()
+	for _, endpoint := range mainEndpoints(maxEndpoints) {
+		if _, known := d.removedAt[endpoint]; !known && !slices.Contains(endpoints, endpoint) {
+			d.removedAt[endpoint] = time.Now()
 		}
 	}
 }
@@ -50,12 +50,12 @@ func (d *staleDetector) markOthersRemoved(endpoints []string) {
 func (d *staleDetector) checkResponse(response load.Response) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	pod := strings.TrimSpace(response.Body)
-	removedAt, removed := d.removedAt[pod]
+	endpoint := strings.TrimSpace(response.Body)
+	removedAt, removed := d.removedAt[endpoint]
 	if removed && response.Err == nil && response.Sent.After(removedAt) {
 		d.count++
 		if d.first == "" {
-			d.first = fmt.Sprintf("%s answered %s after the acknowledgement", pod, response.Sent.Sub(removedAt))
+			d.first = fmt.Sprintf("%s answered %s after the acknowledgement", endpoint, response.Sent.Sub(removedAt))
 		}
 	}
 }

@@ -54,14 +54,14 @@ func runEvents(t testing.TB, opts options) []*pair {
 		l.killServer(cluster.Servers[round%opts.servers])
 	}
 	cluster.PowerOff()
-	l.eachHost((*kubelab.Machine).PowerOff)
+	l.forEachLoadBalancer((*kubelab.Machine).PowerOff)
 	for p, took := range l.powerOn() {
 		p.result.PowerCutSeconds = figure.Round(took.Seconds(), 1)
 	}
 	return l.pairs
 }
 
-func (l lab) eachHost(do func(*kubelab.Machine)) {
+func (l lab) forEachLoadBalancer(do func(*kubelab.Machine)) {
 	for _, p := range l.pairs {
 		for _, host := range p.hosts {
 			do(host)
@@ -72,7 +72,7 @@ func (l lab) eachHost(do func(*kubelab.Machine)) {
 // powerOn boots all machines, and returns how long it took until each VIP led to a ready server.
 func (l lab) powerOn() map[*pair]time.Duration {
 	began := time.Now()
-	l.eachHost((*kubelab.Machine).PowerOn)
+	l.forEachLoadBalancer((*kubelab.Machine).PowerOn)
 	l.cluster.PowerOn()
 	took := map[*pair]time.Duration{}
 	product.Within(l.t, kubelab.StartTimeout, func() (failures error) {
@@ -105,8 +105,8 @@ func (l lab) pause() {
 }
 
 // sendRequestsDuring sends requests through each pair while the event happens and settles. It returns one result per pair.
-func (l lab) sendRequestsDuring(event func()) (results []kubelab.Requests) {
-	var stops []func() kubelab.Requests
+func (l lab) sendRequestsDuring(event func()) (results []kubelab.RequestSummary) {
+	var stops []func() kubelab.RequestSummary
 	for _, p := range l.pairs {
 		stops = append(stops, l.cluster.SendRequests(p.vip))
 	}

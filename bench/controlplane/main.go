@@ -48,7 +48,7 @@ func report(ctx context.Context, out io.Writer, opts options, pairs []*pair) err
 			[]string{kubelab.Program(kubelab.Newest, "kube-apiserver"), "--version"}),
 		Notes: []string{
 			fmt.Sprintf("%d API servers; HAProxy checks /readyz as often as headgate, and retries a connection on another server", opts.servers),
-			fmt.Sprintf("left after: until the last request was sent that failed or took over %s", kubelab.SlowRequest),
+			fmt.Sprintf("left after: until the last request was sent that failed or took over %s", kubelab.SlowRequestThreshold),
 		},
 	}
 	if err := heading.Write(out); err != nil {

@@ -243,13 +243,13 @@ func TestAScenarioReportsMediansAndMissedBudgets(t *testing.T) {
 
 // Two scrapes of Prometheus metrics are equal if they have the same series and values, whatever the label order and the number format.
 func TestScrapesAreComparedBySeries(t *testing.T) {
-	release := parseSeries([]byte(`sent{host="a",ingress="b"} 1e+06`))
+	reference := parseSeries([]byte(`sent{host="a",ingress="b"} 1e+06`))
 	for text, same := range map[string]bool{
 		`sent{ingress="b",host="a"} 1000000`: true,
 		`sent{host="a",ingress="b"} 7`:       false,
 		`sent{host="c",ingress="b"} 1e+06`:   false,
 	} {
-		if err := checkSameSeries(parseSeries([]byte(text)), release); (err == nil) != same {
+		if err := checkSameSeries(parseSeries([]byte(text)), reference); (err == nil) != same {
 			t.Errorf("%s: %v", text, err)
 		}
 	}

@@ -35,7 +35,7 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 		fmt.Sprintf("headgate's %d workers share one core; the peer is HAProxy with one thread on that core", opts.workers),
 		"the certificates are pushed after the last reload, and the storm comes once the workers are idle",
 	}
-	id, err := newTLSIdentity("*.test")
+	sharedCertificate, err := newTLSIdentity("*.test")
 	if err != nil {
 		return err
 	}
@@ -44,12 +44,12 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 		return err
 	}
 	r := row{
-		site: site{hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: id, chains: chains},
+		site: site{hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: sharedCertificate, certificatesPerHost: chains},
 		base: func(ctx context.Context, target side) (worker, error) {
 			return startHAProxyWith(ctx, target, haproxyTLSTuning, "haproxy")
 		},
 		candidate: func(ctx context.Context, target side) (worker, error) {
-			target.site.chains = nil // stormRound adds the certificates while headgate is running.
+			target.site.certificatesPerHost = nil // stormRound adds the certificates while headgate is running.
 			return startHeadgate(ctx, target)
 		},
 	}
@@ -70,28 +70,28 @@ func stormRound(ctx context.Context, results *scenarioResults, baseline, ours si
 	clients := loadPattern{runFor: func(ctx context.Context, target side, _ time.Duration) (loadResult, error) {
 		return runStorm(ctx, target, results)
 	}}
-	theirs, err := measureCost(ctx, clients, baseline)
+	haproxyCost, err := measureCost(ctx, clients, baseline)
 	if err != nil {
 		return err
 	}
-	standby, err := measureCost(ctx, clients, ours)
+	standbyCost, err := measureCost(ctx, clients, ours)
 	if err != nil {
 		return err
 	}
 	if err := reloadNginx(ctx, ours); err != nil {
 		return err
 	}
-	reloaded, err := measureCost(ctx, clients, ours)
+	afterReloadCost, err := measureCost(ctx, clients, ours)
 	if err != nil {
 		return err
 	}
 	// addComparison records both durations and their ratio. For "cpu", the ratio is the metric cpu_haproxy.
-	results.addComparison("cpu", "CPU time for a connection", "haproxy", standby.cpu, theirs.cpu)
-	results.addComparison("p50", "time until the response, median", "haproxy", standby.p50, theirs.p50)
-	results.addComparison("p99", "time until the response, p99", "haproxy", standby.p99, theirs.p99)
-	results.add("busy_workers", "workers that shared the storm", float64(standby.busyWorkers))
+	results.addComparison("cpu", "CPU time for a connection", "haproxy", standbyCost.cpu, haproxyCost.cpu)
+	results.addComparison("p50", "time until the response, median", "haproxy", standbyCost.p50, haproxyCost.p50)
+	results.addComparison("p99", "time until the response, p99", "haproxy", standbyCost.p99, haproxyCost.p99)
+	results.add("busy_workers", "workers that shared the storm", float64(standbyCost.busyWorkers))
 	results.add("preload_cpu_ms", "CPU time of a worker before the storm, ms", figure.Milliseconds(preloadCPU)/float64(ours.site.workers))
-	results.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer", float64(reloaded.cpu)/float64(theirs.cpu))
+	results.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer", float64(afterReloadCost.cpu)/float64(haproxyCost.cpu))
 	return nil
 }
 
@@ -131,7 +131,7 @@ func reloadNginx(ctx context.Context, target side) error {
 	if err != nil {
 		return err
 	}
-	if err := syscall.Kill(target.worker.master, syscall.SIGHUP); err != nil {
+	if err := syscall.Kill(target.worker.masterPID, syscall.SIGHUP); err != nil {
 		return fmt.Errorf("reload nginx: %w", err)
 	}
 	return target.worker.gateway.Await(ctx, func(admin.Status) error {

@@ -110,7 +110,7 @@ func startHAProxyWith(ctx context.Context, target side, settings string, command
 	if id := target.site.tls; id != nil {
 		files["certificates/h0.pem"] = string(id.certificate) + string(id.key)
 		// If the site has one certificate chain per host, these replace the shared certificate above.
-		for i, chain := range target.site.chains {
+		for i, chain := range target.site.certificatesPerHost {
 			files[fmt.Sprintf("certificates/h%d.pem", i)] = string(chain.Certificates) + string(chain.Key)
 		}
 		fmt.Fprintf(&b, "    bind %s ssl crt certificates alpn h2,http/1.1\n", target.address)

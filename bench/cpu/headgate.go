@@ -87,7 +87,7 @@ func startHeadgateWith(ctx context.Context, target side, config edge.Config) (wo
 	}
 	status, err := gateway.Status(ctx)
 	w.gateway = gateway
-	w.master = status.Proxy.MasterPID
+	w.masterPID = status.Proxy.MasterPID
 	return w, err
 }
 
@@ -117,12 +117,12 @@ func (s side) listeners() (http, https string) {
 // nginx serves the stored state. The daemon stays off, so that its control requests are not counted.
 func restartUnderCallgrind(ctx context.Context, target side, gateway *edge.Gateway, w worker) (worker, error) {
 	// The patched nginx.conf has no periodic timers, and runs a Lua garbage collection when it gets a request at this address.
-	w.collector = fmt.Sprint("127.0.0.4:", target.port())
+	w.gcAddress = fmt.Sprint("127.0.0.4:", target.port())
 	conf, err := gateway.NginxConf()
 	if err != nil {
 		return w, err
 	}
-	if conf, err = patchConfForCounting(conf, w.collector); err != nil {
+	if conf, err = patchConfForCounting(conf, w.gcAddress); err != nil {
 		return w, err
 	}
 	if err := gateway.Stop(ctx); err != nil {

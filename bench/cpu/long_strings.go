@@ -3,13 +3,13 @@ package main
 import "strings"
 
 // shortValue returns a template for a short string that is unique per request. The client replaces serial with the request's number.
-func shortValue() string { return "/files/" + serial }
+func shortValue() string { return "/files/" + serialPlaceholder }
 
 // longValue is like shortValue, but gives 200 bytes. LuaJIT hashes only a few bytes of a long string. The number is placed outside of
 // those bytes, so that all values collide in LuaJIT's string table, which is the worst case.
 func longValue() string {
 	padding := strings.Repeat("/files", 25)
-	return padding + serial + padding[:34] // 150 + 16 + 34 bytes
+	return padding + serialPlaceholder + padding[:34] // 150 + 16 + 34 bytes
 }
 
 // longStringRows returns comparisons of headgate with static nginx in which each request has a unique path, header or cookie.

@@ -35,7 +35,7 @@ func (s site) manifests() ([]byte, error) {
 	}
 	// A section is a path prefix of the first host that has a feature of its own.
 	items = append(items, s.sectionIngresses()...)
-	for i, chain := range s.chains {
+	for i, chain := range s.certificatesPerHost {
 		items = append(items, object{
 			"apiVersion": "v1", "kind": "Secret", "metadata": objectMeta(s.tlsSecretName(i)), "type": "kubernetes.io/tls",
 			"data": object{"tls.crt": chain.Certificates, "tls.key": chain.Key},
@@ -69,7 +69,7 @@ func (s site) manifests() ([]byte, error) {
 
 // tlsSecretName returns the name of a host's TLS Secret. All hosts share one Secret unless the site has a chain for each host.
 func (s site) tlsSecretName(host int) string {
-	if s.chains == nil {
+	if s.certificatesPerHost == nil {
 		return "tls"
 	}
 	return fmt.Sprint("tls-", host)

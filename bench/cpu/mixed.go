@@ -22,7 +22,7 @@ func mixedRow(id *tlsIdentity) row {
 		key: "site_mixed", title: "a web site with twelve kinds of routes / with plain ones", site: mixed, load: visitorLoadWithLongWarmUp(),
 		base: startHeadgate, budget: 1.15,
 		candidate: func(ctx context.Context, target side) (worker, error) {
-			target.site.sections = kinds
+			target.site.featuresOnFirstHost = kinds
 			return startHeadgate(ctx, target)
 		},
 		// The check that both proxies do the same work must ignore these differences.
@@ -51,7 +51,7 @@ func sectionPath(section int) string { return fmt.Sprint("/section", section) }
 // sectionIngresses returns an Ingress for each section, and a second one if its feature is a canary.
 func (s site) sectionIngresses() (all []object) {
 	const firstHost = 0 // All sections are on the same hostname.
-	for i, f := range s.sections {
+	for i, f := range s.featuresOnFirstHost {
 		name := fmt.Sprint("section", i)
 		routes := []route{{path: sectionPath(i), kind: prefix, upstream: 0}}
 		if f.canary {

@@ -197,7 +197,7 @@ func runNginx(ctx context.Context, target side, dir, conf string) (worker, error
 	if err != nil {
 		return worker{}, err
 	}
-	return worker{master: p.PID(), pids: func(context.Context) ([]int, error) {
+	return worker{masterPID: p.PID(), pids: func(context.Context) ([]int, error) {
 		return target.workersAmong(netns.Children(p.PID()))
 	}}, nil
 }

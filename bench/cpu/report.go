@@ -61,29 +61,29 @@ func report(ctx context.Context, out io.Writer, opts options, results []rowResul
 			tables = append(tables, t)
 		}
 	}
-	for _, o := range results {
-		s := o.spread()
+	for _, measured := range results {
+		s := measured.spread()
 		cells := []string{
-			o.key, o.title, o.format(s.Min), o.format(s.Median), o.format(s.Max),
-			o.budgetCell(opts, results),
+			measured.key, measured.title, measured.format(s.Min), measured.format(s.Median), measured.format(s.Max),
+			measured.budgetCell(opts, results),
 		}
-		if opts.countsInstructions(o.row) {
-			n := o.instructions()
+		if opts.countsInstructions(measured.row) {
+			n := measured.instructions()
 			addRow(&instructionTable, append(cells, fmt.Sprint(n.Base), fmt.Sprint(n.Candidate))...)
 		} else {
-			memoryCells := []string{fmt.Sprint(o.memoryMiB(baseSide)), fmt.Sprint(o.memoryMiB(candidateSide))}
-			addRow(&cpuTable, slices.Concat(cells, o.timeCells(), memoryCells)...)
+			memoryCells := []string{fmt.Sprint(measured.memoryMiB(baseSide)), fmt.Sprint(measured.memoryMiB(candidateSide))}
+			addRow(&cpuTable, slices.Concat(cells, measured.timeCells(), memoryCells)...)
 		}
 	}
-	for _, o := range results {
-		if o.latency == nil {
+	for _, measured := range results {
+		if measured.latency == nil {
 			continue
 		}
 		addRow(&latencyTable, fmt.Sprintf("latency at %d requests a second on each side, from when a request was due", fixedRate),
 			"static ms", "its ms", "ratio")
 		for _, q := range []float64{50, 99, 99.9} {
-			base, candidate, ratio := o.latency.quantile(q / 100)
-			addRow(&latencyTable, fmt.Sprint(o.title, ", p", q),
+			base, candidate, ratio := measured.latency.quantile(q / 100)
+			addRow(&latencyTable, fmt.Sprint(measured.title, ", p", q),
 				fmt.Sprint(figure.Milliseconds(base)), fmt.Sprint(figure.Milliseconds(candidate)), fmt.Sprintf("%.2f", ratio))
 		}
 	}
@@ -108,31 +108,31 @@ func jsonSummary(opts options, results []rowResult) object {
 		summary["not_installed"] = missing
 	}
 	features, counts := object{}, object{}
-	for _, o := range results {
-		if opts.countsInstructions(o.row) {
-			counts[o.key] = o.instructions()
+	for _, measured := range results {
+		if opts.countsInstructions(measured.row) {
+			counts[measured.key] = measured.instructions()
 			summary["instructions"] = counts
 		}
 		switch {
-		case opts.instructions && o.unit == ratioOfCPU: // The row's key is reserved for CPU time, which was not measured.
+		case opts.instructions && measured.unit == ratioOfCPU: // The row's key is reserved for CPU time, which was not measured.
 		case opts.features || opts.gateway:
-			features[o.key] = o.spread()
+			features[measured.key] = measured.spread()
 			summary["features"] = features
 		default:
-			summary[o.key] = o.spread()
+			summary[measured.key] = measured.spread()
 		}
-		if strings.HasPrefix(o.key, "site_") && !opts.instructions {
-			summary[o.key+"_mib"] = object{"base": o.memoryMiB(baseSide), "candidate": o.memoryMiB(candidateSide)}
+		if strings.HasPrefix(measured.key, "site_") && !opts.instructions {
+			summary[measured.key+"_mib"] = object{"base": measured.memoryMiB(baseSide), "candidate": measured.memoryMiB(candidateSide)}
 		}
-		if o.site.workers > 1 {
-			summary[o.key+"_busy"] = object{"base": o.minBusyWorkers(baseSide), "candidate": o.minBusyWorkers(candidateSide)}
+		if measured.site.workers > 1 {
+			summary[measured.key+"_busy"] = object{"base": measured.minBusyWorkers(baseSide), "candidate": measured.minBusyWorkers(candidateSide)}
 		}
-		if o.dropped > dropTolerance {
-			summary[o.key+"_dropped"] = figure.Round(o.dropped, 3)
+		if measured.dropped > dropTolerance {
+			summary[measured.key+"_dropped"] = figure.Round(measured.dropped, 3)
 		}
-		if o.latency != nil {
+		if measured.latency != nil {
 			ratioAt := func(q float64) float64 {
-				_, _, ratio := o.latency.quantile(q)
+				_, _, ratio := measured.latency.quantile(q)
 				return figure.Round(ratio, 2)
 			}
 			summary["latency_1"] = latencyRatios{P50: ratioAt(0.5), P99: ratioAt(0.99), P999: ratioAt(0.999)}

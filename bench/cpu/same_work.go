@@ -28,11 +28,11 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 		clients := [2]client{newClient(sides[0], p, nil), newClient(sides[1], p, nil)} // without a TLS session cache
 		defer clients[0].close()
 		defer clients[1].close()
-		for _, request := range r.site.requestsOrDefault() {
+		for _, req := range r.site.requestsOrDefault() {
 			var seen [2][]string
 			for i, c := range clients {
 				var err error
-				if seen[i], err = observe(ctx, c, request); err != nil {
+				if seen[i], err = observe(ctx, c, req); err != nil {
 					return fmt.Errorf("ask the %s: %w", sides[i].name, err)
 				}
 				seen[i] = slices.DeleteFunc(seen[i], func(line string) bool {
@@ -45,7 +45,7 @@ func checkSameWork(ctx context.Context, r row, sides [2]side) error {
 			}
 			if !slices.Equal(seen[0], seen[1]) {
 				return fmt.Errorf("not the same work for %s over HTTP/%d: only the base has %q, and only the candidate %q",
-					request.path, p, without(seen[0], seen[1]), without(seen[1], seen[0]))
+					req.path, p, without(seen[0], seen[1]), without(seen[1], seen[0]))
 			}
 		}
 	}

@@ -36,10 +36,10 @@ type worker struct {
 	pids func(context.Context) ([]int, error)
 	// accessLog is the file of the access log, if the site has one.
 	accessLog string
-	// collector is the HTTP address that triggers a Lua garbage collection under callgrind. It is "" for a proxy without Lua.
-	collector string
-	// master is the process ID of nginx's master; 0 for other proxies.
-	master int
+	// gcAddress is the HTTP address that triggers a Lua garbage collection under callgrind. It is "" for a proxy without Lua.
+	gcAddress string
+	// masterPID is the process ID of nginx's master; 0 for other proxies.
+	masterPID int
 	// gateway is nil unless the proxy is headgate.
 	gateway *edge.Gateway
 }
@@ -47,8 +47,8 @@ type worker struct {
 // processes lists the workers, and the master and the daemon if the proxy has them.
 func (w worker) processes(ctx context.Context) ([]int, error) {
 	pids, err := w.pids(ctx)
-	if w.master != 0 {
-		pids = append(pids, w.master)
+	if w.masterPID != 0 {
+		pids = append(pids, w.masterPID)
 	}
 	if w.gateway != nil {
 		pids = append(pids, w.gateway.PID())

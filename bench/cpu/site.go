@@ -17,10 +17,10 @@ type site struct {
 	routes    []route // additional routes of every host, besides /
 	tls       *tlsIdentity
 	feature   *feature // the headgate feature whose CPU cost is measured, such as CORS; may be nil
-	// chains, if set, gives each host its own certificate instead of the shared certificate in tls.
-	chains []rsachain.Chain
-	// sections adds one Ingress per feature to the first host, each with its own path prefix. See mixed.go.
-	sections []feature
+	// certificatesPerHost, if set, gives each host its own certificate instead of the shared certificate in tls.
+	certificatesPerHost []rsachain.Chain
+	// featuresOnFirstHost adds one Ingress per feature to the first host, each with its own path prefix. See mixed.go.
+	featuresOnFirstHost []feature
 	// unusedFeatures adds one host per feature. These hosts get no requests.
 	unusedFeatures []feature
 	accessLog      bool
@@ -56,17 +56,17 @@ type request struct {
 }
 
 const (
-	// serial is a placeholder for the request's unique number. The number is padded to the placeholder's length of 16.
-	serial = "<serial-number.>"
+	// serialPlaceholder is a placeholder for the request's unique number. The number is padded to the placeholder's length of 16.
+	serialPlaceholder = "<serial-number.>"
 	// notModified is a special request.size that makes the backend respond with 304.
 	notModified = -1
 )
 
 func fillInSerial(text string, n int64) string {
-	if !strings.Contains(text, serial) {
+	if !strings.Contains(text, serialPlaceholder) {
 		return text
 	}
-	return strings.Replace(text, serial, fmt.Sprintf("%0*d", len(serial), n), 1)
+	return strings.Replace(text, serialPlaceholder, fmt.Sprintf("%0*d", len(serialPlaceholder), n), 1)
 }
 
 func siteWithOneUpstream(hosts int) site { return site{hosts: hosts, upstreams: 1, endpoints: 1} }
@@ -105,7 +105,7 @@ func (s site) requestsOrDefault() []request {
 func (s site) workerCount() int { return max(1, s.workers) }
 
 func (s site) hasFeatures() bool {
-	return s.feature != nil || len(s.unusedFeatures)+len(s.sections) > 0
+	return s.feature != nil || len(s.unusedFeatures)+len(s.featuresOnFirstHost) > 0
 }
 
 func (s site) scheme() string {

@@ -47,7 +47,7 @@ func pageRequests() []request {
 	}
 	const photos = "/media/catalog/product/cache/9d08971813a040f8f96067a40f75c615/outdoor/jackets/"
 	return []request{
-		{"/shop/outdoor/jackets/alpine-shell-jacket?utm_source=newsletter&utm_medium=email&click=" + serial, document, 24 * kib},
+		{"/shop/outdoor/jackets/alpine-shell-jacket?utm_source=newsletter&utm_medium=email&click=" + serialPlaceholder, document, 24 * kib},
 		{"/assets/css/main.4f8a1c9e.css", style, 16 * kib},
 		{"/assets/css/product.b27d03f1.css", cached(style), notModified},
 		{"/assets/js/vendor.91c5e7aa.js", script, 128 * kib},
@@ -68,10 +68,10 @@ func pageRequests() []request {
 		{photos + "trail-windbreaker-320x240.webp", image, 8 * kib},
 		{photos + "valley-raincoat-160x120.webp", image, 4 * kib},
 		{"/api/v2/session", data, 300},
-		{"/api/v2/cart?fields=count,total&_=" + serial, data, 600},
+		{"/api/v2/cart?fields=count,total&_=" + serialPlaceholder, data, 600},
 		{"/api/v2/products/48213/stock?store=17", data, 1 * kib},
 		{"/api/v2/products/48213/reviews?page=1&sort=helpful", data, 5 * kib},
-		{"/api/v2/recommendations?product=48213&limit=8&request=" + serial, data, 3 * kib},
+		{"/api/v2/recommendations?product=48213&limit=8&request=" + serialPlaceholder, data, 3 * kib},
 	}
 }
 
@@ -90,7 +90,7 @@ func browserHeaders(destination, accept string) []string {
 		"Sec-Fetch-Site: same-origin",
 		"Priority: u=1",
 		"Referer: https://h0.test/shop/outdoor/jackets/alpine-shell-jacket",
-		"Cookie: consent=necessary%2Cstatistics; currency=EUR; visitor=1.2." + serial + "; cart=7c1e9a52-03bd-4f6e-8a47-d2b95c60e1f3; session=" +
+		"Cookie: consent=necessary%2Cstatistics; currency=EUR; visitor=1.2." + serialPlaceholder + "; cart=7c1e9a52-03bd-4f6e-8a47-d2b95c60e1f3; session=" +
 			strings.Repeat("c2Vzc2lvbi1vZi1hLXZpc2l0b3I", 8),
 	}
 }

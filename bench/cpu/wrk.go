@@ -55,7 +55,7 @@ func runWrk(ctx context.Context, target side, duration time.Duration) (loadResul
 			requestText := strings.Join(lines, "\r\n") + "\r\n\r\n"
 			// Write the request as a Lua table, split at the placeholder for its serial number: {"GET /item/"," HTTP/1.1\r\n...",},
 			list.WriteString("{")
-			for part := range strings.SplitSeq(requestText, serial) {
+			for part := range strings.SplitSeq(requestText, serialPlaceholder) {
 				fmt.Fprintf(&list, "%q,", part)
 			}
 			list.WriteString("},\n")

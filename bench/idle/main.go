@@ -17,24 +17,24 @@ import (
 
 // options holds the settings of a benchmark run.
 type options struct {
-	headgate string        // path of the binary
-	settle   time.Duration // time to wait before the first measurement
-	window   time.Duration // duration of one measurement
-	windows  int           // number of measurements
-	memory   bool
+	headgate    string        // path of the binary
+	settle      time.Duration // time to wait before the first measurement
+	window      time.Duration // duration of one measurement
+	windowCount int           // number of measurements
+	memory      bool
 }
 
 func main() {
-	opts := options{settle: 30 * time.Second, window: 15 * time.Second, windows: 5}
+	opts := options{settle: 30 * time.Second, window: 15 * time.Second, windowCount: 5}
 	if stage.Quick() { // QUICK=1 in the environment asks for a short run.
-		opts.settle, opts.window, opts.windows = 4*time.Second, 4*time.Second, 3
+		opts.settle, opts.window, opts.windowCount = 4*time.Second, 4*time.Second, 3
 	}
 	os.Exit(stage.Program{ //nolint:forbidigo // main exits
 		Name: "bench-idle", CorePolicy: stage.ShareAllCores, Binaries: []stage.Binary{stage.Headgate(&opts.headgate)},
 		Flags: func(flags *flag.FlagSet) {
 			flags.DurationVar(&opts.window, "window", opts.window, "`time` of one measurement")
 			flags.BoolVar(&opts.memory, "memory", false, "measure the memory for a usual site instead")
-			flags.IntVar(&opts.windows, "windows", opts.windows, "`number` of measurements")
+			flags.IntVar(&opts.windowCount, "windows", opts.windowCount, "`number` of measurements")
 		},
 		Run: func(ctx context.Context, s *stage.Stage, out io.Writer) error {
 			if opts.memory {

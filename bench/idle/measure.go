@@ -53,7 +53,7 @@ func (o options) measureHosts(t testing.TB, hosts []*host, vipCount int) []hostC
 		pids[i] = h.pidsByUnit(t)
 		all[i] = make(hostCosts, len(pids[i])+1) // the extra entry is for the sum
 	}
-	for range o.windows {
+	for range o.windowCount {
 		begin, before := time.Now(), readUsage(t, pids)
 		product.Must(t, stage.Wait(t.Context(), o.window))
 		seconds := time.Since(begin).Seconds()

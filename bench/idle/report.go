@@ -23,7 +23,7 @@ func report(ctx context.Context, out io.Writer, opts options, results measuremen
 			fmt.Sprintf("two hosts with one VIP, one Ingress from a folder and %d workers each; the host that uses more CPU time is shown",
 				idleWorkers),
 			fmt.Sprintf("%d windows of %s, the first %s after the last change; a wake-up is a voluntary context switch",
-				opts.windows, opts.window, opts.settle),
+				opts.windowCount, opts.window, opts.settle),
 			fmt.Sprintf("budget: %.1f %% of a core for all units", cpuBudgetPercent),
 		},
 	}

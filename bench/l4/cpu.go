@@ -62,28 +62,28 @@ func measureCPU(ctx context.Context, b *bench) error {
 			for _, work := range workloads() {
 				// The baseline connects straight to the pod. headgate (forwarders[0]) is idle meanwhile, so measure its processes too.
 				direct := l.measureUsage(forwarder{address: l.pod, pids: forwarders[0].pids}, work, scale)
-				idle.own += direct.own
-				idle.wall += direct.wall
+				idle.forwarderCPU += direct.forwarderCPU
+				idle.elapsed += direct.elapsed
 				for i := range forwarders {
 					index := (i + round) % len(forwarders) // Rotate the order in each round.
 					fwd := forwarders[index]
 					key := sampleKey{fwd.key, work.key}
 					u := l.measureUsage(fwd, work, scale)
-					u.shared -= direct.shared
-					added[key] = append(added[key], u.shared+u.own)
+					u.sharedCPU -= direct.sharedCPU
+					added[key] = append(added[key], u.sharedCPU+u.forwarderCPU)
 					if index < pairForwarderCount {
 						pairSamples[key] = append(pairSamples[key], u)
 					}
 				}
 			}
 		}
-		idleShare := idle.own / idle.wall
+		idleShare := idle.forwarderCPU / idle.elapsed
 		for key, samples := range pairSamples {
-			added[sampleKey{key.forwarder + lessIdle, key.workload}] = withoutIdle(samples, idleShare)
+			added[sampleKey{key.forwarder + withoutIdleSuffix, key.workload}] = withoutIdle(samples, idleShare)
 		}
 		// After each row of the headgate pair, insert a row without its idle CPU time. Going backwards keeps the indexes valid.
 		for i := pairForwarderCount; i > 0; i-- {
-			forwarders = slices.Insert(forwarders, i, forwarder{key: forwarders[i-1].key + lessIdle, name: lessIdleName})
+			forwarders = slices.Insert(forwarders, i, forwarder{key: forwarders[i-1].key + withoutIdleSuffix, name: withoutIdleTitle})
 		}
 		l.report(forwarders, rounds, func(forwarderKey, workloadKey string) figure.Spread {
 			return figure.SpreadOf(added[sampleKey{forwarderKey, workloadKey}]).Rounded(3)
@@ -94,22 +94,22 @@ func measureCPU(ctx context.Context, b *bench) error {
 	})
 }
 
-// lessIdle is the key suffix, and lessIdleName the title, of the rows that exclude headgate's idle CPU time.
+// withoutIdleSuffix is the key suffix, and withoutIdleTitle the title, of the rows that exclude headgate's idle CPU time.
 // That time goes into heartbeats and health checks, and does not depend on the traffic.
-const lessIdle, lessIdleName = "_less_idle", "the same, less idle CPU"
+const withoutIdleSuffix, withoutIdleTitle = "_less_idle", "the same, less idle CPU"
 
 // usage holds the CPU time of the shared processes, the CPU time of the forwarder's own processes, and the elapsed time, in seconds.
-type usage struct{ shared, own, wall float64 }
+type usage struct{ sharedCPU, forwarderCPU, elapsed float64 }
 
 // withoutIdle returns the CPU time of each sample, minus the forwarder's idle usage. It spreads the forwarder's remaining work evenly
 // over the samples, because that work comes in bursts, which a median would ignore.
 func withoutIdle(samples []usage, idleShare float64) (added []float64) {
 	var work float64
 	for _, u := range samples {
-		work += u.own - idleShare*u.wall
+		work += u.forwarderCPU - idleShare*u.elapsed
 	}
 	for _, u := range samples {
-		added = append(added, u.shared+max(work, 0)/float64(len(samples)))
+		added = append(added, u.sharedCPU+max(work, 0)/float64(len(samples)))
 	}
 	return added
 }
@@ -176,14 +176,14 @@ func (l *cpuLab) measureUsage(fwd forwarder, work workload, scale float64) usage
 		return sum
 	}
 	l.must(l.Context().Err())
-	sharedBefore, ownBefore, began := cpuTime(l.sharedPIDs), cpuTime(fwd.pids), time.Now()
+	sharedBefore, forwarderBefore, began := cpuTime(l.sharedPIDs), cpuTime(fwd.pids), time.Now()
 	if err := l.client.Do(func() error { return work.run(fwd.address, int(scale*float64(work.amount))) }); err != nil {
 		l.Fatalf("%s through %s: %v", work.name, fwd.address, err)
 	}
 	return usage{
-		shared: (cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale,
-		own:    (cpuTime(fwd.pids) - ownBefore).Seconds() / scale,
-		wall:   time.Since(began).Seconds() / scale,
+		sharedCPU:    (cpuTime(l.sharedPIDs) - sharedBefore).Seconds() / scale,
+		forwarderCPU: (cpuTime(fwd.pids) - forwarderBefore).Seconds() / scale,
+		elapsed:      time.Since(began).Seconds() / scale,
 	}
 }
 
@@ -208,8 +208,8 @@ func (l *cpuLab) report(forwarders []forwarder, rounds int, added func(forwarder
 		})
 	}
 	for _, ratio := range []struct{ forwarderKey, title string }{
-		{"kernel", "kernel / best other proxy"}, {"kernel" + lessIdle, lessIdleName},
-		{"direct_return", "direct return / best other proxy"}, {"direct_return" + lessIdle, lessIdleName},
+		{"kernel", "kernel / best other proxy"}, {"kernel" + withoutIdleSuffix, withoutIdleTitle},
+		{"direct_return", "direct return / best other proxy"}, {"direct_return" + withoutIdleSuffix, withoutIdleTitle},
 		{"nftables_fwd", "one rule with fwd / best other proxy"},
 	} {
 		addRow(ratio.title, func(work workload) string {

@@ -77,25 +77,25 @@ func (l *cpuLab) startPair() []forwarder {
 	owner := l.edge.Hosts[0]
 	withNAT := viplab.Service(model.TCP, viplab.Address4(120), servicePort, podNumber)
 	// Direct server return does not rewrite packets, so the service must use the pod's port, and the node must have the service's address.
-	direct := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
-	l.node.AddAddress(l, "lo", netip.PrefixFrom(direct.Address.Addr(), 32))
-	l.edge.Serve(l, withNAT, direct)
+	withDSR := viplab.WithDirectReturn(viplab.Service(model.TCP, viplab.Address4(121), viplab.PodPort, podNumber))
+	l.node.AddAddress(l, "lo", netip.PrefixFrom(withDSR.Address.Addr(), 32))
+	l.edge.Serve(l, withNAT, withDSR)
 	l.edge.MoveAllVIPs(l, owner) // Move all addresses to one host.
-	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[direct.Key].Ready })
+	netns.Eventually(l, viplab.WaitTimeout, "the pair has direct return", func() bool { return owner.Daemon(l).Verdicts()[withDSR.Key].Ready })
 	return []forwarder{
 		{key: "kernel", name: "headgate, kernel", address: withNAT.Address, pids: []int{owner.PID()}},
-		{key: "direct_return", name: "headgate, direct return", address: direct.Address, pids: []int{owner.PID()}},
+		{key: "direct_return", name: "headgate, direct return", address: withDSR.Address, pids: []int{owner.PID()}},
 	}
 }
 
 // startForwarder runs the forwarder's command on a host, and waits until a message gets through.
-func (l *cpuLab) startForwarder(fwd *forwarder, edge *netns.Namespace) {
+func (l *cpuLab) startForwarder(fwd *forwarder, host *netns.Namespace) {
 	dir, err := l.stage.Folder("cpu-" + fwd.key)
 	l.must(err)
 	argv, log := fwd.command(dir, fwd.address), &product.Log{}
 	cmd := exec.CommandContext(context.WithoutCancel(l.Context()), argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
-	l.must(edge.Start(cmd))
+	l.must(host.Start(cmd))
 	l.Cleanup(func() {
 		_ = cmd.Process.Signal(syscall.SIGTERM)
 		_ = cmd.Wait()

@@ -126,11 +126,11 @@ func serveConnection(fd int, buffer []byte) {
 	}
 }
 
-// spliceCommand is the command-line argument that makes this program act as the proxy goSplice.
+// spliceCommand is the command-line argument that makes this program act as the proxy runSpliceProxy.
 const spliceCommand = "go-splice"
 
-// goSplice runs a minimal TCP proxy in Go, as a baseline. io.Copy uses splice(2) between TCP connections.
-func goSplice(from, to netip.AddrPort) error {
+// runSpliceProxy runs a minimal TCP proxy in Go, as a baseline. io.Copy uses splice(2) between TCP connections.
+func runSpliceProxy(from, to netip.AddrPort) error {
 	listener, err := net.ListenTCP("tcp", net.TCPAddrFromAddrPort(from))
 	for err == nil {
 		var client *net.TCPConn

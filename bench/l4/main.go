@@ -39,7 +39,7 @@ func main() {
 	if len(os.Args) == 4 && os.Args[1] == spliceCommand {
 		listenAddress := netip.MustParseAddrPort(os.Args[2])
 		backendAddress := netip.MustParseAddrPort(os.Args[3])
-		err := goSplice(listenAddress, backendAddress)
+		err := runSpliceProxy(listenAddress, backendAddress)
 		_, _ = fmt.Fprintln(os.Stderr, err)
 		return
 	}

@@ -41,7 +41,7 @@ func (g *Generator) runClient(ctx context.Context, transport *http.Transport) {
 		case <-ctx.Done():
 		case <-tick.C:
 			response := Get(context.WithoutCancel(ctx), client, g.config.URL(n))
-			response.Fresh = transport.DisableKeepAlives
+			response.UsedNewConnection = transport.DisableKeepAlives
 			due := response.Sent // these clients have no fixed schedule, so a request is never late
 			g.record(response, due)
 		}

@@ -41,12 +41,12 @@ type Config struct {
 
 // Response is the result of one request.
 type Response struct {
-	URL            string
-	Fresh          bool // sent by a client that opens a connection for each request
-	Sent, Received time.Time
-	Status         int
-	Body           string // truncated to 4 KiB
-	Err            error  // set if the response is missing or incomplete
+	URL               string
+	UsedNewConnection bool // sent by a client that opens a connection for each request
+	Sent, Received    time.Time
+	Status            int
+	Body              string // truncated to 4 KiB
+	Err               error  // set if the response is missing or incomplete
 }
 
 // String describes the response for error messages.
@@ -76,7 +76,7 @@ type Generator struct {
 	current *Segment
 }
 
-// Segment holds the results of one period of time. Generator.Cut begins a new period.
+// Segment holds the results of one period of time. Generator.TakeSegment begins a new period.
 type Segment struct {
 	Requests, Failed int
 	// FirstFailure describes the first failed request.
@@ -170,8 +170,8 @@ func (g *Generator) record(response Response, due time.Time) {
 	s.receivedAt = append(s.receivedAt, response.Received)
 }
 
-// Cut returns the current segment and begins a new one. A request belongs to the segment in which it completes.
-func (g *Generator) Cut() *Segment {
+// TakeSegment returns the current segment and begins a new one. A request belongs to the segment in which it completes.
+func (g *Generator) TakeSegment() *Segment {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	s := g.current
@@ -183,7 +183,7 @@ func (g *Generator) Cut() *Segment {
 func (g *Generator) Stop() *Segment {
 	g.cancel()
 	g.done.Wait()
-	return g.Cut()
+	return g.TakeSegment()
 }
 
 // Add merges another segment into s.

@@ -89,7 +89,7 @@ func TestHalfOfTheClientsKeepTheirConnection(t *testing.T) {
 		TLSAddress: server.Listener.Addr().String(), Rate: 200, Workers: 2, Timeout: time.Minute,
 		URL: func(int64) string { return "https://a.test/" },
 		OnResponse: func(response Response) {
-			if response.Fresh {
+			if response.UsedNewConnection {
 				fresh.Add(1)
 			} else {
 				kept.Add(1)

@@ -24,24 +24,24 @@ type options struct {
 	proxies     []string
 	workers     []int
 	connections int // the proxy's capacity, for client and backend connections together
-	// arrivals is the flood's rate of new connections per second. It must be low enough that connections run out, not CPU time.
+	// arrivalsPerSecond is the flood's rate of new connections per second. It must be low enough that connections run out, not CPU time.
 	// The clients share the machine with the proxy, so each TLS handshake costs CPU twice.
-	arrivals int
+	arrivalsPerSecond int
 
 	// These are the durations of the measurements without and with a flood. A flood's time starts once all of its clients have arrived.
-	quiet, flood, haproxyFlood time.Duration
-	queuedRequests             int
+	quietDuration, floodDuration, haproxyFloodDuration time.Duration
+	queuedRequests                                     int
 }
 
 func main() {
 	opts := options{
 		workers: []int{1, 32}, connections: 4096, queuedRequests: 600,
-		quiet: 10 * time.Second, flood: time.Minute, haproxyFlood: 3 * time.Second,
+		quietDuration: 10 * time.Second, floodDuration: time.Minute, haproxyFloodDuration: 3 * time.Second,
 	}
 	if stage.Quick() {
 		opts = options{
 			workers: []int{4}, connections: 1024, queuedRequests: 300,
-			quiet: 3 * time.Second, flood: 3 * time.Second, haproxyFlood: time.Second,
+			quietDuration: 3 * time.Second, floodDuration: 3 * time.Second, haproxyFloodDuration: time.Second,
 		}
 	}
 	opts.protocols = []flood.Protocol{flood.HTTP1, flood.TLS, flood.HTTP2}
@@ -54,8 +54,8 @@ func main() {
 			flags.Func("proxy", "measure only this proxy, such as headgate", keepOnly(&opts.proxies))
 			flags.Func("workers", "measure only this number of workers", keepOnly(&opts.workers))
 			flags.IntVar(&opts.connections, "connections", opts.connections, "capacity of each proxy")
-			flags.IntVar(&opts.arrivals, "arrivals", 512, "connections that a flood asks for each second; three times as many without TLS")
-			flags.DurationVar(&opts.flood, "flood", opts.flood, "`duration` of each overload of headgate")
+			flags.IntVar(&opts.arrivalsPerSecond, "arrivals", 512, "connections that a flood asks for each second; three times as many without TLS")
+			flags.DurationVar(&opts.floodDuration, "flood", opts.floodDuration, "`duration` of each overload of headgate")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
 			r, err := measure(ctx, opts)
@@ -100,7 +100,7 @@ func report(ctx context.Context, out io.Writer, opts options, r result) error {
 		Versions: stage.Versions(ctx, []string{opts.headgate, "version"}, []string{"nginx", "-v"}, []string{"haproxy", "-v"}),
 		Notes: []string{
 			fmt.Sprintf("each proxy has %d connections and is offered twice that, at %d a second with TLS: headgate for %s, HAProxy for %s",
-				opts.connections, opts.arrivals, opts.flood, opts.haproxyFlood),
+				opts.connections, opts.arrivalsPerSecond, opts.floodDuration, opts.haproxyFloodDuration),
 			"budgets: the neighbour gets 99.9 % and at most twice its quiet p99; no cut WebSocket, VIP move or reload",
 		},
 	}

@@ -61,7 +61,7 @@ type floodRow struct {
 }
 
 func measure(ctx context.Context, opts options) (r result, err error) {
-	if opts.arrivals < 1 || opts.connections < 1 || opts.flood < time.Second {
+	if opts.arrivalsPerSecond < 1 || opts.connections < 1 || opts.floodDuration < time.Second {
 		return r, errors.New("-arrivals and -connections must be positive, and -flood at least 1s")
 	}
 	if err := product.Use(opts.headgate); err != nil { // tells the test kit which binary to start
@@ -117,7 +117,7 @@ func growFileTable(files int) error {
 func (b *bench) runInto(r *result) func(testing.TB) {
 	return func(t testing.TB) {
 		b.lab = hosts.New(t)
-		localIP := b.lab.Address(hosts.Ours).String() // The backends run in this process.
+		localIP := b.lab.Address(hosts.TestProcessIP).String() // The backends run in this process.
 		b.site = flood.NewSite(t, localIP)
 		b.pod = newSlowPod(t, localIP)
 		if b.proxy == headgateName {
@@ -132,7 +132,7 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 			r.Queues = append(r.Queues, b.measureQueue(t))
 		}
 		runtime.GC()
-		_, quietP99 := b.measureNeighbour(t, min(b.opts.quiet, b.floodDuration()))
+		_, quietP99 := b.measureNeighbour(t, min(b.opts.quietDuration, b.floodDuration()))
 		// The hung Service comes last, because HAProxy keeps its requests after their clients have left.
 		for _, overload := range []string{slowClients, hungService} {
 			row := b.measureFlood(t, overload)
@@ -145,9 +145,9 @@ func (b *bench) runInto(r *result) func(testing.TB) {
 
 func (b *bench) floodDuration() time.Duration {
 	if b.proxy == headgateName {
-		return b.opts.flood
+		return b.opts.floodDuration
 	}
-	return b.opts.haproxyFlood
+	return b.opts.haproxyFloodDuration
 }
 
 // client returns the client for the flood. Its source IP differs from the neighbour's.
@@ -245,7 +245,7 @@ func (b *bench) measureFlood(t testing.TB, overload string) floodRow {
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
 	// buildUp is the time until all clients have arrived. A rejected client retries after the same time, which keeps the rate steady.
-	buildUp := time.Duration(2*b.opts.connections) * time.Second / time.Duration(b.opts.arrivals)
+	buildUp := time.Duration(2*b.opts.connections) * time.Second / time.Duration(b.opts.arrivalsPerSecond)
 	if b.protocol == flood.HTTP1 {
 		buildUp /= 3 // Without TLS handshakes, the CPU allows a faster rate.
 	}

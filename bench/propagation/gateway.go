@@ -75,15 +75,15 @@ func measureGateway(ctx context.Context, s *stage.Stage, opts options) ([]layout
 		return nil, err
 	}
 	const ingressAddress = "127.0.0.1:8001" // keeps the listener for Ingresses off the Gateway's port
-	b, err := startTestbed(ctx, s, opts, c, ingressAddress, opts.gateway.routes)
+	bed, err := startTestbed(ctx, s, opts, c, ingressAddress, opts.gateway.routes)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = closeAll(b.probes) }() // The probes are one connection to each nginx worker.
+	defer func() { _ = closeAll(bed.probes) }() // The probes are one connection to each nginx worker.
 	var all []layoutResults
 	for _, l := range layouts() {
 		results := layoutResults{layout: l}
-		if err := b.measureLayout(ctx, &results); err != nil {
+		if err := bed.measureLayout(ctx, &results); err != nil {
 			return nil, fmt.Errorf("%s: %w", l.title, err)
 		}
 		all = append(all, results)
@@ -152,19 +152,19 @@ func (t *testbed) switchRouteBackend(ctx context.Context, target string) (change
 
 // measureChurn adds many routes and removes them again, as fast as the API server allows.
 func (t *testbed) measureChurn(ctx context.Context, results *layoutResults) error {
-	p := t.opts.gateway
+	opts := t.opts.gateway
 	stopTraffic := t.startRouteTraffic(ctx, results, churnRate)
 	defer stopTraffic()
 	start := time.Now()
-	if err := errors.Join(t.cluster.createRoutes(ctx, p.routes, p.churned), t.awaitRoutes(ctx, p.routes+p.churned)); err != nil {
+	if err := errors.Join(t.cluster.createRoutes(ctx, opts.routes, opts.churned), t.awaitRoutes(ctx, opts.routes+opts.churned)); err != nil {
 		return err
 	}
 	results.attach = time.Since(start)
 	start = time.Now()
-	err := cluster.ForEachParallel(ctx, p.churned, func(ctx context.Context, i int) error {
-		return t.cluster.RemoveRoute(ctx, routeName(p.routes+i))
+	err := cluster.ForEachParallel(ctx, opts.churned, func(ctx context.Context, i int) error {
+		return t.cluster.RemoveRoute(ctx, routeName(opts.routes+i))
 	})
-	err = errors.Join(err, t.awaitRoutes(ctx, p.routes))
+	err = errors.Join(err, t.awaitRoutes(ctx, opts.routes))
 	results.detach = time.Since(start)
 	return err
 }
@@ -175,11 +175,11 @@ func (t *testbed) startRouteTraffic(ctx context.Context, results *layoutResults,
 		return "http://" + fmt.Sprintf(results.targetFormat, routeName(int(n)%t.opts.gateway.routes))
 	}})
 	return func() {
-		seen := g.Stop()
-		results.requests += int64(seen.Requests)
-		results.failed += int64(seen.Failed)
-		if results.firstErr == nil && seen.Failed > 0 {
-			results.firstErr = errors.New(seen.FirstFailure)
+		stats := g.Stop()
+		results.requests += int64(stats.Requests)
+		results.failed += int64(stats.Failed)
+		if results.firstErr == nil && stats.Failed > 0 {
+			results.firstErr = errors.New(stats.FirstFailure)
 		}
 	}
 }

@@ -42,24 +42,24 @@ func reportGateway(ctx context.Context, out io.Writer, opts options, all []layou
 	}
 	var table figure.Table
 	table.Row("routes", "changed route", "min ms", "p50", "p99", "max", "API answer p50", "after it p50/p99", "budget", "events", "errors")
-	var lines string
+	var churnLines string
 	for _, results := range all {
 		table.Row(tableRow(summary.Routes, results.title, results.changed)...)
 		summary.Changed[results.key] = percentilesOf(results.changed.served)
 		summary.API[results.key] = percentilesOf(results.changed.api)
 		summary.Requests += results.requests
 		summary.Reloads += results.reloads
-		summary.Errors += results.changed.errors + int(results.failed)
-		lines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
+		summary.Errors += results.changed.failedChanges + int(results.failed)
+		churnLines += fmt.Sprintf("\n%s: %d more attached in %.1f s and detached in %.1f s; %d reloads, %d requests of which %d failed",
 			results.title, summary.Churned, results.attach.Seconds(), results.detach.Seconds(), results.reloads, results.requests, results.failed)
 		if results.firstErr != nil {
-			lines += fmt.Sprintf("; first error: %v", results.firstErr)
+			churnLines += fmt.Sprintf("; first error: %v", results.firstErr)
 		}
 	}
 	if err := errors.Join(summary.includeCPUReport(out, opts.gateway.cpuReportFile), heading.Write(out), table.Write(out)); err != nil {
 		return err
 	}
-	_, err := io.WriteString(out, lines+"\n\n")
+	_, err := io.WriteString(out, churnLines+"\n\n")
 	return errors.Join(err, figure.Result(out, summary))
 }
 

@@ -43,12 +43,14 @@ type measurements struct {
 
 // series holds the timings for one kind of change. A change that failed is only counted in errors.
 type series struct {
-	served []time.Duration // from the write until all nginx workers serve the change
-	api    []time.Duration // from the write until the API server responds
-	errors int
+	served        []time.Duration // from the write until all nginx workers serve the change
+	api           []time.Duration // from the write until the API server responds
+	failedChanges int
 }
 
-func (m measurements) errors() int { return m.endpoint.errors + m.ingress.errors + int(m.failed) }
+func (m measurements) errorCount() int {
+	return m.endpoint.failedChanges + m.ingress.failedChanges + int(m.failed)
+}
 
 // testbed is a running API server and gateway.
 type testbed struct {
@@ -203,7 +205,7 @@ func (t *testbed) timeChanges(
 		case timing.writeErr != nil:
 			return timings, timing.writeErr
 		case err != nil: // The gateway has not served the change correctly. Count that, and go on.
-			timings.errors++
+			timings.failedChanges++
 			if results.firstErr == nil {
 				results.firstErr = err
 			}

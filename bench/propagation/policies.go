@@ -48,31 +48,31 @@ func measurePolicies(ctx context.Context, s *stage.Stage, opts options) ([]polic
 		return nil, err
 	}
 	expectedRoutes := (policyCount + 1) * cluster.PathsPerIngress
-	b, err := startTestbed(ctx, s, opts, c, address, expectedRoutes)
+	bed, err := startTestbed(ctx, s, opts, c, address, expectedRoutes)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { _ = closeAll(b.probes) }()
-	before, err := b.gateway.Status(ctx)
+	defer func() { _ = closeAll(bed.probes) }()
+	before, err := bed.gateway.Status(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var results policyMeasurements
-	stop := b.startBackgroundTraffic(ctx, &results.measurements)
+	stopTraffic := bed.startBackgroundTraffic(ctx, &results.measurements)
 	// Turn maintenance mode on and off in policy 0.
-	results.policy, err = b.timeChanges(ctx, &results.measurements,
-		b.toggleAccess(0, http.StatusServiceUnavailable, `"maintenance": {}`, `"maintenance": null`,
+	results.policy, err = bed.timeChanges(ctx, &results.measurements,
+		bed.toggleAccess(0, http.StatusServiceUnavailable, `"maintenance": {}`, `"maintenance": null`,
 			func(ctx context.Context, patch string) error { return c.PatchPolicy(ctx, "p0", patch) }))
 	if err == nil {
 		// In the Secret of policy 1, replace the first consumer's key with an unused key, and restore it.
 		unusedKey, originalKey := consumerKey(1, consumersPerSecret), consumerKey(1, 0)
-		results.consumer, err = b.timeChanges(ctx, &results.measurements,
-			b.toggleAccess(1, http.StatusUnauthorized, unusedKey, originalKey, func(ctx context.Context, key string) error {
+		results.consumer, err = bed.timeChanges(ctx, &results.measurements,
+			bed.toggleAccess(1, http.StatusUnauthorized, unusedKey, originalKey, func(ctx context.Context, key string) error {
 				return c.PatchSecret(ctx, "keys1", "c0", key)
 			}))
 	}
-	stop()
-	after, statusErr := b.gateway.Status(ctx)
+	stopTraffic()
+	after, statusErr := bed.gateway.Status(ctx)
 	results.reloads = edge.Reloads(after) - edge.Reloads(before)
 	return []policyMeasurements{results}, errors.Join(err, statusErr)
 }
@@ -155,6 +155,6 @@ func reportPolicies(ctx context.Context, out io.Writer, opts options, all []poli
 	return errors.Join(err, figure.Result(out, policyResult{
 		Policies: policyCount, Consumers: secretCount * consumersPerSecret, Policy: percentilesOf(results.policy.served),
 		Consumer: percentilesOf(results.consumer.served),
-		Reloads:  results.reloads, Errors: results.policy.errors + results.consumer.errors + int(results.failed),
+		Reloads:  results.reloads, Errors: results.policy.failedChanges + results.consumer.failedChanges + int(results.failed),
 	}))
 }

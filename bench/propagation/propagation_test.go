@@ -82,7 +82,7 @@ func TestResultKeys(t *testing.T) {
 // API server took 1 ms, and meets it if the API server took 13 ms.
 func TestTableRowMarksAMissedBudget(t *testing.T) {
 	// The series has two changes: one that was served after 21 ms, and one that failed.
-	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, errors: 1}
+	s := series{served: []time.Duration{21 * time.Millisecond}, api: []time.Duration{time.Millisecond}, failedChanges: 1}
 	line := strings.Join(tableRow(10000, "endpoint change", s), "|")
 	// The cells are: routes, kind, min, p50, p99, max, API time, p50 / p99 after that, budget, changes, errors.
 	if want := "10000|endpoint change|21.0|21.0|21.0|21.0|1.0|20.0 / 20.0|8 / 50 MISSED|2|1"; line != want {

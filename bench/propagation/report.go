@@ -68,7 +68,7 @@ func report(ctx context.Context, out io.Writer, opts options, all []measurements
 		summary.EndpointAfter = percentilesOf(results.endpoint.afterResponse())
 		summary.IngressAfter = percentilesOf(results.ingress.afterResponse())
 		summary.Reloads += results.reloads
-		summary.Errors += results.errors()
+		summary.Errors += results.errorCount()
 	}
 	if err := table.Write(out); err != nil {
 		return err
@@ -116,6 +116,6 @@ func tableRowWithBudget(routes int, kind string, s series, maxP50, maxP99 float6
 		fmt.Sprint(routes), kind, number(fastest), number(total.P50), number(total.P99), number(slowest),
 		number(percentilesOf(s.api).P50),
 		number(after.P50) + " / " + number(after.P99), limit,
-		fmt.Sprint(len(s.served) + s.errors), fmt.Sprint(s.errors),
+		fmt.Sprint(len(s.served) + s.failedChanges), fmt.Sprint(s.failedChanges),
 	}
 }

@@ -52,11 +52,11 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	for _, e := range results.events {
 		const decimals = 1
 		const maxQuantile = 1.0
-		s := figure.SpreadOf(e.seconds).Rounded(decimals)
+		reaction := figure.SpreadOf(e.seconds).Rounded(decimals)
 		slowest := figure.Milliseconds(e.traffic.Latency(maxQuantile))
-		table.Row(e.name, fmt.Sprint(s.Min), fmt.Sprint(s.Median), fmt.Sprint(s.Max),
+		table.Row(e.name, fmt.Sprint(reaction.Min), fmt.Sprint(reaction.Median), fmt.Sprint(reaction.Max),
 			fmt.Sprint(e.traffic.Requests), fmt.Sprint(e.traffic.Failed), fmt.Sprintf("%.0f", slowest), e.traffic.FirstFailure)
-		result[e.key] = map[string]any{"seconds": s, "failed": e.traffic.Failed, "slowestMs": slowest}
+		result[e.key] = map[string]any{"seconds": reaction, "failed": e.traffic.Failed, "slowestMs": slowest}
 	}
 	if err := table.Write(out); err != nil {
 		return err

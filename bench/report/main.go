@@ -56,17 +56,17 @@ func splitNames(list string) []string {
 // measureAndPublish runs the benchmarks and writes results.json. It omits the benchmarks in skip, and reuses the previously published
 // results for those in keep.
 func measureAndPublish(ctx context.Context, skip, keep []string, timeLimit time.Duration) error {
-	here, err := currentOrigin(ctx) // the commit and the machine of this run
+	runOrigin, err := currentOrigin(ctx) // the commit and the machine of this run
 	if err != nil {
 		return err
 	}
-	r := runner{folder: workFolder, origin: here, skip: skip, timeLimit: timeLimit, progress: os.Stdout}
+	r := runner{folder: workFolder, origin: runOrigin, skip: skip, timeLimit: timeLimit, progress: os.Stdout}
 	if len(keep) > 0 {
 		var published results
 		if err := readJSON(publishedFile, &published); err != nil {
 			return err
 		}
-		if r.kept, err = published.keep(keep, here); err != nil {
+		if r.kept, err = published.selectForReuse(keep, runOrigin); err != nil {
 			return err
 		}
 	}

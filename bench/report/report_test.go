@@ -154,12 +154,12 @@ func TestThePageNamesResultsThatWereKept(t *testing.T) {
 	r.timeLimit = 0
 	earlierRun := origin{Commit: "older", Machine: "Xeon", MachineHash: "02"}
 	published := results{{Name: "rollout", Origin: earlierRun, Figures: map[string]any{"errors": 0.0, "requests": 777.0}}}
-	_, err := published.keep([]string{"rollout"}, origin{Machine: "EPYC"})
+	_, err := published.selectForReuse([]string{"rollout"}, origin{Machine: "EPYC"})
 	wantError(t, err, "another type of machine")
-	_, err = published.keep([]string{"typo"}, r.origin)
+	_, err = published.selectForReuse([]string{"typo"}, r.origin)
 	wantError(t, err, `"typo"`)
 
-	if r.kept, err = published.keep([]string{"rollout"}, r.origin); err != nil {
+	if r.kept, err = published.selectForReuse([]string{"rollout"}, r.origin); err != nil {
 		t.Fatal(err)
 	}
 	all, err := r.runAll(t.Context(), plan())

@@ -60,15 +60,15 @@ func (all results) Measured() results {
 	return slices.DeleteFunc(slices.Clone(all), func(r result) bool { return r.Kept })
 }
 
-// keep returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
+// selectForReuse returns the named results with Kept set, for reuse in a new run. They must come from the same type of machine.
 // The user lists the names in the variable KEEP, so that these benchmarks need not run again.
-func (all results) keep(names []string, here origin) (kept results, err error) {
+func (all results) selectForReuse(names []string, current origin) (kept results, err error) {
 	for _, name := range names {
 		r, err := all.byName(name)
 		if err != nil {
 			return nil, fmt.Errorf("%w; remove it from KEEP", err)
 		}
-		if r.Origin.Machine != here.Machine {
+		if r.Origin.Machine != current.Machine {
 			return nil, fmt.Errorf("%s was measured on another type of machine (%s); remove it from KEEP", name, r.Origin.Machine)
 		}
 		r.Kept = true

@@ -48,7 +48,7 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 	if err != nil {
 		return nil, err
 	}
-	limited, cancel := context.WithTimeout(ctx, r.timeLimit)
+	timeLimitCtx, cancel := context.WithTimeout(ctx, r.timeLimit)
 	defer cancel()
 	var all results
 	var failed []string
@@ -67,11 +67,11 @@ func (r runner) runAll(ctx context.Context, plan []benchmark) (results, error) {
 			all = append(all, earlier)
 			continue
 		}
-		measured, err := r.run(limited, b)
+		measured, err := r.run(timeLimitCtx, b)
 		switch {
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("interrupted during %s; run the same command to continue: %w", b.name, ctx.Err())
-		case err != nil && limited.Err() != nil:
+		case err != nil && timeLimitCtx.Err() != nil:
 			r.logProgress(b, "is left out, because the time is up; run the same command again to add it")
 			all = append(all, skipped)
 		case err != nil:

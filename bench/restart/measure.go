@@ -29,16 +29,16 @@ const (
 // eventResult holds the request statistics for one kind of event, with one segment per repetition. A load.Segment holds the
 // results of the requests that completed during one period of time.
 type eventResult struct {
-	key, title string
-	segments   []*load.Segment
+	key, title  string
+	repetitions []*load.Segment
 }
 
 // testbed is a running gateway that reads its Kubernetes objects from a folder.
 type testbed struct {
-	opts    options
-	gateway *edge.Gateway
-	folder  string
-	routes  int // number of routes that the gateway should serve
+	opts        options
+	gateway     *edge.Gateway
+	manifestDir string
+	wantRoutes  int // number of routes that the gateway should serve
 }
 
 // event is a disruption whose effect on clients is measured.
@@ -71,7 +71,7 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]*eventResult,
 	if err := cluster.ServeBackends(serversCtx, servers); err != nil {
 		return nil, err
 	}
-	b, err := setUp(ctx, s, opts)
+	bed, err := setUp(ctx, s, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -80,15 +80,15 @@ func measure(ctx context.Context, s *stage.Stage, opts options) ([]*eventResult,
 	})
 	defer generator.Stop()
 	var all []*eventResult
-	for _, e := range b.events() {
+	for _, e := range bed.events() {
 		result := &eventResult{key: e.key, title: e.title}
 		all = append(all, result)
 		for range opts.repeats {
-			segment, err := b.measureEvent(ctx, generator, e)
+			segment, err := bed.measureEvent(ctx, generator, e)
 			if err != nil {
 				return nil, fmt.Errorf("%s: %w", e.title, err)
 			}
-			result.segments = append(result.segments, segment)
+			result.repetitions = append(result.repetitions, segment)
 		}
 	}
 	return all, nil
@@ -99,31 +99,31 @@ func setUp(ctx context.Context, s *stage.Stage, opts options) (*testbed, error) 
 	if err != nil {
 		return nil, err
 	}
-	b := &testbed{opts: opts, folder: folder, routes: hostCount}
-	if err := b.writeManifest("site.yaml", initialManifests()); err != nil {
+	bed := &testbed{opts: opts, manifestDir: folder, wantRoutes: hostCount}
+	if err := bed.writeManifest("site.yaml", initialManifests()); err != nil {
 		return nil, err
 	}
-	b.gateway, err = edge.Start(ctx, s, edge.Config{
+	bed.gateway, err = edge.Start(ctx, s, edge.Config{
 		Name: "edge", Binary: opts.headgate, Manifests: folder, HTTP: address, HTTPS: "127.0.0.1:8443",
 		Workers: runtime.NumCPU(), KeepProxy: true, // nginx keeps running when the daemon exits, as in production
-	}, b.checkAllRoutesServed)
-	return b, err
+	}, bed.checkAllRoutesServed)
+	return bed, err
 }
 
 func (t *testbed) checkAllRoutesServed(status admin.Status) error {
-	if status.Counts.Routes != t.routes || len(status.Problems) > 0 || status.Revision.Applied != status.Revision.Desired {
-		return fmt.Errorf("%d of %d routes, problems: %v", status.Counts.Routes, t.routes, status.Problems)
+	if status.Counts.Routes != t.wantRoutes || len(status.Problems) > 0 || status.Revision.Applied != status.Revision.Desired {
+		return fmt.Errorf("%d of %d routes, problems: %v", status.Counts.Routes, t.wantRoutes, status.Problems)
 	}
 	return nil
 }
 
 // writeManifest writes a manifest atomically, so that the daemon never reads a partial file.
 func (t *testbed) writeManifest(name, text string) error {
-	temp := filepath.Join(t.folder, "."+name)
+	temp := filepath.Join(t.manifestDir, "."+name)
 	if err := os.WriteFile(temp, []byte(text), 0o600); err != nil {
 		return fmt.Errorf("write a manifest: %w", err)
 	}
-	if err := os.Rename(temp, filepath.Join(t.folder, name)); err != nil {
+	if err := os.Rename(temp, filepath.Join(t.manifestDir, name)); err != nil {
 		return fmt.Errorf("write a manifest: %w", err)
 	}
 	return nil
@@ -132,7 +132,7 @@ func (t *testbed) writeManifest(name, text string) error {
 // measureEvent triggers an event, and returns the request statistics from shortly before it until a while after the recovery.
 func (t *testbed) measureEvent(ctx context.Context, generator *load.Generator, e event) (*load.Segment, error) {
 	const leadTime = 200 * time.Millisecond
-	generator.Cut() // Cut returns the current segment and begins a new one. This call discards the earlier requests.
+	generator.TakeSegment() // Cut returns the current segment and begins a new one. This call discards the earlier requests.
 	if err := stage.Wait(ctx, leadTime); err != nil {
 		return nil, err
 	}
@@ -145,7 +145,7 @@ func (t *testbed) measureEvent(ctx context.Context, generator *load.Generator, e
 	if err := stage.Wait(ctx, t.opts.observeAfter); err != nil {
 		return nil, err
 	}
-	return generator.Cut(), nil
+	return generator.TakeSegment(), nil
 }
 
 // nginxPIDs returns the process IDs of the nginx master and of its workers.
@@ -216,8 +216,8 @@ func (t *testbed) triggerReload(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	addedIngresses := t.routes - hostCount
-	t.routes++
+	addedIngresses := t.wantRoutes - hostCount
+	t.wantRoutes++
 	if err := t.writeManifest(fmt.Sprintf("more-%d.yaml", addedIngresses), ingressThatForcesReload(addedIngresses)); err != nil {
 		return err
 	}

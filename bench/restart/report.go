@@ -35,23 +35,23 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 	}
 	var table figure.Table
 	table.Row("event", "requests", "failed", "gap ms min", "median", "max", "p99 ms", "max ms", "first failure")
-	result := map[string]impact{}
+	impactByEvent := map[string]impact{}
 	for _, event := range all {
 		// A load.Segment holds the request statistics of one repetition. Add them up, and collect the longest gap of each.
-		sum := &load.Segment{}
+		total := &load.Segment{}
 		var gaps []float64
-		for _, s := range event.segments {
+		for _, s := range event.repetitions {
 			gaps = append(gaps, figure.Milliseconds(s.Gap()))
-			sum.Add(s)
+			total.Add(s)
 		}
 		spread := figure.SpreadOf(gaps).Rounded(1) // minimum, median and maximum, with one decimal
 		if event.key != "" {                       // An event without a key appears only in the table.
-			result[event.key] = impact{Failed: sum.Failed, GapMs: spread.Max}
+			impactByEvent[event.key] = impact{Failed: total.Failed, GapMs: spread.Max}
 		}
 		number := func(v float64) string { return fmt.Sprintf("%.1f", v) }
 		ms := func(d time.Duration) string { return number(figure.Milliseconds(d)) }
-		table.Row(event.title, fmt.Sprint(sum.Requests), fmt.Sprint(sum.Failed), number(spread.Min), number(spread.Median), number(spread.Max),
-			ms(sum.Latency(0.99)), ms(sum.Latency(1)), sum.FirstFailure)
+		table.Row(event.title, fmt.Sprint(total.Requests), fmt.Sprint(total.Failed), number(spread.Min), number(spread.Median), number(spread.Max),
+			ms(total.Latency(0.99)), ms(total.Latency(1)), total.FirstFailure)
 	}
 	if err := table.Write(out); err != nil {
 		return err
@@ -59,5 +59,5 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 	if _, err := io.WriteString(out, "\n"); err != nil {
 		return err
 	}
-	return figure.Result(out, result)
+	return figure.Result(out, impactByEvent)
 }

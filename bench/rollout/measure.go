@@ -78,14 +78,16 @@ func rollOutUnderLoad(ctx context.Context, c *cluster.Cluster, gateway *edge.Gat
 	}
 	generator := load.Start(ctx, load.Config{
 		Address: address, Rate: opts.rate, URL: func(int64) string { return "http://" + appName + ".test/" },
-		IsSuccess: func(a load.Response) bool { return a.Status == 200 && strings.HasPrefix(a.Body, imagePrefix) },
+		IsSuccess: func(response load.Response) bool {
+			return response.Status == 200 && strings.HasPrefix(response.Body, imagePrefix)
+		},
 	})
 	results := measurements{}
 	for results.Requests < opts.requests && err == nil {
 		results.rollouts++
 		imageVersion := results.rollouts + 1 // The Deployment was created with version 1.
 		err = rollOut(ctx, c, opts, imageVersion)
-		results.Add(generator.Cut()) // the statistics since the previous call
+		results.Add(generator.TakeSegment()) // the statistics since the previous call
 	}
 	results.Add(generator.Stop())
 	if err != nil {

@@ -108,10 +108,10 @@ func measureSite(ctx context.Context, s *stage.Stage, opts options, siteShape sh
 // measureSize starts a new gateway, and runs the steps at the cluster's current size.
 func measureSize(ctx context.Context, s *stage.Stage, opts options, site *growingCluster, steps []step) (measurements, error) {
 	results := measurements{
-		ingresses: site.ingresses, routes: site.ingresses * cluster.PathsPerIngress, endpoints: site.serviceCount() * endpointsPerService,
+		ingresses: site.ingressCount, routes: site.ingressCount * cluster.PathsPerIngress, endpoints: site.serviceCount() * endpointsPerService,
 	}
 	gateway, err := edge.New(s, edge.Config{
-		Name: fmt.Sprintf("edge%d-%d", site.perService, site.ingresses), Binary: opts.headgate, Kubeconfig: site.Kubeconfig,
+		Name: fmt.Sprintf("edge%d-%d", site.perService, site.ingressCount), Binary: opts.headgate, Kubeconfig: site.Kubeconfig,
 		HTTP: httpAddress, HTTPS: httpsAddress, Workers: 1, KeepProxy: true, ReadyTimeout: readyTimeout,
 	})
 	if err != nil {
@@ -156,8 +156,8 @@ func servesRoutes(routes int) func(admin.Status) error {
 
 // warmUpAllHosts uses every hostname and certificate once, so that the nginx worker has decoded and parsed them all.
 func warmUpAllHosts(ctx context.Context, _ *edge.Gateway, site *growingCluster, _ options, results *measurements) error {
-	results.certificates = (site.ingresses + site.perCertificate - 1) / site.perCertificate // rounded up
-	return warmUpHosts(ctx, site, site.ingresses)
+	results.certificates = (site.ingressCount + site.perCertificate - 1) / site.perCertificate // rounded up
+	return warmUpHosts(ctx, site, site.ingressCount)
 }
 
 // warmUpHosts sends a request to each of the first hostCount hostnames, and makes a TLS handshake if the hostname has a certificate.

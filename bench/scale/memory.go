@@ -43,7 +43,7 @@ func measureMemory(ctx context.Context, gateway *edge.Gateway, site *growingClus
 func measureMemoryWithFewHosts(
 	ctx context.Context, gateway *edge.Gateway, site *growingCluster, _ options, results *measurements,
 ) (err error) {
-	if site.ingresses <= fewHosts {
+	if site.ingressCount <= fewHosts {
 		results.workerWithFewHosts = results.worker
 		return nil
 	}
@@ -83,8 +83,8 @@ func workerMemoryAfterScrapes(ctx context.Context, gateway *edge.Gateway, site *
 		if err != nil {
 			return stage.Memory{}, err
 		}
-		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < site.ingresses {
-			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingresses)
+		if hosts := bytes.Count(text, []byte("\nheadgate_proxy_requests_total{")); hosts < site.ingressCount {
+			return stage.Memory{}, fmt.Errorf("a scrape has only %d of %d hosts", hosts, site.ingressCount)
 		}
 	}
 	worker, err := onlyWorker(ctx, gateway)

@@ -39,7 +39,7 @@ func costRows() []row {
 		{"without its binary, MiB", "daemon_anonymous_mib", func(f measurements) float64 { return mib(f.daemonAnonymous) }, 220},
 		{"shared, MiB", "proxy_shared_mib", func(f measurements) float64 { return mib(f.worker.Zones + f.worker.Common) }, 64},
 		{"of it nginx's zones, MiB", "proxy_zones_mib", func(f measurements) float64 { return mib(f.worker.Zones) }, noBudget},
-		{"worker, MiB", "worker_rss_mib", func(f measurements) float64 { return mib(f.worker.Own) }, 55},
+		{"worker, MiB", "worker_rss_mib", func(f measurements) float64 { return mib(f.worker.PrivateBytes) }, 55},
 		{"first load, ms", "first_load_ms", func(f measurements) float64 { return ms(f.firstLoad) }, noBudget},
 		{"its push, ms", "push_ms", func(f measurements) float64 { return ms(f.push) }, noBudget},
 		{"build, ms", "build_ms", func(f measurements) float64 { return ms(f.build) }, noBudget},
@@ -59,7 +59,7 @@ func stallRow(name, key string, value func(measurements) float64) row {
 
 func usualRows() []row {
 	return append(costRows(),
-		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f measurements) float64 { return mib(f.workerWithFewHosts.Own) }, 35},
+		row{"worker with 500 hosts, MiB", "worker_500_mib", func(f measurements) float64 { return mib(f.workerWithFewHosts.PrivateBytes) }, 35},
 		stallRow("stall", "stall_ms", func(f measurements) float64 { return f.churnStalls.CPUMs }),
 	)
 }
@@ -132,7 +132,7 @@ func growth(r row, sizes []measurements) float64 {
 	return figure.Round(r.value(sizes[len(sizes)-1])/r.value(sizes[0]), 1)
 }
 
-func writeTable(out io.Writer, site string, rows []row, sizes []measurements) error {
+func writeTable(out io.Writer, partName string, rows []row, sizes []measurements) error {
 	if len(sizes) == 0 {
 		return nil
 	}
@@ -145,7 +145,7 @@ func writeTable(out io.Writer, site string, rows []row, sizes []measurements) er
 		table.Row(append(cells, fmt.Sprintf("× %.1f", growth(r, sizes)), budgetCell)...)
 	}
 	// The first three rows describe the sizes, and serve as the table's header.
-	addRow(row{name: site + ": routes", value: func(f measurements) float64 { return float64(f.routes) }}, "budget")
+	addRow(row{name: partName + ": routes", value: func(f measurements) float64 { return float64(f.routes) }}, "budget")
 	addRow(row{name: "endpoints", value: func(f measurements) float64 { return float64(f.endpoints) }}, "")
 	addRow(row{name: "certificates", value: func(f measurements) float64 { return float64(f.certificates) }}, "")
 	for _, r := range rows {

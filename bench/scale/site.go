@@ -27,8 +27,8 @@ type shape struct{ perService, perCertificate int }
 type growingCluster struct {
 	*cluster.Cluster
 	shape
-	ingresses  int // current number of Ingresses
-	generation int // incremented to change endpoints; see endpointsOf
+	ingressCount int // current number of Ingresses
+	generation   int // incremented to change endpoints; see endpointsOf
 }
 
 func ingressName(i int) string { return fmt.Sprintf("h%d", i) }
@@ -37,12 +37,12 @@ func serviceName(i int) string { return fmt.Sprintf("s%d", i) }
 
 func (c *growingCluster) hasCertificate(i int) bool { return i%c.perCertificate == 0 }
 
-func (c *growingCluster) serviceCount() int { return c.ingresses / c.perService }
+func (c *growingCluster) serviceCount() int { return c.ingressCount / c.perService }
 
 // growTo adds Ingresses until the cluster has the given number.
 func (c *growingCluster) growTo(ctx context.Context, ingresses int) error {
-	from := c.ingresses
-	c.ingresses = ingresses
+	from := c.ingressCount
+	c.ingressCount = ingresses
 	return cluster.ForEachParallel(ctx, ingresses-from, func(ctx context.Context, i int) error {
 		return c.addIngress(ctx, from+i)
 	})

@@ -26,7 +26,7 @@ func measureStallsDuringChurn(ctx context.Context, gateway *edge.Gateway, site *
 func measureStallsUnderLoad(ctx context.Context, gateway *edge.Gateway, site *growingCluster, opts options, results *measurements) error {
 	requests := load.Start(ctx, load.Config{
 		Address: httpAddress, Rate: requestsPerSecond, Workers: 4,
-		URL: func(n int64) string { return "http://" + ingressName(int(n)%site.ingresses) + ".test/api" },
+		URL: func(n int64) string { return "http://" + ingressName(int(n)%site.ingressCount) + ".test/api" },
 	})
 	// The three phases run one after the other. A phase that fails does not stop the later ones.
 	err := errors.Join(

@@ -46,10 +46,10 @@ func (s *clientStats) record(t testing.TB, err error) {
 
 // clients is the mixed traffic of the soak test: HTTP, HTTPS, HTTP/2, forwarded TCP and WebSockets.
 type clients struct {
-	stats      []*clientStats
-	generators []*load.Generator
-	cancel     context.CancelFunc
-	sockets    sync.WaitGroup
+	stats          []*clientStats
+	generators     []*load.Generator
+	cancel         context.CancelFunc
+	webSocketLoops sync.WaitGroup
 }
 
 // startClients starts the traffic to a pair of gateway hosts that serve the applications of a site. rateFactor scales all request rates.
@@ -71,7 +71,7 @@ func startClients(t testing.TB, p *pair, s *site, rateFactor float64) *clients {
 	} {
 		stats := c.addStats(kind.name)
 		config := load.Config{
-			Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(p.client), Timeout: waitTimeout,
+			Address: vipAddress(kind.port), TLSAddress: vipAddress(kind.port), Dial: dialFrom(p.clientNamespace), Timeout: waitTimeout,
 			Rate: kind.rate * rateFactor, Workers: 8, URL: kind.url,
 			OnResponse: func(response load.Response) { stats.record(t, validateResponse(response)) },
 			Wrap: func(transport *http.Transport) http.RoundTripper {
@@ -98,7 +98,7 @@ func (c *clients) startWebSockets(ctx context.Context, t testing.TB, p *pair) {
 	for _, port := range []uint16{httpPort, httpsPort, kernelPort, streamPort} {
 		stats := c.addStats(fmt.Sprint("WebSockets to port ", port))
 		for range webSocketsPerPort {
-			c.sockets.Go(func() {
+			c.webSocketLoops.Go(func() {
 				// Reconnect after a random pause. Wait returns an error once ctx is canceled.
 				for stage.Wait(ctx, randomBelow(time.Second)) == nil {
 					p.runWebSocket(ctx, port, func(err error) { stats.record(t, err) })
@@ -119,7 +119,7 @@ func (c *clients) stop() []*clientStats {
 	for _, g := range c.generators {
 		g.Stop()
 	}
-	c.sockets.Wait()
+	c.webSocketLoops.Wait()
 	return c.stats
 }
 
@@ -127,7 +127,7 @@ func (c *clients) stop() []*clientStats {
 // truncated body shows up as an error.
 func validateResponse(response load.Response) error {
 	if response.Err != nil {
-		return fmt.Errorf("%w (new connection: %t)", response.Err, response.Fresh)
+		return fmt.Errorf("%w (new connection: %t)", response.Err, response.UsedNewConnection)
 	}
 	if response.Status != http.StatusOK || !strings.HasPrefix(response.Body, "xxx") {
 		return fmt.Errorf("%s", response)
@@ -146,12 +146,12 @@ func tcpServiceURL(int64) string { return "http://pod/?size=1024" }
 // randomURLs returns a generator of URLs with a random host, a unique path and a random response size.
 func (s *site) randomURLs(scheme string) func(int64) string {
 	return func(int64) string {
-		name := randomChoice(s.names...)
+		name := randomChoice(s.ingressNames...)
 		path := randomChoice("/", "/api/", "/static/", "/static/"+strings.Repeat("long/", 40))
 		// One request in ten goes to a short-lived "preview" application. Previews are numbered, and the test keeps creating new ones and
 		// deleting the oldest. Choose the preview of median age, which is certain to be served.
 		if randomBelow(10) == 0 {
-			name = previewName(s.newest.Load() - previews/2)
+			name = previewName(s.newestPreview.Load() - previewCount/2)
 			path = "/api/"
 		}
 		size := randomChoice(200, 200, 1<<10, 1<<10, 1<<10, 1<<10, 5<<10, 16<<10, 16<<10, maxResponseBytes)
@@ -185,7 +185,7 @@ func (b browser) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // runWebSocket opens a WebSocket, and reports the result of the handshake and of each message.
 func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)) {
-	name := fmt.Sprintf("h%d.test", randomBelow(plainHosts))
+	name := fmt.Sprintf("h%d.test", randomBelow(plainHostCount))
 	dialCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), waitTimeout)
 	defer cancel()
 	var conn net.Conn
@@ -193,7 +193,7 @@ func (p *pair) runWebSocket(ctx context.Context, port uint16, report func(error)
 	if port == httpsPort {
 		conn, err = p.dialTLS(dialCtx, name)
 	} else {
-		conn, err = dialFrom(p.client)(dialCtx, "tcp", vipAddress(port))
+		conn, err = dialFrom(p.clientNamespace)(dialCtx, "tcp", vipAddress(port))
 	}
 	if err != nil {
 		report(err)

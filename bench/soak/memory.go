@@ -13,8 +13,8 @@ import (
 type growth struct {
 	process       string
 	before, after float64 // mean bytes
-	// pids is the number of processes that had this role during the measurement. It exceeds 1 for nginx workers, which a reload replaces.
-	pids int
+	// pidCount is the number of processes that had this role during the measurement. It exceeds 1 for nginx workers, which a reload replaces.
+	pidCount int
 }
 
 func (g growth) percent() float64 { return 100 * (g.after/g.before - 1) }
@@ -56,17 +56,17 @@ func (s *samples) growth(from, to, window time.Duration) []growth {
 	var all []growth
 	for _, name := range slices.Sorted(maps.Keys(s.byProcess)) {
 		list := s.byProcess[name]
-		pids := map[int]bool{}
+		pidCount := map[int]bool{}
 		for _, reading := range list {
 			if reading.at >= from {
-				pids[reading.pid] = true
+				pidCount[reading.pid] = true
 			}
 		}
 		all = append(all, growth{
-			process: name,
-			before:  meanBytesBetween(list, from, from+window),
-			after:   meanBytesBetween(list, to-window, to),
-			pids:    len(pids),
+			process:  name,
+			before:   meanBytesBetween(list, from, from+window),
+			after:    meanBytesBetween(list, to-window, to),
+			pidCount: len(pidCount),
 		})
 	}
 	return all

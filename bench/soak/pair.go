@@ -36,17 +36,17 @@ const (
 
 // pair is two gateway hosts that share a virtual IP (VIP). A client and the pods are on the same virtual network.
 type pair struct {
-	client *netns.Namespace
-	hosts  []*host
+	clientNamespace *netns.Namespace
+	hosts           []*host
 }
 
 // host runs headgate's four processes with default settings. They are the daemon, the VIP process, nginx, and the stream process for
 // TCP and UDP. There is no systemd, so the daemon starts the last two.
 type host struct {
 	*viplab.Host
-	binary   string // the path of headgate
-	settings string // the initial content of headgate.yaml
-	vip      *labhost.Process
+	binary     string // the path of headgate
+	settings   string // the initial content of headgate.yaml
+	vipProcess *labhost.Process
 }
 
 // startPair creates the virtual network, in which each machine is a network namespace, and starts the pods and both hosts.
@@ -54,7 +54,7 @@ type host struct {
 func startPair(t testing.TB, binary string, api *cluster.Cluster) *pair {
 	lab := viplab.New(t, viplab.Config{Binary: binary, Hosts: []string{"a", "b"}})
 	servePods(t, lab.Join(t, podMachine))
-	p := &pair{client: lab.Client}
+	p := &pair{clientNamespace: lab.Client}
 	for _, labHost := range lab.Hosts {
 		h := &host{Host: labHost, binary: binary}
 		h.start(t, api, viplab.Address4(lab.Other(labHost).Number))
@@ -84,7 +84,7 @@ vip: {interface: eth0, groups: [{name: web, addresses: [%[8]s], nopreempt: true}
 loadBalancer: {pools: [{name: web, addresses: [%[8]s]}]}
 `, api.Kubeconfig, filepath.Join(h.Dir(), "state"), h.runtimeDir(), workers, h.Name, h.Key, other, viplab.Web4())
 	product.Replace(t, h.configPath(), h.settings)
-	h.vip = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
+	h.vipProcess = h.Run(t, "vip", h.binary, "vip", "run", "--config", h.configPath())
 	product.RunWith(t, h.Namespace.Start, h.command(t, "run"), h.Dir())
 }
 
@@ -136,11 +136,11 @@ func (h *host) reloads(t testing.TB) int { return int(edge.Reloads(h.status(t)))
 // processes returns the process IDs by role. It omits old nginx workers that are shutting down.
 func (h *host) processes(t testing.TB) map[string]int {
 	s := h.status(t)
-	if s.StreamProcess == nil || !h.vip.Running() || s.Proxy.Restarts > 0 {
+	if s.StreamProcess == nil || !h.vipProcess.Running() || s.Proxy.Restarts > 0 {
 		t.Fatalf("a process of %s has ended:\n%s", h.Name, h.Tail())
 	}
 	all := map[string]int{
-		"daemon": s.PID, "VIP process": h.vip.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID,
+		"daemon": s.PID, "VIP process": h.vipProcess.PID(), "stream process": s.StreamProcess.PID, "nginx master": s.Proxy.MasterPID,
 	}
 	serving := slices.DeleteFunc(labhost.Children(s.Proxy.MasterPID), func(pid int) bool {
 		title, _ := process.ByPID(pid).CommandLine() // This is empty if the process has exited.
@@ -167,7 +167,7 @@ func (p *pair) moveVIP(t testing.TB, _ int) {
 	if from.Owner() != from.Name { // Owner returns the name of the VIP's owner, as that host sees it
 		from, to = to, from
 	}
-	from.Order(t, "move", vipclient.Order{VIP: "web", Host: to.Name})
+	from.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: to.Name})
 	product.Until(t, "the VIP moves to "+to.Name, func() bool { return from.Owner() == to.Name && to.Owner() == to.Name })
 }
 
@@ -201,7 +201,7 @@ func (p *pair) awaitCertificate(t testing.TB, c *tls.Certificate) {
 }
 
 func (p *pair) dialTLS(ctx context.Context, name string) (*tls.Conn, error) {
-	raw, err := dialFrom(p.client)(ctx, "tcp", vipAddress(httpsPort))
+	raw, err := dialFrom(p.clientNamespace)(ctx, "tcp", vipAddress(httpsPort))
 	if err != nil {
 		return nil, err
 	}

@@ -54,7 +54,7 @@ func report(ctx context.Context, out io.Writer, opts options, results *measureme
 	memory.Row("process", "first MiB", "last MiB", "growth % (budget 2)", "replaced")
 	for _, g := range results.memory {
 		percent := figure.Round(g.percent(), 2)
-		timesReplaced := g.pids - 1 // pids counts the processes that have had this role. For example, a reload replaces an nginx worker.
+		timesReplaced := g.pidCount - 1 // pidCount counts the processes that have had this role. For example, a reload replaces an nginx worker.
 		memory.Row(g.process, fmt.Sprintf("%.2f", g.before/mebibyte), fmt.Sprintf("%.2f", g.after/mebibyte),
 			fmt.Sprintf("%+.2f", percent), fmt.Sprint(timesReplaced))
 		summary.Growth[g.process] = percent

@@ -23,10 +23,10 @@ const (
 	httpPort, httpsPort    = 80, 443
 	kernelPort, streamPort = 5000, 5001 // TCP ports that the kernel and the user-space proxy forward
 
-	plainHosts = 20 // Ingresses without a feature, named h0 to h19
-	// previews is the number of short-lived applications that exist at a time, like preview deployments of pull requests.
+	plainHostCount = 20 // Ingresses without a feature, named h0 to h19
+	// previewCount is the number of short-lived applications that exist at a time, like preview deployments of pull requests.
 	// Clients only use the application of median age, which is certain to be served.
-	previews = 12
+	previewCount = 12
 	// The user "bench" with the password "password".
 	passwordFile = "bench:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=\n"
 	origin       = "https://app.test"
@@ -56,20 +56,20 @@ func features() map[string]annotations {
 // The test calls replacePod, replacePreview, addProfile and renewCertificate periodically. Their parameter n counts the calls.
 type site struct {
 	api *cluster.Cluster
-	// names lists the permanent Ingresses. Each has a Service and a TLS Secret of the same name.
-	names    []string
-	services []string
-	pods     map[string][]string // endpoint addresses by Service, oldest first
-	lastPod  int
-	newest   atomic.Int64 // number of the newest preview
+	// ingressNames lists the permanent Ingresses. Each has a Service and a TLS Secret of the same name.
+	ingressNames  []string
+	services      []string
+	pods          map[string][]string // endpoint addresses by Service, oldest first
+	lastPod       int
+	newestPreview atomic.Int64 // number of the newest preview
 }
 
 func newSite(t testing.TB, api *cluster.Cluster) *site {
-	s := &site{api: api, names: slices.Sorted(maps.Keys(features())), pods: map[string][]string{}}
-	for i := range plainHosts {
-		s.names = append(s.names, fmt.Sprint("h", i))
+	s := &site{api: api, ingressNames: slices.Sorted(maps.Keys(features())), pods: map[string][]string{}}
+	for i := range plainHostCount {
+		s.ingressNames = append(s.ingressNames, fmt.Sprint("h", i))
 	}
-	s.services = append([]string{"kernel", "stream"}, s.names...)
+	s.services = append([]string{"kernel", "stream"}, s.ingressNames...)
 	for _, name := range s.services {
 		s.pods[name] = []string{s.nextPodIP(), s.nextPodIP(), s.nextPodIP()}
 		product.Must(t, api.CreateService(t.Context(), name, s.pods[name]...))
@@ -78,14 +78,14 @@ func newSite(t testing.TB, api *cluster.Cluster) *site {
 	// The kernel cannot retry a connection, so this annotation moves the Service to the user-space proxy.
 	s.exposeAsLoadBalancer(t, "stream", streamPort, annotations{"headgate.io/retry-connect": "true"})
 	s.createSecret(t, &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Name: "users"}, Data: map[string][]byte{"auth": []byte(passwordFile)}})
-	for _, name := range s.names {
+	for _, name := range s.ingressNames {
 		s.createSecret(t, tlsSecret(name, issueCertificate(t, name)))
 		// The Ingress routes the host NAME.test to the Service NAME.
 		ingress := withAnnotations(cluster.Ingress(name, name, cluster.FivePaths()...), features()[name])
 		ingress.Spec.TLS = []networkingv1.IngressTLS{{Hosts: []string{name + ".test"}, SecretName: name}}
 		product.Must(t, api.CreateIngress(t.Context(), ingress))
 	}
-	for range previews {
+	for range previewCount {
 		s.addPreview(t)
 	}
 	return s
@@ -132,17 +132,17 @@ func previewName(n int64) string { return fmt.Sprint("preview-", n) }
 
 // addPreview creates a new Service, and an Ingress with a unique regular expression.
 func (s *site) addPreview(t testing.TB) {
-	name := previewName(s.newest.Load() + 1)
+	name := previewName(s.newestPreview.Load() + 1)
 	ingress := withAnnotations(cluster.Ingress(name, name, "/("+name+"|api)/(.*)"), annotations{"use-regex": "true", "rewrite-target": "/$2"})
 	ingress.Spec.Rules[0].HTTP.Paths[0].PathType = new(networkingv1.PathTypeImplementationSpecific)
 	product.Must(t, s.api.CreateService(t.Context(), name, s.nextPodIP()))
 	product.Must(t, s.api.CreateIngress(t.Context(), ingress))
-	s.newest.Add(1)
+	s.newestPreview.Add(1)
 }
 
 func (s *site) replacePreview(t testing.TB, _ int) {
 	s.addPreview(t)
-	product.Must(t, s.deletePreview(t.Context(), previewName(s.newest.Load()-previews)))
+	product.Must(t, s.deletePreview(t.Context(), previewName(s.newestPreview.Load()-previewCount)))
 }
 
 func (s *site) deletePreview(ctx context.Context, name string) error {
@@ -165,7 +165,7 @@ func (s *site) addProfile(t testing.TB, n int) {
 
 // renewCertificate replaces the certificate of one host.
 func (s *site) renewCertificate(t testing.TB, n int) *tls.Certificate {
-	name := s.names[n%len(s.names)]
+	name := s.ingressNames[n%len(s.ingressNames)]
 	c := issueCertificate(t, name)
 	_, err := s.api.Client.CoreV1().Secrets(cluster.Namespace).Update(t.Context(), tlsSecret(name, c), metav1.UpdateOptions{})
 	product.Must(t, err)

@@ -24,19 +24,19 @@ type fatalPanic struct{ text string }
 
 // RunWithTB calls f with a testing.TB, runs the registered cleanups, and returns the reported failures as an error.
 func RunWithTB(ctx context.Context, f func(t testing.TB)) (err error) {
-	s := &fakeTB{ctx: ctx}
+	tb := &fakeTB{ctx: ctx}
 	defer func() {
 		if r := recover(); r != nil {
 			failed, ok := r.(fatalPanic)
 			if !ok {
 				panic(r)
 			}
-			s.Error(failed.text)
+			tb.Error(failed.text)
 		}
-		s.runCleanups()
-		err = s.failures
+		tb.runCleanups()
+		err = tb.failures
 	}()
-	f(s)
+	f(tb)
 	return nil
 }
 

@@ -65,10 +65,10 @@ func TestPriorityAppliesToAllThreadsAndTheSession(t *testing.T) {
 }
 
 // checkThread verifies a thread's nice value, and that it has the short time slice only with HighPriority.
-func checkThread(t *testing.T, name string, priority stage.Priority) {
+func checkThread(t *testing.T, threadID string, priority stage.Priority) {
 	t.Helper()
 	const shortSliceNs = 100_000
-	id, err := strconv.Atoi(name)
+	id, err := strconv.Atoi(threadID)
 	if err != nil {
 		t.Fatal(err)
 	}

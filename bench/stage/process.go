@@ -15,8 +15,8 @@ import (
 
 // Memory breaks down the resident memory of a process, in bytes.
 type Memory struct {
-	// Own counts the pages of private mappings that only this process uses. They are freed when it exits.
-	Own int64
+	// PrivateBytes counts the pages of private mappings that only this process uses. They are freed when it exits.
+	PrivateBytes int64
 	// Common counts the pages of private mappings that other processes use too: libraries, and copy-on-write pages from the parent.
 	Common int64
 	// Zones counts all resident pages of shared mappings, such as nginx's shared memory zones.
@@ -24,7 +24,7 @@ type Memory struct {
 }
 
 // Resident returns the total, which corresponds to VmRSS.
-func (m Memory) Resident() int64 { return m.Own + m.Common + m.Zones }
+func (m Memory) Resident() int64 { return m.PrivateBytes + m.Common + m.Zones }
 
 // MemoryOf reads the memory of a process from /proc/PID/smaps (proc(5)).
 func MemoryOf(pid int) (Memory, error) {
@@ -43,7 +43,7 @@ func MemoryOf(pid int) (Memory, error) {
 func parseSmaps(smaps string) (Memory, error) {
 	m := Memory{}
 	// These maps say to which total each line is added, in a private mapping and in a shared mapping.
-	private := map[string]*int64{"Private_Clean:": &m.Own, "Private_Dirty:": &m.Own, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common}
+	private := map[string]*int64{"Private_Clean:": &m.PrivateBytes, "Private_Dirty:": &m.PrivateBytes, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common}
 	zone := map[string]*int64{"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones}
 	totals := private
 	for line := range strings.Lines(smaps) {

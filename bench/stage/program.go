@@ -81,7 +81,7 @@ func (p Program) Main() int {
 	if Isolated() {
 		err = p.run(ctx)
 	} else {
-		code, err = p.isolate(ctx)
+		code, err = p.reexecInNamespace(ctx)
 	}
 	if err != nil {
 		_, _ = fmt.Fprintln(os.Stderr, p.Name+":", err)
@@ -90,7 +90,7 @@ func (p Program) Main() int {
 	return code
 }
 
-func (p Program) isolate(ctx context.Context) (exitCode int, err error) {
+func (p Program) reexecInNamespace(ctx context.Context) (exitCode int, err error) {
 	if p.Prepare != nil {
 		if err := p.Prepare(ctx); err != nil {
 			return 0, err

@@ -117,7 +117,7 @@ func TestMachine(t *testing.T) {
 	}
 }
 
-// Touching a private mapping must increase Memory.Own, and touching a shared mapping must increase Memory.Zones.
+// Touching a private mapping must increase Memory.PrivateBytes, and touching a shared mapping must increase Memory.Zones.
 func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	const size = 64 << 20 // large enough to outweigh the test's other allocations
 	mapAndTouch := func(flags int) {
@@ -142,7 +142,7 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	afterPrivate := memory()
 	mapAndTouch(unix.MAP_SHARED)
 	afterShared := memory()
-	if grown := afterPrivate.Own - start.Own; grown < size || grown > 2*size {
+	if grown := afterPrivate.PrivateBytes - start.PrivateBytes; grown < size || grown > 2*size {
 		t.Errorf("the private mapping added %d bytes to Own, want about %d", grown, size)
 	}
 	if grown := afterPrivate.Zones - start.Zones; grown != 0 {
@@ -151,7 +151,7 @@ func TestMemoryOfSeparatesPrivateAndSharedMappings(t *testing.T) {
 	if grown := afterShared.Zones - afterPrivate.Zones; grown != size {
 		t.Errorf("the shared mapping added %d bytes to Zones, want %d", grown, size)
 	}
-	if grown := afterShared.Own - afterPrivate.Own; grown > size/2 {
+	if grown := afterShared.PrivateBytes - afterPrivate.PrivateBytes; grown > size/2 {
 		t.Errorf("the shared mapping added %d bytes to Own, want about 0", grown)
 	}
 	if resident := afterShared.Resident(); resident < 2*size {

@@ -53,11 +53,11 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (r result, err e
 	if err := product.Use(opts.headgate); err != nil { // tells the test helpers which binary to run
 		return r, err
 	}
-	for _, start := range []func(testing.TB, *pod) *proxy{startHeadgate, startHAProxy} {
+	for _, startProxy := range []func(testing.TB, *pod) *proxy{startHeadgate, startHAProxy} {
 		if opts.fileMiB > 0 {
 			err = errors.Join(err, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
 				slowlink.Link{RoundTrip: 100 * time.Millisecond, BitsPerSecond: 50e6}.Start(t)
-				running := start(t, startPod(t))
+				running := startProxy(t, startPod(t))
 				fileBytes := int64(opts.fileMiB) << 20
 				r.Speeds = append(r.Speeds, measureSpeeds(t, running, fileBytes)...)
 			}))
@@ -66,7 +66,7 @@ func measure(ctx context.Context, _ *stage.Stage, opts options) (r result, err e
 		for _, load := range memoryLoads(opts) {
 			err = errors.Join(err, stage.RunWithTB(ctx, func(t testing.TB) { //nolint:contextcheck // t carries the context
 				backend := startPod(t)
-				if running := start(t, backend); running.supports(load.protocol) {
+				if running := startProxy(t, backend); running.supports(load.protocol) {
 					r.Memory = append(r.Memory, measureMemory(t, running, backend, load))
 				}
 			}))

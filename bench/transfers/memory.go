@@ -36,11 +36,11 @@ type memoryRow struct {
 	AddedMiB int64  `json:"added_mib"`
 }
 
-func memoryLoads(p options) []load {
+func memoryLoads(opts options) []load {
 	all := []load{
-		{name: idleStreams, protocol: overHTTP2, requests: p.streams},
-		{name: stalledUploads, protocol: overHTTP2, requests: p.uploads},
-		{name: stalledUploads, protocol: overHTTP3, requests: p.uploads},
+		{name: idleStreams, protocol: overHTTP2, requests: opts.streams},
+		{name: stalledUploads, protocol: overHTTP2, requests: opts.uploads},
+		{name: stalledUploads, protocol: overHTTP3, requests: opts.uploads},
 	}
 	return slices.DeleteFunc(all, func(l load) bool { return l.requests <= 0 })
 }
@@ -88,7 +88,7 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 		// Wait for this batch to reach the pod. A timeout is no error: a proxy may block a whole connection behind one stalled upload, and
 		// the result then shows fewer open requests.
 		_ = product.Poll(2*time.Second, func() error {
-			if backend.held.Load()+refused.Load() < int64(sent) {
+			if backend.openRequests.Load()+refused.Load() < int64(sent) {
 				return io.ErrNoProgress
 			}
 			return nil
@@ -96,16 +96,16 @@ func measureMemory(t testing.TB, p *proxy, backend *pod, l load) memoryRow {
 	}
 	// Wait until the uploads have filled all buffers, which shows as two seconds without progress.
 	for {
-		readBefore := file.read.Load()
+		readBefore := file.bytesRead.Load()
 		product.Must(t, stage.Wait(ctx, 2*time.Second))
-		if file.read.Load() == readBefore {
+		if file.bytesRead.Load() == readBefore {
 			break
 		}
 	}
 	after, err := stage.MemoryOf(p.workerPID)
 	product.Must(t, err)
 	return memoryRow{
-		Proxy: p.name, Load: l.name, Protocol: l.protocol, Open: backend.held.Load(), Refused: refused.Load(),
-		AddedMiB: (after.Own - before.Own) >> 20,
+		Proxy: p.name, Load: l.name, Protocol: l.protocol, Open: backend.openRequests.Load(), Refused: refused.Load(),
+		AddedMiB: (after.PrivateBytes - before.PrivateBytes) >> 20,
 	}
 }

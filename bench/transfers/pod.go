@@ -15,9 +15,9 @@ import (
 
 // pod is the backend of the transfer benchmark. It serves and accepts files of any size, over HTTP/1.1 and cleartext HTTP/2.
 type pod struct {
-	address string
-	held    atomic.Int64 // counts requests for /hold, which the pod never reads or answers
-	stop    func()
+	address      string
+	openRequests atomic.Int64 // counts requests for /hold, which the pod never reads or answers
+	stop         func()
 }
 
 func startPod(t testing.TB) *pod {
@@ -41,7 +41,7 @@ func startPod(t testing.TB) *pod {
 		_, _ = io.CopyN(w, &zeros{}, size)
 	})
 	mux.HandleFunc("/hold", func(http.ResponseWriter, *http.Request) {
-		p.held.Add(1)
+		p.openRequests.Add(1)
 		<-stopped
 	})
 	server := &http.Server{Handler: mux, Protocols: new(http.Protocols)}
@@ -57,11 +57,11 @@ func startPod(t testing.TB) *pod {
 }
 
 // zeros is an endless file that counts how much of it has been read.
-type zeros struct{ read atomic.Int64 }
+type zeros struct{ bytesRead atomic.Int64 }
 
 // Read implements io.Reader.
 func (z *zeros) Read(b []byte) (int, error) {
 	clear(b)
-	z.read.Add(int64(len(b)))
+	z.bytesRead.Add(int64(len(b)))
 	return len(b), nil
 }

@@ -99,7 +99,7 @@ func usageOf(t testing.TB, lab *viplab.Lab) usage {
 func (b *bench) measureGroupSizes(t testing.TB) {
 	t.Helper()
 	for _, size := range b.opts.sizes {
-		b.inLab(t, func(t testing.TB) {
+		b.runAndCleanUp(t, func(t testing.TB) {
 			g := b.measureGroup(t, size)
 			b.results.groups = append(b.results.groups, g)
 			t.Logf("bgp_groups: %+v", g)
@@ -125,54 +125,54 @@ func (b *bench) measureGroup(t testing.TB, size int) groupResult {
 	idle := usageOf(t, lab)
 	// The client generates the load: it keeps connecting to the VIP's IPv4 address until Finish is called.
 	const connectInterval = time.Millisecond
-	client := viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), connectInterval, hangLimit)
+	client := viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), connectInterval, hungRequestTimeout)
 	pause(t, 2*b.opts.groupTime)
 	loaded := usageOf(t, lab)
 	lab.Hosts[0].StopVIP(t)
 	lab.Hosts[0].StartVIP(t)
 	all.Settled(t)
 	pause(t, time.Second)
-	damage := viplab.Assess(client.Finish(t))
+	clientStats := viplab.Assess(client.Finish(t))
 
-	var shares []float64
+	var connectionsPerHost []float64
 	total := 0.0
 	for i := range size {
-		shares = append(shares, float64(loaded.accepted[i]-idle.accepted[i]))
-		total += shares[i]
+		connectionsPerHost = append(connectionsPerHost, float64(loaded.accepted[i]-idle.accepted[i]))
+		total += connectionsPerHost[i]
 	}
 	// The counters are sums over all hosts. Dividing them by the duration times the number of hosts gives the rate of one host.
-	idleFor := idle.at.Sub(begin.at).Seconds() * float64(size)
-	loadedFor := loaded.at.Sub(idle.at).Seconds() * float64(size)
-	idlePackets := (idle.packets - begin.packets) / idleFor
+	idleHostSeconds := idle.at.Sub(begin.at).Seconds() * float64(size)
+	loadedHostSeconds := loaded.at.Sub(idle.at).Seconds() * float64(size)
+	idlePacketRate := (idle.packets - begin.packets) / idleHostSeconds
 	// Leave out the packets that the hosts would also have sent without any client.
-	packetsForClients := loaded.packets - idle.packets - idlePackets*loadedFor
+	packetsForClients := loaded.packets - idle.packets - idlePacketRate*loadedHostSeconds
 	return groupResult{
-		Hosts: size, Connections: damage.Attempts, Failed: damage.Failed,
-		Least:         figure.Round(slices.Min(shares)*float64(size)/total, 2),
-		Most:          figure.Round(slices.Max(shares)*float64(size)/total, 2),
-		IdleCPU:       figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleFor, 2),
-		LoadedCPU:     figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedFor, 2),
-		IdlePackets:   figure.Round(idlePackets, 0),
-		IdleKbit:      figure.Round((idle.kilobit-begin.kilobit)/idleFor, 0),
+		Hosts: size, Connections: clientStats.Attempts, Failed: clientStats.Failed,
+		Least:         figure.Round(slices.Min(connectionsPerHost)*float64(size)/total, 2),
+		Most:          figure.Round(slices.Max(connectionsPerHost)*float64(size)/total, 2),
+		IdleCPU:       figure.Round(100*(idle.cpuSeconds-begin.cpuSeconds)/idleHostSeconds, 2),
+		LoadedCPU:     figure.Round(100*(loaded.cpuSeconds-idle.cpuSeconds)/loadedHostSeconds, 2),
+		IdlePackets:   figure.Round(idlePacketRate, 0),
+		IdleKbit:      figure.Round((idle.kilobit-begin.kilobit)/idleHostSeconds, 0),
 		PerConnection: figure.Round(packetsForClients/total, 1),
 	}
 }
 
 // reportBGP prints the connection survival with BGP and the table of group sizes, and adds both to the JSON result.
-func reportBGP(out io.Writer, f *measurements, result map[string]any) error {
-	for _, s := range f.withBGP {
+func reportBGP(out io.Writer, measured *measurements, result map[string]any) error {
+	for _, s := range measured.withBGP {
 		if _, err := fmt.Fprintf(out, "open connections that survived planned_stop   %s %s\n", s.name, formatSurvivors(s)); err != nil {
 			return err
 		}
 		result[s.name+"_flows_survived"] = survivalRate(s)
 	}
-	if len(f.groups) == 0 {
+	if len(measured.groups) == 0 {
 		return nil
 	}
-	result["groups"] = f.groups
+	result["groups"] = measured.groups
 	var table figure.Table
 	table.Row("hosts", "share", "CPU idle %", "CPU loaded %", "sent idle, packets/s", "kbit/s", "packets/connection", "failed")
-	for _, g := range f.groups {
+	for _, g := range measured.groups {
 		table.Row(fmt.Sprint(g.Hosts), fmt.Sprintf("%.2f–%.2f", g.Least, g.Most), fmt.Sprint(g.IdleCPU), fmt.Sprint(g.LoadedCPU),
 			fmt.Sprint(g.IdlePackets), fmt.Sprint(g.IdleKbit), fmt.Sprint(g.PerConnection), fmt.Sprintf("%d of %d", g.Failed, g.Connections))
 	}

@@ -51,10 +51,10 @@ func (hg headgate) Settled(t testing.TB) {
 
 // keepalived implements contender with Debian's keepalived. It has one VRRP instance, and a script that checks nginx every second.
 type keepalived struct {
-	lab      *viplab.Lab
-	kernel   *viplab.AddressWatcher
-	interval time.Duration // between VRRP advertisements
-	running  map[*viplab.Host]*labhost.Process
+	lab            *viplab.Lab
+	addressWatcher *viplab.AddressWatcher
+	interval       time.Duration // between VRRP advertisements
+	running        map[*viplab.Host]*labhost.Process
 }
 
 const keepalivedConfig = `global_defs {
@@ -88,9 +88,9 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 		priority = best
 	}
 	script, file := filepath.Join(h.Dir(), "proxy-lives"), filepath.Join(h.Dir(), "keepalived.conf")
-	pid, vrrp := filepath.Join(h.Dir(), "keepalived.pid"), filepath.Join(h.Dir(), "vrrp.pid")
+	mainPIDFile, vrrpPIDFile := filepath.Join(h.Dir(), "keepalived.pid"), filepath.Join(h.Dir(), "vrrp.pid")
 	// Remove the PID files from a killed run. If their PIDs have been reused, keepalived refuses to start.
-	for _, stale := range []string{pid, vrrp} {
+	for _, stale := range []string{mainPIDFile, vrrpPIDFile} {
 		if err := os.Remove(stale); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			t.Fatal(err)
 		}
@@ -105,7 +105,7 @@ func (k *keepalived) Start(t testing.TB, h *viplab.Host) {
 	writeFile(t, file, fmt.Sprintf(keepalivedConfig, h.Name, script, viplab.Interface, priority, viplab.Web4(), viplab.Web6(),
 		version, k.interval.Seconds()), 0o600)
 	k.running[h] = h.Run(t, "keepalived", "/usr/sbin/keepalived", "--dont-fork", "--vrrp", "--log-console", "--log-detail", "-f", file,
-		"-p", pid, "-r", vrrp)
+		"-p", mainPIDFile, "-r", vrrpPIDFile)
 }
 
 func writeFile(t testing.TB, path, text string, mode os.FileMode) {
@@ -115,7 +115,7 @@ func writeFile(t testing.TB, path, text string, mode os.FileMode) {
 	}
 }
 
-func (k *keepalived) signal(t testing.TB, h *viplab.Host, sig syscall.Signal) {
+func (k *keepalived) signalAndWait(t testing.TB, h *viplab.Host, sig syscall.Signal) {
 	t.Helper()
 	k.running[h].Signal(t, sig)
 	k.running[h].Wait(t)
@@ -131,7 +131,10 @@ func (k *keepalived) Stop(t testing.TB, h *viplab.Host) {
 }
 
 // Kill implements contender.
-func (k *keepalived) Kill(t testing.TB, h *viplab.Host) { t.Helper(); k.signal(t, h, syscall.SIGKILL) }
+func (k *keepalived) Kill(t testing.TB, h *viplab.Host) {
+	t.Helper()
+	k.signalAndWait(t, h, syscall.SIGKILL)
+}
 
 // KillBoth implements contender.
 func (k *keepalived) KillBoth(t testing.TB, h *viplab.Host) {
@@ -159,7 +162,7 @@ func (k *keepalived) Settled(t testing.TB) {
 	host := k.lab.Hosts[0]
 	first := []string{host.Name}
 	for deadline := time.Now().Add(waitTimeout); ; pause(t, pollInterval) {
-		ipv4Holders, ipv6Holders := k.kernel.Holders(viplab.Web4()), k.kernel.Holders(viplab.Web6())
+		ipv4Holders, ipv6Holders := k.addressWatcher.Holders(viplab.Web4()), k.addressWatcher.Holders(viplab.Web6())
 		if slices.Equal(ipv4Holders, first) && slices.Equal(ipv6Holders, first) && isMaster(t, host) {
 			return
 		}

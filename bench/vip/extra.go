@@ -27,14 +27,14 @@ import (
 func (b *bench) measureClusterStarts(t testing.TB) {
 	t.Helper()
 	for range b.opts.starts {
-		b.inLab(t, b.measureClusterStart)
+		b.runAndCleanUp(t, b.measureClusterStart)
 	}
 }
 
 func (b *bench) measureClusterStart(t testing.TB) {
 	t.Helper()
 	lab := viplab.New(t, viplab.Config{Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b", "c"}, VIPs: viplab.Web("")})
-	kernel := lab.Watch(t)
+	addressWatcher := lab.Watch(t)
 	for _, h := range lab.Hosts {
 		h.StartProxy(t)
 	}
@@ -47,9 +47,9 @@ func (b *bench) measureClusterStart(t testing.TB) {
 	}
 	lab.AwaitSettled(t)
 	pause(t, time.Second)
-	owned := kernel.Events(t, viplab.Web4(), began)[0].At // when the first host added the VIP
+	owned := addressWatcher.Events(t, viplab.Web4(), began)[0].At // when the first host added the VIP
 	b.results.starts = append(b.results.starts, figure.Milliseconds(owned.Sub(began)))
-	b.results.flaps += kernel.Ownership(t, viplab.Web4(), began).Changes - 1 // The first change, to the first owner, is expected.
+	b.results.flaps += addressWatcher.Ownership(t, viplab.Web4(), began).Changes - 1 // The first change, to the first owner, is expected.
 }
 
 // The takeover benchmark uses 1,000 addresses, in groups that each move as a unit.
@@ -92,7 +92,7 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 	t.Helper()
 	first, second := lab.Hosts[0], lab.Hosts[1]
 	pause(t, time.Second) // Let the first host finish its announcements.
-	b.results.bystander.quiet.add(bystander.Cut(t))
+	b.results.bystander.quiet.add(bystander.TakeAttempts(t))
 	// Use a nested testing.TB, so that the recording of announcements is cleaned up right after this takeover.
 	if err := stage.RunWithTB(t.Context(), func(t testing.TB) {
 		announcements := viplab.RecordAnnouncements(t, lab.Client)
@@ -111,13 +111,13 @@ func (b *bench) measureTakeover(t testing.TB, lab *viplab.Lab, bystander *viplab
 		t.Fatal(err)
 	}
 	pause(t, time.Second) // Include the repeated announcements.
-	b.results.bystander.taken.add(bystander.Cut(t))
+	b.results.bystander.taken.add(bystander.TakeAttempts(t))
 	first.StartProxy(t)
 	first.StartVIP(t)
-	bystander.Cut(t) // Discard these attempts, which were slowed down by the start of the processes.
+	bystander.TakeAttempts(t) // Discard these attempts, which were slowed down by the start of the processes.
 	headgate{lab}.Settled(t)
 	pause(t, time.Second)
-	b.results.bystander.back.add(bystander.Cut(t))
+	b.results.bystander.back.add(bystander.TakeAttempts(t))
 }
 
 // bystanderStats records the failures and delays of the client that does not use the moving addresses.
@@ -156,7 +156,7 @@ func (b *bench) measureUnderStress(t testing.TB) {
 	lab := viplab.New(t, viplab.Config{
 		Binary: b.opts.headgate, Proxy: b.proxy, Hosts: []string{"a", "b"}, VIPs: viplab.Web("nopreempt: true"),
 	})
-	kernel := lab.Watch(t)
+	addressWatcher := lab.Watch(t)
 	lab.Start(t)
 	if b.opts.load.quota > 0 {
 		limitCPU(t, lab.Hosts[0], b.opts.load.quota)
@@ -174,7 +174,7 @@ func (b *bench) measureUnderStress(t testing.TB) {
 	}
 	began := time.Now()
 	pause(t, b.opts.load.duration)
-	b.results.falseFailovers += kernel.Ownership(t, viplab.Web4(), began).Changes + kernel.Ownership(t, viplab.Web6(), began).Changes
+	b.results.falseFailovers += addressWatcher.Ownership(t, viplab.Web4(), began).Changes + addressWatcher.Ownership(t, viplab.Web6(), began).Changes
 	for _, h := range lab.Hosts {
 		if b.results.falseFailovers > 0 {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())

@@ -58,7 +58,7 @@ func (b *bench) measureGroupLimits(t testing.TB) {
 	smallest := min(slices.Min(b.opts.sizes), maxHosts)
 	largest := min(slices.Max(b.opts.sizes), maxHosts)
 	for _, size := range slices.Compact([]int{smallest, largest}) {
-		b.inLab(t, func(t testing.TB) {
+		b.runAndCleanUp(t, func(t testing.TB) {
 			group := startLimitedGroup(t, size)
 			b.results.limits = append(b.results.limits, group.measure())
 		})
@@ -70,7 +70,7 @@ func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	t.Helper()
 	lab := hosts.New(t)
 	// The backend responds to everything with 200. It listens on this process's own lab address (Ours), on any free port.
-	pod := lab.Listen(hosts.Ours, 0)
+	pod := lab.Listen(hosts.TestProcessIP, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
 	// The hosts trust X-Forwarded-For, so that one HTTP client can act as several client IPs.
 	g := &limitedGroup{TB: t, hosts: lab.Start(size, "trustedProxies: [10.77.0.0/16]\nuseForwardedHeaders: true")}

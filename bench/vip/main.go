@@ -84,11 +84,11 @@ func main() {
 			flags.StringVar(&opts.events, "events", "", "`regular expression` of the events to play, such as ^bgp_all/; empty: all")
 		},
 		Run: func(ctx context.Context, _ *stage.Stage, out io.Writer) error {
-			f, err := measure(ctx, opts)
+			results, err := measure(ctx, opts)
 			if err != nil {
 				return err
 			}
-			return report(ctx, out, opts, f)
+			return report(ctx, out, opts, results)
 		},
 	}.Main())
 }

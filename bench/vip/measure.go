@@ -108,7 +108,7 @@ func (b *bench) runParts(t testing.TB) {
 			parallel.Go(func() error { return stage.RunWithTB(t.Context(), part) })
 			continue
 		}
-		b.inLab(t, part)
+		b.runAndCleanUp(t, part)
 	}
 	if err := parallel.Wait(); err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func (b *bench) runParts(t testing.TB) {
 		b.measureGroupLimits(t)
 	}
 	if b.wanted.MatchString("false_failovers") {
-		b.inLab(t, b.measureUnderStress)
+		b.runAndCleanUp(t, b.measureUnderStress)
 	}
 }
 
@@ -131,8 +131,8 @@ type bench struct {
 	results *measurements
 }
 
-// inLab runs a part and its cleanups, so that its simulated hosts are gone before the next part begins.
-func (b *bench) inLab(t testing.TB, part func(testing.TB)) {
+// runAndCleanUp runs a part and its cleanups, so that its simulated hosts are gone before the next part begins.
+func (b *bench) runAndCleanUp(t testing.TB, part func(testing.TB)) {
 	t.Helper()
 	if err := stage.RunWithTB(t.Context(), part); err != nil {
 		t.Fatal(err)
@@ -172,7 +172,7 @@ func (b *bench) measureEvents(t testing.TB, lab *viplab.Lab, c contender, result
 		return
 	}
 	if k, ok := c.(*keepalived); ok {
-		k.kernel = r.addressWatcher
+		k.addressWatcher = r.addressWatcher
 	}
 	for _, h := range lab.Hosts {
 		h.StartProxy(t)
@@ -339,7 +339,7 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 		pause(t, viplab.MaxAttemptTime)
 		recovered := true
 		for i, c := range r.clients {
-			for _, a := range c.Cut(t) { // Cut returns the attempts since its previous call
+			for _, a := range c.TakeAttempts(t) { // Cut returns the attempts since its previous call
 				all[i] = append(all[i], a)
 				if a.Error != "" && a.Began.After(windowStart) {
 					recovered = false
@@ -361,7 +361,7 @@ func (r *eventRunner) observe(t testing.TB, key string, began time.Time, minDura
 			max(r.addressWatcher.Ownership(t, viplab.Web4(), began).LongestOverlap,
 				r.addressWatcher.Ownership(t, viplab.Web6(), began).LongestOverlap))
 	}
-	if ipv4.Lasting || ipv6.Lasting { // The outage had not ended yet.
+	if ipv4.StillFailing || ipv6.StillFailing { // The outage had not ended yet.
 		result.unfinished++
 	}
 }
@@ -374,7 +374,7 @@ func (r *eventRunner) awaitRecovery(t testing.TB) {
 		r.discardAttempts(t)
 		pause(t, viplab.MaxAttemptTime)
 		for _, c := range r.clients {
-			if d := viplab.Assess(c.Cut(t)); d.Failed > 0 || d.Attempts == 0 {
+			if d := viplab.Assess(c.TakeAttempts(t)); d.Failed > 0 || d.Attempts == 0 {
 				return false
 			}
 		}
@@ -386,7 +386,7 @@ func (r *eventRunner) awaitRecovery(t testing.TB) {
 func (r *eventRunner) discardAttempts(t testing.TB) {
 	t.Helper()
 	for _, c := range r.clients {
-		c.Cut(t)
+		c.TakeAttempts(t)
 	}
 }
 

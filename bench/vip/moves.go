@@ -15,8 +15,8 @@ import (
 const (
 	// requestsPerMove sets the pace: 200 moves are spread over a million requests.
 	requestsPerMove = 5000
-	// hangLimit is the request timeout. It is long, so that a slow request on a busy machine does not count as failed.
-	hangLimit = 10 * time.Second
+	// hungRequestTimeout is the request timeout. It is long, so that a slow request on a busy machine does not count as failed.
+	hungRequestTimeout = 10 * time.Second
 )
 
 // moveResults records how a series of planned moves of the virtual IP (VIP) affected clients.
@@ -65,22 +65,22 @@ func (b *bench) measurePlannedMoves(t testing.TB) {
 	for _, h := range lab.Hosts {
 		h.Upgradable = true
 	}
-	kernel := lab.Watch(t) // records when each host's kernel gains or loses an address
+	addressWatcher := lab.Watch(t) // records when each host's kernel gains or loses an address
 	lab.Start(t)
 	owner := lab.AwaitSettled(t)
 	results := &b.results.moves
-	began := kernel.Mark(t) // a time after all address changes so far
+	began := addressWatcher.Mark(t) // a time after all address changes so far
 	// The IPv4 client starts a request every 400 µs, and the IPv6 client every 800 µs.
 	clients := []*viplab.Client{
-		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), 400*time.Microsecond, hangLimit),
-		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web6(), 800*time.Microsecond, hangLimit),
+		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web4(), 400*time.Microsecond, hungRequestTimeout),
+		viplab.NewClientWithTimeout(t, lab.Client, viplab.Web6(), 800*time.Microsecond, hungRequestTimeout),
 	}
 	for results.Moves < b.opts.moves {
 		if results.Moves%2 == 0 {
 			lab.Hosts[randomBelow(len(lab.Hosts))].UpgradeProxy(t)
 			results.Upgrades++
 		}
-		owner = results.moveVIP(t, lab, kernel, owner)
+		owner = results.moveVIP(t, lab, addressWatcher, owner)
 		pause(t, randomBelow(200*time.Millisecond))
 		if results.Moves < b.opts.moves && randomBelow(2) == 0 {
 			continue // move again at once
@@ -88,19 +88,19 @@ func (b *bench) measurePlannedMoves(t testing.TB) {
 		for results.Requests < results.Moves*requestsPerMove {
 			pause(t, 50*time.Millisecond)
 			for _, c := range clients {
-				results.addAttempts(t, c.Cut(t))
+				results.addAttempts(t, c.TakeAttempts(t))
 			}
 		}
 	}
 	for _, c := range clients {
 		results.addAttempts(t, c.Finish(t))
 	}
-	results.Gaps = kernel.Ownership(t, viplab.Web4(), began).Gaps + kernel.Ownership(t, viplab.Web6(), began).Gaps
+	results.Gaps = addressWatcher.Ownership(t, viplab.Web4(), began).Gaps + addressWatcher.Ownership(t, viplab.Web6(), began).Gaps
 }
 
 // moveVIP moves the VIP and returns its new owner. One time in four, it restarts the owner's VIP process, as a package upgrade does.
 // Otherwise it orders a move to a random other host.
-func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, kernel *viplab.AddressWatcher, owner *viplab.Host) *viplab.Host {
+func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, addressWatcher *viplab.AddressWatcher, owner *viplab.Host) *viplab.Host {
 	t.Helper()
 	m.Moves++
 	if randomBelow(4) == 0 {
@@ -112,8 +112,8 @@ func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, kernel *viplab.Addr
 	ownerIndex := slices.Index(lab.Hosts, owner)
 	offset := 1 + randomBelow(len(lab.Hosts)-1) // never leads back to the owner
 	next := lab.Hosts[(ownerIndex+offset)%len(lab.Hosts)]
-	owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-	waitUntil(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(kernel.Holders(viplab.Web4()), []string{next.Name}) })
+	owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
+	waitUntil(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(addressWatcher.Holders(viplab.Web4()), []string{next.Name}) })
 	return next
 }
 

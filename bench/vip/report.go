@@ -21,14 +21,14 @@ type outageSummary struct {
 
 func (r *eventResult) summary() outageSummary {
 	var worst []float64
-	n := outageSummary{}
+	outages := outageSummary{}
 	for i := range r.ipv4 {
 		worst = append(worst, figure.Milliseconds(max(r.ipv4[i].Outage, r.ipv6[i].Outage)))
-		n.Failed += r.ipv4[i].Failed + r.ipv6[i].Failed
+		outages.Failed += r.ipv4[i].Failed + r.ipv6[i].Failed
 	}
 	s := figure.SpreadOf(worst).Rounded(1) // to one decimal place
-	n.Min, n.Median, n.Max = s.Min, s.Median, s.Max
-	return n
+	outages.Min, outages.Median, outages.Max = s.Min, s.Median, s.Max
+	return outages
 }
 
 func formatOutages(list []viplab.Damage) string {
@@ -81,15 +81,15 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 			result[s.name] = nested
 		}
 		for _, o := range s.outcomes {
-			n := o.summary()
+			outages := o.summary()
 			switch {
 			case o.key == controlEvent: // A run without any fault shows the background noise. It appears only in the table.
 			case s == measured.headgate:
-				result[o.key] = n
+				result[o.key] = outages
 			default:
-				nested[o.key] = n
+				nested[o.key] = outages
 			}
-			table.Row(o.key, s.name, fmt.Sprint(n.Failed), formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)),
+			table.Row(o.key, s.name, fmt.Sprint(outages.Failed), formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)),
 				fmt.Sprint(o.unfinished))
 		}
 	}

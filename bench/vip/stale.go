@@ -46,7 +46,7 @@ func (b *bench) measureStaleHost(t testing.TB) {
 	t.Helper()
 	product.Must(t, product.Use(b.opts.headgate)) // selects the headgate binary that the hosts run
 	for range b.opts.repeats {
-		b.inLab(t, b.measureStaleHostOnce)
+		b.runAndCleanUp(t, b.measureStaleHostOnce)
 	}
 }
 
@@ -73,7 +73,7 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 	block := exec.CommandContext(t.Context(), "nft", fmt.Sprintf(`table ip stale {
 		chain requests { type filter hook output priority 0; ip daddr %[1]s tcp sport != 80 drop; }
 		chain responses { type filter hook input priority 0; ip saddr %[1]s tcp dport != 80 drop; }
-	}`, lab.Address(hosts.Ours)))
+	}`, lab.Address(hosts.TestProcessIP)))
 	product.Must(t, owner.Namespace.Start(block))
 	product.Must(t, block.Wait())
 	began := time.Now()
@@ -86,7 +86,7 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 	}
 	last := slices.MaxFunc(failures, func(a, b requests.Response) int { return a.Sent.Compare(b.Sent) })
 	outage := last.Sent.Sub(began)
-	t.Logf("stale_host: %d requests failed, the last one after %s (on a new connection: %t): %s", len(failures), outage, last.Fresh, last)
+	t.Logf("stale_host: %d requests failed, the last one after %s (on a new connection: %t): %s", len(failures), outage, last.UsedNewConnection, last)
 	b.results.stale.outages = append(b.results.stale.outages, figure.Milliseconds(outage))
 	b.results.stale.failed += len(failures)
 }
@@ -104,7 +104,7 @@ func startPod(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) io.Close
 // writeKubeconfig returns the path of a kubeconfig with which the hosts reach the API server.
 func writeKubeconfig(t testing.TB, lab *hosts.Lab, cluster *apiserver.Cluster) string {
 	t.Helper()
-	listener := lab.Listen(hosts.Ours, 0)
+	listener := lab.Listen(hosts.TestProcessIP, 0)
 	cluster.Relay(t, listener)
 	config, err := clientcmd.LoadFromFile(cluster.KubeconfigPath)
 	product.Must(t, err)
@@ -122,7 +122,7 @@ func awaitRecovery(t testing.TB, clients *requests.Generator) (failures []reques
 	t.Helper()
 	for began := time.Now(); time.Since(began) < staleTimeout; {
 		pause(t, 2*time.Second)
-		segment := clients.Cut() // the results since the previous call
+		segment := clients.TakeSegment() // the results since the previous call
 		if segment.Failed == 0 && segment.Requests > 0 {
 			return failures
 		}

@@ -128,13 +128,13 @@ func measure(ctx context.Context, s *stage.Stage, opts options) (results measure
 
 func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 	ingresses := c.Client.NetworkingV1().Ingresses(cluster.Namespace)
-	dry := []string{metav1.DryRunAll}
+	dryRun := []string{metav1.DryRunAll}
 	// create returns a write that creates a new Ingress, after edit has adjusted it.
 	create := func(edit func(ingress *networkingv1.Ingress, i int)) func(context.Context, int) error {
 		return func(ctx context.Context, i int) error {
 			ingress := cluster.Ingress(fmt.Sprint("new", i), "s0", cluster.FivePaths()...)
 			edit(ingress, i)
-			_, err := ingresses.Create(ctx, ingress, metav1.CreateOptions{DryRun: dry})
+			_, err := ingresses.Create(ctx, ingress, metav1.CreateOptions{DryRun: dryRun})
 			return err
 		}
 	}
@@ -143,7 +143,7 @@ func kindsOfWrites(c *cluster.Cluster, opts options) []*series {
 		{name: "edit", write: func(ctx context.Context, i int) error {
 			ingress := existingIngress(i * 7 % opts.ingresses) // the stride spreads the edits over the Ingresses
 			ingress.Spec.Rules[0].HTTP.Paths[1].Path = "/edited"
-			_, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{DryRun: dry})
+			_, err := ingresses.Update(ctx, ingress, metav1.UpdateOptions{DryRun: dryRun})
 			return err
 		}},
 		{name: "new regex", write: create(func(ingress *networkingv1.Ingress, i int) {

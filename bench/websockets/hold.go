@@ -29,14 +29,14 @@ const (
 // and keeps them open until the process is stopped. It only retains the TCP connections, so that the TLS state can be freed.
 // batchJSON comes from the benchmark's main process. It gives the number of WebSockets, the message size in bytes, and whether to use TLS.
 func holdWebSockets(ctx context.Context, batchJSON string) error {
-	var s batch
-	if err := json.Unmarshal([]byte(batchJSON), &s); err != nil {
+	var b batch
+	if err := json.Unmarshal([]byte(batchJSON), &b); err != nil {
 		return fmt.Errorf("decode the share: %w", err)
 	}
 	// This channel is never read. It keeps both ends of each WebSocket reachable, so that the garbage collector does not close them.
-	retained := make(chan net.Conn, 2*s.Sockets)
+	retained := make(chan net.Conn, 2*b.Sockets)
 	defer runtime.KeepAlive(retained)
-	listener, err := (&net.ListenConfig{KeepAlive: noTCPKeepAlive}).Listen(ctx, "tcp", s.backend())
+	listener, err := (&net.ListenConfig{KeepAlive: noTCPKeepAlive}).Listen(ctx, "tcp", b.backend())
 	if err != nil {
 		return fmt.Errorf("listen: %w", err)
 	}
@@ -45,13 +45,13 @@ func holdWebSockets(ctx context.Context, batchJSON string) error {
 		serveErr <- http.Serve(listener, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if conn, err := load.AcceptUpgrade(w); err == nil {
 				retained <- conn
-				echoOnce(conn, s.Message)
+				echoOnce(conn, b.Message)
 			}
 		}))
 	}()
-	message := make([]byte, s.Message)
-	if err := cluster.ForEachParallel(ctx, s.Sockets, func(ctx context.Context, _ int) error {
-		return s.openWebSocket(ctx, message, retained)
+	message := make([]byte, b.Message)
+	if err := cluster.ForEachParallel(ctx, b.Sockets, func(ctx context.Context, _ int) error {
+		return b.openWebSocket(ctx, message, retained)
 	}); err != nil {
 		return err
 	}

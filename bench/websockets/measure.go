@@ -66,7 +66,7 @@ func (t *testCase) measure(ctx context.Context, binary string) (err error) {
 		// nginx gives most connections to its first workers, even if they are full. Suspend all other workers, so that worker i gets this batch.
 		others := slices.Concat(workers[:i], workers[i+1:])
 		suspendErr := signalAll(others, syscall.SIGSTOP)
-		startErr := startHolder(ctx, s, b)
+		startErr := startBatchProcess(ctx, s, b)
 		resumeErr := signalAll(others, syscall.SIGCONT)
 		if err := errors.Join(suspendErr, startErr, resumeErr); err != nil {
 			return err
@@ -95,11 +95,11 @@ func (t *testCase) startGateway(ctx context.Context, s *stage.Stage, binary stri
 	if err != nil {
 		return nil, err
 	}
-	site := []string{product.Class("headgate")}
+	manifests := []string{product.Class("headgate")}
 	for _, b := range batches {
-		site = append(site, product.Service{Name: b.name()}.At(b.backend()), fmt.Sprintf(ingressManifest, b.name()))
+		manifests = append(manifests, product.Service{Name: b.name()}.At(b.backend()), fmt.Sprintf(ingressManifest, b.name()))
 	}
-	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(strings.Join(site, "")), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, "site.yaml"), []byte(strings.Join(manifests, "")), 0o600); err != nil {
 		return nil, fmt.Errorf("write the manifests: %w", err)
 	}
 	c := edge.Config{
@@ -116,8 +116,8 @@ func (t *testCase) startGateway(ctx context.Context, s *stage.Stage, binary stri
 	})
 }
 
-// startHolder starts a helper process for a batch, and waits until all of its WebSockets are open and idle.
-func startHolder(ctx context.Context, s *stage.Stage, b batch) error {
+// startBatchProcess starts a helper process for a batch, and waits until all of its WebSockets are open and idle.
+func startBatchProcess(ctx context.Context, s *stage.Stage, b batch) error {
 	self, err := os.Executable()
 	if err != nil {
 		return fmt.Errorf("find the program itself: %w", err)
@@ -151,7 +151,7 @@ func workersMemory(ctx context.Context, gateway *edge.Gateway) (sum int64, err e
 		if err != nil {
 			return 0, err
 		}
-		sum += m.Own
+		sum += m.PrivateBytes
 	}
 	return sum, nil
 }

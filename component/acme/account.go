@@ -39,7 +39,7 @@ func (m *Manager) account(ctx context.Context) (acme.Account, error) {
 		// The error is ignored, because only the replication can fail here, and other hosts fetch missed records later.
 		record, _ = m.editRecord(ctx, record.Name, func(record *replica.Record) error {
 			if record.Issued.Key == nil { // check again, because a key may have arrived in the meantime
-				_, key := newKey()
+				_, key := newAccountKey()
 				record.Issued = m.nextAccount(record, key)
 			}
 			return nil
@@ -134,7 +134,7 @@ func (m *Manager) ReplaceAccount(ctx context.Context) (string, error) {
 	if err := m.checkRecordsLoaded(); err != nil { // a stored account that is loaded later would override the new account
 		return "", fmt.Errorf("the stored account is not known yet: %w", err)
 	}
-	key, keyPEM := newKey()
+	key, keyPEM := newAccountKey()
 	account, err := m.register(ctx, key)
 	if err != nil {
 		return "", errors.New(failure{err: err}.String())

@@ -67,11 +67,11 @@ type Manager struct {
 	loadErr    atomic.Pointer[error] // why the records on disk could not be read; nil after a successful load
 	wake       chan struct{}         // wakes the scheduler
 
-	resolve       func(ctx context.Context, name string) ([]netip.Addr, error) // tests replace it
-	publicRoots   *x509.CertPool                                               // nil means the system's roots; tests replace it
-	settings      settingsWatch                                                // detects changes of the settings
-	txtRecords    recordLocks                                                  // lets one order at a time use a DNS TXT record
-	addingRecords chan struct{}                                                // a semaphore that limits concurrent DNS provider calls
+	resolve          func(ctx context.Context, name string) ([]netip.Addr, error) // tests replace it
+	publicRoots      *x509.CertPool                                               // nil means the system's roots; tests replace it
+	settings         settingsWatch                                                // detects changes of the settings
+	txtRecords       recordLocks                                                  // lets one order at a time use a DNS TXT record
+	dnsProviderSlots chan struct{}                                                // a semaphore that limits concurrent DNS provider calls
 
 	mu             sync.Mutex           // guards the fields below
 	wanted         []claim.Order        // the names that need a certificate, sorted
@@ -87,7 +87,7 @@ type Manager struct {
 func New(cfg Config) *Manager {
 	m := &Manager{cfg: cfg, wake: make(chan struct{}, 1), openOrders: map[string]openOrder{}, results: map[string]uint64{}}
 	m.resolve = cfg.Resolver.Addresses
-	m.addingRecords = make(chan struct{}, maxStartingOrders)
+	m.dnsProviderSlots = make(chan struct{}, maxStartingOrders)
 	m.ca = newAuthority(cfg)
 	m.store = replica.New(cfg.Dir, cfg.Host, m.wakeScheduler)
 	m.group = newGroupView(cfg, m.store)
@@ -126,7 +126,7 @@ func (m *Manager) loadRecords(context.Context) error {
 		return err
 	}
 	m.loadErr.Store(nil)
-	m.wantServed()
+	m.requestServedCertificates()
 	// Hand the stored certificates to the daemon, and let its builds proceed. Without any, builds keep waiting for the records from the
 	// other hosts or from the cluster.
 	if len(m.store.All()) > 0 {
@@ -136,9 +136,9 @@ func (m *Manager) loadRecords(context.Context) error {
 	return nil
 }
 
-// wantServed keeps the served certificates renewed until the first build. That build can be weeks away if the host has restarted while
+// requestServedCertificates keeps the served certificates renewed until the first build. That build can be weeks away if the host has restarted while
 // its API server is unreachable. A stored certificate that the proxy does not serve is left to expire.
-func (m *Manager) wantServed() {
+func (m *Manager) requestServedCertificates() {
 	if m.cfg.Served == nil {
 		return
 	}
@@ -182,7 +182,7 @@ func (m *Manager) schedule(ctx context.Context) error {
 	if m.cfg.Cluster != nil {
 		background.Go(func() { m.cfg.Cluster.Follow(ctx, m.store, m.wakeScheduler) })
 	}
-	s := &scheduler{Manager: m, background: &background, locks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
+	s := &scheduler{Manager: m, background: &background, seenLocks: map[string]seenLock{}, renewalPolls: map[string]renewalPoll{}}
 	for {
 		s.runRound(ctx)
 		// Always pause for minPeriod, and then wait for a wake-up or for the rest of idlePeriod. Both calls return false when ctx ends.

@@ -46,20 +46,20 @@ func (m *Manager) lookUp(ctx context.Context, name string, gatewayAddresses []ne
 		return dnsAnswer{hint: "the name has no address in DNS"}, nil
 	}
 	addressText := fmt.Append(nil, found) // such as "[192.0.2.1 192.0.2.2]"
-	d := dnsAnswer{addressHash: filter.Hash(addressText), pointsHere: true}
+	answer := dnsAnswer{addressHash: filter.Hash(addressText), pointsHere: true}
 	if i := slices.IndexFunc(found, func(a netip.Addr) bool { return !slices.Contains(gatewayAddresses, a) }); i >= 0 {
-		d.pointsHere = false
-		d.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
+		answer.pointsHere = false
+		answer.hint = fmt.Sprintf("the name leads to %s, which this gateway does not have", found[i])
 	}
-	return d, nil
+	return answer, nil
 }
 
 // addressWatch caches the latest lookup of each name that waits for a certificate. The zero value is ready for use.
 type addressWatch struct {
 	busy atomic.Bool // set while a goroutine looks names up
 
-	mu   sync.Mutex // guards the map below
-	seen map[string]lookupResult
+	mu            sync.Mutex // guards the map below
+	resultsByName map[string]lookupResult
 }
 
 // lookupResult is the outcome of one lookup.
@@ -73,8 +73,8 @@ type lookupResult struct {
 func (w *addressWatch) latest(name string) (lookupResult, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	seen, isWatched := w.seen[name]
-	return seen, isWatched && !seen.failed
+	result, isWatched := w.resultsByName[name]
+	return result, isWatched && !result.failed
 }
 
 // keepOnly stops watching all names except the given names, and returns the names whose result is missing or outdated.
@@ -83,25 +83,25 @@ func (w *addressWatch) keepOnly(names []string, now time.Time) (stale []string) 
 	defer w.mu.Unlock()
 	kept := make(map[string]lookupResult, len(names))
 	for _, name := range names {
-		seen, isWatched := w.seen[name]
+		result, isWatched := w.resultsByName[name]
 		if isWatched {
-			kept[name] = seen
+			kept[name] = result
 		}
-		if !isWatched || now.Sub(seen.at).Abs() >= lookupPeriod { // Abs, because the clock may have jumped back
+		if !isWatched || now.Sub(result.at).Abs() >= lookupPeriod { // Abs, because the clock may have jumped back
 			stale = append(stale, name)
 		}
 	}
-	w.seen = kept
+	w.resultsByName = kept
 	return stale
 }
 
 // record stores a result, and reports whether it differs from the previous one.
-func (w *addressWatch) record(name string, seen lookupResult) bool {
+func (w *addressWatch) record(name string, result lookupResult) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	before := w.seen[name]
-	w.seen[name] = seen
-	return before.dnsAnswer != seen.dnsAnswer
+	before := w.resultsByName[name]
+	w.resultsByName[name] = result
+	return before.dnsAnswer != result.dnsAnswer
 }
 
 // watchAddresses looks the names up in the background, and wakes the scheduler if a result changes. It skips names that use the DNS-01

@@ -171,8 +171,8 @@ func (a *authority) probe(ctx context.Context) (time.Time, error) {
 		return time.Time{}, fmt.Errorf("the CA %s answers with status %d", a.Directory, response.StatusCode)
 	}
 	date, err := http.ParseTime(response.Header.Get("Date"))
-	if own := a.hostClock().UTC().Round(0); err != nil || own.Sub(date).Abs() < 2*time.Second {
-		return own, nil //nolint:nilerr // a missing Date header is not a failure
+	if hostTime := a.hostClock().UTC().Round(0); err != nil || hostTime.Sub(date).Abs() < 2*time.Second {
+		return hostTime, nil //nolint:nilerr // a missing Date header is not a failure
 	}
 	return date, nil
 }

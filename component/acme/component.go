@@ -24,22 +24,22 @@ const topic gossip.Topic = "acme"
 // Component connects ACME to the daemon. The setting acme.email turns ACME on, except in the temporary (private) gateway of a command.
 // The returned Manager is nil while ACME is off. The component's layer adds the issued certificates to the daemon's input as Secrets.
 func Component(h *component.Host) (component.Component, *Manager) {
-	if !h.Config.ACME.Enabled() || h.Private {
+	if !h.Config.ACME.Enabled() || h.IsTemporary {
 		return disabledComponent(h), nil
 	}
 	m := New(configOf(h))
 	return component.Component{
-		Name:       "acme",
-		Tasks:      m.Tasks(),
-		Stop:       component.StopWithSources,
-		Layer:      &m.overlay,
-		AfterBuild: m.addProblems,
-		AfterSync:  func(run component.Sync) { m.Want(run.Result.Orders) }, // the certificates that the served routes need
-		Status:     func(s *admin.Status) { s.ACME = m.Faults() },
-		Metrics:    metricTable().Collector(func() *Manager { return m }),
-		MetricDocs: metricTable().Docs(),
-		Operations: operations(m),
-		Topics:     map[gossip.Topic]http.Handler{topic: m},
+		Name:          "acme",
+		Tasks:         m.Tasks(),
+		ShutdownStage: component.StopWithSources,
+		Layer:         &m.overlay,
+		AfterBuild:    m.addProblems,
+		AfterSync:     func(run component.Sync) { m.Want(run.Result.Orders) }, // the certificates that the served routes need
+		Status:        func(s *admin.Status) { s.ACME = m.Faults() },
+		Metrics:       metricTable().Collector(func() *Manager { return m }),
+		MetricDocs:    metricTable().Docs(),
+		Operations:    operations(m),
+		Topics:        map[gossip.Topic]http.Handler{topic: m},
 	}, m
 }
 
@@ -52,12 +52,12 @@ func disabledComponent(h *component.Host) component.Component {
 		MetricDocs: metricTable().Docs(),
 		Topics:     map[gossip.Topic]http.Handler{topic: http.HandlerFunc(serveDisabled)},
 	}
-	if h.Private {
+	if h.IsTemporary {
 		return c
 	}
 	if leftovers := loadLeftovers(h.Paths.ACME, h.Log.With("component", "acme")); leftovers != nil {
 		c.Layer = &leftovers.overlay
-		c.AfterBuild = withoutProblemsOfStore
+		c.AfterBuild = withoutIssuedSecretProblems
 	}
 	return c
 }
@@ -92,9 +92,9 @@ func configOf(h *component.Host) Config {
 
 // issuedNames returns the host names of the ACME certificates in a list of the proxy's objects. A certificate appears in that list as
 // "cert/<namespace>/<name>", and ACME certificates have a pseudo-namespace, as in "cert/@acme/shop.example".
-func issuedNames(pointers []string) (names []string) {
-	for _, pointer := range pointers {
-		if name, found := strings.CutPrefix(pointer, "cert/"+claim.IssuedNamespace+"/"); found {
+func issuedNames(objectNames []string) (names []string) {
+	for _, objectName := range objectNames {
+		if name, found := strings.CutPrefix(objectName, "cert/"+claim.IssuedNamespace+"/"); found {
 			names = append(names, name)
 		}
 	}
@@ -114,11 +114,11 @@ func publicAddresses(h *component.Host) []netip.Addr {
 
 // addProblems reports failed orders on the objects that requested the certificates.
 func (m *Manager) addProblems(r *compose.Result) *compose.Result {
-	return routing.WithProblems(withoutProblemsOfStore(r), m.Problems())
+	return routing.WithProblems(withoutIssuedSecretProblems(r), m.Problems())
 }
 
-// withoutProblemsOfStore removes the problems that concern ACME's synthetic Secrets, because users can neither see nor edit them.
-func withoutProblemsOfStore(r *compose.Result) *compose.Result {
+// withoutIssuedSecretProblems removes the problems that concern ACME's synthetic Secrets, because users can neither see nor edit them.
+func withoutIssuedSecretProblems(r *compose.Result) *compose.Result {
 	ofIssuedSecret := func(p problem.Problem) bool { return p.Object.Namespace == claim.IssuedNamespace }
 	if slices.ContainsFunc(r.Problems, ofIssuedSecret) {
 		r = new(*r) // Change a copy, not the caller's result.

@@ -68,7 +68,7 @@ func (f failure) isAccountFailure() bool {
 
 // retryDelay returns the time until the next attempt. leaf is the name's current certificate, or nil. With the default backoff, a name
 // gets four attempts in the first hour, which stays below the five failed validations that Let's Encrypt allows.
-func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time) time.Duration {
+func (f failure) retryDelay(failureCount int, leaf *x509.Certificate, now time.Time) time.Duration {
 	initialDelay := time.Minute
 	maxDelay := 6 * time.Hour
 	switch f.kind() {
@@ -89,7 +89,7 @@ func (f failure) retryDelay(failures int, leaf *x509.Certificate, now time.Time)
 		maxDelay = min(maxDelay, max(quarterOfRemainingLife, 15*time.Minute))
 	}
 	backoff := retry.Backoff{Initial: initialDelay, Max: maxDelay, Factor: 4}
-	return max(f.retryAfter, backoff.Delay(failures-1))
+	return max(f.retryAfter, backoff.Delay(failureCount-1))
 }
 
 var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
@@ -98,8 +98,8 @@ var challengeURL = regexp.MustCompile(`(/acme-challenge/)[\w-]+`)
 // unpause the account, and can read the paused names of all namespaces in it. [!-~] is any visible ASCII character.
 var privateLink = regexp.MustCompile(`https://[!-~]+\?[!-~]+`)
 
-// link returns the private link in a rate limit error, or "". Only the administrator may see it.
-func (f failure) link() string {
+// findPrivateLink returns the private link in a rate limit error, or "". Only the administrator may see it.
+func (f failure) findPrivateLink() string {
 	const maxBytes = 4096 // the link is replicated to other hosts, and must fit into one message
 	caProblem, _ := errors.AsType[acme.Problem](f.err)
 	if link := privateLink.FindString(caProblem.Detail); f.kind() == acme.ProblemTypeRateLimited && len(link) <= maxBytes {
@@ -108,9 +108,9 @@ func (f failure) link() string {
 	return ""
 }
 
-// withLink returns the failure as the administrator sees it, in the log and in `headgate certificates`.
+// failureWithLink returns the failure as the administrator sees it, in the log and in `headgate certificates`.
 // s is the stored state of a certificate. Its message has the word LINK in place of the private link, so the link is appended.
-func withLink(s replica.State) string {
+func failureWithLink(s replica.State) string {
 	if s.Failure == "" || s.FailureLink == "" {
 		return s.Failure
 	}
@@ -159,7 +159,7 @@ func (f failure) suggestedFix() string {
 		return "the CA has closed this gateway's account; ask the administrator to run headgate certificates new-account"
 	case errors.Is(f.err, errRegistration) && f.kind() == acme.ProblemTypeUnauthorized:
 		return "the CA does not create an account; ask the administrator to check acme.eab"
-	case f.link() != "":
+	case f.findPrivateLink() != "":
 		return "ask the administrator to open that link, which headgate certificates shows"
 	}
 	switch f.kind() {

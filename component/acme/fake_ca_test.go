@@ -316,7 +316,7 @@ func (e *testEnv) sign(encodedCSR string) []byte {
 	der, _ := base64.RawURLEncoding.DecodeString(encodedCSR)
 	csr, err := x509.ParseCertificateRequest(der)
 	if err == nil {
-		issuer, _ := newKey()
+		issuer, _ := newAccountKey()
 		template := &x509.Certificate{DNSNames: csr.DNSNames, NotBefore: time.Now(), NotAfter: time.Now().Add(90 * day)}
 		der, err = x509.CreateCertificate(rand.Reader, template, template, csr.PublicKey, issuer)
 	}

@@ -53,7 +53,7 @@ func newHostPair(t *testing.T, caOfA, caOfB string) (a, b *scheduler) {
 		m.Want(nil)    // the Kubernetes objects have been read, and need no certificates
 		m.ca.err = nil // the CA counts as reachable
 		m.group.startedAt = time.Now().Add(-time.Hour)
-		return &scheduler{Manager: m, locks: map[string]seenLock{}}
+		return &scheduler{Manager: m, seenLocks: map[string]seenLock{}}
 	}
 	a, b = start("a", caOfA), start("b", caOfB)
 	a.cfg.Group.(*fakeChannel).to = b
@@ -179,7 +179,7 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 	a, b := newHostPair(t, theCA, theCA)
 	a.store.Merge(issuedRecord(t, replica.State{Version: 1}))
 	// The arguments name the objects in the proxy. An ACME certificate appears as "cert/@acme/<name>".
-	restart := func(proxyObjects ...string) *Manager {
+	restartHostA := func(proxyObjects ...string) *Manager {
 		cfg := a.cfg
 		cfg.Served = func() []string { return issuedNames(proxyObjects) }
 		cfg.Cluster = secrets.New("headgate-acme", func() kubernetes.Interface { return nil })
@@ -190,11 +190,11 @@ func TestServedCertificatesAreRenewedWithoutTheSource(t *testing.T) {
 		}
 		return m
 	}
-	if list := restart("host/a.test", "cert/shop/a.test").List(); len(list) > 0 {
+	if list := restartHostA("host/a.test", "cert/shop/a.test").List(); len(list) > 0 {
 		t.Errorf("a certificate that is stored but not served is managed: %+v", list)
 	}
 
-	m := restart("cert/@acme/a.test", "cert/@acme/without-a-record.test")
+	m := restartHostA("cert/@acme/a.test", "cert/@acme/without-a-record.test")
 	if list := m.List(); len(list) != 1 || list[0].Name != "a.test" || list[0].NextOrder.IsZero() {
 		t.Errorf("the managed names are %+v, want a.test with its next order", list)
 	}

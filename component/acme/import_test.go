@@ -51,12 +51,12 @@ func (s signer) issue(from time.Time, lifetime time.Duration, names ...string) I
 	return s.sign(x509.Certificate{DNSNames: names, NotBefore: from, NotAfter: from.Add(lifetime)})
 }
 
-// loneHost returns the scheduler of a single gateway host, without starting it. The test controls its clock through now.
-func loneHost(dir, ca string, now *time.Time) *scheduler {
+// newSingleHostScheduler returns the scheduler of a single gateway host, without starting it. The test controls its clock through now.
+func newSingleHostScheduler(dir, ca string, now *time.Time) *scheduler {
 	m := New(Config{
 		ACME: config.ACME{CA: ca}, Host: "a", Dir: dir, Now: func() time.Time { return *now }, Log: slog.New(slog.DiscardHandler),
 	})
-	return &scheduler{Manager: m, locks: map[string]seenLock{}}
+	return &scheduler{Manager: m, seenLocks: map[string]seenLock{}}
 }
 
 // finishOrder stores the result of an ACME order without contacting a CA. An empty certificate simulates a failed order.
@@ -89,7 +89,7 @@ func mustImport(t *testing.T, s *scheduler, request ImportRequest) ImportResult 
 
 func TestAnImportedCertificateIsReplacedWhenItIsDue(t *testing.T) {
 	now := issuedAt.Add(10 * day)
-	s := loneHost(t.TempDir(), theCA, &now)
+	s := newSingleHostScheduler(t.TempDir(), theCA, &now)
 	s.Want([]claim.Order{{Name: "a.test"}})
 	s.finishOrder(t.Context(), "a.test", ImportRequest{}) // this order fails, as if DNS still pointed at the previous gateway
 	result := mustImport(t, s, newSigner("old").issue(issuedAt, 90*day, "a.test", "*.a.test", "b.test"))
@@ -150,7 +150,7 @@ func TestAnImportReplacesOnlyAWorseCertificate(t *testing.T) {
 	selfSigned := ca.sign(x509.Certificate{
 		Subject: ca.root.Subject, DNSNames: []string{"a.test"}, NotBefore: now, NotAfter: now.Add(999 * day),
 	})
-	s := loneHost(t.TempDir(), "staging", &now)
+	s := newSingleHostScheduler(t.TempDir(), "staging", &now)
 	s.finishOrder(t.Context(), "a.test", newSigner("untrusted").issue(now, 90*day, "a.test"))
 	for _, c := range []struct {
 		request    ImportRequest
@@ -181,7 +181,7 @@ func TestAnImportFromAPrivateCADoesNotReplaceAPublicCertificate(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := loneHost(t.TempDir(), theCA, &now)
+	s := newSingleHostScheduler(t.TempDir(), theCA, &now)
 	s.publicRoots = x509.NewCertPool()
 	s.publicRoots.AppendCertsFromPEM(pki.CertificatesPEM([][]byte{der}))
 	s.finishOrder(t.Context(), "a.test", public.issue(now, 60*day, "a.test"))
@@ -203,7 +203,7 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 		change(&template)
 		return ca.sign(template)
 	}
-	s := loneHost(t.TempDir(), theCA, &now)
+	s := newSingleHostScheduler(t.TempDir(), theCA, &now)
 	// Each key is a part of the expected error.
 	for want, request := range map[string]ImportRequest{
 		"the key does not belong to the certificate": {Chain: good.Chain, Key: ca.issue(now, day, "a.test").Key},
@@ -235,12 +235,12 @@ func TestUnusableCertificatesAreNotImported(t *testing.T) {
 
 func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 	now := issuedAt
-	production := loneHost(t.TempDir(), theCA, &now)
+	production := newSingleHostScheduler(t.TempDir(), theCA, &now)
 	production.finishOrder(t.Context(), "a.test", newSigner("trusted").issue(now, 90*day, "a.test"))
 
 	// The administrator switches to the staging CA, and the stored record is taken over.
 	now = now.Add(day)
-	staging := loneHost(t.TempDir(), "staging", &now)
+	staging := newSingleHostScheduler(t.TempDir(), "staging", &now)
 	staging.Want([]claim.Order{{Name: "a.test"}})
 	merged := staging.store.Merge(production.store.Get("a.test"))
 	if !staging.isDue(merged, now) {
@@ -266,7 +266,7 @@ func TestAStagingCertificateDoesNotReplaceATrustedOne(t *testing.T) {
 // A chain has the wrong issuer if the root, or last year's intermediate, was appended by mistake. Clients would reject such a chain.
 func TestAChainWithTheWrongIssuerIsRefused(t *testing.T) {
 	now := issuedAt
-	s := loneHost(t.TempDir(), theCA, &now)
+	s := newSingleHostScheduler(t.TempDir(), theCA, &now)
 	request := newSigner("the issuer").issue(now, 90*day, "a.test")
 	request.Chain += newSigner("another CA").issue(now, 900*day).Chain
 	if _, err := s.Import(t.Context(), request); err == nil || !strings.Contains(err.Error(), "lacks the certificate of its issuer") {

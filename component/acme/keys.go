@@ -18,9 +18,9 @@ import (
 	"headgate/config"
 )
 
-// newKey returns a new ECDSA P-256 private key, both as a signer and in PEM form. ACME accounts always use this type, because
+// newAccountKey returns a new ECDSA P-256 private key, both as a signer and in PEM form. ACME accounts always use this type, because
 // RFC 8555 section 6.2 requires every CA to accept it.
-func newKey() (crypto.Signer, replica.Key) {
+func newAccountKey() (crypto.Signer, replica.Key) {
 	key, _ := ecdsa.GenerateKey(elliptic.P256(), rand.Reader) // documented never to fail
 	return key, encodeKey(key)
 }
@@ -30,7 +30,7 @@ func encodeKey(key crypto.Signer) replica.Key {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der})
 }
 
-func generateKey(keyType config.KeyType) (crypto.Signer, error) {
+func generateCertificateKey(keyType config.KeyType) (crypto.Signer, error) {
 	switch keyType {
 	case config.RSA2048:
 		return rsa.GenerateKey(rand.Reader, 2048)
@@ -48,17 +48,17 @@ func generateKey(keyType config.KeyType) (crypto.Signer, error) {
 // signingRequest implements acmez.CSRSource. acmez calls it only after the CA has validated the name, so a name that keeps failing does
 // not cost the seconds of CPU time that a large RSA key takes.
 type signingRequest struct {
-	name    string
-	keyType config.KeyType
+	hostname string
+	keyType  config.KeyType
 	// key is the certificate's private key in PEM form. CSR generates it.
 	key replica.Key
 }
 
 func (s *signingRequest) CSR(context.Context, []acme.Identifier) (*x509.CertificateRequest, error) {
-	key, err := generateKey(s.keyType)
+	key, err := generateCertificateKey(s.keyType)
 	if err != nil {
 		return nil, fmt.Errorf("generate a key of the type %s: %w", s.keyType, err)
 	}
 	s.key = encodeKey(key)
-	return acmez.NewCSR(key, []string{s.name})
+	return acmez.NewCSR(key, []string{s.hostname})
 }

@@ -21,7 +21,7 @@ func TestStoredCertificatesAreServedWhileACMEIsOff(t *testing.T) {
 
 	// Store a certificate in the ACME directory, as an earlier run with ACME turned on would have done.
 	now := issuedAt
-	earlierRun := loneHost(host.Paths.ACME, theCA, &now)
+	earlierRun := newSingleHostScheduler(host.Paths.ACME, theCA, &now)
 	issued := newSigner("old").issue(now, 90*day, "a.test") // signed by a test CA named "old"
 	mustImport(t, earlierRun, issued)
 	withCertificate, _ := Component(host)

@@ -157,7 +157,7 @@ func (s *site) changeSettings(t *rapid.T) []model.HostName {
 
 	ca := rapid.SampledFrom([]string{"letsencrypt", "staging", "https://private.test"}).Draw(t, "acme.ca")
 	// The store keeps records in memory even if it cannot save them. So the test needs no folder, and copies the records to the new store.
-	next := loneHost(os.DevNull, ca, &s.now)
+	next := newSingleHostScheduler(os.DevNull, ca, &s.now)
 	if s.scheduler != nil {
 		for _, r := range s.scheduler.store.All() {
 			next.store.Merge(r)

@@ -109,7 +109,7 @@ func (m *Manager) storeOutcome(ctx context.Context, name string, issued replica.
 	defer m.mu.Unlock()
 	if failed.err != nil {
 		m.results["failed"]++
-		m.cfg.Log.Warn("an order of a certificate failed", "name", name, "err", withLink(r.State), "retryAt", r.State.RetryAt)
+		m.cfg.Log.Warn("an order of a certificate failed", "name", name, "err", failureWithLink(r.State), "retryAt", r.State.RetryAt)
 	} else {
 		m.results["issued"]++
 		m.cfg.Log.Info("a certificate was issued", "name", name, "notAfter", r.Leaf().NotAfter)
@@ -137,7 +137,7 @@ func (m *Manager) recordFailure(r *replica.Record, failed failure) {
 	state := &r.State
 	now := m.ca.now()
 	state.Failure = failed.String()
-	state.FailureLink = failed.link()
+	state.FailureLink = failed.findPrivateLink()
 	state.Failures++
 	state.FailedCA = m.cfg.Directory()
 	state.FailedWith = failed.circumstances
@@ -219,7 +219,7 @@ func (m *Manager) requestCertificate(ctx context.Context, client *acmez.Client, 
 	if err != nil {
 		return replica.Issued{}, err
 	}
-	csr := &signingRequest{name: r.Name, keyType: m.cfg.KeyType}
+	csr := &signingRequest{hostname: r.Name, keyType: m.cfg.KeyType}
 	identifiers := []acme.Identifier{{Type: "dns", Value: r.Name}}
 	order := acmez.OrderParameters{Account: account, CSR: csr, Identifiers: identifiers, Profile: m.cfg.Profile}
 	directory, _ := client.GetDirectory(ctx)

@@ -46,8 +46,8 @@ func (o *overlay) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 	return &next, !o.restoring
 }
 
-// ReadOver adds the certificates stored in dir to s, for commands that run outside the daemon. With an error, it returns s.
-func ReadOver(dir string, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
+// WithStoredCertificates adds the certificates stored in dir to s, for commands that run outside the daemon. With an error, it returns s.
+func WithStoredCertificates(dir string, s *snapshot.Snapshot) (*snapshot.Snapshot, error) {
 	records, err := replica.Read(dir)
 	return withSecrets(s, secretsOf(records)), err
 }

@@ -113,7 +113,7 @@ func (s *scheduler) admit(c candidate) bool {
 	}
 	// example.com and *.example.com use the same TXT record, so they must not be ordered at the same time. The local lock on the record
 	// is not enough, because the other order may run on another host.
-	twin := twinOf(c.Name) // the other name of such a pair
+	twin := nameSharingTXTRecord(c.Name) // the other name of such a pair
 	sharesTXTRecord := next.lane.usesDNS01 && s.challengeFor(twin) == config.DNS01
 	if sharesTXTRecord && s.isBeingOrdered(s.store.Get(twin)) {
 		return false

@@ -108,7 +108,7 @@ func TestADNSOrderGetsTheTimeThatItsRecordNeeds(t *testing.T) {
 	}
 	// Host b has been ordering the wildcard for an hour.
 	theirs := &replica.Record{Name: "*.example.com", State: replica.State{Ordering: "b"}}
-	s.locks[theirs.Name] = seenLock{firstSeen: time.Now().Add(-time.Hour)}
+	s.seenLocks[theirs.Name] = seenLock{firstSeen: time.Now().Add(-time.Hour)}
 	if !s.isBeingOrdered(theirs) {
 		t.Error("the order of another host is taken over while it waits for DNS")
 	}

@@ -167,7 +167,7 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 		return domainQuota{}
 	}
 	quota := domainQuota{
-		limit: rateLimit{tokens: perWeek, refill: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
+		limit: rateLimit{capacity: perWeek, refillInterval: domainPeriod / time.Duration(perWeek)}, now: now, isNew: s.isNewToCA,
 		fullAt: map[string]time.Time{}, issued: map[domainAndNamespace]int{}, ordersByDomain: map[string]prospectCounts{},
 		ordersByNamespace: map[domainAndNamespace]prospectCounts{},
 	}
@@ -193,7 +193,7 @@ func (s *scheduler) countCertificates(now time.Time) domainQuota {
 	return quota
 }
 
-func (d domainQuota) appliesTo(c candidate) bool { return d.limit.tokens > 0 && d.isNew(c.Record) }
+func (d domainQuota) appliesTo(c candidate) bool { return d.limit.capacity > 0 && d.isNew(c.Record) }
 
 // denyReason returns why the namespace may not have another certificate, or "" if it may. A namespace may use four fifths of what the
 // other namespaces leave: with a limit of 50, the first gets 40, the second 8 and the third 2. A wildcard is never denied, because it
@@ -205,8 +205,8 @@ func (d domainQuota) denyReason(c candidate) string {
 	domain := registeredDomain(c.Name)
 	key := domainAndNamespace{domain, c.namespace}
 	// Each certificate costs one token. Orders that are running or admitted count as if they had succeeded.
-	spent := d.limit.spent(d.fullAt[domain], d.now)
-	free := d.limit.tokens - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
+	spent := d.limit.missingTokens(d.fullAt[domain], d.now)
+	free := d.limit.capacity - spent - d.ordersByDomain[domain].atLeastAsGood(c.prospect)
 	// Tokens come back over time, so the namespace is never charged for more certificates than the bucket still lacks.
 	usedByNamespace := min(d.issued[key], spent) + d.ordersByNamespace[key].atLeastAsGood(c.prospect)
 	if usedByNamespace < 4*free { // the same as usedByNamespace < 4/5 * (usedByNamespace + free)
@@ -222,7 +222,7 @@ func (d domainQuota) denyReason(c candidate) string {
 		wildcard = "*." + parent
 	}
 	return fmt.Sprintf("%s of the %d new certificates that the CA issues for %s in a week (acme.certificatesPerDomain); "+
-		"wait, or ask the administrator to add %s to acme.wildcards", who, d.limit.tokens, domain, wildcard)
+		"wait, or ask the administrator to add %s to acme.wildcards", who, d.limit.capacity, domain, wildcard)
 }
 
 func (d domainQuota) add(c candidate) {

@@ -7,31 +7,33 @@ import "time"
 //
 // For example, if one token comes back every 12 minutes and fullAt is 24 minutes from now, two tokens are missing.
 type rateLimit struct {
-	tokens int
-	refill time.Duration // the time in which one token comes back
+	capacity       int
+	refillInterval time.Duration // the time in which one token comes back
 }
 
 // failedValidations is Let's Encrypt's limit for one name: five in an hour. It is applied to every CA.
-func failedValidations() rateLimit { return rateLimit{tokens: 5, refill: 12 * time.Minute} }
+func failedValidations() rateLimit { return rateLimit{capacity: 5, refillInterval: 12 * time.Minute} }
 
 // scheduledRetries limits the retries of failing names to 100 in three hours. That is a third of the 300 orders that Let's Encrypt allows.
-func scheduledRetries() rateLimit { return rateLimit{tokens: 100, refill: orderQuotaPeriod / 100} }
+func scheduledRetries() rateLimit {
+	return rateLimit{capacity: 100, refillInterval: orderQuotaPeriod / 100}
+}
 
 // spend takes a token, and returns the new state of the bucket. An empty bucket stays empty.
 func (l rateLimit) spend(fullAt, now time.Time) time.Time {
-	missing := max(fullAt.Sub(now), 0) + l.refill
-	return now.Add(min(missing, time.Duration(l.tokens)*l.refill))
+	timeUntilFull := max(fullAt.Sub(now), 0) + l.refillInterval
+	return now.Add(min(timeUntilFull, time.Duration(l.capacity)*l.refillInterval))
 }
 
 // nextToken returns the time from which the bucket has a token. That time may be in the past.
 func (l rateLimit) nextToken(fullAt time.Time) time.Time {
-	return fullAt.Add(-time.Duration(l.tokens-1) * l.refill)
+	return fullAt.Add(-time.Duration(l.capacity-1) * l.refillInterval)
 }
 
-// spent returns how many tokens are missing from the bucket, rounded up.
-func (l rateLimit) spent(fullAt, now time.Time) int {
+// missingTokens returns how many tokens are missing from the bucket, rounded up.
+func (l rateLimit) missingTokens(fullAt, now time.Time) int {
 	untilFull := max(fullAt.Sub(now), 0)
-	return int((untilFull + l.refill - 1) / l.refill)
+	return int((untilFull + l.refillInterval - 1) / l.refillInterval)
 }
 
 func later(a, b time.Time) time.Time {

@@ -85,14 +85,14 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 		wasReplaced := r.Issued.Number != polled.Issued.Number
 		isBeingReplaced := state.Ordering != ""
 		if wasReplaced || isBeingReplaced {
-			return errUnchanged
+			return errSkipEdit
 		}
 		// If this certificate already has a renewal time, keep it if the administrator has forced it or if the CA's window has it.
 		if state.RenewFor == r.Issued.Number {
 			window := info.SuggestedWindow
 			inWindow := !state.RenewAt.Before(window.Start) && !state.RenewAt.After(window.End)
 			if state.Forced || inWindow || state.RenewAt.Equal(renewAt) {
-				return errUnchanged
+				return errSkipEdit
 			}
 		}
 		state.RenewAt = renewAt
@@ -106,5 +106,5 @@ func (m *Manager) updateRenewalTime(ctx context.Context, polled *replica.Record)
 	return min(max(time.Until(*info.RetryAfter), minRenewalPoll), maxRenewalPoll)
 }
 
-// errUnchanged aborts the edit of a record that needs no change.
-var errUnchanged = errors.New("the record stays as it is")
+// errSkipEdit aborts the edit of a record that needs no change.
+var errSkipEdit = errors.New("the record stays as it is")

@@ -21,13 +21,13 @@ import (
 // name's first failure, or from the daemon's start.
 const (
 	maxEarlyRetries = 10
-	// maxGuesses limits the retries after DNS has changed to addresses that are not this gateway's. Such addresses may reach the gateway
+	// maxSpeculativeRetries limits the retries after DNS has changed to addresses that are not this gateway's. Such addresses may reach the gateway
 	// through NAT, but they may also belong to a CDN that changes them all the time.
-	maxGuesses = 3
+	maxSpeculativeRetries = 3
 )
 
-// earlyRetries counts a name's early retries, for maxEarlyRetries and maxGuesses.
-type earlyRetries struct{ all, guesses int }
+// earlyRetries counts a name's early retries, for maxEarlyRetries and maxSpeculativeRetries.
+type earlyRetries struct{ all, speculative int }
 
 // retryAfterChanges ends the backoff of each name whose DNS addresses or settings have changed since its order failed.
 func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) {
@@ -61,9 +61,9 @@ func (s *scheduler) retryAfterChanges(waiting []*replica.Record, now time.Time) 
 			reason = "the settings have changed"
 		case canCompare && lookup.pointsHere && !failedWith.PointedHere:
 			reason = "DNS now points at this gateway"
-		case canCompare && addressesChanged && count.guesses < maxGuesses:
+		case canCompare && addressesChanged && count.speculative < maxSpeculativeRetries:
 			reason = "the name has other addresses in DNS"
-			count.guesses++
+			count.speculative++
 		default:
 			continue
 		}
@@ -88,7 +88,7 @@ func (m *Manager) endBackoff(seen *replica.Record) (retryAt time.Time, ended boo
 	retryAt = later(m.ca.now(), seen.State.EarliestRetry)
 	_, err := m.store.Edit(seen.Name, func(r *replica.Record) error {
 		if r.Digest() != seen.Digest() {
-			return errUnchanged // somebody else has changed the record, so abort this edit
+			return errSkipEdit // somebody else has changed the record, so abort this edit
 		}
 		r.State.RetryAt = retryAt
 		r.State.Failures = 0

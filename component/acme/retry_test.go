@@ -142,8 +142,8 @@ func TestAFailureWithoutCircumstancesIsNotRetriedInALoop(t *testing.T) {
 			After: s.After, Version: s.Version, Writer: s.Writer, Namespace: s.Namespace, Started: s.Started,
 			Failure: s.Failure, Failures: s.Failures, FailedCA: s.FailedCA, RetryAt: s.RetryAt,
 		}
-		theirs, err := replica.Parse(stripped.Encode())
-		if err != nil || env.store.Merge(theirs).Digest() != theirs.Digest() {
+		recordOfOldHost, err := replica.Parse(stripped.Encode())
+		if err != nil || env.store.Merge(recordOfOldHost).Digest() != recordOfOldHost.Digest() {
 			t.Fatalf("the hosts do not agree on the record: %v", err)
 		}
 		env.advance(time.Minute)

@@ -30,7 +30,7 @@ const (
 type scheduler struct {
 	*Manager
 	background *sync.WaitGroup     // the goroutines of orders, DNS lookups and ARI polls
-	locks      map[string]seenLock // the locks of other hosts, by name
+	seenLocks  map[string]seenLock // the locks of other hosts, by name
 	// pollingARI is set while a goroutine fetches renewal information (ARI) from the CA. Only that goroutine may use renewalPolls then.
 	pollingARI   atomic.Bool
 	renewalPolls map[string]renewalPoll
@@ -72,7 +72,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 	s.mu.Unlock()
 	// Sort the wanted names into three lists.
 	var due []candidate
-	var current []*replica.Record // names whose certificate is not due yet
+	var notDue []*replica.Record  // names whose certificate is not due yet
 	var waiting []*replica.Record // names that are due, are being ordered, or have failed
 	now := s.ca.now()
 	for i, order := range wanted {
@@ -85,7 +85,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 			// The prospect rates how likely the order is to succeed, from earlier orders and from DNS. It decides the order of the queue.
 			due = append(due, candidate{Record: r, namespace: order.Object.Namespace, prospect: s.prospectOf(r)})
 		} else if r.Leaf() != nil {
-			current = append(current, r)
+			notDue = append(notDue, r)
 		}
 		if isDue || r.State.Ordering != "" || r.State.Failure != "" {
 			waiting = append(waiting, r)
@@ -103,7 +103,7 @@ func (s *scheduler) runRound(ctx context.Context) {
 		s.watchAddresses(ctx, waiting)
 		s.retryAfterChanges(waiting, now)
 		s.startOrders(ctx, due)
-		s.fetchRenewalInfo(ctx, current)
+		s.fetchRenewalInfo(ctx, notDue)
 	}
 	faults := s.findFaults()
 	s.mu.Lock()
@@ -130,7 +130,7 @@ func (s *scheduler) dropOwnLocks() {
 		}
 		_, _ = s.store.Edit(r.Name, func(r *replica.Record) error { // the other hosts fetch the change later
 			if r.State.Ordering != s.cfg.Host || s.isBeingOrdered(r) { // keep the lock of an order that is really running
-				return errUnchanged
+				return errSkipEdit
 			}
 			r.State.Ordering = ""
 			r.State.Challenge = replica.Challenge{}
@@ -269,15 +269,15 @@ func (s *scheduler) isBeingOrdered(r *replica.Record) bool {
 	lockHolder := r.State.Ordering
 	// No other live host holds the lock, so only this host's own orders count.
 	if lockHolder == "" || lockHolder == s.cfg.Host || s.group.isGone(lockHolder) {
-		delete(s.locks, r.Name)
+		delete(s.seenLocks, r.Name)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		_, isRunning := s.openOrders[r.Name]
 		return isRunning
 	}
 	// Time another host's lock from when this host first saw it, which does not depend on that host's clock.
-	if !s.locks[r.Name].orderStarted.Equal(r.State.Started) {
-		s.locks[r.Name] = seenLock{r.State.Started, time.Now()}
+	if !s.seenLocks[r.Name].orderStarted.Equal(r.State.Started) {
+		s.seenLocks[r.Name] = seenLock{r.State.Started, time.Now()}
 	}
-	return time.Since(s.locks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout
+	return time.Since(s.seenLocks[r.Name].firstSeen) < s.timeoutOf(r.Name)+requestTimeout
 }

@@ -21,7 +21,7 @@ var issuedAt = time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)
 // issuedRecord returns the stored record of a.test, with a 90-day certificate that the gateway host "a" ordered at issuedAt.
 func issuedRecord(t *testing.T, state replica.State) *replica.Record {
 	t.Helper()
-	key, keyPEM := newKey()
+	key, keyPEM := newAccountKey()
 	template := &x509.Certificate{DNSNames: []string{"a.test"}, NotBefore: issuedAt, NotAfter: issuedAt.Add(90 * day)}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
@@ -87,7 +87,7 @@ func TestWhenACertificateIsDue(t *testing.T) {
 		cfg := Config{ACME: config.ACME{CA: cmp.Or(c.ca, "https://ca.test")}, Host: "b", Group: stubGroup}
 		hostA := &member{reachable: c.aIsReachable, agrees: c.aIsReachable} // agrees: host a wants the same certificates as b
 		groupOfB := &groupView{host: "b", startedAt: time.Now(), members: map[string]*member{"a": hostA}}
-		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, locks: map[string]seenLock{}}
+		s := &scheduler{Manager: &Manager{cfg: cfg, group: groupOfB}, seenLocks: map[string]seenLock{}}
 		r := issuedRecord(t, c.state)
 		r.State.Started = issuedAt
 		r.State.Writer = "a"

@@ -22,9 +22,9 @@ type stallWatch struct {
 	timeout     time.Duration // how long a challenge may stay open after its first error
 	cancelOrder context.CancelCauseFunc
 
-	mu     sync.Mutex // guards the fields below
-	timer  *time.Timer
-	latest acme.Problem
+	mu            sync.Mutex // guards the fields below
+	timer         *time.Timer
+	latestProblem acme.Problem
 }
 
 // stallWatchKey is the context key of the stallWatch. The ACME client's HTTP transport finds the watch in the request's context, and
@@ -39,7 +39,7 @@ func withStallWatch(ctx context.Context, challenge config.Challenge) (_ context.
 		watch.timeout = time.Minute // the CA's next attempt may succeed, once its resolver's cache has expired
 	}
 	return context.WithValue(ctx, stallWatchKey{}, watch), func() {
-		watch.reset()
+		watch.stopTimer()
 		cancel(nil)
 	}
 }
@@ -70,7 +70,7 @@ func (w *stallWatch) inspect(response *http.Response) {
 		return
 	}
 	if object.Status != acme.StatusPending && object.Status != acme.StatusProcessing {
-		w.reset()
+		w.stopTimer()
 		return
 	}
 	for _, c := range append(object.Challenges, object.challenge) {
@@ -85,17 +85,17 @@ func (w *stallWatch) recordError(problem acme.Problem) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	problem.Resource = acme.Authorization{} // this is how acmez marks an error as a failed validation
-	w.latest = problem
+	w.latestProblem = problem
 	if w.timer == nil {
 		w.timer = time.AfterFunc(w.timeout, func() {
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			w.cancelOrder(w.latest)
+			w.cancelOrder(w.latestProblem)
 		})
 	}
 }
 
-func (w *stallWatch) reset() {
+func (w *stallWatch) stopTimer() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.timer != nil {

@@ -86,7 +86,7 @@ func (m *Manager) describe(order claim.Order) Managed {
 	}
 	// If the error is a failed order, add the CA's link to its details. This status is for administrators; tenants do not get the link.
 	if status.Error == r.State.Failure {
-		status.Error = withLink(r.State)
+		status.Error = failureWithLink(r.State)
 	}
 	if leaf := r.Leaf(); leaf != nil {
 		status.Issuer = leaf.Issuer.String()

@@ -10,9 +10,9 @@ import (
 	"headgate/component/acme/dns01"
 )
 
-// twinOf returns the other name that the DNS-01 challenge validates with the same TXT record: *.example.com for example.com, and the
+// nameSharingTXTRecord returns the other name that the DNS-01 challenge validates with the same TXT record: *.example.com for example.com, and the
 // other way round.
-func twinOf(name string) string {
+func nameSharingTXTRecord(name string) string {
 	if domain, isWildcard := strings.CutPrefix(name, "*."); isWildcard {
 		return domain
 	}
@@ -63,7 +63,7 @@ type dnsSolver struct {
 }
 
 func (m *Manager) newDNSSolver() dnsSolver {
-	return dnsSolver{Solver: m.dns.NewSolver(), adding: m.addingRecords}
+	return dnsSolver{Solver: m.dns.NewSolver(), adding: m.dnsProviderSlots}
 }
 
 // Present waits for a free slot in the semaphore, and then adds the challenge's TXT record.

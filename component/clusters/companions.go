@@ -27,7 +27,7 @@ import (
 // Service whose pods the gateway cannot reach directly. The setting reach.companions enables them. In the daemon's list of components,
 // this one must come after the component that owns manager.
 func Companions(h *component.Host, manager *Manager) component.Component {
-	if h.Private { // the temporary gateway of a command must not write to any cluster
+	if h.IsTemporary { // the temporary gateway of a command must not write to any cluster
 		return component.Component{Name: "companions"}
 	}
 	c := &companions{Notifier: layers.NewNotifier(), host: h, wake: make(chan struct{}, 1), reconcilers: map[string]*clusterReconciler{}}

@@ -15,7 +15,7 @@ import (
 // coverage works out which Kubernetes cluster can serve which Service, from the configuration that the proxy currently runs. An
 // upstream is one port of a Service, and a backend is the part of an upstream that lies in one cluster.
 type coverage struct {
-	run *component.Sync // the last pass of the reconcile loop: the Kubernetes Objects, and the Result that was built from them
+	lastSync *component.Sync // the last pass of the reconcile loop: the Kubernetes Objects, and the Result that was built from them
 	// backends holds the backends of each upstream by Cluster.Qualifier. That is "" for the home cluster, which defines the routes.
 	backends map[model.UpstreamID]map[string]*reach.Backend
 	// upstreams lists the upstreams in sorted order, each represented by its first backend.
@@ -23,7 +23,7 @@ type coverage struct {
 }
 
 func newCoverage(run *component.Sync) coverage {
-	c := coverage{run: run, backends: map[model.UpstreamID]map[string]*reach.Backend{}}
+	c := coverage{lastSync: run, backends: map[model.UpstreamID]map[string]*reach.Backend{}}
 	for b := range run.Result.Backends.All() {
 		if c.backends[b.Upstream] == nil {
 			c.backends[b.Upstream] = map[string]*reach.Backend{}
@@ -49,9 +49,9 @@ func (c coverage) whyCannotServe(cluster *snapshot.Cluster, served *reach.Backen
 	if b.NeedsCompanion && !b.Companion {
 		why = "its pods cannot be reached without a NodePort; give it one, or use reach.companions"
 	}
-	upstream := c.run.Result.Model.UpstreamNamed(b.Upstream)
+	upstream := c.lastSync.Result.Model.UpstreamNamed(b.Upstream)
 	// The peers are the addresses that the gateway connects to for this backend: pods or NodePorts. One usable peer is enough.
-	for _, peer := range c.run.Result.Ways.Choose(b).Peers {
+	for _, peer := range c.lastSync.Result.Ways.Choose(b).Peers {
 		switch {
 		case peer.Draining, peer.State == reach.Down: // unusable; keep looking
 		case peer.State == reach.Pending:
@@ -87,20 +87,20 @@ func (c coverage) describe(cluster *snapshot.Cluster, d *Details) {
 			if why := c.whyCannotServe(cluster, served); why != "" {
 				missing[key] = Missing{Service: key.String(), Why: why}
 			} else {
-				addReady(pods, c.backends[served.Upstream][cluster.Qualifier()])
+				addReadyPods(pods, c.backends[served.Upstream][cluster.Qualifier()])
 			}
 		}
 	}
 	d.Services = len(services) - len(missing)
 	d.Endpoints = len(pods)
 	// Name the other cluster that has the same pod network, if there is one.
-	d.Overlaps = c.run.Result.Ways.PodNetworks[cluster.Qualifier()].Overlaps
+	d.Overlaps = c.lastSync.Result.Ways.PodNetworks[cluster.Qualifier()].Overlaps
 	for _, key := range slices.SortedFunc(maps.Keys(missing), snapshot.Key.Compare) {
 		d.Missing = append(d.Missing, missing[key])
 	}
 }
 
-func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
+func addReadyPods(pods map[netip.Addr]bool, b *reach.Backend) {
 	for _, e := range b.Endpoints {
 		if !e.Draining {
 			pods[e.Address.Addr()] = true
@@ -112,10 +112,10 @@ func addReady(pods map[netip.Addr]bool, b *reach.Backend) {
 func (c coverage) servicesLostWith(next []*snapshot.Cluster) []string {
 	var lost []string
 	for _, served := range c.upstreams {
-		if c.run.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil {
+		if c.lastSync.Result.Model.UpstreamNamed(served.Upstream).Clusters == nil {
 			continue // only the home cluster serves this upstream, whatever the shares are
 		}
-		if c.outageReason(c.run.Objects.Clusters, served) != "" {
+		if c.outageReason(c.lastSync.Objects.Clusters, served) != "" {
 			continue // the upstream is down already
 		}
 		if why := c.outageReason(next, served); why != "" {

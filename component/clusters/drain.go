@@ -65,11 +65,11 @@ type drainInput struct {
 
 func (m *Manager) drainOperation() api.Operation {
 	return api.Read("getClusterDrain", "GET /clusters/{name}/drain",
-		"What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call.", m.drain)
+		"What each host still has in a cluster. Idle keepalive connections count as busy until a second after the first call.", m.drainStatus)
 }
 
-// drain collects the remaining traffic to a cluster from all hosts. It only reports, and moves no traffic.
-func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
+// drainStatus collects the remaining traffic to a cluster from all hosts. It only reports, and moves no traffic.
+func (m *Manager) drainStatus(ctx context.Context, in drainInput) (Drain, error) {
 	if !isListed(m.state.Load().clusters, in.Name) {
 		return Drain{}, api.Errorf(http.StatusNotFound, "there is no cluster %q: `headgate clusters` lists them", in.Name)
 	}
@@ -79,7 +79,7 @@ func (m *Manager) drain(ctx context.Context, in drainInput) (Drain, error) {
 			return Drain{}, api.Errorf(http.StatusConflict, "%s", why)
 		}
 	}
-	hosts := append([]HostDrain{m.drainHere(ctx, in.Name)}, m.drainOfPartners(ctx, in.Name)...)
+	hosts := append([]HostDrain{m.localDrainStatus(ctx, in.Name)}, m.drainStatusOfOtherHosts(ctx, in.Name)...)
 	return summarizeDrain(in.Name, hosts, time.Duration(in.SessionIdleSeconds)*time.Second), nil
 }
 
@@ -135,12 +135,12 @@ func whyStillNeeded(applied *component.Sync, c *snapshot.Cluster) string {
 // drainHandler responds to the other hosts. The request's Head is the name of the cluster.
 func (m *Manager) drainHandler() http.Handler {
 	return group.Handler(func(ctx context.Context, in group.Message[string]) group.Message[HostDrain] {
-		return group.Message[HostDrain]{Head: m.drainHere(ctx, in.Head)}
+		return group.Message[HostDrain]{Head: m.localDrainStatus(ctx, in.Head)}
 	})
 }
 
-// drainOfPartners asks the other hosts for their traffic to the cluster. A host that cannot be asked gets an entry with an error.
-func (m *Manager) drainOfPartners(ctx context.Context, cluster string) []HostDrain {
+// drainStatusOfOtherHosts asks the other hosts for their traffic to the cluster. A host that cannot be asked gets an entry with an error.
+func (m *Manager) drainStatusOfOtherHosts(ctx context.Context, cluster string) []HostDrain {
 	byName := m.silentHosts(ctx)
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()

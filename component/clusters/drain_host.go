@@ -16,39 +16,39 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// drainHere counts this gateway host's remaining connections to the named Kubernetes cluster. It shows whether the cluster has drained
+// localDrainStatus counts this gateway host's remaining connections to the named Kubernetes cluster. It shows whether the cluster has drained
 // after its traffic was shifted to other clusters.
-func (m *Manager) drainHere(ctx context.Context, name string) HostDrain {
-	h := HostDrain{Name: m.host.Name}
-	applied, c := m.servedCluster(name) // applied is the configuration that the proxy runs, and the objects that it was built from
-	if c == nil {
-		h.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
-		return h
+func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
+	status := HostDrain{Name: m.host.Name}
+	applied, cluster := m.servedCluster(name) // applied is the configuration that the proxy runs, and the objects that it was built from
+	if cluster == nil {
+		status.Error = fmt.Sprintf("it has not applied a configuration with cluster %s: see `headgate status` on that host", name)
+		return status
 	}
 	// Counting is pointless while the cluster still gets new traffic, or is the only one that can serve some Service.
-	h.Error = cmp.Or(whyNeverDrains(applied.Result, c), whyStillNeeded(applied, c))
-	if h.Error != "" {
-		return h
+	status.Error = cmp.Or(whyNeverDrains(applied.Result, cluster), whyStillNeeded(applied, cluster))
+	if status.Error != "" {
+		return status
 	}
-	addresses := backendAddresses(applied, c)
-	err := m.countSockets(ctx, &h, applied.Result.Model, name, addresses)
+	addresses := backendAddresses(applied, cluster)
+	err := m.countSockets(ctx, &status, applied.Result.Model, name, addresses)
 	// Some TCP and UDP Services are forwarded by the kernel. Their connections have no sockets, so read the kernel's counters.
 	if err == nil && slices.ContainsFunc(applied.Result.Model.Streams, (*model.Stream).InKernel) {
 		var counters map[forward.Key]forward.Stats
 		counters, err = m.host.ForwardingStats(ctx)
 		if err == nil {
-			err = h.countKernelFlows(applied.Result.Model, counters, addresses)
+			err = status.countKernelFlows(applied.Result.Model, counters, addresses)
 		}
 	}
 	if err != nil {
-		h.Error = err.Error()
+		status.Error = err.Error()
 	}
-	return h
+	return status
 }
 
 // backendAddresses returns the pod and NodePort addresses of a cluster. It includes pods that are no longer ready, because they keep
 // their connections. Each node is also listed with port 0, which is how flows with direct server return are counted.
-func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.AddrPort]bool {
+func backendAddresses(applied *component.Sync, cluster *snapshot.Cluster) map[netip.AddrPort]bool {
 	addresses := map[netip.AddrPort]bool{}
 	add := func(ips []netip.Addr, port uint16) {
 		for _, ip := range ips {
@@ -60,12 +60,12 @@ func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.Ad
 	nodePorts := map[uint16]bool{0: true}
 	// A backend identifies its cluster by the cluster's qualifier, which is "" for the main cluster.
 	for b := range applied.Result.Backends.All() {
-		if b.Cluster == c.Qualifier() {
+		if b.Cluster == cluster.Qualifier() {
 			usedServices[b.Service] = true
 			nodePorts[b.NodePort] = true
 		}
 	}
-	objects := cmp.Or(c.Objects, applied.Objects) // c.Objects is nil for the main (home) cluster
+	objects := cmp.Or(cluster.Objects, applied.Objects) // c.Objects is nil for the main (home) cluster
 	for slice := range objects.EndpointSlices.All() {
 		if !usedServices[slice.Service] {
 			continue
@@ -87,7 +87,7 @@ func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.Ad
 	inThisCluster := map[netip.AddrPort]bool{}
 	for u := range applied.Result.Model.Upstreams.All() {
 		for _, p := range u.Peers {
-			inThisCluster[p.Address] = inThisCluster[p.Address] || u.ClusterOf(p) == c.Name
+			inThisCluster[p.Address] = inThisCluster[p.Address] || u.ClusterOf(p) == cluster.Name
 			addresses[p.Address] = inThisCluster[p.Address]
 		}
 	}
@@ -96,14 +96,14 @@ func backendAddresses(applied *component.Sync, c *snapshot.Cluster) map[netip.Ad
 
 // countSockets counts the busy and the idle sockets to the given addresses. They belong to nginx and to the TCP and UDP proxy.
 func (m *Manager) countSockets(
-	ctx context.Context, h *HostDrain, served *model.Model, name string, addresses map[netip.AddrPort]bool,
+	ctx context.Context, status *HostDrain, served *model.Model, clusterName string, addresses map[netip.AddrPort]bool,
 ) error {
-	activity, err := m.host.Proxy.ClusterActivity(ctx, name)
+	activity, err := m.host.Proxy.ClusterActivity(ctx, clusterName)
 	if err != nil {
 		return fmt.Errorf("ask the proxy: %w", err)
 	}
-	h.LastRequest = activity.LastRequest
-	h.LastSession = activity.LastSession
+	status.LastRequest = activity.LastRequest
+	status.LastSession = activity.LastSession
 	transports := []model.Transport{model.TCP}
 	if slices.ContainsFunc(served.Streams, func(s *model.Stream) bool { return s.Transport == model.UDP && !s.InKernel() }) {
 		transports = append(transports, model.UDP)
@@ -116,9 +116,9 @@ func (m *Manager) countSockets(
 		}
 		for _, c := range open {
 			if transport == model.UDP || !activity.Idle[luapush.Connection{LocalPort: c.LocalPort, Remote: c.Remote}] {
-				h.Connections++
+				status.Connections++
 			} else {
-				h.IdleConnections++
+				status.IdleConnections++
 			}
 		}
 	}

@@ -80,20 +80,20 @@ func TestKernelFlowsCountForTheirCluster(t *testing.T) {
 		Peers:    []model.Peer{{Address: ready}, {Address: sharedWithGreen, Cluster: 1}},
 		Clusters: &model.Clusters{Shares: []model.ClusterShare{{Name: "blue"}, {Name: "green"}}},
 	})}
-	addresses := backendAddresses(&component.Sync{
+	blueAddresses := backendAddresses(&component.Sync{
 		Result:  &compose.Result{Model: served, Backends: sorted.Of(&reach.Backend{})},
 		Objects: &snapshot.Snapshot{EndpointSlices: sorted.Of(slice)},
 	}, &snapshot.Cluster{Name: "blue", Home: true})
 
-	figures := map[forward.Key]forward.Stats{forward.KeyOf(stream): counters}
+	statsByStream := map[forward.Key]forward.Stats{forward.KeyOf(stream): counters}
 	var h HostDrain
-	err := h.countKernelFlows(served, figures, addresses)
+	err := h.countKernelFlows(served, statsByStream, blueAddresses)
 	if h.KernelConnections != 2 || strings.Join(h.KernelServices, ", ") != "shop/db (tcp)" || err != nil {
 		t.Errorf("blue has %+v (%v), want 2 connections of shop/db", h, err)
 	}
 	// An older release reports only a total, without addresses. That must be an error, and not look like zero connections.
-	figures[forward.KeyOf(stream)] = forward.Stats{Active: 3}
-	if err := h.countKernelFlows(served, figures, addresses); err == nil {
+	statsByStream[forward.KeyOf(stream)] = forward.Stats{Active: 3}
+	if err := h.countKernelFlows(served, statsByStream, blueAddresses); err == nil {
 		t.Error("the connections of an older VIP process count as drained")
 	}
 }

@@ -106,7 +106,7 @@ func (m *Manager) groupHandler() http.Handler {
 		}
 		m.adopt(in.Head.Record)
 		out := response{Record: m.Record(), Serves: m.servedFingerprint(), Troubled: map[string]bool{}}
-		for _, c := range m.states() {
+		for _, c := range m.clusterStatuses() {
 			out.Troubled[c.Name] = len(c.Problems) > 0
 		}
 		return group.Message[response]{Head: out}
@@ -117,12 +117,12 @@ func (m *Manager) groupHandler() http.Handler {
 func (m *Manager) adopt(other Record) { m.state.Adopt(&state{record: other}) }
 
 // mergeRecord returns this host's state with the received record, if that record is newer. The rest of the state is local to each host.
-func (m *Manager) mergeRecord(own, received *state) *state {
-	if !received.record.replaces(own.record, own.clusters) {
-		return own
+func (m *Manager) mergeRecord(local, received *state) *state {
+	if !received.record.supersedes(local.record, local.clusters) {
+		return local
 	}
 	m.log.Info("another host has changed the clusters", "host", received.record.Author)
-	next := *own
+	next := *local
 	next.record = received.record.clone()
 	next.record.addNewClusters(next.clusters)
 	return &next

@@ -50,8 +50,8 @@ type edgeHost struct {
 	*Manager
 	config  config.Config
 	partner *edgeHost
-	// older makes the host respond like release 0.3, which does not support several clusters.
-	older bool
+	// runsOlderRelease makes the host respond like release 0.3, which does not support several clusters.
+	runsOlderRelease bool
 }
 
 func newEdgeHost(t *testing.T, name, greenEndpoints string) *edgeHost {
@@ -102,7 +102,7 @@ func (h *edgeHost) Members(context.Context) ([]string, error) {
 
 // Call passes a request of the Manager directly to the partner's HTTP handler, and returns the response body.
 func (h *edgeHost) Call(ctx context.Context, _ string, body []byte) ([]byte, error) {
-	if h.partner.older {
+	if h.partner.runsOlderRelease {
 		return nil, gossip.ErrOlderRelease
 	}
 	out := httptest.NewRecorder()
@@ -180,7 +180,7 @@ func TestAShiftThatWouldLoseRequestsNeedsForce(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			a := newEdgeHost(t, "a", c.greenOnA)
 			a.partner = newEdgeHost(t, "b", c.greenOnB)
-			a.partner.older = c.older
+			a.partner.runsOlderRelease = c.older
 			shift := Shift{Percent: map[string]int{"green": 100}}
 			if _, err := a.Shift(t.Context(), shift); err == nil || !strings.Contains(err.Error(), c.want) {
 				t.Fatalf("got %v, want a refusal with %q", err, c.want)
@@ -228,7 +228,7 @@ func TestAShiftAppliesAlthoughItCannotBeStored(t *testing.T) {
 		}
 		a.shiftToGreen(t, 100)
 		a.wantGreenWeight(t, 100)
-		if problems := strings.Join(a.states()[greenIndex].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
+		if problems := strings.Join(a.clusterStatuses()[greenIndex].Problems, "\n"); !strings.Contains(problems, "cannot be stored") {
 			t.Errorf("the status does not report it: %q", problems)
 		}
 	})
@@ -245,10 +245,10 @@ func TestADamagedRecordIsAProblemUntilItIsReplaced(t *testing.T) {
 		b.boot(t, "b") // another restart does not hide it
 		a.partner = b
 		if got := a.Overview(t.Context()).Hosts[0].Warnings; len(got) != 1 || !strings.Contains(got[0], "problem with cluster blue") {
-			t.Errorf("the partner's warnings are %q, and its problems %q", got, b.states()[blueIndex].Problems)
+			t.Errorf("the partner's warnings are %q, and its problems %q", got, b.clusterStatuses()[blueIndex].Problems)
 		}
 		a.shiftToGreen(t, 10)
-		if got := b.states()[blueIndex].Problems; len(got) > 0 {
+		if got := b.clusterStatuses()[blueIndex].Problems; len(got) > 0 {
 			t.Errorf("the problem has stayed: %q", got)
 		}
 	})
@@ -261,7 +261,7 @@ func TestAStandbyThatServesAloneHasNotDrained(t *testing.T) {
 		if _, err := a.Shift(t.Context(), Shift{Percent: map[string]int{"green": 100}, Standby: []string{"blue"}}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.drain(t.Context(), drainInput{Name: "blue"}); err == nil || !strings.Contains(err.Error(), "can serve shop/web") {
+		if _, err := a.drainStatus(t.Context(), drainInput{Name: "blue"}); err == nil || !strings.Contains(err.Error(), "can serve shop/web") {
 			t.Errorf("got %v, want an error that names shop/web", err)
 		}
 	})

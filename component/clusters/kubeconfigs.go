@@ -31,18 +31,18 @@ func digestOfServer(url string) string { return fmt.Sprintf("%x", sha256.Sum256(
 func (m *Manager) VetKubeconfig(path, server string) error {
 	s := m.state.Load()
 	digest := digestOfServer(server)
-	own := s.members[s.ownerOf(path)]
-	if own == nil {
+	fileOwner := s.members[s.ownerOf(path)]
+	if fileOwner == nil {
 		return nil // The file belongs to no member.
 	}
-	previousDigest := own.endpoints.Load().ServerDigest
+	previousDigest := fileOwner.endpoints.Load().ServerDigest
 	if previousDigest == "" || previousDigest == digest {
 		return nil // The API server was not known before, or is unchanged.
 	}
 	for name, other := range s.members {
 		if other.endpoints.Load().ServerDigest == digest {
 			return fmt.Errorf("%s belongs to cluster %s, but now names the API server of cluster %s: restore the file; "+
-				"if the change is intended, remove the outdated entry from clusters first", path, own.name, name)
+				"if the change is intended, remove the outdated entry from clusters first", path, fileOwner.name, name)
 		}
 	}
 	return nil

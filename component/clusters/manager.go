@@ -129,7 +129,7 @@ func (m *Manager) membersFor(c *config.Config, before map[string]*member) map[st
 		case cluster.Kubeconfig == "": // the objects come from a folder of manifests, so there is nothing to watch
 		case previous != nil && previous.watchSettings == watchSettingsOf(c, cluster): // same kubeconfig and namespaces
 			const noAgeLimit = 0 // An outdated copy of this cluster does not make the host degraded.
-			previous.guard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
+			previous.lossGuard.SetLimits(assemble.LossGuard(*c), noAgeLimit)
 			previous.source.ConfirmKubeconfig() // A reload confirms the file on disk, even if it now leads to another cluster.
 			members[cluster.Name] = previous
 		default:
@@ -168,20 +168,20 @@ func (m *Manager) run(ctx context.Context) error {
 	var running sync.WaitGroup
 	defer running.Wait()
 	running.Go(func() { m.awaitFirstReading(ctx) })
-	stops := map[*member]func(){}
+	stopByMember := map[*member]func(){}
 	for {
 		members := m.state.Load().members
 		// Stop the members that were removed or replaced, and then start the new members.
-		for old, stop := range stops {
+		for old, stop := range stopByMember {
 			if members[old.name] != old {
 				stop()
-				delete(stops, old)
+				delete(stopByMember, old)
 			}
 		}
 		m.removeCachesExcept(members)
 		for _, watcher := range members {
-			if stops[watcher] == nil {
-				stops[watcher] = m.runMember(ctx, watcher, &running)
+			if stopByMember[watcher] == nil {
+				stopByMember[watcher] = m.runMember(ctx, watcher, &running)
 			}
 		}
 		select {
@@ -249,7 +249,7 @@ func (m *Manager) APIServers(homeServers []netip.Addr) []netip.Addr {
 // It returns the report of one guard that was holding something back, or the zero value.
 func (m *Manager) Accept() (released lossguard.Report) {
 	for _, watcher := range m.state.Load().members {
-		report := watcher.guard.Accept()
+		report := watcher.lossGuard.Accept()
 		if !report.Since.IsZero() { // Since is set if the guard was holding deletions back
 			released = report
 		}

@@ -40,7 +40,7 @@ type member struct {
 	folder        string // holds the cache file
 	log           *slog.Logger
 	source        *kubewatch.Source
-	guard         *lossguard.Guard // holds back mass deletions that may come from a faulty API server
+	lossGuard     *lossguard.Guard // holds back mass deletions that may come from a faulty API server
 
 	endpoints atomic.Pointer[endpoints] // never nil
 	unsaved   chan struct{}             // signals that endpoints must be written to disk
@@ -99,7 +99,7 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 		return nil, fmt.Errorf("watch cluster %s: %w", cluster.Name, err)
 	}
 	created.source.SetKubeconfigValidator(m.VetKubeconfig)
-	created.guard = lossguard.New(lossguard.Config{
+	created.lossGuard = lossguard.New(lossguard.Config{
 		Source: created.source, Relist: created.source.Relist, Limits: assemble.LossGuard(*c),
 		Health: func() lossguard.SourceHealth { return assemble.ClusterSourceHealth(created.source.Health()) },
 		File:   filepath.Join(created.folder, "guard.json"), Identity: created.watchSettings, Logger: created.log,
@@ -117,7 +117,7 @@ func (m *Manager) newMember(c *config.Config, cluster config.Cluster, previous *
 // EachWatch calls visit with the connection to each configured cluster.
 func (m *Manager) EachWatch(visit func(name string, watch *kubewatch.Source, guard *lossguard.Guard)) {
 	for name, watcher := range m.state.Load().members {
-		visit(name, watcher.source, watcher.guard)
+		visit(name, watcher.source, watcher.lossGuard)
 	}
 }
 
@@ -156,16 +156,16 @@ func (m *member) run(ctx context.Context, changed func()) {
 	defer goroutines.Wait()
 	// The source and the guard always return nil. Their faults are reported through Health.
 	goroutines.Go(func() { _ = m.source.Run(ctx) })
-	goroutines.Go(func() { _ = m.guard.Run(ctx) })
+	goroutines.Go(func() { _ = m.lossGuard.Run(ctx) })
 	goroutines.Go(func() { m.saveLoop(ctx) })
 	for {
 		select {
 		case <-ctx.Done():
 			return
-		case <-m.guard.Changed():
+		case <-m.lossGuard.Changed():
 		}
 		// Read the objects through the guard, which withholds suspicious deletions.
-		if objects, complete := m.guard.Snapshot(); complete {
+		if objects, complete := m.lossGuard.Snapshot(); complete {
 			_, server := m.source.Kubeconfig()
 			m.endpoints.Store(&endpoints{
 				Read: time.Now(), Objects: objects, APIServers: m.source.APIServers(), ServerDigest: digestOfServer(server), live: true,
@@ -214,13 +214,13 @@ func (m *member) health() admin.Source {
 // isStillReading reports whether the first attempt to read the cluster is still under way: it has neither succeeded nor failed, and
 // the guard is not withholding its result.
 func (m *member) isStillReading() bool {
-	return !m.endpoints.Load().live && m.health().Error == "" && !m.guard.Condition().Withheld
+	return !m.endpoints.Load().live && m.health().Error == "" && !m.lossGuard.Condition().Withheld
 }
 
 // problems lists the cluster's problems, except connection errors, which health reports.
 func (m *member) problems() []string {
 	var problems []string
-	if held := m.guard.Condition().Report; !held.Since.IsZero() { // the guard is holding back deletions
+	if held := m.lossGuard.Condition().Report; !held.Since.IsZero() { // the guard is holding back deletions
 		problems = append(problems, held.String()+"; still serving the old endpoints; if they are really gone, run `headgate accept`")
 	}
 	for _, unread := range m.endpoints.Load().Objects.Unread { // the kinds of objects that could not be read

@@ -40,13 +40,13 @@ func (m *Manager) partners(ctx context.Context) []Partner {
 // Details describes the clusters without asking other hosts. It checks every routed Service, so it is slower than summaries.
 func (m *Manager) Details() []Details {
 	all := m.summaries()
-	run := m.lastSync.Load()
-	if run == nil { // the proxy does not run a configuration with clusters yet
+	lastSync := m.lastSync.Load()
+	if lastSync == nil { // the proxy does not run a configuration with clusters yet
 		return all
 	}
 	// For each cluster, fill in how well it covers the Services that the routes use.
-	covered := newCoverage(run)
-	for _, cluster := range run.Objects.Clusters {
+	covered := newCoverage(lastSync)
+	for _, cluster := range lastSync.Objects.Clusters {
 		if at := slices.IndexFunc(all, func(d Details) bool { return d.Name == cluster.Name }); at >= 0 {
 			covered.describe(cluster, &all[at])
 		}
@@ -54,8 +54,8 @@ func (m *Manager) Details() []Details {
 	return all
 }
 
-// states returns the clusters for the status.
-func (m *Manager) states() []admin.Cluster {
+// clusterStatuses returns the clusters for the status.
+func (m *Manager) clusterStatuses() []admin.Cluster {
 	var states []admin.Cluster
 	for _, d := range m.summaries() {
 		states = append(states, d.Cluster)
@@ -73,14 +73,14 @@ func (m *Manager) summaries() []Details {
 	}
 	all := make([]Details, len(clusters))
 	for i, c := range clusters {
-		all[i] = Details{Cluster: m.stateOf(s, c), Namespaces: c.Namespaces, NamespaceShares: c.NamespaceShares}
+		all[i] = Details{Cluster: m.statusOf(s, c), Namespaces: c.Namespaces, NamespaceShares: c.NamespaceShares}
 		all[i].Percent = allTraffic * float64(c.Share.Weight) / float64(max(1, allWeights)) // allTraffic is 100
 	}
 	return all
 }
 
-// stateOf returns the share, the connection health and the problems of one cluster.
-func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
+// statusOf returns the share, the connection health and the problems of one cluster.
+func (m *Manager) statusOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	out := admin.Cluster{Name: c.Name, Home: c.Home, Weight: int(c.Share.Weight), Standby: c.Share.Standby, InUse: c.InUse()}
 	if out.InUse {
 		out.Problems = s.problemsOfRecord(m.state.SaveError())
@@ -102,8 +102,8 @@ func (m *Manager) stateOf(s *state, c *snapshot.Cluster) admin.Cluster {
 	}
 	out.Problems = append(out.Problems, watcher.problems()...)
 	// Report a kubeconfig that mistakenly leads to another configured cluster.
-	if run := m.lastSync.Load(); run != nil && s.homeOf(run.Objects) != c.Name {
-		if duplicate := s.duplicateOf(watcher, s.homeOf(run.Objects), run.Objects); duplicate != "" {
+	if lastSync := m.lastSync.Load(); lastSync != nil && s.homeOf(lastSync.Objects) != c.Name {
+		if duplicate := s.duplicateOf(watcher, s.homeOf(lastSync.Objects), lastSync.Objects); duplicate != "" {
 			out.Problems = append(out.Problems, fmt.Sprintf("%s leads to cluster %s, so it adds no endpoints: replace it with a kubeconfig of %s",
 				watcher.kubeconfig, duplicate, c.Name))
 		}

@@ -22,7 +22,7 @@ func TestAHostThatLacksAClusterOfItsGroupHasAProblem(t *testing.T) {
 			host := newEdgeHost(t, "late", greenPod) // the host's name, and the endpoints in the cluster green
 			c.record.Number = 1                      // makes the record newer than the host's own
 			host.adopt(c.record)                     // as if another host had sent it
-			firstClusterStatus := host.states()[0]
+			firstClusterStatus := host.clusterStatuses()[0]
 			problems := strings.Join(firstClusterStatus.Problems, "\n")
 			if strings.Contains(problems, "the group uses cluster red") != c.reported {
 				t.Errorf("%s: the problems are %q", name, problems)

@@ -79,16 +79,16 @@ func (r Record) clone() Record {
 	return r
 }
 
-// replaces reports whether r, another host's copy, should replace this host's copy. clusters is this host's configured list.
+// supersedes reports whether r, another host's copy, should replace this host's copy. clusters is this host's configured list.
 // If two hosts have changed the record at the same time, the author's name breaks the tie.
-func (r Record) replaces(own Record, clusters []config.Cluster) bool {
-	if order := cmp.Or(cmp.Compare(r.Number, own.Number), cmp.Compare(r.Author, own.Author)); order != 0 {
+func (r Record) supersedes(local Record, clusters []config.Cluster) bool {
+	if order := cmp.Or(cmp.Compare(r.Number, local.Number), cmp.Compare(r.Author, local.Author)); order != 0 {
 		return order > 0
 	}
 	// The versions are equal. If a cluster was removed and added again on this host only, restore its share from a host that kept it.
 	// That is the case if r has forgotten fewer clusters, and all of its clusters are configured here.
 	unknown := func(name string) bool { return !isListed(clusters, name) }
-	return r.Number > 0 && r.Forgotten < own.Forgotten && !slices.ContainsFunc(r.Order, unknown)
+	return r.Number > 0 && r.Forgotten < local.Forgotten && !slices.ContainsFunc(r.Order, unknown)
 }
 
 // applyConfigChange adapts the record to a changed list of clusters. Adding a second cluster after a finished migration starts afresh.
@@ -189,13 +189,13 @@ func (r Record) sharesIn(namespace string, clusters []config.Cluster) Shares {
 	for _, c := range clusters {
 		shares[c.Name] = c.Share()
 	}
-	for _, shifted := range []Shares{r.Shares, r.NamespaceShares[namespace]} {
-		if !slices.ContainsFunc(clusters, func(c config.Cluster) bool { return shifted[c.Name].Weight > 0 }) {
+	for _, shiftedShares := range []Shares{r.Shares, r.NamespaceShares[namespace]} {
+		if !slices.ContainsFunc(clusters, func(c config.Cluster) bool { return shiftedShares[c.Name].Weight > 0 }) {
 			continue
 		}
 		for name, before := range shares {
-			share, named := shifted[name]
-			if !named { // added after the shift: it gets no weight, but stays a standby if it was one
+			share, isInShift := shiftedShares[name]
+			if !isInShift { // added after the shift: it gets no weight, but stays a standby if it was one
 				share.Standby = before.Standby
 			}
 			shares[name] = share

@@ -21,28 +21,28 @@ type SecondaryCluster struct {
 }
 
 // SecondariesInUse returns the secondary clusters in the configuration that the proxy runs, sorted by name.
-func (m *Manager) SecondariesInUse() (others []SecondaryCluster) {
+func (m *Manager) SecondariesInUse() (secondaries []SecondaryCluster) {
 	applied := m.lastSync.Load()
 	if applied == nil {
 		return nil
 	}
 	for _, c := range applied.Objects.Clusters {
 		if watcher := m.state.Load().members[c.Name]; watcher != nil && !c.Home && c.InUse() {
-			holding := !watcher.guard.Condition().Since.IsZero() // Since is when the guard began to hold deletions back
-			others = append(others, SecondaryCluster{Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding})
+			holding := !watcher.lossGuard.Condition().Since.IsZero() // Since is when the guard began to hold deletions back
+			secondaries = append(secondaries, SecondaryCluster{Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding})
 		}
 	}
-	slices.SortFunc(others, func(a, b SecondaryCluster) int { return strings.Compare(a.Name, b.Name) })
-	return others
+	slices.SortFunc(secondaries, func(a, b SecondaryCluster) int { return strings.Compare(a.Name, b.Name) })
+	return secondaries
 }
 
 // Division describes how this host divides the traffic among the clusters.
 type Division struct {
-	// Shares is a fingerprint of the shares, for comparison between hosts. It is "" if the home gets all traffic.
-	Shares string
-	// Shift is the version number of the record, in which the hosts of the group replicate the traffic shares and the home.
+	// SharesFingerprint is a fingerprint of the shares, for comparison between hosts. It is "" if the home gets all traffic.
+	SharesFingerprint string
+	// RecordVersion is the version number of the record, in which the hosts of the group replicate the traffic shares and the home.
 	// It is 0 if this host does not apply that record in full.
-	Shift uint64
+	RecordVersion uint64
 	// ChosenHome is the cluster that an administrator has made the home with a command, once this host takes its routes from there.
 	// Until then, it is "" and ChangingHome is set.
 	ChosenHome   string
@@ -57,13 +57,13 @@ func (m *Manager) Division(applied *component.Sync) (d Division) {
 	s := m.state.Load()
 	servedShares := fingerprint(applied.Objects.Clusters)
 	if slices.ContainsFunc(applied.Objects.Clusters, func(c *snapshot.Cluster) bool { return !c.Home && c.InUse() }) {
-		d.Shares = servedShares
+		d.SharesFingerprint = servedShares
 	}
 	// This host applies the record in full if it has all the clusters that the record needs, and its proxy already uses those shares.
 	// After a finished migration, the old cluster has been removed on purpose, and does not count as missing.
 	knowsAllClusters := s.record.isMigrationFinished(len(s.clusters)) || len(s.record.missingFrom(s.clusters)) == 0
 	if knowsAllClusters && servedShares == m.wantedFingerprint() {
-		d.Shift = s.record.Number
+		d.RecordVersion = s.record.Number
 	}
 	if isListed(s.clusters, s.record.Home) { // a command has chosen a home that this host knows
 		d.ChangingHome = s.homeOf(applied.Objects) != s.record.Home

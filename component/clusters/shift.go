@@ -115,7 +115,7 @@ func (s Shift) validate(clusters []*snapshot.Cluster) error {
 // cluster without a weight gets no traffic unless it is named, because it may not be fully set up yet.
 func (s Shift) divide(before Shares) (Shares, error) {
 	shares := maps.Clone(before)
-	rest := allTraffic
+	remainingPercent := allTraffic
 	weightOfOthers := 0
 	var others []string
 	for _, name := range slices.Sorted(maps.Keys(before)) {
@@ -123,7 +123,7 @@ func (s Shift) divide(before Shares) (Shares, error) {
 		switch {
 		case named:
 			shares[name] = weighted(percent)
-			rest -= percent
+			remainingPercent -= percent
 		case slices.Contains(s.Standby, name):
 			shares[name] = snapshot.Share{Standby: true}
 		case before[name].Weight > 0:
@@ -131,26 +131,26 @@ func (s Shift) divide(before Shares) (Shares, error) {
 			weightOfOthers += int(before[name].Weight)
 		}
 	}
-	if rest < 0 {
-		return nil, fmt.Errorf("the shares add up to %d%%: write at most 100", allTraffic-rest)
+	if remainingPercent < 0 {
+		return nil, fmt.Errorf("the shares add up to %d%%: write at most 100", allTraffic-remainingPercent)
 	}
-	if rest > 0 && len(others) == 0 {
-		return nil, fmt.Errorf("no other cluster has a weight to take the remaining %d%%: write shares that add up to 100", rest)
+	if remainingPercent > 0 && len(others) == 0 {
+		return nil, fmt.Errorf("no other cluster has a weight to take the remaining %d%%: write shares that add up to 100", remainingPercent)
 	}
-	if rest > 0 && rest < len(others) {
+	if remainingPercent > 0 && remainingPercent < len(others) {
 		return nil, fmt.Errorf("the remaining %d%% cannot be divided among %s: leave 1%% for each, or write %s=0",
-			rest, strings.Join(others, ", "), others[0])
+			remainingPercent, strings.Join(others, ", "), others[0])
 	}
 	// Each cluster takes its proportion of the percentage that is still unassigned, so the last cluster gets the rounding remainder.
 	// For example, 50% for three clusters of equal weight gives 16, 17 and 17.
 	for i, name := range others {
-		part := rest * int(before[name].Weight) / weightOfOthers
-		if rest > 0 {
+		part := remainingPercent * int(before[name].Weight) / weightOfOthers
+		if remainingPercent > 0 {
 			clustersLeft := len(others) - 1 - i
-			part = min(max(part, 1), rest-clustersLeft) // give each at least 1%, because a cluster with 0 is not even used for failover
+			part = min(max(part, 1), remainingPercent-clustersLeft) // give each at least 1%, because a cluster with 0 is not even used for failover
 		}
 		shares[name] = weighted(part)
-		rest -= part
+		remainingPercent -= part
 		weightOfOthers -= int(before[name].Weight)
 	}
 	return shares, nil

@@ -24,8 +24,8 @@ const hashDigits = 32
 // For example, a route with a login names its provider "aaa…" on one host and "bbb…" on another. Before hashing the route, both hosts
 // replace that name with the same value, the provider's "common hash".
 type commonHashes struct {
-	// shared holds the objects that other objects can refer to, by name. It is nil if there are no identity providers.
-	shared map[string]*luastate.Object
+	// sharedByName holds the objects that other objects can refer to, by name. It is nil if there are no identity providers.
+	sharedByName map[string]*luastate.Object
 	// cache maps an object's own hash to its common hash.
 	cache map[string]string
 }
@@ -34,16 +34,16 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 	if len(providers) == 0 {
 		return commonHashes{}
 	}
-	c := commonHashes{shared: map[string]*luastate.Object{}, cache: map[string]string{}}
+	c := commonHashes{sharedByName: map[string]*luastate.Object{}, cache: map[string]string{}}
 	for _, o := range objects {
 		// Pointer is the key under which the proxy finds an object. Objects that others refer to have keys that start with "setting/".
 		if strings.HasPrefix(o.Pointer, "setting/") {
-			c.shared[path.Base(o.Pointer)] = o
+			c.sharedByName[path.Base(o.Pointer)] = o
 		}
 	}
 	// A provider's common hash covers only the settings for fetching its keys, and not the keys themselves.
 	for _, p := range providers {
-		if o := c.shared[p.Name]; o != nil {
+		if o := c.sharedByName[p.Name]; o != nil {
 			fetch := p.Value.(provider.Provider).Fetch
 			c.cache[o.Hash] = filter.Hash(append([]byte(fetch.ID), fetch.CA...))
 		}
@@ -51,9 +51,9 @@ func newCommonHashes(objects []*luastate.Object, providers []*model.Shared) comm
 	return c
 }
 
-// of returns the hash of o's body after each reference to another object has been replaced by that object's common hash.
-func (c commonHashes) of(o *luastate.Object) string {
-	if c.shared == nil || o.Keep { // an object with Keep is a placeholder without a body
+// hashOf returns the hash of o's body after each reference to another object has been replaced by that object's common hash.
+func (c commonHashes) hashOf(o *luastate.Object) string {
+	if c.sharedByName == nil || o.Keep { // an object with Keep is a placeholder without a body
 		return o.Hash
 	}
 	if hash, found := c.cache[o.Hash]; found {
@@ -65,8 +65,8 @@ func (c commonHashes) of(o *luastate.Object) string {
 	// The body is JSON, so splitting at the quotes isolates each string that may be a reference.
 	for text := range bytes.SplitSeq(o.Body, []byte(`"`)) {
 		if len(text) >= hashDigits {
-			if target := c.shared[string(text)]; target != nil && c.of(target) != target.Hash {
-				text = []byte(c.of(target))
+			if target := c.sharedByName[string(text)]; target != nil && c.hashOf(target) != target.Hash {
+				text = []byte(c.hashOf(target))
 				hasReplacedReference = true
 			}
 		}

@@ -46,7 +46,7 @@ func Component(h *component.Host) (component.Component, *traffic.Group) {
 	// A host is new if it has just been installed. The temporary ("private") gateway of a command such as `headgate explain` never is.
 	files := missingfiles.New(missingfiles.Config{
 		File:      h.Paths.ExpectedFiles,
-		IsNew:     h.FirstStart && !h.Private && h.Config.InGroup(),
+		IsNew:     h.FirstStart && !h.IsTemporary && h.Config.InGroup(),
 		Channel:   h.Channel(filesTopic),
 		Installed: func() ([]string, bool) { return installedFiles(h) },
 		Log:       h.Log.With("component", "group"),

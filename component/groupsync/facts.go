@@ -115,11 +115,11 @@ func pushedItems(pushed luastate.State, providers []*model.Shared, yield func(na
 		switch {
 		case kind == "upstream": // servedItems lists the endpoints instead
 		case kind != "setting": // hosts, certificates and their SNI entries
-			if !yield(strings.TrimSpace(kind+" "+name), hashes.of(o)) {
+			if !yield(strings.TrimSpace(kind+" "+name), hashes.hashOf(o)) {
 				return false
 			}
 		case name != "global" && !strings.HasPrefix(name, "port"):
-			shared = append(shared, hashes.of(o))
+			shared = append(shared, hashes.hashOf(o))
 		}
 	}
 	slices.Sort(shared) // the objects are sorted by name, and some names differ between hosts

@@ -43,11 +43,11 @@ func hostWith(t *testing.T, loop reconcile.Status) *component.Host {
 	}
 }
 
-// stateOf returns the facts about the proxy of host number 1 or 2. Its routes have a policy that validates JWTs. The two hosts have
+// proxyFactsOf returns the facts about the proxy of host number 1 or 2. Its routes have a policy that validates JWTs. The two hosts have
 // fetched the identity provider's keys at different times, and resolved its name to different addresses. The policy applies to an
 // Ingress, and to a host name with so many rules that they are split into several objects, called pages.
 // The result is keyed by the name of the fact, for example "host shop.test".
-func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string]string {
+func proxyFactsOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string]string {
 	t.Helper()
 	// A World is an in-memory cluster with headgate's GatewayClass "us". Spec and Apply add objects from YAML, and Build translates them.
 	w := composetest.NewWorld()
@@ -83,8 +83,8 @@ func stateOf(t *testing.T, hostNumber byte, issuer, audiences string) map[string
 	return maps.Collect(facts(hostWith(t, loop)).Items[drift.State])
 }
 
-// differing returns the sorted names of the facts that have different values in a and b, or that only one of them has.
-func differing(a, b map[string]string) (names []string) {
+// differingFactNames returns the sorted names of the facts that have different values in a and b, or that only one of them has.
+func differingFactNames(a, b map[string]string) (names []string) {
 	all := maps.Clone(a)
 	maps.Copy(all, b)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
@@ -103,11 +103,11 @@ func TestLocallyFetchedKeysAndAddressesAreNotDrift(t *testing.T) {
 		many = append(many, fmt.Sprint(strings.Repeat("a", 200), i))
 	}
 	for name, audiences := range map[string]string{"a small check": "shop", "a check that is stored once": strings.Join(many, ", ")} {
-		ours := stateOf(t, 1, issuer, audiences)
-		if names := differing(ours, stateOf(t, 2, issuer, audiences)); len(names) > 0 {
+		ours := proxyFactsOf(t, 1, issuer, audiences)
+		if names := differingFactNames(ours, proxyFactsOf(t, 2, issuer, audiences)); len(names) > 0 {
 			t.Errorf("%s: equal hosts differ in %q", name, names)
 		}
-		if names := differing(ours, stateOf(t, 2, issuer+"/other", audiences)); !slices.Contains(names, "host shop.test") {
+		if names := differingFactNames(ours, proxyFactsOf(t, 2, issuer+"/other", audiences)); !slices.Contains(names, "host shop.test") {
 			t.Errorf("%s: hosts with different issuers differ only in %q", name, names)
 		}
 	}

@@ -22,18 +22,18 @@ func Component(h *component.Host) component.Component {
 		Name:       "proxy-update",
 		MetricDocs: metricTable().Docs(),
 	}
-	if h.Private { // A CLI command has started this gateway for its own temporary use, so it is never upgraded.
+	if h.IsTemporary { // A CLI command has started this gateway for its own temporary use, so it is never upgraded.
 		return c
 	}
 	files := &fileComparer{fetchLoadedFiles: h.Proxy.LoadedFiles}
 	w := &watcher{
-		compare:    func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.LoopStatus().Proxy) },
-		enabled:    func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },
-		installing: func() bool { return anyLocked(packageManagerLocks()) },
-		upgrade:    func(ctx context.Context) error { return upgradeFromDaemon(ctx, h) },
-		turns:      &turns{channel: h.Channel(turnTopic)}, // lets only one gateway host upgrade at a time
-		failures:   failureFileOf(h.Paths),                // records a failed upgrade on disk
-		log:        h.Log.With("component", c.Name),
+		compare:                 func(ctx context.Context) (comparison, error) { return files.compare(ctx, h.LoopStatus().Proxy) },
+		enabled:                 func() bool { return h.CurrentConfig().Proxy.AutoUpgrade },
+		isPackageManagerRunning: func() bool { return anyLocked(packageManagerLocks()) },
+		upgrade:                 func(ctx context.Context) error { return upgradeFromDaemon(ctx, h) },
+		turns:                   &turns{channel: h.Channel(turnTopic)}, // lets only one gateway host upgrade at a time
+		failures:                failureFileOf(h.Paths),                // records a failed upgrade on disk
+		log:                     h.Log.With("component", c.Name),
 	}
 	c.Tasks = []component.Task{{Run: func(ctx context.Context) error {
 		for {

@@ -84,9 +84,9 @@ func replacedFiles(loaded luapush.LoadedFiles) []string {
 
 // readSmallFile reads a file whose path or content comes from the unprivileged account that nginx runs as, and is therefore not trusted.
 // It refuses a pipe or a device, which could block the daemon.
-func readSmallFile(path string, flags int) ([]byte, error) {
+func readSmallFile(path string, extraOpenFlags int) ([]byte, error) {
 	const maxBytes = 4 << 20
-	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|flags, 0)
+	file, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK|extraOpenFlags, 0)
 	if err != nil {
 		return nil, err
 	}

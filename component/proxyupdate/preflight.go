@@ -123,7 +123,7 @@ func (t Trial) prepare(dir string) (layout nginxconf.Layout, confPath string, er
 
 // sendRequests uses the sockets of `headgate explain`, which run the same handshake and router as a listener.
 func sendRequests(ctx context.Context, layout nginxconf.Layout) error {
-	explainer := luapush.Explainer{HTTP: layout.ExplainSocket(model.HTTP), HTTPS: layout.ExplainSocket(model.HTTPS)}
+	explainer := luapush.Explainer{HTTPSocket: layout.ExplainSocket(model.HTTP), HTTPSSocket: layout.ExplainSocket(model.HTTPS)}
 	address := netip.MustParseAddrPort("127.0.0.1:1") // it appears only in the header of the PROXY protocol
 	for _, scheme := range []model.Scheme{model.HTTP, model.HTTPS} {
 		response, err := explainer.Explain(ctx, luapush.Probe{

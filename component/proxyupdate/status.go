@@ -16,11 +16,11 @@ const RestartWarning = "a restart of the proxy or a reboot would start the new n
 type reason string
 
 const (
-	reasonInstalling reason = "installing" // the package manager is still running
-	reasonGroup      reason = "group"      // waiting for another gateway host, because hosts upgrade one at a time
-	reasonSwitching  reason = "switching"  // the new nginx is starting, or the next attempt is scheduled
-	reasonDisabled   reason = "disabled"   // the setting proxy.autoUpgrade is off
-	reasonFailed     reason = "failed"
+	reasonInstalling     reason = "installing" // the package manager is still running
+	reasonWaitingForTurn reason = "group"      // waiting for another gateway host, because hosts upgrade one at a time
+	reasonSwitching      reason = "switching"  // the new nginx is starting, or the next attempt is scheduled
+	reasonDisabled       reason = "disabled"   // the setting proxy.autoUpgrade is off
+	reasonFailed         reason = "failed"
 )
 
 // pendingUpdate is a package update that is on disk, but that the running nginx does not use yet.
@@ -38,10 +38,10 @@ func (s *status) conditions() health.List {
 	if update == nil {
 		return nil
 	}
-	const shown = 3
-	files := strings.Join(update.files[:min(shown, len(update.files))], ", ")
-	if len(update.files) > shown {
-		files += fmt.Sprintf(" and %d more", len(update.files)-shown)
+	const maxFilesShown = 3
+	files := strings.Join(update.files[:min(maxFilesShown, len(update.files))], ", ")
+	if len(update.files) > maxFilesShown {
+		files += fmt.Sprintf(" and %d more", len(update.files)-maxFilesShown)
 	}
 	if update.reason == reasonFailed {
 		// The files come last, because `headgate status` shortens a long message, and the cause matters more.
@@ -56,7 +56,7 @@ func metricTable() metric.Table[*pendingUpdate] {
 		metric.GaugeVec("headgate_nginx_update_pending",
 			"1 while nginx runs older code than is on disk. The reason is installing, group, switching, disabled or failed.",
 			[]string{"reason"}, func(update *pendingUpdate, emit metric.Emit) {
-				for _, why := range []reason{reasonInstalling, reasonGroup, reasonSwitching, reasonDisabled, reasonFailed} {
+				for _, why := range []reason{reasonInstalling, reasonWaitingForTurn, reasonSwitching, reasonDisabled, reasonFailed} {
 					emit(metric.Bool(update != nil && update.reason == why), string(why))
 				}
 			}),

@@ -31,8 +31,8 @@ func TestShortenedStatusLineShowsWhyAnUpdateHasFailed(t *testing.T) {
 
 	// An automatic upgrade stops at the trial's error. A forced upgrade ignores that error and then times out, so rejection gets both.
 	for name, err := range map[string]error{
-		"automatic upgrade": rejection(trialError, ""),
-		"forced upgrade":    rejection(context.DeadlineExceeded, trialError.Error()),
+		"automatic upgrade": newRejectedError(trialError, ""),
+		"forced upgrade":    newRejectedError(context.DeadlineExceeded, trialError.Error()),
 	} {
 		var s status
 		s.Store(&pendingUpdate{files: files, reason: reasonFailed, detail: err.Error()})

@@ -62,25 +62,25 @@ func (t *turns) take(ctx context.Context) (obstacle string) {
 	// The first round is made without a claim, because it is slow if a host is silent, and a claim would block the others meanwhile.
 	first := t.poll(ctx, members)
 	if err != nil {
-		first.silence = err.Error()
+		first.silenceMessage = err.Error()
 	}
 	// Track since when some host has been silent. It delays the switch only for maxSilence.
-	if first.silence == "" {
-		t.stopWaiting()
+	if first.silenceMessage == "" {
+		t.resetSilenceTimer()
 	} else if t.silentSince.IsZero() {
 		t.silentSince = time.Now()
 	}
-	if first.claim != "" {
-		return first.claim
+	if first.claimMessage != "" {
+		return first.claimMessage
 	}
-	if first.silence != "" && time.Since(t.silentSince) < maxSilence {
-		return "waiting for up to two minutes, because " + first.silence
+	if first.silenceMessage != "" && time.Since(t.silentSince) < maxSilence {
+		return "waiting for up to two minutes, because " + first.silenceMessage
 	}
 	// Claim the turn, and ask the responsive hosts again. Withdraw if one of them has claimed it too, or no longer responds.
 	turnEnd := time.Now().Add(maxTurn)
 	previous := t.claimedUntil.Swap(&turnEnd)
 	second := t.poll(ctx, first.responsive)
-	obstacle = cmp.Or(second.claim, second.silence)
+	obstacle = cmp.Or(second.claimMessage, second.silenceMessage)
 	if obstacle != "" {
 		t.claimedUntil.Store(previous)
 	}
@@ -93,14 +93,14 @@ func (t *turns) release() {
 	t.claimedUntil.Store(&turnEnd)
 }
 
-// stopWaiting resets the timer for maxSilence.
-func (t *turns) stopWaiting() { t.silentSince = time.Time{} }
+// resetSilenceTimer resets the timer for maxSilence.
+func (t *turns) resetSilenceTimer() { t.silentSince = time.Time{} }
 
 // pollResult is the result of asking other hosts for their claims.
 type pollResult struct {
-	responsive []string // the hosts that responded without a claim
-	claim      string   // names a host that has the turn; "" if there is none
-	silence    string   // names a host that did not respond; "" if there is none
+	responsive     []string // the hosts that responded without a claim
+	claimMessage   string   // names a host that has the turn; "" if there is none
+	silenceMessage string   // names a host that did not respond; "" if there is none
 }
 
 func (t *turns) poll(ctx context.Context, hosts []string) pollResult {
@@ -111,9 +111,9 @@ func (t *turns) poll(ctx context.Context, hosts []string) pollResult {
 		switch {
 		case result.Unsupported(): // the host's release is too old to take part
 		case result.Err != nil:
-			r.silence = result.Host + " does not respond"
+			r.silenceMessage = result.Host + " does not respond"
 		case result.Response.Claimed:
-			r.claim = "waiting until " + result.Host + " has replaced its nginx"
+			r.claimMessage = "waiting until " + result.Host + " has replaced its nginx"
 		default:
 			r.responsive = append(r.responsive, result.Host)
 		}

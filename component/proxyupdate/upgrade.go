@@ -64,7 +64,7 @@ func (u Upgrade) Run(ctx context.Context) (Result, error) {
 		_, err = u.Proxy.Upgrade(ctx)
 	}
 	if err != nil {
-		err = rejection(err, result.IgnoredTrialError)
+		err = newRejectedError(err, result.IgnoredTrialError)
 		if ctx.Err() == nil {
 			writeErr := failureFileOf(paths).write(failure{MasterPID: runningState.MasterPID, Error: err.Error()})
 			err = errors.Join(err, writeErr)
@@ -82,9 +82,9 @@ type RejectedError struct{ Cause error }
 func (e *RejectedError) Error() string { return e.Cause.Error() }
 func (e *RejectedError) Unwrap() error { return e.Cause }
 
-// rejection describes a failed upgrade. If Force has ignored an error of the trial, the message starts with that error, because the
+// newRejectedError describes a failed upgrade. If Force has ignored an error of the trial, the message starts with that error, because the
 // switch itself often reports only a timeout.
-func rejection(cause error, trialError string) *RejectedError {
+func newRejectedError(cause error, trialError string) *RejectedError {
 	if trialError != "" {
 		cause = fmt.Errorf("%s; the forced switch has failed too: %w", trialError, cause)
 	}
@@ -93,24 +93,24 @@ func rejection(cause error, trialError string) *RejectedError {
 
 // tryNewProxy returns an error if the nginx on disk cannot serve, or would serve worse than the running one.
 func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningState luapush.State) error {
-	found, err := nginxproc.Detect(ctx, assemble.NginxSearch(u.Config))
+	newNginx, err := nginxproc.Detect(ctx, assemble.NginxSearch(u.Config))
 	if err != nil {
 		return err
 	}
-	lacking, err := Trial{Installation: found, User: u.Config.Proxy.User}.Run(ctx)
+	missingInNew, err := Trial{Installation: newNginx, User: u.Config.Proxy.User}.Run(ctx)
 	if err != nil {
 		return err
 	}
 	// The upgrade keeps the running nginx.conf. If that file was written for an nginx without the "http2" directive, it serves cleartext
 	// HTTP/2 (h2c) through a Lua workaround, which does not work on an nginx that has the directive.
-	if found.Features.HTTP2Directive {
-		lacking["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
+	if newNginx.Features.HTTP2Directive {
+		missingInNew["h2c"] = "HTTP/2 without TLS is refused until you restart headgate, because this nginx needs other directives for it"
 	}
 	conf, err := os.ReadFile(paths.Conf)
 	if err != nil {
 		return err
 	}
-	if lost := lostFeatures(missingFeaturesOf(runningState), lacking, conf); len(lost) > 0 {
+	if lost := lostFeatures(missingFeaturesOf(runningState), missingInNew, conf); len(lost) > 0 {
 		return fmt.Errorf("the new nginx lacks features that are in use: %s", strings.Join(lost, "; "))
 	}
 	return nil
@@ -118,16 +118,16 @@ func (u Upgrade) tryNewProxy(ctx context.Context, paths assemble.Paths, runningS
 
 // lostFeatures describes the features that only the new proxy lacks, and that the running nginx.conf uses.
 // Both maps go from the name of a missing feature, such as "cache", to an explanation.
-func lostFeatures(before, after MissingFeatures, conf []byte) []string {
+func lostFeatures(missingInOld, missingInNew MissingFeatures, conf []byte) []string {
 	// nginx.conf contains these words only while it uses the feature. All other features, such as overload protection, are always in use.
 	markers := map[string]string{"cache": "cache_folder = ", "h2c": "headgate.switch_to_h2c(", "challenges": "headgate.end_steps()"}
 	var lost []string
-	for _, feature := range slices.Sorted(maps.Keys(after)) {
+	for _, feature := range slices.Sorted(maps.Keys(missingInNew)) {
 		marker, optional := markers[feature]
 		inUse := !optional || bytes.Contains(conf, []byte(marker))
-		workedBefore := before[feature] == ""
+		workedBefore := missingInOld[feature] == ""
 		if workedBefore && inUse {
-			lost = append(lost, feature+" ("+after[feature]+")")
+			lost = append(lost, feature+" ("+missingInNew[feature]+")")
 		}
 	}
 	return lost

@@ -25,7 +25,7 @@ func TestOnlyAFeatureInUseCountsAsALoss(t *testing.T) {
 		// Steps adds the Lua phases that run a route's filters. The feature "challenges" counts as used whenever these phases exist.
 		profile := m.Settings.DefaultProfile
 		profile.Cache = inUse == "cache"
-		profile.Steps = inUse == "cache" || inUse == "challenges"
+		profile.RunsFilters = inUse == "cache" || inUse == "challenges"
 		layout.KeepProfiles = []model.Profile{profile}
 		conf, err := nginxconf.Render(m, layout)
 		if err != nil {

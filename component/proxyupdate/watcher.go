@@ -10,23 +10,23 @@ import (
 
 const (
 	checkInterval = 3 * time.Second
-	// The pause between two attempts with the same files doubles from firstRetry to lastRetry.
-	firstRetry = 30 * time.Second
-	lastRetry  = 30 * time.Minute
+	// The pause between two attempts with the same files doubles from minRetryPause to maxRetryPause.
+	minRetryPause = 30 * time.Second
+	maxRetryPause = 30 * time.Minute
 )
 
 // watcher decides when to switch to a new nginx after its files have been updated on disk. Only one goroutine calls check.
 // For example, after `apt upgrade` has replaced the nginx binary, the watcher waits until the files stop changing and it is this host's
 // turn. It then starts the new nginx.
 type watcher struct {
-	compare    func(context.Context) (comparison, error) // finds the files that differ from what nginx has loaded
-	enabled    func() bool
-	installing func() bool // reports whether a package manager is running
-	upgrade    func(context.Context) error
-	turns      *turns      // lets only one gateway host switch at a time
-	failures   failureFile // the file in which an upgrade, which usually runs in another process, records its failure
-	log        *slog.Logger
-	status     status // publishes the pending update as a condition and a metric; holds nil while nginx is up to date
+	compare                 func(context.Context) (comparison, error) // finds the files that differ from what nginx has loaded
+	enabled                 func() bool
+	isPackageManagerRunning func() bool // reports whether a package manager is running
+	upgrade                 func(context.Context) error
+	turns                   *turns      // lets only one gateway host switch at a time
+	failures                failureFile // the file in which an upgrade, which usually runs in another process, records its failure
+	log                     *slog.Logger
+	status                  status // publishes the pending update as a condition and a metric; holds nil while nginx is up to date
 
 	diskStamp   string // a fingerprint of nginx's files at the last check
 	retryPause  time.Duration
@@ -38,64 +38,64 @@ type watcher struct {
 
 // check compares the files once, and upgrades the proxy if nothing stands in the way.
 func (w *watcher) check(ctx context.Context) {
-	found, err := w.compare(ctx)
+	diff, err := w.compare(ctx)
 	if err != nil {
 		w.log.Debug("cannot ask the proxy for its files", "err", err) // an unresponsive proxy is reported elsewhere
 		return
 	}
-	stillChanging := found.diskStamp != w.diskStamp
-	w.diskStamp = found.diskStamp
-	if len(found.replaced) == 0 { // the proxy is up to date
+	stillChanging := diff.diskStamp != w.diskStamp
+	w.diskStamp = diff.diskStamp
+	if len(diff.replaced) == 0 { // the proxy is up to date
 		w.status.Store(nil)
 		w.lastFailure = failure{}
 		w.failures.clear()
-		w.turns.stopWaiting()
+		w.turns.resetSilenceTimer()
 		return
 	}
 	switch {
 	case !w.enabled():
-		w.report(found, reasonDisabled, "proxy.autoUpgrade is off")
-	case stillChanging || w.installing():
+		w.report(diff, reasonDisabled, "proxy.autoUpgrade is off")
+	case stillChanging || w.isPackageManagerRunning():
 		w.retryPause = 0 // the new files may fix what has failed
 		w.nextAttempt = time.Time{}
-		w.report(found, reasonInstalling, "waiting until the package manager has finished")
+		w.report(diff, reasonInstalling, "waiting until the package manager has finished")
 	case time.Now().Before(w.nextAttempt):
-		w.report(found, reasonSwitching, "waiting for the next attempt")
+		w.report(diff, reasonSwitching, "waiting for the next attempt")
 	default:
-		w.attempt(ctx, found)
+		w.attemptUpgrade(ctx, diff)
 	}
 }
 
-// attempt upgrades nginx if it is this host's turn, and sets the earliest time for another try.
-func (w *watcher) attempt(ctx context.Context, found comparison) {
+// attemptUpgrade upgrades nginx if it is this host's turn, and sets the earliest time for another try.
+func (w *watcher) attemptUpgrade(ctx context.Context, diff comparison) {
 	if obstacle := w.turns.take(ctx); obstacle != "" {
-		w.report(found, reasonGroup, obstacle)
+		w.report(diff, reasonWaitingForTurn, obstacle)
 		return
 	}
 	defer w.turns.release()
-	w.report(found, reasonSwitching, "the new nginx is being started")
+	w.report(diff, reasonSwitching, "the new nginx is being started")
 	err := w.upgrade(ctx)
-	w.retryPause = retry.Backoff{Initial: firstRetry, Max: lastRetry}.Next(w.retryPause)
+	w.retryPause = retry.Backoff{Initial: minRetryPause, Max: maxRetryPause}.Next(w.retryPause)
 	w.nextAttempt = time.Now().Add(w.retryPause)
 	switch {
 	case err == nil:
-		w.log.Info("nginx was replaced, because its files were updated", "files", found.replaced)
+		w.log.Info("nginx was replaced, because its files were updated", "files", diff.replaced)
 		w.status.Store(nil)
 	case ctx.Err() == nil: // An upgrade that was canceled does not count as a failure.
-		w.log.Error("the update of nginx has failed", "files", found.replaced, "err", err, "retryIn", w.retryPause)
-		w.lastFailure = failure{MasterPID: found.masterPID, Error: err.Error()}
-		w.report(found, reasonFailed, err.Error())
+		w.log.Error("the update of nginx has failed", "files", diff.replaced, "err", err, "retryIn", w.retryPause)
+		w.lastFailure = failure{MasterPID: diff.masterPID, Error: err.Error()}
+		w.report(diff, reasonFailed, err.Error())
 	}
 }
 
 // report publishes why the update is not in effect. A failure takes precedence, so that its alert keeps firing during the retries.
-func (w *watcher) report(found comparison, why reason, detail string) {
+func (w *watcher) report(diff comparison, why reason, detail string) {
 	// A recorded failure counts only while the nginx master that it refers to is still running.
 	for _, f := range []failure{w.lastFailure, w.failures.read()} {
-		if f.Error != "" && f.MasterPID == found.masterPID {
+		if f.Error != "" && f.MasterPID == diff.masterPID {
 			why = reasonFailed
 			detail = f.Error
 		}
 	}
-	w.status.Store(&pendingUpdate{files: found.replaced, reason: why, detail: detail})
+	w.status.Store(&pendingUpdate{files: diff.replaced, reason: why, detail: detail})
 }

@@ -58,9 +58,9 @@ type fakeHost struct {
 func newFakeHost(t *testing.T, group *fakeGroup) *fakeHost {
 	h := &fakeHost{disk: comparison{masterPID: 7, replaced: []string{"libssl.so.3"}, diskStamp: "new"}, onSwitch: func() error { return nil }}
 	h.watcher = &watcher{
-		compare:    func(context.Context) (comparison, error) { return h.disk, nil },
-		enabled:    func() bool { return true },
-		installing: func() bool { return false },
+		compare:                 func(context.Context) (comparison, error) { return h.disk, nil },
+		enabled:                 func() bool { return true },
+		isPackageManagerRunning: func() bool { return false },
 		upgrade: func(context.Context) error {
 			h.attempts++
 			err := h.onSwitch()
@@ -103,10 +103,10 @@ func TestTheSwitchWaitsForThePackageManager(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newFakeHost(t, &fakeGroup{})
 		h.check(t.Context()) // the files have just changed
-		h.installing = func() bool { return true }
+		h.isPackageManagerRunning = func() bool { return true }
 		h.runFor(t, time.Hour)
 		h.expect(t, 0, health.ProxyUpdatePending, "package manager")
-		h.installing = func() bool { return false }
+		h.isPackageManagerRunning = func() bool { return false }
 		h.runFor(t, time.Minute)
 		h.expect(t, 1, "", "")
 	})

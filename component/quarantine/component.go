@@ -79,7 +79,7 @@ func New(h *component.Host, d Daemon) *Guard {
 // Component connects the Guard to the daemon.
 func (g *Guard) Component() component.Component {
 	c := component.Component{Name: "quarantine"}
-	isTemporaryGateway := g.host.Private // started by a command
+	isTemporaryGateway := g.host.IsTemporary // started by a command
 	readsNoCluster := g.host.Cluster == nil && len(g.host.Config.Clusters) == 0
 	if isTemporaryGateway || readsNoCluster {
 		return c
@@ -114,7 +114,7 @@ func Conditions(quarantined []Endpoint) (list health.List) {
 func (g *Guard) Accept() int {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	count := g.tracker.release()
+	count := g.tracker.releaseAll()
 	g.publish()
 	return count
 }
@@ -168,8 +168,8 @@ func (g *Guard) save(quarantined []Endpoint) error {
 func (g *Guard) updateQuarantine(unconfirmed map[string]clusterState) {
 	var reassigned []Endpoint
 	for _, state := range unconfirmed {
-		if state.withheld {
-			reassigned = g.served().reassigned(unconfirmed)
+		if state.listingWithheld {
+			reassigned = g.currentView().findReassignedEndpoints(unconfirmed)
 			break // that one call covers all clusters
 		}
 	}
@@ -206,8 +206,8 @@ func (g *Guard) unconfirmedClusters() map[string]clusterState {
 		connection := cluster.Watch.Health()
 		if !connection.Healthy || !connection.Synced {
 			unconfirmed[name] = clusterState{unknownCA: connection.UnknownCA}
-		} else if listing, report := cluster.LossGuard.DoubtedListing(); listing != nil {
-			unconfirmed[name] = clusterState{listing: listing, withheld: report.Withheld}
+		} else if listing, report := cluster.LossGuard.EndpointsListedDuringHold(); listing != nil {
+			unconfirmed[name] = clusterState{ownersByAddress: listing, listingWithheld: report.Withheld}
 		}
 		// A daemon that is still reading a working cluster for the first time has no reason to probe.
 		_, isUnconfirmed := unconfirmed[name]

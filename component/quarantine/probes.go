@@ -31,7 +31,7 @@ func (g *Guard) probeWhileUnconfirmed(ctx context.Context) error {
 			return nil
 		case <-g.probeNeeded:
 		}
-		g.probeAll(ctx, g.served().probeTargets(g.unconfirmedClusters()))
+		g.probeAll(ctx, g.currentView().probeTargets(g.unconfirmedClusters()))
 		select {
 		case <-ctx.Done():
 		case <-time.After(probePause):

@@ -14,12 +14,12 @@ import (
 // A "build" translates the Kubernetes objects into that configuration. Guard is the component that probes the endpoints and keeps the
 // list g.quarantined. It filters the result of each build before the proxy gets it.
 
-// served returns the upstreams of the last build. Before the first build, it returns the stored upstreams that the proxy still serves.
-func (g *Guard) served() servedView {
+// currentView returns the upstreams of the last build. Before the first build, it returns the stored upstreams that the proxy still serves.
+func (g *Guard) currentView() servedView {
 	var view servedView
-	_, view.home = g.daemon.Clusters() // the name of the "home" cluster, which defines the routes
+	_, view.homeCluster = g.daemon.Clusters() // the name of the "home" cluster, which defines the routes
 	built := g.lastBuild.Load()
-	view.stored = built == nil
+	view.fromStoredState = built == nil
 	if built != nil {
 		view.upstreams = built.Model.Upstreams.Slice()
 		view.backends = built.Backends.Slice()
@@ -66,7 +66,7 @@ func (g *Guard) removeFromBuild(r *compose.Result) *compose.Result {
 	// Work on a copy, because the build result is shared.
 	next := *r
 	next.Model = new(*r.Model)
-	view := g.served()
+	view := g.currentView()
 	removed := view.wouldServe(quarantined) // The status lists only the quarantined endpoints that were really in use.
 	g.removed.Store(&removed)
 	for _, u := range view.upstreams {
@@ -88,7 +88,7 @@ func (g *Guard) CorrectStored() (upstreams map[string]*luastate.Object, excluded
 		return nil, nil
 	}
 	quarantined := *g.quarantined.Load()
-	view := g.served()
+	view := g.currentView()
 	remaining := map[model.UpstreamID][]model.Peer{}
 	for _, u := range view.upstreams {
 		remaining[u.ID] = view.remainingPeers(u, quarantined)

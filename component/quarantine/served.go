@@ -26,10 +26,10 @@ type servedView struct {
 	// backends lists all pods of each upstream, including unreachable pods. It is empty before the first build.
 	backends []*reach.Backend
 	objects  *snapshot.Snapshot
-	// home is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
-	home string
-	// stored is set if the upstreams were saved before the daemon's start, so that objects may lack their Services.
-	stored bool
+	// homeCluster is the name of the cluster that defines the routes. In an Endpoint, that cluster is written as "".
+	homeCluster string
+	// fromStoredState is set if the upstreams were saved before the daemon's start, so that objects may lack their Services.
+	fromStoredState bool
 }
 
 // serviceOf takes the Service from an upstream's ID, such as "shop/web/80".
@@ -59,7 +59,7 @@ func (v servedView) leadsToACluster(u *model.Upstream) bool {
 // stored with the flag Outside, and without the Service they cannot be told apart. Such an upstream is not probed. One of its
 // addresses is still quarantined if the cluster now lists it for a pod of another Service.
 func (v servedView) isAmbiguous(u *model.Upstream) bool {
-	return v.stored && u.Outside && v.findService(u) == nil
+	return v.fromStoredState && u.Outside && v.findService(u) == nil
 }
 
 // withoutUnaffected removes the upstreams that cannot lead to the pods of a cluster.
@@ -71,7 +71,7 @@ func (v servedView) withoutUnaffected() servedView {
 func (v servedView) endpointOf(u *model.Upstream, p model.Peer) Endpoint {
 	e := Endpoint{Address: p.Address}
 	// In an upstream that spans several clusters, a peer's Cluster is an index into Shares.
-	if u.Clusters != nil && u.Clusters.Shares[p.Cluster].Name != v.home {
+	if u.Clusters != nil && u.Clusters.Shares[p.Cluster].Name != v.homeCluster {
 		e.Cluster = u.Clusters.Shares[p.Cluster].Name
 	}
 	return e
@@ -135,15 +135,15 @@ func (v servedView) possiblePeers() (list []Endpoint) {
 	return list
 }
 
-// reassigned returns the served endpoints whose address the cluster now lists only for other Services. For example, the proxy
+// findReassignedEndpoints returns the served endpoints whose address the cluster now lists only for other Services. For example, the proxy
 // still uses 10.0.1.5:80 for shop/web, but the listing has that address for bank/db. This matters while the listing is "withheld":
 // the daemon does not use it, and the proxy serves the stored upstreams. These do not name their pods, so only Services are compared.
-func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
-	hasItsService := map[Endpoint]bool{}
+func (v servedView) findReassignedEndpoints(unconfirmed map[string]clusterState) []Endpoint {
+	listedForSameService := map[Endpoint]bool{}
 	for u, e := range v.endpoints() {
 		state := unconfirmed[e.Cluster]
-		owners := state.listing[e.Address] // the Services and pods for which the cluster now lists the address
-		if !state.withheld || len(owners) == 0 {
+		owners := state.ownersByAddress[e.Address] // the Services and pods for which the cluster now lists the address
+		if !state.listingWithheld || len(owners) == 0 {
 			continue
 		}
 		isPod := func(owner lossguard.Owner) bool { return owner.Pod != "" }
@@ -152,10 +152,10 @@ func (v servedView) reassigned(unconfirmed map[string]clusterState) []Endpoint {
 		}
 		sameService := func(owner lossguard.Owner) bool { return owner.Service == serviceOf(u) }
 		// An entry that stays false marks a reassigned endpoint.
-		hasItsService[e] = hasItsService[e] || slices.ContainsFunc(owners, sameService)
+		listedForSameService[e] = listedForSameService[e] || slices.ContainsFunc(owners, sameService)
 	}
 	var list []Endpoint
-	for e, same := range hasItsService {
+	for e, same := range listedForSameService {
 		if !same {
 			list = append(list, e)
 		}

@@ -32,18 +32,18 @@ type Endpoint struct {
 // objects are missing from its latest LIST responses (the listing) that a safeguard, the loss guard, keeps serving the old objects.
 type clusterState struct {
 	unknownCA bool // the API server's certificate has an unknown issuer, which suggests a rebuild
-	// listing maps each endpoint address in the latest LIST responses to its owners. It is nil while the cluster cannot be read.
-	listing lossguard.Owners
-	// withheld is set if the listing is not used at all, and the proxy serves its state from before the daemon's start.
-	withheld bool
+	// ownersByAddress maps each endpoint address in the latest LIST responses to its owners. It is nil while the cluster cannot be read.
+	ownersByAddress lossguard.Owners
+	// listingWithheld is set if the listing is not used at all, and the proxy serves its state from before the daemon's start.
+	listingWithheld bool
 }
 
 // history is what the probes of one endpoint have shown.
 type history struct {
 	lastConnected time.Time
 	failures      int // in a row
-	// vouchedFor exempts the endpoint from quarantine until its next successful probe. An administrator sets it with `headgate accept`.
-	vouchedFor bool
+	// releasedByAdmin exempts the endpoint from quarantine until its next successful probe. An administrator sets it with `headgate accept`.
+	releasedByAdmin bool
 }
 
 // tracker decides which endpoints are in quarantine and get no traffic. An endpoint is quarantined if it was down for a while in a
@@ -80,7 +80,7 @@ func (t *tracker) noteFailure(now time.Time, e Endpoint) {
 
 func (t *tracker) quarantineIfDownTooLong(now time.Time, e Endpoint) {
 	h := t.histories[e]
-	if !t.maybeRebuilt[e.Cluster] || h.vouchedFor {
+	if !t.maybeRebuilt[e.Cluster] || h.releasedByAdmin {
 		return
 	}
 	if h.failures >= minFailures && now.Sub(h.lastConnected) >= maxDowntime {
@@ -105,8 +105,8 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 		}
 		// While the listing is in use, the loss guard removes its addresses from the old objects. So a listed address gets only the
 		// requests of its current owner, and is safe.
-		isListed := len(state.listing[e.Address]) > 0
-		return isListed && !state.withheld
+		isListed := len(state.ownersByAddress[e.Address]) > 0
+		return isListed && !state.listingWithheld
 	}
 	maps.DeleteFunc(t.histories, func(e Endpoint, _ history) bool { return confirmed(e) })
 	maps.DeleteFunc(t.quarantined, func(e Endpoint, _ bool) bool { return confirmed(e) })
@@ -115,11 +115,11 @@ func (t *tracker) update(now time.Time, unconfirmed map[string]clusterState) {
 	}
 }
 
-// release ends all quarantines for `headgate accept`, and returns their number.
-func (t *tracker) release() int {
+// releaseAll ends all quarantines for `headgate accept`, and returns their number.
+func (t *tracker) releaseAll() int {
 	count := len(t.quarantined)
 	for e := range t.quarantined {
-		t.histories[e] = history{vouchedFor: true}
+		t.histories[e] = history{releasedByAdmin: true}
 	}
 	clear(t.quarantined)
 	return count

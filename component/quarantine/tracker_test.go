@@ -21,13 +21,13 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 	pod := Endpoint{Address: netip.MustParseAddrPort("10.244.1.2:8080")}
 	listsPod := lossguard.Owners{pod.Address: {{Pod: "web-0"}}}
 	states := map[string]map[string]clusterState{
-		"outage":     {"": {}},                                  // the API server is unreachable
-		"newCA":      {"": {unknownCA: true}},                   // it has an unknown CA, which is the sign of a rebuild
-		"greenNewCA": {"": {}, "green": {unknownCA: true}},      // only another cluster has an unknown CA
-		"held":       {"": {listing: lossguard.Owners{}}},       // the new listing lacks the pod, but old objects are still served
-		"heldListed": {"": {listing: listsPod}},                 // the same, but the listing has the pod's address
-		"withheld":   {"": {listing: listsPod, withheld: true}}, // the listing is distrusted and not used at all
-		"listed":     nil,                                       // the cluster is read and served normally
+		"outage":     {"": {}},                                                 // the API server is unreachable
+		"newCA":      {"": {unknownCA: true}},                                  // it has an unknown CA, which is the sign of a rebuild
+		"greenNewCA": {"": {}, "green": {unknownCA: true}},                     // only another cluster has an unknown CA
+		"held":       {"": {ownersByAddress: lossguard.Owners{}}},              // the new listing lacks the pod, but old objects are still served
+		"heldListed": {"": {ownersByAddress: listsPod}},                        // the same, but the listing has the pod's address
+		"withheld":   {"": {ownersByAddress: listsPod, listingWithheld: true}}, // the listing is distrusted and not used at all
+		"listed":     nil,                                                      // the cluster is read and served normally
 	}
 	// "up" and "down" are probe results, ten seconds apart. "accept" is the command `headgate accept`. The other words are the states above.
 	for story, want := range map[string]bool{
@@ -60,7 +60,7 @@ func TestWhenAnEndpointIsQuarantined(t *testing.T) {
 				now = now.Add(10 * time.Second)
 				tracker.noteFailure(now, pod)
 			case "accept":
-				tracker.release()
+				tracker.releaseAll()
 			default:
 				state = states[word]
 			}
@@ -83,7 +83,7 @@ func TestAddressOfAnotherServiceCountsAsReassigned(t *testing.T) {
 		address("10.244.1.3:80"): {{Service: snapshot.Key{Namespace: "shop", Name: "web"}}},
 	}
 	view := servedView{upstreams: []*model.Upstream{web}}
-	got := view.reassigned(map[string]clusterState{"": {listing: listing, withheld: true}})
+	got := view.findReassignedEndpoints(map[string]clusterState{"": {ownersByAddress: listing, listingWithheld: true}})
 	if len(got) != 1 || got[0].Address != address("10.244.1.2:80") {
 		t.Errorf("got %v", got)
 	}
@@ -96,12 +96,12 @@ func TestOnlyThePodOfAHandWrittenSliceCountsAsReassigned(t *testing.T) {
 	blog := &model.Upstream{ID: "blog/web/80", Outside: true, Peers: []model.Peer{{Address: pod}, {Address: server}}}
 	payroll := snapshot.Key{Namespace: "payroll", Name: "web"}
 	listing := lossguard.Owners{pod: {{Service: payroll, Pod: "web-0"}}, server: {{Service: payroll}}}
-	clusters := map[string]clusterState{"": {listing: listing, withheld: true}}
+	clusters := map[string]clusterState{"": {ownersByAddress: listing, listingWithheld: true}}
 
-	// Outside, above, means that some peers may not be pods. stored means that the upstream was saved before the daemon's start.
+	// Outside, above, means that some peers may not be pods. fromStoredState means that the upstream was saved before the daemon's start.
 	// withoutUnaffected drops the upstreams that cannot lead to pods, so it must keep blog.
-	view := servedView{upstreams: []*model.Upstream{blog}, objects: &snapshot.Snapshot{}, stored: true}.withoutUnaffected()
-	if got := view.reassigned(clusters); len(got) != 1 || got[0].Address != pod {
+	view := servedView{upstreams: []*model.Upstream{blog}, objects: &snapshot.Snapshot{}, fromStoredState: true}.withoutUnaffected()
+	if got := view.findReassignedEndpoints(clusters); len(got) != 1 || got[0].Address != pod {
 		t.Errorf("the reassigned endpoints are %v, want only %s", got, pod)
 	}
 	if got := view.probeTargets(clusters); len(got) != 0 {

@@ -37,7 +37,7 @@ func Component(h *component.Host) component.Component {
 	}
 	// The TLS files are checked in a separate task, so that a bad file is reported without keeping the port closed.
 	c.Tasks = []component.Task{{Start: start, Run: listener.Run}, {Start: server.checkFiles}}
-	c.Stop = component.StopLast // Keep serving until the last stage of the daemon's shutdown.
+	c.ShutdownStage = component.StopLast // Keep serving until the last stage of the daemon's shutdown.
 	return c
 }
 

@@ -63,7 +63,7 @@ func conntrackTable(proc string) luapush.Usage {
 
 func (s *sample) conntrack() map[string]luapush.Usage {
 	usage := conntrackTable(s.proc)
-	if worthNamingUsers(usage) { // the table is so full that the status should name its largest users
+	if isAtLeastHalfFull(usage) { // the table is so full that the status should name its largest users
 		usage.Users = s.conntrackUsers
 	}
 	return map[string]luapush.Usage{"table": usage}

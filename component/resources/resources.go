@@ -25,7 +25,7 @@ const (
 // Component returns the monitor of the host's resources.
 func Component(h *component.Host) component.Component {
 	c := component.Component{Name: "resources", MetricDocs: metricTable().Docs()}
-	if h.Private { // the temporary gateway of a command needs no monitoring
+	if h.IsTemporary { // the temporary gateway of a command needs no monitoring
 		return c
 	}
 	m := &monitor{host: h}

@@ -15,11 +15,11 @@ import (
 
 const (
 	scanInterval = 20 * time.Second
-	// pausePerScanTime limits scans to 1 % of a core, even on a host with a million sockets. For example, if a scan takes 2 seconds, the
+	// scanPauseFactor limits scans to 1 % of a core, even on a host with a million sockets. For example, if a scan takes 2 seconds, the
 	// next scan starts 200 seconds later at the earliest.
-	pausePerScanTime = 100
-	portRangeSysctl  = "net/ipv4/ip_local_port_range" // it also applies to IPv6
-	stateTimeWait    = "06"                           // TIME_WAIT in /proc/net/tcp
+	scanPauseFactor = 100
+	portRangeSysctl = "net/ipv4/ip_local_port_range" // it also applies to IPv6
+	stateTimeWait   = "06"                           // TIME_WAIT in /proc/net/tcp
 )
 
 // busiestEndpoint is the backend address to which this host has the most connections. Linux can reuse a source port for different
@@ -52,7 +52,7 @@ func (s *sample) sourcePorts() map[string]luapush.Usage {
 
 // scanSockets periodically finds the busiest endpoint and the largest users of conntrack, until ctx ends.
 func (m *monitor) scanSockets(ctx context.Context) error {
-	var due time.Time
+	var earliestNextScan time.Time
 	for {
 		select {
 		case <-ctx.Done():
@@ -61,19 +61,19 @@ func (m *monitor) scanSockets(ctx context.Context) error {
 		}
 		start := time.Now()
 		result := m.host.LoopStatus().Result // the proxy's configuration; nil until it has been built
-		if result != nil && start.After(due) {
+		if result != nil && start.After(earliestNextScan) {
 			busiest := findBusiestEndpoint(ctx, procDir, result.Model.Upstreams.Slice())
 			m.busiest.Store(&busiest)
 			conntrackUsers := m.scanConntrack(ctx, result.Model)
 			m.conntrackUsers.Store(&conntrackUsers)
-			due = start.Add(pausePerScanTime * time.Since(start))
+			earliestNextScan = start.Add(scanPauseFactor * time.Since(start))
 		}
 	}
 }
 
 // scanConntrack finds the largest users of the conntrack table, if the table is at least half full.
 func (m *monitor) scanConntrack(ctx context.Context, served *model.Model) map[string]int64 {
-	if !worthNamingUsers(conntrackTable(procDir)) {
+	if !isAtLeastHalfFull(conntrackTable(procDir)) {
 		return nil
 	}
 	requestCtx, cancel := context.WithTimeout(ctx, sampleInterval)

@@ -11,9 +11,9 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// worthNamingUsers reports whether a resource is full enough to justify the costly search for its largest users, such as a Service or
+// isAtLeastHalfFull reports whether a resource is full enough to justify the costly search for its largest users, such as a Service or
 // a client IP. The status names them, so that the operator knows where to look.
-func worthNamingUsers(usage luapush.Usage) bool {
+func isAtLeastHalfFull(usage luapush.Usage) bool {
 	return usage.Limit > 0 && usage.Used >= usage.Limit/2
 }
 
@@ -39,10 +39,10 @@ func serviceOf(upstream model.UpstreamID) string {
 // findConntrackUsers estimates which Service and which client IP have the most conntrack entries. The daemon has no permission to read
 // the table, so it counts the host's TCP sockets, including those in TIME_WAIT, and the connections that the kernel forwards.
 func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwarded map[forward.Key]forward.Stats) map[string]int64 {
-	serviceAt := map[netip.AddrPort]string{}
+	serviceByAddress := map[netip.AddrPort]string{}
 	for upstream := range m.Upstreams.All() {
 		for _, peer := range upstream.Peers {
-			serviceAt[peer.Address] = serviceOf(upstream.ID)
+			serviceByAddress[peer.Address] = serviceOf(upstream.ID)
 		}
 	}
 	services := map[string]int64{}
@@ -50,7 +50,7 @@ func findConntrackUsers(ctx context.Context, proc string, m *model.Model, forwar
 	portRange := readSysctl(proc, portRangeSysctl) // the first and the last ephemeral port
 	count := func(local, remote netip.AddrPort, _ string) {
 		outgoing := int64(local.Port()) >= portRange[0] && int64(local.Port()) <= portRange[1]
-		if service, found := serviceAt[remote]; found {
+		if service, found := serviceByAddress[remote]; found {
 			services[service]++
 		} else if !outgoing && remote.Port() != 0 { // an incoming connection; a listening socket has the remote port 0
 			clients["client "+remote.Addr().String()]++
@@ -85,7 +85,7 @@ func (s *sample) sharedDicts() map[string]luapush.Usage {
 	counterByDict := map[string]namespaceCounter{"peers": endpointsByNamespace, "metrics": routesByNamespace}
 	for dict, count := range counterByDict {
 		usage := s.proxy.Usage["shared-dict"][dict]
-		if s.model == nil || !worthNamingUsers(usage) {
+		if s.model == nil || !isAtLeastHalfFull(usage) {
 			continue
 		}
 		if namespace, _ := largest(count(s.model)); namespace != "" {

@@ -50,11 +50,11 @@ type Monitor struct {
 	synced  chan struct{}                  // signals that lastRun has changed
 	unsaved chan struct{}                  // signals that the tracker's state must be saved
 
-	mu       sync.Mutex // guards the fields below
-	tracker  *served.Tracker
-	members  []string // the names of the known partners
-	expected int      // the number of configured partners
-	observed bool     // the tracker has seen a configuration that this process has built
+	mu                 sync.Mutex // guards the fields below
+	tracker            *served.Tracker
+	members            []string // the names of the known partners
+	configuredPartners int      // the number of configured partners
+	hasObservedRun     bool     // the tracker has seen a configuration that this process has built
 }
 
 // Component returns the tasks and hooks that the daemon runs for this package, and their Monitor. They run even on a host without
@@ -62,7 +62,7 @@ type Monitor struct {
 // use (h.Private): it gets no tasks, and a nil Monitor.
 func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Monitor) {
 	c := component.Component{Name: "served-state"}
-	if h.Private {
+	if h.IsTemporary {
 		return c, nil
 	}
 	monitor := &Monitor{
@@ -101,7 +101,7 @@ func (monitor *Monitor) withTracker(use func(t *served.Tracker, now time.Time)) 
 
 // load recreates the tracker from the state that the previous process has saved.
 func (monitor *Monitor) load(context.Context) error {
-	memory, err := statefile.Load(monitor.host.Paths.Served, statefile.JSON[served.Memory])
+	memory, err := statefile.Load(monitor.host.Paths.ServedCluster, statefile.JSON[served.Memory])
 	if err != nil {
 		monitor.log.Warn("the record of the served state is damaged: this host learns the group's cluster from its partners", "err", err)
 	}
@@ -111,8 +111,8 @@ func (monitor *Monitor) load(context.Context) error {
 	monitor.mu.Lock()
 	defer monitor.mu.Unlock()
 	monitor.tracker = served.NewTracker(time.Now(), memory)
-	monitor.expected = monitor.host.Config.Gossip.OtherMembers(monitor.host.Name)
-	monitor.tracker.SetMembers(nil, monitor.expected) // no partner is known by name yet
+	monitor.configuredPartners = monitor.host.Config.Gossip.CountOtherMembers(monitor.host.Name)
+	monitor.tracker.SetMembers(nil, monitor.configuredPartners) // no partner is known by name yet
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (monitor *Monitor) saveLoop(ctx context.Context) error {
 	save := func() {
 		var memory served.Memory
 		monitor.withTracker(func(t *served.Tracker, _ time.Time) { memory = t.Memory() })
-		err := statefile.Save(monitor.host.Paths.Served, memory, 0o640)
+		err := statefile.Save(monitor.host.Paths.ServedCluster, memory, 0o640)
 		if err != nil && !failing {
 			monitor.log.Warn("cannot save the record of the served state", "err", err)
 		}
@@ -150,19 +150,19 @@ func (monitor *Monitor) saveLoop(ctx context.Context) error {
 }
 
 // Summary returns the description of the served state that goes into this host's heartbeats, and any fault that the comparison has found.
-func (monitor *Monitor) Summary() (s served.Summary, found served.Finding) {
+func (monitor *Monitor) Summary() (s served.Summary, finding served.Finding) {
 	if !monitor.host.InGroup() {
-		return s, found
+		return s, finding
 	}
 	hasSynced := !monitor.host.LoopStatus().LastPass.IsZero()
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		s = t.Summary(now)
-		found = t.Finding(now)
-		if hasSynced && !monitor.observed { // the summary still describes the state from before the restart
+		finding = t.Finding(now)
+		if hasSynced && !monitor.hasObservedRun { // the summary still describes the state from before the restart
 			s.Flags |= served.Unchecked
 		}
 	})
-	return s, found
+	return s, finding
 }
 
 // Accept carries out `headgate accept`, with which the operator confirms that this host's other cluster or missing routes are intended.
@@ -186,25 +186,25 @@ func (monitor *Monitor) conditions() health.List {
 }
 
 // Conditions explains a finding to the operator.
-func Conditions(found served.Finding) health.List {
+func Conditions(finding served.Finding) health.List {
 	var code health.Code
 	var description, advice string
-	switch found.Fault {
+	switch finding.Fault {
 	case served.OtherCluster:
 		code = health.WrongCluster
 		description = "this host reads another cluster than its group"
 		advice = "correct its configuration or kubeconfig and run `headgate reload`; to move the group to this cluster, run `headgate accept`"
 	case served.OutdatedShares:
 		code = health.SharesOutdated
-		description = "this host does not divide the traffic between the clusters as " + found.Partner + " does"
+		description = "this host does not divide the traffic between the clusters as " + finding.Partner + " does"
 		advice = "copy the key clusters and its kubeconfigs from that host, and run `headgate reload`"
 	case served.MissingRoutes:
 		code = health.RoutesMissing
-		description = fmt.Sprintf("this host lacks most of the routes that %s serves", found.Partner)
+		description = fmt.Sprintf("this host lacks most of the routes that %s serves", finding.Partner)
 		advice = "check its kubeconfig or manifests; if the routes are gone on purpose, run `headgate accept` on each host"
 	case served.MissedChanges:
 		code = health.BehindPartner
-		description = fmt.Sprintf("%s serves changes that this host has not applied", found.Partner)
+		description = fmt.Sprintf("%s serves changes that this host has not applied", finding.Partner)
 		advice = "check this host's connection to the API server, including any proxy that could delay watches"
 	default:
 		return nil

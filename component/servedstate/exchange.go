@@ -63,7 +63,7 @@ func (monitor *Monitor) handleMessage(m message) {
 	monitor.withTracker(func(t *served.Tracker, now time.Time) {
 		if !slices.Contains(monitor.members, m.From) { // a partner may call before this host has listed it
 			monitor.members = append(slices.Clip(monitor.members), m.From)
-			t.SetMembers(monitor.members, monitor.expected)
+			t.SetMembers(monitor.members, monitor.configuredPartners)
 		}
 		t.ReceiveReport(now, m.From, m.Clock, m.Report)
 	})
@@ -81,7 +81,7 @@ func (monitor *Monitor) exchange(ctx context.Context) error {
 	partners := map[string]*partnerState{}
 	var listedAt time.Time
 	for {
-		partnersMissing := len(partners) < monitor.expected
+		partnersMissing := len(partners) < monitor.configuredPartners
 		listingIsDue := partnersMissing || time.Since(listedAt) >= membersInterval
 		if monitor.host.InGroup() && listingIsDue {
 			listedAt = time.Now()
@@ -115,9 +115,9 @@ func (monitor *Monitor) updateMembers(ctx context.Context, partners map[string]*
 	}
 	monitor.withTracker(func(t *served.Tracker, _ time.Time) {
 		monitor.members = names
-		t.SetMembers(names, monitor.expected)
+		t.SetMembers(names, monitor.configuredPartners)
 		// A host without partners has nobody to compare itself with.
-		if monitor.expected == 0 && len(names) == 0 {
+		if monitor.configuredPartners == 0 && len(names) == 0 {
 			t.SkipCheck()
 		}
 	})

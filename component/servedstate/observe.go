@@ -27,20 +27,20 @@ const homeKey = ""
 // A run is one pass of the reconcile loop that has updated the proxy. Only the goroutine of Monitor.observe uses an observer.
 type observer struct {
 	*Monitor
-	digest   digest          // computes checksums of the served objects
-	digested *component.Sync // the last run that digest has processed
-	state    served.State
-	// readings describes, for each cluster, the last full listing that has reached the proxy. The key is the cluster's name, or homeKey.
-	readings   map[string]kubewatch.Reading
-	beats      uint64 // the last seen value of the reconcile loop's heartbeat counter
-	lastBeatAt time.Time
+	digest          digest          // computes checksums of the served objects
+	lastDigestedRun *component.Sync // the last run that digest has processed
+	state           served.State
+	// listingsByCluster describes, for each cluster, the last full listing that has reached the proxy. The key is the cluster's name, or homeKey.
+	listingsByCluster map[string]kubewatch.Reading
+	beats             uint64 // the last seen value of the reconcile loop's heartbeat counter
+	lastBeatAt        time.Time
 }
 
 // observe updates the tracker after each run and at least once a second, until ctx ends.
 func (monitor *Monitor) observe(ctx context.Context) error {
-	o := observer{Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, readings: map[string]kubewatch.Reading{}}
+	o := observer{Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, listingsByCluster: map[string]kubewatch.Reading{}}
 	if o.digest.fromManifests { // the routes come from manifest files, which count as listed from the start
-		o.readings[homeKey] = kubewatch.Reading{Began: time.Now()}
+		o.listingsByCluster[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}
 	for {
 		if monitor.host.InGroup() {
@@ -62,7 +62,7 @@ func (o *observer) step() {
 	listAgain := false
 	o.withTracker(func(t *served.Tracker, now time.Time) {
 		t.Observe(now, observation)
-		o.observed = run != nil
+		o.hasObservedRun = run != nil
 		listAgain = t.StartListing(now)
 	})
 	if !listAgain {
@@ -73,7 +73,7 @@ func (o *observer) step() {
 		o.daemon.Watch.Reconnect()
 	} else if !o.daemon.Failing() && o.host.LoopStatus().Err == nil {
 		// The routes come from manifest files. Readable files are always up to date, so count them as just listed.
-		o.readings[homeKey] = kubewatch.Reading{Began: time.Now()}
+		o.listingsByCluster[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}
 	for _, other := range o.clusters.SecondariesInUse() {
 		other.Watch.Reconnect()
@@ -86,39 +86,39 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 		o.beats = beats
 		o.lastBeatAt = time.Now()
 	}
-	home := o.appliedReading(homeKey, o.daemon.Watch, run)
-	others := o.clusters.SecondariesInUse()
+	home := o.appliedListing(homeKey, o.daemon.Watch, run)
+	secondaries := o.clusters.SecondariesInUse()
 	division := o.clusters.Division(run) // the clusters' shares of the traffic, and the chosen home
 	result := served.Observation{
-		Sources: []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
-		Local:   o.digest.fromManifests && len(others) == 0, // all objects come from local files, so listing them again costs nothing
-		Holding: o.daemon.Holding(),                         // a suspicious mass deletion is being held back
-		Busy:    time.Since(o.lastBeatAt) > busyAfter,
+		Sources:       []served.Source{{Bit: served.HomeBit, Failing: o.daemon.Failing(), Listed: home.Began}},
+		SourceIsLocal: o.digest.fromManifests && len(secondaries) == 0, // all objects come from local files, so listing them again costs nothing
+		Holding:       o.daemon.Holding(),                              // a suspicious mass deletion is being held back
+		Busy:          time.Since(o.lastBeatAt) > busyAfter,
 		// A change of the home counts only while the watch reports no problem with its kubeconfig.
-		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().Kubeconfig == "",
+		ChangingHome: division.ChangingHome && o.daemon.Watch != nil && o.daemon.Watch.Health().KubeconfigError == "",
 	}
-	var names []string
-	for i, other := range others {
-		listed := o.appliedReading(other.Name, other.Watch, run).Began
+	var secondaryNames []string
+	for i, other := range secondaries {
+		listed := o.appliedListing(other.Name, other.Watch, run).Began
 		// Each cluster has one bit in a 32-bit mask, and the home has the lowest.
 		const bitsForOtherClusters = 31
 		bitIndex := 1 + i%bitsForOtherClusters
 		result.Sources = append(result.Sources, served.Source{Bit: served.HomeBit << bitIndex, Failing: other.Failing, Listed: listed})
 		result.Holding = result.Holding || other.Holding
-		names = append(names, other.Name)
+		secondaryNames = append(secondaryNames, other.Name)
 	}
 	if run == nil || home.Began.IsZero() { // the proxy still serves saved data, because this process has not read the home yet
 		return result
 	}
-	o.updateSums(run)
+	o.updateChecksums(run)
 	c := &o.host.Config
 	namespaces := slices.Sorted(slices.Values(c.Namespaces))
 	readsGateways := slices.Contains(c.Features(), snapshot.GatewayClasses)
 	// Only hosts with the same Scope can compare their checksums. The value 0 is reserved for "unknown".
-	o.state.Scope = max(1, hash(o.host.Version, o.digest.fromManifests, home.Cluster, namespaces, readsGateways, names))
+	o.state.Scope = max(1, hash(o.host.Version, o.digest.fromManifests, home.Cluster, namespaces, readsGateways, secondaryNames))
 	o.state.Cluster = home.Cluster
-	o.state.Shares = division.Shares
-	o.state.Shift = division.Shift // the number of the last `headgate clusters` command that was applied
+	o.state.Shares = division.SharesFingerprint
+	o.state.Shift = division.RecordVersion // the number of the last `headgate clusters` command that was applied
 	// `headgate clusters home` can make another cluster the home. During that switch, the listing and the run may come from different
 	// kubeconfigs. Wait until they agree, so that the new home's name is never reported with the old cluster's identity.
 	if home.Kubeconfig == run.Objects.Kubeconfig {
@@ -128,23 +128,23 @@ func (o *observer) observation(run *component.Sync) served.Observation {
 	return result
 }
 
-// appliedReading returns a cluster's latest listing that has reached the proxy.
-func (o *observer) appliedReading(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
+// appliedListing returns a cluster's latest listing that has reached the proxy.
+func (o *observer) appliedListing(name string, watch *kubewatch.Source, run *component.Sync) kubewatch.Reading {
 	if watch != nil && run != nil {
 		// InUse is when snapshots began to come from that listing. The run includes the listing only if it started later.
 		if r := watch.Reading(); !r.InUse.IsZero() && r.InUse.Before(run.Started) {
-			o.readings[name] = r
+			o.listingsByCluster[name] = r
 		}
 	}
-	return o.readings[name]
+	return o.listingsByCluster[name]
 }
 
-// updateSums updates the checksums and the number of routes, once per run.
-func (o *observer) updateSums(run *component.Sync) {
-	if run == o.digested {
+// updateChecksums updates the checksums and the number of routes, once per run.
+func (o *observer) updateChecksums(run *component.Sync) {
+	if run == o.lastDigestedRun {
 		return
 	}
-	o.digested = run
+	o.lastDigestedRun = run
 	sums := o.digest.update(run.Objects)
 	if o.state.Sums == nil || sums != *o.state.Sums {
 		o.state.Sums = &sums

@@ -33,11 +33,11 @@ func Component(h *component.Host) component.Component {
 		{Start: s.checkClientCA},
 		port.Task(), // opens the port and serves it
 	}
-	c.Stop = component.StopBeforeSources // At shutdown, the last requests still need the cluster's objects.
+	c.ShutdownStage = component.StopBeforeSources // At shutdown, the last requests still need the cluster's objects.
 	c.Metrics = metricTable().Collector(func() *Server { return s })
 	// After each update of the proxy, give the webhook the state against which it validates changes.
 	c.AfterSync = func(run component.Sync) {
-		s.Passed(Pass{
+		s.UpdateAfterReconcile(Pass{
 			Options:         run.Options,
 			StrictPathTypes: run.Config.Webhook.StrictPathTypes,
 			Result:          run.Result,

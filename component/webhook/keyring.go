@@ -20,12 +20,12 @@ type keyring struct {
 	config *Config
 	log    *slog.Logger
 
-	mu          sync.Mutex // guards the fields below
-	clusterRead bool
-	text        []byte // the Secret's last content, to detect changes
-	keys        *Keys  // nil while the webhook is not registered
-	serving     *tls.Certificate
-	renewAt     time.Time
+	mu                 sync.Mutex // guards the fields below
+	hasReadCluster     bool
+	secretContent      []byte // the Secret's last content, to detect changes
+	keys               *Keys  // nil while the webhook is not registered
+	servingCertificate *tls.Certificate
+	renewAt            time.Time
 }
 
 // restore loads the copy from disk, unless the cluster has already been read.
@@ -37,7 +37,7 @@ func (k *keyring) restore() {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if !k.clusterRead {
+	if !k.hasReadCluster {
 		k.keys = keys
 	}
 }
@@ -52,11 +52,11 @@ func (k *keyring) update(s *snapshot.Snapshot) {
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.clusterRead && bytes.Equal(text, k.text) {
+	if k.hasReadCluster && bytes.Equal(text, k.secretContent) {
 		return
 	}
-	k.clusterRead = true
-	k.text = text
+	k.hasReadCluster = true
+	k.secretContent = text
 	var err error
 	keys, parseErr := ParseKeys(text)
 	switch {
@@ -70,7 +70,7 @@ func (k *keyring) update(s *snapshot.Snapshot) {
 	default:
 		k.log.Info("the webhook has its keys", "address", keys.Address, "caExpiry", keys.Expiry())
 		k.keys = keys
-		k.serving = nil // issue a new certificate from the new CA
+		k.servingCertificate = nil // issueServingCertificate a new certificate from the new CA
 		err = statefile.Write(k.config.File, text, 0o600)
 	}
 	if err != nil {
@@ -96,9 +96,9 @@ func (k *keyring) certificate(now time.Time) (_ *tls.Certificate, err error) {
 	// Round(0) drops the monotonic reading, so that the comparisons use the wall clock.
 	now = now.Round(0)
 	issuedAt := k.renewAt.Add(-servingLifetime / 2)
-	if k.serving == nil || now.After(k.renewAt) || now.Before(issuedAt) {
-		k.serving, err = k.keys.issue(now)
+	if k.servingCertificate == nil || now.After(k.renewAt) || now.Before(issuedAt) {
+		k.servingCertificate, err = k.keys.issueServingCertificate(now)
 		k.renewAt = now.Add(servingLifetime / 2)
 	}
-	return k.serving, err
+	return k.servingCertificate, err
 }

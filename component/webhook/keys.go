@@ -157,8 +157,8 @@ func (k *Keys) isSecretPath(path string) bool {
 	return matches > 0
 }
 
-// issue makes a serving certificate. Its key never leaves the process.
-func (k *Keys) issue(now time.Time) (*tls.Certificate, error) {
+// issueServingCertificate makes a serving certificate. Its key never leaves the process.
+func (k *Keys) issueServingCertificate(now time.Time) (*tls.Certificate, error) {
 	ca, caKey, err := k.Current.parseCA()
 	if err != nil {
 		return nil, fmt.Errorf("read the CA: %w", err)

@@ -16,8 +16,8 @@ import (
 // previous, current and next generation of a CA and of a secret URL path.
 const SecretKey = "keys.json"
 
-// timeoutSeconds is how long the API server waits for the admission webhook's response.
-const timeoutSeconds = 5
+// apiServerTimeoutSeconds is how long the API server waits for the admission webhook's response.
+const apiServerTimeoutSeconds = 5
 
 // Secret returns the Secret from which the gateway hosts read the webhook's keys. It has the TLS type, because the hosts already watch
 // such Secrets and need no further permission. That type requires a certificate and a key, so it gets the current CA, which is not
@@ -43,7 +43,7 @@ func (k *Keys) Registration(
 		Name:          "validate.headgate.io",
 		ClientConfig:  admissionregistrationv1.WebhookClientConfig{URL: new("https://" + k.Address + k.Current.Path), CABundle: k.caBundle()},
 		FailurePolicy: &policy, SideEffects: new(admissionregistrationv1.SideEffectClassNone),
-		TimeoutSeconds: new(int32(timeoutSeconds)), AdmissionReviewVersions: []string{"v1"},
+		TimeoutSeconds: new(int32(apiServerTimeoutSeconds)), AdmissionReviewVersions: []string{"v1"},
 	}
 	for _, kindName := range admission.Kinds() {
 		kind, _ := snapshot.KindNamed(kindName)

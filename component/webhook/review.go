@@ -22,7 +22,7 @@ import (
 
 const (
 	// reviewTimeout leaves time to respond before the API server gives up.
-	reviewTimeout = (timeoutSeconds - 1) * time.Second
+	reviewTimeout = (apiServerTimeoutSeconds - 1) * time.Second
 	// maxLines limits the errors and the warnings in one response. The API server truncates warnings once their total exceeds 4 KiB.
 	maxLines = 10
 )
@@ -69,7 +69,7 @@ func (s *Server) review(ctx context.Context, address string, r *admissionv1.Admi
 		response.Warnings = []string{ProbeResponse + address}
 		return response, admitted
 	}
-	refusals, warnings := describe(verdict, kind.Name, change.New.Metadata().Name)
+	refusals, warnings := describeProblems(verdict, kind.Name, change.New.Metadata().Name)
 	response.Warnings = warnings
 	if isDryRun(r) && len(refusals) == 0 {
 		response.Warnings = append(response.Warnings, describeAccessChecks(verdict, kind.Name, change.New.Metadata().Key)...)
@@ -131,8 +131,8 @@ func decodeChange(kind snapshot.Kind, r *admissionv1.AdmissionRequest) (c admiss
 	return c, err
 }
 
-// describe turns the problems into messages, with the same wording as the Kubernetes Events for them.
-func describe(v admission.Verdict, kind, name string) (refusals, warnings []string) {
+// describeProblems turns the problems into messages, with the same wording as the Kubernetes Events for them.
+func describeProblems(v admission.Verdict, kind, name string) (refusals, warnings []string) {
 	for _, unchecked := range v.Unchecked {
 		warnings = append(warnings, "headgate: "+unchecked)
 	}

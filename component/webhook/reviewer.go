@@ -59,8 +59,8 @@ func (r *reviewer) run(ctx context.Context) error {
 		case <-r.passChanged:
 		}
 		r.lock <- struct{}{}
-		limited, cancel := context.WithTimeout(ctx, time.Minute)
-		_ = r.withRecover(func() { r.rebuild(limited, r.lastPass.Load()) }) // the panic is logged, and the next review tries again
+		buildCtx, cancel := context.WithTimeout(ctx, time.Minute)
+		_ = r.withRecover(func() { r.rebuild(buildCtx, r.lastPass.Load()) }) // the panic is logged, and the next review tries again
 		cancel()
 		<-r.lock
 		r.ready.Store(true)

@@ -75,8 +75,8 @@ func New(c Config) *Server {
 	return s
 }
 
-// Passed gives the Server the result of the latest pass of the daemon's reconcile loop.
-func (s *Server) Passed(p Pass) {
+// UpdateAfterReconcile gives the Server the result of the latest pass of the daemon's reconcile loop.
+func (s *Server) UpdateAfterReconcile(p Pass) {
 	s.reviewer.lastPass.Store(&p)
 	s.keyring.update(s.config.Objects())
 	wakeup.Send(s.reviewer.passChanged)
@@ -110,7 +110,7 @@ func (s *Server) serve(ctx context.Context, l net.Listener) error {
 	defer s.listening.Store(false)
 	server := &http.Server{
 		Handler: http.HandlerFunc(s.handleRequest), ErrorLog: slog.NewLogLogger(s.config.Log.Handler(), slog.LevelDebug),
-		ReadTimeout: timeoutSeconds * time.Second, WriteTimeout: 2 * timeoutSeconds * time.Second,
+		ReadTimeout: apiServerTimeoutSeconds * time.Second, WriteTimeout: 2 * apiServerTimeoutSeconds * time.Second,
 		MaxHeaderBytes: 16 << 10,
 		IdleTimeout:    2 * time.Minute, // the API server closes first, after 90 s
 	}

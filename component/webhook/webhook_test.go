@@ -57,7 +57,7 @@ func newHost(t *testing.T, c Config) *host {
 // syncWithSecret stores the Secret with the webhook's keys in the cluster, or deletes it for nil, and passes the cluster to the Server.
 func (h *host) syncWithSecret(secret snapshot.Object) {
 	h.world.Put("Secret system/keys", secret)
-	h.Passed(Pass{Options: &h.world.Options, Result: h.world.Build(), Objects: h.world.Snapshot})
+	h.UpdateAfterReconcile(Pass{Options: &h.world.Options, Result: h.world.Build(), Objects: h.world.Snapshot})
 }
 
 func secretOf(k *Keys) *snapshot.Secret { return snapshot.FromSecret(k.Secret(snapshot.Key{})) }

@@ -24,11 +24,11 @@ func (r *applier) reportOverrides() {
 	for _, name := range slices.Sorted(maps.Keys(r.Kept.Values)) {
 		key := r.keys[name]
 		// Compute the configuration that would result if this key won. noneSetByAdmin lets the key overwrite every setting.
-		ifApplied := r.file
+		ifApplied := r.fileConfig
 		overridden := false
 		_ = key.applyTo(&ifApplied, r.Kept.Values, noneSetByAdmin) // the value was validated earlier
 		for _, setting := range key.Settings {
-			if !r.file.IsSetByAdmin(setting) || ifApplied.Text(setting) == r.file.Text(setting) {
+			if !r.fileConfig.IsSetByAdmin(setting) || ifApplied.Text(setting) == r.fileConfig.Text(setting) {
 				continue
 			}
 			overridden = true
@@ -37,7 +37,7 @@ func (r *applier) reportOverrides() {
 				continue
 			}
 			r.warn(name, problem.OverriddenSetting, "%s is %s, but %s in headgate.yaml is %s and wins; remove one of them",
-				name, problem.Quote(r.Kept.Values[name]), setting, problem.Quote(r.file.Text(setting)))
+				name, problem.Quote(r.Kept.Values[name]), setting, problem.Quote(r.fileConfig.Text(setting)))
 		}
 		if !overridden {
 			r.Applied = append(r.Applied, name)
@@ -62,8 +62,8 @@ func (r *applier) warnAboutSurprises() {
 		}
 	}
 	_, hasTrustedCIDRs := values[proxyRealIPCIDR]
-	for _, name := range clientIPTrustKeys(values, r.file) { // the enabled keys that take the client IP from a front proxy
-		warnIf(name, !hasTrustedCIDRs && !r.file.IsSetByAdmin("trustedProxies"), problem.DoubtfulInput,
+	for _, name := range clientIPTrustKeys(values, r.fileConfig) { // the enabled keys that take the client IP from a front proxy
+		warnIf(name, !hasTrustedCIDRs && !r.fileConfig.IsSetByAdmin("trustedProxies"), problem.DoubtfulInput,
 			"lets every IPv4 client choose its own address, as in ingress-nginx; write the networks of your load balancers into proxy-real-ip-cidr")
 	}
 	warnIf("use-forwarded-headers", c.UseForwardedHeaders && c.Listeners.ProxyProtocol, problem.DoubtfulInput,
@@ -100,7 +100,7 @@ func checkSnippetKeepsPathsOpen(key, value string, others map[string]string) err
 		return nil
 	}
 	for _, finding := range snippets.Check() {
-		if finding.Closes && finding.Source == key {
+		if finding.FailsClosed && finding.Source == key {
 			return errors.New(finding.Message)
 		}
 	}
@@ -113,7 +113,7 @@ func (r *applier) checkSnippets() {
 	for _, finding := range (snippet.Global{HTTP: s.HTTP, Server: s.Server, Location: s.Location}).Check() {
 		switch {
 		case !slices.Contains(r.Applied, finding.Source): // the snippet does not come from the ConfigMap
-		case finding.Closes:
+		case finding.FailsClosed:
 			r.fail(finding.Source, "%s: %s", finding.Source, finding.Message)
 		default:
 			r.warn(finding.Source, problem.Unsupported, "%s: %s", finding.Source, finding.Message)

@@ -17,12 +17,12 @@ import (
 // values, saved for the next run), Applied (the keys in effect) and Problems.
 func (r *applier) applyClasses(lastGood map[string]Kept, verify Verify) {
 	var classes []*classApplier
-	for i, class := range r.file.IngressClasses {
-		if class.ConfigMap == "" || class.ConfigMap == r.file.Compat.IngressNginx.ConfigMap {
+	for i, class := range r.fileConfig.IngressClasses {
+		if class.ConfigMap == "" || class.ConfigMap == r.fileConfig.Compat.IngressNginx.ConfigMap {
 			continue
 		}
 		ofClass := &classApplier{name: class.Name, applier: applier{
-			file: r.file, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
+			fileConfig: r.fileConfig, snapshot: r.snapshot, lastGood: lastGood[class.Name], keys: r.keys,
 			namedBy: fmt.Sprintf("ingressClasses[%d].configMap", i), // the setting that names the ConfigMap, for messages
 		}}
 		ofClass.apply(class.ConfigMap, verify)

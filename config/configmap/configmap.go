@@ -57,10 +57,10 @@ func VerifyTLS(accepted config.TLS, try Verify) Verify {
 // Apply combines the configuration file with the ConfigMaps in s. An invalid value is replaced by its last good value from last.
 // If a ConfigMap is missing or unreadable, all its last good values apply. verify may be nil.
 func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) Result {
-	r := &applier{file: file, snapshot: s, lastGood: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
+	r := &applier{fileConfig: file, snapshot: s, lastGood: last, keys: keysByName(), namedBy: "compat.ingressNginx.configMap"}
 	r.apply(file.Compat.IngressNginx.ConfigMap, verify)
 	r.applyClasses(last.Classes, verify)
-	r.keepPorts(last.Ports) // also saves the ConfigMaps of TCP and UDP ports
+	r.recordPortConfigMaps(last.Ports) // also saves the ConfigMaps of TCP and UDP ports
 	slices.SortFunc(r.Problems, problem.Compare)
 	return r.Result
 }
@@ -69,10 +69,10 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 func (r *applier) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
 	if r.lastGood.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
-		r.lastGood = Kept{servedWithout: r.lastGood.servedWithout} // keep only whether the host has served traffic without a ConfigMap
+		r.lastGood = Kept{servedWithoutConfigMap: r.lastGood.servedWithoutConfigMap} // keep only whether the host has served traffic without a ConfigMap
 	}
 	r.lastGood.Classes = nil // applyClasses handles the values of the classes
-	r.Config = r.file
+	r.Config = r.fileConfig
 	r.object = problem.ObjectOf("ConfigMap", &snapshot.Meta{Key: name})
 	if named {
 		r.read(name, verify)
@@ -125,10 +125,10 @@ func Inputs(file config.Config, s *snapshot.Snapshot) (*snapshot.Snapshot, []sna
 // applier holds the state for applying one ConfigMap.
 type applier struct {
 	Result
-	file     config.Config
-	snapshot *snapshot.Snapshot
-	lastGood Kept           // the result of the previous Apply
-	keys     map[string]Key // all known ConfigMap keys
+	fileConfig config.Config
+	snapshot   *snapshot.Snapshot
+	lastGood   Kept           // the result of the previous Apply
+	keys       map[string]Key // all known ConfigMap keys
 	// namedBy is the key of headgate.yaml that names the ConfigMap, for messages.
 	namedBy string
 }
@@ -194,7 +194,7 @@ func (r *applier) fallBackToLastGood(name snapshot.Key, placeholder *snapshot.Co
 		r.fail(wholeConfigMap, "it cannot be read: %s; until then none of its keys applies", unreadable)
 	case wasReadBefore:
 		r.fail(wholeConfigMap, "it no longer exists, and its last values apply; to drop them, create it without data or remove %s", r.namedBy)
-	case r.lastGood.servedWithout: // this host has already served traffic without ever seeing it
+	case r.lastGood.servedWithoutConfigMap: // this host has already served traffic without ever seeing it
 		r.Problems = append(r.Problems, problem.New(r.object, "", problem.InvalidConfigMap, "it does not exist; this host has always served "+
 			"without it and continues, but a new host would serve nothing; create it, or remove "+r.namedBy).AsWarning())
 	default:
@@ -250,7 +250,7 @@ func (r *applier) substitute(key Key, value string, err error, check func(string
 	last, found := r.lastGood.Values[key.Name]
 	hasLastGood := found && !slices.Contains(r.lastGood.Broken, key.Name)
 	switch {
-	case r.file.IsSetByAdmin(key.Settings[0]):
+	case r.fileConfig.IsSetByAdmin(key.Settings[0]):
 		meanwhile = "nothing changes, because " + key.Settings[0] + " in headgate.yaml wins anyway"
 	case hasLastGood && check(last) == nil:
 		r.Kept.Values[key.Name] = last
@@ -274,7 +274,7 @@ func (r *applier) replaceRejectedValues(verify Verify) {
 	if err := verify(r.overlay(r.Kept)); err == nil {
 		return
 	}
-	if err := verify(r.file); err != nil {
+	if err := verify(r.fileConfig); err != nil {
 		return // the ConfigMap is not the cause
 	}
 	requested := r.Kept.Values
@@ -304,14 +304,14 @@ func isGlobalSnippet(key string) bool {
 
 // overlay returns the file's configuration, with the ConfigMap values applied to all settings that the file does not set.
 func (r *applier) overlay(k Kept) config.Config {
-	c := r.file
-	values := withImpliedDefaults(k.Values, r.file)
+	c := r.fileConfig
+	values := withImpliedDefaults(k.Values, r.fileConfig)
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		_ = r.keys[name].applyTo(&c, values, r.file.IsSetByAdmin) // the values were validated earlier
+		_ = r.keys[name].applyTo(&c, values, r.fileConfig.IsSetByAdmin) // the values were validated earlier
 	}
 	// Global authentication fails closed if one of its keys is invalid, provided that a URL is set or the URL itself is the invalid key.
 	for _, name := range k.Broken {
-		if key := r.keys[name]; key.restriction == authentication && !r.file.IsSetByAdmin(key.Settings[0]) {
+		if key := r.keys[name]; key.restriction == authentication && !r.fileConfig.IsSetByAdmin(key.Settings[0]) {
 			if c.GlobalAuth.URL != "" || name == globalAuthURL {
 				c.GlobalAuth.Closed = true
 			}

@@ -228,7 +228,7 @@ func TestUnreadableConfigMapsKeepTheirSavedValues(t *testing.T) {
 	if len(result.Config.Block.CIDRs) != 1 {
 		t.Errorf("want the saved value of block-cidrs, got %v", result.Config.Block.CIDRs)
 	}
-	withSavedPorts := result.Kept.Complete(unreadable)
+	withSavedPorts := result.Kept.ReplaceUnreadablePorts(unreadable)
 	if withSavedPorts.ConfigMap(tcp.Key).Data["25"] == "" {
 		t.Errorf("the saved TCP port 25 is missing: %+v", result.Kept)
 	}

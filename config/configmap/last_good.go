@@ -24,9 +24,9 @@ type Kept struct {
 	// Ports are the ConfigMaps of TCP and UDP services, as they were last read.
 	Ports []*snapshot.ConfigMap `json:"ports,omitempty"`
 
-	// servedWithout is set if this host has already served without ever having read the ConfigMap, as releases up to 0.4 did.
+	// servedWithoutConfigMap is set if this host has already served without ever having read the ConfigMap, as releases up to 0.4 did.
 	// For such a host, a missing ConfigMap is only a warning. A new host would serve nothing until the ConfigMap exists.
-	servedWithout bool
+	servedWithoutConfigMap bool
 }
 
 // File returns the path at which the daemon stores the last good values.
@@ -43,9 +43,9 @@ func Load(c config.Config) (Kept, error) {
 	}
 	// The daemon writes the file only when it applies a configuration. So a file without a ConfigMap shows that it has served without one.
 	k := *stored
-	k.servedWithout = k.ConfigMap == ""
+	k.servedWithoutConfigMap = k.ConfigMap == ""
 	for name, class := range k.Classes {
-		class.servedWithout = class.ConfigMap == ""
+		class.servedWithoutConfigMap = class.ConfigMap == ""
 		k.Classes[name] = class
 	}
 	k.Ports = slices.DeleteFunc(k.Ports, func(o *snapshot.ConfigMap) bool { return o == nil }) // a damaged file may contain null
@@ -55,26 +55,26 @@ func Load(c config.Config) (Kept, error) {
 // Save stores k in the state directory.
 func (k Kept) Save(stateDir string) error { return statefile.Save(File(stateDir), k, 0o640) }
 
-// Complete returns a snapshot in which each unreadable ConfigMap of TCP or UDP ports is replaced by its last good version.
+// ReplaceUnreadablePorts returns a snapshot in which each unreadable ConfigMap of TCP or UDP ports is replaced by its last good version.
 // A snapshot holds the cluster's objects. The field Unreadable of a ConfigMap says why reading it has failed, and is otherwise "".
-func (k Kept) Complete(s *snapshot.Snapshot) *snapshot.Snapshot {
-	for _, kept := range k.Ports {
-		if found := s.ConfigMap(kept.Key); found != nil && found.Unreadable != "" {
+func (k Kept) ReplaceUnreadablePorts(s *snapshot.Snapshot) *snapshot.Snapshot {
+	for _, lastGood := range k.Ports {
+		if found := s.ConfigMap(lastGood.Key); found != nil && found.Unreadable != "" {
 			next := *s // snapshots are immutable, so change a copy
 			next.ConfigMaps = slices.Clone(s.ConfigMaps)
-			next.ConfigMaps[slices.Index(s.ConfigMaps, found)] = kept
+			next.ConfigMaps[slices.Index(s.ConfigMaps, found)] = lastGood
 			s = &next
 		}
 	}
 	return s
 }
 
-// keepPorts records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from last and
+// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from last and
 // reports a problem.
-func (r *applier) keepPorts(last []*snapshot.ConfigMap) {
-	completed := Kept{Ports: last}.Complete(r.snapshot)
+func (r *applier) recordPortConfigMaps(last []*snapshot.ConfigMap) {
+	completed := Kept{Ports: last}.ReplaceUnreadablePorts(r.snapshot)
 	r.Kept.Ports = nil
-	for _, name := range r.file.PortConfigMaps() { // each "namespace/name" that headgate.yaml lists
+	for _, name := range r.fileConfig.PortConfigMaps() { // each "namespace/name" that headgate.yaml lists
 		key, _ := config.ParseKey(name)
 		found := completed.ConfigMap(key)
 		if found == nil || found.Unreadable != "" { // deleted, or unreadable without a last good version

@@ -273,14 +273,14 @@ var engineOrComment = regexp.MustCompile(`(?im)^\s*(?:SecRuleEngine\s+"?(\w+)"?|
 
 // toModSecurityBlock returns "true" if the last SecRuleEngine directive of a ModSecurity snippet is On, and "false" for any other mode.
 // The result says whether ModSecurity blocks requests. It is nil if the snippet has no such directive.
-func toModSecurityBlock(value string, _ map[string]string) (blocks []string, _ error) {
+func toModSecurityBlock(value string, _ map[string]string) (setting []string, _ error) {
 	for _, match := range engineOrComment.FindAllStringSubmatch(value, -1) {
 		if mode := match[1]; mode != "" {
 			engineIsOn := strings.EqualFold(mode, "On")
-			blocks = []string{strconv.FormatBool(engineIsOn)}
+			setting = []string{strconv.FormatBool(engineIsOn)}
 		}
 	}
-	return blocks, nil
+	return setting, nil
 }
 
 // toCollectorURL builds a URL from otlp-collector-host and otlp-collector-port. headgate exports traces over HTTP, so the standard

@@ -47,7 +47,7 @@ func (p *Process) openRouters() {
 	// draining of connections (KeepFlows) and a restart (longLifetime).
 	addressLifetime := time.Duration(p.config.VIP.KeepFlows) + longLifetime
 	r.loopback = newLoopback(p.paths.Loopback, addressLifetime, p.log.With("component", "addr"), p.throttle.yield, r.signalChange)
-	r.resumed = r.loopback.existed()
+	r.resumed = r.loopback.stateFileExists()
 	r.kernelOnly.Store(new(map[netip.Addr]bool))
 	r.setPlan(p.config.BGPPlan())
 	p.routers = r
@@ -112,7 +112,7 @@ func (r *routers) announceLocked() {
 	addresses := r.wanted
 	if r.isolated.Load() {
 		plan := r.plan.Load()
-		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return !plan.AddsToARP(a) })
+		addresses = slices.DeleteFunc(slices.Clone(addresses), func(a netip.Addr) bool { return !plan.UsesARPAndBGP(a) })
 	}
 	r.bgp.Announce(addresses)
 }
@@ -133,8 +133,8 @@ func (r *routers) announcing() bool {
 // Path implements speaker.Routers. It reports whether this host is able and allowed to announce an address.
 func (r *routers) Path(a netip.Addr) speaker.Path {
 	plan := r.plan.Load()
-	withARP := plan.AddsToARP(a) // The address is announced by both ARP and BGP.
-	hosts := plan.Hosts(a)       // the hosts that may announce it; nil means all
+	withARP := plan.UsesARPAndBGP(a) // The address is announced by both ARP and BGP.
+	hosts := plan.Hosts(a)           // the hosts that may announce it; nil means all
 	reach := r.bgp.Reachability(a)
 	bfdFailed := reach == bgp.Doubtful // on all sessions for the address
 	onlyARPWorks := withARP && reach == bgp.Unreachable && len(plan.Peers) > 0
@@ -199,9 +199,9 @@ func (r *routers) run(ctx context.Context) error {
 	}
 }
 
-// holdBGPAddresses puts the BGP addresses of the configured VIPs and of the given groups on the loopback interface.
+// putBGPAddressesOnLoopback puts the BGP addresses of the configured VIPs and of the given groups on the loopback interface.
 // A group is a set of Service addresses that fail over together.
-func (p *Process) holdBGPAddresses(groups []speaker.VIP) {
+func (p *Process) putBGPAddressesOnLoopback(groups []speaker.VIP) {
 	if p.routers == nil {
 		return
 	}

@@ -53,7 +53,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	if err != nil {
 		return "", err
 	}
-	p.changedKeys.Store(new(keysForRestart(p.config, next)))
+	p.unappliedSettings.Store(new(keysForRestart(p.config, next)))
 	if err := p.config.CheckAnnouncementModes(next); err != nil {
 		return "", err
 	}
@@ -64,7 +64,7 @@ func (p *Process) reloadBGP(ctx context.Context, _ vipclient.Order) (string, err
 	s.updateBGPPlan()
 	// s.desired holds the TCP and UDP services that the daemon has requested, and is nil until they are known. If they were set up with
 	// other BGP settings (another "plan"), set them up again.
-	if s.desired != nil && !s.served.Load().plan.Equal(s.bgpPlan()) {
+	if s.desired != nil && !s.appliedState.Load().plan.Equal(s.bgpPlan()) {
 		s.reconcile(ctx, nil) // nil lets reconcile work out the placement of the addresses itself
 	}
 	return "the BGP settings are in force", nil
@@ -90,7 +90,7 @@ func (s *services) updateBGPPlan() {
 	if s.desired != nil {
 		plan = plan.Merge(s.desired.Peering)
 	}
-	if s.p.routers != nil {
-		s.p.routers.setPlan(plan)
+	if s.process.routers != nil {
+		s.process.routers.setPlan(plan)
 	}
 }

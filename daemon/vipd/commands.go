@@ -85,7 +85,7 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 	}
 	released := func(s vipclient.Status) bool {
 		v := findVIP(s, args.VIP)
-		return v != nil && hasLeft(s, *v)
+		return v != nil && hasLeftThisHost(s, *v)
 	}
 	if !p.awaitStatus(ctx, released) {
 		return "", fmt.Errorf("%s is still here after %s", args.VIP, vipclient.MoveTimeout)
@@ -99,7 +99,7 @@ func (p *Process) release(ctx context.Context, args vipclient.Order) (string, er
 
 // drain moves all VIPs to other hosts. A marker file keeps the host drained across restarts.
 func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) {
-	before := p.groupStatus()
+	statusBeforeDrain := p.groupStatus()
 	if err := os.WriteFile(p.paths.Drained, nil, 0o640); err != nil {
 		return "", fmt.Errorf("note that the host is drained: %w", err)
 	}
@@ -115,7 +115,7 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 		return "", fmt.Errorf("drained, but a router may still send traffic here: %w", err)
 	}
 	// If a hosting provider moves the addresses by an API call (vip.hook), wait for that too.
-	notes, err := p.floating.finishDrain(ctx, before)
+	notes, err := p.floating.finishDrain(ctx, statusBeforeDrain)
 	if err != nil {
 		return "", err
 	}
@@ -125,14 +125,16 @@ func (p *Process) drain(ctx context.Context, _ vipclient.Order) (string, error) 
 	return "drained: this host owns no VIP" + notes, nil
 }
 
-// hasLeft reports whether this host no longer gets new connections for the VIP. Converging is set while routers may still send
+// hasLeftThisHost reports whether this host no longer gets new connections for the VIP. Converging is set while routers may still send
 // packets here after a withdrawal.
-func hasLeft(s vipclient.Status, v speaker.VIPStatus) bool { return v.Owner != s.Host && !v.Converging }
+func hasLeftThisHost(s vipclient.Status, v speaker.VIPStatus) bool {
+	return v.Owner != s.Host && !v.Converging
+}
 
 // isDrained reports whether this host has given up every VIP that another host can serve.
 func isDrained(s vipclient.Status) bool {
 	for _, v := range s.VIPs {
-		if hasLeft(s, v) {
+		if hasLeftThisHost(s, v) {
 			continue
 		}
 		// With ARP, a host gives its addresses a long lifetime in the kernel only if no other host could take over.

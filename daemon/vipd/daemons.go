@@ -49,13 +49,13 @@ func (p *Process) queryHandler(ctx context.Context) gossip.QueryHandler {
 	deliveries := make(chan struct{}, maxDeliveries) // a semaphore
 	return func(topic gossip.Topic, request []byte) ([]byte, error) {
 		switch topic {
-		case gossip.Holder: // a request for the host that holds a VIP
+		case gossip.TopicVIPHolder: // a request for the host that holds a VIP
 			return p.handleHolderQuery(ctx, request)
-		case gossip.Direct: // about direct server return
-			return p.services.direct.HandleRequest(request)
-		case gossip.Floating: // asks whether the script vip.hook has moved the cloud's floating IPs to this host
+		case gossip.TopicDirectReturn: // about direct server return
+			return p.services.dsrManager.HandleRequest(request)
+		case gossip.TopicFloatingIPs: // asks whether the script vip.hook has moved the cloud's floating IPs to this host
 			return p.handleFloatingQuery()
-		case gossip.Connect: // the port test of `headgate doctor`
+		case gossip.TopicConnectivityTest: // the port test of `headgate doctor`
 			return p.handleConnectQuery(ctx, request)
 		}
 		select {

@@ -87,18 +87,18 @@ var errNoAddress = errors.New("the old owner reported no address in a network of
 func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throttle func()) *drainer {
 	d := &drainer{
 		keepDuration: time.Duration(c.VIP.KeepFlows), log: log, interfacesChanged: make(chan struct{}, 1),
-		configured:     drainableVIPs{vips: map[string][]netip.Addr{}, interfaces: map[string]string{}},
+		configured:     drainableVIPs{addressesByVIP: map[string][]netip.Addr{}, interfaceByVIP: map[string]string{}},
 		whyUnavailable: map[bool]string{}, queue: make(chan forwardUpdate, maxQueued), lastSequence: map[string]int{}, owned: map[string]bool{},
 		host: election.Host(host), ringMembers: map[string][]speaker.Holder{}, nextHops: map[string]nextHop{}, takeoverIDs: map[string]uint32{},
 		addressesOf: func(string) []netip.Addr { return nil }, yieldCPU: throttle,
 	}
-	// OnLink selects the VIPs that are announced by ARP or NDP, and not by BGP.
-	for _, g := range c.OnLink().All() {
-		d.configured.interfaces[g.Name] = g.Interface
+	// OnLinkVIPs selects the VIPs that are announced by ARP or NDP, and not by BGP.
+	for _, g := range c.OnLinkVIPs().All() {
+		d.configured.interfaceByVIP[g.Name] = g.Interface
 		for _, text := range g.Addresses {
 			if p, err := config.ParseVIP(text); err == nil { // validated before
-				d.configured.vips[g.Name] = append(d.configured.vips[g.Name], p.Addr())
-				d.configured.all = append(d.configured.all, p.Addr())
+				d.configured.addressesByVIP[g.Name] = append(d.configured.addressesByVIP[g.Name], p.Addr())
+				d.configured.allAddresses = append(d.configured.allAddresses, p.Addr())
 			}
 		}
 	}
@@ -107,7 +107,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 	if d.keepDuration == 0 || len(c.Gossip.Peers) == 0 {
 		return d
 	}
-	f, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLink().Interfaces(), Log: log, Yield: throttle})
+	kernelDrainer, err := drain.New(drain.Config{StateFile: stateFile, Interfaces: c.OnLinkVIPs().Interfaces(), Log: log, Yield: throttle})
 	if err != nil {
 		log.Warn("connections are cut by planned moves", "err", err)
 		const ipv4, ipv6 = false, true
@@ -115,7 +115,7 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 		d.whyUnavailable[ipv6] = err.Error()
 		return d
 	}
-	d.kernel = f
+	d.kernel = kernelDrainer
 	d.checkKernelSupport()
 	return d
 }
@@ -123,11 +123,11 @@ func newDrainer(c config.Config, host, stateFile string, log *slog.Logger, throt
 // checkKernelSupport records, for each IP family in use, whether the kernel supports draining.
 func (d *drainer) checkKernelSupport() {
 	for _, ipv6 := range []bool{false, true} {
-		i := slices.IndexFunc(d.configured.all, func(a netip.Addr) bool { return a.Is6() == ipv6 })
+		i := slices.IndexFunc(d.configured.allAddresses, func(a netip.Addr) bool { return a.Is6() == ipv6 })
 		if i < 0 {
 			continue
 		}
-		if err := d.kernel.Available(d.configured.all[i]); err != nil {
+		if err := d.kernel.Available(d.configured.allAddresses[i]); err != nil {
 			d.whyUnavailable[ipv6] = err.Error()
 			d.log.Warn("connections are cut by planned moves to this host", "ipv6", ipv6, "err", err)
 		}
@@ -140,8 +140,8 @@ func (d *drainer) ownAddresses() []netip.Addr {
 		return nil
 	}
 	var list []netip.Addr
-	for _, name := range distinctValues(d.current.Load().interfaces) {
-		v4, v6, err := d.kernel.LocalAddresses(name, d.current.Load().all)
+	for _, name := range distinctValues(d.current.Load().interfaceByVIP) {
+		v4, v6, err := d.kernel.LocalAddresses(name, d.current.Load().allAddresses)
 		if err != nil {
 			continue // A missing interface has no VIPs either.
 		}
@@ -238,7 +238,7 @@ func (d *drainer) owns(vip string) bool {
 // one briefly, in case that host returns. After that, packets of unknown connections get a reset.
 func (d *drainer) forwardToNextInRing(vip string, apply func(forwardUpdate)) {
 	holders := d.ringMembers[vip]
-	if next := speaker.Next(d.host, holders); next != "" {
+	if next := speaker.NextInRing(d.host, holders); next != "" {
 		ring := drain.Ring{Hosts: len(holders) + 1, Copies: d.canSendCopies(vip), TakeoverID: d.takeoverIDs[vip]}
 		d.forward(vip, next, ring, apply)
 		return
@@ -337,7 +337,7 @@ func (d *drainer) forwardTo(vips []netip.Addr, update forwardUpdate) error {
 		// A link-local address needs its interface as the zone. That includes 169.254.x.x, which a host uses if it has no other IPv4
 		// address on the link. netip allows a zone only on IPv6 addresses, so use the IPv4-mapped form, ::ffff:169.254.x.x.
 		if a.IsLinkLocalUnicast() {
-			a = netip.AddrFrom16(a.As16()).WithZone(d.current.Load().interfaces[update.vip])
+			a = netip.AddrFrom16(a.As16()).WithZone(d.current.Load().interfaceByVIP[update.vip])
 		}
 		err = d.kernel.ForwardInRing(vips, a, update.ring, update.until)
 		if err == nil {
@@ -390,8 +390,8 @@ func (d *drainer) status() []vipclient.Flow {
 	if d.kernel == nil {
 		return list
 	}
-	owned := make(map[netip.Addr]bool, len(d.current.Load().all))
-	for vip, all := range d.current.Load().vips {
+	owned := make(map[netip.Addr]bool, len(d.current.Load().allAddresses))
+	for vip, all := range d.current.Load().addressesByVIP {
 		owns := d.owns(vip)
 		for _, a := range all {
 			owned[a] = owns
@@ -418,7 +418,7 @@ func (d *drainer) drainDeadlines() map[string]time.Time {
 	if d.kernel == nil {
 		return deadlines
 	}
-	for vip, all := range d.current.Load().vips {
+	for vip, all := range d.current.Load().addressesByVIP {
 		for _, a := range all {
 			if t := d.kernel.KeptUntil(a); t.After(deadlines[vip]) {
 				deadlines[vip] = t
@@ -451,14 +451,14 @@ func drainAfterCrash(c config.Config, log *slog.Logger) error {
 	if err != nil || len(held) == 0 {
 		return err
 	}
-	f, err := drain.New(drain.Config{StateFile: paths.Flows, Interfaces: c.OnLink().Interfaces(), Log: log})
+	kernelDrainer, err := drain.New(drain.Config{StateFile: paths.FormerVIPs, Interfaces: c.OnLinkVIPs().Interfaces(), Log: log})
 	if err != nil {
 		return fmt.Errorf("connections: %w", err)
 	}
-	defer f.Close()
+	defer kernelDrainer.Close()
 	var vips []netip.Addr
 	for _, a := range held {
 		vips = append(vips, a.IP)
 	}
-	return f.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), crashGrace)))
+	return kernelDrainer.Keep(vips, time.Now().Add(min(time.Duration(c.VIP.KeepFlows), crashGrace)))
 }

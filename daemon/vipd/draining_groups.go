@@ -15,42 +15,42 @@ import (
 // To drain an address, the old owner keeps it on its loopback interface, and the new owner forwards the packets of old connections there.
 // The list is immutable once it has been stored in drainer.current.
 type drainableVIPs struct {
-	vips       map[string][]netip.Addr // addresses by VIP name
-	interfaces map[string]string       // network interface by VIP name
-	all        []netip.Addr            // the addresses of all VIPs, including those that are not drained
+	addressesByVIP map[string][]netip.Addr // addresses by VIP name
+	interfaceByVIP map[string]string       // network interface by VIP name
+	allAddresses   []netip.Addr            // the addresses of all VIPs, including those that are not drained
 }
 
 // setGroups rebuilds the list from the VIPs in headgate.yaml and the given groups. A group is a VIP made of Service addresses.
 // A Service address is only drained if it is announced by ARP, and a local process such as nginx accepts TCP connections on it.
 func (d *drainer) setGroups(groups []speaker.VIP, services map[forward.Key]*forward.Service) {
-	local := map[netip.Addr]bool{}
+	hasLocalTCPService := map[netip.Addr]bool{}
 	for key, s := range services {
 		if s.Local && key.Transport == model.TCP {
-			local[key.Address.Addr()] = true
+			hasLocalTCPService[key.Address.Addr()] = true
 		}
 	}
 	next := &drainableVIPs{
-		vips:       maps.Clone(d.configured.vips),
-		interfaces: maps.Clone(d.configured.interfaces),
-		all:        slices.Clone(d.configured.all),
+		addressesByVIP: maps.Clone(d.configured.addressesByVIP),
+		interfaceByVIP: maps.Clone(d.configured.interfaceByVIP),
+		allAddresses:   slices.Clone(d.configured.allAddresses),
 	}
 	for _, g := range groups {
 		for _, a := range g.Addresses {
-			next.all = append(next.all, a.IP)
-			if local[a.IP] && !g.Mode.BGP() {
+			next.allAddresses = append(next.allAddresses, a.IP)
+			if hasLocalTCPService[a.IP] && !g.Mode.BGP() {
 				// Clip forces a copy, because the list may be shared with the configured VIPs.
-				next.vips[g.Name] = append(slices.Clip(next.vips[g.Name]), a.IP)
-				next.interfaces[g.Name] = a.Interface
+				next.addressesByVIP[g.Name] = append(slices.Clip(next.addressesByVIP[g.Name]), a.IP)
+				next.interfaceByVIP[g.Name] = a.Interface
 			}
 		}
 	}
 	old := d.current.Swap(next)
-	if !maps.Equal(old.interfaces, next.interfaces) {
+	if !maps.Equal(old.interfaceByVIP, next.interfaceByVIP) {
 		wakeup.Send(d.interfacesChanged)
 	}
 }
 
-func (d *drainer) addresses(vip string) []netip.Addr { return d.current.Load().vips[vip] }
+func (d *drainer) addresses(vip string) []netip.Addr { return d.current.Load().addressesByVIP[vip] }
 
 // filterDraining returns the given addresses that this host is currently draining.
 func (d *drainer) filterDraining(addresses []netip.Addr) []netip.Addr {

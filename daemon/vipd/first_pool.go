@@ -16,11 +16,11 @@ import (
 var ErrStartOver = errors.New("the configuration has addresses to share now")
 
 // serveStartOver handles the request that the daemon sends when the first address pool has been configured. It rereads the
-// configuration file, and if that now has virtual IPs (SharesAddresses), it makes awaitStartOver return ErrStartOver.
+// configuration file, and if that now has virtual IPs (UsesVIPs), it makes awaitStartOver return ErrStartOver.
 func (p *Process) serveStartOver(w http.ResponseWriter, _ *http.Request) {
 	alreadyManagesVIPs := p.speaker != nil // The speaker announces the virtual IPs, and exists only if there are any.
 	newConfig, err := p.Reread()
-	if alreadyManagesVIPs || err != nil || !newConfig.SharesAddresses() {
+	if alreadyManagesVIPs || err != nil || !newConfig.UsesVIPs() {
 		socket.WriteJSON(w, http.StatusConflict, vipclient.Done{Error: "the VIP process shares addresses already, or its configuration has none"})
 		return
 	}

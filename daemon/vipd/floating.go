@@ -16,8 +16,8 @@ import (
 	"headgate/vip/speaker"
 )
 
-// hookWord appears in the gossip metadata of a host that has a vip.hook. Other hosts are not asked for the state of their hook.
-const hookWord = "hook"
+// hookCapability appears in the gossip metadata of a host that has a vip.hook. Other hosts are not asked for the state of their hook.
+const hookCapability = "hook"
 
 // acceptDuration is how long a former owner keeps accepting a VIP's traffic after it last saw that the new owner's hook was pending.
 const acceptDuration = 20 * time.Second
@@ -41,16 +41,16 @@ func (p *Process) openFloatingIPs() {
 	if len(p.config.VIP.Hook) == 0 {
 		return
 	}
-	// The hook applies to the configured VIPs that are announced by ARP (OnLink). The connection drainer already has that list.
-	f := &floatingIPs{process: p, addresses: p.drainer.configured.vips, timeout: time.Duration(p.config.VIP.HookTimeout)}
+	// The hook applies to the configured VIPs that are announced by ARP (OnLinkVIPs). The connection drainer already has that list.
+	f := &floatingIPs{process: p, addresses: p.drainer.configured.addressesByVIP, timeout: time.Duration(p.config.VIP.HookTimeout)}
 	var names []string
-	for _, g := range p.config.OnLink().All() {
+	for _, g := range p.config.OnLinkVIPs().All() {
 		names = append(names, g.Name)
 	}
 	f.assigner = floating.NewAssigner(p.host, names, f.runHook, p.log.With("component", "hook"))
 	f.watcher = floating.NewWatcher(f)
 	// Do not probe these addresses for conflicts, because the provider's router may answer ARP for any address.
-	p.wire.unprobed = p.drainer.configured.all
+	p.wire.unprobed = p.drainer.configured.allAddresses
 	p.floating = f
 }
 
@@ -106,7 +106,7 @@ func (f *floatingIPs) HasHook(host string) bool { return !f.process.members.find
 
 // FetchAssignments fetches the state of another host's hooks. It implements floating.Group.
 func (f *floatingIPs) FetchAssignments(ctx context.Context, host string) ([]floating.Assignment, error) {
-	response, err := f.process.gossip.Query(ctx, host, gossip.Floating, nil)
+	response, err := f.process.gossip.Query(ctx, host, gossip.TopicFloatingIPs, nil)
 	if err != nil {
 		return nil, err
 	}
@@ -157,10 +157,10 @@ func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) 
 		return "", nil
 	}
 	ctx = context.WithoutCancel(ctx) // The caller's deadline only covered the move itself.
-	waiting, cancel := context.WithTimeout(ctx, f.timeout)
+	waitCtx, cancel := context.WithTimeout(ctx, f.timeout)
 	defer cancel()
 	var reasons, pending []string
-	for _, a := range f.watcher.Await(waiting) {
+	for _, a := range f.watcher.Await(waitCtx) {
 		if a.Pending() {
 			pending = append(pending, a.VIP)
 			reasons = append(reasons, a.String())
@@ -176,8 +176,8 @@ func (f *floatingIPs) finishDrain(ctx context.Context, before vipclient.Status) 
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it", failure)
 	}
 	// Take back the VIPs that this host owned, and whose hook has not succeeded yet.
-	moved := slices.DeleteFunc(ownedVIPs(before), func(vip string) bool { return !slices.Contains(pending, vip) })
-	if err := f.undoDrain(ctx, moved); err != nil {
+	toTakeBack := slices.DeleteFunc(ownedVIPs(before), func(vip string) bool { return !slices.Contains(pending, vip) })
+	if err := f.undoDrain(ctx, toTakeBack); err != nil {
 		return "", fmt.Errorf("%w. This host keeps serving that traffic, so do not stop it. The drain could not be undone: %w", failure, err)
 	}
 	return "", fmt.Errorf("%w. The drain was undone, and this host keeps serving", failure)

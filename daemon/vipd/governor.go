@@ -57,8 +57,8 @@ func runGovernor(ctx context.Context) error {
 	return <-ended
 }
 
-// govern runs the governor. It does nothing if the process has no real-time priority, in which case p.throttle is nil.
-func (p *Process) govern(ctx context.Context) error {
+// superviseRealtimePriority runs the governor. It does nothing if the process has no real-time priority, in which case p.throttle is nil.
+func (p *Process) superviseRealtimePriority(ctx context.Context) error {
 	if p.throttle == nil {
 		return nil
 	}

@@ -32,9 +32,9 @@ type grader struct {
 	await func(ctx context.Context, known admin.GradeReport) (admin.GradeReport, error)
 	set   func(ctx context.Context, r admin.GradeReport)
 
-	mu      sync.Mutex        // guards the fields below, and serializes the calls of set
-	report  admin.GradeReport // the report that is currently in effect
-	network string            // why most Kubernetes nodes are unreachable, or ""
+	mu           sync.Mutex        // guards the fields below, and serializes the calls of set
+	report       admin.GradeReport // the report that is currently in effect
+	networkFault string            // why most Kubernetes nodes are unreachable, or ""
 }
 
 // initialGrade returns the grade that applies until the daemon has responded.
@@ -58,7 +58,7 @@ func (p *Process) newGrader() *grader {
 func (g *grader) setNetwork(ctx context.Context, why string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.network = why
+	g.networkFault = why
 	g.publish(ctx)
 }
 
@@ -74,8 +74,8 @@ func (g *grader) setReport(ctx context.Context, r admin.GradeReport) {
 // publish passes the report to the speaker, with the network fault added. The caller must hold g.mu.
 func (g *grader) publish(ctx context.Context) {
 	r := g.report
-	if g.network != "" {
-		r.Assessment = r.Assessment.With(grade.Network, g.network)
+	if g.networkFault != "" {
+		r.Assessment = r.Assessment.With(grade.NodesUnreachable, g.networkFault)
 	}
 	g.set(ctx, r)
 }
@@ -142,8 +142,8 @@ func (h *daemonHistory) recordResponse(now time.Time, r admin.GradeReport) admin
 	case !r.Assessment.Has(grade.Starting):
 		h.synced = r
 		h.syncedAt = now
-	// grade.Source means that the cluster cannot be read.
-	case !r.Assessment.Has(grade.Source) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
+	// grade.SourceUnreadable means that the cluster cannot be read.
+	case !r.Assessment.Has(grade.SourceUnreadable) && !h.syncedAt.IsZero() && now.Sub(h.syncedAt) < restartGrace:
 		kept := h.synced
 		kept.Serves.Flags &^= servedstate.Changing // nginx's routes do not change until the first sync.
 		return kept

@@ -35,7 +35,7 @@ func TestGradeFollowsTheDaemon(t *testing.T) {
 		"a restart":                  {current, restart, {facts: starting, duration: 40 * time.Second, want: grade.Current}, current},
 		"a restart that never syncs": {current, restart, {facts: starting, duration: 70 * time.Second, want: grade.Stale}},
 		"a restart without the API server": {
-			current, restart, {facts: []grade.Fact{grade.Starting, grade.Source}, duration: time.Second, want: grade.Stale},
+			current, restart, {facts: []grade.Fact{grade.Starting, grade.SourceUnreadable}, duration: time.Second, want: grade.Stale},
 		},
 		"a daemon that stays away": {
 			current, {absent: true, duration: 9 * time.Second, want: grade.Stale},

@@ -36,7 +36,7 @@ func (p *Process) serveHolder(w http.ResponseWriter, r *http.Request) {
 	} else if response.Host != p.host {
 		body, err := json.Marshal(request)
 		if err == nil {
-			response.Answer, err = p.gossip.Query(r.Context(), response.Host, gossip.Holder, body)
+			response.Answer, err = p.gossip.Query(r.Context(), response.Host, gossip.TopicVIPHolder, body)
 		}
 		if err != nil {
 			response.Error = fmt.Sprintf("it belongs to edge host %s, but %v", response.Host, err)
@@ -57,8 +57,8 @@ func (p *Process) holderOf(vip netip.Addr) string {
 	if vipStatus == nil {
 		return ""
 	}
-	occupied := slices.ContainsFunc(vipStatus.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
-	worksHere := vipStatus.State == speaker.Active && !occupied && !vipStatus.Unrouted
+	usedByOtherDevice := slices.ContainsFunc(vipStatus.Occupied, func(o speaker.Occupied) bool { return o.Address == address })
+	worksHere := vipStatus.State == speaker.Active && !usedByOtherDevice && !vipStatus.Unrouted
 	if string(vipStatus.Owner) == p.host && !worksHere {
 		return ""
 	}

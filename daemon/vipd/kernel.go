@@ -86,12 +86,12 @@ func (k *kernel) Apply(desired []speaker.Address, lifetime time.Duration) error 
 // updateMarker creates the marker file if the addresses have the long lifetime, and removes it otherwise.
 // It only logs a failure, because the addresses must be added regardless.
 func (k *kernel) updateMarker(lifetime time.Duration) {
-	keep := lifetime >= k.longLifetime
-	if keep == k.markerExists {
+	wantMarker := lifetime >= k.longLifetime
+	if wantMarker == k.markerExists {
 		return
 	}
 	var err error
-	if keep {
+	if wantMarker {
 		err = os.WriteFile(k.markerFile, nil, 0o640)
 	} else {
 		err = statefile.Remove(k.markerFile)
@@ -100,7 +100,7 @@ func (k *kernel) updateMarker(lifetime time.Duration) {
 		k.log.Warn("a cleanup after a crash may do the wrong thing", "file", k.markerFile, "err", err)
 		return
 	}
-	k.markerExists = keep
+	k.markerExists = wantMarker
 }
 
 // Held lists the VIPs that are currently on the interfaces. It implements speaker.Kernel.
@@ -173,8 +173,8 @@ func Cleanup(c config.Config, log *slog.Logger) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	defer func() { _ = lock.Close() }()            // nothing was written
-	if _, err := os.Stat(paths.Keep); err == nil { // The marker file exists.
+	defer func() { _ = lock.Close() }()                      // nothing was written
+	if _, err := os.Stat(paths.KeepVIPsMarker); err == nil { // The marker file exists.
 		return "the addresses stay: no other host could take them; they expire within a minute unless the next start adopts them", nil
 	}
 	if err := drainAfterCrash(c, log); err != nil {

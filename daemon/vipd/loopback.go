@@ -45,8 +45,8 @@ func newLoopback(stateFile string, lifetime time.Duration, log *slog.Logger, yie
 	return l
 }
 
-// existed reports whether an earlier process has added such addresses since the last boot. Call it before setAddresses.
-func (l *loopback) existed() bool {
+// stateFileExists reports whether an earlier process has added such addresses since the last boot. Call it before setAddresses.
+func (l *loopback) stateFileExists() bool {
 	_, err := os.Stat(l.config.StateFile)
 	return err == nil
 }
@@ -68,7 +68,7 @@ func (l *loopback) refresh() {
 // applyLocked updates the kernel, and publishes which addresses could not be added. The caller must hold l.mu.
 func (l *loopback) applyLocked() {
 	// Do nothing on a host that needs no addresses, and has none left over from an earlier process.
-	if l.set == nil && len(l.wanted) == 0 && !l.existed() {
+	if l.set == nil && len(l.wanted) == 0 && !l.stateFileExists() {
 		return
 	}
 	failures := map[netip.Addr]string{}

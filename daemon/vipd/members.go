@@ -25,14 +25,14 @@ import (
 type members struct {
 	gossip            *gossip.Gossip
 	detector          *heartbeat.Detector
-	port              uint16                     // for heartbeats
+	heartbeatPort     uint16                     // for heartbeats
 	events            chan<- speaker.MemberEvent // to the speaker
 	ownAddresses      func() []netip.Addr        // this host's addresses on the VIPs' networks
 	log               *slog.Logger
 	interfacesChanged <-chan struct{} // signals that ownAddresses may have changed
-	direct            *dsr.Manager    // direct server return; must be set before run
+	dsrManager        *dsr.Manager    // dsrManager server return; must be set before run
 	metadataChanged   chan struct{}   // signals that the metadata for direct server return has changed; capacity 1
-	published         string          // the metadata that was last published
+	publishedMetadata string          // the metadata that was last published
 
 	// floating runs the command in the setting vip.hook, which assigns a hosting provider's floating IPs to this host. It is nil if
 	// the setting is empty.
@@ -46,7 +46,7 @@ type members struct {
 // member is a host that gossip has reported at some time. It stays monitored after gossip has lost it, because gossip may be blocked
 // while heartbeats still get through.
 type member struct {
-	gossip           netip.AddrPort
+	gossipAddress    netip.AddrPort
 	heartbeatAddress netip.AddrPort // where its heartbeat detector listens
 	linkAddresses    []netip.Addr   // its addresses on the VIPs' networks
 	lostAt           time.Time      // when gossip lost the host, or zero
@@ -66,12 +66,12 @@ const metadataInterval = 10 * time.Second
 
 // publishMetadata publishes this host's metadata if it has changed.
 func (m *members) publishMetadata() {
-	text := metadataPrefix + strconv.Itoa(int(m.port)) + " " + gossip.KnowsPolicies // the flag "policies": this release enforces EdgePolicies
-	if m.direct != nil {
-		text = strings.TrimSpace(text + " " + m.direct.Metadata())
+	text := metadataPrefix + strconv.Itoa(int(m.heartbeatPort)) + " " + gossip.KnowsPolicies // the flag "policies": this release enforces EdgePolicies
+	if m.dsrManager != nil {
+		text = strings.TrimSpace(text + " " + m.dsrManager.Metadata())
 	}
 	if m.floating != nil {
-		text += " " + hookWord // the flag "hook"
+		text += " " + hookCapability // the flag "hook"
 	}
 	for _, a := range m.ownAddresses() {
 		// Gossip limits the size of the metadata, so leave out the addresses that do not fit.
@@ -79,14 +79,14 @@ func (m *members) publishMetadata() {
 			text = longer
 		}
 	}
-	if text == m.published {
+	if text == m.publishedMetadata {
 		return
 	}
 	if err := m.gossip.SetMeta([]byte(text)); err != nil {
 		m.log.Error("the others do not hear where the heartbeats go", "err", err)
 		return
 	}
-	m.published = text
+	m.publishedMetadata = text
 }
 
 // requestPublish asks run to publish the metadata again. It does not block.
@@ -94,7 +94,7 @@ func (m *members) requestPublish() { wakeup.Send(m.metadataChanged) }
 
 // parseMember parses a host's metadata. Heartbeats use the same IP address as gossip.
 func parseMember(g gossip.Member, defaultPort uint16) member {
-	m := member{gossip: g.Address, heartbeatAddress: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
+	m := member{gossipAddress: g.Address, heartbeatAddress: netip.AddrPortFrom(g.Address.Addr(), defaultPort)}
 	text, found := strings.CutPrefix(string(g.Meta), metadataPrefix)
 	words := strings.Fields(text)
 	if !found || len(words) == 0 {
@@ -103,7 +103,7 @@ func parseMember(g gossip.Member, defaultPort uint16) member {
 	if n, err := strconv.ParseUint(words[0], 10, 16); err == nil && n > 0 {
 		m.heartbeatAddress = netip.AddrPortFrom(g.Address.Addr(), uint16(n))
 	}
-	m.lacksHook = !slices.Contains(words, hookWord)
+	m.lacksHook = !slices.Contains(words, hookCapability)
 	for _, w := range words[1:] {
 		if a, err := netip.ParseAddr(w); err == nil {
 			m.linkAddresses = append(m.linkAddresses, a)
@@ -119,11 +119,11 @@ func (m *members) find(host string) member {
 	return m.known[host]
 }
 
-// addresses returns the addresses at which a host accepts forwarded connections, or nil if it has reported none.
-func (m *members) addresses(host string) []netip.Addr { return m.find(host).linkAddresses }
+// linkAddressesOf returns the addresses at which a host accepts forwarded connections, or nil if it has reported none.
+func (m *members) linkAddressesOf(host string) []netip.Addr { return m.find(host).linkAddresses }
 
-// address returns a host's gossip IP address, or the zero value for an unknown host.
-func (m *members) address(host string) netip.Addr { return m.find(host).heartbeatAddress.Addr() }
+// gossipIPOf returns a host's gossip IP address, or the zero value for an unknown host.
+func (m *members) gossipIPOf(host string) netip.Addr { return m.find(host).heartbeatAddress.Addr() }
 
 // run keeps the detector's list of hosts in sync with gossip, and forwards the detector's events, until ctx ends.
 func (m *members) run(ctx context.Context) error {
@@ -134,7 +134,7 @@ func (m *members) run(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-m.gossip.Changed():
-			m.direct.Wake()
+			m.dsrManager.Wake()
 			wakeup.Send(m.history.changed)
 		case <-m.metadataChanged:
 			m.publishMetadata()
@@ -163,7 +163,7 @@ func (m *members) syncDetector(ctx context.Context) {
 		}
 	}
 	for _, g := range m.gossip.Members() {
-		m.known[g.Name] = parseMember(g, m.port)
+		m.known[g.Name] = parseMember(g, m.heartbeatPort)
 	}
 	var forgotten []string
 	for name, entry := range m.known {

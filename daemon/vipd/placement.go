@@ -149,7 +149,7 @@ func newPlacement(c config.Config, plan bgpconfig.Plan, host hostNetwork, addres
 		p.controlPlane = plane.VIP()
 		p.network.Pooled = append(p.network.Pooled, p.controlPlane)
 	}
-	p.network.Returns = host.returnPaths(c.VIP.SNAT)
+	p.network.ReplyPaths = host.returnPaths(c.VIP.SNAT)
 	p.addBGPAddresses(host, c.VIP.SNAT == config.SNATAuto)
 	return p
 }
@@ -174,7 +174,7 @@ func (p *placement) add(c config.Config, configured []config.VIPGroup, host host
 		address.Routed = true
 	}
 	// An address that is also announced by BGP does not have to be in one of this host's subnets.
-	alsoByBGP := p.plan.AddsToARP(a)
+	alsoByBGP := p.plan.UsesARPAndBGP(a)
 	if alsoByBGP && host.subnetIndexOf(a) < 0 {
 		iface = cmp.Or(iface, c.VIP.Interface, host.uplink(p.plan))
 	}
@@ -251,16 +251,16 @@ func (p *placement) addToGroup(c config.VIP, configured []config.VIPGroup, group
 
 // returnPaths lists the interfaces behind which pods can reply to a shared address, so that it can be the source of NAT.
 // By default, that is assumed only within the host's own subnets. For other networks, the administrator must say so with vip.snat.
-func (h hostNetwork) returnPaths(snatMode string) (list []nat.Return) {
+func (h hostNetwork) returnPaths(snatMode string) (list []nat.ReplyPath) {
 	switch snatMode {
 	case config.SNATVIP: // The shared address is the NAT source everywhere.
-		return []nat.Return{{}} // The zero value matches all interfaces.
+		return []nat.ReplyPath{{}} // The zero value matches all interfaces.
 	case config.SNATHost: // The host's own address is always the NAT source.
 		return nil
 	}
 	for _, n := range h.Networks {
 		for _, iface := range append([]string{n.Interface}, h.tunnels[n.Interface]...) {
-			if r := (nat.Return{Interface: iface, Network: n.Prefix}); !slices.Contains(list, r) {
+			if r := (nat.ReplyPath{Interface: iface, Network: n.Prefix}); !slices.Contains(list, r) {
 				list = append(list, r)
 			}
 		}
@@ -268,9 +268,9 @@ func (h hostNetwork) returnPaths(snatMode string) (list []nat.Return) {
 	return list
 }
 
-// admit validates a service, and removes endpoints to which the kernel must not forward. It returns nil if the whole service is invalid.
+// validateService validates a service, and removes endpoints to which the kernel must not forward. It returns nil if the whole service is invalid.
 // The error explains what was left out.
-func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
+func (p *placement) validateService(s *forward.Service) (*forward.Service, error) {
 	if err := errors.Join(p.refused[s.Address.Addr()], s.Validate()); err != nil {
 		return nil, err
 	}
@@ -293,7 +293,7 @@ func (p *placement) admit(s *forward.Service) (*forward.Service, error) {
 			s.Peers[at].Address)
 }
 
-// openVIPs returns the VIPs on which wildcard listeners (0.0.0.0 and ::) are reachable: all except the VIP of the Kubernetes API.
-func (p *placement) openVIPs() []netip.Addr {
+// vipsOfWildcardListeners returns the VIPs on which wildcard listeners (0.0.0.0 and ::) are reachable: all except the VIP of the Kubernetes API.
+func (p *placement) vipsOfWildcardListeners() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(p.network.VIPs), func(a netip.Addr) bool { return a == p.controlPlane })
 }

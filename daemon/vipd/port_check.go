@@ -31,7 +31,7 @@ const (
 // packets that were dropped on this host during the check.
 func (p *Process) servePortCheck(w http.ResponseWriter, r *http.Request) {
 	p.services.readDrops() // take a baseline, so that earlier drops are not attributed to the check
-	report := vipclient.PortCheck{Host: p.host, Began: time.Now(), Unasked: map[string]string{}}
+	report := vipclient.PortCheck{Host: p.host, Began: time.Now(), QueryErrorsByHost: map[string]string{}}
 	if p.gossip != nil { // Without gossip, there are no other hosts to test with.
 		p.checkPorts(r.Context(), &report)
 	}
@@ -66,7 +66,7 @@ func (p *Process) checkPorts(ctx context.Context, report *vipclient.PortCheck) {
 		}
 		connectRemotely := func(batch []netip.AddrPort) ([]vipclient.Outcome, error) { return p.askToConnect(ctx, host, batch) }
 		if err := connectInBatches(pendingAttempts(report.Inbound), host, report.Began, connectRemotely); err != nil {
-			report.Unasked[host] = err.Error()
+			report.QueryErrorsByHost[host] = err.Error()
 		}
 	}
 }
@@ -128,7 +128,7 @@ func (p *Process) askToConnect(ctx context.Context, host string, addresses []net
 	if err != nil {
 		return nil, err
 	}
-	response, err := p.gossip.Query(ctx, host, gossip.Connect, request)
+	response, err := p.gossip.Query(ctx, host, gossip.TopicConnectivityTest, request)
 	if err != nil {
 		return nil, err
 	}

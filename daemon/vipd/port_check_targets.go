@@ -33,7 +33,7 @@ func (t portTarget) inboundOnly() bool {
 func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portTarget {
 	targets := map[netip.AddrPort]portTarget{}
 	group := p.groupStatus()
-	state := p.services.served.Load() // the current services; its map vipOf gives the VIP group of each address
+	state := p.services.appliedState.Load() // the current services; its map vipOf gives the VIP group of each address
 	listeners := slices.Concat(p.config.Listeners.HTTP, p.config.Listeners.HTTPS)
 	p.addHostTargets(targets, group, listeners)
 
@@ -45,7 +45,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	addVIPPort := func(addrPort netip.AddrPort, service *forward.Service) {
 		addresses := []netip.Addr{addrPort.Addr()}
 		if addrPort.Addr().IsUnspecified() {
-			addresses = state.openVIPs() // all VIPs except that of the Kubernetes API
+			addresses = state.vipsOfWildcardListeners() // all VIPs except that of the Kubernetes API
 		}
 		for _, a := range addresses {
 			owner := owners[state.vipOf[a]]
@@ -86,7 +86,7 @@ func (p *Process) portCheckTargets(ctx context.Context) map[netip.AddrPort]portT
 	}
 	// Add the daemon's own ports, which may listen on a VIP.
 	vipOwners := map[netip.Addr]string{}
-	for _, a := range state.openVIPs() {
+	for _, a := range state.vipsOfWildcardListeners() {
 		vipOwners[a] = owners[state.vipOf[a]]
 	}
 	for _, t := range daemonTargets(p.config, p.host, p.hostAddresses(group), vipOwners) {
@@ -111,13 +111,13 @@ func (p *Process) addHostTargets(targets map[netip.AddrPort]portTarget, group vi
 	ports := map[string][]netip.AddrPort{p.host: {p.gossip.Address(), p.detector.Address()}}
 	for _, m := range group.Members {
 		if known := p.members.find(string(m.Host)); m.Alive && known.heartbeatAddress.IsValid() {
-			ports[string(m.Host)] = []netip.AddrPort{known.gossip, known.heartbeatAddress}
+			ports[string(m.Host)] = []netip.AddrPort{known.gossipAddress, known.heartbeatAddress}
 		}
 	}
 	for host, hostPorts := range ports {
 		hostIP := hostPorts[0].Addr()
 		// The port for replicating connection tracking entries only matters if the kernel forwards any service.
-		if c := p.services.flowReplicator; c != nil && p.services.served.Load().countInKernel() > 0 {
+		if c := p.services.flowReplicator; c != nil && p.services.appliedState.Load().countInKernel() > 0 {
 			hostPorts = append(hostPorts, netip.AddrPortFrom(hostIP, c.Listen.Port()))
 		}
 		for _, addrPort := range hostPorts {
@@ -139,7 +139,7 @@ func (p *Process) hostAddresses(group vipclient.Status) map[string][]netip.Addr 
 	hosts := map[string][]netip.Addr{p.host: {p.gossip.Address().Addr()}}
 	for _, m := range group.Members {
 		if known := p.members.find(string(m.Host)); m.Alive && known.heartbeatAddress.IsValid() {
-			hosts[string(m.Host)] = append([]netip.Addr{known.gossip.Addr()}, known.linkAddresses...)
+			hosts[string(m.Host)] = append([]netip.Addr{known.gossipAddress.Addr()}, known.linkAddresses...)
 		}
 	}
 	return hosts

@@ -42,8 +42,8 @@ type Process struct {
 	Reread func() (config.Config, error)
 	// ConfigFaults describes parts of the configuration that could not be used, for the status. The caller may add entries before Run.
 	ConfigFaults []string
-	// changedKeys lists the changed configuration settings that a reload could not apply to this process.
-	changedKeys atomic.Pointer[[]string]
+	// unappliedSettings lists the changed configuration settings that a reload could not apply to this process.
+	unappliedSettings atomic.Pointer[[]string]
 
 	config  config.Config
 	host    string
@@ -91,7 +91,7 @@ var ErrNoVIP = errors.New(
 // If the process should have real-time priority, call EnableRealtime first, because the heartbeat defaults depend on it.
 func New(ctx context.Context, c config.Config, version string, log *slog.Logger) (*Process, error) {
 	host, err := c.Gossip.Name()
-	if err != nil && c.SharesAddresses() {
+	if err != nil && c.UsesVIPs() {
 		return nil, err
 	}
 	p := &Process{
@@ -106,7 +106,7 @@ func New(ctx context.Context, c config.Config, version string, log *slog.Logger)
 	return p, nil
 }
 
-// open creates the parts, each after the parts that it depends on. SharesAddresses is false on a host that has neither VIPs nor an
+// open creates the parts, each after the parts that it depends on. UsesVIPs is false on a host that has neither VIPs nor an
 // address pool. A "group" is a set of Service addresses that the speaker handles like one VIP.
 func (p *Process) open(ctx context.Context) error {
 	var err error
@@ -116,13 +116,13 @@ func (p *Process) open(ctx context.Context) error {
 	if err := p.openRoutes(); err != nil {
 		return err
 	}
-	if !p.config.SharesAddresses() {
+	if !p.config.UsesVIPs() {
 		p.log.Info("no VIP is configured: this process only keeps the routes to pods")
 		p.openServices(ctx)
 		return nil
 	}
 	p.prepareMetrics()
-	onLink := p.config.OnLink() // the VIPs that are announced by ARP or NDP
+	onLink := p.config.OnLinkVIPs() // the VIPs that are announced by ARP or NDP
 	p.sysctlFaults = p.applySysctls(onLink.Interfaces())
 	p.addresses, err = addr.New(addr.Config{StateFile: p.paths.Addresses, Log: p.log.With("component", "addr"), Yield: p.throttle.yield})
 	if err != nil {
@@ -135,9 +135,9 @@ func (p *Process) open(ctx context.Context) error {
 	p.proxyHealth = newProxyCheck(p.config, p.log.With("component", "proxy"))
 	p.grader = p.newGrader()
 	p.hooks = newHooks(p.config.VIP.Notify, p.log.With("component", "notify"))
-	p.drainer = newDrainer(p.config, p.host, p.paths.Flows, p.log.With("component", "flows"), p.throttle.yield)
+	p.drainer = newDrainer(p.config, p.host, p.paths.FormerVIPs, p.log.With("component", "flows"), p.throttle.yield)
 	p.openFloatingIPs()
-	p.kernel = newKernel(p.addresses, p.paths.Keep, onLink.All(), p.log)
+	p.kernel = newKernel(p.addresses, p.paths.KeepVIPsMarker, onLink.All(), p.log)
 	if err := p.openMembers(); err != nil { //nolint:contextcheck // this only opens ports, and needs no context
 		return err
 	}
@@ -146,7 +146,7 @@ func (p *Process) open(ctx context.Context) error {
 	p.openRehash()
 	p.openServices(ctx)
 	// The host must accept packets for its BGP addresses before the speaker announces them.
-	p.holdBGPAddresses(p.services.speakerPlacement.groups)
+	p.putBGPAddressesOnLoopback(p.services.speakerPlacement.groups)
 	return p.openSpeaker()
 }
 
@@ -185,15 +185,15 @@ func (p *Process) openMembers() error {
 	if err := os.MkdirAll(p.config.StateDir, 0o755); err != nil {
 		return fmt.Errorf("stateDir: %w", err)
 	}
-	keys := &keys{}
-	p.keys = keys
+	sharedKeys := &keys{}
+	p.keys = sharedKeys
 	// Do not serve while another host has the same name, because each would mistake the other's messages for its own.
-	p.proxyHealth.veto = func() string { return p.gossip.Clash() }
+	p.proxyHealth.veto = func() string { return p.gossip.NameClashMessage() }
 	p.gossip, err = gossip.New(gossip.Config{
 		Yield:   p.throttle.yield,
 		Cluster: gossipConfig.Cluster, Host: p.host, Bind: gossipConfig.Listen, Peers: gossipConfig.Peers, Secrets: secrets,
 		Keyring: p.paths.Keyring,
-		MTU:     gossipConfig.MTU, JoinInterval: time.Second, OnKeys: keys.setSecrets, Log: p.log.With("component", "gossip"),
+		MTU:     gossipConfig.MTU, JoinInterval: time.Second, OnKeys: sharedKeys.setSecrets, Log: p.log.With("component", "gossip"),
 	})
 	if err != nil {
 		return err
@@ -210,7 +210,7 @@ func (p *Process) openMembers() error {
 		links = vipConfig.Interfaces()
 	}
 	p.detector, err = heartbeat.New(heartbeat.Config{
-		Host: p.host, Keys: keys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links,
+		Host: p.host, Keys: sharedKeys.forLabel(heartbeatLabel), Listen: listen, Interfaces: links,
 		Interval: time.Duration(vipConfig.Heartbeat), Misses: vipConfig.Misses,
 		Log: p.log.With("component", "detect"),
 	})
@@ -218,15 +218,15 @@ func (p *Process) openMembers() error {
 		return err
 	}
 	p.addOptionalHeartbeatLinks(nil) // no groups are known yet
-	keys.attachDetector(p.detector, p.log)
+	sharedKeys.attachDetector(p.detector, p.log)
 	p.members = &members{
-		gossip: p.gossip, detector: p.detector, port: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
+		gossip: p.gossip, detector: p.detector, heartbeatPort: listen.Port(), events: p.memberEvents, ownAddresses: p.ownAddresses,
 		interfacesChanged: p.drainer.interfacesChanged,
 		log:               p.log.With("component", "members"), known: map[string]member{}, metadataChanged: make(chan struct{}, 1),
 	}
 	p.members.floating = p.floating
 	p.members.history = loadMemberHistory(p.paths.Members, p.gossip.Members, p.members.log)
-	p.drainer.addressesOf = p.members.addresses
+	p.drainer.addressesOf = p.members.linkAddressesOf
 	p.members.publishMetadata()
 	return nil
 }
@@ -235,7 +235,7 @@ func (p *Process) openMembers() error {
 // Hosts whose only common network is that of an address pool must still be able to hand over addresses.
 func (p *Process) addOptionalHeartbeatLinks(groups []speaker.VIP) {
 	if p.detector != nil && p.config.VIP.LinkHeartbeat {
-		p.detector.AddInterfaces(append(p.config.OnLink().Interfaces(), interfacesOf(groups)...))
+		p.detector.AddInterfaces(append(p.config.OnLinkVIPs().Interfaces(), interfacesOf(groups)...))
 	}
 }
 
@@ -264,7 +264,7 @@ func (p *Process) openSpeaker() error {
 		// The speaker's outputs.
 		Kernel: p.kernel, Wire: p.wire, Publisher: p, Log: p.log.With("component", "speaker"), Observe: p.onTransition,
 		// Connection draining.
-		KeepFlows: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setHolders,
+		DrainTime: p.drainer.drainDuration(), DrainDeadlines: p.drainer.drainDeadlines(), OnHoldersChange: p.drainer.setHolders,
 		// BGP.
 		Routers: p.routers, RoutersChanged: p.routers.changed, OnServersChange: p.onServersChanged, Resumed: p.routers.resumed,
 		// The events to which the speaker reacts.
@@ -275,7 +275,7 @@ func (p *Process) openSpeaker() error {
 
 // expectedMembers returns the number of other hosts in gossip.members.
 func (p *Process) expectedMembers() int {
-	return p.config.Gossip.OtherMembers(p.host)
+	return p.config.Gossip.CountOtherMembers(p.host)
 }
 
 // Publish implements speaker.Publisher. It sends the speaker's state to the other hosts with the heartbeats.
@@ -309,17 +309,17 @@ func (p *Process) onTransition(t speaker.Transition) {
 // Run manages the VIPs until ctx ends or a part fails, and returns the first error. It shuts down in three stages: first the speaker
 // hands over its VIPs, then the parts that it uses stop, and finally the socket and the metrics.
 func (p *Process) Run(ctx context.Context) error {
-	g, first := errgroup.WithContext(ctx)
-	second, endSecond := context.WithCancel(context.WithoutCancel(ctx))
-	third, endThird := context.WithCancel(context.WithoutCancel(ctx))
+	g, firstCtx := errgroup.WithContext(ctx)
+	secondCtx, endSecond := context.WithCancel(context.WithoutCancel(ctx))
+	thirdCtx, endThird := context.WithCancel(context.WithoutCancel(ctx))
 	defer endThird()
 	// StartStage runs its functions with one stage's context, and cancels the next stage once they have all returned.
 	secondStage := []func(context.Context) error{p.routes.Run, p.services.run}
 	if p.speaker == nil {
 		// awaitStartOver ends Run with ErrStartOver once VIPs are configured, so that the caller creates a new Process with a speaker.
-		shutdown.StartStage(first, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
+		shutdown.StartStage(firstCtx, g, endSecond, p.notifySystemdOfRoutes, p.awaitStartOver)
 	} else {
-		shutdown.StartStage(first, g, endSecond, p.runSpeaker)
+		shutdown.StartStage(firstCtx, g, endSecond, p.runSpeaker)
 		secondStage = append(secondStage, p.bgp.Run, p.routers.run, p.routers.loopback.run, p.rehash.run, p.grader.run)
 		secondStage = append(secondStage, p.runProxyCheck, p.hooks.run, p.drainer.run, p.addresses.Run, p.wire.run, p.notifySystemd)
 	}
@@ -327,11 +327,11 @@ func (p *Process) Run(ctx context.Context) error {
 		secondStage = append(secondStage, p.floating.assigner.Run, p.floating.watcher.Run)
 	}
 	if p.gossip != nil {
-		p.gossip.HandleQueries(p.queryHandler(second))
+		p.gossip.HandleQueries(p.queryHandler(secondCtx))
 		secondStage = append(secondStage, p.gossip.Run, p.detector.Run, p.members.run, p.members.history.run)
 	}
-	shutdown.StartStage(second, g, endThird, secondStage...)
-	shutdown.StartStage(third, g, func() {}, p.serveSocket, p.serveMetrics, p.govern)
+	shutdown.StartStage(secondCtx, g, endThird, secondStage...)
+	shutdown.StartStage(thirdCtx, g, func() {}, p.serveSocket, p.serveMetrics, p.superviseRealtimePriority)
 	err := g.Wait()
 	closeErr := p.close()
 	if err == nil {

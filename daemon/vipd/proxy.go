@@ -25,18 +25,18 @@ import (
 // proxyCheck is the health check of the local nginx. If it fails, the virtual IPs (VIPs) move to another host.
 // It polls nginx's state on the control socket. While nginx is healthy, it mostly sends cheaper pings ("echoes") instead.
 type proxyCheck struct {
-	log      *slog.Logger
-	state    func(ctx context.Context) (luapush.State, error)
-	echo     func(ctx context.Context) (echoer, error) // nil disables echoes
-	every    func(ctx context.Context, period time.Duration, f func()) error
-	close    func()
-	timeout  time.Duration // after this time without a response, nginx counts as hung
-	diagnose func(pids []int) stallCause
-	veto     func() string // returns another reason why this host must not serve, or ""
+	log        *slog.Logger
+	fetchState func(ctx context.Context) (luapush.State, error)
+	dialEcho   func(ctx context.Context) (echoer, error) // nil disables echoes
+	every      func(ctx context.Context, period time.Duration, f func()) error
+	close      func()
+	timeout    time.Duration // after this time without a response, nginx counts as hung
+	diagnose   func(pids []int) stallCause
+	veto       func() string // returns another reason why this host must not serve, or ""
 
 	relay relayCheck // the health check of the stream process
 
-	pids             []int  // of the workers, from the last response
+	workerPIDs       []int  // of the workers, from the last response
 	luaBuild         string // version of nginx's Lua code, from the last response
 	buildWithoutEcho string // a version that is too old to support echoes
 	// newWorkers is set if the last poll found different workers. More may be starting, so the state must be polled again soon.
@@ -59,11 +59,11 @@ const (
 func newProxyCheck(c config.Config, log *slog.Logger) *proxyCheck {
 	client := luapush.New(luapush.Config{Socket: assemble.PathsOf(c).ControlSocket, Timeout: requestTimeout, FailFastWhenFull: true})
 	p := &proxyCheck{
-		log: log, state: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), diagnose: diagnose,
+		log: log, fetchState: client.State, close: client.Close, timeout: time.Duration(c.VIP.ProxyTimeout), diagnose: diagnose,
 		every: tick.Every, veto: func() string { return "" },
 	}
 	if p.timeout >= 2*echoInterval { // Echoes are too infrequent for a shorter timeout.
-		p.echo = func(ctx context.Context) (echoer, error) { return client.Echo(ctx) }
+		p.dialEcho = func(ctx context.Context) (echoer, error) { return client.Echo(ctx) }
 	}
 	return p
 }
@@ -131,7 +131,7 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 	for timeouts < starvedTimeouts {
 		limit := p.timeout
 		if shortened {
-			limit -= echoLead // the part that has passed while waiting for the echo
+			limit -= overdueEchoDeduction // the part that has passed while waiting for the echo
 		}
 		result, timerOnTime, responded := awaitResult(ctx, results, limit)
 		switch {
@@ -143,7 +143,7 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 			timeouts++
 			// Give up at once if the workers hang, and nginx has been silent for a full timeout. After a shortened timeout, that is true
 			// only if the echo is still unanswered too.
-			if p.diagnose(p.pids) == hung {
+			if p.diagnose(p.workerPIDs) == hung {
 				silentForFullTimeout := !shortened || echoOverdue()
 				if silentForFullTimeout {
 					timeouts = starvedTimeouts // ends the loop
@@ -160,7 +160,7 @@ func (p *proxyCheck) checkOnce(ctx context.Context, echoOverdue func() bool) spe
 func (p *proxyCheck) poll(ctx context.Context) (result pollResult) {
 	const maxTries = 3
 	for range maxTries {
-		result.state, result.err = p.state(ctx)
+		result.state, result.err = p.fetchState(ctx)
 		if !errors.Is(result.err, io.EOF) && !errors.Is(result.err, io.ErrUnexpectedEOF) {
 			break
 		}
@@ -196,13 +196,13 @@ func (p *proxyCheck) evaluate(result pollResult) speaker.Health {
 	case result.err != nil:
 		return speaker.Health{Why: speaker.ProxyUnresponsive, Reason: "the proxy's control socket: " + result.err.Error()}
 	}
-	before := p.pids
-	p.pids = nil
+	before := p.workerPIDs
+	p.workerPIDs = nil
 	p.luaBuild = result.state.LuaBuild
 	for _, w := range result.state.Workers {
-		p.pids = append(p.pids, w.PID)
+		p.workerPIDs = append(p.workerPIDs, w.PID)
 	}
-	p.newWorkers = before != nil && !slices.Equal(before, p.pids)
+	p.newWorkers = before != nil && !slices.Equal(before, p.workerPIDs)
 	switch {
 	case result.state.Revision == 0: // nginx has not received any routes yet.
 		return speaker.Health{Why: speaker.ProxyDead, Reason: "the proxy has no complete revision yet"}
@@ -238,14 +238,14 @@ func diagnose(pids []int) stallCause {
 		}
 	}
 	const maxRunnablePerCPU = 2
-	if asleep && runnable() > maxRunnablePerCPU*runtime.NumCPU() {
+	if asleep && countRunnableThreads() > maxRunnablePerCPU*runtime.NumCPU() {
 		return starved
 	}
 	return hung
 }
 
-// runnable is the number of runnable threads; 0 if it is unknown.
-func runnable() int {
+// countRunnableThreads is the number of runnable threads; 0 if it is unknown.
+func countRunnableThreads() int {
 	text, err := os.ReadFile("/proc/loadavg")
 	words := strings.Fields(string(text))
 	if err != nil || len(words) < 4 {

@@ -27,7 +27,7 @@ func TestProxyCheckRetriesAfterAWorkerCrash(t *testing.T) {
 			// hung is the diagnosis for a late response, which does not occur here.
 			p := newTestProxyCheck(nil, hung)
 			requests := 0
-			p.state = func(context.Context) (luapush.State, error) {
+			p.fetchState = func(context.Context) (luapush.State, error) {
 				requests++
 				if requests <= len(c.failures) {
 					return luapush.State{}, fmt.Errorf("%w: %w", luapush.ErrUnreachable, c.failures[requests-1])

@@ -17,10 +17,10 @@ import (
 const (
 	// echoInterval equals the interval of the heartbeats to the other hosts, so that one wake-up sends both.
 	echoInterval = 50 * time.Millisecond
-	// echoLead is deducted from the next poll's timeout if an echo is overdue. That poll starts two echo intervals (100 ms) after the
+	// overdueEchoDeduction is deducted from the next poll's timeout if an echo is overdue. That poll starts two echo intervals (100 ms) after the
 	// last reply: one until the next echo is sent, and one until it is overdue. With polling alone, it would have started after 30 ms.
 	// Deducting the difference detects a hung nginx equally fast in both cases.
-	echoLead = 2*echoInterval - statePollInterval
+	overdueEchoDeduction = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.
 	maxStatePollInterval = 5 * time.Second
 )
@@ -46,10 +46,10 @@ type echoSession struct {
 // The caller must call end on the result, which is nil if no session was started.
 func (p *proxyCheck) runEchoSession(ctx context.Context) *echoSession {
 	// Echoes are disabled, or the running version of nginx's Lua code is known not to support them.
-	if p.echo == nil || p.buildWithoutEcho == p.luaBuild {
+	if p.dialEcho == nil || p.buildWithoutEcho == p.luaBuild {
 		return nil
 	}
-	conn, err := p.echo(ctx)
+	conn, err := p.dialEcho(ctx)
 	if err != nil {
 		return nil // The next poll will report the cause.
 	}

@@ -56,7 +56,7 @@ func (w *fakeWorker) AwaitReply() error {
 func newEchoCheck(w *fakeWorker) *proxyCheck {
 	p := newTestProxyCheck(&fakeProxy{state: healthyProxyState()}, hung)
 	p.luaBuild = "build" // the version of the Lua code in nginx
-	p.echo = w.open
+	p.dialEcho = w.open
 	p.every = func(ctx context.Context, period time.Duration, f func()) error {
 		for {
 			select {
@@ -143,7 +143,7 @@ func TestAHungWorker(t *testing.T) {
 				begin := time.Now()
 				p := newEchoCheck(&fakeWorker{responsesLeft: 3})
 				p.diagnose = func([]int) stallCause { return c.cause }
-				p.state = func(ctx context.Context) (luapush.State, error) {
+				p.fetchState = func(ctx context.Context) (luapush.State, error) {
 					proxy := fakeProxy{state: healthyProxyState()}
 					proxy.state.LuaBuild = "build"
 					if time.Since(begin) > lastEcho {

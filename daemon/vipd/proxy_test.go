@@ -50,7 +50,7 @@ func healthyProxyState() luapush.State {
 // cause: the workers are hung, or they are starved of CPU, which extends the timeout to a second.
 func newTestProxyCheck(f *fakeProxy, cause stallCause) *proxyCheck {
 	return &proxyCheck{
-		log: slog.New(slog.DiscardHandler), state: f.getState, close: func() {}, timeout: 100 * time.Millisecond,
+		log: slog.New(slog.DiscardHandler), fetchState: f.getState, close: func() {}, timeout: 100 * time.Millisecond,
 		diagnose: func([]int) stallCause { return cause },
 		veto:     func() string { return "" }, // no other reason forbids this host to serve
 	}
@@ -121,7 +121,7 @@ func TestProxyCheckReportsOnlyChanges(t *testing.T) {
 		begin := time.Now()
 		inSecond := func(second int) bool { return int(time.Since(begin)/time.Second) == second }
 		p := newTestProxyCheck(nil, hung)
-		p.state = func(ctx context.Context) (luapush.State, error) {
+		p.fetchState = func(ctx context.Context) (luapush.State, error) {
 			proxy := fakeProxy{state: healthyProxyState()}
 			if inSecond(2) {
 				proxy.delay = neverResponds
@@ -179,7 +179,7 @@ func TestDiagnoseTellsStarvedFromHungWorkers(t *testing.T) {
 	if got := diagnose(nil); got != hung {
 		t.Error("an empty list of workers counts as starved")
 	}
-	if process.ByPID(os.Getpid()).State() == 0 || runnable() == 0 {
+	if process.ByPID(os.Getpid()).State() == 0 || countRunnableThreads() == 0 {
 		t.Error("the states of this host cannot be read")
 	}
 }

@@ -152,7 +152,7 @@ func (r *rehash) tryJoin(deadline time.Time) (joined bool) {
 // prepared reports whether this host can receive traffic without breaking the connections of other hosts. All hosts must have it
 // in their rings, and for direct server return, it must know to which node each open connection belongs ("pins").
 func (r *rehash) prepared() bool {
-	return r.tunnel.Prepared() && r.process.services.direct.PinsSynced()
+	return r.tunnel.Prepared() && r.process.services.dsrManager.PinsSynced()
 }
 
 // rejoined reports whether this host may announce again after its BGP sessions came back at the given time.
@@ -172,13 +172,13 @@ func (r *rehash) rejoined(since time.Time) bool {
 
 // plan returns the tunnel's input: the BGP addresses (Routed), those that all hosts announce at once (Spread), and the hosts.
 func (r *rehash) plan() drain.Plan {
-	network := r.process.services.served.Load().network
+	network := r.process.services.appliedState.Load().network
 	plan := drain.Plan{Routed: network.Routed, Spread: network.Spread}
 	if r.tunnel == nil || len(plan.Routed) == 0 {
 		return plan
 	}
 	for _, m := range r.process.speaker.Status().Members {
-		if a := r.process.members.address(string(m.Host)); a.IsValid() {
+		if a := r.process.members.gossipIPOf(string(m.Host)); a.IsValid() {
 			plan.Hosts = append(plan.Hosts, drain.Host{Name: string(m.Host), Address: a, Alive: m.Alive})
 		}
 	}
@@ -245,7 +245,7 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 		}
 		// Inside a local subnet, pods would use ARP for the address and get no answer. So it cannot be the source of NAT.
 		if p.modes[a].BGP() && autoSNAT && host.subnetIndexOf(a) >= 0 {
-			p.network.Unanswered = append(p.network.Unanswered, a)
+			p.network.WithoutARP = append(p.network.WithoutARP, a)
 		}
 		if p.modes[a] == speaker.ByAll {
 			p.network.Spread = append(p.network.Spread, a)
@@ -253,13 +253,13 @@ func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:
 	}
 	if uplink := host.uplink(p.plan); autoSNAT && uplink != "" && len(p.network.Routed) > 0 {
 		for _, iface := range append([]string{uplink}, host.tunnels[uplink]...) {
-			p.network.Returns = append(p.network.Returns, nat.Return{Interface: iface, Routed: true})
+			p.network.ReplyPaths = append(p.network.ReplyPaths, nat.ReplyPath{Interface: iface, Routed: true})
 		}
 	}
 }
 
 // isECMP reports whether all hosts announce the address.
-func (s *services) isECMP(a netip.Addr) bool { return s.served.Load().modes[a] == speaker.ByAll }
+func (s *services) isECMP(a netip.Addr) bool { return s.appliedState.Load().modes[a] == speaker.ByAll }
 
 // setPorts applies this host's range of NAT source ports to the kernel's rules.
 func (s *services) setPorts(ports [2]uint16) {

@@ -22,14 +22,14 @@ import (
 // message does not fit the given type. DecodeExchanges does that for a whole file, with the types of the request and the response.
 func TestMessagesOfRelease04(t *testing.T) {
 	fileOf := func(topic gossip.Topic) string { return "testdata/0.4/" + string(topic) + ".txt" }
-	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.Connect))
-	samples.DecodeExchanges[vipclient.HolderRequest, programmed.Response](t, fileOf(gossip.Holder))
-	for _, sample := range samples.Messages(t, fileOf(gossip.Holder), "request") {
+	samples.DecodeExchanges[[]netip.AddrPort, []vipclient.Outcome](t, fileOf(gossip.TopicConnectivityTest))
+	samples.DecodeExchanges[vipclient.HolderRequest, programmed.Response](t, fileOf(gossip.TopicVIPHolder))
+	for _, sample := range samples.Messages(t, fileOf(gossip.TopicVIPHolder), "request") {
 		// A request to the holder of a virtual IP wraps another message, which must decode too.
 		envelope := samples.Decode[vipclient.HolderRequest](t, sample)
 		samples.Decode[programmed.Request](t, envelope.Question)
 	}
-	for _, sample := range samples.Messages(t, fileOf(gossip.Floating), "response") {
+	for _, sample := range samples.Messages(t, fileOf(gossip.TopicFloatingIPs), "response") {
 		samples.Decode[[]floating.Assignment](t, sample)
 	}
 }

@@ -27,7 +27,7 @@ func (p *Process) openRoutes() error {
 	}
 	var err error
 	p.routes, err = noderoutes.New(noderoutes.Config{
-		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: proxyUsers(),
+		File: p.paths.Routes, VIPs: vips, OtherEdgeHosts: p.edgeHosts, LowerPriority: p.reportNetworkFault, IsProxy: newProxyUserCheck(),
 		// Connections to removed pods on a dead node are reset. This is a closure, because p.services is created later.
 		ResetForwarded: func(abandoned map[netip.AddrPort]bool) { p.services.resetConnections(abandoned) },
 		Yield:          p.throttle.yield, Log: p.log.With("component", "routes"),
@@ -38,10 +38,10 @@ func (p *Process) openRoutes() error {
 	return nil
 }
 
-// proxyUsers returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this process's
+// newProxyUserCheck returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this process's
 // user if the daemon starts nginx itself.
 // If this process is root, any ID is possible, because nginx then chooses its own user.
-func proxyUsers() func(uid int) bool {
+func newProxyUserCheck() func(uid int) bool {
 	self := os.Geteuid()
 	const noRootPrefix = ""
 	proxy, found := users.Find(noRootPrefix, users.Proxy)

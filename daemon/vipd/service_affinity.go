@@ -23,7 +23,7 @@ import (
 // Bindings returns the session affinity entries (client IP to pod) of the addresses that this host serves.
 // conntracksync copies them to the other hosts, so that clients keep their pods after a failover.
 func (s *services) Bindings() (all []conntrack.Flow, errs error) {
-	state := s.served.Load()
+	state := s.appliedState.Load()
 	for key, service := range state.services {
 		if !nat.HasAffinity(service) {
 			continue
@@ -45,7 +45,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 		if key.Transport == model.UDP {
 			protocol = unix.IPPROTO_UDP
 		}
-		bindings, err := nat.Bindings(service, s.p.throttle.yield)
+		bindings, err := nat.Bindings(service, s.process.throttle.yield)
 		errs = errors.Join(errs, err)
 		for client, b := range bindings {
 			// An entry travels in the form of a tracked connection, with 0 as the client's port.
@@ -60,7 +60,7 @@ func (s *services) Bindings() (all []conntrack.Flow, errs error) {
 
 // Bind stores the session affinity entries that another host has sent.
 func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
-	state := s.served.Load()
+	state := s.appliedState.Load()
 	rebindingsByService := map[*forward.Service][]nat.Rebinding{}
 	for key, peer := range peers {
 		if service := state.serviceOf(conntrack.Flow{Key: key}); nat.HasAffinity(service) {
@@ -69,7 +69,7 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 	}
 	for service, list := range rebindingsByService {
 		// To replace an entry, the kernel update needs the client's current pod, which is zero for a new client.
-		current, err := nat.Bindings(service, s.p.throttle.yield)
+		current, err := nat.Bindings(service, s.process.throttle.yield)
 		for i := range list {
 			list[i].From = current[list[i].Client].Peer
 		}
@@ -87,8 +87,8 @@ func (s *services) Bind(peers map[conntrack.Key]netip.AddrPort) (errs error) {
 func (s *services) rebind(key forward.Key, list []nat.Rebinding) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if service := s.served.Load().services[key]; nat.HasAffinity(service) {
-		return nat.Rebind(service, list, s.p.throttle.yield)
+	if service := s.appliedState.Load().services[key]; nat.HasAffinity(service) {
+		return nat.Rebind(service, list, s.process.throttle.yield)
 	}
 	return nil
 }

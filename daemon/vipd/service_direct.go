@@ -16,15 +16,15 @@ import (
 	"headgate/vip/speaker"
 )
 
-// openDirect sets up direct server return (DSR), in which this host passes packets unchanged to a Kubernetes node, and the node
+// openDSR sets up direct server return (DSR), in which this host passes packets unchanged to a Kubernetes node, and the node
 // responds directly to the client. In the names of this file, "direct" always means DSR.
 //
 // The dsr.Manager decides together with the other edge hosts which service ports use DSR. This file connects the manager to the rest of
 // the VIP process: to gossip, to ARP and NDP, and to the nftables rules.
-func (s *services) openDirect() {
-	p := s.p
+func (s *services) openDSR() {
+	p := s.process
 	s.dupSupportErrors = map[bool]error{} // The key is true for IPv4, and false for IPv6.
-	s.direct = dsr.New(dsr.Config{
+	s.dsrManager = dsr.New(dsr.Config{
 		Host:       p.host,
 		PathProber: pathprobe.Prober{}, // tests whether DSR works through each node
 		Members:    p.othersMetadata,
@@ -34,7 +34,7 @@ func (s *services) openDirect() {
 		Log:        s.log,
 		Flows:      func(k forward.Key) ([]dsr.Flow, error) { return nat.DirectFlows(k, p.throttle.yield) },
 		Call: func(ctx context.Context, host string, request []byte) ([]byte, error) {
-			return p.gossip.Query(ctx, host, gossip.Direct, request)
+			return p.gossip.Query(ctx, host, gossip.TopicDirectReturn, request)
 		},
 		MetadataChanged: func() {
 			if p.members != nil {
@@ -44,20 +44,20 @@ func (s *services) openDirect() {
 	})
 	// p.members publishes this host's gossip metadata, to which the manager contributes.
 	if p.members != nil {
-		p.members.direct = s.direct
+		p.members.dsrManager = s.dsrManager
 	}
 }
 
 // othersMetadata returns the gossip metadata of the other gateway hosts, by name.
 func (p *Process) othersMetadata() map[string]string {
-	all := map[string]string{}
+	metadataByHost := map[string]string{}
 	if p.gossip != nil {
 		for _, m := range p.gossip.Members() {
-			all[m.Name] = string(m.Meta)
+			metadataByHost[m.Name] = string(m.Meta)
 		}
 	}
-	delete(all, p.host)
-	return all
+	delete(metadataByHost, p.host)
+	return metadataByHost
 }
 
 // probeLink finds out by ARP or NDP whether a device on the link has the address. If so, it returns the device's MAC address and true.
@@ -68,13 +68,13 @@ func (p *Process) probeLink(ctx context.Context, iface string, a netip.Addr) (ne
 	return p.wire.Probe(ctx, speaker.Address{IP: a, Interface: iface})
 }
 
-// inheritDirect takes over the DSR ports that a previous process has left in the kernel, so that their connections continue.
-func (s *services) inheritDirect() {
+// inheritDSRPorts takes over the DSR ports that a previous process has left in the kernel, so that their connections continue.
+func (s *services) inheritDSRPorts() {
 	ports, err := s.rules.DirectPorts()
 	if err != nil {
 		s.log.Warn("cannot read the rules of direct return; a failover may cut some of its connections", "err", err)
 	}
-	s.direct.Inherit(ports)
+	s.dsrManager.Inherit(ports)
 }
 
 // reapply applies the desired services again, after the conditions for DSR have changed.
@@ -86,22 +86,22 @@ func (s *services) reapply(ctx context.Context) {
 	}
 }
 
-// adaptDirect decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
-func (s *services) adaptDirect(state *serviceState) {
+// chooseDSRServices decides for each service whether it can use DSR now, and updates state.services. The caller must hold s.mu.
+func (s *services) chooseDSRServices(state *serviceState) {
 	state.validated = maps.Clone(state.services) // Save the validated services, because Adapt replaces entries of the map.
 	// The returned "pins" keep open connections on the nodes that have them.
-	pins := s.direct.Adapt(state.services, func(service *forward.Service) dsr.Place {
-		return dsr.Place{
+	pins := s.dsrManager.Adapt(state.services, func(service *forward.Service) dsr.NetworkAttachment {
+		return dsr.NetworkAttachment{
 			Interface: state.interfaces[service.Address.Addr()],
-			Obstacle:  s.directObstacle(state, service),
+			Obstacle:  s.whyDSRIsImpossible(state, service),
 			Networks:  s.localNetwork.Networks,
 		}
 	})
 	s.rules.SetPins(pins)
 }
 
-// directObstacle returns the reason why this host cannot use DSR for a service, or "".
-func (s *services) directObstacle(state *serviceState, service *forward.Service) string {
+// whyDSRIsImpossible returns the reason why this host cannot use DSR for a service, or "".
+func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Service) string {
 	address := service.Address.Addr()
 	// DSR needs the nftables statement "dup". Test for it once for each IP family.
 	isIPv4 := address.Is4()
@@ -109,13 +109,13 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 		s.dupSupportErrors[isIPv4] = nat.CheckDupSupport(address)
 	}
 	if err := s.dupSupportErrors[isIPv4]; err != nil {
-		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.p.host, err)
+		return fmt.Sprintf("on edge host %s, %v: load the modules nft_dup_ipv4 and nft_dup_ipv6, and restart headgate-vip", s.process.host, err)
 	}
 	if vipName := state.vipOf[address]; vipName == "" {
-		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.p.host)
+		return fmt.Sprintf("edge host %s does not have the address as a shared one: see 'headgate vip status' there", s.process.host)
 	}
 	// subnetIndexOf returns the index of this host's subnet that contains the address, or -1.
-	serviceNetwork := s.localNetwork.subnetIndexOf(address)
+	serviceSubnetIndex := s.localNetwork.subnetIndexOf(address)
 	for _, n := range service.Direct.Nodes {
 		node := n.Address.Addr()
 		nodeNetwork := s.localNetwork.subnetIndexOf(node)
@@ -124,31 +124,31 @@ func (s *services) directObstacle(state *serviceState, service *forward.Service)
 			return fmt.Sprintf("the node %s is an edge host: run the pods on other nodes", node)
 		case nodeNetwork < 0:
 			return fmt.Sprintf("the node %s is in another subnet than edge host %s: run the pods on nodes in a network of all edge hosts",
-				node, s.p.host)
-		case serviceNetwork >= 0 && s.localNetwork.Networks[serviceNetwork].Interface != s.localNetwork.Networks[nodeNetwork].Interface:
+				node, s.process.host)
+		case serviceSubnetIndex >= 0 && s.localNetwork.Networks[serviceSubnetIndex].Interface != s.localNetwork.Networks[nodeNetwork].Interface:
 			return fmt.Sprintf("on edge host %s, the node %s is behind %s and the address on %s, so the node's answers would take another way: "+
 				"use an address in the network of the nodes",
-				s.p.host, node, s.localNetwork.Networks[nodeNetwork].Interface, s.localNetwork.Networks[serviceNetwork].Interface)
+				s.process.host, node, s.localNetwork.Networks[nodeNetwork].Interface, s.localNetwork.Networks[serviceSubnetIndex].Interface)
 		}
 	}
 	return ""
 }
 
 // Verdicts implements forwarding.Kernel. It reports for each port whether all hosts can use DSR.
-func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.direct.Verdicts() }
+func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.dsrManager.Verdicts() }
 
-// countDirect adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the kernel
+// countDSRConnections adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the kernel
 // still has entries for them.
-func (s *services) countDirect(state *serviceState, all map[forward.Key]forward.Stats) error {
+func (s *services) countDSRConnections(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	for key, service := range state.services {
 		if service.Direct == nil {
 			continue
 		}
-		stats := all[key]
+		stats := statsByService[key]
 		_, ownedHere := s.Owner(key.Address.Addr())
 		servedByAllHosts := state.modes[key.Address.Addr()] == speaker.ByAll // ECMP
 		if ownedHere || servedByAllHosts {
-			flows, err := nat.DirectFlows(key, s.p.throttle.yield)
+			flows, err := nat.DirectFlows(key, s.process.throttle.yield)
 			if err != nil {
 				return err
 			}
@@ -158,7 +158,7 @@ func (s *services) countDirect(state *serviceState, all map[forward.Key]forward.
 				}
 			}
 		}
-		all[key] = stats
+		statsByService[key] = stats
 	}
 	return nil
 }

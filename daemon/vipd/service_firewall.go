@@ -48,7 +48,7 @@ func (s *services) readCounters() {
 		}
 		if time.Since(next.chainsReadAt) > firewallCheckInterval {
 			// yield lets this real-time process pause during a long read. After an error, the next check tries again.
-			chains, _ := firewall.ReadNFTables(s.p.throttle.yield)
+			chains, _ := firewall.ReadNFTables(s.process.throttle.yield)
 			next.blockingChains = chains.DroppingByDefault(firewall.Forward)
 			next.chainsReadAt = time.Now()
 		}

@@ -33,7 +33,7 @@ func (s *services) maintainFlows(ctx context.Context) error {
 			return nil
 		case <-s.changed:
 		}
-		if s.flowReplicator != nil && s.served.Load().countInKernel() > 0 {
+		if s.flowReplicator != nil && s.appliedState.Load().countInKernel() > 0 {
 			startCopier()
 		}
 		if !s.hasStaleFlows.Swap(false) {
@@ -65,20 +65,20 @@ func (s *services) copyFlows(ctx context.Context) {
 }
 
 func (s *services) deleteStaleFlows() error {
-	table, err := conntrack.Open(s.p.throttle.yield)
+	table, err := conntrack.Open(s.process.throttle.yield)
 	if err != nil {
 		return err
 	}
 	defer table.Close()
 	const anyMark = 0 // selects all flows, including those that headgate's rules did not create
 	return table.DeleteFunc(anyMark, func(f conntrack.Flow) bool {
-		if !s.served.Load().isStale(f) {
+		if !s.appliedState.Load().isStale(f) {
 			return false
 		}
 		// Check again under the lock, because the flow may belong to a change that is being applied right now.
 		s.mu.Lock()
 		defer s.mu.Unlock()
-		return s.served.Load().isStale(f)
+		return s.appliedState.Load().isStale(f)
 	})
 }
 
@@ -164,8 +164,8 @@ func (ss *serviceState) countInKernel() (n int) {
 // Members returns the other live hosts, for the copier.
 func (s *services) Members() map[string]netip.Addr {
 	alive := map[string]netip.Addr{}
-	for _, m := range s.p.speaker.Status().Members {
-		if a := s.p.members.address(string(m.Host)); m.Alive && a.IsValid() {
+	for _, m := range s.process.speaker.Status().Members {
+		if a := s.process.members.gossipIPOf(string(m.Host)); m.Alive && a.IsValid() {
 			alive[string(m.Host)] = a
 		}
 	}
@@ -173,16 +173,18 @@ func (s *services) Members() map[string]netip.Addr {
 }
 
 // Addresses returns all shared addresses, for the copier.
-func (s *services) Addresses() []netip.Addr { return slices.Collect(maps.Keys(s.served.Load().vipOf)) }
+func (s *services) Addresses() []netip.Addr {
+	return slices.Collect(maps.Keys(s.appliedState.Load().vipOf))
+}
 
 // Owner returns the host that owns a shared address. servedHere is true if this host owns it, or has only just handed it over.
 func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
-	const afterMove = 2 * time.Second // time for the neighbours to learn of the new owner
-	name := s.served.Load().vipOf[a]  // the name of the VIP to which the address belongs
+	const afterMove = 2 * time.Second      // time for the neighbours to learn of the new owner
+	name := s.appliedState.Load().vipOf[a] // the name of the VIP to which the address belongs
 	if name == "" {
 		return "", false
 	}
-	status := s.p.speaker.Status()
+	status := s.process.speaker.Status()
 	for i := range status.VIPs {
 		if v := &status.VIPs[i]; v.Name == name {
 			wasPlannedMove := v.Reason == speaker.HandedOver || v.Reason == speaker.ProxyNotReady
@@ -194,4 +196,4 @@ func (s *services) Owner(a netip.Addr) (host string, servedHere bool) {
 }
 
 // Keys returns the keys that protect the copier's connections.
-func (s *services) Keys() [][]byte { return s.p.keys.forLabel("flows") }
+func (s *services) Keys() [][]byte { return s.process.keys.forLabel("flows") }

@@ -30,7 +30,7 @@ func findBlockedServices(state *serviceState, paths *nat.PathChecker, applyErr e
 		// A service on a wildcard address is served on all VIPs of its IP family.
 		addresses := []netip.Addr{key.Address.Addr()}
 		if addresses[0].IsUnspecified() {
-			addresses = state.openVIPs()
+			addresses = state.vipsOfWildcardListeners()
 		}
 		for _, a := range addresses {
 			// A service that a local process serves needs no forwarding. vipOf has the name of the VIP to which an address belongs.
@@ -77,8 +77,8 @@ func (s *services) checkObstacles(ctx context.Context, state *serviceState, appl
 		next.vips = append(next.vips, config.ControlPlaneVIP)
 	}
 	if !slices.Equal(old.vips, next.vips) {
-		if s.p.speaker != nil {
-			if err := s.p.speaker.SetImpeded(ctx, next.vips); err != nil {
+		if s.process.speaker != nil {
+			if err := s.process.speaker.SetImpeded(ctx, next.vips); err != nil {
 				return // the next check tries again
 			}
 		}

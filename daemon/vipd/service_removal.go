@@ -20,7 +20,7 @@ func removeAddresses(paths vipclient.Paths) error {
 	if _, err := os.Stat(paths.Dir); errors.Is(err, fs.ErrNotExist) {
 		return nil // no VIP process has run since the boot
 	}
-	draining, err := drain.New(drain.Config{StateFile: paths.Flows, Log: slog.New(slog.DiscardHandler)})
+	draining, err := drain.New(drain.Config{StateFile: paths.FormerVIPs, Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
 		return err
 	}
@@ -33,7 +33,7 @@ func removeAddresses(paths vipclient.Paths) error {
 // kernel settings, and deletes the state files.
 func removeServices(paths vipclient.Paths) error {
 	_, servicesErr := os.Stat(paths.Services)
-	_, settingsErr := os.Stat(paths.Settings)
+	_, settingsErr := os.Stat(paths.KernelSettings)
 	if servicesErr != nil && settingsErr != nil {
 		return nil // Neither state file exists, so no service has been set up.
 	}
@@ -42,7 +42,7 @@ func removeServices(paths vipclient.Paths) error {
 		return err
 	}
 	noYield := func() {} // This cleanup need not pause for more urgent work.
-	rules, err := nat.Open(paths.Settings, noYield)
+	rules, err := nat.Open(paths.KernelSettings, noYield)
 	if err != nil {
 		return err
 	}
@@ -59,5 +59,5 @@ func removeServices(paths vipclient.Paths) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(statefile.Remove(paths.Services), statefile.Remove(paths.Settings))
+	return errors.Join(statefile.Remove(paths.Services), statefile.Remove(paths.KernelSettings))
 }

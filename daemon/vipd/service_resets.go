@@ -14,11 +14,11 @@ import (
 // them, so the clients would hang. It deletes each connection's tracking entry, and then prompts the client to send a packet, so that
 // the client gets a reset.
 func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
-	if s.served.Load().countInKernel() == 0 { // The kernel currently forwards no service, so there are no such connections.
+	if s.appliedState.Load().countInKernel() == 0 { // The kernel currently forwards no service, so there are no such connections.
 		return
 	}
 	// This process has real-time priority, so long loops call yield to let other processes run in between.
-	table, err := conntrack.Open(s.p.throttle.yield)
+	table, err := conntrack.Open(s.process.throttle.yield)
 	if err != nil {
 		s.log.Warn("connections to a dead node stay open", "err", err)
 		return
@@ -27,7 +27,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 	var deleted []conntrack.Key
 	// The mark selects the connections of forwarded services. f.Peer is the endpoint.
 	err = table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.Open()
+		isOpenTCP := f.Protocol == unix.IPPROTO_TCP && f.IsOpen()
 		hangs := isOpenTCP && abandoned[f.Peer] && s.forwardsHere(f)
 		if hangs {
 			deleted = append(deleted, f.Key)
@@ -35,7 +35,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 		return hangs
 	})
 	for _, flow := range deleted {
-		s.p.throttle.yield()
+		s.process.throttle.yield()
 		wakeErr := pathprobe.WakeClient(flow.Service, flow.Client)
 		err = cmp.Or(err, wakeErr) // Keep the first error.
 	}
@@ -49,7 +49,7 @@ func (s *services) resetConnections(abandoned map[netip.AddrPort]bool) {
 // forwardsHere reports whether this host forwards the connection. It is false for an entry that was replicated from another host.
 // Only that host may decide, from its own probes, that the node is dead.
 func (s *services) forwardsHere(f conntrack.Flow) bool {
-	_, servedHere := s.Owner(f.Service.Addr())
+	_, ownsAddress := s.Owner(f.Service.Addr())
 	// vipOf maps an address to the name of its virtual IP. An address that is not in the map belongs to this host alone.
-	return servedHere || s.served.Load().vipOf[f.Service.Addr()] == ""
+	return ownsAddress || s.appliedState.Load().vipOf[f.Service.Addr()] == ""
 }

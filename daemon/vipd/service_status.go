@@ -28,15 +28,15 @@ const seeDoctor = ": see 'headgate doctor'"
 // status returns the state and the problems of the forwarded TCP and UDP services, or nil if there are no services.
 // group is the status of the virtual IPs and of the other hosts.
 func (s *services) status(group vipclient.Status) *vipclient.Services {
-	if s == nil || s.served.Load().desired.Empty() {
+	if s == nil || s.appliedState.Load().desired.Empty() {
 		return nil
 	}
-	state := s.served.Load()
+	state := s.appliedState.Load()
 	counters := s.counters.Load()
 	// Flushes counts how often another program has deleted the rules. Pinned counts the connections that use direct server return.
 	status := &vipclient.Services{
 		InKernel: state.countInKernel(), Addresses: len(state.network.Pooled), Totals: counters.totals, Flushes: state.flushes,
-		Pinned: s.direct.PinCount(), Problems: state.problems(),
+		Pinned: s.dsrManager.PinCount(), Problems: state.problems(),
 	}
 	// Problems lists every problem. Unserved repeats those that stop traffic, and Conditions adds a health code to each.
 	addWarning := func(format string, args ...any) {
@@ -100,20 +100,20 @@ func (ss *serviceState) serviceProblems() []string {
 
 // Stats implements forwarding.Kernel. It returns the traffic counters and the error of each service.
 func (s *services) Stats() (map[forward.Key]forward.Stats, error) {
-	state := s.served.Load()
+	state := s.appliedState.Load()
 	all := map[forward.Key]forward.Stats{}
 	if len(state.services) > 0 && state.err == nil {
 		var err error
-		all, err = nat.ReadServiceStats(s.p.throttle.yield)
+		all, err = nat.ReadServiceStats(s.process.throttle.yield)
 		if err == nil {
-			err = errors.Join(s.countActive(state, all), s.countDirect(state, all))
+			err = errors.Join(s.countActive(state, all), s.countDSRConnections(state, all))
 		}
 		if err != nil {
 			return nil, err
 		}
 	}
 	// Give each service its most fundamental error, which is the first non-nil argument of cmp.Or below.
-	group := s.p.groupStatus()
+	group := s.process.groupStatus()
 	occupied := map[string]error{}
 	for mac, addresses := range group.OccupiedAddresses() {
 		for _, a := range addresses {
@@ -146,7 +146,7 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 	if !blocked {
 		return nil
 	}
-	if owner, _ := s.Owner(key.Address.Addr()); owner != s.p.host {
+	if owner, _ := s.Owner(key.Address.Addr()); owner != s.process.host {
 		return nil
 	}
 	return errors.New(obstacle.Message + seeDoctor)
@@ -154,7 +154,7 @@ func (s *services) blockedHere(state *serviceState, key forward.Key) error {
 
 // countActive counts the open connections of each service. It skips the entries that were replicated from other hosts for failover.
 func (s *services) countActive(state *serviceState, all map[forward.Key]forward.Stats) error {
-	table, err := conntrack.Open(s.p.throttle.yield)
+	table, err := conntrack.Open(s.process.throttle.yield)
 	if err != nil {
 		return err
 	}
@@ -162,25 +162,25 @@ func (s *services) countActive(state *serviceState, all map[forward.Key]forward.
 	// conntrack.Mark selects the connections of headgate's services.
 	return table.List(conntrack.Mark, func(flow conntrack.Flow) {
 		service := state.serviceOf(flow)
-		shared := state.vipOf[flow.Service.Addr()] != ""
+		isVIP := state.vipOf[flow.Service.Addr()] != ""
 		owner, _ := s.Owner(flow.Service.Addr())
 		// If all hosts announce the address, the NAT source port shows which host has the connection.
 		if s.isECMP(flow.Service.Addr()) {
-			owner = s.p.rehash.ownerOfPort(flow.Source.Port())
+			owner = s.process.rehash.ownerOfPort(flow.Source.Port())
 		}
-		if service == nil || !flow.Open() {
+		if service == nil || !flow.IsOpen() {
 			return
 		}
 		// A flow is Movable if another host could take it over. With BGP, a flow that is not movable counts even if another host
 		// owns the address.
 		mayBeReplicated := flow.Movable() || !state.modes[flow.Service.Addr()].BGP()
-		isReplica := shared && owner != s.p.host && mayBeReplicated
+		isReplica := isVIP && owner != s.process.host && mayBeReplicated
 		if isReplica {
 			return
 		}
 		stats := all[service.Key]
 		stats.AddActive(flow.Peer)
-		survivesFailover := shared && flow.Movable()
+		survivesFailover := isVIP && flow.Movable()
 		if !survivesFailover {
 			stats.Unprotected++
 		}

@@ -44,18 +44,18 @@ const (
 // A placement assigns each service address to a network interface and to a failover group, whose addresses move together. It also
 // records the addresses that cannot be served, with the reason. A placement is immutable, so comparing pointers detects a change.
 type services struct {
-	p              *Process
+	process        *Process
 	log            *slog.Logger
 	server         *forwarding.Server    // receives the desired services from the daemon, and stores them on disk
 	flowReplicator *conntracksync.Copier // replicates flows to other hosts; nil on a single host or if replication is off
-	direct         *dsr.Manager          // manages direct server return (DSR)
+	dsrManager     *dsr.Manager          // manages direct server return (DSR)
 	// controlPlane balances the Kubernetes API servers. It is nil unless vip.controlPlane is configured.
 	controlPlane *controlplane.Balancer
 
 	// These three pointers are never nil. Their values are immutable, and are replaced as a whole.
-	served   atomic.Pointer[serviceState]
-	blocked  atomic.Pointer[blockedServices] // valid services that a setting of this host keeps from working
-	counters atomic.Pointer[counters]        // the last reading of the kernel's counters
+	appliedState atomic.Pointer[serviceState]
+	blocked      atomic.Pointer[blockedServices] // valid services that a setting of this host keeps from working
+	counters     atomic.Pointer[counters]        // the last reading of the kernel's counters
 
 	replicationError atomic.Value  // holds a string
 	hasStaleFlows    atomic.Bool   // some conntrack flows may no longer match their service
@@ -89,11 +89,11 @@ type serviceState struct {
 // openServices creates p.services and applies the services that are stored on disk. Their rules must be in the kernel before the
 // speaker takes an address.
 func (p *Process) openServices(ctx context.Context) {
-	s := &services{p: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watcherReady: make(chan struct{})}
+	s := &services{process: p, log: p.log.With("component", "services"), changed: make(chan struct{}, 1), watcherReady: make(chan struct{})}
 	s.server = &forwarding.Server{File: p.paths.Services, Kernel: s, Yield: p.throttle.yield, Log: s.log}
 	s.speakerPlacement = newPlacement(p.config, s.bgpPlan(), hostNetwork{}, nil) // no service addresses yet
 	s.configuredBGP = p.config.BGPPlan()
-	s.served.Store(&serviceState{placement: s.speakerPlacement})
+	s.appliedState.Store(&serviceState{placement: s.speakerPlacement})
 	s.blocked.Store(new(blockedServices))
 	s.counters.Store(new(counters))
 	// Replicate conntrack entries to the other hosts, so that connections survive a failover. p.gossip is nil on a single host.
@@ -106,7 +106,7 @@ func (p *Process) openServices(ctx context.Context) {
 			Home:   p.rehash.ownerOfPort, // returns the host that allocates a NAT source port of such a VIP
 		})
 	}
-	s.openDirect()
+	s.openDSR()
 	p.services = s
 	if plane := p.config.VIP.ControlPlane; plane.Enabled() {
 		s.controlPlane = controlplane.New(plane, p.log.With("component", "controlplane"))
@@ -140,7 +140,7 @@ func (s *services) Apply(ctx context.Context, desired forward.Desired) {
 // reconcile applies the desired services, publishes the new state and logs new problems. If placed is nil, the previous placement of
 // the addresses is reused unless the addresses or the BGP plan have changed. The caller holds s.mu.
 func (s *services) reconcile(ctx context.Context, placed *placement) {
-	old := s.served.Load()
+	old := s.appliedState.Load()
 	next := &serviceState{
 		placement: old.placement, desired: *s.desired, services: old.services, validated: old.validated, flushes: s.flushes,
 	}
@@ -153,23 +153,23 @@ func (s *services) reconcile(ctx context.Context, placed *placement) {
 		}
 		// Validate the services, decide which of them can use direct server return, and write them to the kernel.
 		next.validateServices(old)
-		s.adaptDirect(next)
+		s.chooseDSRServices(next)
 		// Find the VIPs that a setting of this host blocks, before the speaker takes the new addresses.
 		if next.placement != old.placement && old.err == nil {
 			s.checkObstacles(ctx, next, nil) // nil: writing the rules has not failed
 		}
 		next.err = s.install(ctx, next)
 		if next.err == nil {
-			s.direct.MarkInstalled()
+			s.dsrManager.MarkInstalled()
 		}
 	} else if s.desired.Empty() {
 		next.err = nil // a host without netfilter has nothing to remove
 	}
 	// Publish the state, and notify the parts that depend on it: the tunnel between the hosts, BGP, and the cleanup of flows.
-	s.served.Store(next)
-	s.p.rehash.refresh() // The tunnel keeps connections alive when BGP routers pick another host.
-	if s.p.routers != nil {
-		s.p.routers.setServices(next)
+	s.appliedState.Store(next)
+	s.process.rehash.refresh() // The tunnel keeps connections alive when BGP routers pick another host.
+	if s.process.routers != nil {
+		s.process.routers.setServices(next)
 	}
 	if next.mayHaveStaleFlows(old) {
 		s.hasStaleFlows.Store(true)
@@ -194,10 +194,10 @@ func (s *services) canReusePlacement(old *serviceState) bool {
 // ensureOpen opens the nftables rules and the network watcher on first use, because a host without services needs neither.
 func (s *services) ensureOpen() (err error) {
 	if s.rules == nil {
-		if s.rules, err = nat.Open(s.p.paths.Settings, s.p.throttle.yield); err != nil {
+		if s.rules, err = nat.Open(s.process.paths.KernelSettings, s.process.throttle.yield); err != nil {
 			return err
 		}
-		s.inheritDirect()
+		s.inheritDSRPorts()
 		if s.flowReplicator != nil {
 			s.rules.LimitEvents() // Let the kernel skip the connection events that the replicator would discard.
 		}
@@ -215,7 +215,7 @@ func (s *services) ensureOpen() (err error) {
 
 // refreshNetwork reads the host's network into s.localNetwork, and reports whether it has changed.
 func (s *services) refreshNetwork() bool {
-	next := hostNetwork{gatewayHosts: s.p.edgeHosts()}
+	next := hostNetwork{gatewayHosts: s.process.edgeHosts()}
 	var err error
 	if next.links, next.tunnels, err = hostnet.Links(); err != nil {
 		s.log.Debug("using the last list of interfaces", "err", err)
@@ -233,17 +233,17 @@ func (s *services) refreshNetwork() bool {
 
 // bgpPlan returns the current BGP plan, which is empty on a host without VIPs.
 func (s *services) bgpPlan() bgpconfig.Plan {
-	if s.p.routers == nil {
+	if s.process.routers == nil {
 		return bgpconfig.Plan{}
 	}
-	return *s.p.routers.plan.Load()
+	return *s.process.routers.plan.Load()
 }
 
 // placeAddresses assigns the desired addresses to network interfaces and failover groups.
 func (s *services) placeAddresses() *placement {
 	s.refreshNetwork()
-	if !s.p.config.SharesAddresses() {
-		placed := newPlacement(s.p.config, s.bgpPlan(), s.localNetwork, nil)
+	if !s.process.config.UsesVIPs() {
+		placed := newPlacement(s.process.config, s.bgpPlan(), s.localNetwork, nil)
 		for a := range s.desired.Addresses {
 			placed.refused[a] = errors.New("the VIP process was started before an address pool was configured: systemctl restart headgate-vip")
 		}
@@ -263,7 +263,7 @@ func (s *services) placeAddresses() *placement {
 			}
 		}
 	}
-	return newPlacement(s.p.config, s.bgpPlan(), s.localNetwork, addresses)
+	return newPlacement(s.process.config, s.bgpPlan(), s.localNetwork, addresses)
 }
 
 // validateServices fills in the services and their errors. It validates only the services that have changed, unless the placement is new.
@@ -273,7 +273,7 @@ func (ss *serviceState) validateServices(old *serviceState) {
 	for key, service := range ss.desired.Services {
 		if ss.placement != old.placement || old.validated[key] != service {
 			var err error
-			if service, err = ss.admit(service); err != nil {
+			if service, err = ss.validateService(service); err != nil {
 				ss.validationErrors[key] = err
 			}
 		}
@@ -309,8 +309,8 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 	}
 	// The drainer keeps connections alive after an address has moved, by forwarding their packets to the previous host. It must be
 	// updated last, because only now do the rules exempt that traffic for the new addresses.
-	if s.p.drainer != nil {
-		s.p.drainer.setGroups(state.groups, state.services)
+	if s.process.drainer != nil {
+		s.process.drainer.setGroups(state.groups, state.services)
 	}
 	return nil
 }
@@ -319,17 +319,17 @@ func (s *services) install(ctx context.Context, state *serviceState) error {
 func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, removed []netip.Addr) error {
 	known := interfacesOf(s.speakerPlacement.groups)
 	added := slices.DeleteFunc(interfacesOf(groups), func(name string) bool { return slices.Contains(known, name) })
-	s.p.applySysctls(added)
-	s.p.addOptionalHeartbeatLinks(groups)
-	if s.p.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
+	s.process.applySysctls(added)
+	s.process.addOptionalHeartbeatLinks(groups)
+	if s.process.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
 		return nil
 	}
-	s.p.holdBGPAddresses(slices.Concat(s.speakerPlacement.groups, groups)) // accept both old and new addresses during the change
-	if err := s.p.speaker.SetGroups(ctx, groups); err != nil {
+	s.process.putBGPAddressesOnLoopback(slices.Concat(s.speakerPlacement.groups, groups)) // accept both old and new addresses during the change
+	if err := s.process.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}
-	s.p.holdBGPAddresses(groups)
-	return s.p.drainer.stopDraining(removed)
+	s.process.putBGPAddressesOnLoopback(groups)
+	return s.process.drainer.stopDraining(removed)
 }
 
 // interfacesOf returns the interfaces of all groups that are not announced by BGP.
@@ -357,7 +357,7 @@ func (s *services) run(ctx context.Context) error {
 		g.Go(func() error { return s.hostWatcher.Run(ctx) })
 		g.Go(func() error { return s.maintainFlows(ctx) })
 		g.Go(func() error { return s.watchTables(ctx) })
-		g.Go(func() error { return s.direct.Run(ctx) })
+		g.Go(func() error { return s.dsrManager.Run(ctx) })
 		s.watchNetwork(ctx)
 	}
 	return g.Wait()
@@ -409,12 +409,12 @@ func (s *services) checkTables(ctx context.Context) {
 func (s *services) checkNetwork(ctx context.Context) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	failedBefore := s.served.Load().err != nil
+	failedBefore := s.appliedState.Load().err != nil
 	networkChanged := s.refreshNetwork()
 	if networkChanged || failedBefore || s.rules.SettingsChanged() {
 		s.reconcile(ctx, s.placeAddresses())
 	}
-	state := s.served.Load()
+	state := s.appliedState.Load()
 	if failedBefore {
 		s.checkObstacles(ctx, state, state.err)
 	} else { // ignore a first failure, which may be caused by a firewall that is reloading

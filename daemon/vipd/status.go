@@ -62,7 +62,7 @@ func (p *Process) status() vipclient.Status {
 	s.ControlPlane = p.services.controlPlaneStatus()
 	s.Tunnel = p.rehash.status() // the tunnel that keeps connections alive when BGP routers pick another host
 	s.ConfigFaults = p.ConfigFaults
-	if keys := p.changedKeys.Load(); keys != nil {
+	if keys := p.unappliedSettings.Load(); keys != nil {
 		s.ChangedKeys = *keys
 	}
 	s.BGP = p.bgpStatus(now).Sessions

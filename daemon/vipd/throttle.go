@@ -49,19 +49,19 @@ func (t *throttle) yield() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	now, used := t.clock()
-	runTime := used - t.cpuAtResume
+	now, cpuTime := t.clock()
+	runTime := cpuTime - t.cpuAtResume
 	idleTime := now - t.resumedAt - runTime
 	switch {
 	case idleTime >= pauseLength: // This counts as a pause, so only start a new period below.
 	case runTime >= maxRunTime:
 		t.sleep(pauseLength)
-		now, used = t.clock()
+		now, cpuTime = t.clock()
 	default:
 		return
 	}
 	t.resumedAt = now
-	t.cpuAtResume = used
+	t.cpuAtResume = cpuTime
 }
 
 func processClock() (now, used time.Duration) {

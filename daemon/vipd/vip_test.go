@@ -330,7 +330,7 @@ func TestCleanupKeepsVIPsThatNoOtherHostCanTake(t *testing.T) {
 	if err := os.Mkdir(paths.Dir, 0o750); err != nil {
 		t.Fatal(err)
 	}
-	k := &kernel{markerFile: paths.Keep, longLifetime: longLifetime, log: slog.New(slog.DiscardHandler)}
+	k := &kernel{markerFile: paths.KeepVIPsMarker, longLifetime: longLifetime, log: slog.New(slog.DiscardHandler)}
 	k.updateMarker(longLifetime)
 	if text, err := Cleanup(c, slog.New(slog.DiscardHandler)); err != nil || !strings.HasPrefix(text, "the addresses stay") {
 		t.Errorf("%q, %v", text, err)

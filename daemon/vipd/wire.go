@@ -78,7 +78,7 @@ func (w *wire) openEarly(vips []config.VIPGroup) {
 			if err != nil {
 				continue // cannot happen with a validated configuration
 			}
-			if _, err := w.open(linkKey{g.Interface, prefix.Addr().Is6()}); err != nil {
+			if _, err := w.ensureLink(linkKey{g.Interface, prefix.Addr().Is6()}); err != nil {
 				w.log.Debug("link not opened yet", "iface", g.Interface, "err", err)
 			}
 		}
@@ -87,8 +87,8 @@ func (w *wire) openEarly(vips []config.VIPGroup) {
 
 func linkKeyOf(a speaker.Address) linkKey { return linkKey{a.Interface, a.IP.Is6()} }
 
-// open returns the link for key, and opens it if necessary.
-func (w *wire) open(key linkKey) (link, error) {
+// ensureLink returns the link for key, and opens it if necessary.
+func (w *wire) ensureLink(key linkKey) (link, error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if l := w.links[key]; l != nil {
@@ -97,7 +97,7 @@ func (w *wire) open(key linkKey) (link, error) {
 	if failure := w.openFailures[key]; failure.err != nil && time.Since(failure.at) < reopenDelay {
 		return nil, failure.err
 	}
-	l, err := w.dial(key)
+	l, err := w.openLink(key)
 	if err != nil {
 		w.openFailures[key] = openFailure{err, time.Now()}
 		return nil, err
@@ -107,8 +107,8 @@ func (w *wire) open(key linkKey) (link, error) {
 	return l, nil
 }
 
-// dial opens a new link, and starts a goroutine that forwards its conflicts.
-func (w *wire) dial(key linkKey) (link, error) {
+// openLink opens a new link, and starts a goroutine that forwards its conflicts.
+func (w *wire) openLink(key linkKey) (link, error) {
 	if key.ipv6 {
 		l, err := ndp.Open(key.iface, w.log)
 		if err != nil {
@@ -165,7 +165,7 @@ func (w *wire) Announce(a speaker.Address) error {
 	if a.Routed {
 		return nil
 	}
-	l, err := w.open(linkKeyOf(a))
+	l, err := w.ensureLink(linkKeyOf(a))
 	if err != nil {
 		return err
 	}
@@ -183,7 +183,7 @@ func (w *wire) Probe(ctx context.Context, a speaker.Address) (net.HardwareAddr, 
 	if a.Routed {
 		return nil, false, nil
 	}
-	l, err := w.open(linkKeyOf(a))
+	l, err := w.ensureLink(linkKeyOf(a))
 	if err != nil {
 		return nil, false, err
 	}
@@ -200,7 +200,7 @@ func (w *wire) Watch(addresses []speaker.Address) {
 		}
 	}
 	for key := range ipsByLink {
-		if _, err := w.open(key); err != nil {
+		if _, err := w.ensureLink(key); err != nil {
 			w.log.Warn("cannot watch for announcements of the VIPs by other machines", "iface", key.iface, "err", err)
 		}
 	}

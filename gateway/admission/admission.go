@@ -42,9 +42,9 @@ func Kinds() []string {
 type Proxy interface {
 	// CheckRegexes compiles the patterns. It maps each pattern to its error message, or to "" if the pattern is valid.
 	CheckRegexes(ctx context.Context, patterns []string) (map[string]string, error)
-	// Refused tests the model's profiles (sets of nginx proxy settings) and TLS server blocks. It returns nginx's error message for each
+	// TestSettings tests the model's profiles (sets of nginx proxy settings) and TLS server blocks. It returns nginx's error message for each
 	// rejected item, keyed by profile name or server ID.
-	Refused(ctx context.Context, m *model.Model) (map[string]string, error)
+	TestSettings(ctx context.Context, m *model.Model) (map[string]string, error)
 }
 
 // Config holds the settings and dependencies of a Validator.
@@ -106,7 +106,7 @@ func (v *Validator) Sync(ctx context.Context, state State, now time.Time) {
 	v.recheckUnverifiedRegexes(ctx)
 	// Give the Builder the same facts about this host as the daemon has: the addresses that no backend may use, the ports that cannot
 	// be opened, and the UDP ports that other programs use.
-	v.builder.RefuseAddresses(state.OwnAddresses, state.APIServers, nil) // nil: no further addresses of edge hosts
+	v.builder.ForbidBackendAddresses(state.OwnAddresses, state.APIServers, nil) // nil: no further addresses of edge hosts
 	v.builder.RefusePorts(state.Served.RefusedPorts)
 	v.builder.ReportTakenUDP(state.Served.TakenUDP)
 	result := v.builder.Build(state.Objects, now)
@@ -157,16 +157,16 @@ func (v *Validator) trialBuild(
 	for range maxRounds {
 		// Put the object into a shallow copy of the snapshot, because the original is shared.
 		objects = new(*objects)
-		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: v.withoutHistory(object)})
+		kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: v.copyWithFreshUID(object)})
 		result = v.builder.Build(objects, now)
 		needsRebuild := v.checkNewRegexes(ctx, result, &verdict)
 		if needsRebuild {
 			continue
 		}
 		refs := referencesOf(result, object)
-		completed := v.fetchUnwatched(ctx, objects, state.Served, refs, lookedUp)
-		if completed != nil {
-			objects = completed
+		withFetched := v.fetchUnwatched(ctx, objects, state.Served, refs, lookedUp)
+		if withFetched != nil {
+			objects = withFetched
 			continue
 		}
 		refused := v.testSettings(ctx, result.Model, &verdict)
@@ -181,9 +181,9 @@ func (v *Validator) trialBuild(
 	return result, verdict
 }
 
-// withoutHistory returns a copy of the object with a fresh UID, so that the Builder treats it as new. The Builder then rebuilds the
+// copyWithFreshUID returns a copy of the object with a fresh UID, so that the Builder treats it as new. The Builder then rebuilds the
 // object's hosts, and cannot hide a mistake by falling back to the last good version.
-func (v *Validator) withoutHistory(object snapshot.Object) snapshot.Object {
+func (v *Validator) copyWithFreshUID(object snapshot.Object) snapshot.Object {
 	if object == nil {
 		return nil
 	}
@@ -237,7 +237,7 @@ type references struct{ peerSecrets, certificates, configMaps []snapshot.Key }
 // referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
 // are created at once, the missing certificates of the others would use up maxLookups.
 func referencesOf(result *compose.Result, object snapshot.Object) references {
-	refs := references{peerSecrets: result.PeerSecrets, configMaps: result.ConfigMaps}
+	refs := references{peerSecrets: result.BackendSecrets, configMaps: result.ConfigMaps}
 	if in, isIngress := object.(*snapshot.Ingress); isIngress {
 		for _, section := range in.Spec.TLS {
 			key := snapshot.Key{Namespace: in.Namespace, Name: section.SecretName}
@@ -254,7 +254,7 @@ func referencesOf(result *compose.Result, object snapshot.Object) references {
 // It returns nil if it found nothing new. lookedUp records the lookups so far, so that none is repeated.
 func (v *Validator) fetchUnwatched(
 	ctx context.Context, objects *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool,
-) (completed *snapshot.Snapshot) {
+) (withFetched *snapshot.Snapshot) {
 	if v.config.Lookup == nil {
 		return nil
 	}
@@ -276,12 +276,12 @@ func (v *Validator) fetchUnwatched(
 			if object := v.config.Lookup(ctx, kindName, key); object != nil {
 				objects = new(*objects)
 				kind.Patch(objects, map[snapshot.Key]snapshot.Object{key: object})
-				completed = objects
+				withFetched = objects
 			}
 		}
 	}
-	fetch("Secret", refs.peerSecrets, served.PeerSecrets)
+	fetch("Secret", refs.peerSecrets, served.BackendSecrets)
 	fetch("ConfigMap", refs.configMaps, served.ConfigMaps)
 	fetch("Secret", refs.certificates, served.CertificateSecrets)
-	return completed
+	return withFetched
 }

@@ -39,8 +39,8 @@ func (p *fakeProxy) CheckRegexes(_ context.Context, patterns []string) (map[stri
 	return verdicts, nil
 }
 
-// Refused returns nginx's error message for each TLS server that it would reject, by the server's ID.
-func (p *fakeProxy) Refused(_ context.Context, m *model.Model) (map[string]string, error) {
+// TestSettings returns nginx's error message for each TLS server that it would reject, by the server's ID.
+func (p *fakeProxy) TestSettings(_ context.Context, m *model.Model) (map[string]string, error) {
 	p.configTests++
 	refused := map[string]string{}
 	for _, s := range m.HostTLS.Servers {
@@ -105,14 +105,14 @@ func route(host, rule string) string {
 // review submits a manifest for admission without storing it. It is an update if the named object exists, and otherwise a creation.
 func (f *fixture) review(name, manifest string) admission.Verdict {
 	f.t.Helper()
-	kindName, rest, _ := strings.Cut(name, " ")
-	namespace, objectName, _ := strings.Cut(rest, "/")
+	kindName, namespacedName, _ := strings.Cut(name, " ")
+	namespace, objectName, _ := strings.Cut(namespacedName, "/")
 	kind, _ := snapshot.KindNamed(kindName)
-	api := kind.New()
-	if err := yaml.UnmarshalStrict([]byte(manifest), api); err != nil {
+	apiObject := kind.New()
+	if err := yaml.UnmarshalStrict([]byte(manifest), apiObject); err != nil {
 		f.t.Fatal(err)
 	}
-	o, err := kind.Trim(api) // Convert the API object to headgate's smaller form.
+	o, err := kind.Trim(apiObject) // Convert the API object to headgate's smaller form.
 	if err != nil {
 		f.t.Fatal(err)
 	}

@@ -70,7 +70,7 @@ func isMissingDependency(p problem.Problem) bool {
 func relevantProblems(build, other *compose.Result, subject problem.Object) []problem.Problem {
 	var found []problem.Problem
 	// Both lists are sorted, so each search continues where the previous search ended.
-	rest := other.Problems
+	otherProblems := other.Problems
 	for i := range build.Problems {
 		p := &build.Problems[i]
 		if p.Object.Namespace != subject.Namespace {
@@ -78,13 +78,13 @@ func relevantProblems(build, other *compose.Result, subject problem.Object) []pr
 		}
 		// The next problem is usually the same in both lists, so try that before a binary search.
 		index := 0
-		inBoth := len(rest) > 0 && rest[0] == *p
+		inBoth := len(otherProblems) > 0 && otherProblems[0] == *p
 		if !inBoth {
-			index, inBoth = slices.BinarySearchFunc(rest, *p, problem.Compare)
+			index, inBoth = slices.BinarySearchFunc(otherProblems, *p, problem.Compare)
 		}
-		rest = rest[index:]
+		otherProblems = otherProblems[index:]
 		if inBoth {
-			rest = rest[1:]
+			otherProblems = otherProblems[1:]
 		}
 		if !inBoth || isAbout(*p, subject) {
 			found = append(found, *p)
@@ -137,12 +137,12 @@ func diffProblems(before, after []problem.Problem, subject problem.Object) []pro
 	}
 	var found []problem.Problem
 	for i, p := range after {
-		isOwn := isAbout(p, subject)
+		isAboutSubject := isAbout(p, subject)
 		isNew := !existedBefore[i]
 		switch {
-		case isOwn && isNew:
+		case isAboutSubject && isNew:
 			found = append(found, p)
-		case isOwn || isNew:
+		case isAboutSubject || isNew:
 			p.Warning = true
 			found = append(found, p)
 		}

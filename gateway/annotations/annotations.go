@@ -93,8 +93,8 @@ type Of[S any] struct {
 	Skipped func(*S) string
 }
 
-// OfRouting lists the annotations of an Ingress that belong to no filter. gateway/filter/all adds the others.
-func OfRouting() []Annotation {
+// RoutingAnnotations lists the annotations of an Ingress that belong to no filter. gateway/filter/all adds the others.
+func RoutingAnnotations() []Annotation {
 	list := []Annotation{
 		allowlist(),
 		backendProtocol(),
@@ -116,13 +116,13 @@ func OfRouting() []Annotation {
 		useRegex(),
 		whitelist(),
 	}
-	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), nextUpstreamFamily(), hashFamily(),
+	return slices.Concat(list, aliasFamily(), obsoleteFamily(), redirectFamily(), cipherFamily(), retryLimitAnnotations(), hashFamily(),
 		sessionCookieFamily(), timeoutFamily(),
 		proxySSLFamily(), bufferFamily(), affinityFamily())
 }
 
-// OfService lists every annotation of a Service, sorted by name.
-func OfService() []Annotation {
+// ServiceAnnotations lists every annotation of a Service, sorted by name.
+func ServiceAnnotations() []Annotation {
 	all := []Annotation{
 		healthCheck(),
 		serviceLoadBalance(),
@@ -210,8 +210,8 @@ type Reader struct {
 func NewReader(prefix string, list []Annotation) *Reader {
 	r := newReader(cmp.Or(prefix, DefaultPrefix), list)
 	r.unknownConsequence = "the Ingress is served without it"
-	r.headgateReader = newTypedReader(r.unknownConsequence)
-	for _, annotation := range OfService() {
+	r.headgateReader = newHeadgateReader(r.unknownConsequence)
+	for _, annotation := range ServiceAnnotations() {
 		r.misplaced[ServicePrefix+"/"+annotation.Name] = struct{}{}
 	}
 	return r
@@ -219,7 +219,7 @@ func NewReader(prefix string, list []Annotation) *Reader {
 
 // NewServiceReader makes a Reader of the annotations of a Service. It is safe for concurrent use.
 func NewServiceReader() *Reader {
-	r := newReader(ServicePrefix, OfService())
+	r := newReader(ServicePrefix, ServiceAnnotations())
 	r.unknownConsequence = "the Service is served without it"
 	return r
 }

@@ -17,7 +17,7 @@ import (
 // The package "all" (gateway/filter/all) lists every Ingress annotation, including the annotations of filters such as CORS.
 func TestEveryAnnotationIsDocumentedAndParsesItsExample(t *testing.T) {
 	checkDeclarations(t, "Ingress", all.Annotations())
-	checkDeclarations(t, "OfService", annotations.OfService())
+	checkDeclarations(t, "OfService", annotations.ServiceAnnotations())
 }
 
 func checkDeclarations(t *testing.T, listName string, declared []annotations.Annotation) {

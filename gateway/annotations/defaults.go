@@ -32,9 +32,9 @@ func (r *Reader) Parse(texts map[string]string) (*Values, map[string]error) {
 
 // preset holds the defaults from which a Reader starts for each object. The IP lists may be long, so all objects share them.
 type preset struct {
-	values  map[string]string
-	ranges  *SourceRanges      // the default allow-list and deny-list
-	clients *model.IPAllowList // the client IPs that these lists allow
+	values    map[string]string
+	ranges    *SourceRanges      // the default allow-list and deny-list
+	allowList *model.IPAllowList // the client IPs that these lists allow
 }
 
 // WithDefaults returns a copy of the Reader that starts from d, and lets each object's annotations override it.
@@ -48,7 +48,7 @@ func (r *Reader) WithDefaults(d Defaults) *Reader {
 			// field of the weaker spelling, so that an Ingress can override it with either.
 			ranges.Whitelist = d.Allow
 		}
-		next.preset.ranges, next.preset.clients = ranges, ranges.Clients()
+		next.preset.ranges, next.preset.allowList = ranges, ranges.AllowedIPs()
 	}
 	return &next
 }
@@ -67,10 +67,10 @@ func (r *Reader) defaults() Values {
 	return values
 }
 
-// Clients returns the client IPs that the values allow. For the default lists, it returns a precomputed result.
-func (r *Reader) Clients(v *Values) *model.IPAllowList {
+// AllowListFor returns the client IPs that the values allow. For the default lists, it returns a precomputed result.
+func (r *Reader) AllowListFor(v *Values) *model.IPAllowList {
 	if v.SourceRanges == r.preset.ranges {
-		return r.preset.clients
+		return r.preset.allowList
 	}
-	return v.SourceRanges.Clients()
+	return v.SourceRanges.AllowedIPs()
 }

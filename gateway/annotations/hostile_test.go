@@ -117,13 +117,13 @@ func grammars() map[string]string {
 // TestHostileValues passes injection attempts to every parser, and checks that it accepts only values that match its grammar.
 // Ranges are tested in values_test.go, and the annotations of filters are tested in each filter's package.
 func TestHostileValues(t *testing.T) {
-	known := grammars()
-	// OfRouting lists the Ingress annotations that belong to no filter, and OfService lists the Service annotations.
+	grammarsByName := grammars()
+	// RoutingAnnotations lists the Ingress annotations that belong to no filter, and OfService lists the Service annotations.
 	for prefix, list := range map[string][]annotations.Annotation{
-		"": annotations.OfRouting(), annotations.ServicePrefix + "/": annotations.OfService(),
+		"": annotations.RoutingAnnotations(), annotations.ServicePrefix + "/": annotations.ServiceAnnotations(),
 	} {
 		for _, a := range list {
-			filtertest.Hostile(t, prefix+a.Name, a.Example, known[prefix+a.Name], a.Parse)
+			filtertest.Hostile(t, prefix+a.Name, a.Example, grammarsByName[prefix+a.Name], a.Parse)
 		}
 	}
 }

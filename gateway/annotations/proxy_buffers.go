@@ -65,10 +65,10 @@ func bufferFamily() []Annotation {
 			v.proxying().BufferSize = uint16(divideRoundingUp(n, kib))
 		}),
 		CheckConflict: func(v *Values) error {
-			size, number := buffersOf(v.Proxying)
-			if totalBytes := int64(size) * kib * int64(number); totalBytes > maxConnectionBufferBytes {
+			sizeKiB, number := buffersOf(v.Proxying)
+			if totalBytes := int64(sizeKiB) * kib * int64(number); totalBytes > maxConnectionBufferBytes {
 				return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
-					number, size, maxConnectionBufferBytes/mib)
+					number, sizeKiB, maxConnectionBufferBytes/mib)
 			}
 			return nil
 		},
@@ -102,11 +102,11 @@ func bufferFamily() []Annotation {
 			if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
 				return nil // the default is used
 			}
-			size, number := buffersOf(v.Proxying)
+			sizeKiB, number := buffersOf(v.Proxying)
 			busy := int(v.Proxying.BusyBuffers)
-			maxBusy := int(size) * (int(number) - 1)
+			maxBusy := int(sizeKiB) * (int(number) - 1)
 			if busy > maxBusy {
-				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, size, size, maxBusy)
+				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, sizeKiB, sizeKiB, maxBusy)
 			}
 			return nil
 		},
@@ -163,14 +163,14 @@ func bufferFamily() []Annotation {
 }
 
 // buffersOf returns the size in KiB and the number of the response buffers, with defaults for values that are not set.
-func buffersOf(p *claim.Proxying) (size, number uint16) {
+func buffersOf(p *claim.Proxying) (sizeKiB, number uint16) {
 	if p != nil {
-		size = p.BufferSize
+		sizeKiB = p.BufferSize
 		number = p.Buffers
 	}
 	if number == 0 {
 		number = defaultBuffers
 	}
 	// BufferKiB gives the size that nginx really uses, such as the default for 0.
-	return model.Profile{BufferSize: size}.BufferKiB(), number
+	return model.Profile{BufferSize: sizeKiB}.BufferKiB(), number
 }

@@ -91,7 +91,7 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 	retryNonIdempotent := false
 	words := strings.Fields(value)
 	for _, word := range words {
-		bit := conditionOf(word)
+		bit := retryFlagOf(word)
 		switch {
 		case word == nonIdempotent:
 			retryNonIdempotent = true
@@ -114,8 +114,8 @@ func ParseNextUpstream(value string) (model.RetryOn, bool, error) {
 	return retryOn, retryNonIdempotent, nil
 }
 
-// conditionOf returns the retry flag of a keyword such as "timeout", or 0 if the keyword is unknown.
-func conditionOf(word string) model.RetryOn {
+// retryFlagOf returns the retry flag of a keyword such as "timeout", or 0 if the keyword is unknown.
+func retryFlagOf(word string) model.RetryOn {
 	for _, c := range retryConditions() {
 		if c.word == word {
 			return c.flag
@@ -124,8 +124,8 @@ func conditionOf(word string) model.RetryOn {
 	return 0
 }
 
-// nextUpstreamFamily declares the Ingress annotations that limit the number and duration of retries.
-func nextUpstreamFamily() []Annotation {
+// retryLimitAnnotations declares the Ingress annotations that limit the number and duration of retries.
+func retryLimitAnnotations() []Annotation {
 	return []Annotation{{
 		Name:             "proxy-next-upstream-tries",
 		Doc:              "Maximum number of endpoints that a request is sent to, including the first; 0 means all.",

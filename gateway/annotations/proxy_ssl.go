@@ -13,7 +13,7 @@ import (
 // MaxVerifyDepth is the maximum number of intermediate CAs in a certificate chain.
 const MaxVerifyDepth = 100
 
-const maxSecretNameBytes = 253
+const maxObjectNameBytes = 253
 
 // requiresProxySSLSecret returns the reason why a proxy-ssl-… annotation has no effect, or "" if the annotation does take effect.
 // As in ingress-nginx, all of these annotations require proxy-ssl-secret.
@@ -157,7 +157,7 @@ func proxySSLFamily() []Annotation {
 
 // IsObjectName reports whether s may name an object (RFC 1123 subdomain).
 func IsObjectName(s string) bool {
-	if s == "" || len(s) > maxSecretNameBytes {
+	if s == "" || len(s) > maxObjectNameBytes {
 		return false
 	}
 	for i := range len(s) {

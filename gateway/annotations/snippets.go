@@ -13,7 +13,7 @@ func (r *Reader) Set(name, value string, into *Values) error { return r.known[na
 // common uses of raw nginx snippets, and gateway/snippet parses them instead of this package.
 func (r *Reader) isTyped(fullName string) bool {
 	name, hasPrefix := strings.CutPrefix(fullName, snippet.TypedPrefix)
-	// headgateReader is the result of newTypedReader. Only the Reader for Ingresses has one.
+	// headgateReader is the result of newHeadgateReader. Only the Reader for Ingresses has one.
 	if !hasPrefix || r.headgateReader == nil {
 		return false
 	}
@@ -21,9 +21,9 @@ func (r *Reader) isTyped(fullName string) bool {
 	return declaration.Name != ""
 }
 
-// newTypedReader returns a Reader that knows only the names of the typed annotations, so that misspellings can be reported.
+// newHeadgateReader returns a Reader that knows only the names of the typed annotations, so that misspellings can be reported.
 // unknownConsequence is the end of the message about an unknown annotation.
-func newTypedReader(unknownConsequence string) *Reader {
+func newHeadgateReader(unknownConsequence string) *Reader {
 	r := newReader(ServicePrefix, nil) // The prefix is headgate.io, as on Services. The loop adds the annotations.
 	r.unknownConsequence = unknownConsequence
 	for _, a := range snippet.Typed() {

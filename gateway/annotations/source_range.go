@@ -22,9 +22,9 @@ type SourceRanges struct {
 	Allow, Whitelist, Deny []netip.Prefix
 }
 
-// Clients combines the lists as ingress-nginx does: Deny takes precedence over Allow, and Whitelist is only used if Allow
+// AllowedIPs combines the lists as ingress-nginx does: Deny takes precedence over Allow, and Whitelist is only used if Allow
 // is not set. A nil result allows every client.
-func (s *SourceRanges) Clients() *model.IPAllowList {
+func (s *SourceRanges) AllowedIPs() *model.IPAllowList {
 	if s == nil {
 		return nil
 	}
@@ -35,8 +35,8 @@ func (s *SourceRanges) Clients() *model.IPAllowList {
 	return model.NewIPAllowList(allow, s.Deny)
 }
 
-// sourceRange declares one of the three annotations. list selects the field that receives its value.
-func sourceRange(name, doc string, list func(*SourceRanges) *[]netip.Prefix) Annotation {
+// sourceRange declares one of the three annotations. selectField selects the field that receives its value.
+func sourceRange(name, doc string, selectField func(*SourceRanges) *[]netip.Prefix) Annotation {
 	return Annotation{
 		Name: name,
 		Doc: doc + " The address is that of the connection, or the one that a trusted proxy names (trustedProxies, useForwardedHeaders). " +
@@ -50,7 +50,7 @@ func sourceRange(name, doc string, list func(*SourceRanges) *[]netip.Prefix) Ann
 		Parse: func(value string, into *Values) error {
 			networks, err := ParseNetworks(value)
 			if err == nil {
-				field := list(into.sourceRanges())
+				field := selectField(into.sourceRanges())
 				*field = networks
 			}
 			return err

@@ -68,7 +68,7 @@ func hashFamily() []Annotation {
 		Name:             "upstream-hash-by-subset-size",
 		Doc:              "Number of endpoints in a group of upstream-hash-by-subset.",
 		Values:           NumberValues(minSubset, maxSubset),
-		Default:          fmt.Sprint(claim.DefaultSubset),
+		Default:          fmt.Sprint(claim.DefaultSubsetSize),
 		Example:          "3",
 		Risk:             Low,
 		Scope:            Paths,

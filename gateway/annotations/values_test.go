@@ -20,7 +20,7 @@ func TestValidAndInvalidValues(t *testing.T) {
 	for _, a := range all.Annotations() {
 		known[a.Name] = a
 	}
-	for _, a := range annotations.OfService() {
+	for _, a := range annotations.ServiceAnnotations() {
 		known["headgate.io/"+a.Name] = a
 	}
 	for name, test := range map[string]struct {
@@ -427,7 +427,7 @@ func valueParses(list []annotations.Annotation, name, value string) bool {
 
 // FuzzServiceReader checks that a Service annotation causes at most one fault, and that a rejected value leaves the result unchanged.
 func FuzzServiceReader(f *testing.F) {
-	for _, a := range annotations.OfService() {
+	for _, a := range annotations.ServiceAnnotations() {
 		f.Add(a.Name, a.Example)
 	}
 	f.Fuzz(func(t *testing.T, name, value string) {
@@ -435,7 +435,7 @@ func FuzzServiceReader(f *testing.F) {
 		if len(faults) > 1 {
 			t.Errorf("%q: %d faults for one annotation", name, len(faults))
 		}
-		if len(faults) == 1 && !valueParses(annotations.OfService(), name, value) {
+		if len(faults) == 1 && !valueParses(annotations.ServiceAnnotations(), name, value) {
 			if diff := cmp.Diff(annotations.Values{}, values); diff != "" {
 				t.Errorf("a refused annotation changed the values:\n%s", diff)
 			}

@@ -41,7 +41,7 @@ func (p Plan) Empty() bool { return len(p.Peers)+len(p.Advertisements) == 0 }
 func (p Plan) Equal(o Plan) bool { return reflect.DeepEqual(p, o) }
 
 // Mode returns how the hosts share an address: ARP, Owner or All. Owner wins if advertisements disagree.
-// For an ARPOwner address it returns ARP, because its election and failover work exactly as with ARP. Use AddsToARP to tell them apart.
+// For an ARPOwner address it returns ARP, because its election and failover work exactly as with ARP. Use UsesARPAndBGP to tell them apart.
 func (p Plan) Mode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
@@ -57,8 +57,8 @@ func (p Plan) Mode(a netip.Addr) Mode {
 	return mode
 }
 
-// AddsToARP reports whether an address is announced both by ARP and by BGP.
-func (p Plan) AddsToARP(a netip.Addr) bool {
+// UsesARPAndBGP reports whether an address is announced both by ARP and by BGP.
+func (p Plan) UsesARPAndBGP(a netip.Addr) bool {
 	selected := slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.From == ARPOwner && ad.Ranges.Contain(a) })
 	return selected && p.Mode(a) == ARP
 }
@@ -84,10 +84,10 @@ func (p Plan) hasPeerLike(candidate Peer) bool {
 
 // WithGracefulRestart returns a plan that asks all routers to keep this host's routes after its BGP process exits.
 // The time must be between 1 and 4095 s. Use it only for a single host: with several, routers would keep sending traffic to a dead one.
-func (p Plan) WithGracefulRestart(keep time.Duration) Plan {
+func (p Plan) WithGracefulRestart(restartTime time.Duration) Plan {
 	p.Peers = slices.Clone(p.Peers)
 	for i := range p.Peers {
-		p.Peers[i].GracefulRestart = keep
+		p.Peers[i].GracefulRestart = restartTime
 	}
 	return p
 }
@@ -110,8 +110,8 @@ const (
 	DefaultBFDMultiplier = 3
 )
 
-// MaxPassword is the length in bytes of the longest TCP authentication key that Linux accepts.
-const MaxPassword = 80
+// MaxPasswordBytes is the length in bytes of the longest TCP authentication key that Linux accepts.
+const MaxPasswordBytes = 80
 
 // Peer holds the settings of the BGP session with one router.
 type Peer struct {

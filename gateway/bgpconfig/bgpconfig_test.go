@@ -90,10 +90,10 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 	arpAndBGP := netip.MustParseAddr("192.0.2.1")
 	lastInRange := netip.MustParseAddr("192.0.2.9")
 	plan := Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.1-192.0.2.9"), From: ARPOwner, Length4: 28}}}
-	if plan.Mode(arpAndBGP) != ARP || !plan.AddsToARP(arpAndBGP) {
-		t.Errorf("mode %q, adds to ARP: %t; want both ARP and BGP", plan.Mode(arpAndBGP), plan.AddsToARP(arpAndBGP))
+	if plan.Mode(arpAndBGP) != ARP || !plan.UsesARPAndBGP(arpAndBGP) {
+		t.Errorf("mode %q, adds to ARP: %t; want both ARP and BGP", plan.Mode(arpAndBGP), plan.UsesARPAndBGP(arpAndBGP))
 	}
-	if plan.AddsToARP(lastInRange.Next()) {
+	if plan.UsesARPAndBGP(lastInRange.Next()) {
 		t.Error("an address outside the range is announced by BGP")
 	}
 	if plan.ReplacesARP() {
@@ -107,7 +107,7 @@ func TestARPOwnerAddsBGPToARP(t *testing.T) {
 
 	// An advertisement with the mode All overrides ARPOwner, so the address then uses only BGP.
 	plan = Plan{Advertisements: []Advertisement{{Ranges: parseRanges("192.0.2.9-192.0.2.9"), From: All}}}.Merge(plan)
-	if plan.Mode(lastInRange) != All || plan.AddsToARP(lastInRange) || !plan.ReplacesARP() {
+	if plan.Mode(lastInRange) != All || plan.UsesARPAndBGP(lastInRange) || !plan.ReplacesARP() {
 		t.Errorf("an address that all hosts announce has the mode %q", plan.Mode(lastInRange))
 	}
 }

@@ -7,10 +7,10 @@ type Canary struct {
 	// IgnoreSessions turns sticky sessions off for the canary. By default, the canary inherits the main path's sticky cookie, and a
 	// client that was sent to the canary stays there.
 	IgnoreSessions bool
-	// Guarded is set if the canary configures access control. Only the access control of the main path takes effect.
-	Guarded bool
-	// Restricted is set if an nginx snippet of the canary restricts access. The canary then gets no requests from a public main path.
-	Restricted bool
+	// HasAccessControl is set if the canary configures access control. Only the access control of the main path takes effect.
+	HasAccessControl bool
+	// SnippetRestrictsAccess is set if an nginx snippet of the canary restricts access. The canary then gets no requests from a public main path.
+	SnippetRestrictsAccess bool
 }
 
 // CanaryRule says which requests a canary gets. The daemon sends it to nginx in the settings of the canary filter.

@@ -49,16 +49,16 @@ type Claim struct {
 	Hosts []Host
 	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
 	Root *Path
-	// Rest are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
-	Rest *Filters
+	// UnmatchedFilters are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
+	UnmatchedFilters *Filters
 	// Streams are the TCP and UDP ports that the object wants to have forwarded.
 	Streams []Stream
 	// Addresses requests IP addresses from a pool. It is nil if the object needs no address of its own.
 	Addresses *Addresses
 	// Gateway is nil if the object has no listeners of its own. If it is set, Addresses must be set too.
 	Gateway *Gateway
-	// Clients is the IP allow-list for the paths and streams. nil allows all clients.
-	Clients *model.IPAllowList
+	// IPAllowList is the IP allow-list for the paths and streams. nil allows all clients.
+	IPAllowList *model.IPAllowList
 	// LosesClientIP is set if the requests of the object's Ingress class arrive through a proxy that hides the client IP.
 	// Checks of the client IP then fail closed.
 	LosesClientIP bool
@@ -66,27 +66,27 @@ type Claim struct {
 	StringPrefixes bool
 	// OnlyDenyList is set if Clients comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
-	// BanGuards is a fingerprint of the access rules that only reject some paths, methods or user agents, and so are no substitute
+	// DenyRulesFingerprint is a fingerprint of the access rules that only reject some paths, methods or user agents, and so are no substitute
 	// for a login. Guards includes these rules too.
-	BanGuards string
-	// Guards is a fingerprint of all access control other than Clients, or "" if there is none.
+	DenyRulesFingerprint string
+	// AccessFingerprint is a fingerprint of all access control other than Clients, or "" if there is none.
 	// A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
-	Guards string
+	AccessFingerprint string
 	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
 	// Redirects is set if a redirect keeps clients away from the backends. A last good version without a redirect is not served.
 	Redirects bool
-	// Patterns are the regular expressions in the object's nginx snippets.
-	Patterns []Pattern
-	// Unchecked lists the regular expressions in matches that the proxy has not validated yet.
-	Unchecked []string
+	// SnippetPatterns are the regular expressions in the object's nginx snippets.
+	SnippetPatterns []Pattern
+	// UnvalidatedRegexes lists the regular expressions in matches that the proxy has not validated yet.
+	UnvalidatedRegexes []string
 
-	// Invalid says why this version cannot be served. The last good version is served instead; without one, the paths return 503.
-	Invalid string
-	// Withheld says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
-	Withheld string
-	// IgnoresForeign is set if the object's Services get requests even though another product's policy restricts access to them.
-	IgnoresForeign bool
+	// InvalidReason says why this version cannot be served. The last good version is served instead; without one, the paths return 503.
+	InvalidReason string
+	// FailClosedReason says why the paths return 503 even if there is a last good version: their access control is broken or not supported.
+	FailClosedReason string
+	// IgnoresForeignPolicies is set if the object's Services get requests even though another product's policy restricts access to them.
+	IgnoresForeignPolicies bool
 	// Shadow is set while another controller still owns the object. It is served, but nothing about it is written to the cluster.
 	Shadow bool
 	// Canary is set for a canary Ingress, which serves no path itself, but gets a share of the requests of another Ingress.

@@ -31,18 +31,18 @@ type PortListener struct {
 	// Stored lists the certificates in the ACME store that may be served for Host, the preferred first. They are alternatives to
 	// Certificates.
 	Stored []snapshot.Key
-	// Order is the name whose certificate ACME is to provide, or "".
-	Order model.HostName
+	// ACMEOrderName is the name whose certificate ACME is to provide, or "".
+	ACMEOrderName model.HostName
 	// OrdersForRoutes is set if Host matches many names, such as *.example.com, so
 	// certificates are ordered for the hostnames of the attached routes.
 	OrdersForRoutes bool
-	// OnlyListed restricts those orders to the domains and namespaces in the administrator's ACME settings.
-	OnlyListed bool
-	// OnlyStored is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
+	// OrdersOnlyListedNames restricts those orders to the domains and namespaces in the administrator's ACME settings.
+	OrdersOnlyListedNames bool
+	// NeverOrders is set if the listener orders no certificates, not even for its routes. It still falls back to a stored certificate
 	// if its Secrets have no valid certificate for a name.
-	OnlyStored bool
-	// Clients configures mutual TLS. It is nil if clients are not asked for a certificate.
-	Clients *ClientAuthorities
+	NeverOrders bool
+	// ClientCAs configures mutual TLS. It is nil if clients are not asked for a certificate.
+	ClientCAs *ClientAuthorities
 	// Closed is set if the listener's references cannot be resolved. The listener then opens no port, but still reserves its hostname,
 	// so that a less specific listener does not serve it.
 	Closed bool

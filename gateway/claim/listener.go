@@ -21,7 +21,7 @@ type Listener struct {
 	Passthrough bool
 	ACME        ACMEPreference // whether the Ingress asks for certificates through ACME
 
-	names []tlsName // lets TLSForHost use a binary search; sorted by host, then by index
+	entriesByHost []hostEntry // lets TLSForHost use a binary search; sorted by host, then by index
 }
 
 // TLS is one entry of an Ingress's spec.tls.
@@ -31,8 +31,8 @@ type TLS struct {
 	Secret string           // in the namespace of the Ingress; "" means the default certificate
 }
 
-// tlsName maps a host to the index of an entry of Listener.TLS that names it.
-type tlsName struct {
+// hostEntry maps a host to the index of an entry of Listener.TLS that names it.
+type hostEntry struct {
 	host  model.HostName
 	index int
 }
@@ -40,33 +40,33 @@ type tlsName struct {
 // SetTLS sets the entries and indexes them by host.
 func (l *Listener) SetTLS(entries []TLS) {
 	l.TLS = entries
-	l.names = nil
+	l.entriesByHost = nil
 	for i := range entries {
 		for _, host := range entries[i].Hosts {
-			l.names = append(l.names, tlsName{host, i})
+			l.entriesByHost = append(l.entriesByHost, hostEntry{host, i})
 		}
 	}
-	slices.SortStableFunc(l.names, func(a, b tlsName) int { return cmp.Compare(a.host, b.host) })
+	slices.SortStableFunc(l.entriesByHost, func(a, b hostEntry) int { return cmp.Compare(a.host, b.host) })
 }
 
 // TLSForHost returns the first entry that names the host, or nil.
 func (l *Listener) TLSForHost(host model.HostName) *TLS {
-	at, found := slices.BinarySearchFunc(l.names, host, func(t tlsName, h model.HostName) int { return cmp.Compare(t.host, h) })
+	at, found := slices.BinarySearchFunc(l.entriesByHost, host, func(t hostEntry, h model.HostName) int { return cmp.Compare(t.host, h) })
 	if !found {
 		return nil
 	}
-	return &l.TLS[l.names[at].index]
+	return &l.TLS[l.entriesByHost[at].index]
 }
 
 // ClientCertificates asks the clients of a host for a certificate. See package clientcertificate.
 type ClientCertificates struct {
 	// Secret holds the CA certificates. Its name is empty if the settings are invalid.
-	Secret    Ref
-	Verify    model.ClientVerification
-	Depth     int    // the maximum length of the certificate chain
-	Subject   string // a pattern that the certificate's subject must match
-	ErrorPage string // where rejected clients are redirected
-	Pass      bool   // forward the certificate to the backend
+	Secret           Ref
+	Verify           model.ClientVerification
+	Depth            int    // the maximum length of the certificate chain
+	Subject          string // a pattern that the certificate's subject must match
+	ErrorPage        string // where rejected clients are redirected
+	ForwardToBackend bool   // forward the certificate to the backend
 }
 
 // Required reports whether clients without a certificate are refused.

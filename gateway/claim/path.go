@@ -161,7 +161,7 @@ func (b Backend) Port() string {
 
 // Regexes lists the regular expressions in the path's match. If a rule has several backends, only its first Path reports them.
 func (p *Path) Regexes() []string {
-	if p.Variant.Follows() { // not the first backend of its rule
+	if p.Variant.ContinuesRule() { // not the first backend of its rule
 		return nil
 	}
 	var patterns []string

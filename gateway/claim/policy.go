@@ -19,9 +19,9 @@ type PolicyRef struct {
 	// Replaces lists the access rules of another gateway product that this policy replaces. The routes fail closed if those rules change.
 	// Key is the zero value if the administrator has dropped the rules without a replacement.
 	Replaces Fingerprints
-	// Unfollowed describes an edit to the previous gateway's objects that headgate cannot apply. Such a reference names no policy,
+	// UnappliedEdit describes an edit to the previous gateway's objects that headgate cannot apply. Such a reference names no policy,
 	// and exists only to make the routes fail closed. If the edit deleted an object, By is that object.
-	Unfollowed string
+	UnappliedEdit string
 }
 
 // Attached is the combined result of all policies of a path. Paths with the same policies share one value.
@@ -34,10 +34,10 @@ type Attached struct {
 	Mentions []string
 	// Filters has at most one filter of each kind.
 	Filters []model.Filter
-	// Guards is a fingerprint of the policies that restrict access, or might do so. It is "" if there are none.
-	Guards string
-	// Closed says why the path cannot be served.
-	Closed string
+	// AccessFingerprint is a fingerprint of the policies that restrict access, or might do so. It is "" if there are none.
+	AccessFingerprint string
+	// ClosedReason says why the path cannot be served.
+	ClosedReason string
 }
 
 // AttachedPolicies returns Attached, or the zero value for a path without policies.

@@ -26,7 +26,7 @@ const (
 //
 // The path, its policies and its object each have a string that is a fingerprint of their access checks. It is empty if there are none.
 func (c *Claim) Protects(p *Path) bool {
-	policiesHaveChecks := p.Filters.AttachedPolicies().Guards != ""
+	policiesHaveChecks := p.Filters.AttachedPolicies().AccessFingerprint != ""
 	return len(c.Policies) > 0 || policiesHaveChecks || c.ProtectsItself(p)
 }
 
@@ -34,13 +34,13 @@ func (c *Claim) Protects(p *Path) bool {
 func (c *Claim) ProtectsItself(p *Path) bool {
 	ruleHasChecks := p.AccessFingerprint != ""
 	// Each of these texts says why some access control cannot be enforced: that of the path, or that of the whole object.
-	failsClosed := p.Filters.UnenforceableReason != "" || c.Withheld != ""
-	restrictsClientIPs := c.Clients != nil
+	failsClosed := p.Filters.UnenforceableReason != "" || c.FailClosedReason != ""
+	restrictsClientIPs := c.IPAllowList != nil
 	if ruleHasChecks || failsClosed || restrictsClientIPs {
 		return true
 	}
 	if !p.SkipsLogin() {
-		return c.Guards != ""
+		return c.AccessFingerprint != ""
 	}
 	// The path is exempt from the login, so only client certificates or another check can still protect it.
 	applies := func(check model.Filter) bool { return !p.isExemptFrom(check) }
@@ -79,9 +79,9 @@ type MatchKey struct {
 	exact, regex, grpc bool
 }
 
-// KeyOf identifies a match across versions of the object. On an Ingress, a path without regex metacharacters keeps its key
+// MatchKeyOf identifies a match across versions of the object. On an Ingress, a path without regex metacharacters keeps its key
 // even if an annotation turns it into a regex.
-func (c *Claim) KeyOf(p *Path) MatchKey {
+func (c *Claim) MatchKeyOf(p *Path) MatchKey {
 	key := MatchKey{value: p.Value, when: p.When.String(), exact: p.Exact, grpc: p.GRPC}
 	if p.Regex {
 		isGatewayAPIRoute := c.Derived
@@ -97,7 +97,7 @@ func (c *Claim) KeyOf(p *Path) MatchKey {
 func (c *Claim) ByMatch(paths []Path) map[MatchKey]*Path {
 	index := make(map[MatchKey]*Path, len(paths))
 	for i := range slices.Backward(paths) { // backwards, so that the first path overwrites later ones
-		index[c.KeyOf(&paths[i])] = &paths[i]
+		index[c.MatchKeyOf(&paths[i])] = &paths[i]
 	}
 	return index
 }

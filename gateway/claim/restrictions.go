@@ -4,12 +4,12 @@ import "headgate/gateway/model"
 
 // Restrictions are the access control that the administrator has configured for every route. A nil field means none.
 type Restrictions struct {
-	Clients *model.IPAllowList // the allowed client IPs
-	Checks  []model.Filter     // the filters that restrict access, such as authentication
-	// Guards is a fingerprint of the checks, or "" if there are none.
-	Guards string
-	// Withheld says why the restrictions cannot be enforced. Routes then fail closed with 503.
-	Withheld string
+	IPAllowList *model.IPAllowList // the allowed client IPs
+	Checks      []model.Filter     // the filters that restrict access, such as authentication
+	// ChecksFingerprint is a fingerprint of the checks, or "" if there are none.
+	ChecksFingerprint string
+	// FailClosedReason says why the restrictions cannot be enforced. Routes then fail closed with 503.
+	FailClosedReason string
 }
 
 // Restricter is implemented by a Source (the translator for one kind of object) whose global access control must also apply to

@@ -100,17 +100,17 @@ type PeerTLS struct {
 	NameOfHost bool
 }
 
-// Subset returns the group size for subset hashing, in which a request's hash selects a group of endpoints instead of one endpoint.
+// SubsetSize returns the group size for subset hashing, in which a request's hash selects a group of endpoints instead of one endpoint.
 // It returns 0 if subset hashing is off.
-func (b *Balancing) Subset() int {
+func (b *Balancing) SubsetSize() int {
 	switch {
 	case !b.HashSubset || len(b.Hash) == 0:
 		return 0
 	case b.HashSubsetSize > 0:
 		return b.HashSubsetSize
 	}
-	return DefaultSubset
+	return DefaultSubsetSize
 }
 
-// DefaultSubset is the size of a group where HashSubsetSize is not set.
-const DefaultSubset = 3
+// DefaultSubsetSize is the size of a group where HashSubsetSize is not set.
+const DefaultSubsetSize = 3

@@ -53,9 +53,9 @@ func routeAndUpstream(t *testing.T, m *model.Model, name string) (*model.Route, 
 		if route.Source.Name != name || len(route.Backends) == 0 {
 			continue
 		}
-		for gotUpstream := range m.Upstreams.All() {
-			if gotUpstream.ID == route.Backends[0].Upstream {
-				return route, gotUpstream
+		for candidate := range m.Upstreams.All() {
+			if candidate.ID == route.Backends[0].Upstream {
+				return route, candidate
 			}
 		}
 	}
@@ -148,7 +148,7 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		"usual": nil, "one": {"affinity": "cookie"}, "two": {"affinity": "cookie", "proxy-read-timeout": "9"},
 		"three": {"affinity": "cookie", "session-cookie-name": "x"},
 	}
-	names := func(service map[string]string, d Defaults) []model.UpstreamID {
+	buildUpstreamIDs := func(service map[string]string, d Defaults) []model.UpstreamID {
 		m := New(Options{Sources: ourIngresses(), Defaults: d}).Build(snapshotWithOneService(service, ingresses), testNow).Model
 		var ids []model.UpstreamID
 		for _, name := range []string{"usual", "one", "two", "three"} {
@@ -157,7 +157,7 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		}
 		return ids
 	}
-	first := names(nil, Defaults{})
+	first := buildUpstreamIDs(nil, Defaults{})
 	usual, one, two, three := first[0], first[1], first[2], first[3]
 	if usual != "n/s/80" {
 		t.Errorf("the upstream without annotations is named %q, want n/s/80", usual)
@@ -169,7 +169,7 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		t.Errorf("different balancing settings share an upstream: %q", first)
 	}
 	for _, other := range [][]model.UpstreamID{
-		names(map[string]string{"headgate.io/load-balance": "p2c"}, Defaults{}), names(nil, Defaults{Algorithm: model.Random}),
+		buildUpstreamIDs(map[string]string{"headgate.io/load-balance": "p2c"}, Defaults{}), buildUpstreamIDs(nil, Defaults{Algorithm: model.Random}),
 	} {
 		if !slices.Equal(first, other) {
 			t.Errorf("names %q, and %q after a change of the Service or the defaults", first, other)

@@ -267,8 +267,8 @@ spec: {rules: [{host: a.example, http: {paths: [{path: "/[a-z]+", pathType: Impl
 		t.Error("another Service of the name inherits the annotations of its predecessor")
 	}
 	r := buildWithRegexes(restarted, &snapshot.Snapshot{})
-	if len(restarted.LastGood().PeerSecrets) != 0 || len(r.PeerSecrets) != 0 {
-		t.Errorf("a Secret that nobody names is kept: %v", r.PeerSecrets)
+	if len(restarted.LastGood().PeerSecrets) != 0 || len(r.BackendSecrets) != 0 {
+		t.Errorf("a Secret that nobody names is kept: %v", r.BackendSecrets)
 	}
 }
 

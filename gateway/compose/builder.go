@@ -85,7 +85,7 @@ func New(o Options) *Builder {
 	return b
 }
 
-// Build translates a snapshot. The time only decides which certificates are valid; see Result.CertificatesChange.
+// Build translates a snapshot. The time only decides which certificates are valid; see Result.NextCertificateChange.
 func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// Before the first build, preallocate the large maps.
 	if first := b.state.Presize(s); first {
@@ -117,7 +117,7 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// Resolve the conflicts: decide which namespace owns each hostname, and so may order an ACME certificate for it. Then reject the
 	// requests that would bypass an access check because one route hides another.
 	b.conflicts.AssignHostNames(changedHosts)
-	b.conflicts.ListOrders(changedHosts)
+	b.conflicts.UpdateCertificateOrders(changedHosts)
 	b.conflicts.CloseGaps(changedHosts)
 
 	// Add the upstreams and certificates that the hosts, listeners and streams use.

@@ -20,7 +20,7 @@ func TestRefuseAddresses(t *testing.T) {
 	}
 	hostAddress, apiServer := netip.MustParseAddr("10.0.0.1"), netip.MustParseAddr("10.0.1.2")
 	// The arguments are the addresses of this host, of the API servers, and of the other edge hosts. Each upstream loses one endpoint.
-	b.RefuseAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
+	b.ForbidBackendAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
 	second := b.Build(s, composetest.Now())
 	for i, upstream := range second.Model.Upstreams.Slice() {
 		if len(upstream.Peers) != 4 {
@@ -30,12 +30,12 @@ func TestRefuseAddresses(t *testing.T) {
 			t.Errorf("got the problem %v, want AddressRefused", p)
 		}
 	}
-	b.RefuseAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
+	b.ForbidBackendAddresses([]netip.Addr{hostAddress}, []netip.Addr{apiServer}, nil)
 	third := b.Build(s, composetest.Now())
 	if third.Model.Upstreams.Slice()[0] != second.Model.Upstreams.Slice()[0] { // compares pointers
 		t.Error("an upstream was rebuilt although the refused addresses did not change")
 	}
-	b.RefuseAddresses(nil, nil, nil)
+	b.ForbidBackendAddresses(nil, nil, nil)
 	last := b.Build(s, composetest.Now())
 	endpoints := last.Model.Upstreams.Slice()[0].Peers
 	if len(endpoints) != 5 || len(last.Problems) != 0 {

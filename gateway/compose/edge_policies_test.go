@@ -177,8 +177,8 @@ func TestRoutesFailClosedUntilTheirPolicyIsReady(t *testing.T) {
 	expectClosed("PolicyNotReady")
 	w.Put("EdgePolicy p/login", nil)
 	expectClosed("PolicyNotFound")
-	if r := w.Build(); len(r.Model.Shared)+len(r.PeerSecrets)+len(r.Policies) > 0 {
-		t.Errorf("the policy has left %v, %v, %v", r.Model.Shared, r.PeerSecrets, r.Policies)
+	if r := w.Build(); len(r.Model.Shared)+len(r.BackendSecrets)+len(r.Policies) > 0 {
+		t.Errorf("the policy has left %v, %v, %v", r.Model.Shared, r.BackendSecrets, r.Policies)
 	}
 }
 

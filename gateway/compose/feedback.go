@@ -29,17 +29,17 @@ func (b *Builder) RejectProfile(profileName, reason string) {
 // RejectProfileOfChanges is a cheaper RejectProfile that affects only the hosts that are built again anyway. It is for a Builder whose
 // model is not served, such as that of the webhook.
 func (b *Builder) RejectProfileOfChanges(profileName, reason string) {
-	b.routing.RejectProfileOfChanges(profileName, reason)
+	b.routing.RejectProfileWithoutRebuild(profileName, reason)
 }
 
-// RefuseAddresses updates the addresses that must not be used as backends. It replaces Options.OwnAddresses, APIServers and
+// ForbidBackendAddresses updates the addresses that must not be used as backends. It replaces Options.OwnAddresses, APIServers and
 // EdgeAddresses, which can change while the daemon runs.
-func (b *Builder) RefuseAddresses(own, apiServers, edge []netip.Addr) {
+func (b *Builder) ForbidBackendAddresses(own, apiServers, edge []netip.Addr) {
 	b.placement.RefuseAddresses(own, apiServers, edge)
 }
 
 // DenyList returns the addresses that no request is sent to. The pointer changes only when the list does.
-func (b *Builder) DenyList() *reach.DenyList { return b.state.Denied }
+func (b *Builder) DenyList() *reach.DenyList { return b.state.DeniedAddresses }
 
 // RefusePorts replaces the addresses on which this host cannot listen, each with its reason. Listeners that need them serve nothing.
 func (b *Builder) RefusePorts(reasons map[netip.AddrPort]string) { b.placement.RefusePorts(reasons) }
@@ -52,10 +52,10 @@ func (b *Builder) ReportTakenUDP(taken map[netip.AddrPort]TakenPort) {
 	b.placement.ReportTakenUDP(taken)
 }
 
-// UseWays sets the table that says how the pods of each node are reached, for example directly or through a NodePort. It reports
+// SetReachability sets the table that says how the pods of each node are reached, for example directly or through a NodePort. It reports
 // whether the result of the next build may change.
-func (b *Builder) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool {
-	return b.upstreams.UseWays(table, nodeProblems)
+func (b *Builder) SetReachability(table *reach.Table, nodeProblems []reach.Problem) bool {
+	return b.upstreams.SetReachability(table, nodeProblems)
 }
 
 // UseDirectVerdicts sets which ports the hosts can serve with direct server return. The map must not change afterwards.

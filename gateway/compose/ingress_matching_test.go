@@ -27,7 +27,7 @@ import (
 // match wins. A regex wins over the longest matching prefix only if the regex lies under a longer literal prefix.
 func matchRoute(h *model.Host, path string) *model.Route {
 	var longestPrefix *model.Route
-	length := -1
+	longestPrefixLength := -1
 	for _, r := range h.Routes {
 		value := r.Match.Path.Value
 		trimmed := strings.TrimRight(value, "/")
@@ -38,9 +38,9 @@ func matchRoute(h *model.Host, path string) *model.Route {
 			}
 		case model.PathPrefix:
 			matches := path == trimmed || strings.HasPrefix(path, trimmed+"/")
-			if matches && len(trimmed) > length {
+			if matches && len(trimmed) > longestPrefixLength {
 				longestPrefix = r
-				length = len(trimmed)
+				longestPrefixLength = len(trimmed)
 			}
 		case model.PathRegex:
 		}
@@ -50,7 +50,7 @@ func matchRoute(h *model.Host, path string) *model.Route {
 			continue
 		}
 		literalPrefix := r.Match.Path.Under // such as "/api/" for the regex "/api/(.*)"
-		isLonger := len(strings.TrimSuffix(literalPrefix, "/")) > length
+		isLonger := len(strings.TrimSuffix(literalPrefix, "/")) > longestPrefixLength
 		isMoreSpecific := isLonger && strings.HasPrefix(model.Lower(path)+"/", literalPrefix)
 		if longestPrefix != nil && !isMoreSpecific {
 			continue
@@ -345,8 +345,8 @@ func TestClosedIsNeverOpen(t *testing.T) {
 				if slices.ContainsFunc(list, func(in *snapshot.Ingress) bool { return ownsPathInOtherNamespace(in, closed, path) }) {
 					continue
 				}
-				at := slices.IndexFunc(list, func(in *snapshot.Ingress) bool { return in.String() == got })
-				if at < 0 || !hasPrecedence(list[at], closed, path) {
+				servingIndex := slices.IndexFunc(list, func(in *snapshot.Ingress) bool { return in.String() == got })
+				if servingIndex < 0 || !hasPrecedence(list[servingIndex], closed, path) {
 					t.Fatalf("GET %s: %s answers, and %s is closed:\n%s", path, got, closed, describeIngresses(list))
 				}
 			}
@@ -374,7 +374,7 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 		return true
 	}
 	// Of two equal paths the older wins, but an Exact path keeps only the requests that equal it.
-	if urlmatch.WithoutSlash(openPath.Path) == urlmatch.WithoutSlash(closedPath.Path) {
+	if urlmatch.TrimTrailingSlashes(openPath.Path) == urlmatch.TrimTrailingSlashes(closedPath.Path) {
 		missesExactPath := *closedPath.PathType == exactPath && !strings.EqualFold(closedPath.Path, path)
 		if older || missesExactPath {
 			return true
@@ -387,7 +387,7 @@ func hasPrecedence(open, closed *snapshot.Ingress, path string) bool {
 
 // ownsPathInOtherNamespace reports whether an older Ingress of another namespace matches the path. No regex can take the path from it.
 func ownsPathInOtherNamespace(candidate, closed *snapshot.Ingress, path string) bool {
-	prefix := urlmatch.WithoutSlash(candidate.Spec.Rules[0].HTTP.Paths[0].Path)
+	prefix := urlmatch.TrimTrailingSlashes(candidate.Spec.Rules[0].HTTP.Paths[0].Path)
 	isOlder := claim.CompareAge(&claim.Claim{Meta: &candidate.Meta}, &claim.Claim{Meta: &closed.Meta}) < 0
 	matches := prefix == "/" || strings.HasPrefix(strings.ToLower(path)+"/", strings.ToLower(prefix)+"/")
 	return candidate.Namespace != closed.Namespace && isOlder && matches

@@ -123,9 +123,9 @@ func TestBackendMayNameTargetPort(t *testing.T) {
 // An ExternalName may point to another Service of the cluster. headgate runs outside the cluster, so it looks up that Service itself.
 func TestExternalNamePointsToAClusterService(t *testing.T) {
 	w := newCompatWorld(t)
-	alias := func(key, name string) { w.Spec("Service "+key, "type: ExternalName", "externalName: "+name) }
+	putExternalName := func(key, name string) { w.Spec("Service "+key, "type: ExternalName", "externalName: "+name) }
 	w.putIngress("t/a", "h.test", "/", "alias:80", "")
-	alias("t/alias", "Two.u.svc.cluster.local.")
+	putExternalName("t/alias", "Two.u.svc.cluster.local.")
 	w.setDNSResult(snapshot.Resolution{Name: "two.u.svc.cluster.local", Err: "no such name", Unknown: true})
 	w.expectEndpoints("the Service is missing", "UnresolvedExternalName")
 	w.putService("u/two", "clusterIP: None", "10.244.0.2")
@@ -137,15 +137,15 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	w.putIngress("t/a", "h.test", "/", "alias:8080", "")
 	w.expectEndpoints("the port of its pods", "10.244.0.3:8080")
 
-	alias("t/alias", "next.t.svc")
-	alias("t/next", "two.u.svc")
+	putExternalName("t/alias", "next.t.svc")
+	putExternalName("t/next", "two.u.svc")
 	w.expectEndpoints("a chain", "10.244.0.3:8080")
-	alias("t/next", "alias.t.svc")
+	putExternalName("t/next", "alias.t.svc")
 	w.expectEndpoints("a loop", "InvalidExternalName")
 
 	// These names are ambiguous. They mean a Service only if DNS reports that they do not exist.
 	for _, name := range []string{"two.u.svc.k8s.example", "two.u"} {
-		alias("t/alias", name)
+		putExternalName("t/alias", name)
 		w.expectEndpoints("before DNS has answered", "")
 		w.setDNSResult(snapshot.Resolution{Name: name, Err: "time-out"})
 		w.expectEndpoints("DNS is down", "UnresolvedExternalName")
@@ -156,7 +156,7 @@ func TestExternalNamePointsToAClusterService(t *testing.T) {
 	}
 
 	// This annotation suggests that Google's Identity-Aware Proxy protected the Service. headgate cannot enforce that, and fails closed.
-	alias("t/alias", "two.u.svc")
+	putExternalName("t/alias", "two.u.svc")
 	w.Apply("Service u/two", "{metadata: {annotations: {cloud.google.com/backend-config: iap}}, spec: {ports: [{name: web, port: 8080}]}}")
 	w.expectEndpoints("another product protects it", "ClosedForProtection")
 }
@@ -279,18 +279,18 @@ func TestRouteForUnmatchedPaths(t *testing.T) {
 		w.putIngress("u/younger", c.host, "/u", "web:80", "", redirect, "force-ssl-redirect: 'true'")
 		r := w.build()
 		var got []string
-		if rest := w.findHost(r, model.HostName(c.host)).Rest; rest != nil {
-			if len(rest.Inline) > 0 { // the redirect to HTTPS is stored in Inline, apart from the other filters
+		if unmatchedRoute := w.findHost(r, model.HostName(c.host)).Rest; unmatchedRoute != nil {
+			if len(unmatchedRoute.Inline) > 0 { // the redirect to HTTPS is stored in Inline, apart from the other filters
 				got = append(got, "https")
 			}
-			for _, f := range rest.Filters {
+			for _, f := range unmatchedRoute.Filters {
 				got = append(got, f.Kind())
 			}
-			if rest.Backends != nil || rest.Source.Name != "oldest" {
-				t.Errorf("%v: want a route of the oldest Ingress without backends, got %+v", c, rest)
+			if unmatchedRoute.Backends != nil || unmatchedRoute.Source.Name != "oldest" {
+				t.Errorf("%v: want a route of the oldest Ingress without backends, got %+v", c, unmatchedRoute)
 			}
-			if rest.Filters != nil && !slices.Contains(r.Model.Profiles, rest.Profile) {
-				t.Errorf("%v: the model lacks the route's proxy settings %+v", c, rest.Profile)
+			if unmatchedRoute.Filters != nil && !slices.Contains(r.Model.Profiles, unmatchedRoute.Profile) {
+				t.Errorf("%v: the model lacks the route's proxy settings %+v", c, unmatchedRoute.Profile)
 			}
 		}
 		if strings.Join(got, " ") != c.want {
@@ -308,8 +308,8 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	expectFilters := func(step, want string) {
 		t.Helper()
 		var got []string
-		if rest := w.findHost(w.build(), "h.test").Rest; rest != nil {
-			for _, f := range rest.Filters {
+		if unmatchedRoute := w.findHost(w.build(), "h.test").Rest; unmatchedRoute != nil {
+			for _, f := range unmatchedRoute.Filters {
 				got = append(got, f.Kind())
 			}
 		}
@@ -334,7 +334,7 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putService("u/pages", "clusterIP: None", "10.244.0.2")
-	alias := func(name string) {
+	pointAliasAt := func(name string) {
 		w.Spec("Service t/alias", "type: ExternalName", "externalName: "+name, "ports: [{port: 80}]")
 	}
 	putSite := func(backend, pages string) {
@@ -345,16 +345,16 @@ func TestErrorPagesBehindAnExternalName(t *testing.T) {
 		t.Helper()
 		route := w.findHost(w.build(), "h.test").Routes[0]
 		f, _ := model.FilterOf[errorpages.Filter](route.Filters)
-		if f.Upstream == "" || f.Guarded != want {
+		if f.Upstream == "" || f.UpstreamIsProtected != want {
 			t.Errorf("%s: got %+v, want error pages that are guarded: %t", step, f, want)
 		}
 	}
 	putSite("web:80", "alias")
-	alias("pages.u.svc.cluster.local")
+	pointAliasAt("pages.u.svc.cluster.local")
 	expectGuarded("shared pages", false)
 	w.putIngress("u/b", "u.test", "/", "pages:80", "", "whitelist-source-range: 192.0.2.0/24")
 	expectGuarded("another Ingress protects them", true)
-	alias("web.t.svc")
+	pointAliasAt("web.t.svc")
 	expectGuarded("the pages lead to the application", true)
 	putSite("alias:80", "web")
 	expectGuarded("the backend leads to the pages", true)

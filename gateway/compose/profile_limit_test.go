@@ -79,24 +79,24 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 	a := annotatedIngress("n", "a", 2020, size, "64k")
 	b := annotatedIngress("n", "b", 2021, size, "96k")
 	c := annotatedIngress("n", "c", 2022, size, "128k")
-	sameAsA := annotatedIngress("n", "d", 2023, size, "64k")
-	otherNamespace := annotatedIngress("m", "e", 2023, size, "128k")
+	dSameAsA := annotatedIngress("n", "d", 2023, size, "64k")
+	eOtherNamespace := annotatedIngress("m", "e", 2023, size, "128k")
 	// The settings of the next two Ingresses do not count towards the limit.
-	bodySizeOnly := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m")
-	commonSettings := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
-	old := annotatedIngress("n", "z", 2010, size, "256k")
+	fBodySizeOnly := annotatedIngress("n", "f", 2023, "proxy-body-size", "8m")
+	gCommonSettings := annotatedIngress("n", "g", 2023, "proxy-read-timeout", "9", size, "16k")
+	zOldest := annotatedIngress("n", "z", 2010, size, "256k")
 	builder := New(Options{Sources: ourIngresses(), DefaultMaxBodyBytes: 1 << 20})
-	builder.state.NamespaceProfiles = 2
+	builder.state.MaxProfilesPerNamespace = 2
 	for _, step := range []struct {
 		name             string
 		ingresses        []*snapshot.Ingress
 		served, rejected string
 	}{
-		{"at the limit", []*snapshot.Ingress{a, b, sameAsA, otherNamespace, bodySizeOnly, commonSettings}, "a b d e f g", ""},
-		{"one more", []*snapshot.Ingress{a, b, c, sameAsA, otherNamespace, bodySizeOnly, commonSettings}, "a b d e f g", "c"},
-		{"an older one comes", []*snapshot.Ingress{a, b, c, sameAsA, old, otherNamespace}, "a d e z", "b c"},
-		{"it has gone", []*snapshot.Ingress{a, b, c, sameAsA, otherNamespace}, "a b d e", "c"},
-		{"there is room", []*snapshot.Ingress{b, c, otherNamespace}, "b c e", ""},
+		{"at the limit", []*snapshot.Ingress{a, b, dSameAsA, eOtherNamespace, fBodySizeOnly, gCommonSettings}, "a b d e f g", ""},
+		{"one more", []*snapshot.Ingress{a, b, c, dSameAsA, eOtherNamespace, fBodySizeOnly, gCommonSettings}, "a b d e f g", "c"},
+		{"an older one comes", []*snapshot.Ingress{a, b, c, dSameAsA, zOldest, eOtherNamespace}, "a d e z", "b c"},
+		{"it has gone", []*snapshot.Ingress{a, b, c, dSameAsA, eOtherNamespace}, "a b d e", "c"},
+		{"there is room", []*snapshot.Ingress{b, c, eOtherNamespace}, "b c e", ""},
 	} {
 		r := builder.Build(snapshotWithIngresses(step.ingresses...), testNow)
 		if served, rejected := servedAndRejected(r); served != step.served || rejected != step.rejected {
@@ -108,7 +108,7 @@ func TestProfilesOfANamespaceAreLimited(t *testing.T) {
 // If all namespaces together exceed the total limit, the namespace with few profiles keeps all of them.
 func TestTotalProfileLimitIsSharedFairly(t *testing.T) {
 	builder := New(Options{Sources: ourIngresses()})
-	builder.state.TotalProfiles = 4
+	builder.state.MaxTotalProfiles = 4
 	all := []*snapshot.Ingress{annotatedIngress("m", "shop", 2026, "proxy-buffer-size", "64k")}
 	for i := range 5 {
 		all = append(all, annotatedIngress("n", fmt.Sprint("i", i), 2001+i, "proxy-buffer-size", fmt.Sprintf("%dk", 96+i)))
@@ -142,7 +142,7 @@ func TestIdentitiesOfANamespaceAreLimited(t *testing.T) {
 	secret.Key = snapshot.Key{Namespace: "n", Name: "peers"}
 	s.Secrets = []*snapshot.Secret{&secret}
 	builder := New(Options{Sources: ourIngresses()})
-	builder.state.NamespaceProfiles = 3
+	builder.state.MaxProfilesPerNamespace = 3
 	r := builder.Build(s, testNow)
 	served, rejected := servedAndRejected(r)
 	if len(strings.Fields(served)) != 3 || len(strings.Fields(rejected)) != 2 {

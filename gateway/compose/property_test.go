@@ -300,13 +300,13 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 		builder := New(options)
 		// Sometimes use tiny limits, so that the small cluster exceeds them.
 		builder.state.Capacity = core.Capacity{
-			NamespaceProfiles: pick(t, "namespaceProfiles", 1, 2, core.MaxProfiles),
-			PolicyBytes:       builder.state.PolicyBytes,
-			HostBytes:         pick(t, "hostBytes", builder.state.HostBytes, 800, 300),
-			StateBytes:        pick(t, "stateBytes", builder.state.StateBytes, 12_000, 6_000, 3_000),
-			TotalPeers:        pick(t, "totalPeers", builder.state.TotalPeers, 5, 2),
-			SlowRegexes:       pick(t, "slowRegexes", builder.state.SlowRegexes, 0),
-			TotalProfiles:     pick(t, "totalProfiles", builder.state.TotalProfiles, 3, 1),
+			MaxProfilesPerNamespace: pick(t, "namespaceProfiles", 1, 2, core.MaxProfiles),
+			PolicyBytes:             builder.state.PolicyBytes,
+			HostBytes:               pick(t, "hostBytes", builder.state.HostBytes, 800, 300),
+			StateBytes:              pick(t, "stateBytes", builder.state.StateBytes, 12_000, 6_000, 3_000),
+			TotalPeers:              pick(t, "totalPeers", builder.state.TotalPeers, 5, 2),
+			SlowRegexes:             pick(t, "slowRegexes", builder.state.SlowRegexes, 0),
+			MaxTotalProfiles:        pick(t, "totalProfiles", builder.state.MaxTotalProfiles, 3, 1),
 		}
 		for range rapid.IntRange(1, 25).Draw(t, "steps") {
 			for range rapid.IntRange(0, 4).Draw(t, "edits") {
@@ -356,7 +356,7 @@ func requireEqual(t *rapid.T, got, want *Result) {
 			"certificates": slices.Concat(r.Model.Certificates), "problems": slices.Concat(r.Problems),
 			"served": slices.Concat(r.Served[ingress.Kind]), "names": slices.Concat(r.ExternalNames), "regexes": slices.Concat(r.UnknownRegexes),
 			"checks": r.Checks.Slice(), "identities": slices.Concat(r.Model.Identities), "fastcgi": slices.Concat(r.Model.FastCGI),
-			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.PeerSecrets), "profiles": slices.Concat(r.Model.Profiles),
+			"streams": slices.Concat(r.Model.Streams), "peer secrets": slices.Concat(r.BackendSecrets), "profiles": slices.Concat(r.Model.Profiles),
 			"certificate secrets": slices.Concat(r.CertificateSecrets), "orders": slices.Concat(r.Orders),
 		}
 	}

@@ -72,13 +72,13 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		o := composetest.Defaults()
 		o.Reconnect = time.Second
 		b := compose.New(o)
-		before := b.Build(s, composetest.Now())
+		builtWithoutTable := b.Build(s, composetest.Now())
 		table := &reach.Table{Nodes: map[string]*reach.NodeState{"n1": {
 			Pods: []reach.PrefixState{{To: netip.MustParsePrefix("10.244.1.0/24"), Way: reach.WayRoute, State: c.pods}},
 			// Both arrays have one element for IPv4 and one for IPv6.
 			Addresses: [2]netip.Addr{netip.MustParseAddr("10.50.0.11")}, NodePorts: [2]reach.State{reach.Up, reach.Down},
 		}}}
-		b.UseWays(table, nil) // tells the builder how n1 is reached; nil means that no node has a problem
+		b.SetReachability(table, nil) // tells the builder how n1 is reached; nil means that no node has a problem
 		r := b.Build(s, composetest.Now())
 		u := r.Model.Upstreams.Slice()[0]
 		peer := r.Services()[0].Peers[0]
@@ -98,8 +98,8 @@ func TestEndpointAddressDependsOnReachability(t *testing.T) {
 		// A planner computes the table from Result.Backends. If the table changed those backends in turn, the two would loop forever.
 		planned := *r.Backends.Slice()[0]
 		planned.NeedsCompanion = false // This field may depend on the table, because the planner does not read it.
-		needsRebuild := b.UseWays(table, nil)
-		if needsRebuild || !planned.Equal(before.Backends.Slice()[0]) {
+		needsRebuild := b.SetReachability(table, nil)
+		if needsRebuild || !planned.Equal(builtWithoutTable.Backends.Slice()[0]) {
 			t.Errorf("%v: builds and plans would never converge", c)
 		}
 	}

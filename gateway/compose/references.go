@@ -25,7 +25,7 @@ type references struct {
 // The data comes from the Builder's stages (intake, routing, policies, certs and placement), each of which does one step of turning
 // Kubernetes objects into the proxy's configuration.
 func (b *Builder) listReferences() *references {
-	b.intake.ForgetRegexes()
+	b.intake.EvictUnusedRegexVerdicts()
 	b.routing.ForgetUnused()
 	r := &references{
 		peerSecrets:        b.referencedSecrets(),
@@ -43,9 +43,9 @@ func (b *Builder) listReferences() *references {
 
 // referencedSecrets lists the Secrets that routes, policies and BGP peers need, sorted.
 func (b *Builder) referencedSecrets() []snapshot.Key {
-	// PeerSecretUsers has a key for each Secret that is used for TLS to backends or for authentication. MetalLB.Secrets are the Secrets
+	// NamedSecretUsers has a key for each Secret that is used for TLS to backends or for authentication. MetalLB.Secrets are the Secrets
 	// of BGP peers.
-	keys := append(slices.Collect(maps.Keys(b.certs.PeerSecretUsers)), b.placement.MetalLB.Secrets...)
+	keys := append(slices.Collect(maps.Keys(b.certs.NamedSecretUsers)), b.placement.MetalLB.Secrets...)
 	slices.SortFunc(keys, snapshot.Key.Compare)
 	return slices.Compact(keys)
 }

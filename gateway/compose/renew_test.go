@@ -47,16 +47,16 @@ func TestRenew(t *testing.T) {
 
 	options := composetest.Defaults()
 	options.Settings.WorkerConnections = 99
-	next := old.Renew(options).Build(broken, composetest.Now())
-	if next.Model.Settings.WorkerConnections != 99 {
-		t.Errorf("want the new option WorkerConnections in the settings, got %+v", next.Model.Settings)
+	renewed := old.Renew(options).Build(broken, composetest.Now())
+	if renewed.Model.Settings.WorkerConnections != 99 {
+		t.Errorf("want the new option WorkerConnections in the settings, got %+v", renewed.Model.Settings)
 	}
-	dump := string(composetest.Dump(next))
-	if string(composetest.Problems(before)) != string(composetest.Problems(next)) {
-		t.Errorf("want the same problems as before, got\n%s", composetest.Problems(next))
+	dump := string(composetest.Dump(renewed))
+	if string(composetest.Problems(before)) != string(composetest.Problems(renewed)) {
+		t.Errorf("want the same problems as before, got\n%s", composetest.Problems(renewed))
 	}
 	if !strings.Contains(dump, "1m17s") {
-		t.Errorf("the last good version is not served:\n%s\n%s", dump, composetest.Problems(next))
+		t.Errorf("the last good version is not served:\n%s\n%s", dump, composetest.Problems(renewed))
 	}
 	// As a control, a Builder that has never seen the good version must not have that timeout.
 	fresh := compose.New(options).Build(broken, composetest.Now())
@@ -71,8 +71,8 @@ func TestRenew(t *testing.T) {
 	}
 	// Renew must leave the old Builder's cache intact, so the same input must yield the very same Host pointers as before.
 	again := old.Build(broken, composetest.Now())
-	same := func(a, b *model.Host) bool { return a == b }
-	if !slices.EqualFunc(before.Model.Hosts, again.Model.Hosts, same) {
+	isSamePointer := func(a, b *model.Host) bool { return a == b }
+	if !slices.EqualFunc(before.Model.Hosts, again.Model.Hosts, isSamePointer) {
 		t.Error("the old Builder has built a host anew")
 	}
 }

@@ -69,18 +69,18 @@ type Result struct {
 	Ways     *reach.Table
 	// FailingServices holds the results of failed connectivity probes, as passed to WithServiceVerdicts.
 	FailingServices []reach.ServiceVerdict
-	// PeerSecrets lists the Secrets that objects reference for TLS to backends or for authentication, sorted. A source that does not read
+	// BackendSecrets lists the Secrets that objects reference for TLS to backends or for authentication, sorted. A source that does not read
 	// all Secrets must read these.
-	PeerSecrets []snapshot.Key
+	BackendSecrets []snapshot.Key
 	// CertificateSecrets lists the other Secrets that are referenced as certificates and may have type Opaque, sorted. A source must read
 	// these too.
 	CertificateSecrets []snapshot.Key
 	// Orders lists the hostnames that need a certificate from ACME, sorted. The daemon puts the issued certificates in Snapshot.Secrets,
 	// under claim.IssuedKey.
 	Orders []claim.Order
-	// CertificatesChange is when a certificate next becomes valid or expires. A build from then on may choose other certificates, even
+	// NextCertificateChange is when a certificate next becomes valid or expires. A build from then on may choose other certificates, even
 	// for the same snapshot. It is zero if there is no such moment.
-	CertificatesChange time.Time
+	NextCertificateChange time.Time
 	// ConfigMaps lists the ConfigMaps that objects reference, sorted. A source does not need to read any others.
 	ConfigMaps []snapshot.Key
 	// UnknownRegexes lists the patterns that the proxy must validate, sorted. Until Builder.LearnRegexes gets the result, the last good
@@ -138,32 +138,32 @@ func (b *Builder) collectResult(s *snapshot.Snapshot) *Result {
 	// Compute the statuses of objects. They may depend on further Secrets and ConfigMaps, which must then be read too.
 	report, secrets, configMaps := b.intake.Report(claim.Findings{Problems: problems, Placements: gateways.Placements})
 	return &Result{
-		Model:              m,
-		Problems:           problems,
-		Served:             b.state.Inputs.Served.Sorted(),
-		ListedClasses:      b.state.Inputs.ListedClasses.All(),
-		Shadowed:           b.state.Inputs.Shadowed.Sorted(),
-		Report:             report,
-		Policies:           b.policies.Statuses(),
-		Providers:          b.policies.Providers(),
-		Leases:             b.placement.Leases,
-		Pools:              b.placement.MetalLB.Pools,
-		Direct:             direct,
-		RefusedPorts:       gateways.Refused,
-		ForwardedPorts:     gateways.ForwardedTCP,
-		UDPPorts:           gateways.UDP,
-		TakenUDP:           b.placement.TakenUDP,
-		ClosedStreams:      closed,
-		ExternalNames:      b.upstreams.ExternalNames(),
-		Checks:             b.upstreams.HealthChecks(),
-		Backends:           b.upstreams.Backends(),
-		Ways:               b.upstreams.Ways,
-		PeerSecrets:        collection.Union(b.references.peerSecrets, secrets),
-		CertificateSecrets: b.references.certificateSecrets,
-		Orders:             b.state.Orders.Sorted,
-		CertificatesChange: b.certs.NextChange(),
-		ConfigMaps:         collection.Union(b.references.configMaps, configMaps),
-		UnknownRegexes:     b.references.unknownRegexes,
+		Model:                 m,
+		Problems:              problems,
+		Served:                b.state.Inputs.Served.Sorted(),
+		ListedClasses:         b.state.Inputs.ListedClasses.All(),
+		Shadowed:              b.state.Inputs.Shadowed.Sorted(),
+		Report:                report,
+		Policies:              b.policies.Statuses(),
+		Providers:             b.policies.Providers(),
+		Leases:                b.placement.Leases,
+		Pools:                 b.placement.MetalLB.Pools,
+		Direct:                direct,
+		RefusedPorts:          gateways.Refused,
+		ForwardedPorts:        gateways.ForwardedTCP,
+		UDPPorts:              gateways.UDP,
+		TakenUDP:              b.placement.TakenUDP,
+		ClosedStreams:         closed,
+		ExternalNames:         b.upstreams.ExternalNames(),
+		Checks:                b.upstreams.HealthChecks(),
+		Backends:              b.upstreams.Backends(),
+		Ways:                  b.upstreams.Reachability,
+		BackendSecrets:        collection.Union(b.references.peerSecrets, secrets),
+		CertificateSecrets:    b.references.certificateSecrets,
+		Orders:                b.state.CertificateOrders.Sorted,
+		NextCertificateChange: b.certs.NextChange(),
+		ConfigMaps:            collection.Union(b.references.configMaps, configMaps),
+		UnknownRegexes:        b.references.unknownRegexes,
 	}
 }
 

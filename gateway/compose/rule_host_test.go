@@ -98,7 +98,7 @@ func (f *routeFixture) build(builder *compose.Builder) *compose.Result {
 func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 	fixture := newRouteFixture(t)
 	random := rand.New(rand.NewPCG(1, 2))
-	change := func() {
+	putRandomRoute := func() {
 		backends := []string{
 			"{name: a, port: 80}", "{name: gone, port: 80}", "{name: a, port: 80}, {name: b, port: 80, weight: 3}",
 		}[random.IntN(3)]
@@ -108,7 +108,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		fixture.put(fixture.newRoute("shop", name, rules))
 	}
 	for range 400 {
-		change()
+		putRandomRoute()
 	}
 	builder := compose.New(fixture.options)
 	encoder := luastate.NewEncoder()
@@ -120,7 +120,7 @@ func TestRulesChangeOnePageAndEqualThoseFromScratch(t *testing.T) {
 		case step%4 == 0: // delete the first route
 			fixture.snapshot.HTTPRoutes = fixture.snapshot.HTTPRoutes[1:]
 		default:
-			change()
+			putRandomRoute()
 		}
 		got := fixture.build(builder)
 		want := fixture.build(compose.New(fixture.options))
@@ -165,7 +165,7 @@ func checkHostDecodes(t *testing.T, state luastate.State, hostIndex int, want *m
 	// Describe must return one description for each route. It loads the objects that the host references through the callback.
 	readByPointer := func(pointer string) []byte { return bodyByHash[hashByPointer[pointer]] }
 	hostPointer := luastate.HostPointer(want)
-	parts := luastate.Describe(hostPointer, readByPointer(hostPointer), luastate.References{Clients: readByPointer})
+	parts := luastate.Describe(hostPointer, readByPointer(hostPointer), luastate.References{LookUpObject: readByPointer})
 	if len(parts) != len(want.Routes) {
 		t.Errorf("%d of %d routes are described", len(parts), len(want.Routes))
 	}

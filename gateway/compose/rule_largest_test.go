@@ -176,11 +176,11 @@ func countEncodedRoutes(t *testing.T, hosts []*model.Host) int {
 		pointers[o.Pointer] = o.Hash
 		bodies[o.Hash] = o.Body
 	}
-	held, err := luastate.Summarize(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
+	summary, err := luastate.Summarize(pointers, func(hash string) ([]byte, error) { return bodies[hash], nil })
 	if err != nil {
 		t.Fatal(err)
 	}
-	return held.Routes
+	return summary.Routes
 }
 
 func TestRulesThatDependOnTheNameOfTheirHostAreNotShared(t *testing.T) {

@@ -267,7 +267,7 @@ func TestSlowRegexesAreLimited(t *testing.T) {
 	slow := 0
 	shopIsServed := false
 	for _, route := range r.Model.Hosts[0].Routes {
-		if model.Joins(route.Match.Path.Value) { // can be combined with other regexes
+		if model.CanCombineRegex(route.Match.Path.Value) { // can be combined with other regexes
 			continue
 		}
 		slow++

@@ -87,7 +87,7 @@ func TestObjectsOfTwoKindsShareAName(t *testing.T) {
 
 	// The Ingress is deleted while the Route is broken: the Route keeps its last good version.
 	routes[web.Key] = routeClaim(web.Key, "/new")
-	routes[web.Key].Invalid = "broken"
+	routes[web.Key].InvalidReason = "broken"
 	expect(buildIngresses(b), "[] [a/web] /both=Route /own=Route")
 
 	// The Route is deleted, and the Ingress comes back.

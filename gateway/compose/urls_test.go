@@ -19,7 +19,7 @@ func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	// followed by the endpoints, or to "this gateway". "503" means that the route fails closed.
 	expectTarget := func(want string, addresses ...netip.Addr) {
 		t.Helper()
-		s := *b.state.Inputs.Last // a copy of the last build's snapshot
+		s := *b.state.Inputs.LastSnapshot // a copy of the last build's snapshot
 		if addresses != nil {
 			s.Resolutions = []*snapshot.Resolution{{Name: "auth.example", Addresses: addresses}}
 		}
@@ -44,6 +44,6 @@ func TestAuthURLFollowsDNSAndDenyList(t *testing.T) {
 	expectTarget("503", denied)
 	expectTarget("peers 192.0.2.1:443", good, denied)
 	// The address now belongs to the edge host itself. The other two arguments would list API servers and other edge hosts.
-	b.RefuseAddresses([]netip.Addr{good}, nil, nil)
+	b.ForbidBackendAddresses([]netip.Addr{good}, nil, nil)
 	expectTarget("this gateway")
 }

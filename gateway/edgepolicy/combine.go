@@ -16,7 +16,7 @@ type Combination []Block
 // Any other block replaces an earlier block of the same name.
 func (c Combination) Add(blocks []Block) Combination {
 	for _, b := range blocks {
-		if !b.Check {
+		if !b.IsAccessCheck {
 			c = slices.DeleteFunc(c, func(earlier Block) bool { return earlier.Name == b.Name })
 		}
 		c = append(c, b)
@@ -55,7 +55,7 @@ func (c Combination) Filters() (list []model.Filter) {
 	for _, b := range c {
 		for _, f := range b.Filters {
 			if merger, canMerge := f.(filter.Merger); canMerge {
-				f = merger.Behind(list)
+				f = merger.MergeAfter(list)
 			}
 			list = slices.DeleteFunc(list, func(earlier model.Filter) bool { return earlier.Kind() == f.Kind() })
 			list = append(list, f)

@@ -137,9 +137,9 @@ func rejectEmptyExceptionFields(block *filter.Block, rawExcept any) {
 }
 
 // Exempts reports whether an exception covers the path regardless of the client IP. It ignores restrictions to a host or a method.
-func (p *Policy) Exempts(target string) bool {
+func (p *Policy) Exempts(requestPath string) bool {
 	return slices.ContainsFunc(p.Exceptions, func(e filter.Exception) bool {
 		// From is set if the exception is limited to some client IPs. The added slashes make /health cover /health/live, but not /healthy.
-		return e.From == nil && strings.HasPrefix(target+"/", e.Path+"/")
+		return e.From == nil && strings.HasPrefix(requestPath+"/", e.Path+"/")
 	})
 }

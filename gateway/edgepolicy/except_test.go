@@ -18,7 +18,7 @@ func TestExceptionWithInvalidClientsIsRejected(t *testing.T) {
 		`["0.0.0.0/0", "::/0"]`: "the networks contain every IP address",
 	} {
 		policy := readPolicy(`{"maintenance": {}, "except": [{"path": "/a", "clients": ` + clients + `}]}`)
-		if got := blocktest.Texts(policy.Problems); !policy.Invalid || !strings.Contains(got, want) {
+		if got := blocktest.FormatProblems(policy.Problems); !policy.Invalid || !strings.Contains(got, want) {
 			t.Errorf("%s: invalid: %t\n%swant %q", clients, policy.Invalid, got, want)
 		}
 	}

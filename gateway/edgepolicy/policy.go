@@ -52,9 +52,9 @@ type Policy struct {
 // Block is one feature of a policy.
 type Block struct {
 	Name string
-	// Check is set if the block controls access, as authenticate does.
-	Check   bool
-	Filters []filter.Filter
+	// IsAccessCheck is set if the block controls access, as authenticate does.
+	IsAccessCheck bool
+	Filters       []filter.Filter
 }
 
 // Read parses and validates a policy. kinds defines the supported blocks; production code passes all.Kinds.
@@ -63,7 +63,7 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
 	// A filter.Block, unlike this package's Block, collects the problems of one part of the policy. Its method Refuse reports an error for
 	// a field such as ".except", or for the whole part (""). Its flag Unknown says that the mistake may hide an intended check.
-	frame := filter.NewBlock(&object.Meta, "spec")
+	specBlock := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
 	var knownFields []string
@@ -75,9 +75,9 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 			accessFields[f.Name] = spec[f.Name]
 		}
 	}
-	frame.Decode("", accessFields, &p.Frame) // At this point, accessFields has only the fields of Frame.
-	p.checkFrame(frame)
-	rejectEmptyExceptionFields(frame, spec["except"])
+	specBlock.Decode("", accessFields, &p.Frame) // At this point, accessFields has only the fields of Frame.
+	p.checkFrame(specBlock)
+	rejectEmptyExceptionFields(specBlock, spec["except"])
 	// Parse the feature blocks.
 	for i := range kinds {
 		kind := &kinds[i]
@@ -96,22 +96,22 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	}
 	// Report the remaining fields. Test for an empty spec first, because refuseTargets removes fields.
 	empty := len(spec) == 0
-	targets := filter.NewBlock(&object.Meta, "spec")
-	refuseTargets(targets, spec)
-	frame.RefuseUnknown(spec, knownFields)
+	targetsBlock := filter.NewBlock(&object.Meta, "spec")
+	refuseTargets(targetsBlock, spec)
+	specBlock.RefuseUnknown(spec, knownFields)
 	switch {
 	case empty:
-		frame.Unknown = true
-		frame.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
-	case len(p.Except) > 0 && !p.HasChecks() && !frame.Invalid:
-		frame.Warn(".except", "the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
+		specBlock.MayHideAccessCheck = true
+		specBlock.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
+	case len(p.Except) > 0 && !p.HasChecks() && !specBlock.Invalid:
+		specBlock.Warn(".except", "the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
 	}
-	p.recordOutcome(frame.Outcome)
+	p.recordOutcome(specBlock.Outcome)
 	p.checkObject()
 	// Compute this before recording the problems of targetRefs, which always set mayHideCheck. A policy that clearly restricts nothing,
 	// such as one with only a cache, must not make its targets fail closed.
 	mayRestrict := p.HasChecks() || len(p.Delegate) > 0 || p.mayHideCheck
-	p.recordOutcome(targets.Outcome)
+	p.recordOutcome(targetsBlock.Outcome)
 	if mayRestrict && p.mayHideCheck {
 		p.FailClosedTargets = object.AllTargets()
 	}
@@ -130,7 +130,7 @@ func hasField(spec map[string]any, name string) bool {
 func refuseTargets(block *filter.Block, spec map[string]any) {
 	for _, name := range []string{"targetRef", "targetRefs", "targetSelectors"} {
 		if hasField(spec, name) {
-			block.Unknown = true
+			block.MayHideAccessCheck = true
 			block.Refuse("."+name,
 				"a policy has no targets; remove the field, and name the policy in the annotation %s of the Ingress, route or Gateway",
 				snapshot.PoliciesAnnotation)
@@ -148,7 +148,7 @@ func (p *Policy) readBlock(kind *filter.Kind, rawValue any) {
 	}
 	kind.Policy.Read(block, rawValue)
 	p.Strength = max(p.Strength, strengthOf(kind, block))
-	p.Blocks = append(p.Blocks, Block{Name: kind.Policy.Name, Check: isCheck, Filters: block.Filters})
+	p.Blocks = append(p.Blocks, Block{Name: kind.Policy.Name, IsAccessCheck: isCheck, Filters: block.Filters})
 	p.recordOutcome(block.Outcome)
 }
 
@@ -170,7 +170,7 @@ func strengthOf(kind *filter.Kind, block *filter.Block) claim.Strength {
 func (p *Policy) recordOutcome(outcome *filter.Outcome) {
 	p.Problems = append(p.Problems, outcome.Problems...)
 	p.Invalid = p.Invalid || outcome.Invalid
-	p.mayHideCheck = p.mayHideCheck || outcome.Unknown
+	p.mayHideCheck = p.mayHideCheck || outcome.MayHideAccessCheck
 }
 
 // checkObject reports mistakes outside of spec. Any of them may hide a check, for example a block with too little indentation.
@@ -182,7 +182,7 @@ func (p *Policy) checkObject() {
 	if p.Draft != nil { // the newest manifest of the policy is invalid
 		block.Refuse("", "the policy cannot be used: %s", snapshot.DraftMessage)
 	}
-	block.Unknown = block.Invalid
+	block.MayHideAccessCheck = block.Invalid
 	p.recordOutcome(block.Outcome)
 }
 
@@ -206,7 +206,7 @@ func checkNamespaces(block *filter.Block, patterns []string) {
 
 // HasChecks reports whether the policy has a block that controls access.
 func (p *Policy) HasChecks() bool {
-	return slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.Check })
+	return slices.ContainsFunc(p.Blocks, func(b Block) bool { return b.IsAccessCheck })
 }
 
 // CanBeFallbackFor reports whether p may be served in place of a newer, invalid version. That is only safe if the edit changed neither

@@ -48,7 +48,7 @@ func TestInvalidTopLevelFieldsAreRejected(t *testing.T) {
 		if !p.Invalid {
 			t.Errorf("%s should be invalid", spec)
 		}
-		if messages := blocktest.Texts(p.Problems); !strings.Contains(messages, want) {
+		if messages := blocktest.FormatProblems(p.Problems); !strings.Contains(messages, want) {
 			t.Errorf("%s: got\n%swant %q", spec, messages, want)
 		}
 	}
@@ -59,7 +59,7 @@ func TestAccessChecksGetNormalizedExceptions(t *testing.T) {
 	p := readPolicy(`{"maintenance": {}, "except": [{"host": "*.Shop.test", "path": "/docs/", "methods": ["get"]}]}`)
 	want := []filter.Origin{{Policy: "shop/p", Except: []filter.Exception{{Host: "*.shop.test", Path: "/docs", Methods: []string{"GET"}}}}}
 	if p.Invalid {
-		t.Fatalf("the policy should be valid:\n%s", blocktest.Texts(p.Problems))
+		t.Fatalf("the policy should be valid:\n%s", blocktest.FormatProblems(p.Problems))
 	}
 	if got := filter.Origins(p.Blocks[0].Filters[0]); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

@@ -113,8 +113,8 @@ func (d Default) AppliesIn(namespace string) bool {
 	return len(d.Namespaces) == 0 || matchesAny(d.Namespaces, namespace)
 }
 
-// Targeting lists the policies of the entries that have a matching target.
-func Targeting(entries []Default, matches func(claim.Target) bool) (refs []claim.PolicyRef) {
+// RefsForTarget lists the policies of the entries that have a matching target.
+func RefsForTarget(entries []Default, matches func(claim.Target) bool) (refs []claim.PolicyRef) {
 	for _, d := range entries {
 		if slices.ContainsFunc(d.Targets, matches) {
 			refs = append(refs, d.Ref())
@@ -123,8 +123,8 @@ func Targeting(entries []Default, matches func(claim.Target) bool) (refs []claim
 	return refs
 }
 
-// Defaults lists the policies that the configuration gives to the routes of a namespace.
-func Defaults(entries []Default, namespace string) (refs []claim.PolicyRef) {
+// RefsForNamespace lists the policies that the configuration gives to the routes of a namespace.
+func RefsForNamespace(entries []Default, namespace string) (refs []claim.PolicyRef) {
 	for _, d := range entries {
 		if d.AppliesIn(namespace) {
 			refs = append(refs, d.Ref())

@@ -116,8 +116,8 @@ type Outcome struct {
 	Problems []problem.Problem
 	// Invalid is set by any error.
 	Invalid bool
-	// Unknown is set by an error that may hide a misplaced or misspelled access check, such as an unknown field.
-	Unknown bool
+	// MayHideAccessCheck is set by an error that may hide a misplaced or misspelled access check, such as an unknown field.
+	MayHideAccessCheck bool
 	// AdmitsAnonymous is set by a check that an anonymous client can pass, such as a deny-list.
 	AdmitsAnonymous bool
 }

@@ -45,7 +45,7 @@ func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 		{Secret: "s", Per: "second", Count: 3, Claims: map[string][]string{"a": {"b"}}, Config: json.RawMessage(`{"x":[1,null]}`)},
 	}
 	if read.Invalid || !reflect.DeepEqual(got, want) {
-		t.Errorf("got %+v\n%s", got, blocktest.Texts(read.Problems))
+		t.Errorf("got %+v\n%s", got, blocktest.FormatProblems(read.Problems))
 	}
 }
 
@@ -54,7 +54,7 @@ func TestBlockIsDecodedWithItsDefaults(t *testing.T) {
 func TestBlockIsDecodedStrictly(t *testing.T) {
 	for _, c := range []struct {
 		text, want       string // the block in YAML, and a part of the expected error
-		wantMayHideCheck bool   // whether the error may hide a misplaced access check (Outcome.Unknown)
+		wantMayHideCheck bool   // whether the error may hide a misplaced access check (Outcome.MayHideAccessCheck)
 	}{
 		{`[{secret: s, Claim: {}}]`, `spec.sample[0].Claim: the field is unknown; did you mean "claims"?`, true},
 		{`[{secret: s, inner: {"a\nb": 1}}]`, `spec.sample[0].inner."a\nb": the field is unknown; write one of enabled`, true},
@@ -72,7 +72,7 @@ func TestBlockIsDecodedStrictly(t *testing.T) {
 	} {
 		kind := sampleKind(new([]sampleSpec))
 		blocktest.Refuses(t, kind, c.text, c.want)
-		if got := blocktest.Read(t, kind, c.text).Unknown; got != c.wantMayHideCheck {
+		if got := blocktest.Read(t, kind, c.text).MayHideAccessCheck; got != c.wantMayHideCheck {
 			t.Errorf("%s may hide a check: %t", c.text, got)
 		}
 	}

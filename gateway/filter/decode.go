@@ -73,7 +73,7 @@ func (b *Block) decode(input any, into reflect.Value) {
 		if err := decodeViaJSON(input, into); err != nil {
 			b.Refuse("", "%v", err)
 			// A rejected list or mapping may contain a misplaced access check.
-			b.Unknown = b.Unknown || isList || isMapping
+			b.MayHideAccessCheck = b.MayHideAccessCheck || isList || isMapping
 		}
 	case kind == reflect.Struct && isMapping:
 		b.decodeStruct(mapping, into)
@@ -93,7 +93,7 @@ func (b *Block) decode(input any, into reflect.Value) {
 		// All other input goes through encoding/json, which stores a scalar of the right type and rejects everything else.
 		if err := decodeViaJSON(input, into); err != nil {
 			b.Refuse("", "%s has the wrong type; write %s", describeInput(input), describeType(into.Type()))
-			b.Unknown = b.Unknown || isList || isMapping
+			b.MayHideAccessCheck = b.MayHideAccessCheck || isList || isMapping
 		}
 	}
 }
@@ -147,7 +147,7 @@ func (b *Block) RefuseUnknown(input map[string]any, names []string) {
 		if slices.Contains(names, key) {
 			continue
 		}
-		b.Unknown = true
+		b.MayHideAccessCheck = true
 		advice := "write one of " + strings.Join(names, ", ")
 		bestDistance := 3 // suggest only names that are at most two edits away
 		// Compare only the start of a long key, to bound the work.

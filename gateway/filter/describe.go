@@ -50,8 +50,8 @@ func (s Settings) Secret(name, hash string) Settings {
 	return append(s, Setting{Name: name, Value: hash, Default: true, Secret: true})
 }
 
-// Either returns yes if value is true, and no otherwise.
-func Either(value bool, yes, no string) string { //nolint:revive // flag-parameter: a value
+// IfElse returns yes if value is true, and no otherwise.
+func IfElse(value bool, yes, no string) string { //nolint:revive // flag-parameter: a value
 	if value {
 		return yes
 	}
@@ -59,11 +59,11 @@ func Either(value bool, yes, no string) string { //nolint:revive // flag-paramet
 }
 
 // OnOff formats a boolean as nginx does.
-func OnOff(value bool) string { return Either(value, "on", "off") }
+func OnOff(value bool) string { return IfElse(value, "on", "off") }
 
 // Number formats n, or returns defaultValue if n is 0.
 func Number[T ~int | ~int64 | ~uint16](n T, defaultValue string) string {
-	return Either(n == 0, defaultValue, strconv.FormatInt(int64(n), 10))
+	return IfElse(n == 0, defaultValue, strconv.FormatInt(int64(n), 10))
 }
 
 // Milliseconds formats a duration in the syntax of annotations: 2000 becomes "2s", and 1500 becomes "1500ms".

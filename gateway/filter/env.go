@@ -105,7 +105,7 @@ func (e *Env) RefuseMissing(setting claim.Setting, reason problem.Reason, missin
 	p.Missing = missing
 	// Add the consequence to the problem. For an EdgePolicy, gateway/compose adds it later, because it depends on the feature that failed.
 	if e.Path != nil {
-		p = p.Until(problem.PathsClosed) // tells the user that the paths fail closed until the problem is fixed
+		p = p.WithOutcome(problem.PathsClosed) // tells the user that the paths fail closed until the problem is fixed
 	}
 	e.Report(p)
 	return errors.New(message)

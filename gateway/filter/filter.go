@@ -50,8 +50,8 @@ type Fitter interface {
 // Merger is a Gateway API or policy Filter that is combined with the route's earlier filters.
 // A Filter that is not a Merger replaces an earlier filter of the same kind.
 type Merger interface {
-	// Behind merges this filter with the earlier filters. The result becomes the route's only filter of this kind.
-	Behind(before []model.Filter) Filter
+	// MergeAfter merges this filter with the earlier filters. The result becomes the route's only filter of this kind.
+	MergeAfter(before []model.Filter) Filter
 }
 
 // BodyReader is a Filter that may need the whole body of a request. The uploads of its HTTPRoute are then buffered.
@@ -130,9 +130,9 @@ type Proof struct{ Names, Test, Difference string }
 
 // Common values of Proof.Difference.
 const (
-	OwnNamespace = "The Secret must be in the namespace of the Ingress."
-	EmptyCloses  = "An empty value closes the paths."
-	NoEffect     = "Has no effect."
+	SecretMustBeInOwnNamespace = "The Secret must be in the namespace of the Ingress."
+	EmptyValueFailsClosed      = "An empty value closes the paths."
+	NoEffect                   = "Has no effect."
 )
 
 // Add appends a filter to those of a path, and counts the memory that it takes in the proxy.

@@ -11,8 +11,8 @@ import (
 type Ingress struct {
 	*claim.Claim
 	Values *annotations.Values
-	// Written returns an annotation as its author wrote it, valid or not. The name has no prefix.
-	Written func(name string) (value string, set bool)
+	// RawAnnotation returns an annotation as its author wrote it, valid or not. The name has no prefix.
+	RawAnnotation func(name string) (value string, set bool)
 	// Filters and Settings apply to all paths of the Ingress.
 	Filters  *claim.Filters
 	Settings *claim.Settings

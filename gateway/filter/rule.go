@@ -109,8 +109,8 @@ func Tokens[T ~string](r *Rule, field string, list []T) []string {
 	return names
 }
 
-// Or returns the value of an optional field, or defaultValue if the field is nil.
-func Or[T any](field *T, defaultValue T) T {
+// ValueOr returns the value of an optional field, or defaultValue if the field is nil.
+func ValueOr[T any](field *T, defaultValue T) T {
 	if field == nil {
 		return defaultValue
 	}

@@ -38,7 +38,7 @@ func (r *Reader) Read(object claim.Key, objectAnnotations map[string]string) []F
 		if object.Kind == "Ingress" && r.hasEnforcedEquivalent(name, objectAnnotations) {
 			continue
 		}
-		f.On = object
+		f.Target = object
 		f.Field = annotations.Field(name)
 		f.Annotation, f.Value = name, value
 		findings = append(findings, f)
@@ -57,9 +57,9 @@ func OfService(s *snapshot.Service) []Finding {
 	}
 	for name, value := range foreignAnnotations {
 		for _, product := range snapshot.Products() {
-			if product.Has(product.ServiceAnnotations, name) && !allowsEveryone(name, value) {
+			if product.ListsAnnotation(product.ServiceAnnotations, name) && !allowsEveryone(name, value) {
 				findings = append(findings, Finding{
-					On: claim.Key{Kind: "Service", Key: s.Key}, Description: describeAnnotation(name, product.Name), Annotation: name, Value: value,
+					Target: claim.Key{Kind: "Service", Key: s.Key}, Description: describeAnnotation(name, product.Name), Annotation: name, Value: value,
 				})
 				break
 			}
@@ -93,11 +93,11 @@ func (r *Reader) classify(kind, name, value string) (Finding, bool) {
 		shortName, hasOwnPrefix := strings.CutPrefix(name, r.prefix)
 		implemented := hasOwnPrefix && product.Name == snapshot.IngressNginx
 		if implemented {
-			canonicalName = product.Prefixes[0] + shortName
+			canonicalName = product.AnnotationPrefixes[0] + shortName
 		}
-		isSnippet := product.Has(product.Snippets, canonicalName)          // raw nginx configuration
-		limitsExposure := product.Has(product.Warnings, canonicalName)     // for example, a private load balancer
-		restrictsAccess := product.Has(product.Annotations, canonicalName) // for example, a login
+		isSnippet := product.ListsAnnotation(product.Snippets, canonicalName)                // raw nginx configuration
+		limitsExposure := product.ListsAnnotation(product.WarningAnnotations, canonicalName) // for example, a private load balancer
+		restrictsAccess := product.ListsAnnotation(product.Annotations, canonicalName)       // for example, a login
 		if !isSnippet && !limitsExposure && !restrictsAccess {
 			continue
 		}
@@ -184,6 +184,6 @@ func snippetRestrictsAccess(in snippet.Ingress) bool {
 	if result == nil {
 		return false
 	}
-	failsClosed := slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes })
+	failsClosed := slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.FailsClosed })
 	return result.Rules.Restricts || failsClosed
 }

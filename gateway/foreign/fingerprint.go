@@ -89,7 +89,7 @@ func kindOfManifest(manifest map[string]any) (snapshot.Kind, bool) {
 	if kind, found := snapshot.ForeignFilterKind(apiVersion, name); found {
 		return kind, true
 	}
-	if kind, found := snapshot.KindNamed(name); found && isStandardOriginal(name) {
+	if kind, found := snapshot.KindNamed(name); found && isIngressGatewayOrRoute(name) {
 		// Check the API group, because other projects use the same kind names. For example, Istio also has a Gateway.
 		return kind, strings.HasPrefix(apiVersion, kind.Group+"/")
 	}

@@ -80,7 +80,7 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 		}
 		if slices.ContainsFunc(object.Hosts, check.appliesToHost) {
 			// A reference with Unfollowed names no policy. It only carries the reason for failing closed.
-			return []claim.PolicyRef{{Unfollowed: check.why}}
+			return []claim.PolicyRef{{UnappliedEdit: check.why}}
 		}
 	}
 	return nil
@@ -143,7 +143,7 @@ func DetectEdits(s *snapshot.Snapshot, objects *Objects, entries []edgepolicy.De
 	// Then find the rules that nothing covers: in the converted Ingresses and routes, and in Traefik's own objects.
 	byName := func(a, b claim.Key) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), a.Compare(b.Key)) }
 	for _, key := range slices.SortedFunc(maps.Keys(d.covered), byName) {
-		if isStandardOriginal(key.Kind) && key.Kind != "Gateway" {
+		if isIngressGatewayOrRoute(key.Kind) && key.Kind != "Gateway" {
 			d.recordUnserved(key, d.cachedRules(key), convertAgain)
 		}
 	}
@@ -197,8 +197,8 @@ func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string)
 		if original.Object.Namespace == route.Namespace || original.Object.Kind == snapshot.KindTLSOption {
 			d.markCovered(original)
 		}
-		if ref := d.checkOriginal(original); ref.Unfollowed != "" {
-			ref.Unfollowed += "; or detach this copy by removing its annotation " + OriginalsAnnotation
+		if ref := d.checkOriginal(original); ref.UnappliedEdit != "" {
+			ref.UnappliedEdit += "; or detach this copy by removing its annotation " + OriginalsAnnotation
 			d.outdated[route] = ref
 		}
 	}
@@ -209,7 +209,7 @@ func (d *editDetector) checkCopy(route claim.Key, annotations map[string]string)
 func (d *editDetector) checkOriginal(original claim.Replaced) claim.PolicyRef {
 	key := original.Object
 	failClosed := func(format string, args ...any) claim.PolicyRef {
-		return claim.PolicyRef{Unfollowed: fmt.Sprintf(format, args...)}
+		return claim.PolicyRef{UnappliedEdit: fmt.Sprintf(format, args...)}
 	}
 	if !ValidObject(claim.Target{Object: key}.String()) {
 		return failClosed("its list of originals is invalid; %s", convertAgain)

@@ -29,10 +29,10 @@ const (
 
 // Finding is one annotation or policy that is not enforced.
 type Finding struct {
-	// On is the kind, namespace and name of the object that has the annotation, or that the policy targets.
+	// Target is the kind, namespace and name of the object that has the annotation, or that the policy targets.
 	// Field is the annotation's field path in that object.
-	On    claim.Key
-	Field string
+	Target claim.Key
+	Field  string
 	// Section names the listener or rule that the finding is limited to. It is "" for the whole object.
 	Section string
 	// Description names the finding in messages, for example `annotation "konghq.com/plugins" (Kong)`.
@@ -51,7 +51,7 @@ type Finding struct {
 // OfPolicy returns the finding for one target of a policy.
 func OfPolicy(policy *snapshot.ForeignPolicy, on claim.Key, section string) Finding {
 	f := Finding{
-		On: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product),
+		Target: on, Section: section, Description: fmt.Sprintf("%s %s (%s)", policy.Kind, policy.Key, policy.Product),
 		Policy: policy.Kind + "/" + policy.Name,
 		Object: claim.Key{Kind: policy.Kind, Key: policy.Key},
 		Effect: FailsClosed,
@@ -89,9 +89,9 @@ func CloseEntryPoints(findings []Finding) {
 func RemoveReplaced(findings []Finding, list string) []Finding {
 	names := strings.Fields(strings.ReplaceAll(list, ",", " "))
 	return slices.DeleteFunc(findings, func(f Finding) bool {
-		isServiceAnnotation := f.On.Kind == "Service" && f.Policy == ""
+		isServiceAnnotation := f.Target.Kind == "Service" && f.Policy == ""
 		if isServiceAnnotation {
-			return slices.Contains(names, "Service/"+f.On.Name)
+			return slices.Contains(names, "Service/"+f.Target.Name)
 		}
 		return slices.Contains(names, f.Policy)
 	})
@@ -109,7 +109,9 @@ func FirstFailClosed(findings []Finding, section string) *Finding {
 }
 
 // Why returns a short explanation of why the finding makes requests fail.
-func (f *Finding) Why() string { return fmt.Sprintf("%s on %s is not enforced", f.Description, f.On) }
+func (f *Finding) Why() string {
+	return fmt.Sprintf("%s on %s is not enforced", f.Description, f.Target)
+}
 
 // Problem converts the finding to an error or warning on a field of the affected object. The object is passed as its claim, which is
 // the parsed form of an Ingress, a route or a Gateway.
@@ -117,15 +119,15 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 	subject := f.Description
 	whereToAnnotate := ""
 	// The finding may be on another object, such as the Gateway or the Service of the affected route.
-	if f.On != affected.Key() {
-		subject = subject + " on " + f.On.String()
+	if f.Target != affected.Key() {
+		subject = subject + " on " + f.Target.String()
 		whereToAnnotate = " there"
 	}
 	if f.Section != "" {
 		subject += " for section " + problem.Quote(f.Section)
 	}
 	consequence, alternative := messagePartsFor(affected.Kind)
-	if f.On.Kind == "Service" {
+	if f.Target.Kind == "Service" {
 		consequence = "that Service gets no traffic"
 	}
 	switch f.Effect {
@@ -151,14 +153,14 @@ func (f *Finding) Problem(affected *claim.Claim, field string) problem.Problem {
 
 // messagePartsFor returns two phrases for a kind: the consequence of failing closed, and a supported way to restrict access.
 func messagePartsFor(kind string) (consequence, alternative string) {
-	const forRules = "add an ExternalAuth filter"
+	const addAuthFilter = "add an ExternalAuth filter"
 	switch kind {
 	case "Ingress":
 		return "paths return 503", "use ingress-nginx's allowlist or auth annotations"
 	case "Gateway", "ListenerSet":
-		return "its routes are closed", forRules + " to each"
+		return "its routes are closed", addAuthFilter + " to each"
 	case "HTTPRoute", "GRPCRoute":
-		return "requests fail", forRules
+		return "requests fail", addAuthFilter
 	}
 	return "connections are refused", "restrict access in the backend or in a firewall"
 }

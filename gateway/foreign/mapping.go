@@ -83,7 +83,7 @@ func (m Mapper) RequiredMappings(f *Finding) []claim.Replaced {
 		}
 	}
 	if len(list) == 0 {
-		return []claim.Replaced{{Annotation: f.Annotation, Fingerprint: AnnotationFingerprint(f.On.Namespace, f.Annotation, f.Value)}}
+		return []claim.Replaced{{Annotation: f.Annotation, Fingerprint: AnnotationFingerprint(f.Target.Namespace, f.Annotation, f.Value)}}
 	}
 	return list
 }
@@ -116,13 +116,13 @@ func (m Mapper) replacementsOf(needed claim.Replaced, f *Finding, aliases Target
 
 // needsTarget reports whether only an entry with explicit targets can replace the finding. A foreign policy selects its own targets.
 // If the replacement relied on that selection, deleting the foreign policy would leave the routes unprotected.
-func (f *Finding) needsTarget() bool { return f.Policy != "" || f.On.Kind == "Service" }
+func (f *Finding) needsTarget() bool { return f.Policy != "" || f.Target.Kind == "Service" }
 
 // covers reports whether an entry attaches its policy to all requests that the finding affects.
 func covers(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
 	// An entry for a whole namespace applies only to its Ingresses and routes, not to Gateways or Services.
-	if entry.AppliesIn(f.On.Namespace) {
-		return f.On.Kind == "Ingress" || strings.HasSuffix(f.On.Kind, "Route")
+	if entry.AppliesIn(f.Target.Namespace) {
+		return f.Target.Kind == "Ingress" || strings.HasSuffix(f.Target.Kind, "Route")
 	}
 	// Otherwise a target must name the Gateway's class, or the finding's object: as a whole, or the affected listener or rule.
 	return slices.ContainsFunc(entry.Targets, func(t claim.Target) bool {
@@ -130,7 +130,7 @@ func covers(entry edgepolicy.Default, f *Finding, aliases TargetAliases) bool {
 			return true
 		}
 		coversSection := t.Section == "" || t.Section == f.Section || slices.Contains(aliases.Sections, t.Section)
-		return t.Object == f.On && coversSection
+		return t.Object == f.Target && coversSection
 	})
 }
 
@@ -159,10 +159,10 @@ func (m Mapper) advice(f *Finding, unmapped []claim.Replaced) string {
 	}
 	targets := ""
 	if f.needsTarget() {
-		targets = fmt.Sprintf("targets: [%q], ", claim.Target{Object: f.On, Section: f.Section})
+		targets = fmt.Sprintf("targets: [%q], ", claim.Target{Object: f.Target, Section: f.Section})
 	}
 	text := fmt.Sprintf("add {use: %s/POLICY, %sreplaces: [{%s}]} to policies in headgate.yaml, where POLICY is an EdgePolicy with "+
-		"the same access rules", cmp.Or(first.Object.Namespace, f.On.Namespace), targets, replaces)
+		"the same access rules", cmp.Or(first.Object.Namespace, f.Target.Namespace), targets, replaces)
 	if len(unmapped) > 1 {
 		text += fmt.Sprintf("; the annotation names %d more without an entry", len(unmapped)-1)
 	}

@@ -141,7 +141,7 @@ func hostsInMatch(match string) (hosts []string) {
 // Originals computes the fingerprints (hashes of the access rules) of the originals in one snapshot.
 type Originals struct {
 	*Objects
-	all         *snapshot.Snapshot
+	snapshot    *snapshot.Snapshot
 	annotations *Reader // recognizes the annotations of other products
 	// policies holds, by namespace, the old gateway's policies that restrict access and have targets.
 	policies map[string][]*snapshot.ForeignPolicy
@@ -150,7 +150,7 @@ type Originals struct {
 // NewOriginals returns the Originals of a snapshot. objects must be the index of the same snapshot.
 func NewOriginals(s *snapshot.Snapshot, objects *Objects) *Originals {
 	// Always use the default annotation prefix, so that a fingerprint does not depend on the host's configuration.
-	o := &Originals{Objects: objects, all: s, annotations: NewReader(""), policies: map[string][]*snapshot.ForeignPolicy{}}
+	o := &Originals{Objects: objects, snapshot: s, annotations: NewReader(""), policies: map[string][]*snapshot.ForeignPolicy{}}
 	for _, list := range s.ForeignPolicies {
 		for _, p := range list {
 			if p.Restricts && len(p.Targets) > 0 {
@@ -165,13 +165,13 @@ func routeKinds() []string {
 	return []string{"HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute"}
 }
 
-// isStandardOriginal reports whether the kind is a standard Kubernetes kind that a migration can convert.
-func isStandardOriginal(kind string) bool {
+// isIngressGatewayOrRoute reports whether the kind is a standard Kubernetes kind that a migration can convert.
+func isIngressGatewayOrRoute(kind string) bool {
 	return kind == "Ingress" || kind == "Gateway" || slices.Contains(routeKinds(), kind)
 }
 
 func isOriginal(kind string) bool {
-	return kind == snapshot.KindIngressRoute || isStandardOriginal(kind)
+	return kind == snapshot.KindIngressRoute || isIngressGatewayOrRoute(kind)
 }
 
 // Fingerprints returns the value of OriginalsAnnotation for a copy that was converted from these objects.
@@ -197,7 +197,7 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 		return o.rulesOfIngressRoute(key)
 	}
 	kind, _ := snapshot.KindNamed(key.Kind)
-	switch object := kind.Find(o.all, key.Key).(type) {
+	switch object := kind.Find(o.snapshot, key.Key).(type) {
 	case *snapshot.Ingress:
 		return o.rulesOfIngress(key, object)
 	case *snapshot.Gateway:
@@ -212,12 +212,12 @@ func (o *Originals) rulesOf(key claim.Key) []accessRule {
 
 // checksOnObject returns the access control from an object's annotations and from the policies that target the object.
 func (o *Originals) checksOnObject(key claim.Key, marks snapshot.Marks) (checks accessChecks) {
-	for _, f := range o.annotations.Read(key, marks.Annotations) {
+	for _, finding := range o.annotations.Read(key, marks.Annotations) {
 		// An annotation either references filter objects, or restricts access by itself.
-		if ReferredKind(f.Annotation) != "" {
-			o.addFilters(&checks, Mapper{Objects: o.Objects}.referencedObjects(&f))
-		} else if f.Effect == FailsClosed { // the annotation may restrict access
-			checks.addCheck(AnnotationFingerprint(key.Namespace, f.Annotation, f.Value))
+		if ReferredKind(finding.Annotation) != "" {
+			o.addFilters(&checks, Mapper{Objects: o.Objects}.referencedObjects(&finding))
+		} else if finding.Effect == FailsClosed { // the annotation may restrict access
+			checks.addCheck(AnnotationFingerprint(key.Namespace, finding.Annotation, finding.Value))
 		}
 	}
 	// This annotation attaches headgate's own EdgePolicies.
@@ -245,10 +245,10 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 	if ingress.Spec.IngressClassName != nil {
 		class = *ingress.Spec.IngressClassName
 	}
-	isDefault := slices.ContainsFunc(o.all.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
+	isDefault := slices.ContainsFunc(o.snapshot.IngressClasses, func(c *snapshot.IngressClass) bool { return c.Default && c.Name == class })
 	// The Traefik entry points and TLS decide who can reach the Ingress, so they are part of the hash.
 	exposure := ingress.Annotations[traefikRouterPrefix+"entrypoints"] + " " + ingress.Annotations[traefikRouterPrefix+"tls"]
-	add := func(host, path string) {
+	addRule := func(host, path string) {
 		rule := checks.ruleFor(class, exposure, host, path)
 		rule.hosts = strings.Fields(host) // an empty list if host is ""
 		if isDefault {
@@ -258,7 +258,7 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 	}
 	if ingress.Spec.DefaultBackend != nil {
 		const anyHost, anyPath = "", ""
-		add(anyHost, anyPath)
+		addRule(anyHost, anyPath)
 	}
 	for _, rule := range ingress.Spec.Rules {
 		if rule.HTTP == nil {
@@ -267,7 +267,7 @@ func (o *Originals) rulesOfIngress(key claim.Key, ingress *snapshot.Ingress) (ru
 		for _, path := range rule.HTTP.Paths {
 			exact := path.PathType != nil && *path.PathType == "Exact"
 			pathMatcher := fmt.Sprint(exact, cmp.Or(path.Path, "/")) // for example "false/shop"; it is only hashed
-			add(rule.Host, pathMatcher)
+			addRule(rule.Host, pathMatcher)
 		}
 	}
 	return rules

@@ -51,11 +51,11 @@ func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 		switch {
 		case name == "":
 		case kind == snapshot.KindKongPlugin:
-			objects = append(objects, m.resolveKongPlugin(claim.Key{Kind: kind, Key: parseQualifiedName(f.On.Namespace, name, ":")}))
+			objects = append(objects, m.resolveKongPlugin(claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, ":")}))
 		case kind == snapshot.KindNginxPolicy:
-			objects = append(objects, claim.Key{Kind: kind, Key: parseQualifiedName(f.On.Namespace, name, "/")})
+			objects = append(objects, claim.Key{Kind: kind, Key: parseQualifiedName(f.Target.Namespace, name, "/")})
 		default:
-			objects = append(objects, m.resolveTraefikReference(kind, name, f.On.Namespace)...)
+			objects = append(objects, m.resolveTraefikReference(kind, name, f.Target.Namespace)...)
 		}
 	}
 	return objects

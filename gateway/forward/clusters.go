@@ -29,11 +29,11 @@ func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend
 			// Divide the limit equally among the backends, and then among this backend's clusters.
 			maxPeersPerCluster := max(1, maxPeers/len(backends)/len(clusters))
 			peers = peers[:min(len(peers), maxPeersPerCluster)]
-			if cluster.Part > 0 { // Part is the cluster's fraction of the backend's connections.
-				clusterWeight := min(math.Round(weight*cluster.Part), math.MaxUint32)
+			if cluster.TrafficFraction > 0 { // Part is the cluster's fraction of the backend's connections.
+				clusterWeight := min(math.Round(weight*cluster.TrafficFraction), math.MaxUint32)
 				s.Shares = append(s.Shares, Share{Weight: uint32(clusterWeight), Peers: peers})
 			}
-			if cluster.Part > 0 || cluster.Healthy() {
+			if cluster.TrafficFraction > 0 || cluster.Healthy() {
 				s.Peers = append(s.Peers, peers...)
 			}
 		}
@@ -48,7 +48,7 @@ func (s *Service) setClusterPeers(m *model.Model, backends []model.StreamBackend
 // That computation ignores peers whose IP family differs from serviceIP.
 func peersByCluster(u *model.Upstream, serviceIP netip.Addr) []model.ClusterPeers {
 	if u.Clusters == nil {
-		return []model.ClusterPeers{{Peers: u.Peers, Part: 1}}
+		return []model.ClusterPeers{{Peers: u.Peers, TrafficFraction: 1}}
 	}
 	otherFamily := func(p model.Peer) bool { return p.Address.Addr().Is4() != serviceIP.Is4() }
 	return u.Clusters.Divide(slices.DeleteFunc(slices.Clone(u.Peers), otherFamily))

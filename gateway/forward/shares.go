@@ -50,12 +50,12 @@ func (s *Service) sortPeers() {
 
 // sharesAreValid reports whether every share has a weight, and the numbers of shares and peers are within their limits.
 func (s *Service) sharesAreValid() bool {
-	peers := 0
+	peerCount := 0
 	for _, share := range s.Shares {
-		peers += len(share.Peers)
+		peerCount += len(share.Peers)
 		if share.Weight == 0 {
 			return false
 		}
 	}
-	return len(s.Shares) <= maxShares && peers <= MaxPeers
+	return len(s.Shares) <= maxShares && peerCount <= MaxPeers
 }

@@ -88,13 +88,13 @@ type port struct {
 // allocator holds the state of one call of Allocate. Objects with the same sharing key may share an address if their ports differ.
 type allocator struct {
 	Input
-	holders            map[netip.Addr][]*request // the objects that use each address
-	shared             map[string][]netip.Addr   // addresses by sharing key, in the order of their allocation
-	ports              map[port]*request         // the user of each port on an address that can be shared
-	foreignOwners      map[netip.Addr]string     // the objects whose addresses another controller has assigned
-	namespaceLabels    map[string]map[string]string
-	holdersByNamespace map[string]map[*request]struct{}
-	problems           []problem.Problem
+	holdersByAddress      map[netip.Addr][]*request // the objects that use each address
+	addressesBySharingKey map[string][]netip.Addr   // addresses by sharing key, in the order of their allocation
+	ports                 map[port]*request         // the user of each port on an address that can be shared
+	foreignOwners         map[netip.Addr]string     // the objects whose addresses another controller has assigned
+	namespaceLabels       map[string]map[string]string
+	holdersByNamespace    map[string]map[*request]struct{}
+	problems              []problem.Problem
 
 	// These two maps index Input.History. A higher serial means that the address was released more recently.
 	formerAddresses map[claim.Key][]netip.Addr
@@ -105,7 +105,7 @@ type allocator struct {
 // An object keeps its addresses until it requests different addresses that are available.
 func Allocate(in Input) ([]Lease, []problem.Problem) {
 	a := &allocator{
-		Input: in, holders: map[netip.Addr][]*request{}, shared: map[string][]netip.Addr{}, foreignOwners: map[netip.Addr]string{},
+		Input: in, holdersByAddress: map[netip.Addr][]*request{}, addressesBySharingKey: map[string][]netip.Addr{}, foreignOwners: map[netip.Addr]string{},
 		namespaceLabels: map[string]map[string]string{}, holdersByNamespace: map[string]map[*request]struct{}{}, ports: map[port]*request{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)
@@ -128,7 +128,7 @@ func Allocate(in Input) ([]Lease, []problem.Problem) {
 		a.renewPrevious,  // the address from the last allocation, which may not be in the status yet
 		a.assignExplicit, // the address that the object requests
 		a.assignFormer,   // the address that the object had before it was deleted and recreated
-		a.assign,         // any suitable address
+		a.assignAny,      // any suitable address
 	}
 	for _, pass := range passes {
 		for _, r := range requests {
@@ -230,7 +230,7 @@ func (a *allocator) renewPrevious(r *request) {
 // assignExplicit handles the objects that request specific addresses.
 func (a *allocator) assignExplicit(r *request) {
 	if len(r.Addresses.Wanted) > 0 {
-		a.assign(r)
+		a.assignAny(r)
 	}
 }
 
@@ -245,8 +245,8 @@ func (a *allocator) assignFormer(r *request) {
 	}
 }
 
-// assign gives the object any suitable addresses, or reports why that is impossible.
-func (a *allocator) assign(r *request) {
+// assignAny gives the object any suitable addresses, or reports why that is impossible.
+func (a *allocator) assignAny(r *request) {
 	chosen, err := a.choose(r)
 	if err == nil {
 		a.grant(r, chosen)
@@ -272,18 +272,18 @@ func (a *allocator) grant(r *request, chosen []model.ServiceAddress) {
 
 // markInUse records that the object uses the address.
 func (a *allocator) markInUse(r *request, address netip.Addr) {
-	if slices.Contains(a.holders[address], r) {
+	if slices.Contains(a.holdersByAddress[address], r) {
 		return
 	}
 	if key := r.Addresses.SharingKey; key != "" {
-		if len(a.holders[address]) == 0 {
-			a.shared[key] = append(a.shared[key], address)
+		if len(a.holdersByAddress[address]) == 0 {
+			a.addressesBySharingKey[key] = append(a.addressesBySharingKey[key], address)
 		}
 		for _, s := range r.Streams { // the object's TCP and UDP ports
 			a.ports[port{address, s.Port, s.Transport}] = r
 		}
 	}
-	a.holders[address] = append(a.holders[address], r)
+	a.holdersByAddress[address] = append(a.holdersByAddress[address], r)
 	if a.holdersByNamespace[r.Meta.Namespace] == nil {
 		a.holdersByNamespace[r.Meta.Namespace] = map[*request]struct{}{}
 	}

@@ -60,9 +60,9 @@ func (a *allocator) choose(req *request) ([]model.ServiceAddress, error) {
 
 // checkAddressLimit returns an error if the chosen addresses would bring the total above MaxAddresses.
 func (a *allocator) checkAddressLimit(chosen []model.ServiceAddress) error {
-	count := len(a.holders)
+	count := len(a.holdersByAddress)
 	for _, candidate := range chosen {
-		if len(a.holders[candidate.Address]) == 0 {
+		if len(a.holdersByAddress[candidate.Address]) == 0 {
 			count++
 			if count > MaxAddresses {
 				return fmt.Errorf("the edge hosts can have %d addresses, and all are in use; share one with headgate.io/allow-shared-ip", MaxAddresses)
@@ -90,7 +90,7 @@ func (a *allocator) chooseForFamily(req *request, family snapshot.Family, wanted
 	if err != nil {
 		return model.ServiceAddress{}, err
 	}
-	preferred := slices.Concat(Addresses(req.previous.Assigned), a.shared[req.Addresses.SharingKey])
+	preferred := slices.Concat(Addresses(req.previous.Assigned), a.addressesBySharingKey[req.Addresses.SharingKey])
 	for _, released := range a.formerAddresses[req.Key()] {
 		if a.isFree(released) {
 			preferred = append(preferred, released)
@@ -159,7 +159,7 @@ func (a *allocator) longestUnused(addresses iter.Seq[netip.Addr]) (oldest netip.
 
 // isFree reports whether an address can be assigned automatically.
 func (a *allocator) isFree(address netip.Addr) bool {
-	return len(a.holders[address]) == 0 && a.externalOwner(address) == "" && !slices.Contains(a.VIPs, address)
+	return len(a.holdersByAddress[address]) == 0 && a.externalOwner(address) == "" && !slices.Contains(a.VIPs, address)
 }
 
 // poolsFor returns the pools from which the object may get an address, in order of preference.
@@ -224,7 +224,7 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 	// A Service from `headgate apply` may take the API server's address, because it may be the load balancer for the API servers.
 	balancesAPIServers := owner == APIServer && req.Meta.Applied()
 	// If one of our objects already holds the address, the rules for sharing decide instead.
-	if owner != "" && len(a.holders[address]) == 0 && !balancesAPIServers {
+	if owner != "" && len(a.holdersByAddress[address]) == 0 && !balancesAPIServers {
 		return fmt.Errorf("%s belongs to %s; ask for another address", address, owner)
 	}
 	if err := a.checkSharable(req, address); err != nil {
@@ -242,7 +242,7 @@ func (a *allocator) checkAvailable(req *request, address netip.Addr) error {
 // checkSharable returns an error if another object uses the address, unless both objects have the same sharing key.
 func (a *allocator) checkSharable(req *request, address netip.Addr) error {
 	key := req.Addresses.SharingKey
-	for _, other := range a.holders[address] {
+	for _, other := range a.holdersByAddress[address] {
 		sharesKey := key != "" && key == other.Addresses.SharingKey
 		if other != req && !sharesKey {
 			return fmt.Errorf("%s belongs to %s; ask for another address, or give both the same headgate.io/allow-shared-ip", address, other.Key())

@@ -28,7 +28,7 @@ func (m *MetalLB) convertBGPAdvertisements(
 	ipPool *snapshot.IPAddressPool, pool *Pool, arpSelectors []string,
 ) (converted []bgpconfig.Advertisement, serviceSelectors []string) {
 	// OnlyDraft means that the object has never had a valid version.
-	selecting := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
+	poolAdvertisements := slices.DeleteFunc(slices.Clone(m.objects.BGPAdvertisements), func(a *snapshot.BGPAdvertisement) bool {
 		return a.OnlyDraft() || !selectsPool(&a.Meta, a.PoolSelection, ipPool)
 	})
 	// headgate announces address ranges, not Services, so all advertisements of a pool must have the same Service selectors.
@@ -39,8 +39,8 @@ func (m *MetalLB) convertBGPAdvertisements(
 		}
 		return 1
 	}
-	slices.SortStableFunc(selecting, func(a, b *snapshot.BGPAdvertisement) int { return cmp.Compare(rank(a), rank(b)) })
-	for _, source := range selecting {
+	slices.SortStableFunc(poolAdvertisements, func(a, b *snapshot.BGPAdvertisement) int { return cmp.Compare(rank(a), rank(b)) })
+	for _, source := range poolAdvertisements {
 		ad, err := m.convertAdvertisement(source, pool)
 		ownSelectors := selectorsOrMatchAll(source.ServiceSelectors)
 		if converted != nil && !slices.Equal(serviceSelectors, ownSelectors) {
@@ -131,9 +131,9 @@ func (m *MetalLB) addPeers(namespace string) {
 		if err == nil {
 			peer.Password, err = m.resolvePassword(source)
 		}
-		at := slices.IndexFunc(m.Peering.Peers, func(p bgpconfig.Peer) bool { return p.Address.Addr() == peer.Address.Addr() })
-		if err == nil && at >= 0 {
-			err = fmt.Errorf("BGPPeer %s has the same spec.peerAddress or spec.interface: keep one", m.Peering.Peers[at].Name)
+		duplicateIndex := slices.IndexFunc(m.Peering.Peers, func(p bgpconfig.Peer) bool { return p.Address.Addr() == peer.Address.Addr() })
+		if err == nil && duplicateIndex >= 0 {
+			err = fmt.Errorf("BGPPeer %s has the same spec.peerAddress or spec.interface: keep one", m.Peering.Peers[duplicateIndex].Name)
 		}
 		if err != nil {
 			m.report("BGPPeer", &source.Meta, problem.InvalidBGP, "the peer is not used: "+err.Error())
@@ -232,8 +232,8 @@ func (m *MetalLB) resolvePassword(source *snapshot.BGPPeer) (bgpconfig.Password,
 		}
 		data = secret.Data
 	}
-	if len(data[snapshot.PasswordKey]) > bgpconfig.MaxPassword {
-		return "", fmt.Errorf("its password is too long: write at most %d bytes", bgpconfig.MaxPassword)
+	if len(data[snapshot.PasswordKey]) > bgpconfig.MaxPasswordBytes {
+		return "", fmt.Errorf("its password is too long: write at most %d bytes", bgpconfig.MaxPasswordBytes)
 	}
 	return bgpconfig.Password(data[snapshot.PasswordKey]), nil
 }

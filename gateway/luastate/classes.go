@@ -46,10 +46,10 @@ func readClasses(ports fields) model.Classes {
 // describeClasses appends a human-readable description of the classes to settings. Settings.Add takes a name, a value and a default value.
 func describeClasses(settings filter.Settings, ports fields) filter.Settings {
 	for _, f := range read[[]fields](ports, fieldClasses) {
-		class := " of class " + read[string](f, fieldName)
+		nameSuffix := " of class " + read[string](f, fieldName)
 		addresses := strings.Join(read[[]string](f, fieldAddresses), ", ")
-		settings = settings.Add("addresses"+class, addresses, "")
-		settings = settings.Add("defaultCertificate"+class, read[string](f, fieldDefaultCertificate), "")
+		settings = settings.Add("addresses"+nameSuffix, addresses, "")
+		settings = settings.Add("defaultCertificate"+nameSuffix, read[string](f, fieldDefaultCertificate), "")
 	}
 	return settings
 }

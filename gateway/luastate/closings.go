@@ -34,7 +34,7 @@ func encodeClosings(j *jsonWriter, closings []model.Closing) {
 		c := &closings[i]
 		j.object(func() {
 			encodeMatch(c.Match)
-			j.nonEmpty(fieldClosingHost, string(c.Host))
+			j.fieldIfNotEmpty(fieldClosingHost, string(c.Host))
 			if c.Port != 0 {
 				j.field(fieldClosingPort).number(int64(c.Port))
 			}

@@ -15,7 +15,7 @@ import (
 //	{"shares": [{"name": "blue", "weight": 90, "standby": true, "peers": ["10.0.0.1:80"]}], "first": "blue",
 //	 "testClients": {an IP allow-list, as in allowListObject}}
 //
-// The writer's methods nonEmpty and positive write a field only if its value is not empty, or is above zero.
+// The writer's methods fieldIfNotEmpty and positive write a field only if its value is not empty, or is above zero.
 func encodeClusters(j *jsonWriter, u *model.Upstream) {
 	c := u.Clusters
 	if c == nil {
@@ -27,7 +27,7 @@ func encodeClusters(j *jsonWriter, u *model.Upstream) {
 			peers := slices.DeleteFunc(slices.Clone(u.Peers), func(p model.Peer) bool { return int(p.Cluster) != i })
 			encodeShare(j, c.Shares[i], peers)
 		})
-		j.nonEmpty(fieldFirst, c.First)
+		j.fieldIfNotEmpty(fieldOldestCluster, c.First)
 		if len(c.TestNetworks) > 0 {
 			j.field(fieldTestClients).allowList(testClients(c))
 		}
@@ -37,7 +37,7 @@ func encodeClusters(j *jsonWriter, u *model.Upstream) {
 func encodeShare(j *jsonWriter, share model.ClusterShare, peers []model.Peer) {
 	j.object(func() {
 		j.field(fieldName).text(share.Name)
-		j.positive(fieldWeight, int64(share.Weight))
+		j.fieldIfPositive(fieldWeight, int64(share.Weight))
 		if share.Standby {
 			j.trueField(fieldStandby)
 		}
@@ -62,21 +62,21 @@ func testClients(c *model.Clusters) *model.IPAllowList {
 //
 // The type fields is a JSON object whose values are still encoded. read[T] decodes one of them, or returns the zero value if it is missing.
 func readClusters(upstream fields) (*model.Clusters, map[string]uint8) {
-	pushed := read[fields](upstream, fieldClusters)
-	if pushed == nil {
+	encoded := read[fields](upstream, fieldClusters)
+	if encoded == nil {
 		return nil, nil
 	}
-	c := &model.Clusters{First: read[string](pushed, fieldFirst)}
-	indexOf := map[string]uint8{}
-	for i, share := range read[[]fields](pushed, fieldShares) {
+	c := &model.Clusters{First: read[string](encoded, fieldOldestCluster)}
+	shareIndexByAddress := map[string]uint8{}
+	for i, share := range read[[]fields](encoded, fieldShares) {
 		c.Shares = append(c.Shares, model.ClusterShare{
 			Name: read[string](share, fieldName), Weight: read[uint16](share, fieldWeight), Standby: read[bool](share, fieldStandby),
 		})
 		for _, address := range read[[]string](share, fieldPeers) {
-			indexOf[address] = uint8(i)
+			shareIndexByAddress[address] = uint8(i)
 		}
 	}
-	return c, indexOf
+	return c, shareIndexByAddress
 }
 
 // describeClusters turns the encoded clusters of an upstream into human-readable settings: one part for the common settings, and one
@@ -87,8 +87,8 @@ func describeClusters(upstream fields) []Part {
 		return nil
 	}
 	common := filter.Settings{}.Add("oldest cluster", c.First, "")
-	pushed := read[fields](upstream, fieldClusters)
-	if testClientList := read[fields](pushed, fieldTestClients); testClientList != nil {
+	encoded := read[fields](upstream, fieldClusters)
+	if testClientList := read[fields](encoded, fieldTestClients); testClientList != nil {
 		const (
 			noteIfTooLong = "see the configuration"
 			allowedLabel  = "clusterTestNetworks"

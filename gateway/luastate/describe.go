@@ -23,22 +23,22 @@ type Part struct {
 type References struct {
 	// Profile returns the proxy settings of a profile, such as its buffer sizes. "" names the default profile.
 	Profile func(name string) filter.Settings
-	// Clients returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
+	// LookUpObject returns the JSON of another object, or nil if the key is unknown. It is used for IP allow-lists, and for the pages into
 	// which the rules of a large host are split.
-	Clients func(pointer string) []byte
+	LookUpObject func(pointer string) []byte
 	// MaxBody and DefaultBody are limits for request bodies in bytes, where 0 means no limit. MaxBody is in effect for a route of the
 	// default profile whose JSON has no limit of its own. DefaultBody is the configured default, for objects without an annotation.
 	MaxBody, DefaultBody int64
 }
 
 // Describe turns an object that was encoded for nginx into human-readable settings, with secrets redacted.
-// pointer is the object's key, such as "host/shop.example", and body is its JSON. The result is nil if the body cannot be parsed.
-func Describe(pointer string, body []byte, refs References) []Part {
+// objectKey is the object's key, such as "host/shop.example", and body is its JSON. The result is nil if the body cannot be parsed.
+func Describe(objectKey string, body []byte, refs References) []Part {
 	var object fields // a JSON object whose values are still encoded; the function read decodes one of them
 	if json.Unmarshal(body, &object) != nil || object == nil {
 		return nil
 	}
-	kind, _, _ := strings.Cut(pointer, "/")
+	kind, _, _ := strings.Cut(objectKey, "/")
 	hasRules := object[fieldRuleList] != nil || object[fieldPages] != nil
 	switch {
 	case kind == "host" && hasRules: // a Gateway API host
@@ -52,13 +52,13 @@ func Describe(pointer string, body []byte, refs References) []Part {
 	case kind == "sni": // maps a hostname to its certificate
 		const noDefault = ""
 		return []Part{{Settings: filter.Settings{}.Add("secretName", read[string](object, fieldCertificate), noDefault)}}
-	case strings.HasPrefix(pointer, allowListPointer):
+	case strings.HasPrefix(objectKey, allowListPointer):
 		const allowListLabel, denyListLabel = "addresses", "all addresses but"
-		listName := strings.TrimPrefix(pointer, "setting/")
+		listName := strings.TrimPrefix(objectKey, "setting/")
 		return []Part{{Settings: describeAllowList(listName, object, allowListLabel, denyListLabel)}}
-	case sharedTypeAt(pointer) != nil:
+	case sharedTypeAt(objectKey) != nil:
 		// The object is a value that several routes share, such as a large access check. Zero gives the Go type to decode it into.
-		value := decodeAs(sharedTypeAt(pointer).Zero, body)
+		value := decodeAs(sharedTypeAt(objectKey).Zero, body)
 		settings := value.Describe()
 		// For each EdgePolicy that the value comes from, list the requests and client networks that are exempt from it.
 		for _, origin := range filter.Origins(value) {
@@ -66,11 +66,11 @@ func Describe(pointer string, body []byte, refs References) []Part {
 			settings = describeExemptLists(settings, origin.Policy, origin.ExemptLists())
 		}
 		return []Part{{Settings: settings}}
-	case pointer == settingsPointer:
+	case objectKey == settingsPointer:
 		return []Part{{Settings: describeSettings(object)}}
 	}
 	// The remaining objects are the ports and listeners of Gateways.
-	return describeGateways(pointer, object)
+	return describeGateways(objectKey, object)
 }
 
 func timeText(d time.Duration) string { return filter.Milliseconds(d.Milliseconds()) }

@@ -20,9 +20,9 @@ const maxShownRanges = 10
 // The list is a separate object of the proxy's configuration, whose JSON refs looks up by key. The result is one human-readable
 // setting without a default value, such as allowlist-source-range = "10.0.0.0/8,192.0.2.7".
 func describeAllowListOfRoute(name string, refs References) filter.Settings {
-	if refs.Clients != nil {
+	if refs.LookUpObject != nil {
 		var f fields
-		if json.Unmarshal(refs.Clients("setting/"+name), &f) == nil {
+		if json.Unmarshal(refs.LookUpObject("setting/"+name), &f) == nil {
 			return describeAllowList(name, f, "allowlist-source-range", "denylist-source-range")
 		}
 	}

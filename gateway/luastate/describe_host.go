@@ -28,12 +28,12 @@ func describeHost(object fields, refs References) []Part {
 	h.parts = []Part{{Settings: hostSettings}}
 	// Paths are in two places: in the host itself, and in a nested object for the paths that a regex outranks. For example, the regex
 	// "/api/v[12]" outranks the prefix "/api", because its literal start "/api/v" is longer.
-	outranked := read[fields](object, fieldElder)
+	outranked := read[fields](object, fieldOutrankedPrefixes)
 	for _, paths := range []fields{object, outranked} {
 		h.addPaths("exact", read[map[string]int](paths, fieldExact))
 		h.addPaths("prefix", read[map[string]int](paths, fieldPrefix))
 	}
-	literalPrefixes := read[[]string](outranked, fieldUnder) // the literal start of each regex
+	literalPrefixes := read[[]string](outranked, fieldRegexPrefixes) // the literal start of each regex
 	// Each regex is an array that starts with the pattern and the route number.
 	for i, regex := range read[[][]json.RawMessage](object, fieldRegex) {
 		var pattern string
@@ -50,7 +50,7 @@ func describeHost(object fields, refs References) []Part {
 		h.addPath(Part{Name: "path regex " + pattern, Settings: precedence, Ordered: true}, routeNumber)
 	}
 	// "rest" is the route for requests that match no path. It never has a backend, so that setting is omitted.
-	if rest := read[fields](object, fieldRest); rest != nil {
+	if rest := read[fields](object, fieldFallbackRoute); rest != nil {
 		settings := slices.DeleteFunc(describeRoute(rest, refs), func(s filter.Setting) bool { return s.Name == "backend" })
 		h.parts = append(h.parts, Part{Name: "other paths", Settings: settings})
 	}

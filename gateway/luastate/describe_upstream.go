@@ -49,7 +49,7 @@ func describeUpstream(upstream fields) []Part {
 	}
 	settings = settings.Add("headgate.io/retry-budget", budgetText, strconv.Itoa(defaultRetryBudgetPercent)+"%")
 	settings = settings.Add("retries a second that are always allowed",
-		strconv.FormatInt(readOr[int64](budget, fieldMin, defaultMinRetriesPerSecond), 10), strconv.Itoa(defaultMinRetriesPerSecond))
+		strconv.FormatInt(readOr[int64](budget, fieldMinRetriesPerSecond, defaultMinRetriesPerSecond), 10), strconv.Itoa(defaultMinRetriesPerSecond))
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))
@@ -108,13 +108,13 @@ func describeCookie(upstream fields) filter.Settings {
 		secure = strconv.FormatBool(read[bool](cookie, fieldSecure))
 	}
 	settings = settings.Add("session-cookie-secure", secure, "")
-	settings = settings.Add("mark of the canary in the cookie", read[string](cookie, fieldMark), "")
+	settings = settings.Add("mark of the canary in the cookie", read[string](cookie, fieldCanaryPrefix), "")
 	settings = settings.Add("port of the backend in cookies of ingress-nginx", read[string](cookie, fieldBackendPort), "")
 	return settings.Add("session-cookie-change-on-failure", strconv.FormatBool(read[bool](cookie, fieldChangeOnFailure)), "false")
 }
 
 func describeLimits(limits fields) filter.Settings {
-	settings := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](limits, fieldPeer), ""), "")
+	settings := filter.Settings{}.Add("headgate.io/max-requests-per-peer", filter.Number(read[int64](limits, fieldRequestsPerPeer), ""), "")
 	settings = settings.Add("headgate.io/queue", filter.Number(read[int64](limits, fieldQueue), "0"), "0")
 	settings = settings.Add("headgate.io/queue-timeout", filter.Milliseconds(readOr(limits, fieldQueueMs, defaultQueueTimeout.Milliseconds())),
 		timeText(defaultQueueTimeout))
@@ -145,7 +145,7 @@ func describePeers(upstream fields) []Part {
 	down := read[[]string](upstream, fieldDown)
 	weights := read[[]int64](upstream, fieldWeights)
 	pods := read[[]string](upstream, fieldPods)
-	clusters, clusterOf := readClusters(upstream)
+	clusters, clusterIndexByAddress := readClusters(upstream)
 	var parts []Part
 	for i, address := range append(ready, draining...) {
 		weight := int64(1)
@@ -158,7 +158,7 @@ func describePeers(upstream fields) []Part {
 		if i < len(pods) {
 			settings = settings.Add("leads to the pod", pods[i], "")
 		}
-		if index, found := clusterOf[address]; found {
+		if index, found := clusterIndexByAddress[address]; found {
 			settings = settings.Add("cluster", clusters.Shares[index].Name, "")
 		}
 		parts = append(parts, Part{Name: "endpoint " + address, Settings: settings})

@@ -4,17 +4,17 @@ package luastate
 // constants, and the Lua code in lua/headgate reads the same names. A name that ends in "Ms" holds milliseconds.
 const (
 	// Fields of a virtual host. It lists its routes in "routes". The paths in "exact", "prefix" and "regex" refer to them by number.
-	fieldName        = "name"
-	fieldPassthrough = "passthrough"
-	fieldHSTS        = "hsts"
-	fieldExact       = "exact"
-	fieldPrefix      = "prefix"
-	fieldLengths     = "lengths" // the distinct lengths of the prefixes
-	fieldElder       = "elder"   // prefixes over which a more specific regex may win, as "/api/v[12]" does over "/api"
-	fieldUnder       = "under"   // the literal prefix of each regex, such as "/api/v" for "/api/v[12]"
-	fieldRegex       = "regex"
-	fieldRoutes      = "routes"
-	fieldRest        = "rest" // the route for requests that match no path
+	fieldName              = "name"
+	fieldPassthrough       = "passthrough"
+	fieldHSTS              = "hsts"
+	fieldExact             = "exact"
+	fieldPrefix            = "prefix"
+	fieldLengths           = "lengths" // the distinct lengths of the prefixes
+	fieldOutrankedPrefixes = "elder"   // prefixes over which a more specific regex may win, as "/api/v[12]" does over "/api"
+	fieldRegexPrefixes     = "under"   // the literal prefix of each regex, such as "/api/v" for "/api/v[12]"
+	fieldRegex             = "regex"
+	fieldRoutes            = "routes"
+	fieldFallbackRoute     = "rest" // the route for requests that match no path
 
 	// Fields of a route. A route with an allow-list or filters is wrapped, as in {"unavailable": true, "guarded": {…the route…}}.
 	// An nginx worker of an older release does not know the wrapper, so it fails closed instead of skipping the checks.
@@ -73,11 +73,11 @@ const (
 	fieldClusters      = "clusters"
 
 	// Fields of an upstream's "clusters", for a Service whose endpoints are in several Kubernetes clusters.
-	fieldShares      = "shares" // the weight and endpoints of each cluster
-	fieldWeight      = "weight"
-	fieldStandby     = "standby"
-	fieldFirst       = "first"       // the name of the oldest cluster
-	fieldTestClients = "testClients" // client IPs that may choose a cluster with a header
+	fieldShares        = "shares" // the weight and endpoints of each cluster
+	fieldWeight        = "weight"
+	fieldStandby       = "standby"
+	fieldOldestCluster = "first"       // the name of the oldest cluster
+	fieldTestClients   = "testClients" // client IPs that may choose a cluster with a header
 
 	// Fields of an upstream's sticky session cookie, which also has fieldName.
 	fieldPersistent      = "persistent" // never move a session while its endpoint exists
@@ -90,22 +90,22 @@ const (
 	fieldConditionalNone = "conditionalNone" // omit SameSite=None for clients that misread it
 	fieldSecure          = "secure"
 	fieldChangeOnFailure = "changeOnFailure"
-	fieldMark            = "mark" // a prefix for the cookie values of a canary
+	fieldCanaryPrefix    = "mark" // a prefix for the cookie values of a canary
 	fieldBackendPort     = "port"
 
 	// Fields of an upstream's concurrency limits, ejection settings and retry budget.
-	fieldPeer      = "peer" // the most concurrent requests per endpoint
-	fieldQueue     = "queue"
-	fieldQueueMs   = "queueMs"
-	fieldRequests  = "requests" // the most concurrent requests in total
-	fieldOff       = "off"      // ejection is disabled
-	fieldFailures  = "failures"
-	fieldBaseMs    = "baseMs"
-	fieldMaxMs     = "maxMs"
-	fieldStatuses  = "statuses"
-	fieldUnlimited = "unlimited"
-	fieldPercent   = "percent"
-	fieldMin       = "min" // retries per second that are always allowed
+	fieldRequestsPerPeer     = "peer" // the most concurrent requests per endpoint
+	fieldQueue               = "queue"
+	fieldQueueMs             = "queueMs"
+	fieldRequests            = "requests" // the most concurrent requests in total
+	fieldOff                 = "off"      // ejection is disabled
+	fieldFailures            = "failures"
+	fieldBaseMs              = "baseMs"
+	fieldMaxMs               = "maxMs"
+	fieldStatuses            = "statuses"
+	fieldUnlimited           = "unlimited"
+	fieldPercent             = "percent"
+	fieldMinRetriesPerSecond = "min" // retries per second that are always allowed
 
 	// Fields of a certificate, and of the SNI entry that references it.
 	fieldChain       = "chain"

@@ -125,19 +125,19 @@ func decodeAs(zero filter.Describer, body []byte) filter.Describer {
 	return value.(filter.Describer)
 }
 
-// sharedPointer is the key prefix of values that several routes share (model.Shared). They use the existing kind "setting",
+// sharedKeyPrefix is the key prefix of values that several routes share (model.Shared). They use the existing kind "setting",
 // because an older proxy rejects unknown kinds.
-const sharedPointer = "setting/"
+const sharedKeyPrefix = "setting/"
 
 func sharedBefore(a, b *model.Shared) bool { return a.Name < b.Name }
 
 func sharedObject(s *model.Shared) *Object {
-	return newObject(sharedPointer+s.Name, filter.Encode(s.Value))
+	return newObject(sharedKeyPrefix+s.Name, filter.Encode(s.Value))
 }
 
 // sharedTypeAt returns the type of the shared value with the given key, or nil if the key does not belong to a shared value.
-func sharedTypeAt(pointer string) *filter.Shared {
-	if name, ok := strings.CutPrefix(pointer, sharedPointer); ok {
+func sharedTypeAt(key string) *filter.Shared {
+	if name, ok := strings.CutPrefix(key, sharedKeyPrefix); ok {
 		for _, kind := range all.Kinds() {
 			// The value is either a stored check of this filter kind, or one of the other shared types that the kind declares.
 			if prefix := filter.StoredPrefix(kind.Name()); strings.HasPrefix(name, prefix) {

@@ -10,7 +10,7 @@ import (
 
 // The JSON fields of the rules that apply to all hosts, such as blocked user agents. global_rules.lua and certificate.lua read them.
 const (
-	fieldAdmitted      = "admitted" // the IP allow-list
+	fieldAllowList     = "admitted" // the IP allow-list
 	fieldUserAgents    = "userAgents"
 	fieldReferers      = "referers"
 	fieldUnlogged      = "unlogged" // request targets that the access log omits
@@ -25,7 +25,7 @@ func encodeGlobalRules(j *jsonWriter, r *model.GlobalRules) {
 		return
 	}
 	if r.Clients != nil {
-		j.field(fieldAdmitted)
+		j.field(fieldAllowList)
 		j.buf = append(j.buf, allowListObject(r.Clients).Body...) // Body is the allow-list, already encoded as JSON.
 	}
 	encodeNonEmptyList(j, fieldUserAgents, r.UserAgents)
@@ -52,11 +52,11 @@ func encodeNonEmptyList[T ~string](j *jsonWriter, name string, list []T) {
 // encoded holds the raw JSON value of each field, and read[T] decodes one of them. Settings.Add takes a name, a value and the default.
 func describeGlobalRules(settings filter.Settings, encoded fields) filter.Settings {
 	blocked := ""
-	if admitted := read[fields](encoded, fieldAdmitted); admitted != nil {
+	if admitted := read[fields](encoded, fieldAllowList); admitted != nil {
 		// The JSON lists the allowed addresses, but block.cidrs shows the blocked addresses. A list that allows only 10.0.0.0/8 is
 		// therefore shown as "all but 10.0.0.0/8", and a list that allows everything else as "10.0.0.0/8".
 		const labelForAllowed, labelForDenied = "all but ", ""
-		listHash := Hash(encoded[fieldAdmitted]) // identifies a list that is too long to show in full
+		listHash := Hash(encoded[fieldAllowList]) // identifies a list that is too long to show in full
 		// The result is always a single setting, with the label as its name and the ranges as its value.
 		list := describeAllowList(listHash, admitted, labelForAllowed, labelForDenied)[0]
 		blocked = list.Name + list.Value

@@ -24,7 +24,7 @@ const (
 // n is an index into "routes", starting at 1 as in Lua. Equal routes are stored once. Prefixes have no trailing slash, so "/" becomes "".
 //
 // For a regex, literal is the length of its literal prefix (model.LiteralStart), and joins is 1 if it may be combined with other
-// regexes (model.Joins). Trailing zeros are omitted.
+// regexes (model.CanCombineRegex). Trailing zeros are omitted.
 //
 // A regex takes precedence over ("outranks") a less specific prefix: "/api/v[12]" outranks "/api". The outranked prefixes are not in
 // "prefix", but in a separate field:
@@ -44,13 +44,13 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		routeNumber := routes.add(r)
 		switch r.Match.Path.Type {
 		case model.PathExact:
-			addFirst(exact, r.Match.Path.Value, routeNumber)
+			setIfAbsent(exact, r.Match.Path.Value, routeNumber)
 		case model.PathPrefix:
 			path := strings.TrimRight(r.Match.Path.Value, "/")
 			if literals.outranks(path) {
-				addFirst(outrankedPrefix, path, routeNumber)
+				setIfAbsent(outrankedPrefix, path, routeNumber)
 			} else {
-				addFirst(prefix, path, routeNumber)
+				setIfAbsent(prefix, path, routeNumber)
 			}
 		case model.PathRegex:
 			regexes = append(regexes, regex{r.Match.Path, routeNumber})
@@ -68,9 +68,9 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		}
 		encodePlainPaths(&j, exact, prefix)
 		if len(outrankedPrefix) > 0 {
-			j.field(fieldElder).object(func() {
+			j.field(fieldOutrankedPrefixes).object(func() {
 				encodePlainPaths(&j, nil, outrankedPrefix) // no exact paths
-				j.field(fieldUnder).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
+				j.field(fieldRegexPrefixes).array(len(regexes), func(i int) { j.text(regexes[i].path.Under) })
 			})
 		}
 		if len(regexes) > 0 {
@@ -78,7 +78,7 @@ func encodeIngressHost(h *model.Host, names *profileNames) []byte {
 		}
 		// Rest is the route for requests that match no path.
 		if h.Rest != nil {
-			encodeRoute(j.field(fieldRest), h.Rest, names)
+			encodeRoute(j.field(fieldFallbackRoute), h.Rest, names)
 		}
 		j.field(fieldRoutes)
 		j.buf = append(j.buf, '[')
@@ -162,7 +162,7 @@ type regex struct {
 func encodeRegex(j *jsonWriter, r regex) {
 	_, literalLength := model.LiteralStart(r.path.Value)
 	elementCount := 2
-	if model.Joins(r.path.Value) { // the regex may be combined with others
+	if model.CanCombineRegex(r.path.Value) { // the regex may be combined with others
 		elementCount = 4
 	} else if literalLength != 0 {
 		elementCount = 3
@@ -181,8 +181,8 @@ func encodeRegex(j *jsonWriter, r regex) {
 	})
 }
 
-// addFirst keeps the first route for a path, because the routes are sorted by precedence.
-func addFirst(m map[string]int, path string, n int) {
+// setIfAbsent keeps the first route for a path, because the routes are sorted by precedence.
+func setIfAbsent(m map[string]int, path string, n int) {
 	if _, ok := m[path]; !ok {
 		m[path] = n
 	}
@@ -222,7 +222,7 @@ func encodeRoute(j *jsonWriter, r *model.Route, names *profileNames) {
 				wrapper = fieldStepped
 			}
 			j.field(wrapper).object(func() {
-				j.nonEmpty(fieldClients, AllowListName(r.Clients))
+				j.fieldIfNotEmpty(fieldClients, AllowListName(r.Clients))
 				encodeRouteFields(j, r, names)
 			})
 		} else {
@@ -269,16 +269,16 @@ func encodeRouteFields(j *jsonWriter, r *model.Route, names *profileNames) {
 		// Tell the router which requests the default nginx location can serve anyway, to save the jump to the profile's location.
 		encodeInlineBodyLimit(j, r.Profile, names.defaultProfile)
 	}
-	j.nonEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
+	j.fieldIfNotEmpty(fieldPool, r.Profile.Pool()) // the keepalive pool for backend connections
 	// nginx itself enforces the body size limit of the default profile, for every kind of body.
 	enforcedByNginx := !hasOwnProfile && r.MaxBodyBytes == names.defaultProfile.BodyClass.Bytes()
 	if r.MaxBodyBytes > 0 && !enforcedByNginx {
 		j.field(fieldMaxBody).number(r.MaxBodyBytes)
 	}
 	if r.CookiePath != "/" {
-		j.nonEmpty(fieldCookiePath, r.CookiePath)
+		j.fieldIfNotEmpty(fieldCookiePath, r.CookiePath)
 	}
-	j.nonEmpty(fieldPeerHost, r.PeerHost)
+	j.fieldIfNotEmpty(fieldPeerHost, r.PeerHost)
 	encodeTrace(j, r.Trace)
 	if r.NoAccessLog {
 		j.trueField(fieldNoLog)
@@ -297,7 +297,7 @@ func isUnavailable(r *model.Route) bool {
 	if r.Unavailable != "" {
 		return true
 	}
-	if len(r.Filters) > 0 && !r.Profile.Steps {
+	if len(r.Filters) > 0 && !r.Profile.RunsFilters {
 		return true
 	}
 	hasBackend := slices.ContainsFunc(r.Backends, func(b model.Backend) bool { return b.Weight > 0 })
@@ -362,7 +362,7 @@ func encodeInlineFilter(j *jsonWriter, f model.Inline) {
 			}
 		})
 	case model.RewritePath:
-		j.nonEmpty(fieldOrigin, f.Origin)
+		j.fieldIfNotEmpty(fieldOrigin, f.Origin)
 		// A number stands for a capture group, so "/v2/$1" is written as ["/v2/", 1].
 		j.field(fieldRewrite).array(len(f.Parts), func(i int) {
 			if f.Parts[i].Group > 0 {

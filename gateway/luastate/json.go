@@ -52,15 +52,15 @@ func (j *jsonWriter) bool(b bool) { j.buf = strconv.AppendBool(j.buf, b) }
 // trueField writes a field with the value true. Callers omit a field that is false.
 func (j *jsonWriter) trueField(name string) { j.field(name).bool(true) }
 
-// positive writes a numeric field, unless n is zero or negative.
-func (j *jsonWriter) positive(name string, n int64) {
+// fieldIfPositive writes a numeric field, unless n is zero or negative.
+func (j *jsonWriter) fieldIfPositive(name string, n int64) {
 	if n > 0 {
 		j.field(name).number(n)
 	}
 }
 
-// nonEmpty writes a string field, unless the string is empty.
-func (j *jsonWriter) nonEmpty(name, text string) {
+// fieldIfNotEmpty writes a string field, unless the string is empty.
+func (j *jsonWriter) fieldIfNotEmpty(name, text string) {
 	if text != "" {
 		j.field(name).text(text)
 	}

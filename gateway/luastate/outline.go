@@ -22,8 +22,8 @@ import (
 //
 // The filters lack their settings, so the returned model must never be encoded or served.
 func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, error)) *model.Model {
-	load := func(pointer string) (f fields) {
-		if hash, found := pointers[pointer]; found {
+	load := func(objectKey string) (f fields) {
+		if hash, found := pointers[objectKey]; found {
 			if text, err := loadBody(hash); err == nil {
 				_ = json.Unmarshal(text, &f) // unreadable data is skipped
 			}
@@ -33,11 +33,11 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 	m := &model.Model{}
 	m.Settings.DefaultCertificate = read[model.CertificateID](load(settingsPointer), fieldDefaultCertificate)
 	m.Settings.Classes = readClasses(load(PortsPointer))
-	for _, pointer := range slices.Sorted(maps.Keys(pointers)) {
-		switch kind, name, _ := strings.Cut(pointer, "/"); kind {
+	for _, objectKey := range slices.Sorted(maps.Keys(pointers)) {
+		switch kind, name, _ := strings.Cut(objectKey, "/"); kind {
 		case "host":
 			certificate := read[model.CertificateID](load("sni/"+name), fieldCertificate)
-			host := load(pointer)
+			host := load(objectKey)
 			key := model.ParseHostKey(name)
 			// A host has either Ingress paths (outlineRoutes) or Gateway API rules (outlineRules), so one of the two lists is empty.
 			m.Hosts = append(m.Hosts, &model.Host{
@@ -45,9 +45,9 @@ func Outline(pointers map[string]string, loadBody func(hash string) ([]byte, err
 				Routes: append(outlineRoutes(host), outlineRules(host, load)...),
 			})
 		case "upstream":
-			m.Upstreams = m.Upstreams.With(outlineUpstream(model.UpstreamID(name), load(pointer)))
+			m.Upstreams = m.Upstreams.With(outlineUpstream(model.UpstreamID(name), load(objectKey)))
 		case "cert":
-			m.Certificates = append(m.Certificates, outlineCertificate(model.CertificateID(name), load(pointer)))
+			m.Certificates = append(m.Certificates, outlineCertificate(model.CertificateID(name), load(objectKey)))
 		}
 	}
 	return m
@@ -78,7 +78,7 @@ func outlineRoutes(host fields) []*model.Route {
 		add(model.PathRegex, pattern, int(n))
 	}
 	// The field "elder" holds the prefixes that a regex may outrank, so they come last.
-	elder := read[fields](host, fieldElder)
+	elder := read[fields](host, fieldOutrankedPrefixes)
 	addPaths(model.PathPrefix, read[map[string]int](elder, fieldPrefix))
 	return routes
 }

@@ -57,12 +57,12 @@ func ConcealedPointer(pointer string, hide redact.Hider) string {
 	// A value that several routes share is named after its hash. ShowName is set if that hash cannot reveal a secret.
 	if shared := sharedTypeAt(pointer); shared != nil && !shared.ShowName {
 		// Routes reference the value by its full name, so digest the full name here too. Both places then show the same text.
-		fullName := strings.TrimPrefix(pointer, sharedPointer)
-		return sharedPointer + shared.Prefix + hide(redact.Digest(fullName))
+		fullName := strings.TrimPrefix(pointer, sharedKeyPrefix)
+		return sharedKeyPrefix + shared.Prefix + hide(redact.Digest(fullName))
 	}
 	// A page, which holds some of the rules of a large host, is also named after its hash.
-	if hash, isPage := strings.CutPrefix(pointer, pagePointer); isPage {
-		return pagePointer + hide(redact.Digest(hash))
+	if hash, isPage := strings.CutPrefix(pointer, pageKeyPrefix); isPage {
+		return pageKeyPrefix + hide(redact.Digest(hash))
 	}
 	return pointer
 }

@@ -25,33 +25,33 @@ func TestUnknownStringsAreRedacted(t *testing.T) {
 		{"host/a", `{"routes":[{"stepped":{"steps":{"rules":{"path":"shown","program":{"hunter2":1}}}}}]}`},
 		{"host/a", `{"routes":[{"rewrite":["/shown?a=",1,"hunter2&key=hunter2"]}]}`},
 		// A page is a list of routing rules that is stored as a separate object, under its hash.
-		{pagePointer + "0123", `{"rules":[{"path":"sh\"own,]shown","headers":[["x-key","~","hunter2","(?:hunter2)"]]}]}`},
+		{pageKeyPrefix + "0123", `{"rules":[{"path":"sh\"own,]shown","headers":[["x-key","~","hunter2","(?:hunter2)"]]}]}`},
 		{"setting/users-0123", `{"users":"ann\t{PLAIN}hunter2","shown":1}`},
 		{"host/a", `{"routes":[{"stepped":{"steps":{"rewrite":{"path":{"to":"/shown%3Fkey=hunter2"}}}}}]}`},
 		{"upstream/a", `{"hash":[["literal","hunter2"],["cookie","shown"]]}`},
 		{"setting/new", `{"name":"hunter2","shown":true}`},
 		{"new/a", `{"name":"hunter2","shown":true}`},
 	} {
-		pointer := c.key
+		objectKey := c.key
 		body := []byte(c.json)
-		once := RedactedBody(pointer, body)
+		once := RedactedBody(objectKey, body)
 		if bytes.Contains(once, []byte("hunter")) || !bytes.Contains(once, []byte("shown")) || !json.Valid(once) {
 			t.Errorf("%s is shown as %s", body, once)
 		}
-		if twice := RedactedBody(pointer, once); !bytes.Equal(once, twice) {
+		if twice := RedactedBody(objectKey, once); !bytes.Equal(once, twice) {
 			t.Errorf("%s is redacted again to %s", once, twice)
 		}
-		other := bytes.ReplaceAll(body, []byte("hunter2"), []byte("hunter3"))
-		if bytes.Equal(once, RedactedBody(pointer, other)) {
+		withOtherSecret := bytes.ReplaceAll(body, []byte("hunter2"), []byte("hunter3"))
+		if bytes.Equal(once, RedactedBody(objectKey, withOtherSecret)) {
 			t.Errorf("a comparison misses the change of a secret in %s", body)
 		}
 		// The output for users must not depend on the secret at all, because even a hash would let someone confirm a guess.
 		concealed := func(body []byte) string {
-			key := strings.Replace(pointer, "0123", Hash(body), 1) // "0123" stands for the hash of the content
+			key := strings.Replace(objectKey, "0123", Hash(body), 1) // "0123" stands for the hash of the content
 			state := NewState(newObject(key, body))
 			return string(Concealed(state, redact.Blank))
 		}
-		if concealed(body) != concealed(other) {
+		if concealed(body) != concealed(withOtherSecret) {
 			t.Errorf("people see something that depends on the secret: %s", concealed(body))
 		}
 	}

@@ -58,7 +58,7 @@ func encodeRules(all []*model.Route, names *profileNames) []byte {
 func variantCount(routes []*model.Route) int {
 	n := 1
 	// Follows is true for every variant of a rule except the first.
-	for n < len(routes) && routes[n].Variant.Follows() {
+	for n < len(routes) && routes[n].Variant.ContinuesRule() {
 		n++
 	}
 	return n
@@ -99,7 +99,7 @@ func encodePath(j *jsonWriter, p model.PathMatch) {
 
 func encodeConditions(j *jsonWriter, when *model.Conditions) {
 	if when != nil {
-		j.nonEmpty(fieldRuleMethod, when.Method)
+		j.fieldIfNotEmpty(fieldRuleMethod, when.Method)
 		encodeValueMatches(j, fieldRuleHeaders, when.Headers)
 		encodeValueMatches(j, fieldRuleQuery, when.Query)
 	}

@@ -13,8 +13,8 @@ import (
 // For example, a host with 1000 rules has about 30 pages. When one rule changes, only its page is encoded, pushed and decoded again.
 // Pages are immutable, so a worker never sees a partial update.
 
-// pagePointer is the start of a page's key. The page's hash follows it.
-const pagePointer = "setting/rules/"
+// pageKeyPrefix is the start of a page's key. The page's hash follows it.
+const pageKeyPrefix = "setting/rules/"
 
 const (
 	// maxUnpagedRoutes is the largest number of routes that a host stores without pages.
@@ -26,7 +26,7 @@ const (
 )
 
 // IsPage reports whether a key belongs to a page.
-func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pagePointer) }
+func IsPage(pointer string) bool { return strings.HasPrefix(pointer, pageKeyPrefix) }
 
 // page is a sequence of routes together with its encoding. A rule usually is one route. A rule with weighted backends may be several
 // adjacent routes, called variants, which always stay on the same page.
@@ -44,12 +44,12 @@ type pagedHosts map[model.HostKey]map[*model.Route]*page
 type ruleEncoding struct {
 	pagesByHost pagedHosts    // the pages from earlier models; updated in place
 	names       *profileNames // for encodeRules: caches the names of profiles, which are sets of proxy settings
-	// unpaged and pages cache the results so far, keyed by their first route.
-	unpaged, pages map[*model.Route]*page
+	// unpagedByFirstRoute and pages cache the results so far, keyed by their first route.
+	unpagedByFirstRoute, pagesByFirstRoute map[*model.Route]*page
 }
 
 func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
-	return ruleEncoding{pagesByHost: paged, names: names, unpaged: map[*model.Route]*page{}, pages: map[*model.Route]*page{}}
+	return ruleEncoding{pagesByHost: paged, names: names, unpagedByFirstRoute: map[*model.Route]*page{}, pagesByFirstRoute: map[*model.Route]*page{}}
 }
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.
@@ -65,14 +65,14 @@ func (e ruleEncoding) encodeHost(h *model.Host) *Object {
 	previousPages := e.pagesByHost[h.Key()]
 	pages := make(map[*model.Route]*page, len(previousPages))
 	var objects []*Object
-	for rest := h.Routes; len(rest) > 0; {
-		next := previousPages[rest[0]]
-		if !next.isFirstPageOf(rest) {
-			next = e.firstPage(rest)
+	for remaining := h.Routes; len(remaining) > 0; {
+		next := previousPages[remaining[0]]
+		if !next.isFirstPageOf(remaining) {
+			next = e.firstPage(remaining)
 		}
-		pages[rest[0]] = next
+		pages[remaining[0]] = next
 		objects = append(objects, next.objects...)
-		rest = rest[len(next.routes):]
+		remaining = remaining[len(next.routes):]
 	}
 	e.pagesByHost[h.Key()] = pages
 	var j jsonWriter
@@ -89,20 +89,20 @@ func (e ruleEncoding) encodeUnpaged(routes []*model.Route) *Object {
 	if len(routes) > 0 {
 		first = routes[0]
 	}
-	if p := e.unpaged[first]; p == nil || !slices.Equal(p.routes, routes) {
+	if p := e.unpagedByFirstRoute[first]; p == nil || !slices.Equal(p.routes, routes) {
 		object := newObject("", encodeRules(routes, e.names))
-		e.unpaged[first] = &page{routes: routes, objects: []*Object{object}}
+		e.unpagedByFirstRoute[first] = &page{routes: routes, objects: []*Object{object}}
 	}
-	return e.unpaged[first].objects[0]
+	return e.unpagedByFirstRoute[first].objects[0]
 }
 
 // firstPage returns the first page of routes, with its encoding. It reuses the page if another host of this model has the same one.
 func (e ruleEncoding) firstPage(routes []*model.Route) *page {
-	p := e.pages[routes[0]]
+	p := e.pagesByFirstRoute[routes[0]]
 	if !p.isFirstPageOf(routes) {
 		p = cutPage(routes)
-		p.objects = pageObjects(p.routes, e.names)
-		e.pages[routes[0]] = p
+		p.objects = encodePage(p.routes, e.names)
+		e.pagesByFirstRoute[routes[0]] = p
 	}
 	return p
 }
@@ -120,7 +120,7 @@ func (p *page) isFirstPageOf(routes []*model.Route) bool {
 		return true
 	}
 	// More routes follow. The page must not have room for them, and they must not add a backend to its last rule.
-	continuesLastRule := routes[n].Variant.Follows()
+	continuesLastRule := routes[n].Variant.ContinuesRule()
 	return p.full && !continuesLastRule
 }
 
@@ -138,18 +138,18 @@ func cutPage(routes []*model.Route) *page {
 	return &page{routes: slices.Clone(routes[:n]), full: full}
 }
 
-// pageObjects encodes the routes of a page. If the JSON is too large for one object, it halves the routes recursively.
-func pageObjects(routes []*model.Route, names *profileNames) []*Object {
+// encodePage encodes the routes of a page. If the JSON is too large for one object, it halves the routes recursively.
+func encodePage(routes []*model.Route, names *profileNames) []*Object {
 	body := encodeRules(routes, names)
 	half := max(len(routes)/2, variantCount(routes)) // the first half has at least one whole rule
 	if len(body) > MaxValueBytes && half < len(routes) {
 		// Move the cut back to the start of a rule.
-		for routes[half].Variant.Follows() {
+		for routes[half].Variant.ContinuesRule() {
 			half--
 		}
-		return append(pageObjects(routes[:half], names), pageObjects(routes[half:], names)...)
+		return append(encodePage(routes[:half], names), encodePage(routes[half:], names)...)
 	}
-	o := newObject(pagePointer, body)
+	o := newObject(pageKeyPrefix, body)
 	o.Pointer += o.Hash
 	return []*Object{o}
 }

@@ -33,7 +33,7 @@ type decodedRule struct {
 func readRules(host fields, load func(pointer string) fields) []decodedRule {
 	var all []decodedRule
 	for _, hash := range read[[]string](host, fieldPages) {
-		all = append(all, readRules(load(pagePointer+hash), load)...)
+		all = append(all, readRules(load(pageKeyPrefix+hash), load)...)
 	}
 	if host[fieldRuleList] == nil {
 		return all
@@ -77,8 +77,8 @@ func readMatch(rule fields) model.Match {
 func describeRuleHost(host fields, refs References) []Part {
 	// load fetches the JSON of a page through refs, and decodes it with its secrets removed.
 	load := func(pointer string) (f fields) {
-		if refs.Clients != nil {
-			_ = json.Unmarshal(RedactedBody(pointer, refs.Clients(pointer)), &f) // an unreadable page is skipped
+		if refs.LookUpObject != nil {
+			_ = json.Unmarshal(RedactedBody(pointer, refs.LookUpObject(pointer)), &f) // an unreadable page is skipped
 		}
 		return f
 	}
@@ -86,7 +86,7 @@ func describeRuleHost(host fields, refs References) []Part {
 	seen := map[string]int{}
 	for _, r := range readRules(host, load) {
 		name := "path " + r.match.String()
-		if r.variant.Follows() { // the second or a later backend of its rule
+		if r.variant.ContinuesRule() { // the second or a later backend of its rule
 			name += fmt.Sprintf(", backend %d", r.variant.Number)
 		}
 		seen[name]++

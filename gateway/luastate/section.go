@@ -32,13 +32,13 @@ func (s *section[T]) encode(delta *changes, items []*T, less func(a, b *T) bool,
 	if len(items) == len(s.items) {
 		if indexes := s.changedIndexes(items); len(indexes) <= maxInPlaceChanges {
 			// A renamed item shifts its neighbours. Reuse their objects at their new indexes.
-			moved := make(map[*T]*Object, len(indexes))
+			oldObjectsByItem := make(map[*T]*Object, len(indexes))
 			for _, i := range indexes {
-				moved[s.items[i]] = s.objects[i]
+				oldObjectsByItem[s.items[i]] = s.objects[i]
 			}
 			for _, i := range indexes {
 				old := s.objects[i]
-				s.objects[i] = moved[items[i]]
+				s.objects[i] = oldObjectsByItem[items[i]]
 				if s.objects[i] == nil {
 					s.objects[i] = encodeItem(items[i])
 				}

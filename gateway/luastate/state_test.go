@@ -21,15 +21,15 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 		m.Upstreams = m.Upstreams.With(&model.Upstream{ID: model.UpstreamID(fmt.Sprintf("u%04d", i))})
 	}
 	e := NewEncoder()
-	last := e.Encode(m)
+	previous := e.Encode(m)
 	for turn := range 40 {
-		before := last.Objects()
+		before := previous.Objects()
 		id := m.Upstreams.Slice()[random.IntN(m.Upstreams.Len())].ID
-		pointer := "upstream/" + string(id)
+		objectName := "upstream/" + string(id)
 		maxNewChunks := 1
 		if turn%5 == 0 {
 			m.Upstreams = m.Upstreams.Without(id.SortKey())
-			maxNewChunks = len(last.chunks)
+			maxNewChunks = len(previous.chunks)
 		} else {
 			const weight = 1
 			peer := newTestPeer(fmt.Sprintf("10.0.0.%d:80", turn), weight)
@@ -39,17 +39,17 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 		if !reflect.DeepEqual(next, NewEncoder().Encode(m)) {
 			t.Fatalf("turn %d: the state differs from the result of a new encoder", turn)
 		}
-		if !slices.Equal(before, last.Objects()) {
+		if !slices.Equal(before, previous.Objects()) {
 			t.Fatalf("turn %d: the previous state was modified", turn)
 		}
-		newChunks := slices.DeleteFunc(slices.Clone(next.chunks), func(r *chunk) bool { return slices.Contains(last.chunks, r) })
+		newChunks := slices.DeleteFunc(slices.Clone(next.chunks), func(r *chunk) bool { return slices.Contains(previous.chunks, r) })
 		if len(newChunks) > maxNewChunks {
 			t.Errorf("turn %d: %d new chunks, want at most %d", turn, len(newChunks), maxNewChunks)
 		}
 		// EachChange must report exactly the edited upstream.
 		var changed []replacement
-		last.EachChange(next, func(old, next *Object) { changed = append(changed, replacement{old, next}) })
-		if want := []replacement{{last.Find(pointer), next.Find(pointer)}}; !slices.Equal(changed, want) {
+		previous.EachChange(next, func(old, next *Object) { changed = append(changed, replacement{old, next}) })
+		if want := []replacement{{previous.Find(objectName), next.Find(objectName)}}; !slices.Equal(changed, want) {
 			t.Errorf("turn %d: the changes are %v, want %v", turn, changed, want)
 		}
 		// RemoveUsedHashes must leave exactly the old hashes that the new state no longer uses.
@@ -65,6 +65,6 @@ func TestStatesShareUnchangedChunks(t *testing.T) {
 		if !maps.Equal(got, want) {
 			t.Errorf("turn %d: the unused hashes are %v, want %v", turn, got, want)
 		}
-		last = next
+		previous = next
 	}
 }

@@ -22,9 +22,9 @@ type StoredUpstream struct {
 
 // ReadUpstreams decodes all upstreams of a saved state. The state stores its objects by content hash. The map gives the hash for each
 // object's name (its "pointer"), such as "upstream/shop/web/80", and loadBody returns the JSON for a hash.
-func ReadUpstreams(pointers map[string]string, loadBody func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
+func ReadUpstreams(hashesByPointer map[string]string, loadBody func(hash string) ([]byte, error)) ([]StoredUpstream, error) {
 	var upstreams []StoredUpstream
-	for pointer, hash := range pointers {
+	for pointer, hash := range hashesByPointer {
 		id, isUpstream := strings.CutPrefix(pointer, "upstream/")
 		if !isUpstream {
 			continue
@@ -47,8 +47,8 @@ func ReadUpstreams(pointers map[string]string, loadBody func(hash string) ([]byt
 // readPeers fills in the embedded Upstream from the JSON fields. "weights" is parallel to the ready peers, and "pods" is parallel to
 // the ready peers followed by the draining peers.
 func (u StoredUpstream) readPeers() {
-	var clusterOf map[string]uint8
-	u.Clusters, clusterOf = readClusters(u.fields)
+	var clusterIndexByPeer map[string]uint8
+	u.Clusters, clusterIndexByPeer = readClusters(u.fields)
 	u.Outside = read[bool](u.fields, fieldOutside) // some peers may not be pods
 	u.Pods = map[netip.AddrPort]netip.AddrPort{}   // for a peer that is a NodePort: the only pod behind it
 	ready := read[[]netip.AddrPort](u.fields, fieldPeers)
@@ -59,7 +59,7 @@ func (u StoredUpstream) readPeers() {
 	for i, address := range slices.Concat(ready, draining) {
 		// elementAt returns the zero value past the end of a list, so a peer without a stored weight gets the weight 1.
 		u.Peers = append(u.Peers, model.Peer{
-			Address: address, Weight: max(1, elementAt(weights, i)), Cluster: clusterOf[formatPeer(address)],
+			Address: address, Weight: max(1, elementAt(weights, i)), Cluster: clusterIndexByPeer[formatPeer(address)],
 			Draining: i >= len(ready), Down: slices.Contains(down, address),
 		})
 		if pod := elementAt(pods, i); pod.IsValid() {

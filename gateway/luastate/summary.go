@@ -29,7 +29,7 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 		owners   = map[Owner]bool{}
 		firstErr error
 		// A large host keeps its routes in pages. Hosts may share a page, so cache the number of routes per page.
-		pageRoutes = map[string]int{}
+		routeCountByPage = map[string]int{}
 	)
 	// load returns an object's fields, still as raw JSON. read[T] then decodes one field, or returns the zero value if it is missing.
 	load := func(pointer string) (f fields) {
@@ -47,11 +47,11 @@ func Summarize(pointers map[string]string, loadBody func(hash string) ([]byte, e
 		case "host":
 			host := load(pointer)
 			for _, hash := range read[[]string](host, fieldPages) {
-				if _, counted := pageRoutes[hash]; !counted {
-					page := load(pagePointer + hash)
-					pageRoutes[hash] = len(read[[]fields](page, fieldRoutes))
+				if _, counted := routeCountByPage[hash]; !counted {
+					page := load(pageKeyPrefix + hash)
+					routeCountByPage[hash] = len(read[[]fields](page, fieldRoutes))
 				}
-				summary.Routes += pageRoutes[hash]
+				summary.Routes += routeCountByPage[hash]
 			}
 			routes := read[[]fields](host, fieldRoutes)
 			summary.Hosts++

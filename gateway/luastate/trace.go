@@ -20,7 +20,7 @@ func encodeTrace(j *jsonWriter, t *model.RouteTrace) {
 	if t.Trust { // trust the request's traceparent header
 		j.trueField(fieldTraceTrust)
 	}
-	j.nonEmpty(fieldTraceName, t.Name)
+	j.fieldIfNotEmpty(fieldTraceName, t.Name)
 }
 
 // describeTrace turns the fields that encodeTrace wrote into human-readable settings, named after their annotations.

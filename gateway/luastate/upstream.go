@@ -15,7 +15,7 @@ import (
 //
 // Peers are flat strings, which decode five times faster than objects. "down" is a subset of "peers" and "draining".
 //
-// The jsonWriter's method positive writes a field only if its number is above zero, and nonEmpty only if its string is not empty.
+// The jsonWriter's method positive writes a field only if its number is above zero, and fieldIfNotEmpty only if its string is not empty.
 func encodeUpstream(u *model.Upstream) []byte {
 	var j jsonWriter
 	j.object(func() {
@@ -24,7 +24,7 @@ func encodeUpstream(u *model.Upstream) []byte {
 		j.seconds(fieldClientIP, u.ClientIP) // the timeout of session affinity by client IP
 		encodeLimits(&j, u.Limits)
 		encodeEjection(&j, u.Ejection)
-		encodeBudget(&j, u.Budget)
+		encodeRetryBudget(&j, u.Budget)
 		j.milliseconds(fieldSlowStartMs, u.SlowStart)
 		j.milliseconds(fieldReconnectMs, u.Reconnect) // a short connect timeout, after which the proxy opens a new connection
 		encodePeers(&j, u.Peers)
@@ -51,8 +51,8 @@ func encodeAlgorithm(j *jsonWriter, u *model.Upstream) {
 			j.array(len(part), func(k int) { j.text(part[k]) })
 		})
 	}
-	j.positive(fieldSubset, int64(u.Subset)) // the hash selects a group of this many peers
-	if u.SameEndpoints {                     // choose the same peers as ingress-nginx
+	j.fieldIfPositive(fieldSubset, int64(u.Subset)) // the hash selects a group of this many peers
+	if u.SameEndpoints {                            // choose the same peers as ingress-nginx
 		j.trueField(fieldSameEndpoints)
 	}
 }
@@ -63,24 +63,24 @@ func encodeCookie(j *jsonWriter, c *model.Cookie) {
 		return
 	}
 	j.field(fieldCookie).object(func() {
-		j.nonEmpty(fieldName, c.Name)
+		j.fieldIfNotEmpty(fieldName, c.Name)
 		if c.Persistent {
 			j.trueField(fieldPersistent)
 		}
-		j.nonEmpty(fieldKey, c.Key)
-		j.nonEmpty(fieldPath, c.Path)
-		j.nonEmpty(fieldDomain, c.Domain)
+		j.fieldIfNotEmpty(fieldKey, c.Key)
+		j.fieldIfNotEmpty(fieldPath, c.Path)
+		j.fieldIfNotEmpty(fieldDomain, c.Domain)
 		j.seconds(fieldExpires, c.Expires)
 		j.seconds(fieldMaxAge, c.MaxAge)
-		j.nonEmpty(fieldSameSite, string(c.SameSite))
+		j.fieldIfNotEmpty(fieldSameSite, string(c.SameSite))
 		if c.ConditionalSameSiteNone {
 			j.trueField(fieldConditionalNone)
 		}
 		if c.Secure != nil {
 			j.field(fieldSecure).bool(*c.Secure)
 		}
-		j.nonEmpty(fieldMark, c.Mark) // a prefix for the cookie values of a canary
-		j.nonEmpty(fieldBackendPort, c.Port)
+		j.fieldIfNotEmpty(fieldCanaryPrefix, c.Mark) // a prefix for the cookie values of a canary
+		j.fieldIfNotEmpty(fieldBackendPort, c.Port)
 		if c.ChangeOnFailure {
 			j.trueField(fieldChangeOnFailure)
 		}
@@ -92,10 +92,10 @@ func encodeLimits(j *jsonWriter, l model.Limits) {
 		return
 	}
 	j.field(fieldLimits).object(func() {
-		j.positive(fieldPeer, int64(l.PeerRequests))
-		j.positive(fieldQueue, int64(l.Queue))
+		j.fieldIfPositive(fieldRequestsPerPeer, int64(l.PeerRequests))
+		j.fieldIfPositive(fieldQueue, int64(l.Queue))
 		j.milliseconds(fieldQueueMs, l.QueueTimeout)
-		j.positive(fieldRequests, int64(l.Requests))
+		j.fieldIfPositive(fieldRequests, int64(l.Requests))
 	})
 }
 
@@ -106,7 +106,7 @@ func encodeEjection(j *jsonWriter, e model.Ejection) {
 		j.field(fieldEjection).object(func() { j.trueField(fieldOff) })
 	case e.Failures > 0 || e.Base > 0 || e.Max > 0 || len(e.Statuses) > 0:
 		j.field(fieldEjection).object(func() {
-			j.positive(fieldFailures, int64(e.Failures))
+			j.fieldIfPositive(fieldFailures, int64(e.Failures))
 			j.milliseconds(fieldBaseMs, e.Base)
 			j.milliseconds(fieldMaxMs, e.Max)
 			if len(e.Statuses) > 0 {
@@ -116,7 +116,7 @@ func encodeEjection(j *jsonWriter, e model.Ejection) {
 	}
 }
 
-func encodeBudget(j *jsonWriter, b model.RetryBudget) {
+func encodeRetryBudget(j *jsonWriter, b model.RetryBudget) {
 	if b == (model.RetryBudget{}) {
 		return
 	}
@@ -125,8 +125,8 @@ func encodeBudget(j *jsonWriter, b model.RetryBudget) {
 			j.trueField(fieldUnlimited)
 			return
 		}
-		j.positive(fieldPercent, int64(b.Percent))
-		j.positive(fieldMin, int64(b.MinPerSecond))
+		j.fieldIfPositive(fieldPercent, int64(b.Percent))
+		j.fieldIfPositive(fieldMinRetriesPerSecond, int64(b.MinPerSecond))
 	})
 }
 

@@ -18,17 +18,17 @@ type upstreamSection struct {
 // objects. It can swap the objects in c.replaced in place, but must rebuild that list if an object was added or deleted.
 func (s *upstreamSection) encode(c *changes, upstreams sorted.List[*model.Upstream]) {
 	for old, next := range s.upstreams.Changes(upstreams) {
-		pointer := "upstream/" + string(cmp.Or(next, old).ID)
-		at, _ := slices.BinarySearchFunc(s.objects, pointer, comparePointer)
+		key := "upstream/" + string(cmp.Or(next, old).ID)
+		at, _ := slices.BinarySearchFunc(s.objects, key, comparePointer)
 		switch {
 		case next == nil: // deleted
 			s.objects = slices.Delete(s.objects, at, at+1)
 			c.needsRebuild = true
 		case old == nil: // added
-			s.objects = slices.Insert(s.objects, at, newObject(pointer, encodeUpstream(next)))
+			s.objects = slices.Insert(s.objects, at, newObject(key, encodeUpstream(next)))
 			c.needsRebuild = true
 		default: // modified
-			object := newObject(pointer, encodeUpstream(next))
+			object := newObject(key, encodeUpstream(next))
 			c.replaced = append(c.replaced, replacement{s.objects[at], object})
 			s.objects[at] = object
 		}

@@ -8,8 +8,8 @@ type ClusterPeers struct {
 	ClusterShare
 	// Peers are the cluster's healthy peers. If it has none, they are its draining peers, and as a last resort the peers that are down.
 	Peers []Peer
-	// Part is the cluster's fraction of the new traffic, from 0 to 1.
-	Part float64
+	// TrafficFraction is the cluster's fraction of the new traffic, from 0 to 1.
+	TrafficFraction float64
 }
 
 // Healthy reports whether the cluster has a peer that is neither down nor draining.
@@ -50,7 +50,7 @@ func (c *Clusters) Divide(peers []Peer) []ClusterPeers {
 		total += float64(max(cluster.Weight, 1)) // standbys have weight 0, and share equally
 	}
 	for _, cluster := range serving {
-		cluster.Part = float64(max(cluster.Weight, 1)) / total
+		cluster.TrafficFraction = float64(max(cluster.Weight, 1)) / total
 	}
 	return clusters
 }
@@ -93,5 +93,5 @@ func (u *Upstream) PeersInUse() []Peer {
 		return u.Peers
 	}
 	clusters := u.Clusters.Divide(u.Peers)
-	return slices.DeleteFunc(slices.Clone(u.Peers), func(p Peer) bool { return clusters[p.Cluster].Part == 0 })
+	return slices.DeleteFunc(slices.Clone(u.Peers), func(p Peer) bool { return clusters[p.Cluster].TrafficFraction == 0 })
 }

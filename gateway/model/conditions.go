@@ -96,8 +96,8 @@ type Variant struct {
 	Weight uint32 // with weight 0, only existing sticky sessions reach the route
 }
 
-// Follows reports whether the route is a further backend for the same rule and match as the previous route.
-func (v Variant) Follows() bool { return v.Number > 1 }
+// ContinuesRule reports whether the route is a further backend for the same rule and match as the previous route.
+func (v Variant) ContinuesRule() bool { return v.Number > 1 }
 
 // String gives "prefix /shop" or "prefix /shop with method GET".
 func (m Match) String() string {
@@ -111,7 +111,7 @@ func (m Match) String() string {
 // Variants returns the leading routes that belong to the same rule as routes[0].
 func Variants(routes []*Route) []*Route {
 	n := 1
-	for n < len(routes) && routes[n].Variant.Follows() {
+	for n < len(routes) && routes[n].Variant.ContinuesRule() {
 		n++
 	}
 	return routes[:n]

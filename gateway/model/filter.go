@@ -38,7 +38,7 @@ func AllOptional(filters []Filter) bool {
 	return true
 }
 
-func answersAll(f Filter) bool {
+func respondsToAllRequests(f Filter) bool {
 	a, implements := f.(interface{ AnswersAll() bool })
 	return implements && a.AnswersAll()
 }

@@ -14,8 +14,8 @@ import (
 // For example, it turns "$remote_addr $req_id" into "${remote_addr} ${headgate_request_id}".
 type Format string
 
-// RouteVariable is the prefix of the nginx variables that describe the matched route. The proxy sets them only if a Format uses one.
-const RouteVariable = "headgate_route_"
+// RouteVariablePrefix is the prefix of the nginx variables that describe the matched route. The proxy sets them only if a Format uses one.
+const RouteVariablePrefix = "headgate_route_"
 
 const maxFormatBytes = 16 << 10
 
@@ -40,8 +40,8 @@ func renamedVariables() map[string]string {
 		"proxy_upstream_name": "headgate_upstream", "proxy_host": "headgate_upstream", "proxy_alternative_upstream_name": "headgate_empty",
 		"best_http_host": "headgate_best_host", "pass_access_scheme": "headgate_scheme", "pass_port": "headgate_port",
 		"pass_server_port": "headgate_port",
-		"namespace":        RouteVariable + "namespace", "ingress_name": RouteVariable + "name", "service_name": RouteVariable + "service",
-		"service_port": RouteVariable + "port", "location_path": RouteVariable + "path",
+		"namespace":        RouteVariablePrefix + "namespace", "ingress_name": RouteVariablePrefix + "name", "service_name": RouteVariablePrefix + "service",
+		"service_port": RouteVariablePrefix + "port", "location_path": RouteVariablePrefix + "path",
 		"full_x_forwarded_for": "headgate_forwarded_for", "literal_dollar": "headgate_dollar",
 		"opentelemetry_trace_id": "headgate_sent_trace", "opentelemetry_span_id": "headgate_sent_span",
 		"opentelemetry_context_traceparent": "http_traceparent",

@@ -22,9 +22,9 @@ func (id ListenerID) Owner() (owner Source, listener string) {
 	var rest string
 	owner.Namespace, rest, _ = strings.Cut(string(id), "/")
 	owner.Name, rest, _ = strings.Cut(rest, "/")
-	listener, _, ofSet := strings.Cut(rest, "/")
+	listener, _, isListenerSet := strings.Cut(rest, "/")
 	owner.Kind = "Gateway"
-	if ofSet {
+	if isListenerSet {
 		owner.Kind = "ListenerSet"
 	}
 	return owner, listener

@@ -59,10 +59,10 @@ func LiteralStart(pattern string) (text string, length int) {
 	return Lower(b.String()), length + len(pattern) - len(rest) // the length includes caseSensitivePrefix
 }
 
-// Joins reports whether a pattern can safely be joined with others by "|". Joining lets the proxy rule out dozens of patterns in one
+// CanCombineRegex reports whether a pattern can safely be joined with others by "|". Joining lets the proxy rule out dozens of patterns in one
 // match. The pattern must have no named groups or back references, whose meaning would change, and no group with a {n} count, which
 // compiles to a large size.
-func Joins(pattern string) bool {
+func CanCombineRegex(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)
 	s := shapeOf(rest)
 	return s.plain && !s.unjoinable

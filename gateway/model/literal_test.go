@@ -66,7 +66,7 @@ func TestJoins(t *testing.T) {
 		`/(.)\1`: false, `/(?<n>.)\k<n>`: false, "/(?<n>.)": false, "/(ab){200}": false, "/(?i)a": false, "/(?|(a)|(b))": false, `/\Q(`: false,
 		"/(?1)(a)": false, "/a(": false, "/a)(b": false, `/a\`: false, "/(?#)": false, "/(*ACCEPT)": false,
 	} {
-		if got := Joins(pattern); got != want {
+		if got := CanCombineRegex(pattern); got != want {
 			t.Errorf("%s: %v, want %v", pattern, got, want)
 		}
 	}

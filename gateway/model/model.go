@@ -332,7 +332,7 @@ func (r *Route) RespondsItself() bool {
 		rewrite, ok := f.(RewritePath)
 		return ok && rewrite.Origin != ""
 	}
-	return slices.ContainsFunc(r.Filters, answersAll) || slices.ContainsFunc(r.Inline, redirectsToOrigin)
+	return slices.ContainsFunc(r.Filters, respondsToAllRequests) || slices.ContainsFunc(r.Inline, redirectsToOrigin)
 }
 
 func (RedirectHTTPS) inline() {}

@@ -39,8 +39,8 @@ type Profile struct {
 	FastCGI  FastCGIID  `json:"FastCGI"` // "" means no parameters beside nginx's usual ones
 	// BodyMinutes is client_body_timeout for streamed request bodies, so that a client may pause as long as the backend may. 0 means 1.
 	BodyMinutes uint16 `json:"BodyMinutes"`
-	// Steps adds the Lua phases that run Route.Filters.
-	Steps bool `json:"Steps"`
+	// RunsFilters adds the Lua phases that run Route.Filters.
+	RunsFilters bool `json:"Steps"`
 	// ErrorPages lists the statuses that get a custom error page. This covers the gateway's own errors, and with InterceptErrors
 	// also the backend's.
 	ErrorPages      Statuses `json:"ErrorPages"`
@@ -78,8 +78,8 @@ func (p Profile) BufferKiB() uint16 {
 	return max(p.BufferSize, DefaultBufferKiB)
 }
 
-// Streams reports whether a request body is forwarded as it arrives, instead of being buffered first.
-func (p Profile) Streams() bool {
+// StreamsRequestBody reports whether a request body is forwarded as it arrives, instead of being buffered first.
+func (p Profile) StreamsRequestBody() bool {
 	return p.RequestUnbuffered || p.Protocol == ProtocolGRPC || p.Protocol == ProtocolGRPCS
 }
 

@@ -24,7 +24,7 @@ func (c conf) writeAccessLog(w *writer) {
 // Lua sets both (telemetry/verdicts.lua). Without a policy, the user comes from the Authorization header, as in nginx.
 func (c conf) declareVerdictVariables(w *writer) {
 	// A map is the way to declare a variable outside a server block. nginx does not write "-" for an empty map result, so the map does.
-	if c.marksMissingValues() {
+	if c.logsDashForMissingValues() {
 		w.lines(`map $remote_user $headgate_user { default $remote_user; "" -; }`)
 	} else {
 		w.lines(`map "" $headgate_user { default $remote_user; }`)
@@ -37,8 +37,8 @@ func (c conf) declareVerdictVariables(w *writer) {
 	)
 }
 
-// marksMissingValues reports whether nginx writes "-" for a missing value in the format of the access log.
-func (c conf) marksMissingValues() bool {
+// logsDashForMissingValues reports whether nginx writes "-" for a missing value in the format of the access log.
+func (c conf) logsDashForMissingValues() bool {
 	if c.http.LogFormat != "" {
 		return c.http.LogEscape == "default"
 	}

@@ -81,7 +81,7 @@ func (c conf) writeErrorLocationBody(w *writer, status int) {
 	// Send the usual backend headers. An empty value removes a header, which is needed because the request body is not forwarded.
 	const empty = literal(`""`)
 	removedHeaders := []header{{"Connection", empty}, {"Content-Length", empty}, {"Transfer-Encoding", empty}}
-	for _, h := range append(c.peerHeaders(), removedHeaders...) {
+	for _, h := range append(c.backendHeaders(), removedHeaders...) {
 		w.directive("proxy_set_header", h.name, h.value)
 	}
 	// $hg_pool names the upstream block, and with it the connection pool, that Lua has chosen.

@@ -17,8 +17,8 @@ func (l Layout) ExplainSocket(s model.Scheme) string {
 	return filepath.Join(filepath.Dir(l.ControlSocket), name)
 }
 
-// explainedSocket is the backend of every explained request. It reports what a real backend would receive.
-const explainedSocket = "explained.sock"
+// fakeBackendSocket is the backend of every explained request. It reports what a real backend would receive.
+const fakeBackendSocket = "explained.sock"
 
 // writeExplainServers writes one server per scheme for `headgate explain`, with the same routing, certificates and body limits as a real
 // listener. It forwards to a fake backend, and does not wait for a body that is announced but never sent.
@@ -103,9 +103,9 @@ func (c conf) writeExplainServer(w *writer, scheme model.Scheme) {
 			w.block(func() {
 				if p.PeerHost || p.Tuning.Headers { // the profile's routes override Host or other request headers
 					c.writeHeaderDefaults(w, p)
-					c.writeRequestHeaders(w, c.peerHeadersOf(p))
+					c.writeRequestHeaders(w, c.backendRequestHeadersOf(p))
 				}
-				if p.Steps { // the profile's routes have Lua filters
+				if p.RunsFilters { // the profile's routes have Lua filters
 					w.lines(runFilters, "log_by_lua_block { headgate.end_steps() }")
 				}
 				writeMaxBodySize(w, p.BodyClass)

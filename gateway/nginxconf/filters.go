@@ -11,7 +11,7 @@ const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 func (c conf) writeFilterPhases(w *writer, p profile) {
 	// A buffered response may need a Lua call that reserves disk space, in nginx's header_filter phase. For routes without filters,
 	// writeBufferingPhase writes that call alone. For the other routes, the call is appended to the Lua code of the same phase below.
-	if !p.Steps {
+	if !p.RunsFilters {
 		c.writeBufferingPhase(w, p)
 		return
 	}
@@ -59,20 +59,20 @@ func (c conf) writeFilterLocations(w *writer) {
 // For that profile, the router can often run the filters itself and skip the internal redirect to the profile's location.
 func (c conf) writePlainFilterProfile(w *writer) {
 	plain := c.settings.DefaultProfile
-	plain.Steps = true
+	plain.RunsFilters = true
 	if slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Profile == plain }) {
 		c.assignString(w, "plain_steps", name(plain.Name()))
 	}
 }
 
 func (c conf) hasFilters() bool {
-	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.Steps })
+	return slices.ContainsFunc(c.profiles, func(p profile) bool { return p.RunsFilters })
 }
 
 // mayHashPasswords reports whether any route may check passwords. Routes that have only Gateway API filters never do.
 func (c conf) mayHashPasswords() bool {
 	return slices.ContainsFunc(c.profiles, func(p profile) bool {
-		hasFilters, onlyGatewayAPIFilters := p.Steps, p.Filters
+		hasFilters, onlyGatewayAPIFilters := p.RunsFilters, p.Filters
 		return hasFilters && !onlyGatewayAPIFilters
 	})
 }

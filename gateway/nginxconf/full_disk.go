@@ -14,7 +14,7 @@ import (
 //   - The routes have no custom error page for 500, which takes precedence.
 func (c conf) needsFullDiskPage(p profile) bool {
 	const internalError = 500
-	mayFillDisk := c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.Streams()
+	mayFillDisk := c.settings.BodySpaceBytes > 0 && p.BodyClass != model.Body1M && !p.StreamsRequestBody()
 	if !mayFillDisk {
 		return false
 	}
@@ -28,7 +28,7 @@ func (c conf) writeFullDiskPage(w *writer, p profile) {
 	}
 	// A location with its own error_page inherits none from the server. So repeat the server's error_page for 502, which restores the
 	// original status after a declined retry. A location that runs Lua filters already has its own version of that directive.
-	if !p.Steps {
+	if !p.RunsFilters {
 		w.lines(declinedRetryPage)
 	}
 	w.lines("error_page 500 = @headgate_failed;")

@@ -32,9 +32,9 @@ func (c conf) writeServers(w *writer) {
 		w.block(func() {
 			// The first listener supplies the settings of the block. The others only add their addresses.
 			for _, l := range group[1:] {
-				c.listenTCP(w, l)
+				c.writeTCPListen(w, l)
 			}
-			c.listen(w, group[0])
+			c.writeListenDirectives(w, group[0])
 			w.lines(`server_name "";`)
 			c.writeServerBody(w, group[0])
 		}, "server")
@@ -53,9 +53,9 @@ func (c conf) sharesSocket(l model.Listener) bool {
 	})
 }
 
-// gatewayPorts lists the addresses that serve only Gateways. They go into nginx.conf, because Lua needs them right after a reload,
+// gatewayOnlyAddresses lists the addresses that serve only Gateways. They go into nginx.conf, because Lua needs them right after a reload,
 // before the daemon has sent the new routes.
-func (c conf) gatewayPorts() []name {
+func (c conf) gatewayOnlyAddresses() []name {
 	var all []name
 	for _, l := range c.listeners {
 		if l.OpenedBy != "" {

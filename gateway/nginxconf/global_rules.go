@@ -27,7 +27,7 @@ func (c conf) writeGlobalRuleSettings(w *writer) {
 		assignNames(w, "configured_headers", configured)
 	}
 	// Lua sets the variables that describe the matched route only if something reads them.
-	if c.formatsUse(model.RouteVariable) {
+	if c.formatsUse(model.RouteVariablePrefix) {
 		w.lines("route_variables = true,")
 	}
 	if size := c.http.LargeHeaderBufferBytes; size != model.DefaultHTTP().LargeHeaderBufferBytes {
@@ -65,12 +65,12 @@ func (c conf) formatsUse(prefix string) bool {
 // declareFormatVariables declares the variables that exist only for the custom log format and for globally configured headers.
 // Outside a server block, a variable is declared with a map that has only a default: map "" $headgate_route_name { default ""; }.
 func (c conf) declareFormatVariables(w *writer) {
-	if c.formatsUse(model.RouteVariable) {
-		// RouteVariable is the prefix "headgate_route_".
+	if c.formatsUse(model.RouteVariablePrefix) {
+		// RouteVariablePrefix is the prefix "headgate_route_".
 		var all literal
 		for _, part := range []literal{"namespace", "name", "service", "port", "path"} {
-			w.lines(`map "" $` + model.RouteVariable + part + ` { default ""; }`)
-			all += "$" + model.RouteVariable + part
+			w.lines(`map "" $` + model.RouteVariablePrefix + part + ` { default ""; }`)
+			all += "$" + model.RouteVariablePrefix + part
 		}
 		w.lines(`map "` + all + `" $headgate_route { default ""; }`) // Lua can set a variable only if nginx.conf reads it
 	}

@@ -11,8 +11,8 @@ type header struct {
 	value value
 }
 
-// peerHeaders are the headers that a peer gets over any protocol, as in ingress-nginx.
-func (c conf) peerHeaders() []header { return c.withGlobalHeaders(c.standardHeaders()) }
+// backendHeaders are the headers that a peer gets over any protocol, as in ingress-nginx.
+func (c conf) backendHeaders() []header { return c.withGlobalHeaders(c.standardHeaders()) }
 
 // standardHeaders are the headers for a peer before the administrator's changes.
 func (c conf) standardHeaders() []header {
@@ -40,12 +40,12 @@ func (c conf) standardHeaders() []header {
 	}
 }
 
-// peerHeadersOf returns the headers that the nginx location of a profile (a set of proxy settings) sends.
-func (c conf) peerHeadersOf(p profile) []header {
+// backendRequestHeadersOf returns the headers that the nginx location of a profile (a set of proxy settings) sends.
+func (c conf) backendRequestHeadersOf(p profile) []header {
 	if p.Calls { // the location is for requests that Lua filters send themselves, with their own headers
 		return []header{{"Host", literal("$http_host")}}
 	}
-	headers := c.peerHeaders()
+	headers := c.backendHeaders()
 	if p.PeerHost { // the route overrides Host, which is the first header
 		headers[0].value = literal("$headgate_peer_host")
 	}

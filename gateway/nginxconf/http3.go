@@ -13,9 +13,9 @@ func (c conf) hasHTTP3() bool {
 	return slices.ContainsFunc(c.listeners, func(l model.Listener) bool { return l.HTTP3 })
 }
 
-// listenQUIC also opens the listener's port for HTTP/3, in the same server. Each worker has its own socket (reuseport); otherwise
+// writeQUICListen also opens the listener's port for HTTP/3, in the same server. Each worker has its own socket (reuseport); otherwise
 // the kernel would spread the packets of one connection over all workers.
-func (c conf) listenQUIC(w *writer, l model.Listener) {
+func (c conf) writeQUICListen(w *writer, l model.Listener) {
 	if !l.HTTP3 {
 		return
 	}

@@ -15,8 +15,8 @@ import (
 func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 	t.Helper()
 	layout := testLayout()
-	if c.layout != nil {
-		c.layout(&layout)
+	if c.changeLayout != nil {
+		c.changeLayout(&layout)
 	}
 	layout.TLSDir = "/run/headgate/tls"
 	for _, context := range Contexts() {
@@ -39,11 +39,11 @@ func renderWithIncludes(t *testing.T, c goldenCase) []nginxsyntax.Directive {
 func caseWithFilters() goldenCase {
 	tuning := model.Tuning{Headers: true, Replace: true, BodySeconds: 5, SendSeconds: 5, Gzip: model.ToggleOn, SkippedRules: "1-1 "}
 	routes := []*model.Route{
-		routeWithProfile(model.Profile{Steps: true, Cache: true, Buffering: true}),
+		routeWithProfile(model.Profile{RunsFilters: true, Cache: true, Buffering: true}),
 		routeWithProfile(model.Profile{
-			Steps: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true,
+			RunsFilters: true, Supervised: true, BodyFilter: true, ErrorPages: model.NewStatuses([]int{404}), InterceptErrors: true,
 		}),
-		routeWithProfile(model.Profile{Steps: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
+		routeWithProfile(model.Profile{RunsFilters: true, Tuning: tuning, Firewall: model.Firewall{Enabled: true}}),
 	}
 	return goldenCase{
 		name: "filters",
@@ -51,7 +51,7 @@ func caseWithFilters() goldenCase {
 			Settings: testSettings(), Listeners: []model.Listener{httpListener("0.0.0.0:80")},
 			Hosts: []*model.Host{{Name: "a.test", Routes: routes}},
 		},
-		layout: func(l *Layout) { l.ModSecurity = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so" },
+		changeLayout: func(l *Layout) { l.ModSecurity = "/usr/lib/nginx/modules/ngx_http_modsecurity_module.so" },
 	}
 }
 

@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// controlBody limits the body of a control request. It must fit the largest configuration record, which is 1 MiB plus a header.
-const controlBody = literal("2m")
+// maxControlBodySize limits the body of a control request. It must fit the largest configuration record, which is 1 MiB plus a header.
+const maxControlBodySize = literal("2m")
 
 // writeControlServer writes the server through which the daemon sends configuration to Lua. That includes private keys,
 // so the body buffer is as large as the body limit, and nothing is ever written to a temporary file.
@@ -15,8 +15,8 @@ func (c conf) writeControlServer(w *writer) {
 	w.block(func() {
 		w.directive("listen", path{"unix:" + c.controlSocket.text})
 		w.lines("access_log off;")
-		w.directive("client_max_body_size", controlBody)
-		w.directive("client_body_buffer_size", controlBody)
+		w.directive("client_max_body_size", maxControlBodySize)
+		w.directive("client_body_buffer_size", maxControlBodySize)
 		w.lines(
 			"client_body_in_single_buffer on;",
 			"# A kept connection would stay with a worker that a reload has retired.",

@@ -117,7 +117,7 @@ func (l Layout) Sockets() []string {
 	beside := func(name string) string { return filepath.Join(filepath.Dir(l.ControlSocket), name) }
 	return []string{
 		l.ControlSocket, beside(unavailableSocket), beside(unavailableHTTP2Socket), beside(unavailableTLSSocket),
-		l.ExplainSocket(model.HTTP), l.ExplainSocket(model.HTTPS), beside(explainedSocket), beside(retrySocket), beside(callsSocket),
+		l.ExplainSocket(model.HTTP), l.ExplainSocket(model.HTTPS), beside(fakeBackendSocket), beside(retrySocket), beside(callsSocket),
 	}
 }
 
@@ -184,8 +184,8 @@ type conf struct {
 	listener                                     *model.Listener // the listener whose server block is being written; otherwise nil
 }
 
-// check validates the layout, and converts it into values that are safe to write into nginx.conf.
-func (l Layout) check(m *model.Model) (conf, error) {
+// toRenderInput validates the layout, and converts it into values that are safe to write into nginx.conf.
+func (l Layout) toRenderInput(m *model.Model) (conf, error) {
 	c := conf{
 		daemon: l.Daemon, openFiles: l.OpenFiles, private: l.Private, inGroup: l.InGroup && !l.Private, hasHTTP2Directive: l.HTTP2Directive,
 		noThreads: l.NoThreads, explicitRetries: l.ExplicitRetries, caPaths: l.CAPaths,
@@ -218,7 +218,7 @@ func (l Layout) check(m *model.Model) (conf, error) {
 	setSocket(unavailableTLSSocket, &c.unavailableTLSSocket)
 	setPath("ControlSocket", l.ExplainSocket(model.HTTP), &c.explainHTTPSocket)
 	setPath("ControlSocket", l.ExplainSocket(model.HTTPS), &c.explainHTTPSSocket)
-	setSocket(explainedSocket, &c.explainedSocket)
+	setSocket(fakeBackendSocket, &c.explainedSocket)
 	setSocket(retrySocket, &c.retrySocket)
 	setSocket(callsSocket, &c.callsSocket)
 	c.logsToStderr = l.ErrorLog == "stderr"

@@ -34,7 +34,7 @@ func (c conf) writeLimitedLocations(w *writer) {
 	// A profile can have extra locations for large uploads, which get "_limited" copies too.
 	c.defaultProfile.limited = true
 	c.writeDefaultLocation(w, "@headgate_limited")
-	c.writeDefaultCopies(w)
+	c.writeDefaultUploadCopies(w)
 	for _, p := range c.profiles {
 		if p.Protocol != model.ProtocolGRPC && p.Protocol != model.ProtocolGRPCS {
 			p.limited = true
@@ -43,8 +43,8 @@ func (c conf) writeLimitedLocations(w *writer) {
 	}
 }
 
-// ignoreClientAbort makes a "_limited" location wait for the response after the client has left. module is "proxy" or "fastcgi".
-func ignoreClientAbort(w *writer, module literal, p profile) {
+// writeIgnoreClientAbort makes a "_limited" location wait for the response after the client has left. module is "proxy" or "fastcgi".
+func writeIgnoreClientAbort(w *writer, module literal, p profile) {
 	if p.limited {
 		w.lines(module + "_ignore_client_abort on;")
 	}

@@ -117,7 +117,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			// profiles that set their own request headers, and finally of all profiles.
 			var streaming, ownHeaders []name
 			for _, p := range c.profiles {
-				if p.Streams() {
+				if p.StreamsRequestBody() {
 					streaming = append(streaming, name(p.Name()))
 				}
 				if p.setsOwnHeaders() {
@@ -127,7 +127,7 @@ func (c conf) writeLuaSetup(w *writer, generation name) {
 			c.writePlainFilterProfile(w) // names the profile that differs from the default only by running filters
 			assignNames(w, "streaming", streaming)
 			assignNames(w, "own_headers", ownHeaders)
-			assignNames(w, "gateway_ports", c.gatewayPorts())
+			assignNames(w, "gateway_ports", c.gatewayOnlyAddresses())
 			assignNames(w, "authorities", c.hostTLS.authorities) // the client CA of each host
 			w.block(func() {
 				for _, p := range c.profiles {

@@ -24,7 +24,7 @@ func (c conf) renderFile(generation name) []byte {
 		c.writeTLSSettings(w)
 		c.declareVariables(w)
 		c.writeCacheZones(w)
-		c.writeRequestHeaders(w, c.peerHeaders()) // the default headers for backends
+		c.writeRequestHeaders(w, c.backendHeaders()) // the default headers for backends
 		w.lines("")
 		c.writePools(w)    // the upstream blocks
 		c.writeAutoHTTP(w) // for routes that use TLS to the backend only if the client did

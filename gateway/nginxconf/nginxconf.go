@@ -61,14 +61,14 @@ type Config struct {
 // has a name too, but no named location: it is inlined.
 func ProfileName(p model.Profile) string { return p.Name() }
 
-// generationMark is the placeholder for the generation while the hash is computed. It has the same length.
-const generationMark = "0000000000000000"
+// generationPlaceholder is the placeholder for the generation while the hash is computed. It has the same length.
+const generationPlaceholder = "0000000000000000"
 
 // Render returns nginx.conf for a model. It fails if a field of the layout is missing or unsafe to write, or if a setting is out of
 // range. Kubernetes objects cannot make it fail.
 func Render(m *model.Model, layout Layout) (Config, error) {
 	// input, of type conf, collects all validated values that go into the file.
-	input, err := layout.check(m)
+	input, err := layout.toRenderInput(m)
 	if err != nil {
 		return Config{}, fmt.Errorf("rendering nginx.conf: %w", err)
 	}
@@ -100,10 +100,10 @@ func Render(m *model.Model, layout Layout) (Config, error) {
 	input.passthrough = needsClientHello || layout.KeepPassthrough
 
 	// The file contains its own hash. So render it with a placeholder, hash it, and then replace the placeholder.
-	text := input.renderFile(generationMark)
+	text := input.renderFile(generationPlaceholder)
 	generation := shortHash(text)
 	// Search with the quotes, because a path may also contain 16 zeros, but never a quote.
-	text = bytes.Replace(text, []byte(`"`+generationMark+`"`), []byte(`"`+generation+`"`), 1)
+	text = bytes.Replace(text, []byte(`"`+generationPlaceholder+`"`), []byte(`"`+generation+`"`), 1)
 
 	config := Config{
 		Text: text, Generation: generation, Profiles: map[string]string{}, Refused: refused, LogPhase: input.logPhase,
@@ -165,7 +165,7 @@ func (c conf) hashGlobalSettings() string {
 	c.luaDir = path{"/lua"}
 	c.luaBuild = "0"
 	c.settings.StateMemoryBytes = minStateBytes
-	return shortHash(c.renderFile(generationMark))
+	return shortHash(c.renderFile(generationPlaceholder))
 }
 
 func listenerName(l model.Listener) string {

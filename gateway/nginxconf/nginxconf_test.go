@@ -56,9 +56,9 @@ func routeWithProfile(p model.Profile) *model.Route {
 }
 
 type goldenCase struct {
-	name   string // also names the golden file in testdata
-	model  model.Model
-	layout func(*Layout)
+	name         string // also names the golden file in testdata
+	model        model.Model
+	changeLayout func(*Layout)
 }
 
 func goldenCases() []goldenCase {
@@ -78,21 +78,21 @@ func goldenCases() []goldenCase {
 	withMetrics.RequestMetrics, withMetrics.StrictAnswers = true, true
 	return []goldenCase{
 		{name: goldenconf.Base, model: model.Model{Settings: testSettings(), Listeners: onlyHTTP}},
-		{name: "protocols", model: protocolModel(testSettings()), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
-		{name: "protocols-forwarded", model: protocolModel(trusting), layout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
+		{name: "protocols", model: protocolModel(testSettings()), changeLayout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
+		{name: "protocols-forwarded", model: protocolModel(trusting), changeLayout: func(l *Layout) { l.TLSDir = "/run/headgate/tls" }},
 		{name: "buffers", model: bufferModel()},
-		{name: "metrics-and-json-log", model: model.Model{Settings: withMetrics, Listeners: onlyHTTPS}, layout: func(l *Layout) {
+		{name: "metrics-and-json-log", model: model.Model{Settings: withMetrics, Listeners: onlyHTTPS}, changeLayout: func(l *Layout) {
 			l.AccessLog, l.AccessLogFormat = "/var/log/headgate/access.log", AccessLogJSON
 		}},
 		{name: "http-only", model: model.Model{Settings: withoutHSTS, Listeners: []model.Listener{httpListener("127.0.0.1:8080")}}},
 		{name: "standard", model: model.Model{Settings: testSettings(), Listeners: standard}},
-		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: onlyHTTPS}, layout: func(l *Layout) {
+		{name: "http2-directive", model: model.Model{Settings: testSettings(), Listeners: onlyHTTPS}, changeLayout: func(l *Layout) {
 			l.HTTP2Directive = true
 			l.Modules = nil
 		}},
 		{
 			name: "http3", model: model.Model{Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443", "[::]:8443")},
-			layout: func(l *Layout) {
+			changeLayout: func(l *Layout) {
 				l.HTTP2Directive, l.HTTP3 = true, true
 				l.Modules = nil
 			},
@@ -110,7 +110,7 @@ func goldenCases() []goldenCase {
 		},
 		{
 			name: "whole-layout", model: model.Model{Settings: testSettings(), Listeners: onlyHTTP},
-			layout: func(l *Layout) {
+			changeLayout: func(l *Layout) {
 				l.User, l.Group = "www-data", "headgate"
 				l.Daemon = true
 				l.OpenFiles = 65536
@@ -199,8 +199,8 @@ func TestGolden(t *testing.T) {
 	for _, c := range goldenCases() {
 		t.Run(c.name, func(t *testing.T) {
 			l := testLayout()
-			if c.layout != nil {
-				c.layout(&l)
+			if c.changeLayout != nil {
+				c.changeLayout(&l)
 			}
 			config, err := Render(&c.model, l)
 			if err != nil {
@@ -354,8 +354,8 @@ func TestLogPhase(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if in := bytes.Contains(config.Text, []byte("log_by_lua_block")); in != c.want || config.LogPhase != c.want {
-			t.Errorf("%s: in the text %v, in Config.LogPhase %v", name, in, config.LogPhase)
+		if inText := bytes.Contains(config.Text, []byte("log_by_lua_block")); inText != c.want || config.LogPhase != c.want {
+			t.Errorf("%s: in the text %v, in Config.LogPhase %v", name, inText, config.LogPhase)
 		}
 	}
 }
@@ -412,9 +412,9 @@ func TestRefusedProfiles(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			why, refused := config.Refused[c.profile.Name()]
+			reason, refused := config.Refused[c.profile.Name()]
 			wantRefused := c.want != ""
-			if refused != wantRefused || !strings.Contains(why, c.want) {
+			if refused != wantRefused || !strings.Contains(reason, c.want) {
 				t.Errorf("refused %v, want the reason %q", config.Refused, c.want)
 			}
 			if omitted := len(config.Profiles) == 0; omitted != wantRefused {
@@ -595,7 +595,7 @@ func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 		l := testLayout()
 		l.NoThreads = !c.threads
 		m := &model.Model{
-			Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, Steps: c.steps}},
+			Settings: testSettings(), Listeners: http3Listeners("0.0.0.0:443"), Profiles: []model.Profile{{Buffering: true, RunsFilters: c.steps}},
 		}
 		got, err := Render(m, l)
 		if err != nil {

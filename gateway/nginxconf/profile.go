@@ -90,9 +90,9 @@ func (ps profileResolver) resolve(p model.Profile) (profile, error) {
 
 // collectProfiles returns the distinct profiles that need a location, sorted by name, and the errors of the model's invalid profiles.
 // keep lists the profiles of the running configuration, which are dropped silently if they have become invalid.
-func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResolver) (profiles []profile, refused map[string]string) {
+func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResolver) (profiles []profile, errorsByName map[string]string) {
 	byName := map[string]profile{}
-	refused = map[string]string{}
+	errorsByName = map[string]string{}
 	add := func(p model.Profile) error {
 		if p == m.Settings.DefaultProfile {
 			return nil
@@ -108,7 +108,7 @@ func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResol
 	}
 	for _, p := range profilesOf(m) {
 		if err := add(p); err != nil {
-			refused[p.Name()] = err.Error()
+			errorsByName[p.Name()] = err.Error()
 		}
 	}
 	profiles = make([]profile, 0, len(byName))
@@ -116,7 +116,7 @@ func collectProfiles(m *model.Model, keep []model.Profile, resolver profileResol
 		profiles = append(profiles, p)
 	}
 	slices.SortFunc(profiles, compareProfiles)
-	return profiles, refused
+	return profiles, errorsByName
 }
 
 // profilesOf gives the profiles of the routes, each once.
@@ -174,15 +174,15 @@ func (c conf) writeHTTPProxy(w *writer, p profile) {
 	if p.Cache {
 		// Normally, Lua prepares the request headers for the backend. With a cache, plain directives are cheaper, because nginx evaluates
 		// them only on a cache miss.
-		setHeaders(w, withUpgrade(c.peerHeadersOf(p)))
+		setHeaders(w, withUpgrade(c.backendRequestHeadersOf(p)))
 	} else if p.setsOwnHeaders() {
-		c.writeRequestHeaders(w, c.peerHeadersOf(p)) // a location that sets one header must repeat all of them
+		c.writeRequestHeaders(w, c.backendRequestHeadersOf(p)) // a location that sets one header must repeat all of them
 	}
 	writeResponseBuffers(w, "proxy", p)
 	writeCacheDirectives(w, p)
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "proxy", p)
-	ignoreClientAbort(w, "proxy", p)
+	writeIgnoreClientAbort(w, "proxy", p)
 	if p.Protocol != model.ProtocolHTTPS {
 		w.lines("proxy_pass http://$hg_pool;") // the Lua router sets $hg_pool to the name of an upstream block
 		return
@@ -204,7 +204,7 @@ func (p profile) setsOwnHeaders() bool {
 		return true
 	}
 	overridesHost := p.PeerHost
-	hasLuaFilters := p.Steps
+	hasLuaFilters := p.RunsFilters
 	return overridesHost || hasLuaFilters
 }
 
@@ -227,7 +227,7 @@ func (c conf) writeGRPCProxy(w *writer, p profile) {
 	writeDefaultTimeouts(w, "grpc")
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "grpc", p)
-	for _, h := range c.peerHeadersOf(p) {
+	for _, h := range c.backendRequestHeadersOf(p) {
 		w.directive("grpc_set_header", h.name, h.value)
 	}
 	if p.Protocol == model.ProtocolGRPC {
@@ -316,7 +316,7 @@ func writeRetryConditions(w *writer, module literal, p profile) {
 
 // limitedByBodySpace reports whether the disk budget for bodies (proxy.bodySpace) is the only size limit of the profile's request bodies.
 func (c conf) limitedByBodySpace(p profile) bool {
-	return p.BodyClass == model.BodyUnlimited && !p.Streams() && c.settings.BodySpaceBytes > 0
+	return p.BodyClass == model.BodyUnlimited && !p.StreamsRequestBody() && c.settings.BodySpaceBytes > 0
 }
 
 // writeRequestBodyLimits writes the size limit, the memory buffer and the read timeout of request bodies.
@@ -328,7 +328,7 @@ func (c conf) writeRequestBodyLimits(w *writer, p profile) {
 	}
 	// A client may pause longer in a streamed body than the global timeout allows. A snippet's own timeout (Tuning) takes precedence.
 	maxPause := max(time.Minute, time.Duration(p.BodyMinutes)*time.Minute)
-	if p.Streams() && maxPause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
+	if p.StreamsRequestBody() && maxPause > c.bodyTimeout() && p.Tuning.BodySeconds == 0 {
 		w.directive("client_body_timeout", join{seconds(maxPause), literal("s")})
 	}
 	if sizeKiB := cmp.Or(number(p.BodyBuffer), defaultBodyKiB); sizeKiB != defaultBodyKiB {
@@ -411,7 +411,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 	writeDefaultTimeouts(w, "fastcgi")
 	c.writeRequestBodyLimits(w, p)
 	writeRetryConditions(w, "fastcgi", p)
-	ignoreClientAbort(w, "fastcgi", p)
+	writeIgnoreClientAbort(w, "fastcgi", p)
 	if p.fastcgi.index != "" {
 		w.directive("fastcgi_index", p.fastcgi.index)
 	}
@@ -441,7 +441,7 @@ func (c conf) writeFastCGIProxy(w *writer, p profile) {
 		writeDefaultParam(s.name, s.value)
 	}
 	writeDefaultParam("HTTPS", https, literal("if_not_empty"))
-	for _, h := range c.peerHeadersOf(p) {
+	for _, h := range c.backendRequestHeadersOf(p) {
 		if h.name == "X-Forwarded-Port" {
 			writeDefaultParam("SERVER_PORT", h.value)
 		}

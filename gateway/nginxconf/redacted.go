@@ -6,17 +6,17 @@ import (
 	"headgate/gateway/redact"
 )
 
-// namedText matches lines such as `proxy_set_header X-Key "secret";`. Apart from the log format, only such headers and FastCGI parameters
+// quotedValueLine matches lines such as `proxy_set_header X-Key "secret";`. Apart from the log format, only such headers and FastCGI parameters
 // put free text into nginx.conf.
-var namedText = regexp.MustCompile(`(?m)^` +
+var quotedValueLine = regexp.MustCompile(`(?m)^` +
 	`(\s*(\w+) \$?([^\s"$=]+) ")` + // 1: everything before the value, including 2: the directive, and 3: the name without any "$"
 	`((?:[^"\\\n]|\\.)*)` + // 4: the value, which may contain backslash escapes
 	`(".*;)$`) // 5: the closing quote and the rest of the line
 
 // Redacted returns nginx.conf for display: the values of headers and parameters are hidden, unless they are harmless.
 func Redacted(text []byte, hide redact.Hider) []byte {
-	return namedText.ReplaceAllFunc(text, func(line []byte) []byte {
-		groups := namedText.FindStringSubmatch(string(line))
+	return quotedValueLine.ReplaceAllFunc(text, func(line []byte) []byte {
+		groups := quotedValueLine.FindStringSubmatch(string(line))
 		before, directive, headerName, headerValue, after := groups[1], groups[2], groups[3], groups[4], groups[5]
 		if harmlessDirective.MatchString(directive) {
 			return line

@@ -13,7 +13,7 @@ const (
 	cacheZones        = 64
 	defaultCacheSpace = 4 << 30
 	// Zone names are padded to this many different lengths. That speeds up nginx's lookup, which compares only names of equal length.
-	zoneLengths = 32
+	zoneNameLengths = 32
 	// A cache key takes 128 bytes of shared memory. We reserve one key per 8 KiB of disk space, which is one byte of memory per
 	// 64 bytes of disk. For example, a zone of 64 MiB gets 1 MiB for its keys.
 	diskPerKeyByte = (8 << 10) / 128
@@ -61,7 +61,7 @@ func (c conf) writeCacheZones(w *writer) {
 	keysBytes := zoneBytes / diskPerKeyByte
 	keysKiB := min(max(keysBytes/1024, minKeysKiB), maxKeysKiB)
 	for i, folder := range CacheFolders() {
-		zone := folder + strings.Repeat("_", i%zoneLengths)
+		zone := folder + strings.Repeat("_", i%zoneNameLengths)
 		// For example: proxy_cache_path <tempDir>/cache02 keys_zone=cache02__:1024k max_size=67108864 min_free=256m ...
 		w.directive("proxy_cache_path", path{c.tempDir.text + "/" + folder},
 			join{literal("keys_zone="), name(zone), literal(":"), keysKiB, literal("k")},

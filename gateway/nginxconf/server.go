@@ -13,7 +13,7 @@ import (
 // writeServer writes the default server block of a listener. It serves all virtual hosts, because Lua does the routing.
 func (c conf) writeServer(w *writer, l model.Listener) {
 	w.block(func() {
-		c.listen(w, l)
+		c.writeListenDirectives(w, l)
 		w.lines(`server_name "";`)
 		if l.Scheme == model.HTTPS {
 			// A host with special TLS settings, such as *.example.com, has its own server block. If shop.example.com uses the default
@@ -55,7 +55,7 @@ func (c conf) writeServerBody(w *writer, l model.Listener) {
 	// Write "location /" and one named location per profile (set of proxy settings). These locations also have variants ("copies")
 	// for large uploads, and for Services with concurrency limits.
 	c.writeDefaultLocation(w, "/")
-	c.writeDefaultCopies(w)
+	c.writeDefaultUploadCopies(w)
 	for _, p := range c.profiles {
 		c.writeProfileWithCopies(w, p)
 	}
@@ -78,10 +78,10 @@ func (c conf) writeDefaultLocation(w *writer, name literal) {
 // serverHeaders are the request headers that a location of a server inherits.
 func (c conf) serverHeaders() []header {
 	if c.trustsProxies() {
-		return c.peerHeaders()
+		return c.backendHeaders()
 	}
 	// No proxy is trusted, so nginx can always remove the headers that only proxies may send.
-	return slices.Concat(c.peerHeaders(), clearedForwardingHeaders())
+	return slices.Concat(c.backendHeaders(), clearedForwardingHeaders())
 }
 
 // declinedRetryPage sends nginx's own 502 to the handler that writeDeclinedRetryHandler writes.
@@ -134,15 +134,15 @@ func schemeOf(s model.Scheme) literal {
 	return "http"
 }
 
-func (c conf) listen(w *writer, l model.Listener) {
-	c.listenTCP(w, l)
+func (c conf) writeListenDirectives(w *writer, l model.Listener) {
+	c.writeTCPListen(w, l)
 	if l.HTTP2 && c.hasHTTP2Directive {
 		w.lines("http2 on;")
 	}
-	c.listenQUIC(w, l)
+	c.writeQUICListen(w, l)
 }
 
-func (c conf) listenTCP(w *writer, l model.Listener) {
+func (c conf) writeTCPListen(w *writer, l model.Listener) {
 	values := []value{address(l.Address), literal("default_server")}
 	if l.Scheme == model.HTTPS {
 		values = append(values, literal("ssl"))
@@ -174,15 +174,15 @@ func (c conf) declareHSTSValue(w *writer) {
 		return
 	}
 	// A join concatenates its parts, here to a quoted value such as "max-age=31536000; preload".
-	v := join{literal(`"max-age=`), seconds(h.MaxAge)}
+	headerValue := join{literal(`"max-age=`), seconds(h.MaxAge)}
 	if h.IncludeSubdomains {
-		v = append(v, literal("; includeSubDomains"))
+		headerValue = append(headerValue, literal("; includeSubDomains"))
 	}
 	if h.Preload {
-		v = append(v, literal("; preload"))
+		headerValue = append(headerValue, literal("; preload"))
 	}
 	w.block(func() {
 		w.lines(`default "";`)
-		w.directive("1", append(v, literal(`"`))) // the map entry for $headgate_secure = 1, with the closing quote
+		w.directive("1", append(headerValue, literal(`"`))) // the map entry for $headgate_secure = 1, with the closing quote
 	}, "map $headgate_secure $headgate_hsts")
 }

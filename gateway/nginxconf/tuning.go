@@ -21,10 +21,10 @@ func (c conf) writeTuning(w *writer, p profile) {
 	if t.Replace {
 		for i := number(1); i <= model.MaxReplacements; i++ {
 			find := join{literal("$headgate_find_"), i}
-			put := join{literal("$headgate_put_"), i}
+			replacement := join{literal("$headgate_put_"), i}
 			w.directive("set", find, literal(`""`))
-			w.directive("set", put, literal(`""`))
-			w.directive("sub_filter", find, put)
+			w.directive("set", replacement, literal(`""`))
+			w.directive("sub_filter", find, replacement)
 		}
 		w.lines("sub_filter_types *;", onOff("sub_filter_once", !t.ReplaceAll), onOff("sub_filter_last_modified", t.KeepLastModified))
 	}
@@ -91,7 +91,7 @@ func (p profile) headerVariable(h header) value {
 // writeHeaderDefaults initializes the variable of each request header that a snippet can override, such as $headgate_sent_x_real_ip.
 // The initial value is the value that the backend (peer) would get without a snippet.
 func (c conf) writeHeaderDefaults(w *writer, p profile) {
-	for _, h := range c.peerHeaders() {
+	for _, h := range c.backendHeaders() {
 		if variable := p.headerVariable(h); variable != nil {
 			w.directive("set", variable, h.value)
 		}

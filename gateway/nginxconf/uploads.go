@@ -27,7 +27,7 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 		return nil
 	}
 	var copies []uploadCopy
-	if !p.Streams() { // the profile normally buffers request bodies
+	if !p.StreamsRequestBody() { // the profile normally buffers request bodies
 		if c.settings.BodySpaceBytes == 0 { // without a disk budget, bodies are always buffered
 			return nil
 		}
@@ -37,7 +37,7 @@ func (c conf) uploadCopies(p profile) []uploadCopy {
 	allowsLarge := p.BodyClass == model.BodyUnlimited || p.BodyClass.Bytes() > model.Body256M.Bytes()
 	// Respect a buffer size that the user has chosen. In a profile for Gateway API filters (p.Filters), headgate has set the size itself.
 	userSetBuffer := p.BodyBuffer != 0 && !p.Filters
-	benefitsFromWideWindow := p.Streams() || allowsLarge
+	benefitsFromWideWindow := p.StreamsRequestBody() || allowsLarge
 	if benefitsFromWideWindow && !userSetBuffer {
 		copies = append(copies, wideWindowCopy)
 	}
@@ -64,8 +64,8 @@ func (c conf) writeProfileWithCopies(w *writer, p profile) {
 	}
 }
 
-// writeDefaultCopies writes the copies of "location /".
-func (c conf) writeDefaultCopies(w *writer) {
+// writeDefaultUploadCopies writes the copies of "location /".
+func (c conf) writeDefaultUploadCopies(w *writer) {
 	original := c.defaultProfile
 	for _, kind := range c.uploadCopies(original) {
 		// writeDefaultLocation reads c.defaultProfile. c is passed by value, so this change does not reach the caller.

@@ -36,15 +36,15 @@ func ChangedHandshakes(applied, desired model.HostTLS) []model.TLSHost {
 
 // WaitingHandshakes reports, for each changed host, whether it is still served while the reload is postponed.
 // A host that needs a client CA which the running nginx lacks fails closed with 503.
-func WaitingHandshakes(applied, desired model.HostTLS) []Waiting {
+func WaitingHandshakes(applied, desired model.HostTLS) []WaitingRoute {
 	loadedClientCAs := map[model.HostKey]string{}
 	for _, h := range applied.Hosts {
 		loadedClientCAs[h.Key()] = h.Authority
 	}
-	var waiting []Waiting
+	var waiting []WaitingRoute
 	for _, h := range ChangedHandshakes(applied, desired) {
 		needsNewCA := h.Authority != "" && h.Authority != loadedClientCAs[h.Key()]
-		waiting = append(waiting, Waiting{Source: h.Source, Host: h.Key(), Served: !needsNewCA})
+		waiting = append(waiting, WaitingRoute{Source: h.Source, Host: h.Key(), Served: !needsNewCA})
 	}
 	return waiting
 }

@@ -14,7 +14,7 @@ func (a Applied) changes(next luastate.State) Delta {
 		return Changes(a.Pointers, a.Bodies, next)
 	}
 	builder := deltaBuilder{applied: a, maybeUnused: map[string]struct{}{}, added: map[string]struct{}{}}
-	a.State.EachChange(next, builder.change)
+	a.State.EachChange(next, builder.recordChange)
 	// Skipped objects are not pushed, so nginx keeps their old bodies. Report the objects that were skipped for their size.
 	for _, o := range next.Kept() {
 		if o.TooLarge() {
@@ -34,7 +34,7 @@ type deltaBuilder struct {
 	maybeUnused map[string]struct{} // hashes that have lost a pointer
 }
 
-func (b *deltaBuilder) change(old, next *luastate.Object) {
+func (b *deltaBuilder) recordChange(old, next *luastate.Object) {
 	switch {
 	case next == nil:
 		b.remove(old)

@@ -12,10 +12,10 @@ const MaxStateBytes = int64(1) << 40
 // estimateDictBytes estimates the dict memory that an update needs. New values (bodies) are written before the old values are dropped,
 // so both must fit. A quarter is added for fragmentation, and for old values that the proxy keeps.
 // state is the new state, d lists the bodies that it drops, and the map gives the length of each current body.
-func estimateDictBytes(bodies map[string]int, state luastate.State, d Delta) int64 {
+func estimateDictBytes(bodyLengthsByHash map[string]int, state luastate.State, d Delta) int64 {
 	sum := state.DictBytes()
 	for _, hash := range d.DeleteBodies {
-		sum += luastate.BodyBytes(bodies[hash])
+		sum += luastate.BodyBytes(bodyLengthsByHash[hash])
 	}
 	return sum + sum/4
 }

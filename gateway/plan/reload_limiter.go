@@ -77,8 +77,8 @@ func NamespacesNeedingReload(m *model.Model, isMissing func(model.Profile) bool)
 	return slices.Compact(namespaces)
 }
 
-// Waiting is a route whose settings wait for a reload.
-type Waiting struct {
+// WaitingRoute is a route whose settings wait for a reload.
+type WaitingRoute struct {
 	Source model.Source
 	Host   model.HostKey
 	// Served is set if the route is served with its previous settings. Otherwise it responds with 503.
@@ -90,19 +90,19 @@ const waitingMessage = "its new settings wait for a reload of nginx"
 // Postpone returns a copy of m that can be served without a reload. A route whose profile is missing from nginx.conf keeps the profile
 // that it had in the previous model (before), and gets all its other changes. It responds with 503 if it is new, or if the old profile
 // cannot enforce its access control.
-func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*model.Model, []Waiting) {
+func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*model.Model, []WaitingRoute) {
 	next := *m
 	next.Hosts = slices.Clone(m.Hosts)
 	next.Profiles = slices.DeleteFunc(slices.Clone(m.Profiles), isMissing)
-	var waiting []Waiting
-	forEachRouteWithMissingProfile(m, isMissing, func(host, route int, r *model.Route) {
-		h := next.Hosts[host]
+	var waiting []WaitingRoute
+	forEachRouteWithMissingProfile(m, isMissing, func(hostIndex, routeIndex int, r *model.Route) {
+		h := next.Hosts[hostIndex]
 		// Copy the host before its first change, because m must not be modified.
-		if h == m.Hosts[host] {
+		if h == m.Hosts[hostIndex] {
 			hostCopy := *h
 			hostCopy.Routes = slices.Clone(h.Routes)
 			h = &hostCopy
-			next.Hosts[host] = h
+			next.Hosts[hostIndex] = h
 		}
 		previous := previousRoute(before, h.Key(), r)
 		changed := *r
@@ -119,11 +119,11 @@ func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*mode
 			changed.Backends = nil
 			changed.Unavailable = waitingMessage
 		}
-		if !changed.Profile.Steps { // this profile cannot run filters
+		if !changed.Profile.RunsFilters { // this profile cannot run filters
 			changed.Filters = nil
 		}
-		h.Routes[route] = &changed
-		waiting = append(waiting, Waiting{Source: r.Source, Host: h.Key(), Served: served})
+		h.Routes[routeIndex] = &changed
+		waiting = append(waiting, WaitingRoute{Source: r.Source, Host: h.Key(), Served: served})
 	})
 	return &next, waiting
 }
@@ -131,7 +131,7 @@ func Postpone(m, before *model.Model, isMissing func(model.Profile) bool) (*mode
 // canUsePreviousProfile reports whether a route can safely be served with the profile of its previous version.
 func canUsePreviousProfile(route, previous *model.Route) bool {
 	old, wanted := &previous.Profile, &route.Profile
-	runsLuaFilters := old.Steps
+	runsLuaFilters := old.RunsFilters
 	if !runsLuaFilters && !model.AllOptional(route.Filters) {
 		return false
 	}

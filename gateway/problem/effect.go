@@ -91,9 +91,9 @@ func (o Outcome) describe(kind string) (Effect, string) {
 	panic("problem: unknown outcome")
 }
 
-// Until sets the problem's effect, and appends to the message what happens until the problem is fixed.
+// WithOutcome sets the problem's effect, and appends to the message what happens until the problem is fixed.
 // For example, PathsClosed appends "; until then the paths return 503".
-func (p Problem) Until(o Outcome) Problem { return p.UntilThen(o.describe(p.Object.Kind)) }
+func (p Problem) WithOutcome(o Outcome) Problem { return p.UntilThen(o.describe(p.Object.Kind)) }
 
 // UntilThen is like Until, for an outcome that needs its own wording.
 func (p Problem) UntilThen(effect Effect, wording string) Problem {

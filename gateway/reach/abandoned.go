@@ -27,9 +27,9 @@ const (
 
 // removedEndpoint is an endpoint that the cluster has removed from a node.
 type removedEndpoint struct {
-	address  netip.AddrPort
-	nodePort uint16
-	at       time.Time
+	address   netip.AddrPort
+	nodePort  uint16
+	removedAt time.Time
 }
 
 // recordRemoval remembers an endpoint whose connections may outlive it.
@@ -41,7 +41,7 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 	if len(n.removals) >= maxPerNode {
 		n.removals = n.removals[1:] // forget the oldest removal
 	}
-	n.removals = append(n.removals, removedEndpoint{address: e.Address, nodePort: settings.NodePort, at: p.in.Now})
+	n.removals = append(n.removals, removedEndpoint{address: e.Address, nodePort: settings.NodePort, removedAt: p.input.Now})
 }
 
 // findAbandoned returns the removed endpoints on dead nodes, and the NodePorts that led to them.
@@ -49,7 +49,7 @@ func (p *Planner) recordRemoval(n *node, settings *BackendSettings, e Endpoint) 
 // That happens to a node behind a router as soon as its last endpoint is removed.
 func (p *Planner) findAbandoned() []netip.AddrPort {
 	for _, n := range p.nodeList {
-		for len(n.removals) > 0 && p.in.Now.Sub(n.removals[0].at) > removalRetention {
+		for len(n.removals) > 0 && p.input.Now.Sub(n.removals[0].removedAt) > removalRetention {
 			n.removals = n.removals[1:]
 		}
 		if len(n.removals) > 0 && p.liveness(n) != Up && p.isSurelyDead(n) {
@@ -82,7 +82,7 @@ func (p *Planner) isSurelyDead(n *node) bool {
 
 // abandonRemovals marks the node's removed endpoints, and their NodePorts, as abandoned.
 func (p *Planner) abandonRemovals(n *node) {
-	until := p.in.Now.Add(abandonedRetention)
+	until := p.input.Now.Add(abandonedRetention)
 	for _, r := range n.removals {
 		p.abandoned[r.address] = until
 		if nodePort := n.nodePortFor(r.address, r.nodePort); nodePort.IsValid() {
@@ -98,7 +98,7 @@ func (p *Planner) abandonDeletedNode(n *node) {
 		return
 	}
 	for _, endpoint := range n.endpoints {
-		p.recordRemoval(n, endpoint.settings, Endpoint{Address: endpoint.address, ByHand: endpoint.byHand})
+		p.recordRemoval(n, endpoint.settings, Endpoint{Address: endpoint.address, ByHand: endpoint.manuallyWritten})
 	}
 	p.abandonRemovals(n)
 }
@@ -118,6 +118,6 @@ func (n *node) nodePortFor(endpoint netip.AddrPort, port uint16) netip.AddrPort 
 	if port == 0 {
 		return netip.AddrPort{}
 	}
-	nodeIP := n.sites[familyOf(endpoint.Addr())].address // sites has one entry per IP family
+	nodeIP := n.accessByFamily[familyOf(endpoint.Addr())].address // accessByFamily has one entry per IP family
 	return netip.AddrPortFrom(nodeIP, port)
 }

@@ -104,9 +104,9 @@ func (s *BackendSettings) allowsNodePort() bool { return s.Mode != model.ReachPo
 
 // nodeEndpoint is an endpoint in the list of its node, together with the settings of its backend.
 type nodeEndpoint struct {
-	address          netip.AddrPort
-	settings         *BackendSettings
-	draining, byHand bool
+	address                   netip.AddrPort
+	settings                  *BackendSettings
+	draining, manuallyWritten bool
 }
 
 // updateBackends updates the endpoint lists of the nodes whose endpoints have changed. The Planner decides for each Kubernetes node how
@@ -144,7 +144,7 @@ func (p *Planner) addEndpoints(settings *BackendSettings, endpoints []Endpoint) 
 	for _, e := range endpoints {
 		if n := p.nodes[e.Node]; n != nil {
 			n.endpoints = append(n.endpoints, nodeEndpoint{e.Address, settings, e.Draining, e.ByHand})
-			n.stale = true // the node's routes and probes must be recomputed
+			n.destinationsStale = true // the node's routes and probes must be recomputed
 		}
 	}
 }
@@ -162,7 +162,7 @@ func (p *Planner) removeEndpoints(settings *BackendSettings, endpoints []Endpoin
 		}
 	}
 	for n, counts := range gone {
-		n.stale = true
+		n.destinationsStale = true
 		n.endpoints = slices.DeleteFunc(n.endpoints, func(endpoint nodeEndpoint) bool {
 			if counts[endpoint] == 0 {
 				return false

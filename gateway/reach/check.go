@@ -17,7 +17,7 @@ import (
 // p.in.Probes. A key that is added to p.recheck asks the prober to repeat that probe at once.
 type probeCheck struct {
 	key        ProbeKey
-	candidates []netip.AddrPort // in the order in which they are tried
+	candidates []netip.AddrPort // input the order in which they are tried
 	targets    []netip.AddrPort // shared with the prober, so never modified in place
 	stale      bool             // the candidates may have changed
 	sampleSize int              // the sample is candidates[:sampleSize]
@@ -170,7 +170,7 @@ func (p *Planner) evaluateCheck(c *probeCheck) State {
 		c.result = Probe{}
 		return Pending
 	}
-	result, known := p.in.Probes[c.key]
+	result, known := p.input.Probes[c.key]
 	c.result = result
 	if !known {
 		return Pending
@@ -215,7 +215,7 @@ func (p *Planner) rotateTargets(c *probeCheck) {
 		}
 	case len(c.candidates) > MaxProbeTargets && !p.waitingUntil(c.nextRotation): // waitingUntil also schedules a new plan for that time
 		// The whole sample has failed. Continue after the last target, and wrap around at the end of the candidates.
-		c.nextRotation = p.in.Now.Add(p.in.Options.ProbeInterval)
+		c.nextRotation = p.input.Now.Add(p.input.Options.ProbeInterval)
 		next := slices.Index(c.candidates, c.targets[len(c.targets)-1]) + 1
 		p.setTargets(c, slices.Concat(c.candidates[next:], c.candidates[:next]))
 	}

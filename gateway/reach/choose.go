@@ -187,18 +187,18 @@ func (t *Table) bestReadyRank(peers []Peer) int {
 
 // dedupeDualStack keeps the better address of each dual-stack pod. peers must have the IPv4 addresses first.
 func (t *Table) dedupeDualStack(b *Backend, peers []Peer) []Peer {
-	first6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
-	if first6 <= 0 { // only one IP family is present
+	firstIPv6 := slices.IndexFunc(peers, func(p Peer) bool { return p.Address.Addr().Is6() })
+	if firstIPv6 <= 0 { // only one IP family is present
 		return peers
 	}
 	type pod struct{ node, name string }
-	indexOf := make(map[pod]int, first6)
-	for i, p := range peers[:first6] {
+	indexOf := make(map[pod]int, firstIPv6)
+	for i, p := range peers[:firstIPv6] {
 		indexOf[pod{p.Node, p.Pod}] = i
 	}
 	// Start with all IPv4 peers. Each IPv6 peer is then appended, replaces the IPv4 peer of its pod, or is dropped.
-	out := peers[:first6]
-	for _, v6 := range peers[first6:] {
+	out := peers[:firstIPv6]
+	for _, v6 := range peers[firstIPv6:] {
 		i, hasIPv4 := indexOf[pod{v6.Node, v6.Pod}]
 		if !hasIPv4 || v6.Pod == "" {
 			out = append(out, v6)

@@ -177,7 +177,7 @@ func (p *Planner) inUse(c *cluster) bool {
 	if c.name == "" { // there is only one cluster
 		return true
 	}
-	return slices.ContainsFunc(p.in.Snapshot.Clusters, func(s *snapshot.Cluster) bool { return s.Name == c.name && s.InUse() })
+	return slices.ContainsFunc(p.input.Snapshot.Clusters, func(s *snapshot.Cluster) bool { return s.Name == c.name && s.InUse() })
 }
 
 // whyNodePorts explains to the user why the pods of an overlapping cluster are not reached directly.

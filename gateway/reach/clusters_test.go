@@ -215,8 +215,8 @@ func TestAnotherClusterCannotCaptureAServerOfTheHome(t *testing.T) {
 		t.Run(name+" behind a deleted node", func(t *testing.T) {
 			w, _ := withGreen(t, 245, snapshot.Share{})
 			w.settle()
-			rest := &snapshot.Snapshot{Nodes: w.cluster.Clusters[1].Objects.Nodes[1:]}
-			w.cluster.Clusters = []*snapshot.Cluster{w.cluster.Clusters[0], {Name: "green", Objects: rest}}
+			withoutFirstNode := &snapshot.Snapshot{Nodes: w.cluster.Clusters[1].Objects.Nodes[1:]}
+			w.cluster.Clusters = []*snapshot.Cluster{w.cluster.Clusters[0], {Name: "green", Objects: withoutFirstNode}}
 			w.settle()
 			useServer(w)
 			w.replan()

@@ -127,9 +127,9 @@ func FuzzRefuse(f *testing.F) {
 			t.Errorf("Refuse(::ffff:%s) = %q, want %q", a, got, want)
 		}
 		b := a.As4()
-		mapped := netip.AddrFrom16([16]byte{0, 0x64, 0xff, 0x9b, 12: b[0], 13: b[1], 14: b[2], 15: b[3]})
-		if got := list.Refuse(mapped); got != want {
-			t.Errorf("Refuse(%s) = %q, want %q", mapped, got, want)
+		nat64 := netip.AddrFrom16([16]byte{0, 0x64, 0xff, 0x9b, 12: b[0], 13: b[1], 14: b[2], 15: b[3]})
+		if got := list.Refuse(nat64); got != want {
+			t.Errorf("Refuse(%s) = %q, want %q", nat64, got, want)
 		}
 	})
 }

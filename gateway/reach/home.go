@@ -21,32 +21,32 @@ func (c *cluster) isHome() bool { return c.qualifier == "" }
 // updateHomeServers collects the home cluster's backend addresses that are not pods, such as a server behind a Service without a
 // selector. It reports whether the list has changed.
 func (p *Planner) updateHomeServers(before *Input) bool {
-	if len(p.in.Snapshot.Clusters) == 0 { // there is only one cluster
-		p.homeServers = nil
+	if len(p.input.Snapshot.Clusters) == 0 { // there is only one cluster
+		p.homeBackendIPs = nil
 		return false
 	}
 	// Rebuild the list only if a second cluster has just been added, or if a change affects such addresses.
 	outdated := len(before.Snapshot.Clusters) == 0
-	for old, next := range before.Upstreams.Changes(p.in.Upstreams) {
-		outdated = outdated || !slices.Equal(before.externalPeers(old), p.in.externalPeers(next))
+	for old, next := range before.Upstreams.Changes(p.input.Upstreams) {
+		outdated = outdated || !slices.Equal(before.externalPeers(old), p.input.externalPeers(next))
 	}
-	for old, next := range before.Backends.Changes(p.in.Backends) {
+	for old, next := range before.Backends.Changes(p.input.Backends) {
 		outdated = outdated || !slices.Equal(homeServersOf(old), homeServersOf(next))
 	}
 	if !outdated {
 		return false
 	}
 	var servers []netip.Addr
-	for b := range p.in.Backends.All() {
+	for b := range p.input.Backends.All() {
 		servers = append(servers, homeServersOf(b)...)
 	}
-	for u := range p.in.Upstreams.All() {
-		servers = append(servers, p.in.externalPeers(u)...)
+	for u := range p.input.Upstreams.All() {
+		servers = append(servers, p.input.externalPeers(u)...)
 	}
 	slices.SortFunc(servers, netip.Addr.Compare)
 	servers = slices.Compact(servers)
-	changed := !slices.Equal(servers, p.homeServers)
-	p.homeServers = servers
+	changed := !slices.Equal(servers, p.homeBackendIPs)
+	p.homeBackendIPs = servers
 	return changed
 }
 
@@ -79,11 +79,11 @@ func (in *Input) externalPeers(u *model.Upstream) (servers []netip.Addr) {
 // that is not a pod, and otherwise "".
 func (p *Planner) hijackReason(to netip.Prefix) string {
 	// The list is sorted, so the addresses inside the prefix are adjacent.
-	at, _ := slices.BinarySearchFunc(p.homeServers, to.Addr(), netip.Addr.Compare)
-	for ; at < len(p.homeServers) && to.Contains(p.homeServers[at]); at++ {
+	at, _ := slices.BinarySearchFunc(p.homeBackendIPs, to.Addr(), netip.Addr.Compare)
+	for ; at < len(p.homeBackendIPs) && to.Contains(p.homeBackendIPs[at]); at++ {
 		// If the address is in a pod block of the home cluster, this is an ordinary overlap, which separateClusters resolves.
-		if _, isPod := p.home.blocks.find(singleIPPrefix(p.homeServers[at])); !isPod {
-			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeServers[at])
+		if _, isPod := p.home.blocks.find(singleIPPrefix(p.homeBackendIPs[at])); !isPod {
+			return fmt.Sprintf("it covers %s, which the home cluster uses as a backend", p.homeBackendIPs[at])
 		}
 	}
 	return ""
@@ -98,7 +98,7 @@ func (p *Planner) dropNodesInHomeBlocks() {
 	for _, n := range p.nodeList {
 		// A node has one site for each IP family, which holds its address and the next hop towards it.
 		// An address on a network that this host is directly connected to is always accepted.
-		for _, s := range n.sites {
+		for _, s := range n.accessByFamily {
 			if n.cluster.isHome() || !s.address.IsValid() || s.hop.connected {
 				continue
 			}
@@ -107,7 +107,7 @@ func (p *Planner) dropNodesInHomeBlocks() {
 				n.addRefusal("status.addresses", fmt.Sprintf(
 					"the node is not used, because its address %s lies in the pod block %s of the home cluster; correct the address", s.address, block))
 				// Without addresses and blocks, the node gets no routes or NodePorts. Its pod IPs must not be used without a successful probe.
-				n.sites = [families]site{}
+				n.accessByFamily = [familyCount]nodeAccess{}
 				n.blocks = nil
 				n.unproven = true
 			}
@@ -118,8 +118,8 @@ func (p *Planner) dropNodesInHomeBlocks() {
 // updateOtherNodes records which node addresses belong to other clusters. A deleted node is remembered while an old route leads to it.
 func (p *Planner) updateOtherNodes() {
 	others := map[netip.Addr]bool{}
-	for _, l := range p.leftovers { // the routes that are draining before their removal
-		others[l.route.Via] = p.otherNodes[l.route.Via]
+	for _, l := range p.drainingRoutes { // the routes that are draining before their removal
+		others[l.route.Via] = p.isNodeOfOtherCluster[l.route.Via]
 	}
 	for _, n := range p.nodeList {
 		if !n.cluster.isHome() {
@@ -136,5 +136,5 @@ func (p *Planner) updateOtherNodes() {
 			}
 		}
 	}
-	p.otherNodes = others
+	p.isNodeOfOtherCluster = others
 }

@@ -19,20 +19,20 @@ type leftover struct {
 }
 
 // setRoutes replaces the routes of a path (the way to one node's pods) by a copy of next. Dropped routes become leftovers.
-func (p *Planner) setRoutes(podPath *podPath, next []Route) {
-	if slices.Equal(podPath.routes, next) {
+func (p *Planner) setRoutes(path *podPath, next []Route) {
+	if slices.Equal(path.routes, next) {
 		return
 	}
 	// First turn all old routes into leftovers, and then take back the routes that next still contains, recording this path as their owner.
-	for _, r := range podPath.routes {
+	for _, r := range path.routes {
 		delete(p.routeOwners, r.To)
-		p.leftovers[r.To] = &leftover{route: r}
+		p.drainingRoutes[r.To] = &leftover{route: r}
 	}
 	for _, r := range next {
-		p.routeOwners[r.To] = podPath
-		delete(p.leftovers, r.To)
+		p.routeOwners[r.To] = path
+		delete(p.drainingRoutes, r.To)
 	}
-	podPath.routes = slices.Clone(next)
+	path.routes = slices.Clone(next)
 	p.routesChanged = true
 	p.needsAnotherRound = true // other nodes may be affected, so the planner must look at them again
 }
@@ -40,19 +40,19 @@ func (p *Planner) setRoutes(podPath *podPath, next []Route) {
 // adoptInstalledRoutes turns the routes that are installed when the daemon starts into leftovers. Only the VIP process (headgate's
 // privileged network process), which installs the routes, knows all of them. So this is repeated until that process responds.
 func (p *Planner) adoptInstalledRoutes() {
-	if p.adopted {
+	if p.installedRoutesKnown {
 		return
 	}
-	vipProcessResponded := p.in.Observed.UnavailableReason == ""
-	p.adopted = vipProcessResponded
+	vipProcessResponded := p.input.Observed.UnavailableReason == ""
+	p.installedRoutesKnown = vipProcessResponded
 	p.routesChanged = true
-	for to, state := range p.in.Observed.Routes {
+	for to, state := range p.input.Observed.Routes {
 		if p.routeOwners[to] != nil { // the plan already contains the route
 			continue
 		}
 		// Until the VIP process responds, the list comes from the kernel, and only routes without a tunnel are adopted.
 		if vipProcessResponded || state.Route.isOnLink() {
-			p.leftovers[to] = &leftover{route: state.Route}
+			p.drainingRoutes[to] = &leftover{route: state.Route}
 		}
 	}
 	if !vipProcessResponded {
@@ -66,13 +66,13 @@ func (p *Planner) adoptInstalledRoutes() {
 	}
 }
 
-// sweepLeftovers removes the leftovers that are drained or harmful.
-func (p *Planner) sweepLeftovers() {
+// removeDrainedRoutes removes the leftovers that are drained or harmful.
+func (p *Planner) removeDrainedRoutes() {
 	var due prefixMap[*leftover] // the leftovers to check now, in a map with longest-prefix matching
-	for to, l := range p.leftovers {
+	for to, l := range p.drainingRoutes {
 		switch {
 		case p.isHarmful(l.route):
-			delete(p.leftovers, to)
+			delete(p.drainingRoutes, to)
 			p.routesChanged = true
 		case !p.waitingUntil(l.nextCheck): // the check is due
 			due.add(to, l)
@@ -85,23 +85,23 @@ func (p *Planner) sweepLeftovers() {
 	for to, l := range due.values {
 		isFirstCheck := l.nextCheck.IsZero()
 		// The proxy may still use the endpoints of an earlier plan, until it has applied the latest plan.
-		proxyIsBehind := !isFirstCheck && !p.in.Applied
+		proxyIsBehind := !isFirstCheck && !p.input.Applied
 		keep := needed[to] || proxyIsBehind
 		// Remove a route only if it was unneeded at two consecutive checks, which are one drain period apart.
 		if !isFirstCheck && !keep && !l.neededAtLastCheck {
-			delete(p.leftovers, to)
+			delete(p.drainingRoutes, to)
 			p.routesChanged = true
 			continue
 		}
 		l.neededAtLastCheck = keep
-		l.nextCheck = p.in.Now.Add(p.in.Options.Drain)
+		l.nextCheck = p.input.Now.Add(p.input.Options.Drain)
 		p.waitingUntil(l.nextCheck) // schedules a new plan for that time
 	}
 }
 
 // isHarmful reports whether a route is forbidden, or sends the packets for pods of one node to another.
 func (p *Planner) isHarmful(r Route) bool {
-	options := &p.in.Options
+	options := &p.input.Options
 	if !options.Routes { // headgate may add no routes at all
 		return true
 	}
@@ -109,15 +109,15 @@ func (p *Planner) isHarmful(r Route) bool {
 	if needsTunnel && !options.VXLAN {
 		return true
 	}
-	if p.guard.refuse(r.To) != "" || p.in.Deny.refuseNode(r.Via) != Allowed { // the destination or the next hop is denied
+	if p.guard.whyForbidden(r.To) != "" || p.input.Deny.refuseNode(r.Via) != Allowed { // the destination or the next hop is denied
 		return true
 	}
 	// A route to a node of an additional cluster must not divert the traffic to a server that the main cluster uses.
-	if p.otherNodes[r.Via] && p.hijackReason(r.To) != "" {
+	if p.isNodeOfOtherCluster[r.Via] && p.hijackReason(r.To) != "" {
 		return true
 	}
 	// The route is wrong if its pod CIDR now belongs to a node other than the next hop, and that node has endpoints in it.
-	_, owner := p.blocks.find(r.To)
+	_, owner := p.nodesByBlock.find(r.To)
 	if owner == nil || slices.Contains(owner.addresses, r.Via) {
 		return false
 	}
@@ -141,7 +141,7 @@ func (p *Planner) neededLeftovers(routes *prefixMap[*leftover]) map[netip.Prefix
 			}
 			n := p.nodes[e.Node]
 			// A node's site says how this host reaches the node itself, in one IP family.
-			hasNextHop := n != nil && n.sites[familyOf(podIP)].route.Via.IsValid()
+			hasNextHop := n != nil && n.accessByFamily[familyOf(podIP)].route.Via.IsValid()
 			if !hasNextHop || n.linkDown {
 				needed[to] = true
 			}
@@ -158,7 +158,7 @@ func (p *Planner) listRoutes() []Route {
 			routes = append(routes, n.paths[i].routes...)
 		}
 	}
-	for _, l := range p.leftovers {
+	for _, l := range p.drainingRoutes {
 		routes = append(routes, l.route)
 	}
 	slices.SortFunc(routes, func(a, b Route) int { return a.To.Compare(b.To) })

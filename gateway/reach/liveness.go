@@ -25,7 +25,7 @@ const referenceNodes = 5
 
 // addressesToWatch lists the node addresses whose neighbour state must be monitored.
 func (p *Planner) addressesToWatch() []netip.Addr {
-	if !p.in.Options.WatchNodes {
+	if !p.input.Options.WatchNodes {
 		return nil
 	}
 	list := make([]netip.Addr, 0, len(p.desired.Watch))
@@ -40,9 +40,9 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 		if !hasOrHadEndpoints && !isExpectedBack && !isReference {
 			continue
 		}
-		for f := range families {
+		for f := range familyCount {
 			// Only an address on a directly connected network has a neighbour state.
-			if a := n.sites[f].neighbour; a.IsValid() {
+			if a := n.accessByFamily[f].neighbour; a.IsValid() {
 				list = append(list, a)
 			}
 		}
@@ -56,9 +56,9 @@ func (p *Planner) addressesToWatch() []netip.Addr {
 func (p *Planner) readNeighbours(n *node) {
 	alive := false
 	n.linkDown = false
-	for f := range families {
-		s := &n.sites[f] // the node's address and next hop in this IP family
-		state := p.in.Observed.Neighbours[s.neighbour]
+	for f := range familyCount {
+		s := &n.accessByFamily[f] // the node's address and next hop in this IP family
+		state := p.input.Observed.Neighbours[s.neighbour]
 		if state == NeighbourAlive {
 			alive = true
 			n.seenOnLink = true
@@ -84,7 +84,7 @@ func (p *Planner) readNeighbours(n *node) {
 func (p *Planner) answersProbes(n *node) bool {
 	for i := range n.paths {
 		path := &n.paths[i]
-		if path.check.active() && !path.useOwnRoutes && p.in.Probes[path.check.key].Up {
+		if path.check.active() && !path.useOwnRoutes && p.input.Probes[path.check.key].Up {
 			return true
 		}
 	}
@@ -98,8 +98,8 @@ func (p *Planner) liveness(n *node) State {
 		return Down
 	}
 	anyUp, anyPending, anyDown := false, false, false
-	for f := range families {
-		if p.in.Observed.Neighbours[n.sites[f].neighbour] == NeighbourAlive {
+	for f := range familyCount {
+		if p.input.Observed.Neighbours[n.accessByFamily[f].neighbour] == NeighbourAlive {
 			return Up
 		}
 		for _, podPath := range []*podPath{n.hostRoutedPath(f), n.managedPath(f)} {
@@ -135,7 +135,7 @@ func (p *Planner) updateFreeze() {
 		case state != Down:
 			n.lostSince = time.Time{}
 		case n.lostSince.IsZero():
-			n.lostSince = p.in.Now
+			n.lostSince = p.input.Now
 		}
 		if state == Up && n.state.anyUp() {
 			n.lastGood = n.state
@@ -152,19 +152,19 @@ func (p *Planner) updateFreeze() {
 	}
 	margins := slices.Collect(maps.Values(lossMargin))
 	majorityLostInAllClusters := lost > 0 && slices.Min(margins) > 0
-	if !majorityLostInAllClusters || p.onePolicyExplainsLoss() {
+	if !majorityLostInAllClusters || p.networkPolicyMayExplainLoss() {
 		p.freezeReason = ""
 		return
 	}
 	if p.freezeReason == "" {
-		p.frozenSince = p.in.Now
+		p.frozenSince = p.input.Now
 	}
 	p.freezeReason = fmt.Sprintf("%d of %d ready nodes have stopped answering this host", lost, counted)
 }
 
-// onePolicyExplainsLoss reports whether the only evidence for the lost nodes is that the pods of a single namespace do not respond. A
+// networkPolicyMayExplainLoss reports whether the only evidence for the lost nodes is that the pods of a single namespace do not respond. A
 // NetworkPolicy in that namespace has the same effect, and a tenant must not be able to make this host look faulty.
-func (p *Planner) onePolicyExplainsLoss() bool {
+func (p *Planner) networkPolicyMayExplainLoss() bool {
 	namespaces := map[string]bool{}
 	for _, n := range p.nodeList {
 		if !n.object.Ready || n.lostSince.IsZero() || !p.inUse(n.cluster) {
@@ -196,7 +196,7 @@ func (p *Planner) isHeldByFreeze(n *node) bool {
 	if !p.Frozen() || n.lastGood == nil || !n.object.Ready {
 		return false
 	}
-	massFailureStart := p.frozenSince.Add(-lossWindow - p.in.Options.ProbeInterval)
+	massFailureStart := p.frozenSince.Add(-lossWindow - p.input.Options.ProbeInterval)
 	return n.lostSince.After(massFailureStart)
 }
 
@@ -215,8 +215,8 @@ func (p *Planner) stateToPublish(n *node) *NodeState {
 func (p *Planner) unreachablePrefixes() []netip.Prefix {
 	var list []netip.Prefix
 	for _, n := range p.nodeList {
-		neverWorkedOrDied := n.lastGood == nil && !n.dead
-		if neverWorkedOrDied || p.isHeldByFreeze(n) {
+		neverWorkedAndNotDead := n.lastGood == nil && !n.dead
+		if neverWorkedAndNotDead || p.isHeldByFreeze(n) {
 			continue
 		}
 		for i := range n.paths {
@@ -246,7 +246,7 @@ func appendRoutablePodPrefixes(list []netip.Prefix, path *podPath) []netip.Prefi
 		}
 		// Single pod IPs outside the node's pod CIDRs can be numerous, so they are added only while the list is short.
 		if !d.outsideBlocks || len(list) < maxRoutes/2 {
-			list = append(list, d.to)
+			list = append(list, d.prefix)
 		}
 	}
 	return list

@@ -26,13 +26,13 @@ import (
 //
 // Arrays of size families are indexed by IP family.
 type node struct {
-	object       *snapshot.Node // outside the home cluster, its name has a cluster prefix, as in "green/n1"
-	addresses    []netip.Addr   // all addresses in the Node object
-	sites        [families]site // how this host reaches the node itself: its address and next hop
-	ignoreReason string         // why it gets neither routes nor probes
-	blocks       []netip.Prefix
-	blocksFrom   string    // the source from which the blocks were read
-	problems     []Problem // problems with its addresses and blocks
+	object         *snapshot.Node          // outside the home cluster, its name has a cluster prefix, as in "green/n1"
+	addresses      []netip.Addr            // all addresses in the Node object
+	accessByFamily [familyCount]nodeAccess // how this host reaches the node itself: its address and next hop
+	ignoreReason   string                  // why it gets neither routes nor probes
+	blocks         []netip.Prefix
+	blocksFrom     string    // the source from which the blocks were read
+	problems       []Problem // problems with its addresses and blocks
 
 	cluster *cluster
 	// probeName identifies the node in probe keys. It stays the same if the node's cluster prefix changes.
@@ -43,16 +43,16 @@ type node struct {
 	// removals are the endpoints that were recently removed from the node, oldest first.
 	removals []removedEndpoint
 
-	endpoints      []nodeEndpoint
-	stale          bool                  // the destinations must be recomputed
-	paths          [2 * families]podPath // see hostRoutedPath and managedPath
-	nodePortChecks [families]probeCheck  // the probes of its NodePorts
+	endpoints         []nodeEndpoint
+	destinationsStale bool                     // the destinations must be recomputed
+	paths             [2 * familyCount]podPath // see hostRoutedPath and managedPath
+	nodePortChecks    [familyCount]probeCheck  // the probes of its NodePorts
 
-	silent     [families]bool // it does not respond to ARP or NDP
-	seenOnLink bool           // it has responded to ARP or NDP before
-	dead       bool           // silent in all families
-	linkDown   bool           // this host's link to it is down
-	lostSince  time.Time      // since when it has been unreachable; zero if it is not
+	silent     [familyCount]bool // it does not respond to ARP or NDP
+	seenOnLink bool              // it has responded to ARP or NDP before
+	dead       bool              // silent in all families
+	linkDown   bool              // this host's link to it is down
+	lostSince  time.Time         // since when it has been unreachable; zero if it is not
 
 	state     *NodeState // the current state
 	lastGood  *NodeState // the last state in which a pod or NodePort was up
@@ -61,7 +61,7 @@ type node struct {
 
 func newNode(probeName string) *node {
 	n := &node{probeName: probeName}
-	for f := range families {
+	for f := range familyCount {
 		*n.hostRoutedPath(f) = podPath{family: f, hostRouted: true, state: Pending}
 		*n.managedPath(f) = podPath{family: f, state: Pending}
 	}
@@ -84,8 +84,8 @@ const maxPerNode = 1024
 
 // destination is a block of a node, or the address of a pod outside its node's blocks.
 type destination struct {
-	to            netip.Prefix
-	hop           hop    // the entry of the host's routing table that applies if headgate adds no route; its To is its prefix
+	prefix        netip.Prefix
+	hostRoute     hop    // the entry of the host's routing table that applies if headgate adds no route; its To is its prefix
 	refusalReason string // why headgate must not add a route, or ""
 	outsideBlocks bool   // the address is in none of its node's blocks
 	blockOwner    *node  // the other node whose block contains the address, if any
@@ -97,31 +97,31 @@ type destination struct {
 
 // assignDestinations groups the endpoints of a node into destinations, and assigns each destination to one of the node's paths.
 func (p *Planner) assignDestinations(n *node) {
-	n.stale = false
+	n.destinationsStale = false
 	slices.SortFunc(n.endpoints, func(a, b nodeEndpoint) int {
 		return cmp.Or(a.address.Compare(b.address), cmp.Compare(a.settings.Upstream, b.settings.Upstream))
 	})
 	wasManaged, hadRoute := n.previousDestinations()
-	var hostRouted, managed [families][]destination
+	var hostRouted, managed [familyCount][]destination
 	for _, d := range p.buildDestinations(n) {
-		f := familyOf(d.to.Addr())
-		if d.hop.connected || d.hop.To == d.to { // the host already has a connected network or an exact route for it
+		f := familyOf(d.prefix.Addr())
+		if d.hostRoute.connected || d.hostRoute.To == d.prefix { // the host already has a connected network or an exact route for it
 			hostRouted[f] = append(hostRouted[f], d)
 			continue
 		}
-		newlyManaged := !wasManaged[d.to]
+		newlyManaged := !wasManaged[d.prefix]
 		d.routePending = newlyManaged
 		// Detect that somebody has removed the host's route to these pods. If the node is on a connected network, add headgate's
 		// route at once, instead of first probing the default route.
-		exactRouteGone := hadRoute[d.to] && newlyManaged
-		onlyDefaultRouteLeft := hadRoute[d.to] && d.hop.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
+		exactRouteGone := hadRoute[d.prefix] && newlyManaged
+		onlyDefaultRouteLeft := hadRoute[d.prefix] && d.hostRoute.To.Bits() <= 0 // Bits is 0 for the default route, and -1 without any route
 		hostRouteRemoved := exactRouteGone || onlyDefaultRouteLeft
-		if hostRouteRemoved && n.sites[f].route.isOnLink() {
+		if hostRouteRemoved && n.accessByFamily[f].route.isOnLink() {
 			n.managedPath(f).useOwnRoutes = true
 		}
 		managed[f] = append(managed[f], d)
 	}
-	for f := range families {
+	for f := range familyCount {
 		n.hostRoutedPath(f).destinations = hostRouted[f]
 		n.managedPath(f).destinations = managed[f]
 	}
@@ -136,8 +136,8 @@ func (n *node) previousDestinations() (managed, routed map[netip.Prefix]bool) {
 	routed = map[netip.Prefix]bool{}
 	for i := range n.paths {
 		for _, d := range n.paths[i].destinations {
-			managed[d.to] = !n.paths[i].hostRouted
-			routed[d.to] = d.hop.To.Bits() > 0
+			managed[d.prefix] = !n.paths[i].hostRouted
+			routed[d.prefix] = d.hostRoute.To.Bits() > 0
 		}
 	}
 	return managed, routed
@@ -149,34 +149,34 @@ func (p *Planner) buildDestinations(n *node) []destination {
 		return nil
 	}
 	var all []destination
-	index := map[netip.Prefix]int{}
-	// add returns the destination for a prefix, and creates it if necessary.
-	add := func(to netip.Prefix) *destination {
-		if at, listed := index[to]; listed {
+	indexByPrefix := map[netip.Prefix]int{}
+	// findOrAdd returns the destination for a prefix, and creates it if necessary.
+	findOrAdd := func(to netip.Prefix) *destination {
+		if at, listed := indexByPrefix[to]; listed {
 			return &all[at]
 		}
-		d := destination{to: to}
-		_, d.hop = p.hops.find(to) // find returns the longest matching prefix and its value
+		d := destination{prefix: to}
+		_, d.hostRoute = p.hostRoutes.find(to) // find returns the longest matching prefix and its value
 		// The node's own blocks were validated earlier. Any other address comes from an EndpointSlice, so check that a route to it is safe.
-		if _, owner := p.blocks.find(to); owner != n {
+		if _, owner := p.nodesByBlock.find(to); owner != n {
 			d.outsideBlocks = true
 			d.blockOwner = owner
 			d.refusalReason = p.refusalOutsideBlocks(n, to, owner)
 		}
-		index[to] = len(all)
+		indexByPrefix[to] = len(all)
 		all = append(all, d)
 		return &all[len(all)-1]
 	}
-	if p.in.Options.Mode != model.ReachNodePort { // include empty blocks, so their routes exist before the first pod starts
+	if p.input.Options.Mode != model.ReachNodePort { // include empty blocks, so their routes exist before the first pod starts
 		for _, block := range n.blocks {
-			add(block)
+			findOrAdd(block)
 		}
 	}
 	for _, endpoint := range n.endpoints {
 		to := p.destinationOf(n, endpoint)
 		overLimit := to.IsSingleIP() && len(all) >= maxPerNode
 		if to.IsValid() && !overLimit {
-			d := add(to)
+			d := findOrAdd(to)
 			d.endpoints = append(d.endpoints, endpoint)
 		}
 	}
@@ -186,7 +186,7 @@ func (p *Planner) buildDestinations(n *node) []destination {
 // refusalOutsideBlocks returns why an address outside the blocks of n must not be routed to n, or "" if the route is safe.
 // blockOwner is the node whose block contains the address, or nil.
 func (p *Planner) refusalOutsideBlocks(n *node, to netip.Prefix, blockOwner *node) string {
-	if reason := p.guard.refuse(to); reason != "" {
+	if reason := p.guard.whyForbidden(to); reason != "" {
 		return reason
 	}
 	// A node of an additional cluster must not divert the traffic to a server that the home (main) cluster uses.
@@ -208,13 +208,13 @@ func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 	if !endpoint.settings.wantsPods() || !a.IsGlobalUnicast() || slices.Contains(n.addresses, a) {
 		return netip.Prefix{}
 	}
-	block, owner := p.blocks.find(singleIPPrefix(a))
+	block, owner := p.nodesByBlock.find(singleIPPrefix(a))
 	switch {
 	case owner != nil && owner.cluster != n.cluster: // the address belongs to another cluster
 		return netip.Prefix{}
 	case owner == nil && n.cluster.joinedLater: // the address may belong to the cluster that joined first
 		return netip.Prefix{}
-	case owner != n && endpoint.byHand:
+	case owner != n && endpoint.manuallyWritten:
 		// A manually written endpoint is routed only if it is in no other node's block, and within reach.podCIDRs.
 		if owner == nil && contains(p.guard.podCIDRs, a) {
 			return singleIPPrefix(a)
@@ -224,7 +224,7 @@ func (p *Planner) destinationOf(n *node, endpoint nodeEndpoint) netip.Prefix {
 		return singleIPPrefix(a)
 	}
 	// If the host has a route that is more specific than the block, that route decides, so it becomes a destination of its own.
-	if hostRoute, _ := p.hops.find(singleIPPrefix(a)); hostRoute.Bits() > block.Bits() {
+	if hostRoute, _ := p.hostRoutes.find(singleIPPrefix(a)); hostRoute.Bits() > block.Bits() {
 		return hostRoute
 	}
 	return block
@@ -250,18 +250,18 @@ func (p *Planner) updateNode(n *node) {
 	next := NodeState{Dead: n.dead, AvoidNodePort: !n.object.Ready || n.object.Excluded, Pods: p.prefixBuffer[:0]}
 	// Advance each path's state machine, and record the state of each destination.
 	for i := range n.paths {
-		podPath := &n.paths[i]
-		p.advancePath(n, podPath)
-		if podPath.state == Up {
+		path := &n.paths[i]
+		p.advancePath(n, path)
+		if path.state == Up {
 			n.unproven = false
 		}
-		if podPath.rejects() { // the node rejects connections to its pods, as some CNIs do for a NetworkPolicy
+		if path.rejects() { // the node rejects connections to its pods, as some CNIs do for a NetworkPolicy
 			next.Rejects = true
 		}
-		for k := range podPath.destinations {
-			d := &podPath.destinations[k]
+		for k := range path.destinations {
+			d := &path.destinations[k]
 			// A Way is the method by which packets reach the pods, such as the default route or VXLAN.
-			next.Pods = append(next.Pods, PrefixState{To: d.to, Way: podPath.way, State: podPath.stateOf(d)})
+			next.Pods = append(next.Pods, PrefixState{To: d.prefix, Way: path.way, State: path.stateOf(d)})
 		}
 	}
 	// These two flags warn that another cluster may have the same pod addresses.
@@ -269,15 +269,15 @@ func (p *Planner) updateNode(n *node) {
 	next.Unproven = n.unproven && n.ignoreReason == ""
 	for f, silent := range n.silent {
 		if silent { // mark the node's own address as down too, for hostNetwork pods
-			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.sites[f].neighbour), Way: WayNone, State: Down})
+			next.Pods = append(next.Pods, PrefixState{To: singleIPPrefix(n.accessByFamily[f].neighbour), Way: WayNone, State: Down})
 		}
 	}
 	// Sort the longest prefixes first, so that the first match is the most specific.
 	slices.SortStableFunc(next.Pods, func(a, b PrefixState) int { return cmp.Compare(b.To.Bits(), a.To.Bits()) })
 	p.prefixBuffer = next.Pods
-	for f := range families {
+	for f := range familyCount {
 		next.NodePorts[f] = p.updateNodePort(n, f, &next)
-		next.Addresses[f] = n.sites[f].address
+		next.Addresses[f] = n.accessByFamily[f].address
 	}
 	if !next.equal(n.state) {
 		n.state = new(next)
@@ -287,7 +287,7 @@ func (p *Planner) updateNode(n *node) {
 
 // updateNodePort returns the state of a node's NodePorts. They are probed only while some backend needs them.
 func (p *Planner) updateNodePort(n *node, f family, nodeState *NodeState) State {
-	nodeSite := &n.sites[f]
+	nodeSite := &n.accessByFamily[f]
 	check := &n.nodePortChecks[f]
 	noRouteToNode := !nodeSite.hop.usable() || n.linkDown
 	if noRouteToNode || n.dead || n.silent[f] {
@@ -351,7 +351,7 @@ const maxSpares = 3
 // updateSpares picks the spare nodes and the ports that they are probed on, and reports whether these have changed.
 func (p *Planner) updateSpares() bool {
 	var spares []string
-	var ports [families][]nodeEndpoint
+	var ports [familyCount][]nodeEndpoint
 	sparesIn := map[*cluster]int{}
 	for _, n := range p.nodeList {
 		// The first healthy nodes of each cluster are its spares.
@@ -362,7 +362,7 @@ func (p *Planner) updateSpares() bool {
 		}
 		// If a live node's NodePorts are down, its Services need the spares. Collect a few of their ports for probing. Skip Services with
 		// externalTrafficPolicy Local, because other nodes do not forward their traffic.
-		for f := range families {
+		for f := range familyCount {
 			hasPods := n.nodePortChecks[f].active() || len(n.managedPath(f).destinations)+len(n.hostRoutedPath(f).destinations) > 0
 			needsSpares := hasPods && n.state.NodePorts[f] == Down && !n.dead
 			if needsSpares && len(endpointsInCluster(n.cluster, ports[f])) < MaxProbeTargets {

@@ -85,15 +85,15 @@ func machineOf(o *snapshot.Node) machine {
 // followRenames keeps routes and probe results when the home cluster changes. For example, if green replaces blue as the home cluster,
 // node "green/n1" becomes "n1", and "n1" becomes "blue/n1".
 func (p *Planner) followRenames(all []listedNode) {
-	names := make(map[machine]string, len(all))
+	nameByMachine := make(map[machine]string, len(all))
 	// Iterate backwards, so that the first name wins if a machine is listed twice.
 	for _, listed := range slices.Backward(all) {
 		if listed.object.UID != "" { // Nodes from manifest files have no UID
-			names[machineOf(listed.object)] = listed.object.Name
+			nameByMachine[machineOf(listed.object)] = listed.object.Name
 		}
 	}
 	renamed := func(n *node) bool {
-		name, stillExists := names[machineOf(n.object)]
+		name, stillExists := nameByMachine[machineOf(n.object)]
 		return stillExists && name != n.object.Name
 	}
 	if !slices.ContainsFunc(p.nodeList, renamed) {
@@ -103,7 +103,7 @@ func (p *Planner) followRenames(all []listedNode) {
 	// Index the nodes by their new names.
 	p.nodes = map[string]*node{}
 	for _, n := range p.nodeList {
-		if name, stillExists := names[machineOf(n.object)]; stillExists && p.nodes[name] == nil {
+		if name, stillExists := nameByMachine[machineOf(n.object)]; stillExists && p.nodes[name] == nil {
 			p.nodes[name] = n
 			n.published = nil // makes the planner publish the node again, under its new name
 		} else {

@@ -60,7 +60,7 @@ func (pa *podPath) hasEndpoints() bool {
 // the first destination.
 func (pa *podPath) hostRoute() *hop {
 	at := slices.IndexFunc(pa.destinations, func(d destination) bool { return len(d.endpoints) > 0 })
-	return &pa.destinations[max(at, 0)].hop
+	return &pa.destinations[max(at, 0)].hostRoute
 }
 
 // stateOf returns the state of one destination. It is worse than the path's state if its route has failed or is still being added.
@@ -101,19 +101,19 @@ func (p *Planner) advancePath(n *node, path *podPath) {
 		path.state = Down
 		return
 	}
-	state := p.probePath(n, path)
+	probeState := p.probePath(n, path)
 	switch {
 	case silent: // no ARP reply, but keep probing, because the node may not be on this link at all
 		path.state = Down
-	case state == Up:
+	case probeState == Up:
 		path.state = Up
 		path.ownRoutesWorked = path.ownRoutesWorked || path.hasOwnRoutes()
 		path.hostRoutesWorked = path.hostRoutesWorked || !path.useOwnRoutes
 	// This is the path's first failure. The planner updates all nodes in several rounds, so postpone the decision to the next round, when
 	// the new probe results of the other nodes are known.
-	case state == Down && path.state == Pending && p.round == 0:
+	case probeState == Down && path.state == Pending && p.round == 0:
 		p.needsAnotherRound = true
-	case state == Down:
+	case probeState == Down:
 		p.handleProbeFailure(n, path)
 	// There is nothing left to probe, so forget the earlier failure.
 	case path.state == Down && !path.hasEndpoints():
@@ -130,8 +130,8 @@ func (pa *podPath) hasOwnRoutes() bool { return pa.way == WayRoute || pa.way == 
 // canRoute reports whether headgate could add a route: the host has no exact route, the node has a next hop, the process that installs
 // routes is available, and at least one destination is allowed.
 func (p *Planner) canRoute(n *node, path *podPath) bool {
-	hasNextHop := n.sites[path.family].route.Via.IsValid()
-	canInstall := p.in.Observed.UnavailableReason == ""
+	hasNextHop := n.accessByFamily[path.family].route.Via.IsValid()
+	canInstall := p.input.Observed.UnavailableReason == ""
 	if path.hostRouted || !hasNextHop || !canInstall {
 		return false
 	}
@@ -142,7 +142,7 @@ func (p *Planner) canRoute(n *node, path *podPath) bool {
 func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
 		// A route is still installed from before a restart, or from before the Node was recreated.
-		if p.leftovers[path.destinations[i].to] != nil {
+		if p.drainingRoutes[path.destinations[i].prefix] != nil {
 			return true
 		}
 	}
@@ -152,7 +152,7 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 	for i := range path.destinations {
 		d := &path.destinations[i]
 		// The host has no route, or its route may still lead to another cluster that had the same pod addresses (unproven).
-		if !d.hop.usable() || n.unproven {
+		if !d.hostRoute.usable() || n.unproven {
 			return true
 		}
 		if d.blockOwner == nil {
@@ -160,7 +160,7 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 		}
 		// The pod's address is in another node's pod CIDR. If headgate or the host routes that CIDR to that node, the pod needs a /32 or /128.
 		routedByHeadgate := d.blockOwner.managedPath(path.family).useOwnRoutes
-		if routedByHeadgate || slices.Contains(d.blockOwner.addresses, d.hop.Via) {
+		if routedByHeadgate || slices.Contains(d.blockOwner.addresses, d.hostRoute.Via) {
 			return true
 		}
 	}
@@ -172,12 +172,12 @@ func (p *Planner) needsRoutes(n *node, path *podPath) bool {
 func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	// Choose the method. via starts as the template for headgate's routes to this node, which lacks only the destination.
 	hostHop := path.hostRoute()
-	via := n.sites[path.family].route
+	routeTemplate := n.accessByFamily[path.family].route
 	way := WayExisting // one of the host's routes other than the default route
 	switch {
-	case path.useOwnRoutes && via.isOnLink():
+	case path.useOwnRoutes && routeTemplate.isOnLink():
 		way = WayRoute
-	case path.useOwnRoutes && via.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
+	case path.useOwnRoutes && routeTemplate.Via.IsValid(): // a next hop that is not on the link is reached through the tunnel
 		way = WayVXLAN
 	case !hostHop.usable():
 		way = WayNone
@@ -187,12 +187,12 @@ func (p *Planner) updatePathRoutes(n *node, path *podPath) {
 	methodChanged := way != path.way
 	path.way = way
 	if !path.hasOwnRoutes() {
-		via = Route{Via: hostHop.Via, Interface: hostHop.Interface}
+		routeTemplate = Route{Via: hostHop.Via, Interface: hostHop.Interface}
 	}
-	if methodChanged || via != path.via { // the earlier probe results are now meaningless
+	if methodChanged || routeTemplate != path.via { // the earlier probe results are now meaningless
 		path.check.stale = true
 	}
-	path.via = via
+	path.via = routeTemplate
 	p.updateDestinationRoutes(path)
 }
 
@@ -208,12 +208,12 @@ func (p *Planner) updateDestinationRoutes(path *podPath) {
 			routeError = p.whyRouteIsForbidden(path, d)
 			if routeError == "" {
 				route := path.via
-				route.To = d.to
+				route.To = d.prefix
 				routes = append(routes, route)
 				routeError, routePending = p.installStatus(route)
 				installFailed = installFailed || routeError != ""
 				// Hide a failed installation for repairTime, because the route may be restored by then.
-				if routeError != "" && p.repairing(path) {
+				if routeError != "" && p.awaitRepair(path) {
 					routeError = ""
 					routePending = d.routePending
 				}
@@ -238,15 +238,15 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 	if d.refusalReason != "" {
 		return d.refusalReason
 	}
-	if d.blockOwner != nil && d.blockOwner.hasReadyPod(d.to.Addr()) {
+	if d.blockOwner != nil && d.blockOwner.hasReadyPod(d.prefix.Addr()) {
 		return "a pod on node " + d.blockOwner.object.Name + " has the same address"
 	}
-	if holder := p.routeOwners[d.to]; holder != nil && holder != path {
+	if holder := p.routeOwners[d.prefix]; holder != nil && holder != path {
 		return "another node has the same address"
 	}
 	// At the limit, refuse new routes to single pods, but keep existing routes, including those that are draining (leftovers).
-	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.leftovers) >= maxRoutes
-	if atLimit && p.routeOwners[d.to] == nil && p.leftovers[d.to] == nil {
+	atLimit := d.outsideBlocks && len(p.routeOwners)+len(p.drainingRoutes) >= maxRoutes
+	if atLimit && p.routeOwners[d.prefix] == nil && p.drainingRoutes[d.prefix] == nil {
 		return "this host has too many routes to single pods"
 	}
 	return ""
@@ -254,10 +254,10 @@ func (p *Planner) whyRouteIsForbidden(path *podPath, d *destination) string {
 
 // installStatus returns the error from installing a route, and whether the installation is still pending.
 func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
-	switch observed := p.in.Observed.Routes[r.To]; {
+	switch observed := p.input.Observed.Routes[r.To]; {
 	case observed.Route == r:
 		return observed.Error, false
-	case p.in.Observed.UnavailableReason != "":
+	case p.input.Observed.UnavailableReason != "":
 		return noVIPProcess, false
 	}
 	return "", true
@@ -265,10 +265,10 @@ func (p *Planner) installStatus(r Route) (failure string, waiting bool) {
 
 const noVIPProcess = "the VIP process, which adds routes, does not answer (systemctl restart headgate-vip)"
 
-// repairing records that a route of the path is missing, and reports whether repairTime is still running.
-func (p *Planner) repairing(path *podPath) bool {
+// awaitRepair records that a route of the path is missing, and reports whether repairTime is still running.
+func (p *Planner) awaitRepair(path *podPath) bool {
 	if path.brokenSince.IsZero() {
-		path.brokenSince = p.in.Now
+		path.brokenSince = p.input.Now
 	}
 	return p.waitingUntil(path.brokenSince.Add(repairTime))
 }
@@ -276,7 +276,7 @@ func (p *Planner) repairing(path *podPath) bool {
 // probePath checks the pods whose route is installed.
 func (p *Planner) probePath(n *node, path *podPath) State {
 	check := &path.check
-	if !path.brokenSince.IsZero() && p.repairing(path) { // a probe would fail while a route is being restored
+	if !path.brokenSince.IsZero() && p.awaitRepair(path) { // a probe would fail while a route is being restored
 		p.stopCheck(check)
 		return Pending
 	}
@@ -359,11 +359,11 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 		routes := path.routes
 		p.setRoutes(path, nil)
 		for _, r := range routes {
-			delete(p.leftovers, r.To)
+			delete(p.drainingRoutes, r.To)
 		}
-		firstDelay := trialIntervals * p.in.Options.ProbeInterval
+		firstDelay := trialIntervals * p.input.Options.ProbeInterval
 		backoff := retry.Backoff{Initial: firstDelay, Max: firstDelay << maxDoublings}
-		path.nextTrial = p.in.Now.Add(backoff.Delay(path.failedTrials))
+		path.nextTrial = p.input.Now.Add(backoff.Delay(path.failedTrials))
 		path.useOwnRoutes = false
 		p.needsAnotherRound = true
 		path.failedTrials++
@@ -373,7 +373,7 @@ func (p *Planner) handleProbeFailure(n *node, path *podPath) {
 // ownRouteIsLikelyFix reports whether a route via the node is probably the fix, so that one failed round is enough to add it. This is the
 // usual case: the node is on a connected network, and nothing suggests that the default route leads to pods.
 func (p *Planner) ownRouteIsLikelyFix(n *node, path *podPath) bool {
-	return path.way == WayDefault && n.sites[path.family].route.isOnLink() && !p.hostRouteIsProven(n, path)
+	return path.way == WayDefault && n.accessByFamily[path.family].route.isOnLink() && !p.hostRouteIsProven(n, path)
 }
 
 // hostRouteKey identifies one of the host's routes, as used for the pods of one cluster.
@@ -391,7 +391,7 @@ func (n *node) hostRouteKey(path *podPath) hostRouteKey {
 func (p *Planner) collectHostRouteStates() map[hostRouteKey]State {
 	evidence := map[hostRouteKey]State{}
 	for _, n := range p.nodeList {
-		for f := range families {
+		for f := range familyCount {
 			path := n.managedPath(f)
 			if path.state != Up {
 				continue

@@ -82,36 +82,36 @@ type Problem struct {
 //     the destinations to which the host already has exact routes, and a "managed" path, for which headgate may add routes.
 //   - A freeze begins when most nodes are lost at once. That is probably this host's fault, so the nodes keep their last good state.
 type Planner struct {
-	in   Input
-	last Plan
+	input Input
+	last  Plan
 
 	backends sorted.List[*Backend]
 	settings map[string]*BackendSettings // by backend ID
 	nodes    map[string]*node
 	nodeList []*node
 
-	hops   prefixMap[hop]   // the host's routing table without headgate's routes
-	blocks prefixMap[*node] // the owner of each pod CIDR
-	guard  *routeGuard      // decides which routes are forbidden
-	routed []netip.Prefix   // published as Table.Routed
+	hostRoutes   prefixMap[hop]   // the host's routing table without headgate's routes
+	nodesByBlock prefixMap[*node] // the owner of each pod CIDR
+	guard        *routeGuard      // decides which routes are forbidden
+	routed       []netip.Prefix   // published as Table.Routed
 
 	podNetworks map[string]PodNetwork // published as Table.PodNetworks
 
-	home        *cluster     // the main cluster, whose Ingresses and Gateways are served
-	homeServers []netip.Addr // the home cluster's backends that are not pods, sorted
-	// otherNodes is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
-	otherNodes map[netip.Addr]bool
+	home           *cluster     // the main cluster, whose Ingresses and Gateways are served
+	homeBackendIPs []netip.Addr // the home cluster's backends that are not pods, sorted
+	// isNodeOfOtherCluster is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
+	isNodeOfOtherCluster map[netip.Addr]bool
 
-	adopted     bool                       // the routes from before the daemon's start are known
-	routeOwners map[netip.Prefix]*podPath  // the path that owns each route
-	leftovers   map[netip.Prefix]*leftover // routes that are draining before their removal
-	desired     Desired
-	abandoned   map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
+	installedRoutesKnown bool                       // the routes from before the daemon's start are known
+	routeOwners          map[netip.Prefix]*podPath  // the path that owns each route
+	drainingRoutes       map[netip.Prefix]*leftover // routes that are draining before their removal
+	desired              Desired
+	abandoned            map[netip.AddrPort]time.Time // endpoints whose connections are reset, with their expiry
 
-	hostRouteStates map[hostRouteKey]State   // whether each of the host's routes leads to pods
-	spares          []string                 // nodes whose NodePorts serve as a fallback
-	sparePorts      [families][]nodeEndpoint // the endpoints whose NodePorts are probed on the spares
-	freezeReason    string                   // if most nodes were lost at once, the reason for keeping their last good state
+	hostRouteStates map[hostRouteKey]State      // whether each of the host's routes leads to pods
+	spares          []string                    // nodes whose NodePorts serve as a fallback
+	sparePorts      [familyCount][]nodeEndpoint // the endpoints whose NodePorts are probed on the spares
+	freezeReason    string                      // if most nodes were lost at once, the reason for keeping their last good state
 	frozenSince     time.Time
 
 	// The following fields are the working state of one call of Plan.
@@ -127,8 +127,8 @@ type Planner struct {
 // NewPlanner makes a Planner that knows nothing yet.
 func NewPlanner() *Planner {
 	return &Planner{
-		in: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
-		settings: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{}, leftovers: map[netip.Prefix]*leftover{},
+		input: Input{Snapshot: &snapshot.Snapshot{}}, last: Plan{Table: &Table{}}, abandoned: map[netip.AddrPort]time.Time{},
+		settings: map[string]*BackendSettings{}, routeOwners: map[netip.Prefix]*podPath{}, drainingRoutes: map[netip.Prefix]*leftover{},
 	}
 }
 
@@ -137,8 +137,8 @@ const maxRounds = 8
 
 // Plan computes the next plan. It visits every node, but examines endpoints only on nodes where something has changed.
 func (p *Planner) Plan(in Input) Plan {
-	previous := p.in
-	p.in = in
+	previous := p.input
+	p.input = in
 	p.recheck = nil
 	p.nextPlanAt = time.Time{}
 	// Bring the nodes, their endpoints and their pod prefixes up to date with the input.
@@ -149,7 +149,7 @@ func (p *Planner) Plan(in Input) Plan {
 	p.updateBackends(in.Backends)
 	p.adoptInstalledRoutes()
 	for _, n := range p.nodeList {
-		if n.stale {
+		if n.destinationsStale {
 			p.assignDestinations(n)
 		}
 	}
@@ -159,7 +159,7 @@ func (p *Planner) Plan(in Input) Plan {
 	// order matters, because updateFreeze may clear the state that findAbandoned reads.
 	p.desired.Abandoned = p.findAbandoned()
 	p.updateFreeze()
-	p.sweepLeftovers()
+	p.removeDrainedRoutes()
 	p.last = Plan{
 		Table: p.buildTable(), Desired: p.buildDesired(), Targets: p.probeTargets(), Recheck: p.recheck,
 		Problems: p.problems(), Waiting: slices.ContainsFunc(p.nodeList, (*node).hasPendingWork), Next: p.nextPlanAt,
@@ -193,7 +193,7 @@ func (p *Planner) updateUntilStable() {
 
 // waitingUntil reports whether t is in the future. If so, it also schedules a new plan for t.
 func (p *Planner) waitingUntil(t time.Time) bool {
-	if !p.in.Now.Before(t) {
+	if !p.input.Now.Before(t) {
 		return false
 	}
 	if p.nextPlanAt.IsZero() || t.Before(p.nextPlanAt) {
@@ -241,7 +241,7 @@ func (p *Planner) buildTable() *Table {
 
 // buildDesired returns a copy of the kernel state to install, or nil while the routes from before the daemon's start are unknown.
 func (p *Planner) buildDesired() *Desired {
-	if !p.adopted {
+	if !p.installedRoutesKnown {
 		return nil
 	}
 	d := &p.desired
@@ -255,7 +255,7 @@ func (p *Planner) buildDesired() *Desired {
 }
 
 // checks returns all probes of a node. Each of the two IP families has three: one for each of its two paths, and one for NodePorts.
-func (n *node) checks() [3 * families]*probeCheck {
+func (n *node) checks() [3 * familyCount]*probeCheck {
 	return [...]*probeCheck{
 		&n.paths[0].check, &n.paths[1].check, &n.paths[2].check, &n.paths[3].check, &n.nodePortChecks[ipv4], &n.nodePortChecks[ipv6],
 	}
@@ -283,8 +283,8 @@ func (n *node) hasPendingWork() bool {
 			return true
 		}
 	}
-	waits := func(d destination) bool { return d.routePending && len(d.endpoints) > 0 }
-	return slices.ContainsFunc(n.managedPath(ipv4).destinations, waits) || slices.ContainsFunc(n.managedPath(ipv6).destinations, waits)
+	awaitsRoute := func(d destination) bool { return d.routePending && len(d.endpoints) > 0 }
+	return slices.ContainsFunc(n.managedPath(ipv4).destinations, awaitsRoute) || slices.ContainsFunc(n.managedPath(ipv6).destinations, awaitsRoute)
 }
 
 func (p *Planner) problems() []Problem {

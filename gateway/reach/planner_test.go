@@ -80,12 +80,12 @@ func TestANewPodIsUsedOnlyAfterItsRouteAndProbe(t *testing.T) {
 	w.addPod("n4", ip("10.244.4.2"))
 	w.replan()
 	w.expectNow(allRoutes, allPods)
-	const more = allRoutes + " 4.0/24>14 5.0/24>15" // n5 has its route before its first pod
+	const routesToFiveNodes = allRoutes + " 4.0/24>14 5.0/24>15" // n5 has its route before its first pod
 
 	w.step() // installs the routes
-	w.expectNow(more, allPods)
+	w.expectNow(routesToFiveNodes, allPods)
 	w.step() // probes the new pod
-	w.expectNow(more, allPods+" 4.2")
+	w.expectNow(routesToFiveNodes, allPods+" 4.2")
 }
 
 // Node n3 is deleted. Its route stays while its pod is listed, then until the proxy has applied the change, and then for the drain time.
@@ -165,8 +165,8 @@ func TestWithoutTheVIPProcess(t *testing.T) {
 func TestBlocksByCNI(t *testing.T) {
 	block := []netip.Prefix{cidr("10.244.7.0/26")}
 	for name, c := range map[string]struct {
-		change func(*world)
-		routes string
+		change     func(*world)
+		wantRoutes string
 	}{
 		"Calico":    {func(w *world) { w.cluster.BlockAffinities = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
 		"Calico v3": {func(w *world) { w.cluster.BlockAffinitiesV3 = []*snapshot.BlockAffinity{{Node: "n3", CIDR: block[0]}} }, "7.0/26>13"},
@@ -181,7 +181,7 @@ func TestBlocksByCNI(t *testing.T) {
 			w.web.Endpoints = nil
 			w.addPod("n3", ip("10.244.7.2"))
 			c.change(w)
-			w.expect(c.routes, "7.2")
+			w.expect(c.wantRoutes, "7.2")
 		})
 	}
 }
@@ -325,7 +325,7 @@ func TestAPolicyThatRejects(t *testing.T) {
 	for way, createWorld := range map[reach.Way]func(*testing.T) *world{reach.WayRoute: newWorld, reach.WayVXLAN: behindARouter} {
 		t.Run(string(way), func(t *testing.T) {
 			w := createWorld(t)
-			expect := func(rejected bool, why string) {
+			expectRejected := func(rejected bool, why string) {
 				t.Helper()
 				w.expect(allRoutes, allPods)
 				w.expectWay("n1", way, why)
@@ -339,11 +339,11 @@ func TestAPolicyThatRejects(t *testing.T) {
 			}
 			for range 2 { // from the start, and after the pods have answered
 				w.rejects = allTraffic
-				expect(true, "a NetworkPolicy or a firewall rejects")
+				expectRejected(true, "a NetworkPolicy or a firewall rejects")
 				w.drops = allTraffic // the nodes have reached their limit of ICMP errors
-				expect(true, "a NetworkPolicy or a firewall rejects")
+				expectRejected(true, "a NetworkPolicy or a firewall rejects")
 				w.drops, w.rejects = noTraffic, noTraffic
-				expect(false, "pods answer")
+				expectRejected(false, "pods answer")
 			}
 		})
 	}
@@ -458,9 +458,9 @@ func TestEndpointsAndNodesCannotSteerTheHost(t *testing.T) {
 	w.addPod("n1", ip("10.53.0.53"), ip("192.0.2.1")) // the host's name server, and a public address
 	w.expect(allRoutes, allPods)
 	// n3 claims the host's own address, a loopback address or a link-local address. It gets neither a route nor NodePort traffic.
-	for _, own := range []netip.Addr{ip("10.50.0.2"), ip("127.0.0.1"), ip("169.254.0.1")} {
+	for _, forbiddenIP := range []netip.Addr{ip("10.50.0.2"), ip("127.0.0.1"), ip("169.254.0.1")} {
 		w = newWorld(t)
-		w.cluster.Nodes[2].InternalIPs = []netip.Addr{own}
+		w.cluster.Nodes[2].InternalIPs = []netip.Addr{forbiddenIP}
 		w.expect(twoRoutes, allPods)
 		w.web.Mode = model.ReachNodePort
 		w.web.NodePort = 30000

@@ -11,7 +11,7 @@ type family int
 const (
 	ipv4 family = iota
 	ipv6
-	families // the number of families
+	familyCount // the number of families
 )
 
 func familyOf(a netip.Addr) family {
@@ -34,7 +34,7 @@ func covers(outer, inner netip.Prefix) bool {
 // has only two or three lengths.
 type prefixMap[T any] struct {
 	values  map[netip.Prefix]T
-	lengths [families][]int // ascending
+	lengths [familyCount][]int // ascending
 }
 
 // add stores a value, unless the prefix already has one.

@@ -58,9 +58,9 @@ type ServiceReport struct {
 	Cluster string          `json:"cluster,omitempty"`
 	Mode    model.ReachMode `json:"mode"`
 	Peers   []Peer          `json:"peers"`
-	// Unreached lists the live nodes whose pods cannot be reached by any method. Unreachable is set if no endpoint can be reached.
-	Unreached   []string `json:"unreached,omitempty"`
-	Unreachable bool     `json:"unreachable,omitempty"`
+	// UnreachableNodes lists the live nodes whose pods cannot be reached by any method. Unreachable is set if no endpoint can be reached.
+	UnreachableNodes []string `json:"unreached,omitempty"`
+	Unreachable      bool     `json:"unreachable,omitempty"`
 	// Verdicts are the results of probing this Service, one for each source address that this host can probe from.
 	Verdicts []ServiceVerdict `json:"verdicts,omitempty"`
 }
@@ -90,7 +90,7 @@ func (p *Planner) Summary() Summary {
 		}
 	}
 	for _, r := range p.desired.Routes {
-		if p.in.Observed.Installed(r) {
+		if p.input.Observed.Installed(r) {
 			s.Routes++
 		} else {
 			s.MissingRoutes++
@@ -145,19 +145,19 @@ func (n *node) effectiveWay(path *podPath) (Way, State) {
 
 // Report describes the last plan, without the Services; see Table.Describe.
 func (p *Planner) Report() Report {
-	r := Report{Mode: cmp.Or(p.in.Options.Mode, model.ReachAuto), Frozen: p.freezeReason, Nodes: []NodeReport{}}
+	r := Report{Mode: cmp.Or(p.input.Options.Mode, model.ReachAuto), Frozen: p.freezeReason, Nodes: []NodeReport{}}
 	// Note the kinds of objects that could not be read. Skip kinds that are not installed, and kinds that do not affect reachability:
 	// those of Gateway API, and the policies of other products.
-	for _, u := range p.in.Snapshot.Unread {
+	for _, u := range p.input.Snapshot.Unread {
 		kind, _ := snapshot.KindNamed(u.Kind)
-		affectsReachability := !kind.ForGateways() && !kind.Foreign()
+		affectsReachability := !kind.IsNeededForGateways() && !kind.Foreign()
 		if u.Cause != snapshot.NotInstalled && affectsReachability {
 			r.Notes = append(r.Notes, u.Message)
 		}
 	}
 	if len(p.nodeList) == 0 {
 		r.Notes = append(r.Notes, "no Nodes are known: endpoints are used as they are, without routes and probes")
-	} else if why := p.in.Observed.UnavailableReason; why != "" {
+	} else if why := p.input.Observed.UnavailableReason; why != "" {
 		r.Notes = append(r.Notes, "routes are not updated, and dead nodes are noticed late: "+why)
 	}
 	for _, n := range p.nodeList {
@@ -172,7 +172,7 @@ func (p *Planner) Report() Report {
 		}
 	}
 	for _, route := range p.desired.Routes {
-		if p.leftovers[route.To] != nil {
+		if p.drainingRoutes[route.To] != nil {
 			r.Leftovers = append(r.Leftovers, route)
 		}
 	}
@@ -201,21 +201,21 @@ func describeIdle(n *node) NodeReport {
 }
 
 func (p *Planner) describePath(n *node, path *podPath) NodeReport {
-	nodeSite := &n.sites[path.family]
+	nodeSite := &n.accessByFamily[path.family]
 	r := NodeReport{
-		Node: n.object.Name, Family: path.family.String(), Address: nodeSite.address, Neighbour: p.in.Observed.Neighbours[nodeSite.neighbour],
+		Node: n.object.Name, Family: path.family.String(), Address: nodeSite.address, Neighbour: p.input.Observed.Neighbours[nodeSite.neighbour],
 		Why: p.explainState(n, path), BlocksFrom: n.blocksFrom, Probes: path.check.result.Attempts,
 		NodePortProbes: n.nodePortChecks[path.family].result.Attempts,
 	}
 	r.Way, r.State = n.effectiveWay(path)
 	// List the pod prefixes. If headgate adds routes to them, also list each route, with the reason if it is not installed.
 	for _, d := range path.destinations {
-		r.Pods = append(r.Pods, d.to)
+		r.Pods = append(r.Pods, d.prefix)
 		if path.hasOwnRoutes() {
 			route := RouteState{Route: path.via, Error: d.routeError}
-			route.Route.To = d.to
-			if d.routeError == "" && !p.in.Observed.Installed(route.Route) {
-				route.Error = cmp.Or(p.in.Observed.Routes[d.to].Error, "it is being added")
+			route.Route.To = d.prefix
+			if d.routeError == "" && !p.input.Observed.Installed(route.Route) {
+				route.Error = cmp.Or(p.input.Observed.Routes[d.prefix].Error, "it is being added")
 			}
 			r.Routes = append(r.Routes, route)
 		}
@@ -282,12 +282,12 @@ func (pa *podPath) describeWay() string {
 
 // whyNoRoute explains why headgate uses no route of its own for a path.
 func (p *Planner) whyNoRoute(n *node, path *podPath) string {
-	switch s := &n.sites[path.family]; {
+	switch s := &n.accessByFamily[path.family]; {
 	case path.hostRouted:
 		return "headgate never overrides a route to the same destination: correct or remove that to " + path.hostRoute().To.String()
 	case s.noRouteReason != "":
 		return "no route is added: " + s.noRouteReason
-	case p.in.Observed.UnavailableReason != "":
+	case p.input.Observed.UnavailableReason != "":
 		return noVIPProcess // The VIP process, which installs the routes, is unavailable.
 	case path.failedTrials == 0: // no route was ever tried, so the destination must be forbidden
 		return "no route is added: " + path.destinations[0].refusalReason
@@ -296,7 +296,7 @@ func (p *Planner) whyNoRoute(n *node, path *podPath) string {
 	}
 	return fmt.Sprintf(
 		"no replies came through flannel's VXLAN, which needs UDP port %d open, rp_filter other than 1, and no stateful firewall on the way; "+
-			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.in.Options.VXLANPort)
+			"reach.vxlanPort must be flannel's port, which is 8472 by default and 4789 on Talos", p.input.Options.VXLANPort)
 }
 
 // Describe reports how each load-balancing target (peer) of an upstream is reached. b holds the upstream's pods in one cluster.
@@ -305,7 +305,7 @@ func (t *Table) Describe(b *Backend, u *model.Upstream) ServiceReport {
 	r := ServiceReport{Upstream: u.ID, Cluster: b.Cluster, Mode: cmp.Or(b.Mode, model.ReachAuto), Peers: []Peer{}}
 	// With Reserve, requests go to the ClusterIP and the pods are only fallbacks, so their failure does not make the Service unreachable.
 	if !u.Reserve {
-		r.Unreached = choice.Unreached
+		r.UnreachableNodes = choice.Unreached
 		r.Unreachable = choice.AllDown
 	}
 	chosen := make(map[netip.AddrPort]Peer, len(choice.Peers))
@@ -356,12 +356,12 @@ func (r Report) FilterByName(name string) Report {
 			for _, peer := range s.Peers {
 				nodes[peer.Node] = true
 			}
-			for _, node := range s.Unreached {
+			for _, node := range s.UnreachableNodes {
 				nodes[node] = true
 			}
 		} else {
 			s.Peers = slices.DeleteFunc(slices.Clone(s.Peers), func(p Peer) bool { return p.Node != name })
-			s.Unreached = nil
+			s.UnreachableNodes = nil
 			if len(s.Peers) == 0 {
 				continue
 			}
@@ -378,11 +378,11 @@ func (r Report) FilterByName(name string) Report {
 // the pod other than the default route.
 func (p *Planner) CanRoute(node string, pod netip.Addr) bool {
 	n := p.nodes[node]
-	existing, _ := p.hops.find(singleIPPrefix(pod)) // the matching prefix in the host's routing table
+	existing, _ := p.hostRoutes.find(singleIPPrefix(pod)) // the matching prefix in the host's routing table
 	hasSpecificRoute := existing.Bits() > 0
 	if n == nil || hasSpecificRoute {
 		return false
 	}
-	hasNextHop := n.sites[familyOf(pod)].route.Via.IsValid()
-	return hasNextHop && p.guard.refuse(singleIPPrefix(pod)) == ""
+	hasNextHop := n.accessByFamily[familyOf(pod)].route.Via.IsValid()
+	return hasNextHop && p.guard.whyForbidden(singleIPPrefix(pod)) == ""
 }

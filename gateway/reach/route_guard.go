@@ -25,9 +25,9 @@ type protectedAddress struct {
 
 // newRouteGuard collects the networks and addresses to protect from the planner's input and from the cluster's nodes.
 func (p *Planner) newRouteGuard() *routeGuard {
-	host := &p.in.Host
-	list := p.in.Deny
-	g := &routeGuard{denyList: list, podCIDRs: normalizePrefixes(p.in.Options.PodCIDRs)}
+	host := &p.input.Host
+	denyList := p.input.Deny
+	g := &routeGuard{denyList: denyList, podCIDRs: normalizePrefixes(p.input.Options.PodCIDRs)}
 	// These are the unspecified, loopback, link-local, multicast and broadcast addresses.
 	for _, reserved := range []string{
 		"0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16", "224.0.0.0/4", "255.255.255.255/32", "::/8", "fe80::/10", "ff00::/8",
@@ -37,31 +37,31 @@ func (p *Planner) newRouteGuard() *routeGuard {
 	for _, n := range host.Networks {
 		g.networks = append(g.networks, n.Prefix)
 	}
-	protect := func(what Reason, addresses ...netip.Addr) {
+	protect := func(description Reason, addresses ...netip.Addr) {
 		for _, a := range addresses {
-			g.protected = append(g.protected, protectedAddress{normalizeAddr(a), what})
+			g.protected = append(g.protected, protectedAddress{normalizeAddr(a), description})
 		}
 	}
 	// A Reason is a text for messages. VIP, Own and APIServer are predefined texts, such as "an address of this edge host" for Own.
-	protect(VIP, slices.Collect(maps.Keys(list.vips))...)
+	protect(VIP, slices.Collect(maps.Keys(denyList.vips))...)
 	protect(Own, host.Addresses...)
-	protect(Own, slices.Collect(maps.Keys(list.own))...)
-	protect("an address of an edge host", slices.Collect(maps.Keys(list.edge))...)
-	protect(APIServer, slices.Collect(maps.Keys(list.apiServers))...)
-	protect("a name server of this host", slices.Concat(host.Resolvers, p.in.Options.Resolvers)...)
+	protect(Own, slices.Collect(maps.Keys(denyList.own))...)
+	protect("an address of an edge host", slices.Collect(maps.Keys(denyList.edge))...)
+	protect(APIServer, slices.Collect(maps.Keys(denyList.apiServers))...)
+	protect("a name server of this host", slices.Concat(host.Resolvers, p.input.Options.Resolvers)...)
 	for _, r := range host.Defaults { // the default routes; Via is the next hop
 		protect("the default gateway", r.Via)
 	}
 	for _, n := range p.nodeList {
-		protect(Reason("the address of node "+n.object.Name), n.sites[ipv4].address, n.sites[ipv6].address)
+		protect(Reason("the address of node "+n.object.Name), n.accessByFamily[ipv4].address, n.accessByFamily[ipv6].address)
 	}
 	slices.SortStableFunc(g.protected, func(a, b protectedAddress) int { return a.address.Compare(b.address) })
 	return g
 }
 
-// refuse says why there must be no route to a destination, or returns "".
-func (g *routeGuard) refuse(to netip.Prefix) string {
-	coversIt := func(outer netip.Prefix) bool { return covers(outer, to) }
+// whyForbidden says why there must be no route to a destination, or returns "".
+func (g *routeGuard) whyForbidden(to netip.Prefix) string {
+	coversDestination := func(outer netip.Prefix) bool { return covers(outer, to) }
 	if to.Bits() < minPrefixLen(to) {
 		return fmt.Sprintf("it is larger than a /%d", minPrefixLen(to))
 	}
@@ -73,10 +73,10 @@ func (g *routeGuard) refuse(to netip.Prefix) string {
 	if i := slices.IndexFunc(g.networks, to.Overlaps); i >= 0 {
 		return fmt.Sprintf("it overlaps %s, a connected or reserved network", g.networks[i])
 	}
-	if i := slices.IndexFunc(g.denyList.deny, to.Overlaps); i >= 0 && !slices.ContainsFunc(g.denyList.allow, coversIt) {
+	if i := slices.IndexFunc(g.denyList.deny, to.Overlaps); i >= 0 && !slices.ContainsFunc(g.denyList.allow, coversDestination) {
 		return fmt.Sprintf("it overlaps %s of upstreams.deny", g.denyList.deny[i])
 	}
-	if len(g.podCIDRs) > 0 && !slices.ContainsFunc(g.podCIDRs, coversIt) {
+	if len(g.podCIDRs) > 0 && !slices.ContainsFunc(g.podCIDRs, coversDestination) {
 		return "it is outside reach.podCIDRs"
 	}
 	return ""

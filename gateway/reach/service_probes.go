@@ -41,7 +41,7 @@ func (t *Table) Sample(b *Backend) []Peer {
 		if !worthProbing(p) {
 			continue
 		}
-		if len(sample) > 0 && !sameKind(sample[0], p) {
+		if len(sample) > 0 && !haveSameFamilyAndTargetType(sample[0], p) {
 			continue
 		}
 		nodeInSample := slices.ContainsFunc(sample, func(s Peer) bool { return s.Node == p.Node })
@@ -72,7 +72,7 @@ func worthProbing(p Peer) bool {
 	return p.State == Up
 }
 
-func sameKind(a, b Peer) bool {
+func haveSameFamilyAndTargetType(a, b Peer) bool {
 	sameFamily := a.Address.Addr().Is4() == b.Address.Addr().Is4()
 	aIsNodePort := a.Way == WayNodePort
 	bIsNodePort := b.Way == WayNodePort
@@ -102,16 +102,16 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	if !vip.IsValid() || s.NeverVIP {
 		return Source{Address: hostAddress}, true
 	}
-	at := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
-	if at < 0 { // the VIP is outside the host's subnets
+	networkIndex := slices.IndexFunc(host.Networks, func(n Network) bool { return n.Prefix.Contains(vip) })
+	if networkIndex < 0 { // the VIP is outside the host's subnets
 		vipMayBeSource := s.AlwaysVIP || s.BGP
 		return Source{Address: hostAddress}, !vipMayBeSource
 	}
 	// By default, the VIP is the source only if the traffic to the pods leaves through the VIP's own interface.
-	link := host.Networks[at].Interface
-	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == link && n.Prefix.Contains(hostAddress) })
+	vipInterface := host.Networks[networkIndex].Interface
+	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == vipInterface && n.Prefix.Contains(hostAddress) })
 	if leadsToPods || s.AlwaysVIP {
-		return Source{Address: vip, Interface: link}, true
+		return Source{Address: vip, Interface: vipInterface}, true
 	}
 	return Source{Address: hostAddress}, true
 }

@@ -66,9 +66,9 @@ type ServiceMonitor struct {
 
 	failures     int  // rounds in a row without any answer
 	sawRejection bool // one of these rounds got an ICMP rejection; ICMP is rate-limited, so the others may have timed out
-	// controlClosed is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
+	// controlPortFiltered is set if the control port was silent while the Service answered. A policy then admits only some ports, and silence
 	// on the control port proves nothing.
-	controlClosed           bool
+	controlPortFiltered     bool
 	roundsUntilControlProbe int
 }
 
@@ -108,7 +108,7 @@ func (m *ServiceMonitor) recordSuccess(state ServiceState, round ServiceRound) {
 	m.sawRejection = false
 	m.roundsUntilControlProbe = max(m.roundsUntilControlProbe-1, 0)
 	if len(round.ControlOutcomes) > 0 {
-		m.controlClosed = !slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
+		m.controlPortFiltered = !slices.ContainsFunc(round.ControlOutcomes, Outcome.Answered)
 		m.roundsUntilControlProbe = controlEvery
 	}
 }
@@ -129,7 +129,7 @@ func (m *ServiceMonitor) recordFailure(path ServicePath, round ServiceRound) {
 	const possibleCauses = "either they accept no more connections, or a NetworkPolicy or a firewall drops them"
 	m.Verdict.State = ServiceSilent
 	viaNodePort := round.Sample[0].Way == WayNodePort
-	controlInconclusive := m.controlClosed && !m.sawRejection
+	controlInconclusive := m.controlPortFiltered && !m.sawRejection
 	switch {
 	case viaNodePort && !b.Local: // unless externalTrafficPolicy is Local, kube-proxy replaces the source address
 		m.Verdict.Advice = fmt.Sprintf("the pods do not answer through NodePort %d: %s; a NetworkPolicy in namespace %s needs an ipBlock "+

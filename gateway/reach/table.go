@@ -52,8 +52,8 @@ type NodeState struct {
 	// Pods is sorted with the longest prefixes first. An endpoint outside all of them is used without a probe.
 	Pods []PrefixState `json:"pods,omitempty"`
 	// Addresses are the node's IP addresses, and NodePorts says whether its NodePorts are reachable there. Index 0 is IPv4, and 1 is IPv6.
-	Addresses [families]netip.Addr `json:"addresses"`
-	NodePorts [families]State      `json:"nodePorts"`
+	Addresses [familyCount]netip.Addr `json:"addresses"`
+	NodePorts [familyCount]State      `json:"nodePorts"`
 }
 
 // PrefixState is the state of a block of pod addresses, or of a single one.

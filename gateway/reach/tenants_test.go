@@ -44,12 +44,12 @@ func (w *world) addBlockedNamespaces(count int) {
 func TestBlockedNamespacesDoNotAffectOthers(t *testing.T) {
 	const peers = "1.200 2.2 3.2"
 	for name, createWorld := range map[string]func(*testing.T) *world{"on the link": newWorld, "behind a router": behindARouter} {
-		for _, closed := range []int{1, 10} {
+		for _, blockedNamespaces := range []int{1, 10} {
 			for _, routes := range []string{"", allRoutes} {
-				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, closed, routes), func(t *testing.T) {
+				t.Run(fmt.Sprintf("%s, %d closed, routes %q", name, blockedNamespaces, routes), func(t *testing.T) {
 					w := createWorld(t)
 					w.routerKnowsPods = routes == "" // the default route works, so no routes are needed
-					w.addBlockedNamespaces(closed)
+					w.addBlockedNamespaces(blockedNamespaces)
 					w.expect(routes, peers)
 					// After a restart of the planner, the routes must never change. The endpoints may differ only while probes are pending.
 					w.restart()

@@ -48,8 +48,8 @@ func hopsOf(h Host) prefixMap[hop] {
 	return hops
 }
 
-// site describes how this host reaches a node itself, in one IP family.
-type site struct {
+// nodeAccess describes how this host reaches a node itself, in one IP family.
+type nodeAccess struct {
 	address netip.Addr // for NodePorts; zero if the node has none
 	hop     hop        // the host's route to address
 	// route is the template for routes to the node's pods, without a destination. It is zero if no route is possible, and noRouteReason
@@ -62,9 +62,9 @@ type site struct {
 
 // updateTopology finds the addresses and blocks of all nodes. It runs when a node, a block, the host or the options have changed.
 func (p *Planner) updateTopology() {
-	p.hops = hopsOf(p.in.Host)
-	p.blocks = prefixMap[*node]{}
-	clusters := clustersOf(p.in.Snapshot)
+	p.hostRoutes = hopsOf(p.input.Host)
+	p.nodesByBlock = prefixMap[*node]{}
+	clusters := clustersOf(p.input.Snapshot)
 	p.syncNodes(clusters)
 	for _, c := range clusters {
 		p.readClusterNodes(c)
@@ -86,8 +86,8 @@ func (p *Planner) updateTopology() {
 	p.recordPodNetworks()
 	// List the host's routes that lead somewhere other than a node's block.
 	p.routed = nil
-	for to, h := range p.hops.values {
-		if _, owner := p.blocks.find(to); h.usable() && owner == nil {
+	for to, h := range p.hostRoutes.values {
+		if _, owner := p.nodesByBlock.find(to); h.usable() && owner == nil {
 			p.routed = append(p.routed, to)
 		}
 	}
@@ -122,12 +122,12 @@ func (p *Planner) readClusterNodes(c *cluster) {
 			n.blocks = object.PodCIDRs
 			n.blocksFrom = "spec.podCIDRs"
 		}
-		n.stale = true // the node's routes and probes must be recomputed
+		n.destinationsStale = true // the node's routes and probes must be recomputed
 		n.problems = nil
-		before := n.sites
+		before := n.accessByFamily
 		p.pickNodeAddresses(n, cilium[name].InternalIPs)
-		for f := range families {
-			if n.sites[f].route != before[f].route { // try a changed route at once, for example after a change of reach.vxlanPort
+		for f := range familyCount {
+			if n.accessByFamily[f].route != before[f].route { // try a changed route at once, for example after a change of reach.vxlanPort
 				n.managedPath(f).nextTrial = time.Time{}
 			}
 		}
@@ -149,15 +149,15 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	}
 	n.addresses = slices.Concat(object.InternalIPs, cniAddresses, object.ExternalIPs)
 	n.addresses = slices.DeleteFunc(n.addresses, func(a netip.Addr) bool { return !a.IsValid() })
-	n.sites = [families]site{}
+	n.accessByFamily = [familyCount]nodeAccess{}
 	n.ignoreReason = "the node has no address"
 	var usable []netip.Addr
 	var refused string
 	for _, a := range n.addresses {
 		// Oversized blocks, such as 0.0.0.0/0, do not count here, because they are refused later.
 		inOwnBlock := slices.ContainsFunc(n.blocks, func(b netip.Prefix) bool { return b.Contains(a) && b.Bits() >= minPrefixLen(b) })
-		switch why := p.in.Deny.refuseNode(a); {
-		case why == Loopback || why == Own || slices.Contains(p.in.Host.Addresses, a):
+		switch why := p.input.Deny.refuseNode(a); {
+		case why == Loopback || why == Own || slices.Contains(p.input.Host.Addresses, a):
 			n.ignoreReason = fmt.Sprintf("its address %s is one of this host", a)
 			return
 		case why != Allowed:
@@ -170,8 +170,8 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	}
 	if len(usable) > 0 {
 		n.ignoreReason = ""
-		for f := range families {
-			n.sites[f] = p.siteOf(object, f, usable)
+		for f := range familyCount {
+			n.accessByFamily[f] = p.accessTo(object, f, usable)
 		}
 	} else if refused != "" {
 		n.ignoreReason = refused
@@ -180,14 +180,14 @@ func (p *Planner) pickNodeAddresses(n *node, cniAddresses []netip.Addr) {
 	}
 }
 
-// siteOf works out how this host reaches a node in one IP family, given the node's allowed addresses.
-func (p *Planner) siteOf(object *snapshot.Node, f family, addresses []netip.Addr) site {
-	var s site
+// accessTo works out how this host reaches a node in one IP family, given the node's allowed addresses.
+func (p *Planner) accessTo(object *snapshot.Node, f family, addresses []netip.Addr) nodeAccess {
+	var s nodeAccess
 	for _, a := range addresses {
 		if familyOf(a) != f {
 			continue
 		}
-		_, h := p.hops.find(singleIPPrefix(a))
+		_, h := p.hostRoutes.find(singleIPPrefix(a))
 		// kube-proxy may accept NodePorts on the first address only, while any address will do as a next hop.
 		if !s.hop.usable() {
 			s.address = a
@@ -199,7 +199,7 @@ func (p *Planner) siteOf(object *snapshot.Node, f family, addresses []netip.Addr
 		}
 	}
 	switch {
-	case !p.in.Options.Routes:
+	case !p.input.Options.Routes:
 		s.route = Route{}
 		s.noRouteReason = "reach.routes is off"
 	case !s.address.IsValid():
@@ -219,21 +219,21 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 	if object.Flannel == nil || object.Flannel.Backend != "vxlan" {
 		return Route{}, remote
 	}
-	if !p.in.Options.VXLAN {
+	if !p.input.Options.VXLAN {
 		return Route{}, remote + ", and reach.vxlan is off"
 	}
-	end := object.Flannel.IPv4
+	tunnelEnd := object.Flannel.IPv4
 	if f == ipv6 {
-		end = object.Flannel.IPv6
+		tunnelEnd = object.Flannel.IPv6
 	}
-	_, h := p.hops.find(singleIPPrefix(end.PublicIP))
-	endIsValid := end.VNI != 0 && slices.Contains(allowed, end.PublicIP)
+	_, h := p.hostRoutes.find(singleIPPrefix(tunnelEnd.PublicIP))
+	endIsValid := tunnelEnd.VNI != 0 && slices.Contains(allowed, tunnelEnd.PublicIP)
 	endIsRouted := h.usable() && h.Source.IsValid()
 	if !endIsValid || !endIsRouted {
 		return Route{}, remote + ", and flannel names no usable tunnel end"
 	}
-	mac := strings.ReplaceAll(fmt.Sprintf("% x", end.MAC), " ", ":") // such as "a2:00:00:00:00:01"
-	return Route{Via: end.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{end.VNI, p.in.Options.VXLANPort, mac}}, ""
+	mac := strings.ReplaceAll(fmt.Sprintf("% x", tunnelEnd.MAC), " ", ":") // such as "a2:00:00:00:00:01"
+	return Route{Via: tunnelEnd.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{tunnelEnd.VNI, p.input.Options.VXLANPort, mac}}, ""
 }
 
 // connectedPodNetworks matters if this host is itself a node. It returns the connected networks that contain one of the host's own
@@ -246,7 +246,7 @@ func (p *Planner) connectedPodNetworks() map[netip.Prefix]bool {
 			continue
 		}
 		for _, block := range n.blocks {
-			_, h := p.hops.find(block)
+			_, h := p.hostRoutes.find(block)
 			if h.connected && block.Contains(h.Source) { // h.Source is the host's address on that network
 				networks[h.To] = true
 			}
@@ -271,14 +271,14 @@ func (p *Planner) assignBlocks() {
 			refusal := p.whyBlockIsRefused(n, block)
 			if refusal == "" {
 				n.blocks = append(n.blocks, block)
-				p.blocks.add(block, n)
+				p.nodesByBlock.add(block, n)
 				continue
 			}
 			// Report the refusal only if headgate would otherwise add a route.
-			_, h := p.hops.find(block)
+			_, h := p.hostRoutes.find(block)
 			connectedToPodNetwork := podNetworks[h.To]
 			hasExactRoute := h.To == block && !h.connected && block.Bits() != 0 // a default route does not count
-			if p.in.Options.Routes && !connectedToPodNetwork && !hasExactRoute {
+			if p.input.Options.Routes && !connectedToPodNetwork && !hasExactRoute {
 				n.addRefusal("", fmt.Sprintf("no route is added to the pod block %s (%s): %s; give the node another block",
 					block, n.blocksFrom, refusal))
 			}
@@ -288,7 +288,7 @@ func (p *Planner) assignBlocks() {
 
 // whyBlockIsRefused returns the reason why a block must not be routed to a node, or "" if the route is safe.
 func (p *Planner) whyBlockIsRefused(n *node, block netip.Prefix) string {
-	if reason := p.guard.refuse(block); reason != "" {
+	if reason := p.guard.whyForbidden(block); reason != "" {
 		return reason
 	}
 	// A block of an additional cluster must not cover a server that the home cluster uses.
@@ -297,7 +297,7 @@ func (p *Planner) whyBlockIsRefused(n *node, block netip.Prefix) string {
 			return reason
 		}
 	}
-	if outer, owner := p.blocks.find(block); owner != nil && owner != n {
+	if outer, owner := p.nodesByBlock.find(block); owner != nil && owner != n {
 		return fmt.Sprintf("it lies in %s of the older node %s", outer, owner.object.Name)
 	}
 	return ""

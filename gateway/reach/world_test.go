@@ -135,15 +135,15 @@ func (w *world) nodeAt(a netip.Addr) string {
 // step carries out the last plan by installing its routes and running its probes, and then plans again.
 func (w *world) step() {
 	canInstallRoutes := w.Observed.UnavailableReason == ""
-	if d := w.plan.Desired; d != nil && canInstallRoutes {
+	if desired := w.plan.Desired; desired != nil && canInstallRoutes {
 		w.Observed = reach.Observed{Routes: map[netip.Prefix]reach.RouteState{}, Neighbours: map[netip.Addr]reach.Neighbour{}}
-		for _, r := range d.Routes {
+		for _, r := range desired.Routes {
 			w.Observed.Routes[r.To] = reach.RouteState{Route: r}
 		}
-		if len(w.Observed.Routes) != len(d.Routes) {
-			w.t.Fatalf("a destination has two routes: %v", d.Routes)
+		if len(w.Observed.Routes) != len(desired.Routes) {
+			w.t.Fatalf("a destination has two routes: %v", desired.Routes)
 		}
-		for _, a := range d.Watch {
+		for _, a := range desired.Watch {
 			w.Observed.Neighbours[a] = reach.NeighbourAlive
 			if slices.Contains(w.deadNodes, w.nodeAt(a)) || slices.Contains(w.noARP, a) {
 				w.Observed.Neighbours[a] = reach.NeighbourDead

@@ -43,10 +43,10 @@ func Checks(route *model.Route) (checks []Check) {
 	if route.Clients != "" { // the route has an IP allow-list
 		checks = append(checks, Check{Name: SourceRange, Kind: route.Source.Kind, Object: SourceName(route)})
 	}
-	for _, kind := range all.Kinds() { // every kind of filter that headgate has
-		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == kind.Name() })
+	for _, filterKind := range all.Kinds() { // every kind of filter that headgate has
+		i := slices.IndexFunc(route.Filters, func(f model.Filter) bool { return f.Kind() == filterKind.Name() })
 		// Skip the kinds that the route lacks, those that never restrict access (Open), and snippets without deny rules.
-		if i < 0 || kind.Access == filter.Open {
+		if i < 0 || filterKind.Access == filter.Open {
 			continue
 		}
 		if rules, isSnippet := route.Filters[i].(snippet.Filter); isSnippet && !rules.Restricts {
@@ -57,12 +57,12 @@ func Checks(route *model.Route) (checks []Check) {
 		origins := filter.Origins(route.Filters[i])
 		for _, o := range origins {
 			checks = append(checks, Check{
-				Name: cmp.Or(kind.Policy.Name, kind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
+				Name: cmp.Or(filterKind.Policy.Name, filterKind.Name()), Kind: snapshot.KindEdgePolicy, Object: o.Policy, Except: o.Exceptions(),
 			})
 		}
 		// The filter comes from the annotations or rules of the route's own object.
-		if len(origins) == 0 && kind.Policy.Name == "" {
-			checks = append(checks, Check{Name: kind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
+		if len(origins) == 0 && filterKind.Policy.Name == "" {
+			checks = append(checks, Check{Name: filterKind.Name(), Kind: route.Source.Kind, Object: SourceName(route)})
 		}
 	}
 	return checks
@@ -143,7 +143,7 @@ func checksOfPolicy(policies []*edgepolicy.Status, name string) (checks []Check)
 	}
 	policy := edgepolicy.Read(policies[i].Object, all.Kinds())
 	for _, block := range policy.Blocks {
-		if block.Check { // this section of the policy restricts access
+		if block.IsAccessCheck { // this section of the policy restricts access
 			// The Origin is only built to format the exceptions in the same way as Checks does.
 			except := filter.Origin{Except: policy.Exceptions}.Exceptions()
 			checks = append(checks, Check{Name: block.Name, Kind: snapshot.KindEdgePolicy, Object: name, Except: except})

@@ -164,7 +164,7 @@ func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 		switch {
 		case isMapping && strings.EqualFold(field, "spec"):
 			maps.Copy(spec, inner)
-		case isMapping && in["spec"] == nil && !namesTargets(field, inner): // a misspelt spec, such as "sepc"
+		case isMapping && in["spec"] == nil && !isTargetField(field, inner): // a misspelt spec, such as "sepc"
 			maps.Copy(spec, inner)
 		default: // a field of the spec that is indented too little
 			spec[field] = in[field]
@@ -172,7 +172,7 @@ func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 	}
 	// Take the targets out of the spec, so that only the access rules remain.
 	out.Targets = k.targets(spec)
-	maps.DeleteFunc(spec, namesTargets)
+	maps.DeleteFunc(spec, isTargetField)
 	// Istio's policies can also attach to a Gateway by selecting its pods.
 	for _, field := range []string{"selector", "workloadSelector"} {
 		if name := selectedGateway(spec[field]); name != "" {
@@ -188,7 +188,7 @@ func (k PolicyKind) readPolicy(product string, in rawPolicy) *ForeignPolicy {
 // targets reads the references and selectors in the fields of a spec.
 func (k PolicyKind) targets(spec map[string]any) (found []PolicyTarget) {
 	for _, field := range slices.Sorted(maps.Keys(spec)) {
-		if !namesTargets(field, spec[field]) {
+		if !isTargetField(field, spec[field]) {
 			continue
 		}
 		for _, entry := range asList(spec[field]) {
@@ -222,8 +222,8 @@ func asList(value any) []any {
 	return []any{value}
 }
 
-// namesTargets reports whether a field lists targets, like targetRefs. It also inspects the value, because the name may be misspelt.
-func namesTargets(field string, value any) bool {
+// isTargetField reports whether a field lists targets, like targetRefs. It also inspects the value, because the name may be misspelt.
+func isTargetField(field string, value any) bool {
 	if strings.HasPrefix(strings.ToLower(field), "target") {
 		return true
 	}

@@ -111,9 +111,9 @@ type Observed struct {
 	Status  []byte // JSON
 }
 
-// ForGateways reports whether the kind is needed once a GatewayClass names headgate's controller.
+// IsNeededForGateways reports whether the kind is needed once a GatewayClass names headgate's controller.
 // These are the kinds of Gateway API, Namespaces (for their labels), and the policies that other gateway products attach to routes.
-func (k Kind) ForGateways() bool {
+func (k Kind) IsNeededForGateways() bool {
 	return k.Group == GatewayGroup || k.Feature == NamespaceLabels || k.Feature == ForeignPolicies
 }
 
@@ -129,11 +129,11 @@ func (k Kind) HasStatus() bool { return k.HasGatewayStatus() || k.Name == KindEd
 func gatewayKinds() []Kind {
 	policies := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{
-		Name: "GatewayClass", Resource: "gatewayclasses", Older: []string{"v1beta1"},
+		Name: "GatewayClass", Resource: "gatewayclasses", OlderVersions: []string{"v1beta1"},
 		Why:  "Which Gateways are ours: the controller of their GatewayClass.",
 		List: listOf(infallible(fromGatewayClass), func(s *Snapshot) *[]*GatewayClass { return &s.GatewayClasses }),
 	}, {
-		Name: "Gateway", Resource: "gateways", Namespaced: true, Older: []string{"v1beta1"},
+		Name: "Gateway", Resource: "gateways", Namespaced: true, OlderVersions: []string{"v1beta1"},
 		Why:  "Listeners and addresses.",
 		List: listOf(infallible(fromGateway), func(s *Snapshot) *[]*Gateway { return &s.Gateways }),
 	}, {
@@ -141,35 +141,35 @@ func gatewayKinds() []Kind {
 		Why:  "More listeners of a Gateway.",
 		List: listOf(infallible(fromListenerSet), func(s *Snapshot) *[]*ListenerSet { return &s.ListenerSets }),
 	}, {
-		Name: "HTTPRoute", Resource: "httproutes", Namespaced: true, Older: []string{"v1beta1"},
+		Name: "HTTPRoute", Resource: "httproutes", Namespaced: true, OlderVersions: []string{"v1beta1"},
 		Why:  "Matches, filters and backends for HTTP.",
 		List: listOf(infallible(fromHTTPRoute), func(s *Snapshot) *[]*HTTPRoute { return &s.HTTPRoutes }),
 	}, {
-		Name: "GRPCRoute", Resource: "grpcroutes", Namespaced: true, Older: []string{"v1alpha2"},
+		Name: "GRPCRoute", Resource: "grpcroutes", Namespaced: true, OlderVersions: []string{"v1alpha2"},
 		Why:  "Matches, filters and backends for gRPC.",
 		List: listOf(infallible(fromGRPCRoute), func(s *Snapshot) *[]*GRPCRoute { return &s.GRPCRoutes }),
 	}, {
-		Name: "TLSRoute", Resource: "tlsroutes", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
+		Name: "TLSRoute", Resource: "tlsroutes", Namespaced: true, OlderVersions: []string{"v1alpha3", "v1alpha2"},
 		Why:  "Backends by TLS server name.",
 		List: listOf(infallible(fromTLSRoute), func(s *Snapshot) *[]*TLSRoute { return &s.TLSRoutes }),
 	}, {
-		Name: "TCPRoute", Resource: "tcproutes", Namespaced: true, Older: []string{"v1alpha2"},
+		Name: "TCPRoute", Resource: "tcproutes", Namespaced: true, OlderVersions: []string{"v1alpha2"},
 		Why:  "Backends for TCP.",
 		List: listOf(infallible(fromTCPRoute), func(s *Snapshot) *[]*TCPRoute { return &s.TCPRoutes }),
 	}, {
-		Name: "UDPRoute", Resource: "udproutes", Namespaced: true, Older: []string{"v1alpha2"},
+		Name: "UDPRoute", Resource: "udproutes", Namespaced: true, OlderVersions: []string{"v1alpha2"},
 		Why:  "Backends for UDP.",
 		List: listOf(infallible(fromUDPRoute), func(s *Snapshot) *[]*UDPRoute { return &s.UDPRoutes }),
 	}, {
-		Name: "ReferenceGrant", Resource: "referencegrants", Namespaced: true, Older: []string{"v1beta1", "v1alpha2"},
+		Name: "ReferenceGrant", Resource: "referencegrants", Namespaced: true, OlderVersions: []string{"v1beta1", "v1alpha2"},
 		Why:  "Which references may lead into another namespace.",
 		List: listOf(infallible(fromReferenceGrant), func(s *Snapshot) *[]*ReferenceGrant { return &s.ReferenceGrants }),
 	}, {
-		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, Older: []string{"v1alpha3", "v1alpha2"},
+		Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Namespaced: true, OlderVersions: []string{"v1alpha3", "v1alpha2"},
 		Why:  "TLS to backends.",
 		List: listOf(infallible(fromBackendTLSPolicy), policies),
 		// v1alpha2 has different fields, so it needs its own conversion.
-		converted: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), policies)},
+		listsByOlderVersion: map[string]List{"v1alpha2": listOf(infallible(fromBackendTLSPolicyV1alpha2), policies)},
 	}}
 	for i := range kinds {
 		k := &kinds[i]

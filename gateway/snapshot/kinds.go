@@ -90,10 +90,10 @@ func listKinds() []Kind {
 type Kind struct {
 	Name, Group, Version, Resource string // Group is "" for the core group
 	Namespaced                     bool
-	// Older are earlier versions, newest first. One of them is read from a cluster that lacks Version.
-	Older []string
-	// converted has a List, by version, for each older version whose fields differ.
-	converted map[string]List
+	// OlderVersions are earlier versions, newest first. One of them is read from a cluster that lacks Version.
+	OlderVersions []string
+	// listsByOlderVersion has a List, by version, for each older version whose fields differ.
+	listsByOlderVersion map[string]List
 	// Custom is true for a custom resource. It may not be installed. Outside Gateway API its Go type has only the fields that are read.
 	Custom bool
 	// RequiredSibling names another resource of the same group and version. The kind counts as installed only if discovery lists both.
@@ -149,7 +149,7 @@ func KindNamed(name string) (Kind, bool) {
 
 // ListAt returns the List that decodes and converts the objects of an API version, such as "v1beta1".
 func (k Kind) ListAt(version string) List {
-	if list := k.converted[version]; list != nil {
+	if list := k.listsByOlderVersion[version]; list != nil {
 		return list
 	}
 	return k.List

@@ -74,7 +74,7 @@ type Community struct {
 // with the field of Snapshot that stores the results.
 func metalLBKinds() []Kind {
 	kinds := []Kind{{
-		Name: "BGPPeer", Version: "v1beta2", Older: []string{"v1beta1"}, Resource: "bgppeers",
+		Name: "BGPPeer", Version: "v1beta2", OlderVersions: []string{"v1beta1"}, Resource: "bgppeers",
 		Why:  "The routers to which the BGP pools of MetalLB are announced.",
 		List: listOf(fromBGPPeer, func(s *Snapshot) *[]*BGPPeer { return &s.BGPPeers }),
 	}, {

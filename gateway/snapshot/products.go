@@ -10,16 +10,16 @@ import (
 // headgate cannot enforce these. It recognizes them in order to fail closed, instead of exposing a protected route after a migration.
 type Product struct {
 	Name string
-	// Prefixes are the prefixes of the product's annotations. The lists below omit them: with the prefix "konghq.com/",
+	// AnnotationPrefixes are the prefixes of the product's annotations. The lists below omit them: with the prefix "konghq.com/",
 	// the entry "plugins" stands for the annotation "konghq.com/plugins".
-	Prefixes []string
+	AnnotationPrefixes []string
 	// Annotations lists the annotations that restrict access, or reference something that may. A trailing "*" is a wildcard.
 	Annotations []string
 	// Snippets lists the annotations that contain nginx directives, which may or may not restrict access.
 	Snippets []string
-	// Warnings lists the annotations that limit exposure without checking clients, and therefore only cause a warning. They
+	// WarningAnnotations lists the annotations that limit exposure without checking clients, and therefore only cause a warning. They
 	// select an entry point or a private load balancer, or they redirect.
-	Warnings []string
+	WarningAnnotations []string
 	// ServiceAnnotations lists the annotations that restrict access when they are set on a backend's Service.
 	ServiceAnnotations []string
 	// Policies are the custom resources that select their targets themselves, for example with targetRefs.
@@ -53,54 +53,54 @@ func ingressControllers() []Product {
 	haproxyIngress := words(
 		"allowlist-source-range whitelist-source-range denylist-source-range auth-secret auth-url auth-tls-secret oauth waf config-backend")
 	return []Product{{
-		Name: IngressNginx, Prefixes: words("nginx.ingress.kubernetes.io/ ingress.kubernetes.io/"),
+		Name: IngressNginx, AnnotationPrefixes: words("nginx.ingress.kubernetes.io/ ingress.kubernetes.io/"),
 		Annotations: words("allowlist-source-range whitelist-source-range denylist-source-range auth-type auth-secret auth-url " +
 			"auth-tls-secret auth-tls-match-cn enable-modsecurity modsecurity-snippet"),
-		Warnings: words("permanent-redirect temporal-redirect"),
-		Snippets: words("configuration-snippet server-snippet"),
+		WarningAnnotations: words("permanent-redirect temporal-redirect"),
+		Snippets:           words("configuration-snippet server-snippet"),
 	}, {
-		Name: "Kong", Prefixes: words("konghq.com/"),
+		Name: "Kong", AnnotationPrefixes: words("konghq.com/"),
 		Annotations: words("plugins methods headers.* override"), ServiceAnnotations: words("plugins"), Filters: kongFilters(),
 	}, {
-		Name: "Kong, early releases", Prefixes: []string{""}, // these annotations have no prefix
+		Name: "Kong, early releases", AnnotationPrefixes: []string{""}, // these annotations have no prefix
 		Annotations: words("plugins.konghq.com configuration.konghq.com"), ServiceAnnotations: words("plugins.konghq.com"),
 	}, {
-		Name: "Traefik", Prefixes: words("traefik.ingress.kubernetes.io/"),
+		Name: "Traefik", AnnotationPrefixes: words("traefik.ingress.kubernetes.io/"),
 		Annotations:        words("router.middlewares router.tls.options whitelist-source-range auth-type auth-secret auth-url"),
 		ServiceAnnotations: words("service.middlewares"),
-		Warnings:           words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
+		WarningAnnotations: words("router.entrypoints frontend-entry-points"), Filters: traefikFilters(),
 	}, {
-		Name: "NGINX Ingress Controller", Prefixes: words("nginx.org/ nginx.com/ appprotect.f5.com/"),
+		Name: "NGINX Ingress Controller", AnnotationPrefixes: words("nginx.org/ nginx.com/ appprotect.f5.com/"),
 		Annotations: words("policies basic-auth-secret jwt-key app-protect-enable"), Snippets: words("location-snippets server-snippets"),
 		Filters: []PolicyKind{
 			{APIVersion: "k8s.nginx.org/v1", Kind: KindNginxPolicy, Resource: "policies", restricts: hasFieldsOtherThan("cache cors rateLimit")},
 		},
 	}, {
-		Name: "HAProxy Kubernetes Ingress Controller", Prefixes: words("haproxy.org/ haproxy.com/ ingress.kubernetes.io/"),
+		Name: "HAProxy Kubernetes Ingress Controller", AnnotationPrefixes: words("haproxy.org/ haproxy.com/ ingress.kubernetes.io/"),
 		Annotations:        words("allow-list whitelist deny-list blacklist auth-type auth-secret backend-config-snippet"),
 		ServiceAnnotations: words("backend-config-snippet"),
 	}, {
-		Name: "HAProxy Ingress", Prefixes: words("haproxy-ingress.github.io/ ingress.kubernetes.io/"),
+		Name: "HAProxy Ingress", AnnotationPrefixes: words("haproxy-ingress.github.io/ ingress.kubernetes.io/"),
 		Annotations: haproxyIngress, ServiceAnnotations: haproxyIngress,
 	}, {
-		Name: "OpenShift", Prefixes: words("haproxy.router.openshift.io/"), Annotations: words("ip_allowlist ip_whitelist"),
+		Name: "OpenShift", AnnotationPrefixes: words("haproxy.router.openshift.io/"), Annotations: words("ip_allowlist ip_whitelist"),
 	}, {
-		Name: "APISIX", Prefixes: words("k8s.apisix.apache.org/"),
+		Name: "APISIX", AnnotationPrefixes: words("k8s.apisix.apache.org/"),
 		Annotations: words(
 			"allowlist-source-range blocklist-source-range auth-type auth-uri plugin-config-name http-allow-methods http-block-methods"),
 	}, {
-		Name: "Pomerium", Prefixes: words("ingress.pomerium.io/"), Annotations: words("policy allowed_* allow_any_authenticated_user"),
+		Name: "Pomerium", AnnotationPrefixes: words("ingress.pomerium.io/"), Annotations: words("policy allowed_* allow_any_authenticated_user"),
 	}, {
-		Name: "Skipper", Prefixes: words("zalando.org/"), Annotations: words("skipper-filter skipper-predicate"),
+		Name: "Skipper", AnnotationPrefixes: words("zalando.org/"), Annotations: words("skipper-filter skipper-predicate"),
 	}, {
-		Name: "Kubernetes", Prefixes: words("service.beta.kubernetes.io/"), Annotations: words("load-balancer-source-ranges"),
-		Warnings: words("aws-load-balancer-internal aws-load-balancer-scheme azure-load-balancer-internal openstack-internal-load-balancer"),
+		Name: "Kubernetes", AnnotationPrefixes: words("service.beta.kubernetes.io/"), Annotations: words("load-balancer-source-ranges"),
+		WarningAnnotations: words("aws-load-balancer-internal aws-load-balancer-scheme azure-load-balancer-internal openstack-internal-load-balancer"),
 	}, {
-		Name: "Higress", Prefixes: words("higress.io/"),
+		Name: "Higress", AnnotationPrefixes: words("higress.io/"),
 		Annotations: words("whitelist-source-range blacklist-source-range auth-type auth-secret auth-tls-secret"),
 	}, {
-		Name: "Azure Application Gateway", Prefixes: words("appgw.ingress.kubernetes.io/"),
-		Annotations: words("waf-policy-for-path"), Warnings: words("use-private-ip"),
+		Name: "Azure Application Gateway", AnnotationPrefixes: words("appgw.ingress.kubernetes.io/"),
+		Annotations: words("waf-policy-for-path"), WarningAnnotations: words("use-private-ip"),
 	}}
 }
 
@@ -116,24 +116,24 @@ func gatewayControllers() []Product {
 	}
 	alwaysRestricts := func(map[string]any) bool { return true }
 	neverRestricts := func(map[string]any) bool { return false }
-	envoyFilters := mentions("rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
-	glooOptions := mentions("extauth extproc jwt rbac waf")
+	mentionsEnvoyAccessFilter := mentions("rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
+	mentionsGlooAccessOption := mentions("extauth extproc jwt rbac waf")
 	return []Product{{
 		Name: "Envoy Gateway", Policies: []PolicyKind{
 			kind(envoy, "SecurityPolicy", "securitypolicies", hasFieldsOtherThan("cors mergeType")),
 			kind(envoy, "EnvoyExtensionPolicy", "envoyextensionpolicies", hasFieldsOtherThan("mergeType")),
-			kind(envoy, "EnvoyPatchPolicy", "envoypatchpolicies", envoyFilters),
+			kind(envoy, "EnvoyPatchPolicy", "envoypatchpolicies", mentionsEnvoyAccessFilter),
 			kind(envoy, "ClientTrafficPolicy", "clienttrafficpolicies", mentions("clientvalidation")),
 			kind(envoy, "BackendTrafficPolicy", "backendtrafficpolicies", neverRestricts),
 		},
 		Filters: []PolicyKind{kind(envoy, "HTTPRouteFilter", "httproutefilters", alwaysRestricts)},
 	}, {
-		Name: "Istio", Prefixes: []string{"networking.istio.io/"}, Warnings: []string{"service-type"},
+		Name: "Istio", AnnotationPrefixes: []string{"networking.istio.io/"}, WarningAnnotations: []string{"service-type"},
 		Policies: []PolicyKind{
 			kind(istio, "AuthorizationPolicy", "authorizationpolicies", func(spec map[string]any) bool { return spec["action"] != "AUDIT" }),
 			kind(istio, "RequestAuthentication", "requestauthentications", alwaysRestricts),
 			kind("extensions.istio.io/v1alpha1", "WasmPlugin", "wasmplugins", alwaysRestricts),
-			kind("networking.istio.io/v1alpha3", "EnvoyFilter", "envoyfilters", envoyFilters),
+			kind("networking.istio.io/v1alpha3", "EnvoyFilter", "envoyfilters", mentionsEnvoyAccessFilter),
 		},
 	}, {
 		Name: "kgateway", Policies: []PolicyKind{
@@ -145,8 +145,8 @@ func gatewayControllers() []Product {
 		},
 	}, {
 		Name: "Gloo Gateway", Policies: []PolicyKind{
-			kind("gateway.solo.io/v1", "RouteOption", "routeoptions", glooOptions),
-			kind("gateway.solo.io/v1", "VirtualHostOption", "virtualhostoptions", glooOptions),
+			kind("gateway.solo.io/v1", "RouteOption", "routeoptions", mentionsGlooAccessOption),
+			kind("gateway.solo.io/v1", "VirtualHostOption", "virtualhostoptions", mentionsGlooAccessOption),
 		},
 	}, {
 		Name: "NGINX Gateway Fabric", Policies: []PolicyKind{
@@ -168,8 +168,8 @@ func gatewayControllers() []Product {
 			kind("kuadrant.io/v1", "RateLimitPolicy", "ratelimitpolicies", neverRestricts),
 		},
 	}, {
-		Name: "GKE", Prefixes: strings.Fields("cloud.google.com/ beta.cloud.google.com/ networking.gke.io/"),
-		Warnings: []string{"load-balancer-type"}, ServiceAnnotations: []string{"backend-config"},
+		Name: "GKE", AnnotationPrefixes: strings.Fields("cloud.google.com/ beta.cloud.google.com/ networking.gke.io/"),
+		WarningAnnotations: []string{"load-balancer-type"}, ServiceAnnotations: []string{"backend-config"},
 		Policies: []PolicyKind{
 			{
 				APIVersion: "networking.gke.io/v1", Kind: "GCPBackendPolicy", Resource: "gcpbackendpolicies",
@@ -180,10 +180,10 @@ func gatewayControllers() []Product {
 			kind("networking.gke.io/v1", "GCPTrafficExtension", "gcptrafficextensions", alwaysRestricts),
 		},
 	}, {
-		Name: "AWS", Prefixes: []string{"alb.ingress.kubernetes.io/"},
+		Name: "AWS", AnnotationPrefixes: []string{"alb.ingress.kubernetes.io/"},
 		Annotations:        strings.Fields("auth-type inbound-cidrs mutual-authentication security-groups wafv2-acl-arn"),
 		ServiceAnnotations: []string{"auth-type"},
-		Warnings:           []string{"scheme"},
+		WarningAnnotations: []string{"scheme"},
 		Policies:           []PolicyKind{kind("application-networking.k8s.aws/v1alpha1", "IAMAuthPolicy", "iamauthpolicies", alwaysRestricts)},
 	}}
 }
@@ -216,9 +216,9 @@ func mentions(words string) func(map[string]any) bool {
 	}
 }
 
-// Has reports whether an annotation is in one of the product's lists, under one of its prefixes.
-func (p *Product) Has(list []string, annotation string) bool {
-	for _, prefix := range p.Prefixes {
+// ListsAnnotation reports whether an annotation is in one of the product's lists, under one of its prefixes.
+func (p *Product) ListsAnnotation(list []string, annotation string) bool {
+	for _, prefix := range p.AnnotationPrefixes {
 		name, found := strings.CutPrefix(annotation, prefix)
 		if !found {
 			continue
@@ -247,7 +247,7 @@ func foreignAnnotations(in map[string]string) (out map[string]string) {
 	}
 	for _, p := range Products() {
 		for name, value := range in {
-			if p.Has(p.ServiceAnnotations, name) {
+			if p.ListsAnnotation(p.ServiceAnnotations, name) {
 				if out == nil {
 					out = map[string]string{}
 				}

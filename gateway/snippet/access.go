@@ -96,7 +96,7 @@ func (b block) limitExcept(d directive) (err error) {
 	// Translate the nested allow and deny rules into a temporary scope. They apply to all methods that are not listed.
 	var others model.Scope
 	label := "methods other than " + strings.Join(b.scope.Methods, ", ")
-	nested := b.inner(inLimitExcept, &others, label)
+	nested := b.nestedBlock(inLimitExcept, &others, label)
 	nested.translateAll(d.Block)
 	b.scope.OtherMethods = others.Access
 	return nil
@@ -134,7 +134,7 @@ func (b block) limitOf(d directive, name string) (limit model.Limit, zone direct
 		keyIndex = 0
 	}
 	limit.Zone = name
-	limit.Key, err = b.template(zone.Args[keyIndex]) // validates the key's variables
+	limit.Key, err = b.parseTemplate(zone.Args[keyIndex]) // validates the key's variables
 	return limit, zone, err
 }
 
@@ -142,11 +142,11 @@ var rateOption = regexp.MustCompile(`^((zone|burst|delay)=.+|nodelay)$`)
 
 // limitReq translates a directive such as "limit_req zone=api burst=20 nodelay". The zone has the rate, such as "rate=10r/s".
 func (b block) limitReq(d directive) error {
-	limit, zone, err := b.limitOf(d, option(d.Args, "zone"))
+	limit, zone, err := b.limitOf(d, optionValue(d.Args, "zone"))
 	if err != nil {
 		return err
 	}
-	count, unit, _ := strings.Cut(option(zone.Args, "rate"), "r/")
+	count, unit, _ := strings.Cut(optionValue(zone.Args, "rate"), "r/")
 	switch unit {
 	case "s":
 		limit.Seconds = 1
@@ -157,8 +157,8 @@ func (b block) limitReq(d directive) error {
 	if limit.Seconds == 0 || hasUnknownOption {
 		return errors.New("an option is wrong; write zone=, burst=, and nodelay or delay=, and in the zone a rate such as rate=10r/s")
 	}
-	burst := cmp.Or(option(d.Args, "burst"), "0")
-	undelayed := cmp.Or(option(d.Args, "delay"), "0") // in nginx, delay=N means that the first N excess requests are not delayed
+	burst := cmp.Or(optionValue(d.Args, "burst"), "0")
+	undelayed := cmp.Or(optionValue(d.Args, "delay"), "0") // in nginx, delay=N means that the first N excess requests are not delayed
 	var countErr, burstErr, delayErr error
 	limit.Requests, countErr = parseNumber(count, 1, maxCount)
 	limit.Burst, burstErr = parseNumber(burst, 0, maxCount)

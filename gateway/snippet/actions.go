@@ -45,7 +45,7 @@ func (b block) set(d directive) error {
 		return err
 	}
 	// The value is the last argument. In "set_escape_uri $a;", that is the variable itself.
-	value, err := b.template(d.Args[len(d.Args)-1])
+	value, err := b.parseTemplate(d.Args[len(d.Args)-1])
 	if err != nil {
 		return err
 	}
@@ -84,7 +84,7 @@ func (b block) returnDirective(d directive) (err error) {
 		return err
 	}
 	bodyOrURL := strings.Join(args[1:], "") // the second argument is optional
-	if action.Value, err = b.template(bodyOrURL); err != nil {
+	if action.Value, err = b.parseTemplate(bodyOrURL); err != nil {
 		return err
 	}
 	if isRedirect(action.Status) && action.Value != "" {
@@ -152,9 +152,9 @@ func (b block) rewrite(d directive) error {
 		}
 	}
 	var errs [3]error
-	action.Pattern, errs[0] = b.pattern("~", d.Args[0]) // "~" is nginx's operator for a case-sensitive regex
-	action.Value, errs[1] = b.template(path)
-	action.Query, errs[2] = b.template(query)
+	action.Pattern, errs[0] = b.registerPattern("~", d.Args[0]) // "~" is nginx's operator for a case-sensitive regex
+	action.Value, errs[1] = b.parseTemplate(path)
+	action.Query, errs[2] = b.parseTemplate(query)
 	if err := cmp.Or(errs[:]...); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}
@@ -191,9 +191,9 @@ func (b block) ifDirective(d directive) error {
 		words[2] = "(hidden)"
 	}
 	// A condition that blocks a raw URI is also tested against the normalized path, so that encoding cannot evade it.
-	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, restricts)
+	action.Normalized = action.Value == "${request_uri}" && slices.ContainsFunc(d.Block, mayRejectClients)
 	// Translate the directives inside the braces into action.Then. The last argument is the block's title in the summary.
-	body := b.inner(inIf, action.Then, "if "+strings.Join(words, " "))
+	body := b.nestedBlock(inIf, action.Then, "if "+strings.Join(words, " "))
 	body.translateAll(d.Block)
 	b.addAction(action)
 	// At the server level, an "if" may change headers or the backend's path only if it also sends the response.
@@ -237,7 +237,7 @@ func (b block) parseCondition(words []string) (action model.Action, err error) {
 		return action, errUnsupported
 	}
 	action = model.Action{Verb: model.DoIf, Then: &model.Scope{}}
-	action.Value, err = b.template(words[0])
+	action.Value, err = b.parseTemplate(words[0])
 	if err != nil || len(words) == 1 {
 		return action, err
 	}
@@ -246,9 +246,9 @@ func (b block) parseCondition(words []string) (action model.Action, err error) {
 	switch operator {
 	case "=":
 		action.Equals = new(model.Template)
-		*action.Equals, err = b.template(words[2])
+		*action.Equals, err = b.parseTemplate(words[2])
 	case "~", "~*":
-		action.Pattern, err = b.pattern(operator, words[2])
+		action.Pattern, err = b.registerPattern(operator, words[2])
 	default:
 		err = errUnsupported
 	}
@@ -281,7 +281,7 @@ func (b block) errorPage(d directive) (err error) {
 	if strings.HasPrefix(target, "@") && !b.locationNames[target] {
 		return fmt.Errorf("there is no location %.40q; add it to server-snippet, or write the annotation custom-http-errors", target)
 	}
-	if rule.Value, err = b.template(target); err != nil {
+	if rule.Value, err = b.parseTemplate(target); err != nil {
 		return err
 	}
 	b.scope.ErrorPages = append(b.scope.ErrorPages, rule)
@@ -305,7 +305,7 @@ func (b block) proxyPass(d directive) (err error) {
 	if path != "" && !strings.Contains(path, "$") {
 		return errOtherBackend
 	}
-	b.scope.Target, err = b.template(path)
+	b.scope.Target, err = b.parseTemplate(path)
 	if b.scope.Target != "" {
 		b.Rules.Routes = true // the snippet affects routing
 		b.summarize("ask the backend for %s", withoutQuery(path))

@@ -13,12 +13,12 @@ func AuthHeaders(text string) ([]model.TemplateHeader, error) {
 	if len(text) > model.MaxTemplateBytes {
 		return nil, fmt.Errorf("the snippet is %d bytes long; write at most %d", len(text), model.MaxTemplateBytes)
 	}
-	list, err := parseBounded(text)
+	directives, err := parseBounded(text)
 	if err != nil {
 		return nil, err
 	}
 	var headers []model.TemplateHeader
-	for _, d := range list {
+	for _, d := range directives {
 		if ineffectiveInAuth(d) {
 			continue
 		}

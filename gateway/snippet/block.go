@@ -40,8 +40,8 @@ type block struct {
 	summaryPrefix string
 }
 
-// inner returns the translator for a block inside b. title names that block in the summary, such as "path /admin".
-func (b block) inner(at level, scope *model.Scope, title string) block {
+// nestedBlock returns the translator for a block inside b. title names that block in the summary, such as "path /admin".
+func (b block) nestedBlock(at level, scope *model.Scope, title string) block {
 	return block{b.translation, at, scope, b.summaryPrefix + title + ": "}
 }
 
@@ -85,12 +85,12 @@ func (b block) canDropDirective(d directive, err error) bool {
 	if b.src.global { // in the administrator's snippet, a harmless error is enough
 		return true
 	}
-	return b.standsAlone(d) && !restricts(d)
+	return b.containsNoOtherDirective(d) && !mayRejectClients(d)
 }
 
-// standsAlone reports whether d can be dropped without losing another directive. d may contain other directives in its
+// containsNoOtherDirective reports whether d can be dropped without losing another directive. d may contain other directives in its
 // block, or in its arguments if a semicolon is missing.
-func (b block) standsAlone(d directive) bool {
+func (b block) containsNoOtherDirective(d directive) bool {
 	return !d.HasBlock && !slices.ContainsFunc(d.Args, func(arg string) bool {
 		_, known := b.kinds[arg]
 		return known || accessDirective.MatchString(arg)
@@ -141,14 +141,14 @@ func (b block) summaryLine(text string) string {
 	}, line)
 }
 
-// location translates a location block, and decides whether its requests go to the backend (Location.Proxies).
+// translateLocation translates a location block, and decides whether its requests go to the backend (Location.Proxies).
 // An error of type remark is only a warning.
-func (b block) location(d directive) error {
+func (b block) translateLocation(d directive) error {
 	loc, err := b.parseLocationMatch(d.Args)
 	if err != nil {
 		return err
 	}
-	inner := b.inner(inLocation, &loc.Scope, "path "+strings.Join(d.Args, " "))
+	inner := b.nestedBlock(inLocation, &loc.Scope, "path "+strings.Join(d.Args, " "))
 	failuresBefore := len(b.failures)
 	// "location /" covers every path, so its lines in the summary need no prefix.
 	if loc.Match == "" && loc.Path == "/" {
@@ -234,7 +234,7 @@ func (b block) parseLocationMatch(args []string) (loc model.Location, err error)
 	switch loc.Match {
 	case "~", "~*":
 		// The returned pattern includes the case sensitivity, so one modifier is enough for both forms.
-		loc.Path, err = b.pattern(loc.Match, loc.Path)
+		loc.Path, err = b.registerPattern(loc.Match, loc.Path)
 		loc.Match = "~"
 	case "", "=", "^~":
 		if !strings.HasPrefix(loc.Path, "/") {

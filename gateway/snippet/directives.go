@@ -44,7 +44,7 @@ func requestKinds() []directiveKind {
 		},
 		{
 			names: "location", usage: "[MODIFIER] PATH { … }", minArgs: 1, maxArgs: 2,
-			levels: inServer | inLocations, translate: block.location,
+			levels: inServer | inLocations, translate: block.translateLocation,
 			difference: "Only within the paths of its Ingress, and also where these are regular expressions. " +
 				"One that sets headers or admits clients passes requests to the backend.",
 		},

@@ -47,20 +47,20 @@ func (x *translation) reportFailures() {
 		mayAffectAccess := src.restricts || affectsOtherRestriction
 		switch {
 		case errors.As(failed.err, new(remark)):
-			f.Remark = true
+			f.IsWarning = true
 		case src.typed: // a headgate.io annotation, not a snippet
 			f.Invalid = true // the last good version of the Ingress is served instead
-			f.Closes = src.restricts
+			f.FailsClosed = src.restricts
 		case mayAffectAccess && !failed.dispensable:
-			f.Closes = true
+			f.FailsClosed = true
 			f.Message += failClosedSuffix
 		default:
 			f.Message += servedWithoutSuffix
 		}
-		firstToFailClosed := f.Closes && !reportedFailClosed
+		firstToFailClosed := f.FailsClosed && !reportedFailClosed
 		if len(x.Findings) < maxFindings || f.Invalid || firstToFailClosed {
 			x.Findings = append(x.Findings, f)
-			reportedFailClosed = reportedFailClosed || f.Closes
+			reportedFailClosed = reportedFailClosed || f.FailsClosed
 		}
 	}
 }
@@ -74,7 +74,7 @@ func (x *translation) ignoreSnippet(s source) bool {
 	const off = "snippets are turned off (snippets: ignore, or allow-snippet-annotations); write annotations instead"
 	f := Finding{Source: s.name, Message: off + servedWithoutSuffix, Cause: off}
 	if s.restricts {
-		f.Closes = true
+		f.FailsClosed = true
 		f.Message = off + failClosedSuffix
 	}
 	x.Findings = append(x.Findings, f)
@@ -99,8 +99,8 @@ var (
 	harmlessReturn = regexp.MustCompile(`^([23]\d\d$|https?://|\$scheme)`)
 )
 
-// restricts reports whether a directive may reject some clients. It must also work for invalid directives.
-func restricts(d directive) bool {
+// mayRejectClients reports whether a directive may reject some clients. It must also work for invalid directives.
+func mayRejectClients(d directive) bool {
 	switch {
 	case d.Name == "server", d.Name == "map", d.Name == "geo", passesSplitCookie(d):
 		return false // Whatever these blocks contain, it is not an access rule for the Ingress's paths.
@@ -119,7 +119,7 @@ func restricts(d directive) bool {
 	if accessDirective.MatchString(name) && !turnedOff {
 		return true
 	}
-	return slices.ContainsFunc(d.Block, restricts)
+	return slices.ContainsFunc(d.Block, mayRejectClients)
 }
 
 // notASCII finds invisible or typographic characters that were pasted in around a name.

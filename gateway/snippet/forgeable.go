@@ -22,16 +22,16 @@ func (x *translation) recordForgeableHeader(variable string) {
 	}
 	name = textproto.CanonicalMIMEHeaderKey(strings.ReplaceAll(name, "_", "-"))
 	// Warn once for each header, and only about the headers with which proxies describe a client or its request.
-	_, alreadyRecorded := x.forgeable[name]
+	_, alreadyRecorded := x.forgeryWarningsByHeader[name]
 	isProxyHeader := model.IsForwardingHeader(name) || name == "X-Forwarded-Host"
 	if alreadyRecorded || !isProxyHeader {
 		return
 	}
-	if x.forgeable == nil {
-		x.forgeable = map[string]failure{}
+	if x.forgeryWarningsByHeader == nil {
+		x.forgeryWarningsByHeader = map[string]failure{}
 	}
 	// A failure whose error is a remark is only a warning: the directive is still translated.
-	x.forgeable[name] = failure{
+	x.forgeryWarningsByHeader[name] = failure{
 		src: x.src, err: remark(fmt.Sprintf("line %d: directive %q reads the header %s, which clients can forge or leave out; "+
 			"restrict access by $remote_addr, $host or auth-url instead", x.currentDirective.Line, x.currentDirective.Name, name)),
 	}
@@ -42,7 +42,7 @@ func (x *translation) reportForgeable() {
 	if !x.Rules.Restricts {
 		return
 	}
-	for _, name := range slices.Sorted(maps.Keys(x.forgeable)) {
-		x.failures = append(x.failures, x.forgeable[name])
+	for _, name := range slices.Sorted(maps.Keys(x.forgeryWarningsByHeader)) {
+		x.failures = append(x.failures, x.forgeryWarningsByHeader[name])
 	}
 }

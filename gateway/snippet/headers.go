@@ -53,7 +53,7 @@ func (b block) headerRule(name, value string) (model.HeaderRule, error) {
 	if reservedHeader.MatchString(name) {
 		return model.HeaderRule{}, harmlessError("only the gateway sets header " + name + "; remove it")
 	}
-	text, err := b.template(h.Value)
+	text, err := b.parseTemplate(h.Value)
 	return model.HeaderRule{Name: name, Value: text}, err
 }
 
@@ -243,7 +243,7 @@ func (b block) expires(d directive) (err error) {
 			return err
 		}
 	}
-	b.scope.Expires, err = b.template(value)
+	b.scope.Expires, err = b.parseTemplate(value)
 	if err != nil {
 		return err
 	}
@@ -282,7 +282,7 @@ func (b block) cookieFlags(d directive) (err error) {
 	if operator == "" {
 		name = "^" + regexp.QuoteMeta(name) + "$"
 	}
-	rule.Pattern, err = b.pattern("~*", name) // "~*" makes the pattern case-insensitive
+	rule.Pattern, err = b.registerPattern("~*", name) // "~*" makes the pattern case-insensitive
 	if err != nil {
 		return err
 	}
@@ -292,8 +292,8 @@ func (b block) cookieFlags(d directive) (err error) {
 }
 
 func (b block) subFilter(d directive) error {
-	from, err := b.template(d.Args[0])
-	to, parseErr := b.template(d.Args[1])
+	from, err := b.parseTemplate(d.Args[0])
+	to, parseErr := b.parseTemplate(d.Args[1])
 	if err = cmp.Or(err, parseErr); err != nil { //nolint:staticcheck // SA4023 misreads cmp.Or, which does return nil
 		return err
 	}

@@ -72,12 +72,12 @@ func (x *translation) readModSecurity() {
 	x.src = &source{name: ModSecurity}
 	x.failures = nil
 	b := block{translation: x}
-	summaryLen := len(x.Rules.Summary)
+	summaryLenBefore := len(x.Rules.Summary)
 	if err := checkText(x.in.ModSecurity); err != nil {
 		x.failures = []failure{{src: x.src, err: err}}
 	} else {
 		for _, d := range parseModSecurity(x.in.ModSecurity) {
-			if err := b.secDirective(d); err != nil {
+			if err := b.translateSecDirective(d); err != nil {
 				b.recordFailure(d, err)
 			}
 		}
@@ -105,7 +105,7 @@ func (x *translation) readModSecurity() {
 		x.Engine = ""
 		x.CoreRules = false
 		x.Tuning.SkippedRules = ""
-		x.Rules.Summary = x.Rules.Summary[:summaryLen]
+		x.Rules.Summary = x.Rules.Summary[:summaryLenBefore]
 	}
 }
 
@@ -122,8 +122,8 @@ func repeatsModSecurityDefault(name, value string) bool {
 	return false
 }
 
-// secDirective translates one ModSecurity directive. A harmlessError is reported, but the paths are still served.
-func (b block) secDirective(d directive) error {
+// translateSecDirective translates one ModSecurity directive. A harmlessError is reported, but the paths are still served.
+func (b block) translateSecDirective(d directive) error {
 	const customRulesAdvice = "rules of an Ingress are not run; write SecRuleRemoveById to turn a rule off, " +
 		"or headgate.io/require-headers and headgate.io/deny-paths to refuse requests"
 	name := strings.ToLower(d.Name)

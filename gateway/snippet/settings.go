@@ -56,7 +56,7 @@ func routeWide(read translateFunc) translateFunc {
 		switch {
 		case b.summaryPrefix == "": // The directive is at the top level of the snippet.
 			return read(b, d)
-		case restricts(d) || d.Name == "satisfy": // Dropping the directive could weaken access control, so the error is not harmless.
+		case mayRejectClients(d) || d.Name == "satisfy": // Dropping the directive could weaken access control, so the error is not harmless.
 			return errors.New(advice)
 		}
 		return harmlessError(advice)

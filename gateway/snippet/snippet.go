@@ -62,10 +62,10 @@ type Finding struct {
 	Global  bool
 	Message string
 	// Cause is Message without the part that says what is served meanwhile.
-	Cause   string
-	Closes  bool // the paths must fail closed with 503
-	Invalid bool // the last good version of the Ingress should be served
-	Remark  bool // this is only a warning
+	Cause       string
+	FailsClosed bool // the paths must fail closed with 503
+	Invalid     bool // the last good version of the Ingress should be served
+	IsWarning   bool // this is only a warning
 }
 
 // Setting is a directive that is equivalent to an annotation.
@@ -143,14 +143,14 @@ func NewTranslator(g Global) *Translator {
 // Translate translates one Ingress, and returns nil if there is nothing to translate. Findings in global snippets are included only if
 // they make the paths fail closed.
 func (t *Translator) Translate(in Ingress) *Result {
-	own := typedSources(in)
+	ingressSources := typedSources(in)
 	hasSnippet := in.Server != "" || in.Configuration != "" || in.ModSecurity != ""
-	if !hasSnippet && len(own) == 0 && len(t.global) == 0 {
+	if !hasSnippet && len(ingressSources) == 0 && len(t.global) == 0 {
 		return nil
 	}
-	own = append(own, parse(Server, in.Server, inServer), parse(Configuration, in.Configuration, inPaths))
-	r := t.translate(in, slices.DeleteFunc(own, source.empty))
-	r.Findings = slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.Global && !f.Closes })
+	ingressSources = append(ingressSources, parse(Server, in.Server, inServer), parse(Configuration, in.Configuration, inPaths))
+	r := t.translate(in, slices.DeleteFunc(ingressSources, source.empty))
+	r.Findings = slices.DeleteFunc(r.Findings, func(f Finding) bool { return f.Global && !f.FailsClosed })
 	return r
 }
 
@@ -178,7 +178,7 @@ func parse(name, text string, at level) source {
 	s := source{name: name, level: at}
 	s.directives, s.err = parseBounded(text)
 	// A snippet that cannot be parsed might contain anything, so assume that it restricts access.
-	s.restricts = s.err != nil || slices.ContainsFunc(s.directives, restricts)
+	s.restricts = s.err != nil || slices.ContainsFunc(s.directives, mayRejectClients)
 	return s
 }
 
@@ -212,15 +212,15 @@ type translation struct {
 	failures    []failure      // the directives that could not be translated
 	// currentDirective is the directive that is being translated.
 	currentDirective directive
-	// forgeable has a warning for each header that clients can forge and that an access rule may depend on.
-	forgeable map[string]failure
+	// forgeryWarningsByHeader has a warning for each header that clients can forge and that an access rule may depend on.
+	forgeryWarningsByHeader map[string]failure
 	// The numbers of regular expressions and header rules so far.
 	patternCount, headerCount int
 }
 
 // translate translates the sources of one Ingress together with the global snippets. With an empty Ingress and no sources, it
 // translates only the global snippets.
-func (t *Translator) translate(in Ingress, own []source) *Result {
+func (t *Translator) translate(in Ingress, ingressSources []source) *Result {
 	program := &model.Program{
 		OwnAdd:        in.HasAuthURL, // With auth-url, the paths do not inherit the server's add_header directives.
 		OwnErrorPages: in.ErrorPages, // With custom error pages, they do not inherit its error_page directives.
@@ -229,14 +229,14 @@ func (t *Translator) translate(in Ingress, own []source) *Result {
 	x.Rules.Program = program
 	x.Patterns = map[string]string{}
 	if in.SnippetsDisabled {
-		own = slices.DeleteFunc(own, x.ignoreSnippet) // also reports each ignored snippet
+		ingressSources = slices.DeleteFunc(ingressSources, x.ignoreSnippet) // also reports each ignored snippet
 	}
 	// Order the sources from the outermost nginx context inwards. Collect all definitions first, because a directive may use a
 	// variable that a later snippet defines.
-	sources := slices.Concat(own, t.global)
+	sources := slices.Concat(ingressSources, t.global)
 	slices.SortStableFunc(sources, func(a, b source) int { return cmp.Compare(a.level, b.level) })
 	for _, s := range sources {
-		x.declare(s.directives)
+		x.collect(s.directives)
 	}
 	for i := range sources {
 		x.translateSource(&sources[i])
@@ -271,7 +271,7 @@ func (x *translation) translateSource(s *source) {
 		x.HostWide = true
 	}
 	// A restriction outside of any location applies to all paths of the Ingress.
-	restrictsAllPaths := slices.ContainsFunc(s.directives, func(d directive) bool { return d.Name != "location" && restricts(d) })
+	restrictsAllPaths := slices.ContainsFunc(s.directives, func(d directive) bool { return d.Name != "location" && mayRejectClients(d) })
 	if !restrictsAllPaths {
 		return
 	}

@@ -15,9 +15,9 @@ func translate(in Ingress) *Result { return new(Translator).Translate(in) }
 // means that the paths respond with 503.
 func outcome(findings []Finding) string {
 	switch {
-	case slices.ContainsFunc(findings, func(f Finding) bool { return f.Closes }):
+	case slices.ContainsFunc(findings, func(f Finding) bool { return f.FailsClosed }):
 		return "closed"
-	case slices.ContainsFunc(findings, func(f Finding) bool { return !f.Remark }):
+	case slices.ContainsFunc(findings, func(f Finding) bool { return !f.IsWarning }):
 		return "reported"
 	}
 	return "whole"
@@ -114,7 +114,7 @@ func TestBansOnForgeableHeadersAreReported(t *testing.T) {
 			if len(found) > 0 {
 				t.Errorf("%s: got %v, want no warning", text, found)
 			}
-		case len(found) != 1 || !found[0].Remark:
+		case len(found) != 1 || !found[0].IsWarning:
 			t.Errorf("%s: got %v, want exactly one warning", text, found)
 		case !strings.Contains(found[0].Message, want+", which clients can forge"):
 			t.Errorf("%s: got %v, want a warning about %q", text, found, want)

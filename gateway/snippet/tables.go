@@ -55,7 +55,7 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 	if len(d.Args) != 2 {
 		return errors.New("its arguments are wrong; write map VALUE $name { … }")
 	}
-	if t.Key, err = x.template(d.Args[0]); err != nil {
+	if t.Key, err = x.parseTemplate(d.Args[0]); err != nil {
 		return err
 	}
 	t.Exact = map[string]model.Template{}
@@ -63,7 +63,7 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 		if len(row.Args) != 1 || row.HasBlock || row.Name == "include" {
 			return unsupportedRow(row)
 		}
-		value, err := x.template(row.Args[0])
+		value, err := x.parseTemplate(row.Args[0])
 		if err != nil {
 			return err
 		}
@@ -75,7 +75,7 @@ func (x *translation) readMap(d directive, t *model.Table) (err error) {
 			// As in nginx, exact keys ignore case, and a leading backslash escapes a key such as "\default".
 			t.Exact[model.Lower(strings.TrimPrefix(text, `\`))] = value
 		default:
-			if text, err = x.pattern(operator, text); err != nil {
+			if text, err = x.registerPattern(operator, text); err != nil {
 				return err
 			}
 			t.Patterns = append(t.Patterns, model.TablePattern{Pattern: text, Value: value})

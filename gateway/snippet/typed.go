@@ -18,9 +18,9 @@ type Annotation struct {
 	level                      level  // the nginx context of the directives
 	// RestrictsAccess is set if the annotation restricts access.
 	RestrictsAccess bool
-	// line must match each line of the value. build converts its capture groups into directives.
-	line  *regexp.Regexp
-	build func(groups []string) []directive
+	// linePattern must match each line of the value. build converts its capture groups into directives.
+	linePattern *regexp.Regexp
+	build       func(groups []string) []directive
 }
 
 var (
@@ -48,14 +48,16 @@ func ifBlock(variable, operator, operand string, then []directive) []directive {
 
 // withGroups returns a build function that uses the capture groups as the directive's arguments, and appends fixed ones.
 // For example, withGroups("rewrite", "break") turns the line "^/a /b" into "rewrite ^/a /b break;".
-func withGroups(name string, more ...string) func([]string) []directive {
-	return func(groups []string) []directive { return singleDirective(name, slices.Concat(groups, more)...) }
+func withGroups(name string, trailingArgs ...string) func([]string) []directive {
+	return func(groups []string) []directive {
+		return singleDirective(name, slices.Concat(groups, trailingArgs)...)
+	}
 }
 
 // withList returns a build function that gives the directive some fixed arguments, followed by the items of a comma-separated list.
-func withList(name string, first ...string) func([]string) []directive {
+func withList(name string, leadingArgs ...string) func([]string) []directive {
 	return func(groups []string) []directive {
-		return singleDirective(name, slices.Concat(first, splitList(groups[0]))...)
+		return singleDirective(name, slices.Concat(leadingArgs, splitList(groups[0]))...)
 	}
 }
 
@@ -68,17 +70,17 @@ func Typed() []Annotation {
 		{
 			Name: "allow-methods", Values: "methods", Example: "GET, POST",
 			Doc:   "Other methods get 405. GET includes HEAD.",
-			level: inServer, RestrictsAccess: true, line: methodList, build: allowMethods,
+			level: inServer, RestrictsAccess: true, linePattern: methodList, build: allowMethods,
 		},
 		{
 			Name: "deny-paths", Values: "paths", Example: "/metrics, /admin",
 			Doc:   "These paths and all below them get 403, in any case and encoding.",
-			level: inServer, RestrictsAccess: true, line: pathList, build: denyPaths,
+			level: inServer, RestrictsAccess: true, linePattern: pathList, build: denyPaths,
 		},
 		{
 			Name: "deny-user-agents", Values: "one regular expression per line", Example: "bot|crawler",
 			Doc:   "A User-Agent that matches, in any case, gets 403.",
-			level: inServer, RestrictsAccess: true, line: anyLine,
+			level: inServer, RestrictsAccess: true, linePattern: anyLine,
 			build: func(groups []string) []directive {
 				return ifBlock("$http_user_agent", "~*", groups[0], singleDirective("return", "403"))
 			},
@@ -86,7 +88,7 @@ func Typed() []Annotation {
 		{
 			Name: "require-headers", Values: "one `Name: value` per line", Example: "X-Edge-Key: k-100",
 			Doc:   "Requests that lack one of them get 403.",
-			level: inServer, RestrictsAccess: true, line: nameAndValue,
+			level: inServer, RestrictsAccess: true, linePattern: nameAndValue,
 			build: func(groups []string) []directive {
 				name, value := groups[0], groups[1]
 				variable := "$http_" + strings.ReplaceAll(name, "-", "_")
@@ -97,7 +99,7 @@ func Typed() []Annotation {
 			Name: "respond", Values: "one `PATH STATUS TYPE TEXT` per line; `\\n` is a line break",
 			Example: `/robots.txt 200 text/plain Disallow: /\n`,
 			Doc:     "Fixed answers. They need no authentication.",
-			level:   inPaths, line: responseLine,
+			level:   inPaths, linePattern: responseLine,
 			build: func(groups []string) []directive {
 				path, status, contentType, body := groups[0], groups[1], groups[2], groups[3]
 				setType := singleDirective("more_set_headers", "Content-Type: "+contentType)
@@ -108,32 +110,32 @@ func Typed() []Annotation {
 		{
 			Name: "redirects", Values: "one `REGEX TARGET STATUS` per line", Example: "^/old/(.*) /new/$1 308",
 			Doc:   "Redirects paths that match. The query is kept unless the target ends in `?`.",
-			level: inPaths, line: redirectLine, build: withGroups("rewrite"),
+			level: inPaths, linePattern: redirectLine, build: withGroups("rewrite"),
 		},
 		{
 			Name: "rewrites", Values: "one `REGEX PATH` per line", Example: "^/api/(.*) /$1",
 			Doc:   "The first line that matches gives the path for the backend, instead of rewrite-target.",
-			level: inPaths, line: rewriteLine, build: withGroups("rewrite", "break"),
+			level: inPaths, linePattern: rewriteLine, build: withGroups("rewrite", "break"),
 		},
 		{
 			Name: "remove-request-headers", Values: names, Example: "X-Internal-*",
 			Doc:   "Removes headers that the client sent.",
-			level: inPaths, RestrictsAccess: true, line: headerList, build: withList("more_clear_input_headers"),
+			level: inPaths, RestrictsAccess: true, linePattern: headerList, build: withList("more_clear_input_headers"),
 		},
 		{
 			Name: "request-headers", Values: headers, Example: "X-Tenant: north",
 			Doc:   "Sets headers for the backend.",
-			level: inPaths, line: nameAndValue, build: withGroups("proxy_set_header"),
+			level: inPaths, linePattern: nameAndValue, build: withGroups("proxy_set_header"),
 		},
 		{
 			Name: "remove-response-headers", Values: names, Example: "X-Powered-By",
 			Doc:   "Removes headers from every response.",
-			level: inServer, line: headerList, build: withList("more_clear_headers"),
+			level: inServer, linePattern: headerList, build: withList("more_clear_headers"),
 		},
 		{
 			Name: "response-headers", Values: headers, Example: "X-Frame-Options: DENY",
 			Doc:   "Sets headers of every response. With `snippets: ignore`, only allowedResponseHeaders can be set.",
-			level: inServer, line: nameAndValue,
+			level: inServer, linePattern: nameAndValue,
 			build: func(groups []string) []directive {
 				return singleDirective("more_set_headers", groups[0]+": "+groups[1])
 			},
@@ -141,22 +143,22 @@ func Typed() []Annotation {
 		{
 			Name: "cache-time", Values: "a time, max or epoch", Example: "7d",
 			Doc:   "Sets Cache-Control and Expires, except on errors.",
-			level: inPaths, line: oneWord, build: withGroups("expires"),
+			level: inPaths, linePattern: oneWord, build: withGroups("expires"),
 		},
 		{
 			Name: "cookie-flags", Values: "secure, httponly, samesite=strict, lax or none", Example: "secure, samesite=lax",
 			Doc:   "Sets attributes of all cookies of the backend.",
-			level: inPaths, line: anyLine, build: withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
+			level: inPaths, linePattern: anyLine, build: withList("proxy_cookie_flags", "~"), // the empty regex "~" matches every cookie
 		},
 		{
 			Name: "gzip", Values: "media types, `*`, or off", Example: "application/json, text/css",
 			Doc:   "Compresses responses of these types and HTML.",
-			level: inPaths, line: anyLine, build: gzipTypes,
+			level: inPaths, linePattern: anyLine, build: gzipTypes,
 		},
 		{
 			Name: "replace-body", Values: "one `TEXT => REPLACEMENT` per line", Example: `href="/ => href="/shop/`,
 			Doc:   "Replaces each occurrence in HTML. The backend is asked not to compress.",
-			level: inPaths, line: replaceLine,
+			level: inPaths, linePattern: replaceLine,
 			build: func(groups []string) []directive {
 				return slices.Concat(singleDirective("sub_filter", groups...), singleDirective("sub_filter_once", "off"),
 					singleDirective("proxy_set_header", "Accept-Encoding", ""))
@@ -165,12 +167,12 @@ func Typed() []Annotation {
 		{
 			Name: "client-body-timeout", Values: "a time, up to 1d", Example: "5m",
 			Doc:   "How long a client may pause while it sends a body.",
-			level: inPaths, line: oneWord, build: withGroups("client_body_timeout"),
+			level: inPaths, linePattern: oneWord, build: withGroups("client_body_timeout"),
 		},
 		{
 			Name: "client-send-timeout", Values: "a time, up to 1d", Example: "5m",
 			Doc:   "How long a client may pause while it reads a response.",
-			level: inPaths, line: oneWord, build: withGroups("send_timeout"),
+			level: inPaths, linePattern: oneWord, build: withGroups("send_timeout"),
 		},
 	}
 }
@@ -223,7 +225,7 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 		return nil, err
 	}
 	// Join all methods into one line. Otherwise each line would reject the methods of the other lines.
-	if a.line == methodList {
+	if a.linePattern == methodList {
 		value = strings.Join(strings.Fields(value), " ")
 	}
 	isAllowedHeader := func(header string) bool {
@@ -231,7 +233,7 @@ func (a Annotation) directives(value string, in Ingress) ([]directive, error) {
 	}
 	var list []directive
 	for i, line := range strings.Split(value, "\n") {
-		groups := a.line.FindStringSubmatch(strings.TrimSpace(line))
+		groups := a.linePattern.FindStringSubmatch(strings.TrimSpace(line))
 		switch {
 		case strings.TrimSpace(line) == "":
 			continue

@@ -65,9 +65,9 @@ func isBuiltIn(name string) bool {
 	return builtIn.MatchString(name) || slices.Contains(model.TemplateVariables(), name)
 }
 
-// declare collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace a
+// collect collects the definitions in a list of directives. The first definition of a name wins, so an Ingress cannot replace a
 // definition from the administrator's global snippets.
-func (x *definitions) declare(list []directive) {
+func (x *definitions) collect(list []directive) {
 	addIfNew := func(into map[string]directive, name string, d directive) {
 		if _, taken := into[name]; !taken {
 			into[name] = d
@@ -88,17 +88,17 @@ func (x *definitions) declare(list []directive) {
 		case "map", "geo": // the last argument is the new variable, as in "map $host $tier"
 			addIfNew(x.tables, variableName(d.Args[len(d.Args)-1]), d)
 		case "limit_req_zone", "limit_conn_zone":
-			name, _, _ := strings.Cut(option(d.Args, "zone"), ":") // zone=NAME:SIZE
+			name, _, _ := strings.Cut(optionValue(d.Args, "zone"), ":") // zone=NAME:SIZE
 			addIfNew(x.zones, name, d)
 		case "location":
 			x.locationNames[d.Args[0]] = true
 		}
-		x.declare(d.Block)
+		x.collect(d.Block)
 	}
 }
 
-// option returns the value of name=value among arguments.
-func option(args []string, name string) string {
+// optionValue returns the value of name=value among arguments.
+func optionValue(args []string, name string) string {
 	for _, arg := range args {
 		if value, ok := strings.CutPrefix(arg, name+"="); ok {
 			return value
@@ -122,8 +122,8 @@ func (x *translation) settableName(written string) (string, error) {
 	return name, nil
 }
 
-// template validates the variables in a value, and normalizes them: "$Host/a" becomes "${host}/a".
-func (x *translation) template(text string) (model.Template, error) {
+// parseTemplate validates the variables in a value, and normalizes them: "$Host/a" becomes "${host}/a".
+func (x *translation) parseTemplate(text string) (model.Template, error) {
 	if strings.Count(text, "$") > maxVariablesInValue {
 		return "", fmt.Errorf("a value has too many variables; write at most %d", maxVariablesInValue)
 	}
@@ -161,8 +161,8 @@ func (x *translation) useVariable(written string) error {
 	return nil
 }
 
-// pattern returns a regular expression with its flags, and records it so that nginx can validate it later. operator is "~" or "~*".
-func (x *translation) pattern(operator, text string) (string, error) {
+// registerPattern returns a regular expression with its flags, and records it so that nginx can validate it later. operator is "~" or "~*".
+func (x *translation) registerPattern(operator, text string) (string, error) {
 	x.patternCount++
 	if x.patternCount > maxPatterns || len(text) > model.MaxTemplateBytes {
 		return "", fmt.Errorf("the regular expressions are too many or too long; write at most %d of %d bytes",
@@ -194,7 +194,7 @@ func (b block) authRequestSet(d directive) error {
 	if err != nil {
 		return err
 	}
-	value, err := b.template(d.Args[1])
+	value, err := b.parseTemplate(d.Args[1])
 	if err != nil {
 		return err
 	}

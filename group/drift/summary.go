@@ -118,7 +118,7 @@ type listing struct {
 
 func (f Facts) listBucket(id bucketID) listing {
 	l := listing{Checksums: map[string]uint32{}}
-	bytes := 0
+	jsonSize := 0
 	if f.Items[id.Part] == nil {
 		return l
 	}
@@ -126,8 +126,8 @@ func (f Facts) listBucket(id bucketID) listing {
 		if bucketOf(name) != id.Bucket {
 			continue
 		}
-		bytes += len(name) + len(`"":4294967295,`) // the JSON around each name, at its longest
-		if bytes > maxListBytes {
+		jsonSize += len(name) + len(`"":4294967295,`) // the JSON around each name, at its longest
+		if jsonSize > maxListBytes {
 			l.Truncated = true
 			break
 		}

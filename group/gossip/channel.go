@@ -31,12 +31,12 @@ type refusedError struct{ greeting greeting }
 func (e *refusedError) Error() string { return fmt.Sprintf("refused (%s)", e.greeting.Verdict) }
 
 // channelConfig returns the TLS configuration of one side. The caller must check the peer with provesSecret.
-func channelConfig(secret Secret, us greeting) (*tls.Config, error) {
+func channelConfig(secret Secret, localGreeting greeting) (*tls.Config, error) {
 	// Cluster is the name of the group of edge hosts, not of a Kubernetes cluster.
-	subject := pkix.Name{CommonName: us.Host, Organization: []string{us.Cluster}, SerialNumber: us.KeyID}
+	subject := pkix.Name{CommonName: localGreeting.Host, Organization: []string{localGreeting.Cluster}, SerialNumber: localGreeting.KeyID}
 	// If the client asks for a key that a rotation has replaced, the server sets Retired to the time at which that key was retired.
-	if us.Retired != "" {
-		subject.OrganizationalUnit = []string{us.Retired}
+	if localGreeting.Retired != "" {
+		subject.OrganizationalUnit = []string{localGreeting.Retired}
 	}
 	certificate, err := pinnedkey.Certificate(secret.Key(channelLabel), subject)
 	if err != nil {
@@ -97,25 +97,25 @@ func (c Caller) dialChannel(ctx context.Context, address string) (*tls.Conn, err
 
 // checkServer returns a *refusedError if the server is in another group, has retired the caller's key, or does not know the secret.
 func (c Caller) checkServer(state tls.ConnectionState) error {
-	them := greetingOf(state)
+	server := greetingOf(state)
 	switch {
-	case them.Cluster != c.Cluster:
-		them.Verdict = otherCluster
-	case them.Retired != "":
-		them.Verdict = keyWasRetired
+	case server.Cluster != c.Cluster:
+		server.Verdict = otherCluster
+	case server.Retired != "":
+		server.Verdict = keyWasRetired
 	case !provesSecret(state, c.Secret):
-		them.Verdict = unknownKey
+		server.Verdict = unknownKey
 	default:
 		return nil
 	}
-	return &refusedError{them}
+	return &refusedError{server}
 }
 
 // serverConfig presents the key that the client asks for. If this host does not accept that key, it presents its own, so that the client
 // can report both key IDs.
 func (g *Gossip) serverConfig(hello *tls.ClientHelloInfo) (*tls.Config, error) {
-	g.cfg.Yield()         // lets a process with real-time priority limit the CPU time that it spends on handshakes
-	ring := g.ring.Load() // the keys that this host accepts; the first is its current key
+	g.cfg.Yield()            // lets a process with real-time priority limit the CPU time that it spends on handshakes
+	ring := g.keyRing.Load() // the keys that this host accepts; the first is its current key
 	secret, accepted := ring.byID(hello.ServerName)
 	if !accepted {
 		secret = ring.Secrets[0]

@@ -35,9 +35,9 @@ func newChannelClient(caller Caller, address, host string) *channelClient {
 		if err != nil {
 			return nil, err
 		}
-		if them := greetingOf(conn.ConnectionState()); host != "" && them.Host != host {
+		if serverGreeting := greetingOf(conn.ConnectionState()); host != "" && serverGreeting.Host != host {
 			_ = conn.Close() // no data was sent
-			return nil, fmt.Errorf("host %q answers at %s", them.Host, address)
+			return nil, fmt.Errorf("host %q answers at %s", serverGreeting.Host, address)
 		}
 		return conn, nil
 	}
@@ -66,10 +66,10 @@ func (c *channelClient) exchange(ctx context.Context, r request) (greeting, peer
 		return greeting{}, peerResponse{}, err
 	}
 	defer response.Body.Close()
-	them := greetingOf(*response.TLS)
-	them.Verdict = welcome // the mutual TLS handshake has succeeded, so the server accepts this host
+	serverGreeting := greetingOf(*response.TLS)
+	serverGreeting.Verdict = welcome // the mutual TLS handshake has succeeded, so the server accepts this host
 	result, err := readResponse(r.Op, response)
-	return them, result, err
+	return serverGreeting, result, err
 }
 
 // post sends the request with the method POST, which net/http never retries once it was sent.

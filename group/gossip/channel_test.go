@@ -46,7 +46,7 @@ func startEchoPair(t *testing.T) (a, b *testHost) {
 // The first nine bytes, "\x01instance", stand in for the metadata's header.
 const (
 	legacyMeta  = "\x01instancevip=7947 policies"
-	currentMeta = legacyMeta + supportsTLS
+	currentMeta = legacyMeta + tlsMetaSuffix
 )
 
 // setMember tells the host the address and metadata of a member, as memberlist would.

@@ -26,31 +26,31 @@ const (
 
 // clash is the state of a name clash with another process. The zero value means that there is none.
 type clash struct {
-	address     string // the other process's address
-	failedPolls int
-	refused     bool   // this host refuses to serve, because it has lost or the result is still open
-	message     string // the explanation for the operator
+	address        string // the other process's address
+	failedPolls    int
+	refusesToServe bool   // this host refuses to serve, because it has lost or the result is still open
+	message        string // the explanation for the operator
 }
 
 // clashParty describes one of the two processes that have the same name.
 type clashParty struct {
-	address  string
-	instance uint64 // a random number that each process draws at its start
-	age      time.Duration
-	refused  bool // the process already refuses to serve
+	address        string
+	instance       uint64 // a random number that each process draws at its start
+	age            time.Duration
+	refusesToServe bool // the process already refuses to serve
 }
 
-// Clash returns a message if this host must not serve because an older process has its name. Otherwise it returns "".
-func (g *Gossip) Clash() string {
+// NameClashMessage returns a message if this host must not serve because an older process has its name. Otherwise it returns "".
+func (g *Gossip) NameClashMessage() string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.clash.refused {
+	if !g.clash.refusesToServe {
 		return ""
 	}
 	return g.clash.message
 }
 
-func (g *Gossip) refusesToServe() bool { return g.Clash() != "" }
+func (g *Gossip) refusesToServe() bool { return g.NameClashMessage() != "" }
 
 // suspectClash is called when memberlist sees our name at another address. That may just be an earlier address of this host, so
 // watchClash checks it. suspectClash does not block.
@@ -59,7 +59,7 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 	if g.clash.address == "" {
 		g.clash.address = address.String()
 		if g.age() < newProcessAge {
-			g.clash.refused = true
+			g.clash.refusesToServe = true
 			g.clash.message = fmt.Sprintf("the host at %s bears the name %s already, or did until now: asking it", address, g.cfg.Host)
 		}
 	}
@@ -68,9 +68,9 @@ func (g *Gossip) suspectClash(address netip.AddrPort) {
 	wakeup.Send(g.changed)
 }
 
-// decideClash decides a clash with another process that has proven to know the group's shared secret.
-func (g *Gossip) decideClash(theirs clashParty) {
-	ours := clashParty{instance: g.instance, age: g.age(), refused: g.refusesToServe()}
+// resolveNameClash decides a clash with another process that has proven to know the group's shared secret.
+func (g *Gossip) resolveNameClash(theirs clashParty) {
+	ours := clashParty{instance: g.instance, age: g.age(), refusesToServe: g.refusesToServe()}
 	message := fmt.Sprintf("the host at %s bears the name %s, too, and is older: this host does not serve; give it a name of its own",
 		theirs.address, g.cfg.Host)
 	lost := losesClash(ours, theirs)
@@ -83,7 +83,7 @@ func (g *Gossip) decideClash(theirs clashParty) {
 		g.clash.address = theirs.address
 	}
 	g.clash.failedPolls = 0
-	g.clash.refused = lost
+	g.clash.refusesToServe = lost
 	g.clash.message = message
 	g.mu.Unlock()
 	g.conditions.record(NameClash, theirs.address, message)
@@ -95,8 +95,8 @@ func (g *Gossip) decideClash(theirs clashParty) {
 // If exactly one process already refuses to serve, that process loses. This keeps the result stable even if the two processes measure
 // their age difference differently. Otherwise the younger process loses, or in a near tie the process with the lower instance number.
 func losesClash(ours, theirs clashParty) bool {
-	if ours.refused != theirs.refused {
-		return ours.refused
+	if ours.refusesToServe != theirs.refusesToServe {
+		return ours.refusesToServe
 	}
 	if (ours.age - theirs.age).Abs() > clashTieWindow {
 		return ours.age < theirs.age
@@ -129,17 +129,17 @@ func (g *Gossip) watchClash(ctx context.Context) {
 // It ends the clash if the response comes from another name or from this process itself, or after repeated failures.
 func (g *Gossip) pollClashingHost(ctx context.Context, address string) {
 	// The first result has the other host's name, and says whether it has accepted us. response describes its process.
-	them, response, err := g.introduce(ctx, address)
+	theirGreeting, response, err := g.sendHello(ctx, address)
 	if ctx.Err() != nil {
 		return
 	}
-	authenticated := err == nil && them.Verdict == welcome
+	authenticated := err == nil && theirGreeting.Verdict == welcome
 	switch {
-	case authenticated && them.Host == g.cfg.Host && response.Instance != g.instance: // Another process has our name.
-		g.decideClash(clashParty{
-			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refused: response.Refused,
+	case authenticated && theirGreeting.Host == g.cfg.Host && response.Instance != g.instance: // Another process has our name.
+		g.resolveNameClash(clashParty{
+			address: address, instance: response.Instance, age: time.Duration(response.AgeMs) * time.Millisecond, refusesToServe: response.Refused,
 		})
-	case err == nil && them.Host != g.cfg.Host: // The address belongs to a host with another name.
+	case err == nil && theirGreeting.Host != g.cfg.Host: // The address belongs to a host with another name.
 		g.endClash(address)
 	case err == nil && response.Instance == g.instance: // The address leads back to this process.
 		g.endClash(address)

@@ -96,7 +96,7 @@ func (g greeting) validate() error {
 
 // prepareRequest fills in the fields of r that describe this process. It also returns the identity with which to send r.
 func (g *Gossip) prepareRequest(r request) (Caller, request) {
-	ring := g.ring.Load() // the keyring; its first secret is the one in use
+	ring := g.keyRing.Load() // the keyring; its first secret is the one in use
 	r.Instance = g.instance
 	r.AgeMs = g.age().Milliseconds()
 	r.Refused = g.refusesToServe()
@@ -105,8 +105,8 @@ func (g *Gossip) prepareRequest(r request) (Caller, request) {
 	return Caller{Cluster: g.cfg.Cluster, Host: g.cfg.Host, Secret: ring.Secrets[0]}, r
 }
 
-// introduce sends this host's hello to an address that does not have to be a member.
-func (g *Gossip) introduce(ctx context.Context, address string) (greeting, peerResponse, error) {
+// sendHello sends this host's hello to an address that does not have to be a member.
+func (g *Gossip) sendHello(ctx context.Context, address string) (greeting, peerResponse, error) {
 	caller, hello := g.prepareRequest(request{Op: opHello})
 	return caller.sendHello(ctx, address, hello)
 }
@@ -123,8 +123,8 @@ func (g *Gossip) serverGreeting(ring *keyring, clientKeyID string) greeting {
 // authenticate decides whether a client belongs to the group, and records a problem for the status if it does not.
 // peer is the client's address, and them is its greeting. The callback checks that the client knows the secret that its greeting refers
 // to. The result is this host's greeting with the verdict.
-func (g *Gossip) authenticate(peer string, them greeting, proves func(Secret) bool) greeting {
-	ring := g.ring.Load()
+func (g *Gossip) authenticate(peer string, them greeting, clientKnowsSecret func(Secret) bool) greeting {
+	ring := g.keyRing.Load()
 	us := g.serverGreeting(ring, them.KeyID)
 	secret, accepted := ring.byID(them.KeyID)
 	switch {
@@ -136,7 +136,7 @@ func (g *Gossip) authenticate(peer string, them greeting, proves func(Secret) bo
 		us.Verdict = keyWasRetired
 		g.conditions.record(RetiredKey, peer, fmt.Sprintf("host %q comes with the key %s, which was retired at %s while it was away: "+
 			"copy the keyring of a host to it, as its secret file", them.Host, them.KeyID, us.Retired))
-	case !accepted || !proves(secret):
+	case !accepted || !clientKnowsSecret(secret):
 		us.Verdict = unknownKey
 		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: "+
 			"give all hosts the same secret", them.Host, them.KeyID, us.KeyID))
@@ -157,9 +157,9 @@ func (g *Gossip) handleControl(peer string, them greeting, r request) peerRespon
 			r.Address = peer
 		}
 		age := time.Duration(r.AgeMs) * time.Millisecond
-		g.decideClash(clashParty{address: r.Address, instance: r.Instance, age: age, refused: r.Refused})
+		g.resolveNameClash(clashParty{address: r.Address, instance: r.Instance, age: age, refusesToServe: r.Refused})
 	}
-	ring := g.ring.Load()
+	ring := g.keyRing.Load()
 	response.Instance = g.instance
 	response.AgeMs = g.age().Milliseconds()
 	response.Refused = g.refusesToServe()

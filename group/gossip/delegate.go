@@ -19,20 +19,20 @@ import (
 type delegate struct{ g *Gossip }
 
 // A node's metadata consists of metaVersion (1 byte), the process's random instance number (8 bytes), the bytes given to SetMeta, and
-// the suffix supportsTLS.
+// the suffix tlsMetaSuffix.
 const (
 	metaVersion     = 1
 	metaHeaderBytes = 1 + 8
-	// supportsTLS announces that this process accepts requests over TLS. Release 0.3 and older do not send it, and need the legacy
+	// tlsMetaSuffix announces that this process accepts requests over TLS. Release 0.3 and older do not send it, and need the legacy
 	// protocol. The suffix starts with a space, because those releases split the metadata into words, and ignore unknown words.
-	supportsTLS = " tls"
+	tlsMetaSuffix = " tls"
 )
 
 // NodeMeta implements memberlist.Delegate.
 func (d *delegate) NodeMeta(limit int) []byte {
 	b := binary.BigEndian.AppendUint64([]byte{metaVersion}, d.g.instance)
 	b = append(b, *d.g.meta.Load()...)
-	b = append(b, supportsTLS...)
+	b = append(b, tlsMetaSuffix...)
 	return b[:min(len(b), limit)]
 }
 
@@ -41,7 +41,7 @@ func parseMeta(b []byte) []byte {
 	if len(b) < metaHeaderBytes || b[0] != metaVersion {
 		return nil
 	}
-	return append([]byte{}, bytes.TrimSuffix(b[metaHeaderBytes:], []byte(supportsTLS))...)
+	return append([]byte{}, bytes.TrimSuffix(b[metaHeaderBytes:], []byte(tlsMetaSuffix))...)
 }
 
 // processOf identifies the process behind a member, from the member's metadata.
@@ -49,7 +49,7 @@ func processOf(n *memberlist.Node) process {
 	p := process{host: n.Name, address: addressOf(n).String()}
 	if len(n.Meta) >= metaHeaderBytes && n.Meta[0] == metaVersion {
 		p.instance = binary.BigEndian.Uint64(n.Meta[1:])
-		p.legacy = !bytes.HasSuffix(n.Meta[metaHeaderBytes:], []byte(supportsTLS))
+		p.legacy = !bytes.HasSuffix(n.Meta[metaHeaderBytes:], []byte(tlsMetaSuffix))
 	}
 	return p
 }
@@ -86,14 +86,14 @@ func (d *delegate) NotifyUpdate(n *memberlist.Node) { d.updateMember(n) }
 // NotifyLeave implements memberlist.EventDelegate.
 func (d *delegate) NotifyLeave(n *memberlist.Node) {
 	name := n.Name
-	left := n.State == memberlist.StateLeft // false if the host has stopped responding without notice
+	leftGracefully := n.State == memberlist.StateLeft // false if the host has stopped responding without notice
 	d.g.mu.Lock()
 	delete(d.g.members, name)
 	d.g.removeLink(name) // closes the connections for requests to that host
 	d.g.mu.Unlock()
 	wakeup.Send(d.g.changed)
 	if name != d.g.cfg.Host {
-		d.g.cfg.Log.Info("a host is gone", "host", name, "left", left)
+		d.g.cfg.Log.Info("a host is gone", "host", name, "left", leftGracefully)
 	}
 }
 

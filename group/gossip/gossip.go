@@ -129,8 +129,8 @@ func validName(text string) bool {
 
 // splitPeer parses "host", "host:port", "1.2.3.4", "fe80::1" or "[fe80::1]:port". port is the default port.
 func splitPeer(text string, port uint16) (string, uint16, error) {
-	if at, err := netip.ParseAddrPort(text); err == nil && at.Port() != 0 {
-		return at.Addr().String(), at.Port(), nil
+	if addrPort, err := netip.ParseAddrPort(text); err == nil && addrPort.Port() != 0 {
+		return addrPort.Addr().String(), addrPort.Port(), nil
 	}
 	if ip, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
 		return ip.String(), port, nil
@@ -172,16 +172,16 @@ type Gossip struct {
 	address        netip.AddrPort // advertised to the others
 	list           *memberlist.Memberlist
 	encryptionKeys *memberlist.Keyring          // memberlist's encryption keys, derived from ring
-	ring           atomic.Pointer[keyring]      // the shared secrets
+	keyRing        atomic.Pointer[keyring]      // the shared secrets
 	meta           atomic.Pointer[[]byte]       // the value of SetMeta
 	queryHandler   atomic.Pointer[QueryHandler] // handles the requests of other hosts
 	channel        *channelServer               // serves the TLS connections on the gossip port
 	conditions     *conditionTracker            // the current faults
 
 	ringMu         sync.Mutex    // serializes changes of the keyring
-	rotating       sync.Mutex    // one rotation at a time
+	rotationMu     sync.Mutex    // one rotation at a time
 	changed        chan struct{} // see Changed; this and the next two channels are wake-up signals with capacity 1
-	metaSet        chan struct{} // wakes publishMeta
+	metaChanged    chan struct{} // wakes publishMeta
 	clashSuspected chan struct{} // wakes watchClash when another process may have our name
 	joined         chan struct{} // closed after the first attempt to join all peers
 	closeOnce      sync.Once
@@ -208,10 +208,10 @@ func New(cfg Config) (*Gossip, error) {
 	_, _ = rand.Read(random[:]) // never fails (crypto/rand)
 	g := &Gossip{
 		cfg: cfg, instance: binary.BigEndian.Uint64(random[:]), started: time.Now(), conditions: newConditionTracker(cfg.Log),
-		changed: make(chan struct{}, 1), metaSet: make(chan struct{}, 1), clashSuspected: make(chan struct{}, 1), joined: make(chan struct{}),
+		changed: make(chan struct{}, 1), metaChanged: make(chan struct{}, 1), clashSuspected: make(chan struct{}, 1), joined: make(chan struct{}),
 		members: map[string]Member{}, links: map[string]*link{},
 	}
-	g.ring.Store(&ring)
+	g.keyRing.Store(&ring)
 	g.meta.Store(&[]byte{})
 	if err := g.open(); err != nil {
 		return nil, fmt.Errorf("gossip: %w", err)
@@ -226,7 +226,7 @@ const gossipLabel = "gossip"
 // open binds the gossip port, and starts memberlist and the server for requests.
 func (g *Gossip) open() error {
 	var err error
-	secrets := g.ring.Load().Secrets
+	secrets := g.keyRing.Load().Secrets
 	accepted := make([][]byte, 0, len(secrets))
 	for _, s := range secrets {
 		accepted = append(accepted, s.Key(gossipLabel))
@@ -272,7 +272,7 @@ func (g *Gossip) memberlistConfig(t *transport) *memberlist.Config {
 	conf.EnableCompression = false
 	conf.TCPTimeout = controlTimeout
 	conf.PushPullInterval = 15 * time.Second
-	// Equal intervals save wake-ups of an idle process. Urgent updates are sent faster by Gossip.spread.
+	// Equal intervals save wake-ups of an idle process. Urgent updates are sent faster by Gossip.broadcastQuickly.
 	conf.GossipInterval = conf.ProbeInterval
 	// SuspicionMult also sets how many other hosts should confirm a failure. With 3 instead of 2, memberlist would wait for more
 	// confirmations than a group of three hosts can give.
@@ -326,7 +326,7 @@ func (g *Gossip) Close() error {
 	var err error
 	g.closeOnce.Do(func() {
 		if !g.refusesToServe() {
-			if err := g.spread(g.list.Leave); err != nil { // spread makes a broadcast reach the other hosts quickly
+			if err := g.broadcastQuickly(g.list.Leave); err != nil { // broadcastQuickly makes a broadcast reach the other hosts quickly
 				g.cfg.Log.Info("the others may see this host leave late", "err", err)
 			}
 		}
@@ -381,7 +381,7 @@ func (g *Gossip) SetMeta(meta []byte) error {
 	}
 	meta = slices.Clone(meta)
 	g.meta.Store(&meta)
-	wakeup.Send(g.metaSet)
+	wakeup.Send(g.metaChanged)
 	return nil
 }
 
@@ -391,8 +391,8 @@ func (g *Gossip) publishMeta(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-g.metaSet:
-			_ = g.spread(g.list.UpdateNode) // after a timeout, regular gossip still delivers the update
+		case <-g.metaChanged:
+			_ = g.broadcastQuickly(g.list.UpdateNode) // after a timeout, regular gossip still delivers the update
 		}
 	}
 }

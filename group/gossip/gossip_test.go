@@ -372,11 +372,11 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 			}
 			newcomer := startHost(t, hostSpec{name: "a", secret: secret}, firstContact)
 			netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool {
-				return strings.Contains(newcomer.Clash(), "is older: this host does not serve")
+				return strings.Contains(newcomer.NameClashMessage(), "is older: this host does not serve")
 			})
 			netns.Eventually(t, waitTimeout, "the original host reports the clash", func() bool { return a.hasCondition(NameClash, "is younger") })
-			if a.Clash() != "" {
-				t.Errorf("the original host refuses to serve: %s", a.Clash())
+			if a.NameClashMessage() != "" {
+				t.Errorf("the original host refuses to serve: %s", a.NameClashMessage())
 			}
 			if got := b.Members(); len(got) != 2 || got[0].Address != a.Address() {
 				t.Errorf("b knows %+v, want the old a", got)
@@ -392,7 +392,7 @@ func TestNewcomerWithDuplicateNameRefusesToServe(t *testing.T) {
 			successor := startHost(t, hostSpec{name: "a", secret: secret}, b)
 			netns.Eventually(t, waitTimeout, "the name is free",
 				func() bool {
-					return successor.Clash() == "" && b.memberNames() == "a b" && b.Members()[0].Address == successor.Address()
+					return successor.NameClashMessage() == "" && b.memberNames() == "a b" && b.Members()[0].Address == successor.Address()
 				})
 		})
 	}
@@ -403,9 +403,9 @@ func TestNameClashEndsWhenOtherHostStops(t *testing.T) {
 	a := startHost(t, hostSpec{name: "a", secret: secret})
 	a.started = a.started.Add(-time.Hour)
 	newcomer := startHost(t, hostSpec{name: "a", secret: secret}, a)
-	netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool { return newcomer.Clash() != "" })
+	netns.Eventually(t, waitTimeout, "the newcomer refuses", func() bool { return newcomer.NameClashMessage() != "" })
 	a.stop()
-	netns.Eventually(t, waitTimeout, "the newcomer serves", func() bool { return newcomer.Clash() == "" })
+	netns.Eventually(t, waitTimeout, "the newcomer serves", func() bool { return newcomer.NameClashMessage() == "" })
 }
 
 func TestKeyRotationDoesNotInterruptGossip(t *testing.T) {

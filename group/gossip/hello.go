@@ -28,12 +28,12 @@ type Agreement struct {
 // Hello checks whether the host at a gossip address has the same group name and secret as the caller, without joining the group.
 // On a mismatch, that host records a fault, just as for a failed join. An error means that it is unreachable or is not a headgate host.
 func Hello(ctx context.Context, c Caller, address netip.AddrPort) (Agreement, error) {
-	them, _, err := c.sendHello(ctx, address.String(), probeHello())
+	peerGreeting, _, err := c.sendHello(ctx, address.String(), probeHello())
 	if err != nil {
 		return Agreement{}, err
 	}
-	agreement := Agreement{Host: them.Host, Cluster: them.Cluster, KeyID: them.KeyID}
-	switch them.Verdict {
+	agreement := Agreement{Host: peerGreeting.Host, Cluster: peerGreeting.Cluster, KeyID: peerGreeting.KeyID}
+	switch peerGreeting.Verdict {
 	case welcome:
 		agreement.Agrees = true
 	case otherCluster:
@@ -60,9 +60,9 @@ func (c Caller) greeting() greeting {
 // a TLS connection as a fault. A newer host signals TLS support before the request is sent, and the request then goes over TLS.
 // The returned greeting is the host's description of itself, with its verdict on the caller's group name and secret.
 func (c Caller) sendHello(ctx context.Context, address string, hello request) (greeting, peerResponse, error) {
-	them, response, err := c.exchangeLegacy(ctx, address, hello)
+	peerGreeting, response, err := c.exchangeLegacy(ctx, address, hello)
 	if !errors.Is(err, errSupportsTLS) {
-		return them, response, err
+		return peerGreeting, response, err
 	}
 	const anyHostName = "" // the name of the host at this address is not known in advance
 	client := newChannelClient(c, address, anyHostName)

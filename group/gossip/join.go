@@ -90,7 +90,7 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 			g.conditions.clear(peer, Unreachable, JoinFailed)
 		}
 	}()
-	them, response, err := g.introduce(ctx, peer) // the greeting has the peer's identity, and its verdict about this host
+	peerGreeting, response, err := g.sendHello(ctx, peer) // the greeting has the peer's identity, and its verdict about this host
 	switch {
 	case ctx.Err() != nil:
 		return
@@ -102,18 +102,18 @@ func (g *Gossip) join(ctx context.Context, address netip.AddrPort) {
 		return
 	}
 	g.conditions.clear(peer, Unreachable)
-	if !g.handleVerdict(peer, them, response) {
+	if !g.handleVerdict(peer, peerGreeting, response) {
 		return
 	}
-	if them.Host == g.cfg.Host {
+	if peerGreeting.Host == g.cfg.Host {
 		// The peer has our host name. The instance ID tells whether it is this very process, or another one whose name clashes with ours.
 		if response.Instance != g.instance {
-			// One of the two processes must refuse to serve, normally the younger one. refused says whether the peer already refuses.
-			g.decideClash(clashParty{
-				address:  peer,
-				instance: response.Instance,
-				age:      time.Duration(response.AgeMs) * time.Millisecond,
-				refused:  response.Refused,
+			// One of the two processes must refuse to serve, normally the younger one. refusesToServe says whether the peer already refuses.
+			g.resolveNameClash(clashParty{
+				address:        peer,
+				instance:       response.Instance,
+				age:            time.Duration(response.AgeMs) * time.Millisecond,
+				refusesToServe: response.Refused,
 			})
 		}
 		return
@@ -145,9 +145,9 @@ func rootCause(err error) error {
 
 // handleVerdict processes the peer's response to a hello, and reports whether the join can continue.
 // If the peer has accepted this host, it adopts the peer's newer keys, if any. Otherwise it records why the peer has refused.
-func (g *Gossip) handleVerdict(peer string, them greeting, response peerResponse) bool {
-	ours := g.ring.Load() // this host's keys, of which Secrets[0] is the current one
-	switch them.Verdict {
+func (g *Gossip) handleVerdict(peer string, peerGreeting greeting, response peerResponse) bool {
+	localKeys := g.keyRing.Load() // this host's keys, of which Secrets[0] is the current one
+	switch peerGreeting.Verdict {
 	case welcome:
 		g.conditions.clear(peer, WrongKey, RetiredKey, BehindKey, OtherCluster)
 		if response.Error != "" {
@@ -162,29 +162,29 @@ func (g *Gossip) handleVerdict(peer string, them greeting, response peerResponse
 	case otherCluster:
 		g.conditions.record(OtherCluster, peer,
 			fmt.Sprintf("host %q says that its group is %q, and ours is %q: write the same gossip.group, or remove it from gossip.members",
-				them.Host, them.Cluster, g.cfg.Cluster))
+				peerGreeting.Host, peerGreeting.Cluster, g.cfg.Cluster))
 	case keyWasRetired:
 		g.conditions.record(RetiredKey, peer,
 			fmt.Sprintf("host %q says that our key %s was retired at %s, while this host was away: copy its keyring here, as the secret file",
-				them.Host, ours.Secrets[0].ID(), them.Retired))
+				peerGreeting.Host, localKeys.Secrets[0].ID(), peerGreeting.Retired))
 	case unknownKey:
 		// The peer does not know our key. Its own key shows why: we still accept it, we have retired it, or we have never known it.
-		if _, accepted := ours.byID(them.KeyID); accepted {
+		if _, accepted := localKeys.byID(peerGreeting.KeyID); accepted {
 			g.conditions.record(BehindKey, peer,
 				fmt.Sprintf("host %q was away during the rotation and still uses the key %s: it fetches the new one when it reaches this host",
-					them.Host, them.KeyID))
+					peerGreeting.Host, peerGreeting.KeyID))
 			return false
 		}
-		if at, retired := ours.retiredAt(them.KeyID); retired {
+		if at, retired := localKeys.retiredAt(peerGreeting.KeyID); retired {
 			g.conditions.record(RetiredKey, peer,
 				fmt.Sprintf("host %q still has the key %s, which was retired at %s: copy our keyring to it, as its secret file",
-					them.Host, them.KeyID, at.UTC().Format(time.RFC3339)))
+					peerGreeting.Host, peerGreeting.KeyID, at.UTC().Format(time.RFC3339)))
 			return false
 		}
 		g.conditions.record(WrongKey, peer, fmt.Sprintf("host %q says that its key is %s, and ours is %s: give all hosts the same secret",
-			them.Host, them.KeyID, ours.Secrets[0].ID()))
+			peerGreeting.Host, peerGreeting.KeyID, localKeys.Secrets[0].ID()))
 	default:
-		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", them.Host))
+		g.conditions.record(JoinFailed, peer, fmt.Sprintf("host %q gives no verdict that this version knows", peerGreeting.Host))
 	}
 	return false
 }

@@ -127,7 +127,7 @@ func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envel
 	var encryption sealer
 	var r request
 	// The client proves that it knows the secret if its request can be decrypted. The callback also sets the two variables above.
-	us := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
+	serverGreeting := g.authenticate(peer, e.Greeting, func(secret Secret) bool {
 		encryption = newSealer(secret, serverRandom, e.Random)
 		if len(e.Random) != randomBytes {
 			return false
@@ -135,25 +135,25 @@ func (g *Gossip) replyLegacy(peer string, serverRandom []byte, e envelope) envel
 		err := encryption.open(fromClient, e, &r)
 		return err == nil
 	})
-	if us.Verdict != welcome {
-		return envelope{Greeting: us}
+	if serverGreeting.Verdict != welcome {
+		return envelope{Greeting: serverGreeting}
 	}
 	response := g.handleLegacy(peer, e.Greeting, r)
-	sealed, _ := encryption.seal(fromServer, us, response) // encoding a response cannot fail
-	return envelope{Greeting: us, Sealed: sealed}
+	sealed, _ := encryption.seal(fromServer, serverGreeting, response) // encoding a response cannot fail
+	return envelope{Greeting: serverGreeting, Sealed: sealed}
 }
 
 // handleLegacy accepts a hello from every host that has the key, because an old host needs it to join. Other requests must come from a
 // member that runs an old release.
-func (g *Gossip) handleLegacy(peer string, them greeting, r request) peerResponse {
+func (g *Gossip) handleLegacy(peer string, client greeting, r request) peerResponse {
 	g.mu.Lock()
-	legacyMember := g.members[them.Host].LegacyProtocol
+	legacyMember := g.members[client.Host].LegacyProtocol
 	g.mu.Unlock()
 	if r.Op != opHello && !legacyMember {
 		return peerResponse{Error: "it does not list this host as a member that needs the legacy protocol: see headgate gossip status there"}
 	}
 	if r.Op.isControl() { // a hello or a step of a key rotation
-		return g.handleControl(peer, them, r)
+		return g.handleControl(peer, client, r)
 	}
 	// Any other operation is the topic of a query, which another part of headgate handles.
 	payload, err := g.handleQuery(Topic(r.Op), r.Payload)

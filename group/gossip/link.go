@@ -40,13 +40,13 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 	}
 	caller, r := g.prepareRequest(r) // caller holds this host's name and current key
 	if l.legacy {
-		them, response, err := l.sendLegacy(ctx, caller, r)
+		peerGreeting, response, err := l.sendLegacy(ctx, caller, r)
 		if !errors.Is(err, errSupportsTLS) {
-			return them, response, err
+			return peerGreeting, response, err
 		}
 		// The member was upgraded, and its new metadata has not arrived yet. Continue with TLS.
 	}
-	if Topic(r.Op) == Connect {
+	if Topic(r.Op) == TopicConnectivityTest {
 		// Use a new connection for this topic. `headgate doctor` checks firewalls with it, and an established connection would hide a port
 		// that has been closed since.
 		client := newChannelClient(caller, l.address, l.host)
@@ -61,18 +61,18 @@ func (g *Gossip) send(ctx context.Context, host string, r request) (greeting, pe
 // respond.
 func (l *link) sendLegacy(ctx context.Context, caller Caller, r request) (greeting, peerResponse, error) {
 	if !l.legacyConfirmed.Load() {
-		them, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())
-		if err != nil || them.Verdict != welcome {
-			return them, peerResponse{}, err
+		peerGreeting, _, err := caller.exchangeLegacy(ctx, l.address, probeHello())
+		if err != nil || peerGreeting.Verdict != welcome {
+			return peerGreeting, peerResponse{}, err
 		}
-		if them.Host != l.host {
-			return them, peerResponse{}, fmt.Errorf("host %q answers at %s", them.Host, l.address)
+		if peerGreeting.Host != l.host {
+			return peerGreeting, peerResponse{}, fmt.Errorf("host %q answers at %s", peerGreeting.Host, l.address)
 		}
 	}
-	them, response, err := caller.exchangeLegacy(ctx, l.address, r)
-	authenticated := err == nil && them.Verdict == welcome
-	l.legacyConfirmed.Store(authenticated && them.Host == l.host)
-	return them, response, err
+	peerGreeting, response, err := caller.exchangeLegacy(ctx, l.address, r)
+	authenticated := err == nil && peerGreeting.Verdict == welcome
+	l.legacyConfirmed.Store(authenticated && peerGreeting.Host == l.host)
+	return peerGreeting, response, err
 }
 
 // clientFor returns the client that uses the caller's key. After a rotation, it replaces the client of the old key.

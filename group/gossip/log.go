@@ -27,9 +27,9 @@ const (
 )
 
 //nolint:forbidigo // the type that memberlist asks for
-func newMemberlistLogger(to *slog.Logger, note func(Kind, string, string)) *log.Logger {
+func newMemberlistLogger(logger *slog.Logger, recordCondition func(Kind, string, string)) *log.Logger {
 	//nolint:forbidigo // memberlist needs a *log.Logger
-	return log.New(&memberlistLogWriter{log: to, recordCondition: note, lastLogged: map[string]time.Time{}}, "", 0)
+	return log.New(&memberlistLogWriter{log: logger, recordCondition: recordCondition, lastLogged: map[string]time.Time{}}, "", 0)
 }
 
 var (
@@ -43,16 +43,16 @@ var (
 func (l *memberlistLogWriter) Write(b []byte) (int, error) {
 	text := string(bytes.TrimSpace(b))
 	level := slog.LevelInfo
-	rest := text
+	message := text
 	if strings.HasPrefix(text, "[") {
 		if word, after, found := strings.Cut(text[1:], "] "); found {
 			level = lineLevel(word)
-			rest = after
+			message = after
 		}
 	}
-	rest = strings.TrimPrefix(rest, "memberlist: ")
-	if !l.handleAsCondition(rest) && l.allowLine(rest) {
-		l.write(level, rest)
+	message = strings.TrimPrefix(message, "memberlist: ")
+	if !l.handleAsCondition(message) && l.allowLine(message) {
+		l.write(level, message)
 	}
 	return len(b), nil
 }

@@ -15,14 +15,14 @@ type Topic operation
 // The process that manages virtual IP addresses (VIPs) handles these topics itself.
 // It passes all other topics on to the daemon, whose components define them.
 const (
-	// Holder carries a request for the daemon of the host that holds a VIP.
-	Holder Topic = "query"
-	// Connect asks a host to test TCP connections to the group's ports.
-	Connect Topic = "connect"
-	// Direct asks a host which ports it can serve with direct server return, and which flows it has pinned to a node.
-	Direct Topic = "direct"
-	// Floating asks a host whether its vip.hook script has moved the cloud's floating IPs to it.
-	Floating Topic = "floating"
+	// TopicVIPHolder carries a request for the daemon of the host that holds a VIP.
+	TopicVIPHolder Topic = "query"
+	// TopicConnectivityTest asks a host to test TCP connections to the group's ports.
+	TopicConnectivityTest Topic = "connect"
+	// TopicDirectReturn asks a host which ports it can serve with direct server return, and which flows it has pinned to a node.
+	TopicDirectReturn Topic = "direct"
+	// TopicFloatingIPs asks a host whether its vip.hook script has moved the cloud's floating IPs to it.
+	TopicFloatingIPs Topic = "floating"
 )
 
 var topicPattern = regexp.MustCompile(`^[a-z0-9-]{1,32}$`)
@@ -33,7 +33,7 @@ func (t Topic) valid() bool { return topicPattern.MatchString(string(t)) && !ope
 // ForDaemon reports whether a component of the daemon may use the topic.
 func (t Topic) ForDaemon() bool {
 	switch t {
-	case Holder, Connect, Direct, Floating:
+	case TopicVIPHolder, TopicConnectivityTest, TopicDirectReturn, TopicFloatingIPs:
 		return false
 	default:
 		return t.valid()

@@ -15,21 +15,21 @@ func TestQueries(t *testing.T) {
 	a := startHost(t, hostSpec{name: "a", secret: secret})
 	b := startHost(t, hostSpec{name: "b", secret: secret}, a) // b joins a in the background, so the queries below need retries
 	b.HandleQueries(func(topic Topic, question []byte) ([]byte, error) {
-		if topic != Holder {
+		if topic != TopicVIPHolder {
 			return nil, ErrOlderRelease
 		}
 		return append(question, '!'), nil
 	})
 	netns.Eventually(t, waitTimeout, "an answer", func() bool {
-		response, err := a.Query(t.Context(), "b", Holder, []byte("here"))
+		response, err := a.Query(t.Context(), "b", TopicVIPHolder, []byte("here"))
 		return err == nil && string(response) == "here!"
 	})
 	// Hosts recognize an unsupported topic by this exact error text, which releases 0.1 and 0.2 send.
-	if text := unknownOperation(operation(Connect)).Error(); text != `this version does not know "connect"` {
+	if text := unknownOperation(operation(TopicConnectivityTest)).Error(); text != `this version does not know "connect"` {
 		t.Errorf("the error text differs from that of releases 0.1 and 0.2: %s", text)
 	}
 	netns.Eventually(t, waitTimeout, "advice to upgrade", func() bool {
-		_, err := a.Query(t.Context(), "b", Connect, nil)
+		_, err := a.Query(t.Context(), "b", TopicConnectivityTest, nil)
 		return err != nil && strings.Contains(err.Error(), "older release")
 	})
 }

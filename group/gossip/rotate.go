@@ -52,11 +52,11 @@ var ErrRotation = errors.New("the key was not rotated")
 //
 // Anyone who has the current secret can join and receive the new secret. After a leak, write a new secret file on all hosts instead.
 func (g *Gossip) RotateKey(ctx context.Context) (Rotation, error) {
-	if !g.rotating.TryLock() {
+	if !g.rotationMu.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
 	}
-	defer g.rotating.Unlock()
-	ring := *g.ring.Load()
+	defer g.rotationMu.Unlock()
+	ring := *g.keyRing.Load()
 	oldSecret, newSecret := ring.Secrets[0], NewSecret() // the first secret is the key in use
 	rotation := Rotation{Old: oldSecret.ID(), New: newSecret.ID()}
 	if err := g.checkCanRotate(ring); err != nil {
@@ -94,7 +94,7 @@ func (g *Gossip) checkCanRotate(ring keyring) error {
 	case g.cfg.Keyring == "":
 		return fmt.Errorf("%w: no keyring file is configured, so a restart would bring the old key back", ErrRotation)
 	case g.refusesToServe(): // another host has the same name
-		return fmt.Errorf("%w: %s", ErrRotation, g.Clash())
+		return fmt.Errorf("%w: %s", ErrRotation, g.NameClashMessage())
 	case len(ring.Secrets) > 1:
 		return fmt.Errorf("%w: the rotation before is not finished (%d keys are accepted): finish it first", ErrRotation, len(ring.Secrets))
 	}
@@ -105,11 +105,11 @@ func (g *Gossip) checkCanRotate(ring keyring) error {
 // If a member cannot use that key, FinishRotation returns ErrRotation and retires nothing. The result also lists the absent peers, to
 // which the operator must copy the secret by hand.
 func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
-	if !g.rotating.TryLock() {
+	if !g.rotationMu.TryLock() {
 		return Rotation{}, fmt.Errorf("%w: another rotation is under way", ErrRotation)
 	}
-	defer g.rotating.Unlock()
-	ring := g.ring.Load()
+	defer g.rotationMu.Unlock()
+	ring := g.keyRing.Load()
 	rotation := Rotation{New: ring.Secrets[0].ID(), Used: true}
 	if len(ring.Secrets) > 1 {
 		rotation.Old = ring.Secrets[1].ID()
@@ -130,12 +130,12 @@ func (g *Gossip) FinishRotation(ctx context.Context) (Rotation, error) {
 // retireOldKeys makes the other members, and then this host, stop accepting all keys except rotation.New.
 func (g *Gossip) retireOldKeys(ctx context.Context, rotation Rotation) (Rotation, error) {
 	outcomes, failed := g.sendToOtherMembers(ctx, request{Op: opRetire, ID: rotation.New})
-	own := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts the new key alone"}
+	localOutcome := Outcome{Host: g.cfg.Host, OK: true, Message: "accepts the new key alone"}
 	if err := g.updateKeyring(func(k keyring) (keyring, error) { return retireOtherKeys(k, rotation.New, time.Now()) }); err != nil {
-		own = Outcome{Host: g.cfg.Host, Message: err.Error()}
+		localOutcome = Outcome{Host: g.cfg.Host, Message: err.Error()}
 		failed = true
 	}
-	rotation.Hosts = append([]Outcome{own}, outcomes...)
+	rotation.Hosts = append([]Outcome{localOutcome}, outcomes...)
 	rotation.Finished = !failed
 	return rotation, nil
 }
@@ -269,8 +269,8 @@ func forgetKey(k keyring, id string) (keyring, error) {
 	if k.Secrets[0].ID() == id {
 		return k, fmt.Errorf("the key %s is in use here", id)
 	}
-	rest := slices.DeleteFunc(slices.Clone(k.Secrets), func(s Secret) bool { return s.ID() == id })
-	return keyring{Secrets: rest, Retired: k.Retired, Seed: k.Seed, Turn: k.Turn}, nil
+	remainingSecrets := slices.DeleteFunc(slices.Clone(k.Secrets), func(s Secret) bool { return s.ID() == id })
+	return keyring{Secrets: remainingSecrets, Retired: k.Retired, Seed: k.Seed, Turn: k.Turn}, nil
 }
 
 // adoptPeerKeyring takes the secrets from a peer's response if the peer's keyring is newer than the local keyring.
@@ -301,7 +301,7 @@ func (g *Gossip) adoptPeerKeyring(response peerResponse) error {
 func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	g.ringMu.Lock()
 	defer g.ringMu.Unlock()
-	k := *g.ring.Load()
+	k := *g.keyRing.Load()
 	next, err := step(k)
 	if err != nil {
 		return err
@@ -317,7 +317,7 @@ func (g *Gossip) updateKeyring(step func(keyring) (keyring, error)) error {
 	if err := g.installKeys(next); err != nil {
 		return err
 	}
-	g.ring.Store(&next)
+	g.keyRing.Store(&next)
 	g.cfg.OnKeys(slices.Clone(next.Secrets))
 	g.cfg.Log.Info("gossip keys changed", "uses", next.Secrets[0].ID(), "accepts", joinSecretIDs(next.Secrets))
 	wakeup.Send(g.changed)

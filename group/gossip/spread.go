@@ -9,12 +9,12 @@ import (
 // spreadInterval is the pause before each ping of spread.
 const spreadInterval = 25 * time.Millisecond
 
-// spread speeds up a broadcast about this host. broadcast is a memberlist method, such as Leave or UpdateNode, that queues a message
+// broadcastQuickly speeds up a broadcast about this host. broadcast is a memberlist method, such as Leave or UpdateNode, that queues a message
 // and blocks until the message has been sent.
 //
 // memberlist's regular gossip rounds are a second apart, so that an idle host rarely wakes up. However, every ping also carries the
-// queued messages. spread therefore keeps pinging all other members until broadcast returns.
-func (g *Gossip) spread(broadcast func(timeout time.Duration) error) error {
+// queued messages. broadcastQuickly therefore keeps pinging all other members until broadcast returns.
+func (g *Gossip) broadcastQuickly(broadcast func(timeout time.Duration) error) error {
 	sent := make(chan struct{})
 	var pings sync.WaitGroup
 	defer pings.Wait()

@@ -159,7 +159,7 @@ func TestExactlyOneProcessLosesNameClash(t *testing.T) {
 		difference := time.Duration(rapid.Int64Range(int64(-5*time.Second), int64(5*time.Second)).Draw(t, "difference"))
 		a := clashParty{instance: rapid.Uint64().Draw(t, "a"), age: age}
 		b := clashParty{instance: rapid.Uint64().Draw(t, "b"), age: age + difference}
-		a.refused, b.refused = rapid.Bool().Draw(t, "refusedA"), rapid.Bool().Draw(t, "refusedB")
+		a.refusesToServe, b.refusesToServe = rapid.Bool().Draw(t, "refusedA"), rapid.Bool().Draw(t, "refusedB")
 		if a.instance == b.instance {
 			t.Skip("one process")
 		}
@@ -174,7 +174,7 @@ func TestYoungerProcessLosesNameClash(t *testing.T) {
 	if losesClash(old, young) || !losesClash(young, old) {
 		t.Error("want only the younger process to lose")
 	}
-	old.refused = true
+	old.refusesToServe = true
 	if !losesClash(old, young) {
 		t.Error("a process that already refuses to serve wins against a serving process")
 	}

@@ -145,13 +145,13 @@ func (r *Replicator) pullPage(ctx context.Context, m *member, cursor string) (ne
 
 // recordResult updates the statistics after a request, and stores err in *lastErr. It returns the next backoff, which is 0 after a
 // success.
-func (r *Replicator) recordResult(m *member, lastErr *error, err error, backoff time.Duration, bytes int) time.Duration {
+func (r *Replicator) recordResult(m *member, lastErr *error, err error, backoff time.Duration, sentBytes int) time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
 		*lastErr = nil
 		r.stats.SentMessages++
-		r.stats.SentBytes += uint64(bytes)
+		r.stats.SentBytes += uint64(sentBytes)
 		return 0
 	}
 	if *lastErr == nil {

@@ -39,9 +39,9 @@ const (
 // A rate limit is a leaky bucket that is measured in time. At 10 requests per second, each request uses 100 ms, and a bucket for a
 // burst of 50 requests has a depth of 5 seconds.
 type record struct {
-	kind      recordKind
-	key, text string
-	a, b      uint32
+	kind              recordKind
+	key, text         string
+	amount, timeLimit uint32
 }
 
 func (r *record) size() int { return headerBytes + len(r.key) + len(r.text) }
@@ -49,8 +49,8 @@ func (r *record) size() int { return headerBytes + len(r.key) + len(r.text) }
 func (r *record) appendTo(buf []byte) []byte {
 	buf = append(buf, byte(r.kind), byte(len(r.key)))
 	buf = binary.LittleEndian.AppendUint16(buf, uint16(len(r.text)))
-	buf = binary.LittleEndian.AppendUint32(buf, r.a)
-	buf = binary.LittleEndian.AppendUint32(buf, r.b)
+	buf = binary.LittleEndian.AppendUint32(buf, r.amount)
+	buf = binary.LittleEndian.AppendUint32(buf, r.timeLimit)
 	buf = append(buf, r.key...)
 	return append(buf, r.text...)
 }
@@ -66,11 +66,11 @@ func parseRecords(data []byte) (records []record) {
 			break
 		}
 		records = append(records, record{
-			kind: recordKind(data[0]),
-			a:    binary.LittleEndian.Uint32(data[4:]),
-			b:    binary.LittleEndian.Uint32(data[8:]),
-			key:  string(data[headerBytes:textStart]),
-			text: string(data[textStart:end]),
+			kind:      recordKind(data[0]),
+			amount:    binary.LittleEndian.Uint32(data[4:]),
+			timeLimit: binary.LittleEndian.Uint32(data[8:]),
+			key:       string(data[headerBytes:textStart]),
+			text:      string(data[textStart:end]),
 		})
 		data = data[end:]
 	}
@@ -106,14 +106,14 @@ func (q *sendQueue) add(r record, now time.Time) bool {
 		}
 		q[r.kind][r.key] = queued
 	case r.kind == kindRate:
-		totalUsage := uint64(r.a) + uint64(queued.a)
-		r.a = uint32(min(totalUsage, math.MaxUint32))
+		totalUsage := uint64(r.amount) + uint64(queued.amount)
+		r.amount = uint32(min(totalUsage, math.MaxUint32))
 	case r.kind == kindQuota:
-		r.a = max(r.a, queued.a) // keep the higher count
+		r.amount = max(r.amount, queued.amount) // keep the higher count
 	}
 	queued.record = r
 	if r.kind == kindRate {
-		usage, bucketDepth := r.a, max(1, r.b)
+		usage, bucketDepth := r.amount, max(1, r.timeLimit)
 		queued.urgency = float64(usage) / float64(bucketDepth)
 	} else {
 		queued.urgency++
@@ -132,7 +132,7 @@ func (q *sendQueue) empty() bool {
 func (q *sendQueue) takeMessage(maxBytes int, now time.Time) (message []byte, dropped int) {
 	ratesBefore := len(q[kindRate])
 	maps.DeleteFunc(q[kindRate], func(_ string, queued *queuedRecord) bool {
-		bucketDepth := time.Duration(queued.b) * time.Millisecond
+		bucketDepth := time.Duration(queued.timeLimit) * time.Millisecond
 		return now.Sub(queued.queuedAt) > bucketDepth
 	})
 	dropped = ratesBefore - len(q[kindRate])

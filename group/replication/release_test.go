@@ -38,9 +38,9 @@ func TestMessagesOfRelease04(t *testing.T) {
 func TestTicketKeyAndBindingOfRelease04(t *testing.T) {
 	const keyName = "0123456789abcdef"
 	want := []record{
-		{kind: kindTicketKey, key: keyName, text: strings.Repeat(keyName, 5), a: 4260},
+		{kind: kindTicketKey, key: keyName, text: strings.Repeat(keyName, 5), amount: 4260},
 		// the key ends with the client's IP address, 198.51.100.7
-		{kind: kindBinding, key: "1c291ca3\xc6\x33\x64\x07", text: "10.244.1.5:8080", a: 10800},
+		{kind: kindBinding, key: "1c291ca3\xc6\x33\x64\x07", text: "10.244.1.5:8080", amount: 10800},
 	}
 	if got := parseRecords(samples.File(t, "testdata/0.4/ticket-key-and-binding.bin")); !slices.Equal(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

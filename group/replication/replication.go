@@ -27,8 +27,8 @@ const (
 	shortestRound = 200 * time.Millisecond
 	roundPerHost  = 30 * time.Millisecond
 	// activeFor is how long a host counts as active after its last record.
-	activeFor       = 2 * time.Second
-	membersInterval = 5 * time.Second
+	activeFor             = 2 * time.Second
+	memberRefreshInterval = 5 * time.Second
 )
 
 // Proxy gives access to the records of the local nginx. *luapush.Client implements it.
@@ -144,7 +144,7 @@ func (r *Replicator) roundInterval() time.Duration {
 // The member list comes from the VIP process. While that process is unavailable, the known members are kept.
 func (r *Replicator) refreshMembers(ctx context.Context, running *sync.WaitGroup) {
 	r.mu.Lock()
-	due := time.Since(r.membersRefreshedAt) >= membersInterval || len(r.members) == 0
+	due := time.Since(r.membersRefreshedAt) >= memberRefreshInterval || len(r.members) == 0
 	r.mu.Unlock()
 	if !due {
 		return
@@ -177,15 +177,15 @@ func (r *Replicator) enqueue(queue *sendQueue, records []record, dropped uint64)
 	now := time.Now()
 	proxyStarted := false
 	quotasLost := dropped > 0
-	for _, record := range records {
-		if record.kind == kindProxyStart {
+	for _, rec := range records {
+		if rec.kind == kindProxyStart {
 			proxyStarted = true
 			continue
 		}
-		queued := queue.add(record, now)
+		queued := queue.add(rec, now)
 		if !queued {
 			dropped++
-			quotasLost = quotasLost || record.kind == kindQuota
+			quotasLost = quotasLost || rec.kind == kindQuota
 		}
 	}
 	r.mu.Lock()

@@ -96,7 +96,7 @@ func (h *host) Call(_ context.Context, to string, text []byte) (_ []byte, err er
 // For a rate, that is how long the record stays valid, here 60,000 ms.
 func (h *host) recordUsage(k recordKind, key string, amount uint32) {
 	h.net.withLock(func() {
-		h.queue = (&record{kind: k, key: key, a: amount, b: 60_000}).appendTo(h.queue)
+		h.queue = (&record{kind: k, key: key, amount: amount, timeLimit: 60_000}).appendTo(h.queue)
 		if k == kindQuota {
 			h.localQuotas[key] = amount
 		}
@@ -120,9 +120,9 @@ func (h *host) PutRecords(_ context.Context, records []byte, _ int) error {
 		for _, r := range parseRecords(records) {
 			switch r.kind {
 			case kindRate:
-				h.received[r.key] += r.a
+				h.received[r.key] += r.amount
 			case kindQuota:
-				h.received[r.key] = max(h.received[r.key], r.a)
+				h.received[r.key] = max(h.received[r.key], r.amount)
 			default: // these tests send no other kinds
 			}
 		}
@@ -135,7 +135,7 @@ func (h *host) ListRecords(_ context.Context, cursor string, _ []string) (record
 	h.net.withLock(func() {
 		for _, key := range slices.Sorted(maps.Keys(h.localQuotas)) {
 			if key > cursor && len(records) < group.MaxBodyBytes-100 {
-				quota := &record{kind: kindQuota, key: key, a: h.localQuotas[key], b: 1} // The fake proxy ignores the end of the period.
+				quota := &record{kind: kindQuota, key: key, amount: h.localQuotas[key], timeLimit: 1} // The fake proxy ignores the end of the period.
 				records = quota.appendTo(records)
 				next = key
 			}

@@ -84,8 +84,8 @@ func readPID(lock *os.File) string {
 	return strings.TrimSpace(string(text[:n]))
 }
 
-// Holder returns the PID of the process that holds the lock, or "" if the lock is free or unreadable.
-func Holder(path string) string {
+// LockHolderPID returns the PID of the process that holds the lock, or "" if the lock is free or unreadable.
+func LockHolderPID(path string) string {
 	// O_NONBLOCK keeps the call from hanging if the path is a FIFO.
 	lock, err := os.OpenFile(path, os.O_RDONLY|unix.O_NONBLOCK, 0)
 	if err != nil {

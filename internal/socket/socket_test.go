@@ -60,7 +60,7 @@ func (p socketPaths) get(t *testing.T, path string) (int, string, error) {
 
 func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
 	p := newSocketPaths(t)
-	if got := Holder(p.lock); got != "" {
+	if got := LockHolderPID(p.lock); got != "" {
 		t.Errorf("without a lock: held by %q", got)
 	}
 	stop := p.serve(t, func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") })
@@ -71,7 +71,7 @@ func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
 		t.Errorf("socket %v, %v; want 0660", info.Mode(), err)
 	}
 	ownPID := fmt.Sprint(os.Getpid())
-	if got := Holder(p.lock); got != ownPID {
+	if got := LockHolderPID(p.lock); got != ownPID {
 		t.Errorf("held by %q, want %s", got, ownPID)
 	}
 	var held *HeldError
@@ -86,7 +86,7 @@ func TestOnlyOneProcessCanOpenTheSocket(t *testing.T) {
 	if _, err := os.Stat(p.socket); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the socket is left: %v", err)
 	}
-	if got := Holder(p.lock); got != "" {
+	if got := LockHolderPID(p.lock); got != "" {
 		t.Errorf("after the end: held by %q", got)
 	}
 	// The socket can be opened again.
@@ -128,7 +128,7 @@ func TestOpenRefuses(t *testing.T) {
 	if _, err := Open(t.Context(), p.socket+strings.Repeat("x", 200), p.lock); err == nil {
 		t.Error("Open accepted a path that is too long for a socket")
 	}
-	if got := Holder(p.lock); got != "" {
+	if got := LockHolderPID(p.lock); got != "" {
 		t.Errorf("the lock is still held by %q", got)
 	}
 }

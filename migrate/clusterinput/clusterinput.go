@@ -117,9 +117,9 @@ func (r *Reader) List(ctx context.Context, kinds []framework.Kind, add ObjectHan
 		if err == nil {
 			continue
 		}
-		tolerated := r.continueWithout(k, err)
+		tolerated := r.tolerateUnreadable(k, err)
 		if !tolerated {
-			return fmt.Errorf("read %s: %w", subjectOfKind(k), err)
+			return fmt.Errorf("read %s: %w", kubectlNameOf(k), err)
 		}
 	}
 	return nil
@@ -156,18 +156,18 @@ func (r *Reader) Get(ctx context.Context, k framework.Kind, key snapshot.Key, ad
 	if err == nil || apierrors.IsNotFound(err) {
 		return nil
 	}
-	tolerated := r.continueWithout(k, err)
+	tolerated := r.tolerateUnreadable(k, err)
 	if !tolerated {
 		return fmt.Errorf("read %s %s: %w", k.Kind, key, err)
 	}
 	return nil
 }
 
-// continueWithout reports whether the migration can continue although a kind is unreadable. If so, it calls onUnreadable.
+// tolerateUnreadable reports whether the migration can continue although a kind is unreadable. If so, it calls onUnreadable.
 // k.IfUnreadable describes the consequence for the user. If it is empty, a forbidden read is fatal.
-func (r *Reader) continueWithout(k framework.Kind, err error) bool {
+func (r *Reader) tolerateUnreadable(k framework.Kind, err error) bool {
 	// The level Different tells the user that behaviour may change after the migration.
-	finding := report.Finding{Level: report.Different, Subject: subjectOfKind(k)}
+	finding := report.Finding{Level: report.Different, Subject: kubectlNameOf(k)}
 	switch {
 	case apierrors.IsForbidden(err) && k.IfUnreadable != "":
 		finding.Message = "not judged: the kubeconfig may not read them, so " + k.IfUnreadable + "; use one that may"
@@ -187,9 +187,9 @@ func (r *Reader) continueWithout(k framework.Kind, err error) bool {
 	return true
 }
 
-// subjectOfKind names a kind as kubectl accepts it. The network policies of other products get their API group, as in
+// kubectlNameOf names a kind as kubectl accepts it. The network policies of other products get their API group, as in
 // networkpolicies.crd.antrea.io, because several groups use the same names. The built-in groups networking.k8s.io and apps are omitted.
-func subjectOfKind(k framework.Kind) string {
+func kubectlNameOf(k framework.Kind) string {
 	if k.OnlyForNetworkPolicies && k.Group != networkingv1.GroupName && k.Group != appsv1.GroupName {
 		return resourceOf(k).String()
 	}

@@ -30,9 +30,9 @@ func (h *host) convertAccessControl(rule *framework.Rule, r *route) {
 	h.convertAuthorization(rule, h.virtualHost.Get("authorization"), r.field.Get("authPolicy"))
 }
 
-// noteOverridden marks the virtual host's checks that no route uses, so that they do not count as unconverted. If the HTTPProxy
+// noteOverriddenChecks marks the virtual host's checks that no route uses, so that they do not count as unconverted. If the HTTPProxy
 // also forwards raw TCP (spec.tcpproxy), the checks are left unmarked on purpose, so that the TCP route fails closed.
-func (h *host) noteOverridden() {
+func (h *host) noteOverriddenChecks() {
 	if h.root.Get("spec.tcpproxy").Exists() {
 		return
 	}
@@ -48,7 +48,7 @@ func (h *host) noteOverridden() {
 	}
 }
 
-// addSourceField records that a rule depends on a field. For a field of the root HTTPProxy, it also tells noteOverridden that the
+// addSourceField records that a rule depends on a field. For a field of the root HTTPProxy, it also tells noteOverriddenChecks that the
 // field is in use.
 func (h *host) addSourceField(rule *framework.Rule, field framework.Field) {
 	rule.From = append(rule.From, field)
@@ -80,14 +80,14 @@ func (h *host) convertIPFilters(rule *framework.Rule, section framework.Field) {
 }
 
 // convertRateLimit converts the local rate limit of the route, or else that of the virtual host. Global limits are only reported.
-func (h *host) convertRateLimit(rule *framework.Rule, route framework.Field) {
-	local := route.Get("rateLimitPolicy.local")
+func (h *host) convertRateLimit(rule *framework.Rule, routeField framework.Field) {
+	local := routeField.Get("rateLimitPolicy.local")
 	hostPolicy := h.virtualHost.Get("rateLimitPolicy")
 	if !local.Exists() {
 		local = hostPolicy.Get("local")
 		h.addSourceField(rule, hostPolicy)
 	}
-	for _, global := range []framework.Field{route.Get("rateLimitPolicy.global"), hostPolicy.Get("global")} {
+	for _, global := range []framework.Field{routeField.Get("rateLimitPolicy.global"), hostPolicy.Get("global")} {
 		if global.Exists() && !global.Get("disabled").Bool() {
 			global.Differs("headgate asks no rate limit service, so this limit does not apply; write limits in an EdgePolicy")
 		}
@@ -150,7 +150,7 @@ func (h *host) readProvider(provider framework.Field, name string) framework.Map
 	if local := provider.Get("localJWKS"); local.Exists() {
 		// Request a new Secret with a copy of the keys, in the entry keys.json.
 		keys := framework.Value{Namespace: h.root.Namespace, Secret: local.Get("secretName").Text(), Key: local.Get("key").Text()}
-		jwt["secret"] = h.Secret(local, h.root.Namespace, name, map[string][]framework.Value{"keys.json": {keys}})
+		jwt["secret"] = h.RequestSecret(local, h.root.Namespace, name, map[string][]framework.Value{"keys.json": {keys}})
 		return jwt
 	}
 	jwt["jwksURL"] = remote.Get("uri").Text()
@@ -185,8 +185,8 @@ func (h *host) convertAuthorization(rule *framework.Rule, hostPolicy, routePolic
 		return
 	}
 	h.addSourceField(rule, hostPolicy)
-	if context := routePolicy.Get("context"); len(context.Keys()) > 0 {
-		context.Close(contextUnsupportedMessage)
+	if authContext := routePolicy.Get("context"); len(authContext.Keys()) > 0 {
+		authContext.Close(contextUnsupportedMessage)
 	}
 	h.addExternalAuth(rule, server)
 }
@@ -242,14 +242,14 @@ func (c *converter) addExternalAuth(rule *framework.Rule, server framework.Field
 		}
 	}
 	// Report the settings that have no equivalent.
-	if context := server.Get("authPolicy.context"); len(context.Keys()) > 0 {
-		context.Close(contextUnsupportedMessage)
+	if authContext := server.Get("authPolicy.context"); len(authContext.Keys()) > 0 {
+		authContext.Close(contextUnsupportedMessage)
 	}
-	if open := server.Get("failOpen"); open.Bool() {
-		open.Differs("requests get 500 while the server does not answer")
+	if failOpen := server.Get("failOpen"); failOpen.Bool() {
+		failOpen.Differs("requests get 500 while the server does not answer")
 	}
-	if wait := server.Get("responseTimeout"); wait.Exists() {
-		wait.Note("headgate waits 10 s for the server")
+	if timeout := server.Get("responseTimeout"); timeout.Exists() {
+		timeout.Note("headgate waits 10 s for the server")
 	}
 	// The server sees the request before any filter changes it.
 	rule.Filters = slices.Insert(rule.Filters, 0, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterExternalAuth, ExternalAuth: auth})

@@ -43,8 +43,8 @@ type valueCondition struct {
 	name    string
 	// pattern is a regular expression for the value. exact is also set if the condition is a plain comparison.
 	pattern, exact string
-	// orMissing means that a negated condition also matches if the header is missing.
-	negated, orMissing bool
+	// matchesIfMissing means that a negated condition also matches if the header is missing.
+	negated, matchesIfMissing bool
 }
 
 var slashes = regexp.MustCompile(`//+`)
@@ -95,7 +95,7 @@ func readCondition(c valueCondition) valueCondition {
 		if text := c.field.Get(operator.name).Text(); text != "" {
 			c.pattern = flags + fmt.Sprintf(operator.regexTemplate, regexp.QuoteMeta(text))
 			c.negated = strings.HasPrefix(operator.name, "not")
-			c.orMissing = c.negated && orMissing
+			c.matchesIfMissing = c.negated && orMissing
 			if operator.name == "exact" && flags == "" {
 				c.exact = text
 			}
@@ -110,7 +110,7 @@ func readCondition(c valueCondition) valueCondition {
 	case present || absent:
 		c.pattern = ".*"
 		c.negated = absent
-		c.orMissing = absent
+		c.matchesIfMissing = absent
 	case c.pattern == "":
 		c.field.Close("the condition compares nothing; write exact, contains, regex or present")
 		c.pattern = ".*"
@@ -122,7 +122,7 @@ func readCondition(c valueCondition) valueCondition {
 func (c conditions) key() string {
 	var values []string
 	for _, v := range c.valueConditions {
-		values = append(values, fmt.Sprint(v.isQuery, strings.ToLower(v.name), " ", v.pattern, v.negated, v.orMissing))
+		values = append(values, fmt.Sprint(v.isQuery, strings.ToLower(v.name), " ", v.pattern, v.negated, v.matchesIfMissing))
 	}
 	slices.Sort(values)
 	return fmt.Sprint(c.kind, cmp.Or(c.path, "/"), slices.Compact(values))
@@ -164,8 +164,8 @@ func (h *host) resolveRouteOverlaps() {
 			opposite := r.conditions
 			opposite.valueConditions = slices.Clone(r.valueConditions)
 			opposite.valueConditions[i].negated = false
-			opposite.valueConditions[i].orMissing = false
-			if v.orMissing && !r.replaced && byKey[opposite.key()] == nil {
+			opposite.valueConditions[i].matchesIfMissing = false
+			if v.matchesIfMissing && !r.replaced && byKey[opposite.key()] == nil {
 				v.field.Close("Gateway API cannot match a missing header; add a route with the opposite condition, which then goes first")
 			}
 		}
@@ -184,7 +184,7 @@ func (h *host) keepBarePaths() {
 		if !isPrefixWithSlash || r.field.Get("pathRewritePolicy").Exists() {
 			continue
 		}
-		outer := outerRoute(routes, bare)
+		outer := routeForPath(routes, bare)
 		// No extra match is needed if /a has no route, if it has an exact or regex route, or if both routes have the same checks.
 		if outer == nil || outer.kind != byPrefix || outer.accessKey() == r.accessKey() {
 			continue
@@ -203,9 +203,9 @@ func (h *host) keepBarePaths() {
 	}
 }
 
-// outerRoute returns the route that Contour would choose for a path, among the routes without header or query conditions. It may
+// routeForPath returns the route that Contour would choose for a path, among the routes without header or query conditions. It may
 // return nil.
-func outerRoute(routes []*route, path string) (found *route) {
+func routeForPath(routes []*route, path string) (found *route) {
 	for _, r := range routes {
 		switch {
 		case r.valueConditions != nil: // skip routes with header or query conditions
@@ -245,7 +245,7 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 	case byPrefix: // already set above
 	}
 	// Conditions that match a missing header are left out; see resolveRouteOverlaps.
-	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v valueCondition) bool { return v.orMissing })
+	values := slices.DeleteFunc(slices.Clone(c.valueConditions), func(v valueCondition) bool { return v.matchesIfMissing })
 	// Gateway API uses only the first match for each name, so all conditions on one name are merged into one regular expression.
 	for len(values) > 0 {
 		first := values[0]
@@ -261,15 +261,15 @@ func (c conditions) match() gatewayv1.HTTPRouteMatch {
 				others = append(others, v)
 			}
 		}
-		addValue(&m, same)
+		addValueMatch(&m, same)
 		values = others
 	}
 	return m
 }
 
-// addValue adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads. For
+// addValueMatch adds the conditions on one header or query parameter to a match. Several or negated conditions become lookaheads. For
 // example, `notexact: a` becomes `(?!(?:a)$).*`.
-func addValue(m *gatewayv1.HTTPRouteMatch, same []valueCondition) {
+func addValueMatch(m *gatewayv1.HTTPRouteMatch, same []valueCondition) {
 	first := same[0]
 	name := first.name
 	value := cmp.Or(first.exact, first.pattern)

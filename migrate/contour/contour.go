@@ -13,12 +13,12 @@ const (
 
 	defaultClass = "contour"
 
-	kindProxy         = "HTTPProxy"
-	kindDelegation    = "TLSCertificateDelegation"
-	kindExtension     = "ExtensionService"
-	kindConfiguration = "ContourConfiguration"
-	// kindDeployment has the configuration for the Gateway provisioner.
-	kindDeployment = "ContourDeployment"
+	kindProxy                = "HTTPProxy"
+	kindDelegation           = "TLSCertificateDelegation"
+	kindExtension            = "ExtensionService"
+	kindContourConfiguration = "ContourConfiguration"
+	// kindContourDeployment has the configuration for the Gateway provisioner.
+	kindContourDeployment = "ContourDeployment"
 
 	// httpsRedirectStatus is the status with which Envoy redirects to HTTPS.
 	httpsRedirectStatus = 301
@@ -35,16 +35,16 @@ func Product() framework.Product {
 			{Group: group, Kind: kindExtension, Resource: "extensionservices", Harmless: []string{
 				"spec.loadBalancerPolicy", "spec.timeoutPolicy", "spec.circuitBreakerPolicy",
 			}},
-			{Group: group, Kind: kindConfiguration, Resource: "contourconfigurations", Harmless: []string{"spec"}},
-			{Group: group, Kind: kindDeployment, Resource: "contourdeployments", Harmless: []string{"spec"}},
+			{Group: group, Kind: kindContourConfiguration, Resource: "contourconfigurations", Harmless: []string{"spec"}},
+			{Group: group, Kind: kindContourDeployment, Resource: "contourdeployments", Harmless: []string{"spec"}},
 		},
 		// An installation is recognized by its controller name (which has the same prefix as its annotations), class, image or chart.
-		Controllers: []string{annotationPrefix}, Classes: []string{defaultClass},
+		Controllers: []string{annotationPrefix}, ClassNameHints: []string{defaultClass},
 		Images: []string{"/contour:", "/contour@"}, Charts: []string{"contour"},
-		GuardingValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
-		Annotations:    []string{annotationPrefix},
-		Harmless:       []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
-		Convert:        convert, Table: conversionTable(),
+		AccessControlValues: []string{"configInline", "existingConfigMap"}, // the Helm values that can restrict access
+		Annotations:         []string{annotationPrefix},
+		Harmless:            []string{annotationPrefix + "max-*", annotationPrefix + "num-retries", annotationPrefix + "per-try-timeout"},
+		Convert:             convert, FeatureTable: conversionTable(),
 	}
 }
 
@@ -91,14 +91,14 @@ func convert(conversion *framework.Conversion) {
 	for _, ingress := range c.Ingresses() {
 		c.convertIngress(ingress)
 	}
-	c.readServices()       // converts the annotations of the backends
-	c.delegatePaths(hosts) // confines each namespace to the prefixes at which a root HTTPProxy includes it
+	c.convertServiceAnnotations() // converts the annotations of the backends
+	c.delegatePaths(hosts)        // confines each namespace to the prefixes at which a root HTTPProxy includes it
 	// Link each route to the Contour installation that serves its class.
 	c.Assign(func(r *framework.Route) string { return classOf(r.Source) })
 	if c.hasGlobalAuth() {
-		for _, in := range c.OwnInstallations() {
+		for _, installation := range c.OwnInstallations() {
 			// Record that all routes need this check, because ExternalAuth cannot be set on a whole Gateway.
-			in.AddCheck(&framework.Check{From: c.globalAuth})
+			installation.AddCheck(&framework.Check{From: c.globalAuth})
 		}
 	}
 }

@@ -59,7 +59,7 @@ func (c *converter) delegatePaths(hosts []*host) {
 		// Only a Gateway in headgate's own namespace can enforce the delegation on a shared address. For any other Gateway, add a manual
 		// step to the migration plan.
 		if g.Namespace != c.OwnNamespace() {
-			c.Step("Give Gateway " + g.Namespace + "/" + g.Name +
+			c.AddPlanStep("Give Gateway " + g.Namespace + "/" + g.Name +
 				" an address of its own: add a pool to headgate.yaml that assigns addresses to its namespace. " +
 				"On a shared address, an older Ingress of a team takes a whole host from a Gateway outside of " + c.OwnNamespace() + ".")
 		}

@@ -26,7 +26,7 @@ func variablesOf(namespace string, backends []gatewayv1.HTTPBackendRef) *strings
 // editHeaders converts Contour's request and response header policies into filters of a Gateway API rule. They override the rule's
 // earlier changes to the same headers.
 func editHeaders(rule *framework.Rule, request, response framework.Field, variables *strings.Replacer) {
-	eachEdit(request, variables, func(name, value string) {
+	forEachHeaderEdit(request, variables, func(name, value string) {
 		switch {
 		case !strings.EqualFold(name, "Host"):
 			framework.SetHeader(rule.RequestHeaders(), name, value)
@@ -34,14 +34,14 @@ func editHeaders(rule *framework.Rule, request, response framework.Field, variab
 			rule.Rewrite().Hostname = new(gatewayv1.PreciseHostname(value))
 		}
 	})
-	eachEdit(response, variables, func(name, value string) { framework.SetHeader(rule.ResponseHeaders(), name, value) })
+	forEachHeaderEdit(response, variables, func(name, value string) { framework.SetHeader(rule.ResponseHeaders(), name, value) })
 }
 
-// eachEdit calls edit for each header of a policy, with the value "" for a removal. The field `set` is a list in an HTTPProxy, but a
+// forEachHeaderEdit calls edit for each header of a policy, with the value "" for a removal. The field `set` is a list in an HTTPProxy, but a
 // map in Contour's configuration: [{name: X-Env, value: prod}] or {X-Env: prod}.
 //
 // A framework.Field is a position in the input YAML. Reading a field marks it as converted. Peek returns its value without doing so.
-func eachEdit(policy framework.Field, variables *strings.Replacer, edit func(name, value string)) {
+func forEachHeaderEdit(policy framework.Field, variables *strings.Replacer, edit func(name, value string)) {
 	set := func(name string, field framework.Field) {
 		value := variables.Replace(field.Text())
 		if envoyVariable.MatchString(value) {

@@ -144,7 +144,7 @@ func (h *host) convert() {
 	for _, m := range h.members {
 		h.addRoutes(m, tlsListener)
 	}
-	h.noteOverridden() // a root's access check that no route uses must not be reported as unconverted
+	h.noteOverriddenChecks() // a root's access check that no route uses must not be reported as unconverted
 }
 
 // include adds an HTTPProxy and its includes to h.members, children first. In this order, a later route replaces an equal earlier one,
@@ -198,13 +198,13 @@ func (h *host) routes() (all []*route) {
 
 // addRoutes writes up to two routes for a member: one for the rules that redirect HTTP to HTTPS, and one for the other rules.
 func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
-	plain := framework.HTTP()
-	plain.Gateway = h.gateway
-	listeners := []framework.Listener{plain}
+	httpListener := framework.HTTP()
+	httpListener.Gateway = h.gateway
+	listeners := []framework.Listener{httpListener}
 	if tlsListener != nil && !h.root.Get("spec.tcpproxy").Exists() {
 		listeners = append(listeners, *tlsListener)
 	}
-	var redirected, direct []*framework.Rule
+	var httpsOnlyRules, httpRules []*framework.Rule
 	for _, r := range m.routes {
 		if r.replaced {
 			continue
@@ -212,9 +212,9 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 		// A host with TLS redirects HTTP, unless the route permits insecure requests and Contour's configuration allows that.
 		permitsInsecure := r.field.Get("permitInsecure").Bool() && !h.disablePermitInsecure
 		if tlsListener != nil && !permitsInsecure {
-			redirected = append(redirected, h.convertRoute(m, r))
+			httpsOnlyRules = append(httpsOnlyRules, h.convertRoute(m, r))
 		} else {
-			direct = append(direct, h.convertRoute(m, r))
+			httpRules = append(httpRules, h.convertRoute(m, r))
 		}
 	}
 	name := "" // the empty name stands for the name of the HTTPProxy
@@ -226,20 +226,20 @@ func (h *host) addRoutes(m *member, tlsListener *framework.Listener) {
 		})
 	}
 	switch {
-	case redirected == nil: // there is nothing to redirect
+	case httpsOnlyRules == nil: // there is nothing to redirect
 	case len(listeners) == 1: // the tcpproxy takes all TLS traffic, so these rules only redirect
-		for _, rule := range redirected {
+		for _, rule := range httpsOnlyRules {
 			rule.Filters = append(rule.Filters[:0], framework.ToHTTPS(httpsRedirectStatus)) // replaces all other filters
 			rule.BackendRefs = nil
 			rule.Policies = nil
 		}
-		direct = append(direct, redirected...)
+		httpRules = append(httpRules, httpsOnlyRules...)
 	default:
-		secureRoute := add(redirected)
+		secureRoute := add(httpsOnlyRules)
 		h.RedirectToHTTPS(secureRoute, httpsRedirectStatus)
 		name = m.proxy.Name + "-insecure" // for the second route, which is added below
 	}
-	if direct != nil {
-		add(direct)
+	if httpRules != nil {
+		add(httpRules)
 	}
 }

@@ -207,9 +207,9 @@ func setRetries(rule *framework.Rule, count, perTry framework.Field, codes []int
 	attempts := cmp.Or(count.Int(), 1)
 	if d, set := parseTimeout(perTry); set && d > 0 {
 		rule.Timeouts = cmp.Or(rule.Timeouts, &gatewayv1.HTTPRouteTimeouts{})
-		if whole := rule.Timeouts.Request; whole != nil {
-			limit, _ := time.ParseDuration(string(*whole)) // cannot fail, because setRequestTimeout has written the value
-			if limit != 0 {                                // 0 means no timeout
+		if requestTimeout := rule.Timeouts.Request; requestTimeout != nil {
+			limit, _ := time.ParseDuration(string(*requestTimeout)) // cannot fail, because setRequestTimeout has written the value
+			if limit != 0 {                                         // 0 means no timeout
 				d = min(d, limit)
 			}
 		}

@@ -94,7 +94,7 @@ func (c *converter) convertBackendProtocol(section framework.Field, backend gate
 			protocol = ""
 		}
 	}
-	c.portsWithProtocol[portKey(namespace, backend)] = true // keeps readServices from applying the Service's annotation as well
+	c.portsWithProtocol[portKey(namespace, backend)] = true // keeps convertServiceAnnotations from applying the Service's annotation as well
 	c.setProtocol(section.Get("protocol"), namespace, name, port, protocol)
 }
 
@@ -103,9 +103,9 @@ func (c *converter) setProtocol(field framework.Field, namespace, name string, p
 	switch protocol {
 	case "": // plain HTTP needs no appProtocol
 	case "h2c":
-		c.AppProtocol(field, namespace, name, port, "kubernetes.io/h2c")
+		c.RequestAppProtocol(field, namespace, name, port, "kubernetes.io/h2c")
 	case "h2", "tls":
-		c.AppProtocol(field, namespace, name, port, "https")
+		c.RequestAppProtocol(field, namespace, name, port, "https")
 		if protocol == "h2" {
 			field.Differs("the backend gets HTTP/1.1 over TLS; for HTTP/2, give it a BackendTLSPolicy and the appProtocol kubernetes.io/h2c")
 		}
@@ -137,8 +137,8 @@ func (c *converter) annotatedProtocol(namespace, name string, port int) (protoco
 	return protocol, annotation
 }
 
-// readServices converts the annotations of the backends of all routes.
-func (c *converter) readServices() {
+// convertServiceAnnotations converts the annotations of the backends of all routes.
+func (c *converter) convertServiceAnnotations() {
 	for _, r := range c.Routes() {
 		for _, rule := range r.Rules {
 			for _, backend := range rule.BackendRefs {

@@ -61,10 +61,10 @@ func (c *converter) readSettings() {
 	}
 	// Read the configuration in custom resources.
 	var specs []framework.Field
-	for _, resource := range c.Objects(kindConfiguration) {
+	for _, resource := range c.Objects(kindContourConfiguration) {
 		specs = append(specs, resource.Get("spec"))
 	}
-	for _, resource := range c.Objects(kindDeployment) {
+	for _, resource := range c.Objects(kindContourDeployment) {
 		specs = append(specs, resource.Get("spec.runtimeSettings"))
 		if f := resource.Get("spec.envoy.networkPublishing.type"); f.Peek() == "ClusterIPService" {
 			c.CloseAll(f,
@@ -174,10 +174,10 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	}
 	// c.Set writes a key of headgate.yaml.
 	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {
-		c.Set(version, "tls.protocols", "TLSv1.3")
+		c.RequestSetting(version, "tls.protocols", "TLSv1.3")
 	}
 	if secret := get("tls.fallback-certificate", "httpproxy.fallbackCertificate"); secret.Get("name").Text() != "" {
-		c.Set(secret, "defaultCertificate", secret.Get("namespace").Text()+"/"+secret.Get("name").Text())
+		c.RequestSetting(secret, "defaultCertificate", secret.Get("namespace").Text()+"/"+secret.Get("name").Text())
 	}
 	if hops := get("network.num-trusted-hops", "envoy.network.numTrustedHops"); hops.Int() > 0 {
 		c.warnBehindLoadBalancer(hops, "useForwardedHeaders")
@@ -190,7 +190,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 	} {
 		field := get("timeouts."+keys.inFile, "envoy.timeouts."+keys.inResource)
 		if d, set := parseTimeout(field); set {
-			c.Set(field, keys.inHeadgate, finiteTimeout(d)) // "infinity" becomes 24 hours
+			c.RequestSetting(field, keys.inHeadgate, finiteTimeout(d)) // "infinity" becomes 24 hours
 		}
 	}
 	// These keys, and those for the access log, affect no response. They only get a note in the report.

@@ -34,21 +34,21 @@ func (c *converter) secret(field framework.Field) snapshot.Key {
 // requireDelegation returns the Secret's key if it is in the same namespace or a TLSCertificateDelegation allows its use. Otherwise it
 // returns the zero key, so that no ReferenceGrant is generated for it.
 func (c *converter) requireDelegation(field framework.Field, secret snapshot.Key) snapshot.Key {
-	userNamespace := field.Object().Namespace
-	if secret.Namespace == userNamespace {
+	referringNamespace := field.Object().Namespace
+	if secret.Namespace == referringNamespace {
 		return secret
 	}
 	for _, delegation := range c.Objects(kindDelegation) {
 		for _, item := range delegation.Get("spec.delegations").Items() {
 			targets := item.Get("targetNamespaces").Texts()
 			isForSecret := delegation.Namespace == secret.Namespace && item.Get("secretName").Text() == secret.Name
-			isForUser := slices.Contains(targets, "*") || slices.Contains(targets, userNamespace)
-			if isForSecret && isForUser {
+			isForNamespace := slices.Contains(targets, "*") || slices.Contains(targets, referringNamespace)
+			if isForSecret && isForNamespace {
 				return secret
 			}
 		}
 	}
-	field.Close("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, userNamespace)
+	field.Close("no TLSCertificateDelegation in the input gives Secret %s to namespace %s; add it", secret, referringNamespace)
 	return snapshot.Key{}
 }
 
@@ -95,21 +95,21 @@ func warnAboutTLSVersions(lowest, highest framework.Field) {
 
 // verifyClients moves the host to a Gateway that requests client certificates. crlSecret is not supported and stays unread, so a host
 // that has it fails closed.
-func (h *host) verifyClients(field framework.Field) {
-	field.Get("crlOnlyVerifyLeafCert").AcceptBool() // marks it as converted; it has no effect without crlSecret
-	if field.Get("skipClientCertValidation").Bool() || field.Get("caSecret").Text() == "" {
-		field.Close(
+func (h *host) verifyClients(validation framework.Field) {
+	validation.Get("crlOnlyVerifyLeafCert").AcceptBool() // marks it as converted; it has no effect without crlSecret
+	if validation.Get("skipClientCertValidation").Bool() || validation.Get("caSecret").Text() == "" {
+		validation.Close(
 			"headgate verifies client certificates itself, and passes none on; name their authority in caSecret, without skipClientCertValidation")
 		return
 	}
-	if forward := field.Get("forwardClientCertificate"); forward.Exists() {
+	if forward := validation.Get("forwardClientCertificate"); forward.Exists() {
 		forward.Differs("backends do not get the certificate, and X-Forwarded-Client-Cert is removed from requests")
 	}
 	mode := gatewayv1.AllowValidOnly
-	if field.Get("optionalClientCertificate").Bool() {
+	if validation.Get("optionalClientCertificate").Bool() {
 		mode = gatewayv1.AllowInsecureFallback
 	}
-	if ca := h.secret(field.Get("caSecret")); ca.Name != "" {
+	if ca := h.secret(validation.Get("caSecret")); ca.Name != "" {
 		h.gateway = h.VerifyingGateway(h.gateway, ca, mode)
 	}
 }
@@ -127,27 +127,27 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 	}
 	rule := &framework.Rule{}
 	visited := []*framework.Object{}
-	field := h.root.Get("spec.tcpproxy")
-	for field.Get("services").Items() == nil {
+	tcpProxy := h.root.Get("spec.tcpproxy")
+	for tcpProxy.Get("services").Items() == nil {
 		visited = append(visited, tlsRoute.Source)
-		tlsRoute.From = append(tlsRoute.From, field)
-		include := field.Get("include")
+		tlsRoute.From = append(tlsRoute.From, tcpProxy)
+		include := tcpProxy.Get("include")
 		if !include.Exists() {
-			include = field.Get("includes") // Contour's deprecated spelling
+			include = tcpProxy.Get("includes") // Contour's deprecated spelling
 		}
 		namespace := cmp.Or(include.Get("namespace").Text(), tlsRoute.Source.Namespace)
 		child := h.Find(kindProxy, namespace, include.Get("name").Text())
 		if child == nil || slices.Contains(visited, child) || child.Get("spec.virtualhost").Exists() {
-			field.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
+			tcpProxy.Close("it has no services, and its include is missing from the input, a root, or part of a cycle")
 			break
 		}
 		classOf(child)           // Read the child's ingress class, only so that the report does not list it as unconverted.
 		h.included[child] = true // so that it is not reported as an orphan
 		// The route moves to the child, whose namespace has the Services.
 		tlsRoute.Source = child
-		field = child.Get("spec.tcpproxy")
+		tcpProxy = child.Get("spec.tcpproxy")
 	}
-	services := field.Get("services").Items()
+	services := tcpProxy.Get("services").Items()
 	for _, service := range services {
 		backend := h.backend(service)
 		if protocol := service.Get("protocol"); protocol.Text() == "tls" {
@@ -160,8 +160,8 @@ func (h *host) convertTCP(tlsListener *framework.Listener) {
 		backend.Weight = weightOf(service, services)
 		rule.BackendRefs = append(rule.BackendRefs, backend)
 	}
-	h.convertLoadBalancing(rule, field, "tcp") // "tcp" is the type of the health check.
-	rule.From = []framework.Field{field}
+	h.convertLoadBalancing(rule, tcpProxy, "tcp") // "tcp" is the type of the health check.
+	rule.From = []framework.Field{tcpProxy}
 	tlsRoute.Rules = []*framework.Rule{rule}
 	h.AddRoute(tlsRoute)
 }

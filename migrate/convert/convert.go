@@ -86,7 +86,7 @@ func (r *Report) Page() *report.Page {
 	share := fmt.Sprintf("%d of %d %s served whole (%d%%)", s.Alike, s.Total(), noun, r.ServedWhole)
 	return &report.Page{
 		From: strings.Join(r.Products, ", "), Installation: share, Title: share, Noun: "Routes", Counts: counts,
-		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, WayBack: r.WayBack,
+		Summary: s, Findings: r.Findings, Routes: r.Routes, Settings: r.Settings, Plan: r.Plan, Rollback: r.WayBack,
 	}
 }
 
@@ -106,12 +106,12 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
 	m := &migration{Options: o, in: in, configFile: settings.New()}
 	// Begin headgate.yaml. The arguments of Derive are a key, the reason for setting it, and the value.
-	m.configFile.Derive("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
+	m.configFile.SetIfValid("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
 	if o.InPlace != nil {
 		whyStatus = "headgate writes no status for a class or a Gateway as long as it has shadow: true"
 	}
-	m.configFile.Derive("status.enabled", whyStatus, "true")
+	m.configFile.SetIfValid("status.enabled", whyStatus, "true")
 	if err := m.configFile.Override(o.Set); err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 			if setByUser {
 				return true
 			}
-			return m.configFile.Derive(key, origin, values...)
+			return m.configFile.SetIfValid(key, origin, values...)
 		},
 	})
 	m.reviewInput()
@@ -190,8 +190,8 @@ func (m *migration) reviewInput() {
 // findSharedHosts reports the Ingresses that headgate may already serve, and that would conflict with a converted route on the same
 // address.
 func (m *migration) findSharedHosts() {
-	// WhyPool is the reason why each Gateway needs its own address from a pool. With separate addresses, there is no conflict.
-	if m.WhyPool != "" {
+	// PoolReason is the reason why each Gateway needs its own address from a pool. With separate addresses, there is no conflict.
+	if m.PoolReason != "" {
 		return
 	}
 	convertedHosts := map[string]bool{}
@@ -264,10 +264,10 @@ func (m *migration) renderOutput() (*Report, error) {
 	// Convert the report to generic JSON and back, in order to sanitize every string in it.
 	var generic any
 	out := &Report{Services: m.Services}
-	if err := json.Unmarshal([]byte(report.Compact(m.report)), &generic); err != nil {
+	if err := json.Unmarshal([]byte(report.CompactJSON(m.report)), &generic); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
-	sanitizedJSON := report.Compact(mapStrings(generic, sanitize))
+	sanitizedJSON := report.CompactJSON(mapStrings(generic, sanitize))
 	if err := json.Unmarshal([]byte(sanitizedJSON), out); err != nil {
 		return nil, fmt.Errorf("write the report: %w", err)
 	}
@@ -277,7 +277,7 @@ func (m *migration) renderOutput() (*Report, error) {
 	}
 	out.Config = []byte(sanitize(string(config)))
 	out.Roles = m.rbacManifest()
-	if m.WhyPool != "" { // the Gateways need an address pool, which only the user can fill in
+	if m.PoolReason != "" { // the Gateways need an address pool, which only the user can fill in
 		out.Config = append(out.Config, "\n# Each Gateway needs an address of its own, and is not served without one:\n"+
 			"# loadBalancer: {pools: [{name: "+framework.Pool+", addresses: [192.0.2.20-192.0.2.29]}]}\n"...)
 	}

@@ -34,7 +34,7 @@ func (m *migration) writeAdoption() error {
 	}
 	m.reportUnusedAddresses()
 	// The calls on m.configFile each set a key of headgate.yaml. Their second argument becomes a comment above the key.
-	m.configFile.Derive("followOldGateway",
+	m.configFile.SetIfValid("followOldGateway",
 		"fail closed after later edits of access rules; remove this before you uninstall the old gateway", "true")
 	m.sharePublishedAddresses()
 	m.configFile.IngressClasses = m.Adoption.Classes
@@ -93,18 +93,18 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	adoptedByFile := map[string]*framework.Object{}
 	add := func(manifest framework.Map) string {
 		name := fmt.Sprint("in-place-", len(files))
-		files = append(files, lint.File{Name: name, Content: []byte(report.Compact(manifest))})
+		files = append(files, lint.File{Name: name, Content: []byte(report.CompactJSON(manifest))})
 		return name
 	}
 	for _, o := range m.Adoption.Objects {
 		fileName := add(o.Copy())
 		adoptedByFile[fileName] = o
 	}
-	policies := map[string]*framework.Manifest{}
+	policiesByFile := map[string]*framework.Manifest{}
 	for _, o := range m.Manifests {
 		if o.Kind == "EdgePolicy" {
 			fileName := add(o.Map())
-			policies[fileName] = o
+			policiesByFile[fileName] = o
 		}
 	}
 	lintConfig := m.configFile.Config
@@ -121,7 +121,7 @@ func (m *migration) validateAdopted(ctx context.Context, dependencies []lint.Fil
 	for _, f := range result.Findings {
 		if o := adoptedByFile[f.File]; o != nil {
 			m.addAdoptedFinding(o, f)
-		} else if policy := policies[f.File]; policy != nil {
+		} else if policy := policiesByFile[f.File]; policy != nil {
 			m.addFinding(policy, f)
 		}
 	}

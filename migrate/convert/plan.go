@@ -21,9 +21,9 @@ func (m *migration) addStep(text string, commands ...string) {
 
 // writePlan adds the instructions to the report: the steps that the user follows to move traffic to headgate, and the steps to roll back.
 func (m *migration) writePlan() {
-	// WhyPool is the reason why the Gateways need an address pool, or "". The level Alike makes the finding a mere note.
-	if m.WhyPool != "" {
-		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.WhyPool)
+	// PoolReason is the reason why the Gateways need an address pool, or "". The level Alike makes the finding a mere note.
+	if m.PoolReason != "" {
+		m.addGeneralFinding(report.Alike, "headgate.yaml", "add the pool %s, as its last comment shows: %s", framework.Pool, m.PoolReason)
 	}
 	crds := "Install the CRDs of Gateway API, if the cluster lacks them"
 	if fields := m.experimentalFields(); fields != nil {
@@ -82,7 +82,7 @@ func (m *migration) experimentalFields() (used []string) {
 	for _, field := range []string{"externalAuth", "retry", "sessionPersistence"} {
 		if slices.ContainsFunc(m.Manifests, func(o *framework.Manifest) bool {
 			// Search the route's JSON for the key, such as "retry":, to find the field at any depth.
-			return slices.Contains(framework.RouteKinds(), o.Kind) && strings.Contains(report.Compact(o.Body), `"`+field+`":`)
+			return slices.Contains(framework.RouteKinds(), o.Kind) && strings.Contains(report.CompactJSON(o.Body), `"`+field+`":`)
 		}) {
 			used = append(used, field)
 		}

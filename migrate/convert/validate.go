@@ -42,7 +42,7 @@ func (m *migration) validateOutput(ctx context.Context) {
 			}
 			name := fmt.Sprint("output-", i)
 			byFile[name] = o
-			content := report.Compact(withoutAddress(o))
+			content := report.CompactJSON(withoutAddress(o))
 			files = append(files, lint.File{Name: name, Content: []byte(content)})
 		}
 		lintConfig := m.configFile.Config
@@ -103,7 +103,7 @@ func (m *migration) dependencyFiles() (files []lint.File) {
 		collectSecretRefs(o.Copy(), "", o.Namespace, secrets)
 	}
 	add := func(manifest framework.Map) {
-		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.Compact(manifest))})
+		files = append(files, lint.File{Name: fmt.Sprint("input-", len(files)), Content: []byte(report.CompactJSON(manifest))})
 	}
 	for _, service := range m.patchedServices { // Add these first, because lint uses the first of two objects with the same name.
 		add(service)

@@ -73,7 +73,7 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 		}
 		return n
 	default: // a number, a boolean or null, written as in JSON
-		n.Value = sanitize(report.Compact(value))
+		n.Value = sanitize(report.CompactJSON(value))
 		return n
 	}
 	const maxFlowLength = 80
@@ -81,7 +81,7 @@ func toYAMLNode(value any, sanitize func(string) string) *yaml.Node {
 	needsOwnLine := func(inner *yaml.Node) bool {
 		return inner.Kind != yaml.ScalarNode || strings.ContainsAny(inner.Value, "{\n")
 	}
-	if len(report.Compact(value)) <= maxFlowLength && !slices.ContainsFunc(n.Content, needsOwnLine) {
+	if len(report.CompactJSON(value)) <= maxFlowLength && !slices.ContainsFunc(n.Content, needsOwnLine) {
 		n.Style = yaml.FlowStyle
 	}
 	return n

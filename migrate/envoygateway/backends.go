@@ -41,9 +41,9 @@ func (c conversion) convertRouteFilters(r *framework.Route, rule *framework.Rule
 // envoyVariable matches the variables that Envoy expands in header values, such as %REQ(Host)%.
 var envoyVariable = regexp.MustCompile(`%[A-Z][A-Z_]+(\([^)]*\))?(:\d+)?%`)
 
-// reportHeaderVariables warns if a rule's filters use such a variable. It searches their JSON, which report.Compact returns.
+// reportHeaderVariables warns if a rule's filters use such a variable. It searches their JSON, which report.CompactJSON returns.
 func reportHeaderVariables(r *framework.Route, rule *framework.Rule) {
-	if found := envoyVariable.FindString(report.Compact(rule.Filters)); found != "" {
+	if found := envoyVariable.FindString(report.CompactJSON(rule.Filters)); found != "" {
 		r.Source.Get("metadata.name").Differs("headgate sends %s as it is written; remove that header, or write a fixed value", found)
 	}
 }
@@ -196,10 +196,10 @@ func (c conversion) mayUseBackendTLS(rule *framework.Rule) bool {
 		return true
 	}
 	// Search the rule's JSON for the targets' names, which also finds the backends of filters.
-	ruleJSON := report.Compact(rule.HTTPRouteRule)
+	ruleJSON := report.CompactJSON(rule.HTTPRouteRule)
 	for _, policy := range c.Objects("BackendTLSPolicy") {
 		for _, target := range policy.Get("spec.targetRefs").Items() {
-			quotedName := report.Compact(target.Key("name").Peek())
+			quotedName := report.CompactJSON(target.Key("name").Peek())
 			if strings.Contains(ruleJSON, quotedName) {
 				return true
 			}

@@ -17,7 +17,7 @@ import (
 func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framework.Map {
 	var methods []framework.Map
 	login := spec.Key("oidc")
-	forward := framework.Map{} // the claim that each request header receives
+	claimByHeader := framework.Map{} // the claim that each request header receives
 	if login.Exists() {
 		methods = append(methods, c.oidcMethod(login))
 	}
@@ -38,32 +38,32 @@ func (c conversion) tokenPolicy(spec framework.Field, r *framework.Route) framew
 		for _, pair := range provider.Key("claimToHeaders").Items() {
 			claimHeaders[pair.Key("header").Text()] = pair.Key("claim").Text()
 		}
-		if i > 0 && !maps.Equal(claimHeaders, forward) {
+		if i > 0 && !maps.Equal(claimHeaders, claimByHeader) {
 			provider.Close("the claims of all providers go into the same headers; give them the same claimToHeaders")
 		}
-		forward = claimHeaders
+		claimByHeader = claimHeaders
 		// Envoy can route a request again by these headers, and headgate cannot. Fail closed if a route relies on that.
 		c.checkRecomputeRoute(provider, r, slices.Collect(maps.Keys(claimHeaders)))
 	}
 	if len(methods) == 0 {
 		return nil
 	}
-	if len(forward) == 0 {
+	if len(claimByHeader) == 0 {
 		return framework.Map{"authenticate": methods}
 	}
-	return framework.Map{"authenticate": methods, "forward": forward}
+	return framework.Map{"authenticate": methods, "forward": claimByHeader}
 }
 
 // oidcMethod converts the oidc section into an authentication method of an EdgePolicy.
 func (c conversion) oidcMethod(section framework.Field) framework.Map {
 	// headgate reads the client ID and the client secret from one Secret, so generate it. It is named after the policy, plus "-oidc".
 	// Each entry is either a literal text, or a reference to a key of an existing Secret (secretKey).
-	id := []framework.Value{{Text: section.Key("clientID").Text()}}
+	clientID := []framework.Value{{Text: section.Key("clientID").Text()}}
 	if ref := section.Key("clientIDRef"); ref.Exists() {
-		id = c.secretKey(ref, "client-id")
+		clientID = c.secretKey(ref, "client-id")
 	}
 	secret := c.generateSecret(section, "-oidc", map[string][]framework.Value{
-		"clientID": id, "clientSecret": c.secretKey(section.Key("clientSecret"), "client-secret"),
+		"clientID": clientID, "clientSecret": c.secretKey(section.Key("clientSecret"), "client-secret"),
 	})
 	section.Key("redirectURL").
 		Note("register https://HOST/.headgate/callback at the provider; browsers are sent there with 303, and the logout is at /.headgate/logout")
@@ -125,11 +125,11 @@ func keySetValue(text string) framework.Value {
 	if err := json.Unmarshal([]byte(text), &set); err != nil {
 		return framework.Value{Hidden: text}
 	}
-	public := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
+	publicMembers := strings.Fields("kty kid use key_ops alg n e crv x y x5c x5t x5t#S256 x5u")
 	keyLists := slices.Collect(maps.Values(set)) // usually only the list "keys"
 	for _, key := range slices.Concat(keyLists...) {
 		for member := range key {
-			if !slices.Contains(public, member) {
+			if !slices.Contains(publicMembers, member) {
 				return framework.Value{Hidden: text}
 			}
 		}
@@ -198,12 +198,12 @@ func (c conversion) jwtMethods(provider framework.Field) (methods []framework.Ma
 // convertAuthorization converts authorization rules into the blocks `clients` and `allow` of the policy `out`. `clients` allows or
 // denies networks, while an entry of `allow` can also require methods and claims. Envoy applies the first
 // matching rule, but headgate applies all deny rules first. That can only be stricter.
-func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, out framework.Map) {
+func (c conversion) convertAuthorization(authorization framework.Field, r *framework.Route, out framework.Map) {
 	var deniedNetworks, allowedNetworks []string
 	var allow []framework.Map
 	// If all Allow rules consist only of networks, the simpler `clients` block can express them.
 	onlyNetworks := true
-	for _, rule := range f.Key("rules").Items() {
+	for _, rule := range authorization.Key("rules").Items() {
 		rule.Key("name").Use()
 		cidrs := rule.Get("principal.clientCIDRs").Texts()
 		if len(cidrs) > 0 && slices.ContainsFunc(r.Gateways, c.clientIPMayDiffer) {
@@ -227,7 +227,7 @@ func (c conversion) convertAuthorization(f framework.Field, r *framework.Route, 
 		}
 	}
 	switch {
-	case f.Key("defaultAction").Text() == "Allow":
+	case authorization.Key("defaultAction").Text() == "Allow":
 		allowedNetworks = nil // everybody who is not denied is allowed, so the Allow rules are unnecessary
 	case len(allow) == 0:
 		deniedNetworks = []string{"0.0.0.0/0", "::/0"} // the default is Deny, and no rule allows anybody

@@ -15,8 +15,8 @@ import (
 // calling Use, marks it as converted; Peek does not. Note and Differs add a line to the migration report.
 const (
 	// The paths of two fields in the policy's spec.
-	trustedCIDRs = "clientIPDetection.xForwardedFor.trustedCIDRs"
-	trustedHops  = "clientIPDetection.xForwardedFor.numTrustedHops"
+	trustedCIDRsPath = "clientIPDetection.xForwardedFor.trustedCIDRs"
+	trustedHopsPath  = "clientIPDetection.xForwardedFor.numTrustedHops"
 
 	privateNetworks = "10.0.0.0/8 172.16.0.0/12 192.168.0.0/16 fc00::/7"
 )
@@ -29,7 +29,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 		f.Note("clients use HTTP/2; with OpenResty, listeners.http3 offers HTTP/3")
 	}
 	if f := spec.Get("tls.minVersion"); f.Text() == "1.3" {
-		c.Set(f, "tls.protocols", "TLSv1.3")
+		c.RequestSetting(f, "tls.protocols", "TLSv1.3")
 	} else if f.Text() == "1.0" || f.Text() == "1.1" {
 		f.Differs("headgate wants TLS 1.2 unless tls.protocols says otherwise")
 	}
@@ -37,7 +37,7 @@ func (c conversion) convertClientTraffic(spec framework.Field, t framework.Targe
 	acceptIfValue(spec.Get("tls.maxVersion"), "1.3", "Auto")
 	acceptIfValue(spec.Get("path.escapedSlashesAction"), "KeepUnchanged")
 	if f := spec.Get("headers.withUnderscoresAction"); f.Peek() == "Allow" {
-		c.Set(f, "headers.underscores", "true")
+		c.RequestSetting(f, "headers.underscores", "true")
 		f.Use()
 	} else {
 		acceptIfValue(f, "DropHeader")
@@ -79,8 +79,8 @@ func isRealIP(name string, value any) bool {
 	return strings.EqualFold(name, "X-Real-IP") && value == "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
 }
 
-// dropRealIP removes that redundant header from a rule's filters, and removes a filter that becomes empty.
-func dropRealIP(rule *framework.Rule) {
+// dropRedundantRealIPHeader removes that redundant header from a rule's filters, and removes a filter that becomes empty.
+func dropRedundantRealIPHeader(rule *framework.Rule) {
 	rule.Filters = slices.DeleteFunc(rule.Filters, func(filter gatewayv1.HTTPRouteFilter) bool {
 		f := filter.RequestHeaderModifier
 		if f == nil {
@@ -117,7 +117,7 @@ func (c conversion) setTimeout(f framework.Field, longest time.Duration, keys ..
 		d = longest
 	}
 	for _, key := range keys {
-		c.Set(f, key, string(*framework.Duration(d)))
+		c.RequestSetting(f, key, string(*framework.Duration(d)))
 	}
 }
 
@@ -128,10 +128,10 @@ func (c conversion) trustedProxies() []string {
 	var withOneHop []*framework.Gateway
 	for _, o := range c.Objects("ClientTrafficPolicy") {
 		for _, t := range c.Targets(o) {
-			if f := o.Key("spec").Get(trustedCIDRs); f.Exists() {
+			if f := o.Key("spec").Get(trustedCIDRsPath); f.Exists() {
 				return f.Texts()
 			}
-			if o.Key("spec").Get(trustedHops).Peek() == 1.0 { // Peek returns JSON numbers as float64
+			if o.Key("spec").Get(trustedHopsPath).Peek() == 1.0 { // Peek returns JSON numbers as float64
 				withOneHop = append(withOneHop, t.Gateway)
 			}
 		}
@@ -139,7 +139,7 @@ func (c conversion) trustedProxies() []string {
 	// uses reports whether any object of a kind has a field of that name, at any depth.
 	uses := func(kind, field string) bool {
 		return slices.ContainsFunc(c.Objects(kind), func(o *framework.Object) bool {
-			objectJSON := report.Compact(o.Peek())
+			objectJSON := report.CompactJSON(o.Peek())
 			return strings.Contains(objectJSON, `"`+field+`"`)
 		})
 	}
@@ -160,16 +160,16 @@ func (c conversion) trustedProxies() []string {
 
 // convertClientIPDetection converts the settings with which Envoy determines the client IP.
 func (c conversion) convertClientIPDetection(spec framework.Field) {
-	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRs)) {
+	for _, f := range append(otherDetections(spec), spec.Get(trustedCIDRsPath)) {
 		networks := c.trustedProxyCIDRs // the result of trustedProxies
 		trustsPrivateNetworks := strings.Join(networks, " ") == privateNetworks
 		switch {
 		case !f.Exists():
 			continue
-		case strings.HasSuffix(f.Path(), trustedCIDRs):
+		case strings.HasSuffix(f.Path(), trustedCIDRsPath):
 			networks = f.Texts()
 			f.Note("a proxy inside the cluster may reach headgate from the address of its node; then add the nodes to trustedProxies")
-		case strings.HasSuffix(f.Path(), trustedHops) && f.Peek() == 1.0 && trustsPrivateNetworks:
+		case strings.HasSuffix(f.Path(), trustedHopsPath) && f.Peek() == 1.0 && trustsPrivateNetworks:
 			// One trusted hop, for which trustedProxies has chosen the private networks.
 			f.Note("Envoy trusts any sender's X-Forwarded-For, and headgate that of private addresses, for all that it serves; " +
 				"write the networks of your proxy into trustedProxies")
@@ -182,14 +182,14 @@ func (c conversion) convertClientIPDetection(spec framework.Field) {
 				"how it tells the client's")
 			continue
 		}
-		c.Set(f, "trustedProxies", networks...)
-		c.Set(f, "useForwardedHeaders", "true")
+		c.RequestSetting(f, "trustedProxies", networks...)
+		c.RequestSetting(f, "useForwardedHeaders", "true")
 	}
 }
 
 // otherDetections returns the enabled settings that determine the client IP without listing trusted networks.
 func otherDetections(spec framework.Field) (all []framework.Field) {
-	for _, path := range []string{trustedHops, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
+	for _, path := range []string{trustedHopsPath, "clientIPDetection.customHeader", "proxyProtocol", "enableProxyProtocol"} {
 		f := spec.Get(path)
 		isDisabled := f.Peek() == false || f.Peek() == 0.0
 		if isDisabled {
@@ -209,7 +209,7 @@ func (c conversion) clientIPMayDiffer(g *framework.Gateway) bool {
 		if f.Object().Kind != "ClientTrafficPolicy" {
 			continue
 		}
-		gatewayCIDRs := f.Key("spec").Get(trustedCIDRs).Texts()
+		gatewayCIDRs := f.Key("spec").Get(trustedCIDRsPath).Texts()
 		trustsOtherNetworks := gatewayCIDRs != nil && !slices.Equal(gatewayCIDRs, c.trustedProxyCIDRs)
 		if len(otherDetections(f.Key("spec"))) > 0 || trustsOtherNetworks {
 			return true

@@ -23,7 +23,7 @@ func Product() framework.Product {
 	}
 	return framework.Product{
 		Name: "Envoy Gateway", Command: "envoy-gateway", Controllers: []string{"gateway.envoyproxy.io/"},
-		Classes: []string{"eg", "envoy"}, Convert: convert,
+		ClassNameHints: []string{"eg", "envoy"}, Convert: convert,
 		Kinds: []framework.Kind{
 			kind("EnvoyProxy", "envoyproxies", "spec.backendTLS spec.ipFamily spec.extraArgs"),
 			kind("BackendTrafficPolicy", "backendtrafficpolicies", "spec"),
@@ -37,7 +37,7 @@ func Product() framework.Product {
 			kind("HTTPRouteFilter", "httproutefilters", ""), kind("Backend", "backends", "spec.appProtocols"),
 			kind("EnvoyExtensionPolicy", "envoyextensionpolicies", ""), kind("EnvoyPatchPolicy", "envoypatchpolicies", ""),
 		},
-		Table: []framework.Row{
+		FeatureTable: []framework.Row{
 			{
 				From: "Gateway, routes", To: "copies of headgate's class",
 				Note: "a policy's reference to another namespace closes unless the input has its ReferenceGrant",
@@ -146,13 +146,13 @@ func convert(base *framework.Conversion) {
 				mostSpecific := clientPolicies[rule][0].spec // only this policy applies
 				convertLateHeaders(mostSpecific.Get("headers.lateResponseHeaders"), rule)
 			}
-			dropRealIP(rule)
+			dropRedundantRealIPHeader(rule)
 			reportHeaderVariables(r, rule) // headgate does not expand Envoy's variables in header values
 			c.reportBackendTLS(r, rule)
 		}
 	}
 	c.addGatewayWideChecks() // a Gateway's SecurityPolicy must also protect the routes that are added later
-	c.preserveOrder()
+	c.convertPreserveRouteOrder()
 	// Finally, explain why overridden policies are missing from the output.
 	for _, kind := range []string{"BackendTrafficPolicy", "SecurityPolicy"} {
 		for _, o := range c.Objects(kind) {
@@ -321,8 +321,8 @@ func withoutEmpty(m framework.Map) framework.Map {
 
 // acceptIfValue marks a field as converted if it has one of the given values, which match headgate's normal behaviour.
 func acceptIfValue(f framework.Field, values ...any) {
-	// Compare as JSON (report.Compact), so that the Go types do not matter. Peek reads a field without marking it as converted.
-	if slices.ContainsFunc(values, func(value any) bool { return report.Compact(value) == report.Compact(f.Peek()) }) {
+	// Compare as JSON (report.CompactJSON), so that the Go types do not matter. Peek reads a field without marking it as converted.
+	if slices.ContainsFunc(values, func(value any) bool { return report.CompactJSON(value) == report.CompactJSON(f.Peek()) }) {
 		f.Use()
 	}
 }

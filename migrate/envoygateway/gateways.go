@@ -38,7 +38,7 @@ func (c conversion) convertClientValidation(clientValidation framework.Field, ta
 			}
 			// Generate a Secret with only ca.crt, because a ReferenceGrant would also expose the private key.
 			keys := map[string][]framework.Value{"ca.crt": c.secretKey(ref, "ca.crt")}
-			name = c.Secret(ref, target.Gateway.Namespace, name, keys)
+			name = c.RequestSecret(ref, target.Gateway.Namespace, name, keys)
 		}
 		validation.CACertificateRefs = append(validation.CACertificateRefs, gatewayv1.ObjectReference{
 			Kind: gatewayv1.Kind(kind), Name: gatewayv1.ObjectName(name),
@@ -81,7 +81,7 @@ func skipDeploymentFields(spec framework.Field) {
 			spec.Object().Get("metadata.name").Note("what configures the pods, logs and telemetry of Envoy is left out")
 		}
 	}
-	spec.Key("preserveRouteOrder").AcceptBool() // marks it as converted; preserveOrder does the work
+	spec.Key("preserveRouteOrder").AcceptBool() // marks it as converted; convertPreserveRouteOrder does the work
 	if f := spec.Key("mergeGateways"); f.Bool() {
 		f.Note("its Gateways share one address in Envoy Gateway, and each copy gets its own")
 	}
@@ -90,9 +90,9 @@ func skipDeploymentFields(spec framework.Field) {
 	}
 }
 
-// proxiesOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced EnvoyProxy is
+// envoyProxySpecsOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced EnvoyProxy is
 // missing from the input, the framework makes the Gateway fail closed.
-func (c conversion) proxiesOf(g *framework.Gateway) (specs policyStack) {
+func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) {
 	add := func(ref framework.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {
 			specs = append(specs, o.Key("spec"))
@@ -108,7 +108,7 @@ func (c conversion) proxiesOf(g *framework.Gateway) (specs policyStack) {
 // convertEnvoyService converts the envoyService settings of a Gateway's EnvoyProxy: its exposure, source ranges, addresses and DNS
 // annotations.
 func (c conversion) convertEnvoyService(g *framework.Gateway) {
-	specs := c.proxiesOf(g)
+	specs := c.envoyProxySpecsOf(g)
 	if len(specs) == 0 {
 		return
 	}

@@ -9,15 +9,15 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// preserveOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In Gateway
+// convertPreserveRouteOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In Gateway
 // API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
 // Field.Close reports that and makes the rule fail closed.
 //
 // For example, a route lists the prefix "/" with a login, and then "/docs" without one. Envoy sends /docs to the first rule, but
 // Gateway API would choose the second. So the conversion drops the second rule, which never got a request.
-func (c conversion) preserveOrder() {
+func (c conversion) convertPreserveRouteOrder() {
 	preservesOrder := func(g *framework.Gateway) bool {
-		specs := c.proxiesOf(g) // the EnvoyProxy of the Gateway, followed by that of its GatewayClass
+		specs := c.envoyProxySpecsOf(g) // the EnvoyProxy of the Gateway, followed by that of its GatewayClass
 		return len(specs) > 0 && specs.get("preserveRouteOrder").Bool()
 	}
 	routes := slices.DeleteFunc(c.Routes(), func(r *framework.Route) bool {
@@ -26,8 +26,8 @@ func (c conversion) preserveOrder() {
 	// The order between different routes cannot be reproduced, so report the routes that overlap.
 	for _, r := range routes {
 		for _, other := range routes {
-			if other != r && competes(r, other) {
-				reportCompetitor(r, other)
+			if other != r && routesOverlap(r, other) {
+				reportOverlap(r, other)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func claimsOf(r *framework.Route) (claims []rule.Claim[*framework.Rule]) {
 
 // orderRules rewrites the matches so that each request goes to the same rule under the precedence of Gateway API.
 func orderRules(r *framework.Route) {
-	matches := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
+	matchesByRule := map[*framework.Rule][]gatewayv1.HTTPRouteMatch{}
 	sameRule := func(first, second *framework.Rule) bool { return first == second }
 	// rule.Order adds more specific matches where an earlier rule must win, and drops the matches that are never reached.
 	for _, claim := range rule.Order(claimsOf(r), sameRule) {
@@ -72,15 +72,15 @@ func orderRules(r *framework.Route) {
 		if claim.StealsFrom != nil {
 			claim.Target.From[0].Close("it would take requests of an earlier rule; make the matches of the two rules disjoint")
 		}
-		matches[claim.Target] = append(matches[claim.Target], claim.ToGatewayAPI())
+		matchesByRule[claim.Target] = append(matchesByRule[claim.Target], claim.ToGatewayAPI())
 	}
 	r.Rules = slices.DeleteFunc(r.Rules, func(routeRule *framework.Rule) bool {
 		// Delete the rule if it has no match left. Otherwise keep it, and give it its new matches.
-		if len(matches[routeRule]) == 0 {
+		if len(matchesByRule[routeRule]) == 0 {
 			routeRule.From[0].Note("it is left out, because earlier rules get all its requests")
 			return true
 		}
-		routeRule.Matches = matches[routeRule]
+		routeRule.Matches = matchesByRule[routeRule]
 		kind, _ := framework.PathOf(routeRule.Matches[0])
 		// Gateway API allows a prefix replacement only in a rule with exactly one match, which must be a prefix.
 		hasSinglePrefixMatch := len(routeRule.Matches) == 1 && kind == gatewayv1.PathMatchPathPrefix
@@ -101,8 +101,8 @@ func replacesPrefix(routeRule *framework.Rule) bool {
 	})
 }
 
-// competes reports whether two routes may match the same request on one listener.
-func competes(a, b *framework.Route) bool {
+// routesOverlap reports whether two routes may match the same request on one listener.
+func routesOverlap(a, b *framework.Route) bool {
 	sameListener := false
 	// Parents[i] is the route's reference to Gateways[i]. A reference without a section covers all listeners.
 	for i, parentA := range a.Parents {
@@ -117,25 +117,25 @@ func competes(a, b *framework.Route) bool {
 	if !sameListener || !framework.ShareHost(a.Hostnames, b.Hostnames) {
 		return false
 	}
-	return slices.ContainsFunc(claimsOf(a), func(own rule.Claim[*framework.Rule]) bool {
-		return slices.ContainsFunc(claimsOf(b), func(other rule.Claim[*framework.Rule]) bool {
-			_, overlaps := own.Intersect(other.Match)
+	return slices.ContainsFunc(claimsOf(a), func(claimA rule.Claim[*framework.Rule]) bool {
+		return slices.ContainsFunc(claimsOf(b), func(claimB rule.Claim[*framework.Rule]) bool {
+			_, overlaps := claimA.Intersect(claimB.Match)
 			return overlaps
 		})
 	})
 }
 
-// reportCompetitor reports two overlapping routes, whose order cannot be seen in the input. r fails closed if it lacks a check of the
+// reportOverlap reports two overlapping routes, whose order cannot be seen in the input. r fails closed if it lacks a check of the
 // other route.
-func reportCompetitor(r, other *framework.Route) {
+func reportOverlap(r, other *framework.Route) {
 	const message = "%s matches some of its requests, and with preserveRouteOrder their order decides instead of the longest match; " +
 		"put the rules of both into one route, and convert again"
 	// lacksCheck reports whether any rule of r lacks an access check that a rule of the other route has.
-	lacksCheck := func(guarded *framework.Rule) bool {
+	lacksCheck := func(otherRule *framework.Rule) bool {
 		return slices.ContainsFunc(r.Rules, func(routeRule *framework.Rule) bool {
-			lacksExternalAuth := guarded.Has(gatewayv1.HTTPRouteFilterExternalAuth) && !routeRule.Has(gatewayv1.HTTPRouteFilterExternalAuth)
+			lacksExternalAuth := otherRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) && !routeRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth)
 			missing := func(p *framework.Policy) bool { return p.RestrictsAccess() && !slices.Contains(routeRule.Policies, p) }
-			return lacksExternalAuth || slices.ContainsFunc(guarded.Policies, missing)
+			return lacksExternalAuth || slices.ContainsFunc(otherRule.Policies, missing)
 		})
 	}
 	nameField := r.Source.Get("metadata.name") // a finding on the name applies to the whole route

@@ -116,7 +116,7 @@ func (c conversion) generateSecret(f framework.Field, suffix string, keys map[st
 			return framework.ClosedPolicy
 		}
 	}
-	return c.Secret(f, f.Object().Namespace, f.Object().Name+suffix, keys)
+	return c.RequestSecret(f, f.Object().Namespace, f.Object().Name+suffix, keys)
 }
 
 // authenticationPolicy returns a policy spec with authentication methods. If header is set, the backend gets the user name in that header.
@@ -184,7 +184,7 @@ func convertCORS(cors framework.Field, r *framework.Route, rule *framework.Rule)
 	if cors.Key("allowCredentials").Bool() {
 		filter.AllowCredentials = new(true)
 	}
-	if !rule.Has(gatewayv1.HTTPRouteFilterCORS) {
+	if !rule.HasFilter(gatewayv1.HTTPRouteFilterCORS) {
 		rule.Filters = append(rule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: filter})
 	}
 }

@@ -14,10 +14,10 @@ func (f *finding) needsUserReview() bool {
 //   - Under the object that contains the field, the ID omits the object's name. One --accept therefore covers the same annotation
 //     on many Ingresses.
 //   - Under another object, for example a route that uses a faulty Middleware, the ID includes the name of that Middleware.
-func (f *finding) causeIDs() (underOwnObject, elsewhere string) {
+func (f *finding) causeIDs() (underOwnObject, underOtherObject string) {
 	cause := f.message + f.reviewedValue()
-	positionWithoutName := f.at.object.Kind + " " + f.at.path
-	positionWithName := f.at.origin()
+	positionWithoutName := f.field.object.Kind + " " + f.field.path
+	positionWithName := f.field.origin()
 	return report.CauseID(positionWithoutName, cause), report.CauseID(positionWithName, cause)
 }
 
@@ -26,14 +26,14 @@ func (f *finding) causeIDs() (underOwnObject, elsewhere string) {
 // The result is compact JSON, or "" if the ID must not depend on the value.
 func (f *finding) reviewedValue() string {
 	switch {
-	case f.level != report.Closed, f.at.object.Kind == "Secret": // The content of a Secret must not go into an ID.
+	case f.level != report.Closed, f.field.object.Kind == "Secret": // The content of a Secret must not go into an ID.
 		return ""
-	case f.at.path == "metadata.name": // the finding is about where the object comes from, such as a kustomization that does not build
+	case f.field.path == "metadata.name": // the finding is about where the object comes from, such as a kustomization that does not build
 		return ""
-	case f.at.path == "": // For a whole object, use only its spec, because metadata and status change all the time.
-		return report.Compact(f.at.Key("spec").value)
+	case f.field.path == "": // For a whole object, use only its spec, because metadata and status change all the time.
+		return report.CompactJSON(f.field.Key("spec").value)
 	}
-	return report.Compact(f.at.value)
+	return report.CompactJSON(f.field.value)
 }
 
 // downgradeIfAccepted turns a finding into a mere note (level Alike) if the user has accepted it. It then blocks no route.
@@ -41,9 +41,9 @@ func (f *finding) downgradeIfAccepted() {
 	if !f.needsUserReview() {
 		return
 	}
-	own, elsewhere := f.causeIDs()
-	for _, id := range []string{own, elsewhere} {
-		if f.at.object.accepted.Has(id) {
+	idUnderOwnObject, idUnderOtherObject := f.causeIDs()
+	for _, id := range []string{idUnderOwnObject, idUnderOtherObject} {
+		if f.field.object.accepted.Has(id) {
 			f.level = report.Alike
 			f.acceptedAs = id
 		}
@@ -62,16 +62,16 @@ func (in *Input) setAccepted(causes report.Accepted) {
 }
 
 // withCause adds the cause ID, or the remark that it was accepted, to a finding that the report lists under the given object.
-func (f *finding) withCause(shown report.Finding, under *Object) report.Finding {
+func (f *finding) withCause(shown report.Finding, listedUnder *Object) report.Finding {
 	switch {
 	case f.acceptedAs != "":
 		shown.Message = report.AcceptedMessage(f.acceptedAs, shown.Message)
 	// Only findings that need a review get an ID. A finding without an object is about the product's defaults, and cannot be accepted.
-	case f.at.object != nil && f.needsUserReview():
-		own, elsewhere := f.causeIDs()
-		shown.Cause = elsewhere
-		if f.at.object == under {
-			shown.Cause = own
+	case f.field.object != nil && f.needsUserReview():
+		idUnderOwnObject, idUnderOtherObject := f.causeIDs()
+		shown.Cause = idUnderOtherObject
+		if f.field.object == listedUnder {
+			shown.Cause = idUnderOwnObject
 		}
 	}
 	return shown

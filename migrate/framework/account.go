@@ -70,7 +70,7 @@ func (p *Policy) RestrictsAccess() bool {
 
 // restrictsAccess reports whether a rule may reject a client.
 func (r *Route) restrictsAccess(rule *Rule) bool {
-	return rule.closed || rule.Has(gatewayv1.HTTPRouteFilterExternalAuth) ||
+	return rule.closed || rule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) ||
 		slices.ContainsFunc(slices.Concat(r.Policies, rule.Policies), (*Policy).RestrictsAccess)
 }
 
@@ -89,7 +89,7 @@ func findingsAffecting(fields []Field) (all []*finding) {
 			continue
 		}
 		for _, f := range from.object.findings {
-			if from.contains(f.at) || f.at.contains(from) || f.at.path == "metadata.name" {
+			if from.contains(f.field) || f.field.contains(from) || f.field.path == "metadata.name" {
 				all = append(all, f)
 			}
 		}
@@ -117,8 +117,8 @@ func (c *Conversion) assignVerdicts() {
 		c.closeRules(r, routesOf[r.Source])
 		c.reviewNetworkPolicies(r) // reports the NetworkPolicies that would block headgate from the backends
 	}
-	c.closeOpenDuplicates()  // an unprotected rule must not win against a protected rule with the same match
-	c.expandStringPrefixes() // adds regexes for products whose prefix /admin also matches /admin.php
+	c.closeUnprotectedDuplicates() // an unprotected rule must not win against a protected rule with the same match
+	c.expandStringPrefixes()       // adds regexes for products whose prefix /admin also matches /admin.php
 	c.reportSourcesWithoutRoutes(used)
 }
 
@@ -134,8 +134,8 @@ func (c *Conversion) usedObjects() map[*Object]bool {
 			used[f.object] = true
 		}
 	}
-	for _, in := range c.installations {
-		for _, check := range in.Checks { // access control for all routes of one installation of the product
+	for _, installation := range c.installations {
+		for _, check := range installation.Checks { // access control for all routes of one installation of the product
 			used[check.From.object] = true
 		}
 	}
@@ -152,7 +152,7 @@ func (c *Conversion) reviewInput(used map[*Object]bool) {
 	for _, o := range c.in.all() {
 		// kind is nil unless the object is one of the product's custom resources. c.owners says which product serves a standard object, such
 		// as an Ingress, an HTTPRoute or a Gateway.
-		kind := c.kindOf(o)
+		kind := c.customResourceKindOf(o)
 		isCustom := kind != nil
 		isOwned := c.owners[o] == c
 		isCustomRoute := isCustom && kind.DefinesRoutes
@@ -207,7 +207,7 @@ func (c *Conversion) closeRules(r *Route, siblings []*Route) {
 	// First collect the findings that apply to the whole route.
 	findings := findingsAffecting(r.fields())
 	for _, f := range r.Source.findings {
-		if !isSourceOfAnyRule(f.at, siblings) {
+		if !isSourceOfAnyRule(f.field, siblings) {
 			findings = append(findings, f)
 		}
 	}
@@ -245,13 +245,13 @@ func (r *run) addToVerdict(source *Object, findings []*finding) {
 
 // toReport converts a finding for the report. The subject names the finding's object, unless the finding is listed under that object.
 // withCause adds the ID by which the user can accept the finding with --accept.
-func (f *finding) toReport(under *Object) report.Finding {
-	at := f.at
+func (f *finding) toReport(listedUnder *Object) report.Finding {
+	at := f.field
 	if at.path == "metadata.name" {
 		at.path = ""
 	}
-	if at.object == under {
-		return f.withCause(report.Finding{Level: f.level, Subject: at.path, Message: f.message}, under)
+	if at.object == listedUnder {
+		return f.withCause(report.Finding{Level: f.level, Subject: at.path, Message: f.message}, listedUnder)
 	}
-	return f.withCause(report.Finding{Level: f.level, Subject: at.origin(), Message: f.message}, under)
+	return f.withCause(report.Finding{Level: f.level, Subject: at.origin(), Message: f.message}, listedUnder)
 }

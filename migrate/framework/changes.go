@@ -19,9 +19,9 @@ type settingRequest struct {
 	values []string
 }
 
-// Set requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an earlier
+// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an earlier
 // request, that field gets a warning in the migration report (Field.Differs).
-func (c *Conversion) Set(from Field, key string, values ...string) {
+func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 	first := c.settings[key]
 	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
 	switch {
@@ -71,19 +71,19 @@ func (c *Conversion) changeOf(namespace, name string) *ServiceChange {
 
 // AnnotateService requests an annotation on a Service. The migration plan gets a kubectl command for it. The first value wins.
 func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, value string) {
-	all := c.changeOf(namespace, name).Annotations
-	all[annotation] = cmp.Or(all[annotation], value)
-	if all[annotation] != value {
-		from.Differs("%s holds for all routes of Service %s/%s, and another one needs the value %q", annotation, namespace, name, all[annotation])
+	annotations := c.changeOf(namespace, name).Annotations
+	annotations[annotation] = cmp.Or(annotations[annotation], value)
+	if annotations[annotation] != value {
+		from.Differs("%s holds for all routes of Service %s/%s, and another one needs the value %q", annotation, namespace, name, annotations[annotation])
 	}
 }
 
-// AppProtocol requests an appProtocol for a Service's port. The migration plan gets a kubectl command for it. The first value wins.
-func (c *Conversion) AppProtocol(from Field, namespace, name string, port int, protocol string) {
-	all := c.changeOf(namespace, name).AppProtocols
-	all[port] = cmp.Or(all[port], protocol)
-	if all[port] != protocol {
-		from.Differs("port %d of Service %s/%s has one appProtocol, and another route needs %s", port, namespace, name, all[port])
+// RequestAppProtocol requests an appProtocol for a Service's port. The migration plan gets a kubectl command for it. The first value wins.
+func (c *Conversion) RequestAppProtocol(from Field, namespace, name string, port int, protocol string) {
+	protocolsByPort := c.changeOf(namespace, name).AppProtocols
+	protocolsByPort[port] = cmp.Or(protocolsByPort[port], protocol)
+	if protocolsByPort[port] != protocol {
+		from.Differs("port %d of Service %s/%s has one appProtocol, and another route needs %s", port, namespace, name, protocolsByPort[port])
 	}
 }
 
@@ -98,9 +98,9 @@ type Secret struct {
 	Keys map[string][]Value // the lines of each entry, by key
 }
 
-// Secret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing Secrets,
+// RequestSecret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing Secrets,
 // so it cannot tell whether the plain name is free.
-func (c *Conversion) Secret(from Field, namespace, name string, keys map[string][]Value) string {
+func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {
 			c.in.secretLines[strings.TrimSpace(v.Hidden)] = true // Redact this value in the output.
@@ -124,13 +124,13 @@ func (c *Conversion) ReadableSecret(from Field, secret snapshot.Key, keys ...str
 	for _, key := range keys {
 		values[key] = []Value{{Secret: secret.Name, Key: key}}
 	}
-	return c.Secret(from, secret.Namespace, secret.Name, values)
+	return c.RequestSecret(from, secret.Namespace, secret.Name, values)
 }
 
 // IsReadable reports whether a Secret has a type that the daemon reads from a cluster.
 func IsReadable(secret *Object) bool {
-	name := secret.Key("type").peekText()
-	return name == "" || compose.ReadsSecretType(name)
+	secretType := secret.Key("type").peekText()
+	return secretType == "" || compose.ReadsSecretType(secretType)
 }
 
 // Manifest returns the Secret with its values, or nil if the input lacks one of them.

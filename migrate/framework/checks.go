@@ -53,7 +53,7 @@ func (c *Check) appliesToRule(r *Route, rule *Rule) bool {
 
 // failedToConvert reports whether the check could not be converted.
 func (c *Check) failedToConvert() bool {
-	if c.From.Closes() {
+	if c.From.ClosesRoutes() {
 		return true
 	}
 	return c.Policy != nil && closesRoutes(c.Policy.from...)
@@ -79,7 +79,7 @@ func (c *Check) appliesToGateway(g *Gateway) bool {
 // requireReview adds a finding about the installation as a whole. A finding is an entry in the migration report, and at is
 // the input field that caused it. This finding does not change how the report rates any route, but it changes the exit code.
 func (c *Conversion) requireReview(at Field, format string, args ...any) {
-	added := &finding{at: at, level: report.Different, message: fmt.Sprintf(format, args...)}
+	added := &finding{field: at, level: report.Different, message: fmt.Sprintf(format, args...)}
 	if at.object != nil {
 		added.downgradeIfAccepted() // The user may have accepted the finding with --accept.
 	}
@@ -92,8 +92,8 @@ func (c *Conversion) requireReview(at Field, format string, args ...any) {
 	}
 }
 
-// Closes reports whether the field has a finding that makes its routes fail closed.
-func (f Field) Closes() bool { return closesRoutes(f) }
+// ClosesRoutes reports whether the field has a finding that makes its routes fail closed.
+func (f Field) ClosesRoutes() bool { return closesRoutes(f) }
 
 // closesRoutes reports whether any of the fields has a finding that makes its routes fail closed.
 func closesRoutes(fields ...Field) bool {
@@ -122,9 +122,9 @@ func (g *Gateway) sourcesWithout(check *Check) (sources []*Object) {
 	return sources
 }
 
-// warnAbout defers a call of requireReview until the Gateway is written to the output. An in-place migration may not write
+// deferGatewayWarning defers a call of requireReview until the Gateway is written to the output. An in-place migration may not write
 // the Gateway at all, and the warning would then be misleading.
-func (c *Conversion) warnAbout(g *Gateway, at Field, format string, args ...any) {
+func (c *Conversion) deferGatewayWarning(g *Gateway, at Field, format string, args ...any) {
 	g.warnings = append(g.warnings, func() { c.requireReview(at, format, args...) })
 }
 
@@ -136,8 +136,8 @@ func (c *Conversion) reportGatewayWarnings() {
 	}
 }
 
-// placement is a map key that identifies the attachment of one policy to one Gateway.
-type placement struct {
+// policyAttachment is a map key that identifies the attachment of one policy to one Gateway.
+type policyAttachment struct {
 	gateway *Gateway
 	policy  *Policy
 }
@@ -146,13 +146,13 @@ type placement struct {
 // converted. It runs after the routes have been converted, when it is known which rules are closed.
 func (c *Conversion) attachChecksToGateways() {
 	// exempt has an entry for each policy that was attached to a Gateway. The entry lists the hosts that the policy leaves out.
-	exempt := map[placement][]string{}
+	exempt := map[policyAttachment][]string{}
 	for _, installation := range c.installations {
 		for _, g := range installation.Gateways {
 			// Close the Gateway if its own settings, or settings that affect all routes, may restrict access and were not converted.
 			g.Closed = g.Closed || closesRoutes(slices.Concat(c.affectsAllRoutes, g.fields())...)
 			for _, check := range installation.Checks {
-				if _, placed := exempt[placement{g, check.Policy}]; placed || !check.appliesToGateway(g) {
+				if _, attached := exempt[policyAttachment{g, check.Policy}]; attached || !check.appliesToGateway(g) {
 					continue
 				}
 				onGateway := gatewayCheck{Check: check, sourcesWithoutCheck: g.sourcesWithout(check)}
@@ -161,7 +161,7 @@ func (c *Conversion) attachChecksToGateways() {
 				} else {
 					exemptHosts, attached := c.attachCheck(g, check)
 					if attached {
-						exempt[placement{g, check.Policy}] = exemptHosts
+						exempt[policyAttachment{g, check.Policy}] = exemptHosts
 						onGateway.coversAllHosts = len(exemptHosts) == 0
 					}
 				}
@@ -171,16 +171,16 @@ func (c *Conversion) attachChecksToGateways() {
 		}
 	}
 	for _, r := range c.routes {
-		dropInherited(r, exempt)
+		dropInheritedPolicies(r, exempt)
 	}
 }
 
 // attachCheck attaches the policy of a check to a Gateway, and returns the hosts that it exempts. A Gateway's policy applies to all
 // its routes, so the hosts of routes that did not have the check must be exempt.
-func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, placed bool) {
+func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, attached bool) {
 	exempt = g.hostsWithout(check)
 	if why := g.whyCannotAttach(exempt); why != "" {
-		c.warnAbout(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
+		c.deferGatewayWarning(g, check.From, "it cannot be attached to Gateway %s/%s, because %s; "+
 			"each route that you add later must name the EdgePolicy %s itself", g.Namespace, g.Name, why, check.Policy.Name)
 		return nil, false
 	}
@@ -188,7 +188,7 @@ func (c *Conversion) attachCheck(g *Gateway, check *Check) (exempt []string, pla
 	if len(exempt) > 0 {
 		policy = c.PolicyIn(policy.Namespace, check.From, policy.Name+"-gateway", withExceptions(policy.Spec, exempt))
 		policy.exemptsHosts = true
-		c.warnAbout(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
+		c.deferGatewayWarning(g, check.From, "Gateway %s/%s applies it to all ports, but not to %s, where some rules do not have it; "+
 			"a route that you add later for one of these hosts must name the EdgePolicy %s itself",
 			g.Namespace, g.Name, strings.Join(exempt, ", "), check.Policy.Name)
 	}
@@ -276,11 +276,11 @@ func (g *Gateway) servedHosts() (hosts []string) {
 // refuseNewHosts handles a check that cannot be attached to a Gateway. It makes the Gateway return 403 for unknown hosts, because a
 // route that is added later would otherwise be public.
 func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
-	anyOpen := slices.ContainsFunc(g.routes, func(r *Route) bool {
+	anyRuleReachesBackend := slices.ContainsFunc(g.routes, func(r *Route) bool {
 		return slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !rule.closed && len(rule.BackendRefs) > 0 })
 	})
 	// If the check failed to convert and no rule reaches a backend anyway, close the whole Gateway. A closed Gateway needs no policy.
-	if !anyOpen && check.failedToConvert() {
+	if !anyRuleReachesBackend && check.failedToConvert() {
 		g.Closed = true
 	}
 	if g.Closed {
@@ -288,7 +288,7 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	}
 	hosts := g.servedHosts()
 	if g.whyCannotAttach(hosts) != "" {
-		c.warnAbout(g, check.From, "it guards all routes, but a Gateway cannot have this check; "+
+		c.deferGatewayWarning(g, check.From, "it guards all routes, but a Gateway cannot have this check; "+
 			"copy it to each route that you add later to Gateway %s/%s", g.Namespace, g.Name)
 		return
 	}
@@ -296,7 +296,7 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	refuseAll := Map{"clients": Map{"deny": []string{"0.0.0.0/0", "::/0"}}}
 	policy := c.PolicyIn(g.Namespace, check.From, g.Name+"-known-hosts", withExceptions(refuseAll, hosts))
 	g.addPolicy(policy)
-	c.warnAbout(g, check.From, "it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
+	c.deferGatewayWarning(g, check.From, "it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
 		"copy the check to each route that you add later, and add its host to except of the EdgePolicy %s", g.Namespace, g.Name, policy.Name)
 }
 
@@ -319,15 +319,15 @@ func withExceptions(spec Map, hosts []string) Map {
 	return spec
 }
 
-// dropInherited removes a policy from a route if all the route's Gateways already apply it to all the route's hosts. exempt lists the
+// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts. exempt lists the
 // exempt hosts of each policy on a Gateway.
-func dropInherited(r *Route, exempt map[placement][]string) {
+func dropInheritedPolicies(r *Route, exempt map[policyAttachment][]string) {
 	inherited := func(p *Policy) bool {
 		if !r.IsHTTP() {
 			return false
 		}
 		for _, g := range r.Gateways {
-			exemptHosts, attached := exempt[placement{g, p}]
+			exemptHosts, attached := exempt[policyAttachment{g, p}]
 			if !attached {
 				return false
 			}

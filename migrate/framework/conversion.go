@@ -40,12 +40,12 @@ type Conversion struct {
 func (c *Conversion) Objects(kind string) []*Object {
 	return slices.DeleteFunc(c.in.Objects(kind), func(o *Object) bool {
 		isProductKind := slices.ContainsFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == kind })
-		return isProductKind && c.kindOf(o) == nil
+		return isProductKind && c.customResourceKindOf(o) == nil
 	})
 }
 
-// kindOf returns the product's definition of an object's kind, or nil if the kind belongs to something else.
-func (c *Conversion) kindOf(o *Object) *Kind {
+// customResourceKindOf returns the product's definition of an object's kind, or nil if the kind belongs to something else.
+func (c *Conversion) customResourceKindOf(o *Object) *Kind {
 	at := slices.IndexFunc(c.product.Kinds, func(k Kind) bool { return k.Kind == o.Kind && k.Group == o.Group })
 	if at < 0 {
 		return nil
@@ -108,7 +108,7 @@ func (c *Conversion) ownsClass(kind, name string) (owns, known bool) {
 	}
 	// Classes are words that are typical of the product's class names. For example, "traefik" matches the class "traefik-internal".
 	words := strings.Split(name, "-")
-	owns = slices.ContainsFunc(c.product.Classes, func(class string) bool { return class == name || slices.Contains(words, class) })
+	owns = slices.ContainsFunc(c.product.ClassNameHints, func(class string) bool { return class == name || slices.Contains(words, class) })
 	return owns, false
 }
 
@@ -136,7 +136,7 @@ func (c *Conversion) productServesIngress(ingress *Object, class string) bool {
 	if owner := c.owners[ingress]; owner != nil { // it is already assigned to a product
 		return owner == c
 	}
-	if isSolver(ingress) {
+	if isACMESolver(ingress) {
 		return false
 	}
 	ownsClass, classInInput := c.ownsClass("IngressClass", class)
@@ -166,8 +166,8 @@ func (c *Conversion) hasSignsOfInstallation() bool {
 	return len(c.Workloads())+len(c.Values()) > 0 || slices.ContainsFunc(c.Objects("Ingress"), c.hasProductAnnotation)
 }
 
-// isSolver reports whether an object is one of cert-manager's temporary objects for an ACME challenge.
-func isSolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }
+// isACMESolver reports whether an object is one of cert-manager's temporary objects for an ACME challenge.
+func isACMESolver(o *Object) bool { return o.Labels["acme.cert-manager.io/http01-solver"] == "true" }
 
 // Workloads returns the Deployments and DaemonSets that run the product. Fields that the converter ignores in them are not reported.
 func (c *Conversion) Workloads() []*Object {
@@ -192,9 +192,9 @@ func (c *Conversion) Values() []Field {
 		fileName := chart[strings.LastIndexByte(chart, '/')+1:]
 		chart, _, _ = strings.Cut(fileName, ".tgz")
 		// A wrapper includes the product's chart as a subchart, and has that chart's values under key.
-		key, wraps := c.product.Wrappers[chart]
+		key, wraps := c.product.ValuesKeyByParentChart[chart]
 		if wraps { // An unrelated chart may have the wrapper's name, so the release must also mention the product's chart.
-			releaseJSON := report.Compact(externalValues.object.value) // the whole object that contains the field
+			releaseJSON := report.CompactJSON(externalValues.object.value) // the whole object that contains the field
 			wraps = containsAny(releaseJSON, c.product.Charts)
 		}
 		if !wraps && !slices.Contains(c.product.Charts, chart) {
@@ -401,8 +401,8 @@ func (c *Conversion) SecretLabel(namespace, name, label string) string {
 	return ""
 }
 
-// Step adds a step to the migration plan, to be done before the objects are applied. Steps with the same text are merged.
-func (c *Conversion) Step(text string, commands ...string) {
+// AddPlanStep adds a step to the migration plan, to be done before the objects are applied. Steps with the same text are merged.
+func (c *Conversion) AddPlanStep(text string, commands ...string) {
 	at := slices.IndexFunc(c.Steps, func(s report.Step) bool { return s.Text == text })
 	if at < 0 {
 		at = len(c.Steps)

@@ -69,7 +69,7 @@ func (c *Conversion) copyGatewayAPI() {
 	}
 	for _, kind := range RouteKinds() {
 		for _, o := range c.Objects(kind) {
-			if !isSolver(o) { // Skip cert-manager's temporary routes for ACME challenges.
+			if !isACMESolver(o) { // Skip cert-manager's temporary routes for ACME challenges.
 				c.copyRoute(o)
 			}
 		}
@@ -166,7 +166,7 @@ func (c *Conversion) ownsMissingParent(o *Object, missing []Field) bool {
 		return owns
 	}
 	// A rule that refers to one of the product's API groups, as an ExtensionRef filter does, is a further hint.
-	rulesJSON := report.Compact(o.Get("spec.rules").value)
+	rulesJSON := report.CompactJSON(o.Get("spec.rules").value)
 	isGroupInRules := func(k Kind) bool { return strings.Contains(rulesJSON, `"group":"`+k.Group+`"`) }
 	return slices.ContainsFunc(missing, isNamedAfterProduct) ||
 		c.hasProductAnnotation(o) ||
@@ -270,7 +270,7 @@ func foreignPolicy(o *Object) *snapshot.ForeignPolicy {
 		return nil
 	}
 	raw := kind.New()
-	objectJSON := report.Compact(o.Copy())
+	objectJSON := report.CompactJSON(o.Copy())
 	_ = json.Unmarshal([]byte(objectJSON), raw) // This cannot fail, because the type accepts any JSON object.
 	trimmed, _ := kind.Trim(raw)                // Trim reduces the object to the summary that the daemon keeps.
 	policy, _ := trimmed.(*snapshot.ForeignPolicy)
@@ -332,7 +332,7 @@ func (c *Conversion) Targets(o *Object) (all []Target) {
 func (c *Conversion) closeForOtherPolicies() {
 	for _, o := range c.in.all() {
 		policy := foreignPolicy(o)
-		if policy == nil || c.kindOf(o) != nil { // The product's converter reads its own kinds.
+		if policy == nil || c.customResourceKindOf(o) != nil { // The product's converter reads its own kinds.
 			continue
 		}
 		for _, t := range c.Targets(o) {

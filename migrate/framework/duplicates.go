@@ -11,19 +11,19 @@ import (
 	"headgate/migrate/report"
 )
 
-// closeOpenDuplicates makes an unprotected rule reject all requests if it has the same host and match as a protected rule. Normally
+// closeUnprotectedDuplicates makes an unprotected rule reject all requests if it has the same host and match as a protected rule. Normally
 // the older route wins such a conflict, but all converted routes are created at once, so the unprotected rule might win.
 //
 // For example, two Ingresses both serve shop.example.com/admin, and only the older one requires a login. The rule of the newer one
 // fails closed, and the migration report (c.Verdicts) asks the user to remove one of them.
-func (c *Conversion) closeOpenDuplicates() {
-	// protected maps each match to the first route that restricts access to it.
-	protected := map[string]*Route{}
+func (c *Conversion) closeUnprotectedDuplicates() {
+	// protectedRouteByMatch maps each match to the first route that restricts access to it.
+	protectedRouteByMatch := map[string]*Route{}
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
 				if r.restrictsAccess(rule) {
-					protected[key] = cmp.Or(protected[key], r)
+					protectedRouteByMatch[key] = cmp.Or(protectedRouteByMatch[key], r)
 				}
 			}
 		}
@@ -31,12 +31,12 @@ func (c *Conversion) closeOpenDuplicates() {
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			for _, key := range r.matchKeys(rule) {
-				other := protected[key]
+				other := protectedRouteByMatch[key]
 				if other == nil || other == r { // Conflicts within one route are decided by the order of its rules.
 					continue
 				}
 				// A redirect is harmless, because it reaches no backend.
-				if !r.restrictsAccess(rule) && !rule.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+				if !r.restrictsAccess(rule) && !rule.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 					rule.closed = true
 					c.Verdicts[r.Source].AddFindings(report.Finding{
 						Level:   report.Closed,
@@ -63,7 +63,7 @@ func (r *Route) matchKeys(rule *Rule) (keys []string) {
 			for _, m := range matches {
 				gateway := r.Gateways[i].layout.Key // r.Parents and r.Gateways are parallel lists.
 				parts := []any{gateway, parent.SectionName, parent.Port, host, normalizeMatch(m), rule.grpcMatches}
-				keys = append(keys, report.Compact(parts)) // as JSON
+				keys = append(keys, report.CompactJSON(parts)) // as JSON
 			}
 		}
 	}
@@ -98,5 +98,5 @@ func normalizeMatch(m gatewayv1.HTTPRouteMatch) (parts []string) {
 		parts = append(parts, fmt.Sprint("query ", q.Name, " ", matchType, " ", q.Value))
 	}
 	slices.Sort(parts)
-	return append(parts, string(kind), value, report.Compact(m.Method))
+	return append(parts, string(kind), value, report.CompactJSON(m.Method))
 }

@@ -214,7 +214,7 @@ func (f Field) Decode(into any) bool {
 	if !f.Exists() {
 		return false
 	}
-	asJSON := []byte(report.Compact(f.value))
+	asJSON := []byte(report.CompactJSON(f.value))
 	decoder := json.NewDecoder(bytes.NewReader(asJSON))
 	decoder.DisallowUnknownFields()
 	err := decoder.Decode(into)
@@ -249,7 +249,7 @@ const undecided report.Level = ""
 
 // finding is a message about a field, for the migration report. listed is set once the report shows it under a route.
 type finding struct {
-	at      Field
+	field   Field
 	level   report.Level
 	message string
 	listed  bool
@@ -263,9 +263,9 @@ func (f Field) addFinding(level report.Level, message string) {
 	if f.object == nil {
 		return
 	}
-	isSameFinding := func(other *finding) bool { return other.at.path == f.path && other.message == message }
+	isSameFinding := func(other *finding) bool { return other.field.path == f.path && other.message == message }
 	if !slices.ContainsFunc(f.object.findings, isSameFinding) {
-		added := &finding{at: f, level: level, message: message}
+		added := &finding{field: f, level: level, message: message}
 		added.downgradeIfAccepted()
 		f.object.findings = append(f.object.findings, added)
 	}

@@ -59,9 +59,9 @@ func (s Setting) Namespaces() []string {
 		return nil
 	}
 	if strings.Contains(s.Value, "$") || s.From.Key("valueFrom").Exists() {
-		own := targetNamespace(s.From.object)
-		s.From.Differs("the namespaces to watch come from a variable, so only %s is assumed; write them out in the input", own)
-		return []string{own}
+		installationNamespace := targetNamespace(s.From.object)
+		s.From.Differs("the namespaces to watch come from a variable, so only %s is assumed; write them out in the input", installationNamespace)
+		return []string{installationNamespace}
 	}
 	// The list may be quoted, and separated by commas or spaces.
 	return strings.Fields(strings.NewReplacer(",", " ", `"`, " ").Replace(s.Value))

@@ -22,7 +22,7 @@ import (
 // no other field.
 func fakeProduct() framework.Product {
 	return framework.Product{
-		Name: "Acme", Command: "acme", Classes: []string{"acme"}, Annotations: []string{"acme.test/"}, Harmless: []string{"acme.test/buffer-*"},
+		Name: "Acme", Command: "acme", ClassNameHints: []string{"acme"}, Annotations: []string{"acme.test/"}, Harmless: []string{"acme.test/buffer-*"},
 		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", DefinesRoutes: true, Harmless: []string{"spec.rules.colour"}}},
 		Convert: func(c *framework.Conversion) {
 			if settings := c.Find("ConfigMap", "shop", "acme"); settings != nil {
@@ -98,12 +98,12 @@ func (o outcome) object(kind, name string) string {
 	if at < 0 {
 		o.t.Fatalf("the output has no %s %s:\n%s", kind, name, o.allObjects())
 	}
-	return report.Compact(o.Manifests[at].Map())
+	return report.CompactJSON(o.Manifests[at].Map())
 }
 
 func (o outcome) allObjects() (text string) {
 	for _, m := range o.Manifests {
-		text += report.Compact(m.Map()) + "\n"
+		text += report.CompactJSON(m.Map()) + "\n"
 	}
 	return text
 }
@@ -127,7 +127,7 @@ func (o outcome) closedRules(name string) (marks string) {
 	}
 	for _, rule := range route.Spec.Rules {
 		mark := "-"
-		if strings.Contains(report.Compact(rule.Filters), framework.ClosedPolicy) {
+		if strings.Contains(report.CompactJSON(rule.Filters), framework.ClosedPolicy) {
 			mark = "x"
 		}
 		marks += mark

@@ -138,7 +138,9 @@ func (c *Conversion) generateListeners() {
 	c.eachListener(func(r *Route, l Listener, host string, g *Gateway) {
 		ref := g.layout.Attach(l.Port, l.Protocol, host, r.Source.Namespace)
 		// The references contain pointers, so compare them as JSON.
-		equalsRef := func(other gatewayv1.ParentReference) bool { return report.Compact(other) == report.Compact(ref) }
+		equalsRef := func(other gatewayv1.ParentReference) bool {
+			return report.CompactJSON(other) == report.CompactJSON(ref)
+		}
 		if !slices.ContainsFunc(r.Parents, equalsRef) {
 			r.Parents = append(r.Parents, *ref)
 			r.Gateways = append(r.Gateways, g)
@@ -232,8 +234,8 @@ func (c *Conversion) addListener(r *Route, l Listener, host string, g *Gateway) 
 		if strings.HasPrefix(host, "*") {
 			key = "acme.wildcards"
 		}
-		c.Set(r.Source.Get("metadata.name"), key, host) // adds the host to that list in headgate.yaml
-		g.layout.Listen(l.Port, l.Protocol, host, nil)  // without a Secret, because ACME provides the certificate
+		c.RequestSetting(r.Source.Get("metadata.name"), key, host) // adds the host to that list in headgate.yaml
+		g.layout.Listen(l.Port, l.Protocol, host, nil)             // without a Secret, because ACME provides the certificate
 	}
 }
 
@@ -261,7 +263,7 @@ func (c *Conversion) addDefaultListener(_ *Route, l Listener, host string, g *Ga
 	}
 	if g.DefaultCertificate.Name == "" {
 		g.DefaultCertificate = g.placeholderCertificate()
-		c.Step(createDefaultCertificate,
+		c.AddPlanStep(createDefaultCertificate,
 			report.Kubectl(g.Namespace, "create", "secret", "tls", g.DefaultCertificate.Name, "--cert", "CERTIFICATE", "--key", "KEY"))
 	}
 	// Only HTTPS gets a catch-all listener. A TLS listener may share the port, and at most one of them can omit the hostname.
@@ -353,7 +355,7 @@ func (c *Conversion) withholdAddresses(m *Manifest) {
 		maps.DeleteFunc(labels, func(name string, _ any) bool { return AsksForAddress(name) })
 	}
 	// Remove the sections that are now empty.
-	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.Compact(part) == "{}" })
+	maps.DeleteFunc(infrastructure, func(_ string, part any) bool { return report.CompactJSON(part) == "{}" })
 	if len(infrastructure) == 0 {
 		delete(spec, "infrastructure")
 	}

@@ -92,8 +92,8 @@ func (c *Conversion) dropUnusedGateways() {
 // isPortRedirect reports whether a route stands for a setting of the installation, such as the redirect of port 80 to HTTPS.
 func (c *Conversion) isPortRedirect(r *Route) bool {
 	// The source of such a route is, for example, the old gateway's Deployment. The report does not count that object as a route, and
-	// kindOf does not know it as one of the product's custom resources. The route also asks for listeners to be generated.
-	return c.Uncounted[r.Source] && c.kindOf(r.Source) == nil && len(r.On) > 0
+	// customResourceKindOf does not know it as one of the product's custom resources. The route also asks for listeners to be generated.
+	return c.Uncounted[r.Source] && c.customResourceKindOf(r.Source) == nil && len(r.On) > 0
 }
 
 // whyNotAdopted returns why the classes and Gateways of an installation cannot be served in place, or "".
@@ -119,7 +119,7 @@ func reportCopied(o *Object, why string) {
 // private.
 func (r *run) needsSeparateAddress(gateway *Manifest) bool {
 	// If an adopted class is served on the shared addresses, only the Gateway with the copies of that class may use them too.
-	if sharing := r.sharesAddresses; sharing != nil {
+	if sharing := r.sharedAddressGateway; sharing != nil {
 		return sharing.Namespace != gateway.Namespace || sharing.Name != gateway.Name
 	}
 	if r.Adoption == nil { // This is not an in-place migration.

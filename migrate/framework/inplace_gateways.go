@@ -33,7 +33,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 		for _, set := range g.listenerSets {
 			parts = append(parts, g.listenersBySet[set])
 		}
-		texts[g] = report.Compact(parts) // as JSON
+		texts[g] = report.CompactJSON(parts) // as JSON
 	}
 	for _, r := range c.routes {
 		parts := []any{r.Hostnames, r.Annotations, r.On}
@@ -44,7 +44,7 @@ func (c *Conversion) describeGatewayAPI() map[any]string {
 		for _, rule := range r.Rules {
 			parts = append(parts, rule.HTTPRouteRule)
 		}
-		texts[r] = report.Compact(parts)
+		texts[r] = report.CompactJSON(parts)
 	}
 	return texts
 }
@@ -160,7 +160,7 @@ func (c *Conversion) policiesFollowFilters(r *Route, rule *Rule) bool {
 func filtersOf(r *Route, rule *Rule) (findings []foreign.Finding) {
 	for _, e := range rule.Extensions {
 		object := claim.Key{Kind: e.Kind, Key: snapshot.Key{Namespace: r.Source.Namespace, Name: e.Name}}
-		findings = append(findings, foreign.Finding{On: keyOf(r.Source), Object: object})
+		findings = append(findings, foreign.Finding{Target: keyOf(r.Source), Object: object})
 	}
 	return findings
 }

@@ -189,10 +189,10 @@ func (p *classPlan) findCopies(mode redirectMode) map[*Object]string {
 	// spread through their other hosts, so repeat until nothing changes.
 	for grew := true; grew; {
 		countBefore := len(copied)
-		taken := p.hostsOfCopies(copied)
+		copyByHost := p.hostsOfCopies(copied)
 		for _, o := range p.ingresses {
 			for _, host := range p.hostsOfIngress(o) {
-				if other := taken[host]; other != nil && copied[o] == "" {
+				if other := copyByHost[host]; other != nil && copied[o] == "" {
 					copied[o] = fmt.Sprintf("%s is copied and has the same host, which Ingresses and routes cannot share", other)
 				}
 			}
@@ -216,7 +216,7 @@ func (p *classPlan) hostsOfIngress(o *Object) (hosts []string) {
 
 // hostsOfCopies maps each host that copies serve to one of their source objects. "" stands for the catch-all host.
 func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object {
-	taken := map[string]*Object{}
+	copyByHost := map[string]*Object{}
 	var redirects []*Route
 	for _, r := range p.routes {
 		inPlace := slices.Contains(p.ingresses, r.Source) && copied[r.Source] == ""
@@ -228,17 +228,17 @@ func (p *classPlan) hostsOfCopies(copied map[*Object]string) map[string]*Object 
 		case p.isPortRedirect(r):
 			redirects = append(redirects, r)
 		case len(r.Hostnames) == 0:
-			taken[""] = cmp.Or(taken[""], r.Source)
+			copyByHost[""] = cmp.Or(copyByHost[""], r.Source)
 		default:
 			for _, host := range r.Hostnames {
-				taken[host] = cmp.Or(taken[host], r.Source)
+				copyByHost[host] = cmp.Or(copyByHost[host], r.Source)
 			}
 		}
 	}
-	if len(taken) > 0 && len(redirects) > 0 { // The HTTPS redirect becomes a catch-all route, but only if there are other copies.
-		taken[""] = cmp.Or(taken[""], redirects[0].Source)
+	if len(copyByHost) > 0 && len(redirects) > 0 { // The HTTPS redirect becomes a catch-all route, but only if there are other copies.
+		copyByHost[""] = cmp.Or(copyByHost[""], redirects[0].Source)
 	}
-	return taken
+	return copyByHost
 }
 
 // whyCopied explains why an Ingress needs features that headgate offers only for routes, or returns "". It ignores conflicts over hosts.
@@ -360,7 +360,7 @@ func (p *classPlan) writeClass() {
 	}
 	// Exclude all Ingresses that are not served in place, even those without routes, such as one on a port that clients cannot reach.
 	for _, o := range p.in.Objects("Ingress") {
-		if classIncludes(class, ClassOf(o)) && !p.Adoption.Includes(o) && !isSolver(o) {
+		if classIncludes(class, ClassOf(o)) && !p.Adoption.Includes(o) && !isACMESolver(o) {
 			class.Except = append(class.Except, o.Namespace+"/"+o.Name)
 		}
 	}
@@ -370,11 +370,11 @@ func (p *classPlan) writeClass() {
 		if len(p.addresses) > 0 {
 			class.DefaultCertificate = secret.String()
 		} else {
-			p.Set(p.installation.From, "defaultCertificate", secret.String())
+			p.RequestSetting(p.installation.From, "defaultCertificate", secret.String())
 		}
 	}
 	if len(p.addresses) == 0 {
-		p.sharesAddresses = p.gateway
+		p.sharedAddressGateway = p.gateway
 	}
 	p.Adoption.Classes = append(p.Adoption.Classes, class)
 }
@@ -387,12 +387,12 @@ func (p *classPlan) adoptIngress(o *Object) {
 		o.Get("metadata.name").Note("%s", note)
 	}
 	for _, r := range p.routesOf(o) {
-		if at := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) }); at >= 0 {
+		if ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) }); ruleIndex >= 0 {
 			// whyCopied has checked that all other rules have the same policies.
 			inherited := p.classPolicies()
-			own := slices.DeleteFunc(r.policiesOf(r.Rules[at]), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
+			ingressPolicies := slices.DeleteFunc(r.policiesOf(r.Rules[ruleIndex]), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
 			// If the converted rule fails closed, the Ingress must do so too.
-			p.attachTo(o, attachment{policies: own, closed: r.Rules[at].closed, findings: p.foreignAnnotations(o)})
+			p.attachTo(o, attachment{policies: ingressPolicies, closed: r.Rules[ruleIndex].closed, findings: p.foreignAnnotations(o)})
 			return
 		}
 	}
@@ -412,21 +412,21 @@ func (c *Conversion) foreignAnnotations(o *Object) []foreign.Finding {
 
 // setIngressDefaults turns off the defaults that headgate has only for compatibility with ingress-nginx, such as HSTS.
 func (c *Conversion) setIngressDefaults(from Field, mode redirectMode) {
-	c.Set(from, "sslRedirect", fmt.Sprint(mode != redirectNever))
+	c.RequestSetting(from, "sslRedirect", fmt.Sprint(mode != redirectNever))
 	if mode == redirectAlways {
-		c.Set(from, "ingressDefaults.forceSSLRedirect", "true")
+		c.RequestSetting(from, "ingressDefaults.forceSSLRedirect", "true")
 	}
-	c.Set(from, "ingressDefaults.preserveTrailingSlash", "true")
-	c.Set(from, "hsts.enabled", "false")
-	c.Set(from, "ingressDefaults.proxyRequestBuffering", "false")
+	c.RequestSetting(from, "ingressDefaults.preserveTrailingSlash", "true")
+	c.RequestSetting(from, "hsts.enabled", "false")
+	c.RequestSetting(from, "ingressDefaults.proxyRequestBuffering", "false")
 	// The converters set the old gateway's body limit for HTTPRoutes. Ingresses have a separate key, so copy the value.
 	maxBodySize := []string{"0"} // no limit
 	if setting := c.settings["httpRouteMaxBodySize"]; setting != nil {
 		maxBodySize = setting.values
 	}
-	c.Set(from, "maxBodySize", maxBodySize...)
+	c.RequestSetting(from, "maxBodySize", maxBodySize...)
 	if !c.servesIngressNginx() {
-		c.Set(from, "annotationsPrefix", unusedPrefix)
+		c.RequestSetting(from, "annotationsPrefix", unusedPrefix)
 	}
 	c.applySettings()
 }

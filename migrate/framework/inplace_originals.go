@@ -64,7 +64,7 @@ func (c *Conversion) annotateOriginals(m *Manifest, r *Route) {
 // daemon would otherwise treat them as added after the migration, and block their hosts.
 func (c *Conversion) confirmUncopied() {
 	for _, o := range c.Objects(snapshot.KindIngressRoute) {
-		belongsToThisProduct := c.kindOf(o) != nil
+		belongsToThisProduct := c.customResourceKindOf(o) != nil
 		if belongsToThisProduct && len(c.routesOf(o)) == 0 {
 			// Such an entry in headgate.yaml normally names the policy that replaces an original. Without a policy, it only marks the
 			// original as reviewed.

@@ -32,9 +32,9 @@ type attachment struct {
 	findings []foreign.Finding
 }
 
-// Equivalent records that the policies fully replace a foreign filter, such as a Middleware, on any route that references it. An
+// RecordEquivalent records that the policies fully replace a foreign filter, such as a Middleware, on any route that references it. An
 // in-place migration then maps the filter once, which also covers routes that are added later.
-func (c *Conversion) Equivalent(filter *Object, policies []*Policy) {
+func (c *Conversion) RecordEquivalent(filter *Object, policies []*Policy) {
 	c.equivalents[keyOf(filter)] = policies
 }
 

@@ -65,9 +65,9 @@ type matchedRule struct {
 
 // compareRequests routes sample requests for the hosts of an Ingress twice: by the converted routes, which behave like the old gateway,
 // and by the Ingresses as headgate reads them. For example, Traefik gives /admin.php to the prefix /admin, and headgate gives it to /.
-func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
+func (p *classPlan) compareRequests(ingress *Object, mode redirectMode) comparison {
 	result := comparison{notes: map[string]bool{}}
-	for _, ownPath := range pathsOf(o) {
+	for _, ownPath := range pathsOf(ingress) {
 		if strings.ContainsAny(ownPath.path, `*+?()[]{}|^$\`) {
 			result.conflict = fmt.Sprintf("its path %s may be a pattern", ownPath.path)
 			return result
@@ -89,11 +89,11 @@ func (p *classPlan) compareRequests(o *Object, mode redirectMode) comparison {
 			// Add a note if no Ingress matches the request, but the old gateway sent it to another object, such as a catch-all route.
 			// The redirect of a whole port to HTTPS does not count as such an object.
 			oldRoute := cmp.Or(oldHTTPSRule.route, oldHTTPRule.route)
-			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != o
+			wentToOtherObject := oldRoute != nil && !p.isPortRedirect(oldRoute) && oldRoute.Source != ingress
 			if inHeadgate.ingress == nil && wentToOtherObject {
 				result.notes[fmt.Sprintf("other paths of its host may no longer reach %s; check that with 'headgate compare'", oldRoute.Source)] = true
 			}
-			if inHeadgate.ingress != o && !oldHTTPRule.comesFrom(o) && !oldHTTPSRule.comesFrom(o) {
+			if inHeadgate.ingress != ingress && !oldHTTPRule.comesFrom(ingress) && !oldHTTPSRule.comesFrom(ingress) {
 				continue // The request concerns only other objects.
 			}
 			request := sample{host: ownPath.host, path: path, inHeadgate: inHeadgate, redirected: redirects}
@@ -141,16 +141,16 @@ func (p *classPlan) compareSchemes(result *comparison, s sample, oldHTTPRule, ol
 }
 
 // compareBackends compares the backend and the policies that a sample gets in headgate with those of the old gateway's rule.
-func (p *classPlan) compareBackends(result *comparison, s sample, before matchedRule) {
+func (p *classPlan) compareBackends(result *comparison, s sample, oldRule matchedRule) {
 	request := cmp.Or(s.host, "HOST") + s.path
-	servedBefore := before.rule != nil
+	servedBefore := oldRule.rule != nil
 	servedNow := s.inHeadgate.ingress != nil
 	if !servedBefore && !servedNow { // Both return 404.
 		return
 	}
 	samePolicies := servedBefore && servedNow &&
-		before.route.policySignature(before.rule) == p.ingressPolicySignature(s.inHeadgate.ingress)
-	if samePolicies && before.leadsTo(s.inHeadgate) { // Nothing changes.
+		oldRule.route.policySignature(oldRule.rule) == p.ingressPolicySignature(s.inHeadgate.ingress)
+	if samePolicies && oldRule.leadsTo(s.inHeadgate) { // Nothing changes.
 		return
 	}
 	admitsNoNewClient := samePolicies || !servedNow
@@ -160,7 +160,7 @@ func (p *classPlan) compareBackends(result *comparison, s sample, before matched
 		result.notes[fmt.Sprintf("%s is served, too, because an Ingress ignores the slash at the end of a prefix", request)] = true
 	case !servedBefore:
 		result.conflict = fmt.Sprintf("headgate would serve %s, which gets 404 today", request)
-	case admitsNoNewClient && before.continuesSegment(s.path):
+	case admitsNoNewClient && oldRule.matchedOnlyAsStringPrefix(s.path):
 		const note = "a prefix of an Ingress matches whole segments, so a request such as %s no longer reaches this path"
 		result.notes[fmt.Sprintf(note, request)] = true
 	case samePolicies && isPrefixWithoutSlash:
@@ -295,9 +295,9 @@ func (r matchedRule) leadsTo(path ingressPath) bool {
 	return service.Namespace == path.ingress.Namespace && service.Name == path.service
 }
 
-// continuesSegment reports whether the request only reached the rule because the old gateway compares prefixes as strings.
+// matchedOnlyAsStringPrefix reports whether the request only reached the rule because the old gateway compares prefixes as strings.
 // An example is the sample /admin~ for the prefix /admin.
-func (r matchedRule) continuesSegment(request string) bool {
+func (r matchedRule) matchedOnlyAsStringPrefix(request string) bool {
 	return slices.ContainsFunc(pathsOf(r.route.Source), func(p ingressPath) bool { return request == p.path+"~" && p.path != "/" })
 }
 

@@ -87,7 +87,7 @@ func (o *Object) Copy() Map {
 // ToMap converts a struct or map to generic JSON values, which also makes a deep copy.
 func ToMap(value any) Map {
 	out := Map{}
-	_ = json.Unmarshal([]byte(report.Compact(value)), &out) // callers pass structs and mappings
+	_ = json.Unmarshal([]byte(report.CompactJSON(value)), &out) // callers pass structs and mappings
 	return out
 }
 
@@ -106,10 +106,10 @@ type Input struct {
 	// Versions has the apiVersion that the cluster serves for each kind of Gateway API. Add fills in those that it sees.
 	Versions map[string]string
 
-	kinds   []Kind // the kinds that Add stores
-	objects map[objectID]*Object
-	sorted  map[string][]*Object // by kind; filled on demand
-	secrets map[snapshot.Key]*Object
+	kinds        []Kind // the kinds that Add stores
+	objects      map[objectID]*Object
+	sortedByKind map[string][]*Object // by kind; filled on demand
+	secrets      map[snapshot.Key]*Object
 	// secretLines holds the lines of Secrets that a converter has read. They are redacted in the output, unless they are in disclosed.
 	secretLines, disclosed map[string]bool
 	accepted               report.Accepted // the findings that the user has accepted with --accept
@@ -119,8 +119,8 @@ type Input struct {
 func NewInput(products []Product) *Input {
 	return &Input{
 		Unreadable: map[string]string{}, Versions: map[string]string{}, kinds: Kinds(products), objects: map[objectID]*Object{},
-		sorted:  map[string][]*Object{},
-		secrets: map[snapshot.Key]*Object{}, secretLines: map[string]bool{}, disclosed: map[string]bool{},
+		sortedByKind: map[string][]*Object{},
+		secrets:      map[snapshot.Key]*Object{}, secretLines: map[string]bool{}, disclosed: map[string]bool{},
 	}
 }
 
@@ -155,8 +155,8 @@ func (in *Input) Add(o *Object) {
 	if first := in.objects[key]; first == nil {
 		o.accepted = in.accepted
 		in.objects[key] = o
-		delete(in.sorted, o.Kind)
-	} else if o.Origin != "" && report.Compact(first.Copy()) != report.Compact(o.Copy()) {
+		delete(in.sortedByKind, o.Kind)
+	} else if o.Origin != "" && report.CompactJSON(first.Copy()) != report.CompactJSON(o.Copy()) {
 		// A file has another version of the object, whose JSON differs.
 		first.reportDuplicate(o, in.kinds[at])
 	}
@@ -166,7 +166,7 @@ func (in *Input) Add(o *Object) {
 func (o *Object) reportDuplicate(other *Object, kind Kind) {
 	const message = "it is also in %s, with other content; give each object once, as the cluster has it"
 	at := Field{object: o, path: "metadata.name"} // A finding at this path applies to the whole object.
-	annotationsOf := func(x *Object) string { return report.Compact(x.Get("metadata.annotations").value) }
+	annotationsOf := func(x *Object) string { return report.CompactJSON(x.Get("metadata.annotations").value) }
 	_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
 	productAnnotationDiffers := func(name string) bool {
 		return productOf(name) != nil && o.Annotation(name).peekText() != other.Annotation(name).peekText()
@@ -196,7 +196,7 @@ func (o *Object) reportDuplicate(other *Object, kind Kind) {
 
 // Objects returns the objects of a kind, from all API groups, sorted.
 func (in *Input) Objects(kind string) []*Object {
-	if _, known := in.sorted[kind]; !known {
+	if _, known := in.sortedByKind[kind]; !known {
 		var all []*Object
 		for key, o := range in.objects {
 			if key.kind == kind {
@@ -204,9 +204,9 @@ func (in *Input) Objects(kind string) []*Object {
 			}
 		}
 		slices.SortFunc(all, compareObjects)
-		in.sorted[kind] = all
+		in.sortedByKind[kind] = all
 	}
-	return slices.Clone(in.sorted[kind])
+	return slices.Clone(in.sortedByKind[kind])
 }
 
 func compareObjects(a, b *Object) int {
@@ -256,7 +256,7 @@ func (in *Input) Redactor() *strings.Replacer {
 	var public strings.Builder
 	for _, o := range in.objects {
 		if len(in.secretLines) > 0 {
-			public.WriteString(report.Compact(o.value))
+			public.WriteString(report.CompactJSON(o.value))
 		}
 	}
 	var pairs []string

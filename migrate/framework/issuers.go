@@ -36,9 +36,9 @@ func (c *Conversion) planCertificates() {
 	}
 	for _, issuer := range append(c.Objects("ClusterIssuer"), c.Objects("Issuer")...) {
 		for i, solver := range issuer.Get("spec.acme.solvers").Items() {
-			pointer := fmt.Sprintf("/spec/acme/solvers/%d/http01", i)
-			c.planIngressSolver(issuer, solver.Get("http01.ingress"), pointer+"/ingress")
-			c.planGatewaySolver(issuer, solver.Get("http01.gatewayHTTPRoute"), pointer+"/gatewayHTTPRoute")
+			jsonPointer := fmt.Sprintf("/spec/acme/solvers/%d/http01", i)
+			c.planIngressSolver(issuer, solver.Get("http01.ingress"), jsonPointer+"/ingress")
+			c.planGatewaySolver(issuer, solver.Get("http01.gatewayHTTPRoute"), jsonPointer+"/gatewayHTTPRoute")
 		}
 	}
 }
@@ -49,7 +49,7 @@ func (c *Conversion) detachCertificates(ingress *Object) {
 	const withoutOwner = `{"metadata":{"ownerReferences":null}}`
 	for _, tls := range ingress.Get("spec.tls").Items() {
 		if name := tls.Key("secretName").peekText(); name != "" {
-			c.Step("Detach the Certificates of cert-manager from their Ingresses. Otherwise they are deleted with the Ingresses, "+
+			c.AddPlanStep("Detach the Certificates of cert-manager from their Ingresses. Otherwise they are deleted with the Ingresses, "+
 				"and are no longer renewed. If you keep your manifests in Git, add the Certificates there.",
 				report.Kubectl(ingress.Namespace, "patch", "certificate", name, "--type=merge", "-p", withoutOwner))
 		}
@@ -62,7 +62,7 @@ func (c *Conversion) planMissingIssuer(ingress *Object) {
 		kind := issuer.kind
 		name := ingress.Annotation(certManagerPrefix + issuer.annotation).peekText()
 		if name != "" && c.Find(kind, ingress.Namespace, name) == nil {
-			c.Step(fmt.Sprintf("%s %s is not in the input. If it has an HTTP-01 solver for the Ingress class of %s, change that to "+
+			c.AddPlanStep(fmt.Sprintf("%s %s is not in the input. If it has an HTTP-01 solver for the Ingress class of %s, change that to "+
 				"'class: %s' when you move the clients. Otherwise its certificates are no longer renewed.",
 				kind, name, c.product.Name, c.options.IngressClass))
 		}
@@ -82,8 +82,8 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer str
 	if len(c.Ingresses()) == 0 && len(c.routes) == 0 { // The old gateway serves nothing.
 		return
 	}
-	for _, in := range c.installationsOf(class) {
-		in.addIssuer(issuer)
+	for _, installation := range c.installationsOf(class) {
+		installation.addIssuer(issuer)
 	}
 	if c.Adoption.servesClass(class) { // headgate takes over the class itself, so the solver keeps working.
 		return
@@ -94,7 +94,7 @@ func (c *Conversion) planIngressSolver(issuer *Object, solver Field, pointer str
 	delete(replacement, "ingressClassName")
 	delete(replacement, "name")
 	replacement["class"] = c.options.IngressClass
-	c.planSolver(issuer, pointer, replacement)
+	c.planSolverPatch(issuer, pointer, replacement)
 }
 
 // planGatewaySolver handles a solver that attaches an HTTPRoute to a Gateway for each challenge.
@@ -102,14 +102,14 @@ func (c *Conversion) planGatewaySolver(issuer *Object, solver Field, pointer str
 	for i, ref := range solver.Key("parentRefs").Items() {
 		// In a ClusterIssuer, a reference without a namespace means the namespace of each Certificate, so it can match any Gateway.
 		namespace := cmp.Or(ref.Key("namespace").peekText(), issuer.Namespace)
-		for _, in := range c.installations {
-			for _, g := range in.Gateways {
+		for _, installation := range c.installations {
+			for _, g := range installation.Gateways {
 				// g is a Gateway that the migration creates, and g.Source is the old Gateway that it was copied from.
 				// If the solver names the old Gateway, point it to the copy, which has another name.
 				namespaceMatches := namespace == "" || namespace == g.Namespace
 				if namespaceMatches && g.Source != nil && g.Source.Name == ref.Key("name").peekText() {
-					in.addIssuer(issuer)
-					c.planSolver(issuer, fmt.Sprintf("%s/parentRefs/%d/name", pointer, i), g.Name)
+					installation.addIssuer(issuer)
+					c.planSolverPatch(issuer, fmt.Sprintf("%s/parentRefs/%d/name", pointer, i), g.Name)
 				}
 			}
 		}
@@ -123,10 +123,10 @@ func (in *Installation) addIssuer(issuer *Object) {
 	}
 }
 
-// planSolver adds a step with a kubectl command that replaces the value at a JSON pointer in the issuer.
-func (c *Conversion) planSolver(issuer *Object, pointer string, value any) {
-	patch := report.Compact([]Map{{"op": "replace", "path": pointer, "value": value}})
-	c.Step(fmt.Sprintf("%s sends its HTTP-01 challenges to %s. When you move the clients, and not earlier, send them to headgate. "+
+// planSolverPatch adds a step with a kubectl command that replaces the value at a JSON pointer in the issuer.
+func (c *Conversion) planSolverPatch(issuer *Object, pointer string, value any) {
+	patch := report.CompactJSON([]Map{{"op": "replace", "path": pointer, "value": value}})
+	c.AddPlanStep(fmt.Sprintf("%s sends its HTTP-01 challenges to %s. When you move the clients, and not earlier, send them to headgate. "+
 		"Otherwise its certificates are no longer renewed. Each host needs an HTTP listener on port 80.", issuer, c.product.Name),
 		report.Kubectl(issuer.Namespace, "patch", strings.ToLower(issuer.Kind), issuer.Name, "--type=json", "-p", patch))
 }

@@ -5,18 +5,18 @@ package framework
 //
 // Differs adds the warning to the migration report. peekText reads a field of the input without marking it as converted.
 func warnIfManaged(source *Object) {
-	const frozen = "and the copy does not follow its changes"
+	const consequence = "and the copy does not follow its changes"
 	for _, owner := range source.Get("metadata.ownerReferences").Items() {
 		if owner.Key("controller").peekText() == "true" {
 			source.Get("metadata.ownerReferences").Differs("%s %s/%s writes it, %s; once the clients have moved, "+
 				"name the new class or Gateway in that object, and delete the copy",
-				owner.Key("kind").peekText(), source.Namespace, owner.Key("name").peekText(), frozen)
+				owner.Key("kind").peekText(), source.Namespace, owner.Key("name").peekText(), consequence)
 			return
 		}
 	}
 	if release := helmRelease(source); release != "" {
 		source.Get("metadata.labels").Key(managedByLabel).Differs("%s writes it, %s; once the clients have moved, "+
-			"name the new class or Gateway in the values of the chart, and delete the copy", release, frozen)
+			"name the new class or Gateway in the values of the chart, and delete the copy", release, consequence)
 	}
 }
 

@@ -99,7 +99,7 @@ func (r *run) reserveName(wanted objectID, content any) (name string, isNew bool
 		wanted.name += copySuffix
 	}
 	// Try name, name-2, name-3 and so on. r.names holds the content of each reserved name as JSON.
-	text := report.Compact(content)
+	text := report.CompactJSON(content)
 	id := wanted
 	for n := 2; ; n++ {
 		reservedContent, taken := r.names[id]
@@ -153,11 +153,11 @@ func (c *Conversion) inheritMetadata(m *Manifest, source *Object) {
 func productOf(annotation string) (found *snapshot.Product) {
 	for _, p := range snapshot.Products() {
 		// These two lists hold the product's annotations that can restrict access.
-		if p.Has(p.Annotations, annotation) || p.Has(p.Snippets, annotation) {
+		if p.ListsAnnotation(p.Annotations, annotation) || p.ListsAnnotation(p.Snippets, annotation) {
 			return &p
 		}
 		// Any other annotation is recognized by its prefix. An empty prefix would match everything.
-		if p.Prefixes != nil && p.Prefixes[0] != "" && hasAnyPrefix(annotation, p.Prefixes) {
+		if p.AnnotationPrefixes != nil && p.AnnotationPrefixes[0] != "" && hasAnyPrefix(annotation, p.AnnotationPrefixes) {
 			found = cmp.Or(found, &p)
 		}
 	}
@@ -223,7 +223,7 @@ func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Pol
 			continue
 		}
 		_, isPolicy := snapshot.ForeignKind(o.APIVersion, o.Kind)
-		isPolicyOfProduct := isPolicy && c.kindOf(o) != nil
+		isPolicyOfProduct := isPolicy && c.customResourceKindOf(o) != nil
 		isProtectedService := o.Kind == "Service" && hasAccessControl(o)
 		if isPolicyOfProduct || isProtectedService {
 			m.appendToAnnotation(snapshot.Replaces, o.Kind+"/"+o.Name)
@@ -234,7 +234,7 @@ func (c *Conversion) annotateReplaced(m *Manifest, from []Field, policies []*Pol
 // hasAccessControl reports whether a Service has an annotation with which another product restricts access.
 func hasAccessControl(o *Object) bool {
 	return slices.ContainsFunc(snapshot.Products(), func(p snapshot.Product) bool {
-		return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return p.Has(p.ServiceAnnotations, name) })
+		return slices.ContainsFunc(o.Annotations(""), func(name string) bool { return p.ListsAnnotation(p.ServiceAnnotations, name) })
 	})
 }
 

@@ -15,7 +15,7 @@ func NetworkPolicyKinds() []Kind {
 	}}
 	for _, k := range netpol.PolicyKinds() {
 		kinds = append(kinds, Kind{
-			Group: k.Group, Kind: k.Kind, Resource: k.Resource, ClusterScoped: k.Cluster, OnlyForNetworkPolicies: true,
+			Group: k.Group, Kind: k.Kind, Resource: k.Resource, ClusterScoped: k.ClusterScoped, OnlyForNetworkPolicies: true,
 			IfUnreadable: "policies that lock the edge hosts out are not found",
 		})
 	}
@@ -29,7 +29,7 @@ func (in *Input) NetworkPolicies(members []string) *netpol.Policies {
 	policies.SetEdgeHosts(members)
 	for _, o := range in.all() {
 		if netpol.Reads(o.Group, o.Kind) {
-			objectJSON := []byte(report.Compact(o.value))
+			objectJSON := []byte(report.CompactJSON(o.value))
 			policies.Add(o.Namespace, objectJSON)
 		}
 	}

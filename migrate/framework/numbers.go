@@ -48,7 +48,7 @@ func validLimits(from Field, limits []Map) (valid []Map) {
 		// Use the limit's JSON without "requests" as the key, to find limits that differ in nothing else.
 		limit = maps.Clone(limit)
 		delete(limit, "requests")
-		key := report.Compact(limit)
+		key := report.CompactJSON(limit)
 		if earlier, known := lowest[key]["requests"].(int); known {
 			maxRequests = earlier // A second limit with the same key can only lower the number.
 		} else {

@@ -25,8 +25,8 @@ func schemeOf(protocol gatewayv1.ProtocolType) model.Scheme {
 	return schemes[protocol]
 }
 
-// reservedBy returns the setting of headgate.yaml that reserves a port for the edge hosts, such as that for SSH, or "".
-func (r *run) reservedBy(port int) string {
+// settingThatReserves returns the setting of headgate.yaml that reserves a port for the edge hosts, such as that for SSH, or "".
+func (r *run) settingThatReserves(port int) string {
 	at := slices.IndexFunc(r.options.HostPorts, func(p compose.HostPort) bool { return int(p.Port) == port })
 	if at < 0 {
 		return ""
@@ -36,12 +36,12 @@ func (r *run) reservedBy(port int) string {
 
 // whyPortRefused explains why headgate cannot open a listener on any address, or returns "".
 func (r *run) whyPortRefused(port int, protocol gatewayv1.ProtocolType) string {
-	if r.reservedBy(port) == "" || schemeOf(protocol) == "" {
+	if r.settingThatReserves(port) == "" || schemeOf(protocol) == "" {
 		return ""
 	}
 	return fmt.Sprintf("%s on port %d is left out, because the edge hosts need that port themselves (%s); write another port, "+
 		"or change that setting with --set",
-		protocol, port, r.reservedBy(port))
+		protocol, port, r.settingThatReserves(port))
 }
 
 // dropRefusedListeners removes from the migration's output the listeners that headgate would refuse, and detaches their routes. That
@@ -113,7 +113,7 @@ func (r *run) whyOwnAddress(m *Manifest) string {
 	for _, f := range spec.Key("listeners").Items() {
 		port := f.Key("port").Int()
 		protocol := gatewayv1.ProtocolType(f.Key("protocol").Text())
-		setting := r.reservedBy(port)
+		setting := r.settingThatReserves(port)
 		for _, l := range r.options.Listeners {
 			// The port conflicts if the host listens on it with another scheme. A UDP listener conflicts only with HTTP/3.
 			sameTransport := protocol != gatewayv1.UDPProtocolType || l.HTTP3

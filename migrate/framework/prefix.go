@@ -17,7 +17,7 @@ import (
 // An "obstacle" is a reason why the regex cannot reproduce the old behaviour. The migration report then lists the route as different.
 // If the rule restricts access, paths such as /admin.php get a 404, so that they cannot reach an unprotected rule.
 func (c *Conversion) expandStringPrefixes() {
-	added := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
+	extraByRule := map[*Rule]*Rule{} // Applied afterwards, so that the new regexes do not count as competing with each other.
 	for _, r := range c.routes {
 		for _, rule := range r.Rules {
 			// StringPrefix is set only for such products. A prefix that ends in "/" already stops at the end of a segment.
@@ -32,13 +32,13 @@ func (c *Conversion) expandStringPrefixes() {
 				extra.Matches[i].Path = Regex(pattern).Path
 			}
 			if obstacle == "" {
-				added[rule] = extra
+				extraByRule[rule] = extra
 				continue
 			}
 			outcome := "go to other rules"
 			if r.restrictsAccess(rule) {
 				outcome = "get 404"
-				added[rule] = extra
+				extraByRule[rule] = extra
 				// Generate an EdgePolicy named not-found. Its origin is the empty Field, because nothing in the input corresponds to it.
 				notFound := c.PolicyIn(r.Source.Namespace, Field{}, "not-found", Map{"respond": Map{"status": 404}})
 				extra.Policies = append(slices.Clone(rule.Policies), notFound)
@@ -49,7 +49,7 @@ func (c *Conversion) expandStringPrefixes() {
 	// An extra rule with policies responds with 404, and must stay separate. Otherwise its matches join the original rule.
 	for _, r := range c.routes {
 		for _, rule := range slices.Clone(r.Rules) {
-			if extra := added[rule]; extra != nil && extra.Policies != nil {
+			if extra := extraByRule[rule]; extra != nil && extra.Policies != nil {
 				r.Rules = append(r.Rules, extra)
 			} else if extra != nil {
 				rule.Matches = slices.Concat(rule.Matches, extra.Matches)

@@ -30,15 +30,15 @@ type Product struct {
 	Kinds []Kind
 	// Controllers are the prefixes of the controller names in its IngressClasses and GatewayClasses.
 	Controllers []string
-	// Classes are words that typically appear in the names of its classes. They are used if the input lacks the class object.
-	Classes []string
+	// ClassNameHints are words that typically appear in the names of its classes. They are used if the input lacks the class object.
+	ClassNameHints []string
 	// Images are substrings of its container image names. Charts are the names of its Helm charts.
 	Images, Charts []string
-	// Wrappers maps each Helm chart that includes one of Charts as a subchart to the key that holds the subchart's values.
+	// ValuesKeyByParentChart maps each Helm chart that includes one of Charts as a subchart to the key that holds the subchart's values.
 	// For example, Kong's chart "ingress" has the values of the chart "kong" under the key "gateway".
-	Wrappers map[string]string
-	// GuardingValues are the prefixes of the chart values that can restrict access.
-	GuardingValues []string
+	ValuesKeyByParentChart map[string]string
+	// AccessControlValues are the prefixes of the chart values that can restrict access.
+	AccessControlValues []string
 	// ReadsSourceRanges is set if Convert handles loadBalancerSourceRanges itself.
 	ReadsSourceRanges bool
 	// Annotations are the prefixes of its annotations. Harmless lists the annotations that never restrict access, such as timeouts; a
@@ -48,8 +48,8 @@ type Product struct {
 	ChartObjects func(values Field) []Map
 	// Convert reads the objects, and adds or changes routes.
 	Convert func(*Conversion)
-	// Table documents how each feature is converted.
-	Table []Row
+	// FeatureTable documents how each feature is converted.
+	FeatureTable []Row
 }
 
 // Row is a row of the documentation's feature table, in Markdown. From is a feature of the product, and To is its equivalent in headgate.
@@ -105,11 +105,11 @@ func Kinds(products []Product) []Kind {
 	all = append(all, NetworkPolicyKinds()...)
 	// snapshot.Kinds lists the kinds that the daemon reads. A conversion needs three groups of them: the kinds named in the next line,
 	// all kinds of Gateway API, and the policies of other products. BareName is the name of a kind without its API group.
-	names := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
+	commonKindNames := strings.Fields("Ingress IngressClass Service EndpointSlice Namespace EdgePolicy")
 	for _, k := range snapshot.Kinds() {
-		known := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
-		needed := k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(names, k.Name)
-		if needed && !known {
+		alreadyListed := slices.ContainsFunc(all, func(other Kind) bool { return other.Group == k.Group && other.Kind == k.BareName() })
+		needed := k.Feature == snapshot.ForeignPolicies || k.Group == snapshot.GatewayGroup || slices.Contains(commonKindNames, k.Name)
+		if needed && !alreadyListed {
 			all = append(all, Kind{Group: k.Group, Kind: k.BareName(), Resource: k.Resource, ClusterScoped: !k.Namespaced})
 		}
 	}

@@ -128,7 +128,7 @@ func (c *Conversion) PolicyIn(namespace string, from Field, name string, spec Ma
 	}
 	// Reuse an equal policy. The specs are compared as compact JSON.
 	at := slices.IndexFunc(c.policies, func(p *Policy) bool {
-		return p.Namespace == namespace && p.Name == name && report.Compact(p.Spec) == report.Compact(spec)
+		return p.Namespace == namespace && p.Name == name && report.CompactJSON(p.Spec) == report.CompactJSON(spec)
 	})
 	if at < 0 {
 		at = len(c.policies)
@@ -245,8 +245,8 @@ func (r *Rule) Rewrite() *gatewayv1.HTTPURLRewriteFilter {
 	return cmp.Or(f.URLRewrite, &gatewayv1.HTTPURLRewriteFilter{})
 }
 
-// Has reports whether the rule has a filter of a type.
-func (r *Rule) Has(kind gatewayv1.HTTPRouteFilterType) bool {
+// HasFilter reports whether the rule has a filter of a type.
+func (r *Rule) HasFilter(kind gatewayv1.HTTPRouteFilterType) bool {
 	return slices.ContainsFunc(r.Filters, func(f gatewayv1.HTTPRouteFilter) bool { return f.Type == kind })
 }
 

@@ -63,8 +63,8 @@ type Result struct {
 	Others []*Object
 	// HasAddresses is set if an original Gateway asks for an address.
 	HasAddresses bool
-	// WhyPool explains why the Gateways need an address pool, or is "".
-	WhyPool string
+	// PoolReason explains why the Gateways need an address pool, or is "".
+	PoolReason string
 }
 
 // run holds the state that the conversions of all products share.
@@ -84,10 +84,10 @@ type run struct {
 	networkPolicies *netpol.Policies
 
 	// The remaining fields are only used with Options.InPlace.
-	sharesAddresses *Gateway                // the Gateway whose Ingresses are served on the edge hosts' shared addresses, or nil
-	redirects       redirectMode            // which Ingresses are redirected to HTTPS
-	equivalents     map[claim.Key][]*Policy // the policies that replace a filter, such as a Traefik Middleware
-	knownOriginals  *foreign.Originals      // the input as the daemon will read it; filled on demand
+	sharedAddressGateway *Gateway                // the Gateway whose Ingresses are served on the edge hosts' shared addresses, or nil
+	redirects            redirectMode            // which Ingresses are redirected to HTTPS
+	equivalents          map[claim.Key][]*Policy // the policies that replace a filter, such as a Traefik Middleware
+	knownOriginals       *foreign.Originals      // the input as the daemon will read it; filled on demand
 }
 
 // Convert converts the objects of each product that it finds in the input. It marks input fields as read, so call it only once per input.
@@ -126,7 +126,7 @@ func Convert(in *Input, products []Product, o Options) *Result {
 
 		// Copy the product's Gateways and their routes, and then let the product's converter handle its own kinds and settings.
 		c.copyGatewayAPI()
-		c.reportValueOverrides()
+		c.reportUnreadHelmOverrides()
 		originals := c.describeGatewayAPI() // An in-place migration uses this to see what the converter changes.
 		c.product.Convert(c)
 
@@ -176,8 +176,8 @@ func (r *run) finish() {
 func (r *run) reportRemainingFindings() {
 	for _, o := range r.in.all() {
 		isRoute := o.Kind == "Ingress" || slices.Contains(RouteKinds(), o.Kind)
-		// isSolver recognizes cert-manager's temporary objects for ACME challenges.
-		if isRoute && r.owners[o] == nil && !isSolver(o) {
+		// isACMESolver recognizes cert-manager's temporary objects for ACME challenges.
+		if isRoute && r.owners[o] == nil && !isACMESolver(o) {
 			r.recordUnconverted(o)
 			continue
 		}
@@ -214,7 +214,7 @@ func (r *run) completeGatewayManifests() {
 		}
 		if why != "" && !m.requestsAddress {
 			m.Annotations[PoolAnnotation] = Pool
-			r.WhyPool = why
+			r.PoolReason = why
 		}
 	}
 	class := objectID{group: snapshot.GatewayGroup, kind: "GatewayClass", name: r.options.GatewayClass}
@@ -281,6 +281,6 @@ func (r *run) recordUnconverted(o *Object) {
 		return
 	}
 	r.addToVerdict(o, []*finding{
-		{at: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"},
+		{field: parents[0], level: report.NotServed, message: "the input lacks this Gateway; add it, or read the cluster"},
 	})
 }

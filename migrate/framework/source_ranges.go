@@ -35,17 +35,17 @@ func chartValueMayHideService(name, value string) bool {
 	return isClusterOnly || isDisabled || strings.HasSuffix(name, ".loadBalancerClass")
 }
 
-// reportValueOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
+// reportUnreadHelmOverrides reports the chart settings that the migration does not read: single values set by Argo CD or k3s, and Flux's
 // post-render patches. If one of them may restrict access, all routes fail closed.
-func (c *Conversion) reportValueOverrides() {
-	// readField names the field of the release that the migration does read, to which the user should move the value.
-	reportValue := func(f Field, name, value, readField string) {
+func (c *Conversion) reportUnreadHelmOverrides() {
+	// supportedField names the field of the release that the migration does read, to which the user should move the value.
+	reportValue := func(f Field, name, value, supportedField string) {
 		switch {
-		// GuardingValues are the product's chart values that can restrict access.
-		case hasAnyPrefix(name, c.product.GuardingValues), isSourceRanges(name), chartValueMayHideService(name, value):
-			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", readField)
+		// AccessControlValues are the product's chart values that can restrict access.
+		case hasAnyPrefix(name, c.product.AccessControlValues), isSourceRanges(name), chartValueMayHideService(name, value):
+			c.CloseAll(f, "this value is not read, and may restrict access; write it into %s, and convert again", supportedField)
 		case !strings.HasPrefix(name, "global."): // k3s sets its image registry under "global.".
-			f.Differs("this value is not read; write it into %s, and convert again", readField)
+			f.Differs("this value is not read; write it into %s, and convert again", supportedField)
 		}
 	}
 	if c.RunsInCluster() { // A live cluster has the rendered objects.
@@ -56,7 +56,7 @@ func (c *Conversion) reportValueOverrides() {
 		// Flux: search the text of the post-render patches for words that suggest an access restriction.
 		patches := release.Get("spec.postRenderers")
 		accessWords := strings.Fields("ClusterIP SourceRanges source-ranges loadBalancerClass middlewares")
-		if containsAny(report.Compact(patches.value), accessWords) {
+		if containsAny(report.CompactJSON(patches.value), accessWords) {
 			c.CloseAll(patches, "these patches are not applied, and may restrict access; write them as values, or read the cluster")
 		}
 		// k3s: spec.set overrides single values.

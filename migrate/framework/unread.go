@@ -43,11 +43,13 @@ func (c *Conversion) reportUnreadFields(o *Object) {
 
 // convertsWhole reports whether the whole object is converted: it is an Ingress, Gateway or route that this product serves, or one of
 // the product's custom resources. For other objects, such as Services, only the annotations are.
-func (c *Conversion) convertsWhole(o *Object) bool { return c.owners[o] == c || c.kindOf(o) != nil }
+func (c *Conversion) convertsWhole(o *Object) bool {
+	return c.owners[o] == c || c.customResourceKindOf(o) != nil
+}
 
 // harmlessPaths returns the fields and annotations of an object that are known not to restrict access.
 func (c *Conversion) harmlessPaths(o *Object) (paths []string) {
-	if k := c.kindOf(o); k != nil {
+	if k := c.customResourceKindOf(o); k != nil {
 		paths = slices.Clone(k.Harmless)
 	}
 	for _, name := range o.Annotations("") {
@@ -95,22 +97,22 @@ func reportUnread(f Field, harmless []string) {
 // reportForeignAnnotation reports an unread annotation that belongs to a third product.
 func reportForeignAnnotation(o *Object, name string) {
 	f := o.Annotation(name)
-	other := productOf(name)
-	if other == nil || o.used[f.path] || f.peekText() == "" {
+	otherProduct := productOf(name)
+	if otherProduct == nil || o.used[f.path] || f.peekText() == "" {
 		return
 	}
 	// These two lists hold that product's annotations that can restrict access. Such an annotation makes the routes fail closed.
-	if other.Has(other.Annotations, name) || other.Has(other.Snippets, name) {
-		f.Close("it is for %s, may restrict access, and is not converted", other.Name)
+	if otherProduct.ListsAnnotation(otherProduct.Annotations, name) || otherProduct.ListsAnnotation(otherProduct.Snippets, name) {
+		f.Close("it is for %s, may restrict access, and is not converted", otherProduct.Name)
 	} else {
-		f.Note("it is for %s, and is left out", other.Name)
+		f.Note("it is for %s, and is left out", otherProduct.Name)
 	}
 }
 
 // decideLevel sets the finding's severity. If its field is known to be harmless, the routes are served but behave differently. Otherwise
 // they fail closed, and reject all requests.
 func (f *finding) decideLevel(harmless []string) {
-	path := listIndexes.ReplaceAllString(f.at.path, "")
+	path := listIndexes.ReplaceAllString(f.field.path, "")
 	if slices.ContainsFunc(harmless, func(h string) bool { return isWithin(path, h) }) {
 		f.level = report.Different
 		return

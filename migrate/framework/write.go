@@ -35,11 +35,11 @@ type routePart struct {
 // split divides a route into parts that fit Gateway API's limits. Policies move from the rules to the part's annotation if all rules
 // share them, or if one is in another namespace, which a rule's filter cannot reference.
 func (r *Route) split() (parts []*routePart) {
-	uniform := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
+	allRulesSharePolicies := !slices.ContainsFunc(r.Rules, func(rule *Rule) bool { return !slices.Equal(rule.Policies, r.Rules[0].Policies) })
 	for _, original := range r.Rules {
 		var routePolicies []*Policy
 		isInOtherNamespace := func(p *Policy) bool { return p.Namespace != r.Source.Namespace }
-		if uniform || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
+		if allRulesSharePolicies || slices.ContainsFunc(original.Policies, isInOtherNamespace) {
 			routePolicies = original.Policies
 		}
 		// Split a rule with too many matches into several. The loop also runs once for a rule without matches.
@@ -50,18 +50,18 @@ func (r *Route) split() (parts []*routePart) {
 				rule.Policies = nil
 			}
 			// Put the rule into the first part that has room and the same policies, or else into a new part.
-			at := slices.IndexFunc(parts, func(p *routePart) bool {
+			partIndex := slices.IndexFunc(parts, func(p *routePart) bool {
 				// A route may have 2*maxMatches matches. Reserve one per rule, because a rule without matches gets a default match.
 				const maxMatchesPerPart = 2*maxMatches - MaxRules
 				hasRoom := len(p.rules) < MaxRules && p.matches+len(rule.Matches) <= maxMatchesPerPart
 				return hasRoom && slices.Equal(p.policies, routePolicies)
 			})
-			if at < 0 {
-				at = len(parts)
+			if partIndex < 0 {
+				partIndex = len(parts)
 				parts = append(parts, &routePart{policies: routePolicies})
 			}
-			parts[at].rules = append(parts[at].rules, &rule)
-			parts[at].matches += len(rule.Matches)
+			parts[partIndex].rules = append(parts[partIndex].rules, &rule)
+			parts[partIndex].matches += len(rule.Matches)
 		}
 	}
 	return parts
@@ -69,12 +69,12 @@ func (r *Route) split() (parts []*routePart) {
 
 // writeRoute adds a converted route to the migration's output, as one object for each part and each group of hostnames.
 func (c *Conversion) writeRoute(r *Route) {
-	hosts := slices.Collect(slices.Chunk(r.Hostnames, maxHostnames))
-	if len(hosts) == 0 {
-		hosts = [][]string{nil} // one object without hostnames
+	hostnameGroups := slices.Collect(slices.Chunk(r.Hostnames, maxHostnames))
+	if len(hostnameGroups) == 0 {
+		hostnameGroups = [][]string{nil} // one object without hostnames
 	}
 	for _, p := range r.split() {
-		for _, names := range hosts {
+		for _, names := range hostnameGroups {
 			c.writePart(r, p, names)
 		}
 	}
@@ -89,10 +89,10 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 	}
 	sources := []*Object{r.Source}
 	var rules []gatewayv1.HTTPRouteRule
-	from := slices.Clone(r.From) // all input fields that this object is made from
+	inputFields := slices.Clone(r.From) // all input fields that this object is made from
 	for _, rule := range p.rules {
 		rules = append(rules, c.finalizeRule(r, rule))
-		from = slices.Concat(from, rule.From, fieldsOf(rule.Policies))
+		inputFields = slices.Concat(inputFields, rule.From, fieldsOf(rule.Policies))
 	}
 	spec := Map{"parentRefs": r.parentsFor(hosts), "rules": rules}
 	// All rules have the form of an HTTPRoute so far. Adapt them to the other kinds.
@@ -111,7 +111,7 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 					port = int(*b.Port)
 				}
 				// Ask for this appProtocol on the Service's port. A conflict is reported on the name of the input object.
-				c.AppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, port, "kubernetes.io/h2c")
+				c.RequestAppProtocol(r.Source.Get("metadata.name"), key.Namespace, key.Name, port, "kubernetes.io/h2c")
 			}
 		}
 	case !r.IsHTTP(): // A TCP, UDP or TLS route has only backends.
@@ -121,22 +121,22 @@ func (c *Conversion) writePart(r *Route, p *routePart, hosts []string) {
 		spec["hostnames"] = hosts
 	}
 	id.name, _ = c.reserveName(id, nil) // With nil as the content, every call gets an unused name.
-	m := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
+	manifest := newManifest(r.Source, gatewayAPI, id, Map{"spec": spec})
 	if r.Source.Kind == id.kind {
-		m.APIVersion = r.Source.APIVersion
+		manifest.APIVersion = r.Source.APIVersion
 	}
-	dropDefaults(m)
-	c.inheritMetadata(m, r.Source)
-	maps.Copy(m.Annotations, r.Annotations)
-	c.hideFromExternalDNS(m)
+	dropDefaults(manifest)
+	c.inheritMetadata(manifest, r.Source)
+	maps.Copy(manifest.Annotations, r.Annotations)
+	c.hideFromExternalDNS(manifest)
 	policies := slices.Concat(r.Policies, p.policies)
 	if r.IsHTTP() {
-		c.annotatePolicies(m, policies, sources)
+		c.annotatePolicies(manifest, policies, sources)
 	}
-	c.annotateReplaced(m, from, policies) // names the old gateway's policies that were converted into this object
-	c.annotateOriginals(m, r)             // adds fingerprints of the input objects, so that headgate notices when they change
-	m.Routes = sources                    // the input routes whose entries in the report depend on this object
-	c.Manifests = append(c.Manifests, m)
+	c.annotateReplaced(manifest, inputFields, policies) // names the old gateway's policies that were converted into this object
+	c.annotateOriginals(manifest, r)                    // adds fingerprints of the input objects, so that headgate notices when they change
+	manifest.Routes = sources                           // the input routes whose entries in the report depend on this object
+	c.Manifests = append(c.Manifests, manifest)
 }
 
 // parentsFor returns the parentRefs for some of a route's hosts. It omits the generated listeners of its other hosts.
@@ -175,7 +175,7 @@ func (c *Conversion) finalizeRule(r *Route, rule *Rule) gatewayv1.HTTPRouteRule 
 		if key.Namespace == r.Source.Namespace {
 			b.Namespace = nil
 		} else if !slices.Contains(r.originalBackends, key) { // The original route's backends need no new grant.
-			needed := grant{to: key.Namespace, from: r.Source.Namespace}
+			needed := grant{serviceNamespace: key.Namespace, routeNamespace: r.Source.Namespace}
 			c.grants[needed] = append(c.grants[needed], grantedReference{routeKind: cmp.Or(r.Kind, "HTTPRoute"), service: key.Name})
 		}
 	})
@@ -208,7 +208,9 @@ func dropDefaults(m *Manifest) {
 	drop := func(list Field, defaults Map) {
 		for _, item := range list.Items() {
 			entries, _ := item.value.(Map)
-			maps.DeleteFunc(entries, func(name string, value any) bool { return report.Compact(value) == report.Compact(defaults[name]) })
+			maps.DeleteFunc(entries, func(name string, value any) bool {
+				return report.CompactJSON(value) == report.CompactJSON(defaults[name])
+			})
 		}
 	}
 	spec := Field{value: m.Body["spec"]}
@@ -223,14 +225,16 @@ func dropDefaults(m *Manifest) {
 }
 
 // grant identifies a ReferenceGrant from the namespace of routes to the namespace of their Services.
-type grant struct{ to, from string }
+type grant struct{ serviceNamespace, routeNamespace string }
 
 // grantedReference is a reference that a ReferenceGrant must allow.
 type grantedReference struct{ routeKind, service string }
 
 // writeGrants adds the ReferenceGrants that finalizeRule has recorded.
 func (r *run) writeGrants() {
-	byNamespaces := func(a, b grant) int { return cmp.Or(cmp.Compare(a.to, b.to), cmp.Compare(a.from, b.from)) }
+	byNamespaces := func(a, b grant) int {
+		return cmp.Or(cmp.Compare(a.serviceNamespace, b.serviceNamespace), cmp.Compare(a.routeNamespace, b.routeNamespace))
+	}
 	for _, g := range slices.SortedFunc(maps.Keys(r.grants), byNamespaces) {
 		kinds := map[string]bool{}
 		services := map[string]bool{}
@@ -243,10 +247,10 @@ func (r *run) writeGrants() {
 		}
 		sortedKinds := slices.Sorted(maps.Keys(kinds))
 		sortedServices := slices.Sorted(maps.Keys(services))
-		for _, spec := range gateways.Grants(sortedKinds, g.from, "Service", sortedServices) {
+		for _, spec := range gateways.Grants(sortedKinds, g.routeNamespace, "Service", sortedServices) {
 			key := objectID{
 				group: snapshot.GatewayGroup, kind: "ReferenceGrant",
-				namespace: g.to, name: "routes-of-" + g.from,
+				namespace: g.serviceNamespace, name: "routes-of-" + g.routeNamespace,
 			}
 			key.name, _ = r.reserveName(key, nil)
 			r.Manifests = append(r.Manifests, newManifest(nil, gatewayAPI, key, Map{"spec": spec}))

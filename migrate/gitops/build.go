@@ -76,14 +76,14 @@ func (f *Files) buildDeployment(d deployment) *build {
 	}
 	// The stage is an in-memory copy of the files, on which Kustomize runs. It embeds f and b, so its methods write their results
 	// into b. While copying, it lists the folders in s.folders, and the unpatched objects in s.inputs.
-	s := &stage{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
+	s := &stager{Files: f, build: b, memory: filesys.MakeFsInMemory(), kinds: map[string]bool{}}
 	if d.Failure != "" { // the deployment's own definition is already unusable
 		b.failedFile = d.Origin
 		b.failure = d.Failure
 	}
 	top := s.copyFolder(d.Folder, nil) // also copies the folders that it references; the top folder has no parent
 	// Argo CD does not run Kustomize on a folder without a kustomization. For such a folder, top.file is the folder itself.
-	lacksKustomization := top.file == top.folder
+	lacksKustomization := top.file == top.sourceDir
 	isPlainFolder := d.By == byArgo && lacksKustomization && len(s.folders) == 1
 	if b.failure == "" && !isPlainFolder {
 		if err := s.runKustomize(top); err != nil {
@@ -102,13 +102,13 @@ func (f *Files) buildDeployment(d deployment) *build {
 }
 
 // runKustomize runs Kustomize on the in-memory copy of the files. Its default options allow neither plugins nor Helm.
-func (s *stage) runKustomize(top *stagedFolder) (err error) {
+func (s *stager) runKustomize(top *stagedFolder) (err error) {
 	defer func() {
 		if recover() != nil { // Kustomize panics on some invalid input, such as a broken OpenAPI schema
 			err = errors.New("an object or schema is malformed")
 		}
 		// A kustomization may bring its own OpenAPI schema. Kustomize keeps that in a global variable, where the next build would see it.
-		if s.ownSchema {
+		if s.hasCustomSchema {
 			openapi.ResetOpenAPI()
 		}
 	}()
@@ -138,7 +138,7 @@ func (s *stage) runKustomize(top *stagedFolder) (err error) {
 
 // sourceOf traces a built manifest back to its input object, through a temporary annotation that holds the object's index. It removes
 // that annotation.
-func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
+func (s *stager) sourceOf(manifest framework.Map, top *stagedFolder) object {
 	o := object{file: top.file, origin: s.displayName(top.file)}
 	metadata, _ := manifest["metadata"].(framework.Map)
 	annotations, _ := metadata["annotations"].(framework.Map)
@@ -156,13 +156,13 @@ func (s *stage) sourceOf(manifest framework.Map, top *stagedFolder) object {
 }
 
 // reportUnknownHashes reports references to generated objects whose data could not be read. Their names end with a hash of that data.
-func (s *stage) reportUnknownHashes(withoutData []object) {
+func (s *stager) reportUnknownHashes(withoutData []object) {
 	for _, generated := range withoutData {
 		name := framework.NewObject("", generated.manifest, "").Name // metadata.name, such as "users-7h2k9t5m4c"
 		hasHashSuffix := name != generated.generator
 		for _, o := range s.objects {
 			// A route or policy counts as a reference if the name occurs anywhere in its JSON.
-			if hasHashSuffix && s.affectsRouting(o.kind) && strings.Contains(report.Compact(o.manifest), name) {
+			if hasHashSuffix && s.affectsRouting(o.kind) && strings.Contains(report.CompactJSON(o.manifest), name) {
 				s.notes.add(report.Different, o.origin, "it references the generated %s %s, whose data is missing or encrypted, "+
 					"so the hash in that name is wrong; correct the name in the output, or read the cluster",
 					generated.kind, generated.generator)
@@ -183,7 +183,7 @@ var (
 )
 
 // failWith records an error of Kustomize for the kustomization that has caused it.
-func (s *stage) failWith(folder *stagedFolder, err error) {
+func (s *stager) failWith(folder *stagedFolder, err error) {
 	text := err.Error()
 	if found := failedFolder.FindAllStringSubmatchIndex(text, -1); found != nil {
 		last := found[len(found)-1] // the start and end of the match, followed by the start and end of the captured number
@@ -221,7 +221,7 @@ func (f *Files) finishObject(b *build, o object, found *notes) []Document {
 	// Parse the text again, because the substitution may have broken it.
 	objects, fault := manifests.Split(o.origin, text)
 	if err != nil || fault != nil || len(objects) != 1 {
-		if f.in.Reads(o.kind) { // other kinds do not matter to the migration
+		if f.input.Reads(o.kind) { // other kinds do not matter to the migration
 			found.add(report.NotServed, o.origin, "this %s is not valid YAML once its variables are substituted, so it is left out", o.kind)
 			found.recordUnreadablePolicy(o.kind, o.origin, string(text)) // routes that the text mentions fail closed
 		}

@@ -15,14 +15,14 @@ import (
 
 // replaceHelmCharts replaces the helmCharts of a kustomization by Flux HelmReleases with the same values. The migration never runs Helm,
 // but it can still read a product's settings from the values. The stage is the in-memory copy of the input on which Kustomize runs.
-func (s *stage) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
+func (s *stager) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) {
 	for _, c := range k.HelmCharts {
 		r := release{chart: c.Name, name: cmp.Or(c.ReleaseName, c.Name), namespace: c.Namespace, version: c.Version, values: c.ValuesInline}
 		// ValuesFile is optional, so its name may be empty.
-		r.files = append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
-		r.files = slices.DeleteFunc(r.files, func(name string) bool { return name == "" })
+		r.valuesFiles = append([]string{c.ValuesFile}, c.AdditionalValuesFiles...)
+		r.valuesFiles = slices.DeleteFunc(r.valuesFiles, func(name string) bool { return name == "" })
 		manifest := r.manifest(func(name string) []byte {
-			content, _ := s.readFile(resolve(folder.folder, name)) // the HelmRelease keeps the name of an unreadable file
+			content, _ := s.readFile(resolvePath(folder.sourceDir, name)) // the HelmRelease keeps the name of an unreadable file
 			return content
 		})
 		// Write the HelmRelease into the in-memory folder on which Kustomize runs, and list it as a resource.
@@ -37,14 +37,14 @@ func (s *stage) replaceHelmCharts(folder *stagedFolder, k *types.Kustomization) 
 // release is a Helm chart with its values. The inline values override those from the files.
 type release struct {
 	chart, version, name, namespace string
-	files                           []string
+	valuesFiles                     []string
 	values                          framework.Map
 }
 
 // manifest returns the release as a Flux HelmRelease, with the values of its files inlined. An unreadable file stays in valuesFrom.
 func (r release) manifest(read func(file string) []byte) framework.Map {
 	chart := framework.Map{"spec": framework.Map{"chart": r.chart, "version": r.version}}
-	spec := framework.ToMap(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.files, "values": r.values})
+	spec := framework.ToMap(framework.Map{"chart": chart, "releaseName": r.name, "valuesFrom": r.valuesFiles, "values": r.values})
 	inlineValues(spec, "valuesFrom", "values", func(ref any) []byte {
 		file, _ := ref.(string)
 		return read(file)
@@ -65,13 +65,13 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 		if len(p.Charts) == 0 || in.Installs(p) {
 			continue
 		}
-		name := p.Charts[0]
-		word := regexp.QuoteMeta(name)
+		chartName := p.Charts[0]
+		chartPattern := regexp.QuoteMeta(chartName)
 		valuesFile := regexp.MustCompile(`(^|/)(` +
-			word + `/(helm/)?[^/]*values[^/]*|` + // kong/values.yaml, kong/helm/values.yaml
-			`([^/]*[-_.])?` + word + `[-_.][^/]*values[^/]*|` + // kong-values.yaml, prod-kong-values.yaml
-			`[^/]*values[-_.]` + word + `|` + // values-kong.yaml
-			`values/` + word + // values/kong.yaml
+			chartPattern + `/(helm/)?[^/]*values[^/]*|` + // kong/values.yaml, kong/helm/values.yaml
+			`([^/]*[-_.])?` + chartPattern + `[-_.][^/]*values[^/]*|` + // kong-values.yaml, prod-kong-values.yaml
+			`[^/]*values[-_.]` + chartPattern + `|` + // values-kong.yaml
+			`values/` + chartPattern + // values/kong.yaml
 			`)\.ya?ml$`)
 		var files []string
 		content := map[string][]byte{}
@@ -102,12 +102,12 @@ func (f *Files) AddUnreferencedValues(in *framework.Input, products []framework.
 			}
 			// A wrapper chart nests the values under the name of the product's chart. Return only that part, as JSON.
 			// An empty file (values is nil) is re-encoded in the same way.
-			if values[name] != nil || values == nil {
-				return []byte(report.Compact(framework.ToMap(values[name])))
+			if values[chartName] != nil || values == nil {
+				return []byte(report.CompactJSON(framework.ToMap(values[chartName])))
 			}
 			return text
 		}
-		assumed := release{chart: name, name: name, namespace: name, files: files}
+		assumed := release{chart: chartName, name: chartName, namespace: chartName, valuesFiles: files}
 		in.Add(framework.NewObject(files[0], assumed.manifest(readValues), assumed.namespace))
 	}
 }

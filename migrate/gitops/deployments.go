@@ -115,7 +115,7 @@ func (f *Files) fluxDeployment(d Document) []deployment {
 	for name, value := range spec.PostBuild.Substitute {
 		text, isText := value.(string)
 		if !isText {
-			text = report.Compact(value) // as JSON, such as 3 or true
+			text = report.CompactJSON(value) // as JSON, such as 3 or true
 		}
 		out.Variables[name] = text
 	}
@@ -176,10 +176,10 @@ func (f *Files) argoDeployments(d Document) (all []deployment) {
 // children. So buildAll repeats until the list of deployments no longer changes.
 func (f *Files) buildAll() []*build {
 	const maxRounds = 20
-	tops := f.topFolders()
+	candidateFolders := f.topFolders()
 	cache := map[string]*build{}
 	buildCached := func(d deployment) *build {
-		key := report.Compact(d) // the deployment as JSON
+		key := report.CompactJSON(d) // the deployment as JSON
 		if cache[key] == nil {
 			cache[key] = f.buildDeployment(d)
 		}
@@ -190,7 +190,7 @@ func (f *Files) buildAll() []*build {
 	for range maxRounds {
 		deployments := f.findDeployments(builds)
 		// Stop when this round would build the same deployments with the same variables as the last one.
-		current := report.Compact([]any{deployments, f.configMapVariables})
+		current := report.CompactJSON([]any{deployments, f.configMapVariables})
 		if current == previous {
 			return builds
 		}
@@ -203,7 +203,7 @@ func (f *Files) buildAll() []*build {
 		// these objects counts.
 		managedFiles := filesOf(builds)
 		reachedFiles := maps.Clone(managedFiles)
-		for _, folder := range tops {
+		for _, folder := range candidateFolders {
 			if !reachedFiles[f.kustomizationIn(folder)] {
 				b := buildCached(deployment{Folder: folder}).without(managedFiles)
 				maps.Copy(reachedFiles, b.files)
@@ -245,7 +245,7 @@ func (f *Files) topFolders() []string {
 			k.Bases = f.guessBases(folder, content)
 		}
 		for _, entry := range slices.Concat(k.Resources, k.Bases, k.Components) {
-			referenced[resolve(folder, entry)] = true
+			referenced[resolvePath(folder, entry)] = true
 		}
 		if k.Kind != types.ComponentKind { // a Component cannot be built on its own
 			folders = append(folders, folder)
@@ -292,7 +292,7 @@ func (f *Files) findDeployments(builds []*build) (all []deployment) {
 			found = f.argoDeployments(d)
 		}
 		for _, candidate := range found {
-			unique[report.Compact(candidate)] = candidate
+			unique[report.CompactJSON(candidate)] = candidate
 		}
 	}
 	for _, key := range sortedKeys(unique) {

@@ -21,8 +21,8 @@ import (
 // template or an object of the kind "Ingres", becomes a finding in the migration report. The "origin" of a document is its file
 // and line, such as "apps/shop.yaml:12".
 
-// sopsValue is the beginning of every value that SOPS has encrypted.
-const sopsValue = "ENC[AES256_GCM,"
+// sopsValuePrefix is the beginning of every value that SOPS has encrypted.
+const sopsValuePrefix = "ENC[AES256_GCM,"
 
 var (
 	// kindLine captures the kind in a YAML line such as `kind: Ingress`, or in single-line JSON such as `{"kind":"Ingress"}`.
@@ -34,8 +34,8 @@ var (
 // later, for example by one with more Flux variables, and its findings must then be discarded with it.
 type notes struct {
 	findings []report.Finding
-	// unreadable has the texts of policies that could not be read, by their origin.
-	unreadable map[string]string
+	// unreadablePolicies has the texts of policies that could not be read, by their origin.
+	unreadablePolicies map[string]string
 }
 
 // add records a finding. The level Alike is a mere note, Different is a warning, and NotServed means that an object is lost.
@@ -49,17 +49,17 @@ func (n *notes) recordUnreadablePolicy(kind, origin, text string) {
 	// ForeignKind recognizes the policies of other gateway products. A BackendTrafficPolicy only tunes traffic.
 	const unknownAPIVersion = ""
 	if _, isPolicy := snapshot.ForeignKind(unknownAPIVersion, kind); isPolicy && kind != "BackendTrafficPolicy" {
-		n.merge(notes{unreadable: map[string]string{origin: text}})
+		n.merge(notes{unreadablePolicies: map[string]string{origin: text}})
 	}
 }
 
 func (n *notes) merge(other notes) {
 	n.findings = append(n.findings, other.findings...)
-	for origin, text := range other.unreadable {
-		if n.unreadable == nil {
-			n.unreadable = map[string]string{}
+	for origin, text := range other.unreadablePolicies {
+		if n.unreadablePolicies == nil {
+			n.unreadablePolicies = map[string]string{}
 		}
-		n.unreadable[origin] = text
+		n.unreadablePolicies[origin] = text
 	}
 }
 
@@ -75,8 +75,8 @@ const (
 
 // kindsIn guesses the kinds in a text that may be invalid YAML.
 func kindsIn(content []byte) (all []string) {
-	for _, found := range kindLine.FindAllSubmatch(content, -1) {
-		all = append(all, string(found[1]))
+	for _, match := range kindLine.FindAllSubmatch(content, -1) {
+		all = append(all, string(match[1]))
 	}
 	return all
 }
@@ -112,7 +112,7 @@ func (f *Files) parseFile(file string, content []byte, fileRole role, found *not
 			f.reportSyntaxError(origin, text, fault, found)
 		case len(parsed) == 0:
 			f.reportMissingKind(origin, text, found)
-		case strings.HasPrefix(parsed[0].Kind, sopsValue):
+		case strings.HasPrefix(parsed[0].Kind, sopsValuePrefix):
 			found.add(report.Different, origin, "SOPS has encrypted even the kind of this object, so it is left out; "+
 				"if it is a route or a policy, pass the output of 'sops decrypt' instead")
 		default:
@@ -170,7 +170,7 @@ func (f *Files) reportMissingKind(origin string, text []byte, found *notes) {
 	const noDefaultNamespace = ""
 	o := framework.NewObject(origin, fields, noDefaultNamespace)
 	// Report it only if it has a name and an API group that the migration reads.
-	if o.Name != "" && slices.ContainsFunc(f.in.Kinds(), func(k framework.Kind) bool { return k.Group == o.Group }) {
+	if o.Name != "" && slices.ContainsFunc(f.input.Kinds(), func(k framework.Kind) bool { return k.Group == o.Group }) {
 		found.add(report.NotServed, origin,
 			"the object %q has no field kind, so it is left out; add the field, or correct its spelling", o.Name)
 		// Any top-level string could be the value of the misspelt key.
@@ -189,21 +189,21 @@ func (f *Files) reportIfMisspelt(d Document, found *notes) bool {
 	if !grouped { // an apiVersion such as "v1" belongs to the core group
 		group = ""
 	}
-	kinds := append(f.in.Kinds(), framework.Kind{Kind: "Secret"}) // all kinds that the migration reads
+	kinds := append(f.input.Kinds(), framework.Kind{Kind: "Secret"}) // all kinds that the migration reads
 	if slices.ContainsFunc(kinds, func(k framework.Kind) bool { return k.Group == group && k.Kind == d.Kind }) {
 		return false
 	}
 	var closest framework.Kind
-	fewest := maxTypos + 1
+	fewestTypos := maxTypos + 1
 	for _, k := range kinds {
 		typos := spelling.Distance(strings.ToLower(d.Kind), strings.ToLower(k.Kind)) + spelling.Distance(group, k.Group)
 		// UDPIngress is not a typo of TCPIngress, although the two names differ in only two letters.
 		onlyOneIsUDP := strings.Contains(d.Kind, "UDP") != strings.Contains(k.Kind, "UDP")
 		otherProtocol := onlyOneIsUDP && typos == maxTypos
 		groupOrKindIsRight := k.Group == group || strings.EqualFold(k.Kind, d.Kind)
-		if typos < fewest && !otherProtocol && groupOrKindIsRight {
+		if typos < fewestTypos && !otherProtocol && groupOrKindIsRight {
 			closest = k
-			fewest = typos
+			fewestTypos = typos
 		}
 	}
 	if closest.Kind == "" {
@@ -236,7 +236,7 @@ func withoutEncryptedData(all []Document) (kept []Document) {
 
 // isEncryptedBySOPS reports whether a document has an encrypted value, and the top-level field "sops".
 func isEncryptedBySOPS(d Document) bool {
-	if !bytes.Contains(d.JSON, []byte(sopsValue)) {
+	if !bytes.Contains(d.JSON, []byte(sopsValuePrefix)) {
 		return false
 	}
 	var fields struct{ Sops json.RawMessage }

@@ -42,7 +42,7 @@ type Files struct {
 	addedFiles   []string
 	displayNames map[string]string
 
-	in        *framework.Input // the input of the migration, to which Read adds the objects
+	input     *framework.Input // the input of the migration, to which Read adds the objects
 	documents []Document
 	// sources has the document from which each object of in was made.
 	sources map[*framework.Object]Document
@@ -76,7 +76,7 @@ func (f *Files) Add(name string, content []byte) {
 		f.content = map[string][]byte{}
 		f.displayNames = map[string]string{}
 	}
-	file := resolve(cmp.Or(f.WorkDir, "/"), name)
+	file := resolvePath(cmp.Or(f.WorkDir, "/"), name)
 	if _, known := f.displayNames[file]; !known {
 		f.content[file] = content
 		f.displayNames[file] = path.Clean(name)
@@ -87,7 +87,7 @@ func (f *Files) Add(name string, content []byte) {
 // Read builds all files, and adds the resulting objects to in. Variables without a value are replaced by placeholders. The returned
 // Replacer turns the placeholders in the output back into those variables.
 func (f *Files) Read(in *framework.Input) *strings.Replacer {
-	f.in = in
+	f.input = in
 	for _, folder := range f.SkippedFolders {
 		f.addFinding(report.Different, folder, "this folder is hidden or a symbolic link, so it is not searched; "+
 			"if it has overlays of the input, name it, too")
@@ -99,25 +99,25 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 
 	// Collect the objects of all builds, and then those of the files that no build uses.
 	builds := f.buildAll()
-	found := &notes{} // collects findings for the migration report
+	fileNotes := &notes{} // collects findings for the migration report
 	deployed := filesOf(builds)
 	for _, b := range builds {
-		found.merge(b.notes)
+		fileNotes.merge(b.notes)
 		for _, o := range b.objects {
-			f.documents = append(f.documents, f.finishObject(b, o, found)...)
+			f.documents = append(f.documents, f.finishObject(b, o, fileNotes)...)
 		}
 	}
 	for _, file := range f.addedFiles {
 		if !deployed[file] && !isKustomization(file) {
-			f.readLooseFile(file, found)
+			f.readLooseFile(file, fileNotes)
 		}
 	}
 	// Drop the objects with a misspelt kind, and pass all findings on to the input.
-	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, found) })
-	for _, finding := range found.findings {
+	f.documents = slices.DeleteFunc(f.documents, func(d Document) bool { return f.reportIfMisspelt(d, fileNotes) })
+	for _, finding := range fileNotes.findings {
 		f.addFinding(finding.Level, finding.Subject, "%s", finding.Message)
 	}
-	maps.Copy(in.Unreadable, found.unreadable) // the texts of policies that could not be parsed
+	maps.Copy(in.Unreadable, fileNotes.unreadablePolicies) // the texts of policies that could not be parsed
 	// Add unreliable objects first, because the input keeps the first of two equal objects. If one overlay of a base builds and another
 	// does not, the object must fail closed.
 	for _, d := range f.documents {
@@ -130,31 +130,31 @@ func (f *Files) Read(in *framework.Input) *strings.Replacer {
 			f.addObject(d)
 		}
 	}
-	return f.restorer()
+	return f.variableRestorer()
 }
 
 // Documents returns the objects that Read has found, of all kinds.
 func (f *Files) Documents() []Document { return f.documents }
 
 // readLooseFile reads a file that no kustomization uses.
-func (f *Files) readLooseFile(file string, found *notes) {
+func (f *Files) readLooseFile(file string, fileNotes *notes) {
 	// If the user has also added a kustomization in the same folder, a file that it does not list is not deployed. Standard input belongs
 	// to no folder.
-	folderHasKustomization := slices.ContainsFunc(kustomizationsOf(path.Dir(file)), func(name string) bool {
+	folderHasKustomization := slices.ContainsFunc(kustomizationCandidates(path.Dir(file)), func(name string) bool {
 		return f.displayNames[name] != ""
 	})
 	if !folderHasKustomization || f.displayNames[file] == "stdin" {
-		f.documents = append(f.documents, f.looseDocuments(file, found)...)
+		f.documents = append(f.documents, f.looseDocuments(file, fileNotes)...)
 	} else if slices.ContainsFunc(kindsIn(f.content[file]), f.affectsRouting) {
-		found.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
+		fileNotes.add(report.Alike, f.displayName(file), "the kustomization of its folder does not list it, so it is left out")
 	}
 }
 
 // looseDocuments returns the objects of a file as they are written, without running Kustomize.
-func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
+func (f *Files) looseDocuments(file string, fileNotes *notes) (all []Document) {
 	content := f.substitute(f.content[file], nil) // fills in ${NAME}; nil because no Flux Kustomization supplies values
 	// A "discovered" file was merely found in a folder, and may not be a manifest at all. parseFile records errors as findings.
-	objects, _ := f.parseFile(file, content, discovered, found)
+	objects, _ := f.parseFile(file, content, discovered, fileNotes)
 	for _, raw := range objects {
 		raw.Key.Namespace = cmp.Or(raw.Key.Namespace, f.Namespace)
 		all = append(all, Document{Raw: raw, file: file, scope: path.Dir(file)})
@@ -165,7 +165,7 @@ func (f *Files) looseDocuments(file string, found *notes) (all []Document) {
 // addObject adds a document to the input. An unreliable object fails closed, because the missing part may restrict access.
 func (f *Files) addObject(d Document) {
 	// Skip the kinds that the migration does not need. Secrets are always kept.
-	if d.Kind != "Secret" && !f.in.Reads(d.Kind) {
+	if d.Kind != "Secret" && !f.input.Reads(d.Kind) {
 		return
 	}
 	manifest := framework.Map{}
@@ -192,15 +192,15 @@ func (f *Files) addObject(d Document) {
 		f.recordUsedPlaceholders(string(d.JSON))
 	}
 	f.sources[o] = d
-	f.in.Add(o)
+	f.input.Add(o)
 }
 
 // addFinding adds a finding to the migration report, once. The level Alike is a mere note, and Different needs the user's review.
 func (f *Files) addFinding(level report.Level, subject, format string, args ...any) {
 	finding := report.Finding{Level: level, Subject: subject, Message: fmt.Sprintf(format, args...)}
 	same := func(other report.Finding) bool { return other.Subject == subject && other.Message == finding.Message }
-	if !slices.ContainsFunc(f.in.Findings, same) {
-		f.in.Findings = append(f.in.Findings, finding)
+	if !slices.ContainsFunc(f.input.Findings, same) {
+		f.input.Findings = append(f.input.Findings, finding)
 	}
 }
 
@@ -208,7 +208,7 @@ func (f *Files) addFinding(level report.Level, subject, format string, args ...a
 func (f *Files) affectsRouting(kind string) bool {
 	const nonRoutingKinds = `ConfigMap Deployment DaemonSet Service EndpointSlice Namespace Certificate Issuer ClusterIssuer
 		ValidatingWebhookConfiguration HelmRelease OCIRepository HelmChart HelmChartConfig Application`
-	return f.in.Reads(kind) && !slices.Contains(strings.Fields(nonRoutingKinds), kind) && !strings.HasSuffix(kind, "NetworkPolicy")
+	return f.input.Reads(kind) && !slices.Contains(strings.Fields(nonRoutingKinds), kind) && !strings.HasSuffix(kind, "NetworkPolicy")
 }
 
 func sortedKeys[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -20,8 +20,8 @@ type Repository interface {
 	Root(name string) string
 }
 
-// resolve returns the absolute path of a name that a file in folder references.
-func resolve(folder, name string) string {
+// resolvePath returns the absolute path of a name that a file in folder references.
+func resolvePath(folder, name string) string {
 	if path.IsAbs(name) {
 		return path.Clean(name)
 	}
@@ -91,8 +91,8 @@ func isKustomization(file string) bool {
 	return slices.Contains(konfig.RecognizedKustomizationFileNames(), path.Base(file))
 }
 
-// kustomizationsOf returns the paths that the kustomization of a folder may have.
-func kustomizationsOf(folder string) (files []string) {
+// kustomizationCandidates returns the paths that the kustomization of a folder may have.
+func kustomizationCandidates(folder string) (files []string) {
 	for _, name := range konfig.RecognizedKustomizationFileNames() {
 		files = append(files, path.Join(folder, name))
 	}
@@ -101,7 +101,7 @@ func kustomizationsOf(folder string) (files []string) {
 
 // kustomizationIn returns the path of a folder's kustomization, or "".
 func (f *Files) kustomizationIn(folder string) string {
-	for _, file := range kustomizationsOf(folder) {
+	for _, file := range kustomizationCandidates(folder) {
 		if _, found := f.load(file); found {
 			return file
 		}
@@ -123,16 +123,16 @@ func (f *Files) folderOf(file, wanted string) string {
 	}
 	// The user may have copied only a part of the repository, so leading elements of the path may be missing. For clusters/prod/apps,
 	// also try prod/apps.
-	rest := wanted
+	pathSuffix := wanted
 	for {
 		// Try each folder above file, from the nearest up to "/".
 		for above := file; above != path.Dir(above); above = path.Dir(above) {
-			if folder := path.Join(path.Dir(above), rest); f.hasFolder(folder) {
+			if folder := path.Join(path.Dir(above), pathSuffix); f.hasFolder(folder) {
 				return folder
 			}
 		}
-		_, rest, _ = strings.Cut(rest, "/")
-		if !strings.Contains(rest, "/") { // A single remaining name, such as apps, is too likely to match by chance.
+		_, pathSuffix, _ = strings.Cut(pathSuffix, "/")
+		if !strings.Contains(pathSuffix, "/") { // A single remaining name, such as apps, is too likely to match by chance.
 			return ""
 		}
 	}

@@ -32,7 +32,7 @@ var remoteAddress = regexp.MustCompile(`(?i)^([a-z:]+://|[^/]+@|github\.com[/:])
 // pathLike matches a word that may be a relative path.
 var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
 
-// stage copies a kustomization and everything that it references into a file system in memory.
+// stager copies a kustomization and everything that it references into a file system in memory.
 //
 // Kustomize has no option to turn remote bases off: it downloads every path that looks like a URL, and runs git. So it must never see
 // a path that the user wrote. The folders are copied as /k0, /k1 and so on, each file gets a name such as f7, and all references are
@@ -40,7 +40,7 @@ var pathLike = regexp.MustCompile(`[\w.][\w./-]*`)
 //
 // If the build fails, the routes of its objects "fail closed": the migration makes them reject all requests, because a patch that could
 // not be applied might have restricted access.
-type stage struct {
+type stager struct {
 	*Files // the input files; load reads one, and kustomizationIn returns the path of a folder's kustomization, or ""
 	*build // how the folder is deployed (By, Additions, Resources), and the result (files, notes, failure)
 	memory filesys.FileSystem
@@ -52,14 +52,14 @@ type stage struct {
 	kinds  map[string]bool
 	// incomplete is set once resources were left out, such as those of a remote base or a chart.
 	incomplete bool
-	// ownSchema is set if a kustomization has the field openapi.
-	ownSchema bool
+	// hasCustomSchema is set if a kustomization has the field openapi.
+	hasCustomSchema bool
 }
 
 // stagedFolder is the copy of one folder.
 type stagedFolder struct {
-	// folder and file are the absolute paths of the original and its kustomization. Without a kustomization, both are the folder.
-	folder, file string
+	// sourceDir and file are the absolute paths of the original and its kustomization. Without a kustomization, both are the folder.
+	sourceDir, file string
 	// name is the name of the copy, such as k3.
 	name string
 	// namespace is the namespace that the outermost kustomization sets.
@@ -68,7 +68,7 @@ type stagedFolder struct {
 }
 
 // fail records that the build cannot succeed. Staging continues, to find all objects that must fail closed.
-func (s *stage) fail(file, format string, args ...any) {
+func (s *stager) fail(file, format string, args ...any) {
 	if s.failure == "" {
 		s.failedFile = s.displayName(file)
 		s.failure = fmt.Sprintf(format, args...)
@@ -76,7 +76,7 @@ func (s *stage) fail(file, format string, args ...any) {
 }
 
 // readFile reads a file, and records that the build uses it. It substitutes variables, except for Flux, which does that after the build.
-func (s *stage) readFile(file string) ([]byte, bool) {
+func (s *stager) readFile(file string) ([]byte, bool) {
 	content, found := s.load(file)
 	if !found {
 		return nil, false
@@ -89,26 +89,26 @@ func (s *stage) readFile(file string) ([]byte, bool) {
 }
 
 // write adds a file to the copy of a folder, and returns its name.
-func (s *stage) write(staged *stagedFolder, content []byte) string {
+func (s *stager) write(staged *stagedFolder, content []byte) string {
 	s.fileCount++
 	name := "f" + strconv.Itoa(s.fileCount)
 	s.writeAs(staged, name, content)
 	return name
 }
 
-func (s *stage) writeAs(staged *stagedFolder, name string, content []byte) {
+func (s *stager) writeAs(staged *stagedFolder, name string, content []byte) {
 	if err := s.memory.WriteFile(path.Join("/", staged.name, name), content); err != nil {
 		s.fail(staged.file, "%v", err)
 	}
 }
 
 // copyFile copies a file that the build cannot do without, such as a patch, and returns its new name.
-func (s *stage) copyFile(staged *stagedFolder, name string) string {
-	return s.write(staged, s.requiredFile(staged, name))
+func (s *stager) copyFile(staged *stagedFolder, name string) string {
+	return s.write(staged, s.readRequiredFile(staged, name))
 }
 
-func (s *stage) requiredFile(staged *stagedFolder, name string) []byte {
-	content, found := s.readFile(resolve(staged.folder, name))
+func (s *stager) readRequiredFile(staged *stagedFolder, name string) []byte {
+	content, found := s.readFile(resolvePath(staged.sourceDir, name))
 	if !found {
 		s.fail(staged.file, "%s", whyMissing(name))
 	}
@@ -125,13 +125,13 @@ func whyMissing(name string) string {
 }
 
 // copyFolder copies a folder with its kustomization, and returns the copy. parent is nil for the folder that is deployed.
-func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
-	staged := &stagedFolder{folder: folder, file: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
+func (s *stager) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
+	staged := &stagedFolder{sourceDir: folder, file: cmp.Or(s.kustomizationIn(folder), folder), parent: parent}
 	staged.name = "k" + strconv.Itoa(len(s.folders))
 	s.folders = append(s.folders, staged)
 	// Stop at a cycle, or if the build has grown too large.
 	for above := parent; above != nil; above = above.parent {
-		if above.folder == folder || len(s.folders) > maxFolders {
+		if above.sourceDir == folder || len(s.folders) > maxFolders {
 			s.fail(parent.file, "it includes itself, or more than %d folders", maxFolders)
 			return staged
 		}
@@ -149,7 +149,7 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	s.replaceHelmCharts(staged, k)
 	s.copyGenerators(staged, k)
 	for i, name := range k.Components {
-		component := resolve(folder, name)
+		component := resolvePath(folder, name)
 		if s.kustomizationIn(component) == "" {
 			s.fail(staged.file, "%s", whyMissing(name))
 			continue
@@ -159,14 +159,14 @@ func (s *stage) copyFolder(folder string, parent *stagedFolder) *stagedFolder {
 	s.copyPatches(staged, k)
 	s.copyAllPlugins(staged, k)
 	s.copyConfiguration(staged, k)
-	s.writeAs(staged, "kustomization.yaml", []byte(report.Compact(k))) // JSON is valid YAML
+	s.writeAs(staged, "kustomization.yaml", []byte(report.CompactJSON(k))) // JSON is valid YAML
 	return staged
 }
 
 // readKustomization parses the kustomization of a folder. If it is missing or unparsable, it makes one up that lists the folder's
 // files. The role is `listed` if the user has listed the resources, so that they must be valid manifests, and otherwise `discovered`.
-func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
-	if staged.file == staged.folder { // the folder has no kustomization
+func (s *stager) readKustomization(staged *stagedFolder) (*types.Kustomization, role) {
+	if staged.file == staged.sourceDir { // the folder has no kustomization
 		return &types.Kustomization{Resources: slices.Clone(s.Resources)}, discovered
 	}
 	content, _ := s.readFile(staged.file) // kustomizationIn has loaded it
@@ -177,8 +177,8 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 		// that fails too, guess the resources.
 		k = &types.Kustomization{}
 		if err := yaml.Unmarshal(content, k); err != nil {
-			inFolder := s.resourcesIn(staged.folder, nil) // all manifests and kustomizations below the folder; nil excludes none
-			resources := slices.Concat(inFolder, s.guessBases(staged.folder, content))
+			inFolder := s.resourcesIn(staged.sourceDir, nil) // all manifests and kustomizations below the folder; nil excludes none
+			resources := slices.Concat(inFolder, s.guessBases(staged.sourceDir, content))
 			slices.Sort(resources)
 			return &types.Kustomization{Resources: slices.Compact(resources)}, discovered
 		}
@@ -191,7 +191,7 @@ func (s *stage) readKustomization(staged *stagedFolder) (*types.Kustomization, r
 // closed too. Otherwise a base would be built on its own, without a patch that might restrict access.
 func (f *Files) guessBases(folder string, invalid []byte) (bases []string) {
 	for _, word := range pathLike.FindAll(invalid, -1) {
-		name := resolve(folder, string(word))
+		name := resolvePath(folder, string(word))
 		_, isFile := f.load(name)
 		if name == folder {
 			continue
@@ -220,11 +220,11 @@ func mergeAdditions(k *types.Kustomization, additions types.Kustomization) {
 }
 
 // copyResources copies the files and folders listed under "resources". A missing one is reported, and the build continues without it.
-func (s *stage) copyResources(staged *stagedFolder, k *types.Kustomization, fileRole role) {
+func (s *stager) copyResources(staged *stagedFolder, k *types.Kustomization, fileRole role) {
 	names := k.Resources
 	k.Resources = nil
 	for _, name := range names {
-		resource := resolve(staged.folder, name)
+		resource := resolvePath(staged.sourceDir, name)
 		content, isFile := s.readFile(resource)
 		switch {
 		case isFile:
@@ -248,7 +248,7 @@ func (s *stage) copyResources(staged *stagedFolder, k *types.Kustomization, file
 }
 
 // copyManifests copies the objects of a file, and returns the name of the copy.
-func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte, fileRole role) string {
+func (s *stager) copyManifests(staged *stagedFolder, file string, content []byte, fileRole role) string {
 	objects, valid := s.parseFile(file, content, fileRole, &s.notes)
 	if !valid && fileRole == listed {
 		s.fail(staged.file, "%s is not valid YAML", s.displayName(file))
@@ -268,7 +268,7 @@ func (s *stage) copyManifests(staged *stagedFolder, file string, content []byte,
 }
 
 // stageObject records a manifest in inputs, and returns it as a YAML document with the sourceAnnotation.
-func (s *stage) stageObject(staged *stagedFolder, file, origin string, manifest framework.Map) []byte {
+func (s *stager) stageObject(staged *stagedFolder, file, origin string, manifest framework.Map) []byte {
 	kind, _ := manifest["kind"].(string)
 	// ToMap copies the manifest, so the recorded one stays without the annotation
 	index := s.addInput(object{kind: kind, file: file, origin: origin, namespace: staged.namespace, manifest: framework.ToMap(manifest)})
@@ -288,14 +288,14 @@ func (s *stage) stageObject(staged *stagedFolder, file, origin string, manifest 
 }
 
 // addInput records an object, and returns its index, for use in the sourceAnnotation.
-func (s *stage) addInput(o object) string {
+func (s *stager) addInput(o object) string {
 	s.kinds[o.kind] = true
 	s.inputs = append(s.inputs, o)
 	return strconv.Itoa(len(s.inputs) - 1)
 }
 
 // copyConfiguration copies the files that configure Kustomize itself, and removes the settings that only affect its output format.
-func (s *stage) copyConfiguration(staged *stagedFolder, k *types.Kustomization) {
+func (s *stager) copyConfiguration(staged *stagedFolder, k *types.Kustomization) {
 	for _, names := range [][]string{k.Configurations, k.Crds} {
 		for i, name := range names {
 			names[i] = s.copyFile(staged, name)
@@ -304,7 +304,7 @@ func (s *stage) copyConfiguration(staged *stagedFolder, k *types.Kustomization) 
 	if name, found := k.OpenAPI["path"]; found {
 		k.OpenAPI["path"] = s.copyFile(staged, name)
 	}
-	s.ownSchema = s.ownSchema || len(k.OpenAPI) > 0
+	s.hasCustomSchema = s.hasCustomSchema || len(k.OpenAPI) > 0
 	k.BuildMetadata = nil
 	k.SortOptions = nil
 	k.MetaData = &types.ObjectMeta{Name: staged.name} // Kustomize refuses a file without any field

@@ -23,7 +23,7 @@ import (
 // folder and of its kustomization. s.notes.add reports a problem to the user, and s.fail records that the whole build cannot succeed.
 
 // copyGenerators copies the files of configMapGenerator and secretGenerator.
-func (s *stage) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
+func (s *stager) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
 	for i := range k.ConfigMapGenerator {
 		s.copyGenerator(staged, "ConfigMap", &k.ConfigMapGenerator[i].GeneratorArgs)
 	}
@@ -33,15 +33,15 @@ func (s *stage) copyGenerators(staged *stagedFolder, k *types.Kustomization) {
 }
 
 // copyGenerator copies the files of one generator. If one is missing or encrypted, the generated object is removed after the build.
-func (s *stage) copyGenerator(staged *stagedFolder, kind string, g *types.GeneratorArgs) {
+func (s *stager) copyGenerator(staged *stagedFolder, kind string, g *types.GeneratorArgs) {
 	generated := object{kind: kind, file: staged.file, origin: s.displayName(staged.file), generator: g.Name}
 	copyData := func(name string) string {
-		content, found := s.readFile(resolve(staged.folder, name))
+		content, found := s.readFile(resolvePath(staged.sourceDir, name))
 		if !found {
 			s.notes.add(report.Different, generated.origin, "%s, so %s %s is left out; add the file, or read the cluster",
 				whyMissing(name), kind, g.Name)
 		}
-		if !found || bytes.Contains(content, []byte(sopsValue)) { // sopsValue marks a value that SOPS has encrypted
+		if !found || bytes.Contains(content, []byte(sopsValuePrefix)) { // sopsValuePrefix marks a value that SOPS has encrypted
 			generated.lacksData = true
 			content = nil
 		}
@@ -71,12 +71,12 @@ func keyAndFile(source string) (key, file string) {
 }
 
 // copyPatches copies the files of all kinds of patches, and of replacements.
-func (s *stage) copyPatches(staged *stagedFolder, k *types.Kustomization) {
+func (s *stager) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 	var patches []types.Patch
 	for _, p := range k.Patches {
 		text := []byte(p.Patch)
 		if p.Path != "" {
-			text = s.requiredFile(staged, p.Path)
+			text = s.readRequiredFile(staged, p.Path)
 			p.Path = s.write(staged, text)
 		}
 		// A patch with a target selector may match nothing. Without one, Kustomize insists that the patched object exists.
@@ -88,7 +88,7 @@ func (s *stage) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 
 	var merges []types.PatchStrategicMerge
 	for _, entry := range k.PatchesStrategicMerge { //nolint:staticcheck // repositories still use the deprecated field
-		if text := s.inlineOrFile(staged, string(entry)); !s.patchesMissingObject(staged, text) {
+		if text := s.readInlineOrFile(staged, string(entry)); !s.patchesMissingObject(staged, text) {
 			merges = append(merges, types.PatchStrategicMerge(s.write(staged, text)))
 		}
 	}
@@ -106,12 +106,12 @@ func (s *stage) copyPatches(staged *stagedFolder, k *types.Kustomization) {
 	}
 }
 
-// inlineOrFile returns the text of an entry that is either YAML or the path of a file.
-func (s *stage) inlineOrFile(staged *stagedFolder, entry string) []byte {
+// readInlineOrFile returns the text of an entry that is either YAML or the path of a file.
+func (s *stager) readInlineOrFile(staged *stagedFolder, entry string) []byte {
 	if isInline(entry) {
 		return []byte(entry)
 	}
-	return s.requiredFile(staged, entry)
+	return s.readRequiredFile(staged, entry)
 }
 
 func isInline(entry string) bool {
@@ -120,7 +120,7 @@ func isInline(entry string) bool {
 
 // patchesMissingObject reports whether a patch can only be meant for resources that were left out, such as the Deployment of a chart.
 // Kustomize would fail because the patch has no target, and the routes beside the chart would fail closed for no reason.
-func (s *stage) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
+func (s *stager) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 	// Split parses the YAML documents. It needs a file name only for errors, which are ignored because Kustomize reports them later.
 	targets, _ := manifests.Split("", patch)
 	// The targets are certainly missing only if some resources were left out (s.incomplete), and the build has no object of their kinds.
@@ -129,7 +129,7 @@ func (s *stage) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 		return false
 	}
 	for _, o := range targets {
-		if s.in.Reads(o.Kind) { // other kinds do not matter to the migration
+		if s.input.Reads(o.Kind) { // other kinds do not matter to the migration
 			s.notes.add(report.Different, s.displayName(staged.file),
 				"its patch for %s %s is not applied, because that object comes from a chart or a missing resource; read the cluster instead",
 				o.Kind, o.Key.Name)
@@ -139,7 +139,7 @@ func (s *stage) patchesMissingObject(staged *stagedFolder, patch []byte) bool {
 }
 
 // copyAllPlugins copies the configurations in the fields generators, transformers and validators. Only those built into Kustomize are run.
-func (s *stage) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
+func (s *stager) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 	generators := k.Generators
 	k.Generators = nil
 	for _, entry := range generators {
@@ -161,15 +161,15 @@ func (s *stage) copyAllPlugins(staged *stagedFolder, k *types.Kustomization) {
 }
 
 // copyPlugins copies one entry, and returns the name of the copy. It also returns the kind of a plugin that cannot be run, or "".
-func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refusedKind string) {
+func (s *stager) copyPlugins(staged *stagedFolder, entry string) (name, refusedKind string) {
 	const builtIn = `AnnotationsTransformer ConfigMapGenerator HashTransformer ImageTagTransformer LabelTransformer NamespaceTransformer
 		PatchJson6902Transformer PatchStrategicMergeTransformer PatchTransformer PrefixSuffixTransformer PrefixTransformer
 		ReplacementTransformer ReplicaCountTransformer SecretGenerator SuffixTransformer`
-	if !isInline(entry) && s.hasFolder(resolve(staged.folder, entry)) {
+	if !isInline(entry) && s.hasFolder(resolvePath(staged.sourceDir, entry)) {
 		s.fail(staged.file, "%s is a folder, and migrate reads generators and transformers only from files", entry)
 		return "", ""
 	}
-	configs, fault := manifests.Split(entry, s.inlineOrFile(staged, entry))
+	configs, fault := manifests.Split(entry, s.readInlineOrFile(staged, entry))
 	if fault != nil {
 		s.fail(staged.file, "one of its generators or transformers is not valid YAML")
 	}
@@ -184,13 +184,13 @@ func (s *stage) copyPlugins(staged *stagedFolder, entry string) (name, refusedKi
 			return "", raw.Kind
 		}
 		s.copyPluginFiles(staged, config)
-		text = append(text, "---\n"+report.Compact(config)+"\n"...)
+		text = append(text, "---\n"+report.CompactJSON(config)+"\n"...)
 	}
 	return s.write(staged, text), ""
 }
 
 // copyPluginFiles rewrites every field in which a built-in plugin takes a path. Kustomize ignores the case of these names.
-func (s *stage) copyPluginFiles(staged *stagedFolder, config framework.Map) {
+func (s *stager) copyPluginFiles(staged *stagedFolder, config framework.Map) {
 	for _, key := range sortedKeys(config) {
 		keyIs := func(name string) bool { return strings.EqualFold(key, name) }
 		namesOneFile := keyIs("path") || keyIs("env")
@@ -204,7 +204,7 @@ func (s *stage) copyPluginFiles(staged *stagedFolder, config framework.Map) {
 			entry, _ := item.(string)
 			switch {
 			case keyIs("paths"), keyIs("envs"):
-				items[i] = s.write(staged, s.inlineOrFile(staged, entry))
+				items[i] = s.write(staged, s.readInlineOrFile(staged, entry))
 			case keyIs("files"):
 				dataKey, name := keyAndFile(entry)
 				items[i] = dataKey + "=" + s.copyFile(staged, name)

@@ -61,7 +61,7 @@ func inlineValues(spec framework.Map, refsKey, valuesKey string, find func(ref a
 			missing = append(missing, ref)
 		}
 	}
-	inlineText := report.Compact(spec[valuesKey]) // as JSON
+	inlineText := report.CompactJSON(spec[valuesKey]) // as JSON
 	// Argo CD also accepts the inline values as a YAML string.
 	if text, isString := spec["values"].(string); isString && spec[valuesKey] == nil {
 		inlineText = text
@@ -84,8 +84,8 @@ func (f *Files) valueFile(file string, ref any) []byte {
 		return nil
 	}
 	_, wanted, _ := strings.Cut(text, "/")
-	for above := file; above != path.Dir(above); above = path.Dir(above) {
-		if content, found := f.load(path.Join(path.Dir(above), wanted)); found {
+	for current := file; current != path.Dir(current); current = path.Dir(current) {
+		if content, found := f.load(path.Join(path.Dir(current), wanted)); found {
 			return content
 		}
 	}
@@ -95,7 +95,7 @@ func (f *Files) valueFile(file string, ref any) []byte {
 // valuesInConfigMap resolves an entry of Flux's valuesFrom. It prefers a ConfigMap from the same build or folder as the release.
 func (f *Files) valuesInConfigMap(in *framework.Input, release *framework.Object, entry any) []byte {
 	var ref struct{ Kind, Name, ValuesKey, TargetPath string }
-	if err := json.Unmarshal([]byte(report.Compact(entry)), &ref); err != nil {
+	if err := json.Unmarshal([]byte(report.CompactJSON(entry)), &ref); err != nil {
 		return nil
 	}
 	// Values from a Secret, and single values with a targetPath, are not resolved.

@@ -15,9 +15,9 @@ import (
 // output. For example, ${LB_IP} becomes an address such as 198.18.100.101, and later ${LB_IP} again.
 
 var (
-	// variable matches ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} is an escaped, literal ${NAME}.
+	// variablePattern matches ${NAME} and ${NAME:=default}, whose default may be another variable. $${NAME} is an escaped, literal ${NAME}.
 	// The groups are the name, the operator (":=", ":-", "=" or "-") and the default.
-	variable = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
+	variablePattern = regexp.MustCompile(`\$?\$\{(\w+)(?:(:?[=-])((?:[^{}]|\{[^{}]*\})*))?\}`)
 
 	// These patterns guess the type of a variable from its name.
 	addressName = regexp.MustCompile(`(?i)(^|_)(IPS?|IPV4|VIP|ADDR|ADDRESS)(_|$)`)
@@ -72,8 +72,8 @@ func formatPlaceholder(name string, n int) string {
 // substitute replaces each variable by its value, its default or a placeholder. It looks for a value first in the user's --var flags,
 // then in deploymentValues, which come from the Flux Kustomization that deploys the file, and last in ConfigMaps.
 func (f *Files) substitute(content []byte, deploymentValues map[string]string) []byte {
-	return variable.ReplaceAllFunc(content, func(whole []byte) []byte {
-		parts := variable.FindSubmatch(whole)
+	return variablePattern.ReplaceAllFunc(content, func(whole []byte) []byte {
+		parts := variablePattern.FindSubmatch(whole)
 		name := string(parts[1])
 		hasDefault := len(parts[2]) > 0 // the operator, such as ":="
 		defaultValue := parts[3]
@@ -117,8 +117,8 @@ func (f *Files) variablesForPlaceholders() *strings.Replacer {
 	return strings.NewReplacer(pairs...)
 }
 
-// restorer reports the variables that stay in the output, and returns the replacer that restores them.
-func (f *Files) restorer() *strings.Replacer {
+// variableRestorer reports the variables that stay in the output, and returns the replacer that restores them.
+func (f *Files) variableRestorer() *strings.Replacer {
 	if len(f.variablesInOutput) > 0 {
 		f.addFinding(report.Alike, // the level for findings that need no action
 			"variables", "the output keeps %s for Flux or envsubst, and was checked with made-up values; --var NAME=VALUE fills one in",

@@ -14,8 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// translated matches the ingress-nginx annotations that this package converts. Their converters report unsupported values themselves.
-var translated = regexp.MustCompile(
+// convertedAnnotations matches the ingress-nginx annotations that this package converts. Their converters report unsupported values themselves.
+var convertedAnnotations = regexp.MustCompile(
 	`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
 		`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +
 		`server-alias|session-cookie-(name|max-age|expires)|ssl-passthrough|upstream-vhost|use-regex|x-forwarded-prefix)$`)
@@ -27,7 +27,7 @@ func (t *translation) reportUntranslated(c *claim.Claim, in *snapshot.Ingress) {
 		switch prefix, name, _ := strings.Cut(fullName, "/"); prefix {
 		case cmp.Or(t.Source.AnnotationPrefix, annotations.DefaultPrefix), annotations.ServicePrefix:
 			// This is an annotation of ingress-nginx or headgate. t.access[c] knows which ones have become an EdgePolicy.
-			if !translated.MatchString(name) && !t.access[c].converts(name) {
+			if !convertedAnnotations.MatchString(name) && !t.access[c].converts(name) {
 				addFinding(&t.Lost, c, "annotation %s: %s", name, adviceFor(name))
 			}
 		case "cert-manager.io":
@@ -83,19 +83,19 @@ func snippetOf(p *claim.Path) snippetfilter.Filter {
 func whyRestricted(c *claim.Claim, p *claim.Path) string {
 	_, authenticates := model.FilterOf[basicauth.Filter](p.Filters.List)
 	switch {
-	case c.Invalid != "":
+	case c.InvalidReason != "":
 		return "the Ingress is invalid"
-	case c.Withheld != "": // its access control is broken or not supported
+	case c.FailClosedReason != "": // its access control is broken or not supported
 		return "it has access control that headgate cannot serve"
 	case len(c.Policies) > 0:
 		return "it names policies"
-	case c.Clients != nil:
+	case c.IPAllowList != nil:
 		return "it has a list of client addresses"
 	case authenticates || c.Listener.ClientCertificates != nil:
 		return "it needs authentication"
 	case !snippetOf(p).Optional(): // the snippet restricts access, reroutes requests, or sets request headers
 		return "a snippet may control access"
-	case c.Guards != "" || len(p.Filters.Checks) > 0: // Guards is non-empty for any other access control
+	case c.AccessFingerprint != "" || len(p.Filters.Checks) > 0: // Guards is non-empty for any other access control
 		return "it has access control or ModSecurity"
 	}
 	return ""

@@ -73,32 +73,32 @@ func (t *translation) convertBackend(p path) (ref gatewayv1.HTTPBackendRef, reas
 func (t *translation) addBackendTLSPolicy(p path) {
 	namespace := p.ingress.Meta.Namespace
 	service := p.Backend.Service
-	port := t.backendPort(p).Name
-	key := namespace + "/" + service + "/" + port
+	portName := t.backendPort(p).Name
+	key := namespace + "/" + service + "/" + portName
 	if !p.usesProtocol(model.ProtocolHTTPS, model.ProtocolGRPCS) || t.backendsWithTLS[key] {
 		return
 	}
 	t.backendsWithTLS[key] = true
 	tls := cmp.Or(p.Settings.PeerTLS, &claim.PeerTLS{}) // the proxy-ssl-* annotations
-	name := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
+	serverName := cmp.Or(string(tls.Name), service+"."+namespace+".svc")
 	ca := cmp.Or(tls.Secret, service+"-ca")
 	addFinding(&t.Lost, p.ingress, "a BackendTLSPolicy always verifies; create ConfigMap %s with the ca.crt that has signed the name %s",
-		ca, name)
+		ca, serverName)
 	if tls.Secret != "" {
 		addFinding(&t.Lost, p.ingress, "proxy-ssl-secret: a client certificate goes into spec.tls.backend of the Gateway, for all its backends")
 	}
 	spec := gatewayv1.BackendTLSPolicySpec{
 		TargetRefs: []gatewayv1.LocalPolicyTargetReferenceWithSectionName{{
 			LocalPolicyTargetReference: gatewayv1.LocalPolicyTargetReference{Kind: "Service", Name: gatewayv1.ObjectName(service)},
-			SectionName:                pointerOrNil(gatewayv1.SectionName(port)),
+			SectionName:                pointerOrNil(gatewayv1.SectionName(portName)),
 		}},
 		Validation: gatewayv1.BackendTLSPolicyValidation{
-			Hostname:          gatewayv1.PreciseHostname(name),
+			Hostname:          gatewayv1.PreciseHostname(serverName),
 			CACertificateRefs: []gatewayv1.LocalObjectReference{{Kind: "ConfigMap", Name: gatewayv1.ObjectName(ca)}},
 		},
 	}
 	// Add the policy to the output. It is named after the Service.
-	t.out.Add(t.source(p.ingress), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
+	t.conversion.Add(t.source(p.ingress), gatewayv1.GroupVersion.String(), "BackendTLSPolicy", namespace, service, framework.Map{"spec": spec})
 }
 
 // convertSessionAffinity converts the annotations for a sticky cookie. It returns nil if the path has none.
@@ -114,10 +114,10 @@ func (t *translation) convertSessionAffinity(p path) *gatewayv1.SessionPersisten
 	if len(p.ingress.Hosts) == 1 && len(p.ingress.Hosts[0].Paths) == 1 {
 		s.SessionName = pointerOrNil(b.Cookie.Name)
 	}
-	if life := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); life > 0 {
+	if lifetime := cmp.Or(b.Cookie.MaxAge, b.Cookie.Expires); lifetime > 0 {
 		// a Gateway API duration has at most five digits per unit
-		life = min(life, 99999*time.Hour)
-		s.AbsoluteTimeout = new(gatewayv1.Duration(life.String()))
+		lifetime = min(lifetime, 99999*time.Hour)
+		s.AbsoluteTimeout = new(gatewayv1.Duration(lifetime.String()))
 		s.CookieConfig = &gatewayv1.CookieConfig{LifetimeType: new(gatewayv1.PermanentCookieLifetimeType)}
 	}
 	return s
@@ -129,8 +129,8 @@ func (p path) isCanaryOf(main path) bool {
 	if !p.sameMatch(main) || c.Meta.Namespace != main.ingress.Meta.Namespace {
 		return false
 	}
-	hasAccessControl := c.Canary.Guarded || c.Canary.Restricted // by annotations, or by an nginx snippet
-	return !hasAccessControl && c.Invalid == ""
+	hasAccessControl := c.Canary.HasAccessControl || c.Canary.SnippetRestrictsAccess // by annotations, or by an nginx snippet
+	return !hasAccessControl && c.InvalidReason == ""
 }
 
 // withCanaries converts the canary Ingresses of a path. A canary by weight becomes a weighted backend of the main rule. A canary by
@@ -145,16 +145,16 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			Path: main.Matches[0].Path, Headers: []gatewayv1.HTTPHeaderMatch{{Type: &kind, Name: gatewayv1.HTTPHeaderName(name), Value: value}},
 		}}})
 	}
-	for _, other := range h.canaries {
-		if !other.isCanaryOf(p) || len(mainBackends) == 0 {
+	for _, canaryPath := range h.canaries {
+		if !canaryPath.isCanaryOf(p) || len(mainBackends) == 0 {
 			continue
 		}
-		canary := other.ingress.Canary
+		canary := canaryPath.ingress.Canary
 		// A canary has its own backend, but the settings of the main path.
-		inherited := path{Path: &claim.Path{Backend: other.Backend, Settings: p.Settings}, ingress: other.ingress}
+		inherited := path{Path: &claim.Path{Backend: canaryPath.Backend, Settings: p.Settings}, ingress: canaryPath.ingress}
 		backend, why := t.convertBackend(inherited)
 		if why != "" {
-			addFinding(&t.Lost, other.ingress, "%s", why)
+			addFinding(&t.Lost, canaryPath.ingress, "%s", why)
 			continue
 		}
 		t.addBackendTLSPolicy(inherited)
@@ -170,7 +170,7 @@ func (t *translation) withCanaries(h *host, p path, main gatewayv1.HTTPRouteRule
 			addHeaderRule(gatewayv1.HeaderMatchExact, canary.Header, "never", mainBackends...)
 		}
 		if canary.Cookie != "" {
-			cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie) // other cookies may come first, as in "a=1; canary=always"
+			cookie := `(.*; ?)?` + regexp.QuoteMeta(canary.Cookie) // canaryPath cookies may come first, as in "a=1; canary=always"
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=always(;.*)?", backend)
 			addHeaderRule(gatewayv1.HeaderMatchRegularExpression, "Cookie", cookie+"=never(;.*)?", mainBackends...)
 		}

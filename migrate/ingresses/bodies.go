@@ -14,7 +14,7 @@ func (t *translation) noteRequestBodies(p path) {
 	// An Ingress buffers by default, unless an annotation turns that off, or its backend protocol always streams, as gRPC does.
 	bufferingIsOn := settings.RequestBuffering == nil || *settings.RequestBuffering
 	backend := model.Profile{Protocol: settings.Protocol}
-	if bufferingIsOn && !backend.Streams() {
+	if bufferingIsOn && !backend.StreamsRequestBody() {
 		t.Notes = append(t.Notes, "request bodies are no longer buffered, so pods get chunked bodies and slow uploads; "+
 			"for servers such as gunicorn, attach an EdgePolicy with proxy: {bufferRequests: true}")
 	}

@@ -27,10 +27,10 @@ func (t *translation) convert(claims []*claim.Claim) {
 		Name: "Ingress", Command: "ingress", Annotations: []string{annotations.DefaultPrefix},
 		ReadsSourceRanges: true, // The framework must not handle loadBalancerSourceRanges itself.
 		Convert: func(c *framework.Conversion) {
-			t.out = c
+			t.conversion = c
 			hosts := t.collectHosts(claims)
 			for _, h := range hosts {
-				t.addRoutes(h, t.secureListener(h, hosts))
+				t.addRoutes(h, t.httpsListener(h, hosts))
 			}
 		},
 	}}
@@ -60,7 +60,7 @@ func (t *translation) convert(claims []*claim.Claim) {
 
 // source returns the framework's object for an Ingress.
 func (t *translation) source(c *claim.Claim) *framework.Object {
-	return t.out.Find("Ingress", c.Meta.Namespace, c.Meta.Name)
+	return t.conversion.Find("Ingress", c.Meta.Namespace, c.Meta.Name)
 }
 
 // closedField is the parent of the fields that closeRule makes up.
@@ -93,9 +93,9 @@ func (t *translation) listFindings(result *framework.Result) {
 	}
 }
 
-// secureListener returns the HTTPS listener of a host, or nil. A host without TLS shares the listener of a wildcard that covers it,
+// httpsListener returns the HTTPS listener of a host, or nil. A host without TLS shares the listener of a wildcard that covers it,
 // because the wildcard's rules would otherwise serve it there.
-func (t *translation) secureListener(h *host, all []*host) *framework.Listener {
+func (t *translation) httpsListener(h *host, all []*host) *framework.Listener {
 	// covers reports whether another host matches this hostname and terminates TLS. The fields tlsIngress and passthrough are nil unless
 	// an Ingress asks for TLS or for TLS passthrough on that host.
 	covers := func(other *host) bool {

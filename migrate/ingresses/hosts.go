@@ -25,8 +25,8 @@ type host struct {
 	// tlsIngress is the Ingress that enables TLS, or nil. secret is its certificate; an empty name means the default certificate.
 	tlsIngress *claim.Claim
 	secret     snapshot.Key
-	// closedReason is the reason why all converted rules of the host must fail closed, or "".
-	closedReason string
+	// failClosedReason is the reason why all converted rules of the host must fail closed, or "".
+	failClosedReason string
 	// passthrough is the path whose backend gets the host's TLS connections (ssl-passthrough), or nil.
 	passthrough *path
 }
@@ -39,41 +39,41 @@ type path struct {
 
 // collectHosts groups the paths of the Ingresses by hostname, including aliases. The result is sorted by name.
 func (t *translation) collectHosts(claims []*claim.Claim) []*host {
-	all := map[model.HostName]*host{}
+	hostsByName := map[model.HostName]*host{}
 	// eachHost visits every host of every Ingress, together with the combined host of that name, which it creates on first use.
 	eachHost := func(visit func(*claim.Claim, *claim.Host, *host)) {
 		for _, c := range claims {
 			for i := range c.Hosts {
 				name := c.Hosts[i].Name
-				all[name] = cmp.Or(all[name], &host{name: name})
-				visit(c, &c.Hosts[i], all[name])
+				hostsByName[name] = cmp.Or(hostsByName[name], &host{name: name})
+				visit(c, &c.Hosts[i], hostsByName[name])
 			}
 		}
 	}
-	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
+	eachHost(func(c *claim.Claim, ingressHost *claim.Host, h *host) {
 		h.readTLS(c)
 		if c.Listener.ClientCertificates != nil {
-			h.closedReason = "its host asks for client certificates"
+			h.failClosedReason = "its host asks for client certificates"
 		}
 		t.addPath(h, path{Path: c.Root, ingress: c}) // the redirect that the annotation app-root asks for, if any
-		for i := range from.Paths {
-			t.addPath(h, path{Path: &from.Paths[i], ingress: c})
+		for i := range ingressHost.Paths {
+			t.addPath(h, path{Path: &ingressHost.Paths[i], ingress: c})
 		}
 	})
 	// Default backends come last, because they lose to any explicit path.
-	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
-		t.addPath(h, path{Path: from.Fallback, ingress: c})
+	eachHost(func(c *claim.Claim, ingressHost *claim.Host, h *host) {
+		t.addPath(h, path{Path: ingressHost.Fallback, ingress: c})
 	})
-	for _, h := range all {
-		t.applyToHost(h)
+	for _, h := range hostsByName {
+		t.applyHostWideSettings(h)
 	}
 	// Add the aliases last, because they copy finished hosts. A real host of the same name wins.
-	eachHost(func(c *claim.Claim, from *claim.Host, h *host) {
-		for _, a := range from.Aliases {
-			all[a.Name] = cmp.Or(all[a.Name], h.aliasHost(c, a))
+	eachHost(func(c *claim.Claim, ingressHost *claim.Host, h *host) {
+		for _, a := range ingressHost.Aliases {
+			hostsByName[a.Name] = cmp.Or(hostsByName[a.Name], h.aliasHost(c, a))
 		}
 	})
-	sorted := slices.SortedFunc(maps.Values(all), func(a, b *host) int { return cmp.Compare(a.name, b.name) })
+	sorted := slices.SortedFunc(maps.Values(hostsByName), func(a, b *host) int { return cmp.Compare(a.name, b.name) })
 	return slices.DeleteFunc(sorted, func(h *host) bool { return len(h.paths) == 0 })
 }
 
@@ -94,7 +94,7 @@ func (t *translation) addPath(h *host, p path) {
 		// if the path that was left out restricts access.
 		sameAge := p.ingress.Meta.Created.Equal(winner.Meta.Created)
 		if sameAge && whyRestricted(p.ingress, p.Path) != "" {
-			h.closedReason = "two Ingresses have the same path of its host, and one restricts it"
+			h.failClosedReason = "two Ingresses have the same path of its host, and one restricts it"
 		}
 	}
 }
@@ -107,7 +107,7 @@ func (p path) sameMatch(o path) bool {
 	if p.Exact {
 		return p.Value == o.Value
 	}
-	return withoutSlash(p.Value) == withoutSlash(o.Value)
+	return trimTrailingSlashes(p.Value) == trimTrailingSlashes(o.Value)
 }
 
 // readTLS takes the host's certificate from the spec.tls of an Ingress, unless the host already has one. An entry that names the host
@@ -126,16 +126,16 @@ func (h *host) readTLS(c *claim.Claim) {
 	}
 }
 
-// applyToHost applies the settings that a single Ingress imposes on its whole host, such as ssl-passthrough.
+// applyHostWideSettings applies the settings that a single Ingress imposes on its whole host, such as ssl-passthrough.
 // It also reports wildcard hosts, which match more requests in Gateway API, and canaries that cannot be converted.
-func (t *translation) applyToHost(h *host) {
+func (t *translation) applyHostWideSettings(h *host) {
 	hasRegexPath := slices.ContainsFunc(h.paths, func(p path) bool { return p.Regex })
 	for _, p := range h.paths {
 		switch {
 		case snippetOf(p.Path).HostWideField != "":
-			h.closedReason = "a server-snippet restricts its host"
+			h.failClosedReason = "a server-snippet restricts its host"
 		case hasRegexPath && whyRestricted(p.ingress, p.Path) != "":
-			h.closedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
+			h.failClosedReason = "its host has restricted paths and regular expressions, which Gateway API matches in another order"
 		}
 		if p.ingress.Listener.Passthrough && p.Value == "/" && h.name != model.AnyHost {
 			h.passthrough = cmp.Or(h.passthrough, &p)
@@ -157,19 +157,19 @@ func (t *translation) applyToHost(h *host) {
 
 // aliasHost returns a copy of the host under an alias, or a host that redirects to it (from-to-www-redirect).
 func (h *host) aliasHost(c *claim.Claim, a claim.Alias) *host {
-	other := *h
-	other.name = a.Name
-	other.secret.Name = ""
-	other.passthrough = nil
+	alias := *h
+	alias.name = a.Name
+	alias.secret.Name = ""
+	alias.passthrough = nil
 	// Use the alias's own certificate if spec.tls has one, and otherwise that of the host.
-	other.readTLS(c)
-	if other.secret.Name == "" {
-		other.secret = h.secret
+	alias.readTLS(c)
+	if alias.secret.Name == "" {
+		alias.secret = h.secret
 	}
 	if a.Redirect {
 		to := redirect.Filter{Status: permanentRedirect, To: model.Template("${scheme}://" + h.name + requestURI)}
 		redirectAll := &claim.Path{Match: claim.Match{Value: "/"}, Filters: &claim.Filters{List: []model.Filter{to}}, Settings: &claim.Settings{}}
-		other.paths = []path{{Path: redirectAll, ingress: c}}
+		alias.paths = []path{{Path: redirectAll, ingress: c}}
 	}
-	return &other
+	return &alias
 }

@@ -96,8 +96,8 @@ type translation struct {
 	// access has the access control of each Ingress.
 	access map[*claim.Claim]*access
 
-	// out receives the generated routes and policies.
-	out *framework.Conversion
+	// conversion receives the generated routes and policies.
+	conversion *framework.Conversion
 	// closedRules counts the rules that fail closed.
 	closedRules int
 }

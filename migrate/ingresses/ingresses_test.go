@@ -17,17 +17,17 @@ import (
 	"headgate/migrate/report"
 )
 
-// newIngress returns an Ingress in the namespace "shop" that has TLS and one rule for host and path. pairs alternates annotation names
+// newIngress returns an Ingress in the namespace "shop" that has TLS and one rule for host and path. annotationPairs alternates annotation names
 // and values. A name without a slash gets the prefix of ingress-nginx.
-func newIngress(t *testing.T, name, host, path string, pairs ...string) *snapshot.Ingress {
+func newIngress(t *testing.T, name, host, path string, annotationPairs ...string) *snapshot.Ingress {
 	t.Helper()
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}
-	for i := 0; i < len(pairs); i += 2 {
-		name := pairs[i]
+	for i := 0; i < len(annotationPairs); i += 2 {
+		name := annotationPairs[i]
 		if !strings.Contains(name, "/") {
 			name = annotations.DefaultPrefix + "/" + name
 		}
-		in.Annotations[name] = pairs[i+1]
+		in.Annotations[name] = annotationPairs[i+1]
 	}
 	spec := fmt.Appendf(nil,
 		`{tls: [{secretName: %s}], rules: [{host: %q, http: {paths: [{path: %q, backend: {service: {name: web, port: {number: 80}}}}]}}]}`,
@@ -53,7 +53,7 @@ func translate(t *testing.T, all ...*snapshot.Ingress) *ingresses.Migration {
 // specOf decodes the spec of a generated object into the type T.
 func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 	t.Helper()
-	if err := json.Unmarshal([]byte(report.Compact(o.Spec)), &spec); err != nil {
+	if err := json.Unmarshal([]byte(report.CompactJSON(o.Spec)), &spec); err != nil {
 		t.Fatal(err)
 	}
 	return spec
@@ -62,7 +62,7 @@ func specOf[T any](t *testing.T, o ingresses.Object) (spec T) {
 // Each map value holds the annotations of an Ingress, and its key is a JSON fragment that the converted objects must contain.
 // If an Ingress has both an allow-list and a deny-list, the policy allows their difference. If nothing is left, it denies all clients.
 func TestAnnotationsBecomePolicies(t *testing.T) {
-	for want, pairs := range map[string][]string{
+	for want, annotationPairs := range map[string][]string{
 		`{"clients":{"allow":["192.0.2.0/24"]}}`:      {"whitelist-source-range", "192.0.2.0/24"},
 		`{"clients":{"allow":["192.0.2.0/25"]}}`:      {"allowlist-source-range", "192.0.2.0/24", "denylist-source-range", "192.0.2.128/25"},
 		`{"clients":{"deny":["10.0.0.0/8"]}}`:         {"denylist-source-range", "10.0.0.0/8"},
@@ -74,16 +74,16 @@ func TestAnnotationsBecomePolicies(t *testing.T) {
 			"limit-rps", "5", "limit-allowlist", "10.0.0.0/8",
 		},
 	} {
-		m := translate(t, newIngress(t, "web", "a.test", "/", pairs...))
-		got := report.Compact(m) // the whole result as one line of JSON
+		m := translate(t, newIngress(t, "web", "a.test", "/", annotationPairs...))
+		got := report.CompactJSON(m) // the whole result as one line of JSON
 		if !strings.Contains(got, want) {
-			t.Errorf("%q should give %s, but gives %s", pairs, want, got)
+			t.Errorf("%q should give %s, but gives %s", annotationPairs, want, got)
 		}
 		if !strings.Contains(got, snapshot.PoliciesAnnotation) {
-			t.Errorf("%q: the route should reference a policy: %s", pairs, got)
+			t.Errorf("%q: the route should reference a policy: %s", annotationPairs, got)
 		}
 		if len(m.Closed) > 0 || len(m.Lost) > 0 {
-			t.Errorf("%q should be converted completely; closed: %q, lost: %q", pairs, m.Closed, m.Lost)
+			t.Errorf("%q should be converted completely; closed: %q, lost: %q", annotationPairs, m.Closed, m.Lost)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 	} {
 		m := translate(t, newIngress(t, "web", "a.test", "/", append(unconvertible, "allowlist-source-range", "10.0.0.0/8")...))
 		// A rule fails closed by referencing the policy "not-converted", which does not exist.
-		if got := report.Compact(m.Objects); len(m.Closed) != 1 || !strings.Contains(got, `"name":"not-converted"`) {
+		if got := report.CompactJSON(m.Objects); len(m.Closed) != 1 || !strings.Contains(got, `"name":"not-converted"`) {
 			t.Errorf("%q should fail closed, but gives %q and %s", unconvertible, m.Closed, got)
 		}
 	}
@@ -108,32 +108,32 @@ func TestAPolicyDoesNotHideOtherAccessControl(t *testing.T) {
 // with unrestricted Ingresses for the same host. Every resulting rule must reference a policy, by annotation or by filter. A TLSRoute
 // counts as unprotected.
 func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
-	for _, pairs := range [][]string{
+	for _, annotationPairs := range [][]string{
 		{"whitelist-source-range", "10.0.0.0/8"}, {"denylist-source-range", "10.0.0.0/8"}, {"whitelist-source-range", "wrong"},
 		{"auth-type", "basic", "auth-secret", "users"}, {"auth-url", "http://auth.shop.svc/check"}, {"auth-tls-secret", "shop/ca"},
 		{"configuration-snippet", "deny all;"}, {"configuration-snippet", "access_by_lua_block { ngx.exit(403) }"},
 		{"server-snippet", "location /admin { return 403; }"}, {"enable-modsecurity", "true"}, {"headgate.io/policies", "login"},
 		{"ssl-passthrough", "true", "whitelist-source-range", "10.0.0.0/8"}, {"rewrite-target", "/public/$1/a"},
 	} {
-		restricted := newIngress(t, "guarded", "a.test", "/", pairs...)
+		restricted := newIngress(t, "guarded", "a.test", "/", annotationPairs...)
 		inputs := [][]*snapshot.Ingress{
 			{restricted}, {restricted, newIngress(t, "canary", "a.test", "/", "canary", "true", "canary-by-header", "A")},
 		}
 		// The unconvertible rewrite closes only its own rule. It restricts no client, so other Ingresses of the host may stay open.
-		if pairs[0] != "rewrite-target" {
+		if annotationPairs[0] != "rewrite-target" {
 			inputs = append(inputs, []*snapshot.Ingress{restricted, newIngress(t, "twin", "a.test", "/")},
 				[]*snapshot.Ingress{restricted, newIngress(t, "regex", "a.test", "/[a-z]", "use-regex", "true")})
 		}
 		for i, input := range inputs {
 			for _, o := range translate(t, input...).Objects {
 				if o.Kind == "TLSRoute" {
-					t.Errorf("%q, input %d: a TLSRoute bypasses the access control", pairs, i)
+					t.Errorf("%q, input %d: a TLSRoute bypasses the access control", annotationPairs, i)
 				}
 				routeHasPolicy := o.Metadata.Annotations[snapshot.PoliciesAnnotation] != ""
 				for _, rule := range specOf[gatewayv1.HTTPRouteSpec](t, o).Rules {
 					ruleHasPolicy := len(rule.Filters) > 0 && rule.Filters[0].ExtensionRef != nil
 					if !routeHasPolicy && !ruleHasPolicy {
-						t.Errorf("%q, input %d: a route has no access control", pairs, i)
+						t.Errorf("%q, input %d: a route has no access control", annotationPairs, i)
 					}
 				}
 			}
@@ -143,8 +143,8 @@ func TestRestrictedIngressNeverBecomesUnprotectedRoute(t *testing.T) {
 
 // Every known annotation must change the output, either because it is converted or because the output lists it as not converted.
 func TestNoAnnotationIsDroppedSilently(t *testing.T) {
-	convertToYAML := func(pairs ...string) string {
-		out, err := translate(t, newIngress(t, "web", "a.test", "/", pairs...)).YAML()
+	convertToYAML := func(annotationPairs ...string) string {
+		out, err := translate(t, newIngress(t, "web", "a.test", "/", annotationPairs...)).YAML()
 		if err != nil {
 			t.Fatal(err)
 		}

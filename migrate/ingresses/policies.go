@@ -35,7 +35,7 @@ func (a *access) converts(annotation string) bool { return slices.Contains(a.con
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
 	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (Withheld). Its rules fail closed.
-	if c.Invalid != "" || c.Withheld != "" {
+	if c.InvalidReason != "" || c.FailClosedReason != "" {
 		return a
 	}
 	a.readClients(c, in)
@@ -45,14 +45,14 @@ func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 		a.readLimits(paths[0])
 	}
 	// Copy the Ingress, and remove the converted annotations. For example, "auth-type" removes nginx.ingress.kubernetes.io/auth-type.
-	rest := *in
-	rest.Annotations = maps.Clone(in.Annotations)
-	maps.DeleteFunc(rest.Annotations, func(fullName, _ string) bool {
+	stripped := *in
+	stripped.Annotations = maps.Clone(in.Annotations)
+	maps.DeleteFunc(stripped.Annotations, func(fullName, _ string) bool {
 		withoutPrefix := fullName[strings.IndexByte(fullName, '/')+1:]
 		return a.converts(withoutPrefix)
 	})
 	// Run the daemon's Ingress reader on a snapshot that has only this copy. The callback receives the parsed result.
-	alone := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{&rest}}
+	alone := &snapshot.Snapshot{Ingresses: []*snapshot.Ingress{&stripped}}
 	t.Source.NewReader().Read(alone, func(_ claim.Key, read *claim.Claim) { a.withoutConverted = read })
 	return a
 }
@@ -78,7 +78,7 @@ func networks(clients *model.IPAllowList) (all []string) {
 
 // readClients converts the source ranges. c.Clients is the set of allowed networks, from which a deny-list is already subtracted.
 func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
-	if c.Clients == nil {
+	if c.IPAllowList == nil {
 		return
 	}
 	a.converted = append(a.converted, "allowlist-source-range", "whitelist-source-range", "denylist-source-range")
@@ -88,7 +88,7 @@ func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 			denyLists = append(denyLists, value)
 		}
 	}
-	switch allowed := networks(c.Clients); {
+	switch allowed := networks(c.IPAllowList); {
 	case len(allowed) == 0: // an empty allow list would admit everyone
 		a.checks["clients"] = framework.Map{"deny": []string{"0.0.0.0/0", "::/0"}}
 	case c.OnlyDenyList && len(denyLists) == 1: // easier to read than the list of all other networks
@@ -120,7 +120,7 @@ func (a *access) readBasicAuth(c *claim.Claim, p *claim.Path) {
 		return
 	}
 	// The Secret must have one htpasswd file under the default key "auth". Map means one entry for each user instead.
-	hasStandardLayout := !password.Map && password.Key == ""
+	hasStandardLayout := !password.OneUserPerEntry && password.Key == ""
 	secretKey := password.Secret.In(c.Meta.Namespace) // a reference without a namespace gets the namespace of the Ingress
 	inSameNamespace := secretKey.Namespace == c.Meta.Namespace
 	if !hasStandardLayout || !inSameNamespace {
@@ -167,12 +167,12 @@ func (a *access) whyUnconverted(p path) string {
 		return "a snippet may control access"
 	}
 	// Find the same path in the Ingress without the converted annotations. If it is not there, check the original.
-	rest := pathsOf(a.withoutConverted)
-	at := slices.IndexFunc(rest, func(other *claim.Path) bool { return other.Position == p.Position })
+	strippedPaths := pathsOf(a.withoutConverted)
+	at := slices.IndexFunc(strippedPaths, func(other *claim.Path) bool { return other.Position == p.Position })
 	if at < 0 {
 		return whyRestricted(p.ingress, p.Path)
 	}
-	return whyRestricted(a.withoutConverted, rest[at])
+	return whyRestricted(a.withoutConverted, strippedPaths[at])
 }
 
 // routeAnnotations returns the annotation with which the converted routes reference the same policies as the Ingress.
@@ -188,10 +188,10 @@ func (t *translation) policies(c *claim.Claim) (all []*framework.Policy) {
 	a := t.access[c]
 	from := t.source(c).Get("metadata.annotations")
 	if len(a.checks) > 0 {
-		all = append(all, t.out.Policy(from, c.Meta.Name+"-access", a.checks))
+		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-access", a.checks))
 	}
 	if len(a.limits) > 0 {
-		all = append(all, t.out.Policy(from, c.Meta.Name+"-limits", a.limits))
+		all = append(all, t.conversion.Policy(from, c.Meta.Name+"-limits", a.limits))
 		addFinding(&t.Notes, c, "a request over the rate limit now gets status 429, and a burst may be no larger than the limit itself")
 	}
 	if len(all) > 0 {

@@ -26,11 +26,11 @@ type route struct {
 	redirects []*framework.Rule // the HTTPS redirects for port 80, used if onlyHTTPS is set
 }
 
-// addRoutes adds the routes of a host. secure is the listener that serves it on port 443, or nil.
-func (t *translation) addRoutes(h *host, secure *framework.Listener) {
-	var names []string
+// addRoutes adds the routes of a host. httpsListener is the listener that serves it on port 443, or nil.
+func (t *translation) addRoutes(h *host, httpsListener *framework.Listener) {
+	var hostnames []string
 	if h.name != model.AnyHost {
-		names = []string{string(h.name)}
+		hostnames = []string{string(h.name)}
 	}
 	routes := t.routesOf(h)
 	kind := "HTTPRoute"
@@ -39,7 +39,7 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 	}
 	for _, r := range routes {
 		out := &framework.Route{
-			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: names, Rules: r.rules,
+			Source: t.source(r.ingress), Kind: kind, Name: r.ingress.Meta.Name, Hostnames: hostnames, Rules: r.rules,
 			Annotations: t.access[r.ingress].routeAnnotations(), // references the same policies as the Ingress
 		}
 		// Add the hostname to the route's name if the Ingress has several hosts, or if this host is an alias.
@@ -50,33 +50,33 @@ func (t *translation) addRoutes(h *host, secure *framework.Listener) {
 		if !r.onlyHTTPS {
 			out.On = append(out.On, framework.HTTP())
 		}
-		if secure != nil {
-			out.On = append(out.On, *secure)
+		if httpsListener != nil {
+			out.On = append(out.On, *httpsListener)
 		}
-		t.out.AddRoute(out)
+		t.conversion.AddRoute(out)
 		if r.onlyHTTPS {
-			t.out.AddRoute(&framework.Route{
-				Source: out.Source, Name: out.Name + "-to-https", Hostnames: names, On: []framework.Listener{framework.HTTP()}, Rules: r.redirects,
+			t.conversion.AddRoute(&framework.Route{
+				Source: out.Source, Name: out.Name + "-to-https", Hostnames: hostnames, On: []framework.Listener{framework.HTTP()}, Rules: r.redirects,
 			})
 		}
 	}
 	if h.passthrough != nil {
-		t.addPassthrough(h, names)
+		t.addPassthrough(h, hostnames)
 	}
 }
 
 // addPassthrough adds the TLSRoute for ssl-passthrough. If the host restricts access, it reports the feature as lost instead.
-func (t *translation) addPassthrough(h *host, names []string) {
+func (t *translation) addPassthrough(h *host, hostnames []string) {
 	p := *h.passthrough // the path whose backend receives the TLS connections
 	backend, backendProblem := t.convertBackend(p)
 	// An EdgePolicy checks only HTTP requests, so it could not protect the TLSRoute.
-	why := cmp.Or(whyRestricted(p.ingress, p.Path), h.closedReason, backendProblem)
+	why := cmp.Or(whyRestricted(p.ingress, p.Path), h.failClosedReason, backendProblem)
 	if why != "" {
 		addFinding(&t.Lost, p.ingress, "host %s gets no TLSRoute: %s", h.name, why)
 		return
 	}
-	t.out.AddRoute(&framework.Route{
-		Source: t.source(p.ingress), Kind: "TLSRoute", Hostnames: names,
+	t.conversion.AddRoute(&framework.Route{
+		Source: t.source(p.ingress), Kind: "TLSRoute", Hostnames: hostnames,
 		On:    []framework.Listener{{Port: 443, Protocol: gatewayv1.TLSProtocolType, Passthrough: true}},
 		Rules: []*framework.Rule{{HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: []gatewayv1.HTTPBackendRef{backend}}}},
 	})

@@ -39,8 +39,8 @@ var (
 		`(\$\{request_uri\}|/[^$?#]*|)$`) // 4: ${request_uri}, or a path without variables and query
 )
 
-// withoutSlash removes trailing slashes, but keeps the root path "/".
-func withoutSlash(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/") }
+// trimTrailingSlashes removes trailing slashes, but keeps the root path "/".
+func trimTrailingSlashes(p string) string { return cmp.Or(strings.TrimRight(p, "/"), "/") }
 
 func escapePath(p string) string { return (&url.URL{Path: p}).EscapedPath() }
 
@@ -58,12 +58,12 @@ func (t *translation) convertPath(h *host, p path) []*framework.Rule {
 	rule := gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{{Path: match}}, Filters: t.convertCORS(p)}
 	var closedReason string
 	var policies []*framework.Policy
-	if to, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
-		closedReason = t.addRedirect(p, to, &rule) // An Ingress redirects before it checks access.
+	if redirectFilter, found := model.FilterOf[redirect.Filter](p.Filters.List); found {
+		closedReason = t.addRedirect(p, redirectFilter, &rule) // An Ingress redirects before it checks access.
 	} else {
 		accessProblem := t.access[p.ingress].whyUnconverted(p)
 		backendProblem := t.addBackend(h, p, &rule)
-		closedReason = cmp.Or(accessProblem, h.closedReason, backendProblem)
+		closedReason = cmp.Or(accessProblem, h.failClosedReason, backendProblem)
 		policies = t.policies(p.ingress)
 	}
 	if closedReason != "" {
@@ -90,9 +90,9 @@ func (t *translation) convertMatch(p path) *gatewayv1.HTTPPathMatch {
 		kind = gatewayv1.PathMatchExact
 		value = escapePath(p.Value)
 	case !p.Regex: // an ordinary prefix
-		value = escapePath(withoutSlash(p.Value))
+		value = escapePath(trimTrailingSlashes(p.Value))
 	case parts != nil: // a regex that only stands for a prefix
-		value = withoutSlash(parts[1])
+		value = trimTrailingSlashes(parts[1])
 		addFinding(&t.Notes, p.ingress, "path %s becomes the prefix %s, which compares whole elements and is case-sensitive", p.Value, value)
 	default:
 		kind = gatewayv1.PathMatchRegularExpression
@@ -190,6 +190,6 @@ func convertRewrite(p path) *gatewayv1.HTTPPathModifier {
 		return nil
 	}
 	return &gatewayv1.HTTPPathModifier{
-		Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(withoutSlash(fixedPart))),
+		Type: gatewayv1.PrefixMatchHTTPPathModifier, ReplacePrefixMatch: new(escapePath(trimTrailingSlashes(fixedPart))),
 	}
 }

@@ -53,7 +53,7 @@ func formatValue(f framework.Field) string {
 	if text, isText := f.Peek().(string); isText {
 		return text
 	}
-	return report.Compact(f.Peek()) // as JSON
+	return report.CompactJSON(f.Peek()) // as JSON
 }
 
 func formatValueMap(f framework.Field) map[string]string {

@@ -181,7 +181,7 @@ func (g *groupMigration) askToIgnoreSnippets() {
 		if part.file.Snippets != config.IgnoreSnippets {
 			continue
 		}
-		patch := report.Compact(jsonObject{"data": jsonObject{"allow-snippet-annotations": "false"}})
+		patch := report.CompactJSON(jsonObject{"data": jsonObject{"allow-snippet-annotations": "false"}})
 		g.addFinding(Different, part.controller.String(),
 			"it runs no snippets of Ingresses, but headgate translates them unless the ConfigMap forbids it",
 			report.Kubectl(key.Namespace, "patch", "configmap", cmp.Or(key.Name, "CONFIGMAP"), "--type", "merge", "-p", patch))
@@ -303,14 +303,14 @@ func (g *groupMigration) planGroup() {
 	if statusStep.Text != "" {
 		g.addStep(statusStep, statusRollback)
 	}
-	// First move the clients of all classes, and then remove all controllers. WayBack holds the rollback steps, in reverse order.
-	for _, stage := range []func(*migration){(*migration).planClients, (*migration).planRemoval} {
+	// First move the clients of all classes, and then remove all controllers. Rollback holds the rollback steps, in reverse order.
+	for _, stage := range []func(*migration){(*migration).planClientCutover, (*migration).planRemoval} {
 		for _, part := range g.parts {
 			part.report.Plan = nil
-			part.report.WayBack = nil
+			part.report.Rollback = nil
 			stage(part)
 			g.report.Plan = append(g.report.Plan, prefixWithClass(part.class.Name, part.report.Plan)...)
-			g.report.WayBack = append(prefixWithClass(part.class.Name, part.report.WayBack), g.report.WayBack...)
+			g.report.Rollback = append(prefixWithClass(part.class.Name, part.report.Rollback), g.report.Rollback...)
 		}
 	}
 }
@@ -357,7 +357,7 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 	key := snapshot.Key{Namespace: m.file.Status.LeaseNamespace, Name: m.class.Name + "-source-ranges"}
 	m.class.Policies = append(m.class.Policies, config.DefaultPolicy{Use: key.String()})
 	spec := jsonObject{"clients": jsonObject{"allow": allowed}}
-	manifest := report.Compact(jsonObject{
+	manifest := report.CompactJSON(jsonObject{
 		"apiVersion": snapshot.PolicyGroup + "/" + snapshot.PolicyVersion, "kind": snapshot.KindEdgePolicy,
 		"metadata": jsonObject{"namespace": key.Namespace, "name": key.Name}, "spec": spec,
 	})
@@ -368,6 +368,6 @@ func (m *migration) restrictClass(allowed []netip.Prefix, reason string) {
 
 	// Add the policy to the known objects, so that the Ingresses are evaluated as if the user had already created it.
 	kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy)
-	policy := &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: key}, Spec: json.RawMessage(report.Compact(spec))}
+	policy := &snapshot.EdgePolicy{Meta: snapshot.Meta{Key: key}, Spec: json.RawMessage(report.CompactJSON(spec))}
 	kind.Patch(m.objects, map[snapshot.Key]snapshot.Object{key: policy})
 }

@@ -183,8 +183,8 @@ func isTrue(text string) bool {
 
 func (c *controller) class() string { return c.flag("ingress-class") }
 
-// versionAtLeast reports whether the controller is known to have version 1.<minor> or later.
-func (c *controller) versionAtLeast(minor int) bool {
+// minorVersionAtLeast reports whether the controller is known to have version 1.<minor> or later.
+func (c *controller) minorVersionAtLeast(minor int) bool {
 	var actualMinor int
 	_, err := fmt.Sscanf(c.version, "1.%d", &actualMinor)
 	return err == nil && actualMinor >= minor

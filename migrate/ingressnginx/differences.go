@@ -75,7 +75,7 @@ func (m *migration) riskyAnnotations() (names []string) {
 	level := m.configMapValue("annotations-risk-level")
 	if level == "" {
 		// Assume no limit if the ConfigMap is missing from the input, or if the version is older or unknown.
-		if !m.knowsSettings() || !m.controller.versionAtLeast(defaultHighSinceMinor) {
+		if !m.isConfigMapKnown() || !m.controller.minorVersionAtLeast(defaultHighSinceMinor) {
 			return nil
 		}
 		level = string(annotations.High)

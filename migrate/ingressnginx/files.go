@@ -38,7 +38,7 @@ func (in *Input) AddFiles(files *gitops.Files) []framework.Release {
 	files.ReportAllSyntaxErrors = true
 	frameworkInput := framework.NewInput([]framework.Product{product()})
 	// Read replaces variables such as ${DOMAIN} with placeholders, and returns the replacer that undoes this.
-	in.restore = files.Read(frameworkInput)
+	in.variableRestorer = files.Read(frameworkInput)
 	files.InlineValues(frameworkInput) // merges referenced Helm values into their releases
 	for _, document := range files.Documents() {
 		in.addDocument(document)
@@ -91,7 +91,7 @@ func (in *Input) AddReleases(releases []framework.Release) {
 					"or pass the output of 'helm get manifest'"})
 		}
 		for _, manifest := range helmChart.manifests() {
-			objects, _ := manifests.Split(source.Origin, []byte(report.Compact(manifest))) // generated JSON cannot have syntax errors
+			objects, _ := manifests.Split(source.Origin, []byte(report.CompactJSON(manifest))) // generated JSON cannot have syntax errors
 			for _, raw := range objects {
 				raw.Origin = source.Origin
 				in.addDocument(gitops.Document{Raw: raw, Built: true})
@@ -103,11 +103,11 @@ func (in *Input) AddReleases(releases []framework.Release) {
 // restoreVariables puts variables such as ${DOMAIN} back into the report and the generated files. They were replaced with placeholders
 // when the input files were read.
 func (in *Input) restoreVariables(r *Report) (*Report, error) {
-	restore := cmp.Or(in.restore, strings.NewReplacer()).Replace // If no files were read, nothing is replaced.
+	restore := cmp.Or(in.variableRestorer, strings.NewReplacer()).Replace // If no files were read, nothing is replaced.
 	r.Config = []byte(restore(string(r.Config)))
 	r.Roles = []byte(restore(string(r.Roles)))
 	// To reach every other text of the report at once, replace in its JSON form.
-	if text := report.Compact(r); restore(text) != text {
+	if text := report.CompactJSON(r); restore(text) != text {
 		// Decoding into the same report keeps the fields that its JSON form lacks.
 		if err := json.Unmarshal([]byte(restore(text)), r); err != nil {
 			return nil, fmt.Errorf("write the report: %w", err)

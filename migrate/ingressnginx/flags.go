@@ -69,8 +69,8 @@ func knownFlags() map[string]controllerFlag {
 // reviewFlags reports the controller's flags that have no counterpart in headgate. Flags with the same note share one finding.
 func (m *migration) reviewFlags() {
 	known := knownFlags()
-	var order []controllerFlag
-	names := map[controllerFlag][]string{}
+	var notesInOrder []controllerFlag
+	flagNamesByNote := map[controllerFlag][]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.controller.flags)) {
 		definition, isKnown := known[name]
 		differsButIsOff := definition.level != Alike && definition.isBool && !m.controller.flagEnabled(name)
@@ -85,12 +85,12 @@ func (m *migration) reviewFlags() {
 			continue
 		}
 		definition.isBool = false // group by note and level only
-		if names[definition] == nil {
-			order = append(order, definition)
+		if flagNamesByNote[definition] == nil {
+			notesInOrder = append(notesInOrder, definition)
 		}
-		names[definition] = append(names[definition], "--"+name)
+		flagNamesByNote[definition] = append(flagNamesByNote[definition], "--"+name)
 	}
-	for _, definition := range order {
-		m.addFinding(definition.level, strings.Join(names[definition], ", "), definition.note)
+	for _, definition := range notesInOrder {
+		m.addFinding(definition.level, strings.Join(flagNamesByNote[definition], ", "), definition.note)
 	}
 }

@@ -46,7 +46,7 @@ type Controller struct {
 }
 
 // Report is the result of Migrate. Findings and Ingresses are sorted with the most serious entries first. Plan lists the migration
-// steps, and WayBack lists the steps of a rollback.
+// steps, and Rollback lists the steps of a rollback.
 type Report struct {
 	Controller Controller `json:"controller"`
 	// Controllers is set only if several controllers are migrated. Controller is then the one whose ConfigMap all classes share.
@@ -57,7 +57,7 @@ type Report struct {
 	Annotations []report.Annotation `json:"annotations"`
 	Settings    []report.Setting    `json:"settings"`
 	Plan        []Step              `json:"plan"`
-	WayBack     []Step              `json:"wayBack"`
+	Rollback    []Step              `json:"wayBack"`
 
 	// Config is the content of headgate.yaml, and Roles is the content of rbac.yaml.
 	Config, Roles []byte `json:"-"`
@@ -111,7 +111,7 @@ func Migrate(in *Input, options Options) (*Report, error) {
 func newMigration(in *Input, objects *snapshot.Snapshot, oldController *controller, options Options) *migration {
 	m := &migration{Options: options, input: in, objects: objects, controller: oldController, file: settings.New(), accountName: "headgate"}
 	m.report = Report{Findings: slices.Clone(in.findings), Ingresses: []Ingress{}, Annotations: []report.Annotation{}}
-	m.assumeClass()
+	m.addIngressClassIfMissing()
 	m.exposure = m.findExposure()
 	return m
 }
@@ -162,7 +162,7 @@ func (m *migration) addFinding(level Level, subject, message string, lines ...st
 // when a later step turns status updates on.
 func (m *migration) renderRoles() []byte {
 	options := rbac.From(m.file.Config)
-	options.Status = true
+	options.WritesStatus = true
 	options.Account.Name = m.accountName
 	command := "headgate rbac --config headgate.yaml --set status.enabled=true"
 	if m.accountName != "headgate" {

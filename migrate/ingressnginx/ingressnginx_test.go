@@ -80,11 +80,11 @@ func migrateArchive(t *testing.T, archive *txtar.Archive) *Report {
 	for _, f := range archive.Files {
 		in.AddFile(f.Name, f.Data, namespace)
 	}
-	report, err := Migrate(in, opts)
+	result, err := Migrate(in, opts)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return report
+	return result
 }
 
 // loadGeneratedConfig loads the generated headgate.yaml as the daemon does, and fails the test if it is invalid.

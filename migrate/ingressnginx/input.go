@@ -81,7 +81,7 @@ type Input struct {
 	firstManifests map[Ref]manifests.Raw
 	// While the files are read, a variable such as ${DOMAIN} may be replaced by a placeholder. This replacer puts the variables back
 	// into the report. It may be nil.
-	restore *strings.Replacer
+	variableRestorer *strings.Replacer
 
 	controllers     []*controller // the Deployments and DaemonSets that run ingress-nginx
 	services        map[snapshot.Key]*corev1.Service

@@ -26,18 +26,18 @@ func (m *migration) installation() *framework.Installation {
 			services = append(services, framework.NewObject(noOrigin, framework.ToMap(s), s.Namespace))
 		}
 	}
-	pods := framework.NewObject(noOrigin, framework.ToMap(m.controller.pod), m.controller.Namespace)
-	exposure, _ := framework.ExposureOf(services, pods.Field)
+	podTemplate := framework.NewObject(noOrigin, framework.ToMap(m.controller.pod), m.controller.Namespace)
+	exposure, _ := framework.ExposureOf(services, podTemplate.Field)
 	return &framework.Installation{
 		Product: "ingress-nginx", Name: m.controller.Name, Exposure: exposure,
 		Scope: framework.Scope{Classes: []string{m.controller.class()}, Namespaces: m.file.Namespaces},
 	}
 }
 
-// keepPrivate prevents the migration from publishing a private controller's routes on the edge hosts, the machines that run headgate.
+// blockClientsIfPrivate prevents the migration from publishing a private controller's routes on the edge hosts, the machines that run headgate.
 // If the controller is reachable only inside the cluster or a Tailscale network, the generated configuration rejects all clients until
 // the user decides who may connect. A load balancer that might be internal only causes a warning.
-func (m *migration) keepPrivate() {
+func (m *migration) blockClientsIfPrivate() {
 	const key = "block.cidrs"
 	switch installation := m.installation(); installation.Exposure {
 	case framework.Private:

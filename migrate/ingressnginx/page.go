@@ -50,7 +50,7 @@ func (r *Report) Page() *report.Page {
 		From: "ingress-nginx", Installation: installation, Title: r.Controller.Namespace + "/" + r.Controller.Name,
 		Noun: "Ingresses", Counts: counts,
 		Summary: summary, Findings: r.Findings, Routes: r.Ingresses, Annotations: r.Annotations, Settings: r.Settings,
-		Plan: r.Plan, WayBack: r.WayBack,
+		Plan: r.Plan, Rollback: r.Rollback,
 	}
 }
 

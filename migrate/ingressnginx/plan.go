@@ -17,12 +17,12 @@ import (
 
 type jsonObject = map[string]any
 
-// addStep appends a step to the migration plan. Unless rollback is empty, it is prepended to the rollback plan (WayBack), which undoes
+// addStep appends a step to the migration plan. Unless rollback is empty, it is prepended to the rollback plan (Rollback), which undoes
 // the steps in reverse order.
 func (m *migration) addStep(forward, rollback Step) {
 	m.report.Plan = append(m.report.Plan, forward)
 	if rollback.Text != "" {
-		m.report.WayBack = slices.Insert(m.report.WayBack, 0, rollback)
+		m.report.Rollback = slices.Insert(m.report.Rollback, 0, rollback)
 	}
 }
 
@@ -41,7 +41,7 @@ func (m *migration) buildPlan() {
 	if m.controller.flagEnabled("update-status") {
 		m.addStep(m.statusSteps())
 	}
-	m.planClients()
+	m.planClientCutover()
 	m.planRemoval()
 }
 
@@ -158,8 +158,8 @@ func joinPorts(address, http, https string) string {
 	return address + ":" + http + "," + https
 }
 
-// planClients adds the steps that move the clients to headgate, by changing DNS or by taking over the address of the controller's Service.
-func (m *migration) planClients() {
+// planClientCutover adds the steps that move the clients to headgate, by changing DNS or by taking over the address of the controller's Service.
+func (m *migration) planClientCutover() {
 	addresses := strings.Join(m.exposure.addresses, ", ")
 	takeoverText := "Take " + addresses + " from the Service. headgate answers for it as soon as nobody else does; open connections end."
 	service := m.exposure.service
@@ -173,7 +173,7 @@ func (m *migration) planClients() {
 				". Both gateways serve until the last client has moved.",
 		},
 			Step{Text: "Point the DNS names, or the load balancer in front, back at ingress-nginx."})
-		takeoverText = "Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressKey() +
+		takeoverText = "Only if you keep the address instead of changing DNS: add it to vip.addresses and " + m.addressSettingName() +
 			", and restart headgate-vip and headgate. " + takeoverText
 	}
 	if !movable {
@@ -182,7 +182,7 @@ func (m *migration) planClients() {
 	release, restore := addressPatches(service)
 	patch := func(spec jsonObject) []string {
 		return []string{
-			report.Kubectl(service.Namespace, "patch", "service", service.Name, "--type", "merge", "-p", report.Compact(jsonObject{"spec": spec})),
+			report.Kubectl(service.Namespace, "patch", "service", service.Name, "--type", "merge", "-p", report.CompactJSON(jsonObject{"spec": spec})),
 		}
 	}
 	m.addStep(Step{Text: takeoverText, Lines: patch(release)},
@@ -197,7 +197,7 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	release = jsonObject{"type": corev1.ServiceTypeClusterIP}
 	restore = jsonObject{"type": s.Spec.Type}
 	clearIfSet := func(field string, value any) {
-		asJSON := report.Compact(value)
+		asJSON := report.CompactJSON(value)
 		if asJSON != `""` && asJSON != "null" {
 			release[field] = nil // in a merge patch, null removes the field
 			restore[field] = value
@@ -220,8 +220,8 @@ func addressPatches(s *corev1.Service) (release, restore jsonObject) {
 	return release, restore
 }
 
-// addressKey names the setting that holds the addresses which headgate publishes to clients, for use in the text of a step.
-func (m *migration) addressKey() string {
+// addressSettingName names the setting that holds the addresses which headgate publishes to clients, for use in the text of a step.
+func (m *migration) addressSettingName() string {
 	if m.class != nil { // several controllers are migrated, each as an ingress class
 		return "the addresses of the class"
 	}
@@ -232,7 +232,7 @@ func (m *migration) addressKey() string {
 func (m *migration) statusSteps() (forward, rollback Step) {
 	const dnsNote = "With external-dns, this step moves the DNS names."
 	forward = Step{Text: "Hand the status of the Ingresses over. Give ingress-nginx --update-status=false, which restarts its pods. " +
-		"Then set status.enabled to true and " + m.addressKey() + " to what clients will use, and restart headgate on each host. " + dnsNote}
+		"Then set status.enabled to true and " + m.addressSettingName() + " to what clients will use, and restart headgate on each host. " + dnsNote}
 	rollback = Step{
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}
@@ -252,7 +252,7 @@ func (m *migration) statusSteps() (forward, rollback Step) {
 
 func (m *migration) workloadPatchCommand(patchType string, patch any) string {
 	return report.Kubectl(m.controller.Namespace, "patch", strings.ToLower(m.controller.kind), m.controller.Name, "--type", patchType,
-		"-p", report.Compact(patch))
+		"-p", report.CompactJSON(patch))
 }
 
 // planRemoval adds the steps that stop and finally delete ingress-nginx.
@@ -306,7 +306,7 @@ func (m *migration) webhookPatches(policy admissionregistrationv1.FailurePolicyT
 			if s != nil && m.controller.selectedBy(s) {
 				patch := []any{jsonObject{"op": "add", "path": fmt.Sprintf("/webhooks/%d/failurePolicy", i), "value": policy}}
 				lines = append(lines,
-					report.Kubectl("", "patch", "validatingwebhookconfiguration", configuration.Name, "--type", "json", "-p", report.Compact(patch)))
+					report.Kubectl("", "patch", "validatingwebhookconfiguration", configuration.Name, "--type", "json", "-p", report.CompactJSON(patch)))
 			}
 		}
 	}

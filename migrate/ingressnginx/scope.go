@@ -67,8 +67,8 @@ func (m *migration) watchesNamespace(namespace string) bool {
 	return err == nil && exists && selector.Matches(labels.Set(found.Labels))
 }
 
-// assumeClass adds the controller's IngressClass to the known objects if the input consists of files that lack it.
-func (m *migration) assumeClass() {
+// addIngressClassIfMissing adds the controller's IngressClass to the known objects if the input consists of files that lack it.
+func (m *migration) addIngressClassIfMissing() {
 	ref := Ref{"IngressClass", snapshot.Key{Name: m.controller.class()}}
 	if m.input.fromCluster || m.input.seen[ref] || slices.ContainsFunc(m.objects.IngressClasses, m.ownsClass) {
 		return
@@ -111,7 +111,7 @@ func (m *migration) setClassNames() {
 // setNamespaces limits headgate to the namespaces that the controller watches. If the controller is limited but its namespaces cannot
 // be determined, it uses the controller's own namespace, because an empty list would mean all namespaces.
 func (m *migration) setNamespaces() {
-	const selector = "--watch-namespace-selector"
+	const selectorFlag = "--watch-namespace-selector"
 	switch watchedNamespace := m.controller.flag("watch-namespace"); {
 	case watchedNamespace != "":
 		wasSet := m.setKey("namespaces", "--watch-namespace", watchedNamespace)
@@ -126,21 +126,21 @@ func (m *migration) setNamespaces() {
 			}
 		}
 		if len(names) == 0 {
-			m.setKey("namespaces", "the controller's own namespace, because "+selector+" matches none", m.controller.Namespace)
+			m.setKey("namespaces", "the controller's own namespace, because "+selectorFlag+" matches none", m.controller.Namespace)
 			// This finding blocks the migration until the user gives the key with --set.
-			m.askForKey("namespaces", NotServed, selector,
+			m.askForKey("namespaces", NotServed, selectorFlag,
 				"it matches no Namespace of the input; add the Namespaces to it, or give --set namespaces=NAME,NAME")
 			return
 		}
-		m.setKey("namespaces", "the namespaces that "+selector+" matches now", names...)
-		m.addFinding(Different, selector,
+		m.setKey("namespaces", "the namespaces that "+selectorFlag+" matches now", names...)
+		m.addFinding(Different, selectorFlag,
 			fmt.Sprintf("headgate has a fixed list, now %s; add each new namespace to the key namespaces, and apply 'headgate rbac' again",
 				strings.Join(names, ", ")))
 	}
 }
 
-// knowsSettings reports whether the controller's settings are known: either its ConfigMap is in the input, or it uses no ConfigMap.
-func (m *migration) knowsSettings() bool {
+// isConfigMapKnown reports whether the controller's settings are known: either its ConfigMap is in the input, or it uses no ConfigMap.
+func (m *migration) isConfigMapKnown() bool {
 	name, named := config.ParseKey(m.controller.flag("configmap"))
 	return !named || m.input.seen[Ref{"ConfigMap", name}]
 }

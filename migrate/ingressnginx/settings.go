@@ -55,14 +55,14 @@ func (m *migration) deriveKeys() {
 	m.setSharedConfigMaps()
 	m.setListeners()
 	m.setSourceRanges()
-	m.keepPrivate()
+	m.blockClientsIfPrivate()
 	m.setStatus()
 }
 
 // setKey sets a key of headgate.yaml. origin tells the user where the value comes from. If the value is invalid for headgate, setKey
 // returns false and adds a finding, which does not show the value.
 func (m *migration) setKey(key, origin string, values ...string) bool {
-	if !m.file.Derive(key, origin, values...) {
+	if !m.file.SetIfValid(key, origin, values...) {
 		reason := "its value is not valid for headgate"
 		if strings.Contains(strings.Join(values, ""), "$(") { // an unresolved variable of the container, such as $(POD_NAMESPACE)
 			reason = "its value has a variable that the manifest does not determine"
@@ -76,7 +76,7 @@ func (m *migration) setKey(key, origin string, values ...string) bool {
 // overrideConfigMap sets the keys for which headgate would behave wrongly if it simply followed the ingress-nginx ConfigMap.
 func (m *migration) overrideConfigMap() {
 	const snippetsOffSince = 9 // ingress-nginx 1.9 turned snippets off by default
-	if m.knowsSettings() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.versionAtLeast(snippetsOffSince) {
+	if m.isConfigMapKnown() && m.configMapValue("allow-snippet-annotations") == "" && m.controller.minorVersionAtLeast(snippetsOffSince) {
 		m.setKey("snippets", "ingress-nginx "+m.controller.version+" runs no snippets of Ingresses without allow-snippet-annotations",
 			string(config.IgnoreSnippets))
 	}
@@ -119,7 +119,7 @@ func (m *migration) allowsCrossNamespace() bool {
 	if value := m.configMapValue("allow-cross-namespace-resources"); value != "" {
 		return isTrue(value)
 	}
-	return m.controller.version != "" && !m.controller.versionAtLeast(offSinceMinor)
+	return m.controller.version != "" && !m.controller.minorVersionAtLeast(offSinceMinor)
 }
 
 func sortedUnique(texts []string) []string {

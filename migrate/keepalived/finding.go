@@ -72,9 +72,9 @@ func (f Finding) String() string {
 }
 
 const (
-	maxPlaces   = 8   // lines that one finding names
-	maxFindings = 200 // keeps a broken file from flooding the terminal
-	maxShown    = 64  // characters of a name
+	maxPlaces     = 8   // lines that one finding names
+	maxFindings   = 200 // keeps a broken file from flooding the terminal
+	maxNameLength = 64  // characters of a name
 )
 
 // findings collects Findings. It merges equal findings from several lines into one.
@@ -138,8 +138,8 @@ var simpleName = regexp.MustCompile(`^[A-Za-z0-9_.:@/%+-]+$`)
 
 // displayName makes a name from the file safe for a message or comment: one line of limited length.
 func displayName(name string) string {
-	if len(name) > maxShown {
-		name = name[:maxShown] + "..."
+	if len(name) > maxNameLength {
+		name = name[:maxNameLength] + "..."
 	}
 	if simpleName.MatchString(name) {
 		return name

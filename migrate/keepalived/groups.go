@@ -41,10 +41,10 @@ const (
 func (t *translator) buildConfig() config.Config {
 	c := config.Default()
 	groups := t.buildGroups()
-	names := map[string]bool{}
+	takenNames := map[string]bool{}
 	for _, g := range groups {
 		inst := g.primary()
-		v := config.VIPGroup{Name: t.nameOf(g, names), Interface: g.iface, Priority: inst.priority, NoPreempt: hasNoPreempt(inst)}
+		v := config.VIPGroup{Name: t.reserveName(g, takenNames), Interface: g.iface, Priority: inst.priority, NoPreempt: hasNoPreempt(inst)}
 		if inst.preemptDelay != nil {
 			v.PreemptDelay = config.Duration(*inst.preemptDelay)
 		}
@@ -68,18 +68,18 @@ func (t *translator) buildGroups() []*group {
 		syncGroup int // index of the sync group; negative for an instance without one
 		iface     string
 	}
-	sets := t.syncGroupIndexes()
+	syncGroupByInstance := t.syncGroupIndexes()
 	byKey := map[key]*group{}
-	taken := map[netip.Addr]Place{}
+	importedAt := map[netip.Addr]Place{}
 	var all []*group
 	for n, inst := range t.instances {
-		syncGroup, isMember := sets[inst]
+		syncGroup, isMember := syncGroupByInstance[inst]
 		if !isMember {
 			syncGroup = -1 - n // a negative number that no other instance has
 		}
 		for _, a := range inst.addresses {
 			k := key{syncGroup: syncGroup, iface: cmp.Or(a.dev, inst.iface)} // "dev eth1" after an address overrides the instance's interface
-			if !t.canImport(taken, a, inst) {
+			if !t.canImport(importedAt, a, inst) {
 				continue
 			}
 			g := byKey[k]
@@ -97,19 +97,19 @@ func (t *translator) buildGroups() []*group {
 				g.instances = append(g.instances, inst)
 			}
 			g.addresses = append(g.addresses, a)
-			taken[a.prefix.Addr()] = a.place
+			importedAt[a.prefix.Addr()] = a.place
 		}
 	}
 	return all
 }
 
 // canImport reports whether an address can be imported, and adds a finding if it is a duplicate or exceeds the limit.
-func (t *translator) canImport(taken map[netip.Addr]Place, a address, inst *instance) bool {
-	if first, found := taken[a.prefix.Addr()]; found {
+func (t *translator) canImport(importedAt map[netip.Addr]Place, a address, inst *instance) bool {
+	if first, found := importedAt[a.prefix.Addr()]; found {
 		t.findings.add(LeftOut, a.place, "%s: %s is already in line %d: it is imported once", inst, a.prefix.Addr(), first.Line)
 		return false
 	}
-	if len(taken) == maxAddresses {
+	if len(importedAt) == maxAddresses {
 		t.findings.add(LeftOut, a.place, "more than %d addresses: headgate shares no more", maxAddresses)
 		return false
 	}
@@ -118,24 +118,24 @@ func (t *translator) canImport(taken map[netip.Addr]Place, a address, inst *inst
 
 // syncGroupIndexes maps each member of a vrrp_sync_group to the index of that sync group.
 func (t *translator) syncGroupIndexes() map[*instance]int {
-	sets := map[*instance]int{}
-	named := map[string]*instance{}
+	syncGroupByInstance := map[*instance]int{}
+	instanceByName := map[string]*instance{}
 	for _, inst := range t.instances {
-		named[inst.name] = inst
+		instanceByName[inst.name] = inst
 	}
 	for n, set := range t.syncGroups {
 		ifaces := map[string]bool{}
 		for _, name := range set.members {
-			inst := named[name]
+			inst := instanceByName[name]
 			if inst == nil {
 				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: there is no vrrp_instance %s", displayName(set.name), displayName(name))
 				continue
 			}
-			if _, inOtherGroup := sets[inst]; inOtherGroup {
+			if _, inOtherGroup := syncGroupByInstance[inst]; inOtherGroup {
 				t.findings.add(LeftOut, set.place, "vrrp_sync_group %s: %s is in another one already", displayName(set.name), inst)
 				continue
 			}
-			sets[inst] = n
+			syncGroupByInstance[inst] = n
 			ifaces[inst.iface] = true
 		}
 		if len(ifaces) > 1 {
@@ -143,12 +143,12 @@ func (t *translator) syncGroupIndexes() map[*instance]int {
 				"those on each of its %d interfaces move together, and on their own when only their link fails", displayName(set.name), len(ifaces))
 		}
 	}
-	return sets
+	return syncGroupByInstance
 }
 
-// nameOf returns an unused name for a group, such as "vrrp-51". The name is based on the virtual router ID, because it must be the
+// reserveName returns an unused name for a group, such as "vrrp-51". The name is based on the virtual router ID, because it must be the
 // same on all hosts.
-func (t *translator) nameOf(g *group, taken map[string]bool) string {
+func (t *translator) reserveName(g *group, taken map[string]bool) string {
 	inst := g.primary()
 	base := fmt.Sprintf("vrrp-%d", inst.vrid)
 	if inst.vrid == 0 {
@@ -331,7 +331,7 @@ func (t *translator) configureMembers(c *config.Config) {
 	if t.peersGiven {
 		return
 	}
-	for _, p := range t.multicast {
+	for _, p := range t.multicastInstances {
 		t.findings.add(LeftOut, p, "no unicast_peer: keepalived finds the other hosts by multicast, headgate needs their addresses: "+
 			"give --member for each host, or write gossip.members; a host without other members is alone")
 	}

@@ -71,7 +71,7 @@ func (t *translator) readInstance(s *statement) {
 	}
 	t.dropPreemptionForMaster(inst)
 	if inst.multicast && len(inst.addresses) > 0 {
-		t.multicast = append(t.multicast, inst.place)
+		t.multicastInstances = append(t.multicastInstances, inst.place)
 	}
 	if inst.iface == "" && slices.ContainsFunc(inst.addresses, func(a address) bool { return a.dev == "" }) {
 		inst.iface = t.defaultInterface
@@ -214,18 +214,18 @@ func (t *translator) readUnicastPeers(inst *instance, s *statement) {
 // addHost adds the address of one of the hosts that share the VIPs. Like keepalived, it ignores everything after "-" or "/"
 // (inet_stosockaddr in lib/utils.c); people often append the prefix length.
 func (t *translator) addHost(inst *instance, at Place, text string) {
-	first, _, ranged := strings.Cut(text, "-")
-	if !ranged {
+	first, _, isRange := strings.Cut(text, "-")
+	if !isRange {
 		first, _, _ = strings.Cut(text, "/")
 	}
 	hostIP, err := netip.ParseAddr(first)
 	isPlainUnicast := hostIP.IsGlobalUnicast() && hostIP.Zone() == "" && !hostIP.Is4In6()
 	if err != nil || !isPlainUnicast {
 		t.findings.add(LeftOut, at, "%s: %s cannot be an address of a host (%s): write one that the others reach into gossip.members",
-			inst, displayName(text), whyNoHost(first))
+			inst, displayName(text), explainInvalidHost(first))
 		return
 	}
-	if ranged {
+	if isRange {
 		t.findings.add(LeftOut, at,
 			"%s: %s: of a range only the first address counts, with keepalived, too: write the address of each further host into gossip.members",
 			inst, displayName(text))
@@ -240,8 +240,8 @@ func (t *translator) addHost(inst *instance, at Place, text string) {
 	t.hosts = append(t.hosts, hostIP)
 }
 
-// whyNoHost explains why a text is not a valid host address. keepalived would reject these too, except for a link-local address.
-func whyNoHost(text string) string {
+// explainInvalidHost explains why a text is not a valid host address. keepalived would reject these too, except for a link-local address.
+func explainInvalidHost(text string) string {
 	_, portErr := netip.ParseAddrPort(text)
 	_, err := netip.ParseAddr(text)
 	switch {
@@ -276,7 +276,7 @@ func (t *translator) readAddressLine(inst *instance, s *statement) {
 	dev := ""
 	for n := 0; n < len(s.words); n++ {
 		word := s.words[n]
-		switch option, known := t.options[word]; {
+		switch option, known := t.addressOptions[word]; {
 		case word == "dev" && interfaceName.MatchString(s.word(n+1)):
 			dev = s.word(n + 1)
 			n++
@@ -323,7 +323,7 @@ func (t *translator) parseAddress(inst *instance, at Place, text string) (addres
 	return address{place: at, prefix: p}, true
 }
 
-// unprintable is true for text that YAML, a log or a terminal would not show as it is.
-func unprintable(text string) bool {
+// isUnprintable is true for text that YAML, a log or a terminal would not show as it is.
+func isUnprintable(text string) bool {
 	return !utf8.ValidString(text) || strings.ContainsFunc(text, func(c rune) bool { return !unicode.IsPrint(c) })
 }

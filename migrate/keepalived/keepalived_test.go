@@ -98,13 +98,13 @@ func formatFindings(result Result, err error) string {
 
 func updateGolden(t *testing.T, name string, archive *txtar.Archive, got map[string]string) {
 	t.Helper()
-	var kept []txtar.File
+	var inputFiles []txtar.File
 	for _, f := range archive.Files {
 		if _, isOutput := got[f.Name]; !isOutput {
-			kept = append(kept, f)
+			inputFiles = append(inputFiles, f)
 		}
 	}
-	archive.Files = append(kept, txtar.File{Name: "headgate.yaml", Data: []byte(got["headgate.yaml"])},
+	archive.Files = append(inputFiles, txtar.File{Name: "headgate.yaml", Data: []byte(got["headgate.yaml"])},
 		txtar.File{Name: "findings", Data: []byte(got["findings"])})
 	if err := os.WriteFile(name, txtar.Format(archive), 0o600); err != nil {
 		t.Fatal(err)
@@ -141,7 +141,7 @@ func TestSyntaxErrors(t *testing.T) {
 		{"large", strings.Repeat("#", MaxBytes+1), "k.conf: larger than 1048576 bytes"},
 		{"parameter of itself", "$A=${A}${A}\nb ${A}", "k.conf:2: parameters ($) stand for more text than a configuration has"},
 		{"many parameters", manyParameters(maxParameters + 1), "more than 1000 parameters"},
-		{"doubling", doubling(40), "parameters ($) stand for more text"},
+		{"doubling", doublingParameters(40), "parameters ($) stand for more text"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			_, err := Import(Source{"k.conf", []byte(c.text)}, Options{})
@@ -174,13 +174,13 @@ func manyParameters(n int) string {
 	return b.String()
 }
 
-// doubling returns a file in which each parameter expands to two copies of the previous one. For n = 3:
+// doublingParameters returns a file in which each parameter expands to two copies of the previous one. For n = 3:
 //
 //	$A=x
 //	$AA=${A}${A}
 //	$AAA=${AA}${AA}
 //	b ${AAA}
-func doubling(n int) string {
+func doublingParameters(n int) string {
 	var b strings.Builder
 	b.WriteString("$A=x\n")
 	for i := 1; i < n; i++ {
@@ -192,17 +192,17 @@ func doubling(n int) string {
 }
 
 func TestIncludesAreLimited(t *testing.T) {
-	self := func(string, string) ([]Source, error) {
+	includeItself := func(string, string) ([]Source, error) {
 		return []Source{{"b.conf", []byte("include b.conf\n")}}, nil
 	}
-	_, err := Import(Source{"a.conf", []byte("include b.conf")}, Options{Include: self})
+	_, err := Import(Source{"a.conf", []byte("include b.conf")}, Options{Include: includeItself})
 	if want := "b.conf: files include each other more than 8 deep: is there a circle?"; err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}
-	wide := func(string, string) ([]Source, error) {
+	includeTooManyFiles := func(string, string) ([]Source, error) {
 		return make([]Source, maxFiles), nil
 	}
-	if _, err := Import(Source{"a.conf", []byte("include *")}, Options{Include: wide}); err == nil ||
+	if _, err := Import(Source{"a.conf", []byte("include *")}, Options{Include: includeTooManyFiles}); err == nil ||
 		!strings.Contains(err.Error(), "more than 100 files") {
 		t.Errorf("got %v, want an error about too many files", err)
 	}

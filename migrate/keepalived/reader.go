@@ -70,16 +70,16 @@ func newReader(o Options) *reader {
 
 // readFile preprocesses one file, and appends the result to r.lines. depth is its include depth.
 func (r *reader) readFile(s Source, depth int) error {
-	whole := Place{File: s.Name}
+	wholeFile := Place{File: s.Name}
 	r.budget.bytes -= len(s.Text)
 	r.budget.files--
 	switch {
 	case r.budget.bytes < 0:
-		return &SyntaxError{whole, fmt.Sprintf("larger than %d bytes, with all that is included: this is not a keepalived.conf", MaxBytes)}
+		return &SyntaxError{wholeFile, fmt.Sprintf("larger than %d bytes, with all that is included: this is not a keepalived.conf", MaxBytes)}
 	case r.budget.files < 0:
-		return &SyntaxError{whole, fmt.Sprintf("more than %d files are included", maxFiles)}
+		return &SyntaxError{wholeFile, fmt.Sprintf("more than %d files are included", maxFiles)}
 	case depth > maxIncludeDepth:
-		return &SyntaxError{whole, fmt.Sprintf("files include each other more than %d deep: is there a circle?", maxIncludeDepth)}
+		return &SyntaxError{wholeFile, fmt.Sprintf("files include each other more than %d deep: is there a circle?", maxIncludeDepth)}
 	}
 	r.params["_PWD"] = path.Dir(s.Name)
 	raw, err := stripComments(s)
@@ -158,15 +158,15 @@ func (r *reader) joinDefinitions(raw []line) []line {
 	for i := 0; i < len(raw); i++ {
 		l := raw[i]
 		_, text := r.evalCondition(l) // a definition may follow an @id condition
-		body, more := strings.CutSuffix(l.text, `\`)
-		if more && definition.MatchString(text) {
+		body, continues := strings.CutSuffix(l.text, `\`)
+		if continues && definition.MatchString(text) {
 			lines := []string{strings.TrimRight(body, " \t")}
-			for more && i+1 < len(raw) {
+			for continues && i+1 < len(raw) {
 				i++
 				if raw[i].text == "" {
 					continue
 				}
-				body, more = strings.CutSuffix(raw[i].text, `\`)
+				body, continues = strings.CutSuffix(raw[i].text, `\`)
 				lines = append(lines, strings.TrimRight(body, " \t"))
 			}
 			l.text = strings.Join(lines, "\n")
@@ -183,8 +183,8 @@ var (
 	definition = regexp.MustCompile(`(?s)^\$([A-Za-z_][A-Za-z0-9_]*)=[ \t]*(.*)$`)
 	// parameter matches ${NAME} (group 1), or $NAME before white space or the end of the line (group 2).
 	parameter = regexp.MustCompile(`\$(?:\{([A-Za-z_][A-Za-z0-9_]*)\}|([A-Za-z_][A-Za-z0-9_]*)(?:[ \t]|$))`)
-	// includes matches the keyword include and its variants, such as includer.
-	includes = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
+	// includeDirective matches the keyword include and its variants, such as includer.
+	includeDirective = regexp.MustCompile(`^include[rmwba]?[ \t]+(.+)$`)
 )
 
 // evalCondition evaluates a leading "@id" or "@^id". It reports whether the line applies to this host, and returns the rest of the line.
@@ -229,7 +229,7 @@ func (r *reader) processLines(stack []line, file string, depth int) error {
 			r.params[name] = strings.TrimLeft(value, "\n")
 			continue
 		}
-		if found := includes.FindStringSubmatch(text); found != nil {
+		if found := includeDirective.FindStringSubmatch(text); found != nil {
 			if err := r.readInclude(l.place, found[1], depth); err != nil {
 				return err
 			}
@@ -275,13 +275,13 @@ func (r *reader) expand(at Place, text string) ([]line, error) {
 		if !defined {
 			continue
 		}
-		whole := text[:start] + value + text[end:]
-		r.budget.expanded -= len(whole) + stepCost
+		substituted := text[:start] + value + text[end:]
+		r.budget.expanded -= len(substituted) + stepCost
 		if r.budget.expanded < 0 {
 			return nil, &SyntaxError{at, "parameters ($) stand for more text than a configuration has: is one defined by itself?"}
 		}
 		lines := []line{}
-		for part := range strings.SplitSeq(whole, "\n") {
+		for part := range strings.SplitSeq(substituted, "\n") {
 			lines = append(lines, line{at, strings.Trim(part, " \t")})
 		}
 		return lines, nil

@@ -14,18 +14,18 @@ import (
 // "check", and block has the statement "weight 10". Its place is its position in the file. A finding is of the kind LeftOut (a feature is
 // not converted), Differs (it behaves differently) or Note (no action is needed).
 type translator struct {
-	findings         *findings
-	scripts          map[string]*checkScript // by name
-	instances        []*instance
-	syncGroups       []*syncGroup
-	defaultInterface string       // for instances that name none
-	hosts            []netip.Addr // the addresses of the hosts that share the VIPs
-	peersGiven       bool         // Options.Peers names the members
-	multicast        []Place      // the instances without unicast_peer
-	notify           notification
-	origins          []string                                          // for each VIP group, the instances that it came from
-	keywords         struct{ top, global, instance map[string]remark } // the findings for keywords without a counterpart, by section
-	options          map[string]option                                 // the same for the options after an address
+	findings           *findings
+	scripts            map[string]*checkScript // by name
+	instances          []*instance
+	syncGroups         []*syncGroup
+	defaultInterface   string       // for instances that name none
+	hosts              []netip.Addr // the addresses of the hosts that share the VIPs
+	peersGiven         bool         // Options.Peers names the members
+	multicastInstances []Place      // the instances without unicast_peer
+	notify             notification
+	origins            []string                                          // for each VIP group, the instances that it came from
+	keywords           struct{ top, global, instance map[string]remark } // the findings for keywords without a counterpart, by section
+	addressOptions     map[string]option                                 // the same for the options after an address
 }
 
 func newTranslator(f *findings, peers []netip.Addr) *translator {
@@ -35,7 +35,7 @@ func newTranslator(f *findings, peers []netip.Addr) *translator {
 	t.keywords.top = topKeywords()
 	t.keywords.global = globalKeywords()
 	t.keywords.instance = instanceKeywords()
-	t.options = addressOptions()
+	t.addressOptions = addressOptions()
 	return t
 }
 
@@ -204,7 +204,7 @@ func (t *translator) readNotify(s *statement, owner string) {
 	case err != nil:
 		t.findings.add(LeftOut, s.place, "%s: %s: %v: write the program into vip.notify", owner, s.keyword(), err)
 		return
-	case !safeProgram.MatchString(c.argv[0]) || slices.ContainsFunc(c.argv, unprintable):
+	case !safeProgram.MatchString(c.argv[0]) || slices.ContainsFunc(c.argv, isUnprintable):
 		t.findings.add(LeftOut, s.place, "%s: %s: vip.notify wants an absolute path of letters, digits and ._+-, "+
 			"and arguments without control characters: call this program from one", owner, s.keyword())
 		return

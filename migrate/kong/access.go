@@ -28,9 +28,9 @@ type consumer struct {
 	signers []signer // JWT credentials
 	// unusableJWTs names the Secrets of the JWT credentials that headgate cannot use.
 	unusableJWTs []string
-	// logins are htpasswd lines. hasAlias is set if a login's user name differs from the consumer's name.
-	logins   []framework.Value
-	hasAlias bool
+	// htpasswdLines are htpasswd lines. hasAlias is set if a login's user name differs from the consumer's name.
+	htpasswdLines []framework.Value
+	hasAlias      bool
 }
 
 const usernameHeader = "X-Consumer-Username"
@@ -61,7 +61,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 				field.Differs("the input lacks this Secret, its type or a usable value, so the consumer is left out; add it, or read the cluster")
 				object.Key("credentials").Use()
 				user.keys = nil
-				user.logins = nil
+				user.htpasswdLines = nil
 				user.signers = nil
 				break
 			}
@@ -76,7 +76,7 @@ func (c *converter) consumersOf(class string) []*consumer {
 // its fields: a JWT credential also has a field "key", but that is public and must not become an API key.
 func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	secret := field.Text()
-	data, known := c.SecretData(user.Namespace, secret)
+	data, secretExists := c.SecretData(user.Namespace, secret)
 	// The type is in a label of the Secret, or in the older entry kongCredType.
 	switch kind := cmp.Or(c.SecretLabel(user.Namespace, secret, annotationPrefix+"credential"), data["kongCredType"]); kind {
 	case keyAuth:
@@ -86,7 +86,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 	case basicAuth:
 		sum := sha1.Sum([]byte(data["password"])) // a salt would change the output with each run
 		htpasswdLine := data["username"] + ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:])
-		user.logins = append(user.logins, framework.Value{Hidden: htpasswdLine}) // Hidden keeps the value out of the report
+		user.htpasswdLines = append(user.htpasswdLines, framework.Value{Hidden: htpasswdLine}) // Hidden keeps the value out of the report
 		user.hasAlias = user.hasAlias || data["username"] != user.name
 		return data["username"] != "" && data["password"] != "" && !strings.ContainsAny(data["username"], ":\r\n")
 	case jwt:
@@ -100,7 +100,7 @@ func (c *converter) readCredential(user *consumer, field framework.Field) bool {
 		user.groups = append(user.groups, data["group"])
 		return data["group"] != ""
 	default:
-		return known && kind != "" // a credential of any other type can be ignored, provided that its Secret exists and states the type
+		return secretExists && kind != "" // a credential of any other type can be ignored, provided that its Secret exists and states the type
 	}
 }
 
@@ -177,12 +177,12 @@ func (r *rule) readPreflight(config framework.Field) {
 
 // convertKeyAuth converts key-auth. The generated Secret has the keys of all consumers, and an `allow` block applies the acl.
 func (r *rule) convertKeyAuth(config framework.Field) {
-	keys := map[string][]framework.Value{}
-	admitted := []string{}
+	keysByConsumer := map[string][]framework.Value{}
+	allowedNames := []string{}
 	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.keys) > 0 }) {
-		keys[user.name] = user.keys
+		keysByConsumer[user.name] = user.keys
 		if r.aclAllows(user) {
-			admitted = append(admitted, user.name)
+			allowedNames = append(allowedNames, user.name)
 		}
 	}
 	if field := config.Key("key_in_header"); field.Exists() && !field.Bool() {
@@ -203,12 +203,12 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	if headers == nil {
 		headers = []string{"apikey"}
 	}
-	if !r.prepareAuthentication(len(admitted)) {
+	if !r.prepareAuthentication(len(allowedNames)) {
 		return
 	}
 	// The Secret combines keys from all namespaces, so it goes into the namespace of the main Gateway, which has the label "".
 	// r.Secret adds the Secret to the output, and returns its name.
-	secret := r.Secret(config, r.Gateway("").Namespace, r.class+"-keys", keys)
+	secret := r.RequestSecret(config, r.Gateway("").Namespace, r.class+"-keys", keysByConsumer)
 	methods := []framework.Map{}
 	for _, header := range headers {
 		methods = append(methods, framework.Map{"apiKey": framework.Map{"secret": secret, "from": header}})
@@ -219,7 +219,7 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 	r.spec["authenticate"] = methods
 	r.spec["forward"] = framework.Map{usernameHeader: "sub"} // the claim sub holds the consumer's name
 	if r.plugins[acl] != nil {
-		r.spec["allow"] = []framework.Map{{"claims": framework.Map{"sub": admitted}}}
+		r.spec["allow"] = []framework.Map{{"claims": framework.Map{"sub": allowedNames}}}
 	}
 }
 
@@ -228,10 +228,10 @@ func (r *rule) convertKeyAuth(config framework.Field) {
 func (r *rule) convertBasicAuth(config framework.Field) {
 	var logins []framework.Value
 	anyAlias := false
-	name := r.class + "-users"
-	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.logins) > 0 }) {
+	secretName := r.class + "-users"
+	for _, user := range r.consumersWith(func(user *consumer) bool { return len(user.htpasswdLines) > 0 }) {
 		if r.aclAllows(user) {
-			logins = append(logins, user.logins...)
+			logins = append(logins, user.htpasswdLines...)
 			anyAlias = anyAlias || user.hasAlias
 		}
 	}
@@ -243,10 +243,10 @@ func (r *rule) convertBasicAuth(config framework.Field) {
 		return
 	}
 	if aclPlugin := r.plugins[acl]; aclPlugin != nil {
-		name += "-" + aclPlugin.Name
+		secretName += "-" + aclPlugin.Name
 		aclPlugin.Key("plugin").Note("with basic-auth, users of other groups get 401 instead of 403")
 	}
-	basic["secret"] = r.Secret(config, r.Gateway("").Namespace, name, map[string][]framework.Value{"auth": logins})
+	basic["secret"] = r.RequestSecret(config, r.Gateway("").Namespace, secretName, map[string][]framework.Value{"auth": logins})
 	r.spec["authenticate"] = []framework.Map{{"basic": basic}}
 	if anyAlias {
 		r.dropUsernameHeader(config)
@@ -272,12 +272,12 @@ func (r *rule) consumerClaim() string {
 
 // prepareAuthentication reports whether the rule has exactly one authentication plugin and at least one allowed consumer. Otherwise the
 // rule fails closed. It also removes Kong's identity headers from requests, because backends trust them.
-func (r *rule) prepareAuthentication(admitted int) bool {
+func (r *rule) prepareAuthentication(allowedCount int) bool {
 	switch {
 	case r.class == "": // the Kong installation is unknown, so consumersWith has already made the rule fail closed
 	case r.authPluginCount() > 1:
 		r.failClosed(r.reportField, "it has several of key-auth, basic-auth and jwt; write an EdgePolicy with authenticate")
-	case admitted == 0:
+	case allowedCount == 0:
 		r.failClosed(r.reportField,
 			"the input has no KongConsumer of the class %s that it admits; add them with their Secrets, or read the cluster",
 			r.class)
@@ -304,7 +304,7 @@ func (r *rule) applyConsumerPlugins(user *consumer) {
 			field.Close(missingPluginMessage)
 		case object.Key("disabled").Bool():
 			object.Note("it is disabled, and is left out")
-		case slices.Contains(r.attached[r.class], object) && !slices.Contains(r.referenced, object):
+		case slices.Contains(r.referencedPluginsByClass[r.class], object) && !slices.Contains(r.referencedPlugins, object):
 			// Other routes or Services reference the plugin, but this rule does not, so the plugin does not apply here.
 		case object.Key("plugin").Text() == rateLimiting:
 			r.From = append(r.From, object.Field)

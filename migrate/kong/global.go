@@ -45,12 +45,12 @@ func (c *converter) addGlobalPluginChecks(installation *framework.Installation, 
 	placeholder.overridePlugins(placeholder.reportField, accessPlugins)
 	placeholder.applyPlugins()
 	// Closes reports that a plugin could not be converted, and has made its routes fail closed.
-	if at := slices.IndexFunc(accessPlugins, func(o *framework.Object) bool { return o.Closes() }); at >= 0 {
+	if at := slices.IndexFunc(accessPlugins, func(o *framework.Object) bool { return o.ClosesRoutes() }); at >= 0 {
 		installation.AddCheck(&framework.Check{From: accessPlugins[at].Field})
 		return
 	}
 	// A Gateway cannot enforce the plugins in these three cases either.
-	combinationFails := source.Closes()                  // each plugin was converted, but the placeholder as a whole fails closed
+	combinationFails := source.ClosesRoutes()            // each plugin was converted, but the placeholder as a whole fails closed
 	redirects := placeholder.plugins["redirect"] != nil  // only a route's rule can redirect
 	respondsItself := placeholder.spec["respond"] != nil // a route's own fixed response would override this one
 	if combinationFails || redirects || respondsItself {

@@ -125,7 +125,7 @@ func (c *converter) readInstallations() {
 			}
 		}
 		c.readSourceRanges(values.Key("proxy"))
-		if field := values.Key("extraObjects"); strings.Contains(report.Compact(field.Peek()), kindClusterPlugin) {
+		if field := values.Key("extraObjects"); strings.Contains(report.CompactJSON(field.Peek()), kindClusterPlugin) {
 			c.CloseAll(field, "the chart makes a %s, which may restrict all routes; move it into the input, or read the cluster", kindClusterPlugin)
 		}
 	}
@@ -159,9 +159,9 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 		return
 	}
 	// c.Set writes a key of headgate.yaml.
-	c.Set(trusted, "trustedProxies", networks...)
-	c.Set(trusted, "useForwardedHeaders", "true")
-	c.Set(trusted, "headers.forwardedFor", header)
+	c.RequestSetting(trusted, "trustedProxies", networks...)
+	c.RequestSetting(trusted, "useForwardedHeaders", "true")
+	c.RequestSetting(trusted, "headers.forwardedFor", header)
 	c.trustsProxy = true
 }
 

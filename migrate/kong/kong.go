@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	group            = "configuration.konghq.com"
+	kongAPIGroup     = "configuration.konghq.com"
 	annotationPrefix = "konghq.com/"
 	defaultClass     = "kong"
 
@@ -35,30 +35,30 @@ func Product() framework.Product {
 	return framework.Product{
 		Name: "Kong", Command: "kong",
 		Kinds: []framework.Kind{
-			{Group: group, Kind: kindPlugin, Resource: "kongplugins"},
-			{Group: group, Kind: kindClusterPlugin, Resource: "kongclusterplugins", ClusterScoped: true},
-			{Group: group, Kind: kindConsumer, Resource: "kongconsumers"},
-			{Group: group, Kind: kindGroup, Resource: "kongconsumergroups"},
-			{Group: group, Kind: "TCPIngress", Resource: "tcpingresses", DefinesRoutes: true},
-			{Group: group, Kind: "UDPIngress", Resource: "udpingresses", DefinesRoutes: true},
+			{Group: kongAPIGroup, Kind: kindPlugin, Resource: "kongplugins"},
+			{Group: kongAPIGroup, Kind: kindClusterPlugin, Resource: "kongclusterplugins", ClusterScoped: true},
+			{Group: kongAPIGroup, Kind: kindConsumer, Resource: "kongconsumers"},
+			{Group: kongAPIGroup, Kind: kindGroup, Resource: "kongconsumergroups"},
+			{Group: kongAPIGroup, Kind: "TCPIngress", Resource: "tcpingresses", DefinesRoutes: true},
+			{Group: kongAPIGroup, Kind: "UDPIngress", Resource: "udpingresses", DefinesRoutes: true},
 		},
-		Controllers: []string{"ingress-controllers.konghq.com/", annotationPrefix}, Classes: []string{defaultClass},
+		Controllers: []string{"ingress-controllers.konghq.com/", annotationPrefix}, ClassNameHints: []string{defaultClass},
 		// The wrapper chart "ingress" has the values of the chart "kong" under the key "gateway".
-		Images: []string{controllerImage}, Charts: []string{"kong"}, Wrappers: map[string]string{"ingress": "gateway"},
+		Images: []string{controllerImage}, Charts: []string{"kong"}, ValuesKeyByParentChart: map[string]string{"ingress": "gateway"},
 		// These Helm values can restrict access. This package converts loadBalancerSourceRanges itself.
-		GuardingValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
-		Annotations: []string{annotationPrefix, "plugins.konghq.com", group},
+		AccessControlValues: []string{"env", "proxy.type", "extraObjects", "gateway.env", "gateway.extraObjects"}, ReadsSourceRanges: true,
+		Annotations: []string{annotationPrefix, "plugins.konghq.com", kongAPIGroup},
 		// These annotations never restrict access, so they do not close a route if they are not converted.
 		Harmless: []string{annotationPrefix + "connect-timeout", annotationPrefix + "upstream-policy", annotationPrefix + "path-handling"},
-		Convert:  convert, Table: conversionTable(),
+		Convert:  convert, FeatureTable: conversionTable(),
 	}
 }
 
 // converter holds the state while all Kong installations of the input are converted.
 type converter struct {
 	*framework.Conversion
-	// attached lists, for each ingress class, the plugins that any route or Service references.
-	attached map[string][]*framework.Object
+	// referencedPluginsByClass lists, for each ingress class, the plugins that any route or Service references.
+	referencedPluginsByClass map[string][]*framework.Object
 	// consumers caches the consumers of each ingress class.
 	consumers map[string][]*consumer
 	// counters maps each rate limit counter (a plugin, and the Service that references it) to the first route that uses it.
@@ -77,7 +77,7 @@ type converter struct {
 // do. An "installation" is one Kong controller with its ingress classes.
 func convert(conversion *framework.Conversion) {
 	c := &converter{
-		Conversion: conversion, attached: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
+		Conversion: conversion, referencedPluginsByClass: map[string][]*framework.Object{}, consumers: map[string][]*consumer{},
 		counters: map[[2]*framework.Object]*framework.Object{},
 	}
 	for _, g := range c.Gateways() {
@@ -87,7 +87,7 @@ func convert(conversion *framework.Conversion) {
 		}
 	}
 	for _, o := range c.Ingresses() {
-		ingresses.Convert(c.Conversion, o, matchIngress)
+		ingresses.Convert(c.Conversion, o, convertIngressMatches)
 	}
 	c.readControllers()   // finds the class and the namespaces of each controller
 	c.readInstallations() // finds the restrictions that apply to all routes

@@ -42,9 +42,9 @@ func regexMarker(ingress *framework.Object) string {
 	return "/~"
 }
 
-// matchIngress gives the rules of an Ingress the matches that Kong makes of its paths and annotations.
-func matchIngress(r *framework.Route) {
-	closeLostPatterns(r, regexMarker(r.Source))
+// convertIngressMatches gives the rules of an Ingress the matches that Kong makes of its paths and annotations.
+func convertIngressMatches(r *framework.Route) {
+	failClosedForDroppedRegexes(r, regexMarker(r.Source))
 	headers := headerMatches(r.Source)
 	methods := methodsOf(r.Source)
 	for _, rule := range r.Rules {
@@ -71,21 +71,21 @@ func matchIngress(r *framework.Route) {
 // so metacharacters take effect there too.
 func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 	pathField := rule.From[0]
-	plain := rule.Matches[0].Path // the result of the generic conversion, which the empty cases below keep
+	genericMatch := rule.Matches[0].Path // the result of the generic conversion, which the empty cases below keep
 	path := pathField.Key("path").Text()
-	kind := pathField.Key("pathType").Text()
+	pathType := pathField.Key("pathType").Text()
 	pattern, hasRegexMarker := strings.CutPrefix(path, regexMarker(pathField.Object()))
 	switch hasMetacharacters := patternSyntax.MatchString(path); {
 	case path == "":
-	case kind == "Prefix" && hasRegexMarker:
+	case pathType == "Prefix" && hasRegexMarker:
 		return prefixRegexMatch(strings.TrimRight(pattern, "/") + "/")
-	case kind == "Prefix" && hasMetacharacters:
+	case pathType == "Prefix" && hasMetacharacters:
 		path = strings.TrimRight(path, "/")
 		// Match either the whole path as a regex, or anything below the literal path: "/a+" gives `/a+$|/a\+/`.
 		return prefixRegexMatch(path + "$|" + regexp.QuoteMeta(path) + "/")
-	case kind == "Exact" && hasMetacharacters:
+	case pathType == "Exact" && hasMetacharacters:
 		return prefixRegexMatch(path + "$")
-	case kind == "Exact":
+	case pathType == "Exact":
 	case hasRegexMarker: // from here on, the path type is ImplementationSpecific
 		return prefixRegexMatch(pattern)
 	case hasMetacharacters:
@@ -95,17 +95,17 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 			return prefixRegexMatch(path)
 		}
 	}
-	encodedOnce := doublyEncoded.ReplaceAllString(*plain.Value, "%$1")
-	return &gatewayv1.HTTPPathMatch{Type: plain.Type, Value: &encodedOnce}
+	encodedOnce := doublyEncoded.ReplaceAllString(*genericMatch.Value, "%$1")
+	return &gatewayv1.HTTPPathMatch{Type: genericMatch.Type, Value: &encodedOnce}
 }
 
 // doublyEncoded matches an escape that was encoded twice, such as %2520. The generic conversion encodes paths, but Kong's are already
 // encoded.
 var doublyEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 
-// closeLostPatterns handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It adds a
+// failClosedForDroppedRegexes handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It adds a
 // rule that fails closed for each, so that their requests do not fall through to another rule.
-func closeLostPatterns(r *framework.Route, marker string) {
+func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, pathField := range entry.Get("http.paths").Items() {
 			isForThisHost := peekText(entry.Key("host")) == strings.Join(r.Hostnames, "") // The route has at most one hostname.
@@ -113,7 +113,7 @@ func closeLostPatterns(r *framework.Route, marker string) {
 			comesFromPath := func(rule *framework.Rule) bool { return rule.From[0].Path() == pathField.Path() }
 			if isForThisHost && isRegex && !slices.ContainsFunc(r.Rules, comesFromPath) {
 				pathField.Close("a regular expression with an element that is empty or only dots is not converted; write .{1} for a dot")
-				// The match "/" is a placeholder. matchIngress replaces it with the regex from pathField.
+				// The match "/" is a placeholder. convertIngressMatches replaces it with the regex from pathField.
 				r.Rules = append(r.Rules, &framework.Rule{
 					From: []framework.Field{pathField}, HTTPRouteRule: gatewayv1.HTTPRouteRule{Matches: []gatewayv1.HTTPRouteMatch{framework.Prefix("/")}},
 				})

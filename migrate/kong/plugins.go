@@ -24,9 +24,9 @@ const (
 )
 
 // isHarmless reports whether a type of plugin cannot restrict access, so that a route is safe to serve without it.
-func isHarmless(kind string) bool {
+func isHarmless(pluginType string) bool {
 	return slices.Contains(strings.Fields(`rate-limiting cors proxy-cache correlation-id prometheus opentelemetry zipkin datadog statsd
-		file-log http-log tcp-log udp-log syslog loggly`), kind)
+		file-log http-log tcp-log udp-log syslog loggly`), pluginType)
 }
 
 // peekText returns a field's string value without marking the field as converted.
@@ -56,9 +56,9 @@ func (c *converter) pluginsOf(o *framework.Object) (all []*framework.Object) {
 	return all
 }
 
-// isForeign reports whether an object is known to belong to another Kong installation than the rule.
+// belongsToOtherInstallation reports whether an object is known to belong to another Kong installation than the rule.
 // Each installation has its own ingress class, and the class "" means unknown.
-func (r *rule) isForeign(o *framework.Object) bool {
+func (r *rule) belongsToOtherInstallation(o *framework.Object) bool {
 	class := framework.ClassOf(o)
 	return class != "" && r.class != "" && class != r.class
 }
@@ -66,17 +66,17 @@ func (r *rule) isForeign(o *framework.Object) bool {
 // globalPlugins returns the plugins that apply to all routes of the rule's installation.
 func (r *rule) globalPlugins() []*framework.Object {
 	return slices.DeleteFunc(r.Objects(kindClusterPlugin), func(o *framework.Object) bool {
-		return o.Labels["global"] != "true" || r.isForeign(o)
+		return o.Labels["global"] != "true" || r.belongsToOtherInstallation(o)
 	})
 }
 
 // mayRestrict reports whether a plugin is enabled, and of a type that may refuse clients.
 func mayRestrict(plugin *framework.Object) bool {
-	kind := peekText(plugin.Key("plugin"))
+	pluginType := peekText(plugin.Key("plugin"))
 	if plugin.Key("disabled").Peek() == true {
 		return false
 	}
-	return !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") && kind != "request-size-limiting"
+	return !isHarmless(pluginType) && !strings.HasSuffix(pluginType, "-transformer") && pluginType != "request-size-limiting"
 }
 
 // choosePlugins selects one plugin of each type. As in Kong, the route's plugins override the Service's, which override the global ones.
@@ -94,14 +94,14 @@ func (r *rule) choosePlugins() {
 		// Findings are then reported on the rule (r.reportField) instead of the annotation.
 		isRouteLevel := o != r.service
 		for _, e := range r.Extensions {
-			if isRouteLevel && e.Group == group && e.Kind == kindPlugin {
+			if isRouteLevel && e.Group == kongAPIGroup && e.Kind == kindPlugin {
 				e.Field.Use()
 				field = r.reportField
 				plugins = append(plugins, r.findPlugin(o, e.Name))
 			}
 		}
 		r.overridePlugins(field, plugins)
-		r.referenced = append(r.referenced, plugins...)
+		r.referencedPlugins = append(r.referencedPlugins, plugins...)
 		r.routePlugins = plugins // the route comes last in the loop, so its plugins remain
 	}
 }
@@ -109,7 +109,7 @@ func (r *rule) choosePlugins() {
 // overridePlugins adds the plugins of one level (global, Service or route) to r.plugins, replacing earlier plugins of the same type.
 // If a plugin is missing or its effect is uncertain, the rule fails closed, and the report names the given field.
 func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Object) {
-	chosen := map[string]*framework.Object{}
+	chosenByType := map[string]*framework.Object{}
 	for _, plugin := range plugins {
 		if plugin == nil {
 			r.failClosed(field, missingPluginMessage)
@@ -119,26 +119,26 @@ func (r *rule) overridePlugins(field framework.Field, plugins []*framework.Objec
 			plugin.Note("it is disabled, and is left out")
 			continue
 		}
-		kind := plugin.Key("plugin").Text()
+		pluginType := plugin.Key("plugin").Text()
 		// If a consumer or a consumer group references the same plugin, Kong applies it only to that consumer's requests on this route.
 		consumerScoped := plugin.Labels["global"] != "true" &&
 			slices.ContainsFunc(append(r.Objects(kindConsumer), r.Objects(kindGroup)...), func(consumer *framework.Object) bool {
-				return !r.isForeign(consumer) && slices.Contains(r.pluginsOf(consumer), plugin)
+				return !r.belongsToOtherInstallation(consumer) && slices.Contains(r.pluginsOf(consumer), plugin)
 			})
 		switch {
-		case consumerScoped && isHarmless(kind): // leave it out, which is safe because it restricts nothing
+		case consumerScoped && isHarmless(pluginType): // leave it out, which is safe because it restricts nothing
 		case consumerScoped:
 			r.failClosed(field, "%s holds only for the consumers that name it, which is not converted", plugin)
-		case r.kongMaySkipClusterPlugin(plugin, kind):
+		case r.kongMaySkipClusterPlugin(plugin, pluginType):
 			r.failClosed(field,
 				"Kong may not load %s, because it lacks the route's class; write that into its annotation kubernetes.io/ingress.class", plugin)
-		case chosen[kind] != nil && chosen[kind] != plugin:
-			r.failClosed(field, "%s and %s are of the same type; remove one", chosen[kind], plugin)
+		case chosenByType[pluginType] != nil && chosenByType[pluginType] != plugin:
+			r.failClosed(field, "%s and %s are of the same type; remove one", chosenByType[pluginType], plugin)
 		default:
-			chosen[kind] = plugin
+			chosenByType[pluginType] = plugin
 		}
 	}
-	maps.Copy(r.plugins, chosen)
+	maps.Copy(r.plugins, chosenByType)
 }
 
 // kongMaySkipClusterPlugin reports whether it is doubtful that Kong loads a KongClusterPlugin for this rule. That is so if the plugin
@@ -148,7 +148,7 @@ func (r *rule) kongMaySkipClusterPlugin(plugin *framework.Object, pluginType str
 	if plugin.Kind != kindClusterPlugin || plugin == inEffect {
 		return false
 	}
-	if r.isForeign(plugin) {
+	if r.belongsToOtherInstallation(plugin) {
 		return true
 	}
 	return framework.ClassOf(plugin) == "" && inEffect != nil
@@ -163,27 +163,27 @@ func (r *rule) applyPlugins() {
 		"request-termination": r.convertTermination, "redirect": r.convertRedirect,
 		"request-transformer": r.transformRequest, "response-transformer": r.transformResponse,
 	}
-	kinds := slices.Sorted(maps.Keys(r.plugins))
-	if at := slices.Index(kinds, "redirect"); at >= 0 { // convert it last, because it removes filters that other plugins add
-		kinds = append(slices.Delete(kinds, at, at+1), "redirect")
+	pluginTypes := slices.Sorted(maps.Keys(r.plugins))
+	if at := slices.Index(pluginTypes, "redirect"); at >= 0 { // convert it last, because it removes filters that other plugins add
+		pluginTypes = append(slices.Delete(pluginTypes, at, at+1), "redirect")
 	}
-	for _, kind := range kinds {
-		plugin := r.plugins[kind]
+	for _, pluginType := range pluginTypes {
+		plugin := r.plugins[pluginType]
 		r.From = append(r.From, plugin.Field) // findings about the plugin now affect this rule
 		// accessKey identifies the rule's access control, so that rules with different checks can be told apart.
-		if !isHarmless(kind) && !strings.HasSuffix(kind, "-transformer") {
+		if !isHarmless(pluginType) && !strings.HasSuffix(pluginType, "-transformer") {
 			r.accessKey += plugin.String()
 		}
-		switch convert := converters[kind]; {
+		switch convert := converters[pluginType]; {
 		case convert != nil:
 			convert(plugin.Key("config"))
 			reportUnreadConfig(plugin)
-		case kind == "prometheus":
+		case pluginType == "prometheus":
 			plugin.Note("headgate has metrics of its own for each route")
-		case isHarmless(kind):
-			plugin.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", kind)
+		case isHarmless(pluginType):
+			plugin.Differs("the plugin %s is left out; headgate.yaml has the settings for logs, metrics, traces and request IDs", pluginType)
 		default:
-			plugin.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", kind)
+			plugin.Close("the plugin %s has no equivalent, and may restrict access; write an EdgePolicy in its place", pluginType)
 		}
 	}
 }

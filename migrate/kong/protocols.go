@@ -21,7 +21,7 @@ func shareTLS(routes []*framework.Route) {
 	var secure []*framework.Route
 	for _, r := range routes {
 		hasHTTPS := len(r.On) > 1
-		requiresHTTPS := isHTTPOnlyIngress(r) && httpsStatus(r) != 0
+		requiresHTTPS := isHTTPOnlyIngress(r) && statusForPlainHTTP(r) != 0
 		if hasHTTPS || requiresHTTPS {
 			secure = append(secure, r)
 		}
@@ -49,9 +49,9 @@ func shareTLS(routes []*framework.Route) {
 	}
 }
 
-// httpsStatus returns the status for plain HTTP requests if a route requires HTTPS, and otherwise 0. There is no opposite case,
+// statusForPlainHTTP returns the status for plain HTTP requests if a route requires HTTPS, and otherwise 0. There is no opposite case,
 // because Kong serves an HTTP-only route over HTTPS too.
-func httpsStatus(r *framework.Route) int {
+func statusForPlainHTTP(r *framework.Route) int {
 	protocols := splitList(r.Source.Annotation(annotationPrefix + "protocols").Text())
 	status := statusUpgradeRequired
 	if r.Source.Annotation("ingress.kubernetes.io/force-ssl-redirect").Bool() {
@@ -75,7 +75,7 @@ func (c *converter) requireHTTPS(r *framework.Route) {
 		return
 	}
 	field := r.Source.Annotation(annotationPrefix + "protocols")
-	status := httpsStatus(r)
+	status := statusForPlainHTTP(r)
 	if status == 0 {
 		return
 	}

@@ -29,10 +29,10 @@ type rule struct {
 	reportField framework.Field
 	// service is the first backend Service that exists in the input, or nil.
 	service *framework.Object
-	// plugins has the effective plugin of each type. referenced lists all plugins of the route and its Service, and routePlugins only the
+	// plugins has the effective plugin of each type. referencedPlugins lists all plugins of the route and its Service, and routePlugins only the
 	// route's.
-	plugins                  map[string]*framework.Object
-	referenced, routePlugins []*framework.Object
+	plugins                         map[string]*framework.Object
+	referencedPlugins, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.
 	spec, proxy framework.Map
 	// accessKey is a text to which each kind of access control appends something. It is equal for rules with the same access control.
@@ -55,7 +55,7 @@ func (c *converter) rulesOf(route *framework.Route) (all []*rule) {
 			}
 			r.findService()
 			r.choosePlugins()
-			c.attached[r.class] = append(c.attached[r.class], r.referenced...)
+			c.referencedPluginsByClass[r.class] = append(c.referencedPluginsByClass[r.class], r.referencedPlugins...)
 			all = append(all, r)
 			route.Rules = append(route.Rules, part)
 		}
@@ -116,7 +116,7 @@ func (r *rule) convert() {
 	}
 	// These annotations are never read, so the framework makes the rule fail closed. Record that as its access control.
 	// The last name, "configuration.konghq.com", is also the name of Kong's API group.
-	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", group} {
+	for _, name := range []string{annotationPrefix + "snis", annotationPrefix + "override", "plugins.konghq.com", kongAPIGroup} {
 		onService := r.service != nil && r.service.Annotation(name).Exists()
 		if r.route.Source.Annotation(name).Exists() || onService {
 			r.accessKey += r.route.Source.String()
@@ -174,7 +174,7 @@ func (r *rule) reportMissingService(namespace, name string) {
 	const remedy = "add the Service to the input, or read the cluster"
 	// Search the JSON of the namespace's Helm releases for the annotation that attaches plugins.
 	for _, release := range r.ReleasesIn(namespace) {
-		if strings.Contains(report.Compact(release.Peek()), annotationPrefix+"plugins") {
+		if strings.Contains(report.CompactJSON(release.Peek()), annotationPrefix+"plugins") {
 			r.failClosed(r.reportField, "the input lacks Service %s, and %s may give it plugins that restrict access; %s", name, release, remedy)
 			return
 		}
@@ -203,7 +203,7 @@ func (r *rule) rewritePath() {
 	kind, keptPath := framework.PathOf(match)
 	stripsSomething := strip && keptPath != "/"
 	changesPath := base != "" || stripsSomething
-	if !changesPath || r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+	if !changesPath || r.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 		return
 	}
 	if strip {
@@ -228,7 +228,7 @@ func (r *rule) applyProxySettings() {
 	if preserve.Exists() && !preserve.Bool() {
 		if host == "" {
 			preserve.Differs("the backend gets the client's Host, and not its own address; write a hostname in URLRewrite")
-		} else if !r.Has(gatewayv1.HTTPRouteFilterRequestRedirect) {
+		} else if !r.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) {
 			r.Rewrite().Hostname = new(gatewayv1.PreciseHostname(host))
 		}
 	}
@@ -255,7 +255,7 @@ func (r *rule) applyProxySettings() {
 	// Add a command to the migration plan that sets appProtocol on each backend's Service port.
 	for _, b := range r.BackendRefs {
 		if protocol != "" && b.Port != nil {
-			r.AppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), protocol)
+			r.RequestAppProtocol(field, r.route.NamespaceOf(b.BackendObjectReference), string(b.Name), int(*b.Port), protocol)
 		}
 	}
 }

@@ -45,7 +45,7 @@ func readSigner(data map[string]string, secretRef framework.Value) (signer, bool
 func (r *rule) convertJWT(config framework.Field) {
 	places := tokenPlaces(config)
 	methods := []framework.Map{}
-	anyAlias := false // whether any issuer differs from its consumer's name
+	issuerDiffersFromName := false // whether any issuer differs from its consumer's name
 	users := r.consumersWith(func(user *consumer) bool { return len(user.signers) > 0 })
 	users = slices.DeleteFunc(users, func(user *consumer) bool { return !r.aclAllows(user) })
 	r.readPreflight(config)                  // reports a difference if Kong lets CORS preflight requests pass without a token
@@ -73,12 +73,12 @@ func (r *rule) convertJWT(config framework.Field) {
 					"its EdgePolicy must name the key of each jwt credential, which is the claim iss and a value of a Secret; give --with-secrets")
 				return
 			}
-			anyAlias = anyAlias || s.issuer != user.name
+			issuerDiffersFromName = issuerDiffersFromName || s.issuer != user.name
 			// Copy the key into the namespace of the main Gateway, where the policy will be. The new Secret has the key under the
 			// entry s.file.
 			mainGateway := r.Gateway("")
 			copyName := s.keyRef.Namespace + "-" + s.keyRef.Secret
-			secret := r.Secret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})
+			secret := r.RequestSecret(config, mainGateway.Namespace, copyName, map[string][]framework.Value{s.file: {s.keyRef}})
 			for _, place := range places {
 				methods = append(methods, framework.Map{
 					"jwt": framework.Map{"issuer": s.issuer, "optionalClaims": optionalClaims, "secret": secret, "from": place},
@@ -96,7 +96,7 @@ func (r *rule) convertJWT(config framework.Field) {
 		aclPlugin.Key("plugin").Note("with jwt, consumers of other groups get 401 instead of 403")
 	}
 	forward := framework.Map{"X-Credential-Identifier": "iss", usernameHeader: "iss"} // the request headers that get a claim
-	if anyAlias {                                                                     // iss cannot stand in for the user name
+	if issuerDiffersFromName {                                                        // iss cannot stand in for the user name
 		delete(forward, usernameHeader)
 		r.dropUsernameHeader(config)
 	}

@@ -28,7 +28,7 @@ func (r *rule) convertRateLimit(config framework.Field) {
 	// unless the plugin is global, by the Service that references it.
 	if !slices.Contains(r.routePlugins, config.Object()) {
 		var service *framework.Object // nil for a global plugin
-		if slices.Contains(r.referenced, config.Object()) {
+		if slices.Contains(r.referencedPlugins, config.Object()) {
 			service = r.service
 		}
 		counter := [2]*framework.Object{config.Object(), service}
@@ -82,21 +82,21 @@ func (r *rule) addLimits(config framework.Field, common framework.Map) {
 var plainOrigin = regexp.MustCompile(`^(\*|https?://[-.a-zA-Z0-9]+(:\d+)?)$`)
 
 func (r *rule) convertCORS(config framework.Field) {
-	orAll := func(key string) []string {
+	valuesOrWildcard := func(key string) []string {
 		if values := config.Key(key).Texts(); values != nil {
 			return values
 		}
 		return []string{"*"}
 	}
-	origins := slices.DeleteFunc(orAll("origins"), func(origin string) bool { return !plainOrigin.MatchString(origin) })
-	if len(origins) < len(orAll("origins")) {
+	origins := slices.DeleteFunc(valuesOrWildcard("origins"), func(origin string) bool { return !plainOrigin.MatchString(origin) })
+	if len(origins) < len(valuesOrWildcard("origins")) {
 		config.Key("origins").Differs("regular expressions and origins without a scheme are left out; write them as https://*.example.com")
 	}
 	config.Key("methods").Note("preflight requests get 204 instead of 200")
 	cors := &gatewayv1.HTTPCORSFilter{
 		AllowOrigins: framework.As[gatewayv1.CORSOrigin](origins), MaxAge: int32(config.Key("max_age").Int()),
-		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](orAll("methods")),
-		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](orAll("headers")),
+		AllowMethods:  framework.As[gatewayv1.HTTPMethodWithWildcard](valuesOrWildcard("methods")),
+		AllowHeaders:  framework.As[gatewayv1.HTTPHeaderName](valuesOrWildcard("headers")),
 		ExposeHeaders: framework.As[gatewayv1.HTTPHeaderName](config.Key("exposed_headers").Texts()),
 	}
 	if config.Key("credentials").Bool() {
@@ -133,7 +133,7 @@ func (r *rule) convertSizeLimit(config framework.Field) {
 
 // jsonResponse returns a `respond` block with Kong's JSON error format.
 func jsonResponse(status int, text string) framework.Map {
-	return framework.Map{"status": status, "body": report.Compact(framework.Map{"message": text}), "contentType": "application/json"}
+	return framework.Map{"status": status, "body": report.CompactJSON(framework.Map{"message": text}), "contentType": "application/json"}
 }
 
 func (r *rule) convertTermination(config framework.Field) {

@@ -128,11 +128,11 @@ func convertAdvertisement(a bgpconfig.Advertisement, pools []ipam.Pool, peers []
 	if a.LocalPref != nil {
 		out.LocalPref = new(int(*a.LocalPref))
 	}
-	known := slices.DeleteFunc(slices.Clone(a.Peers), func(name string) bool {
+	convertedPeerNames := slices.DeleteFunc(slices.Clone(a.Peers), func(name string) bool {
 		return !slices.ContainsFunc(peers, func(p config.BGPPeer) bool { return p.Name == name })
 	})
-	if len(known) > 0 {
-		out.Peers = known
+	if len(convertedPeerNames) > 0 {
+		out.Peers = convertedPeerNames
 	}
-	return out, len(a.Peers) == 0 || len(known) > 0
+	return out, len(a.Peers) == 0 || len(convertedPeerNames) > 0
 }

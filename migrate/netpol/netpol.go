@@ -24,8 +24,8 @@ import (
 // Kind is a kind of object that the package reads.
 type Kind struct {
 	Group, Kind, Resource string
-	// Cluster is true for a cluster-scoped kind.
-	Cluster bool
+	// ClusterScoped is true for a cluster-scoped kind.
+	ClusterScoped bool
 }
 
 // PolicyKinds lists the kinds of network policies.
@@ -33,16 +33,16 @@ func PolicyKinds() []Kind {
 	return []Kind{
 		{Group: networkingv1.GroupName, Kind: "NetworkPolicy", Resource: "networkpolicies"},
 		{Group: "cilium.io", Kind: "CiliumNetworkPolicy", Resource: "ciliumnetworkpolicies"},
-		{Group: "cilium.io", Kind: "CiliumClusterwideNetworkPolicy", Resource: "ciliumclusterwidenetworkpolicies", Cluster: true},
+		{Group: "cilium.io", Kind: "CiliumClusterwideNetworkPolicy", Resource: "ciliumclusterwidenetworkpolicies", ClusterScoped: true},
 		{Group: "crd.projectcalico.org", Kind: "NetworkPolicy", Resource: "networkpolicies"},
-		{Group: "crd.projectcalico.org", Kind: "GlobalNetworkPolicy", Resource: "globalnetworkpolicies", Cluster: true},
+		{Group: "crd.projectcalico.org", Kind: "GlobalNetworkPolicy", Resource: "globalnetworkpolicies", ClusterScoped: true},
 		{Group: "projectcalico.org", Kind: "NetworkPolicy", Resource: "networkpolicies"},
-		{Group: "projectcalico.org", Kind: "GlobalNetworkPolicy", Resource: "globalnetworkpolicies", Cluster: true},
+		{Group: "projectcalico.org", Kind: "GlobalNetworkPolicy", Resource: "globalnetworkpolicies", ClusterScoped: true},
 		{Group: "crd.antrea.io", Kind: "NetworkPolicy", Resource: "networkpolicies"},
-		{Group: "crd.antrea.io", Kind: "ClusterNetworkPolicy", Resource: "clusternetworkpolicies", Cluster: true},
-		{Group: "policy.networking.k8s.io", Kind: "AdminNetworkPolicy", Resource: "adminnetworkpolicies", Cluster: true},
-		{Group: "policy.networking.k8s.io", Kind: "BaselineAdminNetworkPolicy", Resource: "baselineadminnetworkpolicies", Cluster: true},
-		{Group: "policy.networking.k8s.io", Kind: "ClusterNetworkPolicy", Resource: "clusternetworkpolicies", Cluster: true},
+		{Group: "crd.antrea.io", Kind: "ClusterNetworkPolicy", Resource: "clusternetworkpolicies", ClusterScoped: true},
+		{Group: "policy.networking.k8s.io", Kind: "AdminNetworkPolicy", Resource: "adminnetworkpolicies", ClusterScoped: true},
+		{Group: "policy.networking.k8s.io", Kind: "BaselineAdminNetworkPolicy", Resource: "baselineadminnetworkpolicies", ClusterScoped: true},
+		{Group: "policy.networking.k8s.io", Kind: "ClusterNetworkPolicy", Resource: "clusternetworkpolicies", ClusterScoped: true},
 	}
 }
 
@@ -117,7 +117,7 @@ func (p *Policies) Add(namespace string, manifest []byte) {
 	group := head.GroupVersionKind().Group
 	kind, isPolicy := policyKind(group, head.Kind)
 	key := snapshot.Key{Namespace: namespace, Name: head.Name}
-	if kind.Cluster {
+	if kind.ClusterScoped {
 		key.Namespace = ""
 	}
 	p.added[objectID{group, head.Kind, key}] = true
@@ -214,5 +214,5 @@ func (p *Policies) allowEdgeHostsCommand(service snapshot.Key, spec corev1.Servi
 		"apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy", "metadata": object{"name": service.Name + "-from-the-edge"},
 		"spec": object{"podSelector": object{"matchLabels": spec.Selector}, "ingress": []object{{"from": from}}},
 	}
-	return []string{"echo " + shell.Quote(report.Compact(policy)) + " | " + report.Kubectl(service.Namespace, "apply", "-f", "-")}
+	return []string{"echo " + shell.Quote(report.CompactJSON(policy)) + " | " + report.Kubectl(service.Namespace, "apply", "-f", "-")}
 }

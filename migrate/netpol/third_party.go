@@ -32,7 +32,7 @@ type thirdPartySpec struct {
 
 func parseThirdPartyPolicy(kind Kind, key snapshot.Key, manifest []byte) thirdPartyPolicy {
 	policy := thirdPartyPolicy{name: kind.Kind + " " + key.Name}
-	if !kind.Cluster {
+	if !kind.ClusterScoped {
 		policy = thirdPartyPolicy{name: kind.Kind + " " + key.String(), namespace: key.Namespace}
 	}
 	var decoded struct {

@@ -33,22 +33,22 @@ func (c *converter) convertConfigMap(entries framework.Field) {
 		switch field := entries.Key(key); {
 		case isAnnotationDefault(key): // These keys are converted together with each Ingress.
 		case key == "proxy-protocol" || key == "server-tokens": // booleans, which may be written as "True"
-			c.Set(field, plainSettings[key], strings.ToLower(field.Text()))
+			c.RequestSetting(field, plainSettings[key], strings.ToLower(field.Text()))
 		case plainSettings[key] != "":
-			c.Set(field, plainSettings[key], field.Text())
+			c.RequestSetting(field, plainSettings[key], field.Text())
 		case durationSettings[key] != "":
-			c.Set(field, durationSettings[key], timeText(field))
+			c.RequestSetting(field, durationSettings[key], timeText(field))
 		case key == "client-max-body-size":
-			c.Set(field, "httpRouteMaxBodySize", sizeText(field))
+			c.RequestSetting(field, "httpRouteMaxBodySize", sizeText(field))
 		case key == "ssl-protocols":
-			c.Set(field, "tls.protocols", strings.Fields(field.Text())...)
+			c.RequestSetting(field, "tls.protocols", strings.Fields(field.Text())...)
 		case key == "set-real-ip-from":
-			c.Set(field, "trustedProxies", splitList(field.Text())...)
+			c.RequestSetting(field, "trustedProxies", splitList(field.Text())...)
 		case key == "real-ip-header" && field.Text() != "proxy_protocol":
-			c.Set(field, "headers.realIP", "true")
-			c.Set(field, "headers.forwardedFor", field.Text())
+			c.RequestSetting(field, "headers.realIP", "true")
+			c.RequestSetting(field, "headers.forwardedFor", field.Text())
 		case key == "lb-method" && balancingAlgorithm(field) != "":
-			c.Set(field, "upstreams.loadBalance", balancingAlgorithm(field))
+			c.RequestSetting(field, "upstreams.loadBalance", balancingAlgorithm(field))
 		case strings.HasSuffix(key, "-snippets") || strings.HasSuffix(key, "-template"):
 			field.Close(
 				"it may restrict access, and is not converted; write what it does as a policy or in headgate.yaml, and remove it from the input")

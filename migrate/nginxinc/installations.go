@@ -49,7 +49,7 @@ func (c *converter) findInstallations() {
 	}
 	c.useStandardConfigMap()
 	// Collect the classes in use. With several ConfigMaps, an object whose class has none fails closed.
-	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindServer), c.Objects(kindTransport)) {
+	for _, object := range slices.Concat(c.Ingresses(), c.Objects(kindVirtualServer), c.Objects(kindTransport)) {
 		if class := framework.ClassOf(object); class != "" && !slices.Contains(c.classes, class) {
 			c.classes = append(c.classes, class)
 		}
@@ -98,16 +98,16 @@ func (c *converter) helmConfigEntries(values framework.Field) framework.Field {
 
 // addInstallation registers a controller for an ingress class. The last two arguments limit the namespaces that it watches, by name
 // and by label selector.
-func (c *converter) addInstallation(from framework.Field, class string, names, label framework.Setting) {
-	scope := framework.Scope{Classes: []string{class}, Namespaces: names.Namespaces()}
-	if selector := framework.Selector(label.From, label.Value); selector != nil {
+func (c *converter) addInstallation(from framework.Field, class string, namespaceNames, namespaceSelector framework.Setting) {
+	scope := framework.Scope{Classes: []string{class}, Namespaces: namespaceNames.Namespaces()}
+	if selector := framework.Selector(namespaceSelector.From, namespaceSelector.Value); selector != nil {
 		for _, namespace := range c.Objects("Namespace") {
 			if (framework.Scope{Labels: selector}).Includes(namespace) {
 				scope.Namespaces = append(scope.Namespaces, namespace.Name)
 			}
 		}
 		if len(scope.Namespaces) == 0 { // an empty list would mean all
-			label.From.Differs("no Namespace of the input has this label, so no route is converted; add the Namespaces to the input")
+			namespaceSelector.From.Differs("no Namespace of the input has this label, so no route is converted; add the Namespaces to the input")
 			scope.Labels = labels.Nothing()
 		}
 	}
@@ -163,9 +163,9 @@ func (c *converter) entriesForClass(wanted string) framework.Field {
 	return framework.Field{}
 }
 
-// gatewayOf returns the label of the generated Gateway that serves an object, such as "internal" for the class nginx-internal. The
+// gatewayLabelOf returns the label of the generated Gateway that serves an object, such as "internal" for the class nginx-internal. The
 // main Gateway has the label "". It serves the default class, or the only class if there is just one.
-func (c *converter) gatewayOf(object *framework.Object) string {
+func (c *converter) gatewayLabelOf(object *framework.Object) string {
 	label := ""
 	hasSeveralClasses := len(c.classes) > 1 || len(c.configMaps) > 1
 	if class := classOf(object); class != defaultClass && hasSeveralClasses {
@@ -182,7 +182,7 @@ func (c *converter) addGatewayChecks() {
 		entries := c.entriesForClass(cmp.Or(installation.Scope.Classes...)) // the installation's only class
 		for _, key := range globalSnippetKeys() {
 			// These entries cannot be converted and have made the routes fail closed. A Check without a Policy does the same for new hosts.
-			if entries.Key(key).Closes() {
+			if entries.Key(key).ClosesRoutes() {
 				installation.AddCheck(&framework.Check{From: entries.Key(key)})
 			}
 		}
@@ -212,7 +212,7 @@ func (c *converter) addSnippetCheck(installation *framework.Installation, snippe
 	if len(placeholder.Policies) > 0 {
 		check.Policy = placeholder.Policies[0]
 	}
-	if check.Policy != nil || snippet.Closes() {
+	if check.Policy != nil || snippet.ClosesRoutes() {
 		installation.AddCheck(check)
 	}
 }

@@ -276,12 +276,12 @@ func (l *location) setBackendProtocol(backend gatewayv1.HTTPBackendRef, tls, grp
 	port := int(*backend.Port)
 	switch {
 	case tls.Exists():
-		l.AppProtocol(tls, namespace, name, port, "https")
+		l.RequestAppProtocol(tls, namespace, name, port, "https")
 		if grpc.Exists() {
 			grpc.Differs("the backend gets HTTP/1.1 over TLS; for gRPC, give it a BackendTLSPolicy and the appProtocol kubernetes.io/h2c")
 		}
 	case grpc.Exists():
-		l.AppProtocol(grpc, namespace, name, port, "kubernetes.io/h2c")
+		l.RequestAppProtocol(grpc, namespace, name, port, "kubernetes.io/h2c")
 	}
 }
 

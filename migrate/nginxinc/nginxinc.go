@@ -13,43 +13,43 @@ const (
 	// Annotations with orgPrefix work in all editions of the controller. Annotations with plusPrefix need NGINX Plus.
 	orgPrefix, plusPrefix = "nginx.org/", "nginx.com/"
 
-	kindServer      = "VirtualServer"
-	kindServerRoute = "VirtualServerRoute"
-	kindTransport   = "TransportServer"
-	kindPolicy      = "Policy"
-	kindGlobal      = "GlobalConfiguration"
+	kindVirtualServer       = "VirtualServer"
+	kindVirtualServerRoute  = "VirtualServerRoute"
+	kindTransport           = "TransportServer"
+	kindPolicy              = "Policy"
+	kindGlobalConfiguration = "GlobalConfiguration"
 
 	statusMovedPermanently, statusFound = 301, 302
 )
 
 // Product tells the migration framework how to recognize the controller and convert its objects. The Harmless lists name the fields and
-// annotations that never restrict access. GuardingValues names the Helm values that can.
+// annotations that never restrict access. AccessControlValues names the Helm values that can.
 func Product() framework.Product {
 	tuningFields := []string{"spec.gunzip", "spec.externalDNS", "spec.routes.errorPages", "spec.subroutes.errorPages", "spec.upstreams"}
 	return framework.Product{
 		Name: "NGINX Ingress Controller", Command: "nginx-inc",
 		Kinds: []framework.Kind{
-			{Group: apiGroup, Kind: kindServer, Resource: "virtualservers", DefinesRoutes: true, Harmless: tuningFields},
-			{Group: apiGroup, Kind: kindServerRoute, Resource: "virtualserverroutes", DefinesRoutes: true, Harmless: tuningFields},
+			{Group: apiGroup, Kind: kindVirtualServer, Resource: "virtualservers", DefinesRoutes: true, Harmless: tuningFields},
+			{Group: apiGroup, Kind: kindVirtualServerRoute, Resource: "virtualserverroutes", DefinesRoutes: true, Harmless: tuningFields},
 			{
 				Group: apiGroup, Kind: kindTransport, Resource: "transportservers", DefinesRoutes: true,
 				Harmless: []string{"spec.upstreams", "spec.upstreamParameters", "spec.sessionParameters"},
 			},
 			{Group: apiGroup, Kind: kindPolicy, Resource: "policies", Harmless: []string{"spec.cache", "spec.rateLimit", "spec.cors", "spec.hsts"}},
-			{Group: apiGroup, Kind: kindGlobal, Resource: "globalconfigurations"},
+			{Group: apiGroup, Kind: kindGlobalConfiguration, Resource: "globalconfigurations"},
 		},
-		Controllers: []string{orgPrefix + "ingress-controller"},
-		Images:      []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
-		Classes:     []string{defaultClass}, Charts: []string{"nginx-ingress"},
-		GuardingValues: []string{"controller.config", "controller.customConfigMap"},
-		Annotations:    []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
+		Controllers:    []string{orgPrefix + "ingress-controller"},
+		Images:         []string{"nginx/nginx-ingress", "nginxinc/kubernetes-ingress", "/nginx-plus-ingress"},
+		ClassNameHints: []string{defaultClass}, Charts: []string{"nginx-ingress"},
+		AccessControlValues: []string{"controller.config", "controller.customConfigMap"},
+		Annotations:         []string{orgPrefix, plusPrefix, "appprotect.f5.com/", "appprotectdos.f5.com/"},
 		Harmless: []string{
 			orgPrefix + "proxy-*", orgPrefix + "limit-req-*", orgPrefix + "hsts*", orgPrefix + "add-header*", orgPrefix + "custom-http-errors",
 			orgPrefix + "use-cluster-ip", orgPrefix + "ssl-ciphers",
 			orgPrefix + "ssl-prefer-server-ciphers", orgPrefix + "basic-auth-realm", plusPrefix + "health-checks*", plusPrefix + "slow-start",
 			"appprotect.f5.com/app-protect-security-log*",
 		},
-		Convert: convert, Table: conversionTable(),
+		Convert: convert, FeatureTable: conversionTable(),
 	}
 }
 

@@ -33,7 +33,7 @@ type gatewayHost struct{ gateway, host string }
 
 // ownerOf returns the object that owns a host on the Gateway of the given object, or nil.
 func (c *converter) ownerOf(object *framework.Object, host string) *framework.Object {
-	return c.owners[gatewayHost{c.gatewayOf(object), host}]
+	return c.owners[gatewayHost{c.gatewayLabelOf(object), host}]
 }
 
 // reportIfRejected reports whether the controller has marked a custom resource as invalid.
@@ -55,12 +55,12 @@ type serverRoute struct {
 // assignHostOwners makes the oldest Ingress or VirtualServer of each host its owner. The controller ignores newer objects for the same
 // host, so the migration must not expose them. A minion Ingress only adds paths to its master's host, and never owns one.
 func (c *converter) assignHostOwners() {
-	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindServer)), reportIfRejected)
+	objects := slices.DeleteFunc(slices.Concat(c.Ingresses(), c.Objects(kindVirtualServer)), reportIfRejected)
 	slices.SortStableFunc(objects, func(a, b *framework.Object) int { return a.Created.Compare(b.Created) })
 	c.owners = map[gatewayHost]*framework.Object{}
 	for _, object := range objects {
 		for _, field := range hostsOf(object) {
-			key := gatewayHost{c.gatewayOf(object), field.Text()}
+			key := gatewayHost{c.gatewayLabelOf(object), field.Text()}
 			if mergeableType(object) != "minion" {
 				c.owners[key] = cmp.Or(c.owners[key], object)
 			}
@@ -69,7 +69,7 @@ func (c *converter) assignHostOwners() {
 }
 
 func hostsOf(object *framework.Object) (hosts []framework.Field) {
-	if object.Kind == kindServer {
+	if object.Kind == kindVirtualServer {
 		return []framework.Field{object.Get("spec.host")}
 	}
 	for _, rule := range object.Get("spec.rules").Items() {
@@ -127,7 +127,7 @@ func (s *server) finish() {
 func (s *server) applyTLS(route *framework.Route, mtlsLocation *location) {
 	status := s.redirectCode
 	hasTLS := slices.ContainsFunc(route.On, framework.Listener.IsHTTPS)
-	gateway := s.gatewayOf(s.root)
+	gateway := s.gatewayLabelOf(s.root)
 	if mtlsLocation != nil {
 		route.From = append(route.From, mtlsLocation.clientCertPolicy)
 		if !hasTLS {
@@ -161,7 +161,7 @@ func separateTrailingSlashes(all []*location) {
 		}
 		l.Matches[0].Path = framework.Exact(l.StringPrefix).Path
 		// An exact match cannot replace a prefix. Setting the rewrite again turns it into a replacement of the whole path.
-		if l.Has(gatewayv1.HTTPRouteFilterURLRewrite) && l.Rewrite().Path != nil && l.Rewrite().Path.ReplacePrefixMatch != nil {
+		if l.HasFilter(gatewayv1.HTTPRouteFilterURLRewrite) && l.Rewrite().Path != nil && l.Rewrite().Path.ReplacePrefixMatch != nil {
 			l.replacePrefix(*l.Rewrite().Path.ReplacePrefixMatch)
 		}
 	}

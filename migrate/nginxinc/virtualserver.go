@@ -23,7 +23,7 @@ type virtualServer struct {
 // convertVirtualServers converts each VirtualServer that the controller has accepted, and reports the unused VirtualServerRoutes.
 func (c *converter) convertVirtualServers() {
 	referenced := map[*framework.Object]bool{}
-	for _, root := range slices.DeleteFunc(c.Objects(kindServer), reportIfRejected) {
+	for _, root := range slices.DeleteFunc(c.Objects(kindVirtualServer), reportIfRejected) {
 		v := &virtualServer{server: server{converter: c, root: root}}
 		v.readListeners()
 		rootRoute := v.newServerRoute(root, nil)
@@ -41,9 +41,9 @@ func (c *converter) convertVirtualServers() {
 		if rootRoute.locations != nil {
 			v.serverRoutes = slices.Insert(v.serverRoutes, 0, rootRoute)
 		}
-		for _, p := range v.serverRoutes {
-			c.AddRoute(p.route)
-			for _, upstream := range p.route.Source.Get("spec.upstreams").Items() {
+		for _, converted := range v.serverRoutes {
+			c.AddRoute(converted.route)
+			for _, upstream := range converted.route.Source.Get("spec.upstreams").Items() {
 				// Converting an action reads its upstream, so an unread upstream is unused.
 				if upstream.Get("service").Unread() != nil {
 					upstream.Note("no action names it")
@@ -56,7 +56,7 @@ func (c *converter) convertVirtualServers() {
 		}
 		v.finish() // resolves the precedence among the locations, and stores their rules in the routes added above
 	}
-	for _, child := range c.Objects(kindServerRoute) {
+	for _, child := range c.Objects(kindVirtualServerRoute) {
 		if !referenced[child] {
 			child.Get("spec").Differs("no VirtualServer in the input names it, so it is not converted; add that to the input, or delete it")
 		}
@@ -110,7 +110,7 @@ func (v *virtualServer) newServerRoute(source *framework.Object, from []framewor
 // controller would not serve it, the delegated path fails closed and the result is nil.
 func (v *virtualServer) convertDelegation(rootRoute *serverRoute, route framework.Field) *framework.Object {
 	namespace, name := parseReference(v.root.Namespace, route.Get("route").Text())
-	child := v.Find(kindServerRoute, namespace, name)
+	child := v.Find(kindVirtualServerRoute, namespace, name)
 	path := route.Get("path").Text()
 	if !v.canDelegateTo(child, path) {
 		l := v.newLocation(rootRoute, route)
@@ -146,14 +146,14 @@ func (v *virtualServer) canDelegateTo(child *framework.Object, path string) bool
 func (v *virtualServer) newLocation(target *serverRoute, route framework.Field) *location {
 	l := &location{converter: v.converter, Rule: &framework.Rule{From: []framework.Field{route}}, source: target.route.Source}
 	path := route.Get("path").Text()
-	switch rest := strings.TrimSpace(strings.TrimLeft(path, "=~*")); {
+	switch withoutModifier := strings.TrimSpace(strings.TrimLeft(path, "=~*")); {
 	case strings.HasPrefix(path, "~*"):
-		l.matchRegex("(?i)", rest)
+		l.matchRegex("(?i)", withoutModifier)
 	case strings.HasPrefix(path, "~"):
 		const noFlags = ""
-		l.matchRegex(noFlags, rest)
+		l.matchRegex(noFlags, withoutModifier)
 	case strings.HasPrefix(path, "="):
-		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact(rest)}
+		l.Matches = []gatewayv1.HTTPRouteMatch{framework.Exact(withoutModifier)}
 	default:
 		// nginx compares prefixes as strings, so /app also matches /apple. StringPrefix makes the framework preserve that.
 		l.StringPrefix = cmp.Or(strings.TrimSpace(strings.TrimPrefix(path, "^~")), "/")
@@ -206,7 +206,7 @@ func policyRefs(field framework.Field) (refs []policyRef) {
 
 // listenerPort returns the port of a named listener in the GlobalConfiguration, or 0 if there is no such listener.
 func (c *converter) listenerPort(name framework.Field) int {
-	for _, global := range c.Objects(kindGlobal) {
+	for _, global := range c.Objects(kindGlobalConfiguration) {
 		for _, listener := range global.Get("spec.listeners").Items() {
 			if listener.Get("name").Text() == name.Text() {
 				listener.Get("protocol").AcceptText()
@@ -228,7 +228,7 @@ func (c *converter) convertTransportServer(object *framework.Object) {
 	spec.Get("ingressClassName").AcceptText()
 	// The route depends on the raw nginx snippets in the controller's ConfigMap (From), and fails closed if there are any.
 	route := &framework.Route{Source: object, Kind: "TLSRoute", From: c.globalSnippets(object)}
-	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayOf(object)}
+	listener := framework.Listener{Port: 443, Protocol: gatewayv1.TLSProtocolType, Gateway: c.gatewayLabelOf(object)}
 	if host := spec.Get("host").Text(); host != "" {
 		route.Hostnames = []string{host}
 	}

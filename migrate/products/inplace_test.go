@@ -87,7 +87,7 @@ func convertInPlace(t *testing.T, manifests string) map[string]string {
 		t.Fatal(err)
 	}
 	for key, value := range keys {
-		outputs[key] = report.Compact(value)
+		outputs[key] = report.CompactJSON(value)
 	}
 	for _, route := range result.Routes {
 		outputs[route.Kind+" "+route.Name] = fmt.Sprint("is ", route.Verdict, route.Findings)

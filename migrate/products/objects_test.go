@@ -67,7 +67,7 @@ func convertToText(t *testing.T, manifests string) map[string]string {
 		Gateway: snapshot.Key{Namespace: "edge"}, IngressClass: "headgate", Set: recordSetting,
 	})
 	for _, m := range result.Manifests {
-		outputs[m.Kind+" "+m.Namespace+"/"+m.Name] = report.Compact(m.Map())
+		outputs[m.Kind+" "+m.Namespace+"/"+m.Name] = report.CompactJSON(m.Map())
 	}
 	outputs["plan"] = fmt.Sprint(result.Steps)
 	outputs["findings"] = fmt.Sprint(result.Findings)

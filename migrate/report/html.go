@@ -120,7 +120,7 @@ func (p *Page) htmlBody() *html.Node {
 	addSection("annotations", "Annotations in use", len(p.Annotations), annotationTable)
 	addSection("settings", "headgate.yaml", len(p.Settings), settingsTable)
 	addSection("plan", "The plan", len(p.Plan), element("ol", renderEach(p.Plan, Step.htmlNode)))
-	addSection("back", rollbackHeading, len(p.WayBack), element("ol", renderEach(p.WayBack, Step.htmlNode)))
+	addSection("back", rollbackHeading, len(p.Rollback), element("ol", renderEach(p.Rollback, Step.htmlNode)))
 	return body
 }
 

@@ -154,7 +154,7 @@ type Page struct {
 	Annotations  []Annotation
 	Settings     []Setting
 	// The steps to migrate, and the steps to roll back.
-	Plan, WayBack []Step
+	Plan, Rollback []Step
 }
 
 // Kubectl returns a kubectl command line with shell-quoted arguments. namespace may be "".
@@ -169,8 +169,8 @@ func Kubectl(namespace string, args ...string) string {
 	return line
 }
 
-// Compact returns a value as single-line JSON.
-func Compact(value any) string {
+// CompactJSON returns a value as single-line JSON.
+func CompactJSON(value any) string {
 	text, _ := json.Marshal(value) // Callers pass only strings, numbers, lists and maps, so this cannot fail.
 	return string(text)
 }

@@ -152,6 +152,6 @@ func (p *Page) Text() []byte {
 		out.writeLine("  %s (%d): %s", a.Name, a.Ingresses, a.Difference)
 	}
 	out.writeSteps("The plan", p.Plan)
-	out.writeSteps(rollbackHeading, p.WayBack)
+	out.writeSteps(rollbackHeading, p.Rollback)
 	return out.Bytes()
 }

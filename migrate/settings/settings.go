@@ -35,9 +35,9 @@ type entry struct {
 // New returns a file without keys.
 func New() File { return File{Config: config.Default()} }
 
-// Derive sets a key to values that were derived from origin. If that would make the configuration invalid, it changes nothing and
+// SetIfValid sets a key to values that were derived from origin. If that would make the configuration invalid, it changes nothing and
 // returns false.
-func (f *File) Derive(key, origin string, values ...string) bool {
+func (f *File) SetIfValid(key, origin string, values ...string) bool {
 	candidate := f.Config
 	if err := candidate.Set(key, values...); err != nil {
 		return false
@@ -120,10 +120,10 @@ func (f *File) Override(pairs []string) error {
 // SplitList splits at commas, and leaves out empty entries.
 func SplitList(text string) []string {
 	var entries []string
-	for entry := range strings.SplitSeq(text, ",") {
-		entry = strings.TrimSpace(entry)
-		if entry != "" {
-			entries = append(entries, entry)
+	for item := range strings.SplitSeq(text, ",") {
+		item = strings.TrimSpace(item)
+		if item != "" {
+			entries = append(entries, item)
 		}
 	}
 	return entries

@@ -73,7 +73,7 @@ func (t *translation) convertBasicAuth(result *step, middleware middlewareDefini
 		htpasswdLines = append(htpasswdLines, framework.Value{Hidden: user})
 	}
 	if htpasswdLines != nil {
-		secret = t.Secret(config, middleware.namespace, strings.ToLower(normalize(middleware.name))+"-users",
+		secret = t.RequestSecret(config, middleware.namespace, strings.ToLower(normalizeName(middleware.name))+"-users",
 			map[string][]framework.Value{"auth": htpasswdLines})
 	}
 	if secret == "" {

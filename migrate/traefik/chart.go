@@ -16,7 +16,7 @@ import (
 // A framework.Field is a node of the values. Get follows a dotted path, and Peek returns the raw value, or nil if it is not set.
 func chartObjects(values framework.Field) (manifests []framework.Map) {
 	for _, extra := range values.Get("extraObjects").Items() {
-		asJSON := report.Compact(extra.Peek())
+		asJSON := report.CompactJSON(extra.Peek())
 		if !strings.Contains(asJSON, "{{") {
 			// An entry is either a mapping or a string with YAML. The method YAML parses the string, and leaves a mapping unchanged.
 			manifests = append(manifests, framework.ToMap(extra.YAML().Peek()))

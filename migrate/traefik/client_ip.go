@@ -80,10 +80,10 @@ func (t *translation) convertClientIPExemptions(routers []*router) {
 		merged.steps = append(steps, &step{from: fallback.from})
 		merged.matches = slices.Clone(exempt.matches)
 		for j := range merged.matches {
-			merged.matches[j].Clients = "" // Remove the ClientIP matcher, so that the router gets all clients.
+			merged.matches[j].ClientIP = "" // Remove the ClientIP matcher, so that the router gets all clients.
 		}
 		routers[i] = &merged
-		t.merged[fallback.source] = true // The report must not list the fallback as unused.
+		t.mergedIntoClientIPRouter[fallback.source] = true // The report must not list the fallback as unused.
 		t.connectionIPChecks = append(t.connectionIPChecks, exempt.from.Get("match"))
 	}
 }
@@ -99,7 +99,7 @@ func (r *router) findFallback(lowerPriority []*router) (clients string, fallback
 		}
 		firstOverlap := slices.IndexFunc(lowerPriority, func(other *router) bool { return slices.ContainsFunc(other.matches, sharesRequests) })
 		// Give up if the match has no ClientIP matcher, has a negated one, or has no fallback.
-		if matchClients == "" || len(m.DeniedClients) > 0 || firstOverlap < 0 {
+		if matchClients == "" || len(m.DeniedClientIPs) > 0 || firstOverlap < 0 {
 			return "", nil
 		}
 		agreesWithEarlierMatches := lowerPriority[firstOverlap] == fallback && matchClients == clients
@@ -110,7 +110,7 @@ func (r *router) findFallback(lowerPriority []*router) (clients string, fallback
 		fallback = lowerPriority[firstOverlap]
 		// The fallback must take all these requests, whatever the client. OmittedMatcher is a further condition that Gateway API cannot express.
 		coversAllRequests := func(o rule.Match) bool {
-			takesAllClients := o.Clients == "" && len(o.DeniedClients) == 0
+			takesAllClients := o.ClientIP == "" && len(o.DeniedClientIPs) == 0
 			return o.Covers(m) && takesAllClients && o.OmittedMatcher == ""
 		}
 		if !slices.ContainsFunc(fallback.matches, coversAllRequests) || !sameBackends(r.service, fallback.service) {

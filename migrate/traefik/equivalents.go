@@ -29,7 +29,7 @@ func (t *translation) registerEquivalents() {
 				policies = append(policies, st.policy)
 			}
 		}
-		t.Equivalent(middleware, policies)
+		t.RecordEquivalent(middleware, policies)
 	}
 }
 

@@ -35,7 +35,7 @@ func (t *translation) readEnvFrom(install *installation, list framework.Field) {
 		prefix := ref.Get("prefix").Text()
 		if secret := ref.Get("secretRef.name").Text(); secret != "" {
 			isTraefikOption := func(key string) bool {
-				_, isOption := optionOf(prefix + key)
+				_, isOption := optionOfEnvVar(prefix + key)
 				return isOption
 			}
 			if keys, found := t.SecretKeys(install.namespace, secret); !found {
@@ -52,7 +52,7 @@ func (t *translation) readEnvFrom(install *installation, list framework.Field) {
 			continue
 		}
 		for _, name := range object.Get("data").Keys() {
-			if key, found := optionOf(prefix + name); found {
+			if key, found := optionOfEnvVar(prefix + name); found {
 				f := object.Get("data").Key(name)
 				install.options[key] = &option{value: f.Text(), from: f}
 			}
@@ -176,9 +176,9 @@ func (in *installation) findInFiles(section, name string) framework.Field {
 	return framework.Field{}
 }
 
-// closeUnread makes routes fail closed for each field below f that no converter has read. The migration framework does this
+// failClosedOnUnreadFields makes routes fail closed for each field below f that no converter has read. The migration framework does this
 // automatically for Kubernetes objects, but not for files or Helm values.
-func closeUnread(f framework.Field) {
+func failClosedOnUnreadFields(f framework.Field) {
 	for _, field := range f.Unread() {
 		field.Close("it is not converted, and may restrict access")
 	}

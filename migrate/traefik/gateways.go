@@ -234,11 +234,11 @@ func applyStepsToExistingRule(routeRule *framework.Rule, steps []*step, scheme s
 			m.Path = rule.NewPath(rule.SegmentPrefix, *path.Value)
 			isSinglePrefix = path.Type == nil || *path.Type == "PathPrefix"
 		}
-		// From[0] is the rule's own field in the input. restricts says that its requests must not fall through to another rule.
-		middlewares := chain{steps: steps, from: routeRule.From[0], restricts: true}
+		// From[0] is the rule's own field in the input. mustNotFallThrough says that its requests must not fall through to another rule.
+		middlewares := chain{steps: steps, from: routeRule.From[0], mustNotFallThrough: true}
 		defaultPorts := map[string]int{"http": 80, "https": 443}
 		branches := middlewares.branches(m, scheme, defaultPorts[scheme])
-		alreadyChangesURL := routeRule.Has("URLRewrite") || routeRule.Has("RequestRedirect")
+		alreadyChangesURL := routeRule.HasFilter("URLRewrite") || routeRule.HasFilter("RequestRedirect")
 		if isSinglePrefix && len(branches) == 1 && !alreadyChangesURL {
 			singleBranch = branches[0]
 		} else {

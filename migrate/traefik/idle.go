@@ -11,8 +11,8 @@ import (
 // This file collects the reasons, so that the migration report can explain the missing routes.
 // In Traefik, an entry point is a listening port, and a router is a routing rule. A router's source is the object that defines it.
 
-// noteIdle records why a router receives no requests on an entry point.
-func (t *translation) noteIdle(r *router, format string, args ...any) {
+// noteUnusedRouter records why a router receives no requests on an entry point.
+func (t *translation) noteUnusedRouter(r *router, format string, args ...any) {
 	t.idleReasons[r.source] = append(t.idleReasons[r.source], fmt.Sprintf(format, args...))
 }
 
@@ -21,11 +21,11 @@ func (t *translation) noteWrongScheme(r *router, e *entryPoint) {
 	const noTLSFormat = "it does not ask for TLS, so Traefik gives it only plain HTTP on entry point %s, which is converted as HTTPS; %s"
 	switch {
 	case r.tls != nil:
-		t.noteIdle(r, "it asks for TLS, but entry point %s is converted as plain HTTP; name an entry point with TLS", e.name)
+		t.noteUnusedRouter(r, "it asks for TLS, but entry point %s is converted as plain HTTP; name an entry point with TLS", e.name)
 	case r.source.Kind == "Ingress":
-		t.noteIdle(r, noTLSFormat, e.name, "spec.tls only loads certificates, so set "+annotationPrefix+`router.tls to "true"`)
+		t.noteUnusedRouter(r, noTLSFormat, e.name, "spec.tls only loads certificates, so set "+annotationPrefix+`router.tls to "true"`)
 	default:
-		t.noteIdle(r, noTLSFormat, e.name, "add spec.tls")
+		t.noteUnusedRouter(r, noTLSFormat, e.name, "add spec.tls")
 	}
 }
 
@@ -40,7 +40,7 @@ func (t *translation) noteShadowed(e *entryPoint, routers []*router) {
 				return earlier.source != r.source && slices.ContainsFunc(earlier.matches, coversMatch)
 			}
 			if winner := slices.IndexFunc(routers[:i], takesRequests); winner >= 0 {
-				t.noteIdle(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them",
+				t.noteUnusedRouter(r, "on entry point %s, %s matches the same requests with the same or a higher priority, and gets them",
 					e.name, routers[winner].source)
 			}
 		}
@@ -53,7 +53,7 @@ func (t *translation) reportIdle() {
 	for _, r := range t.Routes() {
 		delete(t.idleReasons, r.Source)
 	}
-	for source := range t.merged {
+	for source := range t.mergedIntoClientIPRouter {
 		delete(t.idleReasons, source)
 	}
 	for source, reasons := range t.idleReasons {

@@ -52,8 +52,8 @@ type entryPoint struct {
 	// service names the Service that exposes the entry point, unless that is the main Service.
 	service string
 
-	routers []*router // for HTTP
-	streams []*router // for TCP and UDP
+	routers       []*router // for HTTP
+	streamRouters []*router // for TCP and UDP
 }
 
 func (e *entryPoint) option(key string) *option { return e.get("entrypoints." + e.name + "." + key) }
@@ -284,7 +284,7 @@ func (t *translation) addAssumedInstallation(class string) *installation {
 	in.readEntryPoints(in.setPortFromChart)
 	t.installations = append(t.installations, in)
 	t.register(in)
-	t.Step("The Deployment or Helm values of " + in.name + " are not in the input, so the defaults of the chart are assumed. " +
+	t.AddPlanStep("The Deployment or Helm values of " + in.name + " are not in the input, so the defaults of the chart are assumed. " +
 		"If its entry points have middlewares, redirects or other ports, add them to the input and convert again.")
 	return in
 }

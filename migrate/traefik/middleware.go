@@ -60,8 +60,8 @@ type middlewareDefinition struct {
 	from, spec      framework.Field // the whole definition, and the part with its type and settings
 }
 
-// normalize returns Traefik's internal name for an object, in which each run of punctuation becomes "-".
-func normalize(name string) string {
+// normalizeName returns Traefik's internal name for an object, in which each run of punctuation becomes "-".
+func normalizeName(name string) string {
 	return strings.Join(strings.FieldsFunc(name, func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsNumber(r) }), "-")
 }
 
@@ -70,8 +70,8 @@ type scope struct {
 	*installation // the deployment of Traefik; a cluster may have several
 	// namespace is "" in annotations and flags, where references must have the form NAME@PROVIDER.
 	namespace string
-	// file is true for references inside a file of the file provider.
-	file bool
+	// inFileProvider is true for references inside a file of the file provider.
+	inFileProvider bool
 }
 
 // resolveObject returns the object that a reference points to. If the object is missing, ambiguous or not permitted, it makes the
@@ -81,7 +81,7 @@ func (t *translation) resolveObject(s scope, kind, name, namespace string, refFi
 	var found []*framework.Object
 	for _, o := range t.Objects(kind) {
 		// A reference is either NAMESPACE-NAME@kubernetescrd, or a plain name with an optional namespace.
-		matchesQualifiedName := provider == "kubernetescrd" && normalize(o.Namespace+"-"+o.Name) == name
+		matchesQualifiedName := provider == "kubernetescrd" && normalizeName(o.Namespace+"-"+o.Name) == name
 		matchesPlainName := !qualified && o.Name == name && o.Namespace == cmp.Or(namespace, s.namespace)
 		if matchesQualifiedName || matchesPlainName {
 			found = append(found, o)
@@ -141,13 +141,13 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 	// Inside a file, a name without a provider refers to the file provider too. s changes to the scope of the definition, in which the
 	// members of a chain are resolved.
 	bareName, namesFileProvider := strings.CutSuffix(name, "@file")
-	impliesFileProvider := s.file && !strings.Contains(name, "@")
+	impliesFileProvider := s.inFileProvider && !strings.Contains(name, "@")
 	if namesFileProvider || impliesFileProvider {
 		if spec := s.findInFiles("http.middlewares", bareName); spec.Exists() {
 			def = middlewareDefinition{name: bareName, namespace: spec.Object().Namespace, from: spec, spec: spec}
 		}
 		name = bareName + "@file"
-		s = scope{installation: s.installation, file: true}
+		s = scope{installation: s.installation, inFileProvider: true}
 	}
 	if def.name == "" { // It was not found in a file, so look for a Middleware object.
 		o := t.resolveObject(s, "Middleware", name, namespace, refField)
@@ -168,12 +168,12 @@ func (t *translation) resolveMiddleware(s scope, name, namespace string, refFiel
 		t.middlewareSteps[id] = []*step{t.convertMiddleware(s, def)}
 		members := t.resolveMiddlewareRefs(s, def.spec.Get("chain.middlewares"), append(parentChains, id))
 		t.middlewareSteps[id] = append(t.middlewareSteps[id], members...)
-		if s.file {
+		if s.inFileProvider {
 			// A field that no converter has read might restrict access, so its routes must fail closed. The framework checks that only for
 			// Kubernetes objects, so files are checked here. These two lists were read item by item; first mark them as read as a whole.
 			def.spec.Get("chain.middlewares").AcceptTexts()
 			def.spec.Get("forwardAuth.authResponseHeaders").AcceptTexts()
-			closeUnread(def.spec)
+			failClosedOnUnreadFields(def.spec)
 		}
 	}
 	return t.middlewareSteps[id]
@@ -198,7 +198,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		result.urlTransform = readURLTransform(kind, config)
 		result.restrictsAccess = result.urlTransform == nil // nil means that the middleware was not understood.
 		if result.urlTransform != nil {
-			result.rewrites = !strings.HasPrefix(kind, "redirect")
+			result.isRewrite = !strings.HasPrefix(kind, "redirect")
 		}
 	case "ipAllowList", "ipWhiteList":
 		result.restrictsAccess = true
@@ -237,7 +237,7 @@ func (t *translation) convertMiddleware(s scope, def middlewareDefinition) *step
 		config.Close("headgate has no equivalent")
 	}
 	if policySpec != nil {
-		result.policy = t.PolicyIn(def.namespace, def.from, strings.ToLower(normalize(def.name)), policySpec)
+		result.policy = t.PolicyIn(def.namespace, def.from, strings.ToLower(normalizeName(def.name)), policySpec)
 	}
 	return result
 }

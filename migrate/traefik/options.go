@@ -102,8 +102,8 @@ func (o options) addArguments(list framework.Field) {
 	}
 }
 
-// optionOf returns the option that an environment variable sets, such as "log.level" for TRAEFIK_LOG_LEVEL.
-func optionOf(variable string) (key string, found bool) {
+// optionOfEnvVar returns the option that an environment variable sets, such as "log.level" for TRAEFIK_LOG_LEVEL.
+func optionOfEnvVar(variable string) (key string, found bool) {
 	name, found := strings.CutPrefix(variable, "TRAEFIK_")
 	return strings.ReplaceAll(strings.ToLower(name), "_", "."), found
 }
@@ -112,7 +112,7 @@ func optionOf(variable string) (key string, found bool) {
 // may restrict access, Close reports that, and the affected routes reject all requests.
 func (o options) addEnvironment(list framework.Field) {
 	for _, variable := range list.Items() {
-		if key, found := optionOf(variable.Get("name").Text()); found {
+		if key, found := optionOfEnvVar(variable.Get("name").Text()); found {
 			value := variable.Get("value").Text()
 			mayRestrictAccess := strings.HasSuffix(key, ".middlewares") || strings.HasSuffix(key, ".tls.options")
 			if from := variable.Get("valueFrom"); from.Exists() && mayRestrictAccess {

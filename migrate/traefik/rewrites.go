@@ -30,8 +30,8 @@ type urlTransform struct {
 	paths, hosts []string
 	// needsHost is true if the result also depends on part of the hostname, so that the simulation needs an exact host.
 	needsHost bool
-	// rewrites is true for a rewrite, and false for a redirect.
-	rewrites bool
+	// isRewrite is true for a rewrite, and false for a redirect.
+	isRewrite bool
 	// addedPrefix is the prefix of an addPrefix middleware.
 	addedPrefix string
 }
@@ -41,8 +41,8 @@ type request struct {
 	scheme, host, port, path string
 	// strippedPrefix is the value of X-Forwarded-Prefix.
 	strippedPrefix string
-	// status is the status code of a redirect, or 0. redirectStep is the index of the middleware that redirected.
-	status, redirectStep int
+	// redirectCode is the status code of a redirect, or 0. redirectStep is the index of the middleware that redirected.
+	redirectCode, redirectStep int
 }
 
 func (r *request) url() string {
@@ -66,7 +66,7 @@ func redirectToScheme(scheme, port string, status int) *urlTransform {
 		if r.scheme != scheme || r.port != port {
 			r.scheme = scheme
 			r.port = port
-			r.status = status
+			r.redirectCode = status
 		}
 	}}
 }
@@ -75,7 +75,7 @@ func defaultPort(scheme string) string {
 	return map[string]string{"http": "80", "https": "443"}[scheme]
 }
 
-const noReplacedPath = "the backend does not get the header X-Replaced-Path"
+const missingReplacedPathNote = "the backend does not get the header X-Replaced-Path"
 
 // readURLTransform builds the simulation of a middleware. If the middleware cannot be converted, it returns nil and makes the routes
 // fail closed, because the rewrite or redirect may be all that keeps clients away from a path.
@@ -88,7 +88,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 		prefix := config.Get("prefix").Text()
 		return &urlTransform{addedPrefix: prefix, run: func(r *request) { r.path = withLeadingSlash(prefix + r.path) }}
 	case "replacePath":
-		config.Get("path").Note(noReplacedPath)
+		config.Get("path").Note(missingReplacedPathNote)
 		path := config.Get("path").Text()
 		return &urlTransform{run: func(r *request) { r.path = withLeadingSlash(path) }}
 	case "stripPrefix":
@@ -103,7 +103,7 @@ func readURLTransform(kind string, config framework.Field) *urlTransform {
 	}
 	replacement := config.Get("replacement").Text()
 	if kind == "replacePathRegex" {
-		config.Get("replacement").Note(noReplacedPath)
+		config.Get("replacement").Note(missingReplacedPathNote)
 		return newRegexTransform(config, []string{config.Get("regex").Text()}, func(re *regexp.Regexp, r *request) bool {
 			r.path = withLeadingSlash(re.ReplaceAllString(r.path, replacement))
 			return true
@@ -133,7 +133,7 @@ func stripMatchedPrefix(re *regexp.Regexp, r *request) bool {
 
 // redirect points the request at a new location. It clears the scheme to signal a target that is neither an HTTP URL nor a path.
 func (r *request) redirect(to string, status int) {
-	r.status = status
+	r.redirectCode = status
 	switch u, err := url.Parse(to); {
 	case err == nil && u.Host == "" && strings.HasPrefix(to, "/"):
 		r.path = to
@@ -230,7 +230,7 @@ func (s *simulation) run(path string) request {
 			continue
 		}
 		st.run(&r)
-		if r.status != 0 { // A redirect ends the chain.
+		if r.redirectCode != 0 { // A redirect ends the chain.
 			r.redirectStep = i
 			r.strippedPrefix = ""
 			if r.host == s.start.host {
@@ -321,7 +321,7 @@ func (s *simulation) findRanges() bool {
 	}
 	// A redirect needs a valid target, whose host is not built from the sample.
 	for _, p := range s.ranges {
-		redirects := p.status != 0
+		redirects := p.redirectCode != 0
 		targetIsInvalid := p.scheme == "" || strings.Contains(p.host, sampleText)
 		if redirects && targetIsInvalid {
 			return false
@@ -338,12 +338,12 @@ func (s *simulation) probePartialMatch(paths rule.Path, sample, literal string) 
 		return
 	}
 	r := s.run(sample)
-	if literalResult := s.run(literal); literalResult.status != 0 {
+	if literalResult := s.run(literal); literalResult.redirectCode != 0 {
 		r.path = literalResult.path
 	}
 	r.path = withLeadingSlash(strings.ReplaceAll(r.path, sampleText, "")) // The made-up text must not end up in a rule.
 	s.ranges = append(s.ranges, pathRange{
-		paths: paths, effect: effect{request: r, replacesWholePath: true}, unconvertible: r.status == 0, literal: literal, sample: sample,
+		paths: paths, effect: effect{request: r, replacesWholePath: true}, unconvertible: r.redirectCode == 0, literal: literal, sample: sample,
 	})
 }
 
@@ -358,8 +358,8 @@ type branch struct {
 type chain struct {
 	steps []*step
 	from  framework.Field // the rule in the input, which gets the findings for the migration report
-	// restricts is true if the rule's requests must not fall through to another rule, for example because it checks access.
-	restricts bool
+	// mustNotFallThrough is true if the rule's requests must not fall through to another rule, for example because it checks access.
+	mustNotFallThrough bool
 }
 
 // branches splits a match into parts on which the steps have a single effect, with the most specific part first. If that is
@@ -403,7 +403,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 			}
 		case !p.paths.IsPartialSegment(): // The literal is in the middle of the path, as in /x/api.
 			c.from.Differs("a path that has %s behind its beginning is not rewritten there; begin the regular expression with ^", p.literal)
-		case covers && match.Path.IsPartialSegment() && !c.restricts:
+		case covers && match.Path.IsPartialSegment() && !c.mustNotFallThrough:
 			// The match has only paths such as /apix, which cannot be rewritten. It checks no access, so leave them to other rules.
 			c.from.Differs("%s", framework.PrefixDiffers(p.literal, "go to other rules", framework.WholeSegments))
 			return all
@@ -417,7 +417,7 @@ func (c chain) branches(match rule.Match, scheme string, port int) (all []branch
 // effectWithQuery returns a range's effect, adjusted for query strings. Traefik's redirect patterns see the query and may drop it.
 // headgate's redirect filter keeps the query, unless the target path ends in "?".
 func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
-	if p.status == 0 || !p.replacesWholePath {
+	if p.redirectCode == 0 || !p.replacesWholePath {
 		return p.effect
 	}
 	noQuery := sim.run(p.sample)
@@ -425,7 +425,7 @@ func (c chain) effectWithQuery(sim *simulation, p pathRange) effect {
 	switch {
 	case noQuery.path != p.path: // probePartialMatch has replaced Traefik's target.
 		c.from.Note("a path that only contains %s is redirected to %s", p.literal, p.path)
-	case withQuery.status == 0: // Traefik does not redirect a request with a query, but headgate will.
+	case withQuery.redirectCode == 0: // Traefik does not redirect a request with a query, but headgate will.
 		c.from.Note("%s is redirected with a query, too", p.sample)
 	case withQuery.path == noQuery.path && !strings.ContainsAny(p.path, "?#"): // Traefik drops the query.
 		p.path += "?"

@@ -157,7 +157,7 @@ func (t *translation) readIngressRoute(s scope, object *framework.Object) {
 			if object.Kind == "IngressRoute" && !e.udp {
 				e.routers = append(e.routers, r)
 			} else if e.udp == isUDP {
-				e.streams = append(e.streams, r)
+				e.streamRouters = append(e.streamRouters, r)
 			}
 		}
 	}
@@ -195,10 +195,10 @@ func (t *translation) readIngress(in *installation, object *framework.Object) {
 		return r
 	}
 	rules := object.Get("spec.rules").Items()
-	if f := object.Get("spec.defaultBackend"); f.Exists() && len(rules) == 0 {
-		addRouter(f, f).parseRule(`PathPrefix("/")`, math.MinInt32) // A default backend has the lowest priority.
-	} else if f.Exists() {
-		f.Note("Traefik ignores it beside rules")
+	if defaultBackend := object.Get("spec.defaultBackend"); defaultBackend.Exists() && len(rules) == 0 {
+		addRouter(defaultBackend, defaultBackend).parseRule(`PathPrefix("/")`, math.MinInt32) // A default backend has the lowest priority.
+	} else if defaultBackend.Exists() {
+		defaultBackend.Note("Traefik ignores it beside rules")
 	}
 	for _, ingressRule := range rules {
 		hostname := ingressRule.Get("host").Text()

@@ -30,8 +30,8 @@ type target struct {
 	allowedClients, deniedClients string
 }
 
-// guarded reports whether the target may reject a client. steps are the router's converted middlewares.
-func (t target) guarded() bool {
+// mayRejectClients reports whether the target may reject a client. steps are the router's converted middlewares.
+func (t target) mayRejectClients() bool {
 	return anyRestrictsAccess(t.steps) || t.allowedClients != "" || t.deniedClients != ""
 }
 
@@ -41,7 +41,7 @@ func interchangeable(first, second target) bool {
 	if first == second {
 		return true
 	}
-	bypassesChecks := first.guarded() && !second.guarded()
+	bypassesChecks := first.mayRejectClients() && !second.mayRejectClients()
 	return first.router != second.router && first.priority == second.priority && !bypassesChecks
 }
 
@@ -88,7 +88,7 @@ func (e *entryPoint) newRedirectRouter() *router {
 // hasCatchAllTCPRouter reports whether a TCP router takes all connections. It is always false on ports 80 and 443,
 // where such a router is assumed to be a mistake.
 func (e *entryPoint) hasCatchAllTCPRouter() bool {
-	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streams, func(r *router) bool {
+	return e.port != 80 && e.port != 443 && slices.ContainsFunc(e.streamRouters, func(r *router) bool {
 		return slices.ContainsFunc(r.matches, func(m rule.Match) bool { return m.Host.Name == "" })
 	})
 }
@@ -98,7 +98,7 @@ func (e *entryPoint) hasCatchAllTCPRouter() bool {
 func (t *translation) convertHTTPRouters(e *entryPoint) {
 	if e.hasCatchAllTCPRouter() {
 		for _, r := range e.routers {
-			t.noteIdle(r, "a TCP router takes all connections of entry point %s", e.name)
+			t.noteUnusedRouter(r, "a TCP router takes all connections of entry point %s", e.name)
 		}
 		e.routers = nil
 	}
@@ -140,11 +140,11 @@ func (t *translation) convertHTTPRouters(e *entryPoint) {
 		if claim.StealsFrom != nil {
 			r.from.Close("it would take requests of %s, which has a higher priority; make the two rules disjoint", claim.StealsFrom.source)
 		}
-		var from []framework.Field
+		var tlsFields []framework.Field
 		if scheme == "https" {
-			from = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
+			tlsFields = t.configureListenerTLS(&hostListener, e, claim.Host.Name, routers)
 		}
-		route := t.routeFor(r.source, t.chooseRouteKind(claim), claim.Host.Name, hostListener, from)
+		route := t.routeFor(r.source, t.chooseRouteKind(claim), claim.Host.Name, hostListener, tlsFields)
 		route.Installation = e.model // the Traefik deployment that serves the route today
 		t.addRule(route, claim, scheme)
 	}
@@ -165,7 +165,7 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 		return "GRPCRoute"
 	}
 	for _, p := range handler.service.h2c {
-		t.AppProtocol(handler.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
+		t.RequestAppProtocol(handler.from, p.Namespace, p.Name, p.port, "kubernetes.io/h2c")
 		if t.http1Ports[p] { // Another router speaks HTTP/1 to the same port.
 			handler.from.Differs(
 				"all routes to port %d of Service %s speak HTTP/2, because it has one appProtocol; give the Service a second port for this rule",
@@ -177,11 +177,11 @@ func (t *translation) chooseRouteKind(claim rule.Claim[target]) string {
 
 // claimsOf expands routers, which are sorted by descending priority, into claims in the same order.
 func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[target]) {
-	var hosts []rule.Host
+	var exactHTTPSHosts []rule.Host
 	for _, r := range routers {
 		for _, m := range r.matches {
-			if scheme == "https" && m.Host.IsExact() && !slices.Contains(hosts, m.Host) {
-				hosts = append(hosts, m.Host)
+			if scheme == "https" && m.Host.IsExact() && !slices.Contains(exactHTTPSHosts, m.Host) {
+				exactHTTPSHosts = append(exactHTTPSHosts, m.Host)
 			}
 		}
 	}
@@ -190,8 +190,8 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 			m = r.reviewMatch(m, routers[i+1:])
 			// branches splits the match into parts that each have a single rewrite or redirect (their effect).
 			for _, b := range r.chain(m).branches(m, scheme, port) {
-				handler := target{router: r, effect: b.effect, allowedClients: r.clientsOf(m), deniedClients: strings.Join(m.DeniedClients, ",")}
-				claims = append(claims, claimsFor(handler, b.Match, hosts)...)
+				handler := target{router: r, effect: b.effect, allowedClients: r.clientsOf(m), deniedClients: strings.Join(m.DeniedClientIPs, ",")}
+				claims = append(claims, claimsFor(handler, b.Match, exactHTTPSHosts)...)
 			}
 		}
 	}
@@ -203,7 +203,7 @@ func claimsOf(routers []*router, scheme string, port int) (claims []rule.Claim[t
 func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 	// A negation such as !Method(`GET`) was expanded into the other standard methods. Nonstandard methods then fall through, which is
 	// dangerous if an unprotected router of lower priority takes all methods.
-	if m.NotMethod {
+	if m.FromNegatedMethod {
 		anyMethod := m
 		anyMethod.Method = ""
 		takesAllMethods := func(other rule.Match) bool {
@@ -224,7 +224,7 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 		r.from.Close("Gateway API cannot match by %s", m.OmittedMatcher)
 	}
 	// Gateway API's wildcard matches more names than the original did. Name[2:] drops the "*.".
-	if m.Host.IsWider() {
+	if m.Host.IsWiderThanInTraefik() {
 		r.from.Note("it gets all names below %s that have no route, at any depth", m.Host.Name[2:])
 	}
 	// In Gateway API the prefix /app/ also matches /app, but not in Traefik.
@@ -236,8 +236,8 @@ func (r *router) reviewMatch(m rule.Match, lowerPriority []*router) rule.Match {
 
 // chain returns the router's middlewares for a match, and records whether they or a ClientIP matcher restrict access.
 func (r *router) chain(m rule.Match) chain {
-	matchesOnClientIP := m.Clients != "" || len(m.DeniedClients) > 0
-	return chain{steps: r.steps, from: r.from, restricts: r.restrictsAccess() || matchesOnClientIP}
+	matchesOnClientIP := m.ClientIP != "" || len(m.DeniedClientIPs) > 0
+	return chain{steps: r.steps, from: r.from, mustNotFallThrough: r.restrictsAccess() || matchesOnClientIP}
 }
 
 // clientsOf returns the comma-separated networks that may use a match, or "" for all clients. It merges the alternatives of a rule
@@ -245,14 +245,14 @@ func (r *router) chain(m rule.Match) chain {
 func (r *router) clientsOf(m rule.Match) string {
 	var all []string
 	for _, other := range r.matches {
-		if other.Covers(m) && slices.Equal(other.DeniedClients, m.DeniedClients) {
-			if other.Clients == "" {
+		if other.Covers(m) && slices.Equal(other.DeniedClientIPs, m.DeniedClientIPs) {
+			if other.ClientIP == "" {
 				return ""
 			}
-			all = append(all, other.Clients)
+			all = append(all, other.ClientIP)
 		}
 	}
-	return cmp.Or(strings.Join(slices.Compact(all), ","), m.Clients)
+	return cmp.Or(strings.Join(slices.Compact(all), ","), m.ClientIP)
 }
 
 // claimsFor returns the claims for one match. A wildcard match is repeated for each of the hosts that it includes, because such a host
@@ -263,24 +263,24 @@ func claimsFor(handler target, m rule.Match, hosts []rule.Host) (claims []rule.C
 			claims = append(claims, claimsFor(handler, part, nil)...) // part has an exact host, so it needs no list of hosts
 		}
 	}
-	isRedirect := handler.status != 0
+	isRedirect := handler.redirectCode != 0
 	if isRedirect && m.Method != "GET" {
 		if get, found := m.Intersect(rule.Match{Method: "GET"}); found {
 			claims = append(claims, rule.Claim[target]{Match: get, Target: handler})
 		}
 		methodPreservingStatus := map[int]int{301: 308, 302: 307}
-		handler.status = methodPreservingStatus[handler.status]
+		handler.redirectCode = methodPreservingStatus[handler.redirectCode]
 	}
 	return append(claims, rule.Claim[target]{Match: m, Target: handler})
 }
 
 // convertStreamRouters creates the TCPRoutes, TLSRoutes and UDPRoutes of an entry point.
 func (t *translation) convertStreamRouters(e *entryPoint) {
-	sortByPriority(e.streams)
+	sortByPriority(e.streamRouters)
 	var claims []rule.Claim[target]
-	for _, r := range e.streams {
+	for _, r := range e.streamRouters {
 		for _, m := range r.matches {
-			if m.Clients != "" || len(m.DeniedClients) > 0 || m.OmittedMatcher != "" {
+			if m.ClientIP != "" || len(m.DeniedClientIPs) > 0 || m.OmittedMatcher != "" {
 				r.from.Close("a route for streams can match only by names and wildcards")
 			}
 			clashesWithHTTP := m.Host.Name == "" && len(e.routers) > 0
@@ -296,7 +296,7 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 		r := claim.Target.router
 		kind := "TCPRoute"
 		listener := framework.Listener{Port: e.port, Protocol: gatewayv1.TCPProtocolType, Gateway: e.gatewayName()}
-		var from []framework.Field
+		var tlsFields []framework.Field
 		switch {
 		case e.udp:
 			kind = "UDPRoute"
@@ -309,9 +309,9 @@ func (t *translation) convertStreamRouters(e *entryPoint) {
 			listener.Protocol = gatewayv1.TLSProtocolType
 		}
 		if listener.Protocol == gatewayv1.TLSProtocolType && !listener.Passthrough {
-			from = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streams)
+			tlsFields = t.configureListenerTLS(&listener, e, claim.Host.Name, e.streamRouters)
 		}
-		route := t.routeFor(r.source, kind, claim.Host.Name, listener, from)
+		route := t.routeFor(r.source, kind, claim.Host.Name, listener, tlsFields)
 		route.Installation = e.model
 		route.Rules = append(route.Rules, &framework.Rule{
 			HTTPRouteRule: gatewayv1.HTTPRouteRule{BackendRefs: r.service.backends}, From: []framework.Field{r.from},
@@ -348,8 +348,8 @@ func (t *translation) copyHTTPRoutesToMTLSGateways() {
 			host := onlyHostname(secure)
 			listener := plain.On[0]
 			// Look for pairs in which secure has moved away from the Gateway base, and plain serves the same host there over HTTP.
-			base, verifies := t.mtlsGateways[secure.On[0].Gateway]
-			if !verifies || base != listener.Gateway {
+			base, isOnMTLSGateway := t.mtlsGateways[secure.On[0].Gateway]
+			if !isOnMTLSGateway || base != listener.Gateway {
 				continue
 			}
 			plainHost := rule.Host{Name: onlyHostname(plain)}
@@ -395,7 +395,7 @@ func (t *translation) addRoutes() {
 	mergeRoutes(sameListeners, func(into, r *framework.Route) { into.Hostnames = append(into.Hostnames, r.Hostnames...) })
 	for _, r := range t.routes {
 		// A route whose rules all redirect gets a name that says so.
-		lacksRedirect := func(out *framework.Rule) bool { return !out.Has(gatewayv1.HTTPRouteFilterRequestRedirect) }
+		lacksRedirect := func(out *framework.Rule) bool { return !out.HasFilter(gatewayv1.HTTPRouteFilterRequestRedirect) }
 		if !slices.ContainsFunc(r.Rules, lacksRedirect) {
 			r.Name = r.Source.Name + "-redirect"
 		}

@@ -87,8 +87,8 @@ func (b branch) pathModifier() (*gatewayv1.HTTPPathModifier, bool) {
 // applySteps adds the policies and filters of converted middlewares to a rule. It reports whether the rule replaces a path prefix, in
 // which case Gateway API allows it only one match.
 func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme string) bool {
-	path, convertible := b.pathModifier()
-	redirects := b.status != 0
+	pathChange, convertible := b.pathModifier()
+	redirects := b.redirectCode != 0
 	if redirects {
 		// The request is redirected, so it reaches neither the later middlewares nor a backend.
 		steps = steps[:b.redirectStep+1]
@@ -96,8 +96,8 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		routeRule.Filters = nil
 		routeRule.SessionPersistence = nil
 	}
-	rewritesPath := path != nil && !redirects
-	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.rewrites }
+	rewritesPath := pathChange != nil && !redirects
+	isRewrite := func(st *step) bool { return st.urlTransform != nil && st.isRewrite }
 	var requestHeaders, responseHeaders []header
 	for i, middleware := range steps {
 		// Traefik shows the auth server the request as the earlier middlewares have changed it, but headgate shows it the original.
@@ -126,7 +126,7 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		if redirects {
 			continue
 		}
-		if middleware.cors != nil && !routeRule.Has(gatewayv1.HTTPRouteFilterCORS) {
+		if middleware.cors != nil && !routeRule.HasFilter(gatewayv1.HTTPRouteFilterCORS) {
 			routeRule.Filters = append(routeRule.Filters, gatewayv1.HTTPRouteFilter{Type: gatewayv1.HTTPRouteFilterCORS, CORS: middleware.cors})
 		}
 		if middleware.retry != nil {
@@ -140,21 +140,21 @@ func applySteps(routeRule *framework.Rule, steps []*step, b branch, scheme strin
 		routeRule.From[0].Key("rewrite").
 			Differs("the prefix of a regular expression cannot be replaced, so the paths that only a regular expression can match get 500")
 	case redirects:
-		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(path))
+		routeRule.Filters = append(routeRule.Filters, b.redirectFilter(pathChange))
 	default:
 		if b.strippedPrefix != "" {
 			requestHeaders = append(requestHeaders, header{"X-Forwarded-Prefix", b.strippedPrefix})
 		}
 		applyHeaderEdits(routeRule.RequestHeaders, requestHeaders)
-		if path != nil {
-			routeRule.Rewrite().Path = path
+		if pathChange != nil {
+			routeRule.Rewrite().Path = pathChange
 		}
 	}
-	return path != nil && path.ReplacePrefixMatch != nil
+	return pathChange != nil && pathChange.ReplacePrefixMatch != nil
 }
 
 func (b branch) redirectFilter(path *gatewayv1.HTTPPathModifier) gatewayv1.HTTPRouteFilter {
-	redirect := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &b.scheme, Path: path, StatusCode: &b.status}
+	redirect := &gatewayv1.HTTPRequestRedirectFilter{Scheme: &b.scheme, Path: path, StatusCode: &b.redirectCode}
 	if b.host != "" {
 		redirect.Hostname = new(gatewayv1.PreciseHostname(b.host))
 	}

@@ -161,7 +161,7 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 		// Neither is true for a middleware that the user has accepted as harmless.
 		isCheck := false
 		if middleware.restrictsAccess {
-			isCheck = middleware.policy != nil || middleware.from.Closes()
+			isCheck = middleware.policy != nil || middleware.from.ClosesRoutes()
 		}
 		if isCheck || len(middleware.allowedHosts) > 0 {
 			e.model.AddCheck(&framework.Check{From: middleware.from, Policy: middleware.policy, Ports: []int{e.port, e.containerPort}})

@@ -255,7 +255,7 @@ func (t *translation) convertTransport(
 	case insecure:
 		schemeField.Note("the certificate of the backend is not verified; write a BackendTLSPolicy to verify it")
 		schemeField.Note(noALPN)
-		t.AppProtocol(schemeField, key.Namespace, key.Name, port, "https") // the migration plan sets appProtocol on the Service's port
+		t.RequestAppProtocol(schemeField, key.Namespace, key.Name, port, "https") // the migration plan sets appProtocol on the Service's port
 	default:
 		schemeField.Note(noALPN)
 		t.BackendTLS(schemeField, key, port, ca, serverName) // adds a BackendTLSPolicy

@@ -79,7 +79,7 @@ func (t *translation) findTLSOption(s scope, name, namespace string, refField fr
 	for _, values := range slices.Backward(t.Values()) {
 		releaseNamespace := values.Object().Namespace
 		for _, key := range values.Get("tlsOptions").Keys() {
-			byQualifiedName := name == normalize(releaseNamespace+"-"+key)+"@kubernetescrd"
+			byQualifiedName := name == normalizeName(releaseNamespace+"-"+key)+"@kubernetescrd"
 			byKey := name == key && cmp.Or(namespace, s.namespace) == releaseNamespace
 			if byQualifiedName || byKey {
 				return values.Get("tlsOptions").Key(key)
@@ -167,7 +167,7 @@ func (t *translation) dnsNamesOf(secret snapshot.Key) []string {
 // fields that affect the handshake, so that findings about them apply to the host's routes.
 func (t *translation) configureListenerTLS(
 	listener *framework.Listener, e *entryPoint, host string, routers []*router,
-) (from []framework.Field) {
+) (affectingFields []framework.Field) {
 	resolver := e.option("http.tls.certresolver").value
 	// Keep the routers for this host. A router without a hostname counts only for the catch-all listener.
 	isForHost := func(m rule.Match) bool {
@@ -183,12 +183,12 @@ func (t *translation) configureListenerTLS(
 		}
 	}
 	if optionsRef := e.option("http.tls.options"); optionsRef.value != "" {
-		from = append(from, optionsRef.from)
+		affectingFields = append(affectingFields, optionsRef.from)
 	}
 	options := t.tlsOptionsFor(e, host, routers)
 	t.recordMinTLSVersions(options)
 	for _, f := range options {
-		from = append(from, f)
+		affectingFields = append(affectingFields, f)
 		t.applyTLSOption(listener, f)
 	}
 	// The default TLSStore provides the default certificate, and further certificates that any host may use.
@@ -210,7 +210,7 @@ func (t *translation) configureListenerTLS(
 	}
 	listener.Secret = t.secretFor(host)
 	if listener.Secret.Name != "" {
-		return from
+		return affectingFields
 	}
 	// No Secret is known to cover the host. Use ACME if there is a resolver; otherwise the host gets the default certificate.
 	for _, storeCert := range certsWithoutNames {
@@ -220,7 +220,7 @@ func (t *translation) configureListenerTLS(
 		listener.ACME = true
 		t.convertACMEResolver(e.installation, "certificatesresolvers."+resolver+".acme.")
 	}
-	return append(from, certsWithoutNames...)
+	return append(affectingFields, certsWithoutNames...)
 }
 
 // defaultSpecs returns the definitions named "default": among the objects of a kind, under valuesKey in the Helm values, and under
@@ -260,7 +260,7 @@ func (t *translation) applyMinTLSVersion() {
 		if t.allowsOlderTLS {
 			version.Differs("TLS 1.2 is offered, too; tls.protocols of headgate.yaml holds for all hosts")
 		} else {
-			t.Set(version, "tls.protocols", "TLSv1.3")
+			t.RequestSetting(version, "tls.protocols", "TLSv1.3")
 		}
 	}
 }
@@ -281,7 +281,7 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 	// for options from a file or from Helm values.
 	if spec.Object().Kind != "TLSOption" {
 		spec.Get("labels").Use() // The chart only copies these labels to the TLSOption that it creates.
-		defer closeUnread(spec)
+		defer failClosedOnUnreadFields(spec)
 	}
 	secrets := spec.Get("clientAuth.secretNames").Texts()
 	namespace := spec.Object().Namespace
@@ -308,25 +308,25 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 // convertACMEResolver converts the certificate resolver whose options start with prefix, and adds its manual steps to the migration plan.
 func (t *translation) convertACMEResolver(in *installation, prefix string) {
 	storage := cmp.Or(in.get(prefix+"storage").value, "/data/acme.json") // the path in the Helm chart's examples
-	t.Step("Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+
+	t.AddPlanStep("Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+
 		"clients until new certificates are issued (docs/howto/import-certificates.md).",
 		report.Kubectl(in.namespace, "exec", "TRAEFIK-POD", "--", "cat", storage)+" | headgate certificates import -")
 	if email := in.get(prefix + "email"); email.value != "" {
-		t.Set(email.from, "acme.email", email.value)
+		t.RequestSetting(email.from, "acme.email", email.value)
 	}
 	if ca := in.get(prefix + "caserver"); ca.value != "" {
-		t.Set(ca.from, "acme.ca", ca.value)
+		t.RequestSetting(ca.from, "acme.ca", ca.value)
 	}
 	dns := in.get(prefix + "dnschallenge.provider")
 	tls := in.get(prefix + "tlschallenge")
 	switch {
 	case dns.value == "cloudflare":
-		t.Set(dns.from, "acme.challenge", "dns-01")
-		t.Set(dns.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
-		t.Step("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
+		t.RequestSetting(dns.from, "acme.challenge", "dns-01")
+		t.RequestSetting(dns.from, "acme.dns.cloudflareTokenFile", "/etc/headgate/cloudflare-token")
+		t.AddPlanStep("Put the API token of Cloudflare into /etc/headgate/cloudflare-token on each edge host, readable by the group headgate.")
 	case dns.value != "":
 		dns.from.Differs("names are checked on port 80; for this provider of DNS, write acme.dns.acmeSh or acme.dns.rfc2136")
 	case tls.isTrue():
-		t.Set(tls.from, "acme.challenge", "tls-alpn-01")
+		t.RequestSetting(tls.from, "acme.challenge", "tls-alpn-01")
 	}
 }

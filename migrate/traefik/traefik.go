@@ -17,14 +17,14 @@ const (
 )
 
 // Product tells the migration framework how to recognize Traefik and convert its objects. The Harmless lists name the fields and
-// annotations that never restrict access, so routes keep working if those are not converted. GuardingValues holds the prefixes of the
+// annotations that never restrict access, so routes keep working if those are not converted. AccessControlValues holds the prefixes of the
 // Helm values that may restrict access.
 func Product() framework.Product {
 	product := framework.Product{
-		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, Classes: []string{"traefik"},
+		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, ClassNameHints: []string{"traefik"},
 		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix},
-		GuardingValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
-		ChartObjects:   chartObjects, Convert: convert, Table: conversionTable(),
+		AccessControlValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
+		ChartObjects:        chartObjects, Convert: convert, FeatureTable: conversionTable(),
 	}
 	// service.n* covers service.nativelb and service.nodeportlb.
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {
@@ -125,8 +125,8 @@ type translation struct {
 	allowsOlderTLS bool
 	// idleReasons explains, for each input object, why its routers may receive no requests.
 	idleReasons map[*framework.Object][]string
-	// merged marks the objects whose router was merged into a router with a ClientIP matcher.
-	merged map[*framework.Object]bool
+	// mergedIntoClientIPRouter marks the objects whose router was merged into a router with a ClientIP matcher.
+	mergedIntoClientIPRouter map[*framework.Object]bool
 	// trustedProxyOptions are the options that list the proxies whose X-Forwarded headers Traefik trusts.
 	trustedProxyOptions []*option
 	// connectionIPChecks are the IP checks that use the connection's address. checksForwardedIP is true if any check uses X-Forwarded-For.
@@ -157,7 +157,7 @@ func convert(c *framework.Conversion) {
 		Conversion: c, middlewareSteps: map[string][]*step{}, pendingSettings: map[string]*pendingSetting{},
 		idleReasons:  map[*framework.Object][]string{},
 		mtlsGateways: map[string]string{}, http1Ports: map[servicePort]bool{}, dnsNames: map[snapshot.Key][]string{},
-		merged: map[*framework.Object]bool{},
+		mergedIntoClientIPRouter: map[*framework.Object]bool{},
 	}
 	t.readInstallations()
 	// So far, c has only the copies of the Gateway API objects that Traefik serves. Adapt those first.
@@ -186,10 +186,10 @@ func convert(c *framework.Conversion) {
 	t.applyMinTLSVersion()
 	if t.pendingSettings[readTimeoutKey] == nil {
 		// Add a step to the migration plan that the user reads.
-		c.Step("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
+		c.AddPlanStep("Traefik waits for a silent backend without limit, and headgate for 60s. If one needs longer, raise " + readTimeoutKey +
 			" in headgate.yaml, or give its rule timeouts.")
 	}
 	for _, key := range slices.Sorted(maps.Keys(t.pendingSettings)) {
-		c.Set(t.pendingSettings[key].from, key, t.pendingSettings[key].values...)
+		c.RequestSetting(t.pendingSettings[key].from, key, t.pendingSettings[key].values...)
 	}
 }

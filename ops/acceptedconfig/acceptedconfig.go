@@ -38,12 +38,12 @@ func (l Loader) LastAccepted(need config.SourceRequirement) (config.Config, erro
 	if stateDir == "" || l.NamedFile == os.DevNull {
 		return config.Config{}, errNeverAccepted
 	}
-	accepted := assemble.AcceptedFile(stateDir)
+	accepted := assemble.AcceptedConfigFile(stateDir)
 	if _, err := os.Stat(accepted); err != nil {
 		return config.Config{}, errNeverAccepted
 	}
 	// A configuration names programs, such as proxy.binary, so root never uses one that another user could have written.
-	if _, foreign := account.Owner(stateDir); foreign && os.Geteuid() == 0 {
+	if _, ownedByNonRoot := account.Owner(stateDir); ownedByNonRoot && os.Geteuid() == 0 {
 		return config.Config{}, errNeverAccepted
 	}
 	overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
@@ -115,7 +115,7 @@ func (l Loader) ForClient() (c config.Config, refused, err error) {
 	// These commands run no program from the configuration, so even root may use the copy. It reads the copy with its owner's permissions.
 	_ = account.AsOwner(func() error {
 		overrides, _ := l.Overrides() // SalvageFolders has already ruled out an error.
-		accepted, err := config.DetectHost().Load(assemble.AcceptedFile(stateDir), overrides, config.SourceOptional)
+		accepted, err := config.DetectHost().Load(assemble.AcceptedConfigFile(stateDir), overrides, config.SourceOptional)
 		if err == nil {
 			c = accepted
 		}

@@ -47,25 +47,25 @@ func (l Loader) SaveRootCopy() error {
 	if readErr != nil || !l.isWorthSaving(file) {
 		return nil //nolint:nilerr // headgate's systemd services report an invalid file
 	}
-	saved := l.RootCopyPath()
-	if old, err := os.ReadFile(saved); err == nil && bytes.Equal(old, text) {
+	copyPath := l.RootCopyPath()
+	if old, err := os.ReadFile(copyPath); err == nil && bytes.Equal(old, text) {
 		return nil
 	}
 	info, err := os.Stat(file)
 	if err != nil {
 		return err
 	}
-	if err := statefile.WriteExact(saved, text, 0o600); err != nil {
+	if err := statefile.WriteExact(copyPath, text, 0o600); err != nil {
 		return fmt.Errorf("save the configuration for the VIP process: %w", err)
 	}
 	// Give the copy the original's group and read permissions.
 	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
 		const keepOwner = -1
-		if err := os.Chown(saved, keepOwner, int(stat.Gid)); err != nil {
+		if err := os.Chown(copyPath, keepOwner, int(stat.Gid)); err != nil {
 			return err
 		}
 	}
-	return os.Chmod(saved, info.Mode().Perm()&0o644)
+	return os.Chmod(copyPath, info.Mode().Perm()&0o644)
 }
 
 // isWorthSaving reports whether the file is valid and may replace root's copy. The template that the package installs, which has only
@@ -78,7 +78,7 @@ func (l Loader) isWorthSaving(file string) bool {
 	saved, err := l.loadRootCopy()
 	if err != nil {
 		// There is no usable copy yet. Save any file that names a source of objects, such as a kubeconfig, or uses VIPs or address pools.
-		return c.HasSource() || c.SharesAddresses()
+		return c.HasSource() || c.UsesVIPs()
 	}
 	// A file that has lost its source was probably emptied by accident.
 	if saved.HasSource() && !c.HasSource() {
@@ -91,19 +91,19 @@ func (l Loader) isWorthSaving(file string) bool {
 // TrustedByVIP returns the last accepted configuration, made safe for the VIP process. accepted is the copy that the daemon wrote.
 // The settings that the VIP process uses are replaced with the values in root's copy. If root has no usable copy, the addresses are
 // kept but the hooks are removed. The second result is a warning that lists the settings changed in this way, or "" if there are none.
-func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, fault string) {
-	var differing []string
+func (l Loader) TrustedByVIP(accepted config.Config) (c config.Config, warning string) {
+	var changedKeys []string
 	if saved, err := l.loadRootCopy(); err != nil {
-		c, differing = accepted.WithoutHooks()
+		c, changedKeys = accepted.WithoutHooks()
 	} else {
-		c, differing = accepted.WithVIPKeysOf(saved)
+		c, changedKeys = accepted.WithVIPKeysOf(saved)
 		if c.Check() != nil {
 			c = saved // the two copies do not fit together, as when bgp.advertisements names a VIP that only one of them has
 		}
 	}
-	if len(differing) == 0 {
+	if len(changedKeys) == 0 {
 		return c, ""
 	}
 	return c, fmt.Sprintf("the VIP process does not use the last accepted values of %s, because root has not saved them: "+
-		"fix the configuration file, then run `systemctl restart headgate-vip`", strings.Join(differing, ", "))
+		"fix the configuration file, then run `systemctl restart headgate-vip`", strings.Join(changedKeys, ", "))
 }

@@ -92,20 +92,20 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 	defer s.changeLock.release()
 	// The exchange has the authenticated caller and the headers of the response. Only an Owner, such as root, may install plugins.
 	exchange := api.ExchangeOf(ctx)
-	pending, err := prepare(manifeststore.Request{
+	draft, err := prepare(manifeststore.Request{
 		Name: in.Name, By: exchange.Caller.Name, IfMatch: in.IfMatch, IfNoneMatch: in.IfNoneMatch, MayInstall: exchange.Caller.Owner,
 	})
 	if err != nil {
 		return Result{}, err
 	}
-	result := Result{Version: pending.Version, Changed: pending.Changed, DryRun: in.DryRun}
-	if pending.Changed {
-		if result.Diff, err = s.validateAndCommit(ctx, in, pending); err != nil {
+	result := Result{Version: draft.Version, Changed: draft.Changed, DryRun: in.DryRun}
+	if draft.Changed {
+		if result.Diff, err = s.validateAndCommit(ctx, in, draft); err != nil {
 			return Result{}, err
 		}
 	}
 	if !in.DryRun {
-		exchange.Header.Set("Etag", pending.Version.ETag())
+		exchange.Header.Set("Etag", draft.Version.ETag())
 		ctx, cancel := context.WithTimeout(ctx, servedTimeout)
 		defer cancel()
 		result.Served = s.Manifests.AwaitServed(ctx, in.Name)
@@ -114,34 +114,34 @@ func (s *Service) applyChange(ctx context.Context, in changeInput, prepare draft
 }
 
 // validateAndCommit checks that a drafted change can be served, and stores it unless this is a dry run.
-func (s *Service) validateAndCommit(ctx context.Context, in changeInput, pending *manifeststore.Draft) (*diffreport.Report, error) {
-	if pending.Plugin != nil {
-		mistake, responded := pluginfile.TryLoad(ctx, s.Proxy, pending.Plugin)
-		if mistake != nil {
-			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{mistake.Error()})
+func (s *Service) validateAndCommit(ctx context.Context, in changeInput, draft *manifeststore.Draft) (*diffreport.Report, error) {
+	if draft.Plugin != nil {
+		loadErr, responded := pluginfile.TryLoad(ctx, s.Proxy, draft.Plugin)
+		if loadErr != nil {
+			return nil, manifeststore.Refuse(http.StatusUnprocessableEntity, "the proxy cannot load the plugin", []string{loadErr.Error()})
 		}
 		if !responded {
 			return nil, api.Errorf(http.StatusServiceUnavailable,
 				"nothing is changed: the proxy is not running, or too old to check a plugin: see `headgate status`")
 		}
 	}
-	report, built, err := s.Compare(ctx, pending.Snapshot)
+	report, built, err := s.Compare(ctx, draft.Snapshot)
 	if err != nil {
 		return nil, err
 	}
-	if found := blockingProblems(pending, report, built); len(found) > 0 && !in.Force {
+	if found := blockingProblems(draft, report, built); len(found) > 0 && !in.Force {
 		return nil, manifeststore.Refuse(http.StatusUnprocessableEntity,
 			"applied objects would not be served as written; correct them, or use force", found)
 	}
 	if in.DryRun {
 		return &report, nil
 	}
-	return &report, s.Manifests.Commit(pending)
+	return &report, s.Manifests.Commit(draft)
 }
 
 // blockingProblems lists the new errors that the change would cause in objects from `headgate apply`. Errors in the cluster's objects
 // do not block it, because a tenant must not be able to block the administrator.
-func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
+func blockingProblems(draft *manifeststore.Draft, report diffreport.Report, built *compose.Result) []string {
 	var found []string
 	for _, p := range report.Problems.New {
 		if strings.HasPrefix(p.Origin, snapshot.AppliedOrigin) && isMistake(p) {
@@ -150,7 +150,7 @@ func blockingProblems(pending *manifeststore.Draft, report diffreport.Report, bu
 	}
 	// An Ingress of another class causes no problem, but would be ignored silently. It is reported only if nothing else was found.
 	// built.Served lists the served objects, sorted.
-	for _, o := range pending.Objects {
+	for _, o := range draft.Objects {
 		_, isServed := slices.BinarySearchFunc(built.Served[o.Kind], o.Metadata().Key, snapshot.Key.Compare)
 		if o.Kind == ingress.Kind && !isServed && len(found) == 0 {
 			found = append(found, fmt.Sprintf("%s %s: its class is not one of this gateway: remove the class", o.Metadata().Origin, o.ID()))

@@ -95,22 +95,22 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 		return Service{}, nil, err
 	}
 	u := built.Model.UpstreamNamed(model.UpstreamID(id))
-	var view luapush.UpstreamPeers
-	stream := slices.ContainsFunc(built.Model.Streams, func(s *model.Stream) bool {
+	var liveView luapush.UpstreamPeers
+	isStream := slices.ContainsFunc(built.Model.Streams, func(s *model.Stream) bool {
 		return slices.ContainsFunc(s.AllBackends(), func(b model.StreamBackend) bool { return b.Upstream == u.ID })
 	})
-	if !stream {
-		view, err = proxy.View(ctx, id) // An error is not fatal. It is reported in ProxyError below.
+	if !isStream {
+		liveView, err = proxy.View(ctx, id) // An error is not fatal. It is reported in ProxyError below.
 	}
 	key := serviceOf(id)
 	service := Service{
-		Upstream: id, Stream: stream, Algorithm: view.Algorithm, Panic: view.Panic, Queued: view.Queued,
+		Upstream: id, Stream: isStream, Algorithm: liveView.Algorithm, Panic: liveView.Panic, Queued: liveView.Queued,
 		Problems: assemble.ProblemsOf(built.Problems, "Service", key.Namespace, key.Name),
 	}
 	if err != nil {
 		service.ProxyError = err.Error()
 	}
-	service.Clusters = view.Clusters
+	service.Clusters = liveView.Clusters
 	if service.Clusters == nil { // Without live figures, use the configured shares.
 		service.Clusters = luapush.ClusterSharesOf(u)
 	}
@@ -124,7 +124,7 @@ func Pods(ctx context.Context, proxy Proxy, built *compose.Result, objects *snap
 	// Each part has the peers and objects of one cluster. Clusters are looked up separately, because they may use the same pod IPs.
 	for _, part := range splitByCluster(u, objects) {
 		endpoints := part.endpoints(key)
-		for _, pod := range slices.Concat(podsOfPeers(part.upstream, view, endpoints), nonPeerPods(built, part, endpoints)) {
+		for _, pod := range slices.Concat(podsOfPeers(part.upstream, liveView, endpoints), nonPeerPods(built, part, endpoints)) {
 			pod.Cluster = part.name
 			pods = append(pods, pod)
 		}
@@ -147,13 +147,13 @@ func podsOfPeers(u *model.Upstream, view luapush.UpstreamPeers, endpoints []snap
 	for i := range view.Peers {
 		liveByAddress[view.Peers[i].Address] = &view.Peers[i]
 	}
-	byAddress := map[netip.Addr]snapshot.Endpoint{}
+	endpointByIP := map[netip.Addr]snapshot.Endpoint{}
 	for _, e := range endpoints {
-		byAddress[e.Addresses[0].Unmap()] = e
+		endpointByIP[e.Addresses[0].Unmap()] = e
 	}
 	pods := make([]Pod, len(u.Peers))
 	for i, peer := range u.Peers {
-		e := byAddress[peer.Address.Addr()]
+		e := endpointByIP[peer.Address.Addr()]
 		p := Pod{Address: peer.Address.String(), Name: e.Pod, Node: e.Node, State: Up, Peer: liveByAddress[peer.Address.String()]}
 		switch {
 		case peer.Down && u.Clusters != nil:

@@ -81,8 +81,8 @@ func TestPodsOfClustersWithTheSameAddress(t *testing.T) {
 	}
 	built := &compose.Result{Model: &model.Model{Upstreams: sorted.Of(upstream)}}
 	// withPod adds a backend with the pod to built, and returns the objects of the pod's cluster.
-	withPod := func(qualifier, name string) *snapshot.Snapshot {
-		settings := reach.BackendSettings{Upstream: upstream.ID, Cluster: qualifier}
+	withPod := func(clusterName, name string) *snapshot.Snapshot {
+		settings := reach.BackendSettings{Upstream: upstream.ID, Cluster: clusterName}
 		built.Backends = built.Backends.With(&reach.Backend{BackendSettings: settings, Endpoints: []reach.Endpoint{{Address: pod}}})
 		return &snapshot.Snapshot{EndpointSlices: sorted.Of(&snapshot.EndpointSlice{
 			Service:   snapshot.Key{Namespace: "shop", Name: "web"},

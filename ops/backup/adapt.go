@@ -36,27 +36,27 @@ type adapter struct {
 
 // newAdapter decides this host's member name, and whether it replaces the host of the backup or is another member.
 func newAdapter(host Host, archive *Archive, c config.Config, opts Options) (*adapter, error) {
-	d := &adapter{
+	result := &adapter{
 		archive: archive, config: c, options: opts, interfaces: host.ownInterfaces(c), hostname: host.Hostname, member: archive.Member,
 	}
-	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), d.isOwnAddress)
+	sharesAddress := slices.ContainsFunc(addressesOf(archive.Interfaces), result.isOwnAddress)
 	switch {
 	case opts.SameHost: // --same-host
 		if c.Gossip.Host == "" { // Without gossip.host, a member is named after its host.
-			d.member = host.Hostname
+			result.member = host.Hostname
 		}
 	case opts.Name != "": // --name
-		d.member = opts.Name
-		d.fromPartner = opts.Name != archive.Member
+		result.member = opts.Name
+		result.fromPartner = opts.Name != archive.Member
 	case host.Hostname != archive.Hostname: // Without a flag, another host name means another member, unless it is the backup's member name.
-		d.member = host.Hostname
-		d.fromPartner = host.Hostname != archive.Member
+		result.member = host.Hostname
+		result.fromPartner = host.Hostname != archive.Member
 	case c.Gossip.Host != "" && !sharesAddress:
 		// Hosts that set gossip.host may all have the same host name, such as localhost, so that name proves nothing.
 		return nil, fmt.Errorf("the backup is of the member %s, and this host has other addresses: give --same-host if it replaces %s, "+
 			"or else its own name with --name", archive.Member, archive.Member)
 	}
-	return d, nil
+	return result, nil
 }
 
 // adapt returns the configuration for this host. If nothing must change, that is the original text.

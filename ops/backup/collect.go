@@ -228,7 +228,7 @@ func (c *collector) read(path string) (e Entry, names []string, err error) {
 		return e, nil, err
 	}
 	defer func() { _ = file.Close() }()
-	if e, err = describe(file, path); err != nil {
+	if e, err = statEntry(file, path); err != nil {
 		return e, nil, err
 	}
 	if e.isFolder() {
@@ -279,7 +279,7 @@ func (c *collector) addEmpty(path string, kind Kind) error {
 		return err
 	}
 	defer func() { _ = file.Close() }()
-	e, err := describe(file, path)
+	e, err := statEntry(file, path)
 	if err != nil {
 		return err
 	}

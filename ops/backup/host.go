@@ -46,8 +46,8 @@ func (h Host) ownInterfaces(c config.Config) []setup.Interface {
 		own := setup.Interface{Name: i.Name}
 		for _, address := range i.Addresses {
 			sameFamily := func(p netip.Prefix) bool { return p.Addr().Is4() == address.Addr().Is4() }
-			isAdditional := address.IsSingleIP() && slices.ContainsFunc(own.Addresses, sameFamily)
-			if !isAdditional && !slices.Contains(vips, address.Addr()) {
+			isLoadBalancerIP := address.IsSingleIP() && slices.ContainsFunc(own.Addresses, sameFamily)
+			if !isLoadBalancerIP && !slices.Contains(vips, address.Addr()) {
 				own.Addresses = append(own.Addresses, address)
 			}
 		}

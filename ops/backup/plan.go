@@ -36,8 +36,8 @@ const (
 	Create Action = "create"
 	// Replace overwrites a file that has other content. The old file is saved first.
 	Replace Action = "replace"
-	// Correct sets the owner and mode of a path whose content is right.
-	Correct Action = "correct"
+	// FixPermissions sets the owner and mode of a path whose content is right.
+	FixPermissions Action = "correct"
 	// Remove deletes a state file that the backup lacks, so that old and restored state do not mix. The file is saved first.
 	Remove Action = "remove"
 )
@@ -191,7 +191,7 @@ func (p *Plan) planEntry(e Entry) error {
 			p.Conflicts = append(p.Conflicts, e.Path)
 		}
 	case old.Owner.UID != e.Owner.UID || old.Owner.GID != e.Owner.GID || old.Mode != e.Mode:
-		p.Steps = append(p.Steps, Step{Action: Correct, Entry: e})
+		p.Steps = append(p.Steps, Step{Action: FixPermissions, Entry: e})
 	}
 	return nil
 }
@@ -203,7 +203,7 @@ func (p *Plan) readExisting(e Entry) (Entry, error) {
 		return Entry{}, err
 	}
 	defer func() { _ = file.Close() }()
-	old, err := describe(file, e.Path)
+	old, err := statEntry(file, e.Path)
 	if err == nil && !old.isFolder() && e.Kind != Log {
 		old.Content, err = readContent(file, MaxBytes)
 	}
@@ -217,14 +217,14 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 	for _, e := range entries {
 		inBackup[e.Path] = true
 	}
-	found := newCollector(h, p.Config)
+	hostFiles := newCollector(h, p.Config)
 	for _, folder := range append([]string{p.Config.StateDir, p.Config.PluginDir, p.Config.Proxy.IncludeDir}, p.Config.Manifests...) {
 		if folder != "" {
-			found.addIfExists(fromWorkingDirectory(folder))
+			hostFiles.addIfExists(fromWorkingDirectory(folder))
 		}
 	}
-	for _, e := range found.sorted() {
-		if e.isFolder() || inBackup[e.Path] || found.state.isHostOnly(e.Path) {
+	for _, e := range hostFiles.sorted() {
+		if e.isFolder() || inBackup[e.Path] || hostFiles.state.isHostOnly(e.Path) {
 			continue
 		}
 		if isBelow(e.Path, p.Config.StateDir) {
@@ -233,7 +233,7 @@ func (p *Plan) planLeftovers(h Host, entries []Entry) error {
 			p.addTodo("check %s: it is not in the backup, and stays in use", e.Path)
 		}
 	}
-	return errors.Join(found.errs...)
+	return errors.Join(hostFiles.errs...)
 }
 
 // listRemainingWork adds the manual steps to p.Todo, such as installing a program that the configuration needs and this host lacks.

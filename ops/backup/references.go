@@ -156,7 +156,7 @@ func (c *collector) addDirectiveFiles(includeDir string) {
 		if err != nil {
 			c.warn("%s: %v; the files that it names are not in the backup", e.Path, err)
 		}
-		nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) { c.addDirectiveFile(d, e.Path) })
+		nginxsyntax.Walk(directives, func(d nginxsyntax.Directive) { c.addPathOfDirective(d, e.Path) })
 	}
 }
 
@@ -168,8 +168,8 @@ func isDirectiveFile(e Entry, includeDir string) bool {
 	return isConfFile && inContext && filepath.Dir(folder) == filepath.Clean(includeDir)
 }
 
-// addDirectiveFile archives or requires the absolute path in a directive's first argument, depending on how nginx uses the path.
-func (c *collector) addDirectiveFile(d nginxsyntax.Directive, neededBy string) {
+// addPathOfDirective archives or requires the absolute path in a directive's first argument, depending on how nginx uses the path.
+func (c *collector) addPathOfDirective(d nginxsyntax.Directive, neededBy string) {
 	if len(d.Args) == 0 || !filepath.IsAbs(d.Args[0]) {
 		return
 	}

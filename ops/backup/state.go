@@ -27,12 +27,12 @@ func stateFolderOf(c config.Config) stateFolder {
 	// The daemon rebuilds these files from the cluster and the other hosts. Old versions would do harm, because a pod's address may
 	// belong to another pod by now.
 	rebuilt := []string{
-		paths.StateLog, paths.Applied, paths.Streams, paths.LossGuardCounts, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
-		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"), paths.Served, inStateDir("clusters/endpoints"), paths.HomeCopy,
+		paths.StateLog, paths.AppliedConf, paths.Streams, paths.LossGuardCounts, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
+		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"), paths.ServedCluster, inStateDir("clusters/endpoints"), paths.HomeCopy,
 		paths.Quarantine,
 	}
 	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.
-	lastGoodCode := []string{paths.Includes, inStateDir(pluginCopies), assemble.AcceptedFile(c.StateDir)}
+	lastGoodCode := []string{paths.Includes, inStateDir(pluginCopies), assemble.AcceptedConfigFile(c.StateDir)}
 
 	return stateFolder{
 		path:     c.StateDir,

@@ -130,8 +130,8 @@ func absolute(path, folder string) string {
 	return filepath.Join(folder, path)
 }
 
-// describe returns the entry of an open file or folder, without content.
-func describe(file *os.File, path string) (Entry, error) {
+// statEntry returns the entry of an open file or folder, without content.
+func statEntry(file *os.File, path string) (Entry, error) {
 	info, err := file.Stat()
 	if err != nil {
 		return Entry{}, err
@@ -181,7 +181,7 @@ func (t tree) makeFolder(e Entry) error {
 		return err
 	}
 	defer func() { _ = folder.Close() }()
-	if found, err := describe(folder, e.Path); err != nil || !found.isFolder() {
+	if found, err := statEntry(folder, e.Path); err != nil || !found.isFolder() {
 		return fmt.Errorf("%s is not a folder", e.Path)
 	}
 	return setOwnerAndMode(folder, e)

@@ -60,23 +60,23 @@ const partTimeout = 90 * time.Second
 
 // Write collects all files and writes them to w as tar.gz. It fails only if writing fails.
 func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
-	g := &collector{Subject: s, scrubber: newScrubber()}
-	learnSecrets(g.scrubber, s.Config) // The scrubber must know this host's secrets, so that it can find them in the files.
+	c := &collector{Subject: s, scrubber: newScrubber()}
+	learnSecrets(c.scrubber, s.Config) // The scrubber must know this host's secrets, so that it can find them in the files.
 	manifest := Manifest{Made: s.Now.UTC(), Files: []string{}, Missing: map[string]string{}}
 	zipped := gzip.NewWriter(w)
 	archive := tar.NewWriter(zipped)
 	for _, p := range parts() {
-		text, err := g.collectPart(ctx, p)
+		text, err := c.collectPart(ctx, p)
 		if errors.Is(err, errNotApplicable) {
 			continue
 		}
 		if err != nil {
-			manifest.Missing[p.name] = string(g.scrubber.scrubText([]byte(err.Error())))
+			manifest.Missing[p.name] = string(c.scrubber.scrubText([]byte(err.Error())))
 		}
 		if len(text) == 0 {
 			continue
 		}
-		if err := g.addFile(archive, p.name, text); err != nil {
+		if err := c.addFile(archive, p.name, text); err != nil {
 			return manifest, err
 		}
 		manifest.Files = append(manifest.Files, p.name)
@@ -85,7 +85,7 @@ func Write(ctx context.Context, w io.Writer, s Subject) (Manifest, error) {
 	if err != nil {
 		return manifest, fmt.Errorf("encode the manifest: %w", err)
 	}
-	if err := g.addFile(archive, manifestName, append(text, '\n')); err != nil {
+	if err := c.addFile(archive, manifestName, append(text, '\n')); err != nil {
 		return manifest, err
 	}
 	if err := errors.Join(archive.Close(), zipped.Close()); err != nil {
@@ -101,11 +101,11 @@ func (c *collector) collectPart(ctx context.Context, p part) ([]byte, error) {
 	return p.scrub(c.scrubber, text), err
 }
 
-// folder is the top-level folder in the archive.
-const folder = "headgate-support/"
+// archiveRoot is the top-level folder in the archive.
+const archiveRoot = "headgate-support/"
 
 func (c *collector) addFile(archive *tar.Writer, name string, text []byte) error {
-	head := &tar.Header{Name: folder + name, Mode: 0o600, Size: int64(len(text)), ModTime: c.Now, Format: tar.FormatPAX}
+	head := &tar.Header{Name: archiveRoot + name, Mode: 0o600, Size: int64(len(text)), ModTime: c.Now, Format: tar.FormatPAX}
 	if err := archive.WriteHeader(head); err != nil {
 		return fmt.Errorf("write the bundle: %w", err)
 	}

@@ -53,10 +53,10 @@ func unpack(t *testing.T, in io.Reader) map[string]string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if head.Mode != 0o600 || !strings.HasPrefix(head.Name, folder) {
-			t.Errorf("%s has mode %o, want a file with mode 600 in %s", head.Name, head.Mode, folder)
+		if head.Mode != 0o600 || !strings.HasPrefix(head.Name, archiveRoot) {
+			t.Errorf("%s has mode %o, want a file with mode 600 in %s", head.Name, head.Mode, archiveRoot)
 		}
-		files[strings.TrimPrefix(head.Name, folder)] = string(text)
+		files[strings.TrimPrefix(head.Name, archiveRoot)] = string(text)
 	}
 }
 
@@ -96,18 +96,18 @@ func hostWithSecrets(t *testing.T) (c config.Config, secrets []string) {
 		}
 		return path
 	}
-	key, defaultKey, peerKey := privateKey(t), privateKey(t), privateKey(t)
+	kubeconfigKey, defaultKey, peerKey := privateKey(t), privateKey(t), privateKey(t)
 	// The gossip key protects the messages between gateway hosts. The state directory holds a second key, from a key rotation.
-	secret, rotated := gossip.NewSecret(), gossip.NewSecret()
+	gossipKey, rotatedGossipKey := gossip.NewSecret(), gossip.NewSecret()
 	c = config.Default()
 	c.StateDir, c.RuntimeDir = filepath.Join(dir, "state"), filepath.Join(dir, "run")
 	c.Metrics.Listen, c.VIP.MetricsListen = "", ""
-	c.Gossip.KeyFile = write("gossip.key", secret.Reveal()+"\n")
+	c.Gossip.KeyFile = write("gossip.key", gossipKey.Reveal()+"\n")
 	c.Gossip.Peers = []string{"192.0.2.11"}
 	c.VIP.Interface = "eth0"
 	c.VIP.Addresses = []string{"192.0.2.10"}
 	c.VIP.Notify = []string{"/usr/local/bin/notify", "--password", "notify-password-1"}
-	write("state/gossip.keyring", rotated.Reveal()+"\nturn 1\n")
+	write("state/gossip.keyring", rotatedGossipKey.Reveal()+"\nturn 1\n")
 	write("state/default.key", defaultKey)
 	write("run/tls/peer.pem", "-----BEGIN CERTIFICATE-----\nMIIBdDCCARqgAwIBAgIBATAKBggqhkjOPQQDAjANMQsw\n-----END CERTIFICATE-----\n"+peerKey)
 	write("run/nginx.conf", "daemon off; # X\n")
@@ -122,7 +122,7 @@ users:
   - {name: token, user: {token: opaque-token-12345}}
   - {name: file, user: {tokenFile: token}}
   - {name: basic, user: {username: admin, password: correct-horse}}
-  - {name: key, user: {client-certificate-data: "", client-key-data: `+base64.StdEncoding.EncodeToString([]byte(key))+`}}
+  - {name: key, user: {client-certificate-data: "", client-key-data: `+base64.StdEncoding.EncodeToString([]byte(kubeconfigKey))+`}}
   - {name: exec, user: {exec: {apiVersion: client.authentication.k8s.io/v1, command: get-token,
       interactiveMode: Never, env: [{name: X, value: secret-of-plugin}]}}}
 `)
@@ -131,7 +131,7 @@ users:
 		{Name: "green", Kubeconfig: write("green", "{apiVersion: v1, kind: Config, users: [{name: u, user: {token: of-the-green-cluster}}]}")},
 	}
 	return c, []string{
-		key, defaultKey, peerKey, secret.Reveal(), rotated.Reveal(), "notify-password-1", "password-in-url",
+		kubeconfigKey, defaultKey, peerKey, gossipKey.Reveal(), rotatedGossipKey.Reveal(), "notify-password-1", "password-in-url",
 		"opaque-token-12345", "token-of-a-file-77", "correct-horse", "secret-of-plugin", "of-the-green-cluster",
 	}
 }

@@ -131,21 +131,21 @@ func collectGateways(ctx context.Context, bundler *collector) ([]byte, error) {
 }
 
 func collectVIPStatus(ctx context.Context, bundler *collector) ([]byte, error) {
-	if !bundler.Config.SharesAddresses() { // The host has no virtual IPs.
+	if !bundler.Config.UsesVIPs() { // The host has no virtual IPs.
 		return nil, errNotApplicable
 	}
 	return indentedJSON(vipclient.FetchStatus(ctx, vipclient.PathsOf(bundler.Config)))
 }
 
 func collectGossipStatus(ctx context.Context, bundler *collector) ([]byte, error) {
-	if !bundler.Config.SharesAddresses() || len(bundler.Config.Gossip.Peers) == 0 {
+	if !bundler.Config.UsesVIPs() || len(bundler.Config.Gossip.Peers) == 0 {
 		return nil, errNotApplicable
 	}
 	return indentedJSON(gossip.FetchStatus(ctx, vipclient.PathsOf(bundler.Config).Socket))
 }
 
 func collectVIPMetrics(ctx context.Context, bundler *collector) ([]byte, error) {
-	if !bundler.Config.SharesAddresses() {
+	if !bundler.Config.UsesVIPs() {
 		return nil, errNotApplicable
 	}
 	return fetchMetrics(ctx, bundler.Config.VIP.MetricsListen)
@@ -243,24 +243,24 @@ func collectHostInfo(context.Context, *collector) ([]byte, error) {
 		fmt.Fprintf(&b, "%s %s %s %s\n", unix.ByteSliceToString(name.Sysname[:]), unix.ByteSliceToString(name.Release[:]),
 			unix.ByteSliceToString(name.Version[:]), unix.ByteSliceToString(name.Machine[:]))
 	}
-	var missing []error
+	var errs []error
 	for _, path := range []string{
 		"/etc/os-release", "/proc/loadavg", "/proc/uptime", "/proc/meminfo", "/proc/net/sockstat", "/proc/self/limits",
 	} {
 		text, err := readFile(path)
 		if err != nil {
-			missing = append(missing, err)
+			errs = append(errs, err)
 			continue
 		}
 		fmt.Fprintf(&b, "\n== %s\n%s", path, text)
 	}
-	return b.Bytes(), errors.Join(missing...)
+	return b.Bytes(), errors.Join(errs...)
 }
 
 // listFiles lists headgate's folders with modes, owners and sizes. It omits the contents, which include private keys.
 func listFiles(_ context.Context, bundler *collector) ([]byte, error) {
 	var b bytes.Buffer
-	var missing []error
+	var errs []error
 	for _, dir := range []string{filepath.Dir(bundler.File), bundler.Config.StateDir, bundler.Config.RuntimeDir} {
 		if dir == "." { // There is no configuration file.
 			continue
@@ -268,7 +268,7 @@ func listFiles(_ context.Context, bundler *collector) ([]byte, error) {
 		fmt.Fprintf(&b, "== %s\n", dir)
 		err := filepath.WalkDir(dir, func(path string, entry fs.DirEntry, err error) error {
 			if err != nil {
-				missing = append(missing, err)
+				errs = append(errs, err)
 				return nil
 			}
 			if entry.IsDir() && entry.Name() == "lua" {
@@ -281,9 +281,9 @@ func listFiles(_ context.Context, bundler *collector) ([]byte, error) {
 			fmt.Fprintf(&b, "%s %s %10d %s %s\n", info.Mode(), ownerOf(path), info.Size(), info.ModTime().UTC().Format("2006-01-02T15:04:05Z"), path)
 			return nil
 		})
-		missing = append(missing, err)
+		errs = append(errs, err)
 	}
-	return b.Bytes(), errors.Join(missing...)
+	return b.Bytes(), errors.Join(errs...)
 }
 
 func ownerOf(path string) string {

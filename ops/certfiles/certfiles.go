@@ -98,8 +98,8 @@ var errUnknownFormat = errors.New("it is neither Traefik's acme.json nor a certi
 // certificates, which may complete the chain of a certificate in a later file.
 func (s *search) readNamed(source string, r io.Reader) {
 	err := s.read(source, r)
-	if errors.Is(err, errOnlyAuthorities) {
-		s.bundles[len(s.bundles)-1].named = true // read has just appended this file to the CA bundles
+	if errors.Is(err, errOnlyCACertificates) {
+		s.bundles[len(s.bundles)-1].explicitlyNamed = true // read has just appended this file to the CA bundles
 	} else if err != nil {
 		s.fail(source, err)
 	}
@@ -108,7 +108,7 @@ func (s *search) readNamed(source string, r io.Reader) {
 // readInFolder reads a file that was found in a folder. It silently skips unrelated files, such as signing requests.
 func (s *search) readInFolder(source string, r io.Reader) {
 	err := s.read(source, r)
-	isUnrelated := errors.Is(err, errUnknownFormat) || errors.Is(err, errOnlyAuthorities)
+	isUnrelated := errors.Is(err, errUnknownFormat) || errors.Is(err, errOnlyCACertificates)
 	if err != nil && !isUnrelated {
 		s.fail(source, err)
 	}
@@ -135,14 +135,14 @@ func (s *search) read(source string, r io.Reader) error {
 }
 
 func (s *search) searchFolder(path string) {
-	seen := func() int { return len(s.found) + len(s.failed) + len(s.chains) + len(s.keys) }
-	before := seen()
+	countResults := func() int { return len(s.found) + len(s.failed) + len(s.chains) + len(s.keys) }
+	before := countResults()
 	// certbot links the current certificates into "live". Its other folders hold every certificate and key that it ever had.
 	if info, err := os.Stat(filepath.Join(path, "live")); err == nil && info.IsDir() {
 		path = filepath.Join(path, "live")
 	}
 	s.walk(path, maxDepth)
-	if seen() == before {
+	if countResults() == before {
 		s.fail(path, errors.New("the folder has no certificate in acme.json, or in a file that ends in .pem, .crt or .cer"))
 	}
 }

@@ -11,8 +11,8 @@ import (
 type caBundle struct {
 	source       string
 	certificates []*x509.Certificate
-	// named is true if the user named the file on the command line, rather than a folder that contains it.
-	named bool
+	// explicitlyNamed is true if the user named the file on the command line, rather than a folder that contains it.
+	explicitlyNamed bool
 }
 
 // issuerOf returns the certificate that signed c, or nil. Among several, it picks the one that expires last.
@@ -61,8 +61,8 @@ func (s *search) completeChain(file Found) []byte {
 // reportUselessBundles reports an error for each explicitly named CA bundle, if no host certificate was found at all.
 func (s *search) reportUselessBundles() {
 	for _, b := range s.bundles {
-		if b.named && len(s.chains) == 0 {
-			s.fail(b.source, errOnlyAuthorities)
+		if b.explicitlyNamed && len(s.chains) == 0 {
+			s.fail(b.source, errOnlyCACertificates)
 		}
 	}
 }

@@ -31,10 +31,10 @@ func (k keyFile) belongsTo(c *x509.Certificate) bool {
 	return ok && public.Equal(c.PublicKey)
 }
 
-var errOnlyAuthorities = errors.New("it holds only certificates of CAs; also name the file with the certificate of your host")
+var errOnlyCACertificates = errors.New("it holds only certificates of CAs; also name the file with the certificate of your host")
 
 // readPEM collects the certificate chain and the private keys of a PEM file. For a file with only CA certificates, it records them as
-// possible intermediates and returns errOnlyAuthorities.
+// possible intermediates and returns errOnlyCACertificates.
 func (s *search) readPEM(source string, text []byte) error {
 	blocks, err := textfile.Blocks(text)
 	if err != nil {
@@ -71,7 +71,7 @@ func (s *search) readPEM(source string, text []byte) error {
 	case hasKey: // The file has a key, but no host certificate.
 	case chain.Chain != nil:
 		s.bundles = append(s.bundles, caBundle{source: source, certificates: chain.certificates})
-		return errOnlyAuthorities
+		return errOnlyCACertificates
 	default:
 		return errUnknownFormat
 	}

@@ -17,8 +17,8 @@ import (
 	"headgate/sync/assemble"
 )
 
-// Generated is the ID of the self-signed default certificate that headgate generates.
-const Generated = "default"
+// GeneratedID is the ID of the self-signed default certificate that headgate generates.
+const GeneratedID = "default"
 
 // maxNames limits each list of names, hosts and listeners in a Certificate.
 const maxNames = 20
@@ -59,17 +59,17 @@ type Use struct {
 func List(m *model.Model, generatedUntil time.Time) []Use {
 	all := m.Certificates
 	// There is a global default certificate, and each Ingress class with its own settings has one too.
-	defaults := []model.CertificateID{cmp.Or(m.Settings.DefaultCertificate, Generated)}
+	defaults := []model.CertificateID{cmp.Or(m.Settings.DefaultCertificate, GeneratedID)}
 	for _, class := range m.Settings.Classes {
-		defaults = append(defaults, cmp.Or(class.DefaultCertificate, Generated))
+		defaults = append(defaults, cmp.Or(class.DefaultCertificate, GeneratedID))
 	}
-	if slices.Contains(defaults, Generated) {
-		all = append(slices.Clip(all), &model.Certificate{ID: Generated, NotAfter: generatedUntil})
+	if slices.Contains(defaults, GeneratedID) {
+		all = append(slices.Clip(all), &model.Certificate{ID: GeneratedID, NotAfter: generatedUntil})
 	}
 	hosts := make(map[model.CertificateID][]model.HostName, len(all))
 	for _, h := range m.Hosts {
 		if h.TLS || h.Certificate != "" {
-			id := cmp.Or(h.Certificate, m.Settings.DefaultCertificateOf(h.Class), Generated)
+			id := cmp.Or(h.Certificate, m.Settings.DefaultCertificateOf(h.Class), GeneratedID)
 			hosts[id] = append(hosts[id], h.Name)
 		}
 	}
@@ -84,9 +84,9 @@ func List(m *model.Model, generatedUntil time.Time) []Use {
 	return uses
 }
 
-// WithManaged adds the ACME state to the list, including hostnames that have no certificate yet. Failing orders come first, and then
+// WithACMEState adds the ACME state to the list, including hostnames that have no certificate yet. Failing orders come first, and then
 // pending ones.
-func WithManaged(uses []Use, managed []acme.Managed) []Use {
+func WithACMEState(uses []Use, managed []acme.Managed) []Use {
 	indexByID := make(map[model.CertificateID]int, len(uses))
 	for i, u := range uses {
 		indexByID[u.certificate.ID] = i

@@ -74,8 +74,8 @@ func (l *recordList) add(r *record) {
 	}
 }
 
-// takeLast removes and returns the newest record if wanted accepts it. Otherwise it returns nil.
-func (l *recordList) takeLast(wanted func(*record) bool) *record {
+// removeLastIf removes and returns the newest record if wanted accepts it. Otherwise it returns nil.
+func (l *recordList) removeLastIf(wanted func(*record) bool) *record {
 	n := len(l.records)
 	if n == 0 || !wanted(l.records[n-1]) {
 		return nil
@@ -101,10 +101,10 @@ type History struct {
 	streamsKnown      bool            // false until the ports have been recorded once
 }
 
-// New returns an empty history. defaultBody returns the default size limit of request bodies. announce is called with each new entry,
+// New returns an empty history. defaultBodyLimit returns the default size limit of request bodies. announce is called with each new entry,
 // and again when a push is merged into a reload's entry; it must not block.
-func New(defaultBody func() int64, announce func(Entry)) *History {
-	return &History{defaultBodyLimit: defaultBody, announce: announce}
+func New(defaultBodyLimit func() int64, announce func(Entry)) *History {
+	return &History{defaultBodyLimit: defaultBodyLimit, announce: announce}
 }
 
 // Reloaded implements reconcile.Recorder. A reload that fails again in the same way replaces its last entry.
@@ -115,7 +115,7 @@ func (h *History) Reloaded(pass uint64, reload reconcile.Reload) {
 	e := Entry{ID: h.lastID, Time: reload.Time, TookMs: milliseconds(reload.Took), Reload: reload.Reasons, Pushes: []diffreport.Change{}}
 	if reload.Err != nil {
 		e.Error = reload.Err.Error()
-		h.others.takeLast(func(r *record) bool { return r.Error == e.Error })
+		h.others.removeLastIf(func(r *record) bool { return r.Error == e.Error })
 	}
 	h.others.add(&record{Entry: e, pass: pass})
 	h.announce(e)
@@ -134,7 +134,7 @@ func (h *History) Pushed(pass uint64, p reconcile.Push) {
 	defer h.mu.Unlock()
 	r.glossary = h.glossaryOf(p)
 	// Look for a successful reload of this pass that has no push yet. The push takes over its entry.
-	reload := h.others.takeLast(func(last *record) bool { return last.pass == pass && last.Revision == 0 && last.Error == "" })
+	reload := h.others.removeLastIf(func(last *record) bool { return last.pass == pass && last.Revision == 0 && last.Error == "" })
 	if reload != nil {
 		r.ID = reload.ID
 		r.Time = reload.Time
@@ -183,11 +183,11 @@ func (r *record) addEdit(e reconcile.Edit) {
 // nginx.conf only by ID, and the glossary lets a diff show, for example, "proxy-buffering on" instead of the ID of a proxy profile.
 func (h *History) glossaryOf(p reconcile.Push) *diff.Glossary {
 	bodyLimit := h.defaultBodyLimit()
-	isCurrent := h.glossary != nil && h.generation == p.Config.Generation && h.glossary.DefaultBody == bodyLimit
+	isCurrent := h.glossary != nil && h.generation == p.Config.Generation && h.glossary.DefaultMaxRequestBody == bodyLimit
 	if !isCurrent {
 		h.generation = p.Config.Generation
 		h.glossary = &diff.Glossary{
-			Default: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultBody: bodyLimit,
+			DefaultProfile: p.Default, Profiles: p.Config.ProfileList, FastCGI: p.Config.FastCGI, DefaultMaxRequestBody: bodyLimit,
 			Identities: diff.Identities(p.Config.Identities),
 		}
 	}

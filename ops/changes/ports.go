@@ -11,9 +11,9 @@ import (
 
 // These limits bound the size of a history entry about ports.
 const (
-	maxPorts     = 50  // changed ports in one entry
-	maxPortLines = 50  // lines of details for one port
-	maxPortLine  = 200 // bytes in one line, which may be a long list of source ranges
+	maxPorts         = 50  // changed ports in one entry
+	maxPortLines     = 50  // lines of details for one port
+	maxPortLineBytes = 200 // bytes in one line, which may be a long list of source ranges
 )
 
 // RecordPorts adds a history entry if the TCP and UDP ports (streams) have changed since the previous call. The first call only sets
@@ -22,10 +22,10 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	before := h.streams
-	known := h.streamsKnown
+	hasBaseline := h.streamsKnown
 	h.streams = streams
 	h.streamsKnown = true
-	if !known || slices.Equal(before, streams) {
+	if !hasBaseline || slices.Equal(before, streams) {
 		return
 	}
 	oldVersions := without(before, streams)
@@ -43,8 +43,8 @@ func (h *History) RecordPorts(now time.Time, streams []*model.Stream) {
 			change.Details = append(slices.Clone(change.Details[:maxPortLines]), fmt.Sprintf("and %d more", more))
 		}
 		for i, line := range change.Details {
-			if len(line) > maxPortLine {
-				change.Details[i] = line[:maxPortLine] + "…"
+			if len(line) > maxPortLineBytes {
+				change.Details[i] = line[:maxPortLineBytes] + "…"
 			}
 		}
 	}

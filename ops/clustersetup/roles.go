@@ -31,8 +31,8 @@ func fieldsOf(o *unstructured.Unstructured) (rbacFields, error) {
 	return fields, objectError("decode", o, err)
 }
 
-// rewrite stores the rules or subjects in an existing object, and keeps its labels and annotations.
-func (c *Cluster) rewrite(ctx context.Context, stored *unstructured.Unstructured, fields rbacFields) error {
+// updateRBACFields stores the rules or subjects in an existing object, and keeps its labels and annotations.
+func (c *Cluster) updateRBACFields(ctx context.Context, stored *unstructured.Unstructured, fields rbacFields) error {
 	encoded, err := runtime.DefaultUnstructuredConverter.ToUnstructured(&fields)
 	if err != nil {
 		return objectError("encode", stored, err)
@@ -60,15 +60,15 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	if err != nil {
 		return err
 	}
-	missing := subtract(want.Rules, have.Rules)
-	extra := subtract(have.Rules, want.Rules)
+	missing := subtractPermissions(want.Rules, have.Rules)
+	extra := subtractPermissions(have.Rules, want.Rules)
 	extraOutcome := "kept"
 	switch {
 	case plan.Prune && len(extra) > 0:
 		extraOutcome = "removed"
-		err = c.rewrite(ctx, stored, want)
+		err = c.updateRBACFields(ctx, stored, want)
 	case len(missing) > 0:
-		err = c.rewrite(ctx, stored, rbacFields{Rules: append(have.Rules, missing...)})
+		err = c.updateRBACFields(ctx, stored, rbacFields{Rules: append(have.Rules, missing...)})
 	case len(extra) == 0:
 		c.reportf("unchanged", "%s", describe(role))
 	}
@@ -84,13 +84,13 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	return nil
 }
 
-// subtract returns the permissions in rules that others does not grant, as one rule per resource. Wildcards are not expanded, so the
+// subtractPermissions returns the permissions in rules that others does not grant, as one rule per resource. Wildcards are not expanded, so the
 // result may contain too much, but never too little.
-func subtract(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
-	var rest []rbacv1.PolicyRule
+func subtractPermissions(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
+	var notGranted []rbacv1.PolicyRule
 	for _, rule := range rules {
 		if len(rule.NonResourceURLs) > 0 { // headgate's own roles have no such rules, so there is nothing to compare them with.
-			rest = append(rest, rule)
+			notGranted = append(notGranted, rule)
 		}
 		for _, group := range rule.APIGroups {
 			for _, resource := range rule.Resources {
@@ -101,12 +101,12 @@ func subtract(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 					}
 				}
 				if len(remaining.Verbs) > 0 {
-					rest = append(rest, remaining)
+					notGranted = append(notGranted, remaining)
 				}
 			}
 		}
 	}
-	return rest
+	return notGranted
 }
 
 // allows reports whether rule lists a verb for the single resource of target. A rule without names applies to all names.
@@ -154,7 +154,7 @@ func (c *Cluster) applyBinding(ctx context.Context, binding *unstructured.Unstru
 		c.reportf("unchanged", "%s", describe(binding))
 		return nil
 	}
-	if err := c.rewrite(ctx, stored, rbacFields{Subjects: append(have.Subjects, want.Subjects...)}); err != nil {
+	if err := c.updateRBACFields(ctx, stored, rbacFields{Subjects: append(have.Subjects, want.Subjects...)}); err != nil {
 		return err
 	}
 	c.reportf("added", "%s: the ServiceAccount %s/%s", describe(binding), want.Subjects[0].Namespace, want.Subjects[0].Name)
@@ -209,7 +209,7 @@ func (c *Cluster) reviewOtherBindings(ctx context.Context, planned []*unstructur
 			continue
 		}
 		if len(g.otherSubjects) > 0 {
-			err = c.rewrite(ctx, g.binding, rbacFields{Subjects: g.otherSubjects})
+			err = c.updateRBACFields(ctx, g.binding, rbacFields{Subjects: g.otherSubjects})
 			name += ": the ServiceAccount"
 		} else {
 			err = c.resourceOf(g.binding).Delete(ctx, g.binding.GetName(), metav1.DeleteOptions{})

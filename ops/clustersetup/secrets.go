@@ -61,7 +61,7 @@ func (c *Cluster) prepareSecretsMode(ctx context.Context, plan Plan) error {
 		return nil
 	}
 	if plan.Roles.GrantedSecrets {
-		return c.refuseKeptSecrets(ctx, plan)
+		return c.checkNoLeftoverSecretAccess(ctx, plan)
 	}
 	account := plan.Roles.Account
 	if _, err := c.unbind(ctx, account, account.NoSecretsRole()); err != nil {
@@ -114,8 +114,8 @@ func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) erro
 	return objectError("delete", o, err)
 }
 
-// refuseKeptSecrets fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still allow them.
-func (c *Cluster) refuseKeptSecrets(ctx context.Context, plan Plan) error {
+// checkNoLeftoverSecretAccess fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still allow them.
+func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) error {
 	if plan.Prune { // --prune removes that permission
 		return nil
 	}

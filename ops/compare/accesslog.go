@@ -167,7 +167,7 @@ func parseJSON(line string) logEntry {
 	if json.Unmarshal([]byte(line), &fields) != nil {
 		return logEntry{}
 	}
-	first := func(keys ...string) string {
+	firstValue := func(keys ...string) string {
 		for _, key := range keys {
 			if text, _ := fields[key].(string); text != "" && text != "-" {
 				return text
@@ -175,19 +175,19 @@ func parseJSON(line string) logEntry {
 		}
 		return ""
 	}
-	wrappedLine := strings.TrimSpace(first("log", "line", "message"))
+	wrappedLine := strings.TrimSpace(firstValue("log", "line", "message"))
 	if inner, ok := parseLine(wrappedLine); ok {
 		return inner // Docker and log shippers wrap the line
 	}
 	e := logEntry{
-		method: first("method", "request_method"), target: first("request_uri", "path", "uri"), scheme: first("scheme"),
-		host: first("vhost", "http_host", "host"), upstream: first("upstream", "proxy_upstream_name"),
+		method: firstValue("method", "request_method"), target: firstValue("request_uri", "path", "uri"), scheme: firstValue("scheme"),
+		host: firstValue("vhost", "http_host", "host"), upstream: firstValue("upstream", "proxy_upstream_name"),
 	}
-	e.target = strings.ReplaceAll(e.target, " ", "%20")            // nginx logs $uri in decoded form.
-	if words := strings.Fields(first("request")); len(words) > 1 { // the request line, such as "GET /cart HTTP/1.1"
+	e.target = strings.ReplaceAll(e.target, " ", "%20")                 // nginx logs $uri in decoded form.
+	if words := strings.Fields(firstValue("request")); len(words) > 1 { // the request line, such as "GET /cart HTTP/1.1"
 		e.method, e.target = words[0], words[1]
 	}
-	if query := first("request_query", "args", "query_string"); query != "" && !strings.Contains(e.target, "?") {
+	if query := firstValue("request_query", "args", "query_string"); query != "" && !strings.Contains(e.target, "?") {
 		e.target += "?" + query
 	}
 	return e

@@ -29,17 +29,17 @@ var hostName = regexp.MustCompile(`^[a-z0-9_]([a-z0-9._-]{0,251}[a-z0-9])?$`)
 func ParseAddress(text string) (Address, error) {
 	invalid := errors.New(
 		"write an address such as 192.0.2.10, with other ports 192.0.2.10:30080,30443, or for one scheme https://192.0.2.10:8443")
-	scheme, rest, hasScheme := strings.Cut(strings.ToLower(text), "://")
+	scheme, hostAndPorts, hasScheme := strings.Cut(strings.ToLower(text), "://")
 	if !hasScheme {
-		rest = scheme // Without the separator, Cut returns the whole text as its first result.
+		hostAndPorts = scheme // Without the separator, Cut returns the whole text as its first result.
 		scheme = ""
 	}
-	host, list := splitPorts(strings.TrimSuffix(rest, "/"))
+	host, portTexts := splitPorts(strings.TrimSuffix(hostAndPorts, "/"))
 	if _, err := netip.ParseAddr(host); err != nil && !hostName.MatchString(host) {
 		return Address{}, invalid
 	}
 	var ports []uint16
-	for _, word := range list {
+	for _, word := range portTexts {
 		port, err := strconv.ParseUint(word, 10, 16)
 		if err != nil || port == 0 {
 			return Address{}, invalid

@@ -35,8 +35,8 @@ var ErrNoCommonScheme = errors.New(
 	"the two addresses and the requests have no scheme in common; give both ports, as in 192.0.2.10:30080,30443")
 
 const (
-	// workers is the maximum number of concurrent requests.
-	workers = 8
+	// maxConcurrentRequests is the maximum number of concurrent requests.
+	maxConcurrentRequests = 8
 	// maxRechecks is how often a request is repeated if a difference may be random.
 	maxRechecks = 3
 )
@@ -112,7 +112,7 @@ func (r *runner) compareAll(ctx context.Context, requests []request) []*verdict 
 		mu    sync.Mutex // guards done and the calls of Progress
 		done  int
 	)
-	for range workers {
+	for range maxConcurrentRequests {
 		group.Go(func() {
 			for i := range next {
 				v := r.compareOne(ctx, requests[i])

@@ -247,12 +247,12 @@ func TestNoSecretIsReported(t *testing.T) {
 	// cookies. The values include the gateway's name, side, so that they differ between the gateways and the report has to mention them.
 	leak := func(side string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
-			own := "SECRET" + side + "own"
+			serverSecret := "SECRET" + side + "own"
 			reply(302, r.RequestURI,
-				"Location: https://user:"+own+"@"+side+".test/"+url.QueryEscape(r.RequestURI)+";jsessionid="+own+"?code="+own+"&"+own+"=#"+own,
-				"Link: </next?page="+own+">; rel=next", "X-Auth-Request: "+own, "X-Lower: "+side+strings.ToLower(r.URL.Query().Get("token")),
+				"Location: https://user:"+serverSecret+"@"+side+".test/"+url.QueryEscape(r.RequestURI)+";jsessionid="+serverSecret+"?code="+serverSecret+"&"+serverSecret+"=#"+serverSecret,
+				"Link: </next?page="+serverSecret+">; rel=next", "X-Auth-Request: "+serverSecret, "X-Lower: "+side+strings.ToLower(r.URL.Query().Get("token")),
 				"X-Echo: "+side+r.URL.Query().Get("token")+" "+r.RequestURI+" "+r.Header.Get("Cookie")+" SECRETcookie"+side,
-				"Set-Cookie: "+side+"=SECRETcookie"+side+"; "+own, "Set-Cookie: SECRETnameless"+side, "Set-Cookie: SECRETpadded"+side+"==",
+				"Set-Cookie: "+side+"=SECRETcookie"+side+"; "+serverSecret, "Set-Cookie: SECRETnameless"+side, "Set-Cookie: SECRETpadded"+side+"==",
 			)(w, r)
 		}
 	}
@@ -300,7 +300,7 @@ func closedPort(t *testing.T) uint16 {
 
 func TestDifferentAndClosedPorts(t *testing.T) {
 	// Each gateway redirects to its own HTTPS port, which is known only after the gateway has started.
-	redirecting := func() Address {
+	startRedirectingGateway := func() Address {
 		var port atomic.Uint32
 		a := startGateway(t, func(w http.ResponseWriter, r *http.Request) {
 			reply(308, "", fmt.Sprintf("Location: https://shop.test:%d/", port.Load()))(w, r)
@@ -308,7 +308,7 @@ func TestDifferentAndClosedPorts(t *testing.T) {
 		port.Store(uint32(a.HTTPS))
 		return a
 	}
-	before, after := redirecting(), redirecting()
+	before, after := startRedirectingGateway(), startRedirectingGateway()
 	closed := closedPort(t)
 	httpClosed := Address{Host: after.Host, HTTP: closed, HTTPS: after.HTTPS}
 	onlyHTTPS := Address{Host: after.Host, HTTPS: after.HTTPS}
@@ -349,8 +349,8 @@ func (f *failingTransport) RoundTrip(*http.Request) (*http.Response, error) {
 
 func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		wire, transport := &failingTransport{}, &http.Transport{}
-		transport.RegisterProtocol(schemeHTTP, wire)
+		fakeNetwork, transport := &failingTransport{}, &http.Transport{}
+		transport.RegisterProtocol(schemeHTTP, fakeNetwork)
 		g := &gateway{timeout: time.Second, transports: map[string]*http.Transport{schemeHTTP: transport}}
 		done := 0
 		r := runner{Options: Options{Rate: 20, Progress: func(n, _ int) { done = n }}, oldGateway: g, newGateway: g}
@@ -358,7 +358,7 @@ func TestTheRateIsBoundedAndAnInterruptionEndsTheRun(t *testing.T) {
 		defer cancel()
 		requests := slices.Repeat([]request{get(schemeHTTP, "/")}, 1000)
 		report := summarize(requests, r.compareAll(ctx, requests), nil)
-		if sent := wire.requests.Load(); sent != 20*10 {
+		if sent := fakeNetwork.requests.Load(); sent != 20*10 {
 			t.Errorf("sent %d requests, want 20 per second for 10 s", sent)
 		}
 		if done == 0 {

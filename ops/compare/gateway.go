@@ -47,8 +47,8 @@ func connect(ctx context.Context, a Address, schemes []string, timeout time.Dura
 			},
 			TLSClientConfig:        &tls.Config{InsecureSkipVerify: true}, // certificates are compared, not trusted
 			TLSHandshakeTimeout:    timeout,
-			MaxIdleConns:           2 * workers,
-			MaxIdleConnsPerHost:    workers,
+			MaxIdleConns:           2 * maxConcurrentRequests,
+			MaxIdleConnsPerHost:    maxConcurrentRequests,
 			MaxResponseHeaderBytes: 1 << 20,
 		}
 	}
@@ -68,7 +68,7 @@ func (g *gateway) send(ctx context.Context, r request, extraHeaders http.Header)
 	out := &http.Request{Method: r.method, URL: r.url(), Header: http.Header{"User-Agent": {probeLabel}, "Accept": {"*/*"}}}
 	maps.Copy(out.Header, extraHeaders)
 	maps.Copy(out.Header, r.header)
-	sent := secretsOf(r.target, out.Header) // The response may echo these values, and the report must hide them.
+	sentSecrets := secretsOf(r.target, out.Header) // The response may echo these values, and the report must hide them.
 	if g.cluster != "" {
 		out.Header.Set(model.ClusterHeader, g.cluster)
 	}
@@ -77,7 +77,7 @@ func (g *gateway) send(ctx context.Context, r request, extraHeaders http.Header)
 		return responseSummary{failure: describeFailure(err)}
 	}
 	defer func() { _ = response.Body.Close() }()
-	return summarizeResponse(r, sent, response, g.Address)
+	return summarizeResponse(r, sentSecrets, response, g.Address)
 }
 
 // url returns the request's URL in a form that net/http sends without normalizing or re-encoding the path.

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// hidden replaces query values, cookies and credentials in the comparison report, because replayed requests may contain real tokens.
-const hidden = "…"
+// redactionMark replaces query values, cookies and credentials in the comparison report, because replayed requests may contain real tokens.
+const redactionMark = "…"
 
 var (
 	// userInfo matches the credentials in a URL, such as "//user:password@".
@@ -48,22 +48,22 @@ func splitQuery(query string) (list []parameter) {
 func hideQuery(link string) string {
 	link, _, hasFragment := strings.Cut(link, "#")
 	link, query, hasQuery := strings.Cut(link, "?")
-	link = userInfo.ReplaceAllString(link, "//"+hidden+"@")
-	link = pathParameter.ReplaceAllString(link, "${1}"+hidden)
-	link = encodedQuery.ReplaceAllString(link, "${1}"+hidden)
+	link = userInfo.ReplaceAllString(link, "//"+redactionMark+"@")
+	link = pathParameter.ReplaceAllString(link, "${1}"+redactionMark)
+	link = encodedQuery.ReplaceAllString(link, "${1}"+redactionMark)
 	if hasQuery {
 		var parts []string
 		for _, p := range splitQuery(query) {
 			if p.name == "" {
-				parts = append(parts, hidden)
+				parts = append(parts, redactionMark)
 			} else {
-				parts = append(parts, p.name+"="+hidden)
+				parts = append(parts, p.name+"="+redactionMark)
 			}
 		}
 		link += "?" + strings.Join(parts, "&")
 	}
 	if hasFragment {
-		link += "#" + hidden
+		link += "#" + redactionMark
 	}
 	return link
 }
@@ -111,10 +111,10 @@ func (s secrets) hide(text string) string {
 		if len(secret) < minSubstringLength {
 			pattern = `\b` + pattern + `\b`
 		}
-		if found, err := regexp.Compile("(?i)" + pattern); err == nil {
-			text = found.ReplaceAllLiteralString(text, hidden)
+		if secretRegex, err := regexp.Compile("(?i)" + pattern); err == nil {
+			text = secretRegex.ReplaceAllLiteralString(text, redactionMark)
 		} else { // The secret is not valid UTF-8.
-			text = strings.ReplaceAll(text, secret, hidden)
+			text = strings.ReplaceAll(text, secret, redactionMark)
 		}
 	}
 	return queryInText.ReplaceAllStringFunc(text, hideQuery)

@@ -116,8 +116,8 @@ func (list Ignore) has(a aspect) bool {
 // A nil verdict means that the run was interrupted before that request.
 func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 	report := Report{Statuses: map[int]int{}, Differences: []Difference{}, Noise: map[string]int{}, Ignored: map[string]int{}}
-	// groups holds the affected objects of each kind of difference, by name.
-	groups := map[aspect]map[string]Object{}
+	// objectsByAspect holds the affected objects of each kind of difference, by name.
+	objectsByAspect := map[aspect]map[string]Object{}
 	for i, v := range verdicts {
 		if v == nil {
 			continue
@@ -132,10 +132,10 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 				continue
 			}
 			differs = true
-			if groups[f.aspect] == nil {
-				groups[f.aspect] = map[string]Object{}
+			if objectsByAspect[f.aspect] == nil {
+				objectsByAspect[f.aspect] = map[string]Object{}
 			}
-			addExample(groups[f.aspect], requests[i], f)
+			addExample(objectsByAspect[f.aspect], requests[i], f)
 		}
 		report.Requests++
 		switch {
@@ -150,11 +150,11 @@ func summarize(requests []request, verdicts []*verdict, ignore Ignore) Report {
 			report.Statuses[v.status]++
 		}
 	}
-	for _, part := range slices.SortedFunc(maps.Keys(groups), aspect.compare) {
+	for _, part := range slices.SortedFunc(maps.Keys(objectsByAspect), aspect.compare) {
 		d := Difference{Cause: part.cause, Subject: part.subject}
-		for _, name := range slices.Sorted(maps.Keys(groups[part])) {
-			d.Objects = append(d.Objects, groups[part][name])
-			d.Requests += groups[part][name].Requests
+		for _, name := range slices.Sorted(maps.Keys(objectsByAspect[part])) {
+			d.Objects = append(d.Objects, objectsByAspect[part][name])
+			d.Requests += objectsByAspect[part][name].Requests
 		}
 		report.Differences = append(report.Differences, d)
 	}
@@ -168,7 +168,7 @@ func addExample(objects map[string]Object, r request, f finding) {
 	o.Name = name
 	o.Requests++
 	if len(o.Examples) < maxExamples {
-		o.Examples = append(o.Examples, Example{Request: r.String(), Old: f.before, New: f.after})
+		o.Examples = append(o.Examples, Example{Request: r.String(), Old: f.oldValue, New: f.newValue})
 	}
 	objects[name] = o
 }

@@ -91,7 +91,7 @@ func summarizeResponse(r request, sent secrets, response *http.Response, gateway
 func (in *factCollector) set(cause Cause, subject, value, shown string) {
 	shown = in.secrets.hide(shown)
 	if letters := []rune(shown); len(letters) > maxShownChars {
-		shown = string(letters[:maxShownChars]) + hidden
+		shown = string(letters[:maxShownChars]) + redactionMark
 	}
 	in.facts[aspect{cause, subject}] = fact{value: "=" + value, shown: shown} // The "=" distinguishes an empty value from an absent one.
 }
@@ -105,7 +105,7 @@ func (in *factCollector) addCookies(lines []string) {
 		// A cookie without a name, possibly with base64 padding, consists only of its secret value.
 		onlyPadding := content != "" && strings.Trim(content, "=") == ""
 		if onlyPadding || !strings.Contains(pair, "=") {
-			name = hidden
+			name = redactionMark
 			content = pair
 		}
 		in.secrets.add(strings.Trim(content, `" `))
@@ -123,7 +123,7 @@ func (in *factCollector) addCookies(lines []string) {
 		}
 		slices.Sort(attributes)
 		name = strings.TrimSpace(name)
-		byName[name] = append(byName[name], strings.Join(append([]string{name + "=" + hidden}, attributes...), "; "))
+		byName[name] = append(byName[name], strings.Join(append([]string{name + "=" + redactionMark}, attributes...), "; "))
 	}
 	for name, cookies := range byName {
 		slices.Sort(cookies)
@@ -165,7 +165,7 @@ func (in *factCollector) addRedirect(location string) {
 			decoded = p.value
 		}
 		// The label is "state=…", for example, or only "…" if the parameter has no name.
-		label := strings.TrimPrefix(p.name+"="+hidden, "=")
+		label := strings.TrimPrefix(p.name+"="+redactionMark, "=")
 		values["parameter "+label] += decoded + "&" // a repeated parameter collects all its values
 	}
 	if fragment != "" {
@@ -221,7 +221,7 @@ func (in *factCollector) addHeaders(header http.Header) {
 			compared = strings.Join(slices.Compact(words), " ")
 		}
 		if secretHeaders.MatchString(lower) {
-			text = hidden
+			text = redactionMark
 		}
 		in.set(Header, name, compared, text)
 	}

@@ -62,7 +62,7 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 	for _, in := range s.Ingresses {
 		const noClass = "-"
 		class := cmp.Or(deref(in.Spec.IngressClassName), in.Annotations["kubernetes.io/ingress.class"], noClass)
-		if p.wants(class) {
+		if p.wantsClass(class) {
 			p.addIngress(in)
 		} else {
 			skippedByClass[class]++
@@ -84,7 +84,7 @@ func (p *Plan) AddObjects(s *snapshot.Snapshot) {
 	}
 }
 
-func (p *Plan) wants(class string) bool {
+func (p *Plan) wantsClass(class string) bool {
 	return len(p.Classes) == 0 || slices.Contains(p.Classes, class)
 }
 
@@ -186,7 +186,7 @@ func (p *Plan) routeHosts(
 	var hosts []string
 	for _, parent := range parents {
 		class, names := listenersOf(s, namespace, parent)
-		if p.wants(class) {
+		if p.wantsClass(class) {
 			wanted = true
 			hosts = append(hosts, names...)
 		}

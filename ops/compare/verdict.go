@@ -26,7 +26,7 @@ type verdict struct {
 // finding is an aspect that differs. before is the old gateway's value, and after is the new gateway's.
 type finding struct {
 	aspect
-	before, after string
+	oldValue, newValue string
 }
 
 // compareResponses compares repeated responses of both gateways to the same request. If the status differs, it compares nothing else
@@ -72,11 +72,11 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 	for _, part := range slices.SortedFunc(maps.Keys(all), aspect.compare) {
 		before := oldResponses[0].facts[part]
 		after := newResponses[0].facts[part]
-		same := func(a responseSummary) bool { return a.facts[part].value == before.value }
-		differs := func(a responseSummary) bool { return !same(a) }
-		lacks := func(a responseSummary) bool { return a.facts[part].value == "" }
+		hasOldValue := func(a responseSummary) bool { return a.facts[part].value == before.value }
+		hasOtherValue := func(a responseSummary) bool { return !hasOldValue(a) }
+		lacksAspect := func(a responseSummary) bool { return a.facts[part].value == "" }
 		// A header whose value varies is noise, unless the new gateway does not send it at all.
-		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacks)
+		lost := after.value == "" && !slices.ContainsFunc(oldResponses, lacksAspect)
 		// A gateway's built-in error page is not compared, and neither are the headers that belong to it: Content-Type, and the
 		// X-Content-Type-Options that Traefik sends with its 404.
 		eitherBuiltIn := oldResponses[0].hasBuiltInPage() || newResponses[0].hasBuiltInPage()
@@ -88,11 +88,11 @@ func (v *verdict) compareFacts(oldResponses, newResponses []responseSummary) {
 			continue
 		}
 		switch {
-		case slices.ContainsFunc(oldResponses, differs) && !lost: // The old gateway disagrees with itself.
+		case slices.ContainsFunc(oldResponses, hasOtherValue) && !lost: // The old gateway disagrees with itself.
 			v.noise = append(v.noise, part)
 		case part.cause == Redirect && slices.ContainsFunc(v.findings, func(f finding) bool { return f.aspect == aspect{Redirect, ""} }):
 			// The redirect's target already differs, so its parameters add nothing.
-		case !slices.ContainsFunc(newResponses, same): // No new response has the old value.
+		case !slices.ContainsFunc(newResponses, hasOldValue): // No new response has the old value.
 			v.add(part, before.shown, after.shown)
 			// Two different values may be chance, but a value that one side lacks is not rechecked.
 			if before.value != "" && after.value != "" {

@@ -33,13 +33,13 @@ type Applied struct {
 	// Known is false until the daemon has learned which state nginx currently holds.
 	Known bool `json:"known"`
 
-	Config        nginxconf.Config  `json:"config"`        // the metadata of nginx.conf, without the file's text
-	LuaBuild      string            `json:"luaBuild"`      // identifies the Lua code that nginx runs
-	Schema        int               `json:"schema"`        // the format version of the pushed objects
-	StateBytes    int64             `json:"stateBytes"`    // size of the shared memory for pushed objects
-	MemoryRefused bool              `json:"memoryRefused"` // the last push did not fit into that memory
-	Pointers      map[string]string `json:"pointers"`      // object name -> hash of its body
-	Bodies        map[string]int    `json:"bodies"`        // hash of a body -> its length in bytes
+	Config          nginxconf.Config  `json:"config"`        // the metadata of nginx.conf, without the file's text
+	LuaBuild        string            `json:"luaBuild"`      // identifies the Lua code that nginx runs
+	Schema          int               `json:"schema"`        // the format version of the pushed objects
+	StateBytes      int64             `json:"stateBytes"`    // size of the shared memory for pushed objects
+	MemoryRefused   bool              `json:"memoryRefused"` // the last push did not fit into that memory
+	Pointers        map[string]string `json:"pointers"`      // object name -> hash of its body
+	BodySizesByHash map[string]int    `json:"bodies"`        // hash of a body -> its length in bytes
 
 	// Identities are the settings for TLS connections to backends that Config refers to.
 	Identities []Identity `json:"identities,omitempty"`
@@ -53,16 +53,16 @@ type Applied struct {
 	TakenUDP map[netip.AddrPort]compose.TakenPort `json:"takenUDP,omitempty"`
 
 	// The following fields are the inputs with which the daemon builds its model and renders nginx.conf.
-	Options     Options                `json:"options"`
-	Layout      nginxconf.Layout       `json:"layout"`
-	Resolutions []*snapshot.Resolution `json:"resolutions"`         // DNS results for external names
-	Verdicts    []snapshot.Verdict     `json:"verdicts"`            // results of active health checks
-	Providers   []*snapshot.Provider   `json:"providers,omitempty"` // fetched identity providers
-	Ways        *reach.Table           `json:"ways,omitempty"`      // how this host reaches the pods
-	StateDir    string                 `json:"stateDir"`
-	LastGood    string                 `json:"lastGood"` // path of the file with the last valid versions of broken objects
-	PluginDir   string                 `json:"pluginDir,omitempty"`
-	ACMEDir     string                 `json:"acmeDir,omitempty"` // "" if the daemon does not use the ACME certificate store
+	Options            Options                `json:"options"`
+	Layout             nginxconf.Layout       `json:"layout"`
+	Resolutions        []*snapshot.Resolution `json:"resolutions"`         // DNS results for external names
+	HealthCheckResults []snapshot.Verdict     `json:"verdicts"`            // results of active health checks
+	Providers          []*snapshot.Provider   `json:"providers,omitempty"` // fetched identity providers
+	PodReachability    *reach.Table           `json:"ways,omitempty"`      // how this host reaches the pods
+	StateDir           string                 `json:"stateDir"`
+	LastGoodFile       string                 `json:"lastGood"` // path of the file with the last valid versions of broken objects
+	PluginDir          string                 `json:"pluginDir,omitempty"`
+	ACMEDir            string                 `json:"acmeDir,omitempty"` // "" if the daemon does not use the ACME certificate store
 	// Manifests are the daemon's manifest folders. Objects are the Kubernetes objects of its last build, and are set only inside the
 	// daemon's process.
 	Manifests []string           `json:"manifests,omitempty"`
@@ -84,8 +84,8 @@ type Applied struct {
 // DaemonState is the daemon's state at one point in time: the summary that it sends to clients, and the objects for nginx that
 // Applied.Pointers refers to.
 type DaemonState struct {
-	Answer Applied
-	State  luastate.State
+	Summary Applied
+	State   luastate.State
 }
 
 // Handler serves GET /v1/applied. By default the response is an Applied. With ?pointer=NAME it is the pushed object of that name, and
@@ -102,7 +102,7 @@ func Handler(currentState func(context.Context) (DaemonState, error)) http.Handl
 			body = luastate.Redacted(current.State)
 		} else if pointer := r.URL.Query().Get("pointer"); pointer != "" {
 			body = luastate.Redacted(selectObject(current.State, pointer))
-		} else if body, err = json.Marshal(current.Answer); err != nil {
+		} else if body, err = json.Marshal(current.Summary); err != nil {
 			http.Error(w, err.Error(), http.StatusInternalServerError)
 			return
 		}

@@ -50,6 +50,6 @@ type daemonClient struct {
 }
 
 // Object implements Daemon. It fetches one object of the applied state by its name, such as "host/shop.example.com".
-func (c daemonClient) Object(ctx context.Context, pointer string) ([]byte, error) {
-	return admin.FetchApplied(ctx, c.runtimeDir, pointer)
+func (c daemonClient) Object(ctx context.Context, objectName string) ([]byte, error) {
+	return admin.FetchApplied(ctx, c.runtimeDir, objectName)
 }

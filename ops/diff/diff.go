@@ -53,7 +53,7 @@ func Compare(ctx context.Context, current Applied, folders []string, daemon Daem
 		objects = store.Over(objects) // adds the objects of `headgate apply`
 	}
 	if current.ACMEDir != "" {
-		objects, err = acme.ReadOver(current.ACMEDir, objects)
+		objects, err = acme.WithStoredCertificates(current.ACMEDir, objects)
 		if err != nil { // Continuing would show all ACME certificates as removed.
 			return diffreport.Report{}, fmt.Errorf("%w; run this as root or as the daemon's user", err)
 		}
@@ -75,7 +75,7 @@ func compareObjects(
 	objects := new(*s) // a shallow copy, so that the caller's snapshot stays unchanged
 	// Reuse the daemon's DNS results, health check results and identity providers instead of fetching them again.
 	objects.Resolutions = current.Resolutions
-	objects.Verdicts = current.Verdicts
+	objects.Verdicts = current.HealthCheckResults
 	objects.Providers = current.Providers
 	c := comparison{current: current, daemon: daemon, report: &report}
 	if !current.Known {
@@ -134,11 +134,11 @@ func (c *comparison) build(ctx context.Context, objects *snapshot.Snapshot, now 
 	options.Addresses.ByStatus = false          // show new IP addresses as served without waiting for the Kubernetes status
 	builder := compose.New(options)
 	// Ways is the daemon's table of how it reaches the pods of each node, for example directly or through NodePorts.
-	if c.current.Ways != nil {
-		builder.UseWays(c.current.Ways, nil) // without the problems that the daemon has found with nodes
+	if c.current.PodReachability != nil {
+		builder.SetReachability(c.current.PodReachability, nil) // without the problems that the daemon has found with nodes
 	}
 	// The daemon keeps serving the last valid version of a broken object, so this build needs those versions too.
-	lastGood, err := lastgood.Read(c.current.LastGood)
+	lastGood, err := lastgood.Read(c.current.LastGoodFile)
 	if errors.Is(err, fs.ErrPermission) { // other errors need no note: the daemon itself reports a damaged file
 		c.addNote(
 			"what the daemon serves in place of broken objects cannot be read, and is not compared: run this as root or as the daemon's user")
@@ -195,7 +195,7 @@ func (c *comparison) desiredState(result *compose.Result) (plan.Desired, error) 
 func (c *comparison) appliedState() plan.Applied {
 	current := c.current
 	return plan.Applied{
-		Config: current.Config, Pointers: current.Pointers, Bodies: current.Bodies, Known: current.Known, Revision: current.Revision,
+		Config: current.Config, Pointers: current.Pointers, Bodies: current.BodySizesByHash, Known: current.Known, Revision: current.Revision,
 		LuaBuild: current.LuaBuild, Schema: current.Schema, StateBytes: current.StateBytes, MemoryRefused: current.MemoryRefused,
 	}
 }
@@ -387,7 +387,7 @@ func subtractProblems(a, b map[admin.Problem]admin.Problem) []admin.Problem {
 // diffLists returns a line "+ x" for each added item and "- y" for each removed item.
 func diffLists(before, after []string) []string {
 	var lines []string
-	add := func(sign string, these, others []string) {
+	addMissingFromOthers := func(sign string, these, others []string) {
 		others = slices.Sorted(slices.Values(others))
 		for _, x := range these {
 			if _, both := slices.BinarySearch(others, x); !both {
@@ -395,7 +395,7 @@ func diffLists(before, after []string) []string {
 			}
 		}
 	}
-	add("+ ", after, before)
-	add("- ", before, after)
+	addMissingFromOthers("+ ", after, before)
+	addMissingFromOthers("- ", before, after)
 	return lines
 }

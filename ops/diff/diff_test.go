@@ -98,18 +98,18 @@ func newFakeDaemon(t *testing.T, folder string) *fakeDaemon {
 	state := luastate.NewEncoder().Encode(result.Model)
 	applied := Applied{
 		Version: "v1", Revision: 7, Known: true, Config: conf, LuaBuild: "abc", Schema: luastate.Schema, StateBytes: 32 << 20,
-		Pointers: map[string]string{}, Bodies: map[string]int{}, Options: Options{Options: options}, Layout: layout,
-		StateDir: c.StateDir, LastGood: filepath.Join(c.StateDir, "last-good.json"),
+		Pointers: map[string]string{}, BodySizesByHash: map[string]int{}, Options: Options{Options: options}, Layout: layout,
+		StateDir: c.StateDir, LastGoodFile: filepath.Join(c.StateDir, "last-good.json"),
 	}
 	// Record the hash and the size of each object.
 	for _, o := range state.Objects() {
 		applied.Pointers[o.Pointer] = o.Hash
-		applied.Bodies[o.Hash] = len(o.Body)
+		applied.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	for _, p := range result.Problems {
 		applied.Problems = append(applied.Problems, assemble.Problem(p))
 	}
-	return &fakeDaemon{t: t, state: DaemonState{Answer: applied, State: state}}
+	return &fakeDaemon{t: t, state: DaemonState{Summary: applied, State: state}}
 }
 
 // shopManifests are the manifests that the daemon starts with. The path /gone points to a missing Service, so that there is one
@@ -291,19 +291,19 @@ func TestReloadReasons(t *testing.T) {
 		change func(*fakeDaemon)
 		detail string
 	}{
-		plan.FirstStart: {func(d *fakeDaemon) { d.state.Answer.Config = nginxconf.Config{} }, ""},
-		plan.LuaVersion: {func(d *fakeDaemon) { d.state.Answer.LuaBuild = "old" }, ""},
+		plan.FirstStart: {func(d *fakeDaemon) { d.state.Summary.Config = nginxconf.Config{} }, ""},
+		plan.LuaVersion: {func(d *fakeDaemon) { d.state.Summary.LuaBuild = "old" }, ""},
 		plan.NewProfile: {func(d *fakeDaemon) {
 			// A profile is a set of proxy settings with its own location in nginx.conf. Ask for one that the running file lacks.
 			p := model.Profile{Buffering: true}
-			d.state.Answer.Layout.KeepProfiles = []model.Profile{p}
+			d.state.Summary.Layout.KeepProfiles = []model.Profile{p}
 		}, nginxconf.ProfileName(model.Profile{Buffering: true})},
 		plan.Listener: {func(d *fakeDaemon) {
-			d.state.Answer.Options.Listeners = append(d.state.Answer.Options.Listeners,
+			d.state.Summary.Options.Listeners = append(d.state.Summary.Options.Listeners,
 				model.Listener{Address: netip.MustParseAddrPort("127.0.0.1:81"), Scheme: model.HTTP})
 		}, "+ http 127.0.0.1:81"},
 		plan.Resize: {func(d *fakeDaemon) {
-			d.state.Answer.Bodies["a hash"] = 64 << 20 // an object that is larger than the 32 MiB of shared memory
+			d.state.Summary.BodySizesByHash["a hash"] = 64 << 20 // an object that is larger than the 32 MiB of shared memory
 		}, "32 MiB to "},
 	} {
 		d := newFakeDaemon(t, writeManifests(t, shopManifests))
@@ -324,7 +324,7 @@ func TestReloadReasons(t *testing.T) {
 // and an ExternalName is unresolved.
 func TestNotes(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
-	d.state.Answer.Known = false
+	d.state.Summary.Known = false
 	d.checkRegexesErr = errors.New("away")
 	text := strings.Replace(shopManifests, "kubernetes.io/ingress.class: headgate",
 		`kubernetes.io/ingress.class: headgate, nginx.ingress.kubernetes.io/use-regex: "true"`, 1)
@@ -346,7 +346,7 @@ spec: {type: ExternalName, externalName: api.example.com, ports: [{port: 80}]}
 		}
 	}
 	// Once the daemon has resolved the name, its note disappears.
-	d.state.Answer.Resolutions = []*snapshot.Resolution{{Name: "api.example.com", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.80")}}}
+	d.state.Summary.Resolutions = []*snapshot.Resolution{{Name: "api.example.com", Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.80")}}}
 	report = compareManifests(t, d, text)
 	if strings.Contains(strings.Join(report.Notes, "\n"), "api.example.com") {
 		t.Errorf("want no note about the resolved name, got %q", report.Notes)
@@ -377,7 +377,7 @@ func TestManyChanges(t *testing.T) {
 	d := newFakeDaemon(t, writeManifests(t, shopManifests))
 	// The daemon has these hosts and the manifests do not, so each is reported as removed.
 	for i := range 2 * maxFetchedObjects {
-		d.state.Answer.Pointers[fmt.Sprintf("host/%d.test", i)] = "a hash"
+		d.state.Summary.Pointers[fmt.Sprintf("host/%d.test", i)] = "a hash"
 	}
 	report := compareManifests(t, d, shopManifests)
 	if len(report.Pushes) != 2*maxFetchedObjects {

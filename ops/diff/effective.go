@@ -30,7 +30,7 @@ type EffectiveSettings struct {
 type PreviewSettings func(context.Context, *snapshot.Snapshot) (EffectiveSettings, error)
 
 // ServeHTTP serves POST /v1/applied. The request carries the ConfigMaps, and the response is the EffectiveSettings.
-func (s PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (preview PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	const maxBodyBytes = 16 << 20
 	var request struct {
 		ConfigMaps []snapshot.ConfigMap `json:"ConfigMaps"`
@@ -44,7 +44,7 @@ func (s PreviewSettings) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	for i := range request.ConfigMaps {
 		inputs.ConfigMaps = append(inputs.ConfigMaps, &request.ConfigMaps[i])
 	}
-	settings, err := s(r.Context(), inputs)
+	settings, err := preview(r.Context(), inputs)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 		return
@@ -72,12 +72,12 @@ func remotePreview(runtimeDir string) PreviewSettings {
 func (c *comparison) useConfigMap(ctx context.Context, s *snapshot.Snapshot) []problem.Problem {
 	current := &c.current // what the running daemon has applied, and the settings with which it builds
 	// Rebuild the two sections of headgate.yaml that say which ConfigMaps hold settings.
-	file := config.Config{Compat: config.Compat{IngressNginx: current.IngressNginx}, IngressClasses: current.IngressClasses}
-	names := strings.Join(file.SettingsConfigMaps(), " or ")
+	partialConfig := config.Config{Compat: config.Compat{IngressNginx: current.IngressNginx}, IngressClasses: current.IngressClasses}
+	names := strings.Join(partialConfig.SettingsConfigMaps(), " or ")
 	if names == "" || current.PreviewSettings == nil {
 		return nil
 	}
-	inputs, _ := configmap.Inputs(file, s) // the part of s that affects the settings
+	inputs, _ := configmap.Inputs(partialConfig, s) // the part of s that affects the settings
 	settings, err := current.PreviewSettings(ctx, inputs)
 	if err != nil {
 		c.addNote("ConfigMap %s is not compared: %v", names, err)

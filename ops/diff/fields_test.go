@@ -77,7 +77,7 @@ func fillWithSamples(v reflect.Value, showTag string) {
 			// In a header or a header edit, only the last element, the value, is secret.
 			isHeader := showTag == "headers" || showTag == "edits"
 			isName := isHeader && i < v.Len()-1
-			fillWithSamples(v.Index(i), filter.Either(isName, "plain", showTag))
+			fillWithSamples(v.Index(i), filter.IfElse(isName, "plain", showTag))
 		}
 	}
 }
@@ -152,7 +152,7 @@ func fullModel(certificate []byte) *model.Model {
 	withFilters := route(model.PathExact, "/stepped")
 	filters, shared := sampleFilters()
 	withFilters.Filters = filters
-	withFilters.Profile.Steps = true
+	withFilters.Profile.RunsFilters = true
 	broken := route(model.PathExact, "/broken")
 	broken.Unavailable = "its Service is missing"
 	broken.Backends = nil
@@ -216,12 +216,12 @@ func diffModels(t *testing.T, before, after *model.Model) []diffreport.Change {
 	t.Helper()
 	state := luastate.NewEncoder().Encode(before)
 	daemonState := Applied{
-		Known: true, Pointers: map[string]string{}, Bodies: map[string]int{}, Config: minimalNginxConfig(before),
+		Known: true, Pointers: map[string]string{}, BodySizesByHash: map[string]int{}, Config: minimalNginxConfig(before),
 		Identities: Identities(before.Identities),
 	}
 	for _, o := range state.Objects() {
 		daemonState.Pointers[o.Pointer] = o.Hash
-		daemonState.Bodies[o.Hash] = len(o.Body)
+		daemonState.BodySizesByHash[o.Hash] = len(o.Body)
 	}
 	var report diffreport.Report
 	c := comparison{current: daemonState, daemon: &fakeDaemon{t: t, state: DaemonState{State: state}}, report: &report}
@@ -451,7 +451,7 @@ func TestDescriptionsNameOnlyRealAnnotations(t *testing.T) {
 	for _, a := range all.Annotations() {
 		known[a.Name] = true
 	}
-	for _, a := range annotations.OfService() {
+	for _, a := range annotations.ServiceAnnotations() {
 		known[annotations.ServicePrefix+"/"+a.Name] = true
 	}
 	annotationLike := regexp.MustCompile(`^(headgate\.io/.*|[a-z]+(-[a-z]+)+)$`)

@@ -11,19 +11,19 @@ import (
 // only by ID. For example, a route names its profile (a set of proxy settings in nginx.conf), and the glossary lets `headgate diff`
 // print "proxy-buffering on" instead of that name.
 type Glossary struct {
-	Default    model.Profile // used by routes that name no profile
-	Profiles   []model.Profile
-	Identities []Identity // settings for TLS connections to backends
-	FastCGI    []*model.FastCGI
-	// DefaultBody is the maximum size of a request body in bytes, unless an annotation overrides it.
-	DefaultBody int64
+	DefaultProfile model.Profile // used by routes that name no profile
+	Profiles       []model.Profile
+	Identities     []Identity // settings for TLS connections to backends
+	FastCGI        []*model.FastCGI
+	// DefaultMaxRequestBody is the maximum size of a request body in bytes, unless an annotation overrides it.
+	DefaultMaxRequestBody int64
 }
 
 // References returns the lookup functions that resolve the IDs in an object. They share a cache and are not safe for concurrent use.
 // The argument must return the JSON of another pushed object by its name, such as an IP allow-list, or nil if the name is unknown.
-func (g *Glossary) References(clients func(pointer string) []byte) luastate.References {
+func (g *Glossary) References(lookUpObject func(pointer string) []byte) luastate.References {
 	p := profileDescriber{
-		byName: map[string]model.Profile{"": g.Default}, identities: map[model.IdentityID]Identity{},
+		byName: map[string]model.Profile{"": g.DefaultProfile}, identities: map[model.IdentityID]Identity{},
 		fastCGI: map[model.FastCGIID]*model.FastCGI{},
 		cache:   map[string]filter.Settings{},
 	}
@@ -37,8 +37,8 @@ func (g *Glossary) References(clients func(pointer string) []byte) luastate.Refe
 		p.fastCGI[f.ID] = f
 	}
 	// A route with the default profile and no body size limit of its own has the limit that nginx enforces for that profile.
-	nginxBodyLimit := g.Default.BodyClass.Bytes()
-	return luastate.References{Profile: p.describe, Clients: clients, MaxBody: nginxBodyLimit, DefaultBody: g.DefaultBody}
+	nginxBodyLimit := g.DefaultProfile.BodyClass.Bytes()
+	return luastate.References{Profile: p.describe, LookUpObject: lookUpObject, MaxBody: nginxBodyLimit, DefaultBody: g.DefaultMaxRequestBody}
 }
 
 // ChangeOf returns a report entry without details for a pushed object. pointer is the object's name, such as "host/shop.test".

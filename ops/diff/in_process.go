@@ -17,7 +17,7 @@ func (s DaemonState) Compare(
 	ctx context.Context, objects *snapshot.Snapshot, proxy *luapush.Client,
 ) (diffreport.Report, *compose.Result, error) {
 	daemon := inProcessDaemon{Client: proxy, state: s.State}
-	return compareObjects(ctx, s.Answer, objects, daemon, time.Now())
+	return compareObjects(ctx, s.Summary, objects, daemon, time.Now())
 }
 
 // inProcessDaemon implements Daemon inside the daemon's own process. It looks objects up in state, and uses the embedded client to
@@ -28,6 +28,6 @@ type inProcessDaemon struct {
 }
 
 // Object returns the JSON of the pushed object with the given name, such as "host/shop.test", with its secrets redacted.
-func (i inProcessDaemon) Object(_ context.Context, pointer string) ([]byte, error) {
-	return luastate.Redacted(selectObject(i.state, pointer)), nil
+func (i inProcessDaemon) Object(_ context.Context, objectName string) ([]byte, error) {
+	return luastate.Redacted(selectObject(i.state, objectName)), nil
 }

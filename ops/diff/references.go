@@ -24,7 +24,7 @@ import (
 // A pushed object has a name, its "pointer", and a JSON body. c.current.Pointers maps each name to the hash of its body.
 func (c *comparison) references(ctx context.Context, desired plan.Desired, defaults model.Profile) luastate.References {
 	glossary := Glossary{
-		Default: defaults, DefaultBody: c.current.Options.DefaultMaxBodyBytes,
+		DefaultProfile: defaults, DefaultMaxRequestBody: c.current.Options.DefaultMaxBodyBytes,
 		Profiles:   slices.Concat(c.current.Config.ProfileList, desired.Config.ProfileList),
 		Identities: slices.Concat(c.current.Identities, Identities(desired.Config.Identities)),
 		FastCGI:    slices.Concat(c.current.Config.FastCGI, desired.Config.FastCGI),

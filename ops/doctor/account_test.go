@@ -176,10 +176,10 @@ users: [{name: u, user: {tokenFile: token, client-key: client.key, client-certif
 // The commands that start nginx also read the configuration, and they run as headgate-proxy.
 func TestConfigurationMustBeReadableByProxyUser(t *testing.T) {
 	r := newPackagedHostChecker(t)
-	r.File = createOwnedFile(t, "headgate.yaml", 0o640, rootID, daemonGID)
+	r.ConfigFile = createOwnedFile(t, "headgate.yaml", 0o640, rootID, daemonGID)
 	r.checkConfigReadable()
-	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.File+
-		" is closed to it -> chmod 0644 "+r.File)
+	expectFindings(t, r, "fail the user headgate-proxy, whom a unit of the package runs as, cannot read the configuration: "+r.ConfigFile+
+		" is closed to it -> chmod 0644 "+r.ConfigFile)
 }
 
 // The state folder is first missing, then owned by root, and then owned by the daemon. Setting r.lines to nil discards the findings of

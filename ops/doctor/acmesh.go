@@ -95,8 +95,8 @@ func (r *checker) checkAcmeShTools(provider string) {
 
 // checkVisibleToDaemon adds a failure and returns false if the daemon cannot read a file from inside its systemd sandbox.
 func (r *checker) checkVisibleToDaemon(path, description string) bool {
-	daemon, packaged := r.daemonAccount()
-	if !packaged { // The check needs root, and a daemon that runs under the account and the units from the package.
+	daemon, canCheck := r.daemonAccount()
+	if !canCheck { // The check needs root, and a daemon that runs under the account and the units from the package.
 		return true
 	}
 	if folder := hiddenFromUnits(path); folder != "" {

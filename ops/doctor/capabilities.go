@@ -30,7 +30,7 @@ func vipCapabilities() []capability {
 // checkCapabilities checks the capabilities of the running VIP process. If none is running, it checks the caller's capabilities,
 // because the caller is probably about to start it. The first argument of r.warn and r.fail is the advice for the user.
 func (r *checker) checkCapabilities(ctx context.Context) {
-	if !r.Config.SharesAddresses() {
+	if !r.Config.UsesVIPs() {
 		r.ok("no VIP is configured: the VIP process needs only CAP_NET_ADMIN, for routes to pods")
 		return
 	}

@@ -86,8 +86,8 @@ func LocalHost() Host { return Host{UID: os.Geteuid()} }
 // Subject is the configuration and the host to check.
 type Subject struct {
 	Config config.Config
-	// File is the configuration file, "" when there is none.
-	File string
+	// ConfigFile is the configuration file, "" when there is none.
+	ConfigFile string
 	// Version is the version of this binary.
 	Version string
 	Host    Host
@@ -96,16 +96,16 @@ type Subject struct {
 // checker collects the report's lines, and holds the results that later checks need from earlier ones.
 type checker struct {
 	Subject
-	installed *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
-	isDoctor  bool                    // true for Doctor, which runs more checks than Run
-	portTest  vipclient.PortCheck     // the result of the connectivity test between the hosts; zero without a VIP process
-	chains    *firewall.Chains        // the host's firewall rules, cached by firewallChains
-	chainsErr error
-	openings  []firewall.Opening // the ports that the firewall should allow, cached by hostOpenings
-	objects   *snapshot.Snapshot // the Kubernetes objects; nil if they could not be read
-	built     *compose.Result    // the routes built from those objects; nil if that failed
-	area      string             // the Area of the lines that are added next
-	lines     []Line
+	installedNginx *nginxproc.Installation // the installed nginx; nil until it has accepted the configuration
+	isDoctor       bool                    // true for Doctor, which runs more checks than Run
+	portTest       vipclient.PortCheck     // the result of the connectivity test between the hosts; zero without a VIP process
+	chains         *firewall.Chains        // the host's firewall rules, cached by firewallChains
+	chainsErr      error
+	openings       []firewall.Opening // the ports that the firewall should allow, cached by hostOpenings
+	objects        *snapshot.Snapshot // the Kubernetes objects; nil if they could not be read
+	built          *compose.Result    // the routes built from those objects; nil if that failed
+	area           string             // the Area of the lines that are added next
+	lines          []Line
 
 	// fetchDaemonStatus sets these two fields. daemonStatus is nil if no daemon responds.
 	daemonStatus *admin.Status

@@ -118,7 +118,7 @@ const procNetTCP6 = `  sl  local_address                         remote_address 
 
 func TestParseSockets(t *testing.T) {
 	got := map[string]string{}
-	for _, s := range parseSockets(procNetTCP+procNetTCP6, listen) {
+	for _, s := range parseSockets(procNetTCP+procNetTCP6, tcpStateListen) {
 		got[s.address.String()] = fmt.Sprint(s.inode)
 	}
 	want := map[string]string{"0.0.0.0:80": "4001", "127.0.0.1:8080": "4002", "[::]:443": "4004", "[2001:db8::1]:80": "4005"}
@@ -132,7 +132,7 @@ func FuzzParseSockets(f *testing.F) {
 	f.Add(procNetTCP6)
 	f.Add("0: 0:0 0 0A 0 0 0 0 0 1")
 	f.Fuzz(func(t *testing.T, text string) {
-		for _, s := range parseSockets(text, listen) {
+		for _, s := range parseSockets(text, tcpStateListen) {
 			if !s.address.IsValid() {
 				t.Errorf("the socket %+v has an invalid address", s)
 			}
@@ -817,8 +817,8 @@ func TestPodsAreSampledAndTried(t *testing.T) {
 }
 
 func TestARepeatedSocketCountsOnce(t *testing.T) {
-	want := len(parseSockets(procNetTCP, listen))
-	if got := len(parseSockets(procNetTCP+procNetTCP, listen)); got != want || got == 0 {
+	want := len(parseSockets(procNetTCP, tcpStateListen))
+	if got := len(parseSockets(procNetTCP+procNetTCP, tcpStateListen)); got != want || got == 0 {
 		t.Errorf("got %d sockets, want %d", got, want)
 	}
 }
@@ -831,7 +831,7 @@ func TestEstablishedCountsConnectionsButNotListeners(t *testing.T) {
 	defer func() { _ = l.Close() }()
 	address := netip.MustParseAddrPort(l.Addr().String())
 	count := func() int {
-		n, err := Established(func(local netip.AddrPort) bool { return local == address })
+		n, err := CountEstablished(func(local netip.AddrPort) bool { return local == address })
 		if err != nil {
 			t.Fatal(err)
 		}

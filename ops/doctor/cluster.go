@@ -274,8 +274,8 @@ func (r *checker) grantCommand(flags ...string) string {
 		return r.grantEndpointsCommand()
 	}
 	text := strings.Join(append([]string{"headgate rbac"}, flags...), " ")
-	if r.File != "" {
-		text += " --config " + shell.Quote(r.File)
+	if r.ConfigFile != "" {
+		text += " --config " + shell.Quote(r.ConfigFile)
 	}
 	return text + " | kubectl apply -f - (with an administrator's kubeconfig; --service-account NS/NAME if it is not headgate-system/headgate)"
 }

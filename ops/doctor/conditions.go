@@ -29,7 +29,7 @@ func (r *checker) fetchDaemonStatus(ctx context.Context) {
 	if err == nil {
 		r.daemonStatus = &status
 		r.conditions = status.AllConditions()
-	} else if pid := hostsocket.Holder(admin.LockPath(r.Config.RuntimeDir)); pid != "" {
+	} else if pid := hostsocket.LockHolderPID(admin.LockPath(r.Config.RuntimeDir)); pid != "" {
 		r.conditions.Add(health.DaemonUnresponsive, "the daemon runs (PID %s), but does not respond: %v", pid, err)
 	}
 }

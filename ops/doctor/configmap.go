@@ -27,17 +27,17 @@ func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapsho
 	// The daemon stores the last valid value of each key. This user may lack access to that file, but invalid keys are reported anyway.
 	lastGood, _ := configmap.Load(r.Config)
 	testWithNginx := func(c config.Config) error {
-		if r.installed == nil { // nginx is not installed
+		if r.installedNginx == nil { // nginx is not installed
 			return nil
 		}
 		trial := *r
 		trial.Config = c
-		return trial.testNginxConf(ctx, *r.installed)
+		return trial.testNginxConf(ctx, *r.installedNginx)
 	}
 	// VerifyTLS runs the test only if the ConfigMaps change the ciphers or curves.
 	result := configmap.Apply(r.Config, objects, lastGood, configmap.VerifyTLS(r.Config.TLS, testWithNginx))
-	if r.installed != nil {
-		assemble.WarnOfMissingFeatures(&result, r.installed.Features)
+	if r.installedNginx != nil {
+		assemble.WarnOfMissingFeatures(&result, r.installedNginx.Features)
 	}
 	for _, p := range result.Problems {
 		report := r.fail
@@ -50,7 +50,7 @@ func (r *checker) checkConfigMaps(ctx context.Context, objects *snapshot.Snapsho
 		r.ok("keys of ConfigMap %s in force: %d", name, len(result.Applied))
 	}
 	for _, class := range r.Config.IngressClasses {
-		if applied, own := result.AppliedToClass[class.Name]; own {
+		if applied, hasOwnConfigMap := result.AppliedToClass[class.Name]; hasOwnConfigMap {
 			r.ok("keys of ConfigMap %s in force for class %s: %d", class.ConfigMap, class.Name, len(applied))
 		}
 	}

@@ -25,7 +25,7 @@ const (
 // checkConfiguration runs after the configuration has been loaded successfully. It checks that the services can read the file, and
 // whether a running daemon uses a different configuration.
 func (r *checker) checkConfiguration(ctx context.Context) {
-	file := r.File
+	file := r.ConfigFile
 	if _, err := os.Stat(file); err != nil {
 		file = "no file"
 	}
@@ -66,10 +66,10 @@ func (r *checker) compareWithDaemon(ctx context.Context, status admin.Status) {
 func (r *checker) checkConfigReadable() {
 	for _, name := range []string{account.Daemon, account.Proxy} {
 		user, ok := account.Find(r.Host.Root, name)
-		if !ok || !errors.Is(accessAs(user, r.File, unix.R_OK), unix.EACCES) {
+		if !ok || !errors.Is(accessAs(user, r.ConfigFile, unix.R_OK), unix.EACCES) {
 			continue
 		}
-		blocked := blockingPath(user, r.File) // the file itself, or a folder above it that the user may not enter
+		blocked := blockingPath(user, r.ConfigFile) // the file itself, or a folder above it that the user may not enter
 		fix := "chmod o+x "
 		if info, err := os.Stat(blocked); err == nil && !info.IsDir() {
 			fix = "chmod 0644 "
@@ -93,7 +93,7 @@ func (r *checker) checkPendingChanges(ctx context.Context, status admin.Status) 
 		r.warn(byRestart, "the running daemon (PID %d) does not say whether it knows this configuration: %v", status.PID, err)
 		return
 	}
-	if checkedFile, err := filepath.Abs(r.File); err == nil && changed.File != "" && changed.File != checkedFile {
+	if checkedFile, err := filepath.Abs(r.ConfigFile); err == nil && changed.File != "" && changed.File != checkedFile {
 		r.warn("headgate check --config "+shell.Quote(changed.File), "the running daemon (PID %d) reads %s, not %s",
 			status.PID, changed.File, checkedFile)
 	}

@@ -9,7 +9,7 @@ import (
 
 // VIPConnections counts the established client connections to the HTTP and HTTPS ports of the configured virtual IP addresses (VIPs).
 func VIPConnections(c config.Config) (int, error) {
-	return Established(vipListenerMatcher(c))
+	return CountEstablished(vipListenerMatcher(c))
 }
 
 // vipListenerMatcher returns a function that reports whether a socket's local address is a VIP with an HTTP or HTTPS port.

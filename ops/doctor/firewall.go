@@ -93,12 +93,12 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	for _, p := range peers {
 		hosts = append(hosts, p.address.Addr())
 		// Connecting a UDP socket sends no packet, but reveals the source address for that host.
-		if route, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.address)); err == nil {
-			if source, err := netip.ParseAddrPort(route.LocalAddr().String()); err == nil {
+		if conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(p.address)); err == nil {
+			if source, err := netip.ParseAddrPort(conn.LocalAddr().String()); err == nil {
 				hosts = append(hosts, source.Addr())
 				iface = interfaceByAddress[source.Addr()]
 			}
-			_ = route.Close() // nothing was written
+			_ = conn.Close() // nothing was written
 		}
 	}
 	for _, host := range hosts {
@@ -119,9 +119,9 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	return r.openings
 }
 
-// fixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers the
+// firewallFixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers the
 // command for this host's firewall, which is usually the same.
-func (r *checker) fixForOtherHosts(ctx context.Context) string {
+func (r *checker) firewallFixForOtherHosts(ctx context.Context) string {
 	chains, _ := r.firewallChains(ctx) // after an error, the fix just has no command
 	if command := chains.OpenCommand(r.hostOpenings(ctx)); command != "" {
 		return "open " + r.describeHostPorts() + "; on each host with the firewall of this one: " + command

@@ -48,7 +48,7 @@ func (r *checker) checkForwarding(ctx context.Context) {
 			"%d connections have reached pods from an address of this host, so a failover would have cut them", serviceStatus.Unprotected)
 	}
 	// Report the services' fault conditions. On a host with virtual IPs, the check of those addresses reports them instead.
-	if !r.Config.SharesAddresses() {
+	if !r.Config.UsesVIPs() {
 		r.reportVIPConditions(vipclient.Status{RoutesOnly: true, Services: serviceStatus}.AllConditions())
 	}
 	if len(r.lines) == linesBefore {
@@ -113,12 +113,12 @@ func (r *checker) checkForwardChains(ctx context.Context) {
 // test connections have covered, because their result is more reliable.
 func (r *checker) checkBlockedPorts(ctx context.Context) {
 	ports, _ := nat.BlockedPorts() // if this fails, checkForwardChains has already warned that the firewall is unreadable
-	ports = slices.DeleteFunc(ports, func(at netip.AddrPort) bool {
+	ports = slices.DeleteFunc(ports, func(blocked netip.AddrPort) bool {
 		return slices.ContainsFunc(r.portTest.Inbound, func(a vipclient.Attempt) bool {
 			testedLocalProcess := a.Use == vipclient.InProcess && a.Tried()
 			// A blocked port has the address 0.0.0.0 or ::, for its family.
-			sameFamily := anyAddressOf(a.Address.Addr()) == at.Addr()
-			return testedLocalProcess && sameFamily && a.Address.Port() == at.Port()
+			sameFamily := anyAddressOf(a.Address.Addr()) == blocked.Addr()
+			return testedLocalProcess && sameFamily && a.Address.Port() == blocked.Port()
 		})
 	})
 	if len(ports) > 0 {

@@ -41,7 +41,7 @@ func (p peer) String() string {
 // do. The other arguments are the format and values of the message.
 func (r *checker) checkGossip(ctx context.Context) {
 	g := r.Config.Gossip
-	if !r.Config.SharesAddresses() || len(g.Peers) == 0 {
+	if !r.Config.UsesVIPs() || len(g.Peers) == 0 {
 		r.ok("this host shares no VIP with others")
 		return
 	}
@@ -144,7 +144,7 @@ func (r *checker) reportUnreachableMember(fix, address, message string) {
 func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer string) string {
 	switch k {
 	case gossip.Unreachable:
-		return "systemctl start headgate-vip on " + peer + "; if it runs, " + r.fixForOtherHosts(ctx)
+		return "systemctl start headgate-vip on " + peer + "; if it runs, " + r.firewallFixForOtherHosts(ctx)
 	case gossip.Unresolved:
 		return "write the address into gossip.members"
 	case gossip.WrongKey:
@@ -158,7 +158,7 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer s
 	case gossip.NameClash:
 		return "write another gossip.host on one of them"
 	case gossip.UDPBlocked:
-		return r.fixForOtherHosts(ctx)
+		return r.firewallFixForOtherHosts(ctx)
 	case gossip.JoinFailed: // It gets the general advice below.
 	}
 	return "headgate version on both hosts, and journalctl -u headgate-vip there"
@@ -166,7 +166,7 @@ func (r *checker) fixForGossipProblem(ctx context.Context, k gossip.Kind, peer s
 
 // checkGossipPorts checks that the VIP process could bind its TCP and UDP ports.
 func (r *checker) checkGossipPorts() {
-	held, _ := r.listeningSockets() // only used to name the process that has a port
+	sockets, _ := r.listeningSockets() // only used to name the process that has a port
 	var free []string
 	ports := []struct {
 		key string // the name of the setting
@@ -184,7 +184,7 @@ func (r *checker) checkGossipPorts() {
 			who := "another process"
 			// holderOf asks whether a process belongs to headgate. Here the answer is always no, because the VIP process is not running.
 			isOwnProcess := func(string) bool { return false }
-			if h := holderOf(p.at, held, isOwnProcess); h != nil && h.pid != 0 {
+			if h := holderOf(p.at, sockets, isOwnProcess); h != nil && h.pid != 0 {
 				who = fmt.Sprintf("%s (PID %d)", h.name, h.pid)
 			}
 			r.fail("stop it (ss -lntup), or write another port for "+p.key+" on all hosts", "%s %s is taken by %s", p.key, p.at, who)
@@ -255,7 +255,7 @@ func (r *checker) contactPeers(ctx context.Context, peers []peer, secret gossip.
 			r.fail(r.fixForGossipProblem(ctx, result.agreement.Kind, p.name), "%s",
 				describeMismatch(p, result.agreement, r.Config.Gossip.Cluster, secret))
 		case result.heartbeatErr != nil:
-			r.fail(r.fixForOtherHosts(ctx), "%s has our key, and the port of its heartbeats is closed: %v", p, result.heartbeatErr)
+			r.fail(r.firewallFixForOtherHosts(ctx), "%s has our key, and the port of its heartbeats is closed: %v", p, result.heartbeatErr)
 		default:
 			r.ok("%s is host %s of the group %s, with our key", p, result.agreement.Host, result.agreement.Cluster)
 		}

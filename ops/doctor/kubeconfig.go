@@ -64,9 +64,9 @@ func (r *checker) replaceKubeconfigCommand() string {
 // checkKubeconfigFiles checks that the daemon can read the kubeconfig and the files that it refers to, and that other users cannot
 // read any file with a secret.
 func (r *checker) checkKubeconfigFiles(file string, client *rest.Config) {
-	named := r.filesReferencedBy(file)
+	referenced := r.filesReferencedBy(file)
 	embedsToken := client.BearerToken != "" && client.BearerTokenFile == ""
-	embedsKey := len(client.KeyData) > 0 && named.key == ""
+	embedsKey := len(client.KeyData) > 0 && referenced.key == ""
 	if embedsToken || embedsKey || client.Password != "" { // The kubeconfig itself is a secret.
 		r.checkSecretFile(file, "credentials")
 	} else if daemon, ok := r.daemonAccount(); ok {
@@ -75,14 +75,14 @@ func (r *checker) checkKubeconfigFiles(file string, client *rest.Config) {
 	if client.BearerTokenFile != "" {
 		r.checkSecretFile(client.BearerTokenFile, "the token")
 	}
-	if named.key != "" {
-		r.checkSecretFile(named.key, "the key of the client certificate")
+	if referenced.key != "" {
+		r.checkSecretFile(referenced.key, "the key of the client certificate")
 	}
 	daemon, ok := r.daemonAccount()
 	if !ok {
 		return
 	}
-	for _, publicFile := range named.public {
+	for _, publicFile := range referenced.public {
 		r.checkReadable(daemon, publicFile, "which the kubeconfig names")
 	}
 }
@@ -116,13 +116,13 @@ func (r *checker) filesReferencedBy(kubeconfig string) referencedFiles {
 
 // checkCredentials reports when the client certificate and the token expire. It never shows any other content of a token.
 func (r *checker) checkCredentials(client *rest.Config) {
-	found := false
+	hasCredentials := false
 	if len(client.CertData) > 0 {
-		found = true
+		hasCredentials = true
 		r.checkClientCertificate(client)
 	}
 	if client.BearerToken != "" || client.BearerTokenFile != "" {
-		found = true
+		hasCredentials = true
 		token, err := kubewatch.TokenOf(client)
 		switch {
 		case err != nil:
@@ -137,7 +137,7 @@ func (r *checker) checkCredentials(client *rest.Config) {
 	switch {
 	case client.ExecProvider != nil || client.AuthProvider != nil:
 		r.ok("the credentials come from a plug-in, which renews them")
-	case !found && client.Username == "":
+	case !hasCredentials && client.Username == "":
 		r.warn(r.replaceKubeconfigCommand(), "the kubeconfig holds no credentials: the API server sees an anonymous user")
 	}
 }

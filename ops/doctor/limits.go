@@ -13,7 +13,7 @@ import (
 // checkOpenFileLimit checks that nginx may open enough files for its configured connections. If the daemon starts nginx, nginx can
 // raise its limit up to the daemon's hard limit. If nginx runs as its own systemd unit, that unit's limit applies.
 func (r *checker) checkOpenFileLimit(context.Context) {
-	wanted := uint64(assemble.WantedFiles(r.Config))
+	wanted := uint64(assemble.RequiredFileDescriptors(r.Config))
 	connections := r.Config.Proxy.WorkerConnections
 	process := "self" // The limit of this command stands in for that of the daemon.
 	limitOwner := "this user"

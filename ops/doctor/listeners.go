@@ -92,7 +92,7 @@ func (r *checker) reportUnknownPortOwner(address netip.AddrPort) {
 // bindTCP tests whether a socket with nginx's options can bind to the address. It never listens, so it cannot accept a real client.
 func bindTCP(address netip.AddrPort) (err error) {
 	family := unix.AF_INET
-	var sockaddr unix.Sockaddr = &unix.SockaddrInet4{Port: int(address.Port()), Addr: as4(address.Addr())}
+	var sockaddr unix.Sockaddr = &unix.SockaddrInet4{Port: int(address.Port()), Addr: ipv4BytesOrZero(address.Addr())}
 	if address.Addr().Is6() {
 		family = unix.AF_INET6
 		sockaddr = &unix.SockaddrInet6{Port: int(address.Port()), Addr: address.Addr().As16()}
@@ -113,7 +113,7 @@ func bindTCP(address netip.AddrPort) (err error) {
 	return unix.Bind(fd, sockaddr)
 }
 
-func as4(a netip.Addr) [4]byte {
+func ipv4BytesOrZero(a netip.Addr) [4]byte {
 	if a.Unmap().Is4() {
 		return a.Unmap().As4()
 	}

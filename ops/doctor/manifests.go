@@ -32,16 +32,16 @@ func (r *checker) checkManifests(ctx context.Context) {
 			}
 		}
 	}
-	faults := 0
+	errorCount := 0
 	for _, f := range snapshot.Faults {
 		if f.Warning {
 			r.warn("edit "+f.Origin, "%s: %s", f.Origin, f.Message)
 			continue
 		}
-		faults++
+		errorCount++
 		r.fail("edit "+f.Origin, "%s: %s", f.Origin, f.Message)
 	}
-	if faults == 0 {
+	if errorCount == 0 {
 		gateways := ""
 		routes := len(snapshot.HTTPRoutes) + len(snapshot.GRPCRoutes) + len(snapshot.TLSRoutes) + len(snapshot.TCPRoutes) +
 			len(snapshot.UDPRoutes)

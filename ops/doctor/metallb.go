@@ -18,7 +18,7 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 	fromMetalLB := r.built.Model.Peering // the BGP peers and advertisements from MetalLB's objects
 	var pools []string
 	for _, pool := range r.built.Pools {
-		if len(pool.Ranges) > 0 && fromMetalLB.AddsToARP(pool.Ranges[0].First) {
+		if len(pool.Ranges) > 0 && fromMetalLB.UsesARPAndBGP(pool.Ranges[0].First) {
 			pools = append(pools, pool.Name)
 		}
 	}
@@ -33,7 +33,7 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 	case len(peers) == 0:
 		r.warn("create a BGPPeer, or take the pools out of the BGPAdvertisement",
 			"these pools of MetalLB have a BGPAdvertisement, but are announced by ARP only, because this host has no BGP peer: %s", names)
-	case r.alreadyAddsBGP(ctx):
+	case r.alreadyUsesARPAndBGP(ctx):
 		r.ok("these pools of MetalLB are announced by both ARP and BGP: %s", names)
 	default:
 		var routers []string
@@ -45,9 +45,9 @@ func (r *checker) checkMetalLBPools(ctx context.Context) {
 	}
 }
 
-// alreadyAddsBGP reports whether the running VIP process announces pools by both ARP and BGP, and has an established session. It is
+// alreadyUsesARPAndBGP reports whether the running VIP process announces pools by both ARP and BGP, and has an established session. It is
 // always false for a process of release 0.3, even if that has sessions for other pools.
-func (r *checker) alreadyAddsBGP(ctx context.Context) bool {
+func (r *checker) alreadyUsesARPAndBGP(ctx context.Context) bool {
 	running, err := vipclient.FetchBGP(ctx, vipclient.PathsOf(r.Config))
 	if err != nil {
 		return false

@@ -41,11 +41,11 @@ func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 	if !errors.Is(bindErr, unix.EADDRINUSE) {
 		return
 	}
-	held, _ := r.listeningSockets()                                                             // checkListeners reports this error
+	sockets, _ := r.listeningSockets()                                                          // checkListeners reports this error
 	isDaemon := func(commandLine string) bool { return strings.Contains(commandLine, " run ") } // the command line of `headgate run`
 	// holderOf finds the process that has the port, and sets ours if isDaemon accepts it.
 	// An unknown owner (PID 0) is not reported, because it may be the daemon itself.
-	portOwner := holderOf(address, held, isDaemon)
+	portOwner := holderOf(address, sockets, isDaemon)
 	if portOwner != nil && portOwner.pid != 0 && !portOwner.ours {
 		r.fail("write another port in metrics.remote.listen",
 			"%s is taken by %s (PID %d), so Prometheus cannot scrape this host", address, portOwner.name, portOwner.pid)
@@ -56,9 +56,9 @@ func (r *checker) checkMetricsAddress(address netip.AddrPort) {
 // account, it also checks that this account can read the files.
 func (r *checker) checkMetricsTLSFiles() {
 	remote := r.Config.Metrics.Remote
-	daemon, packaged := r.daemonAccount()
+	daemon, hasDaemonAccount := r.daemonAccount()
 	for _, file := range []string{remote.CertificateFile, remote.KeyFile, remote.ClientCAFile} {
-		if packaged && file != "" {
+		if hasDaemonAccount && file != "" {
 			r.checkReadable(daemon, file, "which metrics.remote names")
 		}
 	}

@@ -35,7 +35,7 @@ const (
 // checkPathMTU checks that packets of gossip.mtu bytes reach every other gateway host without fragmentation. The hosts' gossip and
 // heartbeat packets have that size.
 func (r *checker) checkPathMTU(ctx context.Context) {
-	if !r.Config.SharesAddresses() || len(r.Config.Gossip.Peers) == 0 {
+	if !r.Config.UsesVIPs() || len(r.Config.Gossip.Peers) == 0 {
 		return
 	}
 	peers, _ := r.resolvePeers(ctx) // checkGossip reports names that do not resolve
@@ -206,11 +206,11 @@ func (p *pinger) awaitReply(ctx context.Context) (bool, error) {
 // isReply reports whether the packet is the reply to the last ping (RFC 792, RFC 4443 section 4.2).
 func (p *pinger) isReply(packet []byte) bool {
 	// The header has the type (1 byte), the code (1), the checksum (2), the ID (2) and the sequence number (2).
-	kind := byte(ipv4.ICMPTypeEchoReply)
+	replyType := byte(ipv4.ICMPTypeEchoReply)
 	if p.to.Is6() {
-		kind = byte(ipv6.ICMPTypeEchoReply)
+		replyType = byte(ipv6.ICMPTypeEchoReply)
 	}
-	if len(packet) < icmpHeader || packet[0] != kind {
+	if len(packet) < icmpHeader || packet[0] != replyType {
 		return false
 	}
 	id := binary.BigEndian.Uint16(packet[4:])

@@ -38,12 +38,12 @@ func (all attempts) failedFor(uses ...vipclient.Use) attempts {
 
 // groupBy splits the attempts by a key, and sorts the groups by that key.
 func (all attempts) groupBy(key func(vipclient.Attempt) string) (list []attempts) {
-	by := map[string]attempts{}
+	attemptsByKey := map[string]attempts{}
 	for _, a := range all {
-		by[key(a)] = append(by[key(a)], a)
+		attemptsByKey[key(a)] = append(attemptsByKey[key(a)], a)
 	}
-	for _, k := range slices.Sorted(maps.Keys(by)) {
-		list = append(list, by[k])
+	for _, k := range slices.Sorted(maps.Keys(attemptsByKey)) {
+		list = append(list, attemptsByKey[k])
 	}
 	return list
 }
@@ -82,9 +82,9 @@ func (r *checker) checkPortsBetweenHosts(ctx context.Context) {
 		r.reportNoPortTest(ctx)
 		return
 	}
-	for _, host := range slices.Sorted(maps.Keys(result.Unasked)) {
+	for _, host := range slices.Sorted(maps.Keys(result.QueryErrorsByHost)) {
 		r.warn("headgate doctor on "+host+" connects to this host, unless it is of an older release",
-			"not tried: %s cannot be asked to connect to this host: %s", host, result.Unasked[host])
+			"not tried: %s cannot be asked to connect to this host: %s", host, result.QueryErrorsByHost[host])
 	}
 	r.reportInbound(ctx, result.Inbound)
 	r.reportDaemonPorts(ctx, result.Inbound)
@@ -128,28 +128,28 @@ func (r *checker) reportInbound(ctx context.Context, all attempts) {
 	if len(notListening) > 0 {
 		r.fail("headgate status says which process is missing", "%s: nothing listens there on this host", notListening.describeFailure())
 	}
-	if closed := all.failedFor(vipclient.BetweenHosts); len(closed) > 0 {
+	if blocked := all.failedFor(vipclient.BetweenHosts); len(blocked) > 0 {
 		r.fail(r.firewallFix(ctx, r.hostOpenings(ctx), r.describeHostPorts()),
-			"%s on this host: open sessions go on, but the hosts may not find each other after a restart", closed.describeFailure())
+			"%s on this host: open sessions go on, but the hosts may not find each other after a restart", blocked.describeFailure())
 	}
-	if closed := all.failedFor(vipclient.InProcess); len(closed) > 0 {
-		r.fail(r.fixForClientPorts(ctx, closed.addresses()), "%s, although this host listens there", closed.describeFailure())
+	if blocked := all.failedFor(vipclient.InProcess); len(blocked) > 0 {
+		r.fail(r.fixForClientPorts(ctx, blocked.addresses()), "%s, although this host listens there", blocked.describeFailure())
 	}
 	// If a listener could not be tested on a VIP, its result on the host's own address stands in. A failure there is only a warning,
 	// because the firewall may open the port just for the VIPs.
-	standIns := all.failedFor(vipclient.OwnListener).filter(func(own vipclient.Attempt) bool {
+	failedOnHostIP := all.failedFor(vipclient.OwnListener).filter(func(hostIPAttempt vipclient.Attempt) bool {
 		testedOnVIP := slices.ContainsFunc(all, func(a vipclient.Attempt) bool {
-			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == own.Address.Port()
+			return a.Use == vipclient.InProcess && a.Tried() && a.Address.Port() == hostIPAttempt.Address.Port()
 		})
 		return !testedOnVIP
 	})
-	if len(standIns) > 0 && len(r.Config.VIP.All()) > 0 {
+	if len(failedOnHostIP) > 0 && len(r.Config.VIP.All()) > 0 {
 		// Keep only the configured listeners whose port has failed.
 		listeners := slices.DeleteFunc(slices.Concat(r.Config.Listeners.HTTP, r.Config.Listeners.HTTPS), func(l netip.AddrPort) bool {
-			return !slices.ContainsFunc(standIns, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
+			return !slices.ContainsFunc(failedOnHostIP, func(a vipclient.Attempt) bool { return a.Address.Port() == l.Port() })
 		})
 		r.warn(r.fixForClientPorts(ctx, listeners),
-			"%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", standIns.describeFailure())
+			"%s on this host: unless the firewall treats the VIPs differently, no client can while they are here", failedOnHostIP.describeFailure())
 	}
 }
 
@@ -183,16 +183,16 @@ func (r *checker) reportOutbound(ctx context.Context, all attempts) {
 		host := ofHost[0].Host
 		// A refusal on FlowPort, which syncs connection state, is normal. A host only listens there once it has a TCP or UDP service, and
 		// release 0.1 never does.
-		between := ofHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
+		failedBetweenHosts := ofHost.failedFor(vipclient.BetweenHosts).filter(func(a vipclient.Attempt) bool {
 			refusedOnFlowPort := a.Outcome == vipclient.Refused && int(a.Address.Port()) == r.Config.VIP.FlowPort
 			return !refusedOnFlowPort
 		})
-		if len(between) > 0 {
-			r.fail(r.fixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart",
-				between.describeFailure(), host)
+		if len(failedBetweenHosts) > 0 {
+			r.fail(r.firewallFixForOtherHosts(ctx), "%s on %s: open sessions go on, but the hosts may not find each other after a restart",
+				failedBetweenHosts.describeFailure(), host)
 		}
-		if served := ofHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(served) > 0 {
-			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", served.describeFailure(), host)
+		if failed := ofHost.failedFor(vipclient.InProcess, vipclient.InKernel); len(failed) > 0 {
+			r.fail("headgate doctor on "+host+" finds the reason, and prints the command", "%s, which %s serves", failed.describeFailure(), host)
 		}
 	}
 }

@@ -182,11 +182,11 @@ func (r *checker) buildFromCluster(ctx context.Context) (_ *compose.Result, defa
 		if err != nil {
 			return nil, defaults, err
 		}
-		known := len(secrets) + len(configMaps)
-		// Add the objects that this build references. PeerSecrets includes the Secrets for TLS to backends. Stop when nothing is new.
-		secrets = appendNew(secrets, slices.Concat(result.PeerSecrets, result.CertificateSecrets))
+		countBefore := len(secrets) + len(configMaps)
+		// Add the objects that this build references. BackendSecrets includes the Secrets for TLS to backends. Stop when nothing is new.
+		secrets = appendNew(secrets, slices.Concat(result.BackendSecrets, result.CertificateSecrets))
 		configMaps = appendNew(configMaps, result.ConfigMaps)
-		if len(secrets)+len(configMaps) == known {
+		if len(secrets)+len(configMaps) == countBefore {
 			return result, defaults, nil
 		}
 	}

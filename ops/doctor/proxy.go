@@ -64,7 +64,7 @@ func (r *checker) checkProxy(ctx context.Context) {
 	bindDenied := isRefused && strings.Contains(refused.Message, "bind()") && strings.Contains(refused.Message, "Permission denied")
 	switch {
 	case err == nil:
-		r.installed = &nginx
+		r.installedNginx = &nginx
 		r.ok("nginx accepts the configuration that it would start with")
 		r.checkTestWorker(ctx, nginx)
 	case bindDenied && r.Host.UID != 0:
@@ -79,9 +79,9 @@ func (r *checker) checkProxy(ctx context.Context) {
 
 // reportMissingFeatures warns about settings that the installed nginx does not support, such as HTTP/3.
 func (r *checker) reportMissingFeatures(nginx nginxproc.Installation) {
-	for _, l := range assemble.MissingFeatures(r.Config, nginx.Features) {
-		r.warn("install "+l.RequiredSoftware+"; or turn off "+l.Key, "%s is on, but %s does not support %s: it serves %s only",
-			l.Key, nginx.Binary, l.Feature, l.Fallback)
+	for _, missing := range assemble.MissingFeatures(r.Config, nginx.Features) {
+		r.warn("install "+missing.RequiredSoftware+"; or turn off "+missing.Key, "%s is on, but %s does not support %s: it serves %s only",
+			missing.Key, nginx.Binary, missing.Feature, missing.Fallback)
 	}
 }
 
@@ -152,14 +152,14 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 		return err
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
-	c := r.Config
-	c.StateDir = dir + "/state"
-	c.RuntimeDir = dir + "/run"
-	paths := assemble.PathsOf(c)
+	testConfig := r.Config
+	testConfig.StateDir = dir + "/state"
+	testConfig.RuntimeDir = dir + "/run"
+	paths := assemble.PathsOf(testConfig)
 	// Put nginx's PID file and log into ProxyDir, which an unprivileged nginx user will own.
 	paths.PID = filepath.Join(paths.ProxyDir, "nginx.pid")
 	paths.ErrorLog = filepath.Join(paths.ProxyDir, "error.log")
-	cfg := nginxproc.Config{Prefix: c.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
+	processConfig := nginxproc.Config{Prefix: testConfig.RuntimeDir, Conf: paths.Conf, Binary: nginx.Binary, Output: paths.Output}
 	nginxAccount, dropPrivileges := r.nginxUser()
 	if dropPrivileges {
 		stopSharing, err := nginxAccount.ShareNewFiles() // Let that user read the files that are created from now on.
@@ -167,17 +167,17 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 			return err
 		}
 		defer stopSharing()
-		cfg.RunAs = nginxAccount.Credential()
+		processConfig.RunAs = nginxAccount.Credential()
 		// Managed mode would prepare the folders for an nginx that starts as root, and this user could not enter them.
-		c.Proxy.Mode = config.External
+		testConfig.Proxy.Mode = config.External
 	}
-	machine, err := assemble.Prepare(c, paths, nginx, r.Host.Now())
+	machine, err := assemble.Prepare(testConfig, paths, nginx, r.Host.Now())
 	if err != nil {
 		return err
 	}
-	layout := assemble.Layout(c, paths, machine)
+	layout := assemble.Layout(testConfig, paths, machine)
 	layout.PIDFile = paths.PID
-	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(c), Listeners: routing.Listeners(c)}, layout)
+	conf, err := nginxconf.Render(&model.Model{Settings: routing.Settings(testConfig), Listeners: routing.Listeners(testConfig)}, layout)
 	if err != nil {
 		return err
 	}
@@ -187,8 +187,8 @@ func (r *checker) testNginxConf(ctx context.Context, nginx nginxproc.Installatio
 			return fmt.Errorf("give nginx its folders: %w", err)
 		}
 	}
-	cfg.Sockets = layout.Sockets()
-	return nginxproc.New(cfg).Test(ctx, nginxproc.Conf{Text: conf.Text})
+	processConfig.Sockets = layout.Sockets()
+	return nginxproc.New(processConfig).Test(ctx, nginxproc.Conf{Text: conf.Text})
 }
 
 // checkTestWorker starts a real worker, to find the Lua errors that `nginx -t` misses because it runs no Lua.
@@ -197,14 +197,14 @@ func (r *checker) checkTestWorker(ctx context.Context, nginx nginxproc.Installat
 	if nginxAccount, dropPrivileges := r.nginxUser(); dropPrivileges {
 		trial.RunAs = &nginxAccount
 	}
-	lacking, err := trial.Run(ctx)
+	missingFeatures, err := trial.Run(ctx)
 	if err != nil {
 		r.fail("install versions of nginx, its Lua module and lua-resty-core that belong together, before you restart or reboot", "%v", err)
 		return
 	}
 	r.ok("a trial worker of this nginx responds to HTTP and HTTPS")
-	for _, feature := range slices.Sorted(maps.Keys(lacking)) {
-		r.warn("install a proxy that docs/start/install.md lists", "%s", lacking[feature])
+	for _, feature := range slices.Sorted(maps.Keys(missingFeatures)) {
+		r.warn("install a proxy that docs/start/install.md lists", "%s", missingFeatures[feature])
 	}
 }
 
@@ -234,8 +234,8 @@ func (r *checker) checkStockServices() {
 
 func (r *checker) checkStockService(name string) {
 	dropIn := "/systemd/system/" + name + ".d/50-headgate.conf"
-	enabled, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name))
-	if err != nil || enabled == nil {
+	enablingLink, err := os.Lstat(r.path("/etc/systemd/system/multi-user.target.wants/" + name))
+	if err != nil || enablingLink == nil {
 		return
 	}
 	// The drop-in works if it exists in /usr/lib and no file in /etc overrides it.

@@ -27,7 +27,7 @@ func (r *checker) checkStreamProcess(ctx context.Context) {
 	switch {
 	case errors.Is(err, os.ErrPermission):
 		r.warn("run this as root", "this user may not ask the stream process")
-	case relay.Absent(err):
+	case relay.IsNotListening(err):
 		r.fail(fix, "the stream process does not run: TLS passthrough, TLSRoutes, and services with the PROXY protocol, "+
 			"retries or an access log, are not served")
 	case err != nil:

@@ -54,20 +54,20 @@ func (r *checker) checkConflictingServices(context.Context) {
 
 // pidsByName returns one PID for each name of a running process.
 func (r *checker) pidsByName() map[string]int {
-	names := map[string]int{}
+	pids := map[string]int{}
 	all, _ := r.procFS().All() // without /proc, no process is found
 	for _, p := range all {
 		if name := p.Name(); name != "" {
-			names[name] = p.PID
+			pids[name] = p.PID
 		}
 	}
-	return names
+	return pids
 }
 
 // checkNetworkd finds the VIP interfaces that systemd-networkd manages. networkd must then be configured to leave other programs'
 // routes and routing rules alone (see networkd.conf(5) and systemd.network(5)).
 func (r *checker) checkNetworkd() {
-	for _, name := range r.Config.OnLink().Interfaces() { // OnLink selects the VIPs that are announced by ARP or NDP
+	for _, name := range r.Config.OnLinkVIPs().Interfaces() { // OnLinkVIPs selects the VIPs that are announced by ARP or NDP
 		link, err := net.InterfaceByName(name)
 		if err != nil {
 			continue // the check of the VIPs reports a missing interface

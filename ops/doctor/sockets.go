@@ -38,9 +38,9 @@ type holder struct {
 
 // These are socket states as /proc/net shows them (see include/net/tcp_states.h in the kernel).
 const (
-	established = "01"
-	listen      = "0A"
-	unconnected = "07" // a UDP socket that accepts packets from any sender
+	established    = "01"
+	tcpStateListen = "0A"
+	unconnected    = "07" // a UDP socket that accepts packets from any sender
 )
 
 // parseSockets returns the sockets in the wanted state from the text of a /proc/net table. It skips malformed lines.
@@ -59,7 +59,7 @@ func parseSockets(text, wanted string) []socket {
 
 // listeningSockets returns all listening TCP sockets of this network namespace, with the processes that this user can see.
 func (r *checker) listeningSockets() ([]ownedSocket, error) {
-	return r.readSockets(listen, "/proc/net/tcp", "/proc/net/tcp6")
+	return r.readSockets(tcpStateListen, "/proc/net/tcp", "/proc/net/tcp6")
 }
 
 // readSockets returns the sockets in one state from an IPv4 and an IPv6 table, with their processes.
@@ -86,8 +86,8 @@ func (r *checker) readSockets(state, ipv4Table, ipv6Table string) ([]ownedSocket
 	return all, nil
 }
 
-// Established counts the established TCP connections of this network namespace for whose local address wanted returns true.
-func Established(wanted func(local netip.AddrPort) bool) (int, error) {
+// CountEstablished counts the established TCP connections of this network namespace for whose local address wanted returns true.
+func CountEstablished(wanted func(local netip.AddrPort) bool) (int, error) {
 	n := 0
 	for _, name := range []string{"/proc/net/tcp", "/proc/net/tcp6"} {
 		text, err := os.ReadFile(name)
@@ -145,15 +145,15 @@ func (r *checker) describeProcess(pid int) holder {
 // not belong to headgate.
 func holderOf(address netip.AddrPort, all []ownedSocket, isHeadgate func(commandLine string) bool) *holder {
 	var found *holder
-	for _, l := range all {
-		if !addressesConflict(address, l.address) {
+	for _, sock := range all {
+		if !addressesConflict(address, sock.address) {
 			continue
 		}
 		h := holder{}
-		if len(l.holders) > 0 {
-			h = l.holders[0]
+		if len(sock.holders) > 0 {
+			h = sock.holders[0]
 		}
-		h.ours = slices.ContainsFunc(l.holders, func(h holder) bool { return isHeadgate(h.commandLine) })
+		h.ours = slices.ContainsFunc(sock.holders, func(h holder) bool { return isHeadgate(h.commandLine) })
 		if found == nil || found.ours {
 			found = &h
 		}

@@ -31,7 +31,7 @@ import (
 //
 // A VIP group is a set of addresses that move together. A "peer" is another edge host from the setting gossip.members.
 func (r *checker) checkVIPs(ctx context.Context) {
-	if !r.Config.SharesAddresses() {
+	if !r.Config.UsesVIPs() {
 		r.ok("no VIP is configured")
 		return
 	}
@@ -51,9 +51,9 @@ func (r *checker) checkVIPs(ctx context.Context) {
 	if hook := r.Config.VIP.Hook; len(hook) > 0 {
 		r.checkProgram("vip.hook", hook[0])
 	}
-	peering := r.Config.BGPPlan()
+	bgpPlan := r.Config.BGPPlan()
 	for _, group := range r.Config.VIP.All() {
-		if group.Mode(peering) != bgpconfig.ARP {
+		if group.Mode(bgpPlan) != bgpconfig.ARP {
 			check.checkBGPGroup(group)
 			continue
 		}

@@ -25,11 +25,11 @@ func (e *explainer) chooseClass() (model.Class, bool) {
 	}
 	for _, other := range servingClasses {
 		if other.Name != chosen {
-			e.hint("class %s has host %s on %s; --address %[3]s explains a request there", other.Name, e.input.hostName(), other.Addresses[0])
+			e.addHint("class %s has host %s on %s; --address %[3]s explains a request there", other.Name, e.input.hostName(), other.Addresses[0])
 		}
 	}
 	if chosen != "" && e.sharedAddressesHaveHost() {
-		e.hint("the shared addresses have host %s, but class %s serves only its own Ingresses", e.input.hostName(), chosen)
+		e.addHint("the shared addresses have host %s, but class %s serves only its own Ingresses", e.input.hostName(), chosen)
 	}
 	e.Class = string(chosen)
 	return classes.Named(chosen), chosen != ""

@@ -42,7 +42,7 @@ func (e *explainer) explainClusterChoice() {
 	if e.Reason == NoEndpoints && upstream.Clusters != nil && len(upstream.Peers) > 0 {
 		e.Why = "only clusters at weight 0 have endpoints for the Service"
 		e.Hints = nil // the earlier hints only cover the EndpointSlices of the home cluster
-		e.hint("`headgate clusters shift` gives a cluster a share")
+		e.addHint("`headgate clusters shift` gives a cluster a share")
 	}
 	e.hintHomeOnly()
 	name, given := e.input.clusterHeader()
@@ -51,9 +51,9 @@ func (e *explainer) explainClusterChoice() {
 	}
 	switch {
 	case upstream.Clusters == nil:
-		e.hint("the header %s is ignored, because only the home cluster serves this Service", model.ClusterHeader)
+		e.addHint("the header %s is ignored, because only the home cluster serves this Service", model.ClusterHeader)
 	case !slices.ContainsFunc(upstream.Clusters.TestNetworks, func(p netip.Prefix) bool { return p.Contains(e.input.client) }):
-		e.hint("the header %s is ignored, because %s is not in clusterTestNetworks; --client names another address",
+		e.addHint("the header %s is ignored, because %s is not in clusterTestNetworks; --client names another address",
 			model.ClusterHeader, e.input.client)
 	case e.Outcome == Backend: // The request is forwarded, so the header takes effect.
 		e.selectCluster(name)
@@ -64,7 +64,7 @@ func (e *explainer) explainClusterChoice() {
 func (e *explainer) hintHomeOnly() {
 	for b := range e.Result.Backends.All() {
 		if b.HomeOnlyReason != "" && b.Upstream == model.UpstreamID(e.Upstream.ID) {
-			e.hint("only the home cluster serves this Service, because %s", b.HomeOnlyReason)
+			e.addHint("only the home cluster serves this Service, because %s", b.HomeOnlyReason)
 			return
 		}
 	}

@@ -20,9 +20,9 @@ func (e *explainer) hintAtDroppedHeaders() {
 	for _, line := range e.input.header {
 		switch name, _, _ := strings.Cut(line, ":"); {
 		case unusualInHeaderName.MatchString(name):
-			e.hint("the header %q is dropped because of its name; to pass it on, set headers.ignoreInvalid: false in headgate.yaml", name)
+			e.addHint("the header %q is dropped because of its name; to pass it on, set headers.ignoreInvalid: false in headgate.yaml", name)
 		case strings.Contains(name, "_") && !settings.Underscores:
-			e.hint("the header %q is dropped because of its name; to pass it on, set headers.underscores: true in headgate.yaml", name)
+			e.addHint("the header %q is dropped because of its name; to pass it on, set headers.underscores: true in headgate.yaml", name)
 		}
 	}
 }

@@ -120,9 +120,9 @@ type Host struct {
 	TLS  bool   `json:"tls"`
 }
 
-// restOfHost is the Match.Type of a host's fallback route. That route applies the annotations of the host's oldest Ingress to requests
+// fallbackMatchType is the Match.Type of a host's fallback route. That route applies the annotations of the host's oldest Ingress to requests
 // that match no rule.
-const restOfHost = "rest"
+const fallbackMatchType = "rest"
 
 // Match is the rule that matches the request.
 type Match struct {
@@ -234,7 +234,7 @@ func Explain(ctx context.Context, q Query, proxy Proxy, state DaemonState) (Expl
 	e.Problems = []admin.Problem{}
 	e.Hints = []string{}
 	if state.Result == nil {
-		e.hint("the daemon has not read its source yet: the proxy serves the last known good state")
+		e.addHint("the daemon has not read its source yet: the proxy serves the last known good state")
 	}
 	if request.transport != "" { // a tcp:// or udp:// URL
 		e.explainConnection(ctx)
@@ -313,7 +313,7 @@ func (e *explainer) explainNoListener() {
 		e.Why = fmt.Sprintf("no Gateway on %s listens for %s", e.input.destination, where)
 	}
 	if e.Result != nil && e.Result.Model.Gateways != nil {
-		e.hint("`headgate gateways` lists the listeners of Gateways")
+		e.addHint("`headgate gateways` lists the listeners of Gateways")
 	}
 }
 
@@ -365,7 +365,7 @@ func (e *explainer) addRoute() {
 			e.Host.TLS = h.TLS || onHTTPSGateway
 		}
 	}
-	if routing.Route != nil && routing.Route.Type == restOfHost && e.probeResult.Status == http.StatusNotFound {
+	if routing.Route != nil && routing.Route.Type == fallbackMatchType && e.probeResult.Status == http.StatusNotFound {
 		routing.Route = nil // the fallback route did not handle the request either, so report that nothing matched
 	}
 	matched := routing.Route
@@ -397,7 +397,7 @@ func (e *explainer) addProfile(matched *luapush.RouteView) {
 	if route := e.modelRoute(); route != nil {
 		profile = route.Profile
 	}
-	e.Profile.StreamsRequests = profile.Streams()
+	e.Profile.StreamsRequests = profile.StreamsRequestBody()
 	e.Profile.BuffersResponses = profile.Buffering
 	if matched.Policy != "" {
 		// The router encodes the policy as "connect,send,read,tries". Values that cannot be parsed stay 0 and are not shown.
@@ -497,14 +497,14 @@ func (e *explainer) addCertificate() {
 	}
 	e.Certificate = cert
 	if !cert.Fits {
-		e.hint("clients will reject the certificate: it is not valid for %s", e.input.urlHost)
+		e.addHint("clients will reject the certificate: it is not valid for %s", e.input.urlHost)
 	}
 	if cert.Expired {
-		e.hint("clients will reject the certificate: it expired on %s", cert.NotAfter.UTC().Format(time.DateOnly))
+		e.addHint("clients will reject the certificate: it expired on %s", cert.NotAfter.UTC().Format(time.DateOnly))
 	}
 }
 
-func (e *explainer) hint(format string, args ...any) {
+func (e *explainer) addHint(format string, args ...any) {
 	e.Hints = append(e.Hints, fmt.Sprintf(format, args...))
 }
 

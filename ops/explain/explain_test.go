@@ -198,23 +198,23 @@ func goldenCases() []goldenCase {
 	empty.Path = "/empty"
 	empty.Source[serviceIndex] = "empty"
 	empty.MaxBody = 0
-	sent := &luapush.BackendRequest{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
+	backendRequest := &luapush.BackendRequest{Method: "GET", URI: "/cart?a=b", Host: "shop.test"}
 	return []goldenCase{
 		{
 			name: "backend", query: url("https://shop.test/cart?a=b"), wantOutcome: Backend,
 			probeResult: luapush.ProbeResult{
-				Status: 200, Router: routerResult("shop.test", cartRoute(), upstreamWith(2)), Sent: sent,
+				Status: 200, Router: routerResult("shop.test", cartRoute(), upstreamWith(2)), Sent: backendRequest,
 				Certificate: leafCertificate(noon().Add(time.Hour), "shop.test"),
 			},
 			peers: `{"peers":[{"address":"10.0.0.1:80","weight":1},{"address":"10.0.0.2:80","weight":3,"draining":true}]}`,
 		},
 		{
 			name: "weighted", query: url("http://shop.test/cart"), wantOutcome: Backend, peers: `{"peers":{}}`,
-			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("shop.test", weighted, upstreamWith(1)), Sent: sent},
+			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("shop.test", weighted, upstreamWith(1)), Sent: backendRequest},
 		},
 		{
 			name: "rewritten", query: url("http://shop.test/cart"), wantOutcome: Backend, peers: twelveEndpointsJSON(), noObjects: true,
-			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("", rewrites, upstreamWith(12)), Sent: sent},
+			probeResult: luapush.ProbeResult{Status: 200, Router: routerResult("", rewrites, upstreamWith(12)), Sent: backendRequest},
 		},
 		{
 			name: "redirect", query: url("http://shop.test/cart"), wantOutcome: Redirect,
@@ -340,11 +340,11 @@ func TestExplanationSurvivesJSON(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		var back Explanation
-		if err := json.Unmarshal(body, &back); err != nil {
+		var decoded Explanation
+		if err := json.Unmarshal(body, &decoded); err != nil {
 			t.Fatal(err)
 		}
-		if diff := cmp.Diff(e, back); diff != "" {
+		if diff := cmp.Diff(e, decoded); diff != "" {
 			t.Errorf("%s (-before +after):\n%s", c.name, diff)
 		}
 		for _, list := range []string{`"problems":null`, `"hints":null`, `"peers":null`, `"names":null`} {

@@ -84,19 +84,19 @@ func (e *explainer) addRule() {
 	}
 	e.Source.Rule = matched.RuleField()
 	routeObject := e.findSourceObject(e.Source)
-	version := ""
+	versionSuffix := ""
 	routeKey := snapshot.Key{Namespace: e.Source.Namespace, Name: e.Source.Name}
 	statuses := gatewayapi.StatusesOf(e.Result.Report).Routes[e.Source.Kind]
 	// After an invalid edit, the last good version of the object (Fallback) is served, so the rule number refers to that version.
 	if s := gatewayapi.FindStatus(statuses, routeKey); s != nil && s.Fallback != nil {
 		routeObject = s.Fallback
-		version = " of " + gatewayapi.ServedRules(s.Fallback) // " of the last valid rules (generation 3)"
+		versionSuffix = " of " + gatewayapi.ServedRules(s.Fallback) // " of the last valid rules (generation 3)"
 	}
 	ruleIndex := int(matched.Rule) - 1
 	if name := gatewayapi.RuleName(routeObject, ruleIndex); name != "" {
 		e.Source.Rule += " (" + name + ")"
 	}
-	e.Source.Rule += version
+	e.Source.Rule += versionSuffix
 	if matched.Variant.Number == 0 { // The rule does not split its traffic.
 		return
 	}
@@ -113,7 +113,7 @@ func (e *explainer) addRule() {
 		}
 		shares = append(shares, fmt.Sprintf("%d to %s", variant.Variant.Weight, destination))
 	}
-	e.hint("the rule shares its requests by weight, and this is one pick: %s", strings.Join(shares, ", "))
+	e.addHint("the rule shares its requests by weight, and this is one pick: %s", strings.Join(shares, ", "))
 }
 
 // explainListenerRefusal sets the reason for a request that was rejected while its listener was chosen, before any route was tried.
@@ -148,7 +148,7 @@ func (e *explainer) explainNoMatchingRule() {
 	var matches []string
 	for _, h := range e.hostsOn(id, e.Request.Host) {
 		for _, r := range h.Routes {
-			if !r.Variant.Follows() { // Skip all variants but the first, to list a rule with a traffic split only once.
+			if !r.Variant.ContinuesRule() { // Skip all variants but the first, to list a rule with a traffic split only once.
 				// Hide the values of conditions that may be secret.
 				conditions := redact.Hider(redact.Blank).Conditions(r.Match.When)
 				matches = append(matches, model.Match{Path: r.Match.Path, When: conditions}.String())
@@ -158,7 +158,7 @@ func (e *explainer) explainNoMatchingRule() {
 	if more := len(matches) - maxListed; more > 0 {
 		matches = append(matches[:maxListed], fmt.Sprintf("and %d more", more))
 	}
-	e.hint("its rules are: %s", strings.Join(matches, "; "))
+	e.addHint("its rules are: %s", strings.Join(matches, "; "))
 }
 
 // addGatewayProblems helps with a request that matched no route. It adds the problems of the listeners and routes that were meant to
@@ -171,6 +171,6 @@ func (e *explainer) addGatewayProblems() {
 	name := model.HostName(e.input.hostName())
 	e.addMatchingProblems(func(p problem.Problem) bool {
 		key := claim.Key{Kind: p.Object.Kind, Key: snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}}
-		return gatewayapi.MayPrevent(e.Snapshot, key, p.Field, name, port) && !slices.Contains(e.Problems, assemble.Problem(p))
+		return gatewayapi.MayPreventServing(e.Snapshot, key, p.Field, name, port) && !slices.Contains(e.Problems, assemble.Problem(p))
 	})
 }

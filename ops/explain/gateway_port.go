@@ -192,28 +192,28 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 		}
 		return match
 	}
-	best := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
+	bestPort := slices.MaxFunc(ports, func(a, b *model.Port) int { return cmp.Compare(rank(a), rank(b)) })
 	// A destination address from the user leaves no choice if only Gateways use it, or if the best port has the requested number.
-	matchesAddressAndNumber := e.input.destination.IsValid() && best.Address.Port() == wantedPort
+	matchesAddressAndNumber := e.input.destination.IsValid() && bestPort.Address.Port() == wantedPort
 	fixedByAddress := e.targetsGatewayOnlyAddress() || matchesAddressAndNumber
-	chosen, _ := e.listenerOf(best, name)
-	bestMatch := e.gatewayHostMatch(best, name)
-	if best.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(best, name) == routeNamesHost {
-		e.hint("%s has routes for this host, but on %s an Ingress goes first", chosen.Describe(), best.Address)
+	chosenListener, _ := e.listenerOf(bestPort, name)
+	bestMatch := e.gatewayHostMatch(bestPort, name)
+	if bestPort.Shared && bestMatch == routeNamesHost && e.ingressHostMatch(bestPort, name) == routeNamesHost {
+		e.addHint("%s has routes for this host, but on %s an Ingress goes first", chosenListener.Describe(), bestPort.Address)
 	}
 	// Prefer a configured listener if the Ingresses match the hostname at least as well.
 	_, hasConfiguredListener := e.input.chooseListener(e.Listeners)
-	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(best, name) >= bestMatch {
-		best = nil
-		chosen = ""
-	} else if best.Address.Port() != wantedPort {
-		e.hint("the URL names no port; this is the way on port %d", best.Address.Port())
+	if hasConfiguredListener && !fixedByAddress && e.ingressHostMatch(bestPort, name) >= bestMatch {
+		bestPort = nil
+		chosenListener = ""
+	} else if bestPort.Address.Port() != wantedPort {
+		e.addHint("the URL names no port; this is the way on port %d", bestPort.Address.Port())
 	}
 	// Tell the user about other addresses that match equally well.
 	var alternatives []string
 	for _, port := range ports {
 		id, _ := e.listenerOf(port, name)
-		if id == chosen || port.Shared || port.Address.Port() != wantedPort {
+		if id == chosenListener || port.Shared || port.Address.Port() != wantedPort {
 			continue
 		}
 		if bestMatch > catchAllListener && e.gatewayHostMatch(port, name) == bestMatch {
@@ -221,9 +221,9 @@ func (e *explainer) guessGatewayPort(scheme model.Scheme) *model.Port {
 		}
 	}
 	if len(alternatives) > 0 {
-		e.hint("the host is also served on %s; --address chooses", strings.Join(alternatives[:min(len(alternatives), maxListed)], ", "))
+		e.addHint("the host is also served on %s; --address chooses", strings.Join(alternatives[:min(len(alternatives), maxListed)], ", "))
 	}
-	return best
+	return bestPort
 }
 
 // findListener finds the listening socket that receives the request. port is nil if no Gateway listens on that socket.
@@ -257,7 +257,7 @@ func (e *explainer) findListenerWithoutModel() (l model.Listener, ok bool) {
 	destination := e.input.destination
 	if !destination.IsValid() {
 		if len(e.GatewayListeners) > 0 {
-			e.hint("until then, only --address leads to the VIP of a Gateway for certain")
+			e.addHint("until then, only --address leads to the VIP of a Gateway for certain")
 		}
 		return e.input.chooseListener(all)
 	}

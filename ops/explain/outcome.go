@@ -63,7 +63,7 @@ func (e *explainer) addOutcome() {
 	case routing.Ambiguity != "": // A backend could read the URL as a route with other access checks.
 		e.Reason = Ambiguous
 		e.Why = routing.Ambiguity
-		e.hint("have the client send the URL in its plain form, or give both paths the same checks")
+		e.addHint("have the client send the URL in its plain form, or give both paths the same checks")
 	case e.Status == http.StatusForbidden && routing.Client != "" && !e.allowListAdmits(routing.Client):
 		e.explainClientRefused(routing.Client)
 	case e.Status == http.StatusRequestEntityTooLarge:
@@ -87,7 +87,7 @@ func (e *explainer) hintAtUnavailableProvider() {
 	}
 	for _, p := range e.Problems {
 		if p.Reason == string(problem.ProviderUnavailable) {
-			e.hint("requests that need a login or a token may get 503, because an identity provider is unavailable; see the problems below")
+			e.addHint("requests that need a login or a token may get 503, because an identity provider is unavailable; see the problems below")
 			return
 		}
 	}
@@ -122,10 +122,10 @@ func (e *explainer) explainClientRefused(address string) {
 	e.Why = fmt.Sprintf("client %s is not among the addresses that %s %s/%s lets in (allowlist-source-range, denylist-source-range)",
 		address, e.Source.Kind, e.Source.Namespace, e.Source.Name)
 	if address != e.Request.Client {
-		e.hint("a trusted proxy names the client: the connection is from %s", e.Request.Client)
+		e.addHint("a trusted proxy names the client: the connection is from %s", e.Request.Client)
 	}
 	if e.input.clientOmitted {
-		e.hint("no client was named, so an unassigned address was used; --client names one")
+		e.addHint("no client was named, so an unassigned address was used; --client names one")
 	}
 }
 
@@ -163,7 +163,7 @@ func (e *explainer) explainNoHost(broken bool) { //nolint:revive // an observed 
 			isIngressOfSameClass := h.Listener == "" && string(h.Class) == e.Class
 			isSeveralLabelsBelow := wildcardDomain != parent && strings.HasSuffix(name, "."+wildcardDomain)
 			if isWildcard && isIngressOfSameClass && isSeveralLabelsBelow {
-				e.hint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
+				e.addHint("host *.%s stands for one label only: it serves x.%[1]s, not %s", wildcardDomain, name)
 			}
 		}
 	}
@@ -195,7 +195,7 @@ func (e *explainer) explainNoRoute(regexError string) {
 		}
 		rules = append(rules, string(r.Match.Path.Type)+" "+r.Match.Path.Value)
 	}
-	e.hint("its rules are: %s", strings.Join(rules, ", "))
+	e.addHint("its rules are: %s", strings.Join(rules, ", "))
 	e.hintAtUnservedIngresses()
 }
 
@@ -217,7 +217,7 @@ func (e *explainer) hintAtUnservedIngresses() {
 		if class == "" {
 			why = "it names no class; write spec.ingressClassName: a default IngressClass counts only when an Ingress is created"
 		}
-		e.hint("Ingress %s has this hostname, but is not served: %s", candidate.Key, why)
+		e.addHint("Ingress %s has this hostname, but is not served: %s", candidate.Key, why)
 	}
 }
 
@@ -234,7 +234,7 @@ func (e *explainer) explainNoEndpoints() {
 	}
 	endpointSlices := e.endpointSlicesOf(source)
 	if len(endpointSlices) == 0 {
-		e.hint("there is no EndpointSlice of the Service: its selector matches no pod, or it has none")
+		e.addHint("there is no EndpointSlice of the Service: its selector matches no pod, or it has none")
 		return
 	}
 	total, ready := 0, 0
@@ -246,15 +246,15 @@ func (e *explainer) explainNoEndpoints() {
 			}
 		}
 	}
-	e.hint("its EndpointSlices hold %d endpoints, %d of them ready", total, ready)
+	e.addHint("its EndpointSlices hold %d endpoints, %d of them ready", total, ready)
 	if ready > 0 {
-		e.hint("those that are ready have no port of that name, or addresses that are refused")
+		e.addHint("those that are ready have no port of that name, or addresses that are refused")
 	}
 }
 
 // String describes the rule that has matched: its type, its path and any further conditions (When).
 func (m Match) String() string {
-	if m.Type == restOfHost { // the host's fallback route, for requests that match no rule
+	if m.Type == fallbackMatchType { // the host's fallback route, for requests that match no rule
 		return "none; the oldest Ingress of the host answers"
 	}
 	if m.Type == string(model.PathRegex) {

@@ -27,7 +27,7 @@ func (e *explainer) explainPassthrough(listener model.Listener) bool {
 	}
 	e.Request.Host = name
 	e.Host = &Host{Name: string(host.Name)}
-	e.hint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
+	e.addHint("TLS is passed through (ssl-passthrough): the backend shows its own certificate, and the gateway sees neither path nor headers")
 	stream := &model.Stream{} // stays empty if the host has no stream on this listener
 	// Streams with a Listener belong to Gateways, not to Ingresses.
 	index := slices.IndexFunc(routingModel.Streams, func(s *model.Stream) bool {

@@ -55,7 +55,7 @@ func (e *explainer) explainConnection(ctx context.Context) {
 	case listener != nil:
 		e.Outcome = DirectResponse
 		e.Listener = listenerName(*listener)
-		e.hint("the port is a listener of the proxy: explain a URL that begins with %s://", listener.Scheme)
+		e.addHint("the port is a listener of the proxy: explain a URL that begins with %s://", listener.Scheme)
 	default:
 		e.Reason = NoListener
 		e.Why = "no service has this address and port; headgate services lists them"
@@ -105,7 +105,7 @@ func (e *explainer) findPortOwner() (*model.Stream, *model.Listener) {
 		for _, s := range candidates[:min(len(candidates), maxListed)] {
 			urls = append(urls, services.URL(s))
 		}
-		e.hint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
+		e.addHint("this is a guess; --address chooses among the services with this port: %s", strings.Join(urls, ", "))
 	}
 	for i, l := range e.Listeners {
 		servesTransport := e.input.transport == model.TCP || l.HTTP3 // HTTP/3 uses UDP.
@@ -139,7 +139,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 	if service.Way == services.Direct { // Way is the forwarding method, and Direct is direct server return.
 		e.Filters = append(e.Filters, "direct return: pods see the address of the client, and nodes answer it themselves")
 	} else if service.NotDirect != "" {
-		e.hint("it is served without direct return, because %s", service.NotDirect)
+		e.addHint("it is served without direct return, because %s", service.NotDirect)
 	}
 	for _, n := range service.Nodes[:min(len(service.Nodes), maxListed)] {
 		e.Filters = append(e.Filters, fmt.Sprintf("hands packets to the node %s with weight %d", n.Address, n.Pods))
@@ -151,7 +151,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 		e.Upstream = streamUpstream(service.Upstream, upstream)
 		for _, p := range upstream.Peers {
 			if p.Down && len(e.Hints) < maxListed {
-				e.hint("%s fails its health check", p.Address)
+				e.addHint("%s fails its health check", p.Address)
 			}
 		}
 	}
@@ -162,7 +162,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 		e.Reason = ClientRefused
 		e.Why = fmt.Sprintf("the client %s is in none of the source ranges", e.input.client)
 		if e.input.clientOmitted {
-			e.hint("name the address of a client with --client")
+			e.addHint("name the address of a client with --client")
 		}
 	case service.Upstream == "": // It has no usable backend.
 		e.Reason = RouteUnavailable
@@ -174,7 +174,7 @@ func (e *explainer) explainStream(ctx context.Context, stream *model.Stream) {
 		e.Outcome = Backend
 		e.Why = ""
 		if service.Reason != "" {
-			e.hint("%s", service.Reason)
+			e.addHint("%s", service.Reason)
 		}
 	}
 	// Add the problems of the object that defines the stream, and of its backend Services.

@@ -177,12 +177,12 @@ func Of(result *compose.Result, q Query) List {
 		}
 	}
 	list := List{Gateways: []Gateway{}}
-	order := []State{NotServing, Degraded, Serving}
+	worstFirst := []State{NotServing, Degraded, Serving}
 	for _, g := range found {
 		if g.State == NotServing && slices.ContainsFunc(g.Listeners, func(listener Listener) bool { return listener.State != NotServing }) {
 			g.State = Degraded // some listeners still serve on the Gateway's previous address
 		}
-		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(order, a.State) - slices.Index(order, b.State) })
+		slices.SortStableFunc(g.Routes, func(a, b Route) int { return slices.Index(worstFirst, a.State) - slices.Index(worstFirst, b.State) })
 		g.RouteCount = len(g.Routes)
 		if q.Routes > 0 {
 			g.Routes = g.Routes[:min(q.Routes, g.RouteCount)]
@@ -201,7 +201,7 @@ func (l listBuilder) addGateway(s *gatewayapi.Status[gatewayv1.GatewayStatus]) *
 		g.Addresses = append(g.Addresses, Address{Value: a.Value})
 	}
 	// Also list the entries of spec.addresses that the Gateway did not get.
-	for _, requested := range s.Wishes {
+	for _, requested := range s.RequestedAddresses {
 		if requested.Refused != "" && requested.Value != "" {
 			g.Addresses = append(g.Addresses, Address(requested))
 		}
@@ -267,7 +267,7 @@ func (l listBuilder) addRoute(kind string, s *gatewayapi.Status[gatewayv1.RouteS
 		r := Route{Kind: kind, Name: s.String(), Origin: s.Origin, Verdict: summarizeConditions(conditions[g], noRequiredCondition)}
 		hasServingListener := false
 		// The route may be attached to listeners of several Gateways. Take those of this Gateway.
-		for _, id := range s.On {
+		for _, id := range s.AttachedListeners {
 			if l.byListener[id] != g {
 				continue
 			}

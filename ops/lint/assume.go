@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	assumedClass = "assumed-by-lint"
+	assumedGatewayClass = "assumed-by-lint"
 	// firstAssumedPort is the base for the ports of assumed listeners. Each listener gets its own port, to avoid conflicts.
 	firstAssumedPort = 40000
 )
@@ -26,13 +26,13 @@ type assumptions struct {
 	config             config.Config
 	gatewayByParentRef map[string]snapshot.Key // routes that refer to the same missing listener share one assumed Gateway
 	lastPort           gatewayv1.PortNumber    // the port of the most recently assumed listener
-	warnings           []problem.Problem       // the warnings about assumed parents, to which adjustProblems appends all other problems
+	problems           []problem.Problem       // the warnings about assumed parents, to which adjustProblems appends all other problems
 	// missingParents records the original target of each reference that was redirected to an assumed Gateway.
-	missingParents map[reference]problem.Ref
+	missingParents map[objectField]problem.Ref
 }
 
-// reference is a field of an object, such as spec.parentRefs[0] of a route.
-type reference struct {
+// objectField is a field of an object, such as spec.parentRefs[0] of a route.
+type objectField struct {
 	object problem.Object
 	field  string
 }
@@ -42,13 +42,13 @@ type reference struct {
 // chart.
 func addAssumedObjects(s *snapshot.Snapshot, c config.Config, gatewayClass string) *assumptions {
 	a := &assumptions{Snapshot: s, config: c, gatewayByParentRef: map[string]snapshot.Key{}, lastPort: firstAssumedPort}
-	a.missingParents = map[reference]problem.Ref{}
+	a.missingParents = map[objectField]problem.Ref{}
 	controller := cmp.Or(c.ControllerNames...) // the first name that is set
 	a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide(c.IngressClass), Controller: controller})
 	if c.TakeOverIngressNginx {
 		a.addIfMissing("IngressClass", &snapshot.IngressClass{Meta: clusterWide("nginx"), Controller: controller})
 	}
-	for _, name := range []string{gatewayClass, assumedClass} {
+	for _, name := range []string{gatewayClass, assumedGatewayClass} {
 		a.addIfMissing(gatewayapi.KindGatewayClass, &snapshot.GatewayClass{
 			Meta: clusterWide(name), Spec: gatewayv1.GatewayClassSpec{ControllerName: gatewayv1.GatewayController(controller)},
 		})
@@ -121,8 +121,8 @@ func (a *assumptions) assumeParent(
 		return snapshot.Key{}, false
 	}
 	missing := problem.Ref{Kind: parent.Kind, Key: parent.Key}
-	a.missingParents[reference{child, field}] = missing
-	a.warnings = append(a.warnings, problem.Problem{
+	a.missingParents[objectField{child, field}] = missing
+	a.problems = append(a.problems, problem.Problem{
 		Object: child, Field: field, Reason: problem.NoMatchingParent, Warning: true, Missing: missing,
 		Message: fmt.Sprintf("the files have no %s, so it is assumed to admit the %s; add its manifest to check that", parent, child.Kind),
 	})
@@ -154,7 +154,7 @@ func (a *assumptions) addGateway(parent snapshot.Key, protocol gatewayv1.Protoco
 	a.addIfMissing(gatewayapi.KindGateway, &snapshot.Gateway{
 		Meta: snapshot.Meta{Key: key},
 		Spec: gatewayv1.GatewaySpec{
-			GatewayClassName: assumedClass, Listeners: []gatewayv1.Listener{listener},
+			GatewayClassName: assumedGatewayClass, Listeners: []gatewayv1.Listener{listener},
 			AllowedListeners: &gatewayv1.AllowedListeners{Namespaces: &gatewayv1.ListenerNamespaces{From: new(gatewayv1.NamespacesFromAll)}},
 		},
 	})
@@ -182,10 +182,10 @@ func (a *assumptions) adjustProblems(problems []problem.Problem) []problem.Probl
 		default:
 		}
 		// If the problem is about a redirected reference, name the parent that the manifest really asks for.
-		p.Missing = cmp.Or(p.Missing, a.missingParents[reference{p.Object, p.Field}])
-		a.warnings = append(a.warnings, p)
+		p.Missing = cmp.Or(p.Missing, a.missingParents[objectField{p.Object, p.Field}])
+		a.problems = append(a.problems, p)
 	}
-	return a.warnings
+	return a.problems
 }
 
 // selectsNamespaces reports whether any listener of the Gateway admits routes by the labels of their namespace.

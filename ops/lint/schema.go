@@ -69,18 +69,18 @@ func (c *schemaCheck) walk(field, parent, name string, value any) {
 
 // addSchemaProblems appends the schema violations to problems. It skips objects that headgate does not serve, and fields
 // for which problems already has an error.
-func addSchemaProblems(problems, invalid []problem.Problem, built *compose.Result) []problem.Problem {
+func addSchemaProblems(problems, violations []problem.Problem, built *compose.Result) []problem.Problem {
 	existing := problems
-	for _, p := range invalid {
+	for _, p := range violations {
 		key := snapshot.Key{Namespace: p.Object.Namespace, Name: p.Object.Name}
 		// built.Served has the sorted keys of the served objects, by kind.
-		_, ours := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
+		_, isServed := slices.BinarySearchFunc(built.Served[p.Object.Kind], key, snapshot.Key.Compare)
 		// An error counts as the same if it is about this field, or about a field that contains it or lies within it.
 		reported := slices.ContainsFunc(existing, func(other problem.Problem) bool {
 			fieldsOverlap := strings.HasPrefix(p.Field, other.Field) || strings.HasPrefix(other.Field, p.Field)
 			return !other.Warning && other.Object == p.Object && fieldsOverlap
 		})
-		if ours && !reported {
+		if isServed && !reported {
 			problems = append(problems, p)
 		}
 	}

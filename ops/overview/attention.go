@@ -78,7 +78,7 @@ func (f Facts) conditions() health.List {
 		shown = f.GroupTraffic.Traffic
 	}
 	otherConditions := f.Status.AllConditions().Without(health.RouteFailing)
-	failingRoutes := symptoms.FailingRoutes(shown.Failing, shown.Failures, f.Closed)
+	failingRoutes := symptoms.FailingRoutes(shown.Failing, shown.Failures, f.RejectionReason)
 	return append(otherConditions, failingRoutes...)
 }
 

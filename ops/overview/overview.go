@@ -33,8 +33,8 @@ type Facts struct {
 	Leases []ipam.Lease
 	// GroupTraffic is the combined traffic of all hosts. It may be nil.
 	GroupTraffic *traffic.GroupTraffic
-	// Closed returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
-	Closed func(traffic.RouteKey) string
+	// RejectionReason returns the reason why the gateway itself rejects requests on a route, or "" if it does not.
+	RejectionReason func(traffic.RouteKey) string
 }
 
 // Group is the state of the hosts that share virtual IP addresses (VIPs), as reported by this host's VIP process. It is empty on a

@@ -28,8 +28,8 @@ var (
 // dashboard's overview, whose Attention list holds the issues that an operator should look at.
 func healthyFacts() Facts {
 	return Facts{
-		Host:   "edge-1",
-		Closed: func(traffic.RouteKey) string { return "" }, // the gateway has no reason to reject the requests of any route
+		Host:            "edge-1",
+		RejectionReason: func(traffic.RouteKey) string { return "" }, // the gateway has no reason to reject the requests of any route
 		Status: admin.Status{
 			Time: now, Ready: true, Source: admin.Source{Kind: "cluster", Synced: true, Healthy: true}, Proxy: admin.Proxy{Reachable: true},
 		},
@@ -134,7 +134,7 @@ func TestAClosedPathDoesNotBlameItsService(t *testing.T) {
 	facts.Traffic.Failing = []traffic.RouteFigures{{
 		RouteKey: traffic.ParseLabel("shop.test\nshop/web\ncart\n80"), Figures: traffic.Figures{Requests: 100, ErrorShare: 1},
 	}}
-	facts.Closed = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
+	facts.RejectionReason = func(traffic.RouteKey) string { return "/cart is closed: its allow-list is invalid" }
 	want := []Attention{{
 		Severity: Critical, Topic: "route", Subject: "shop.test", Remedy: "headgate status", Code: health.RouteFailing,
 		Sentence: "100% of the requests for shop.test to Ingress shop/web end with a status of 500 or above, and /cart is closed: " +

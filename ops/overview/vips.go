@@ -47,17 +47,17 @@ func (g Group) describeVIPs(list []speaker.VIPStatus) []VIP {
 // generated name, such as services-ipv4-4, that does not say what the VIP is for.
 func fillUsedBy(vips []VIP, leases []ipam.Lease) {
 	// A lease assigns addresses (Served) to a Gateway or Service (Owner).
-	users := map[string][]string{}
+	usersByAddress := map[string][]string{}
 	for _, lease := range leases {
 		for _, served := range lease.Served {
 			address := served.Address.String()
-			users[address] = append(users[address], lease.Owner.String())
+			usersByAddress[address] = append(usersByAddress[address], lease.Owner.String())
 		}
 	}
 	for i := range vips {
 		for _, addressWithPrefix := range vips[i].Addresses {
 			address, _, _ := strings.Cut(addressWithPrefix, "/")
-			vips[i].UsedBy = append(vips[i].UsedBy, users[address]...)
+			vips[i].UsedBy = append(vips[i].UsedBy, usersByAddress[address]...)
 		}
 		slices.Sort(vips[i].UsedBy)
 		vips[i].UsedBy = slices.Compact(vips[i].UsedBy)

@@ -49,16 +49,16 @@ func Open(ctx context.Context, c config.Config, configErr error, log *slog.Logge
 	if err != nil {
 		return nil, err
 	}
-	u := &Proxy{config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: found, log: log.With("component", "nginxproc")}
-	u.control = luapush.New(luapush.Config{Socket: u.paths.ControlSocket})
-	layout := assemble.Layout(c, u.paths, assemble.Machine{}) // Only the socket paths are needed, which do not depend on the machine.
-	u.processConfig = nginxproc.Config{
-		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: u.paths.Conf, FilesDir: u.paths.TLS, PIDFile: u.paths.PID, Sockets: layout.Sockets(),
-		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: u.control, Log: u.log, LogDir: assemble.LogDir,
-		Candidate: u.paths.Conf + ".boot", // a new nginx.conf is tested at this path before it is installed
+	p := &Proxy{config: c, configErr: configErr, paths: assemble.PathsOf(c), installation: found, log: log.With("component", "nginxproc")}
+	p.control = luapush.New(luapush.Config{Socket: p.paths.ControlSocket})
+	layout := assemble.Layout(c, p.paths, assemble.Machine{}) // Only the socket paths are needed, which do not depend on the machine.
+	p.processConfig = nginxproc.Config{
+		Binary: found.Binary, Prefix: c.RuntimeDir, Conf: p.paths.Conf, FilesDir: p.paths.TLS, PIDFile: p.paths.PID, Sockets: layout.Sockets(),
+		StopTimeout: stopTimeout, Unit: assemble.ProxyUnit, Observer: p.control, Log: p.log, LogDir: assemble.LogDir,
+		Candidate: p.paths.Conf + ".boot", // a new nginx.conf is tested at this path before it is installed
 	}
-	u.nginx = nginxproc.New(u.processConfig)
-	return u, nil
+	p.nginx = nginxproc.New(p.processConfig)
+	return p, nil
 }
 
 // Close closes the connection to nginx's control socket. nginx keeps running.
@@ -77,11 +77,11 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 	if err != nil {
 		return err
 	}
-	if err := p.nginx.ClearSockets(ctx); err != nil {
+	if err := p.nginx.RemoveDeadSockets(ctx); err != nil {
 		return err
 	}
 	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
-	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: routing.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.Applied})
+	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: routing.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.AppliedConf})
 	if err := p.nginx.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}
@@ -125,7 +125,7 @@ func (p *Proxy) installLastApplied(
 	machine.OpenFiles = assemble.OpenFilesLimit(c)
 	renderInput = reconcile.Config{
 		Layout: assemble.Layout(c, p.paths, machine), Settings: routing.Settings(c),
-		Listeners: routing.Listeners(c), Ports: p.nginx, AppliedFile: p.paths.Applied,
+		Listeners: routing.Listeners(c), Ports: p.nginx, AppliedFile: p.paths.AppliedConf,
 	}
 	included, includesErr := includes.Load(p.paths.Includes)
 	renderInput.Layout.Includes = included

@@ -88,7 +88,7 @@ func Render(ctx context.Context, c config.Config) (Output, error) {
 	}
 	snapshot = pluginfolder.Read(ctx, c.PluginDir, c.StateDir, snapshot) // adds the plugins in the host's plugin folder
 	// Add the stored ACME certificates. A user who cannot read them gets the output as if none had been issued yet.
-	snapshot, _ = acme.ReadOver(assemble.PathsOf(c).ACME, snapshot)
+	snapshot, _ = acme.WithStoredCertificates(assemble.PathsOf(c).ACME, snapshot)
 	// Merge in the settings of an ingress-nginx ConfigMap among the manifests. There are no earlier values to fall back on.
 	effective := configmap.Apply(c, snapshot, configmap.Kept{}, nil)
 	c = effective.Config

@@ -62,7 +62,7 @@ func (t Table) Search(q Query, limit int) (hits []Hit, total int, err error) {
 		for i, r := range h.Routes {
 			hit := hitAt(h, i)
 			// A rule with several variants is listed once, at its first variant.
-			if r.Variant.Follows() || !slices.ContainsFunc(hit.variants, matchesQuery) {
+			if r.Variant.ContinuesRule() || !slices.ContainsFunc(hit.variants, matchesQuery) {
 				continue
 			}
 			total++

@@ -86,7 +86,7 @@ func (t Table) Settings(hit Hit, defaultMaxBodyBytes int64) []Setting {
 	}
 	// The encoded route refers to its proxy settings (its profile) and to TLS identities by ID. The glossary resolves these IDs.
 	glossary := diff.Glossary{
-		Default: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultBody: defaultMaxBodyBytes,
+		DefaultProfile: t.Model.Settings.DefaultProfile, Profiles: []model.Profile{hit.route.Profile}, DefaultMaxRequestBody: defaultMaxBodyBytes,
 		Identities: diff.Identities(t.Model.Identities), FastCGI: t.Model.FastCGI,
 	}
 	for _, r := range hit.variants[1:] {

@@ -124,8 +124,8 @@ func (s *Scrape) Pinned() bool { return s.pinned }
 // Certificate returns the PEM that Prometheus is to trust.
 func (s *Scrape) Certificate() ([]byte, error) { return s.trusted, nil }
 
-// Operator returns a ScrapeConfig, and the ConfigMap with the certificate that it trusts.
-func (s *Scrape) Operator() ([]byte, error) {
+// OperatorManifests returns a ScrapeConfig, and the ConfigMap with the certificate that it trusts.
+func (s *Scrape) OperatorManifests() ([]byte, error) {
 	secret := func(key string) object { return object{"name": s.options.Credentials, "key": key} }
 	tls := object{"ca": object{"configMap": object{"name": s.name, "key": "ca.crt"}}}
 	spec := object{"scheme": "HTTPS", "staticConfigs": s.targets(), "tlsConfig": tls}
@@ -156,8 +156,8 @@ func (s *Scrape) Operator() ([]byte, error) {
 	return fmt.Appendf(nil, "---\n%s---\n%s", configMap, scrape), err
 }
 
-// Prometheus returns an entry for scrape_configs. The files that it refers to must be in the same folder as prometheus.yml.
-func (s *Scrape) Prometheus() ([]byte, error) {
+// PrometheusJob returns an entry for scrape_configs. The files that it refers to must be in the same folder as prometheus.yml.
+func (s *Scrape) PrometheusJob() ([]byte, error) {
 	tls := object{"ca_file": s.name + ".crt"}
 	job := object{"job_name": s.name, "scheme": "https", "static_configs": s.targets(), "tls_config": tls}
 	if s.serverName != "" {

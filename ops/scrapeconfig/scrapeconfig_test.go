@@ -37,7 +37,7 @@ func renderOperatorManifests(t *testing.T, endpoint remotemetrics.Target, option
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := scrape.Operator()
+	text, err := scrape.OperatorManifests()
 	if err != nil {
 		t.Fatal(err)
 	}

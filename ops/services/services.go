@@ -153,7 +153,7 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 		Kind: stream.Kind, Namespace: stream.Namespace, Name: stream.Name, Address: stream.Address.Addr().String(), Port: stream.Address.Port(),
 		Protocol:   string(stream.Transport),
 		ServerName: string(stream.ServerName), MoreServerNames: max(0, len(stream.ServerNames)-1), Listener: string(stream.Listener),
-		Way: WayOf(stream), State: Serving,
+		Way: ForwardingMethodOf(stream), State: Serving,
 	}
 	// Find the pool that the address comes from.
 	byAddress := func(a model.ServiceAddress, b netip.Addr) int { return a.Address.Compare(b) }
@@ -214,8 +214,8 @@ func Describe(build *compose.Result, stream *model.Stream, observe Observer) Ser
 	return service
 }
 
-// WayOf says whether the kernel or the stream process forwards the connections of a stream.
-func WayOf(stream *model.Stream) Way {
+// ForwardingMethodOf says whether the kernel or the stream process forwards the connections of a stream.
+func ForwardingMethodOf(stream *model.Stream) Way {
 	if stream.InKernel() {
 		return Kernel
 	}

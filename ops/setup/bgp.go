@@ -79,7 +79,7 @@ func bgpForJoinString(bgp config.BGP) *config.BGP {
 // same subnet. These are the VIPs that are announced by ARP or NDP. If all VIPs are announced by BGP, the result is the first directly
 // connected router, or all routers if none is directly connected.
 func InterfaceHints(vips config.VIP, bgp config.BGP) (addresses []string) {
-	announcedByARP := config.Config{VIP: vips, BGP: bgp}.OnLink()
+	announcedByARP := config.Config{VIP: vips, BGP: bgp}.OnLinkVIPs()
 	for _, g := range announcedByARP.All() {
 		addresses = append(addresses, g.Addresses...)
 	}

@@ -79,9 +79,9 @@ func redactPassword(text string) string {
 // kubeconfigEntryName names the cluster, user and context of a generated kubeconfig.
 const kubeconfigEntryName = "headgate"
 
-// CopyKubeconfig returns a kubeconfig that works in any folder: certificates and keys are embedded, and the paths of token files
+// ReadPortableKubeconfig returns a kubeconfig that works in any folder: certificates and keys are embedded, and the paths of token files
 // and plug-ins are absolute.
-func CopyKubeconfig(path string) ([]byte, error) {
+func ReadPortableKubeconfig(path string) ([]byte, error) {
 	c, err := kubewatch.ReadKubeconfig(path)
 	if err != nil {
 		return nil, fmt.Errorf("--kubeconfig: %w", err)

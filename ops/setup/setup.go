@@ -57,10 +57,10 @@ func (a Answers) BuildConfig() (config.Config, error) {
 	cfg.VIP = WithControlPlane(cfg.VIP, a.ControlPlane)
 	cfg.BGP = a.BGP
 	// The hosts that share VIPs coordinate by gossip, which needs the shared secret and the list of all members.
-	if cfg.SharesAddresses() {
+	if cfg.UsesVIPs() {
 		cfg.Gossip.KeyFile = a.KeyFile
 	}
-	if cfg.SharesAddresses() && a.OwnAddress != "" {
+	if cfg.UsesVIPs() && a.OwnAddress != "" {
 		cfg.Gossip.Peers = withoutDuplicates(append([]string{a.OwnAddress}, a.Peers...))
 	} else {
 		cfg.Gossip.Peers = withoutDuplicates(a.Peers)
@@ -116,8 +116,8 @@ func (a Answers) completeAndValidate(cfg config.Config) (config.Config, error) {
 // addressesToPublish returns the VIPs without prefix lengths, as they appear in the status of Ingresses.
 func addressesToPublish(v config.VIP) []string {
 	var list []string
-	for _, g := range v.All() {
-		for _, text := range g.Addresses {
+	for _, group := range v.All() {
+		for _, text := range group.Addresses {
 			if p, err := config.ParseVIP(text); err == nil {
 				list = append(list, p.Addr().String())
 			}

@@ -75,7 +75,7 @@ func TestGeneratedConfigLoadsUnchanged(t *testing.T) {
 }
 
 // The second host is in another subnet and names its own router. It inherits the BGP hold time from the first host, but not the source
-// address, and announces no VIP by ARP (OnLink is empty).
+// address, and announces no VIP by ARP (OnLinkVIPs is empty).
 func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 	bgp, err := Routers{Addresses: []string{"10.0.0.1"}, ASN: 64512, PeerASN: 64500}.ApplyTo(config.BGP{})
 	if err != nil {
@@ -106,7 +106,7 @@ func TestJoiningHostInheritsBGPSettings(t *testing.T) {
 	if diff := cmp.Diff(want, second.BGP.Peers, cmpopts.EquateEmpty()); diff != "" {
 		t.Errorf("BGP peers (-want +got):\n%s", diff)
 	}
-	if len(second.OnLink().All()) > 0 {
+	if len(second.OnLinkVIPs().All()) > 0 {
 		t.Errorf("a VIP is announced by ARP:\n%s", RenderConfig(second))
 	}
 	if _, err := (Routers{Addresses: []string{"10.0.0.1"}}).ApplyTo(config.BGP{}); err == nil {
@@ -377,11 +377,11 @@ func TestInvalidClusterCredentialsAreRejected(t *testing.T) {
 			t.Errorf("the error reveals the password: %v", err)
 		}
 	}
-	if _, err := CopyKubeconfig(token); err == nil {
+	if _, err := ReadPortableKubeconfig(token); err == nil {
 		t.Error("a token file was accepted as a kubeconfig")
 	}
 	withoutContext := createFile("kubeconfig", "apiVersion: v1\nkind: Config\n")
-	if _, err := CopyKubeconfig(withoutContext); err == nil || !strings.Contains(err.Error(), "no current-context") {
+	if _, err := ReadPortableKubeconfig(withoutContext); err == nil || !strings.Contains(err.Error(), "no current-context") {
 		t.Error(err)
 	}
 }

@@ -60,7 +60,7 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 		// The class Fault means that something is broken. Other failures are minor, and may use only part of the rate limit for Events.
 		isMinor := summary.Class != failure.Fault
 		events = append(events, kubestatus.TrafficEvent{
-			Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, Minor: isMinor,
+			Object: object, Reason: "RequestsFailing", Cause: string(summary.Reason) + " " + summary.Service, LowPriority: isMinor,
 			Message: fmt.Sprintf("%d of %d requests failed in the last half minute (%s): %s",
 				summary.Failed, summary.Requests, summary.Reason, diagnosis),
 		})
@@ -73,7 +73,7 @@ func Events(observations Observations, built *compose.Result, objects *snapshot.
 	for _, ignored := range IgnoredIngresses(built, objects) {
 		if ignored.Object.UID != "" && slices.ContainsFunc(ignored.Hosts, observations.WasUnrouted) {
 			events = append(events, kubestatus.TrafficEvent{
-				Object: ignored.Object, Reason: "NotServed", Cause: ignored.Why, Minor: true,
+				Object: ignored.Object, Reason: "NotServed", Cause: ignored.Why, LowPriority: true,
 				Message: "Requests for this host name get 404 from headgate, which ignores the Ingress: " + ignored.Why + ".",
 			})
 		}

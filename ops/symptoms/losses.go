@@ -65,14 +65,14 @@ func (l *LossDetector) Observe(now time.Time, served Inventory) (list health.Lis
 	// For example: "most endpoints vanished at <time>: 3 of 40 are left, and no node is Ready; ...". Routes get no note about nodes.
 	const format = "most %s vanished at %s: %d of %d are left%s; if that is intended, run `headgate accept`"
 	if d := l.routes; d.isLost() {
-		list.Add(health.MostRoutesLost, format, "routes", d.lostAt.UTC().Format(time.RFC3339), served.Routes, d.before, "")
+		list.Add(health.MostRoutesLost, format, "routes", d.lostAt.UTC().Format(time.RFC3339), served.Routes, d.countBeforeLoss, "")
 	}
 	switch d := l.endpoints; {
 	case served.Routes > 0 && served.Upstreams > 0 && served.Endpoints == 0:
 		list.Add(health.NoEndpoints, "no route has an endpoint%s", nodesNote)
 	case d.isLost() && !l.routes.isLost(): // deleted routes take their endpoints with them
 		lostAt := d.lostAt.UTC().Format(time.RFC3339)
-		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, d.before, nodesNote)
+		list.Add(health.MostEndpointsLost, format, "endpoints", lostAt, served.Endpoints, d.countBeforeLoss, nodesNote)
 	}
 	return list
 }
@@ -96,15 +96,15 @@ type ReportedLosses struct {
 // Reported returns the losses that are being reported.
 func (l *LossDetector) Reported() ReportedLosses {
 	return ReportedLosses{
-		RoutesBefore: l.routes.before, RoutesLostAt: l.routes.lostAt,
-		EndpointsBefore: l.endpoints.before, EndpointsLostAt: l.endpoints.lostAt,
+		RoutesBefore: l.routes.countBeforeLoss, RoutesLostAt: l.routes.lostAt,
+		EndpointsBefore: l.endpoints.countBeforeLoss, EndpointsLostAt: l.endpoints.lostAt,
 	}
 }
 
 // Restore loads the losses that were reported before a restart. The next call of Observe clears any loss that no longer applies.
 func (l *LossDetector) Restore(r ReportedLosses) {
-	l.routes = declineTracker{before: r.RoutesBefore, lostAt: r.RoutesLostAt}
-	l.endpoints = declineTracker{before: r.EndpointsBefore, lostAt: r.EndpointsLostAt}
+	l.routes = declineTracker{countBeforeLoss: r.RoutesBefore, lostAt: r.RoutesLostAt}
+	l.endpoints = declineTracker{countBeforeLoss: r.EndpointsBefore, lostAt: r.EndpointsLostAt}
 }
 
 // declineTracker watches one count, such as the number of routes, for a sudden drop.
@@ -112,9 +112,9 @@ type declineTracker struct {
 	// peaks implements a sliding-window maximum. It holds each sample of the last lossWindow that is greater than all later samples, so
 	// peaks[0] is the maximum.
 	peaks []sample
-	// before is the count before the loss that is being reported, or 0 if there is none.
-	before int
-	lostAt time.Time
+	// countBeforeLoss is the count before the loss that is being reported, or 0 if there is none.
+	countBeforeLoss int
+	lostAt          time.Time
 }
 
 type sample struct {
@@ -122,19 +122,19 @@ type sample struct {
 	count int
 }
 
-func (d *declineTracker) isLost() bool { return d.before > 0 }
+func (d *declineTracker) isLost() bool { return d.countBeforeLoss > 0 }
 
 func (d *declineTracker) observe(now time.Time, count int) {
 	d.peaks = slices.DeleteFunc(d.peaks, func(s sample) bool { return s.count <= count || now.Sub(s.at) > lossWindow })
 	d.peaks = append(d.peaks, sample{now, count})
-	hasRecovered := !isMostLost(d.before, count)
+	hasRecovered := !isMostLost(d.countBeforeLoss, count)
 	partialLossExpired := count > 0 && now.Sub(d.lostAt) > lossShownFor
 	if hasRecovered || partialLossExpired {
-		d.before = 0
+		d.countBeforeLoss = 0
 	}
 	// Start reporting if the count is far below its recent maximum.
 	if peak := d.peaks[0].count; !d.isLost() && isMostLost(peak, count) {
-		d.before = peak
+		d.countBeforeLoss = peak
 		d.lostAt = now
 	}
 }

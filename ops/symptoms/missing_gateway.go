@@ -32,7 +32,7 @@ func missingGatewayEvents(observations Observations, objects *snapshot.Snapshot)
 		cause := fmt.Sprintf("there is no Gateway %s/%s", route.Namespace, parents[0].Name)
 		events = append(events, kubestatus.TrafficEvent{
 			Object: problem.Object{Kind: kind, Namespace: route.Namespace, Name: route.Name, UID: route.UID},
-			Reason: "NotServed", Cause: cause, Minor: true,
+			Reason: "NotServed", Cause: cause, LowPriority: true,
 			Message: "Requests for this host name get 404 from headgate, because " + cause +
 				". Correct the name in spec.parentRefs, or add the Gateway's namespace there.",
 		})

@@ -86,11 +86,11 @@ func conditionWithReason(summary failure.Summary, whyClosed func(traffic.RouteKe
 
 // conditionWithoutReason describes a failing route for which only the error rate is known. Hosts that run release 0.4 or older count
 // errors but record no reasons.
-func conditionWithoutReason(route traffic.RouteFigures, whyClosed string) health.Condition {
+func conditionWithoutReason(route traffic.RouteFigures, closedReason string) health.Condition {
 	requests := fmt.Sprintf("%.0f%% of the requests for %s", 100*route.ErrorShare, cmp.Or(route.Host, "any host"))
-	if whyClosed != "" {
+	if closedReason != "" {
 		return health.New(health.RouteFailing, "%s to %s %s end with a status of 500 or above, and %s",
-			requests, route.Kind, route.Object, whyClosed).
+			requests, route.Kind, route.Object, closedReason).
 			WithRemedy("headgate status")
 	}
 	// route.Service includes its namespace only if that differs from the route's. ServiceName handles both forms.

@@ -25,7 +25,7 @@ import (
 // The first block is mostly the state that the daemon keeps across restarts. The second block has the files that nginx runs with.
 type Paths struct {
 	StateLog             string // the state that was pushed to nginx; contains private keys
-	Applied              string // which nginx.conf was applied last
+	AppliedConf          string // which nginx.conf was applied last
 	Streams              string // the routing table of the stream process
 	Quarantine           string // backend endpoints that are not used, because their IP addresses may belong to other pods by now
 	LossGuardCounts      string // object counts, from which the loss guard detects a mass deletion
@@ -36,37 +36,37 @@ type Paths struct {
 	ACME                 string // folder of accounts and certificates
 	ACMESocket           string // the proxy forwards TLS-ALPN-01 challenge connections to this socket
 	Includes             string // the last working version of the administrator's custom nginx directives
-	Served               string // which cluster the group of edge hosts serves, and a digest of the served state
+	ServedCluster        string // which cluster the group of edge hosts serves, and a digest of the served state
 	ExpectedFiles        string // names of the files that a new host still has to fetch from the other hosts
 	APIServers           string // the cluster's API servers, as they were last listed
 	Handover             string // addresses and keys carried over from the previous home cluster (the source of routes)
 	HomeCopy             string // copy of the home cluster's objects, if there are several clusters
 	WebhookKeys          string // copy of the Secret of the admission webhook
 
-	Conf          string // nginx.conf
-	PID           string
-	Temp          string // nginx's folder for bodies that exceed its buffers; see PlaceBodies
-	Bodies        string // folder on disk to which the symlinks in Temp point
-	ErrorQueue    string // queue for nginx's error messages about requests, before they reach ErrorLog
-	ProxyDir      string // 0750 folder of the proxy's sockets
-	ControlSocket string
-	ErrorLog      string // a file, or "stderr"
-	Output        string // stdout and stderr of an nginx that the daemon starts itself
-	Binary        string // contains the path of the nginx binary for which nginx.conf was written
-	Lua           string // folder with one subfolder per version of the Lua code
-	TLS           string // 0750 folder of the certificates and CAs for TLS to backends
+	Conf           string // nginx.conf
+	PID            string
+	Temp           string // nginx's folder for bodies that exceed its buffers; see PlaceBodies
+	Bodies         string // folder on disk to which the symlinks in Temp point
+	ErrorQueue     string // queue for nginx's error messages about requests, before they reach ErrorLog
+	ProxyDir       string // 0750 folder of the proxy's sockets
+	ControlSocket  string
+	ErrorLog       string // a file, or "stderr"
+	Output         string // stdout and stderr of an nginx that the daemon starts itself
+	BinaryPathFile string // contains the path of the nginx binary for which nginx.conf was written
+	Lua            string // folder with one subfolder per version of the Lua code
+	TLS            string // 0750 folder of the certificates and CAs for TLS to backends
 }
 
-// AcceptedFile is the path of a copy of the configuration file that the daemon accepted last. All of headgate's systemd units start
+// AcceptedConfigFile is the path of a copy of the configuration file that the daemon accepted last. All of headgate's systemd units start
 // from the copy if the original file is invalid.
-func AcceptedFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
+func AcceptedConfigFile(stateDir string) string { return filepath.Join(stateDir, "headgate.yaml") }
 
 // PathsOf returns the paths of all files, which are below c.StateDir and c.RuntimeDir.
 func PathsOf(c config.Config) Paths {
 	runtimePath := func(name ...string) string { return filepath.Join(append([]string{c.RuntimeDir}, name...)...) }
 	p := Paths{
 		StateLog:             filepath.Join(c.StateDir, "state.log"),
-		Applied:              filepath.Join(c.StateDir, "applied.json"),
+		AppliedConf:          filepath.Join(c.StateDir, "applied.json"),
 		LastGood:             filepath.Join(c.StateDir, "last-good.json"),
 		IdentityProviderKeys: filepath.Join(c.StateDir, "providers.json"),
 		Gateways:             filepath.Join(c.StateDir, "gateway-api"),
@@ -77,7 +77,7 @@ func PathsOf(c config.Config) Paths {
 		ACME:                 filepath.Join(c.StateDir, "acme"),
 		ACMESocket:           runtimePath(nginxconf.ACMESocket),
 		Includes:             filepath.Join(c.StateDir, "includes.json"),
-		Served:               filepath.Join(c.StateDir, "served.json"),
+		ServedCluster:        filepath.Join(c.StateDir, "served.json"),
 		ExpectedFiles:        filepath.Join(c.StateDir, "expected-files.json"),
 		Handover:             filepath.Join(c.StateDir, "clusters", "handover.json"),
 		HomeCopy:             filepath.Join(c.StateDir, "clusters", "home.json"),
@@ -85,17 +85,17 @@ func PathsOf(c config.Config) Paths {
 		Countries:            filepath.Join(c.StateDir, "countries"),
 		Bodies:               filepath.Join(c.StateDir, "bodies"),
 
-		Conf:          runtimePath("nginx.conf"),
-		PID:           runtimePath("nginx.pid"),
-		Temp:          runtimePath("temp"),
-		ProxyDir:      runtimePath("proxy"),
-		ControlSocket: runtimePath("proxy", "control.sock"),
-		ErrorQueue:    runtimePath("proxy", "errors.queue"),
-		ErrorLog:      runtimePath("error.log"),
-		Output:        runtimePath("nginx.out"),
-		Lua:           runtimePath("lua"),
-		TLS:           runtimePath("tls"),
-		Binary:        runtimePath("nginx.binary"),
+		Conf:           runtimePath("nginx.conf"),
+		PID:            runtimePath("nginx.pid"),
+		Temp:           runtimePath("temp"),
+		ProxyDir:       runtimePath("proxy"),
+		ControlSocket:  runtimePath("proxy", "control.sock"),
+		ErrorQueue:     runtimePath("proxy", "errors.queue"),
+		ErrorLog:       runtimePath("error.log"),
+		Output:         runtimePath("nginx.out"),
+		Lua:            runtimePath("lua"),
+		TLS:            runtimePath("tls"),
+		BinaryPathFile: runtimePath("nginx.binary"),
 	}
 	if c.Proxy.Mode == config.External { // systemd starts nginx, rather than the daemon
 		p.ErrorLog = "stderr" // systemd sends stderr to the journal of the proxy's unit
@@ -140,7 +140,7 @@ func LossGuard(c config.Config) lossguard.Limits {
 	g := c.LossGuard
 	return lossguard.Limits{
 		// If more than Share percent of the objects, and at least Minimum, vanish within Window, they are served for up to Hold.
-		Share: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), Hold: time.Duration(g.Hold),
+		Percent: g.Share, Minimum: g.Minimum, Window: time.Duration(g.Window), MaxHoldTime: time.Duration(g.Hold),
 		// These fields select the routes that headgate serves, because only those routes are counted.
 		Controllers: c.ControllerNames, Gateways: routing.AdoptedGatewayKeys(c), Class: c.IngressClass,
 	}
@@ -163,7 +163,7 @@ func FolderSourceHealth(h manifests.Health) lossguard.SourceHealth {
 // ClusterSourceHealth converts the health of the cluster connection into the input of the loss guard.
 func ClusterSourceHealth(h kubewatch.Health) lossguard.SourceHealth {
 	// An error about the kubeconfig makes the source unhealthy, even while the existing connection works.
-	hasKubeconfigError := h.Kubeconfig != ""
+	hasKubeconfigError := h.KubeconfigError != ""
 	return lossguard.SourceHealth{
 		Healthy: h.Healthy && !hasKubeconfigError, IsRemote: true, LastFault: h.LastFault, FaultReason: h.FaultReason, Listed: h.Listed,
 	}

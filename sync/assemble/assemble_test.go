@@ -41,7 +41,7 @@ func newTestConfig(t *testing.T) config.Config {
 func TestEveryPathLiesInOneOfTheFolders(t *testing.T) {
 	c := newTestConfig(t)
 	p := PathsOf(c)
-	for _, path := range []string{p.StateLog, p.Applied, p.LastGood} {
+	for _, path := range []string{p.StateLog, p.AppliedConf, p.LastGood} {
 		if filepath.Dir(path) != c.StateDir {
 			t.Errorf("%s does not lie in %s", path, c.StateDir)
 		}

@@ -67,10 +67,10 @@ func TestPlaceBodiesWithoutAccess(t *testing.T) {
 // TestPlaceCache simulates an upgrade while nginx runs, in which `nginx -t` has already created the cache folder in memory.
 // The cache must move to disk only if nginx already stores its bodies there.
 func TestPlaceCache(t *testing.T) {
-	for _, onDisk := range []bool{false, true} {
+	for _, bodiesAreOnDisk := range []bool{false, true} {
 		p, cacheFolder := makeTestPaths(t), nginxconf.CacheFolders()[0]
 		err := os.Mkdir(filepath.Join(p.Temp, cacheFolder), 0o700)
-		if onDisk {
+		if bodiesAreOnDisk {
 			err = errors.Join(err, linkFoldersToDisk(p, Account{}, nginxconf.TempFolders()))
 		}
 		if err := errors.Join(err, PlaceCache(p)); err != nil {
@@ -78,8 +78,8 @@ func TestPlaceCache(t *testing.T) {
 		}
 		target, _ := os.Readlink(filepath.Join(p.Temp, cacheFolder))
 		cacheIsOnDisk := target == filepath.Join(p.Bodies, cacheFolder)
-		if cacheIsOnDisk != onDisk {
-			t.Errorf("bodies on disk: %t; the cache is linked to %q", onDisk, target)
+		if cacheIsOnDisk != bodiesAreOnDisk {
+			t.Errorf("bodies on disk: %t; the cache is linked to %q", bodiesAreOnDisk, target)
 		}
 	}
 }

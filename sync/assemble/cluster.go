@@ -30,7 +30,7 @@ func HomeWatch(c config.Config, kubeconfig, version string) kubewatch.Config {
 // ClusterHealth converts the health of a cluster connection for the status. An unusable kubeconfig or a forbidden read counts as
 // unhealthy, because the served state may be outdated.
 func ClusterHealth(kubeconfig string, h kubewatch.Health) admin.Source {
-	kubeconfigError := h.Kubeconfig // a message, or ""
+	kubeconfigError := h.KubeconfigError // a message, or ""
 	var errs []string
 	for _, e := range append([]string{h.LastError, kubeconfigError}, h.Forbidden...) {
 		if e != "" && !slices.Contains(errs, e) {

@@ -16,18 +16,18 @@ import (
 func TestClusterHealth(t *testing.T) {
 	since := time.Date(2026, 11, 29, 3, 0, 0, 0, time.UTC)
 	for name, c := range map[string]struct {
-		health  kubewatch.Health
-		healthy bool
-		err     string
+		health      kubewatch.Health
+		wantHealthy bool
+		wantError   string
 	}{
 		"healthy": {kubewatch.Health{Healthy: true, Since: since}, true, ""},
 		"away":    {kubewatch.Health{LastError: "refused", Since: since}, false, "refused"},
 		"forbidden": {
 			kubewatch.Health{Healthy: true, Since: since, Forbidden: []string{"add secrets", "add services"}}, false, "add secrets; add services",
 		},
-		"kubeconfig": {kubewatch.Health{Healthy: true, Since: since, Kubeconfig: "not YAML"}, false, "not YAML"},
+		"kubeconfig": {kubewatch.Health{Healthy: true, Since: since, KubeconfigError: "not YAML"}, false, "not YAML"},
 	} {
-		want := admin.Source{Kind: "cluster", Detail: "/k", Healthy: c.healthy, Since: since, Error: c.err}
+		want := admin.Source{Kind: "cluster", Detail: "/k", Healthy: c.wantHealthy, Since: since, Error: c.wantError}
 		if got := ClusterHealth("/k", c.health); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
 		}
@@ -49,7 +49,7 @@ func TestOnlyTheConnectionInUseSetsTheGrade(t *testing.T) {
 		"the previous token has lost roles": {kubewatch.Health{Synced: true, Healthy: true, Forbidden: []string{"add secrets"}}, grade.Stale},
 		"there is no previous connection":   {kubewatch.Health{LastError: damaged}, grade.Stale},
 	} {
-		c.health.Kubeconfig = damaged
+		c.health.KubeconfigError = damaged
 		status := admin.Status{Source: ClusterHealth("/k", c.health), Proxy: admin.Proxy{Reachable: true}, Ready: true}
 		if got := status.Assess().Grade; got != c.want {
 			t.Errorf("%s: the host is %s, want %s", name, got, c.want)

@@ -161,7 +161,7 @@ func CheckBinary(path string) error {
 func NginxSearch(c config.Config) nginxproc.Search {
 	s := nginxproc.Search{Binary: c.Proxy.Binary, Modules: c.Proxy.Modules, LuaPath: c.Proxy.LuaPath, LuaCPath: c.Proxy.LuaCPath}
 	// Read the record with the permissions of the folder's owner, because this process may be root.
-	if text, err := account.ReadAsFolderOwner(PathsOf(c).Binary); err == nil {
+	if text, err := account.ReadAsFolderOwner(PathsOf(c).BinaryPathFile); err == nil {
 		s.Current = strings.TrimSpace(string(text))
 	}
 	return s
@@ -195,7 +195,7 @@ func Prepare(c config.Config, p Paths, installation nginxproc.Installation, now 
 		return m, err
 	}
 	// Record the path of the chosen nginx binary for NginxSearch.
-	if err := statefile.Write(p.Binary, []byte(installation.Binary+"\n"), 0o644); err != nil {
+	if err := statefile.Write(p.BinaryPathFile, []byte(installation.Binary+"\n"), 0o644); err != nil {
 		return m, fmt.Errorf("runtimeDir: write down which proxy runs: %w", err)
 	}
 	m.Features = installation.Features
@@ -217,7 +217,7 @@ const LogDir = "/var/log/headgate"
 // spareFiles is the number of file descriptors that a worker needs for logs, listeners and temporary files.
 const spareFiles = 1024
 
-// OpenFilesLimit returns worker_rlimit_nofile for a managed proxy: WantedFiles, capped at this process's hard limit.
+// OpenFilesLimit returns worker_rlimit_nofile for a managed proxy: RequiredFileDescriptors, capped at this process's hard limit.
 // It returns 0 for an external proxy, which gets its limit from its systemd unit.
 func OpenFilesLimit(c config.Config) int {
 	if c.Proxy.Mode == config.External {
@@ -227,11 +227,11 @@ func OpenFilesLimit(c config.Config) int {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return 0
 	}
-	return int(min(uint64(WantedFiles(c)), limit.Max)) // the conversions cannot overflow, because WantedFiles is a positive int
+	return int(min(uint64(RequiredFileDescriptors(c)), limit.Max)) // the conversions cannot overflow, because RequiredFileDescriptors is a positive int
 }
 
-// WantedFiles returns how many file descriptors a fully loaded worker needs. Each connection needs two: client and upstream.
-func WantedFiles(c config.Config) int { return 2*c.Proxy.WorkerConnections + spareFiles }
+// RequiredFileDescriptors returns how many file descriptors a fully loaded worker needs. Each connection needs two: client and upstream.
+func RequiredFileDescriptors(c config.Config) int { return 2*c.Proxy.WorkerConnections + spareFiles }
 
 // OwnAddresses returns the current IP addresses of this host's interfaces. Upstreams must not use them, because the gateway would
 // proxy to itself. Loopback addresses are left out, because upstreams.allowLoopback controls them separately.

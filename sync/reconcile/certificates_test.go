@@ -12,15 +12,15 @@ import (
 // expiringBuilder reports in each build that a certificate expires at a fixed time, and counts the builds after that time.
 type expiringBuilder struct {
 	*fakeBuilder
-	expiry      time.Time
-	buildsAfter atomic.Int32
+	expiry            time.Time
+	buildsAfterExpiry atomic.Int32
 }
 
 func (b *expiringBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
-	r.CertificatesChange = b.expiry
+	r.NextCertificateChange = b.expiry
 	if !now.Before(b.expiry) {
-		b.buildsAfter.Add(1)
+		b.buildsAfterExpiry.Add(1)
 	}
 	return r
 }
@@ -34,7 +34,7 @@ func TestCertificateExpiryTriggersOneBuild(t *testing.T) {
 		env.start()
 		env.source.setIngresses("a")
 		env.wait(time.Minute + 10*time.Second)
-		if got := builder.buildsAfter.Load(); got != 1 {
+		if got := builder.buildsAfterExpiry.Load(); got != 1 {
 			t.Errorf("%d builds in the ten seconds after the certificate ran out, want 1", got)
 		}
 	})

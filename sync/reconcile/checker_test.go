@@ -26,8 +26,8 @@ func (c *fakeChecker) Delayed() []string { return c.delayed }
 
 func (c *fakeChecker) Changed() <-chan struct{} { return c.changed }
 
-// Want records the health checks that the control loop asks the checker to run.
-func (c *fakeChecker) Want(checks sorted.List[*compose.Check]) {
+// SetChecks records the health checks that the control loop asks the checker to run.
+func (c *fakeChecker) SetChecks(checks sorted.List[*compose.Check]) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = checks.Slice()
@@ -71,9 +71,9 @@ func TestVerdictsReachTheProxy(t *testing.T) {
 		checker.changed <- struct{}{}
 		env.settle()
 		env.expectHostsAndEvents("a z-down-a", "push") // nginx has both hosts, after one update and without a reload
-		m, err := env.loop.CurrentState(t.Context())
-		if err != nil || len(m.Verdicts) != 1 {
-			t.Errorf("the loop reports the verdicts %v, %v", m.Verdicts, err)
+		state, err := env.loop.CurrentState(t.Context())
+		if err != nil || len(state.Verdicts) != 1 {
+			t.Errorf("the loop reports the verdicts %v, %v", state.Verdicts, err)
 		}
 	})
 }

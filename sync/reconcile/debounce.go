@@ -68,10 +68,10 @@ func (s *retrySchedule) noteFailure(now time.Time) time.Duration {
 // scheduleAfter schedules a retry without increasing the backoff.
 func (s *retrySchedule) scheduleAfter(now time.Time, wait time.Duration) { s.at = now.Add(wait) }
 
-// clear cancels the pending retry.
-func (s *retrySchedule) clear() { s.at = time.Time{} }
+// cancelPending cancels the pending retry.
+func (s *retrySchedule) cancelPending() { s.at = time.Time{} }
 
-// reset forgets the failures, so that the next delay is initialRetryDelay again.
-func (s *retrySchedule) reset() { s.wait = 0 }
+// resetBackoff forgets the failures, so that the next delay is initialRetryDelay again.
+func (s *retrySchedule) resetBackoff() { s.wait = 0 }
 
 func (s *retrySchedule) due() time.Time { return s.at }

@@ -35,18 +35,18 @@ import (
 // fakeNginx simulates nginx for the control loop. It has a configuration, whose ID is called the generation, and a shared dict that
 // receives pushes of routes and endpoints. Tests set its fields to inject faults.
 type fakeNginx struct {
-	mu      sync.Mutex
-	changed chan struct{} // wakes the loop when nginx has stopped
-	logPath string
+	mu           sync.Mutex
+	changed      chan struct{} // wakes the loop when nginx has stopped
+	stateLogPath string
 	// external simulates an nginx that systemd runs, which Apply and Resume cannot start.
 	external bool
 
 	running          bool
-	onDisk           string           // generation of the configuration on disk
+	generationOnDisk string           // generation of the configuration on disk
 	files            []nginxproc.File // the files that came with the last applied nginx.conf
 	generation       string           // generation of the loaded configuration
 	luaBuild         string           // version of the loaded Lua code
-	capacity         int64            // size of the dict in bytes
+	dictCapacity     int64            // size of the dict in bytes
 	boots            int              // how often the dict was created, by a start or by a resize
 	dict             dict
 	pusher           string        // the daemon that pushed last
@@ -66,9 +66,9 @@ type fakeNginx struct {
 	testDuration     time.Duration     // how long Test takes
 	conflictingTexts []string          // nginx -t accepts each of these texts, but not all of them together
 
-	reloads, tests, listings int      // counts of reloads, runs of nginx -t, and calls of Keys
-	events                   []string // "reload", "failed reload" or "push"
-	pushes                   []time.Time
+	reloads, tests, keysCalls int      // counts of reloads, runs of nginx -t, and calls of Keys
+	events                    []string // "reload", "failed reload" or "push"
+	pushTimes                 []time.Time
 }
 
 // dict simulates nginx's shared memory. The JSON of each object (its body) is stored under its hash, and a name such as "host/shop.test"
@@ -113,8 +113,8 @@ func (n *fakeNginx) Adopt(context.Context) bool {
 func (n *fakeNginx) Resume(context.Context) (bool, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if !n.running && !n.external && n.onDisk != "" {
-		n.boot(n.onDisk)
+	if !n.running && !n.external && n.generationOnDisk != "" {
+		n.boot(n.generationOnDisk)
 	}
 	return n.running && !n.socketDeleted, nil
 }
@@ -130,13 +130,13 @@ func (n *fakeNginx) recreateDict() {
 	n.boots++
 	n.dict = newDict()
 	n.pusher = ""
-	if _, err := os.Stat(n.logPath); err != nil {
+	if _, err := os.Stat(n.stateLogPath); err != nil {
 		return
 	}
-	stateLog, _ := statelog.Open(statelog.Config{Path: n.logPath}) // the daemon holds the lock, so this only reads
+	stateLog, _ := statelog.Open(statelog.Config{Path: n.stateLogPath}) // the daemon holds the lock, so this only reads
 	defer func() { _ = stateLog.Close() }()
 	n.dict.revision = stateLog.Revision()
-	pointers, bodySizesByHash := stateLog.Held()
+	pointers, bodySizesByHash := stateLog.PointersAndSizes()
 	n.dict.pointers = pointers
 	for hash := range bodySizesByHash {
 		b, err := stateLog.Body(hash)
@@ -150,19 +150,19 @@ func (n *fakeNginx) recreateDict() {
 // Test simulates nginx -t.
 func (n *fakeNginx) Test(ctx context.Context, c nginxproc.Conf) error {
 	n.mu.Lock()
-	slow := n.testDuration
+	duration := n.testDuration
 	n.mu.Unlock()
 	select {
 	case <-ctx.Done():
 		return ctx.Err()
-	case <-time.After(slow):
+	case <-time.After(duration):
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.test(c.Text)
+	return n.validateConfig(c.Text)
 }
 
-func (n *fakeNginx) test(text []byte) error {
+func (n *fakeNginx) validateConfig(text []byte) error {
 	n.tests++
 	missing := func(part string) bool { return !strings.Contains(string(text), part) }
 	hasAllConflictingTexts := len(n.conflictingTexts) > 0 && !slices.ContainsFunc(n.conflictingTexts, missing)
@@ -181,14 +181,14 @@ func (n *fakeNginx) test(text []byte) error {
 func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if err := n.test(c.Text); err != nil {
+	if err := n.validateConfig(c.Text); err != nil {
 		return err
 	}
 	if n.failsToLoad != "" && strings.Contains(string(c.Text), n.failsToLoad) {
 		n.events = append(n.events, "failed reload")
 		return &nginxproc.ReloadError{Operation: "reload", Cause: context.DeadlineExceeded}
 	}
-	n.onDisk = c.Generation
+	n.generationOnDisk = c.Generation
 	n.files = c.Files
 	if n.socketDeleted {
 		return fmt.Errorf("the control socket is gone: %w", nginxproc.ErrSocketGone)
@@ -208,10 +208,10 @@ func (n *fakeNginx) Apply(_ context.Context, c nginxproc.Conf) error {
 	n.luaBuild = n.luaBuildOf(c.Text)
 	switch {
 	case !n.running:
-		n.capacity = size
+		n.dictCapacity = size
 		n.boot(c.Generation)
-	case n.capacity != size: // a dict of another size starts afresh
-		n.capacity = size
+	case n.dictCapacity != size: // a dict of another size starts afresh
+		n.dictCapacity = size
 		n.recreateDict()
 	}
 	n.generation = c.Generation
@@ -263,7 +263,7 @@ func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 		return luapush.State{
 			Boot: fmt.Sprint("boot-", c.boots), Schema: luastate.Schema, LuaBuild: c.beforeReload.LuaBuild,
 			Generation: c.beforeReload.Generation, Revision: c.dict.revision, MasterPID: 1, Pusher: c.pusher,
-			Dict: luapush.Dict{Capacity: c.capacity},
+			Dict: luapush.Dict{Capacity: c.dictCapacity},
 		}, c.checkReachable()
 	}
 	workers := []luapush.Worker{{PID: 2, Generation: c.generation, Revision: c.dict.revision}}
@@ -273,7 +273,7 @@ func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 	}
 	return luapush.State{
 		Boot: fmt.Sprint("boot-", c.boots), Schema: luastate.Schema, LuaBuild: c.luaBuild, Generation: c.generation,
-		Revision: c.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: c.capacity}, Pusher: c.pusher, Workers: workers,
+		Revision: c.dict.revision, MasterPID: 1, Dict: luapush.Dict{Capacity: c.dictCapacity}, Pusher: c.pusher, Workers: workers,
 		Checksum: new(c.dict.checksum()),
 	}, c.checkReachable()
 }
@@ -281,7 +281,7 @@ func (c fakeControlClient) State(context.Context) (luapush.State, error) {
 func (c fakeControlClient) Keys(context.Context) (luapush.Keys, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.listings++
+	c.keysCalls++
 	return luapush.Keys{Pointers: maps.Clone(c.dict.pointers), Bodies: slices.Collect(maps.Keys(c.dict.bodies))}, c.checkReachable()
 }
 
@@ -315,7 +315,7 @@ func (c fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, erro
 		return 0, &luapush.ResponseError{Kind: luapush.ErrStale, Status: 409}
 	case !p.AnyBase && p.Base != c.dict.revision:
 		return 0, &luapush.ResponseError{Kind: luapush.ErrBaseMismatch, Status: 409}
-	case c.noMemory || c.sizeAfter(p.Records) > c.capacity:
+	case c.noMemory || c.sizeAfter(p.Records) > c.dictCapacity:
 		return 0, &luapush.ResponseError{Kind: luapush.ErrMemory, Status: 507}
 	}
 	for _, r := range p.Records {
@@ -337,7 +337,7 @@ func (c fakeControlClient) Push(_ context.Context, p luapush.Push) (uint64, erro
 		}
 	}
 	c.events = append(c.events, "push")
-	c.pushes = append(c.pushes, time.Now())
+	c.pushTimes = append(c.pushTimes, time.Now())
 	if c.loseAcks > 0 {
 		c.loseAcks--
 		return 0, luapush.ErrUnreachable
@@ -364,20 +364,20 @@ func (c fakeControlClient) sizeAfter(records []luastate.Record) int64 {
 //   - "cert-X" has a valid certificate. "keep-X" has the same certificate ID, but its Secret has become invalid, so nginx must keep
 //     the certificate that it already has.
 type fakeBuilder struct {
-	hostTLS       model.HostTLS
-	settings      model.Settings
-	listeners     []model.Listener
-	verdicts      map[string]string // regular expression → compile error
-	mu            *sync.Mutex       // guards the three maps below; shared by copies of the builder
-	rejected      map[string]string // profile name → why nginx has rejected it
-	builds        int
-	externalNames []string                 // the DNS names of ExternalName Services
-	upstreams     map[string]string        // host → name of its Service, which has one endpoint
-	profiles      map[string]model.Profile // host → profile; overrides the name's prefix
-	edit          func(*model.Host)        // changes each host at the end; may be nil
+	hostTLS              model.HostTLS
+	settings             model.Settings
+	listeners            []model.Listener
+	compileErrorsByRegex map[string]string // regular expression → compile error
+	mu                   *sync.Mutex       // guards the three maps below; shared by copies of the builder
+	rejectionsByProfile  map[string]string // profile name → why nginx has rejected it
+	builds               int
+	externalNames        []string                 // the DNS names of ExternalName Services
+	servicesByHost       map[string]string        // host → name of its Service, which has one endpoint
+	profilesByHost       map[string]model.Profile // host → profile; overrides the name's prefix
+	edit                 func(*model.Host)        // changes each host at the end; may be nil
 }
 
-func (b *fakeBuilder) LearnRegexes(v map[string]string)    { maps.Copy(b.verdicts, v) }
+func (b *fakeBuilder) LearnRegexes(v map[string]string)    { maps.Copy(b.compileErrorsByRegex, v) }
 func (*fakeBuilder) RefusePorts(map[netip.AddrPort]string) {}
 
 func (*fakeBuilder) ReportTakenUDP(map[netip.AddrPort]compose.TakenPort) {}
@@ -385,14 +385,14 @@ func (*fakeBuilder) ReportTakenUDP(map[netip.AddrPort]compose.TakenPort) {}
 func (b *fakeBuilder) RejectProfile(name, why string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.rejected[name] = why
+	b.rejectionsByProfile[name] = why
 }
 
 // rejectedProfiles returns the reason for each rejected profile.
 func (b *fakeBuilder) rejectedProfiles() map[string]string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return maps.Clone(b.rejected)
+	return maps.Clone(b.rejectionsByProfile)
 }
 
 func newProfile(body model.BodyClass, buffering bool) model.Profile {
@@ -414,7 +414,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 		host := &model.Host{Name: model.HostName(ingress.Name), Routes: []*model.Route{route}}
 		switch {
 		case strings.HasPrefix(ingress.Name, "regex"):
-			if verdict, known := b.verdicts[ingress.Name]; !known {
+			if verdict, known := b.compileErrorsByRegex[ingress.Name]; !known {
 				result.UnknownRegexes = append(result.UnknownRegexes, ingress.Name)
 				route.Unavailable = "not validated"
 			} else if verdict != "" {
@@ -441,7 +441,7 @@ func (b *fakeBuilder) Build(s *snapshot.Snapshot, _ time.Time) *compose.Result {
 				ID: model.CertificateID("ns/" + name), Chain: [][]byte{[]byte("chain")}, Key: model.Secret("key")})
 		}
 		b.mu.Lock()
-		profiles, upstreams := b.profiles, b.upstreams
+		profiles, upstreams := b.profilesByHost, b.servicesByHost
 		b.mu.Unlock()
 		if p, overridden := profiles[ingress.Name]; overridden {
 			route.Profile = p
@@ -508,9 +508,9 @@ func (s *fakeSource) setIngresses(names ...string) {
 	snap := &snapshot.Snapshot{}
 	slices.Sort(names)
 	for _, n := range names {
-		name, size, _ := strings.Cut(n, "*")
-		bytes, _ := strconv.ParseInt(size, 10, 64)
-		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}, Generation: bytes}})
+		name, suffix, _ := strings.Cut(n, "*")
+		generation, _ := strconv.ParseInt(suffix, 10, 64)
+		snap.Ingresses = append(snap.Ingresses, &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Name: name}, Generation: generation}})
 	}
 	s.mu.Lock()
 	s.snap = snap
@@ -539,7 +539,7 @@ type loopTestEnv struct {
 func newLoopTestEnv(t testing.TB) *loopTestEnv {
 	dir := t.TempDir()
 	env := &loopTestEnv{t: t, dir: dir, nginx: &fakeNginx{
-		changed: make(chan struct{}, 1), logPath: filepath.Join(dir, "state.log"), luaBuild: "build1",
+		changed: make(chan struct{}, 1), stateLogPath: filepath.Join(dir, "state.log"), luaBuild: "build1",
 	}}
 	env.newDaemon("me")
 	return env
@@ -547,7 +547,7 @@ func newLoopTestEnv(t testing.TB) *loopTestEnv {
 
 // newDaemon prepares a new run of the daemon. It keeps the fake nginx and the files of the previous run.
 func (e *loopTestEnv) newDaemon(name string) {
-	e.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
+	e.builder = &fakeBuilder{mu: new(sync.Mutex), compileErrorsByRegex: map[string]string{}, rejectionsByProfile: map[string]string{}}
 	e.builder.settings = model.Settings{WorkerConnections: 512, StateMemoryBytes: 1 << 20}
 	e.builder.listeners = []model.Listener{{Address: netip.MustParseAddrPort("0.0.0.0:80"), Scheme: model.HTTP}}
 	e.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}

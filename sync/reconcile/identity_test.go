@@ -67,7 +67,7 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		}
 		env.changeNginx(func(n *fakeNginx) { // simulate the reboot
 			n.running = false
-			n.onDisk = ""
+			n.generationOnDisk = ""
 			n.files = nil
 		})
 		env.newDaemon("next")
@@ -79,9 +79,9 @@ func TestIdentitiesOutliveABoot(t *testing.T) {
 		}
 		env.updateAndExpect("tls-1") // the cluster matches the restored state, so there is no reload and no push
 		// The loop's state snapshot must not expose the files and keys in Applied.
-		m, err := env.loop.CurrentState(t.Context())
-		if err != nil || m.Applied.Config.Files != nil || m.Applied.Config.Identities != nil {
-			t.Errorf("got the files %v and the identities %v (%v), want none", m.Applied.Config.Files, m.Applied.Config.Identities, err)
+		state, err := env.loop.CurrentState(t.Context())
+		if err != nil || state.Applied.Config.Files != nil || state.Applied.Config.Identities != nil {
+			t.Errorf("got the files %v and the identities %v (%v), want none", state.Applied.Config.Files, state.Applied.Config.Identities, err)
 		}
 	})
 }

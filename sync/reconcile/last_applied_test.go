@@ -13,9 +13,9 @@ import (
 // The result must be identical, so it must have the same generation, which is a hash of the file.
 func TestLastApplied(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
-		initial, ok, err := LastApplied(env.cfg)
-		if err != nil || ok {
-			t.Errorf("before anything was applied: %v, %v", ok, err)
+		initial, found, err := LastApplied(env.cfg)
+		if err != nil || found {
+			t.Errorf("before anything was applied: %v, %v", found, err)
 		}
 		if strings.Contains(string(initial.Text), "listen 0.0.0.0") || !strings.Contains(string(initial.Text), "/run/h/c.sock") {
 			t.Errorf("want the control socket but no public listeners:\n%s", initial.Text)
@@ -24,9 +24,9 @@ func TestLastApplied(t *testing.T) {
 		// "tls-1" needs certificate files for its backend, and "big-16m" needs its own body size limit in nginx.conf.
 		env.source.setIngresses("a", "tls-1", "big-16m")
 		env.settle()
-		last, ok, err := LastApplied(env.cfg)
-		if err != nil || !ok {
-			t.Fatalf("%v, %v", ok, err)
+		last, found, err := LastApplied(env.cfg)
+		if err != nil || !found {
+			t.Fatalf("%v, %v", found, err)
 		}
 		if last.Generation != env.nginx.generation {
 			t.Errorf("generation %s, nginx runs %s", last.Generation, env.nginx.generation)

@@ -55,7 +55,7 @@ type Providers interface {
 // Checker runs active health checks. The package healthcheck implements it.
 type Checker interface {
 	Changed() <-chan struct{}
-	Want(checks sorted.List[*compose.Check])
+	SetChecks(checks sorted.List[*compose.Check])
 	Verdicts() []snapshot.Verdict
 	Delayed() []string // the namespaces whose checks are running late
 }
@@ -109,9 +109,9 @@ type Control interface {
 type StateLog interface {
 	Append(revision uint64, records []luastate.Record) error
 	Revision() uint64
-	// Held lists the stored objects. pointers maps each object's name to the hash of its content (its "body"), and bodies maps each
+	// PointersAndSizes lists the stored objects. pointers maps each object's name to the hash of its content (its "body"), and bodies maps each
 	// hash to the size in bytes.
-	Held() (pointers map[string]string, bodies map[string]int)
+	PointersAndSizes() (pointers map[string]string, bodies map[string]int)
 	Body(hash string) ([]byte, error)
 	// Condition returns the error that currently prevents writing, or nil.
 	Condition() error
@@ -192,9 +192,9 @@ const (
 	resolveTimeout = 5 * time.Second
 	// rebuildPeriod forces a regular pass. It catches time-dependent changes that no build has predicted, such as after a clock change.
 	rebuildPeriod = time.Hour
-	// secretTimeout is how long a pass waits for newly referenced Secrets. Otherwise it would report them as missing, and the routes that
+	// fetchTimeout is how long a pass waits for newly referenced Secrets. Otherwise it would report them as missing, and the routes that
 	// need them would return 503.
-	secretTimeout = 2 * time.Second
+	fetchTimeout = 2 * time.Second
 	// callTimeout limits one operation on the control socket. Each HTTP request of the operation also has its own, shorter timeout.
 	callTimeout = time.Minute
 )
@@ -225,8 +225,8 @@ type Loop struct {
 	rejectedProfiles map[string]bool    // names of the profiles that nginx does not accept
 	failedReload     reloadBackoff      // delays another attempt after a failed reload
 	search           *profileSearch     // the running search for profiles that nginx rejects, or nil
-	// validProfiles names the profiles that a search has found valid, and that nginx does not run yet.
-	validProfiles    map[string]bool
+	// passedSearch names the profiles that a search has found valid, and that nginx does not run yet.
+	passedSearch     map[string]bool
 	unreachableCause error                                   // the known cause of nginx not responding, or nil
 	waitingSince     time.Time                               // when the first pass began to wait for DNS or probes
 	fetches          struct{ secrets, configMaps fetchWait } // the waits for objects that are fetched on demand
@@ -241,7 +241,7 @@ type Loop struct {
 	// copyChecksUntil is the time until which large access checks are copied into the routes instead of being referenced. It is zero
 	// unless workers of release 0.3, which need that, may still route requests.
 	copyChecksUntil time.Time
-	// certificatesChanged is the last Result.CertificatesChange for which a pass was requested.
+	// certificatesChanged is the last Result.NextCertificateChange for which a pass was requested.
 	certificatesChanged time.Time
 }
 
@@ -259,7 +259,7 @@ func New(cfg Config) *Loop {
 		reconfigureRequests: make(chan reconfigureRequest),
 		catchUpRequests:     make(chan chan catchUpResult),
 		rejectedProfiles:    make(map[string]bool),
-		validProfiles:       make(map[string]bool),
+		passedSearch:        make(map[string]bool),
 		debounce:            debouncer{window: cfg.Window, maxDelay: cfg.MaxDelay},
 	}
 	l.nextStatus.Reloads = make(map[plan.Reason]uint64)
@@ -334,7 +334,7 @@ func (l *Loop) checkCertificateValidity(now time.Time) {
 	if l.lastBuild == nil {
 		return
 	}
-	at := l.lastBuild.CertificatesChange // the next such time, or zero if there is none
+	at := l.lastBuild.NextCertificateChange // the next such time, or zero if there is none
 	due := !at.IsZero() && !now.Before(at)
 	alreadyRequested := at.Equal(l.certificatesChanged)
 	if due && !alreadyRequested {
@@ -397,7 +397,7 @@ func (l *Loop) runPassIfDue(ctx context.Context) {
 // runPass runs a pass, and schedules a retry if it fails.
 func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 	l.debounce.notePass(now)
-	l.retry.clear() // this pass replaces any scheduled retry
+	l.retry.cancelPending() // this pass replaces any scheduled retry
 	err := l.pass(ctx)
 	// Restart the debounce window at the end too, so that a slow pass is followed by a pause.
 	l.debounce.notePass(time.Now())
@@ -405,7 +405,7 @@ func (l *Loop) runPass(ctx context.Context, now time.Time) error {
 		return ctx.Err()
 	}
 	if err == nil {
-		l.retry.reset() // the next failure starts with the shortest delay again
+		l.retry.resetBackoff() // the next failure starts with the shortest delay again
 		if l.nextStatus.Err != nil {
 			l.log.Info("recovered", "revision", l.applied.Revision)
 		}

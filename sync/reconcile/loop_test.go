@@ -170,14 +170,14 @@ func TestKeysAreListedOnlyIfTheyDifferFromTheStateLog(t *testing.T) {
 		restart := func(name string, tamper func(dict), events ...string) (listings int) {
 			env.stop()
 			env.changeNginx(func(n *fakeNginx) {
-				n.listings = 0
+				n.keysCalls = 0
 				tamper(n.dict)
 			})
 			env.newDaemon(name)
 			env.start()
 			env.settle()
 			env.updateAndExpect("a b", events...)
-			env.changeNginx(func(n *fakeNginx) { listings = n.listings })
+			env.changeNginx(func(n *fakeNginx) { listings = n.keysCalls })
 			return listings
 		}
 		env.startAndServe("a b")
@@ -198,7 +198,7 @@ func TestBootFromTheStateLog(t *testing.T) {
 		env.stop()
 		env.changeNginx(func(n *fakeNginx) {
 			n.running = false
-			n.onDisk = "" // nginx.conf is in /run, which is empty after a boot
+			n.generationOnDisk = "" // nginx.conf is in /run, which is empty after a boot
 		})
 
 		env.newDaemon("next")
@@ -223,7 +223,7 @@ func TestProxyDies(t *testing.T) {
 		}
 
 		// If nginx cannot read the log, it restarts empty and needs a push.
-		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" })
+		env.changeNginx(func(n *fakeNginx) { n.stateLogPath = "/nowhere" })
 		env.nginx.kill()
 		env.settle()
 		env.expectHostsAndEvents("a", "push")
@@ -236,7 +236,7 @@ func TestStateLogLost(t *testing.T) {
 		env.source.setIngresses("a", "cert-1")
 		env.settle()
 		env.stop()
-		if err := os.Remove(env.nginx.logPath); err != nil {
+		if err := os.Remove(env.nginx.stateLogPath); err != nil {
 			t.Fatal(err)
 		}
 		env.newDaemon("next")
@@ -267,7 +267,7 @@ func TestLastGoodCertificateIsKept(t *testing.T) {
 		if _, ok := env.nginx.dict.pointers["cert/ns/keep-2"]; ok {
 			t.Error("nginx has a certificate whose Secret was never valid")
 		}
-		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" }) // the proxy cannot read the log, the daemon can
+		env.changeNginx(func(n *fakeNginx) { n.stateLogPath = "/nowhere" }) // the proxy cannot read the log, the daemon can
 		env.nginx.kill()
 		env.settle()
 		if got := env.nginx.dict.pointers["cert/ns/keep-1"]; got != before {
@@ -283,7 +283,7 @@ func TestRegexes(t *testing.T) {
 		env.settle()
 		// nginx is started first, so that it can validate the expressions. An invalid expression disables only its own route.
 		env.expectHostsAndEvents("regex(b regex-a", "reload", "push")
-		if d := cmp.Diff(map[string]string{"regex-a": "", "regex(b": "missing )"}, env.builder.verdicts); d != "" {
+		if d := cmp.Diff(map[string]string{"regex-a": "", "regex(b": "missing )"}, env.builder.compileErrorsByRegex); d != "" {
 			t.Error(d)
 		}
 		var validRoute, invalidRoute *model.Route
@@ -376,22 +376,22 @@ func TestDictGrowsWhenNeeded(t *testing.T) {
 		if d := cmp.Diff(map[plan.Reason]uint64{plan.FirstStart: 1, plan.Resize: 1}, status.Reloads); d != "" {
 			t.Error(d)
 		}
-		if env.nginx.capacity != 2<<20 {
-			t.Errorf("the dict has %d bytes, want 2 MiB", env.nginx.capacity)
+		if env.nginx.dictCapacity != 2<<20 {
+			t.Errorf("the dict has %d bytes, want 2 MiB", env.nginx.dictCapacity)
 		}
 		// nginx unexpectedly reports that the dict is full. The loop enlarges it, and nginx loads the failed push from the state log.
 		env.changeNginx(func(n *fakeNginx) { n.noMemory = true })
 		env.updateAndExpect("a*1 b*900000", "reload")
-		if status := env.loop.Status(); env.nginx.capacity != 4<<20 || status.Err != nil || status.Applied != 3 {
-			t.Errorf("want 4 MiB and revision 3 without an error, got %d bytes, status %+v", env.nginx.capacity, status)
+		if status := env.loop.Status(); env.nginx.dictCapacity != 4<<20 || status.Err != nil || status.Applied != 3 {
+			t.Errorf("want 4 MiB and revision 3 without an error, got %d bytes, status %+v", env.nginx.dictCapacity, status)
 		}
 		// If pushes keep failing, the dict must stop growing once its size clearly is not the cause.
-		env.changeNginx(func(n *fakeNginx) { n.logPath = "/nowhere" })
+		env.changeNginx(func(n *fakeNginx) { n.stateLogPath = "/nowhere" })
 		env.source.setIngresses("a*2", "b*900000")
 		env.wait(10 * time.Minute)
 		status = env.loop.Status()
-		if status.Reloads[plan.Resize] > 6 || env.nginx.capacity > 32<<20 {
-			t.Errorf("the dict keeps growing: %d bytes after %d resizes", env.nginx.capacity, status.Reloads[plan.Resize])
+		if status.Reloads[plan.Resize] > 6 || env.nginx.dictCapacity > 32<<20 {
+			t.Errorf("the dict keeps growing: %d bytes after %d resizes", env.nginx.dictCapacity, status.Reloads[plan.Resize])
 		}
 		if !errors.Is(status.Err, luapush.ErrMemory) {
 			t.Errorf("got %v, want ErrMemory", status.Err)
@@ -472,10 +472,10 @@ func TestPushWaitsForOldWorkers(t *testing.T) {
 			changed := time.Now()
 			env.source.setIngresses(strings.Fields(c.hosts)...)
 			env.wait(3 * time.Second)
-			if n := len(env.nginx.pushes); n != 2 {
+			if n := len(env.nginx.pushTimes); n != 2 {
 				t.Fatalf("%s: %d pushes", c.hosts, n)
 			}
-			if took := env.nginx.pushes[1].Sub(changed); took < c.wait-workerPollPeriod || took > c.wait+100*time.Millisecond {
+			if took := env.nginx.pushTimes[1].Sub(changed); took < c.wait-workerPollPeriod || took > c.wait+100*time.Millisecond {
 				t.Errorf("%s: pushed after %v, want %v", c.hosts, took, c.wait)
 			}
 			env.expectHealthy()
@@ -493,8 +493,8 @@ func TestSocketGone(t *testing.T) {
 		env.settle()
 		// systemd starts nginx.
 		env.changeNginx(func(n *fakeNginx) {
-			n.capacity = 1 << 20
-			n.boot(n.onDisk)
+			n.dictCapacity = 1 << 20
+			n.boot(n.generationOnDisk)
 		})
 		env.wait(15 * time.Second)
 		env.expectHostsAndEvents("a", "push")
@@ -515,7 +515,7 @@ func TestSocketGone(t *testing.T) {
 		env.expectHostsAndEvents("a")
 		env.changeNginx(func(n *fakeNginx) {
 			n.unreachable, n.socketDeleted = false, false
-			n.boot(n.onDisk)
+			n.boot(n.generationOnDisk)
 		})
 		env.wait(11 * time.Second)
 		env.expectHostsAndEvents("a b", "push")
@@ -555,7 +555,7 @@ func TestMemoryAtColdStart(t *testing.T) {
 			env.start()
 			env.settle()
 			env.nginx.events = nil
-			if got := env.nginx.capacity; got != wantDictBytes {
+			if got := env.nginx.dictCapacity; got != wantDictBytes {
 				t.Errorf("%d bytes, want %d", got, wantDictBytes)
 			}
 		}
@@ -602,8 +602,8 @@ func TestExternalProxyComesLater(t *testing.T) {
 			t.Errorf("want ErrNotRunning, got %+v", status)
 		}
 		env.changeNginx(func(n *fakeNginx) {
-			n.capacity = 1 << 20
-			n.boot(n.onDisk)
+			n.dictCapacity = 1 << 20
+			n.boot(n.generationOnDisk)
 		})
 		env.wait(15 * time.Second)
 		env.expectHostsAndEvents("a", "push") // no reload, because nginx started with the prepared nginx.conf
@@ -677,7 +677,7 @@ func TestPushLockHeldByAnotherDaemon(t *testing.T) {
 func TestDebounce(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
-		env.changeNginx(func(n *fakeNginx) { n.pushes = nil })
+		env.changeNginx(func(n *fakeNginx) { n.pushTimes = nil })
 		start := time.Now()
 		for i := range 60 {
 			env.source.setIngresses("a", fmt.Sprint("n", i))
@@ -685,7 +685,7 @@ func TestDebounce(t *testing.T) {
 		}
 		env.settle()
 		var pushTimes []string
-		for _, p := range env.nginx.pushes {
+		for _, p := range env.nginx.pushTimes {
 			pushTimes = append(pushTimes, p.Sub(start).String())
 		}
 		// The first change is pushed at once. Each later batch begins with the next change (at 7 ms, 112 ms, …), and is pushed 100 ms later.
@@ -693,14 +693,14 @@ func TestDebounce(t *testing.T) {
 		if d := cmp.Diff(want, pushTimes); d != "" {
 			t.Error(d)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.pushes = nil })
+		env.changeNginx(func(n *fakeNginx) { n.pushTimes = nil })
 		start = time.Now()
 		env.source.setIngresses("a", "x")
 		env.wait(time.Millisecond)
 		env.source.setIngresses("a", "y")
 		env.settle()
-		if len(env.nginx.pushes) != 2 || env.nginx.pushes[0] != start || env.nginx.pushes[1].Sub(start) != 21*time.Millisecond {
-			t.Errorf("want a push at once, and another 20 ms after the second change, got %v after %v", env.nginx.pushes, start)
+		if len(env.nginx.pushTimes) != 2 || env.nginx.pushTimes[0] != start || env.nginx.pushTimes[1].Sub(start) != 21*time.Millisecond {
+			t.Errorf("want a push at once, and another 20 ms after the second change, got %v after %v", env.nginx.pushTimes, start)
 		}
 	})
 }

@@ -118,25 +118,25 @@ func newRealProxyEnv(t *testing.T) *realProxyEnv {
 func (e *realProxyEnv) startDaemon(stopMode nginxproc.StopMode) {
 	e.t.Helper()
 	logger := slog.New(slog.NewTextHandler(io.MultiWriter(e.t.Output(), &e.log), nil))
-	e.builder = &fakeBuilder{mu: new(sync.Mutex), verdicts: map[string]string{}, rejected: map[string]string{}}
+	e.builder = &fakeBuilder{mu: new(sync.Mutex), compileErrorsByRegex: map[string]string{}, rejectionsByProfile: map[string]string{}}
 	e.builder.settings = model.Settings{WorkerProcesses: 2, WorkerConnections: 64, StateMemoryBytes: 1 << 20}
 	e.builder.listeners = []model.Listener{{Address: e.address, Scheme: model.HTTP}}
 	e.source = &fakeSource{changed: make(chan struct{}, 1), snap: &snapshot.Snapshot{}}
 	e.control = luapush.New(luapush.Config{Socket: e.layout.ControlSocket})
-	log, _ := statelog.Open(statelog.Config{Path: e.layout.StateLog, Log: logger})
+	stateLog, _ := statelog.Open(statelog.Config{Path: e.layout.StateLog, Log: logger})
 	e.proxy = nginxproc.New(nginxproc.Config{
 		Mode: nginxproc.Managed, Stop: stopMode, Binary: e.binary, Prefix: e.dir, Conf: filepath.Join(e.dir, "nginx.conf"),
 		Sockets: e.layout.Sockets(), FilesDir: e.layout.TLSDir, ErrorLog: e.layout.ErrorLog, Output: filepath.Join(e.dir, "output.log"),
 		Observer: e.control, Log: logger,
 	})
 	e.loop = New(Config{
-		Source: e.source, Builder: e.builder, Proxy: e.proxy, Control: e.control, StateLog: log, Layout: e.layout,
+		Source: e.source, Builder: e.builder, Proxy: e.proxy, Control: e.control, StateLog: stateLog, Layout: e.layout,
 		Settings: e.builder.settings, Listeners: e.builder.listeners, AppliedFile: filepath.Join(e.dir, "applied.json"),
 		Log: logger,
 	})
 	ctx, cancel := context.WithCancel(e.t.Context())
 	var running sync.WaitGroup
-	for _, run := range []func(context.Context) error{e.loop.Run, e.proxy.Run, log.Run} {
+	for _, run := range []func(context.Context) error{e.loop.Run, e.proxy.Run, stateLog.Run} {
 		running.Go(func() {
 			if err := run(ctx); err != nil {
 				e.t.Error(err)
@@ -147,7 +147,7 @@ func (e *realProxyEnv) startDaemon(stopMode nginxproc.StopMode) {
 		cancel()
 		running.Wait()
 		e.control.Close()
-		if err := log.Close(); err != nil {
+		if err := stateLog.Close(); err != nil {
 			e.t.Error(err)
 		}
 	})
@@ -236,7 +236,7 @@ func TestRealProxy(t *testing.T) {
 	// The fake builder uses a name that begins with "regex" as a regular expression, and the loop asks nginx to compile it.
 	// The builder records the compile error of each expression, or "" if it is valid.
 	env.applyIngresses("b.test", "big-16m.test", "regex-a.test", "regex(.test")
-	if v := env.builder.verdicts; v["regex-a.test"] != "" || !strings.Contains(v["regex(.test"], "missing") {
+	if v := env.builder.compileErrorsByRegex; v["regex-a.test"] != "" || !strings.Contains(v["regex(.test"], "missing") {
 		t.Errorf("want an error only for the regex with the open parenthesis, got %v", v)
 	}
 
@@ -261,7 +261,7 @@ func TestRealProxy(t *testing.T) {
 	}
 	state, err := env.control.State(t.Context())
 	// nginx and the state log must contain the same objects, and so have the same checksum.
-	want := luastate.Checksum(env.loop.cfg.StateLog.Held())
+	want := luastate.Checksum(env.loop.cfg.StateLog.PointersAndSizes())
 	if err != nil || state.Checksum == nil || *state.Checksum != want {
 		t.Errorf("the proxy's checksum is not that of the state log, %d: %+v, %v", want, state, err)
 	}
@@ -346,8 +346,8 @@ func TestRealProxyTwoPushers(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The second daemon deletes the host a.test. A push names the revision that it builds on (Base) and the revision that it creates.
-	d := plan.Delta{DeletePointers: []string{"host/a.test"}}
-	push := luapush.Push{Base: st.Revision, Revision: st.Revision + 1, Records: d.Records(st.Revision + 1)}
+	deleteHost := plan.Delta{DeletePointers: []string{"host/a.test"}}
+	push := luapush.Push{Base: st.Revision, Revision: st.Revision + 1, Records: deleteHost.Records(st.Revision + 1)}
 	if _, err := other.Push(t.Context(), push); err != nil {
 		t.Fatal(err)
 	}
@@ -355,7 +355,7 @@ func TestRealProxyTwoPushers(t *testing.T) {
 		t.Errorf("the same revision twice: %v", err)
 	}
 	push.Revision += 9 // any newer revision, while the base stays outdated
-	push.Records = d.Records(push.Revision)
+	push.Records = deleteHost.Records(push.Revision)
 	if _, err := other.Push(t.Context(), push); !errors.Is(err, luapush.ErrBaseMismatch) {
 		t.Errorf("another base: %v", err)
 	}
@@ -502,17 +502,17 @@ func TestRealProxyRefusesManyProfiles(t *testing.T) {
 	env.source.setIngresses(names...)
 	env.eventually("the search", func() bool { return strings.Contains(env.log.String(), "hosts that need new profiles wait") })
 	// Add one hostname after another, until the loop has rejected the first profile.
-	served := 0
+	servedDuringSearch := 0
 	for i := 0; len(env.builder.rejectedProfiles()) == 0; i++ {
 		host := fmt.Sprint("n", i, ".test")
 		names = append(names, host)
 		env.source.setIngresses(names...)
 		env.eventually(host, func() bool { return env.statusCode(host) == http.StatusServiceUnavailable })
 		if len(env.builder.rejectedProfiles()) == 0 {
-			served++
+			servedDuringSearch++
 		}
 	}
-	if served == 0 {
+	if servedDuringSearch == 0 {
 		t.Error("no new host was served before the first profile at fault was found")
 	}
 	env.eventually("all of them", func() bool { return len(env.builder.rejectedProfiles()) == 21 })
@@ -536,18 +536,18 @@ func TestRealProxyNewProfile(t *testing.T) {
 	backend.StartTLS()
 	defer backend.Close()
 	env.startDaemon(nginxproc.StopWithDaemon)
-	useBuffers := func(size int) {
+	setBufferSizeKiB := func(size int) {
 		env.builder.mu.Lock() // the loop may be building
 		defer env.builder.mu.Unlock()
-		env.builder.upstreams = map[string]string{"a.test": backend.Listener.Addr().String()}
-		env.builder.profiles = map[string]model.Profile{"a.test": {Protocol: model.ProtocolHTTPS, BufferSize: uint16(size)}}
+		env.builder.servicesByHost = map[string]string{"a.test": backend.Listener.Addr().String()}
+		env.builder.profilesByHost = map[string]model.Profile{"a.test": {Protocol: model.ProtocolHTTPS, BufferSize: uint16(size)}}
 	}
-	useBuffers(0) // the default size
+	setBufferSizeKiB(0) // the default size
 	env.applyIngresses("a.test")
 	env.expectStatusCodes(map[string]int{"a.test": http.StatusNoContent})
 	for i := range 4 {
 		reloads := env.loop.Status().ReloadCount
-		useBuffers(8 + i)
+		setBufferSizeKiB(8 + i)
 		env.source.setIngresses("a.test")
 		env.eventually("the reload", func() bool {
 			if got := env.statusCode("a.test"); got != http.StatusNoContent {

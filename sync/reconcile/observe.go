@@ -176,7 +176,7 @@ func (l *Loop) resync(ctx context.Context) error {
 // If nginx's checksum matches the state log on disk, it copies them from the log. That avoids a listing, which stalls a worker for
 // tens of milliseconds with 100,000 keys, and locks the dict meanwhile.
 func (l *Loop) readKeys(ctx context.Context, observed luapush.State, actual *plan.Applied) error {
-	pointers, sizes := l.cfg.StateLog.Held()
+	pointers, sizes := l.cfg.StateLog.PointersAndSizes()
 	sameRevision := observed.Revision > 0 && observed.Revision == l.cfg.StateLog.Revision()
 	if sameRevision && observed.Checksum != nil && *observed.Checksum == luastate.Checksum(pointers, sizes) {
 		actual.Pointers = pointers
@@ -224,7 +224,7 @@ func (l *Loop) restoreKeptObjects(desired luastate.State) luastate.State {
 	if !slices.ContainsFunc(desired.Kept(), isLost) {
 		return desired
 	}
-	loggedHashes, _ := l.cfg.StateLog.Held()
+	loggedHashes, _ := l.cfg.StateLog.PointersAndSizes()
 	objects := desired.Objects()
 	for i, o := range objects {
 		if !isLost(o) || loggedHashes[o.Pointer] == "" {

@@ -37,20 +37,20 @@ func (w wantedSecrets) same(other wantedSecrets) bool {
 // postponed, because a newly referenced object has not been looked up yet.
 func (l *Loop) mustWaitForFetches(result *compose.Result, objects *snapshot.Snapshot) bool {
 	waitForSecrets := false
-	wanted := wantedSecrets{forBackends: result.PeerSecrets, forCertificates: result.CertificateSecrets, present: objects.Secrets}
+	wanted := wantedSecrets{forBackends: result.BackendSecrets, forCertificates: result.CertificateSecrets, present: objects.Secrets}
 	// Skip the request if the last one was complete and its inputs are unchanged, which is the usual case.
 	if !l.fetches.secrets.complete || !wanted.same(l.wantedSecrets) {
 		l.wantedSecrets = wanted
 		// The source fetches only a limited number of Secrets. List the certificates last, so that certificates that are not issued yet
 		// cannot crowd out passwords.
-		waitForSecrets = l.mustWaitFor(l.cfg.Secrets, &l.fetches.secrets, slices.Concat(result.PeerSecrets, result.CertificateSecrets))
+		waitForSecrets = l.mustWaitFor(l.cfg.Secrets, &l.fetches.secrets, slices.Concat(result.BackendSecrets, result.CertificateSecrets))
 	}
 	waitForConfigMaps := l.mustWaitFor(l.cfg.ConfigMaps, &l.fetches.configMaps, result.ConfigMaps)
 	return waitForSecrets || waitForConfigMaps
 }
 
 // mustWaitFor requests the wanted objects. If the loop has to wait for them, it schedules a retry and returns true.
-// The wait ends after secretTimeout at the latest.
+// The wait ends after fetchTimeout at the latest.
 func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []snapshot.Key) bool {
 	if source == nil {
 		fetch.complete = true // without a source, snapshots already contain all objects
@@ -79,7 +79,7 @@ func (l *Loop) mustWaitFor(source OnDemandFetcher, fetch *fetchWait, wanted []sn
 	if fetch.since.IsZero() {
 		fetch.since = now
 	}
-	remaining := secretTimeout - now.Sub(fetch.since)
+	remaining := fetchTimeout - now.Sub(fetch.since)
 	if remaining <= 0 { // Give up, and do not wait for these objects again.
 		*fetch = fetchWait{finished: wanted}
 		return false

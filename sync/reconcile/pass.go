@@ -188,7 +188,7 @@ func (l *Loop) requestBackgroundWork(result *compose.Result) {
 		l.cfg.Resolver.Want(result.ExternalNames)
 	}
 	if l.cfg.Checker != nil {
-		l.cfg.Checker.Want(result.Checks)
+		l.cfg.Checker.SetChecks(result.Checks)
 	}
 	if l.cfg.Providers != nil {
 		l.cfg.Providers.Want(result.Providers, result.Model.Upstreams)
@@ -378,7 +378,7 @@ func (l *Loop) stateBytes(m *model.Model) int64 {
 // computeDesired returns the nginx.conf and the pushed state that nginx should have for m.
 func (l *Loop) computeDesired(m *model.Model, encoded luastate.State) (plan.Desired, error) {
 	size := l.stateBytes(m)
-	config, err := l.renderCache.Render(withStateBytes(m, size), l.layout(nil)) // with only the profiles that m needs
+	config, err := l.renderCache.Render(withDictSize(m, size), l.layout(nil)) // with only the profiles that m needs
 	if err != nil {
 		return plan.Desired{}, err
 	}
@@ -419,7 +419,7 @@ func (l *Loop) push(ctx context.Context, state luastate.State, delta plan.Delta)
 // instead of using records.
 func (l *Loop) appendToStateLog(revision uint64, state luastate.State, records []luastate.Record) {
 	if !l.stateLogInSync {
-		pointers, bodies := l.cfg.StateLog.Held()
+		pointers, bodies := l.cfg.StateLog.PointersAndSizes()
 		records = plan.Changes(pointers, bodies, state).Records(revision)
 	}
 	_ = l.cfg.StateLog.Append(revision, records) // a disk error must not block the push; Status reports it
@@ -431,7 +431,7 @@ func (l *Loop) syncStateLog(state luastate.State) {
 		return
 	}
 	l.stateLogInSync = true
-	pointers, bodies := l.cfg.StateLog.Held()
+	pointers, bodies := l.cfg.StateLog.PointersAndSizes()
 	changes := plan.Changes(pointers, bodies, state)
 	if changes.Empty() && l.cfg.StateLog.Revision() == l.applied.Revision {
 		return

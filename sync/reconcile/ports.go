@@ -39,8 +39,8 @@ type Ports interface {
 // would make the whole reload fail.
 type portTracker struct {
 	refused map[netip.AddrPort]string // the reason for each refused port
-	// lastHeld records when a systemd service was last seen on a refused port.
-	lastHeld map[netip.AddrPort]time.Time
+	// serviceLastSeenAt records when a systemd service was last seen on a refused port.
+	serviceLastSeenAt map[netip.AddrPort]time.Time
 	// forwarded marks the forwarded TCP ports that were checked and have no conflict.
 	forwarded map[netip.AddrPort]bool
 	// udp lists the UDP ports of the last build. takenUDP has the subset that other programs occupy.
@@ -81,7 +81,7 @@ func (l *Loop) checkPorts(result *compose.Result) *compose.Result {
 	}
 	if !slices.Equal(l.ports.udp, result.UDPPorts) {
 		l.ports.udp = result.UDPPorts
-		conflictsChanged := l.checkUDP()
+		conflictsChanged := l.updateUDPConflicts()
 		if conflictsChanged {
 			return nil
 		}
@@ -171,21 +171,21 @@ func (l *Loop) checkPort(a netip.AddrPort, check func(netip.AddrPort) (string, b
 	if !supervised {
 		return reason
 	}
-	if l.ports.lastHeld == nil {
-		l.ports.lastHeld = map[netip.AddrPort]time.Time{}
+	if l.ports.serviceLastSeenAt == nil {
+		l.ports.serviceLastSeenAt = map[netip.AddrPort]time.Time{}
 	}
-	l.ports.lastHeld[a] = time.Now()
+	l.ports.serviceLastSeenAt[a] = time.Now()
 	return fmt.Sprintf("%s, or free it: it is used after %v, or when headgate restarts", reason, serviceRestartGrace)
 }
 
 // shouldRetryPort reports whether a refused port may be usable now: it is free, or one of nginx's configured listeners covers it.
 func (l *Loop) shouldRetryPort(a netip.AddrPort) bool {
-	held, supervised := l.ports.lastHeld[a]
+	lastSeen, supervised := l.ports.serviceLastSeenAt[a]
 	if l.cfg.Ports.Free(a) {
-		return !supervised || time.Since(held) >= serviceRestartGrace
+		return !supervised || time.Since(lastSeen) >= serviceRestartGrace
 	}
 	if supervised {
-		l.ports.lastHeld[a] = time.Now()
+		l.ports.serviceLastSeenAt[a] = time.Now()
 	}
 	return !l.appliedIsStale && slices.ContainsFunc(l.cfg.Listeners, func(configured model.Listener) bool { return configured.Covers(a) })
 }
@@ -253,7 +253,7 @@ func (l *Loop) isReloadThrottled(namespaces []string) bool {
 // retryPostponedChanges runs periodically. It requests a new build if a refused port has become free, if the UDP conflicts have
 // changed, or if a throttled reload may now proceed.
 func (l *Loop) retryPostponedChanges() {
-	udpConflictsChanged := l.checkUDP()
+	udpConflictsChanged := l.updateUDPConflicts()
 	if udpConflictsChanged {
 		l.debounce.noteChange(time.Now()) // schedules a build
 	}
@@ -265,7 +265,7 @@ func (l *Loop) retryPostponedChanges() {
 		}
 		return l.shouldRetryPort(a)
 	})
-	maps.DeleteFunc(l.ports.lastHeld, func(a netip.AddrPort, _ time.Time) bool { return l.ports.refused[a] == "" })
+	maps.DeleteFunc(l.ports.serviceLastSeenAt, func(a netip.AddrPort, _ time.Time) bool { return l.ports.refused[a] == "" })
 	if throttleEnded {
 		l.ports.throttled = nil
 	}

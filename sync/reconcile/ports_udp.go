@@ -8,9 +8,9 @@ import (
 	"headgate/gateway/compose"
 )
 
-// checkUDP finds the ports of Gateway UDP listeners that other programs occupy, and reports them to the model builder.
+// updateUDPConflicts finds the ports of Gateway UDP listeners that other programs occupy, and reports them to the model builder.
 // It returns true if the conflicts have changed since the last call.
-func (l *Loop) checkUDP() bool {
+func (l *Loop) updateUDPConflicts() bool {
 	taken := map[netip.AddrPort]compose.TakenPort{}
 	// l.ports.udp has the addresses of the UDP listeners in the last build. A private nginx, as in `headgate explain`, does not open them.
 	if len(l.ports.udp) > 0 && !l.cfg.Layout.Private {

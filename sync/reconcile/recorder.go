@@ -60,12 +60,12 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 	p := Push{
 		Time: time.Now(), Objects: len(delta.SetPointers) + len(delta.DeletePointers), Config: l.applied.Config, Default: l.storedConfig.Default,
 	}
-	addEdit := func(pointer, hash string) {
+	addEdit := func(objectName, hash string) {
 		if len(p.Edits) == maxEdits {
 			return
 		}
-		oldHash, existed := l.applied.Pointers[pointer]
-		e := Edit{Pointer: pointer, Existed: existed, Before: findBody(l.applied.State, pointer, oldHash), After: findBody(state, pointer, hash)}
+		oldHash, existed := l.applied.Pointers[objectName]
+		e := Edit{Pointer: objectName, Existed: existed, Before: findBody(l.applied.State, objectName, oldHash), After: findBody(state, objectName, hash)}
 		if existed && e.Before == nil { // for example after a restart, when only the state log on disk has the old version
 			e.Before, _ = l.cfg.StateLog.Body(oldHash) // after an error, the edit is listed without the old version
 		}
@@ -73,9 +73,9 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 	}
 	// First list the objects that refer to others, such as virtual hosts. Upstreams and certificates follow.
 	for _, referring := range []bool{true, false} {
-		for _, pointer := range delta.DeletePointers {
-			if luastate.HasReferences(pointer) == referring {
-				addEdit(pointer, "") // a deleted object has no new hash
+		for _, objectName := range delta.DeletePointers {
+			if luastate.HasReferences(objectName) == referring {
+				addEdit(objectName, "") // a deleted object has no new hash
 			}
 		}
 		for _, set := range delta.SetPointers {
@@ -92,8 +92,8 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 }
 
 // findBody returns the JSON of the named object, or nil if the state has no version of it with that hash.
-func findBody(s luastate.State, pointer, hash string) []byte {
-	if o := s.Find(pointer); o != nil && o.Hash == hash {
+func findBody(s luastate.State, objectName, hash string) []byte {
+	if o := s.Find(objectName); o != nil && o.Hash == hash {
 		return o.Body
 	}
 	return nil

@@ -67,10 +67,10 @@ func (l *Loop) render(m *model.Model, dictBytes int64, keep []model.Profile) (ng
 }
 
 func renderFor(m *model.Model, dictBytes int64, layout nginxconf.Layout) (nginxconf.Config, error) {
-	return nginxconf.Render(withStateBytes(m, dictBytes), layout)
+	return nginxconf.Render(withDictSize(m, dictBytes), layout)
 }
 
-func withStateBytes(m *model.Model, dictBytes int64) *model.Model {
+func withDictSize(m *model.Model, dictBytes int64) *model.Model {
 	sized := *m
 	sized.Settings.StateMemoryBytes = dictBytes
 	return &sized
@@ -126,7 +126,7 @@ func (l *Loop) startFromLog(ctx context.Context) error {
 		m.Settings.DefaultProfile = l.storedConfig.Default
 	}
 	// The previous nginx may have had an enlarged dict. Start with the configured size again, unless the stored state needs more.
-	pointers, bodies := l.cfg.StateLog.Held() // the names of the stored objects, and the sizes of their contents
+	pointers, bodies := l.cfg.StateLog.PointersAndSizes() // the names of the stored objects, and the sizes of their contents
 	dictBytes := plan.DictSizeFor(pointers, bodies, m.Settings.StateMemoryBytes)
 	return l.reload(ctx, m, plan.Plan{Reload: []plan.Reason{plan.FirstStart}, StateBytes: dictBytes})
 }
@@ -153,7 +153,7 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	err = l.loadConfig(ctx, config, m, p)
 	var confErr *nginxproc.ConfError
 	if !errors.As(err, &confErr) {
-		clear(l.validProfiles) // nginx -t has rejected nothing, so earlier search results are obsolete
+		clear(l.passedSearch) // nginx -t has rejected nothing, so earlier search results are obsolete
 		return err
 	}
 	if l.proxyRunsKnownConfig() {
@@ -162,13 +162,13 @@ func (l *Loop) reload(ctx context.Context, m *model.Model, p plan.Plan) error {
 	}
 	err = l.searchSynchronously(ctx, m, p.StateBytes, config, confErr)
 	if !errors.Is(err, errRebuild) {
-		l.giveUp(config.Generation, p.Reload, err)
+		l.recordRejectedConfig(config.Generation, p.Reload, err)
 	}
 	return err
 }
 
-// giveUp notes that nginx refuses a configuration, and that leaving out profiles does not help.
-func (l *Loop) giveUp(generation string, reasons []plan.Reason, err error) {
+// recordRejectedConfig notes that nginx refuses a configuration, and that leaving out profiles does not help.
+func (l *Loop) recordRejectedConfig(generation string, reasons []plan.Reason, err error) {
 	now := time.Now()
 	l.failedReload.noteFailure(generation, err, now)
 	l.noteReload(Reload{Time: now, Reasons: reasons, Err: err})

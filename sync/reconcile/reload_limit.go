@@ -17,10 +17,10 @@ import (
 // backend TLS settings), because these are part of nginx.conf.
 type reloadLimiter struct {
 	plan.ReloadLimiter
-	lastServed *model.Model   // the model that nginx currently serves
-	waiting    []plan.Waiting // the hostnames whose new settings are postponed
-	throttled  []string       // namespaces whose reload is postponed
-	requesters []string       // namespaces to charge for the upcoming reload; nil if it has another cause
+	lastServed *model.Model        // the model that nginx currently serves
+	waiting    []plan.WaitingRoute // the hostnames whose new settings are postponed
+	throttled  []string            // namespaces whose reload is postponed
+	requesters []string            // namespaces to charge for the upcoming reload; nil if it has another cause
 }
 
 // postponeReload decides whether the planned reload must wait. If so, it returns a model to serve meanwhile, which leaves out the new

@@ -22,8 +22,8 @@ func TestReloadsForNewSettingsAreThrottled(t *testing.T) {
 		env.startAndServe("a b")
 		env.changeNginx(func(n *fakeNginx) { n.longConnections = true })
 		// A profile is a route's settings in nginx.conf, so each new number of buffers needs a reload.
-		env.builder.profiles = map[string]model.Profile{}
-		setBuffersOfA := func(buffers uint16) { env.builder.profiles["a"] = model.Profile{Buffers: buffers} }
+		env.builder.profilesByHost = map[string]model.Profile{}
+		setBuffersOfA := func(buffers uint16) { env.builder.profilesByHost["a"] = model.Profile{Buffers: buffers} }
 		for n := range uint16(4) {
 			setBuffersOfA(10 + n)
 			env.updateAndExpect("a b", "reload", "push")

@@ -204,7 +204,7 @@ func serveSite(tb testing.TB, site *snapshot.Snapshot) (*loopTestEnv, *Loop) {
 			tb.Error(err)
 		}
 	})
-	env.nginx.capacity = 1 << 30
+	env.nginx.dictCapacity = 1 << 30
 	options := bigOptions()
 	options.Listeners = env.cfg.Listeners
 	env.cfg.Builder = compose.New(options)

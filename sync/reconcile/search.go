@@ -43,9 +43,9 @@ type searchResult struct {
 	faultyProfiles []faultyProfile
 	validProfiles  []model.Profile
 	// The search also tests new TLS servers, the server blocks for hostnames with their own TLS settings.
-	faultyServers []faultyServer
-	validServers  []string
-	err           error
+	faultyTLSServers []faultyServer
+	validTLSServers  []string
+	err              error
 }
 
 // errSearching means that a reload is postponed until the running search ends.
@@ -97,13 +97,13 @@ func (l *Loop) finishSearch(result searchResult) {
 	s.cancel()
 	// errRebuild means success: the cause was found, and the next build leaves it out.
 	if err := l.rejectFaulty(result, s.confErr); !errors.Is(err, errRebuild) {
-		l.giveUp(s.generation, s.reasons, err)
+		l.recordRejectedConfig(s.generation, s.reasons, err)
 	}
 	for _, p := range result.validProfiles {
-		l.validProfiles[nginxconf.ProfileName(p)] = true
+		l.passedSearch[nginxconf.ProfileName(p)] = true
 	}
-	for _, id := range result.validServers {
-		l.validProfiles[id] = true // this set holds the IDs of TLS servers too
+	for _, id := range result.validTLSServers {
+		l.passedSearch[id] = true // this set holds the IDs of TLS servers too
 	}
 	l.debounce.noteChange(time.Now()) // schedules the build
 }
@@ -129,13 +129,13 @@ func (l *Loop) rejectFaulty(result searchResult, confErr *nginxproc.ConfError) e
 	for _, faulty := range result.faultyProfiles {
 		l.rejectProfile(nginxconf.ProfileName(faulty.profile), faulty.reason)
 	}
-	for _, faulty := range result.faultyServers {
+	for _, faulty := range result.faultyTLSServers {
 		l.rejectProfile(faulty.id, faulty.reason)
 	}
 	switch {
 	case result.err != nil:
 		return result.err
-	case len(result.faultyProfiles)+len(result.faultyServers) == 0:
+	case len(result.faultyProfiles)+len(result.faultyTLSServers) == 0:
 		return confErr
 	}
 	return errRebuild
@@ -154,7 +154,7 @@ func (l *Loop) splitSuspects(fullConf nginxconf.Config) (suspects, others []mode
 		// Profiles maps a name to a hash of the profile's text in nginx.conf. If that text has changed, the profile is a suspect again.
 		hash, known := l.applied.Config.Profiles[name]
 		isRunning := known && hash == fullConf.Profiles[name]
-		if isRunning || l.validProfiles[name] {
+		if isRunning || l.passedSearch[name] {
 			others = append(others, p)
 		} else {
 			suspects = append(suspects, p)
@@ -252,7 +252,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	layout.KeepPassthrough = running.Passthrough || fullConf.Passthrough
 	// Add the new profiles that have been validated.
 	for _, profile := range fullConf.ProfileList {
-		if l.validProfiles[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
+		if l.passedSearch[nginxconf.ProfileName(profile)] && l.isProfileMissing(m, profile) {
 			layout.KeepProfiles = append(layout.KeepProfiles, profile)
 		}
 	}
@@ -277,7 +277,7 @@ func (l *Loop) reloadDuringSearch(ctx context.Context, m *model.Model, p plan.Pl
 	err = l.loadConfig(ctx, config, m, p)
 	var confErr *nginxproc.ConfError
 	if errors.As(err, &confErr) {
-		l.giveUp(l.search.generation, l.search.reasons, err)
+		l.recordRejectedConfig(l.search.generation, l.search.reasons, err)
 		l.cancelSearch() // even the valid profiles fail, so the error has another cause
 	}
 	return err

@@ -23,11 +23,11 @@ func (l *Loop) newServerSearch(
 	layout := l.layout(nil) // the rendering options, with no additional profiles to keep
 	proxy := l.cfg.Proxy
 	// Run `nginx -t` on a configuration that has the given TLS servers, but no routes.
-	test := func(servers []*model.TLSServer) error {
-		withoutHosts := &model.Model{
+	testServers := func(servers []*model.TLSServer) error {
+		withoutRoutes := &model.Model{
 			Settings: m.Settings, Listeners: m.Listeners, HostTLS: model.HostTLS{Servers: servers, Hosts: fullConf.HostTLS.Hosts},
 		}
-		c, err := renderFor(withoutHosts, dictBytes, layout)
+		c, err := renderFor(withoutRoutes, dictBytes, layout)
 		if err != nil {
 			return err
 		}
@@ -38,19 +38,19 @@ func (l *Loop) newServerSearch(
 			return result
 		}
 		// bisect calls the callback for each server that fails the test on its own.
-		result.err = bisect(suspects, test, func(s *model.TLSServer, why string) {
-			result.faultyServers = append(result.faultyServers, faultyServer{id: s.ID, reason: why})
+		result.err = bisect(suspects, testServers, func(s *model.TLSServer, why string) {
+			result.faultyTLSServers = append(result.faultyTLSServers, faultyServer{id: s.ID, reason: why})
 		})
 		// If neither step has found a fault, the failure is unexplained, and no suspect may be marked as valid.
-		if result.err != nil || len(result.faultyServers)+len(result.faultyProfiles) == 0 {
+		if result.err != nil || len(result.faultyTLSServers)+len(result.faultyProfiles) == 0 {
 			return result
 		}
 		if len(result.faultyProfiles) == 0 {
 			result.validProfiles = suspectProfiles // only servers were at fault, so all new profiles are valid
 		}
 		for _, s := range suspects {
-			if !slices.ContainsFunc(result.faultyServers, func(c faultyServer) bool { return c.id == s.ID }) {
-				result.validServers = append(result.validServers, s.ID)
+			if !slices.ContainsFunc(result.faultyTLSServers, func(c faultyServer) bool { return c.id == s.ID }) {
+				result.validTLSServers = append(result.validTLSServers, s.ID)
 			}
 		}
 		return result
@@ -62,7 +62,7 @@ type faultyServer struct{ id, reason string }
 // isServerAccepted reports whether nginx already runs a TLS server, or has accepted it in a search.
 func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
 	// The map has the profile names and the server IDs that have passed a search.
-	return l.validProfiles[s.ID] ||
+	return l.passedSearch[s.ID] ||
 		slices.ContainsFunc(l.applied.Config.HostTLS.Servers, func(running *model.TLSServer) bool { return running.ID == s.ID })
 }
 
@@ -71,27 +71,27 @@ func (l *Loop) isServerAccepted(s *model.TLSServer) bool {
 // update, such as a new revocation list.
 func (l *Loop) hostTLSDuringSearch(desired model.HostTLS) model.HostTLS {
 	running := l.applied.Config.HostTLS
-	accepted := map[string]*model.TLSServer{}
-	former := map[model.HostKey]model.TLSHost{}
+	acceptedServersByID := map[string]*model.TLSServer{}
+	runningHostsByKey := map[model.HostKey]model.TLSHost{}
 	for _, s := range slices.Concat(running.Servers, desired.Servers) {
 		if l.isServerAccepted(s) {
-			accepted[s.ID] = s
+			acceptedServersByID[s.ID] = s
 		}
 	}
 	for _, h := range running.Hosts {
-		former[h.Key()] = h
+		runningHostsByKey[h.Key()] = h
 	}
 	var next model.HostTLS
 	for _, h := range desired.Hosts {
-		if h.Server != "" && accepted[h.Server] == nil { // h.Server is a server's ID, or "" for the default TLS settings
+		if h.Server != "" && acceptedServersByID[h.Server] == nil { // h.Server is a server's ID, or "" for the default TLS settings
 			// nginx has not accepted the desired server yet, so fall back to the hostname's running settings.
-			h = former[h.Key()]
+			h = runningHostsByKey[h.Key()]
 			if h.Name == "" {
 				continue // the hostname has no previous server
 			}
 		}
 		next.Hosts = append(next.Hosts, h)
-		if s := accepted[h.Server]; s != nil && !slices.Contains(next.Servers, s) {
+		if s := acceptedServersByID[h.Server]; s != nil && !slices.Contains(next.Servers, s) {
 			next.Servers = append(next.Servers, s)
 		}
 	}

@@ -39,15 +39,15 @@ func (e *loopTestEnv) objectJSON(name string) string {
 // prepareSearch serves the Ingresses a and b, and arranges for the next build to start a search. In that build, b has a faulty profile
 // and a different Service. If c is added, it has a valid new profile. Each nginx -t takes one second.
 func prepareSearch(env *loopTestEnv) (faultyProfileName string) {
-	env.builder.upstreams = map[string]string{"a": "one", "b": "two"}
+	env.builder.servicesByHost = map[string]string{"a": "one", "b": "two"}
 	env.startAndServe("a*1 b*1")
 	bad := newProfile(model.Body16M, false)
 	faultyProfileName = nginxconf.ProfileName(bad)
 	env.changeNginx(func(n *fakeNginx) {
 		n.testDuration, n.invalidTexts = time.Second, map[string]string{"@" + faultyProfileName: "invalid size"}
 	})
-	env.builder.profiles = map[string]model.Profile{"b": bad, "c": newProfile("", true)}
-	env.builder.upstreams = map[string]string{"a": "one", "b": "other", "c": "one"}
+	env.builder.profilesByHost = map[string]model.Profile{"b": bad, "c": newProfile("", true)}
+	env.builder.servicesByHost = map[string]string{"a": "one", "b": "other", "c": "one"}
 	return faultyProfileName
 }
 
@@ -121,16 +121,16 @@ func TestAccessControlDoesNotWaitForASearch(t *testing.T) {
 func TestManyProfilesAreRefused(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		env.startAndServe("a")
-		refuse, names := map[string]string{}, []string{"a"}
+		invalidTexts, names := map[string]string{}, []string{"a"}
 		for i := range 20 {
 			// Each "tls-" Ingress has a client certificate for its backend, whose file nginx rejects. The file is named after an ID that
 			// depends only on the length of the Ingress's name, so the names differ in length.
 			name := "tls-" + strings.Repeat("4", i)
 			id := fakeIdentity(name)
-			refuse[`/`+string(id.ID)+`.pem"`] = "no cipher match"
+			invalidTexts[`/`+string(id.ID)+`.pem"`] = "no cipher match"
 			names = append(names, name)
 		}
-		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, refuse })
+		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, invalidTexts })
 		env.source.setIngresses(names...)
 		env.settle()
 		env.expectHostsAndEvents("a")
@@ -173,9 +173,9 @@ func TestLuaUpgradeWithARefusedProfile(t *testing.T) {
 		env.expectHostsAndEvents("a b", "push")
 		env.stop()
 
-		profiles, upstreams := env.builder.profiles, env.builder.upstreams
+		profiles, upstreams := env.builder.profilesByHost, env.builder.servicesByHost
 		env.newDaemon("next")
-		env.builder.profiles, env.builder.upstreams = profiles, upstreams
+		env.builder.profilesByHost, env.builder.servicesByHost = profiles, upstreams
 		env.cfg.Layout.LuaDir, env.cfg.Layout.LuaBuild = "/run/h/lua/build2", "build2"
 		env.start()
 		env.updateAndExpect("a*3 b*1", "reload", "push")
@@ -202,7 +202,7 @@ func TestProxyDiesWhileProfilesAreSearched(t *testing.T) {
 		if _, ok := env.builder.rejectedProfiles()[bad]; !ok {
 			t.Errorf("rejected %v", env.builder.rejectedProfiles())
 		}
-		env.builder.profiles["b"] = newProfile(model.Body256M, false)
+		env.builder.profilesByHost["b"] = newProfile(model.Body256M, false)
 		env.changeNginx(func(n *fakeNginx) { n.invalidTexts["256m"] = "invalid size" })
 		env.updateAndExpect("a*4 b*1", "push")
 		env.stop() // a second search is running; its goroutine must not leak
@@ -240,15 +240,15 @@ func TestNoProfileIsAtFault(t *testing.T) {
 func TestBadProfilesKeepComing(t *testing.T) {
 	runScenario(t, func(t *testing.T, env *loopTestEnv) {
 		const n = 40
-		env.builder.profiles = map[string]model.Profile{"good": newProfile(model.Body256M, false)}
-		refuse := map[string]string{}
+		env.builder.profilesByHost = map[string]model.Profile{"good": newProfile(model.Body256M, false)}
+		invalidTexts := map[string]string{}
 		for i := range n {
 			bad := model.Profile{BufferSize: uint16(8 + i)}
-			env.builder.profiles[fmt.Sprintf("n%02d", i)] = bad
-			refuse["@"+nginxconf.ProfileName(bad)] = "invalid size"
+			env.builder.profilesByHost[fmt.Sprintf("n%02d", i)] = bad
+			invalidTexts["@"+nginxconf.ProfileName(bad)] = "invalid size"
 		}
 		env.startAndServe("a")
-		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, refuse })
+		env.changeNginx(func(n *fakeNginx) { n.testDuration, n.invalidTexts = time.Second, invalidTexts })
 		names := []string{"a", "good"}
 		for i := range n {
 			names = append(names, fmt.Sprintf("n%02d", i))

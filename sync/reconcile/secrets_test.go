@@ -44,7 +44,7 @@ type secretBuilder struct{ *fakeBuilder }
 func (b secretBuilder) Build(s *snapshot.Snapshot, now time.Time) *compose.Result {
 	r := b.fakeBuilder.Build(s, now)
 	for _, i := range s.Ingresses {
-		r.PeerSecrets = append(r.PeerSecrets, i.Key)
+		r.BackendSecrets = append(r.BackendSecrets, i.Key)
 	}
 	return r
 }
@@ -58,7 +58,7 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		env.cfg.Secrets, env.cfg.Builder = secrets, secretBuilder{env.builder}
 		env.start()
 		env.source.setIngresses("a")
-		env.wait(secretTimeout / 2)
+		env.wait(fetchTimeout / 2)
 		env.expectHostsAndEvents("")
 		secrets.finishFetch("a")
 		env.updateAndExpect("a", "reload", "push")
@@ -67,15 +67,15 @@ func TestAPassWaitsForSecrets(t *testing.T) {
 		}
 		// The loop also waits for a Secret that is added later.
 		env.source.setIngresses("a", "b")
-		env.wait(secretTimeout / 2)
+		env.wait(fetchTimeout / 2)
 		env.expectHostsAndEvents("a")
 		secrets.finishFetch("b")
 		env.updateAndExpect("a b", "push")
-		// If a fetch never finishes, the wait ends after secretTimeout.
+		// If a fetch never finishes, the wait ends after fetchTimeout.
 		env.source.setIngresses("a", "b", "c")
-		env.wait(secretTimeout / 2)
+		env.wait(fetchTimeout / 2)
 		env.expectHostsAndEvents("a b")
-		env.wait(secretTimeout)
+		env.wait(fetchTimeout)
 		env.expectHostsAndEvents("a b c", "push")
 		env.updateAndExpect("a b c*1", "push") // "c*1" is an edited version of c, for which the loop must not wait again
 	})

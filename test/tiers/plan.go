@@ -55,21 +55,21 @@ const largestSiteTest = `^TestHostileAnnotations$`
 var allowedSkips = regexp.MustCompile(`make test-(matrix|kernel|cache-suite)|has no HTTP/3`)
 
 // plan assigns the packages of the source tree to tiers.
-func plan(t testPackages) []tier {
+func plan(packages testPackages) []tier {
 	return []tier{
-		checkTier("check", t, makeJobs("unit", "lua-test")),
-		checkTier("check-tree", t, nil),
-		basicTier(t),
-		integrationTier(t),
-		systemTier(t),
+		checkTier("check", packages, makeJobs("unit", "lua-test")),
+		checkTier("check-tree", packages, nil),
+		basicTier(packages),
+		integrationTier(packages),
+		systemTier(packages),
 		proxyTier(),
 	}
 }
 
 // checkTier returns a tier of cheap checks that start no server. CI uses the variant without unitTests, because it runs `make test` next.
-func checkTier(name string, t testPackages, unitTests []job) tier {
+func checkTier(name string, packages testPackages, unitTests []job) tier {
 	linters := makeJobs("go-lint", "web-lint", "lua-lint", "shell-lint")
-	checks := withoutIntegrationTests(testJobs(t.below("test/check")...))
+	checks := withoutIntegrationTests(testJobs(packages.below("test/check")...))
 	return tier{name: name, stages: []stage{
 		// This check rewrites files that the other jobs read.
 		{name: "generated files", parallel: 1, jobs: makeJobs("generate-check")},
@@ -77,16 +77,16 @@ func checkTier(name string, t testPackages, unitTests []job) tier {
 	}}
 }
 
-func basicTier(t testPackages) tier {
+func basicTier(packages testPackages) tier {
 	// The first argument of below is a folder, and the other arguments list packages to exclude.
-	helperPackages := append(t.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
-	jobs := withoutIntegrationTests(testJobs(slices.Concat(t.below("test/e2e"), helperPackages, t.unitTestPackages())...))
+	helperPackages := append(packages.below("test/kit", kernelUnits, kitWithServers), "test/tiers")
+	jobs := withoutIntegrationTests(testJobs(slices.Concat(packages.below("test/e2e"), helperPackages, packages.unitTestPackages())...))
 	return tier{name: "test", stages: []stage{
 		{name: "unit tests, and the binary with nginx", parallel: 4, jobs: append(makeJobs("lua-test"), jobs...)},
 	}}
 }
 
-func integrationTier(t testPackages) tier {
+func integrationTier(packages testPackages) tier {
 	const (
 		conformance = "test/integration/conformance"
 		hostile     = "test/integration/hostile"
@@ -94,11 +94,11 @@ func integrationTier(t testPackages) tier {
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
-	suites := append(testJobs(t.below("test/integration", conformance, hostile, racedSuites)...), job{pkg: hostile, skip: largestSiteTest})
-	for _, pkg := range t.withIntegrationTests {
+	suites := append(testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...), job{pkg: hostile, skip: largestSiteTest})
+	for _, pkg := range packages.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}
-	concurrentUnits := raceJobs(slices.DeleteFunc(t.unitTestPackages(), withoutGoroutines.MatchString)...)
+	concurrentUnits := raceJobs(slices.DeleteFunc(packages.unitTestPackages(), withoutGoroutines.MatchString)...)
 	for i := range concurrentUnits {
 		concurrentUnits[i].skip = integrationTests + "|" + tooSlowForRaceDetector
 	}
@@ -121,7 +121,7 @@ func integrationTier(t testPackages) tier {
 	}}
 }
 
-func systemTier(t testPackages) tier {
+func systemTier(packages testPackages) tier {
 	const (
 		boot  = "test/system/boot"
 		howto = "test/system/howto"
@@ -132,7 +132,7 @@ func systemTier(t testPackages) tier {
 	)
 	// test-kernel runs qemu, which keeps one core busy while the other suites mostly wait. qemu's clock counts instructions, so the load
 	// of other jobs cannot make its tests time out.
-	suites := moveToFront("test/system/cni test/system/ansible", testJobs(t.below("test/system", boot, howto, vip, heartbeat, demo)...))
+	suites := moveToFront("test/system/cni test/system/ansible", testJobs(packages.below("test/system", boot, howto, vip, heartbeat, demo)...))
 	severalHosts := slices.Concat(makeJobs("test-kernel QUICK=1"), suites, raceJobs(kernelUnits))
 	return tier{name: "test-system", stages: []stage{
 		{name: "build", parallel: 1, essential: true, jobs: makeJobs("build testcluster testflannel testprovider")},

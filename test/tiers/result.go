@@ -146,18 +146,18 @@ func (r *result) failUnexpectedSkips() {
 // testsWithOnlySetupTimeouts returns the top-level tests whose failures, including those of subtests, are all timeouts during setup.
 // The runner gives these tests a second try.
 func (r result) testsWithOnlySetupTimeouts() []string {
-	var timedOut, faulty []string
+	var timedOut, failedOtherwise []string
 	for _, f := range r.failures {
 		for _, line := range f.lines {
 			if f.test != "" && strings.Contains(line, needs.SetupTimeout) {
 				timedOut = append(timedOut, topLevelTest(f.test))
 			} else {
-				faulty = append(faulty, topLevelTest(f.test))
+				failedOtherwise = append(failedOtherwise, topLevelTest(f.test))
 			}
 		}
 	}
 	slices.Sort(timedOut)
-	return slices.DeleteFunc(slices.Compact(timedOut), func(test string) bool { return slices.Contains(faulty, test) })
+	return slices.DeleteFunc(slices.Compact(timedOut), func(test string) bool { return slices.Contains(failedOtherwise, test) })
 }
 
 // markFlaky records that a top-level test has passed at its second try, and removes its earlier failures.

@@ -170,10 +170,10 @@ func (s *Set) Apply(desired []Address) error {
 	// The kernel drops the routes of an interface that loses its last IPv4 address. So an interface whose only IPv4 addresses are VIPs
 	// gets a permanent link-local placeholder address.
 	foreign := s.findForeign(existing)
-	prepared := map[int]bool{} // by interface index
+	placeholderSynced := map[int]bool{} // by interface index
 	for _, target := range wanted {
-		if target.IP.Is4() && !prepared[target.index] {
-			prepared[target.index] = true
+		if target.IP.Is4() && !placeholderSynced[target.linkIndex] {
+			placeholderSynced[target.linkIndex] = true
 			errs = append(errs, s.syncPlaceholder(s.links[target.Interface], foreign))
 		}
 	}
@@ -227,7 +227,7 @@ func (s *Set) waitUntilReachable(fresh []resolvedAddress) {
 func (s *Set) unreachable(addresses []resolvedAddress) []resolvedAddress {
 	queries := make([]*nl.NetlinkRequest, len(addresses))
 	for i, target := range addresses {
-		queries[i] = routeQuery(target.IP, target.index)
+		queries[i] = routeQuery(target.IP, target.linkIndex)
 	}
 	var pending []resolvedAddress
 	for i, reply := range s.batch.sendAll(queries, s.yield) {
@@ -378,17 +378,17 @@ func linkOf(a *netlink.LinkAttrs) Link {
 // resolvedAddress is a desired address together with the index of its interface.
 type resolvedAddress struct {
 	Address
-	index int
+	linkIndex int
 }
 
 func (a resolvedAddress) entry() entry {
-	return entry{Interface: a.Interface, Index: a.index, IP: a.IP, Bits: a.Bits}
+	return entry{Interface: a.Interface, Index: a.linkIndex, IP: a.IP, Bits: a.Bits}
 }
 
 // addressKey identifies an IP on an interface. It has no prefix length, because the kernel allows an IPv6 address only once per interface.
 type addressKey struct {
-	index int
-	ip    netip.Addr
+	linkIndex int
+	ip        netip.Addr
 }
 
 // resolveAll validates the desired addresses and looks up their interfaces. Invalid, foreign and duplicate addresses yield errors.
@@ -402,7 +402,7 @@ func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddre
 		if err == nil {
 			err = s.owned.checkNotForeign(target, existing)
 		}
-		if bits, duplicate := seenBits[addressKey{target.index, target.IP}]; err == nil && duplicate {
+		if bits, duplicate := seenBits[addressKey{target.linkIndex, target.IP}]; err == nil && duplicate {
 			err = fmt.Errorf("address %s on %s is asked for twice (prefix lengths %d and %d): leave one out",
 				target.IP, target.Interface, bits, target.Bits)
 		}
@@ -410,7 +410,7 @@ func (s *Set) resolveAll(desired []Address, existing inventory) ([]resolvedAddre
 			errs = append(errs, err)
 			continue
 		}
-		seenBits[addressKey{target.index, target.IP}] = target.Bits
+		seenBits[addressKey{target.linkIndex, target.IP}] = target.Bits
 		wanted = append(wanted, target)
 	}
 	return wanted, errs
@@ -429,7 +429,7 @@ func (s *Set) resolveOne(a Address, links map[string]Link) (resolvedAddress, err
 		}
 		links[a.Interface] = l
 	}
-	return resolvedAddress{Address: a, index: l.Index}, nil
+	return resolvedAddress{Address: a, linkIndex: l.Index}, nil
 }
 
 // normalize validates an address, unmaps an IPv4-mapped IP, and fills in the default prefix length.
@@ -559,7 +559,7 @@ func (s *Set) removeOtherPrefix(target resolvedAddress, existing inventory, chan
 	}
 	var errs []error
 	for _, actual := range existing.byIP[target.IP] {
-		if actual.index == target.index && actual.bits != target.Bits {
+		if actual.linkIndex == target.linkIndex && actual.bits != target.Bits {
 			errs = append(errs, s.remove([]kernelAddress{actual}, changed)...)
 		}
 	}
@@ -568,24 +568,24 @@ func (s *Set) removeOtherPrefix(target resolvedAddress, existing inventory, chan
 
 // removeUnwanted removes the owned addresses that are not in wanted, first from the kernel and then from the state file.
 func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, changed *changeLog) error {
-	keep := map[entry]bool{}
+	wantedEntries := map[entry]bool{}
 	for _, target := range wanted {
-		keep[target.entry()] = true
+		wantedEntries[target.entry()] = true
 	}
-	if !s.owned.hasEntriesOutside(keep) {
+	if !s.owned.hasEntriesOutside(wantedEntries) {
 		return nil
 	}
 	var stale []entry
 	remaining := ledger{}
 	for _, e := range s.owned.list() {
-		if keep[e] {
+		if wantedEntries[e] {
 			remaining.add(e)
 		} else {
 			stale = append(stale, e)
 		}
 	}
 	var errs []error
-	for i, err := range s.removeEntries(stale, keep, existing, changed) {
+	for i, err := range s.removeEntries(stale, wantedEntries, existing, changed) {
 		if err != nil {
 			remaining.add(stale[i]) // stay its owner, so that the next call tries again
 			errs = append(errs, err)
@@ -600,18 +600,18 @@ func (s *Set) removeUnwanted(wanted []resolvedAddress, existing inventory, chang
 }
 
 // removeEntries removes the addresses of the stale entries from the kernel. It returns one error per entry, which is nil on success.
-func (s *Set) removeEntries(stale []entry, keep map[entry]bool, existing inventory, changed *changeLog) []error {
+func (s *Set) removeEntries(stale []entry, wantedEntries map[entry]bool, existing inventory, changed *changeLog) []error {
 	var listed, unlisted []kernelAddress
 	var listedEntries, unlistedEntries []int // for each address above, the index of its entry in stale
 	for i, e := range stale {
 		for _, actual := range existing.byIP[e.IP] {
 			// After an interface was renamed or recreated, a stale entry can match an address that is still wanted under a new entry.
-			if e.matches(actual) && !keep[actual.entry()] {
+			if e.matches(actual) && !wantedEntries[actual.entry()] {
 				listed = append(listed, actual)
 				listedEntries = append(listedEntries, i)
 			}
 		}
-		if existing.partial && !isKeptByIndex(keep, e) {
+		if existing.partial && !isWantedUnderOtherLinkName(wantedEntries, e) {
 			// The kernel's listing is incomplete, so the address may exist without being listed. Removing a missing address is harmless.
 			unlisted = append(unlisted, e.toKernelAddress())
 			unlistedEntries = append(unlistedEntries, i)
@@ -627,9 +627,9 @@ func (s *Set) removeEntries(stale []entry, keep map[entry]bool, existing invento
 	return errs
 }
 
-// isKeptByIndex reports whether the same kernel address is kept under another name of its interface.
-func isKeptByIndex(keep map[entry]bool, e entry) bool {
-	for k := range keep {
+// isWantedUnderOtherLinkName reports whether the same kernel address is kept under another name of its interface.
+func isWantedUnderOtherLinkName(wantedEntries map[entry]bool, e entry) bool {
+	for k := range wantedEntries {
 		if k.Index == e.Index && k.IP == e.IP && k.Bits == e.Bits {
 			return true
 		}
@@ -693,7 +693,7 @@ func Cleanup(stateFile string) error {
 func removeAll(b *batchSocket, addresses []kernelAddress, yield func()) []error {
 	requests := make([]*nl.NetlinkRequest, len(addresses))
 	for i, actual := range addresses {
-		requests[i] = addressRequest(unix.RTM_DELADDR, 0, &netlink.Addr{IPNet: actual.ipNet(), LinkIndex: actual.index})
+		requests[i] = addressRequest(unix.RTM_DELADDR, 0, &netlink.Addr{IPNet: actual.ipNet(), LinkIndex: actual.linkIndex})
 	}
 	errs := make([]error, len(addresses))
 	for i, reply := range b.sendAll(requests, yield) {
@@ -714,7 +714,7 @@ const forever = math.MaxUint32
 func toNetlinkAddr(target resolvedAddress) *netlink.Addr {
 	a := &netlink.Addr{
 		IPNet:     &net.IPNet{IP: target.IP.AsSlice(), Mask: net.CIDRMask(target.Bits, target.IP.BitLen())},
-		LinkIndex: target.index,
+		LinkIndex: target.linkIndex,
 		Flags:     unix.IFA_F_NOPREFIXROUTE,
 		ValidLft:  forever,
 	}

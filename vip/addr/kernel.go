@@ -13,16 +13,16 @@ import (
 
 // kernelAddress is an IP address that is currently configured on an interface, as listed through netlink.
 type kernelAddress struct {
-	index    int // the index of the interface
-	iface    string
-	ip       netip.Addr
-	bits     int           // the prefix length
-	lifetime time.Duration // the remaining lifetime; 0 if the address never expires
+	linkIndex int // the index of the interface
+	iface     string
+	ip        netip.Addr
+	bits      int           // the prefix length
+	lifetime  time.Duration // the remaining lifetime; 0 if the address never expires
 }
 
 // entry converts the address to an entry of the state file, which lists the addresses that this package has added.
 func (a kernelAddress) entry() entry {
-	return entry{Interface: a.iface, Index: a.index, IP: a.ip, Bits: a.bits}
+	return entry{Interface: a.iface, Index: a.linkIndex, IP: a.ip, Bits: a.bits}
 }
 
 func (a kernelAddress) ipNet() *net.IPNet {
@@ -44,7 +44,7 @@ type inventory struct {
 // find returns the address that has the same IP, interface and prefix length as target.
 func (i inventory) find(target resolvedAddress) (kernelAddress, bool) {
 	for _, address := range i.byIP[target.IP] {
-		if address.index == target.index && address.bits == target.Bits {
+		if address.linkIndex == target.linkIndex && address.bits == target.Bits {
 			return address, true
 		}
 	}
@@ -91,7 +91,7 @@ func newInventory(list []netlink.Addr, interfaceNames map[int]string) inventory 
 			continue
 		}
 		bits, _ := a.Mask.Size()
-		address := kernelAddress{index: a.LinkIndex, iface: name, ip: ip.Unmap(), bits: bits, lifetime: remainingLifetime(a)}
+		address := kernelAddress{linkIndex: a.LinkIndex, iface: name, ip: ip.Unmap(), bits: bits, lifetime: remainingLifetime(a)}
 		result.list = append(result.list, address)
 		result.byIP[address.ip] = append(result.byIP[address.ip], address)
 	}

@@ -30,7 +30,7 @@ func (s *Set) findForeign(existing inventory) foreignAddresses {
 	foreign := foreignAddresses{}
 	for _, address := range existing.list {
 		if !s.owned.owns(address) {
-			foreign[address.index] = append(foreign[address.index], netip.PrefixFrom(address.ip, address.bits))
+			foreign[address.linkIndex] = append(foreign[address.linkIndex], netip.PrefixFrom(address.ip, address.bits))
 		}
 	}
 	return foreign
@@ -47,7 +47,7 @@ func (a foreignAddresses) hasRoutableIPv4(index int) bool {
 
 // hasSubnetOf reports whether the VIP lies in the subnet of a foreign address on the same interface.
 func (a foreignAddresses) hasSubnetOf(vip resolvedAddress) bool {
-	return slices.ContainsFunc(a[vip.index], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
+	return slices.ContainsFunc(a[vip.linkIndex], func(p netip.Prefix) bool { return p.Contains(vip.IP) })
 }
 
 // PrepareInterface makes sure that an interface keeps its routes when its IPv4 VIPs are removed. Apply does this automatically.
@@ -137,7 +137,7 @@ func (s *Set) addSubnetRoutes(wanted []resolvedAddress, foreign foreignAddresses
 	var errs []error
 	seen := map[vipSubnet]bool{}
 	for _, vip := range wanted {
-		subnet := vipSubnet{netip.PrefixFrom(vip.IP, vip.Bits).Masked(), vip.index}
+		subnet := vipSubnet{netip.PrefixFrom(vip.IP, vip.Bits).Masked(), vip.linkIndex}
 		// A /32 or /128 has no subnet, and the loopback interface has no neighbours.
 		if vip.Bits == vip.IP.BitLen() || vip.Interface == loopback {
 			continue
@@ -170,7 +170,7 @@ func (s *Set) UnreachableReason(iface string, vip netip.Addr) (string, error) {
 		return "", err
 	}
 	foreign := s.findForeign(existing)
-	if foreign.hasSubnetOf(resolvedAddress{Address: Address{IP: vip}, index: link.Index}) {
+	if foreign.hasSubnetOf(resolvedAddress{Address: Address{IP: vip}, linkIndex: link.Index}) {
 		return "", nil
 	}
 	// With arp_ignore=2, the kernel ignores ARP requests from outside the subnet of the VIP, which for a /32 means all requests.

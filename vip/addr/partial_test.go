@@ -41,7 +41,7 @@ func TestUnwantedAddressIsRemovedDespitePartialListing(t *testing.T) {
 	}
 	// After an interface is renamed, the state file lists the address under the old name too. Dropping that stale entry must not remove
 	// the address from the kernel.
-	set.owned.add(entry{Interface: "old0", Index: wanted[0].index, IP: keptIP, Bits: 32})
+	set.owned.add(entry{Interface: "old0", Index: wanted[0].linkIndex, IP: keptIP, Bits: 32})
 	if err := set.removeUnwanted(wanted, partialListing, &changed); err != nil {
 		t.Fatal(err)
 	}

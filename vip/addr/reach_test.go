@@ -18,10 +18,10 @@ func TestAVIPServesAndDoesNotSpeak(t *testing.T) {
 	client4, client6 := netip.MustParsePrefix("192.0.2.11/24"), netip.MustParsePrefix("2001:db8::11/64")
 	for name, hostAddresses := range map[string][]netip.Prefix{"with own addresses": {host4, host6}, "without": nil} {
 		t.Run(name, func(t *testing.T) {
-			lan, n, client := netns.NewLAN(t), netns.New(t), netns.New(t)
-			lan.Join(t, n, iface, hostAddresses...)
+			lan, hostNamespace, client := netns.NewLAN(t), netns.New(t), netns.New(t)
+			lan.Join(t, hostNamespace, iface, hostAddresses...)
 			lan.Join(t, client, iface, client4, client6)
-			h := &host{Namespace: n, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}
+			h := &host{Namespace: hostNamespace, t: t, stateFile: filepath.Join(t.TempDir(), "vip.json")}
 			h.set = h.openSet() // the addr.Set under test, through which apply adds the VIPs
 			h.apply(onEth0(vip4), onEth0(vip6))
 			// A /32 or /128 VIP has no subnet route, so a host without its own addresses needs explicit routes to its clients.

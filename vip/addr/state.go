@@ -30,13 +30,13 @@ type entry struct {
 // matches reports whether the entry describes the kernel's address. Either the index or the name of the interface must match, because
 // a renamed interface keeps its index, and a recreated interface keeps its name.
 func (e entry) matches(actual kernelAddress) bool {
-	sameInterface := e.Index == actual.index || e.Interface == actual.iface
+	sameInterface := e.Index == actual.linkIndex || e.Interface == actual.iface
 	return sameInterface && e.IP == actual.ip && e.Bits == actual.bits
 }
 
 // toKernelAddress returns the address with the interface name and index that it had when it was added.
 func (e entry) toKernelAddress() kernelAddress {
-	return kernelAddress{index: e.Index, iface: e.Interface, ip: e.IP, bits: e.Bits}
+	return kernelAddress{linkIndex: e.Index, iface: e.Interface, ip: e.IP, bits: e.Bits}
 }
 
 func (e entry) valid() bool {
@@ -65,7 +65,7 @@ func (l ledger) owns(actual kernelAddress) bool {
 // target is an address that is about to be added, and existing holds the addresses that the kernel has now.
 func (l ledger) checkNotForeign(target resolvedAddress, existing inventory) error {
 	for _, actual := range existing.byIP[target.IP] {
-		if actual.index == target.index && !l.owns(actual) {
+		if actual.linkIndex == target.linkIndex && !l.owns(actual) {
 			return fmt.Errorf("%s/%d on %s: %w: remove it (ip addr del %s/%d dev %s) or take it out of what configures it",
 				actual.ip, actual.bits, actual.iface, ErrForeign, actual.ip, actual.bits, actual.iface)
 		}

@@ -33,7 +33,7 @@ func subscribe() (*eventSocket, error) {
 	if err != nil {
 		return nil, fmt.Errorf("subscribe to addresses and links: %w", err)
 	}
-	err = conn.SetBPF(withoutNewAddresses())
+	err = conn.SetBPF(dropNewAddressFilter())
 	if err == nil {
 		err = conn.SetReadBuffer(eventBufferBytes)
 	}
@@ -43,9 +43,9 @@ func subscribe() (*eventSocket, error) {
 	return conn, nil
 }
 
-// withoutNewAddresses is a BPF filter that drops RTM_NEWADDR. Otherwise each refresh of a thousand addresses would wake this process a
+// dropNewAddressFilter is a BPF filter that drops RTM_NEWADDR. Otherwise each refresh of a thousand addresses would wake this process a
 // thousand times.
-func withoutNewAddresses() []bpf.RawInstruction {
+func dropNewAddressFilter() []bpf.RawInstruction {
 	// This is the offset of the message type in struct nlmsghdr. The field has host byte order, but BPF loads it in network byte order,
 	// so the value to compare is converted in the same way.
 	const typeOffset = 4

@@ -62,7 +62,7 @@ func Open(ctx context.Context, local netip.Addr, peer bgpconfig.Peer) (*Link, er
 		return unix.SetsockoptSockFprog(fd, unix.SOL_SOCKET, unix.SO_ATTACH_FILTER,
 			&unix.SockFprog{Len: uint16(len(program)), Filter: &program[0]})
 	}
-	dialer := net.Dialer{LocalAddr: &net.IPAddr{IP: local.AsSlice(), Zone: local.Zone()}, Control: Control(attachFilter)}
+	dialer := net.Dialer{LocalAddr: &net.IPAddr{IP: local.AsSlice(), Zone: local.Zone()}, Control: SocketOptionsHook(attachFilter)}
 	in, err := dialer.DialContext(ctx, network, l.router.Addr().String())
 	if err != nil {
 		return nil, fmt.Errorf("open a socket for BFD: %w", err)
@@ -106,7 +106,7 @@ func socketFilter(router netip.AddrPort) []unix.SockFilter {
 // openSender binds a random source port between 49152 and 65535 (RFC 5881 section 4). The socket is not connected, because a connected
 // socket would fail its next send after an ICMP error.
 func openSender(ctx context.Context, local netip.Addr) (*net.UDPConn, error) {
-	config := net.ListenConfig{Control: Control(func(fd int) error { return MarkAsControl(fd, local) })}
+	config := net.ListenConfig{Control: SocketOptionsHook(func(fd int) error { return MarkAsNetworkControl(fd, local) })}
 	const firstPort, portCount = 49152, 16384
 	const maxTries = 100
 	for tries := 1; ; tries++ {
@@ -119,8 +119,8 @@ func openSender(ctx context.Context, local netip.Addr) (*net.UDPConn, error) {
 	}
 }
 
-// Control adapts a function that sets socket options to net.Dialer and net.ListenConfig.
-func Control(set func(fd int) error) func(string, string, syscall.RawConn) error {
+// SocketOptionsHook adapts a function that sets socket options to net.Dialer and net.ListenConfig.
+func SocketOptionsHook(set func(fd int) error) func(string, string, syscall.RawConn) error {
 	return func(_, _ string, c syscall.RawConn) (err error) {
 		if controlErr := c.Control(func(fd uintptr) { err = set(int(fd)) }); controlErr != nil {
 			return controlErr
@@ -129,9 +129,9 @@ func Control(set func(fd int) error) func(string, string, syscall.RawConn) error
 	}
 }
 
-// MarkAsControl marks a socket's packets as network control traffic (DSCP CS6). It also sets their hop limit to 255, which routers
+// MarkAsNetworkControl marks a socket's packets as network control traffic (DSCP CS6). It also sets their hop limit to 255, which routers
 // with TTL security require (GTSM, RFC 5082).
-func MarkAsControl(fd int, local netip.Addr) error {
+func MarkAsNetworkControl(fd int, local netip.Addr) error {
 	level := unix.IPPROTO_IPV6
 	hopLimit := unix.IPV6_UNICAST_HOPS
 	class := unix.IPV6_TCLASS

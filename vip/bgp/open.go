@@ -118,19 +118,19 @@ func (s *session) prefersIPv6NextHop() bool {
 func (s *session) negotiate(open *packet.BGPOpen) (err error) {
 	p := s.peer
 	const anyASN = 0 // The library need not check the router's ASN, because that is done below.
-	s.asn, err = packet.ValidateOpenMsg(open, anyASN, p.LocalASN, s.routerID())
+	s.routerASN, err = packet.ValidateOpenMsg(open, anyASN, p.LocalASN, s.routerID())
 	if err != nil {
 		return s.rejectMessage(err)
 	}
 	// The router must have the configured ASN. If none is configured (0), it may have any ASN but this host's.
-	validASN := s.asn == p.ASN
+	validASN := s.routerASN == p.ASN
 	if p.ASN == 0 {
-		validASN = s.asn != p.LocalASN
+		validASN = s.routerASN != p.LocalASN
 	}
 	if !validASN {
 		s.sendNotification(packet.BGP_ERROR_OPEN_MESSAGE_ERROR, packet.BGP_ERROR_SUB_BAD_PEER_AS, nil)
 		return newFault(bgpconfig.WrongPeerASN, "the router has ASN %d, which is not the peer's asn: write asn: %d if this is the right router",
-			s.asn, s.asn)
+			s.routerASN, s.routerASN)
 	}
 	// Use the address families that both sides support.
 	routerFamilies, takesIPv6NextHop := s.readCapabilities(open)

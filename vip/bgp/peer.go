@@ -36,7 +36,7 @@ type peer struct {
 	log            *slog.Logger
 	stop           func()        // ends run and waits for it
 	routesChanged  chan struct{} // capacity 1; tells the session to update its announcements
-	pathDown       chan struct{} // capacity 1; tells the session that BFD has failed
+	bfdFailed      chan struct{} // capacity 1; tells the session that BFD has failed
 	stopBFD        func()
 	bfdEndpoints   [2]netip.Addr // the local and the router's address of the BFD session
 	openRefusedAt  time.Time     // when the last OPEN was refused
@@ -44,20 +44,20 @@ type peer struct {
 	openOptions    openOptions   // adjusted if the router rejects this host's OPEN
 	link           linkState     // for unnumbered BGP, in which neighbors find each other by IPv6 router advertisements
 
-	mu             sync.Mutex         // guards the fields below
-	state          bgpconfig.Session  // the status that operators see
-	password       bgpconfig.Password // the password of the last connection attempt
-	bfd            *bfd.Link
-	conn           *net.TCPConn                          // nil unless established
-	usableFamilies []bgpconfig.Family                    // the negotiated families that have a next hop
-	sent           map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
-	revision       uint64                                // the version of the speaker's desired state that sent reflects
+	mu              sync.Mutex         // guards the fields below
+	state           bgpconfig.Session  // the status that operators see
+	password        bgpconfig.Password // the password of the last connection attempt
+	bfd             *bfd.Link
+	conn            *net.TCPConn                          // nil unless established
+	usableFamilies  []bgpconfig.Family                    // the negotiated families that have a next hop
+	announcedRoutes map[netip.Prefix]bgpconfig.Attributes // the announced routes; the map is replaced, never modified
+	revision        uint64                                // the version of the speaker's desired state that sent reflects
 }
 
 func newPeer(s *Speaker, settings bgpconfig.Peer) *peer {
 	p := &peer{
 		Peer: settings, speaker: s, log: s.log.With("peer", settings.Name), routesChanged: make(chan struct{}, 1),
-		pathDown: make(chan struct{}, 1), stopBFD: func() {},
+		bfdFailed: make(chan struct{}, 1), stopBFD: func() {},
 		openOptions: openOptions{holdTime: settings.HoldTime}, link: linkState{advertising: settings.Unnumbered()},
 		state: bgpconfig.Session{
 			Peer: settings.Name, Address: settings.Address.Addr(), ASN: settings.ASN, LocalASN: settings.LocalASN, Since: time.Now(),
@@ -150,8 +150,8 @@ func (p *peer) ensureBFD(ctx context.Context, router bgpconfig.Peer, path peerPa
 		}
 		p.stopBFD()
 		p.stopBFD = startGoroutine(context.WithoutCancel(ctx), func(ctx context.Context) {
-			onFailure := func() { wakeup.Send(p.pathDown) }
-			err := link.Run(ctx, onFailure, p.speaker.pathsChanged)
+			onFailure := func() { wakeup.Send(p.bfdFailed) }
+			err := link.Run(ctx, onFailure, p.speaker.recomputeAllRoutes)
 			if err != nil && ctx.Err() == nil {
 				p.log.Error("BFD has stopped", "err", err)
 			}
@@ -182,14 +182,14 @@ func (p *peer) markUp(s *session) {
 		p.state.Since = time.Now()
 		p.state.Fault = ""
 		p.state.Message = ""
-		p.state.ASN = s.asn
+		p.state.ASN = s.routerASN
 		p.state.Families = s.families
 		p.state.HoldSeconds = int(s.holdTime / time.Second)
 	})
 	p.openRefusedAt = time.Time{}
 	p.refusalMessage = ""
-	p.log.Info("BGP session established", "address", p.status().Address, "asn", s.asn)
-	p.speaker.pathsChanged()
+	p.log.Info("BGP session established", "address", p.status().Address, "asn", s.routerASN)
+	p.speaker.recomputeAllRoutes()
 }
 
 // markDown records in the status why the session is down. It logs the fault unless the previous fault was of the same kind.
@@ -219,7 +219,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 		p.openRefusedAt = time.Time{}
 	}
 	p.withLock(func() {
-		p.conn, p.usableFamilies, p.sent = nil, nil, nil
+		p.conn, p.usableFamilies, p.announcedRoutes = nil, nil, nil
 		p.state.Fault = f.kind
 		p.state.Message = f.message
 		p.state.UnsentReason = "" // the explanation of why routes are withheld
@@ -232,7 +232,7 @@ func (p *peer) markDown(ctx context.Context, err error, level slog.Level) {
 		}
 	})
 	if previous.Established {
-		p.speaker.pathsChanged()
+		p.speaker.recomputeAllRoutes()
 	}
 	if previous.Fault != f.kind {
 		p.log.Log(ctx, level, "BGP session down", "address", previous.Address, "reason", f.kind, "err", f.message)
@@ -243,7 +243,7 @@ func (p *peer) status() bgpconfig.Session {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	state := p.state
-	state.Announced = len(p.sent)
+	state.Announced = len(p.announcedRoutes)
 	if p.bfd != nil {
 		bfdStatus := p.bfd.Status()
 		state.BFD = bfdStatus.State
@@ -265,8 +265,8 @@ func (p *peer) pathIsBroken() bool {
 	return p.bfd != nil && p.bfd.Status().Broken
 }
 
-// carries reports whether the session is established and can announce routes of the family.
-func (p *peer) carries(family bgpconfig.Family) bool {
+// canAnnounce reports whether the session is established and can announce routes of the family.
+func (p *peer) canAnnounce(family bgpconfig.Family) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.Contains(p.usableFamilies, family)
@@ -275,11 +275,11 @@ func (p *peer) carries(family bgpconfig.Family) bool {
 func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.sent
+	return p.announcedRoutes
 }
 
-// delivered reports whether the router's TCP stack has acknowledged the updates up to a revision. It is also true if there is no session.
-func (p *peer) delivered(revision uint64) bool {
+// hasDelivered reports whether the router's TCP stack has acknowledged the updates up to a revision. It is also true if there is no session.
+func (p *peer) hasDelivered(revision uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.conn == nil {

@@ -93,10 +93,10 @@ func pickLocalAddresses(source netip.Addr) (map[bgpconfig.Family]netip.Addr, err
 }
 
 // nextHopIsSilent reports whether the next hop towards the peer fails to respond to ARP or NDP.
-func (at peerPath) nextHopIsSilent() bool {
-	neighbours, _ := netlink.NeighList(at.linkIndex, netlink.FAMILY_ALL) // on an error, the empty list yields false
+func (path peerPath) nextHopIsSilent() bool {
+	neighbours, _ := netlink.NeighList(path.linkIndex, netlink.FAMILY_ALL) // on an error, the empty list yields false
 	return slices.ContainsFunc(neighbours, func(n netlink.Neigh) bool {
-		return n.IP.Equal(at.nextHop) && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0
+		return n.IP.Equal(path.nextHop) && n.State&(netlink.NUD_INCOMPLETE|netlink.NUD_FAILED) != 0
 	})
 }
 

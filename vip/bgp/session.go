@@ -37,7 +37,7 @@ type session struct {
 	peerPath peerPath // the local address, interface and next hop by which this host reaches the router
 
 	// These fields are negotiated during the handshake.
-	asn           uint32 // the router's ASN
+	routerASN     uint32 // the router's ASN
 	fourOctetASNs bool
 	holdTime      time.Duration // openTimeout until negotiated; 0 disables the hold timer and keepalives
 	families      []bgpconfig.Family
@@ -66,7 +66,7 @@ func (s *session) run(ctx context.Context) error {
 		return err
 	}
 	select {
-	case <-s.peer.pathDown: // discard a BFD failure from before this session
+	case <-s.peer.bfdFailed: // discard a BFD failure from before this session
 	default:
 	}
 	s.established = true
@@ -103,7 +103,7 @@ func (s *session) sendLoop(ctx context.Context, readErr <-chan error, refresh <-
 		case <-advertise:
 			s.peer.repeatAdvertisement()
 			advertise = s.peer.link.timer()
-		case <-s.peer.pathDown:
+		case <-s.peer.bfdFailed:
 			const bfdDown = 10 // the subcode "BFD Down" of RFC 9384
 			s.sendNotification(packet.BGP_ERROR_CEASE, bfdDown, nil)
 			return newFault(bgpconfig.Lost, "BFD has failed: the link or the router is down, or one side was too busy to keep the interval")

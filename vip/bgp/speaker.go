@@ -90,7 +90,7 @@ func (s *Speaker) snapshot() (desiredState, []*peer) {
 func (s *Speaker) Flush(ctx context.Context) error {
 	desired, peers := s.snapshot()
 	for _, p := range peers {
-		for !p.delivered(desired.revision) {
+		for !p.hasDelivered(desired.revision) {
 			select {
 			case <-ctx.Done():
 				return fmt.Errorf("send updates to BGP peer %s: %w", p.Name, ctx.Err())
@@ -120,7 +120,7 @@ func (s *Speaker) Reachability(a netip.Addr) Reachability {
 	best := Unreachable
 	for _, p := range peers {
 		switch {
-		case !p.carries(bgpconfig.FamilyOf(a)) || !desired.plan.Announces(s.host, p.Name, a): // this peer would not get the route
+		case !p.canAnnounce(bgpconfig.FamilyOf(a)) || !desired.plan.Announces(s.host, p.Name, a): // this peer would not get the route
 		case p.pathIsBroken():
 			best = Doubtful
 		default:
@@ -130,9 +130,9 @@ func (s *Speaker) Reachability(a netip.Addr) Reachability {
 	return best
 }
 
-// pathsChanged makes all sessions recompute their routes. This is needed because the routes that are sent to a peer with failed BFD
+// recomputeAllRoutes makes all sessions recompute their routes. This is needed because the routes that are sent to a peer with failed BFD
 // depend on the state of the other peers.
-func (s *Speaker) pathsChanged() {
+func (s *Speaker) recomputeAllRoutes() {
 	s.updateDesired(func(*desiredState) {}) // changes nothing, but increases the revision and wakes the sessions
 	wakeup.Send(s.changed)
 }

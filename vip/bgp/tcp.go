@@ -22,13 +22,13 @@ func dial(
 	ctx context.Context, p bgpconfig.Peer, source netip.Addr, password bgpconfig.Password, timeout time.Duration,
 ) (*net.TCPConn, error) {
 	setSocketOptions := func(fd int) error {
-		markErr := bfd.MarkAsControl(fd, source) // sets the DSCP class and hop limit that routers expect
+		markErr := bfd.MarkAsNetworkControl(fd, source) // sets the DSCP class and hop limit that routers expect
 		return errors.Join(markErr, setAuthKey(fd, p, password))
 	}
 	// TCP keepalives are off (-1), because BGP has its own.
 	dialer := net.Dialer{
 		Timeout: timeout, KeepAlive: -1, LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0)),
-		Control: bfd.Control(setSocketOptions),
+		Control: bfd.SocketOptionsHook(setSocketOptions),
 	}
 	conn, err := dialer.DialContext(ctx, "tcp", p.Address.String())
 	tcp, _ := conn.(*net.TCPConn)
@@ -49,8 +49,8 @@ func readPassword(p bgpconfig.Peer) (bgpconfig.Password, error) {
 		return "", fmt.Errorf("passwordFile: %w: write the password there, with mode 0640 and the group headgate", err)
 	}
 	password := strings.TrimRight(string(data), "\r\n")
-	if password == "" || len(password) > bgpconfig.MaxPassword {
-		return "", fmt.Errorf("passwordFile: %s must hold a password of 1 to %d bytes", p.PasswordFile, bgpconfig.MaxPassword)
+	if password == "" || len(password) > bgpconfig.MaxPasswordBytes {
+		return "", fmt.Errorf("passwordFile: %s must hold a password of 1 to %d bytes", p.PasswordFile, bgpconfig.MaxPasswordBytes)
 	}
 	return bgpconfig.Password(password), nil
 }
@@ -112,7 +112,7 @@ type tcpMD5Sig struct {
 	_         uint16
 	KeyLength uint16
 	_         uint32
-	Key       [bgpconfig.MaxPassword]byte
+	Key       [bgpconfig.MaxPasswordBytes]byte
 }
 
 func md5Key(peer netip.Addr, password bgpconfig.Password) tcpMD5Sig {
@@ -127,7 +127,7 @@ type tcpAOAdd struct {
 	Algorithm                                                       [64]byte
 	_                                                               [10]byte // interface, flags, reserved
 	PrefixLength, SendID, ReceiveID, MACLength, KeyFlags, KeyLength uint8
-	Key                                                             [bgpconfig.MaxPassword]byte
+	Key                                                             [bgpconfig.MaxPasswordBytes]byte
 }
 
 // aoKey builds the kernel's key for TCP-AO (RFC 5925). The default is HMAC-SHA-1, truncated to 12 bytes (RFC 5926).

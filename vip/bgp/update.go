@@ -44,7 +44,7 @@ func (s *session) syncRoutes() error {
 	s.sent = routes
 	// Publish the result for the status, and for callers that wait until this revision has been sent.
 	p.withLock(func() {
-		p.sent = routes
+		p.announcedRoutes = routes
 		p.revision = desired.revision
 		p.state.UnsentReason = unsentReason
 	})
@@ -59,7 +59,7 @@ func (s *session) syncRoutes() error {
 // is no warning if this looks intended: the family is not configured for this peer, or a separate peer handles it.
 func (s *session) dropUnsendable(routes map[netip.Prefix]bgpconfig.Attributes, plan bgpconfig.Plan) (warning string) {
 	for _, family := range []bgpconfig.Family{bgpconfig.IPv4, bgpconfig.IPv6} {
-		if s.peer.carries(family) {
+		if s.peer.canAnnounce(family) {
 			continue
 		}
 		before := len(routes)

@@ -71,7 +71,7 @@ func (e *Events) Drain(limit int, handle func(Change, Flow)) error {
 			// Ignore changes that a program has made. Port is the sender's netlink port ID, which is 0 if a packet has caused the event.
 		case f.State == finWait:
 			handle(HalfClosed, f)
-		case f.Open():
+		case f.IsOpen():
 			handle(Opened, f)
 		default:
 			handle(Closed, f)

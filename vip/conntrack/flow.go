@@ -50,8 +50,8 @@ const (
 	timeWait    = 7
 )
 
-// Open reports whether data can still flow in at least one direction. A UDP flow is always open.
-func (f Flow) Open() bool {
+// IsOpen reports whether data can still flow in at least one direction. A UDP flow is always open.
+func (f Flow) IsOpen() bool {
 	if f.State == 0 {
 		return true
 	}

@@ -43,12 +43,12 @@ const (
 //   - opPut adds or renews a copy, and opDelete removes it.
 //   - A snapshot is one opCover for each address that it covers, an opPut for each flow of those addresses, and opEnd.
 type sender struct {
-	*Copier // has the links, the channels that wake run, and Edge, which knows the owner of each address
-	table   *conntrack.Table
-	events  *conntrack.Events
-	pending map[conntrack.Key]pendingFlow // new flows that wait for minAge
-	copies  map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
-	records []byte                        // encoded records for the next broadcast
+	*Copier    // has the links, the channels that wake run, and Edge, which knows the owner of each address
+	table      *conntrack.Table
+	events     *conntrack.Events
+	pending    map[conntrack.Key]pendingFlow // new flows that wait for minAge
+	copyExpiry map[conntrack.Key]time.Time   // when each sent copy expires on the other hosts
+	records    []byte                        // encoded records for the next broadcast
 
 	sweepAt, snapshotAt time.Time // when the next sweep and the next snapshot are due
 	purgeAt             time.Time // when purgeIfDue runs again; zero if it is not scheduled
@@ -65,7 +65,7 @@ type pendingFlow struct {
 func newSender(c *Copier, table *conntrack.Table, events *conntrack.Events) *sender {
 	return &sender{
 		Copier: c, table: table, events: events,
-		pending: map[conntrack.Key]pendingFlow{}, copies: map[conntrack.Key]time.Time{},
+		pending: map[conntrack.Key]pendingFlow{}, copyExpiry: map[conntrack.Key]time.Time{},
 	}
 }
 
@@ -178,9 +178,9 @@ func (s *sender) handleEvent(change conntrack.Change, f conntrack.Flow, now time
 	}
 	// The flow was closed, or the kernel has destroyed its entry.
 	_, wasPending := s.pending[f.Key]
-	_, copied := s.copies[f.Key]
+	_, copied := s.copyExpiry[f.Key]
 	delete(s.pending, f.Key)
-	delete(s.copies, f.Key)
+	delete(s.copyExpiry, f.Key)
 	// A closed connection that is neither copied nor pending may have been replicated by the previous owner, so delete its copies too.
 	mayBeInherited := !wasPending && change == conntrack.Closed
 	mayHaveCopies := copied || mayBeInherited
@@ -203,13 +203,13 @@ func (s *sender) queueCopy(f conntrack.Flow, now time.Time) {
 		f.TimeoutSeconds = max(f.TimeoutSeconds, day)
 	}
 	f.TimeoutSeconds += uint32(copyTimeoutMargin / time.Second)
-	s.copies[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
+	s.copyExpiry[f.Key] = now.Add(time.Duration(f.TimeoutSeconds) * time.Second)
 	s.records = appendRecord(s.records, opPut, f)
 }
 
 // broadcast sends the queued records to all other hosts.
 func (s *sender) broadcast() {
-	s.sentFlows.Store(int64(len(s.copies)))
+	s.sentFlows.Store(int64(len(s.copyExpiry)))
 	if len(s.records) > 0 {
 		s.eachLink(func(l *link) { l.send(s.records) })
 		s.records = nil
@@ -243,7 +243,7 @@ func (s *sender) sweepIfDue(now time.Time) {
 	}
 	if isSnapshot {
 		// Forget what was sent, so that the sweep sends every flow again. Session affinity entries (bindings) are resent too.
-		clear(s.copies)
+		clear(s.copyExpiry)
 		s.listInactive = true
 		s.resendBindings.Store(true)
 		s.snapshotAt = now.Add(snapshotInterval)
@@ -266,12 +266,12 @@ func (s *sender) sweepIfDue(now time.Time) {
 
 // sweep sends the flows whose copies are missing or about to expire, and deletes the copies of flows that have ended.
 func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
-	old := s.copies
+	old := s.copyExpiry
 	mark := conntrack.Mark | conntrack.Active
 	if s.listInactive {
 		mark = conntrack.Mark
 	}
-	s.copies = make(map[conntrack.Key]time.Time, len(old))
+	s.copyExpiry = make(map[conntrack.Key]time.Time, len(old))
 	s.listInactive = false
 	// Skip the listing if this host has no address. Even an empty listing takes 20 ms, because the kernel visits every hash bucket.
 	hasLocalAddress := slices.Contains(slices.Collect(maps.Values(isLocal)), true)
@@ -279,14 +279,14 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 		return nil
 	}
 	renew := func(f conntrack.Flow) {
-		if !f.Open() || !f.Movable() || !isLocal[f.Service.Addr()] {
+		if !f.IsOpen() || !f.Movable() || !isLocal[f.Service.Addr()] {
 			return
 		}
 		// A copy is good enough if it outlasts half of the local entry's remaining time, plus two sweeps.
 		minRemaining := timeoutOf(f)/2 + 2*sweepInterval
 		expires := old[f.Key]
 		if expires.Sub(now) > minRemaining {
-			s.copies[f.Key] = expires
+			s.copyExpiry[f.Key] = expires
 		} else {
 			s.queueCopy(f, now)
 		}
@@ -296,14 +296,14 @@ func (s *sender) sweep(isLocal map[netip.Addr]bool, now time.Time) error {
 	}
 	// Check the flows that were sent earlier, but were not in the listing.
 	for key := range old {
-		if _, listed := s.copies[key]; listed || !isLocal[key.Service.Addr()] {
+		if _, listed := s.copyExpiry[key]; listed || !isLocal[key.Service.Addr()] {
 			continue
 		}
 		// The listing skips flows without the mark Active. Such a flow may still be alive: half closed, or added as a copy by release 0.2.
 		if f, found := s.table.Find(key); found && f.Marked {
 			renew(f)
 		}
-		if _, open := s.copies[key]; !open {
+		if _, open := s.copyExpiry[key]; !open {
 			s.records = appendRecord(s.records, opDelete, conntrack.Flow{Key: key})
 		}
 	}

@@ -125,7 +125,7 @@ func TestSweepsKeepTheCopiesOfHalfClosedConnections(t *testing.T) {
 	l.expectSweep(sweepInterval, "D2", "P4")
 	l.expectSweep(sweepInterval)
 	// When the copy of flow 1 is about to expire, it is renewed. A full snapshot also finds flow 3.
-	l.sender.copies[flowFrom(1).Key] = l.now // the time at which the other host's copy expires
+	l.sender.copyExpiry[flowFrom(1).Key] = l.now // the time at which the other host's copy expires
 	l.expectSweep(sweepInterval, "P1")
 	l.expectSweep(snapshotInterval, "P1", "P3", "P4")
 }

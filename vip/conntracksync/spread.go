@@ -188,7 +188,7 @@ func (s *sender) queueSpreadCopy(f conntrack.Flow, now time.Time) {
 func (s *sender) handOverToHome(f conntrack.Flow, now time.Time) {
 	op := byte(opClosed)
 	home := s.Home(f.Source.Port())
-	if f.Open() { // Only one side has sent its FIN.
+	if f.IsOpen() { // Only one side has sent its FIN.
 		op = opFIN
 	}
 	s.broadcast() // a queued copy of this flow must be sent first
@@ -320,7 +320,7 @@ func (s *sender) purgeIfDue(now time.Time) (secondPassPending bool) {
 		s.purgeAt = time.Time{}
 	}
 	err := s.table.DeleteFunc(conntrack.Mark, func(f conntrack.Flow) bool {
-		closed := f.State > conntrack.Established && !f.Open()
+		closed := f.State > conntrack.Established && !f.IsOpen()
 		if !closed || !f.Movable() {
 			return false
 		}

@@ -43,7 +43,7 @@ func TestFINsFromTwoHostsEndAConnection(t *testing.T) {
 			})
 		}
 		receivers.Wait()
-		if kernelEntry, found := tables[0].Find(f.Key); !found || kernelEntry.Open() {
+		if kernelEntry, found := tables[0].Find(f.Key); !found || kernelEntry.IsOpen() {
 			t.Fatalf("after both FINs the entry is %+v", kernelEntry)
 		}
 	}

@@ -32,8 +32,8 @@ import (
 	"headgate/vip/addr"
 )
 
-// MaxKeep is the longest time for which connections are drained.
-const MaxKeep = 24 * time.Hour
+// MaxDuration is the longest time for which connections are drained.
+const MaxDuration = 24 * time.Hour
 
 // loopback is the interface on which the old owner keeps a VIP.
 const loopback = "lo"
@@ -167,7 +167,7 @@ func (d *Drainer) Forward(vips []netip.Addr, oldOwner netip.Addr, until time.Tim
 	return d.ForwardInRing(vips, oldOwner, Ring{}, until)
 }
 
-// ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxKeep] away.
+// ForwardInRing forwards the VIPs' TCP packets that have no local socket to another host. The deadline may be at most [MaxDuration] away.
 // A further call replaces the host and the deadline atomically.
 //
 // oldOwner is the other host's address on a shared network, in the same family as the VIPs. A link-local address needs this host's
@@ -249,8 +249,8 @@ func (d *Drainer) validateTarget(vip, oldOwner netip.Addr) error {
 }
 
 func checkDeadline(until time.Time) error {
-	if left := time.Until(until); left <= 0 || left > MaxKeep {
-		return fmt.Errorf("keep flows for %s: want more than 0 and at most %s", left.Round(time.Second), MaxKeep)
+	if left := time.Until(until); left <= 0 || left > MaxDuration {
+		return fmt.Errorf("keep flows for %s: want more than 0 and at most %s", left.Round(time.Second), MaxDuration)
 	}
 	return nil
 }
@@ -358,7 +358,7 @@ func (d *Drainer) LocalAddresses(iface string, vips []netip.Addr) (v4, v6 netip.
 const unusableAddressFlags = unix.IFA_F_TENTATIVE | unix.IFA_F_DADFAILED | unix.IFA_F_TEMPORARY | unix.IFA_F_DEPRECATED
 
 // Keep is called on the old owner, before the VIPs leave their interface. It adds them to the loopback until the deadline, which may
-// be at most [MaxKeep] away and is rounded up to a second. A further call changes the deadline. A failure for one VIP does not affect
+// be at most [MaxDuration] away and is rounded up to a second. A further call changes the deadline. A failure for one VIP does not affect
 // the others.
 //
 // Keep first corrects the ARP sysctls of the interfaces. If that fails, it keeps no IPv4 VIP, because this host would reply to ARP for it.

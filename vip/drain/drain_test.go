@@ -39,12 +39,12 @@ func TestLocalAddresses(t *testing.T) {
 	// The link-local address is tentative for a moment.
 	netns.Eventually(t, longTimeout, "both addresses are known", func() bool {
 		got4, got6 := localAddresses()
-		return got4 == v4.oldOwner.Addr() && got6 == l.linkLocal(l.oldOwner)
+		return got4 == v4.oldOwner.Addr() && got6 == l.linkLocalAddress(l.oldOwner)
 	})
 
 	// Without these two addresses, IPv4 has only the VIP left and so has no result. IPv6 falls back to the global address.
 	l.oldOwner.RemoveAddress(t, iface, v4.oldOwner)
-	l.oldOwner.RemoveAddress(t, iface, netip.PrefixFrom(l.linkLocal(l.oldOwner), 64))
+	l.oldOwner.RemoveAddress(t, iface, netip.PrefixFrom(l.linkLocalAddress(l.oldOwner), 64))
 	if got4, got6 := localAddresses(); got4.IsValid() || got6 != v6.oldOwner.Addr() {
 		t.Errorf("own addresses %s and %s", got4, got6)
 	}

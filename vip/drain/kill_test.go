@@ -97,20 +97,20 @@ func TestKilledAtAnyMoment(t *testing.T) {
 // returns how many entries and addresses there are.
 func (e *edge) checkLeftovers(t *testing.T) int {
 	t.Helper()
-	all := e.forwardingElements(t)
-	for _, element := range all {
+	elements := e.forwardingElements(t)
+	for _, element := range elements {
 		if element.Expires <= 0 || element.Expires > childDrainTime {
 			t.Errorf("an element stays for %s", element.Expires)
 		}
 	}
 	state, _ := os.ReadFile(e.stateFile)
 	const allFamilies = 0
-	list, err := e.Netlink().AddrList(e.Link(t, "lo"), allFamilies)
+	addresses, err := e.Netlink().AddrList(e.Link(t, "lo"), allFamilies)
 	if err != nil {
 		t.Fatal(err)
 	}
-	leftovers := len(all)
-	for _, a := range list {
+	leftovers := len(elements)
+	for _, a := range addresses {
 		ip, _ := netip.AddrFromSlice(a.IP)
 		ip = ip.Unmap()
 		if ip.IsLoopback() {
@@ -137,7 +137,7 @@ func (e *edge) forwardingElements(t *testing.T) []nftables.SetElement {
 			return err
 		}
 		for _, n := range networks() {
-			table := &nftables.Table{Family: n.table, Name: "headgate_flows"}
+			table := &nftables.Table{Family: n.tableFamily, Name: "headgate_flows"}
 			found, err := conn.GetSetElements(&nftables.Set{Table: table, Name: "old_owner"})
 			if err == nil { // the table may not exist
 				all = append(all, found...)

@@ -41,9 +41,9 @@ const (
 // network holds the addresses of the test network in one IP family. vip is the virtual IP address (VIP) that moves between the hosts.
 // The prefixes are the hosts' own addresses. Only some tests add a third gateway host.
 type network struct {
-	vip                               netip.Addr
-	client, oldOwner, newOwner, third netip.Prefix
-	table                             nftables.TableFamily
+	vip                                   netip.Addr
+	client, oldOwner, newOwner, thirdHost netip.Prefix
+	tableFamily                           nftables.TableFamily
 }
 
 func networks() map[string]network {
@@ -51,14 +51,14 @@ func networks() map[string]network {
 		"IPv4": {
 			vip: netip.MustParseAddr("192.0.2.10"), client: netip.MustParsePrefix("192.0.2.100/24"),
 			oldOwner: netip.MustParsePrefix("192.0.2.1/24"), newOwner: netip.MustParsePrefix("192.0.2.2/24"),
-			third: netip.MustParsePrefix("192.0.2.3/24"),
-			table: nftables.TableFamilyIPv4,
+			thirdHost:   netip.MustParsePrefix("192.0.2.3/24"),
+			tableFamily: nftables.TableFamilyIPv4,
 		},
 		"IPv6": {
 			vip: netip.MustParseAddr("2001:db8::10"), client: netip.MustParsePrefix("2001:db8::100/64"),
 			oldOwner: netip.MustParsePrefix("2001:db8::1/64"), newOwner: netip.MustParsePrefix("2001:db8::2/64"),
-			third: netip.MustParsePrefix("2001:db8::3/64"),
-			table: nftables.TableFamilyIPv6,
+			thirdHost:   netip.MustParsePrefix("2001:db8::3/64"),
+			tableFamily: nftables.TableFamilyIPv6,
 		},
 	}
 }
@@ -80,10 +80,10 @@ type edge struct {
 	drainer   *drain.Drainer
 }
 
-func newEdge(t *testing.T, lan *netns.LAN, name string, own netip.Prefix, n network) *edge {
+func newEdge(t *testing.T, lan *netns.LAN, name string, hostAddress netip.Prefix, n network) *edge {
 	t.Helper()
 	e := &edge{Namespace: netns.New(t), t: t, name: name, net: n, stateFile: filepath.Join(t.TempDir(), "flows.json")}
-	lan.Join(t, e.Namespace, iface, own)
+	lan.Join(t, e.Namespace, iface, hostAddress)
 	e.drainer = e.newDrainer()
 	return e
 }
@@ -210,7 +210,7 @@ func (e *edge) forwardedPackets() uint64 {
 		if err != nil {
 			return err
 		}
-		table := &nftables.Table{Family: e.net.table, Name: "headgate_flows"}
+		table := &nftables.Table{Family: e.net.tableFamily, Name: "headgate_flows"}
 		rules, err := conn.GetRules(table, &nftables.Chain{Table: table, Name: "away"})
 		for _, r := range rules {
 			for _, part := range r.Exprs {
@@ -336,7 +336,7 @@ func (l *lab) clientResolvesTo(e *edge) bool {
 	return l.client.Neighbour(l.t, iface, l.net.vip).String() == e.HardwareAddr(l.t, iface).String()
 }
 
-func (l *lab) linkLocal(e *edge) netip.Addr {
+func (l *lab) linkLocalAddress(e *edge) netip.Addr {
 	l.t.Helper()
 	list, err := e.Netlink().AddrList(e.Link(l.t, iface), unix.AF_INET6)
 	if err != nil {

@@ -88,7 +88,7 @@ func TestFlowsSurviveWithoutListenerOnNewOwner(t *testing.T) {
 func TestFlowsSurviveAChainOfMoves(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, n network) {
 		l := newLab(t, n)
-		third := newEdge(t, l.lan, "third", n.third, n)
+		third := newEdge(t, l.lan, "third", n.thirdHost, n)
 		for _, e := range []*edge{l.oldOwner, l.newOwner, third} {
 			e.startServer()
 		}
@@ -176,7 +176,7 @@ func TestALinkLocalOldOwner(t *testing.T) {
 	l.newOwner.startServer()
 	l.oldOwner.addVIP(n.vip)
 	oldFlows := l.openFlows(5)
-	l.moveVIP(l.oldOwner, l.newOwner, l.linkLocal(l.oldOwner).WithZone(iface))
+	l.moveVIP(l.oldOwner, l.newOwner, l.linkLocalAddress(l.oldOwner).WithZone(iface))
 	if got := countAlive(oldFlows, waitTimeout); got != 5 {
 		t.Errorf("%d of 5 flows survived", got)
 	}

@@ -21,7 +21,7 @@ import (
 func (l *lab) moveClientBehindRouter(mtu int) {
 	l.t.Helper()
 	router, client := netns.New(l.t), netns.New(l.t)
-	n := networks()
+	networksByFamily := networks()
 	addressesByFamily := map[string]struct{ routerOnLAN, clientNetwork netip.Prefix }{
 		"IPv4": {netip.MustParsePrefix("192.0.2.254/24"), netip.MustParsePrefix("198.51.100.0/24")},
 		"IPv6": {netip.MustParsePrefix("2001:db8::fe/64"), netip.MustParsePrefix("2001:db8:1::/64")},
@@ -31,13 +31,13 @@ func (l *lab) moveClientBehindRouter(mtu int) {
 	router.Sysctl(l.t, "net/ipv4/ip_forward", "1")
 	router.Sysctl(l.t, "net/ipv6/conf/all/forwarding", "1")
 	for name, addresses := range addressesByFamily {
-		if n[name].table != l.net.table { // the nftables family shows whether this is the lab's IP family
+		if networksByFamily[name].tableFamily != l.net.tableFamily { // the nftables family shows whether this is the lab's IP family
 			continue
 		}
 		// In the client's network, the router has the first address, and the client has the second.
 		clientNetwork := addresses.clientNetwork
 		gateway := clientNetwork.Addr().Next()
-		lanNetwork := n[name].client.Masked()
+		lanNetwork := networksByFamily[name].client.Masked()
 		router.AddAddress(l.t, "lan0", addresses.routerOnLAN)
 		router.AddAddress(l.t, "far0", netip.PrefixFrom(gateway, clientNetwork.Bits()))
 		client.AddAddress(l.t, iface, netip.PrefixFrom(gateway.Next(), clientNetwork.Bits()))

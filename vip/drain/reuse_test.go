@@ -46,8 +46,8 @@ func newRing(t *testing.T, n network, hosts int) *hostRing {
 		keepsVIP: make([]bool, hosts), duringMove: func() {},
 	}
 	if hosts == 3 {
-		r.hosts = append(r.hosts, newEdge(t, l.lan, "third", n.third, n))
-		r.addresses = append(r.addresses, n.third.Addr())
+		r.hosts = append(r.hosts, newEdge(t, l.lan, "third", n.thirdHost, n))
+		r.addresses = append(r.addresses, n.thirdHost.Addr())
 	}
 	for _, e := range r.hosts {
 		e.startServer()
@@ -355,7 +355,7 @@ func writeOldFormatTable(n network, linkIndex int) error {
 		return err
 	}
 	owners := &nftables.Set{
-		Table: conn.AddTable(&nftables.Table{Family: n.table, Name: "headgate_flows"}), Name: "old_owner",
+		Table: conn.AddTable(&nftables.Table{Family: n.tableFamily, Name: "headgate_flows"}), Name: "old_owner",
 		IsMap: true, HasTimeout: true, KeyType: key, DataType: value,
 	}
 	target := binary.NativeEndian.AppendUint32(n.oldOwner.Addr().AsSlice(), uint32(linkIndex))

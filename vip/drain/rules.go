@@ -174,7 +174,7 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	// A rule may only go to a chain that the transaction has added already.
 	chain := func(name string) *nftables.Chain { return conn.AddChain(&nftables.Chain{Table: table, Name: name}) }
 	away := chain("away")
-	duplicate := chain("copy")
+	copyChain := chain("copy")
 	remembered := chain("remembered")
 	copied := chain("copied")
 	unknown := chain("unknown")
@@ -198,15 +198,15 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 	add(away, fam.lowerHopLimit())
 	add(away, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), []expr.Any{&expr.Counter{}}, fam.duplicate(), drop)
 	// "copy" does the same but keeps the original. It is used for ICMP errors, which may concern a connection of any host.
-	add(duplicate, fam.lowerHopLimit())
-	add(duplicate, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
+	add(copyChain, fam.lowerHopLimit())
+	add(copyChain, fam.hopLimitBetween(minHopsToForward, maxForwardedHops), fam.lookupTarget(), fam.duplicate())
 	// "remembered" handles packets whose local socket is in its handshake or in TIME_WAIT.
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), fam.loadOpenedKey(),
-		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedName, SetID: openedID}}, accept)
+		[]expr.Any{&expr.Lookup{SourceRegister: regVIP, SetName: openedSet, SetID: openedID}}, accept)
 	add(remembered, fam.lookupTarget(), fam.hasTakeoverID(), copiesOff, verdict(expr.VerdictGoto, away.Name))
 	// A packet that comes straight from the client starts a copy on its way around the ring.
 	add(remembered, fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), copiesOn,
-		fam.copyWith(fam.regCopies()))
+		fam.copyWith(fam.regCopyLimit()))
 	// A forwarded packet is copied only if there is another host to visit before it would return to the first host.
 	add(remembered, fam.hopLimitBetween(minHopsToCopy, maxForwardedHops), fam.lookupTarget(),
 		copiesOn, computeCopyHops(), fam.copyWith(regCopyHops))
@@ -233,10 +233,10 @@ func (fam family) addRules(conn *nftables.Conn, table *nftables.Table) {
 		noFirstSYN(), verdict(expr.VerdictGoto, copied.Name))
 	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), firstSYN(expr.CmpOpEq), fam.lookupTarget(), fam.hasTakeoverID(),
 		fam.loadOpenedKey(), []expr.Any{
-			&expr.Dynset{SrcRegKey: regVIP, SetName: openedName, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
+			&expr.Dynset{SrcRegKey: regVIP, SetName: openedSet, SetID: openedID, Operation: unix.NFT_DYNSET_OP_UPDATE, Timeout: openedTimeout},
 		})
 	add(arriving, notFromLoopback(), protocol(unix.IPPROTO_TCP), fam.lookupTarget(), noFirstSYN(), verdict(expr.VerdictGoto, unknown.Name))
-	add(arriving, notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, duplicate.Name))
+	add(arriving, notFromLoopback(), protocol(fam.icmp), fam.lookupTarget(), fam.isICMPError(), verdict(expr.VerdictJump, copyChain.Name))
 }
 
 func verdict(kind expr.VerdictKind, chain string) []expr.Any {
@@ -280,7 +280,7 @@ func (fam family) loadVIP() expr.Any {
 // lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
 func (fam family) lookupTarget() []expr.Any {
 	return []expr.Any{
-		fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: mapName, SetID: mapID},
+		fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: targetMapName, SetID: targetMapID},
 	}
 }
 
@@ -292,7 +292,7 @@ func (fam family) toKeptVIP() []expr.Any {
 // These methods return the registers that hold the fields after the target's address.
 func (fam family) regInterface() uint32  { return regTarget + fam.destination.length/wordBytes }
 func (fam family) regLimit() uint32      { return fam.regInterface() + 1 }
-func (fam family) regCopies() uint32     { return fam.regInterface() + 2 }
+func (fam family) regCopyLimit() uint32  { return fam.regInterface() + 2 }
 func (fam family) regTakeoverID() uint32 { return fam.regInterface() + 3 }
 
 // hasTakeoverID matches if the target's takeover ID is not 0.
@@ -364,9 +364,9 @@ func (fam family) hopLimitBetween(lowest, highest byte) []expr.Any {
 	}
 }
 
-// setHops writes a register into the hop limit. The IPv4 checksum needs no update: the kernel recomputes it for the duplicate, and
+// setHopLimit writes a register into the hop limit. The IPv4 checksum needs no update: the kernel recomputes it for the duplicate, and
 // does not verify it again for the original.
-func (fam family) setHops(register uint32) expr.Any {
+func (fam family) setHopLimit(register uint32) expr.Any {
 	return &expr.Payload{
 		OperationType: expr.PayloadWrite, SourceRegister: register, Base: expr.PayloadBaseNetworkHeader,
 		Offset: fam.hopLimit.offset, Len: fam.hopLimit.length,
@@ -376,7 +376,7 @@ func (fam family) setHops(register uint32) expr.Any {
 // lowerHopLimit gives a client's packet the target's hop limit for forwarded packets. Each host then subtracts one, and a packet that
 // arrives with 1 is not forwarded.
 func (fam family) lowerHopLimit() []expr.Any {
-	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), []expr.Any{fam.setHops(fam.regLimit())})
+	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), []expr.Any{fam.setHopLimit(fam.regLimit())})
 }
 
 // duplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.
@@ -386,7 +386,7 @@ func (fam family) duplicate() []expr.Any {
 
 // compareCopyLimitWithZero compares the target's hop limit for copies with 0, which means that the other hosts do not recognize copies.
 func (fam family) compareCopyLimitWithZero(op expr.CmpOp) []expr.Any {
-	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopies(), Data: []byte{0}}}
+	return []expr.Any{&expr.Cmp{Op: op, Register: fam.regCopyLimit(), Data: []byte{0}}}
 }
 
 // computeCopyHops adds copyHopsOffset to the hop limit in regValue, and stores the result in regCopyHops.
@@ -400,5 +400,5 @@ func computeCopyHops() []expr.Any {
 // copyWith sends a duplicate with the hop limit from a register. It then restores the original's hop limit, because a checksum that
 // the network card has computed may cover that field.
 func (fam family) copyWith(register uint32) []expr.Any {
-	return slices.Concat([]expr.Any{fam.setHops(register)}, fam.duplicate(), []expr.Any{fam.setHops(regValue)})
+	return slices.Concat([]expr.Any{fam.setHopLimit(register)}, fam.duplicate(), []expr.Any{fam.setHopLimit(regValue)})
 }

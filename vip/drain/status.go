@@ -62,9 +62,9 @@ func (d *Drainer) Status() []DrainingVIP {
 // Addresses reads from nftables the VIPs that are being drained. It also sees the entries that another process has written.
 func Addresses() (all []netip.Addr) {
 	for _, fam := range families() {
-		table := &nftables.Table{Family: fam.table, Name: tableName}
+		table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
 		// The keys of the map are the VIPs in the role Forwarding, and those of the set are the VIPs in the role Keeping.
-		for _, name := range []string{mapName, keptName} {
+		for _, name := range []string{targetMapName, keptName} {
 			// an error usually means that the table does not exist
 			list, _ := new(nftables.Conn).GetSetElements(&nftables.Set{Table: table, Name: name})
 			for _, e := range list {

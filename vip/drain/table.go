@@ -18,25 +18,25 @@ import (
 // For example, a VIP moves from edge1 to edge2. edge2 maps the VIP to the "target" edge1, and sends it the packets of connections that
 // edge2 does not know. edge1 lists the VIP as "kept", and goes on serving those connections. Both entries expire at a deadline.
 const (
-	tableName  = "headgate_flows"
-	probeName  = "headgate_flows_probe" // a temporary table for feature tests
-	mapName    = "old_owner"            // maps a VIP to its target, the host that gets packets of unknown connections
-	keptName   = "kept"                 // VIPs that have moved away, but still have connections on this host
-	openedName = "opened"               // connections that began since this host took over their VIP
+	tableName     = "headgate_flows"
+	probeName     = "headgate_flows_probe" // a temporary table for feature tests
+	targetMapName = "old_owner"            // maps a VIP to its target, the host that gets packets of unknown connections
+	keptName      = "kept"                 // VIPs that have moved away, but still have connections on this host
+	openedSet     = "opened"               // connections that began since this host took over their VIP
 )
 
 // Rules use these IDs to refer to a map or set that is created in the same transaction.
 const (
-	mapID    = 1
-	keptID   = 2
-	openedID = 3
+	targetMapID = 1
+	keptID      = 2
+	openedID    = 3
 )
 
 const (
 	// openedTimeout is how long a connection stays in the set "opened". That is longer than its handshake, and than most connections.
 	openedTimeout = 30 * time.Second
-	// maxOpened limits the size of the set "opened".
-	maxOpened = 1 << 18
+	// maxFlowsPerSet limits the size of the set "opened".
+	maxFlowsPerSet = 1 << 18
 )
 
 // elementsPerMessage limits the set elements in one netlink message, because an attribute holds at most 64 KiB.
@@ -46,7 +46,7 @@ const elementsPerMessage = 256
 type family struct {
 	name             string // as in nft syntax: "ip" or "ip6"
 	label            string // for messages: "IPv4" or "IPv6"
-	table            nftables.TableFamily
+	tableFamily      nftables.TableFamily
 	addressType      nftables.SetDatatype // the nftables type of an address
 	dupModule        string               // the kernel's module for dup expressions
 	destination      field                // the destination address in the IP header
@@ -63,7 +63,7 @@ func families() []family { return []family{ipv4(), ipv6()} }
 
 func ipv4() family {
 	return family{
-		name: "ip", label: "IPv4", table: nftables.TableFamilyIPv4, addressType: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
+		name: "ip", label: "IPv4", tableFamily: nftables.TableFamilyIPv4, addressType: nftables.TypeIPAddr, dupModule: "nft_dup_ipv4",
 		destination: field{offset: 16, length: 4}, hopLimit: field{offset: 8, length: 1},
 		// Type 3 is "destination unreachable" (RFC 792), which includes "fragmentation needed".
 		icmp: unix.IPPROTO_ICMP, minICMPErrorType: 3, maxICMPErrorType: 3,
@@ -72,14 +72,14 @@ func ipv4() family {
 
 func ipv6() family {
 	return family{
-		name: "ip6", label: "IPv6", table: nftables.TableFamilyIPv6, addressType: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
+		name: "ip6", label: "IPv6", tableFamily: nftables.TableFamilyIPv6, addressType: nftables.TypeIP6Addr, dupModule: "nft_dup_ipv6",
 		destination: field{offset: 24, length: 16}, hopLimit: field{offset: 7, length: 1},
 		// Types 1 to 4 are the error messages of RFC 4443, including "packet too big".
 		icmp: unix.IPPROTO_ICMPV6, minICMPErrorType: 1, maxICMPErrorType: 4,
 	}
 }
 
-func (fam family) isIPv4() bool { return fam.table == nftables.TableFamilyIPv4 }
+func (fam family) isIPv4() bool { return fam.tableFamily == nftables.TableFamilyIPv4 }
 
 func familyOf(ip netip.Addr) (family, error) {
 	ip = ip.Unmap()
@@ -104,7 +104,7 @@ func (fam family) openedSet(table *nftables.Table) (*nftables.Set, error) {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: openedID, Name: openedName, HasTimeout: true, Timeout: openedTimeout, Dynamic: true, Size: maxOpened, KeyType: flow,
+		Table: table, ID: openedID, Name: openedSet, HasTimeout: true, Timeout: openedTimeout, Dynamic: true, Size: maxFlowsPerSet, KeyType: flow,
 	}, nil
 }
 
@@ -116,7 +116,7 @@ func (fam family) targetMap(table *nftables.Table) (*nftables.Set, error) {
 		return nil, err
 	}
 	return &nftables.Set{
-		Table: table, ID: mapID, Name: mapName, IsMap: true, HasTimeout: true, KeyType: fam.addressType, DataType: value,
+		Table: table, ID: targetMapID, Name: targetMapName, IsMap: true, HasTimeout: true, KeyType: fam.addressType, DataType: value,
 	}, nil
 }
 
@@ -127,7 +127,7 @@ func (fam family) writeTable(targets map[netip.Addr]target, kept map[netip.Addr]
 	if err != nil {
 		return fmt.Errorf("nftables: %w", err)
 	}
-	table := &nftables.Table{Family: fam.table, Name: tableName}
+	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
 	// Removing a missing table is an error. A removal also delays the kernel's next transaction by about 10 ms, which matters in a failover,
 	// so it is done only if needed.
 	if fam.tableExists() {
@@ -189,7 +189,7 @@ func changeInChunks(change func(*nftables.Set, []nftables.SetElement) error, set
 // replaceTargets replaces the old targets of some VIPs in an existing table, atomically. It fails if there is no table, or if an old
 // target has just expired.
 func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, now time.Time) error {
-	owners, err := fam.targetMap(&nftables.Table{Family: fam.table, Name: tableName})
+	owners, err := fam.targetMap(&nftables.Table{Family: fam.tableFamily, Name: tableName})
 	if err != nil {
 		return err
 	}
@@ -198,7 +198,7 @@ func (fam family) replaceTargets(s *socket, old, targets map[netip.Addr]target, 
 
 // replaceKept atomically replaces some elements of the set "kept", under the same conditions as replaceTargets.
 func (fam family) replaceKept(s *socket, old, kept map[netip.Addr]time.Time, now time.Time) error {
-	set := fam.keptSet(&nftables.Table{Family: fam.table, Name: tableName})
+	set := fam.keptSet(&nftables.Table{Family: fam.tableFamily, Name: tableName})
 	return fam.replaceElements(s, set, keptSetElements(old, now), keptSetElements(kept, now))
 }
 
@@ -255,7 +255,7 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nftables: %w", err)
 	}
-	table := &nftables.Table{Family: fam.table, Name: tableName}
+	table := &nftables.Table{Family: fam.tableFamily, Name: tableName}
 	owners, err := fam.targetMap(table)
 	if err != nil {
 		return nil, err
@@ -265,7 +265,7 @@ func (fam family) readTargets(now time.Time) (map[netip.Addr]target, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read nftables map %s: %w", mapName, err)
+		return nil, fmt.Errorf("read nftables map %s: %w", targetMapName, err)
 	}
 	found := map[netip.Addr]target{}
 	for _, e := range list {
@@ -286,7 +286,7 @@ func (fam family) tableExists() bool {
 	if err != nil {
 		return false
 	}
-	table, err := conn.ListTableOfFamily(tableName, fam.table)
+	table, err := conn.ListTableOfFamily(tableName, fam.tableFamily)
 	return err == nil && table != nil
 }
 
@@ -327,7 +327,7 @@ func (fam family) tryInProbeTable(add func(*nftables.Conn, *nftables.Table) erro
 	if err != nil {
 		return err
 	}
-	table := conn.AddTable(&nftables.Table{Family: fam.table, Name: probeName})
+	table := conn.AddTable(&nftables.Table{Family: fam.tableFamily, Name: probeName})
 	if add != nil {
 		if err := add(conn, table); err != nil {
 			return err

@@ -162,8 +162,8 @@ func (t *Tunnel) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case s := <-probeMessages:
-			t.handleProbeMessage(s, time.Now())
+		case message := <-probeMessages:
+			t.handleProbeMessage(message, time.Now())
 		case <-t.wake:
 		case <-timer.C:
 		}
@@ -191,8 +191,8 @@ func (t *Tunnel) adoptPeers(now time.Time) {
 	if len(t.peers) > 0 {
 		if socket, err := ether.Open(TunnelName, arpType); err == nil { // on an error, writeLayout tries again and reports it
 			t.socket = socket
-			// Wait for as long as it takes to declare a host lost: probeMisses unanswered probes.
-			t.notBefore = now.Add(probeMisses * fastProbeInterval)
+			// Wait for as long as it takes to declare a host lost: maxProbeMisses unanswered probes.
+			t.notBefore = now.Add(maxProbeMisses * fastProbeInterval)
 		}
 	}
 }
@@ -389,7 +389,7 @@ func (t *Tunnel) publishStatus(now time.Time) {
 			s.Unreachable = append(s.Unreachable, p.Name)
 		}
 		// fullSizeMissed counts the peer's consecutive full-size probes that did not arrive.
-		if p.inRing && p.fullSizeMissed >= fullSizeMisses {
+		if p.inRing && p.fullSizeMissed >= maxFullSizeMisses {
 			s.FullSizeLost = append(s.FullSizeLost, p.Name)
 		}
 		// Each live peer must be in this host's ring, and must have confirmed that this host is in its own ring (includesUs).

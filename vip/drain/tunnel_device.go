@@ -105,8 +105,8 @@ func ensureDevice(self hostID, listen netip.AddrPort, usedFamilies []family) (in
 			errs = append(errs, err)
 		}
 	}
-	own := &netlink.Addr{IPNet: netlink.NewIPNet(tunnelAddress().AsSlice()), Scope: unix.RT_SCOPE_HOST}
-	errs = append(errs, netlink.AddrReplace(link, own), netlink.LinkSetUp(link))
+	interfaceAddress := &netlink.Addr{IPNet: netlink.NewIPNet(tunnelAddress().AsSlice()), Scope: unix.RT_SCOPE_HOST}
+	errs = append(errs, netlink.AddrReplace(link, interfaceAddress), netlink.LinkSetUp(link))
 	if err := errors.Join(errs...); err != nil {
 		return 0, fmt.Errorf("bring up %s on UDP port %d (vip.flowPort): %w", TunnelName, listen.Port(), err)
 	}
@@ -149,7 +149,7 @@ func readRemotes() map[hostID]netip.Addr {
 	entries, _ := netlink.NeighList(link.Attrs().Index, unix.AF_BRIDGE) // on an error, the hosts are learned later through gossip
 	for _, e := range entries {
 		// The host's ID is its MAC address without the two-byte prefix.
-		if a, ok := netip.AddrFromSlice(e.IP); ok && len(e.HardwareAddr) == hardwareBytes {
+		if a, ok := netip.AddrFromSlice(e.IP); ok && len(e.HardwareAddr) == macAddressBytes {
 			found[hostID(e.HardwareAddr[2:])] = a.Unmap()
 		}
 	}

@@ -16,11 +16,11 @@ const (
 	// A host is probed every probeInterval. fastProbeInterval applies while it is joining, or while it is in the ring but not alive.
 	probeInterval     = time.Second
 	fastProbeInterval = 50 * time.Millisecond
-	// A host leaves the ring after probeMisses unanswered probes. If it is alive, its last reply must also be older than aliveGrace.
-	probeMisses = 3
-	aliveGrace  = 3 * time.Second
-	// fullSizeMisses is how many full-size probes of a host must be lost in a row before that is reported.
-	fullSizeMisses = 4
+	// A host leaves the ring after maxProbeMisses unanswered probes. If it is alive, its last reply must also be older than aliveGrace.
+	maxProbeMisses = 3
+	aliveGrace     = 3 * time.Second
+	// maxFullSizeMisses is how many full-size probes of a host must be lost in a row before that is reported.
+	maxFullSizeMisses = 4
 	// adoptedPeerGrace is how long a host that was taken over from a previous process is kept if it does not appear as a group member.
 	adoptedPeerGrace = 30 * time.Second
 )
@@ -50,9 +50,9 @@ func (p *peer) nextProbeTime() time.Time {
 	return p.lastProbe.Truncate(probeInterval).Add(probeInterval) // aligned for all peers, so that an idle host wakes up only once
 }
 
-// lost reports whether the peer has missed enough probes to leave the ring.
-func (p *peer) lost(now time.Time) bool {
-	if p.misses < probeMisses {
+// isLost reports whether the peer has missed enough probes to leave the ring.
+func (p *peer) isLost(now time.Time) bool {
+	if p.misses < maxProbeMisses {
 		return false
 	}
 	return !p.Alive || now.Sub(p.lastReply) > aliveGrace
@@ -68,7 +68,7 @@ func (p *peer) lost(now time.Time) bool {
 // announces no full-size probes, so none of them count as missing.
 const (
 	headerBytes        = 14     // the Ethernet header
-	hardwareBytes      = 6      // a MAC address
+	macAddressBytes    = 6      // a MAC address
 	arpType            = 0x0806 // the EtherType of ARP
 	arpBytes           = 42     // a whole ARP frame
 	arpOperationOffset = 21     // the low byte of the operation
@@ -78,7 +78,7 @@ const (
 
 // probeFrame builds a small probe for the peer p, whose ID is to.
 func probeFrame(from, to hostID, p *peer) []byte {
-	target := make([]byte, hardwareBytes)
+	target := make([]byte, macAddressBytes)
 	if p.inRing {
 		target = to.macAddress()
 	}
@@ -86,7 +86,7 @@ func probeFrame(from, to hostID, p *peer) []byte {
 		arpType >> 8, arpType & 0xff, // the EtherType, high byte first
 		0, 1, // the hardware type: Ethernet
 		0x08, 0, // the protocol type: IPv4
-		hardwareBytes, 4, // the lengths of a MAC address and of an IPv4 address
+		macAddressBytes, 4, // the lengths of a MAC address and of an IPv4 address
 		0, arpRequest, // the operation
 	}
 	return slices.Concat(
@@ -120,7 +120,7 @@ func receiveProbes(ctx context.Context, socket *ether.Socket, messages chan<- pr
 		}
 		// The sender's ID is the last four bytes of the source MAC address, which follows the destination MAC address.
 		message := probeMessage{
-			from:              hostID(frame[hardwareBytes+2:]),
+			from:              hostID(frame[macAddressBytes+2:]),
 			isReply:           frame[arpOperationOffset] != arpRequest,
 			includesUs:        frame[arpTargetOffset] != 0,
 			announcesFullSize: length == arpBytes+1,
@@ -167,7 +167,7 @@ func (t *Tunnel) handleProbeMessage(message probeMessage, now time.Time) {
 func (t *Tunnel) dropLostPeers(now time.Time) {
 	for _, p := range t.peers {
 		// Decide only when the next probe is due, so that the peer has had time to reply to the last one.
-		if p.inRing && !p.nextProbeTime().After(now) && p.lost(now) {
+		if p.inRing && !p.nextProbeTime().After(now) && p.isLost(now) {
 			p.inRing, p.includesUs = false, false
 		}
 	}

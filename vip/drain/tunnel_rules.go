@@ -65,7 +65,7 @@ const (
 //   - foundSet(n) has the flows that were found on the host n steps ahead in the ring.
 //   - remoteFlowsSet has the flows that were found on any other host. Its entries live longer than those of foundSet.
 //   - deliveredSet has the UDP flows of local processes.
-//   - The set openedName has the TCP connections that began on this host since the routers last redistributed (rehashed) the flows.
+//   - The set openedSet has the TCP connections that began on this host since the routers last redistributed (rehashed) the flows.
 //
 // Addresses and set keys are loaded into the registers from regVIP on, and other values into regValue.
 type ringRules struct {
@@ -207,7 +207,7 @@ func (r ringRules) writeArriving() {
 
 	// "opening" accepts a new TCP connection. Shortly after a rehash by the routers, it also records the connection as local.
 	add = r.addRegularChain("opening")
-	add(rehashIsRecent(), r.recordFlow(openedName, openedTimeout))
+	add(rehashIsRecent(), r.recordFlow(openedSet, openedTimeout))
 	add(setMark(0), accept())
 
 	// "arriving" is the entry point.
@@ -287,7 +287,7 @@ func (r ringRules) writeKnown() {
 	add(setMark(0), r.tunneledWithHops(searchHops, copiedHops+MaxTunnelHosts), goTo("share"))
 	add(r.tunneledWithHops(directHops, directHops), goTo("search"))
 	add(r.loadFlow(), inSet(remoteFlowsSet), goTo("direct"))
-	add(rehashIsRecent(), r.loadFlow(), notInSet(openedName), withinAmbiguousRate(), goTo("search"))
+	add(rehashIsRecent(), r.loadFlow(), notInSet(openedSet), withinAmbiguousRate(), goTo("search"))
 	add(accept())
 
 	// "sockets" classifies a packet by the local socket that it matches. A packet that matches only a listening socket returns to
@@ -318,7 +318,7 @@ func (r ringRules) send(hops int, to hostID) []expr.Any {
 }
 
 func (r ringRules) writeHops(hops int) []expr.Any {
-	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, r.setHops(regValue)}
+	return []expr.Any{&expr.Immediate{Register: regValue, Data: []byte{byte(hops)}}, r.setHopLimit(regValue)}
 }
 
 // dup sends a duplicate of the packet through the tunnel. nextHop is a placeholder address whose route leads to the host.
@@ -330,16 +330,16 @@ func (r ringRules) loadDestination() []expr.Any { return []expr.Any{r.loadVIP()}
 
 // loadFlow loads both addresses, the protocol and both ports, each into registers of its own.
 func (r ringRules) loadFlow() []expr.Any {
-	words := r.destination.length / wordBytes // registers have 4 bytes, so an IPv4 address takes one, and an IPv6 address four
+	addressWords := r.destination.length / wordBytes // registers have 4 bytes, so an IPv4 address takes one, and an IPv6 address four
 	return []expr.Any{
 		&expr.Payload{
 			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
 			Len: r.destination.length,
 		},
-		&expr.Payload{DestRegister: regVIP + words, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length},
-		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*words},
-		&expr.Payload{DestRegister: regVIP + 2*words + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePort, Len: 2},
-		&expr.Payload{DestRegister: regVIP + 2*words + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},
+		&expr.Payload{DestRegister: regVIP + addressWords, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length},
+		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*addressWords},
+		&expr.Payload{DestRegister: regVIP + 2*addressWords + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePort, Len: 2},
+		&expr.Payload{DestRegister: regVIP + 2*addressWords + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},
 	}
 }
 
@@ -389,7 +389,7 @@ func sentBy(id hostID) []expr.Any {
 		&expr.Meta{Key: expr.MetaKeyIIFTYPE, Register: regValue},
 		compare(expr.CmpOpEq, binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)...),
 		// In the Ethernet header, the source MAC address follows the destination MAC address.
-		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseLLHeader, Offset: hardwareBytes, Len: hardwareBytes},
+		&expr.Payload{DestRegister: regVIP, Base: expr.PayloadBaseLLHeader, Offset: macAddressBytes, Len: macAddressBytes},
 		&expr.Cmp{Op: expr.CmpOpEq, Register: regVIP, Data: id.macAddress()},
 	}
 }

@@ -23,7 +23,7 @@ import (
 const ringTable = "headgate_ring"
 
 // These are the table's sets. The rules themselves fill the last two, which are keyed by flow. They also fill the set "opened"
-// (openedName) with the TCP connections that began on this host since the last rehash.
+// (openedSet) with the TCP connections that began on this host since the last rehash.
 const (
 	membersSet      = "members"   // the addresses of the other hosts
 	routedSet       = "routed"    // the addresses that are announced over BGP
@@ -71,7 +71,7 @@ type ringTables struct {
 
 // ringTable returns the table of one IP family: IPv4 or IPv6.
 func (fam family) ringTable() *nftables.Table {
-	return &nftables.Table{Family: fam.table, Name: ringTable}
+	return &nftables.Table{Family: fam.tableFamily, Name: ringTable}
 }
 
 // addressElements returns those addresses that belong to this family, as set elements.
@@ -93,12 +93,12 @@ func (fam family) ringSets(hosts int) []*nftables.Set {
 		{Name: membersSet, KeyType: fam.addressType}, {Name: routedSet, KeyType: fam.addressType}, {Name: spreadSet, KeyType: fam.addressType},
 		{Name: recentRehashSet, KeyType: nftables.TypeInetProto, HasTimeout: true},
 	}
-	dynamicSets := []string{remoteFlowsSet, openedName, deliveredSet}
+	dynamicSets := []string{remoteFlowsSet, openedSet, deliveredSet}
 	for steps := 1; steps < hosts; steps++ {
 		dynamicSets = append(dynamicSets, foundSet(steps))
 	}
 	for _, name := range dynamicSets {
-		sets = append(sets, &nftables.Set{Name: name, KeyType: flow, Dynamic: true, HasTimeout: true, Size: maxOpened})
+		sets = append(sets, &nftables.Set{Name: name, KeyType: flow, Dynamic: true, HasTimeout: true, Size: maxFlowsPerSet})
 	}
 	for _, s := range sets {
 		// Rules refer to the sets by name, so the ID is arbitrary. Without one, the library would take it from a global counter.
@@ -180,7 +180,7 @@ func (r *ringTables) write(l, old *layout) error {
 func (r *ringTables) markRehash() error {
 	return r.transact(func(conn *nftables.Conn, fam family) error {
 		recentRehash := &nftables.Set{Table: fam.ringTable(), Name: recentRehashSet, HasTimeout: true}
-		conn.FlushSet(&nftables.Set{Table: fam.ringTable(), Name: openedName})
+		conn.FlushSet(&nftables.Set{Table: fam.ringTable(), Name: openedSet})
 		conn.FlushSet(recentRehash)
 		return conn.SetAddElements(recentRehash, []nftables.SetElement{
 			{Key: []byte{unix.IPPROTO_TCP}, Timeout: timeWaitTimeout}, {Key: []byte{unix.IPPROTO_UDP}, Timeout: udpIdleTimeout},
@@ -224,7 +224,7 @@ func (r *ringTables) counters() map[string]uint64 {
 func removeRingTables() error {
 	conn := new(nftables.Conn)
 	for _, fam := range families() {
-		if table, err := conn.ListTableOfFamily(ringTable, fam.table); err == nil && table != nil {
+		if table, err := conn.ListTableOfFamily(ringTable, fam.tableFamily); err == nil && table != nil {
 			conn.DelTable(fam.ringTable())
 		}
 	}

@@ -50,8 +50,8 @@ func (key checkKey) fault() fault { return fault{Node: key.node, Address: key.po
 type job struct {
 	checkKey
 	network reach.Network // the network that contains the node
-	// control is a pod or NodePort to which a port check connects for comparison. If that fails too, the check is inconclusive.
-	control netip.AddrPort
+	// controlTarget is a pod or NodePort to which a port check connects for comparison. If that fails too, the check is inconclusive.
+	controlTarget netip.AddrPort
 	// The source check needs an open TCP port behind the node. It tries a service's port and the node's health check port.
 	// Either may be unset.
 	servicePort, healthPort netip.AddrPort
@@ -68,7 +68,7 @@ type check struct {
 	running     bool
 	lastOutcome outcome       // passed, failed or inconclusive
 	failures    int           // consecutive failures
-	failing     bool          // the failure is confirmed, and the node is excluded
+	excluded    bool          // the failure is confirmed, and the node is excluded
 	lastFailure time.Time     // when a failure was last confirmed
 	hold        time.Duration // the current hold time; see minHold
 }
@@ -77,7 +77,7 @@ type check struct {
 func (c *check) urgent() bool { return c.nextRun.IsZero() || c.suspicious() }
 
 // suspicious reports whether the check has failed, but not often enough to leave the node out.
-func (c *check) suspicious() bool { return c.failures > 0 && !c.failing }
+func (c *check) suspicious() bool { return c.failures > 0 && !c.excluded }
 
 // recordOutcome updates the check's state with the result of a run, and schedules the next run.
 func (c *check) recordOutcome(result outcome, now time.Time) {
@@ -89,20 +89,20 @@ func (c *check) recordOutcome(result outcome, now time.Time) {
 	}
 	sinceFailure := now.Sub(c.lastFailure)
 	switch {
-	case c.failing && result == failed:
+	case c.excluded && result == failed:
 		c.lastFailure = now
-	case c.failing:
+	case c.excluded:
 		// The node stays excluded until a check passes after the hold time, or until maxHold has gone by without a failure.
 		recovered := result == passed && sinceFailure >= c.hold
 		if recovered || sinceFailure >= maxHold {
-			c.failing = false
+			c.excluded = false
 		}
 	case c.failures >= confirmFailures:
 		if sinceFailure > 2*maxHold {
 			c.hold = 0 // the last fault was long ago, so start again at minHold
 		}
 		c.hold = retry.Backoff{Initial: minHold, Max: maxHold}.Next(c.hold)
-		c.failing = true
+		c.excluded = true
 		c.lastFailure = now
 	}
 	if c.suspicious() {
@@ -126,15 +126,15 @@ func (manager *Manager) dueChecks(now time.Time) (jobs []job) {
 	defer manager.mu.Unlock()
 	// Start at most one batch per second, which enforces the rate limits.
 	second := now.Truncate(time.Second)
-	if manager.checks.lastBatch.Equal(second) {
+	if manager.nodeChecks.lastBatch.Equal(second) {
 		return nil
 	}
-	manager.checks.lastBatch = second
-	if manager.checks.stale {
+	manager.nodeChecks.lastBatch = second
+	if manager.nodeChecks.stale {
 		manager.planChecks()
 	}
 	var suspicious, others []*check
-	for _, c := range manager.checks.all {
+	for _, c := range manager.nodeChecks.all {
 		if c.running || c.nextRun.After(now) {
 			continue
 		}
@@ -167,17 +167,17 @@ func (manager *Manager) planChecks() {
 			manager.addJobs(jobs, p)
 		}
 	}
-	maps.DeleteFunc(manager.checks.all, func(key checkKey, _ *check) bool {
+	maps.DeleteFunc(manager.nodeChecks.all, func(key checkKey, _ *check) bool {
 		_, wanted := jobs[key]
 		return !wanted
 	})
 	for key, j := range jobs {
-		if manager.checks.all[key] == nil {
-			manager.checks.all[key] = &check{}
+		if manager.nodeChecks.all[key] == nil {
+			manager.nodeChecks.all[key] = &check{}
 		}
-		manager.checks.all[key].job = j
+		manager.nodeChecks.all[key].job = j
 	}
-	manager.checks.stale = false
+	manager.nodeChecks.stale = false
 	manager.updateFaults()
 }
 
@@ -208,7 +208,7 @@ func (manager *Manager) addJobs(jobs map[checkKey]job, p *port) {
 			// Controls names a pod or NodePort on each node. Use it only if it is among the service's endpoints, because only those were
 			// checked for forbidden addresses.
 			if control := p.requestedDSR.Controls[node]; s.Has(control) {
-				j.control = control
+				j.controlTarget = control
 			}
 			jobs[j.checkKey] = j
 			sourceJob.servicePort = cmp.Or(sourceJob.servicePort, s.Address)
@@ -228,22 +228,22 @@ func (manager *Manager) runCheck(ctx context.Context, j job) {
 	}
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	c := manager.checks.all[j.checkKey]
+	c := manager.nodeChecks.all[j.checkKey]
 	if c == nil { // the check was removed while it ran
 		return
 	}
 	portCheckPassed := j.port.IsValid() && result == passed
-	sourceCheck := manager.checks.all[checkKey{node: j.node}]
+	sourceCheck := manager.nodeChecks.all[checkKey{node: j.node}]
 	if portCheckPassed && sourceCheck != nil {
 		sourceCheck.servicePort = j.port // let the source check use a port that is known to respond
 	}
-	wasFailing := c.failing
+	wasExcluded := c.excluded
 	c.running = false
 	c.recordOutcome(result, time.Now())
-	if c.failing == wasFailing {
+	if c.excluded == wasExcluded {
 		return
 	}
-	if c.failing {
+	if c.excluded {
 		manager.Log.Warn("a node is left out of direct return", "node", j.node, "reason", j.fault().explain(manager.Host))
 	} else {
 		manager.Log.Info("a node no longer fails a probe of direct return", "node", j.node)
@@ -255,14 +255,14 @@ func (manager *Manager) runCheck(ctx context.Context, j job) {
 // updateFaults rebuilds checks.faults from the failing checks. The caller must hold the lock.
 func (manager *Manager) updateFaults() {
 	var faults []fault
-	for key, c := range manager.checks.all {
-		if c.failing {
+	for key, c := range manager.nodeChecks.all {
+		if c.excluded {
 			faults = append(faults, key.fault())
 		}
 	}
 	slices.SortFunc(faults, fault.compare)
 	faults = slices.Compact(faults)
 	// Setting changed makes the Manager's main loop update the kernel's rules.
-	manager.changed = manager.changed || !slices.Equal(faults, manager.checks.faults)
-	manager.checks.faults = faults
+	manager.needsAdapt = manager.needsAdapt || !slices.Equal(faults, manager.nodeChecks.faults)
+	manager.nodeChecks.faults = faults
 }

@@ -35,11 +35,11 @@ const detectionTime = 20 * time.Second
 // conditions describes the simulated cluster in which gateway hosts probe whether direct server return (DSR) works through each node.
 // With the zero value, everything works.
 type conditions struct {
-	withoutRules  netip.Addr // a node on which kube-proxy does not serve the address
-	filteredHost  string     // the switch drops this host's packets unless they have its own source address
-	policy        bool       // a NetworkPolicy keeps the edge hosts from the pods
-	noRemoteRoute bool       // the nodes drop packets from other networks
-	synCookies    bool       // pods use SYN cookies, so a probe cannot confirm that a packet has arrived
+	withoutRules     netip.Addr // a node on which kube-proxy does not serve the address
+	filteredHost     string     // the switch drops this host's packets unless they have its own source address
+	hasNetworkPolicy bool       // a NetworkPolicy keeps the edge hosts from the pods
+	noRemoteRoute    bool       // the nodes drop packets from other networks
+	synCookies       bool       // pods use SYN cookies, so a probe cannot confirm that a packet has arrived
 }
 
 // fakeNetwork implements Prober according to its conditions. It recognizes the probing host by the interface, which has the host's name.
@@ -70,7 +70,7 @@ func (n *fakeNetwork) Answers(_ context.Context, path pathprobe.Path) (bool, err
 		return true, nil
 	}
 	n.serviceProbes++
-	return !n.policy && path.Node != n.withoutRules, nil
+	return !n.hasNetworkPolicy && path.Node != n.withoutRules, nil
 }
 
 // Delivers reports whether a packet with the given source address is seen to arrive.
@@ -89,7 +89,7 @@ func (n *fakeNetwork) Delivers(ctx context.Context, path pathprobe.Path, source 
 func (n *fakeNetwork) Connects(context.Context, netip.Addr, netip.AddrPort) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return !n.policy
+	return !n.hasNetworkPolicy
 }
 
 // probedDSR returns DSR settings for the nodes, with a health port and one pod on each node for the control probes.
@@ -162,7 +162,7 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				network, hosts := startPair(t)
-				network.set(conditions{filteredHost: "b", policy: policy})
+				network.set(conditions{filteredHost: "b", hasNetworkPolicy: policy})
 				advanceTime(detectionTime)
 				const reason = "packets from edge host b reach the node"
 				expectNodes(t, hosts, reason)
@@ -178,7 +178,7 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 				}
 				expectNodes(t, hosts, reason)
 
-				network.set(conditions{policy: policy})
+				network.set(conditions{hasNetworkPolicy: policy})
 				advanceTime(minHold + 3*checkInterval)
 				expectNodes(t, hosts, "", moved)
 			})
@@ -188,7 +188,7 @@ func TestASourceFilterAtOneHostMakesAllFallBack(t *testing.T) {
 
 func TestInconclusiveProbesChangeNothing(t *testing.T) {
 	for name, c := range map[string]conditions{
-		"a NetworkPolicy admits only clients": {policy: true},
+		"a NetworkPolicy admits only clients": {hasNetworkPolicy: true},
 		"nodes have no default route":         {noRemoteRoute: true},
 		"pods send SYN cookies":               {synCookies: true},
 	} {
@@ -262,7 +262,7 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	// repeatUntil records the same outcome once a second until the check's state is failing, or not failing. It returns the elapsed time.
 	repeatUntil := func(o outcome, failing bool) time.Duration {
 		began := now
-		for c.failing != failing {
+		for c.excluded != failing {
 			now = now.Add(time.Second)
 			c.recordOutcome(o, now)
 		}
@@ -272,7 +272,7 @@ func TestAFlappingNodeStaysOutLongerEachTime(t *testing.T) {
 	for range 10 {
 		for _, o := range []outcome{failed, failed, passed} {
 			c.recordOutcome(o, now)
-			if c.failing {
+			if c.excluded {
 				t.Fatal("two lost probes leave a node out")
 			}
 		}

@@ -33,10 +33,10 @@ func (manager *Manager) inUse(key forward.Key, p *port) bool {
 	if target, hasProbe := p.arpTarget(); hasProbe && manager.arpProbes[target].obstacle != "" {
 		return false
 	}
-	switch sinceEnded := time.Since(p.drain.turnedOffAt); {
-	case p.dsrEnabled, sinceEnded < minDrain:
+	switch sinceTurnedOff := time.Since(p.drain.turnedOffAt); {
+	case p.dsrEnabled, sinceTurnedOff < minDrain:
 		return true
-	case sinceEnded > maxDrain:
+	case sinceTurnedOff > maxDrain:
 		return false
 	case p.draining():
 		return true

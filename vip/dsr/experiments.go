@@ -77,7 +77,7 @@ func (j job) checkPort(ctx context.Context, prober Prober) (outcome, error) {
 		return inconclusive, err
 	case answered:
 		return passed, nil
-	case j.control.IsValid() && prober.Connects(ctx, path.Source, j.control):
+	case j.controlTarget.IsValid() && prober.Connects(ctx, path.Source, j.controlTarget):
 		return failed, nil
 	}
 	return inconclusive, nil

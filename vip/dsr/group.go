@@ -22,15 +22,15 @@ import (
 const (
 	// markerPrefix precedes the checksum in the metadata.
 	markerPrefix = "direct="
-	// pageBytes limits a page, because a response must fit into one gossip query.
-	pageBytes = 28 << 10
-	listBytes = 256 // an upper bound for the JSON size of an empty pinList
-	pinBytes  = 18  // an upper bound for the JSON size of one pin
+	// maxPageBytes limits a page, because a response must fit into one gossip query.
+	maxPageBytes = 28 << 10
+	listBytes    = 256 // an upper bound for the JSON size of an empty pinList
+	pinBytes     = 18  // an upper bound for the JSON size of one pin
 	// fingerprintBytes is the size of a port's ID in offer.Able.
 	fingerprintBytes = 4
-	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to obstacleBytes.
-	maxObstacles  = 32
-	obstacleBytes = 400
+	// An offer gives at most maxObstacles reasons why ports cannot use DSR, each cut to maxObstacleBytes.
+	maxObstacles     = 32
+	maxObstacleBytes = 400
 	// With these limits, the lists Faults and Draining add at most 6 KiB to an offer.
 	maxFaults   = 40
 	maxDraining = 128
@@ -87,34 +87,34 @@ type member struct {
 	lastError            string
 	nextRequest          syncRequest
 	// These four fields hold the host's offer.
-	able      map[uint32]bool
-	obstacles map[uint32]string
-	faults    []fault
-	draining  []uint32
-	leftAt    time.Time // zero while the host is in the group
+	offeredPorts map[uint32]bool
+	obstacles    map[uint32]string
+	faults       []fault
+	draining     []uint32
+	leftAt       time.Time // zero while the host is in the group
 }
 
 // Metadata returns what this host adds to its gossip metadata, or "" if it has no direct return state to share.
 func (manager *Manager) Metadata() string {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	return manager.marker()
+	return manager.stateChecksum()
 }
 
-// marker returns the checksum that this host publishes, such as "direct=3fa91c", or "" if it has no DSR state.
+// stateChecksum returns the checksum that this host publishes, such as "direct=3fa91c", or "" if it has no DSR state.
 // The caller must hold the lock.
-func (manager *Manager) marker() string {
-	if len(manager.ports)+len(manager.pinStore.ports) == 0 {
+func (manager *Manager) stateChecksum() string {
+	if len(manager.ports)+len(manager.pinStore.pinsByPort) == 0 {
 		return ""
 	}
 	// The checksum covers the process ID, the sequence number of this host's newest pin, and the offer. It is cut to 24 bits.
-	state := fmt.Append(nil, manager.bootID, manager.pinStore.lastOwn, manager.buildOffer())
+	state := fmt.Append(nil, manager.bootID, manager.pinStore.lastLocalSequence, manager.buildOffer())
 	checksum := crc32.ChecksumIEEE(state) >> 8
 	return fmt.Sprintf("%s%06x", markerPrefix, checksum)
 }
 
 func (manager *Manager) buildOffer() offer {
-	faults := manager.checks.faults
+	faults := manager.nodeChecks.faults
 	o := offer{Obstacles: map[uint32]string{}, Faults: faults[:min(len(faults), maxFaults)]}
 	for _, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
 		if manager.ports[key].draining() && len(o.Draining) < maxDraining {
@@ -125,7 +125,7 @@ func (manager *Manager) buildOffer() offer {
 		case verdict.Ready:
 			o.Able = binary.BigEndian.AppendUint32(o.Able, fingerprint(key))
 		case verdict.Obstacle != "" && len(o.Obstacles) < maxObstacles:
-			o.Obstacles[fingerprint(key)] = verdict.Obstacle[:min(len(verdict.Obstacle), obstacleBytes)]
+			o.Obstacles[fingerprint(key)] = verdict.Obstacle[:min(len(verdict.Obstacle), maxObstacleBytes)]
 		}
 	}
 	return o
@@ -153,13 +153,13 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 	now := time.Now()
 	// The log lists the pins in the order of their sequence numbers. Fill one page, grouping the pins by port and node.
 	for _, entry := range manager.pinStore.logAfter(request.After) {
-		if size+listBytes+pinBytes > pageBytes {
+		if size+listBytes+pinBytes > maxPageBytes {
 			break
 		}
-		p := manager.pinStore.ports[entry.port][entry.hash]
+		p := manager.pinStore.pinsByPort[entry.port][entry.hash]
 		response.Last = entry.sequence
 		replaced := p.sequence != entry.sequence
-		requested := p.own || request.All
+		requested := p.createdLocally || request.All
 		expired := !p.until.After(now)
 		if replaced || !requested || expired {
 			continue
@@ -171,9 +171,9 @@ func (manager *Manager) HandleRequest(text []byte) ([]byte, error) {
 			response.Pins = append(response.Pins, pinList{Port: entry.port, Node: p.node})
 			listIndexes[listKey{entry.port, p.node}] = at
 		}
-		l := &response.Pins[at]
-		l.Hashes = append(l.Hashes, entry.hash)
-		l.Seconds = append(l.Seconds, uint32(p.until.Sub(now)/time.Second))
+		list := &response.Pins[at]
+		list.Hashes = append(list.Hashes, entry.hash)
+		list.Seconds = append(list.Seconds, uint32(p.until.Sub(now)/time.Second))
 		size += pinBytes
 	}
 	if len(response.Pins) == 0 {
@@ -192,10 +192,10 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 		}
 		if m.leftAt.IsZero() {
 			m.leftAt = now
-			manager.changed = true
+			manager.needsAdapt = true
 		} else if now.Sub(m.leftAt) > forgetAfter && !m.syncing {
 			delete(manager.members, name)
-			manager.changed = true
+			manager.needsAdapt = true
 		}
 	}
 	for name, text := range metadata {
@@ -203,20 +203,20 @@ func (manager *Manager) updateMembers(metadata map[string]string, now time.Time)
 		m := manager.members[name]
 		if m == nil {
 			m = &member{}
-			manager.changed = true
+			manager.needsAdapt = true
 			manager.members[name] = m
 		}
 		hasReturned := !m.leftAt.IsZero()
 		hadMarker := m.marker != ""
 		hasMarker := marker != ""
 		if hasReturned || hadMarker != hasMarker {
-			manager.changed = true
+			manager.needsAdapt = true
 		}
 		m.marker = marker
 		m.leftAt = time.Time{}
 		if marker == "" {
 			m.syncedMarker = ""
-			m.able = nil
+			m.offeredPorts = nil
 			m.obstacles = nil
 			m.faults = nil
 			m.draining = nil
@@ -294,13 +294,13 @@ func (manager *Manager) syncWith(ctx context.Context, name string) {
 		return
 	}
 	m.syncedMarker = marker
-	m.able = map[uint32]bool{}
+	m.offeredPorts = map[uint32]bool{}
 	m.obstacles = response.Offer.Obstacles
 	m.faults = response.Offer.Faults
 	m.draining = response.Offer.Draining
-	manager.changed = true
+	manager.needsAdapt = true
 	for b := response.Offer.Able; len(b) >= fingerprintBytes; b = b[fingerprintBytes:] {
-		m.able[binary.BigEndian.Uint32(b)] = true
+		m.offeredPorts[binary.BigEndian.Uint32(b)] = true
 	}
 	manager.Wake()
 }
@@ -322,15 +322,15 @@ func (manager *Manager) mergePins(lists []pinList) {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
 	now := time.Now()
-	for _, l := range lists {
+	for _, list := range lists {
 		// Ignore nodes with a forbidden address, such as a loopback address, and nodes of the wrong IP family.
-		if !forward.Routable(l.Node) || l.Node.Is4() != l.Port.Address.Addr().Is4() {
+		if !forward.Routable(list.Node) || list.Node.Is4() != list.Port.Address.Addr().Is4() {
 			continue
 		}
-		for i := range min(len(l.Hashes), len(l.Seconds)) {
-			p := pin{node: l.Node, until: now.Add(time.Duration(l.Seconds[i]) * time.Second)}
-			stored := manager.pinStore.put(l.Port, l.Hashes[i], p)
-			manager.changed = manager.changed || stored
+		for i := range min(len(list.Hashes), len(list.Seconds)) {
+			p := pin{node: list.Node, until: now.Add(time.Duration(list.Seconds[i]) * time.Second)}
+			stored := manager.pinStore.put(list.Port, list.Hashes[i], p)
+			manager.needsAdapt = manager.needsAdapt || stored
 		}
 	}
 }
@@ -354,7 +354,7 @@ func (manager *Manager) blockerOf(port forward.Key) (found blocker) {
 		switch {
 		case m.obstacles[id] != "":
 			return blocker{message: m.obstacles[id], explicit: true, confirmed: true}
-		case m.able[id] || leftWhileUsingDSR: // this host does not block the port
+		case m.offeredPorts[id] || leftWhileUsingDSR: // this host does not block the port
 			continue
 		case found.confirmed: // only an explicit obstacle is more definite than the blocker found so far
 			continue

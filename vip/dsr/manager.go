@@ -67,8 +67,8 @@ type Config struct {
 	Log   *slog.Logger
 }
 
-// Place describes how a service port is attached to this host's networks.
-type Place struct {
+// NetworkAttachment describes how a service port is attached to this host's networks.
+type NetworkAttachment struct {
 	// Interface is the interface that has the port's address.
 	Interface string
 	// Obstacle is the reason why this host cannot send packets directly to the port's nodes, or "".
@@ -79,7 +79,7 @@ type Place struct {
 
 // port is the state of a service port for which DSR is requested, or which still has DSR connections.
 type port struct {
-	Place
+	NetworkAttachment
 	requestedDSR *forward.Direct  // nil if DSR is no longer requested
 	service      *forward.Service // the unmodified input of Adapt
 	dsrEnabled   bool             // DSR is turned on
@@ -103,13 +103,13 @@ type Manager struct {
 	bootID string        // a random ID by which other hosts detect a restart
 	wake   chan struct{} // capacity 1; wakes up Run
 
-	mu        sync.Mutex // guards the fields below
-	ports     map[forward.Key]*port
-	pinStore  pinStore
-	members   map[string]*member // the other hosts by name, with the ports that they offer to serve with DSR
-	arpProbes map[arpTarget]arpProbe
-	checks    checks // the periodic tests of the nodes
-	changed   bool   // Config.Changed has to be called
+	mu         sync.Mutex // guards the fields below
+	ports      map[forward.Key]*port
+	pinStore   pinStore
+	members    map[string]*member // the other hosts by name, with the ports that they offer to serve with DSR
+	arpProbes  map[arpTarget]arpProbe
+	nodeChecks checks // the periodic tests of the nodes
+	needsAdapt bool   // Config.Changed has to be called
 }
 
 // New returns a Manager. Its background work starts with Run.
@@ -117,7 +117,7 @@ func New(c Config) *Manager {
 	return &Manager{
 		Config: c, bootID: rand.Text(), wake: make(chan struct{}, 1),
 		ports: map[forward.Key]*port{}, pinStore: newPinStore(), members: map[string]*member{}, arpProbes: map[arpTarget]arpProbe{},
-		checks: checks{all: map[checkKey]*check{}},
+		nodeChecks: checks{all: map[checkKey]*check{}},
 	}
 }
 
@@ -139,19 +139,19 @@ func (manager *Manager) Inherit(ports map[forward.Key]*Pins) {
 
 // Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. In the result,
 // Direct is set only if the service needs DSR rules, and has nodes only if new connections should use DSR.
-func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, place func(*forward.Service) Place) map[forward.Key]*Pins {
+func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, attachmentOf func(*forward.Service) NetworkAttachment) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
 	// Track each port that requests DSR (Direct), or that may still have DSR connections: it has pins, or Masquerade is set. The daemon
 	// sets Masquerade after DSR was turned off, while the nodes still accept the service address.
 	maps.DeleteFunc(manager.ports, func(key forward.Key, _ *port) bool { return services[key] == nil })
 	for key, s := range services {
-		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.ports[key]) > 0
+		needsTracking := s.Direct != nil || s.Masquerade || len(manager.pinStore.pinsByPort[key]) > 0
 		if needsTracking && manager.ports[key] == nil {
 			manager.ports[key] = &port{}
 		}
 	}
-	manager.checks.stale = true // the node checks must be planned again
+	manager.nodeChecks.stale = true // the node checks must be planned again
 	probes := manager.collectProbeResults()
 	pins := map[forward.Key]*Pins{}
 	for i, key := range slices.SortedFunc(maps.Keys(manager.ports), forward.Key.Compare) {
@@ -159,9 +159,9 @@ func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, place f
 		p.service = services[key]
 		s := *p.service // a copy, which is adapted below
 		p.requestedDSR = s.Direct
-		p.Place = Place{}
+		p.NetworkAttachment = NetworkAttachment{}
 		if p.requestedDSR != nil {
-			p.Place = place(&s)
+			p.NetworkAttachment = attachmentOf(&s)
 			if i >= MaxPorts {
 				p.Obstacle = fmt.Sprintf("the limit is %d ports with direct return: turn it off for some Services", MaxPorts)
 			}
@@ -188,7 +188,7 @@ func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, place f
 		p.dsrEnabled = dsrEnabled
 		p.adapted = &s // p.adapted also sees the changes to s below
 		s.Direct = nil
-		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.ports[key]) > 0
+		mayHaveConnections := dsrEnabled || p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
 		switch {
 		case len(nodes) > 0:
 			s.Direct = &forward.Direct{On: true, Nodes: nodes}
@@ -262,9 +262,9 @@ func (manager *Manager) Run(ctx context.Context) error {
 		// Fetch the state of the hosts whose metadata has changed.
 		metadata := manager.Members()
 		manager.mu.Lock()
-		due := manager.updateMembers(metadata, time.Now())
+		hostsToSync := manager.updateMembers(metadata, time.Now())
 		manager.mu.Unlock()
-		for _, name := range due {
+		for _, name := range hostsToSync {
 			syncing.Go(func() { manager.syncWith(ctx, name) })
 		}
 		// Pin the flows, and start the probes that are due.
@@ -279,10 +279,10 @@ func (manager *Manager) Run(ctx context.Context) error {
 		}
 		manager.mu.Lock()
 		// Report a change only if this host has DSR state now, or had some in the last round.
-		hasOrHadState := len(manager.ports)+len(manager.pinStore.ports) > 0 || lastMetadata != ""
-		changed := manager.changed && hasOrHadState
-		currentMetadata := manager.marker() // a checksum of the DSR state, or "" if there is none
-		manager.changed = false
+		hasOrHadState := len(manager.ports)+len(manager.pinStore.pinsByPort) > 0 || lastMetadata != ""
+		changed := manager.needsAdapt && hasOrHadState
+		currentMetadata := manager.stateChecksum() // a checksum of the DSR state, or "" if there is none
+		manager.needsAdapt = false
 		manager.mu.Unlock()
 		if currentMetadata != lastMetadata {
 			lastMetadata = currentMetadata
@@ -318,46 +318,46 @@ func (manager *Manager) preparePeriodicScan() (list []*forward.Service) {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
 	for key, p := range manager.ports {
-		needsScan := p.pendingScans > 0 || len(manager.pinStore.ports[key]) > 0
+		needsScan := p.pendingScans > 0 || len(manager.pinStore.pinsByPort[key]) > 0
 		if needsScan && p.installed != nil {
 			list = append(list, p.installed)
 		}
 		// While a port has fallen back to NAT, rerun Adapt regularly, because a node may have passed its probes in the meantime.
-		manager.changed = manager.changed || p.choice.fallback
+		manager.needsAdapt = manager.needsAdapt || p.choice.fallback
 	}
 	someExpired := manager.pinStore.expire(time.Now())
-	manager.changed = manager.changed || someExpired
+	manager.needsAdapt = manager.needsAdapt || someExpired
 	return list
 }
 
 // scanFlows reads the kernel's flow table of each service, and creates or renews the pins that its flows need.
 func (manager *Manager) scanFlows(services []*forward.Service) {
-	const batch = 4096
+	const flowsPerBatch = 4096
 	for _, s := range services {
 		flows, err := manager.Flows(s.Key)
 		if err != nil {
 			manager.Log.Warn("cannot read the connections of a port with direct return; a failover may cut some", "port", s.String(), "err", err)
 			continue
 		}
-		for chunk := range slices.Chunk(flows, batch) {
+		for chunk := range slices.Chunk(flows, flowsPerBatch) {
 			manager.Yield()
 			manager.mu.Lock()
 			pinsChanged := manager.pinStore.pinFlows(s, chunk, time.Now())
-			manager.changed = manager.changed || pinsChanged
+			manager.needsAdapt = manager.needsAdapt || pinsChanged
 			manager.mu.Unlock()
 		}
-		open := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
+		hasOpenConnections := s.Transport == model.TCP && slices.ContainsFunc(flows, Flow.Established)
 		manager.mu.Lock()
 		p := manager.ports[s.Key]
 		if p != nil {
-			p.drain.hasConnections = open
+			p.drain.hasConnections = hasOpenConnections
 		}
 		// If scanNow is set, the nodes have changed again, so this scan does not count.
 		if p != nil && p.pendingScans > 0 && !p.scanNow {
 			p.pendingScans--
 			// After the last scan of a port whose DSR is off, Adapt may be able to remove its rules.
 			if p.pendingScans == 0 && !p.dsrEnabled {
-				manager.changed = true
+				manager.needsAdapt = true
 			}
 		}
 		manager.mu.Unlock()
@@ -368,7 +368,7 @@ func (manager *Manager) scanFlows(services []*forward.Service) {
 func (manager *Manager) PinCount() (n int) {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	for _, pins := range manager.pinStore.ports {
+	for _, pins := range manager.pinStore.pinsByPort {
 		n += len(pins)
 	}
 	return n

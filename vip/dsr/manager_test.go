@@ -37,7 +37,7 @@ type host struct {
 	*Manager
 	mu        sync.Mutex
 	requested *forward.Direct        // the DSR settings of the service; nil turns DSR off
-	place     Place                  // how the port is attached to the host's networks
+	place     NetworkAttachment      // how the port is attached to the host's networks
 	edit      func(*forward.Service) // nil, or changes the service before each Adapt
 	flows     []Flow                 // the kernel's flow table
 	kernel    kernel
@@ -65,7 +65,7 @@ func (h *host) apply(change func()) {
 	if h.edit != nil {
 		h.edit(services[portKey])
 	}
-	pinsByPort := h.Adapt(services, func(*forward.Service) Place { return h.place })
+	pinsByPort := h.Adapt(services, func(*forward.Service) NetworkAttachment { return h.place })
 	h.kernel.pins = pinsByPort[portKey]
 	h.kernel.masquerade = services[portKey].Masquerade
 	h.kernel.direct = services[portKey].Direct

@@ -57,13 +57,13 @@ func (manager *Manager) collectProbeResults() probeResults {
 			}
 		}
 	}
-	add(manager.Host, manager.checks.faults)
+	add(manager.Host, manager.nodeChecks.faults)
 	for name, m := range manager.members {
 		if m.leftAt.IsZero() { // the host is still in the group
 			add(name, m.faults)
 		}
 	}
-	for key, c := range manager.checks.all {
+	for key, c := range manager.nodeChecks.all {
 		if c.lastOutcome == passed {
 			results.ruledOut[key.fault()] = true // the fault that this probe looks for
 		}
@@ -72,9 +72,9 @@ func (manager *Manager) collectProbeResults() probeResults {
 }
 
 // faultOf returns the fault that keeps a node from serving an address.
-func (found probeResults) faultOf(node, address netip.Addr) (fault, bool) {
+func (results probeResults) faultOf(node, address netip.Addr) (fault, bool) {
 	for _, f := range []fault{{Node: node}, {Node: node, Address: address}} {
-		if _, failing := found.failing[f]; failing {
+		if _, failing := results.failing[f]; failing {
 			return f, true
 		}
 	}

@@ -47,10 +47,10 @@ type Pins struct {
 
 // pin ties a flow to a node until a deadline.
 type pin struct {
-	node     netip.Addr
-	until    time.Time
-	sequence uint64 // its number in the order in which this host stored the pins
-	own      bool   // created by this host, not received from another
+	node           netip.Addr
+	until          time.Time
+	sequence       uint64 // its number in the order in which this host stored the pins
+	createdLocally bool   // created by this host, not received from another
 }
 
 // logEntry records that a pin was stored.
@@ -64,37 +64,37 @@ type logEntry struct {
 // expire. A new connection from the same client port follows the old pin, so the hosts agree without knowing when a connection has
 // ended.
 type pinStore struct {
-	ports map[forward.Key]map[uint32]pin
+	pinsByPort map[forward.Key]map[uint32]pin
 	// snapshots caches the results of the method pins. A port's entry is removed when its pins change.
 	snapshots map[forward.Key]*Pins
 	log       []logEntry // sorted by sequence; may include pins that were replaced since
-	// sequence is the sequence number of the newest pin, and lastOwn is the number of the newest pin that this host has created. Other
+	// sequence is the sequence number of the newest pin, and lastLocalSequence is the number of the newest pin that this host has created. Other
 	// hosts use the numbers to fetch only new pins.
-	sequence, lastOwn uint64
+	sequence, lastLocalSequence uint64
 }
 
 func newPinStore() pinStore {
-	return pinStore{ports: map[forward.Key]map[uint32]pin{}, snapshots: map[forward.Key]*Pins{}}
+	return pinStore{pinsByPort: map[forward.Key]map[uint32]pin{}, snapshots: map[forward.Key]*Pins{}}
 }
 
 // put stores a pin, unless the flow has a pin that lasts as long or the port is full. It returns true if the kernel must be updated.
 func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
-	old, known := ps.ports[port][hash]
+	old, known := ps.pinsByPort[port][hash]
 	if known && !p.until.After(old.until) {
 		return false
 	}
-	if !known && len(ps.ports[port]) >= MaxFlows {
+	if !known && len(ps.pinsByPort[port]) >= MaxFlows {
 		return false
 	}
-	if ps.ports[port] == nil {
-		ps.ports[port] = map[uint32]pin{}
+	if ps.pinsByPort[port] == nil {
+		ps.pinsByPort[port] = map[uint32]pin{}
 	}
 	ps.sequence++
 	p.sequence = ps.sequence
-	if p.own {
-		ps.lastOwn = ps.sequence
+	if p.createdLocally {
+		ps.lastLocalSequence = ps.sequence
 	}
-	ps.ports[port][hash] = p
+	ps.pinsByPort[port][hash] = p
 	ps.log = append(ps.log, logEntry{ps.sequence, port, hash})
 	// The pin was only renewed, so the kernel's copy, which maps hashes to nodes, is still correct.
 	if old.node == p.node {
@@ -108,13 +108,13 @@ func (ps *pinStore) put(port forward.Key, hash uint32, p pin) bool {
 func (ps *pinStore) pinFlows(s *forward.Service, flows []Flow, now time.Time) (changed bool) {
 	slots := s.Direct.Slots() // the table in which a flow's hash selects a node
 	for _, f := range flows {
-		old, pinned := ps.ports[s.Key][f.Hash]
+		old, pinned := ps.pinsByPort[s.Key][f.Hash]
 		pinIsFresh := pinned && old.node == f.Node && old.until.Sub(now) > (f.ExpiresIn+pinMargin)/2
 		if pinIsFresh {
 			continue
 		}
 		if pinned || needsPin(s, slots, f) {
-			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), own: true})
+			pinChanged := ps.put(s.Key, f.Hash, pin{node: f.Node, until: now.Add(f.ExpiresIn + pinMargin), createdLocally: true})
 			changed = changed || pinChanged
 		}
 	}
@@ -143,7 +143,7 @@ func needsPin(s *forward.Service, slots []netip.AddrPort, f Flow) bool {
 
 // expire removes the expired pins, and reports whether there were any.
 func (ps *pinStore) expire(now time.Time) (changed bool) {
-	for port, pins := range ps.ports {
+	for port, pins := range ps.pinsByPort {
 		for hash, p := range pins {
 			if !p.until.After(now) {
 				delete(pins, hash)
@@ -152,19 +152,19 @@ func (ps *pinStore) expire(now time.Time) (changed bool) {
 			}
 		}
 		if len(pins) == 0 {
-			delete(ps.ports, port)
+			delete(ps.pinsByPort, port)
 		}
 	}
 	// Drop the log entries of pins that have expired or were replaced.
-	ps.log = slices.DeleteFunc(ps.log, func(e logEntry) bool { return ps.ports[e.port][e.hash].sequence != e.sequence })
+	ps.log = slices.DeleteFunc(ps.log, func(e logEntry) bool { return ps.pinsByPort[e.port][e.hash].sequence != e.sequence })
 	return changed
 }
 
 // pins returns the pins of a port, or nil if it has none. It returns the same pointer until the pins change.
 func (ps *pinStore) pins(port forward.Key) *Pins {
-	if ps.snapshots[port] == nil && len(ps.ports[port]) > 0 {
-		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(ps.ports[port]))}
-		for hash, pin := range ps.ports[port] {
+	if ps.snapshots[port] == nil && len(ps.pinsByPort[port]) > 0 {
+		p := &Pins{Nodes: make(map[uint32]netip.Addr, len(ps.pinsByPort[port]))}
+		for hash, pin := range ps.pinsByPort[port] {
 			p.Nodes[hash] = pin.node
 		}
 		ps.snapshots[port] = p

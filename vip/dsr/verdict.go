@@ -23,9 +23,9 @@ type arpTarget struct {
 }
 
 type arpProbe struct {
-	nextRun  time.Time
-	obstacle string // the reason why DSR is unsafe, or ""
-	missed   bool   // one probe got no reply; a second one in a row clears the obstacle
+	nextRun    time.Time
+	obstacle   string // the reason why DSR is unsafe, or ""
+	missedOnce bool   // one probe got no reply; a second one in a row clears the obstacle
 }
 
 // arpTarget returns the port's probe target, and false if the port needs no probe. IPv6 never needs one, because a node replies to
@@ -56,24 +56,24 @@ func (manager *Manager) runARPProbes(ctx context.Context) {
 			continue
 		}
 		result := arpProbe{nextRun: time.Now().Add(probeInterval)}
-		hardware, answered, err := manager.Probe(ctx, t.iface, t.clusterIP)
+		mac, answered, err := manager.Probe(ctx, t.iface, t.clusterIP)
 		switch {
 		case err != nil: // the link is down; the next tick tries again
 			continue
 		case answered && old.obstacle == "":
 			result.obstacle = fmt.Sprintf(
 				"the node with the hardware address %s answers ARP for the ClusterIP %s, as kube-proxy in IPVS mode does without strictARP, "+
-					"and would take the address of the Service over: set ipvs.strictARP to true", hardware, t.clusterIP)
+					"and would take the address of the Service over: set ipvs.strictARP to true", mac, t.clusterIP)
 		case answered:
 			result.obstacle = old.obstacle
-		case old.obstacle != "" && !old.missed: // one missed probe does not clear the obstacle
+		case old.obstacle != "" && !old.missedOnce: // one missed probe does not clear the obstacle
 			result.obstacle = old.obstacle
-			result.missed = true
+			result.missedOnce = true
 		}
 		manager.mu.Lock()
 		manager.arpProbes[t] = result
 		// Setting changed makes the Manager's main loop update the kernel's rules.
-		manager.changed = manager.changed || result.obstacle != old.obstacle
+		manager.needsAdapt = manager.needsAdapt || result.obstacle != old.obstacle
 		manager.mu.Unlock()
 	}
 }
@@ -98,10 +98,10 @@ func (manager *Manager) localVerdict(p *port) forward.Verdict {
 // Another host may neither offer DSR for a port nor name an obstacle, for example because it has not read the Service yet. The port is
 // then not ready, but that is reported as an obstacle only after gracePeriod.
 func (manager *Manager) Verdicts() map[forward.Key]forward.Verdict {
-	metadata := manager.Members() // the other hosts of the group, by name
+	otherHosts := manager.Members() // the other hosts of the group, by name
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
-	for name := range metadata {
+	for name := range otherHosts {
 		if manager.members[name] == nil { // a new host offers no ports until Run has fetched its state
 			manager.members[name] = &member{}
 		}

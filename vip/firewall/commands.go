@@ -177,7 +177,7 @@ func (all Chains) AllowForwardingCommand() string {
 			// Only firewalld may write to its table. With this setting, it accepts DNAT connections without consulting zones or policies.
 			s.add("sed -i 's/^StrictForwardPorts=.*/StrictForwardPorts=no/' /etc/firewalld/firewalld.conf")
 			s.reloads = appendNew(s.reloads, "firewall-cmd --reload")
-		case nft, iptables, legacy:
+		case nft, iptables, iptablesLegacy:
 			s.insertAcceptRule(c, MarkMatch(), iptablesMarkMatch())
 		}
 	}

@@ -13,11 +13,11 @@ import (
 type program string
 
 const (
-	nft       program = "nft"
-	iptables  program = "iptables-nft"
-	legacy    program = "iptables-legacy"
-	ufw       program = "ufw"
-	firewalld program = "firewalld"
+	nft            program = "nft"
+	iptables       program = "iptables-nft"
+	iptablesLegacy program = "iptables-legacy"
+	ufw            program = "ufw"
+	firewalld      program = "firewalld"
 )
 
 // Hook is the netfilter hook to which a chain is attached.
@@ -79,7 +79,7 @@ func (c Chain) String() string {
 	case ufw:
 		familyNames := map[string]string{ipv4: "IPv4", ipv6: "IPv6"}
 		return "ufw (" + familyNames[t.family] + ")"
-	case iptables, legacy:
+	case iptables, iptablesLegacy:
 		return "the chain " + c.name + " of " + t.iptablesCommand()
 	case nft: // handled below
 	}

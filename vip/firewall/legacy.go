@@ -17,7 +17,7 @@ func readLegacy(ctx context.Context, family string) (Chains, error) {
 	if !slices.Contains(strings.Fields(string(names)), "filter") {
 		return nil, nil
 	}
-	t := &table{family: family, name: "filter", program: legacy}
+	t := &table{family: family, name: "filter", program: iptablesLegacy}
 	path, err := exec.LookPath(t.iptablesCommand() + "-save")
 	if err != nil { // after su, root's PATH often lacks /usr/sbin
 		path = "/usr/sbin/" + t.iptablesCommand() + "-save"

@@ -145,7 +145,7 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 		if ctx.Err() != nil {
 			return
 		}
-		a.record(current, err)
+		a.recordResult(current, err)
 		if err != nil {
 			retry.Sleep(ctx, retryAfter)
 			retryAfter = retry.Backoff{Initial: firstRetry, Max: longestRetry}.Next(retryAfter)
@@ -164,8 +164,8 @@ func (a *Assigner) keepAssigned(ctx context.Context, v *assignedVIP) {
 	}
 }
 
-// record stores the result of a run, and logs it if it differs from the previous one.
-func (a *Assigner) record(period *ownership, err error) {
+// recordResult stores the result of a run, and logs it if it differs from the previous one.
+func (a *Assigner) recordResult(period *ownership, err error) {
 	a.mu.Lock()
 	before := period.assignment
 	after := Assignment{VIP: before.VIP, Owner: a.host, State: Assigned, Confirmed: true}

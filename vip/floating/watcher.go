@@ -101,7 +101,7 @@ type response struct {
 
 // refresh sends one request to each owner of an unconfirmed VIP, and accepts the traffic of the VIPs that are still pending.
 func (w *Watcher) refresh(ctx context.Context) {
-	known := map[Ownership]Assignment{}
+	refreshed := map[Ownership]Assignment{}
 	responses := map[string]response{}
 	for _, o := range w.group.OwnedElsewhere() {
 		a := w.lookUp(o)
@@ -123,17 +123,17 @@ func (w *Watcher) refresh(ctx context.Context) {
 		if a.Pending() {
 			w.group.Accept(o.VIP)
 		}
-		known[o] = a
+		refreshed[o] = a
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for o, a := range w.known {
 		// Never undo a confirmation. Run and Await can refresh concurrently, and the slower call may hold an older response.
-		if _, current := known[o]; current && a.Confirmed {
-			known[o] = a
+		if _, current := refreshed[o]; current && a.Confirmed {
+			refreshed[o] = a
 		}
 	}
-	w.known = known
+	w.known = refreshed
 }
 
 // assignmentOf extracts the state of one VIP from the owner's response.

@@ -35,16 +35,16 @@ type Fact string
 
 // These are the known facts. The function rules gives the grade and the description of each.
 const (
-	NoDaemon   Fact = "no-daemon"
-	Starting   Fact = "starting"
-	DaemonLost Fact = "daemon-lost"
-	Source     Fact = "source"
-	Behind     Fact = "behind"
-	Files      Fact = "files"
-	Disk       Fact = "disk"
-	Network    Fact = "network"
-	Proxy      Fact = "proxy"
-	Unheard    Fact = "unheard"
+	NoDaemon         Fact = "no-daemon"
+	Starting         Fact = "starting"
+	DaemonLost       Fact = "daemon-lost"
+	SourceUnreadable Fact = "source"
+	ProxyOutdated    Fact = "behind"
+	FilesMissing     Fact = "files"
+	DiskUnwritable   Fact = "disk"
+	NodesUnreachable Fact = "network"
+	ProxyDown        Fact = "proxy"
+	NoHeartbeats     Fact = "unheard"
 )
 
 type rule struct {
@@ -60,13 +60,13 @@ func rules() []rule {
 		{NoDaemon, Stale, "the daemon has not answered since the VIP process started"},
 		{Starting, Stale, "the daemon has not completed its first sync"},
 		{DaemonLost, Stale, "the daemon has stopped answering"},
-		{Source, Stale, "the cluster or the manifests cannot be read"},
-		{Behind, Stale, "the proxy does not serve the state that it should"},
-		{Files, Stale, "installed files are missing"},
-		{Disk, Impaired, "the disk is full or cannot be written"},
-		{Network, Down, "most nodes cannot be reached"},
-		{Proxy, Down, "the proxy cannot serve"},
-		{Unheard, Down, "the host sends no heartbeats"},
+		{SourceUnreadable, Stale, "the cluster or the manifests cannot be read"},
+		{ProxyOutdated, Stale, "the proxy does not serve the state that it should"},
+		{FilesMissing, Stale, "installed files are missing"},
+		{DiskUnwritable, Impaired, "the disk is full or cannot be written"},
+		{NodesUnreachable, Down, "most nodes cannot be reached"},
+		{ProxyDown, Down, "the proxy cannot serve"},
+		{NoHeartbeats, Down, "the host sends no heartbeats"},
 	}
 }
 

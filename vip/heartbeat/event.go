@@ -66,7 +66,7 @@ type Event struct {
 	Host string
 	Kind Kind
 	// Detector is set with Lost and Regained.
-	Detector Via
+	Detector DetectorName
 	// State is the newest payload that the host has passed to Publish. It is set for every kind, and the receiver may keep it.
 	State []byte
 	// Incarnation is the random ID of the host's process. It changes when the process restarts.
@@ -79,16 +79,16 @@ type Event struct {
 	Reason string
 }
 
-// Via names the detector through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
-type Via string
+// DetectorName names the detector through which heartbeats arrive: Session, UDP, or an Ethernet interface such as "link:eth0".
+type DetectorName string
 
 // The detectors that every member has.
 const (
-	Session Via = "session"
-	UDP     Via = "udp"
+	Session DetectorName = "session"
+	UDP     DetectorName = "udp"
 )
 
-func linkVia(name string) Via { return Via("link:" + name) }
+func linkDetectorName(name string) DetectorName { return DetectorName("link:" + name) }
 
 // MemberStatus holds the current verdict on a member, and its statistics.
 type MemberStatus struct {
@@ -116,7 +116,7 @@ type MemberStatus struct {
 
 // DetectorStatus holds the statistics of one detector for one member.
 type DetectorStatus struct {
-	Detector Via `json:"detector"`
+	Detector DetectorName `json:"detector"`
 	// LastReceived is when this detector last accepted a packet from the member. It is zero if that has never happened.
 	LastReceived time.Time `json:"heard,omitzero"`
 	// Lost is true while this detector receives nothing, although another detector receives heartbeats.

@@ -110,7 +110,7 @@ type Member struct {
 type Detector struct {
 	cfg             Config
 	incarnation     uint64        // the random ID of this process
-	counter         atomic.Uint64 // the sequence number of the last packet sent
+	sequenceNumber  atomic.Uint64 // the sequence number of the last packet sent
 	keys            atomic.Pointer[keyring]
 	state           atomic.Pointer[[]byte]   // the last argument of Publish
 	extraInterfaces atomic.Pointer[[]string] // the interfaces passed to AddInterfaces
@@ -121,7 +121,7 @@ type Detector struct {
 	rejected        *rejectionLog
 	responseLimiter limiter // limits the rate of responses to challenges
 
-	published         chan struct{} // signals that state has changed
+	stateChanged      chan struct{} // signals that state has changed
 	interfacesChanged chan struct{} // signals that extraInterfaces has changed
 	eventsQueued      chan struct{} // signals that the monitor has new events
 	events            chan Event    // unbuffered, so that events wait in the monitor, where a newer state replaces an older state
@@ -158,7 +158,7 @@ func New(cfg Config) (*Detector, error) {
 	incarnation := binary.BigEndian.Uint64(random[:]) | 1 // Setting the lowest bit rules out 0, which means "unknown".
 	d := &Detector{
 		cfg: cfg, incarnation: incarnation,
-		rejected: newRejectionLog(cfg.Log), published: make(chan struct{}, 1), interfacesChanged: make(chan struct{}, 1),
+		rejected: newRejectionLog(cfg.Log), stateChanged: make(chan struct{}, 1), interfacesChanged: make(chan struct{}, 1),
 		eventsQueued: make(chan struct{}, 1), events: make(chan Event), dialLoops: map[string]*dialLoop{}, sessions: map[*session]struct{}{},
 	}
 	d.keys.Store(&ring)
@@ -169,7 +169,7 @@ func New(cfg Config) (*Detector, error) {
 		}, time.Now())
 	for _, name := range cfg.Interfaces {
 		d.links = append(d.links, &link{name: name})
-		d.monitor.detectors = append(d.monitor.detectors, linkVia(name)) // Each interface is a heartbeat channel, such as "link:eth0".
+		d.monitor.detectors = append(d.monitor.detectors, linkDetectorName(name)) // Each interface is a heartbeat channel, such as "link:eth0".
 	}
 	if err := d.listen(); err != nil {
 		return nil, fmt.Errorf("detectors: %w", err)
@@ -233,7 +233,7 @@ func (d *Detector) Publish(state []byte) error {
 	}
 	state = slices.Clone(state)
 	d.state.Store(&state)
-	wakeup.Send(d.published)
+	wakeup.Send(d.stateChanged)
 	return nil
 }
 
@@ -278,7 +278,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	var running sync.WaitGroup
 	d.mu.Lock()
 	d.monitor.start(time.Now())
-	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.withLock(d.checkMembers) })
+	d.checkTimer = time.AfterFunc(d.cfg.Interval, func() { d.runMonitorStep(d.checkMembers) })
 	d.syncMembers = func() { d.reconcileMembers(ctx, &running) }
 	d.syncMembers()
 	d.mu.Unlock()
@@ -287,7 +287,7 @@ func (d *Detector) Run(ctx context.Context) error {
 	running.Go(func() { failed <- d.receiveUDP(ctx) })
 	running.Go(func() {
 		failed <- tick.Every(ctx, d.cfg.Interval, func() {
-			d.withLock(func(now time.Time) {
+			d.runMonitorStep(func(now time.Time) {
 				d.checkMembers(now)
 				d.sendHeartbeats(now)
 			})
@@ -317,17 +317,17 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 		case out <- next:
 			out = nil
 		case <-d.eventsQueued: // only wakes the loop; the events are handled below
-		case <-d.published:
-			d.withLock(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
+		case <-d.stateChanged:
+			d.runMonitorStep(func(time.Time) { d.sendAll(outgoing{kind: kindHeartbeat}) })
 		case <-d.interfacesChanged:
-			d.withLock(func(time.Time) { d.addLinks(ctx, running) })
+			d.runMonitorStep(func(time.Time) { d.addLinks(ctx, running) })
 		}
 		// The monitor queues its events, and m.logged is the number of queued events that were logged already. Log the new ones at once,
 		// even if the reader is slow, and take the oldest event for delivery.
 		d.mu.Lock()
 		m := d.monitor
-		unlogged := slices.Clone(m.events[m.logged:])
-		m.logged = len(m.events)
+		unlogged := slices.Clone(m.events[m.loggedCount:])
+		m.loggedCount = len(m.events)
 		if out == nil && len(m.events) > 0 {
 			out = d.events
 			next = m.events[0]
@@ -340,9 +340,9 @@ func (d *Detector) serve(ctx context.Context, failed <-chan error, running *sync
 	}
 }
 
-// withLock runs f under the lock, unless the detector has stopped. Afterwards it sends the challenges that the monitor has queued,
+// runMonitorStep runs f under the lock, unless the detector has stopped. Afterwards it sends the challenges that the monitor has queued,
 // wakes serve for new events, and schedules an earlier check if the monitor needs one.
-func (d *Detector) withLock(f func(now time.Time)) {
+func (d *Detector) runMonitorStep(f func(now time.Time)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.stopped {
@@ -355,7 +355,7 @@ func (d *Detector) withLock(f func(now time.Time)) {
 		d.sendTo(queued.host, outgoing{kind: kindChallenge, nonce: queued.nonce, to: queued.host})
 	}
 	m.challenges = m.challenges[:0]
-	if m.logged < len(m.events) {
+	if m.loggedCount < len(m.events) {
 		wakeup.Send(d.eventsQueued)
 	}
 	if m.advanceNextTick(now) {
@@ -365,7 +365,7 @@ func (d *Detector) withLock(f func(now time.Time)) {
 
 // checkMembers checks the members for crashes and timeouts. The caller holds d.mu.
 func (d *Detector) checkMembers(now time.Time) {
-	d.checkTimer.Stop() // withLock sets the timer again if the monitor still needs an early check
+	d.checkTimer.Stop() // runMonitorStep sets the timer again if the monitor still needs an early check
 	d.monitor.tick(now)
 }
 

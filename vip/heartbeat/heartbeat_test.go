@@ -231,7 +231,7 @@ func TestKeyMismatchIsReportedOnBothSides(t *testing.T) {
 		receiver *runningDetector
 		member   string
 	}{{a, "b"}, {b, "a"}} {
-		for _, via := range []Via{Session, UDP} {
+		for _, via := range []DetectorName{Session, UDP} {
 			netns.Eventually(t, waitTimeout, "a rejected sender on "+string(via), func() bool {
 				return slices.ContainsFunc(c.receiver.RejectedSenders(), func(s RejectedSender) bool {
 					fromMember := s.Detector == via && s.From == "127.0.0.1" && s.ClaimedHost == c.member

@@ -50,7 +50,7 @@ func (d *Detector) addLinks(ctx context.Context, running *sync.WaitGroup) {
 		}
 		l := &link{name: name}
 		d.links = append(d.links, l)
-		d.monitor.addOptionalDetector(linkVia(name)) // tells the monitor that heartbeats need not arrive on this interface
+		d.monitor.addOptionalDetector(linkDetectorName(name)) // tells the monitor that heartbeats need not arrive on this interface
 		running.Go(func() { d.runLink(ctx, l) })
 	}
 }
@@ -105,13 +105,13 @@ func (d *Detector) serveLink(ctx context.Context, l *link, changes <-chan struct
 	defer cancel()
 	var running sync.WaitGroup
 	// Enable sending and start receiving. Undo both when the interface goes away.
-	d.withLock(func(time.Time) {
+	d.runMonitorStep(func(time.Time) {
 		l.mac = iface.HardwareAddr
 		l.conn = raw
 	})
 	running.Go(func() { d.receiveLink(ctx, l, raw) })
 	err = d.waitUntilReplaced(ctx, iface, changes)
-	d.withLock(func(time.Time) { l.mac = nil })
+	d.runMonitorStep(func(time.Time) { l.mac = nil })
 	cancel()
 	closeErr := conn.Close()
 	running.Wait()
@@ -156,7 +156,7 @@ func ethernetFrame(to, from net.HardwareAddr, payload []byte) []byte {
 
 // receiveLink passes each received frame to the Detector, which verifies it and may respond through reply.
 func (d *Detector) receiveLink(ctx context.Context, l *link, conn rawio.Conn) {
-	via := linkVia(l.name) // names this interface in events and logs
+	via := linkDetectorName(l.name) // names this interface in events and logs
 	reply := func(message outgoing) { d.sendLink(l, message) }
 	buffer := make([]byte, ethernetHeaderBytes+maxPacketBytes+1) // the extra byte reveals an oversized packet
 	for ctx.Err() == nil {

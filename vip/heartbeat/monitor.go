@@ -36,8 +36,8 @@ const (
 // After 300 ms it is declared Silent. If it responds to a later challenge, it is Up again.
 type monitor struct {
 	monitorConfig
-	detectors     []Via
-	optional      []Via // the detectors that members need not use, and that are never reported as Lost
+	detectors     []DetectorName
+	optional      []DetectorName // the detectors that members need not use, and that are never reported as Lost
 	members       map[string]*member
 	lastTick      time.Time
 	nextTick      time.Time // the latest time for the next tick
@@ -45,9 +45,9 @@ type monitor struct {
 	stalls        uint64    // how often this process was stalled
 	duplicateSelf member    // holds the challenge for another process that uses this host's name
 
-	events     []Event           // undelivered events, oldest first
-	logged     int               // how many of the undelivered events have been logged
-	challenges []queuedChallenge // challenges to send
+	events      []Event           // undelivered events, oldest first
+	loggedCount int               // how many of the undelivered events have been logged
+	challenges  []queuedChallenge // challenges to send
 }
 
 type monitorConfig struct {
@@ -90,10 +90,10 @@ type member struct {
 	verdict          Kind
 	since            time.Time // when the verdict was reached
 	reason           string
-	detectors        map[Via]*detectorState
+	detectors        map[DetectorName]*detectorState
 
-	state        []byte // the payload that the member has published
-	stateCounter uint64 // the sequence number of the packet that carried state
+	state         []byte // the payload that the member has published
+	stateSequence uint64 // the sequence number of the packet that carried state
 
 	nonce         [nonceBytes]byte // the nonce of the outstanding challenge
 	nonceCreated  time.Time        // zero if no challenge is outstanding
@@ -114,12 +114,12 @@ type member struct {
 // detectorState is the state of one detector for a member.
 type detectorState struct {
 	DetectorStatus
-	counter uint64 // the highest sequence number received
+	highestSequence uint64 // the highest sequence number received
 }
 
 func newMonitor(c monitorConfig, now time.Time) *monitor {
 	return &monitor{
-		monitorConfig: c, detectors: []Via{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(c.interval),
+		monitorConfig: c, detectors: []DetectorName{Session, UDP}, members: map[string]*member{}, lastTick: now, nextTick: now.Add(c.interval),
 	}
 }
 
@@ -137,7 +137,7 @@ func (m *monitor) setMembers(members []Member) {
 		wanted[p.Host] = true
 		known := m.members[p.Host]
 		if known == nil {
-			known = &member{detectors: map[Via]*detectorState{}}
+			known = &member{detectors: map[DetectorName]*detectorState{}}
 			for _, d := range m.detectors {
 				known.detectors[d] = &detectorState{DetectorStatus: DetectorStatus{Detector: d}}
 			}
@@ -152,7 +152,7 @@ func (m *monitor) setMembers(members []Member) {
 	}
 }
 
-func (m *monitor) addOptionalDetector(d Via) {
+func (m *monitor) addOptionalDetector(d DetectorName) {
 	m.detectors = append(m.detectors, d)
 	m.optional = append(m.optional, d)
 	for _, peer := range m.members {
@@ -162,7 +162,7 @@ func (m *monitor) addOptionalDetector(d Via) {
 
 // handlePacket processes an authenticated packet. If the sending process has not proved to be alive, the packet only triggers a
 // challenge. A packet that is not newer than the last packet on the same detector is counted and dropped.
-func (m *monitor) handlePacket(now time.Time, via Via, p packet) {
+func (m *monitor) handlePacket(now time.Time, via DetectorName, p packet) {
 	peer := m.members[p.from]
 	if peer == nil || peer.detectors[via] == nil {
 		return
@@ -180,7 +180,7 @@ func (m *monitor) handlePacket(now time.Time, via Via, p packet) {
 		m.challenge(now, peer)
 		return
 	}
-	if p.counter <= detector.counter {
+	if p.counter <= detector.highestSequence {
 		detector.StalePackets++
 		return
 	}
@@ -195,7 +195,7 @@ func (m *monitor) handlePacket(now time.Time, via Via, p packet) {
 func (s *detectorState) recordPacket(now time.Time, counter uint64) {
 	s.LastReceived = now
 	s.Heartbeats++
-	s.counter = max(s.counter, counter)
+	s.highestSequence = max(s.highestSequence, counter)
 }
 
 // isValidResponse reports whether the packet responds to the outstanding challenge in time.
@@ -243,9 +243,9 @@ func (m *monitor) markAlive(now time.Time, peer *member, incarnation uint64) {
 	peer.sessionClosed = false
 	peer.suspected = false
 	peer.state = nil
-	peer.stateCounter = 0
+	peer.stateSequence = 0
 	for _, detector := range peer.detectors {
-		detector.counter = 0
+		detector.highestSequence = 0
 	}
 	m.declareUp(now, peer, Event{Kind: Up, Reason: reason, Restarted: restarted})
 }
@@ -284,10 +284,10 @@ func (m *monitor) declareUp(now time.Time, peer *member, e Event) {
 
 // updateState stores the payload of a packet, unless a newer packet has already arrived through another detector.
 func (m *monitor) updateState(now time.Time, peer *member, p packet) {
-	if peer.verdict != Up || p.incarnation != peer.incarnation || p.counter <= peer.stateCounter {
+	if peer.verdict != Up || p.incarnation != peer.incarnation || p.counter <= peer.stateSequence {
 		return
 	}
-	peer.stateCounter = p.counter
+	peer.stateSequence = p.counter
 	if !bytes.Equal(p.state, peer.state) {
 		peer.state = p.state
 		m.emit(now, peer, Event{Kind: State, Reason: "published"})
@@ -562,7 +562,7 @@ func (m *monitor) enqueue(e Event) {
 // popEvent removes the oldest event after the caller has taken it.
 func (m *monitor) popEvent() {
 	m.events = slices.Delete(m.events, 0, 1)
-	m.logged = max(m.logged-1, 0)
+	m.loggedCount = max(m.loggedCount-1, 0)
 }
 
 func (m *monitor) sortedMembers() []*member {

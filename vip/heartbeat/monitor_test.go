@@ -46,7 +46,7 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 	start := time.Unix(1000, 0)
 	m := newMonitor(monitorConfig{self: "self", incarnation: 1, interval: 4 * step, misses: 3, crashConfirmTimeout: 5 * time.Millisecond},
 		start)
-	m.detectors = append(m.detectors, linkVia("eth0"))
+	m.detectors = append(m.detectors, linkDetectorName("eth0"))
 	m.setMembers([]Member{
 		{Host: "alpha", Address: netip.MustParseAddrPort("192.0.2.1:1")}, {Host: "beta", Address: netip.MustParseAddrPort("192.0.2.2:1")},
 	})
@@ -56,7 +56,7 @@ func newMonitorFixture(t *testing.T) *monitorFixture {
 
 // advance moves the clock forward by d, in steps. At each step, each of the hosts sends a heartbeat on each detector in via.
 // Without any hosts, the time passes in silence.
-func (f *monitorFixture) advance(d time.Duration, via []Via, hosts ...string) {
+func (f *monitorFixture) advance(d time.Duration, via []DetectorName, hosts ...string) {
 	for end := f.now.Add(d); f.now.Before(end); {
 		f.now = f.now.Add(step)
 		for _, h := range hosts {
@@ -68,7 +68,7 @@ func (f *monitorFixture) advance(d time.Duration, via []Via, hosts ...string) {
 	}
 }
 
-func (f *monitorFixture) sendFrom(host string, via Via, k kind) {
+func (f *monitorFixture) sendFrom(host string, via DetectorName, k kind) {
 	f.counter++
 	f.handlePacket(f.now, via, packet{kind: k, from: host, incarnation: f.incarnationOf(host), counter: f.counter})
 }
@@ -78,11 +78,11 @@ func (f *monitorFixture) incarnationOf(host string) uint64 { return uint64(host[
 
 // respond makes the given process of the host respond to its queued challenges.
 func (f *monitorFixture) respond(host string, incarnation uint64) {
-	for _, a := range f.challenges {
-		if a.host == host {
+	for _, challenge := range f.challenges {
+		if challenge.host == host {
 			f.counter++
 			f.handlePacket(f.now, UDP, packet{
-				kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: f.counter, nonce: a.nonce,
+				kind: kindResponse, from: host, to: "self", incarnation: incarnation, counter: f.counter, nonce: challenge.nonce,
 			})
 		}
 	}
@@ -128,7 +128,7 @@ func (f *monitorFixture) connect(hosts ...string) {
 	f.takeEvents()
 }
 
-func allDetectors() []Via { return []Via{Session, UDP, linkVia("eth0")} }
+func allDetectors() []DetectorName { return []DetectorName{Session, UDP, linkDetectorName("eth0")} }
 
 func TestMemberIsUpOnlyAfterRespondingToAChallenge(t *testing.T) {
 	f := newMonitorFixture(t)
@@ -146,11 +146,11 @@ func TestMemberIsSilentOnlyIfAllDetectorsTimeOut(t *testing.T) {
 	f.connect("alpha", "beta")
 	f.advance(time.Second, allDetectors(), "alpha", "beta")
 	f.wantEvents("both heard", "")
-	f.advance(300*time.Millisecond, []Via{linkVia("eth0")}, "alpha")
+	f.advance(300*time.Millisecond, []DetectorName{linkDetectorName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for three intervals", "beta quiet")
-	f.advance(step, []Via{linkVia("eth0")}, "alpha")
+	f.advance(step, []DetectorName{linkDetectorName("eth0")}, "alpha")
 	f.wantEvents("beta quiet for longer", "beta silent")
-	f.advance(time.Second, []Via{linkVia("eth0")}, "alpha")
+	f.advance(time.Second, []DetectorName{linkDetectorName("eth0")}, "alpha")
 	f.wantEvents("alpha heard on the link alone", "alpha lost session, alpha lost udp")
 	f.advance(step, allDetectors(), "alpha")
 	f.wantEvents("alpha heard on all detectors again", "alpha regained session, alpha regained udp")
@@ -247,7 +247,7 @@ func TestOwnStallIsNotMistakenForSilence(t *testing.T) {
 func TestDetectorThatNeverReceivesIsReportedLost(t *testing.T) {
 	f := newMonitorFixture(t)
 	f.connect("alpha")
-	f.advance(2*time.Second, []Via{Session, UDP}, "alpha")
+	f.advance(2*time.Second, []DetectorName{Session, UDP}, "alpha")
 	f.wantEvents("a link that carries nothing", "alpha lost link:eth0")
 }
 
@@ -497,7 +497,7 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 		seed := rapid.Uint64().Draw(t, "seed")
 		random := rand.New(rand.NewPCG(seed, 1))
 		var sent []packet
-		quiet := time.Duration(0)
+		sinceLastDelivery := time.Duration(0)
 		lastState := byte(0)
 		for i := range 400 {
 			f.now = f.now.Add(step)
@@ -506,12 +506,12 @@ func TestMemberSurvivesLossAndReordering(t *testing.T) {
 				kind: kindHeartbeat, from: "beta", incarnation: f.incarnationOf("beta"), counter: uint64(i + 1), state: []byte{stateVersion},
 			}
 			sent = append(sent, p)
-			quiet += step
+			sinceLastDelivery += step
 			// Lose one packet in three, unless the timeout is near.
-			isLost := random.IntN(3) == 0 && quiet <= 200*time.Millisecond
+			isLost := random.IntN(3) == 0 && sinceLastDelivery <= 200*time.Millisecond
 			if !isLost {
 				f.handlePacket(f.now, allDetectors()[random.IntN(3)], p)
-				quiet = 0
+				sinceLastDelivery = 0
 			}
 			for range random.IntN(3) { // replay earlier packets on random detectors
 				f.handlePacket(f.now, allDetectors()[random.IntN(3)], sent[random.IntN(len(sent))])
@@ -545,7 +545,7 @@ func TestUDPSufficesOnlyInALargeGroup(t *testing.T) {
 	if !f.udpSuffices(f.now, "alpha") {
 		t.Error("a large group does not skip TCP heartbeats")
 	}
-	f.advance(f.quietThreshold(), []Via{Session}, "alpha")
+	f.advance(f.quietThreshold(), []DetectorName{Session}, "alpha")
 	if f.udpSuffices(f.now, "alpha") {
 		t.Error("TCP heartbeats are skipped although no UDP packet arrives")
 	}

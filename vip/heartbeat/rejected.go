@@ -10,7 +10,7 @@ import (
 // RejectedSender is a source of heartbeat packets that this host has rejected, for example because they were signed with another key.
 type RejectedSender struct {
 	// Detector is the path on which the packets arrived, for example "udp".
-	Detector Via `json:"detector"`
+	Detector DetectorName `json:"detector"`
 	// From is the sender's IP or MAC address.
 	From string `json:"from"`
 	// ClaimedHost is the unverified host name in the packets. It is empty if they could not be parsed.

@@ -18,7 +18,7 @@ type outgoing struct {
 func (d *Detector) seal(message outgoing, over channel) []byte {
 	ring := *d.keys.Load()
 	return ring[0].seal(packet{
-		kind: message.kind, channel: over, incarnation: d.incarnation, counter: d.counter.Add(1),
+		kind: message.kind, channel: over, incarnation: d.incarnation, counter: d.sequenceNumber.Add(1),
 		nonce: message.nonce, from: d.cfg.Host, to: message.to, state: *d.state.Load(),
 	})
 }

@@ -115,7 +115,7 @@ func (d *Detector) keepSession(ctx context.Context, remote Member, redialNow <-c
 				continue // redial at once, because the result shows whether the member has crashed
 			}
 		case indicatesCrash(err):
-			d.withLock(func(now time.Time) { d.monitor.handleDialRefused(now, remote.Host, err.Error()) })
+			d.runMonitorStep(func(now time.Time) { d.monitor.handleDialRefused(now, remote.Host, err.Error()) })
 		}
 		select {
 		case <-ctx.Done():
@@ -267,14 +267,14 @@ func (d *Detector) serveSession(ctx context.Context, s *session, releaseSlot fun
 	}
 	release()
 	if s.host == d.cfg.Host {
-		d.withLock(d.monitor.reportOwnNameClash)
+		d.runMonitorStep(d.monitor.reportOwnNameClash)
 		_ = s.conn.Close() // the monitor reports the duplicate host name
 		return
 	}
 	end := d.runSession(ctx, s)
 	// If the member has closed the session, dial it at once to find out whether it has crashed.
 	if end == endedByMember {
-		d.withLock(func(time.Time) {
+		d.runMonitorStep(func(time.Time) {
 			if loop := d.dialLoops[s.host]; loop != nil {
 				wakeup.Send(loop.redialNow)
 			}
@@ -293,7 +293,7 @@ const (
 func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 	stop := context.AfterFunc(ctx, func() { _ = s.conn.Close() })
 	defer stop()
-	d.withLock(func(now time.Time) { d.addSession(now, s) })
+	d.runMonitorStep(func(now time.Time) { d.addSession(now, s) })
 	reply := func(message outgoing) { d.sendSession(s, message) }
 	err := s.conn.SetDeadline(time.Time{}) // no deadline is needed, because sendHeartbeats closes idle sessions
 	for err == nil {
@@ -308,7 +308,7 @@ func (d *Detector) runSession(ctx context.Context, s *session) sessionEnd {
 	if ctx.Err() == nil && closedByMember(err) {
 		end = endedByMember
 	}
-	d.withLock(func(time.Time) {
+	d.runMonitorStep(func(time.Time) {
 		delete(d.sessions, s)
 		if end == endedByMember {
 			d.monitor.handleSessionClosed(s.host, s.incarnation)

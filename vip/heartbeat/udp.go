@@ -81,7 +81,7 @@ func (d *Detector) sendUDP(to netip.AddrPort, message outgoing) {
 
 // receive authenticates a raw packet and passes it to handleAuthenticated. If the packet is invalid, it records the sender. via names
 // the path on which the packet arrived, and receivedOn is the code for that path in the wire format.
-func (d *Detector) receive(via Via, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
+func (d *Detector) receive(via DetectorName, receivedOn channel, data []byte, from fmt.Stringer, reply func(outgoing)) {
 	// open decodes the packet and verifies its signature. If only the verification fails, p still has the name that the sender claims.
 	p, err := d.keys.Load().open(data, receivedOn)
 	if err != nil {
@@ -93,12 +93,12 @@ func (d *Detector) receive(via Via, receivedOn channel, data []byte, from fmt.St
 
 // handleAuthenticated passes a packet to the monitor, which decides whether members are alive. If the packet is a challenge, which
 // asks this host to prove that it is alive, it first echoes the nonce through reply.
-func (d *Detector) handleAuthenticated(via Via, p packet, from fmt.Stringer, reply func(outgoing)) {
+func (d *Detector) handleAuthenticated(via DetectorName, p packet, from fmt.Stringer, reply func(outgoing)) {
 	// The incarnation is the random ID of the sending process.
 	if p.from == d.cfg.Host && p.incarnation == d.incarnation {
 		return // this process's own broadcast, reflected by a bridge
 	}
-	d.withLock(func(now time.Time) {
+	d.runMonitorStep(func(now time.Time) {
 		if p.kind == kindChallenge && p.to == d.cfg.Host && d.responseLimiter.allow(now) {
 			reply(outgoing{kind: kindResponse, nonce: p.nonce, to: p.from})
 		}

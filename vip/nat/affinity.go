@@ -70,10 +70,10 @@ func (t *table) refillAffinityChain() {
 	addRule(notTranslated, accept())
 	// Services on a specific address come first, so that a wildcard service on the same port does not record their clients.
 	// A wildcard service listens on all addresses, such as 0.0.0.0:53.
-	wildcards := map[uint16][]*forward.Service{}
+	wildcardsByPort := map[uint16][]*forward.Service{}
 	for key, s := range t.services {
 		if key.Address.Addr().IsUnspecified() && HasAffinity(s.Service) {
-			wildcards[key.Address.Port()] = append(wildcards[key.Address.Port()], s.Service)
+			wildcardsByPort[key.Address.Port()] = append(wildcardsByPort[key.Address.Port()], s.Service)
 		}
 	}
 	for key, s := range t.services {
@@ -81,11 +81,11 @@ func (t *table) refillAffinityChain() {
 		if ip.IsUnspecified() {
 			continue
 		}
-		if HasAffinity(s.Service) || wildcards[key.Address.Port()] != nil {
+		if HasAffinity(s.Service) || wildcardsByPort[key.Address.Port()] != nil {
 			addServiceRules(s.Service, compare(ct(expr.CtKeyDST), expr.CmpOpEq, ip.AsSlice()...))
 		}
 	}
-	for _, list := range wildcards {
+	for _, list := range wildcardsByPort {
 		for _, s := range list {
 			addServiceRules(s, nil) // no condition on the address
 		}

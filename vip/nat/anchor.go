@@ -32,7 +32,7 @@ const vipSet = "vips"
 
 // The anchor has two more sets. kernelSet holds the address, protocol and port of each forwarded service, such as 192.0.2.1 tcp 5432.
 // anchorWildcardSet holds only the protocol and port of each forwarded service on the wildcard address.
-const anchorWildcardSet = kernelSet + anyAddress
+const anchorWildcardSet = kernelSet + wildcardSuffix
 
 // newAnchor returns the anchor for the address family of a main table. It is created in the kernel by the first updateAnchor.
 func newAnchor(mainTable *table) *table {
@@ -44,35 +44,35 @@ func newAnchor(mainTable *table) *table {
 
 // updateAnchor fills the anchor with the current service ports. While the main table is missing, new connections to these ports reach
 // the host itself, and the anchor drops them. The clients then retry, which they would not do after a reset.
-func (t *table) updateAnchor(services map[forward.Key]*forward.Service, n *Network) error {
+func (t *table) updateAnchor(services map[forward.Key]*forward.Service, network *Network) error {
 	if t.conn == nil {
 		if err := t.openAnchor(); err != nil {
 			return err
 		}
 	}
 	// Collect the keys of each set, as raw bytes in strings. Addresses of the other IP family are skipped.
-	sets := map[string]map[string]bool{kernelSet: {}, anchorWildcardSet: {}, vipSet: {}}
+	keysBySet := map[string]map[string]bool{kernelSet: {}, anchorWildcardSet: {}, vipSet: {}}
 	isVirtual := map[netip.Addr]bool{}
-	for _, address := range n.VIPs {
+	for _, address := range network.VIPs {
 		isVirtual[address] = true
-		if t.includes(address) {
-			sets[vipSet][string(address.AsSlice())] = true
+		if t.hasFamilyOf(address) {
+			keysBySet[vipSet][string(address.AsSlice())] = true
 		}
 	}
-	for _, address := range n.Pooled { // Addresses from load balancer pools are virtual too, but do not go into vipSet.
+	for _, address := range network.Pooled { // Addresses from load balancer pools are virtual too, but do not go into vipSet.
 		isVirtual[address] = true
 	}
 	for serviceKey, service := range services {
 		address := serviceKey.Address.Addr()
-		if !t.includes(address) || service.Local { // A Local service is served by a process on this host, and is not forwarded.
+		if !t.hasFamilyOf(address) || service.Local { // A Local service is served by a process on this host, and is not forwarded.
 			continue
 		}
 		if isVirtual[address] || address.IsUnspecified() {
 			key, suffix := serviceSetKey(serviceKey) // For the wildcard address, the suffix selects anchorWildcardSet.
-			sets[kernelSet+suffix][string(key)] = true
+			keysBySet[kernelSet+suffix][string(key)] = true
 		}
 	}
-	for set, keys := range sets {
+	for set, keys := range keysBySet {
 		t.replaceSet(set, keys)
 	}
 	return t.commit()
@@ -88,8 +88,8 @@ func (t *table) openAnchor() (err error) {
 		return err
 	}
 	t.setContents = map[string]map[string]bool{}
-	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.address})
-	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService)})
+	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.addressType})
+	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService)})
 	t.addSet(&nftables.Set{
 		Name: anchorWildcardSet, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
 	})
@@ -110,10 +110,10 @@ func (t *table) openAnchor() (err error) {
 // addOwnedTable creates the anchor with the owner flag, which needs Linux 5.13. It sends raw netlink messages, because the nftables
 // library cannot set table flags.
 func (t *table) addOwnedTable() error {
-	const owner = 2 // NFT_TABLE_F_OWNER
+	const ownerFlag = 2 // NFT_TABLE_F_OWNER
 	// nftables accepts changes only between the begin and end messages of a batch. Data starts with a struct nfgenmsg.
 	// Its four bytes are the address family, the version, and a big-endian 16-bit resource ID. For a batch, that ID is the subsystem.
-	batch := func(kind netlink.HeaderType) netlink.Message {
+	batchMarker := func(kind netlink.HeaderType) netlink.Message {
 		return netlink.Message{
 			Header: netlink.Header{Type: kind, Flags: netlink.Request},
 			Data:   []byte{unix.AF_UNSPEC, unix.NFNETLINK_V0, 0, unix.NFNL_SUBSYS_NFTABLES},
@@ -121,7 +121,7 @@ func (t *table) addOwnedTable() error {
 	}
 	nfgenmsg := []byte{byte(t.table.Family), unix.NFNETLINK_V0, 0, 0}
 	name := nfnetlink.Text(unix.NFTA_TABLE_NAME, anchorName)
-	flags := nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, owner)...)
+	flags := nfnetlink.Attribute(unix.NFTA_TABLE_FLAGS, binary.BigEndian.AppendUint32(nil, ownerFlag)...)
 	const newTableType = unix.NFNL_SUBSYS_NFTABLES<<8 | unix.NFT_MSG_NEWTABLE // The high byte is the subsystem, the low byte the command.
 	add := netlink.Message{
 		Header: netlink.Header{
@@ -129,7 +129,7 @@ func (t *table) addOwnedTable() error {
 		},
 		Data: slices.Concat(nfgenmsg, []byte(name), []byte(flags)),
 	}
-	if _, err := t.socket.SendMessages([]netlink.Message{batch(unix.NFNL_MSG_BATCH_BEGIN), add, batch(unix.NFNL_MSG_BATCH_END)}); err != nil {
+	if _, err := t.socket.SendMessages([]netlink.Message{batchMarker(unix.NFNL_MSG_BATCH_BEGIN), add, batchMarker(unix.NFNL_MSG_BATCH_END)}); err != nil {
 		return err
 	}
 	deadlineErr := t.socket.SetDeadline(time.Now().Add(responseTimeout))

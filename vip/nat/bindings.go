@@ -22,7 +22,7 @@ type Binding struct {
 // familyOf returns the description of the service's IP family, including its nftables table.
 func familyOf(s *forward.Service) family {
 	for _, f := range families() {
-		if f.includes(s.Address.Addr()) {
+		if f.hasFamilyOf(s.Address.Addr()) {
 			return f
 		}
 	}
@@ -88,7 +88,7 @@ func Rebind(s *forward.Service, list []Rebinding, yield func()) (err error) {
 		// An element's value cannot be overwritten, so delete the old elements, and add the new ones in the same transaction.
 		var old, oldKeys, next []nftables.SetElement
 		for _, r := range list {
-			if !s.Has(r.To) || !t.includes(r.Client) { // not a backend of the service, or a client of the other IP family
+			if !s.Has(r.To) || !t.hasFamilyOf(r.Client) { // not a backend of the service, or a client of the other IP family
 				continue
 			}
 			key := r.Client.AsSlice()

@@ -31,7 +31,7 @@ func (r *Rules) Totals() (sum Totals) {
 	for _, t := range r.tables {
 		// offered counts packets before the firewalls, and passed after them. Read offered first, so that a packet which arrives between the
 		// two reads is not taken for a blocked one.
-		offered, passed := t.readCounter(offeredCounter), t.readCounter(passedCounter)
+		offered, passed := t.readCounter(beforeFirewallCounter), t.readCounter(afterFirewallCounter)
 		t.drops.update(offered, passed, time.Now())   // records recent firewall drops, which Rules.Drops reports
 		sum.Blocked += offered - min(offered, passed) // min prevents an unsigned underflow.
 		sum.Passed += passed

@@ -60,9 +60,9 @@ func directChains() []string { return []string{"hand_over", "send", "known", "di
 type directPort struct {
 	*table
 	*forward.Service
-	// ready names the set of nodes that accept new flows. slots names the map from hash buckets (slots) to nodes.
-	ready, slots string
-	slotCount    int
+	// readySet names the set of nodes that accept new flows. slotsMap names the map from hash buckets (slots) to nodes.
+	readySet, slotsMap string
+	slotCount          int
 }
 
 func (p directPort) objectName(suffix string) string { return serviceObjectName(p.Key, suffix) }
@@ -86,8 +86,8 @@ func (t *table) writeDirect(s *forward.Service, addFilterRule func(...part)) []s
 	p := directPort{
 		table:     t,
 		Service:   s,
-		ready:     serviceObjectName(s.Key, "ready"),
-		slots:     serviceObjectName(s.Key, "node_slots"+strconv.Itoa(len(slots))),
+		readySet:  serviceObjectName(s.Key, "ready"),
+		slotsMap:  serviceObjectName(s.Key, "node_slots"+strconv.Itoa(len(slots))),
 		slotCount: len(slots),
 	}
 	sets := append(p.writeSets(slots), p.objectName(nodesMap), p.objectName(pinsMap))
@@ -127,28 +127,28 @@ func (p directPort) writeSets(slots []netip.AddrPort) []string {
 		Name: p.objectName("closing"), KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, Dynamic: true,
 		HasTimeout: true, Size: dsr.MaxFlows,
 	})
-	p.addSet(&nftables.Set{Name: p.ready, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
+	p.addSet(&nftables.Set{Name: p.readySet, KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian})
 	p.addSet(&nftables.Set{
-		Name: p.slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
+		Name: p.slotsMap, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: nftables.TypeMark,
 	})
-	var ready, filled []nftables.SetElement
+	var ready, slotElements []nftables.SetElement
 	marks := p.direct[p.Key].marks // the number of each node, by address
 	for _, n := range p.Direct.Nodes {
 		ready = append(ready, nftables.SetElement{Key: nativeEndian(marks[n.Address.Addr()])})
 	}
 	for i, node := range slots { // The rules number the slots from firstSlot on.
-		filled = append(filled, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: nativeEndian(marks[node.Addr()])})
+		slotElements = append(slotElements, nftables.SetElement{Key: nativeEndian(firstSlot + uint32(i)), Val: nativeEndian(marks[node.Addr()])})
 	}
-	p.conn.FlushSet(p.set(p.ready))
-	p.conn.FlushSet(p.set(p.slots))
-	p.addElements(p.ready, ready...)
-	p.addElements(p.slots, filled...)
-	return []string{p.objectName(flowsMap), p.objectName("closing"), p.ready, p.slots}
+	p.conn.FlushSet(p.set(p.readySet))
+	p.conn.FlushSet(p.set(p.slotsMap))
+	p.addElements(p.readySet, ready...)
+	p.addElements(p.slotsMap, slotElements...)
+	return []string{p.objectName(flowsMap), p.objectName("closing"), p.readySet, p.slotsMap}
 }
 
 // nodeBySlot chooses the node for a new flow from its hash.
 func (p directPort) nodeBySlot(c clientFields) part {
-	return append(p.slotHash(p.Service, c, p.slotCount), lookupNode(p.slots)...)
+	return append(p.slotHash(p.Service, c, p.slotCount), lookupNode(p.slotsMap)...)
 }
 
 // loadHash loads the packet's hash into regFirst.
@@ -162,7 +162,7 @@ func lookupNode(name string) part {
 	return setMeta(expr.MetaKeyMARK, lookupInMap(loadHash(), name, regFirst))
 }
 
-func (p directPort) isReady() part { return inSet(loadNodeNumber(regFirst), p.ready) }
+func (p directPort) isReady() part { return inSet(loadNodeNumber(regFirst), p.readySet) }
 
 // recordFlow adds the flow to the flow table, or updates its timeout. It never changes the node of an existing entry. If the table is
 // full, the rest of the rule is skipped.

@@ -61,7 +61,7 @@ func (t *table) writePins(s *forward.Service) {
 		state = t.initDirectState(s.Key)
 	}
 	for _, n := range s.Direct.Nodes {
-		t.markOf(s.Key, n.Address.Addr())
+		t.ensureMark(s.Key, n.Address.Addr())
 	}
 	// The same pointer means that the pins are unchanged. Otherwise write only the difference.
 	if pins == state.pins {
@@ -77,7 +77,7 @@ func (t *table) writePins(s *forward.Service) {
 	}
 	for hash, node := range next {
 		if old[hash] != node {
-			added = append(added, nftables.SetElement{Key: nativeEndian(hash), Val: nativeEndian(t.markOf(s.Key, node))})
+			added = append(added, nftables.SetElement{Key: nativeEndian(hash), Val: nativeEndian(t.ensureMark(s.Key, node))})
 		}
 	}
 	t.deleteElements(name, deleted...)
@@ -101,7 +101,7 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	t.direct[k] = state
 	t.err = cmp.Or(t.err, err) // the next commit reports the first error
 	t.addSet(&nftables.Set{
-		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.address,
+		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.addressType,
 	})
 	// A flow hash is a 32-bit number, and is declared with the type of a packet priority (TypeClassID).
 	t.addSet(&nftables.Set{
@@ -112,11 +112,11 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	return state
 }
 
-// markOf returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
+// ensureMark returns the mark of a node, and assigns a new one if necessary. When all marks are taken it returns 0, which matches no node.
 //
 // Each mark is a palindrome of four bytes, so that byte order does not matter: node 1 gets 0x01000001, and node 2 gets 0x02000002.
 // The nftables library cannot declare the byte order of a map's values, so nft reverses their bytes when it saves the rule set.
-func (t *table) markOf(k forward.Key, node netip.Addr) uint32 {
+func (t *table) ensureMark(k forward.Key, node netip.Addr) uint32 {
 	marks := t.direct[k].marks
 	if n := len(marks) + 1; marks[node] == 0 && n <= math.MaxUint16 {
 		mirrored := bits.ReverseBytes16(uint16(n))
@@ -156,13 +156,13 @@ func (t *table) readFlowMap(k forward.Key, mapName string) (list []dsr.Flow, err
 
 // DirectFlows reads the flow table of a DSR port. It calls the given function regularly, so that the caller can let other goroutines run.
 // It may run concurrently with the methods of Rules.
-func DirectFlows(k forward.Key, yield func()) ([]dsr.Flow, error) {
+func DirectFlows(k forward.Key, yieldCPU func()) ([]dsr.Flow, error) {
 	reader, err := nfnetlink.Open()
 	if err != nil {
 		return nil, err
 	}
 	defer reader.Close()
-	t := table{family: familyOf(&forward.Service{Key: k}), yieldCPU: yield, reader: reader}
+	t := table{family: familyOf(&forward.Service{Key: k}), yieldCPU: yieldCPU, reader: reader}
 	return t.readFlowMap(k, flowsMap)
 }
 

@@ -49,7 +49,7 @@ func (t *table) unhookDirect() {
 	t.removeChain(errors)
 	// directMap leads from a service's address, protocol and port to its chain. Create it first, because flushing a missing map fails.
 	t.addSet(&nftables.Set{
-		Name: directMap, KeyType: nftables.MustConcatSetType(t.address, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
+		Name: directMap, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService), IsMap: true,
 		DataType: nftables.TypeVerdict,
 	})
 	t.conn.FlushSet(t.set(directMap))
@@ -110,15 +110,15 @@ const loopbackIndex = 1
 // writeErrorHook writes the chain that dispatches ICMP errors to the DSR ports, and also fills directMap. The chain skips errors that
 // belong to a tracked connection, because DSR connections are not tracked.
 func (t *table) writeErrorHook(addRule func(...part)) {
-	lowest, highest := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
+	lowestICMPType, highestICMPType := byte(3), byte(3) // "destination unreachable", which includes "fragmentation needed"
 	if t.unspecified.Is6() {
-		lowest, highest = 1, 2 // "destination unreachable" and "packet too big"
+		lowestICMPType, highestICMPType = 1, 2 // "destination unreachable" and "packet too big"
 	}
 	icmpType := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseTransportHeader, Len: 1}}
 	// Skip everything but ICMP messages of these types.
 	addRule(compare(meta(expr.MetaKeyL4PROTO, regFirst), expr.CmpOpNeq, t.icmp), accept())
-	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowest), accept())
-	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highest), accept())
+	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpLt, lowestICMPType), accept())
+	addRule(protocol(t.icmp), compare(icmpType, expr.CmpOpGt, highestICMPType), accept())
 	addRule(ctState(expr.CtStateBitRELATED), accept())
 	var elements []nftables.SetElement
 	for k := range t.direct {
@@ -162,14 +162,14 @@ func (f family) quotedPackets(k forward.Key) []quotedPacket {
 	layout := func(precondition part, protocolAt, portsAt uint32) quotedPacket {
 		hasProtocol := compare(load(protocolAt, 1, regFirst), expr.CmpOpEq, protocolOf(k))
 		isFromServicePort := compare(load(portsAt, portBytes, regFirst), expr.CmpOpEq, bigEndian(k.Address.Port())...)
-		clientAddress := load(f.sourceOffset+f.address.Bytes, f.address.Bytes, regFirst)
+		clientAddress := load(f.sourceOffset+f.addressType.Bytes, f.addressType.Bytes, regFirst)
 		clientPort := load(portsAt+portBytes, portBytes, f.regAfterAddress())
 		return quotedPacket{
 			matches:  slices.Concat(precondition, hasProtocol, isFromServicePort),
 			receiver: clientFields{clientAddress, clientPort},
 		}
 	}
-	headerBytes := f.sourceOffset + 2*f.address.Bytes // an IP header ends with its two addresses
+	headerBytes := f.sourceOffset + 2*f.addressType.Bytes // an IP header ends with its two addresses
 	if f.unspecified.Is4() {
 		return []quotedPacket{layout(nil, protocol4At, headerBytes)}
 	}

@@ -41,7 +41,7 @@ func (r *Rules) Drops() (list []Drops) {
 type dropDetector struct {
 	initialized     bool
 	offered, passed uint64 // the last readings
-	blocked         uint64 // the highest value of offered - passed so far
+	maxBlocked      uint64 // the highest value of offered - passed so far
 	inARow          uint64 // see Drops.InARow
 	lastDrop        time.Time
 }
@@ -51,15 +51,15 @@ type dropDetector struct {
 func (d *dropDetector) update(offered, passed uint64, now time.Time) {
 	blocked := offered - min(offered, passed)  // 0 if passed is greater
 	if !d.initialized || offered < d.offered { // set a new baseline at startup, or after a flush has reset the counters
-		*d = dropDetector{initialized: true, offered: offered, passed: passed, blocked: blocked}
+		*d = dropDetector{initialized: true, offered: offered, passed: passed, maxBlocked: blocked}
 		return
 	}
 	if now.Sub(d.lastDrop) >= dropWindow {
 		d.inARow = 0
 	}
-	if blocked > d.blocked {
-		d.inARow = d.inARow + blocked - d.blocked
-		d.blocked = blocked
+	if blocked > d.maxBlocked {
+		d.inARow = d.inARow + blocked - d.maxBlocked
+		d.maxBlocked = blocked
 		d.lastDrop = now
 	}
 	if passed > d.passed {

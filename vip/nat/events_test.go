@@ -60,7 +60,7 @@ func newEventLab(t *testing.T) *eventLab {
 		defer r.Close()
 		r.LimitEvents()
 		links, err := net.Interfaces()
-		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, Returns: []Return{{}}}
+		network := &Network{Links: links, VIPs: []netip.Addr{lanAddress(1)}, ReplyPaths: []ReplyPath{{}}}
 		return errors.Join(err, r.Apply(map[forward.Key]*forward.Service{s.Key: s}, network))
 	}))
 	l.must(edge.Do(func() (err error) { l.events, err = conntrack.Watch(); return err }))

@@ -15,7 +15,7 @@ import (
 // family holds the parameters that differ between the IPv4 and the IPv6 rules.
 type family struct {
 	table        *nftables.Table
-	address      nftables.SetDatatype
+	addressType  nftables.SetDatatype
 	sourceOffset uint32     // of the source address in the IP header; the destination follows it
 	icmp         byte       // the protocol number of ICMP or ICMPv6
 	unreachable  uint8      // the code for "port unreachable"
@@ -26,19 +26,19 @@ type family struct {
 func families() []family {
 	return []family{
 		{
-			table:   &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName},
-			address: nftables.TypeIPAddr, sourceOffset: 12, icmp: unix.IPPROTO_ICMP, unreachable: 3,
+			table:       &nftables.Table{Family: nftables.TableFamilyIPv4, Name: TableName},
+			addressType: nftables.TypeIPAddr, sourceOffset: 12, icmp: unix.IPPROTO_ICMP, unreachable: 3,
 			loopback: []byte{127}, unspecified: netip.IPv4Unspecified(),
 		},
 		{
-			table:   &nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName},
-			address: nftables.TypeIP6Addr, sourceOffset: 8, icmp: unix.IPPROTO_ICMPV6, unreachable: 4,
+			table:       &nftables.Table{Family: nftables.TableFamilyIPv6, Name: TableName},
+			addressType: nftables.TypeIP6Addr, sourceOffset: 8, icmp: unix.IPPROTO_ICMPV6, unreachable: 4,
 			loopback: netip.IPv6Loopback().AsSlice(), unspecified: netip.IPv6Unspecified(),
 		},
 	}
 }
 
-func (f family) includes(a netip.Addr) bool { return a.BitLen() == 8*int(f.address.Bytes) }
+func (f family) hasFamilyOf(a netip.Addr) bool { return a.BitLen() == 8*int(f.addressType.Bytes) }
 
 // part is a fragment of an nftables rule, such as a match or an action. The functions in this file build parts, and a rule is their
 // concatenation. By convention, a part loads its value into regFirst, where the next part finds it. For example,
@@ -52,7 +52,7 @@ const (
 )
 
 // regAfterAddress returns the register that follows an address in regFirst. Each register has 4 bytes.
-func (f family) regAfterAddress() uint32 { return regFirst + f.address.Bytes/4 }
+func (f family) regAfterAddress() uint32 { return regFirst + f.addressType.Bytes/4 }
 
 // packetEnd selects the source or the destination of a packet. Its value is the field's position, because headers have the source first.
 type packetEnd uint32
@@ -62,7 +62,7 @@ const source, destination packetEnd = 0, 1
 func (f family) loadIP(e packetEnd, register uint32) part {
 	return part{
 		&expr.Payload{
-			DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset + uint32(e)*f.address.Bytes, Len: f.address.Bytes,
+			DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset + uint32(e)*f.addressType.Bytes, Len: f.addressType.Bytes,
 		},
 	}
 }
@@ -187,11 +187,11 @@ func isLocal(e packetEnd, op expr.CmpOp) part {
 func bridged() part {
 	const oifKind = 27      // NFT_META_OIFKIND, the kind of the outgoing interface
 	const hardwareBytes = 6 // the size of a MAC address
-	hardware := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
+	destinationMAC := part{&expr.Payload{DestRegister: regFirst, Base: expr.PayloadBaseLLHeader, Len: hardwareBytes}}
 	leavesByBridge := compare(meta(oifKind, regFirst), expr.CmpOpEq, interfaceText("bridge")...)
 	ethernet := binary.NativeEndian.AppendUint16(nil, unix.ARPHRD_ETHER)
 	arrivedByEthernet := compare(meta(expr.MetaKeyIIFTYPE, regFirst), expr.CmpOpEq, ethernet...)
-	isForAnotherHost := notInSet(hardware, hardwareSet) // The set holds the MAC addresses of this host.
+	isForAnotherHost := notInSet(destinationMAC, hardwareSet) // The set holds the MAC addresses of this host.
 	return slices.Concat(leavesByBridge, arrivedByEthernet, isForAnotherHost)
 }
 

@@ -34,7 +34,7 @@ func constant(value ...byte) part { return part{&expr.Immediate{Register: regFir
 // priority field. Later expressions use that field as a map key. The detour gives the hash a data type: nft cannot load a saved rule
 // that looks up an untyped hash.
 func (f family) hash(c clientFields, modulus, offset uint32) part {
-	length := f.address.Bytes
+	length := f.addressType.Bytes
 	if c.port != nil {
 		length += 4 // the port fills a whole register
 	}

@@ -18,9 +18,9 @@ import (
 // Connections to local processes, such as nginx, pass the input hook, where a firewall may drop them. To detect that, two nftables
 // sets record the destination ports of new connections to service addresses: one set before the firewalls, and one after them.
 const (
-	offeredPorts      = "ports_before_firewall"
-	passedPorts       = "ports_after_firewall"
-	portRecordTimeout = 5 * time.Minute
+	portsBeforeFirewall = "ports_before_firewall"
+	portsAfterFirewall  = "ports_after_firewall"
+	portRecordTimeout   = 5 * time.Minute
 )
 
 // recordPort returns a rule that adds the destination port of an incoming TCP connection to a set. It is meant for chains of the type
@@ -37,12 +37,12 @@ func (t *table) recordPort(set string) part {
 // writeInput creates both sets, and the chain that records the ports after the firewalls.
 func (t *table) writeInput() {
 	const portCount = 65535
-	for _, set := range []string{offeredPorts, passedPorts} {
+	for _, set := range []string{portsBeforeFirewall, portsAfterFirewall} {
 		t.addSet(&nftables.Set{Name: set, KeyType: nftables.TypeInetService, Dynamic: true, HasTimeout: true, Size: portCount})
 	}
 	// This priority puts the chain after the firewalls' filter chains, and just before the usual source NAT chains.
 	addRule := t.resetBaseChain("delivered", nftables.ChainTypeNAT, nftables.ChainHookInput, *nftables.ChainPriorityNATSource-10)
-	addRule(t.recordPort(passedPorts))
+	addRule(t.recordPort(portsAfterFirewall))
 	// Connections to local processes on virtual IP addresses (sharedSet) are not replicated to other hosts, so they need only the
 	// conntrack events that flow loggers use: NEW, RELATED and DESTROY.
 	t.addEventMaskRule(addRule, loggedEvents, inSet(t.loadIP(destination, regFirst), sharedSet))
@@ -61,8 +61,8 @@ func BlockedPorts() ([]netip.AddrPort, error) {
 		t := table{family: f, yieldCPU: func() {}, reader: reader}
 		blocked := map[uint64]bool{} // the ports seen before the firewalls, minus the ports seen after them
 		err := errors.Join(
-			t.listElements(offeredPorts, func(key, _ nfnetlink.Attributes) { blocked[key.Number()] = true }),
-			t.listElements(passedPorts, func(key, _ nfnetlink.Attributes) { delete(blocked, key.Number()) }))
+			t.listElements(portsBeforeFirewall, func(key, _ nfnetlink.Attributes) { blocked[key.Number()] = true }),
+			t.listElements(portsAfterFirewall, func(key, _ nfnetlink.Attributes) { delete(blocked, key.Number()) }))
 		if err != nil {
 			return nil, fmt.Errorf("read the nftables sets: %w", err)
 		}

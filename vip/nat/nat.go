@@ -31,17 +31,17 @@ type Network struct {
 	Pooled, VIPs []netip.Addr
 	// Routed lists the shared addresses that are announced over BGP. Spread is the subset that all hosts announce at once.
 	Routed, Spread []netip.Addr
-	// Unanswered lists the routed addresses that lie inside a directly connected network. No host replies to ARP for them, so backends
+	// WithoutARP lists the routed addresses that lie inside a directly connected network. No host replies to ARP for them, so backends
 	// could not reply to them, and the host's own address is used as the NAT source instead.
-	Unanswered []netip.Addr
-	// Returns says where a shared address can be the NAT source. The backends' replies then follow that address when it moves, so
+	WithoutARP []netip.Addr
+	// ReplyPaths says where a shared address can be the NAT source. The backends' replies then follow that address when it moves, so
 	// another host can take over the connection. Everywhere else, the host's own address is used.
-	Returns []Return
+	ReplyPaths []ReplyPath
 }
 
-// Return states that the backends behind an interface, such as eth0, can send replies to the shared addresses in a prefix, such as
+// ReplyPath states that the backends behind an interface, such as eth0, can send replies to the shared addresses in a prefix, such as
 // 192.0.2.0/24. The zero value stands for all interfaces and all shared addresses.
-type Return struct {
+type ReplyPath struct {
 	Interface string
 	Network   netip.Prefix
 	// Routed selects the routed addresses instead of Network.
@@ -82,7 +82,7 @@ func Open(stateFile string, yield func()) (*Rules, error) {
 	// A previous process may have left addresses whose connections are still being passed to another host. Keep allowing that.
 	inherited := drain.Addresses()
 	for _, f := range families() {
-		t := &table{family: f, yieldCPU: yield, reader: r.reader, kept: map[string]bool{}}
+		t := &table{family: f, yieldCPU: yield, reader: r.reader, drainable: map[string]bool{}}
 		t.allowDraining(inherited...)
 		r.tables = append(r.tables, t)
 		r.anchors = append(r.anchors, newAnchor(t))
@@ -144,10 +144,10 @@ func (r *Rules) Apply(services map[forward.Key]*forward.Service, n *Network) err
 func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n *Network) error {
 	t := r.tables[i]
 	// The table is needed for any pooled address or service. IP forwarding is needed for a service that no local process serves (s.Local).
-	needsTable := slices.ContainsFunc(n.Pooled, t.includes)
+	needsTable := slices.ContainsFunc(n.Pooled, t.hasFamilyOf)
 	forwards := false
 	for key, s := range services {
-		if t.includes(key.Address.Addr()) {
+		if t.hasFamilyOf(key.Address.Addr()) {
 			needsTable = true
 			forwards = forwards || !s.Local
 		}
@@ -176,15 +176,15 @@ func (r *Rules) applyFamily(i int, services map[forward.Key]*forward.Service, n 
 			return err
 		}
 	}
-	t.replaceSet(keptSet, t.kept) // the addresses from allowDraining
+	t.replaceSet(drainableSet, t.drainable) // the addresses from allowDraining
 	return t.updateServices(services)
 }
 
 // allowDraining records addresses that local processes serve, so that vip/drain may pass their packets to another host after a move.
 func (t *table) allowDraining(addresses ...netip.Addr) {
 	for _, a := range addresses {
-		if t.includes(a) && !a.IsUnspecified() {
-			t.kept[string(a.AsSlice())] = true
+		if t.hasFamilyOf(a) && !a.IsUnspecified() {
+			t.drainable[string(a.AsSlice())] = true
 		}
 	}
 }
@@ -204,16 +204,16 @@ func (r *Rules) configure(i int, n *Network) error {
 	// Rewrite the source NAT chains if any of their inputs has changed. The rules match address ranges instead of single addresses.
 	routed := t.coveringRanges(n, n.Routed)
 	spread := t.coveringRanges(n, n.Spread)
-	unanswered := t.coveringRanges(n, n.Unanswered)
+	withoutARP := t.coveringRanges(n, n.WithoutARP)
 	spreadChanged := isNewTable || !slices.Equal(t.spread, spread)
-	replyPathsChanged := !slices.Equal(t.returns, n.Returns) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, unanswered)
+	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, withoutARP)
 	if spreadChanged || replyPathsChanged {
-		t.returns = n.Returns
+		t.replyPaths = n.ReplyPaths
 		t.routed = routed
 		t.spread = spread
-		t.unanswered = unanswered
-		t.writeMovable()         // the chains that use a shared address as the NAT source
-		t.writeSource(n.Returns) // the chain that chooses between a shared address and the host's own
+		t.unanswered = withoutARP
+		t.writeMovable()            // the chains that use a shared address as the NAT source
+		t.writeSource(n.ReplyPaths) // the chain that chooses between a shared address and the host's own
 	}
 	// Find out where IP forwarding must be turned on, and which of the host's source routing rules need adapting.
 	routing := sourceRouting{networks: t.sourceRouted}
@@ -260,14 +260,14 @@ func (t *table) fillAddresses(n *Network) {
 	pooled := map[string]bool{}
 	shared := map[string]bool{}
 	for _, a := range n.Pooled {
-		if t.includes(a) {
+		if t.hasFamilyOf(a) {
 			key := string(a.AsSlice())
 			pooled[key] = true
 			shared[key] = true
 		}
 	}
 	for _, a := range n.VIPs {
-		if t.includes(a) {
+		if t.hasFamilyOf(a) {
 			shared[string(a.AsSlice())] = true
 		}
 	}
@@ -281,7 +281,7 @@ func (t *table) fillAddresses(n *Network) {
 	t.replaceSet(pooledSet, pooled)
 	t.replaceSet(sharedSet, shared)
 	t.allowDraining(n.VIPs...)
-	t.replaceSet(keptSet, t.kept)
+	t.replaceSet(drainableSet, t.drainable)
 }
 
 // removeFamily removes a family's table and restores its sysctls. It turns forwarding off before it removes the rules that restrict it.

@@ -113,7 +113,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	inNamespace(t, func(shell func(string) string) {
 		file := filepath.Join(t.TempDir(), "settings")
 		// The zero Return allows every shared address as the NAT source, on all interfaces.
-		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Returns: []Return{{}}}
+		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, ReplyPaths: []ReplyPath{{}}}
 		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		applyAndList := func(variants ...int) []string {
 			r, err := Open(file, func() {})
@@ -127,7 +127,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 				expectNoError(t, r.Apply(serviceVariant(v), n))
 			}
 			// Exclude this set from the comparison, because it deliberately keeps the addresses of earlier services.
-			shell("nft flush set ip " + TableName + " " + keptSet + "; nft flush set ip6 " + TableName + " " + keptSet)
+			shell("nft flush set ip " + TableName + " " + drainableSet + "; nft flush set ip6 " + TableName + " " + drainableSet)
 			return slices.Sorted(strings.FieldsSeq(shell("nft list ruleset")))
 		}
 		const plain = 0
@@ -155,7 +155,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	})
 }
 
-// After an address has moved to another host, its old connections may still be served (drained). The nftables set keptSet lists the
+// After an address has moved to another host, its old connections may still be served (drained). The nftables set drainableSet lists the
 // addresses for which that can be the case. It must contain:
 //   - 192.0.2.2 and .3, which a previous process has left in headgate_flows, the table for draining;
 //   - 192.0.2.4, the configured VIP;
@@ -175,7 +175,7 @@ func TestKeptAddressesOutliveTheirServices(t *testing.T) {
 		const plain = 0
 		for _, step := range []struct{ features, wantCount int }{{plain, 3}, {withLocalProcess, 4}, {plain, 4}} {
 			expectNoError(t, r.Apply(serviceVariant(step.features), n))
-			if got := shell("nft list set ip " + TableName + " " + keptSet); strings.Count(got, "192.0.2.") != step.wantCount {
+			if got := shell("nft list set ip " + TableName + " " + drainableSet); strings.Count(got, "192.0.2.") != step.wantCount {
 				t.Errorf("variant %d: want %d addresses in %s", step.features, step.wantCount, got)
 			}
 		}

@@ -17,7 +17,7 @@ import (
 type PathChecker struct {
 	defaultInterfaces []string
 	sourceRouted      []netip.Prefix // service networks that have a routing rule such as "from 203.0.113.0/24 lookup 100"
-	rules             []netlink.Rule
+	routingRules      []netlink.Rule
 	bridges           map[interfaceFamily]int // the interface's index if it is a bridge with br_netfilter, or else 0
 	strictRPFilter    map[string]bool         // by interface
 	egressByPeer      map[netip.Addr]int      // the index of the interface towards a peer
@@ -66,7 +66,7 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 		mode := max(sysctl("ipv4/conf/all/rp_filter"), sysctl("ipv4/conf/"+iface+"/rp_filter"))
 		p.strictRPFilter[iface] = mode == "1"
 	}
-	if !p.strictRPFilter[iface] || p.hasRule(s.Peers[0].Address.Addr()) {
+	if !p.strictRPFilter[iface] || p.hasSourceRuleFor(s.Peers[0].Address.Addr()) {
 		return Obstacle{}, false
 	}
 	return Obstacle{
@@ -76,12 +76,12 @@ func (p *PathChecker) reversePathObstacle(s *forward.Service, address netip.Addr
 	}, true
 }
 
-// hasRule reports whether the administrator has written a routing rule for packets from a peer.
-func (p *PathChecker) hasRule(peer netip.Addr) bool {
-	if p.rules == nil {
-		p.rules, _ = netlink.RuleList(netlink.FAMILY_V4) // after an error, the next call tries again
+// hasSourceRuleFor reports whether the administrator has written a routing rule for packets from a peer.
+func (p *PathChecker) hasSourceRuleFor(peer netip.Addr) bool {
+	if p.routingRules == nil {
+		p.routingRules, _ = netlink.RuleList(netlink.FAMILY_V4) // after an error, the next call tries again
 	}
-	return slices.ContainsFunc(p.rules, func(r netlink.Rule) bool { return sourceOf(r).Contains(peer) })
+	return slices.ContainsFunc(p.routingRules, func(r netlink.Rule) bool { return sourceOf(r).Contains(peer) })
 }
 
 // bridgeObstacle detects a bridge with br_netfilter that leads to both the clients and the backends. br_netfilter applies DNAT while
@@ -92,17 +92,17 @@ func (p *PathChecker) bridgeObstacle(s *forward.Service, iface interfaceFamily) 
 	if iface.ipv6 {
 		tables = "ip6tables"
 	}
-	index, known := p.bridges[iface]
+	bridgeIndex, known := p.bridges[iface]
 	if !known {
-		index = filteringBridge(iface.name, tables)
-		p.bridges[iface] = index
+		bridgeIndex = filteringBridge(iface.name, tables)
+		p.bridges[iface] = bridgeIndex
 	}
-	if index == 0 {
+	if bridgeIndex == 0 {
 		return Obstacle{}, false
 	}
 	// Check only the first and the last backend, because this runs every second.
 	first, last := s.Peers[0], s.Peers[len(s.Peers)-1]
-	if p.egressInterface(first) != index && p.egressInterface(last) != index {
+	if p.egressInterface(first) != bridgeIndex && p.egressInterface(last) != bridgeIndex {
 		return Obstacle{}, false
 	}
 	return Obstacle{

@@ -36,7 +36,7 @@ func (r addrRange) matches(address part) part {
 func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRange) {
 	wanted := make(map[netip.Addr]bool, len(selected))
 	for _, a := range selected {
-		wanted[a] = f.includes(a)
+		wanted[a] = f.hasFamilyOf(a)
 	}
 	// Walk through all VIPs in order. A selected VIP extends the current range, unless an unselected VIP lies in between.
 	previousWanted := false
@@ -53,11 +53,11 @@ func (f family) coveringRanges(n *Network, selected []netip.Addr) (list []addrRa
 
 // returnRanges returns the VIPs of this family to which, according to r, backends can send replies. r selects either all routed VIPs,
 // or the addresses of one network.
-func (t *table) returnRanges(r Return) []addrRange {
+func (t *table) returnRanges(r ReplyPath) []addrRange {
 	switch {
 	case r.Routed:
 		return t.routed
-	case t.includes(r.Network.Addr()):
+	case t.hasFamilyOf(r.Network.Addr()):
 		return []addrRange{{r.Network.Addr(), lastAddress(r.Network)}}
 	}
 	return nil
@@ -124,13 +124,13 @@ func hasDrainMark(kind uint32) part {
 	return compare(masked(mark, mask, xor), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
-// writeSort writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting mark,
+// writeClassification writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting mark,
 // and passes unknown packets to the other hosts. The mark is 0 for a local flow, UnknownFlow for an unknown packet to a service port,
 // and PossibleReply for a possible reply from a backend.
 //
 // Possible replies are accepted here, so that the filter rules do not drop them. That is safe, because vip/drain delivers such a packet
 // locally only after it has returned from all other hosts, and it then passes the filter rules.
-func (t *table) writeSort() {
+func (t *table) writeClassification() {
 	const confirmed = 1 << 3 // IPS_CONFIRMED
 	addRule := t.resetChain(&nftables.Chain{Name: sortChain})
 	returnToCaller := part{&expr.Verdict{Kind: expr.VerdictReturn}}
@@ -143,9 +143,9 @@ func (t *table) writeSort() {
 	addRule(protocol(t.icmp), returnToCaller)
 	addRule(ctState(expr.CtStateBitUNTRACKED), returnToCaller)
 	// An unknown packet to a service port. Services on the wildcard address do not apply to addresses from a pool (pooledSet).
-	// serviceSet lists the services by address and port, and the set kernelSet+anyAddress lists the forwarded wildcard services by port.
+	// serviceSet lists the services by address and port, and the set kernelSet+wildcardSuffix lists the forwarded wildcard services by port.
 	wildcardService := slices.Concat(notInSet(t.loadIP(destination, regFirst), pooledSet),
-		inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress))
+		inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix))
 	for _, service := range []part{inSet(t.loadServiceKey(destination), serviceSet), wildcardService} {
 		addRule(service, setDrainMark(drain.UnknownFlow), returnToCaller) // continue with the source ranges and direct server return
 	}

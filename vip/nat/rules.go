@@ -14,7 +14,7 @@ import (
 // These are the sets and maps of the table that forwards TCP and UDP services. Each service has two chains: "screen" filters and
 // counts every packet, and "pick" chooses the backend for a new connection.
 //
-// The four names from serviceSet to pickMap are keyed by address, protocol and port. With the suffix anyAddress, they hold the
+// The four names from serviceSet to pickMap are keyed by address, protocol and port. With the suffix wildcardSuffix, they hold the
 // services on the wildcard address, keyed by protocol and port.
 //
 // A rule is a list of parts, which are nftables matches and actions. syn(CmpOpEq) matches a first SYN, and syn(CmpOpNeq) any other TCP
@@ -28,24 +28,24 @@ import (
 //   - drain.Foreign: the packet belongs to no connection of this host.
 //   - drain.Unclassified (both bits): nothing is decided yet.
 const (
-	pooledSet   = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
-	sharedSet   = "shared_addresses"   // all VIPs, pooled or configured
-	keptSet     = "kept_addresses"     // VIPs whose packets vip/drain may send to another host
-	hardwareSet = "hardware_addresses" // the MAC addresses of the host's interfaces
-	serviceSet  = "services"           // the keys of both maps; before Linux 6.5, a rule cannot use a map as a set
-	kernelSet   = "in_kernel"          // services that the kernel forwards, as opposed to a local process
-	screenMap   = "screens"            // jumps to a service's chain "screen"
-	pickMap     = "picks"              // jumps to a service's chain "pick"
-	anyAddress  = "_any"
+	pooledSet      = "service_addresses"  // virtual IP addresses (VIPs) that services got from a pool
+	sharedSet      = "shared_addresses"   // all VIPs, pooled or configured
+	drainableSet   = "kept_addresses"     // VIPs whose packets vip/drain may send to another host
+	hardwareSet    = "hardware_addresses" // the MAC addresses of the host's interfaces
+	serviceSet     = "services"           // the keys of both maps; before Linux 6.5, a rule cannot use a map as a set
+	kernelSet      = "in_kernel"          // services that the kernel forwards, as opposed to a local process
+	screenMap      = "screens"            // jumps to a service's chain "screen"
+	pickMap        = "picks"              // jumps to a service's chain "pick"
+	wildcardSuffix = "_any"
 )
 
 // These are the names of the table's global counters.
 const (
-	unprotectedCounter = "unprotected"     // connections with this host's address as their NAT source, which a failover breaks
-	uncopiedCounter    = "uncopied"        // TCP connections that arrived in mid-stream without a replicated conntrack entry
-	unrecordedCounter  = "unrecorded"      // packets with direct server return that found their flow table full
-	offeredCounter     = "before_firewall" // new connections before the host's firewalls have seen them
-	passedCounter      = "after_firewall"  // new connections that the firewalls have let through
+	unprotectedCounter    = "unprotected"     // connections with this host's address as their NAT source, which a failover breaks
+	uncopiedCounter       = "uncopied"        // TCP connections that arrived in mid-stream without a replicated conntrack entry
+	unrecordedCounter     = "unrecorded"      // packets with direct server return that found their flow table full
+	beforeFirewallCounter = "before_firewall" // new connections before the host's firewalls have seen them
+	afterFirewallCounter  = "after_firewall"  // new connections that the firewalls have let through
 )
 
 const (
@@ -74,12 +74,12 @@ func (t *table) resetBaseChain(
 // writeBase writes the sets, counters and chains that do not depend on the services. Existing sets and counters keep their contents.
 func (t *table) writeBase() {
 	t.conn.AddTable(t.table)
-	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.address})
-	t.addSet(&nftables.Set{Name: sharedSet, KeyType: t.address})
-	t.addSet(&nftables.Set{Name: keptSet, KeyType: t.address})
+	t.addSet(&nftables.Set{Name: pooledSet, KeyType: t.addressType})
+	t.addSet(&nftables.Set{Name: sharedSet, KeyType: t.addressType})
+	t.addSet(&nftables.Set{Name: drainableSet, KeyType: t.addressType})
 	t.addSet(&nftables.Set{Name: hardwareSet, KeyType: nftables.TypeEtherAddr})
-	fields := []nftables.SetDatatype{t.address, nftables.TypeInetProto, nftables.TypeInetService}
-	for i, suffix := range []string{"", anyAddress} {
+	fields := []nftables.SetDatatype{t.addressType, nftables.TypeInetProto, nftables.TypeInetService}
+	for i, suffix := range []string{"", wildcardSuffix} {
 		key := nftables.MustConcatSetType(fields[i:]...) // the wildcard variant has no address field
 		t.addSet(&nftables.Set{Name: serviceSet + suffix, KeyType: key})
 		t.conn.FlushSet(t.set(serviceSet + suffix))
@@ -88,7 +88,7 @@ func (t *table) writeBase() {
 		t.addSet(&nftables.Set{Name: pickMap + suffix, KeyType: key, IsMap: true, DataType: nftables.TypeVerdict})
 	}
 	t.addInheritedServices()
-	for _, name := range []string{unprotectedCounter, uncopiedCounter, unrecordedCounter, offeredCounter, passedCounter} {
+	for _, name := range []string{unprotectedCounter, uncopiedCounter, unrecordedCounter, beforeFirewallCounter, afterFirewallCounter} {
 		t.conn.AddObj(&nftables.CounterObj{Table: t.table, Name: name})
 	}
 	t.writeExemption()
@@ -116,15 +116,15 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 	addRule(condition, dispatch(t.loadServiceKey(end), mapName))
 
 	// In the IP header, the destination address (end is 1) follows the source address (end is 0).
-	ipOffset := t.sourceOffset + uint32(end)*t.address.Bytes
+	ipOffset := t.sourceOffset + uint32(end)*t.addressType.Bytes
 	// t.loopback holds the leading bytes of every loopback address, such as 127 for IPv4. Load only that many bytes.
 	startOfIP := part{&expr.Payload{
 		DestRegister: regFirst, Base: expr.PayloadBaseNetworkHeader, Offset: ipOffset, Len: uint32(len(t.loopback)),
 	}}
 	notLoopback := compare(startOfIP, expr.CmpOpNeq, t.loopback...)
-	hasWildcardService := inSet(loadPortKey(end, regFirst), serviceSet+anyAddress)
+	hasWildcardService := inSet(loadPortKey(end, regFirst), serviceSet+wildcardSuffix)
 	notPooled := notInSet(t.loadIP(end, regFirst), pooledSet)
-	goToService := dispatch(loadPortKey(end, regFirst), mapName+anyAddress)
+	goToService := dispatch(loadPortKey(end, regFirst), mapName+wildcardSuffix)
 	addRule(condition, hasWildcardService, notPooled, notLoopback, isLocal(end, expr.CmpOpEq), goToService)
 }
 
@@ -132,7 +132,7 @@ func (t *table) dispatchToService(addRule func(...part), end packetEnd, mapName 
 // 22 must not take that port away from SSH.
 func (t *table) preferLocalListeners(addRule func(...part)) {
 	for _, inKernel := range []part{
-		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress),
+		inSet(t.loadServiceKey(destination), kernelSet), inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix),
 	} {
 		notToVIP := notInSet(t.loadIP(destination, regFirst), sharedSet)
 		addRule(inKernel, notToVIP, hasSocket(), accept())
@@ -149,10 +149,10 @@ func mayBeReply() part {
 // would otherwise send them to the VIP's previous owner.
 func (t *table) writeExemption() {
 	addRule := t.resetBaseChain("exempt", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.Priority-1)
-	addRule(notInSet(t.loadIP(destination, regFirst), keptSet), accept())
+	addRule(notInSet(t.loadIP(destination, regFirst), drainableSet), accept())
 	// Exempt requests to forwarded services. A wildcard service counts only if the address has no service of its own on that port.
 	addRule(inSet(t.loadServiceKey(destination), kernelSet), setDrainMark(drain.Exempt), accept())
-	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+anyAddress), notInSet(t.loadServiceKey(destination), serviceSet),
+	addRule(inSet(loadPortKey(destination, regFirst), kernelSet+wildcardSuffix), notInSet(t.loadServiceKey(destination), serviceSet),
 		setDrainMark(drain.Exempt), accept())
 	// Exempt possible replies from backends, unless a local socket has the port.
 	addRule(mayBeReply(), hasSocket(), accept())
@@ -163,7 +163,7 @@ func (t *table) writeExemption() {
 func (t *table) writeMarks() {
 	addRule := t.resetBaseChain("unmark", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, drain.LatePriority+1)
 	isMarked := anyBit(meta(expr.MetaKeyMARK, regFirst), markBits)
-	addRule(isMarked, inSet(t.loadIP(destination, regFirst), keptSet), setDrainMark(0))
+	addRule(isMarked, inSet(t.loadIP(destination, regFirst), drainableSet), setDrainMark(0))
 	t.writeRoutingMarks()
 }
 
@@ -187,7 +187,7 @@ func (t *table) writeScreen() {
 	addRule(drop())
 
 	t.writeClosed()
-	t.writeSort()
+	t.writeClassification()
 
 	// The chain for incoming packets. Packets to VIPs that are announced over BGP are first classified for vip/drain.
 	addRule = t.resetBaseChain("screen", nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterConntrack)
@@ -195,18 +195,18 @@ func (t *table) writeScreen() {
 	addRule(isReply(), accept())
 	addRule(isServiceFlow(), dispatch(t.loadServiceKey(destination), screenMap)) // the common case: a flow that is forwarded already
 	t.preferLocalListeners(addRule)
-	unknown := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
+	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	// vip/drain cannot detect an unknown connection by socket lookup if a process listens on the VIP itself, so mark such packets
 	// Foreign. A process may listen on any port of a pooled address, and on a service's port of a configured VIP.
-	for _, listens := range []part{inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet)} {
+	for _, mayHaveListener := range []part{inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet)} {
 		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
-		toDrainableVIP := inSet(t.loadIP(destination, regFirst), keptSet)
-		addRule(unknown, syn(expr.CmpOpNeq), listens, notForwardedByKernel, toDrainableVIP, setDrainMark(drain.Foreign))
+		toDrainableVIP := inSet(t.loadIP(destination, regFirst), drainableSet)
+		addRule(isUnknownFlow, syn(expr.CmpOpNeq), mayHaveListener, notForwardedByKernel, toDrainableVIP, setDrainMark(drain.Foreign))
 	}
 	t.dispatchToService(addRule, destination, screenMap, nil)
 	// No service has matched. All other ports of a pooled address are closed, but a configured VIP may serve any local program.
 	addRule(inSet(t.loadIP(destination, regFirst), pooledSet), goTo("closed"))
-	addRule(unknown, mayBeReply(), inSet(t.loadIP(destination, regFirst), sharedSet), syn(expr.CmpOpNeq), goTo("stray"))
+	addRule(isUnknownFlow, mayBeReply(), inSet(t.loadIP(destination, regFirst), sharedSet), syn(expr.CmpOpNeq), goTo("stray"))
 
 	// Connections from this host itself do not pass prerouting, so screen them on output.
 	addRule = t.resetBaseChain("screen_local", nftables.ChainTypeFilter, nftables.ChainHookOutput, afterConntrack)
@@ -244,12 +244,12 @@ func (t *table) writeTranslation() {
 	// Count the new connections that all firewalls have let through.
 	const afterFirewalls = 1000
 	addRule = t.resetBaseChain("forwarded", nftables.ChainTypeFilter, nftables.ChainHookForward, afterFirewalls)
-	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(passedCounter))
+	addRule(ctState(expr.CtStateBitNEW), isServiceFlow(), count(afterFirewallCounter))
 }
 
 // writeSource writes the chain that chooses the NAT source. It uses the VIP where backends can reply to it, and the host's address
 // otherwise. It runs before any masquerade rule of the host, which would tie all connections to this host.
-func (t *table) writeSource(returns []Return) {
+func (t *table) writeSource(returns []ReplyPath) {
 	addRule := t.resetBaseChain("source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, *nftables.ChainPriorityNATSource-10)
 	serviceAddress := ct(expr.CtKeyDST) // the connection's original destination, from conntrack
 	masquerade := part{&expr.Masq{}}
@@ -269,7 +269,7 @@ func (t *table) writeSource(returns []Return) {
 	// Each entry names an interface and the VIPs to which its backends can reply; the zero value means all. The chain "movable" makes
 	// the VIP the source, so that the connection can move to another host with the VIP.
 	for _, r := range returns {
-		if r == (Return{}) {
+		if r == (ReplyPath{}) {
 			addRule(isServiceFlow(), goTo("movable"))
 		}
 		for _, addresses := range t.returnRanges(r) {
@@ -285,7 +285,7 @@ func (t *table) writeSource(returns []Return) {
 func (t *table) writeForward(scope forwardingScope) {
 	// "translated" sees the packets of services before any firewall does.
 	addRule := t.resetChain(&nftables.Chain{Name: "translated"})
-	addRule(ctState(expr.CtStateBitNEW), count(offeredCounter))
+	addRule(ctState(expr.CtStateBitNEW), count(beforeFirewallCounter))
 	t.unmarkRouted(addRule)       // clears the routing marks, because the route has been chosen
 	t.addStateEventRules(addRule) // suppresses the conntrack events for intermediate TCP states
 

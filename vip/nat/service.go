@@ -75,7 +75,7 @@ func protocolOf(k forward.Key) byte {
 func serviceSetKey(k forward.Key) (key []byte, suffix string) {
 	key = slices.Concat([]byte{protocolOf(k), 0, 0, 0}, bigEndian(k.Address.Port()), []byte{0, 0})
 	if k.Address.Addr().IsUnspecified() {
-		return key, anyAddress
+		return key, wildcardSuffix
 	}
 	return append(k.Address.Addr().AsSlice(), key...), ""
 }
@@ -163,7 +163,7 @@ func (t *table) writeServiceScreen(s *forward.Service) (sets []string) {
 	addRule(isReply(), count(serviceObjectName(s.Key, "out")), accept())
 	if s.Restricted {
 		set := serviceObjectName(s.Key, "sources")
-		t.addSet(&nftables.Set{Name: set, KeyType: t.address, Interval: true})
+		t.addSet(&nftables.Set{Name: set, KeyType: t.addressType, Interval: true})
 		t.conn.FlushSet(t.set(set))
 		t.addElements(set, intervalElements(s.Sources)...)
 		addRule(notInSet(t.loadIP(source, regFirst), set), count(serviceObjectName(s.Key, "denied")), drop())
@@ -209,24 +209,24 @@ func lastAddress(p netip.Prefix) netip.Addr {
 func (t *table) writePick(s *forward.Service) []string {
 	addRule := t.resetChain(&nftables.Chain{Name: serviceObjectName(s.Key, "pick")})
 	if s.Local { // a local process serves the port, so there is nothing to translate
-		addRule(t.recordPort(offeredPorts)) // for the detection of blocking firewalls
+		addRule(t.recordPort(portsBeforeFirewall)) // for the detection of blocking firewalls
 		addRule(count(serviceObjectName(s.Key, "connections")), accept())
 		return nil
 	}
 	// Create and fill the map from slots to backends.
 	slots := slotsName(s)
-	peer := nftables.MustConcatSetType(t.address, nftables.TypeInetService)
+	backendType := nftables.MustConcatSetType(t.addressType, nftables.TypeInetService)
 	sets := []string{slots}
 	t.addSet(&nftables.Set{
-		Name: slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: peer,
+		Name: slots, KeyType: nftables.TypeClassID, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: backendType,
 		Size: 2 * uint32(s.SlotCount()),
 	})
 	t.conn.FlushSet(t.set(slots))
 	t.writeSlots(s, nil)
 
-	client := t.loadIP(source, regFirst)
+	loadClientIP := t.loadIP(source, regFirst)
 	// Hash the client's address and port to a slot number, which slotHash leaves in the packet's priority field. Then load that field.
-	hash := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
+	loadSlot := append(t.slotHash(s, t.sender(), s.SlotCount()), meta(expr.MetaKeyPRIORITY, regFirst)...)
 	transport := protocol(protocolOf(s.Key))
 	// The lookup in the slot map leaves the backend's address in regFirst, and its port in the register after the address.
 	dnat := part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: t.regAfterAddress()}}
@@ -239,18 +239,18 @@ func (t *table) writePick(s *forward.Service) []string {
 	if s.Affinity > 0 {
 		// Two maps hold each known client's backend: clients[0] has its address, and clients[1] its port.
 		clients := affinityMaps(s)
-		for i, value := range []nftables.SetDatatype{t.address, nftables.TypeInetService} {
+		for i, value := range []nftables.SetDatatype{t.addressType, nftables.TypeInetService} {
 			t.addSet(&nftables.Set{
-				Name: clients[i], KeyType: t.address, IsMap: true, DataType: value, Dynamic: true, HasTimeout: true, Size: maxClients,
+				Name: clients[i], KeyType: t.addressType, IsMap: true, DataType: value, Dynamic: true, HasTimeout: true, Size: maxClients,
 			})
 		}
 		sets = append(sets, clients[:]...)
-		loadBackendPort := lookupInMap(client, clients[1], regSpare)
-		loadBackendIP := lookupInMap(client, clients[0], regFirst)
+		loadBackendPort := lookupInMap(loadClientIP, clients[1], regSpare)
+		loadBackendIP := lookupInMap(loadClientIP, clients[0], regFirst)
 		addRule(transport, loadBackendPort, loadBackendIP,
 			part{&expr.NAT{Type: expr.NATTypeDestNAT, Family: uint32(t.table.Family), RegAddrMin: regFirst, RegProtoMin: regSpare}})
 	}
-	addRule(transport, lookupInMap(hash, slots, regFirst), dnat)
+	addRule(transport, lookupInMap(loadSlot, slots, regFirst), dnat)
 	// The last rule is reached only if the slot has no backend. It responds with a TCP reset, or with an ICMP error for UDP.
 	refuse := reset()
 	if s.Transport == model.UDP {

@@ -51,7 +51,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 	} else if err != nil {
 		return plan, err
 	}
-	shared := slices.Concat(n.Pooled, n.VIPs) // the VIPs from the address pools of services, and those from the configuration
+	allVIPs := slices.Concat(n.Pooled, n.VIPs) // the VIPs from the address pools of services, and those from the configuration
 	// Find the source networks that contain a VIP. headgate's own rules start as stale, until planRule finds that they are still needed.
 	for _, r := range rules {
 		if r.Protocol == twinProtocol {
@@ -59,7 +59,7 @@ func (f family) planSourceRouting(n *Network) (sourceRouting, error) {
 			continue
 		}
 		from := sourceOf(r)
-		containsVIP := from.IsValid() && slices.ContainsFunc(shared, from.Contains)
+		containsVIP := from.IsValid() && slices.ContainsFunc(allVIPs, from.Contains)
 		if containsVIP && !slices.Contains(plan.networks, from) {
 			plan.networks = append(plan.networks, from)
 		}
@@ -171,11 +171,11 @@ func (t *table) writeRoutingMarks() {
 	addRule := t.resetBaseChain(name, nftables.ChainTypeFilter, nftables.ChainHookPrerouting, afterDNAT)
 	unmarked := compare(meta(expr.MetaKeyMARK, regFirst), expr.CmpOpEq, nativeEndian(0)...)
 	const originalDirection = 0 // IP_CT_DIR_ORIGINAL
-	request := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, originalDirection)
+	isRequest := compare(ct(expr.CtKeyDIRECTION), expr.CmpOpEq, originalDirection)
 	requestedVIP := ct(expr.CtKeyDST)             // conntrack's record of the connection's destination before DNAT
 	for number, network := range t.sourceRouted { // the networks of the applied plan
 		addRule(isReply(), isServiceFlow(), unmarked, inNetwork(requestedVIP, network), setMark(networkMark(number)))
-		addRule(request, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
+		addRule(isRequest, isServiceFlow(), unmarked, inNetwork(t.loadIP(source, regFirst), network), setMark(requestMark))
 	}
 	if len(t.sourceRouted) == 0 {
 		t.conn.DelChain(&nftables.Chain{Table: t.table, Name: name})

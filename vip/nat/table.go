@@ -47,11 +47,11 @@ type table struct {
 	loading     bool                             // the base chains exist, but not all services yet
 	services    map[forward.Key]installedService // the services whose rules are in the kernel
 	setContents map[string]map[string]bool       // the keys that replaceSet has last written, by set name
-	// kept holds the addresses whose packets vip/drain may pass to another host. It never shrinks, because connections are drained for a
+	// drainable holds the addresses whose packets vip/drain may pass to another host. It never shrinks, because connections are drained for a
 	// while after their service has been removed.
-	kept       map[string]bool
+	drainable  map[string]bool
 	forwarding forwardingScope // where this package has turned IP forwarding on
-	returns    []Return        // the interfaces whose backends can reply to a virtual IP, so that it can be the NAT source
+	replyPaths []ReplyPath     // the interfaces whose backends can reply to a virtual IP, so that it can be the NAT source
 
 	routed     []addrRange // the virtual IP addresses that are announced over BGP
 	spread     []addrRange // the routed addresses that all hosts serve at once
@@ -230,7 +230,7 @@ func (t *table) updateServices(services map[forward.Key]*forward.Service) error 
 	var changedWithAffinity []*forward.Service
 	for key, s := range services {
 		old, known := t.services[key]
-		if !t.includes(key.Address.Addr()) { // the other address family
+		if !t.hasFamilyOf(key.Address.Addr()) { // the other address family
 			continue
 		}
 		t.writePins(s) // the overrides of direct server return can change even if the service does not

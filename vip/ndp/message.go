@@ -38,9 +38,9 @@ func buildSolicitation(localMAC net.HardwareAddr, from, vip netip.Addr) ([]byte,
 
 // These are the sizes of the Ethernet and IPv6 headers, and the first byte of the IPv6 header (RFC 8200 section 3).
 const (
-	etherBytes = 14
-	ipv6Bytes  = 40
-	version6   = 6 << 4
+	ethernetHeaderBytes = 14
+	ipv6HeaderBytes     = 40
+	version6            = 6 << 4
 )
 
 // buildFrame wraps a message in an IPv6 packet and an Ethernet frame, both addressed to a multicast group (RFC 2464).
@@ -50,16 +50,16 @@ func buildFrame(localMAC net.HardwareAddr, from, group netip.Addr, message ndp.M
 		return nil, fmt.Errorf("neighbor message to %s: %w", group, err)
 	}
 	to := group.As16()
-	f := make([]byte, 0, etherBytes+ipv6Bytes+len(payload))
-	f = append(f, 0x33, 0x33, to[12], to[13], to[14], to[15]) // the multicast MAC address: 33:33 and the group's last four bytes
-	f = append(f, localMAC...)
-	f = binary.BigEndian.AppendUint16(f, unix.ETH_P_IPV6)
-	f = append(f, version6, 0, 0, 0) // traffic class and flow label are 0
-	f = binary.BigEndian.AppendUint16(f, uint16(len(payload)))
-	f = append(f, unix.IPPROTO_ICMPV6, ndp.HopLimit)
-	f = append(f, from.AsSlice()...)
-	f = append(f, to[:]...)
-	return append(f, payload...), nil
+	frame := make([]byte, 0, ethernetHeaderBytes+ipv6HeaderBytes+len(payload))
+	frame = append(frame, 0x33, 0x33, to[12], to[13], to[14], to[15]) // the multicast MAC address: 33:33 and the group's last four bytes
+	frame = append(frame, localMAC...)
+	frame = binary.BigEndian.AppendUint16(frame, unix.ETH_P_IPV6)
+	frame = append(frame, version6, 0, 0, 0) // traffic class and flow label are 0
+	frame = binary.BigEndian.AppendUint16(frame, uint16(len(payload)))
+	frame = append(frame, unix.IPPROTO_ICMPV6, ndp.HopLimit)
+	frame = append(frame, from.AsSlice()...)
+	frame = append(frame, to[:]...)
+	return append(frame, payload...), nil
 }
 
 // parseClaim returns the IP address that a message claims for its sender, and the sender's hardware address. An advertisement claims
@@ -72,16 +72,16 @@ func parseClaim(data []byte, from netip.Addr) (netip.Addr, net.HardwareAddr, boo
 	}
 	switch m := message.(type) {
 	case *ndp.NeighborAdvertisement:
-		mac, ok := linkLayer(m.Options, ndp.Target)
+		mac, ok := findLinkLayerAddress(m.Options, ndp.Target)
 		return m.TargetAddress, mac, ok
 	case *ndp.NeighborSolicitation:
-		mac, ok := linkLayer(m.Options, ndp.Source)
+		mac, ok := findLinkLayerAddress(m.Options, ndp.Source)
 		return from, mac, ok && !from.IsUnspecified()
 	}
 	return netip.Addr{}, nil, false
 }
 
-func linkLayer(options []ndp.Option, direction ndp.Direction) (net.HardwareAddr, bool) {
+func findLinkLayerAddress(options []ndp.Option, direction ndp.Direction) (net.HardwareAddr, bool) {
 	for _, o := range options {
 		if a, ok := o.(*ndp.LinkLayerAddress); ok && a.Direction == direction {
 			return a.Addr, true

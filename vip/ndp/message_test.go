@@ -94,12 +94,12 @@ func TestFrames(t *testing.T) {
 			t.Fatal(err)
 		}
 		// The IPv6 header has the hop limit at offset 7, the source at 8 and the destination at 24.
-		from, _ := netip.AddrFromSlice(frame[etherBytes+8 : etherBytes+24])
-		group, _ := netip.AddrFromSlice(frame[etherBytes+24 : etherBytes+40])
+		from, _ := netip.AddrFromSlice(frame[ethernetHeaderBytes+8 : ethernetHeaderBytes+24])
+		group, _ := netip.AddrFromSlice(frame[ethernetHeaderBytes+24 : ethernetHeaderBytes+40])
 		if from != c.wantSource || group != c.wantGroup {
 			t.Errorf("%s: sent from %s to %s, want from %s to %s", name, from, group, c.wantSource, c.wantGroup)
 		}
-		if hopLimit := frame[etherBytes+7]; hopLimit != ndp.HopLimit {
+		if hopLimit := frame[ethernetHeaderBytes+7]; hopLimit != ndp.HopLimit {
 			t.Errorf("%s: the hop limit is %d, want %d", name, hopLimit, ndp.HopLimit)
 		}
 		if got := net.HardwareAddr(frame[:6]).String(); got != c.wantMAC {
@@ -108,7 +108,7 @@ func TestFrames(t *testing.T) {
 		if got := net.HardwareAddr(frame[6:12]).String(); got != testMAC.String() {
 			t.Errorf("%s: the source MAC is %s, want %s", name, got, testMAC)
 		}
-		if _, err := ndp.ParseMessage(frame[etherBytes+ipv6Bytes:]); err != nil {
+		if _, err := ndp.ParseMessage(frame[ethernetHeaderBytes+ipv6HeaderBytes:]); err != nil {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

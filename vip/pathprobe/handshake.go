@@ -23,10 +23,10 @@ import (
 // socket to bypass the host's network stack. That stack would apply NAT to the SYN, and would drop the response because its source is
 // one of the host's own addresses.
 type handshake struct {
-	conn *packet.Conn
-	node *packet.Addr // the node's hardware address
-	port *os.File     // the socket that reserves the source port; see reservePort
-	syn  segment      // the SYN, which is the same for every attempt
+	conn            *packet.Conn
+	nodeMAC         *packet.Addr // the node's hardware address
+	portReservation *os.File     // the socket that reserves the source port; see reservePort
+	syn             segment      // the SYN, which is the same for every attempt
 }
 
 // openHandshake prepares a handshake, but sends no SYN yet. The caller must close the handshake.
@@ -57,7 +57,7 @@ func openHandshake(ctx context.Context, path Path) (*handshake, error) {
 		return nil, errors.Join(fmt.Errorf("open a packet socket on %s: %w", path.Interface, err), port.Close())
 	}
 	syn := segment{from: from, to: path.To, sequence: rand.Uint32(), flags: synFlag}
-	return &handshake{conn: conn, node: &packet.Addr{HardwareAddr: hardware}, port: port, syn: syn}, nil
+	return &handshake{conn: conn, nodeMAC: &packet.Addr{HardwareAddr: hardware}, portReservation: port, syn: syn}, nil
 }
 
 // close resets the handshake, so that the server does not repeat its SYN-ACK.
@@ -65,19 +65,19 @@ func (h *handshake) close() {
 	reset := segment{from: h.syn.from, to: h.syn.to, sequence: h.syn.sequence + 1, flags: resetFlag}
 	_ = h.send(reset.packet()) // if this fails, the server's half-open connection simply times out
 	_ = h.conn.Close()
-	_ = h.port.Close()
+	_ = h.portReservation.Close()
 }
 
 func (h *handshake) send(ipPacket []byte) error {
 	if err := h.conn.SetWriteDeadline(time.Now().Add(attemptTimeout)); err != nil {
 		return err
 	}
-	_, err := h.conn.WriteTo(ipPacket, h.node)
+	_, err := h.conn.WriteTo(ipPacket, h.nodeMAC)
 	return err
 }
 
-// begin sends the SYN, and repeats it a few times until a response arrives.
-func (h *handshake) begin(ctx context.Context) (response segment, answered bool, err error) {
+// sendSYNWithRetries sends the SYN, and repeats it a few times until a response arrives.
+func (h *handshake) sendSYNWithRetries(ctx context.Context) (response segment, answered bool, err error) {
 	anyResponse := func(segment) bool { return true }
 	for range attempts {
 		response, answered, err = h.sendSYN(ctx, anyResponse)
@@ -98,7 +98,7 @@ func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (seg
 	if err != nil {
 		return segment{}, false, err
 	}
-	var buffer [headersBytes]byte
+	var buffer [maxHeadersBytes]byte
 	for {
 		length, _, err := h.conn.ReadFrom(buffer[:])
 		if errors.Is(err, os.ErrDeadlineExceeded) {
@@ -117,17 +117,17 @@ func (h *handshake) sendSYN(ctx context.Context, wanted func(segment) bool) (seg
 // responseFilter returns a BPF filter that keeps nearly all unrelated traffic out of the socket. It compares the destination port and
 // the last four bytes of the destination address, which are the last four bytes of the IP header in both families.
 func responseFilter(to netip.AddrPort) []bpf.Instruction {
-	header := uint32(ipv6HeaderBytes)
+	ipHeaderBytes := uint32(ipv6HeaderBytes)
 	if to.Addr().Is4() {
-		header = ipv4HeaderBytes
+		ipHeaderBytes = ipv4HeaderBytes
 	}
 	address := to.Addr().As16()
 	return []bpf.Instruction{
-		bpf.LoadAbsolute{Off: header + 2, Size: 2},                                                  // the TCP destination port
+		bpf.LoadAbsolute{Off: ipHeaderBytes + 2, Size: 2},                                           // the TCP destination port
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: uint32(to.Port()), SkipTrue: 3},                     // another port: jump to "drop"
-		bpf.LoadAbsolute{Off: header - 4, Size: 4},                                                  // the end of the destination address
+		bpf.LoadAbsolute{Off: ipHeaderBytes - 4, Size: 4},                                           // the end of the destination address
 		bpf.JumpIf{Cond: bpf.JumpNotEqual, Val: binary.BigEndian.Uint32(address[12:]), SkipTrue: 1}, // another address: jump to "drop"
-		bpf.RetConstant{Val: headersBytes},                                                          // accept, and keep only the headers
+		bpf.RetConstant{Val: maxHeadersBytes},                                                       // accept, and keep only the headers
 		bpf.RetConstant{Val: 0},                                                                     // drop
 	}
 }

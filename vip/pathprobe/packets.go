@@ -14,7 +14,7 @@ const (
 	ipv4HeaderBytes = 20
 	ipv6HeaderBytes = 40
 	tcpHeaderBytes  = 20
-	headersBytes    = ipv6HeaderBytes + tcpHeaderBytes
+	maxHeadersBytes = ipv6HeaderBytes + tcpHeaderBytes
 
 	// hopLimit is just enough to reach a pod, or a virtual machine inside that pod. A node that does not serve the address routes the
 	// probe back to a gateway host, which drops it because of the low limit. Otherwise that host would pass it to another node, whose

@@ -49,7 +49,7 @@ func (Prober) Answers(ctx context.Context, path Path) (bool, error) {
 		return false, err
 	}
 	defer h.close()
-	_, answered, err := h.begin(ctx)
+	_, answered, err := h.sendSYNWithRetries(ctx)
 	return answered, err
 }
 
@@ -68,7 +68,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 		return false, err
 	}
 	defer h.close()
-	first, answered, err := h.begin(ctx)
+	first, answered, err := h.sendSYNWithRetries(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -77,7 +77,7 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 	}
 	// This filter accepts only a SYN-ACK with a new sequence number. It also notes whether the server still responds at all.
 	gotSynAckAgain := false
-	isNew := func(s segment) bool {
+	isNewSynAck := func(s segment) bool {
 		gotSynAckAgain = gotSynAckAgain || s.isSynAck()
 		return s.isSynAck() && s.sequence != first.sequence
 	}
@@ -87,8 +87,8 @@ func (Prober) Delivers(ctx context.Context, path Path, source netip.Addr) (bool,
 		if err := errors.Join(sendErr, ctx.Err()); err != nil {
 			return false, err
 		}
-		if _, renewed, err := h.sendSYN(ctx, isNew); err != nil || renewed {
-			return renewed, err
+		if _, gotNewSequence, err := h.sendSYN(ctx, isNewSynAck); err != nil || gotNewSequence {
+			return gotNewSequence, err
 		}
 	}
 	// Silence proves nothing. Only a repeated old SYN-ACK shows that the error was lost.

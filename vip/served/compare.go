@@ -85,7 +85,7 @@ const (
 func Compare(own, other *Host) Verdict {
 	ownUnfit, otherUnfit := own.UnfitComparedTo(other), other.UnfitComparedTo(own)
 	ownDown, otherDown := own.downComparedTo(other), other.downComparedTo(own)
-	otherHasNotReported := other.Blind() && !other.State.Known()
+	otherHasNotReported := other.IsNotProbingNodes() && !other.State.Known()
 	switch {
 	case ownUnfit && !otherUnfit && otherHasNotReported:
 		// The other host only looks fit because its daemon has not reported any state. That does not justify a move.
@@ -100,11 +100,11 @@ func Compare(own, other *Host) Verdict {
 		return compareGrades(own, other) // the digests cannot be compared
 	}
 	// Both states are comparable.
-	age := compareAge(own.State, other.State)
-	ownIsOlder := age < 0
-	ownIsNewer := age > 0
+	freshness := compareFreshness(own.State, other.State)
+	ownIsOlder := freshness < 0
+	ownIsNewer := freshness > 0
 	switch {
-	case age == 0:
+	case freshness == 0:
 		return compareFaults(own, other)
 	case ownIsOlder && other.lacksFilesOf(own), ownIsNewer && own.lacksFilesOf(other):
 		return Unrelated // the host with the newer state lacks files, so each host is better in one respect
@@ -124,8 +124,8 @@ func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revi
 	return Worse
 }
 
-// compareAge returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as equal.
-func compareAge(a, b Summary) int {
+// compareFreshness returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as equal.
+func compareFreshness(a, b Summary) int {
 	// While both states keep changing, a small lag is normal.
 	hasNormalLag := a.Is(Changing) && b.Is(Changing) && (a.AsOf-b.AsOf).Abs() < usualLag
 	if a.Digest == b.Digest || hasNormalLag {
@@ -178,8 +178,8 @@ func compareFaults(own, other *Host) Verdict {
 	case ownUnread != otherUnread:
 		// one host misses all the sources that the other misses, and more
 		return verdictIfOwnFault(onlyOwnUnread != 0, Steadier)
-	case own.Grade.Has(grade.Disk) != other.Grade.Has(grade.Disk): // only one host has a full or unwritable disk
-		return verdictIfOwnFault(own.Grade.Has(grade.Disk), LessImpaired)
+	case own.Grade.Has(grade.DiskUnwritable) != other.Grade.Has(grade.DiskUnwritable): // only one host has a full or unwritable disk
+		return verdictIfOwnFault(own.Grade.Has(grade.DiskUnwritable), LessImpaired)
 	}
 	return Equal
 }
@@ -189,7 +189,7 @@ func (h *Host) unreadSources() uint32 {
 	switch {
 	case h.withoutDaemon():
 		return ^uint32(0) // all sources
-	case h.Grade.Has(grade.Starting), h.Grade.Has(grade.Behind), h.Grade.Has(grade.Source) && h.State.Unread == 0:
+	case h.Grade.Has(grade.Starting), h.Grade.Has(grade.ProxyOutdated), h.Grade.Has(grade.SourceUnreadable) && h.State.Unread == 0:
 		// The daemon has not finished its first sync, the proxy lags behind, or an unspecified source fails. Count that against the main source.
 		return h.State.Unread | HomeBit
 	}
@@ -200,23 +200,23 @@ func (h *Host) withoutDaemon() bool {
 	return h.Grade.Has(grade.DaemonLost) || h.Grade.Has(grade.NoDaemon)
 }
 
-// Blind reports whether the host is not probing the cluster's nodes, so that it would not notice if they became unreachable.
-func (h *Host) Blind() bool { return h.withoutDaemon() || h.Grade.Has(grade.Starting) }
+// IsNotProbingNodes reports whether the host is not probing the cluster's nodes, so that it would not notice if they became unreachable.
+func (h *Host) IsNotProbingNodes() bool { return h.withoutDaemon() || h.Grade.Has(grade.Starting) }
 
 // lacksFilesOf reports whether h is missing files of its installation while other has all of them.
 func (h *Host) lacksFilesOf(other *Host) bool {
-	return h.Grade.Has(grade.Files) && !other.Grade.Has(grade.Files)
+	return h.Grade.Has(grade.FilesMissing) && !other.Grade.Has(grade.FilesMissing)
 }
 
 // downComparedTo reports whether h counts as down when it is compared with other. There is one exception for a host that is down: if
-// it cannot reach the nodes (grade.Network), and other looks healthier but is Blind, then other may have the same problem without
+// it cannot reach the nodes (grade.NodesUnreachable), and other looks healthier but is Blind, then other may have the same problem without
 // knowing it. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false
 	}
 	otherLooksHealthier := other.Level < h.Level
-	otherMayShareFault := h.Grade.Has(grade.Network) && other.Blind() && otherLooksHealthier
+	otherMayShareFault := h.Grade.Has(grade.NodesUnreachable) && other.IsNotProbingNodes() && otherLooksHealthier
 	isExcused := otherMayShareFault && !h.Grade.Has(grade.NoDaemon)
 	return !isExcused
 }

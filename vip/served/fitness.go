@@ -53,8 +53,8 @@ func knownToDiffer(a, b string) bool { return a != "" && b != "" && a != b }
 
 // confirmCluster makes this host's cluster the group's cluster.
 func (t *Tracker) confirmCluster() {
-	if own := &t.memory.State; own.Cluster != "" {
-		t.memory.Group = GroupCluster{Identity: own.Cluster, Number: t.memory.Group.Number + 1, Home: own.Home}
+	if localState := &t.memory.State; localState.Cluster != "" {
+		t.memory.Group = GroupCluster{Identity: localState.Cluster, Number: t.memory.Group.Number + 1, Home: localState.Home}
 	}
 }
 
@@ -75,22 +75,22 @@ func (t *Tracker) allReadOurCluster() bool {
 	}
 	// To replace a confirmed cluster, all other hosts must agree, whether they are configured or merely alive. t.checked is false
 	// right after a start, until a partner has reported or the wait for that has ended.
-	return agreeing >= max(t.expected, len(t.members)) && t.checked
+	return agreeing >= max(t.expectedMembers, len(t.aliveMembers)) && t.checked
 }
 
 // updateFitness determines whether this host is unfit. It also confirms a cluster that all hosts read, and records when a new host has
 // received the routes of its group.
 func (t *Tracker) updateFitness(now time.Time) {
 	memory := &t.memory
-	readsUnconfirmedCluster := t.live() && memory.State.Cluster != memory.Group.Identity
+	readsUnconfirmedCluster := t.hasAppliedState() && memory.State.Cluster != memory.Group.Identity
 	if readsUnconfirmedCluster && !t.observed.ChangingHome && t.allReadOurCluster() {
 		t.confirmCluster()
 	}
 	found := t.findFault()
-	if found.Fault != t.unfit.Fault {
+	if found.Fault != t.unfitReason.Fault {
 		t.unfitSince = t.Clock(now) // the time on the clock that the group shares
 	}
-	t.unfit = found
+	t.unfitReason = found
 	// Lacking stays set until the routes have arrived, even if the partner that revealed the fault disappears.
 	memory.Lacking = memory.Lacking || found.Fault == MissingRoutes
 	awaitsRoutes := memory.Lacking || !memory.Established
@@ -102,14 +102,14 @@ func (t *Tracker) updateFitness(now time.Time) {
 
 // findFault returns the first reason why this host is unfit, or the zero Finding.
 func (t *Tracker) findFault() Finding {
-	own := &t.memory.State
-	if knownToDiffer(own.Cluster, t.memory.Group.Identity) && !t.observed.ChangingHome {
+	localState := &t.memory.State
+	if knownToDiffer(localState.Cluster, t.memory.Group.Identity) && !t.observed.ChangingHome {
 		return Finding{Fault: OtherCluster}
 	}
 	for _, p := range t.partners {
 		switch {
-		case own.Sums == nil || !t.isReference(p): // nothing to compare
-		case p.State.Shift > own.Shift && p.State.Shares != own.Shares && !t.observed.ChangingHome:
+		case localState.Sums == nil || !t.isReference(p): // nothing to compare
+		case p.State.Shift > localState.Shift && p.State.Shares != localState.Shares && !t.observed.ChangingHome:
 			// The partner has applied a later `headgate clusters` command (Shift), and now divides the traffic differently (Shares).
 			return Finding{Fault: OutdatedShares, Partner: p.name}
 		case t.lacksRoutesOf(p):
@@ -155,7 +155,7 @@ func (t *Tracker) lacksRoutesOf(p *partner) bool {
 // hasRoutesOfGroup reports whether this host has had at least half as many routes as each partner. If it cannot compare, serving any
 // routes for establishedAfter is enough.
 func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
-	if !t.live() {
+	if !t.hasAppliedState() {
 		return false
 	}
 	compared := false
@@ -167,14 +167,14 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 			return false
 		}
 		// A partner without routes counts only if all live hosts have reported. Otherwise a host that is still silent may have the routes.
-		if p.State.Routes > 0 || len(t.partners) >= len(t.members) {
+		if p.State.Routes > 0 || len(t.partners) >= len(t.aliveMembers) {
 			compared = true
 		}
 	}
 	if compared {
 		return true
 	}
-	return !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.liveSince) >= establishedAfter
+	return !t.memory.Lacking && t.memory.State.Routes > 0 && now.Sub(t.firstAppliedAt) >= establishedAfter
 }
 
 // Accept implements `headgate accept`. It makes this host's cluster the group's cluster, or stops waiting for missing routes. It
@@ -184,7 +184,7 @@ func (t *Tracker) hasRoutesOfGroup(now time.Time) bool {
 // configuration mistake.
 func (t *Tracker) Accept(now time.Time) (Fault, error) {
 	memory := &t.memory
-	fault := t.unfit.Fault
+	fault := t.unfitReason.Fault
 	mostRoutes := memory.MostRoutes
 	// Find the highest number of routes, and refuse if a partner on another cluster suggests that this host is misconfigured.
 	for _, p := range t.partners {

@@ -26,10 +26,10 @@ const maxMissed = 32
 //   - t.busyAt: the last time at which this host was busy applying a state, which excuses a delay
 type partner struct {
 	Report
-	name        string
-	previous    *Sums                  // the sums of the partner's previous Report, until the new one has been compared
-	differences map[int]difference     // by bucket
-	missed      map[int][]missedChange // by bucket, with the oldest change first
+	name         string
+	previousSums *Sums                  // the sums of the partner's previous Report, until the new one has been compared
+	differences  map[int]difference     // by bucket
+	missed       map[int][]missedChange // by bucket, with the oldest change first
 }
 
 // difference is a bucket in which two hosts have different sums.
@@ -59,7 +59,7 @@ func (t *Tracker) findOrAddPartner(name string) *partner {
 	return p
 }
 
-func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.members, p.name) }
+func (t *Tracker) isAlive(p *partner) bool { return slices.Contains(t.aliveMembers, p.name) }
 
 // canCompare reports whether both states are known and have the same Scope (release and watched objects). It also rules out an
 // Unfit partner, which should not serve traffic, for example because it reads the wrong cluster.
@@ -70,9 +70,9 @@ func (t *Tracker) canCompare(p *partner) bool {
 }
 
 // compareWith updates the differences from a partner, and the changes that this host has missed.
-func (t *Tracker) compareWith(p *partner, clock time.Duration) {
+func (t *Tracker) compareWith(p *partner, now time.Duration) {
 	ours, theirs := t.memory.State.Sums, p.State.Sums
-	defer func() { p.previous = theirs }()
+	defer func() { p.previousSums = theirs }()
 	if !t.canCompare(p) || *ours == *theirs {
 		clear(p.differences)
 		clear(p.missed)
@@ -86,18 +86,18 @@ func (t *Tracker) compareWith(p *partner, clock time.Duration) {
 	}
 	for bucket, sum := range ours {
 		if sum != theirs[bucket] {
-			t.compareBucket(p, bucket, clock)
+			t.compareBucket(p, bucket, now)
 		}
 	}
 }
 
 // compareBucket handles a bucket whose sums differ. It forgets the missed changes that this host has caught up with, and records the
 // partner's sum as a missed change if that sum is newer.
-func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
+func (t *Tracker) compareBucket(p *partner, bucket int, now time.Duration) {
 	ours, theirs := t.memory.State.Sums[bucket], p.State.Sums[bucket]
 	diff := p.differences[bucket]
 	if diff.ours != ours || diff.theirs != theirs {
-		diff = difference{ours: ours, theirs: theirs, since: clock, permanent: diff.permanent}
+		diff = difference{ours: ours, theirs: theirs, since: now, permanent: diff.permanent}
 	}
 	bothListedSince := t.listedAt > diff.since && p.Listed > diff.since
 	if bothListedSince {
@@ -122,7 +122,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 	canRecord := !isRecorded && len(missed) < maxMissed
 	ownSumIsProven := t.listedAt > diff.since // This host has made a listing since the difference appeared.
 	if canRecord && !ownSumIsProven && t.partnerIsAhead(p, bucket) {
-		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: clock})
+		missed = append(missed, missedChange{sum: theirs, asOf: p.AsOf, receivedAt: now})
 	}
 	if len(missed) == 0 || diff.permanent {
 		delete(p.missed, bucket)
@@ -134,7 +134,7 @@ func (t *Tracker) compareBucket(p *partner, bucket int, clock time.Duration) {
 // partnerIsAhead reports whether the partner's sum for a bucket is newer than this host's sum.
 func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 	theirs := p.State.Sums[bucket]
-	justChanged := p.previous != nil && p.previous[bucket] != theirs
+	justChanged := p.previousSums != nil && p.previousSums[bucket] != theirs
 	hadUntil, hadSameSum := t.history[bucketSum{bucket, theirs}]
 	switch {
 	case p.AsOf <= t.listedAt:
@@ -144,7 +144,7 @@ func (t *Tracker) partnerIsAhead(p *partner, bucket int) bool {
 		// etcd was restored or a new object was deleted again.
 		provenByListing := p.Listed > hadUntil // The partner has re-read the cluster since this host left that sum.
 		// The partner had this host's current sum in its previous report, so its new sum must be the later one.
-		justLeftOurSum := justChanged && p.previous[bucket] == t.memory.State.Sums[bucket]
+		justLeftOurSum := justChanged && p.previousSums[bucket] == t.memory.State.Sums[bucket]
 		return provenByListing || justLeftOurSum
 	}
 	// This host has never had that sum. The partner is ahead if its state is more recent.
@@ -174,28 +174,28 @@ func (t *Tracker) completeUntil(limit time.Duration) time.Duration {
 }
 
 // missedFor returns how long this host has been waiting for a change that a partner has.
-func (t *Tracker) missedFor(p *partner, clock time.Duration) (longest time.Duration) {
+func (t *Tracker) missedFor(p *partner, now time.Duration) (longest time.Duration) {
 	for _, missed := range p.missed {
 		waitingSince := max(missed[0].receivedAt, t.busyAt)
-		longest = max(longest, clock-waitingSince)
+		longest = max(longest, now-waitingSince)
 	}
 	return longest
 }
 
-// needsListing reports whether a difference has lasted so long (listAfter) that only a new listing can settle it.
+// needsListing reports whether a difference has lasted so long (relistAfter) that only a new listing can settle it.
 // Differences from a partner that is known to be behind do not count.
-func (t *Tracker) needsListing(clock time.Duration) bool {
+func (t *Tracker) needsListing(now time.Duration) bool {
 	for _, p := range t.partners {
-		if t.missedFor(p, clock) >= listAfter {
+		if t.missedFor(p, now) >= relistAfter {
 			return true
 		}
 		if p.Waiting || p.AsOf < t.memory.AsOf { // the partner is behind
 			continue
 		}
 		for _, d := range p.differences {
-			age := clock - max(d.since, t.busyAt)
+			age := now - max(d.since, t.busyAt)
 			listedSince := t.listedAt > d.since
-			if !d.permanent && !listedSince && age >= listAfter {
+			if !d.permanent && !listedSince && age >= relistAfter {
 				return true
 			}
 		}

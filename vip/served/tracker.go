@@ -14,11 +14,11 @@ import (
 // change after 6 s, it counts as stale, and the VIP process, which manages the virtual IPs, can move B's addresses to A.
 
 const (
-	// listAfter is how long a difference from another host may last before this host makes a new listing: a complete re-read of its sources.
-	listAfter = 3 * time.Second
-	// behindAfter is how long the host may miss a change before it counts as stale. The VIP process waits another 5 s before it moves the
+	// relistAfter is how long a difference from another host may last before this host makes a new listing: a complete re-read of its sources.
+	relistAfter = 3 * time.Second
+	// staleAfter is how long the host may miss a change before it counts as stale. The VIP process waits another 5 s before it moves the
 	// host's addresses. A new listing thus has 8 s to finish, and the handover still takes less than 15 s.
-	behindAfter = 6 * time.Second
+	staleAfter = 6 * time.Second
 	// The pause between two listings doubles from firstListingPause to maxListingPause, because a listing is expensive for the API server.
 	firstListingPause = 30 * time.Second
 	maxListingPause   = 8 * time.Minute
@@ -75,8 +75,8 @@ type Observation struct {
 	// State is nil until the daemon has read its source and applied the result.
 	State   *State
 	Sources []Source
-	// Local is set if the source is on this host, so that a new listing costs nothing.
-	Local bool
+	// SourceIsLocal is set if the source is on this host, so that a new listing costs nothing.
+	SourceIsLocal bool
 	// Holding is set while the loss guard, which protects against suspicious mass deletions, keeps serving objects that have vanished.
 	Holding bool
 	// Busy is set while the daemon is slowly applying a state. New changes have to wait for that, so a new listing would not help.
@@ -118,30 +118,30 @@ type Report struct {
 // Points in time of the type time.Duration are on the group's clock. That clock advances with each host's monotonic clock, and jumps
 // forward when a partner reports a later time. So it depends neither on wall clocks nor on resourceVersions.
 type Tracker struct {
-	memory      Memory
-	observed    Observation                 // the last argument of Observe
-	digest      uint32                      // all of memory.State.Sums in one checksum
-	clusterHash uint32                      // the hash of memory.State.Cluster
-	unread      uint32                      // the bits of the sources that are failing
-	history     map[bucketSum]time.Duration // the sums that this host has had, and until when
-	partners    []*partner
-	members     []string // the other hosts that are alive
-	expected    int      // the number of other hosts in the configuration
+	memory          Memory
+	observed        Observation                 // the last argument of Observe
+	digest          uint32                      // all of memory.State.Sums in one checksum
+	clusterHash     uint32                      // the hash of memory.State.Cluster
+	failingSources  uint32                      // the bits of the sources that are failing
+	history         map[bucketSum]time.Duration // the sums that this host has had, and until when
+	partners        []*partner
+	aliveMembers    []string // the other hosts that are alive
+	expectedMembers int      // the number of other hosts in the configuration
 
-	epoch       time.Time     // when the group's clock showed zero
-	liveSince   time.Time     // when this process first applied a state
-	listedLocal time.Time     // the start of the last listing
-	listedAt    time.Duration // the same time on the group's clock
-	changedAt   time.Duration // when the state last changed
-	busyAt      time.Duration // when the daemon was last Busy
-	prunedAt    time.Duration // when history was last pruned
+	epoch             time.Time     // when the group's clock showed zero
+	firstAppliedAt    time.Time     // when this process first applied a state
+	listedAtLocalTime time.Time     // the start of the last listing
+	listedAt          time.Duration // the same time on the group's clock
+	changedAt         time.Duration // when the state last changed
+	busyAt            time.Duration // when the daemon was last Busy
+	prunedAt          time.Duration // when history was last pruned
 
 	nextListing  time.Time     // the earliest time for another listing
 	listingPause time.Duration // the current backoff between listings
 
-	checked    bool    // a partner's Report has arrived, or SkipCheck was called
-	unfit      Finding // why this host is unfit; the zero value if it is fit
-	unfitSince time.Duration
+	checked     bool    // a partner's Report has arrived, or SkipCheck was called
+	unfitReason Finding // why this host is unfit; the zero value if it is fit
+	unfitSince  time.Duration
 }
 
 type bucketSum struct {
@@ -167,13 +167,13 @@ func (t *Tracker) Clock(now time.Time) time.Duration { return now.Sub(t.epoch) }
 // Memory returns the data that the caller must save for the next start.
 func (t *Tracker) Memory() Memory { return t.memory }
 
-// live reports whether this process has read and applied a state, as opposed to knowing only the saved one.
-func (t *Tracker) live() bool { return !t.liveSince.IsZero() }
+// hasAppliedState reports whether this process has read and applied a state, as opposed to knowing only the saved one.
+func (t *Tracker) hasAppliedState() bool { return !t.firstAppliedAt.IsZero() }
 
 // SetMembers sets the names of the other hosts that are alive. expected is the number of other hosts, including those that are down.
 func (t *Tracker) SetMembers(alive []string, expected int) {
-	t.members = alive
-	t.expected = expected
+	t.aliveMembers = alive
+	t.expectedMembers = expected
 }
 
 // SkipCheck stops waiting for the first Report, for example because all partners run an older release that sends none.
@@ -184,10 +184,10 @@ func (t *Tracker) SkipCheck() { t.checked = true }
 func (t *Tracker) Observe(now time.Time, o Observation) {
 	clock := t.Clock(now)
 	t.observed = o
-	t.unread = 0
+	t.failingSources = 0
 	for _, s := range o.Sources {
 		if s.Failing {
-			t.unread |= s.Bit
+			t.failingSources |= s.Bit
 		}
 	}
 	if o.Busy {
@@ -195,8 +195,8 @@ func (t *Tracker) Observe(now time.Time, o Observation) {
 	}
 	changed := false
 	if o.State != nil {
-		if !t.live() {
-			t.liveSince = now
+		if !t.hasAppliedState() {
+			t.firstAppliedAt = now
 		}
 		changed = t.setState(clock, *o.State)
 		t.updateListingTime()
@@ -244,24 +244,24 @@ func (t *Tracker) setState(clock time.Duration, next State) (changed bool) {
 // updateListingTime records the time of the oldest listing among the sources. It skips a source that no host can read, which would
 // otherwise make all sources look old. A listing does not count while the loss guard keeps its result from being served.
 func (t *Tracker) updateListingTime() {
-	unreadByAll := t.unread // the bits of the sources that fail here and on every live partner
+	failingEverywhere := t.failingSources // the bits of the sources that fail here and on every live partner
 	for _, p := range t.partners {
 		if t.isAlive(p) {
-			unreadByAll &= p.Unread
+			failingEverywhere &= p.Unread
 		}
 	}
 	var oldest *Source
 	for i := range t.observed.Sources {
 		s := &t.observed.Sources[i]
-		if s.Bit&unreadByAll != 0 {
+		if s.Bit&failingEverywhere != 0 {
 			continue
 		}
 		if oldest == nil || s.Listed.Before(oldest.Listed) {
 			oldest = s
 		}
 	}
-	if oldest != nil && oldest.Listed.After(t.listedLocal) && !t.observed.Holding {
-		t.listedLocal = oldest.Listed
+	if oldest != nil && oldest.Listed.After(t.listedAtLocalTime) && !t.observed.Holding {
+		t.listedAtLocalTime = oldest.Listed
 		t.listedAt = t.Clock(oldest.Listed)
 		t.memory.AsOf = max(t.memory.AsOf, t.listedAt)
 	}
@@ -278,7 +278,7 @@ func (t *Tracker) ReceiveReport(now time.Time, host string, clock time.Duration,
 		}
 	}
 	p := t.findOrAddPartner(host)
-	p.previous = p.State.Sums
+	p.previousSums = p.State.Sums
 	p.Report = r
 	t.checked = true
 	// Adopt a more recent decision about the group's cluster.
@@ -306,18 +306,18 @@ func (t *Tracker) evaluate(now time.Time) {
 // Report returns the message to send to the partners.
 func (t *Tracker) Report() Report {
 	return Report{
-		State: t.memory.State, AsOf: t.memory.AsOf, Listed: t.listedAt, Group: t.memory.Group, Unread: t.unread,
-		Live: t.live(), Holding: t.observed.Holding, Unfit: t.unfit.Fault != "", Waiting: t.hasMissedChanges(),
+		State: t.memory.State, AsOf: t.memory.AsOf, Listed: t.listedAt, Group: t.memory.Group, Unread: t.failingSources,
+		Live: t.hasAppliedState(), Holding: t.observed.Holding, Unfit: t.unfitReason.Fault != "", Waiting: t.hasMissedChanges(),
 	}
 }
 
 // Summary returns the condensed state that the VIP process sends with its heartbeats.
 func (t *Tracker) Summary(now time.Time) Summary {
 	m := &t.memory
-	s := Summary{Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.unread}
+	s := Summary{Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.failingSources}
 	s.Shares = crc32.ChecksumIEEE([]byte(m.State.Shares))
 	s.Shift = m.State.Shift
-	if t.unfit.Fault != "" {
+	if t.unfitReason.Fault != "" {
 		s.Flags |= Unfit
 	}
 	if !t.checked {
@@ -339,11 +339,11 @@ func (t *Tracker) Summary(now time.Time) Summary {
 // apply a command such as `headgate clusters shift` at slightly different times.
 func (t *Tracker) Finding(now time.Time) Finding {
 	clock := t.Clock(now)
-	if t.unfit.Fault != "" && clock-t.unfitSince >= usualLag {
-		return t.unfit
+	if t.unfitReason.Fault != "" && clock-t.unfitSince >= usualLag {
+		return t.unfitReason
 	}
 	for _, p := range t.partners {
-		if t.missedFor(p, clock) >= behindAfter {
+		if t.missedFor(p, clock) >= staleAfter {
 			return Finding{Fault: MissedChanges, Partner: p.name}
 		}
 	}
@@ -357,10 +357,10 @@ func (t *Tracker) StartListing(now time.Time) bool {
 		readable = readable || !s.Failing
 	}
 	// List only if it can help: a source is readable, the first sync is done, and the loss guard would not hold the result back.
-	if !readable || !t.live() || t.observed.Holding {
+	if !readable || !t.hasAppliedState() || t.observed.Holding {
 		return false
 	}
-	// The pause must be over, and a difference from a partner must have lasted for listAfter.
+	// The pause must be over, and a difference from a partner must have lasted for relistAfter.
 	if now.Before(t.nextListing) || !t.needsListing(t.Clock(now)) {
 		return false
 	}
@@ -368,7 +368,7 @@ func (t *Tracker) StartListing(now time.Time) bool {
 	if now.Sub(t.nextListing) > t.listingPause {
 		t.listingPause = 0
 	}
-	if !t.observed.Local {
+	if !t.observed.SourceIsLocal {
 		t.listingPause = retry.Backoff{Initial: firstListingPause, Max: maxListingPause}.Next(t.listingPause)
 	}
 	t.nextListing = now.Add(t.listingPause)

@@ -12,12 +12,12 @@ import (
 // machine is the state machine that decides which virtual IPs this host owns. This file puts its decisions into effect: it updates
 // the kernel's addresses, publishes this host's state to the other hosts, and computes when the machine must run again.
 
-// reconcile makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
+// reconcileKernelAddresses makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
 // announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
 //
 // A VIP is in the state Active on its owner, Backup on the other hosts, and Init during start-up. It is "active on the link" if this
 // host owns it and responds to ARP for it, rather than announcing it by BGP.
-func (m *machine) reconcile(now time.Time) {
+func (m *machine) reconcileKernelAddresses(now time.Time) {
 	if m.nothingApplied && slices.ContainsFunc(m.vipStates, func(vip *vipState) bool { return vip.state == Init }) {
 		return // just started: keep the previous process's addresses until it is clear who owns them
 	}
@@ -110,8 +110,8 @@ func (m *machine) sharesLink(peer *member) bool {
 
 // isAnyAddressMissing reports whether the kernel lacks one of the desired addresses.
 func (m *machine) isAnyAddressMissing(desired []Address) bool {
-	held, err := m.Kernel.Held()
-	return err == nil && slices.ContainsFunc(desired, missingFrom(held))
+	inKernel, err := m.Kernel.Held()
+	return err == nil && slices.ContainsFunc(desired, missingFrom(inKernel))
 }
 
 // handleExternalRemoval logs that another program removed an address, and announces the VIPs again.
@@ -120,7 +120,7 @@ func (m *machine) handleExternalRemoval(now time.Time) {
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
 			const oldOwnerRespondsFor = 0 // the owner has not changed, so no other host competes with these announcements
-			vip.scheduleAnnounces(now, oldOwnerRespondsFor)
+			vip.scheduleAnnouncements(now, oldOwnerRespondsFor)
 		}
 	}
 }
@@ -141,7 +141,7 @@ func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time
 		return
 	}
 	m.nothingApplied = false
-	m.lifetime = lifetime
+	m.appliedLifetime = lifetime
 	m.appliedAt = now
 	for _, vip := range m.vipStates {
 		if vip.state == Active {
@@ -154,13 +154,13 @@ func (m *machine) applyAddresses(now time.Time, desired []Address, lifetime time
 // handleKernelError gives up the VIPs whose addresses the kernel did not accept, and blocks them with a backoff. Other VIPs stay.
 func (m *machine) handleKernelError(now time.Time, err error) {
 	m.linksStale = true // an interface may have gone down, so read the interfaces again
-	held, heldErr := m.Kernel.Held()
-	if heldErr != nil {
-		m.Log.Error("the kernel's addresses cannot be read", "err", heldErr)
+	inKernel, readErr := m.Kernel.Held()
+	if readErr != nil {
+		m.Log.Error("the kernel's addresses cannot be read", "err", readErr)
 		return
 	}
 	m.nothingApplied = false
-	isMissing := missingFrom(held)
+	isMissing := missingFrom(inKernel)
 	for _, vip := range m.vipStates {
 		incomplete := slices.ContainsFunc(vip.Addresses, isMissing)
 		if !vip.isActiveOnLink() || !incomplete {
@@ -223,9 +223,9 @@ func (m *machine) finishStop(now time.Time) {
 		}
 	}
 	// Put the result into effect: report which hosts now serve the BGP VIPs, withdraw the routes, and remove the addresses.
-	m.updateServers(now)
+	m.reportBGPServingHosts(now)
 	m.advertise(now)
-	m.reconcile(now)
+	m.reconcileKernelAddresses(now)
 }
 
 // publish sends this host's state to the members if it has changed.
@@ -235,10 +235,10 @@ func (m *machine) publish(now time.Time) {
 	// Encode the message without its sequence number first, so that an unchanged state gives the same bytes.
 	msg := m.buildMessage(now)
 	encoded := msg.encode()
-	if bytes.Equal(encoded, m.published) {
+	if bytes.Equal(encoded, m.lastPublishedMessage) {
 		return
 	}
-	m.published = encoded
+	m.lastPublishedMessage = encoded
 	m.sequence++
 	msg.Sequence = m.sequence
 	m.Publisher.Publish(msg.encode())
@@ -251,11 +251,11 @@ func (m *machine) buildMessage(now time.Time) *message {
 		Ready:        m.proxyHealth.Ready,
 		Draining:     m.draining,
 		Leaving:      !m.stoppingSince.IsZero(),
-		LongLifetime: m.lifetime >= m.Timing.LongLifetime,
+		LongLifetime: m.appliedLifetime >= m.Timing.LongLifetime,
 
 		// The "ring" keeps connections alive after a VIP has moved, by forwarding their packets to the host that has them.
 		SupportsRing: true,
-		RingEnabled:  m.KeepFlows > 0,
+		RingEnabled:  m.DrainTime > 0,
 
 		// The "grade" rates this host's health, so that healthier hosts are preferred as owners. Old releases send no grade.
 		Graded:    true,
@@ -268,12 +268,12 @@ func (m *machine) buildMessage(now time.Time) *message {
 	}
 	// The members use the MAC addresses to recognize this host's ARP and NDP packets.
 	for _, l := range m.links {
-		if len(l.HardwareAddr) == hardwareBytes {
+		if len(l.HardwareAddr) == macAddressBytes {
 			msg.MACAddresses = append(msg.MACAddresses, l.HardwareAddr)
 		}
 	}
 	slices.SortFunc(msg.MACAddresses, func(a, b net.HardwareAddr) int { return bytes.Compare(a, b) })
-	msg.MACAddresses = msg.MACAddresses[:min(len(msg.MACAddresses), maxHardware)]
+	msg.MACAddresses = msg.MACAddresses[:min(len(msg.MACAddresses), maxMACAddresses)]
 	for _, vip := range m.vipStates {
 		// A host whose configuration does not match the group's, for example because it reads another cluster, also counts as impeded.
 		isMismatched := vip.priorityLowered && m.mismatchesGroup()
@@ -284,7 +284,7 @@ func (m *machine) buildMessage(now time.Time) *message {
 		e := entry{
 			ID:       vip.id,
 			Claim:    m.claimOf(vip),
-			Able:     m.canOwn(vip, m.obstacle(vip, now)), // an obstacle is, for example, an interface that is down
+			CanServe: m.canOwn(vip, m.obstacle(vip, now)), // an obstacle is, for example, an interface that is down
 			Priority: vip.priority(),
 			Term:     vip.highestTerm(),
 		}
@@ -300,13 +300,13 @@ func (m *machine) buildMessage(now time.Time) *message {
 		msg.Entries = append(msg.Entries, e)
 	}
 	for _, o := range m.moveRequests {
-		msg.Requests = append(msg.Requests, o.request)
+		msg.Requests = append(msg.Requests, o.moveRequest)
 	}
 	return msg
 }
 
-// hardwareBytes is the length of an Ethernet address.
-const hardwareBytes = 6
+// macAddressBytes is the length of an Ethernet address.
+const macAddressBytes = 6
 
 // claimOf tells the members whether this host owns the VIP, still has it from its previous process, or is about to take it.
 func (m *machine) claimOf(vip *vipState) claimState {
@@ -339,7 +339,7 @@ func (m *machine) nextWakeup(now time.Time) time.Time {
 	}
 	// The addresses must be refreshed before they expire.
 	if len(m.triedAddresses) > 0 {
-		wakeBy(later(m.appliedAt.Add(m.lifetime/refreshesPerLifetime), m.retryAt))
+		wakeBy(later(m.appliedAt.Add(m.appliedLifetime/refreshesPerLifetime), m.retryAt))
 	}
 	if m.addressesMayHaveChanged || m.applyFailed {
 		wakeBy(m.retryAt)

@@ -69,8 +69,8 @@ type bgpState struct {
 	servers            []Server  // the list that was last passed to Config.OnServersChange; must not be modified
 }
 
-// readPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses.
-func (m *machine) readPaths(vip *vipState) {
+// readBGPPaths caches the results of Routers.Path in the VIP's state, because a VIP may have a thousand addresses.
+func (m *machine) readBGPPaths(vip *vipState) {
 	combined := Path{Excluded: len(vip.Addresses) > 0}
 	vip.bgp.kernelOnly = nil
 	for _, a := range vip.Addresses {
@@ -89,7 +89,7 @@ func (m *machine) readPaths(vip *vipState) {
 	vip.bgp.path = combined
 }
 
-// readARPPaths is readPaths for the mode ByARP. It ignores a missing BGP session, because clients on the local link need none.
+// readARPPaths is readBGPPaths for the mode ByARP. It ignores a missing BGP session, because clients on the local link need none.
 func (m *machine) readARPPaths(vip *vipState) {
 	vip.bgp.path = Path{}
 	vip.bgp.withARP = nil
@@ -106,10 +106,10 @@ func (m *machine) updateImpeded(vip *vipState) {
 	vip.impeded = slices.Contains(m.Impeded, vip.Name) || vip.bgp.path.Impeded
 }
 
-// pathObstacle returns why this host cannot announce the VIP, or "" if it can. A missing BGP session is tolerated if this host runs
+// bgpObstacle returns why this host cannot announce the VIP, or "" if it can. A missing BGP session is tolerated if this host runs
 // alone, or if it has the VIP and no other host could take it. A router that restarts gracefully then gets the routes back as soon as
 // the session returns.
-func (m *machine) pathObstacle(vip *vipState) string {
+func (m *machine) bgpObstacle(vip *vipState) string {
 	p := vip.bgp.path
 	runsAlone := m.ExpectedMembers == 0 && len(m.members) == 0
 	switch {

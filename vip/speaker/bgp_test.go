@@ -51,7 +51,7 @@ func (r *simRouters) Path(a netip.Addr) Path {
 	}
 }
 
-func (r *simRouters) serve(vip string, servers []Server) { r.servers[vip] = servers }
+func (r *simRouters) recordServers(vip string, servers []Server) { r.servers[vip] = servers }
 
 func (r *simRouters) setSessionDown(down bool) {
 	r.sessionDown = down
@@ -165,7 +165,7 @@ func TestPlannedChangesCauseNoOutage(t *testing.T) {
 		b.start()
 		sim.runUntil("the restarted host has it again", 2*time.Second, sim.announcedBy(b))
 		a.command(func(m *machine) { m.undrain() })
-		b.setFaults(grade.Network) // b can no longer reach the Kubernetes nodes
+		b.setFaults(grade.NodesUnreachable) // b can no longer reach the Kubernetes nodes
 		sim.runUntil("the host that reaches the nodes has it", 4*time.Second, sim.announcedBy(a))
 		sim.wantStableAfter(time.Second, 2*time.Second)
 		sim.wantNoOutage()
@@ -264,7 +264,7 @@ func TestHostsOfAnotherModeAreIgnored(t *testing.T) {
 		sim.fail("want only the BGP host to announce the address")
 	}
 	// A host gives its addresses the long lifetime only if no other host could take them over.
-	if sim.hosts[0].machine.lifetime != sim.timing.LongLifetime {
+	if sim.hosts[0].machine.appliedLifetime != sim.timing.LongLifetime {
 		sim.fail("a host that cannot take the VIP over counts as one that can")
 	}
 }

@@ -31,7 +31,7 @@ func (m *machine) obstacle(vip *vipState, now time.Time) string {
 	case now.Before(vip.blockedUntil):
 		return "the kernel refused its addresses"
 	case vip.Mode.BGP():
-		return m.pathObstacle(vip)
+		return m.bgpObstacle(vip)
 	}
 	return ""
 }
@@ -49,9 +49,9 @@ func (m *machine) candidates(vip *vipState, now time.Time) []election.Candidate 
 			continue
 		}
 		hosts = append(hosts, m.memberHost(peer, peerEntry))
-		// ableSince has an entry while the member could own the VIP. After PreemptDelay, the member is Settled, and may take the VIP from an
+		// canOwnSince has an entry while the member could own the VIP. After PreemptDelay, the member is Settled, and may take the VIP from an
 		// owner with a lower priority.
-		since, able := peer.ableSince[vip.id]
+		since, able := peer.canOwnSince[vip.id]
 		list = append(list, election.Candidate{
 			Host: peer.host, Priority: peerEntry.Priority, Draining: peer.lastMessage.Draining,
 			Ready:   able && !now.Before(vip.skippedUntil[peer.host]),

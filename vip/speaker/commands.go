@@ -17,7 +17,7 @@ import (
 
 // pendingRequest is a move request that this host publishes until it expires.
 type pendingRequest struct {
-	request
+	moveRequest
 	expires time.Time
 }
 
@@ -81,9 +81,9 @@ func (m *machine) move(now time.Time, vipName string, to election.Host) error {
 		}
 		// Publish the request even if this host is the owner. If the destination has released the VIP, the request undoes that.
 		// The nonce is a new ID for each request, so that the members handle it only once.
-		m.nonce = hash32(fmt.Sprint(m.bootID, m.nonce))
-		move := request{Nonce: m.nonce, VIP: vip.id, To: hostID(to)}
-		m.moveRequests = append(m.moveRequests, pendingRequest{request: move, expires: now.Add(moveRequestLifetime)})
+		m.lastMoveRequestID = hash32(fmt.Sprint(m.bootID, m.lastMoveRequestID))
+		move := moveRequest{Nonce: m.lastMoveRequestID, VIP: vip.id, To: hostID(to)}
+		m.moveRequests = append(m.moveRequests, pendingRequest{moveRequest: move, expires: now.Add(moveRequestLifetime)})
 		if excess := len(m.moveRequests) - maxRequests; excess > 0 {
 			m.moveRequests = m.moveRequests[excess:] // drop the oldest requests
 		}
@@ -137,7 +137,7 @@ func (m *machine) release(vipName string) error {
 }
 
 // handleMoveRequest carries out a move that the administrator has ordered on the host peer.
-func (m *machine) handleMoveRequest(now time.Time, peer *member, r request) {
+func (m *machine) handleMoveRequest(now time.Time, peer *member, r moveRequest) {
 	for _, vip := range m.vipStates {
 		if vip.id != r.VIP {
 			continue

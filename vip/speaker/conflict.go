@@ -23,9 +23,9 @@ import (
 
 // startProbe probes the VIP's addresses in the background. The returned token identifies the result in handleProbeResult.
 func (m *machine) startProbe(vip *vipState) runningProbe {
-	m.probeToken++
-	m.launchProbe(probe{token: m.probeToken, vip: vip.id, addresses: vip.Addresses})
-	return runningProbe{token: m.probeToken}
+	m.lastProbeID++
+	m.launchProbe(probe{token: m.lastProbeID, vip: vip.id, addresses: vip.Addresses})
+	return runningProbe{token: m.lastProbeID}
 }
 
 // handleProbeResult passes a result to the code that started the probe. It ignores results whose token is no longer expected.
@@ -134,7 +134,7 @@ func (m *machine) mayStillTake(vip *vipState, now time.Time) bool {
 	_, isCandidate := m.claimDelay(vip, now)
 	// If two hosts probe at once, the better-ranked host proceeds. The temporary token makes claimedByOther treat this host as still
 	// probing, so that it compares the ranks.
-	vip.takeoverProbe.token = m.probeToken
+	vip.takeoverProbe.token = m.lastProbeID
 	hasPrecedence := !m.claimedByOther(vip, now)
 	vip.takeoverProbe.token = 0
 	if liveOwner != nil || !isCandidate || !hasPrecedence {
@@ -220,10 +220,10 @@ func (m *machine) hasNewerClaim(vip *vipState, peer *member) bool {
 }
 
 func (m *machine) logConflict(vip *vipState, now time.Time, peer *member) {
-	if now.Sub(vip.conflictLogged) < conflictLogGap && !vip.conflictLogged.IsZero() {
+	if now.Sub(vip.conflictLoggedAt) < conflictLogGap && !vip.conflictLoggedAt.IsZero() {
 		return
 	}
-	vip.conflictLogged = now
+	vip.conflictLoggedAt = now
 	var host election.Host
 	if peer != nil {
 		host = peer.host
@@ -240,16 +240,16 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 		return
 	}
 	peer := m.memberWithMAC(hardware)
-	expected := peer != nil && peer.crashed && now.Before(vip.contestedUntil) // the kernel of the crashed previous owner still responds
+	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil) // the kernel of the crashed previous owner still responds
 	// A conflict with a live member is resolved through the heartbeats instead.
 	fromLiveMember := peer != nil && peer.alive
-	if expected || fromLiveMember {
+	if fromCrashedOwner || fromLiveMember {
 		return
 	}
 	vip.rivalMAC = hardware
 	vip.conflicts++
 	m.logConflict(vip, now, peer)
-	vip.markContested(now, contestedEvery) // keep repeating this host's announcements
+	vip.markContested(now, contestedAnnounceInterval) // keep repeating this host's announcements
 	if m.winsConflict(vip, peer) {
 		return
 	}
@@ -269,11 +269,11 @@ func (m *machine) winsConflict(vip *vipState, peer *member) bool {
 	if peer == nil {
 		return m.healthFor(vip).Ready
 	}
-	e := peer.lastMessage.find(vip.id)
-	if e == nil { // The member is not configured for this VIP.
+	peerEntry := peer.lastMessage.find(vip.id)
+	if peerEntry == nil { // The member is not configured for this VIP.
 		return true
 	}
-	return m.healthFor(vip).Ready && !ranksBefore(vip, peer, e, m.Host, vip.priority())
+	return m.healthFor(vip).Ready && !ranksBefore(vip, peer, peerEntry, m.Host, vip.priority())
 }
 
 func later(a, b time.Time) time.Time {

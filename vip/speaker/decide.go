@@ -43,9 +43,9 @@ func (m *machine) decide(vip *vipState, now time.Time) {
 // decideActive gives the VIP up when it must, and offers it when another host should have it.
 func (m *machine) decideActive(vip *vipState, now time.Time) {
 	// A rival is a member that also reports owning the VIP, after a handover or a network partition.
-	rival, ownerEntry := m.strongestLiveOwner(vip)
+	rival, rivalEntry := m.strongestLiveOwner(vip)
 	if rival != nil {
-		if why := m.reasonToYield(vip, rival, ownerEntry, now); why != "" {
+		if why := m.reasonToYield(vip, rival, rivalEntry, now); why != "" {
 			c := stateChange{to: Backup, reason: why, member: rival.host}
 			if why == ProxyNotReady {
 				c.detail = m.proxyHealth.Reason
@@ -70,8 +70,8 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 	if !m.healthFor(vip).Ready {
 		// The proxy cannot serve, so evacuate: hand the VIP over urgently. These two timers belong to the ordinary, delayed handover to
 		// a healthier host, which is no longer needed.
-		vip.outrankedSince = time.Time{}
-		vip.lessSteadySince = time.Time{}
+		vip.shortDelayStart = time.Time{}
+		vip.longDelayStart = time.Time{}
 		m.evacuate(vip, now)
 		return
 	}
@@ -85,28 +85,28 @@ func (m *machine) decideActive(vip *vipState, now time.Time) {
 // The owner with the lower term gives up at once; with equal terms, the rank decides. If the rival should give up but does not, it is
 // not receiving this host's heartbeats. After conflictTimeout, the rank decides regardless of the term. If the rival still stays, it
 // may not know of this host at all, so this host gives up after unheardTimeout.
-func (m *machine) reasonToYield(vip *vipState, rival *member, ownerEntry *entry, now time.Time) Reason {
-	rivalRanksFirst := ranksBefore(vip, rival, ownerEntry, m.Host, vip.priority())
-	rivalAcceptedOffer := ownerEntry.Term > vip.term && vip.offer.to == rival.host
+func (m *machine) reasonToYield(vip *vipState, rival *member, rivalEntry *entry, now time.Time) Reason {
+	rivalRanksFirst := ranksBefore(vip, rival, rivalEntry, m.Host, vip.priority())
+	rivalAcceptedOffer := rivalEntry.Term > vip.term && vip.offer.to == rival.host
 	switch {
 	case rivalAcceptedOffer && !vip.unreadySince.IsZero(): // the offer was made because this host's proxy failed
 		return ProxyNotReady
 	case rivalAcceptedOffer:
 		return HandedOver
-	case ownerEntry.Term > vip.term:
+	case rivalEntry.Term > vip.term:
 		return HigherTerm
-	case ownerEntry.Term == vip.term && rivalRanksFirst:
+	case rivalEntry.Term == vip.term && rivalRanksFirst:
 		return LowerRank
 	}
-	if m.healthFor(vip).Ready && !rival.readyFor(ownerEntry) {
-		vip.markContested(now, contestedEvery)
+	if m.healthFor(vip).Ready && !rival.readyFor(rivalEntry) {
+		vip.markContested(now, contestedAnnounceInterval)
 		return "" // the rival cannot serve, so it will give up once it sees this host respond for the VIP
 	}
 	if vip.conflictSince.IsZero() || vip.conflictHost != rival.host {
 		vip.conflictSince = now
 		vip.conflictHost = rival.host
 		// A neighbour's cache may point to the rival. Send one series of announcements; 0 means that no repetitions follow it.
-		vip.scheduleAnnounces(now, 0)
+		vip.scheduleAnnouncements(now, 0)
 	}
 	switch conflictAge := now.Sub(vip.conflictSince); {
 	case rivalRanksFirst && conflictAge > conflictTimeout:
@@ -114,7 +114,7 @@ func (m *machine) reasonToYield(vip *vipState, rival *member, ownerEntry *entry,
 	case conflictAge > unheardTimeout:
 		return DeafRival
 	}
-	vip.markContested(now, contestedEvery)
+	vip.markContested(now, contestedAnnounceInterval)
 	return ""
 }
 
@@ -136,8 +136,8 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 		vip.evacuation = evacuation{}
 	}
 	// Hold an election as if the VIP had no owner. This host cannot win it, because it is not ready.
-	to := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), noCurrentOwner)
-	if to == "" {
+	successor := election.Owner(election.Policy{VIP: vip.Name}, m.candidates(vip, now), noCurrentOwner)
+	if successor == "" {
 		m.keepUnserved(vip, now)
 		return
 	}
@@ -150,9 +150,9 @@ func (m *machine) evacuate(vip *vipState, now time.Time) {
 	}
 	switch {
 	case waited < 0: // still within that grace period
-	case vip.offer.to != to: // always make an offer before giving up
-		vip.offer = offer{to: to, at: now}
-	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(to, now):
+	case vip.offer.to != successor: // always make an offer before giving up
+		vip.offer = offer{to: successor, at: now}
+	case now.Sub(vip.offer.at) >= evacuationTimeout && !m.isHeartbeatOverdue(successor, now):
 		m.giveUp(vip, now, stateChange{to: Backup, reason: ProxyNotReady, detail: m.proxyHealth.Reason})
 	}
 }
@@ -193,36 +193,36 @@ func (m *machine) updateOffer(vip *vipState, now time.Time) {
 	candidates := m.candidates(vip, now)
 	// A VIP is pinned after the administrator has moved it here. A host with a higher priority then does not preempt this one.
 	policy := election.Policy{VIP: vip.Name, NoPreempt: vip.NoPreempt || vip.pinned}
-	to := m.preferredOwner(vip, policy, candidates, now)
+	successor := m.preferredOwner(vip, policy, candidates, now)
 	if !m.stoppingSince.IsZero() || vip.releasedByAdmin { // the VIP must leave this host, even if the only successor is draining
 		others := slices.DeleteFunc(slices.Clone(candidates), func(c election.Candidate) bool { return c.Host == m.Host })
-		to = election.Owner(policy, others, noCurrentOwner)
+		successor = election.Owner(policy, others, noCurrentOwner)
 	}
 	// A move that the administrator has ordered overrides the election.
 	if vip.moveTarget != "" {
 		switch {
 		case isReadyCandidate(candidates, vip.moveTarget):
-			to = vip.moveTarget
+			successor = vip.moveTarget
 		// Drop the order only after a while, because a host that had released the VIP needs a moment to become a candidate again.
 		case now.Sub(vip.moveRequestedAt) > moveRequestLifetime:
 			vip.moveTarget = ""
 		}
 	}
 	switch {
-	case to == m.Host || to == "":
+	case successor == m.Host || successor == "":
 		vip.offer = offer{}
 		if vip.releasedByAdmin {
 			m.giveUp(vip, now, stateChange{to: Backup, reason: Released, detail: "no other host can serve it"})
 		}
-	case vip.offer.to != to:
-		vip.offer = offer{to: to, at: now, manual: to == vip.moveTarget}
-		m.Log.Debug("offering a VIP", "vip", vip.Name, "to", to)
+	case vip.offer.to != successor:
+		vip.offer = offer{to: successor, at: now, manual: successor == vip.moveTarget}
+		m.Log.Debug("offering a VIP", "vip", vip.Name, "to", successor)
 	case now.Sub(vip.offer.at) >= m.Timing.OfferTimeout:
-		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", vip.Name, "successor", to)
+		m.Log.Warn("the successor does not take the VIP over: it stays, and the next one is asked", "vip", vip.Name, "successor", successor)
 		if vip.skippedUntil == nil {
 			vip.skippedUntil = map[election.Host]time.Time{}
 		}
-		vip.skippedUntil[to] = now.Add(skipPause)
+		vip.skippedUntil[successor] = now.Add(skipPause)
 		vip.moveTarget = ""
 		vip.offer = offer{}
 		m.updateOffer(vip, now) // choose again without the skipped host
@@ -414,7 +414,7 @@ func (m *machine) takeOwnership(vip *vipState, now time.Time, c stateChange) {
 	vip.takenAlone = m.isAlone() // no member has been heard from yet
 	vip.takeovers++
 	vip.lastAnnounced = now
-	vip.scheduleAnnounces(now, free.contestFor)
+	vip.scheduleAnnouncements(now, free.contestFor)
 	takenWithoutProbe := c.reason == OwnerCrashed || c.reason == Adopted
 	if takenWithoutProbe && !vip.Mode.BGP() {
 		vip.rivalProbeAt = now // check now that no silent host responds for the VIP

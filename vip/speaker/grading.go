@@ -85,7 +85,7 @@ func (m *machine) setGrade(now time.Time, assessment grade.Assessment) {
 		m.Log.Info("the health grade of this host changed", "grade", assessment.Grade, "reason", assessment.Why())
 	}
 	r := &m.recovery
-	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= failoverDelay(old.Grade.Level()) {
+	if !r.faultSince.IsZero() && now.Sub(r.faultSince) >= handoverDelayFor(old.Grade.Level()) {
 		r.causedHandover = true
 	}
 	switch {
@@ -128,8 +128,8 @@ func (m *machine) isAlone() bool {
 	return true
 }
 
-// failoverDelay is how long a host of this level keeps a VIP that a healthier host could serve.
-func failoverDelay(level int) time.Duration {
+// handoverDelayFor is how long a host of this level keeps a VIP that a healthier host could serve.
+func handoverDelayFor(level int) time.Duration {
 	if level >= grade.Down.Level() {
 		return handoverDelayWhenDown
 	}
@@ -140,7 +140,7 @@ func failoverDelay(level int) time.Duration {
 // With(cause, detail) adds a cause to an assessment, and lowers the grade accordingly.
 func (m *machine) assessment() grade.Assessment {
 	if !m.proxyHealth.Ready {
-		return m.grade.With(grade.Proxy, m.proxyHealth.Reason)
+		return m.grade.With(grade.ProxyDown, m.proxyHealth.Reason)
 	}
 	return m.grade
 }
@@ -149,11 +149,11 @@ func (m *machine) assessment() grade.Assessment {
 func (m *member) assessment() grade.Assessment {
 	switch {
 	case !m.alive:
-		return grade.Healthy().With(grade.Unheard, "")
+		return grade.Healthy().With(grade.NoHeartbeats, "")
 	case m.lastMessage == nil: // no message has arrived yet
 		return grade.Assessment{}
 	case !m.lastMessage.Ready:
-		return m.grade.With(grade.Proxy, "")
+		return m.grade.With(grade.ProxyDown, "")
 	}
 	return m.grade
 }
@@ -241,7 +241,7 @@ func (m *machine) lowersPriority(vip *vipState, now time.Time) bool {
 // offer only because it has not yet received this host's lowered priority.
 func declinesOffer(vip *vipState, owner *member, offer *entry) bool {
 	// An offer is never declined if the owner cannot keep the VIP, or if the administrator has ordered the move (Manual).
-	ownerCanServe := owner.lastMessage.Ready && offer.Able // Able: the owner can hold the address; for example, its link is up.
+	ownerCanServe := owner.lastMessage.Ready && offer.CanServe // Able: the owner can hold the address; for example, its link is up.
 	ownerIsLeaving := owner.lastMessage.Draining || owner.lastMessage.Leaving
 	if !ownerCanServe || ownerIsLeaving || offer.Manual {
 		return false

@@ -24,7 +24,7 @@ import (
 func (h *simHost) setFaults(facts ...grade.Fact) {
 	a := grade.Healthy()
 	for _, fact := range facts {
-		if !h.ungraded || fact == grade.Network {
+		if !h.ungraded || fact == grade.NodesUnreachable {
 			a = a.With(fact, "")
 		}
 	}
@@ -82,7 +82,7 @@ func inEachMode(t *testing.T, test func(t *testing.T, v VIP)) {
 
 func TestWorseHostHandsOverAndReturns(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
-		for _, fact := range []grade.Fact{grade.Source, grade.Disk, grade.Network} {
+		for _, fact := range []grade.Fact{grade.SourceUnreadable, grade.DiskUnwritable, grade.NodesUnreachable} {
 			sim := startGradedGroup(t, 2, v)
 			before := sim.serving()
 			faulty := before[0]
@@ -107,7 +107,7 @@ func TestGradeOverridesPreemptSettings(t *testing.T) {
 	for _, option := range []func(*VIP){noPreempt, preemptAfter(time.Hour), func(v *VIP) { v.Priority = 1 }} {
 		sim := startGroup(t, 2, newVIP("192.0.2.10", option))
 		first := sim.owner()
-		first.setFaults(grade.Source)
+		first.setFaults(grade.SourceUnreadable)
 		sim.runUntil("the healthy host owns it", 6*time.Second, sim.ownedBy(sim.hostAfter(first)))
 	}
 }
@@ -121,7 +121,7 @@ func TestCommonFaultMovesNothing(t *testing.T) {
 				for i, h := range sim.hosts {
 					// The hosts notice the outage after 0, 2.25 and 4.5 s, in an order that rotates with first. They recover in reverse order.
 					delay := time.Duration((first+i)%3) * 2250 * time.Millisecond
-					sim.after(delay, func() { h.setFaults(grade.Source) })
+					sim.after(delay, func() { h.setFaults(grade.SourceUnreadable) })
 					sim.after(20*time.Second-delay, func() { h.setFaults() })
 				}
 				sim.wantStable(33 * time.Second)
@@ -134,10 +134,10 @@ func TestNothingMovesBackToAHostThatIsNoBetter(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := startGradedGroup(t, 2, v)
 		first := sim.serving()[0]
-		first.setFaults(grade.Source)
+		first.setFaults(grade.SourceUnreadable)
 		sim.runUntil("a handover", 6*time.Second, sim.servedWithout(first))
 		sim.run(time.Second)
-		sim.hostAfter(first).setFaults(grade.Source)
+		sim.hostAfter(first).setFaults(grade.SourceUnreadable)
 		sim.wantStable(15 * time.Second)
 		sim.hostAfter(first).powerOff()
 		sim.runUntil("a stale host is better than none", time.Second, sim.servedBy(first))
@@ -152,11 +152,11 @@ func TestBootingHostWaitsForItsFirstSync(t *testing.T) {
 			h := before[0]
 			other := sim.hostAfter(h)
 			other.ungraded = partner == "0.3"
-			other.command(func(m *machine) { m.published = nil }) // makes the partner publish again, in the format of its release
+			other.command(func(m *machine) { m.lastPublishedMessage = nil }) // makes the partner publish again, in the format of its release
 			h.powerOff()
 			sim.run(2 * time.Second)
 			if partner == "stale" {
-				other.setFaults(grade.Source)
+				other.setFaults(grade.SourceUnreadable)
 			}
 			h.setFaults(grade.NoDaemon)
 			h.off = false
@@ -177,7 +177,7 @@ func TestBootingHostsServeIfNobodyElseCan(t *testing.T) {
 	inEachMode(t, func(t *testing.T, v VIP) {
 		sim := newSimulation(t, 1, 2, v)
 		for _, h := range sim.hosts {
-			h.setFaults(grade.Starting, grade.Source)
+			h.setFaults(grade.Starting, grade.SourceUnreadable)
 			h.start()
 		}
 		sim.runUntil("the last known state is served", time.Second, func() bool { return len(sim.serving()) > 0 })
@@ -211,7 +211,7 @@ func TestFlappingFaultIsDamped(t *testing.T) {
 		flap := func(times int, faultyFor, healthyFor time.Duration) (departures int) {
 			for range times {
 				served := h.serves(v)
-				h.setFaults(grade.Source)
+				h.setFaults(grade.SourceUnreadable)
 				sim.run(faultyFor)
 				if served && !h.serves(v) {
 					departures++
@@ -238,7 +238,7 @@ func TestAtLeastHalfOfAnImpairedECMPGroupKeepsAnnouncing(t *testing.T) {
 				t.Run(fmt.Sprintf("%d of %d, ungraded %v", impaired, hosts, ungraded), func(t *testing.T) {
 					sim := startGradedGroup(t, hosts, newVIP("192.0.2.10", withMode(ByAll)), ungraded...)
 					for _, h := range sim.hosts[:impaired] {
-						h.setFaults(grade.Disk)
+						h.setFaults(grade.DiskUnwritable)
 					}
 					for end := sim.now + 8*time.Second; sim.now < end; sim.run(20 * time.Millisecond) {
 						if n := len(sim.serving()); 2*n < hosts {
@@ -262,7 +262,7 @@ func TestAtLeastHalfOfAnImpairedECMPGroupKeepsAnnouncing(t *testing.T) {
 func TestStaleHostsAllLeaveAnECMPGroup(t *testing.T) {
 	sim := startGradedGroup(t, 4, newVIP("192.0.2.10", withMode(ByAll)))
 	for _, h := range sim.hosts[1:] {
-		h.setFaults(grade.Source)
+		h.setFaults(grade.SourceUnreadable)
 	}
 	sim.runUntil("only the current host announces", 6*time.Second, sim.servedBy(sim.hosts[0]))
 }
@@ -272,7 +272,7 @@ func TestLostNodesMoveVIPsBetweenReleases(t *testing.T) {
 		for ungraded := range 2 {
 			sim := startGradedGroup(t, 2, v, ungraded)
 			first := sim.serving()[0]
-			first.setFaults(grade.Network)
+			first.setFaults(grade.NodesUnreachable)
 			sim.runUntil("the other host serves alone", 3*time.Second, sim.servedWithout(first))
 		}
 	})
@@ -285,7 +285,7 @@ func TestNoVIPGoesToAHostThatCannotServeIt(t *testing.T) {
 	second := sim.hostAfter(first)
 	first.command(func(m *machine) { m.setImpeded([]string{"192.0.2.10"}) })
 	sim.runUntil("an impeded VIP moves at once", 100*time.Millisecond, sim.ownedBy(second))
-	second.setFaults(grade.Source)
+	second.setFaults(grade.SourceUnreadable)
 	sim.wantStableAfter(time.Second, 8*time.Second)
 	sim.runUntil("it stays", 0, sim.ownedBy(second))
 }
@@ -294,12 +294,12 @@ func TestAdministratorOverridesTheGrade(t *testing.T) {
 	sim := startGroup(t, 2, newVIP("192.0.2.10"))
 	first := sim.owner()
 	second := sim.hostAfter(first)
-	first.setFaults(grade.Source)
+	first.setFaults(grade.SourceUnreadable)
 	sim.runUntil("a handover", 6*time.Second, sim.ownedBy(second))
 	second.command(func(m *machine) { _ = m.move(second.clock(), "192.0.2.10", first.name) })
 	sim.runUntil("the move", time.Second, sim.ownedBy(first))
 	sim.wantStable(8 * time.Second)
-	first.setFaults(grade.Source, grade.Network)
+	first.setFaults(grade.SourceUnreadable, grade.NodesUnreachable)
 	sim.runUntil("a worse grade counts again", 3*time.Second, sim.ownedBy(second))
 	second.drain()
 	sim.runUntil("a drained host gives way to any other", time.Second, sim.ownedBy(first))

@@ -22,7 +22,7 @@ type addressGroup struct {
 	occupied []Occupied    // the pending addresses that another machine uses; shared with Status, so it must not be modified in place
 	probe    runningProbe  // the probe in progress
 	probeAt  time.Time     // the earliest time for the next probe
-	pause    time.Duration // the current backoff between probes
+	backoff  time.Duration // the current backoff between probes
 }
 
 // SetGroups replaces Config.Groups, the VIPs whose addresses change at run time. When it returns, the removed addresses are out of the
@@ -150,8 +150,8 @@ func (m *machine) updateGroupAddresses(vip *vipState) {
 	m.linksStale = true
 }
 
-// probePending starts a probe for the pending addresses, if one is due.
-func (m *machine) probePending(vip *vipState, now time.Time) {
+// probeNewAddresses starts a probe for the pending addresses, if one is due.
+func (m *machine) probeNewAddresses(vip *vipState, now time.Time) {
 	g := vip.group
 	if g == nil || len(g.pending) == 0 { // g is nil for a configured VIP
 		return
@@ -160,24 +160,24 @@ func (m *machine) probePending(vip *vipState, now time.Time) {
 	if isProbing || now.Before(g.probeAt) {
 		return
 	}
-	m.probeToken++ // the token matches the result, which arrives later, to this probe
-	g.probe.token = m.probeToken
+	m.lastProbeID++ // the token matches the result, which arrives later, to this probe
+	g.probe.token = m.lastProbeID
 	var pending []Address
 	for _, a := range g.wanted {
 		if _, isPending := g.pending[a]; isPending {
 			pending = append(pending, a)
 		}
 	}
-	m.launchProbe(probe{token: m.probeToken, vip: vip.id, addresses: pending})
+	m.launchProbe(probe{token: m.lastProbeID, vip: vip.id, addresses: pending})
 }
 
 // handlePendingProbe admits each probed address unless the probe has failed or an unknown machine has responded.
 func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeResult) {
 	g := vip.group
 	admittedBefore := len(vip.Addresses)
-	g.pause = min(max(probePause, g.pause*3/2), maxForeignPause) // back off by a factor of 1.5
+	g.backoff = min(max(probePause, g.backoff*3/2), maxForeignPause) // back off by a factor of 1.5
 	g.probe = runningProbe{}
-	g.probeAt = now.Add(g.pause)
+	g.probeAt = now.Add(g.backoff)
 	// Admit all addresses, and then mark the failed and the occupied ones as pending again.
 	clear(g.pending)
 	for _, a := range result.failed {
@@ -187,21 +187,21 @@ func (m *machine) handlePendingProbe(vip *vipState, now time.Time, result probeR
 	// If this host owns the VIP, announce the new addresses with ARP or NDP.
 	if vip.state == Active && len(vip.Addresses) > admittedBefore {
 		const noContest = 0 // no previous owner may still respond for these addresses, so no extra announcements are needed
-		vip.scheduleAnnounces(now, noContest)
+		vip.scheduleAnnouncements(now, noContest)
 	}
 }
 
 // excludeOccupied marks the addresses for which an unknown machine has responded as pending. It returns the remaining responses, which
 // came from this host or from its failover partners.
 func (m *machine) excludeOccupied(vip *vipState, result probeResult) []probeResponse {
-	var others []probeResponse
+	var fromKnownHosts []probeResponse
 	for _, response := range result.responses {
 		if m.isOwnMAC(response.hardware) || m.memberWithMAC(response.hardware) != nil {
-			others = append(others, response)
+			fromKnownHosts = append(fromKnownHosts, response)
 		} else if slices.Contains(vip.group.wanted, response.address) {
 			vip.group.pending[response.address] = response.hardware
 		}
 	}
 	m.updateGroupAddresses(vip)
-	return others
+	return fromKnownHosts
 }

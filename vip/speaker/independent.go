@@ -44,5 +44,5 @@ func (m *member) readyFor(e *entry) bool {
 	if m.lastMessage.Ready {
 		return true
 	}
-	return e.independent && e.Able
+	return e.independent && e.CanServe
 }

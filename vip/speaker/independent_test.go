@@ -46,7 +46,7 @@ func TestIndependentVIPMovesOnlyIfItIsImpeded(t *testing.T) {
 		before := sim.transitions
 		owner.proxyUp = false
 		const noDetail = ""
-		networkFault := grade.Healthy().With(grade.Network, noDetail)
+		networkFault := grade.Healthy().With(grade.NodesUnreachable, noDetail)
 		// command runs the function on the host's state machine.
 		owner.command(func(m *machine) { m.setGrade(owner.clock(), networkFault) })
 		sim.run(3 * time.Minute)

@@ -21,30 +21,30 @@ type machine struct {
 	members     map[election.Host]*member
 	links       map[string]Link // the network interfaces of the VIPs, by name
 	launchProbe func(probe)     // starts an ARP or NDP probe, whose result goes to handleProbeResult
-	probeToken  uint64          // the ID of the last probe
+	lastProbeID uint64          // the ID of the last probe
 
-	started           time.Time
-	startupWaitEnd    time.Time // when the start-up wait for the members' messages ends
-	startupWaitOver   bool
-	proxyHealthKnown  bool // the proxy's health has been reported at least once
-	proxyHealth       Health
-	draining          bool             // the administrator wants this host to hand its VIPs over
-	grade             grade.Assessment // the health of the host, apart from the proxy
-	loadedConfig      served.Summary   // summarizes the configuration that the proxy has loaded
-	recovery          recovery         // delays taking VIPs back after a fault
-	preparing         bool             // the proxy is still getting ready, for example by opening a port
-	stoppingSince     time.Time        // when the shutdown began; zero before that
-	stopped           bool
-	moveRequests      []pendingRequest // the administrator's move requests that are being published
-	nonce             uint32           // the ID of the last move request
-	sequence          uint64           // the number of the last published message
-	published         []byte           // the last published message without its number, to detect changes
-	recentTransitions []Transition
+	started              time.Time
+	startupWaitEnd       time.Time // when the start-up wait for the members' messages ends
+	startupWaitOver      bool
+	proxyHealthKnown     bool // the proxy's health has been reported at least once
+	proxyHealth          Health
+	draining             bool             // the administrator wants this host to hand its VIPs over
+	grade                grade.Assessment // the health of the host, apart from the proxy
+	loadedConfig         served.Summary   // summarizes the configuration that the proxy has loaded
+	recovery             recovery         // delays taking VIPs back after a fault
+	preparing            bool             // the proxy is still getting ready, for example by opening a port
+	stoppingSince        time.Time        // when the shutdown began; zero before that
+	stopped              bool
+	moveRequests         []pendingRequest // the administrator's move requests that are being published
+	lastMoveRequestID    uint32           // the ID of the last move request
+	sequence             uint64           // the number of the last published message
+	lastPublishedMessage []byte           // the last published message without its number, to detect changes
+	recentTransitions    []Transition
 
 	// The fields below track the VIPs' addresses in the kernel. Kernel.Apply installs them with a limited lifetime and must refresh them
 	// regularly, so that they disappear by themselves if this process dies or stalls (does not get to run).
 	nothingApplied          bool          // the kernel may still have the addresses of the previous process
-	lifetime                time.Duration // the address lifetime in the last successful Kernel.Apply
+	appliedLifetime         time.Duration // the address lifetime in the last successful Kernel.Apply
 	appliedAt               time.Time
 	triedAddresses          []Address // the addresses in the last Kernel.Apply; nil before the first call
 	applyFailed             bool
@@ -62,9 +62,9 @@ type machine struct {
 	readvertise bool         // advertised may be outdated
 }
 
-func newMachine(c Config, boot uint64) *machine {
+func newMachine(c Config, bootID uint64) *machine {
 	m := &machine{
-		Config: c, bootID: boot, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
+		Config: c, bootID: bootID, members: map[election.Host]*member{}, links: map[string]Link{}, draining: c.Draining, nothingApplied: true,
 	}
 	m.grade = c.Grade
 	// The assessment's Grade field rates the host's health. If it is unset, use Current, which is the grade of a healthy host.
@@ -121,15 +121,15 @@ func (m *machine) step(now time.Time) time.Time {
 		// Update it first, so that it works as soon as this host takes the VIP.
 		m.updateRing(vip, now)
 		m.decide(vip, now)
-		m.probePending(vip, now) // check that newly added addresses are free
+		m.probeNewAddresses(vip, now) // check that newly added addresses are free
 	}
 	// Apply the decisions: report which hosts serve the BGP VIPs, update the BGP routes, and update the kernel's addresses.
-	m.updateServers(now)
+	m.reportBGPServingHosts(now)
 	m.advertise(now)
-	m.reconcile(now)
+	m.reconcileKernelAddresses(now)
 	// Send the gratuitous ARP and NDP packets that are due, now that the kernel has the addresses.
 	for _, vip := range m.vipStates {
-		if vip.isActiveOnLink() && vip.announceDue(now) {
+		if vip.isActiveOnLink() && vip.takeDueAnnouncement(now) {
 			m.announce(vip)
 		}
 	}
@@ -144,7 +144,7 @@ func (m *machine) readLinks() {
 	m.readvertise = true
 	for _, vip := range m.vipStates {
 		if vip.Mode.BGP() {
-			m.readPaths(vip)
+			m.readBGPPaths(vip)
 		} else if m.Routers != nil {
 			m.readARPPaths(vip) // a VIP that uses ARP may be announced by BGP as well
 		}

@@ -116,7 +116,7 @@ func TestLoneHostTakesTheVIP(t *testing.T) {
 		t.Errorf("a lone host took %s", took)
 	}
 	sim.wantStable(200 * time.Second)
-	if sim.owner().machine.lifetime != time.Minute {
+	if sim.owner().machine.appliedLifetime != time.Minute {
 		t.Error("a lone host's address has the short lifetime")
 	}
 }
@@ -436,7 +436,7 @@ func TestOwnerIsKilledDuringHandover(t *testing.T) {
 		old.kill()
 		sim.runUntil("the old address expires", 3*time.Second, func() bool { return len(sim.holders(sim.vips[0])) == 1 })
 		sim.arpCache[sim.vips[0].Addresses[0].IP] = old // as if the old kernel had responded to a client just before the expiry
-		took := sim.runUntil("clients are led to the owner", contestedEvery+100*time.Millisecond, func() bool {
+		took := sim.runUntil("clients are led to the owner", contestedAnnounceInterval+100*time.Millisecond, func() bool {
 			return sim.arpCache[sim.vips[0].Addresses[0].IP] == other
 		})
 		t.Logf("after %s", took)
@@ -481,8 +481,8 @@ func TestBlockedHeartbeatsMoveNothing(t *testing.T) {
 	old.heartbeatsTo[other.index], other.heartbeatsTo[old.index] = true, true
 	sim.wantStable(time.Minute)
 	sim.wantOwner(old)
-	if old.machine.lifetime != 2*time.Second {
-		t.Errorf("the lifetime is %s once the other host is back, want the short one", old.machine.lifetime)
+	if old.machine.appliedLifetime != 2*time.Second {
+		t.Errorf("the lifetime is %s once the other host is back, want the short one", old.machine.appliedLifetime)
 	}
 	sim.wantNoOutage()
 }
@@ -502,7 +502,7 @@ func TestProxyDies(t *testing.T) {
 	sim.hostAfter(old).proxyUp = false
 	sim.wantStableAfter(100*time.Millisecond, 2*time.Minute)
 	sim.wantOwner(sim.hostAfter(old))
-	if lasts := sim.hostAfter(old).machine.lifetime; lasts != time.Minute {
+	if lasts := sim.hostAfter(old).machine.appliedLifetime; lasts != time.Minute {
 		t.Errorf("the address lasts %s while no peer could take over", lasts)
 	}
 	old.proxyUp = true

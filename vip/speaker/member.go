@@ -28,7 +28,7 @@ type member struct {
 	grade          grade.Assessment // the member's health, decoded from lastMessage
 	encoded        []byte           // the last message as received, to recognize repeats
 
-	ableSince        map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
+	canOwnSince      map[uint32]time.Time // by VIP ID: when the member became able to own the VIP
 	claimingSince    map[uint32]time.Time // by VIP ID: when the member began trying to take the VIP
 	lacksRingSupport bool                 // its version of headgate cannot take part in the ring; not reset when it dies
 	drainingSince    map[uint32]time.Time // by VIP ID: when it began draining old connections; not reset when it dies
@@ -40,7 +40,7 @@ const maxNonces = 16
 
 func newMember(host election.Host, now time.Time) *member {
 	return &member{
-		host: host, id: hostID(host), aliveChangedAt: now, ableSince: map[uint32]time.Time{}, claimingSince: map[uint32]time.Time{},
+		host: host, id: hostID(host), aliveChangedAt: now, canOwnSince: map[uint32]time.Time{}, claimingSince: map[uint32]time.Time{},
 		drainingSince: map[uint32]time.Time{},
 	}
 }
@@ -53,7 +53,7 @@ func (m *member) updateState(now time.Time, msg *message, encoded []byte) (*mess
 		case msg.BootID == old.BootID && msg.Sequence < old.Sequence:
 			return nil, false // a newer message has already arrived by another path
 		case msg.BootID != old.BootID: // the member has restarted
-			clear(m.ableSince)
+			clear(m.canOwnSince)
 			clear(m.claimingSince)
 		}
 	}
@@ -64,7 +64,7 @@ func (m *member) updateState(now time.Time, msg *message, encoded []byte) (*mess
 	m.lacksRingSupport = !msg.SupportsRing
 	m.markAlive(now)
 	for _, e := range msg.Entries {
-		trackSince(m.ableSince, e.ID, now, func() bool { return m.canOwn(&e) })
+		trackSince(m.canOwnSince, e.ID, now, func() bool { return m.canOwn(&e) })
 		trackSince(m.claimingSince, e.ID, now, e.claiming)
 		trackSince(m.drainingSince, e.ID, now, func() bool { return m.isDraining(&e) })
 	}
@@ -88,7 +88,7 @@ func (m *member) canOwn(e *entry) bool {
 	if e == nil {
 		return false
 	}
-	return m.readyFor(e) && !m.lastMessage.Leaving && e.Able
+	return m.readyFor(e) && !m.lastMessage.Leaving && e.CanServe
 }
 
 func (m *member) markAlive(now time.Time) {
@@ -106,7 +106,7 @@ func (m *member) markDead(now time.Time, reason string) {
 	}
 	m.alive = false
 	m.downReason = reason
-	clear(m.ableSince)
+	clear(m.canOwnSince)
 	clear(m.claimingSince)
 }
 
@@ -118,8 +118,8 @@ func (m *member) hasMAC(hardware net.HardwareAddr) bool {
 }
 
 // takeNewRequests returns the member's move requests that have not been handled yet, and marks them as handled.
-func (m *member) takeNewRequests() []request {
-	var list []request
+func (m *member) takeNewRequests() []moveRequest {
+	var list []moveRequest
 	for _, r := range m.lastMessage.Requests {
 		if !slices.Contains(m.handledNonces, r.Nonce) {
 			m.handledNonces = append(m.handledNonces, r.Nonce)

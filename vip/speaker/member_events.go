@@ -53,7 +53,7 @@ func (m *machine) reannounceAfterLoss(now time.Time, peer *member) {
 		isSuccessor := vip.offer.to == peer.host // This host has offered to hand the VIP over to the member.
 		stillClaimsOwnership := e != nil && e.Claim == claimActive
 		if isSuccessor || stillClaimsOwnership {
-			vip.scheduleAnnounces(now, m.Timing.Lifetime)
+			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func (m *machine) handleMemberState(now time.Time, peer *member, encoded []byte)
 			m.handleClaimChanges(now, peer, peer.lastMessage)
 			// Restart the timers that measure for how long the member has been able to own each VIP.
 			for _, e := range peer.lastMessage.Entries {
-				trackSince(peer.ableSince, e.ID, now, func() bool { return peer.canOwn(&e) })
+				trackSince(peer.canOwnSince, e.ID, now, func() bool { return peer.canOwn(&e) })
 			}
 		}
 		return
@@ -138,11 +138,11 @@ func (m *machine) handleClaimChanges(now time.Time, peer *member, old *message) 
 		switch {
 		case vip.state != Active: // only the owner announces the VIP
 		case after.Claim == claimAdopting && !wasAdopting: // the member's previous process may have announced the VIP
-			vip.scheduleAnnounces(now, m.Timing.Lifetime)
+			vip.scheduleAnnouncements(now, m.Timing.Lifetime)
 		case gaveUp || abandonedAdoption:
 			// The member has removed the address, so the announcements need not continue until it expires there.
 			const noRemainingLifetime = 0
-			vip.scheduleAnnounces(now, noRemainingLifetime)
+			vip.scheduleAnnouncements(now, noRemainingLifetime)
 		}
 	}
 }

@@ -27,8 +27,8 @@ const (
 	MaxHosts = 16
 	// maxSuccessors is how many different hosts one message can offer VIPs to. An entry has four bits to refer to a successor.
 	maxSuccessors = MaxHosts - 1
-	// maxHardware is how many of its MAC addresses a host reports. Other hosts use them to recognize its ARP and NDP packets.
-	maxHardware = 8
+	// maxMACAddresses is how many of its MAC addresses a host reports. Other hosts use them to recognize its ARP and NDP packets.
+	maxMACAddresses = 8
 	// maxRequests is the maximum number of move requests in one message.
 	maxRequests = 4
 )
@@ -50,7 +50,7 @@ const (
 type entry struct {
 	ID       uint32 // vipID of the VIP's name
 	Claim    claimState
-	Able     bool   // the link is up, the kernel accepts the address, and the administrator has not released the VIP
+	CanServe bool   // the link is up, the kernel accepts the address, and the administrator has not released the VIP
 	Priority uint8  // 1–254
 	Term     uint32 // rises with each change of owner; a host that is not the owner sends the highest term that it has seen
 	// OfferedTo is the hostID of the successor that the owner asks to take over, or 0. A host that names itself without owning the VIP is
@@ -64,9 +64,9 @@ type entry struct {
 // claiming reports whether the host is preparing to take the VIP.
 func (e *entry) claiming() bool { return e.Claim == claimProbing || e.Claim == claimAdopting }
 
-// request asks the current owner of a VIP to hand it to the host with the ID To. Nonce identifies the request, so that it is
+// moveRequest asks the current owner of a VIP to hand it to the host with the ID To. Nonce identifies the request, so that it is
 // handled only once. The same 12 bytes also carry other data in "fake requests" (see below). A "record" is a real or a fake request.
-type request struct {
+type moveRequest struct {
 	Nonce, VIP, To uint32
 }
 
@@ -82,7 +82,7 @@ type message struct {
 	RingEnabled  bool   // that forwarding is enabled
 	MACAddresses []net.HardwareAddr
 	Entries      []entry
-	Requests     []request
+	Requests     []moveRequest
 
 	// Graded is false for release 0.3 and older, which send none of the following fields.
 	Graded    bool
@@ -96,37 +96,37 @@ type message struct {
 }
 
 // Older releases reject a message with additional bytes, but ignore a request for an unknown VIP. So the health grade is sent as a
-// fake request with the reserved VIP ID gradeRecord. Its field Nonce holds Level and two flags, and its field To holds Facts.
+// fake request with the reserved VIP ID reservedVIPID. Its field Nonce holds Level and two flags, and its field To holds Facts.
 const (
-	gradeRecord    = 0
+	reservedVIPID  = 0
 	gradeLevelMask = 0xff
 	gradeHoldsBack = 1 << 8
 	gradeImpeded   = 1 << 9
 )
 
 // records returns the real requests, followed by the fake requests that carry LoadedConfig and the grade.
-func (m *message) records() []request {
+func (m *message) records() []moveRequest {
 	if !m.Graded {
 		return m.Requests
 	}
-	r := request{Nonce: uint32(m.Level), VIP: gradeRecord, To: m.Facts} // a level is 0 to 3
+	r := moveRequest{Nonce: uint32(m.Level), VIP: reservedVIPID, To: m.Facts} // a level is 0 to 3
 	if m.HoldsBack {
 		r.Nonce |= gradeHoldsBack
 	}
 	if m.Impeded {
 		r.Nonce |= gradeImpeded
 	}
-	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []request{r})
+	return slices.Concat(m.Requests, summaryRecords(m.LoadedConfig), []moveRequest{r})
 }
 
-// summaryRecords packs a summary into six more fake requests with the VIP ID gradeRecord. They precede the grade, because release 0.4
+// summaryRecords packs a summary into six more fake requests with the VIP ID reservedVIPID. They precede the grade, because release 0.4
 // reads the last fake request as the grade. A later release may add records between the summary and the grade.
-func summaryRecords(s served.Summary) []request {
+func summaryRecords(s served.Summary) []moveRequest {
 	if s == (served.Summary{}) {
 		return nil
 	}
-	// Nonce and To merely serve as two 32-bit slots, and 64-bit values use both. The field VIP stays 0, which is gradeRecord.
-	return []request{
+	// Nonce and To merely serve as two 32-bit slots, and 64-bit values use both. The field VIP stays 0, which is reservedVIPID.
+	return []moveRequest{
 		{Nonce: s.Scope, To: s.Digest},
 		{Nonce: uint32(s.AsOf >> 32), To: uint32(s.AsOf)},
 		{Nonce: s.Cluster, To: s.Routes},
@@ -136,8 +136,8 @@ func summaryRecords(s served.Summary) []request {
 	}
 }
 
-// summaryOf is the inverse of summaryRecords. It gets all requests for the VIP gradeRecord.
-func summaryOf(r []request) served.Summary {
+// summaryOf is the inverse of summaryRecords. It gets all requests for the VIP reservedVIPID.
+func summaryOf(r []moveRequest) served.Summary {
 	const minRecords = 7 // six for the summary, and one for the grade
 	if len(r) < minRecords {
 		return served.Summary{}
@@ -153,8 +153,8 @@ func summaryOf(r []request) served.Summary {
 }
 
 // addRecord stores a decoded request. Each fake request overwrites the grade, so the last one wins.
-func (m *message) addRecord(r request) {
-	if r.VIP != gradeRecord {
+func (m *message) addRecord(r moveRequest) {
+	if r.VIP != reservedVIPID {
 		m.Requests = append(m.Requests, r)
 		return
 	}
@@ -191,8 +191,8 @@ const (
 	entrySuccessorShift = 4 // the upper four bits are a 1-based index into the successors; 0 means no offer
 )
 
-// vipID returns the ID of a VIP in messages, which is never gradeRecord. New rejects a configuration in which two IDs collide.
-func vipID(name string) uint32 { return max(gradeRecord+1, hash32("vip\x00"+name)) }
+// vipID returns the ID of a VIP in messages, which is never reservedVIPID. New rejects a configuration in which two IDs collide.
+func vipID(name string) uint32 { return max(reservedVIPID+1, hash32("vip\x00"+name)) }
 
 // id includes the mode in the VIP's ID. So if one host is configured for ARP and another for BGP, neither mistakes the other for the
 // owner of its VIP.
@@ -218,7 +218,7 @@ func (m *message) encode() []byte {
 	b := append(make([]byte, 0, 256), version, m.flags())
 	b = binary.BigEndian.AppendUint64(b, m.BootID)
 	b = binary.AppendUvarint(b, m.Sequence)
-	hardware := m.MACAddresses[:min(len(m.MACAddresses), maxHardware)]
+	hardware := m.MACAddresses[:min(len(m.MACAddresses), maxMACAddresses)]
 	b = append(b, byte(len(hardware)))
 	for _, a := range hardware {
 		var fixed [6]byte
@@ -275,7 +275,7 @@ func (m *message) successors() []uint32 {
 func (e entry) appendTo(b []byte, successors []uint32) []byte {
 	successorNumber := 1 + slices.Index(successors, e.OfferedTo) // 0 without an offer, because Index then returns -1
 	bits := byte(e.Claim) | byte(successorNumber)<<entrySuccessorShift
-	if e.Able {
+	if e.CanServe {
 		bits |= entryAble
 	}
 	if e.Manual {
@@ -351,17 +351,17 @@ func decode(encoded []byte) (*message, error) {
 	for n := r.count(); n > 0 && !r.failed(); n-- {
 		m.Entries = append(m.Entries, r.entry(successors))
 	}
-	var fakeRequests []request
+	var fakeRequests []moveRequest
 	for n := r.count(); n > 0 && !r.failed(); n-- {
-		record := request{Nonce: r.u32(), VIP: r.u32(), To: r.u32()}
+		record := moveRequest{Nonce: r.u32(), VIP: r.u32(), To: r.u32()}
 		m.addRecord(record)
-		if record.VIP == gradeRecord {
+		if record.VIP == reservedVIPID {
 			fakeRequests = append(fakeRequests, record)
 		}
 	}
 	m.LoadedConfig = summaryOf(fakeRequests)
 	malformed := r.failed() || len(r.rest) > 0
-	overLimits := len(m.MACAddresses) > maxHardware || len(m.Entries) > MaxVIPs
+	overLimits := len(m.MACAddresses) > maxMACAddresses || len(m.Entries) > MaxVIPs
 	if malformed || overLimits {
 		return nil, fmt.Errorf("%w: %d bytes that do not fit version %d", errInvalidMessage, len(encoded), version)
 	}
@@ -372,7 +372,7 @@ func (r *reader) entry(successors []uint32) entry {
 	e := entry{ID: r.u32()}
 	bits := r.byte()
 	e.Claim = claimState(bits & entryClaimMask)
-	e.Able = bits&entryAble != 0
+	e.CanServe = bits&entryAble != 0
 	e.Manual = bits&entryManual != 0
 	if number := int(bits >> entrySuccessorShift); number > len(successors) {
 		r.fault = true

@@ -21,7 +21,7 @@ func drawMessage(t *rapid.T) *message {
 		Leaving: rapid.Bool().Draw(t, "leaving"), LongLifetime: rapid.Bool().Draw(t, "lasting"),
 		SupportsRing: rapid.Bool().Draw(t, "ring"), RingEnabled: rapid.Bool().Draw(t, "sharing"),
 	}
-	for range rapid.IntRange(0, maxHardware).Draw(t, "hardware") {
+	for range rapid.IntRange(0, maxMACAddresses).Draw(t, "hardware") {
 		m.MACAddresses = append(m.MACAddresses, rapid.SliceOfN(rapid.Byte(), 6, 6).Draw(t, "address"))
 	}
 	// An entry may offer its VIP to one of these host IDs, or to 0, which means no offer.
@@ -30,13 +30,13 @@ func drawMessage(t *rapid.T) *message {
 	for range rapid.IntRange(0, MaxVIPs).Draw(t, "vips") {
 		m.Entries = append(m.Entries, entry{
 			ID: rapid.Uint32().Draw(t, "id"), Claim: claimState(rapid.IntRange(0, highestClaim).Draw(t, "claim")),
-			Able: rapid.Bool().Draw(t, "able"), Priority: rapid.Byte().Draw(t, "priority"), Term: rapid.Uint32().Draw(t, "term"),
+			CanServe: rapid.Bool().Draw(t, "able"), Priority: rapid.Byte().Draw(t, "priority"), Term: rapid.Uint32().Draw(t, "term"),
 			OfferedTo: rapid.SampledFrom(append(hosts, 0)).Draw(t, "offered"), Manual: rapid.Bool().Draw(t, "manual"),
 		})
 	}
 	for range rapid.IntRange(0, maxRequests).Draw(t, "requests") {
 		vip := rapid.Uint32Min(1).Draw(t, "vip")
-		m.Requests = append(m.Requests, request{Nonce: rapid.Uint32().Draw(t, "nonce"), VIP: vip, To: rapid.Uint32().Draw(t, "to")})
+		m.Requests = append(m.Requests, moveRequest{Nonce: rapid.Uint32().Draw(t, "nonce"), VIP: vip, To: rapid.Uint32().Draw(t, "to")})
 	}
 	m.Graded = rapid.Bool().Draw(t, "graded") // Older releases send no health grade.
 	if m.Graded {
@@ -75,14 +75,14 @@ func TestMessageRoundTrip(t *testing.T) {
 func TestLargestMessageFits(t *testing.T) {
 	m := &message{BootID: math.MaxUint64, Sequence: math.MaxInt64, Graded: true}
 	m.LoadedConfig.Scope = 1 // LoadedConfig summarizes the host's routes, and is encoded only if it is not zero.
-	for range maxHardware {
+	for range maxMACAddresses {
 		m.MACAddresses = append(m.MACAddresses, net.HardwareAddr{1, 2, 3, 4, 5, 6})
 	}
 	for i := range MaxVIPs {
 		m.Entries = append(m.Entries, entry{ID: uint32(i), Term: math.MaxUint32, OfferedTo: uint32(1 + i%maxSuccessors)})
 	}
 	for range maxRequests {
-		m.Requests = append(m.Requests, request{math.MaxUint32, math.MaxUint32, math.MaxUint32})
+		m.Requests = append(m.Requests, moveRequest{math.MaxUint32, math.MaxUint32, math.MaxUint32})
 	}
 	if n := len(m.encode()); n > MaxMessageBytes {
 		t.Errorf("%d bytes, at most %d are published", n, MaxMessageBytes)
@@ -121,7 +121,7 @@ func TestTooManySuccessors(t *testing.T) {
 
 // A decoded message must survive another round trip, unless it has more requests than a host ever sends.
 func FuzzDecode(f *testing.F) {
-	seed := &message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []request{{1, 2, 3}}}
+	seed := &message{BootID: 1, Entries: []entry{{ID: 7, Claim: claimActive, Term: 300, OfferedTo: 9}}, Requests: []moveRequest{{1, 2, 3}}}
 	f.Add(seed.encode())
 	f.Add([]byte{version})
 	f.Fuzz(func(t *testing.T, encoded []byte) {

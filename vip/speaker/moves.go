@@ -49,7 +49,7 @@ func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) s
 	// A "blind" member does not probe the cluster's nodes, so it would not notice that it cannot reach them. If a third host has lost
 	// the nodes, the blind member may have the same fault, and only seem better. It could also pass the VIP on to that third host, which
 	// would pass it back here. So lower the verdict to Preferred, which causes no move.
-	mayOnlySeemBetter := verdict > served.Preferred && other.Blind() && !own.Blind()
+	mayOnlySeemBetter := verdict > served.Preferred && other.IsNotProbingNodes() && !own.IsNotProbingNodes()
 	if mayOnlySeemBetter && !m.mismatchesGroup() && m.onlyOthersLostNodes() {
 		return served.Preferred
 	}
@@ -59,8 +59,8 @@ func (m *machine) compareMember(vip *vipState, peer *member, peerEntry *entry) s
 // onlyOthersLostNodes reports whether a live member cannot reach most nodes of the cluster, while this host can.
 func (m *machine) onlyOthersLostNodes() bool {
 	for _, peer := range m.members {
-		if peer.alive && peer.grade.Has(grade.Network) {
-			return !m.grade.Has(grade.Network)
+		if peer.alive && peer.grade.Has(grade.NodesUnreachable) {
+			return !m.grade.Has(grade.NodesUnreachable)
 		}
 	}
 	return false
@@ -90,32 +90,32 @@ func (m *machine) updateHandoverTimers(vip *vipState, best served.Verdict, now t
 	}
 	// The timer for the short delay runs while a member is LessImpaired or Better.
 	if best < served.LessImpaired {
-		vip.outrankedSince = time.Time{}
-	} else if vip.outrankedSince.IsZero() {
-		vip.outrankedSince = now
+		vip.shortDelayStart = time.Time{}
+	} else if vip.shortDelayStart.IsZero() {
+		vip.shortDelayStart = now
 	}
 	// The timer for the long delay also runs while a member is merely Steadier.
 	if best < served.Steadier {
-		vip.lessSteadySince = time.Time{}
-	} else if vip.lessSteadySince.IsZero() {
-		vip.lessSteadySince = now
+		vip.longDelayStart = time.Time{}
+	} else if vip.longDelayStart.IsZero() {
+		vip.longDelayStart = now
 	}
 }
 
 // isHandoverDue reports whether a member has been better for long enough. The delay gives other hosts time to notice a fault that
 // affects them too. It is skipped for an impeded VIP, which this host cannot fully serve because of its own settings.
 func (m *machine) isHandoverDue(vip *vipState, now time.Time) bool {
-	if vip.lessSteadySince.IsZero() {
+	if vip.longDelayStart.IsZero() {
 		return false
 	}
-	if now.Sub(vip.lessSteadySince) >= steadierHandoverDelay {
+	if now.Sub(vip.longDelayStart) >= steadierHandoverDelay {
 		return true
 	}
-	if vip.outrankedSince.IsZero() { // The timer for the short delay is not running.
+	if vip.shortDelayStart.IsZero() { // The timer for the short delay is not running.
 		return false
 	}
 	premature := vip.takenAlone && m.isBooting() // this host took the VIP at start-up only because it had not yet heard from any member
-	return vip.impeded || premature || now.Sub(vip.outrankedSince) >= failoverDelay(m.level(vip))
+	return vip.impeded || premature || now.Sub(vip.shortDelayStart) >= handoverDelayFor(m.level(vip))
 }
 
 // preferredOwner names the host that should own a VIP that this host owns now.
@@ -158,7 +158,7 @@ func (m *machine) preferredOwner(vip *vipState, policy election.Policy, candidat
 	case m.isHandoverDue(vip, now):
 		return election.Rank(vip.Name, healthier)[0].Host
 	// a handover is still waiting for its delay, or no member may preempt this host
-	case !vip.lessSteadySince.IsZero() || len(rivals) == 1:
+	case !vip.longDelayStart.IsZero() || len(rivals) == 1:
 		return m.Host
 	}
 	return election.Owner(policy, rivals, m.Host)
@@ -190,8 +190,8 @@ type ecmpView struct {
 	announcing int // the members that announce the VIP
 	// best is the highest verdict about a host that announces the VIP.
 	best served.Verdict
-	// risky is set if this host might serve worse than one that announces the VIP.
-	risky bool
+	// mayServeWorse is set if this host might serve worse than one that announces the VIP.
+	mayServeWorse bool
 }
 
 func (m *machine) buildECMPView(vip *vipState) ecmpView {
@@ -219,7 +219,7 @@ func (m *machine) buildECMPView(vip *vipState) ecmpView {
 		betterForOtherReason := verdict > served.Equal && verdict != served.LessImpaired
 		notComparedYet := awaitsGroupCheck(m.loadedConfig, peer.lastMessage.LoadedConfig)
 		if verdict == served.Unrelated || betterForOtherReason || notComparedYet {
-			view.risky = true
+			view.mayServeWorse = true
 		}
 		// Do not leave the VIP to a member whose own configuration is still unchecked.
 		if vip.Independent || !awaitsGroupCheck(peer.lastMessage.LoadedConfig, m.loadedConfig) {
@@ -247,7 +247,7 @@ func (m *machine) yieldsToHealthier(vip *vipState, now time.Time) bool {
 	if vip.Independent {
 		return view.best > served.Equal
 	}
-	if view.risky || view.best > served.Equal {
+	if view.mayServeWorse || view.best > served.Equal {
 		return true
 	}
 	if view.announcing > 0 && m.mismatchesGroup() {

@@ -75,11 +75,11 @@ func (o *ownerHistory) update(status *Status) {
 // the state of the previous owner. status.Host is this host, and status.Members are the other hosts.
 func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	c := OwnerChange{At: status.Time, VIP: vip.Name, From: o.host, To: vip.Owner, Reason: HandedOver}
-	var previous MemberStatus
+	var previousOwner MemberStatus
 	if c.From == status.Host {
-		previous = MemberStatus{Alive: true, Ready: status.Ready, Draining: status.Draining, Leaving: status.Stopping}
+		previousOwner = MemberStatus{Alive: true, Ready: status.Ready, Draining: status.Draining, Leaving: status.Stopping}
 	} else if i := slices.IndexFunc(status.Members, func(m MemberStatus) bool { return m.Host == c.From }); i >= 0 {
-		previous = status.Members[i]
+		previousOwner = status.Members[i]
 	}
 	switch {
 	case c.From == status.Host || c.To == status.Host:
@@ -88,11 +88,11 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 		c.Reason = Started
 	case c.From == "":
 		c.Reason = Vacant
-	case previous.Crashed:
+	case previousOwner.Crashed:
 		c.Reason = OwnerCrashed
-	case !previous.Alive:
+	case !previousOwner.Alive:
 		c.Reason = OwnerSilent
-	case !previous.Ready:
+	case !previousOwner.Ready:
 		c.Reason = OwnerUnready
 	case c.To == "":
 		c.Reason = OwnerReleased
@@ -101,11 +101,11 @@ func (o *ownership) describeChange(status *Status, vip *VIPStatus) OwnerChange {
 	switch {
 	case vip.Manual:
 		c.Detail = "the administrator moved it"
-	case !previous.Alive:
-		c.Detail = previous.Reason
-	case previous.Leaving:
+	case !previousOwner.Alive:
+		c.Detail = previousOwner.Reason
+	case previousOwner.Leaving:
 		c.Detail = string(c.From) + " is stopping"
-	case previous.Draining:
+	case previousOwner.Draining:
 		c.Detail = string(c.From) + " is drained"
 	case c.Reason == HandedOver && vip.priorityOf(c.To) > vip.priorityOf(c.From):
 		c.Detail = string(c.To) + " has the higher priority"

@@ -18,12 +18,12 @@ func statesOfRelease04() map[string]*message {
 		"owner": {
 			BootID: 1 << 40, Sequence: 300, Ready: true, LongLifetime: true, SupportsRing: true, RingEnabled: true, Graded: true,
 			MACAddresses: []net.HardwareAddr{{2, 0, 0, 0, 0, 1}},
-			Entries:      []entry{{ID: vip, Claim: claimActive, Able: true, Priority: 150, Term: 4, OfferedTo: hostID("edge2"), Manual: true}},
+			Entries:      []entry{{ID: vip, Claim: claimActive, CanServe: true, Priority: 150, Term: 4, OfferedTo: hostID("edge2"), Manual: true}},
 		},
 		"degraded": {
 			BootID: 2, Sequence: 1, Ready: true, Draining: true, SupportsRing: true, Graded: true, Level: 2, Facts: 0b101, Impeded: true,
-			Entries:  []entry{{ID: vip, Claim: claimProbing, Able: true, Priority: 1, Term: 4}},
-			Requests: []request{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
+			Entries:  []entry{{ID: vip, Claim: claimProbing, CanServe: true, Priority: 1, Term: 4}},
+			Requests: []moveRequest{{Nonce: 9, VIP: vip, To: hostID("edge1")}},
 		},
 		"leaving": {
 			BootID: 3, Sequence: 2, Leaving: true, LongLifetime: true, SupportsRing: true, Graded: true, HoldsBack: true,

@@ -20,10 +20,10 @@ type Holder struct {
 	Ended bool // the host's VIP process has ended or sends no heartbeats, so the host itself may be gone
 }
 
-// Next returns the host that follows self in the ring, or "" if there is no other host. All hosts sort the ring by name, so a packet
+// NextInRing returns the host that follows self in the ring, or "" if there is no other host. All hosts sort the ring by name, so a packet
 // visits every host wherever it starts. Simply forwarding to the previous owner would skip a host when a VIP moves back. Hosts marked
 // Ended come last, so that they do not break the chain of live hosts if they are gone.
-func Next(self election.Host, others []Holder) election.Host {
+func NextInRing(self election.Host, others []Holder) election.Host {
 	if len(others) == 0 {
 		return ""
 	}
@@ -50,7 +50,7 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 	holders := []Holder{}
 	for _, peer := range m.members {
 		// A host that is no longer alive may still drain connections for the configured draining time.
-		mayHaveConnections := peer.alive || now.Sub(peer.aliveChangedAt) < m.KeepFlows
+		mayHaveConnections := peer.alive || now.Sub(peer.aliveChangedAt) < m.DrainTime
 		if peer.lacksRingSupport && mayHaveConnections {
 			return nil
 		}
@@ -67,7 +67,7 @@ func (m *machine) ringHolders(vip *vipState, now time.Time) []Holder {
 		gracePeriod := silentHolderGrace
 		// If only the VIP process has ended, the host's proxy keeps serving its connections for the whole draining time.
 		if peer.crashed {
-			gracePeriod = m.KeepFlows
+			gracePeriod = m.DrainTime
 		}
 		// A live host is in the ring if it owns or drains the VIP. Any other host stays only if it was draining, and only for the grace period.
 		inRing := draining || owns
@@ -100,7 +100,7 @@ func (m *member) isDraining(peerEntry *entry) bool {
 // updateRing calls Config.OnHoldersChange if the holders of a VIP have changed. The callback sets up the forwarding.
 func (m *machine) updateRing(vip *vipState, now time.Time) {
 	// There is no ring if draining is turned off, and BGP VIPs use a tunnel instead. During the start-up wait, the list may be incomplete.
-	hasRing := m.KeepFlows != 0 && !vip.Mode.BGP()
+	hasRing := m.DrainTime != 0 && !vip.Mode.BGP()
 	if m.OnHoldersChange == nil || !hasRing || !m.startupWaitOver {
 		return
 	}

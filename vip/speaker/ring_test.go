@@ -137,7 +137,7 @@ func TestNext(t *testing.T) {
 		var path []election.Host
 		for current := begin.Host; len(path) < len(ring); {
 			others := slices.DeleteFunc(slices.Clone(ring), func(h Holder) bool { return h.Host == current })
-			current = Next(current, others)
+			current = NextInRing(current, others)
 			path = append(path, current)
 			if current == "b" {
 				break // b no longer runs Next, and keeps forwarding to its last known successor
@@ -148,7 +148,7 @@ func TestNext(t *testing.T) {
 			t.Errorf("from %s: %v, want %v", begin.Host, path, want)
 		}
 	}
-	if next := Next("a", nil); next != "" {
+	if next := NextInRing("a", nil); next != "" {
 		t.Errorf("a host that is alone forwards to %s, want no host", next)
 	}
 }

@@ -40,8 +40,8 @@ func (v VIPStatus) ServingHosts() (hosts []string) {
 	return hosts
 }
 
-// updateServers calls Config.OnServersChange for each VIP whose servers have changed.
-func (m *machine) updateServers(now time.Time) {
+// reportBGPServingHosts calls Config.OnServersChange for each VIP whose servers have changed.
+func (m *machine) reportBGPServingHosts(now time.Time) {
 	if !m.startupWaitOver { // during the start-up wait, this host may not know all other hosts yet
 		return
 	}
@@ -91,8 +91,8 @@ func (m *machine) listServers(vip *vipState, now time.Time) (list []Server) {
 			announces = peerEntry.Claim == claimActive
 			isAboutToAnnounce = peerEntry.Claim == claimProbing || successor == peer.id
 		}
-		// A host whose VIP process has ended keeps draining for the configured time, KeepFlows.
-		endedRecently := peer.crashed && now.Sub(peer.aliveChangedAt) < m.KeepFlows
+		// A host whose VIP process has ended keeps draining for the configured time, DrainTime.
+		endedRecently := peer.crashed && now.Sub(peer.aliveChangedAt) < m.DrainTime
 		mayHaveConnections := peer.alive || endedRecently
 		switch {
 		case announces:

@@ -118,8 +118,8 @@ func faults() []fault {
 		{"drain", onHost(func(h *simHost) { h.command(func(m *machine) { m.draining = true }) })},
 		{"undrain", onHost(func(h *simHost) { h.command(func(m *machine) { m.undrain() }) })},
 		// These three change the host's health grade: it cannot reach the Kubernetes nodes, gets no configuration updates, or recovers.
-		{"lose the nodes", onHost(func(h *simHost) { h.setFaults(grade.Network) })},
-		{"become stale", onHost(func(h *simHost) { h.setFaults(grade.Source) })},
+		{"lose the nodes", onHost(func(h *simHost) { h.setFaults(grade.NodesUnreachable) })},
+		{"become stale", onHost(func(h *simHost) { h.setFaults(grade.SourceUnreadable) })},
 		{"become current", onHost(func(h *simHost) { h.setFaults() })},
 		{"stop", onHost(func(h *simHost) { h.command(func(m *machine) { m.stop(h.clock()) }) })},
 		// The administrator moves a random VIP to the other host, or makes h give one up.

@@ -80,23 +80,23 @@ type Publisher interface {
 	Publish(state []byte)
 }
 
-// MemberKind says what happened to a member.
-type MemberKind int
+// MemberEventKind says what happened to a member.
+type MemberEventKind int
 
 // The kinds of MemberEvent.
 const (
-	MemberHeard   MemberKind = iota // the member is alive; State is its published state, or nil if that has not changed
-	MemberSilent                    // its heartbeats have timed out on all paths
-	MemberCrashed                   // its speaker is known to have ended, but its kernel still responds
-	MemberGone                      // it has been removed from the group
-	MemberQuiet                     // it has missed heartbeats, and MemberSilent may follow
+	MemberHeard   MemberEventKind = iota // the member is alive; State is its published state, or nil if that has not changed
+	MemberSilent                         // its heartbeats have timed out on all paths
+	MemberCrashed                        // its speaker is known to have ended, but its kernel still responds
+	MemberGone                           // it has been removed from the group
+	MemberQuiet                          // it has missed heartbeats, and MemberSilent may follow
 )
 
 // MemberEvent is an event about a member. The sender guarantees that a state comes from the member's current process and is not replayed.
 // States of one process may arrive out of order.
 type MemberEvent struct {
 	Host   election.Host
-	Kind   MemberKind
+	Kind   MemberEventKind
 	State  []byte // the speaker keeps it, so the sender must not change it
 	Reason string // a human-readable explanation
 }
@@ -170,8 +170,8 @@ type Config struct {
 	// Observe is called for each transition, in order, from the goroutine of Run. It must not block, and may be nil.
 	Observe func(Transition)
 
-	// KeepFlows is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
-	KeepFlows time.Duration
+	// DrainTime is how long this host keeps serving the open connections of a VIP that it has handed over. 0 drops them at once.
+	DrainTime time.Duration
 	// DrainDeadlines holds, by VIP name, when that time ends for the VIPs that the previous process has handed over.
 	DrainDeadlines map[string]time.Time
 	// OnHoldersChange is told which other hosts may hold connections of a VIP, so that their packets can be forwarded. It is called from

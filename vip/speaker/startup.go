@@ -17,20 +17,20 @@ func (m *machine) start(now time.Time) {
 	m.lastStep = now
 	m.linksStale = true // the network interfaces have yet to be read
 	m.beginStartupWait(now)
-	held, err := m.Kernel.Held()
+	inKernel, err := m.Kernel.Held()
 	if err != nil {
 		m.Log.Warn("addresses of the previous run are unknown: none is adopted", "err", err)
 	}
-	isMissing := missingFrom(held)
+	isMissing := missingFrom(inKernel)
 	// Add the groups, which are VIPs whose addresses change at run time. An address that is not in the kernel yet is probed first, to
 	// make sure that no other machine uses it.
 	m.setGroups(now, m.Groups, isMissing)
 	for _, vip := range m.vipStates {
 		vip.since = now
 		// If a previous process has served the BGP VIPs (Resumed), this host may still have their connections. It keeps serving these
-		// connections for the duration KeepFlows.
+		// connections for the duration DrainTime.
 		if vip.Mode.BGP() && m.Resumed {
-			vip.drainUntil = now.Add(m.KeepFlows)
+			vip.drainUntil = now.Add(m.DrainTime)
 		}
 		// A VIP can be adopted if the kernel still has all of its addresses. Addresses that are only routed via the VIP do not count.
 		isLost := func(a Address) bool { return !a.Routed && isMissing(a) }
@@ -44,13 +44,13 @@ func (m *machine) start(now time.Time) {
 // The timeout has a per-host jitter. If two hosts get no heartbeats from each other, one takes the VIP first, and the other then finds
 // the address in use.
 func (m *machine) beginStartupWait(now time.Time) {
-	const maxJitter = 150
+	const maxJitterMillis = 150
 	m.startupWaitOver = false
 	m.startupWaitEnd = now
 	if m.ExpectedMembers > 0 {
 		h := fnv.New32a()
 		_, _ = h.Write([]byte(m.Host)) // documented never to fail
-		jitter := time.Duration(h.Sum32()%maxJitter) * time.Millisecond
+		jitter := time.Duration(h.Sum32()%maxJitterMillis) * time.Millisecond
 		m.startupWaitEnd = now.Add(m.Timing.Settle + jitter)
 	}
 }
@@ -131,7 +131,7 @@ func (m *machine) handleStall(now time.Time) {
 		m.stallGraceUntil = now.Add(grace)
 	}
 	// Nothing has expired if this host has no addresses, or has refreshed them within their lifetime.
-	if len(m.triedAddresses) == 0 || now.Sub(m.appliedAt) < m.lifetime {
+	if len(m.triedAddresses) == 0 || now.Sub(m.appliedAt) < m.appliedLifetime {
 		return
 	}
 	change := stateChange{to: Init, reason: Stalled, detail: "not refreshed for " + now.Sub(m.appliedAt).Round(time.Millisecond).String()}

@@ -36,7 +36,7 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 		return false
 	case e.misconfigured || other.misconfigured:
 		return !other.misconfigured
-	case other.hasFault(grade.Network) && !e.hasFault(grade.Network) && e.probesNodes():
+	case other.hasFault(grade.NodesUnreachable) && !e.hasFault(grade.NodesUnreachable) && e.probesNodes():
 		return false // an outdated state is better than being unable to reach the pods
 	}
 	if e.version >= other.version {
@@ -60,7 +60,7 @@ func (e *edgeHost) checkMove(t Transition) {
 	s := e.site
 	s.moves++
 	s.addTrace(e.name, t.To, t.Reason)
-	others := slices.DeleteFunc(s.serving(mainGroup), func(other *edgeHost) bool { return other == e })
+	others := slices.DeleteFunc(s.vipOwners(mainGroup), func(other *edgeHost) bool { return other == e })
 	for _, other := range others {
 		if t.To == Active && !other.machines[mainGroup].draining && e.servesWorseThan(other, usualLag) {
 			s.fail("%s takes traffic from %s, which serves better", e.name, other.name)
@@ -75,31 +75,31 @@ func (e *edgeHost) checkMove(t Transition) {
 // checkSettled checks the group after it has had time to settle. A host that serves the VIP must not be worse than the hosts that the
 // control group has chosen, nor than any other running host.
 func (s *site) checkSettled() {
-	servingCount := len(s.serving(mainGroup))
+	servingCount := len(s.vipOwners(mainGroup))
 	if servingCount == 0 {
 		s.fail("no host serves")
 	}
 	if servingCount > 1 && s.vip.Mode != ByAll {
 		s.fail("%d hosts serve, want one", servingCount)
 	}
-	for _, e := range s.serving(mainGroup) {
+	for _, e := range s.vipOwners(mainGroup) {
 		isBetter := func(other *edgeHost) bool {
 			// If the host with the newer state lacks installed files, each host is better in one respect, so the VIP may stay.
-			onlyOtherLacksFiles := other.hasFault(grade.Files) && !e.hasFault(grade.Files)
+			onlyOtherLacksFiles := other.hasFault(grade.FilesMissing) && !e.hasFault(grade.FilesMissing)
 			if onlyOtherLacksFiles && !e.misconfigured {
 				return false
 			}
 			return e.servesWorseThan(other, handoverDeadline)
 		}
 		controlGroupIsBetter := true
-		for _, other := range s.serving(controlGroup) {
+		for _, other := range s.vipOwners(controlGroup) {
 			controlGroupIsBetter = controlGroupIsBetter && isBetter(other)
 		}
 		if controlGroupIsBetter {
 			s.fail("%s serves a worse state than the group would without moves by grade", e.name)
 		}
 		for _, other := range s.edges {
-			if !other.off && isBetter(other) {
+			if !other.poweredOff && isBetter(other) {
 				s.fail("%s still serves, although %s would serve better", e.name, other.name)
 			}
 		}
@@ -125,7 +125,7 @@ func onAll(do func(e *edgeHost)) func(*edgeHost) {
 func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 	return func(e *edgeHost) {
 		canRevealFault := func(other *edgeHost) bool {
-			isRunningPartner := other != e && !other.off
+			isRunningPartner := other != e && !other.poweredOff
 			return isRunningPartner && !other.runsRelease04 && !other.misconfigured
 		}
 		if !e.runsRelease04 && slices.ContainsFunc(e.site.edges, canRevealFault) {
@@ -141,19 +141,19 @@ func afterReboot(do func(e *edgeHost)) func(*edgeHost) {
 // die powers the host off, and checks that another host takes over within a second. It does nothing to the last running host.
 func (e *edgeHost) die() {
 	s := e.site
-	if e.off || !slices.ContainsFunc(s.edges, func(other *edgeHost) bool { return other != e && !other.off }) {
+	if e.poweredOff || !slices.ContainsFunc(s.edges, func(other *edgeHost) bool { return other != e && !other.poweredOff }) {
 		return
 	}
 	e.powerOff()
 	s.run(1)
-	if len(s.serving(mainGroup)) == 0 {
+	if len(s.vipOwners(mainGroup)) == 0 {
 		s.fail("no host has taken over from %s", e.name)
 	}
 }
 
 func (e *edgeHost) repair() {
 	e.edgeFaults = edgeFaults{}
-	if e.off {
+	if e.poweredOff {
 		e.boot()
 	} else if !e.hasDaemon() || e.misconfigured {
 		e.startDaemon()
@@ -183,7 +183,7 @@ var stateFaults = []stateFault{
 	{"dies", (*edgeHost).die},
 	{"reboots", func(e *edgeHost) {
 		e.die()
-		if e.off { // The last running host does not die.
+		if e.poweredOff { // The last running host does not die.
 			e.boot()
 		}
 	}},
@@ -306,7 +306,7 @@ func TestFaultOfOnlyTheOwnerMovesOnceAfterTwoMinutes(t *testing.T) {
 		s.moves = 0
 		s.run(600)
 		s.expect(s.moves == 0, "nothing moves again")
-		s.expect(s.serving(controlGroup)[0] == first, "nothing moves with vip.moveByGrade off")
+		s.expect(s.vipOwners(controlGroup)[0] == first, "nothing moves with vip.moveByGrade off")
 	})
 }
 
@@ -409,7 +409,7 @@ func TestNewerOfTwoStaleHostsServesAfterAnyFault(t *testing.T) {
 		older := sim.hostAfter(newer)
 		// becomeStale cuts a host off from the API server, and gives it a state with its own checksum (Digest) and time (AsOf).
 		becomeStale := func(h *simHost, version uint32) {
-			h.setFaults(grade.Source)
+			h.setFaults(grade.SourceUnreadable)
 			h.command(func(m *machine) {
 				m.loadedConfig = served.Summary{Scope: 1, Digest: version, AsOf: time.Duration(version) * time.Hour}
 			})

@@ -72,7 +72,7 @@ type edgeHost struct {
 	name            string
 	priority        uint8
 	runsRelease04   bool // release 0.4 does not report which version it serves
-	off             bool
+	poweredOff      bool
 	daemonStoppedAt time.Time // zero while the daemon runs
 
 	version          int           // the index in site.versions of the version that the proxy serves
@@ -83,7 +83,7 @@ type edgeHost struct {
 	pendingListStart time.Time     // the start of a listing that has not finished
 	listings         int           // how often the tracker has asked for a new listing
 	tracker          *served.Tracker
-	sent             served.Report // the last report that this host has sent to the others
+	lastSentReport   served.Report // the last report that this host has sent to the others
 	fitness          Fitness       // the grade and a summary of the served version, which are the inputs of the state machines
 	machines         [2]*machine   // by group
 	published        [2]*message   // the last message of each machine
@@ -94,7 +94,7 @@ func newSite(t *testing.T, seed uint64, hosts int, v VIP) *site {
 	s := &site{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 7)), now: time.Unix(1000, 0), vip: v}
 	s.versions = []clusterVersion{{sums: &served.Sums{1}, at: s.now}}
 	for i := range hosts {
-		s.edges = append(s.edges, &edgeHost{site: s, name: string(rune('a' + i)), priority: uint8(150 - i), off: true})
+		s.edges = append(s.edges, &edgeHost{site: s, name: string(rune('a' + i)), priority: uint8(150 - i), poweredOff: true})
 	}
 	return s
 }
@@ -126,10 +126,10 @@ func (s *site) changeCluster() {
 	s.versions = append(s.versions, clusterVersion{&sums, s.now})
 }
 
-// serving returns the running hosts that own the VIP in the given group's election.
-func (s *site) serving(group int) (edges []*edgeHost) {
+// vipOwners returns the running hosts that own the VIP in the given group's election.
+func (s *site) vipOwners(group int) (edges []*edgeHost) {
 	for _, e := range s.edges {
-		if !e.off && e.machines[group].vipStates[0].state == Active {
+		if !e.poweredOff && e.machines[group].vipStates[0].state == Active {
 			edges = append(edges, e)
 		}
 	}
@@ -164,7 +164,7 @@ func (s *site) elect(group int) {
 	for changed := true; changed; { // first, every host publishes its health, so that no host decides on outdated information
 		changed = false
 		for _, e := range s.edges {
-			if e.off {
+			if e.poweredOff {
 				continue
 			}
 			hasNews := e.updateHealth(group)
@@ -179,7 +179,7 @@ func (s *site) elect(group int) {
 		now := s.now.Add(time.Duration(round) * joinDelay)
 		busy = false
 		for _, e := range s.edges {
-			if e.off {
+			if e.poweredOff {
 				continue
 			}
 			isMoving := e.decide(group, now)
@@ -233,7 +233,7 @@ func (e *edgeHost) decide(group int, now time.Time) bool {
 func (e *edgeHost) publish(group int, now time.Time) {
 	e.published[group] = e.machines[group].buildMessage(now)
 	for _, other := range e.site.edges {
-		if other == e || other.off {
+		if other == e || other.poweredOff {
 			continue
 		}
 		m := other.machines[group]
@@ -250,11 +250,11 @@ func (e *edgeHost) publish(group int, now time.Time) {
 	}
 }
 
-func (e *edgeHost) hasDaemon() bool { return !e.off && e.daemonStoppedAt.IsZero() }
+func (e *edgeHost) hasDaemon() bool { return !e.poweredOff && e.daemonStoppedAt.IsZero() }
 
 // boot powers the host on. Its state machines start as backups that could serve at once: the proxy, the link and BGP are all up.
 func (e *edgeHost) boot() {
-	e.off = false
+	e.poweredOff = false
 	v := e.site.vip
 	v.Priority = e.priority
 	for group := range e.machines {
@@ -274,7 +274,7 @@ func (e *edgeHost) boot() {
 }
 
 func (e *edgeHost) powerOff() {
-	e.off = true
+	e.poweredOff = true
 	for _, other := range e.site.edges {
 		for _, m := range other.machines {
 			m.handleMemberEvent(e.site.now, MemberEvent{Host: election.Host(e.name), Kind: MemberSilent})
@@ -301,13 +301,13 @@ func (s *site) updateMembers() {
 	for _, e := range s.edges {
 		var alive []string
 		for _, other := range s.edges {
-			if other != e && !other.off {
+			if other != e && !other.poweredOff {
 				alive = append(alive, other.name)
 			}
 		}
-		if !e.off {
+		if !e.poweredOff {
 			e.tracker.SetMembers(alive, len(s.edges)-1)
-			e.sent = served.Report{AsOf: -1} // differs from every real report
+			e.lastSentReport = served.Report{AsOf: -1} // differs from every real report
 			e.published = [2]*message{}
 		}
 	}
@@ -361,11 +361,11 @@ func (e *edgeHost) serveVersion(version int) {
 
 // exchangeReports swaps tracker reports with the other daemons, if this host's report has changed.
 func (e *edgeHost) exchangeReports() {
-	if !e.hasDaemon() || e.runsRelease04 || e.sent == e.tracker.Report() {
+	if !e.hasDaemon() || e.runsRelease04 || e.lastSentReport == e.tracker.Report() {
 		return
 	}
 	now := e.site.now
-	e.sent = e.tracker.Report()
+	e.lastSentReport = e.tracker.Report()
 	for _, other := range e.site.edges {
 		if other != e && other.hasDaemon() && !other.runsRelease04 {
 			other.tracker.ReceiveReport(now, e.name, e.tracker.Clock(now), e.tracker.Report())
@@ -393,16 +393,16 @@ func (e *edgeHost) assessHealth() {
 		}
 	}
 	add(grade.Starting, e.state == nil)
-	add(grade.Source, e.noSource || e.slowReadyz || e.noStandby)
+	add(grade.SourceUnreadable, e.noSource || e.slowReadyz || e.noStandby)
 	proxyLags := e.failingPush && e.version < len(e.site.versions)-1
-	add(grade.Behind, proxyLags || e.tracker.Finding(now).Fault != "")
-	add(grade.Files, e.noFiles)
-	add(grade.Disk, e.fullDisk)
-	add(grade.Network, e.lostNodes && e.state != nil)
+	add(grade.ProxyOutdated, proxyLags || e.tracker.Finding(now).Fault != "")
+	add(grade.FilesMissing, e.noFiles)
+	add(grade.DiskUnwritable, e.fullDisk)
+	add(grade.NodesUnreachable, e.lostNodes && e.state != nil)
 	e.fitness = Fitness{Assessment: a}
 	if !e.runsRelease04 {
 		e.fitness.LoadedConfig = e.tracker.Summary(now)
 	}
 }
 
-func (e *edgeHost) serves() bool { return slices.Contains(e.site.serving(mainGroup), e) }
+func (e *edgeHost) serves() bool { return slices.Contains(e.site.vipOwners(mainGroup), e) }

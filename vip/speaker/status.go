@@ -121,7 +121,7 @@ func (m *machine) snapshot(now time.Time) Status {
 		Recovering:      m.grade.Grade == grade.Current && now.Before(m.recovery.until), // Current is the grade of a healthy host.
 		DegradedReason:  m.degradedReason(),
 		Stopping:        !m.stoppingSince.IsZero(),
-		HasLongLifetime: m.lifetime >= m.Timing.LongLifetime,
+		HasLongLifetime: m.appliedLifetime >= m.Timing.LongLifetime,
 		Stalls:          m.stalls,
 		Recent:          m.recentTransitions,
 		VIPs:            []VIPStatus{}, Members: []MemberStatus{},
@@ -139,12 +139,12 @@ func (m *machine) snapshot(now time.Time) Status {
 			status.Ready = peer.lastMessage.Ready
 			status.Draining = peer.lastMessage.Draining
 			status.Leaving = peer.lastMessage.Leaving
-			own := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
+			thisHost := served.Host{Grade: m.grade, Level: m.grade.Grade.Level(), State: m.loadedConfig}
 			other := served.Host{Grade: peer.grade, Level: peer.lastMessage.Level, State: peer.lastMessage.LoadedConfig}
 			// Old releases send no grade (Graded), so they cannot be compared. Compare rates the member's advantage over this host.
 			// Steadier (same routes, but the member can read a source that this host cannot) is the least that justifies moving a VIP.
 			canCompare := peer.alive && peer.lastMessage.Ready && peer.lastMessage.Graded
-			status.ServesBetter = canCompare && served.Compare(&own, &other) >= served.Steadier
+			status.ServesBetter = canCompare && served.Compare(&thisHost, &other) >= served.Steadier
 		}
 		s.Members = append(s.Members, status)
 	}
@@ -170,8 +170,8 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	if vip.group != nil { // The VIP's addresses can change at run time.
 		s.Occupied = vip.group.occupied
 	}
-	own := View{Host: m.Host, Claim: m.claimOf(vip).String(), Able: obstacle == "", Priority: vip.priority(), Term: vip.highestTerm()}
-	s.Views = []View{own}
+	localView := View{Host: m.Host, Claim: m.claimOf(vip).String(), Able: obstacle == "", Priority: vip.priority(), Term: vip.highestTerm()}
+	s.Views = []View{localView}
 	if vip.state == Active {
 		s.Owner = m.Host
 	} else if owner, _ := m.strongestLiveOwner(vip); owner != nil {
@@ -180,7 +180,7 @@ func (m *machine) vipStatus(vip *vipState, now time.Time) VIPStatus {
 	for _, name := range slices.Sorted(maps.Keys(m.members)) {
 		// find returns nil if the member has sent no message yet, or if its last message does not mention this VIP.
 		if e := m.members[name].lastMessage.find(vip.id); e != nil {
-			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.Able, Priority: e.Priority, Term: e.Term})
+			s.Views = append(s.Views, View{Host: name, Claim: e.Claim.String(), Able: e.CanServe, Priority: e.Priority, Term: e.Term})
 		}
 	}
 	return s

@@ -127,7 +127,7 @@ func (m *machine) changeState(vip *vipState, now time.Time, c stateChange) {
 	// After a planned move or any BGP withdrawal, this host keeps serving its open connections for the configured time.
 	keepsConnections := c.reason == HandedOver || vip.Mode.BGP()
 	if t.From == Active && keepsConnections {
-		vip.drainUntil = now.Add(m.KeepFlows)
+		vip.drainUntil = now.Add(m.DrainTime)
 	}
 	// If a single owner announces the VIP by BGP, keep announcing it until the routers have learned the new owner's route.
 	if t.From == Active && c.reason == HandedOver && vip.Mode == ByOwner {

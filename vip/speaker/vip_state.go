@@ -37,10 +37,10 @@ type vipState struct {
 
 	impeded         bool      // this host cannot fully serve the VIP
 	priorityLowered bool      // this host publishes the lowest priority, so that it is not offered the VIP
-	outrankedSince  time.Time // when another host became healthier than this owner; zero if none is
-	// lessSteadySince is like outrankedSince, with a wider meaning of "healthier". It is also set if the other host's only advantage is
+	shortDelayStart time.Time // when another host became healthier than this owner; zero if none is
+	// longDelayStart is like shortDelayStart, with a wider meaning of "healthier". It is also set if the other host's only advantage is
 	// that it can still read configuration updates.
-	lessSteadySince time.Time
+	longDelayStart  time.Time
 	takenAlone      bool          // this host took the VIP before it had heard from any other host
 	pinnedLevel     int           // while pinned is set, the VIP stays here unless this host's health becomes worse than this level
 	releasedByAdmin bool          // the administrator has told this host to give the VIP up
@@ -69,19 +69,19 @@ type vipState struct {
 	ownerUnreadySince time.Time
 
 	// These fields are used in the state Active.
-	offer          offer
-	skippedUntil   map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
-	announces      []time.Time                 // the times of the scheduled announcements, in order
-	contestedUntil time.Time                   // until then, another kernel may respond too, so announcements repeat
-	lastAnnounced  time.Time
-	defendAt       time.Time     // when to respond to a conflicting announcement; zero if there is none
-	rivalProbe     runningProbe  // checks whether another machine responds for the VIP too
-	rivalProbeAt   time.Time     // zero if no such probe is scheduled
-	conflictSince  time.Time     // when this host first saw that conflictHost owns the VIP too
-	conflictHost   election.Host // the second owner, which should give way
-	conflicts      uint64
-	rivalMAC       net.HardwareAddr // the other machine in the last conflict
-	conflictLogged time.Time        // when the last conflict was logged
+	offer                  offer
+	skippedUntil           map[election.Host]time.Time // hosts that ignored an offer, and until when they are skipped
+	scheduledAnnouncements []time.Time                 // the times of the scheduled announcements, in order
+	contestedUntil         time.Time                   // until then, another kernel may respond too, so announcements repeat
+	lastAnnounced          time.Time
+	defendAt               time.Time     // when to respond to a conflicting announcement; zero if there is none
+	rivalProbe             runningProbe  // checks whether another machine responds for the VIP too
+	rivalProbeAt           time.Time     // zero if no such probe is scheduled
+	conflictSince          time.Time     // when this host first saw that conflictHost owns the VIP too
+	conflictHost           election.Host // the second owner, which should give way
+	conflicts              uint64
+	rivalMAC               net.HardwareAddr // the other machine in the last conflict
+	conflictLoggedAt       time.Time        // when the last conflict was logged
 }
 
 func newVIPState(v VIP) *vipState {
@@ -150,8 +150,8 @@ const (
 	probeRetry = 300 * time.Millisecond
 	// defenceGap is the minimum time between two responses to conflicting announcements.
 	defenceGap = 100 * time.Millisecond
-	// contestedEvery is the interval of announcements while an old owner's kernel may still respond.
-	contestedEvery = time.Second
+	// contestedAnnounceInterval is the interval of announcements while an old owner's kernel may still respond.
+	contestedAnnounceInterval = time.Second
 	// conflictAnnounceFor is how long an owner repeats its announcements after a silent host announced the VIP, too.
 	conflictAnnounceFor = 5 * time.Second
 	// rivalProbeDelay is the minimum time from an announcement to the probe that a conflict triggers.
@@ -169,8 +169,8 @@ const (
 	// ownerOfferTimeout is how long a host that can serve waits for an offer from an owner that cannot. It covers commonStallGrace and the
 	// delay of a message.
 	ownerOfferTimeout = 600 * time.Millisecond
-	// refreshAnnounce is the interval of routine announcements, which keep the tables of switches from expiring.
-	refreshAnnounce = 30 * time.Second
+	// routineAnnounceInterval is the interval of routine announcements, which keep the tables of switches from expiring.
+	routineAnnounceInterval = 30 * time.Second
 	// kernelMargin allows for the kernel keeping an address beyond its lifetime (measured: up to 0.3 s).
 	kernelMargin = 400 * time.Millisecond
 	// refusalPause is the first backoff after the kernel has refused an address. It doubles up to maxRefusalPause.
@@ -212,16 +212,16 @@ func (s *vipState) hasIP(ip netip.Addr) bool {
 	return slices.ContainsFunc(s.Addresses, func(a Address) bool { return a.IP == ip })
 }
 
-// scheduleAnnounces restarts the series of announcements. contestFor is how long the old owner's kernel may still respond, or 0.
+// scheduleAnnouncements restarts the series of announcements. contestFor is how long the old owner's kernel may still respond, or 0.
 // Announcements repeat during that time, and a final announcement follows it.
-func (s *vipState) scheduleAnnounces(now time.Time, contestFor time.Duration) {
-	s.announces = s.announces[:0]
+func (s *vipState) scheduleAnnouncements(now time.Time, contestFor time.Duration) {
+	s.scheduledAnnouncements = s.scheduledAnnouncements[:0]
 	for _, after := range announceSchedule() {
-		s.announces = append(s.announces, now.Add(after))
+		s.scheduledAnnouncements = append(s.scheduledAnnouncements, now.Add(after))
 	}
 	if contestFor > 0 {
 		s.markContested(now, contestFor+kernelMargin)
-		s.announces = append(s.announces, now.Add(contestFor+kernelMargin))
+		s.scheduledAnnouncements = append(s.scheduledAnnouncements, now.Add(contestFor+kernelMargin))
 	}
 }
 
@@ -231,14 +231,14 @@ func (s *vipState) markContested(now time.Time, d time.Duration) {
 	}
 }
 
-// announceDue reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
-func (s *vipState) announceDue(now time.Time) bool {
+// takeDueAnnouncement reports whether to announce now. If so, it updates the schedule as if the announcement had been sent.
+func (s *vipState) takeDueAnnouncement(now time.Time) bool {
 	// An announcement is due in response to a conflict, as a periodic repeat, or as part of the scheduled series.
 	defenceDue := !s.defendAt.IsZero() && !now.Before(s.defendAt)
 	repeatDue := !now.Before(s.nextRepeat(now))
 	due := defenceDue || repeatDue
-	for len(s.announces) > 0 && !now.Before(s.announces[0]) {
-		s.announces = s.announces[1:]
+	for len(s.scheduledAnnouncements) > 0 && !now.Before(s.scheduledAnnouncements[0]) {
+		s.scheduledAnnouncements = s.scheduledAnnouncements[1:]
 		due = true
 	}
 	if due {
@@ -250,16 +250,16 @@ func (s *vipState) announceDue(now time.Time) bool {
 
 func (s *vipState) nextRepeat(now time.Time) time.Time {
 	if now.Before(s.contestedUntil) {
-		return s.lastAnnounced.Add(contestedEvery)
+		return s.lastAnnounced.Add(contestedAnnounceInterval)
 	}
-	return s.lastAnnounced.Add(refreshAnnounce)
+	return s.lastAnnounced.Add(routineAnnounceInterval)
 }
 
 // nextAnnounce returns the time at which the next announcement is due. The result is only meaningful in the state Active.
 func (s *vipState) nextAnnounce(now time.Time) time.Time {
 	next := s.nextRepeat(now)
-	if len(s.announces) > 0 && s.announces[0].Before(next) {
-		next = s.announces[0]
+	if len(s.scheduledAnnouncements) > 0 && s.scheduledAnnouncements[0].Before(next) {
+		next = s.scheduledAnnouncements[0]
 	}
 	if !s.defendAt.IsZero() && s.defendAt.Before(next) {
 		next = s.defendAt
@@ -277,11 +277,11 @@ func (s *vipState) requestMove(to election.Host, now time.Time) {
 // reset clears the fields that belong to the state Active or Backup. It is called when this host takes or gives up the VIP.
 func (s *vipState) reset() {
 	s.pinned = false
-	s.outrankedSince = time.Time{}
-	s.lessSteadySince = time.Time{}
+	s.shortDelayStart = time.Time{}
+	s.longDelayStart = time.Time{}
 	s.moveTarget = ""
 	s.offer = offer{}
-	s.announces = nil
+	s.scheduledAnnouncements = nil
 	s.contestedUntil = time.Time{}
 	s.defendAt = time.Time{}
 	s.rivalProbeAt = time.Time{}

@@ -21,20 +21,20 @@ type simHost struct {
 	clockRate   float64       // simulates drift; 1 is exact
 	frozenFor   time.Duration // the total time for which the host and its clock were frozen
 
-	machine  *machine // nil while there is no process
-	boot     uint64   // counts the starts of the process, so that events for an earlier process can be dropped
-	paused   bool     // the process is paused, but the kernel still works
-	isFrozen bool     // the whole host is frozen, like a virtual machine during a migration
-	off      bool
-	waiting  []func() // the events that the process will handle when it resumes
-	timerID  uint64   // the ID of the latest timer; earlier timers are ignored
+	machine      *machine // nil while there is no process
+	boot         uint64   // counts the starts of the process, so that events for an earlier process can be dropped
+	paused       bool     // the process is paused, but the kernel still works
+	isFrozen     bool     // the whole host is frozen, like a virtual machine during a migration
+	off          bool
+	queuedEvents []func() // the events that the process will handle when it resumes
+	timerID      uint64   // the ID of the latest timer; earlier timers are ignored
 
-	proxyUp    bool
-	proxyHangs bool // the proxy runs, but does not respond
-	linkUp     bool
-	kernel     map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
-	watch      []Address                 // another machine's announcement of one of these addresses is reported as a conflict
-	applyErr   error                     // if set, the kernel refuses to add or refresh addresses
+	proxyUp          bool
+	proxyHangs       bool // the proxy runs, but does not respond
+	linkUp           bool
+	kernel           map[netip.Addr]simAddress // the addresses that are configured in the fake kernel
+	watchedAddresses []Address                 // another machine's announcement of one of these addresses is reported as a conflict
+	applyErr         error                     // if set, the kernel refuses to add or refresh addresses
 	// diesAfterAnnouncing kills the process after its next ARP announcement, before it can send a heartbeat. dying is set in between.
 	diesAfterAnnouncing, dying bool
 	// linkErr is the error that Link returns.
@@ -88,14 +88,14 @@ func (h *simHost) start() {
 		return
 	}
 	h.boot++
-	h.waiting = nil
+	h.queuedEvents = nil
 	// The simHost itself provides the fakes for the kernel, for ARP (Wire), and for messages to the other hosts (Publisher).
 	c := Config{
 		Host: h.name, VIPs: h.sim.vips, ExpectedMembers: len(h.sim.hosts) - 1, Timing: h.sim.timing, Kernel: h, Wire: h, Publisher: h,
 		Log: slog.New(slog.DiscardHandler), Observe: h.observe,
-		KeepFlows: h.sim.keepFlows, DrainDeadlines: h.drainDeadlines,
+		DrainTime: h.sim.keepFlows, DrainDeadlines: h.drainDeadlines,
 		OnHoldersChange: func(vip string, holders []Holder) { h.ringHolders[vip] = holders },
-		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.serve, Resumed: h.boot > 1,
+		Grade:           h.grade, Routers: &h.routers, OnServersChange: h.routers.recordServers, Resumed: h.boot > 1,
 	}
 	// A new process has announced no BGP routes, and has heard from no other host.
 	h.routers.routes = nil
@@ -123,8 +123,8 @@ func (h *simHost) deliver(boot uint64, do func(m *machine)) {
 	case h.machine == nil || h.boot != boot || h.off: // That process has ended, so the event is dropped.
 	case h.paused || h.isFrozen:
 		const maxQueuedEvents = 1000 // further events are dropped
-		if len(h.waiting) < maxQueuedEvents {
-			h.waiting = append(h.waiting, func() { h.deliver(boot, do) })
+		if len(h.queuedEvents) < maxQueuedEvents {
+			h.queuedEvents = append(h.queuedEvents, func() { h.deliver(boot, do) })
 		}
 	default:
 		do(h.machine)
@@ -248,8 +248,8 @@ func (h *simHost) resume(since time.Duration) {
 	for i := range h.lastHeard {
 		h.lastHeard[i] = h.sim.now
 	}
-	waiting := h.waiting
-	h.waiting = nil
+	waiting := h.queuedEvents
+	h.queuedEvents = nil
 	if h.sim.chance(0.5) { // in a real process, the timer may fire before the queued events are read
 		h.step()
 	}

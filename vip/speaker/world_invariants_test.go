@@ -47,7 +47,7 @@ func (s *simulation) checkVIP(v VIP) {
 		delete(s.outageStart, v.Name)
 		return
 	}
-	if _, open := s.outageStart[v.Name]; !open {
+	if _, outageHasBegun := s.outageStart[v.Name]; !outageHasBegun {
 		s.outageStart[v.Name] = s.now
 	}
 	s.longestOutage[v.Name] = max(s.longestOutage[v.Name], s.now-s.outageStart[v.Name])

@@ -95,13 +95,13 @@ func (h *simHost) Announce(a Address) error {
 
 // receiveAnnouncement reports another host's gratuitous ARP to the state machine, if this host is watching that address.
 func (h *simHost) receiveAnnouncement(c Conflict) {
-	if slices.ContainsFunc(h.watch, func(a Address) bool { return a.IP == c.IP }) {
+	if slices.ContainsFunc(h.watchedAddresses, func(a Address) bool { return a.IP == c.IP }) {
 		h.deliver(h.boot, func(m *machine) { m.handleConflict(h.clock(), c) })
 	}
 }
 
 // Watch implements Wire.
-func (h *simHost) Watch(addresses []Address) { h.watch = addresses }
+func (h *simHost) Watch(addresses []Address) { h.watchedAddresses = addresses }
 
 // Probe implements Wire. It is never called, because the simulation replaces the blocking probe with simulateProbe.
 func (h *simHost) Probe(_ context.Context, _ Address) (net.HardwareAddr, bool, error) {

@@ -53,11 +53,11 @@ func (h configuredHost) writeTo(path, text string) {
 
 func (h configuredHost) writeConfig(text string) { h.writeTo(h.configFile, text) }
 func (h configuredHost) writeAcceptedCopy(text string) {
-	h.writeTo(assemble.AcceptedFile(h.stateDir), text)
+	h.writeTo(assemble.AcceptedConfigFile(h.stateDir), text)
 }
 
 // ForStart returns the configuration to start with, the reason why the file was rejected (fileErr), and an error if the process cannot
-// start at all. SharesAddresses is true if a virtual IP address (VIP) is configured. Only the accepted copy has a VIP in these tests.
+// start at all. UsesVIPs is true if a virtual IP address (VIP) is configured. Only the accepted copy has a VIP in these tests.
 func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 	for name, broken := range map[string]struct{ text, wantErr string }{
 		"an unknown key":        {withSource + withTypo, "acessLog"},
@@ -70,7 +70,7 @@ func TestAllUnitsStartFromTheAcceptedConfiguration(t *testing.T) {
 		h.writeConfig(broken.text)
 		for _, need := range []config.SourceRequirement{config.SourceRequired, config.SourceOptional} {
 			c, fileErr, err := configLoader(h.cmd).ForStart(need)
-			if err != nil || !c.SharesAddresses() {
+			if err != nil || !c.UsesVIPs() {
 				t.Errorf("%s: want a start from the accepted copy; error: %v", name, err)
 			}
 			if !strings.Contains(config.Explain(fileErr), broken.wantErr) {
@@ -88,7 +88,7 @@ func TestAValidFileReplacesTheAcceptedConfiguration(t *testing.T) {
 	if err != nil || fileErr != nil {
 		t.Fatalf("the valid file was rejected: %v; error: %v", fileErr, err)
 	}
-	if c.SharesAddresses() {
+	if c.UsesVIPs() {
 		t.Error("the accepted copy was used instead of the valid file")
 	}
 }
@@ -121,8 +121,8 @@ func TestCommandsFindTheRunningProcessWithAnInvalidFile(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.RuntimeDir != "/run/elsewhere" || !c.SharesAddresses() {
-		t.Errorf("runtimeDir %s, has the VIP: %t; want the accepted copy", c.RuntimeDir, c.SharesAddresses())
+	if c.RuntimeDir != "/run/elsewhere" || !c.UsesVIPs() {
+		t.Errorf("runtimeDir %s, has the VIP: %t; want the accepted copy", c.RuntimeDir, c.UsesVIPs())
 	}
 	if !strings.Contains(h.errorOutput.String(), "acessLog") {
 		t.Errorf("printed %q, want a warning about the typo", h.errorOutput)

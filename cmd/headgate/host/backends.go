@@ -56,7 +56,7 @@ Exit codes:
 			}
 			// The API calls the endpoints of an upstream "peers". Alias is the path for a daemon of release 0.1.
 			// printCall sends the request to the daemon and prints the response. text.Endpoints formats the text output.
-			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), Alias: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
+			request := admin.Request{Path: "/peers/" + url.PathEscape(args[0]), LegacyPath: "/v1/peers?upstream=" + url.QueryEscape(args[0])}
 			return printCall(cmd, output, request, text.Endpoints)
 		},
 	}

@@ -73,6 +73,6 @@ func runCheck(cmd *cobra.Command, checks func(context.Context, doctor.Subject) d
 	// With several clusters, the daemon reads its routes from the "home" cluster. Check the home that it really uses, which may
 	// differ from the one in the file.
 	c = withActiveHome(cmd, c)
-	subject := doctor.Subject{Config: c, File: file, Version: cli.Version(), Host: doctor.LocalHost()}
+	subject := doctor.Subject{Config: c, ConfigFile: file, Version: cli.Version(), Host: doctor.LocalHost()}
 	return checks(cmd.Context(), subject), nil
 }

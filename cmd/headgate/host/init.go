@@ -22,7 +22,7 @@ import (
 
 // setupFlags holds the flags that `headgate init` and `headgate join` share. Both commands write the first configuration of a host.
 type setupFlags struct {
-	config     string
+	configFile string
 	kubeconfig string
 	access     setup.ClusterAccess // --api-server, --token-file and --ca
 	manifests  []string
@@ -37,7 +37,7 @@ type setupFlags struct {
 
 func (f *setupFlags) addTo(cmd *cobra.Command) {
 	flags := cmd.Flags()
-	flags.StringVar(&f.config, "config", config.DefaultFile, "configuration `file` to write; the other files go into the same folder")
+	flags.StringVar(&f.configFile, "config", config.DefaultFile, "configuration `file` to write; the other files go into the same folder")
 	flags.StringVar(&f.kubeconfig,
 		"kubeconfig", "", "`file` with the credentials of the cluster to read; a copy is made unless it is in the folder of the configuration")
 	flags.StringVar(&f.access.Server, "api-server", "", "`URL` of the API server, instead of a kubeconfig; with --token-file and --ca")
@@ -59,7 +59,7 @@ func (f *setupFlags) addTo(cmd *cobra.Command) {
 
 // validate rejects --start if the configuration is written to a path that the systemd units do not read.
 func (f *setupFlags) validate() error {
-	if f.start && filepath.Clean(f.config) != config.DefaultFile {
+	if f.start && filepath.Clean(f.configFile) != config.DefaultFile {
 		return fmt.Errorf("--start: the systemd units read %s: leave out --config or --start", config.DefaultFile)
 	}
 	return nil
@@ -90,7 +90,7 @@ func (f *setupFlags) writeMode() setup.OverwritePolicy {
 
 // pathInConfigDir returns the absolute path of a file in the directory of the configuration file.
 func (f *setupFlags) pathInConfigDir(name string) (string, error) {
-	dir, err := filepath.Abs(filepath.Dir(f.config))
+	dir, err := filepath.Abs(filepath.Dir(f.configFile))
 	if err != nil {
 		return "", fmt.Errorf("find the folder of --config: %w", err)
 	}
@@ -132,7 +132,7 @@ func (f *setupFlags) prepareKubeconfig() (path string, content []byte, err error
 		if absErr != nil {
 			return "", nil, fmt.Errorf("--kubeconfig: %w", absErr)
 		}
-		content, err = setup.CopyKubeconfig(absolute)
+		content, err = setup.ReadPortableKubeconfig(absolute)
 		if filepath.Dir(absolute) == filepath.Dir(path) {
 			// The file is in the configuration's folder already, so no copy is needed. It was read only to validate it.
 			return absolute, nil, err
@@ -247,7 +247,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if err := f.validate(); err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
+	if err := setup.CheckOverwrite(f.configFile, f.writeMode()); err != nil {
 		return cli.Failed(err)
 	}
 	if setup.IsTerminal(cmd.InOrStdin()) {
@@ -298,7 +298,7 @@ func (f *initFlags) run(cmd *cobra.Command) error {
 	if f.start {
 		return startUnits(cmd)
 	}
-	return printInitNextSteps(cmd, c, f.config)
+	return printInitNextSteps(cmd, c, f.configFile)
 }
 
 // prompt asks the user for the values that no flag has set.
@@ -352,7 +352,7 @@ func (f *setupFlags) promptForKubeconfig(ctx context.Context, terminal *setup.Te
 		if answer == "" {
 			return errors.New("write the path of a kubeconfig, or quit and give --manifests DIR")
 		}
-		_, err := setup.CopyKubeconfig(setup.ExpandHome(answer)) // Only reads and validates the file.
+		_, err := setup.ReadPortableKubeconfig(setup.ExpandHome(answer)) // Only reads and validates the file.
 		return err
 	})
 	f.kubeconfig = setup.ExpandHome(answer)
@@ -404,9 +404,9 @@ func (f *setupFlags) writeFiles(w io.Writer, c config.Config, kubeconfig []byte)
 			_, _ = fmt.Fprintf(w, "wrote %s, the new secret of the group\n", c.Gossip.KeyFile)
 		}
 	}
-	backup, err := setup.WriteConfig(f.config, setup.RenderConfig(c))
+	backup, err := setup.WriteConfig(f.configFile, setup.RenderConfig(c))
 	if err == nil {
-		printWritten(w, f.config, backup)
+		printWritten(w, f.configFile, backup)
 	}
 	return err
 }

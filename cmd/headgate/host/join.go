@@ -94,7 +94,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return cli.UsageError(err)
 	}
-	if err := setup.CheckOverwrite(f.config, f.writeMode()); err != nil {
+	if err := setup.CheckOverwrite(f.configFile, f.writeMode()); err != nil {
 		return cli.Failed(err)
 	}
 	invitation.BGP, err = f.routers.ApplyTo(invitation.BGP) // the --bgp-* flags override the group's routers
@@ -105,7 +105,7 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 	// load-balances the Kubernetes API servers, which takes one more VIP.
 	vips := config.VIP{Addresses: invitation.Addresses, Groups: invitation.Groups}
 	allVIPs := setup.WithControlPlane(vips, invitation.ControlPlane)
-	neighbours := setup.InterfaceHints(allVIPs, invitation.BGP)
+	interfaceHints := setup.InterfaceHints(allVIPs, invitation.BGP)
 	// Prompt for missing values, unless standard input has already been used for the join string.
 	if args[0] != "-" && setup.IsTerminal(cmd.InOrStdin()) {
 		t := setup.NewTerminal(cmd.InOrStdin(), cmd.ErrOrStderr())
@@ -114,13 +114,13 @@ func (f *joinFlags) run(cmd *cobra.Command, args []string) error {
 			err = f.promptForKubeconfig(cmd.Context(), t)
 		}
 		if err == nil {
-			err = f.promptForInterface(cmd.Context(), t, neighbours)
+			err = f.promptForInterface(cmd.Context(), t, interfaceHints)
 		}
 		if err != nil {
 			return cli.Failed(err)
 		}
 	}
-	c, kubeconfig, err := f.buildConfig(invitation, neighbours)
+	c, kubeconfig, err := f.buildConfig(invitation, interfaceHints)
 	if err != nil {
 		return cli.UsageError(err)
 	}
@@ -151,8 +151,8 @@ func joinedVIPs(invitation setup.Join) []string {
 }
 
 // buildConfig combines the group's settings from the join string with this host's flags. It also returns the kubeconfig to write, if any.
-func (f *joinFlags) buildConfig(invitation setup.Join, neighbours []string) (c config.Config, kubeconfig []byte, err error) {
-	if err := f.detectNetwork(neighbours); err != nil {
+func (f *joinFlags) buildConfig(invitation setup.Join, interfaceHints []string) (c config.Config, kubeconfig []byte, err error) {
+	if err := f.detectNetwork(interfaceHints); err != nil {
 		return c, nil, err
 	}
 	answers := setup.Answers{Interface: f.iface, OwnAddress: f.address, ACMEEmail: f.acmeEmail}
@@ -178,7 +178,7 @@ func (f *joinFlags) printNextSteps(cmd *cobra.Command, c config.Config, invitati
 	fmt.Fprintf(&b, "\nThis host is set up for the group %s, with %s.\n", c.Gossip.Cluster, strings.Join(joinedVIPs(invitation), ", "))
 	var steps []string
 	if !f.start {
-		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.config),
+		steps = append(steps, "check this host: headgate doctor --config "+shell.Quote(f.configFile),
 			"start it: systemctl enable --now headgate && systemctl restart headgate-vip")
 	}
 	// Remind the user if the other hosts' configuration does not list this host yet.
@@ -204,12 +204,12 @@ func (f *joinFlags) showJoinString(cmd *cobra.Command, args []string) error {
 		return cli.UsageError(errors.New("--show takes no string: it prints one"))
 	}
 	// Load the file without overrides, and accept it even if it names no source of Kubernetes objects.
-	c, err := config.Load(f.config, nil, config.SourceOptional)
+	c, err := config.Load(f.configFile, nil, config.SourceOptional)
 	if err != nil {
 		return cli.UsageError(fmt.Errorf("configuration:\n%w", err))
 	}
 	if len(c.VIP.All()) == 0 || len(c.Gossip.Peers) == 0 {
-		return cli.UsageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.config))
+		return cli.UsageError(fmt.Errorf("%s has no VIP, or names no hosts in gossip.members: there is nothing to join", f.configFile))
 	}
 	secret, err := secretInUse(cmd, c)
 	if err != nil {

@@ -53,7 +53,7 @@ Exit codes:
 			} else if err != nil {
 				return err
 			}
-			if result.Done { // false for a dry run
+			if result.Applied { // false for a dry run
 				// The VIP process falls back on a root-owned copy of the configuration if the file is invalid at its start. Update that copy.
 				refreshRootCopy(cmd)
 			}
@@ -83,12 +83,12 @@ func runtimeDir(cmd *cobra.Command) (string, error) {
 // writeReload prints which keys were applied, what was refused, and which keys need a restart.
 func writeReload(w io.Writer, result admin.Reconfiguration) error {
 	var b strings.Builder
-	verb := "would be in force"
-	if result.Done {
-		verb = "in force"
+	label := "would be in force"
+	if result.Applied {
+		label = "in force"
 	}
 	if len(result.Reload) > 0 { // the keys that take effect without a restart
-		fmt.Fprintf(&b, "%s: %s\n", verb, strings.Join(result.Reload, ", "))
+		fmt.Fprintf(&b, "%s: %s\n", label, strings.Join(result.Reload, ", "))
 	}
 	if result.Pending != "" { // why nginx does not have the changes yet
 		fmt.Fprintf(&b, "waiting: %s\n", result.Pending)

@@ -135,7 +135,7 @@ func readBackup(cmd *cobra.Command, source string) (*backup.Archive, error) {
 // requireStopped returns an error if the daemon or the VIP process is running, because it would overwrite the restored state.
 func requireStopped(c config.Config) error {
 	for _, lock := range []string{admin.LockPath(c.RuntimeDir), vipclient.PathsOf(c).Lock} {
-		if socket.Holder(lock) != "" { // a process holds the lock
+		if socket.LockHolderPID(lock) != "" { // a process holds the lock
 			return errors.New("headgate is running and would overwrite the state: run 'systemctl stop headgate headgate-vip' first")
 		}
 	}

@@ -60,8 +60,8 @@ Exit codes:
 			if file == "" && fileErr != nil {
 				file = config.DefaultFile // the file was deleted; let the daemon notice when it is back
 			}
-			ctx, done := handleHangup(cmd.Context(), cfg.Proxy, log)
-			defer done()
+			ctx, stopHandlingHangup := handleHangup(cmd.Context(), cfg.Proxy, log)
+			defer stopHandlingHangup()
 			options := daemon.Options{
 				Version: cli.Version(), Log: log, Level: level, File: file, ConfigErr: fileErr,
 				Load:         func() (config.Config, error) { return cli.LoadConfig(cmd, config.SourceRequired) },

@@ -57,12 +57,12 @@ a Secret with the key token, or with tls.crt and tls.key.
 
 func (f *scrapeFlags) run(cmd *cobra.Command) error {
 	formats := map[string]func(*scrapeconfig.Scrape) ([]byte, error){
-		"operator":    (*scrapeconfig.Scrape).Operator,
-		"prometheus":  (*scrapeconfig.Scrape).Prometheus,
+		"operator":    (*scrapeconfig.Scrape).OperatorManifests,
+		"prometheus":  (*scrapeconfig.Scrape).PrometheusJob,
 		"certificate": (*scrapeconfig.Scrape).Certificate,
 	}
-	write := formats[f.format]
-	if write == nil {
+	render := formats[f.format]
+	if render == nil {
 		return cli.UsageError(fmt.Errorf("--format %q: write operator, prometheus or certificate", f.format))
 	}
 	if err := f.validateAndReadCA(); err != nil {
@@ -81,7 +81,7 @@ func (f *scrapeFlags) run(cmd *cobra.Command) error {
 		cmd.PrintErrln(
 			"headgate: Prometheus will trust only the current certificate of this host: give --ca-file, so that it accepts a renewed one")
 	}
-	text, err := write(scrape)
+	text, err := render(scrape)
 	if err == nil {
 		_, err = cmd.OutOrStdout().Write(text)
 	}

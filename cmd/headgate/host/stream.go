@@ -88,8 +88,8 @@ func runStream(cmd *cobra.Command, _ []string) error {
 	// systemd's file descriptor store keeps the connections open across a restart. The relay puts its sockets there when it ends, and
 	// takes over those of the previous process now.
 	if fdstore.Available() {
-		relayConfig.Keep = fdstore.Put
-		relayConfig.Kept, err = fdstore.Take()
+		relayConfig.StoreSockets = fdstore.Put
+		relayConfig.InheritedSockets, err = fdstore.Take()
 		if err != nil {
 			return cli.Failed(err)
 		}

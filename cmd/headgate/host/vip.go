@@ -98,7 +98,7 @@ func runVIP(cmd *cobra.Command, _ []string) error {
 	}
 	acceptedconfig.LogRefused(log, fileErr) // logs why the file was invalid, if it was
 	// Only a host that has VIPs, or may get some from an address pool, needs the real-time scheduler to send its heartbeats on time.
-	if c.VIP.Realtime && c.SharesAddresses() {
+	if c.VIP.Realtime && c.UsesVIPs() {
 		if err := vipd.EnableRealtime(); err != nil {
 			log.Warn("without the real-time scheduler a busy host may be taken for a dead one: give the process CAP_SYS_NICE, "+
 				"or write vip.realtime: false", "err", err)

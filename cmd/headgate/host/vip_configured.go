@@ -29,7 +29,7 @@ Exit codes:
 				// main process can fail a unit permanently (see RestartPreventExitStatus= in systemd.service(5)).
 				return nil //nolint:nilerr // see above
 			}
-			if !c.SharesAddresses() { // The host has no VIP, so exit with 1.
+			if !c.UsesVIPs() { // The host has no VIP, so exit with 1.
 				return cli.Failed(vipd.ErrNoVIP)
 			}
 			return nil

@@ -75,8 +75,8 @@ func (f *webhookFlags) addProbeFlags(cmd *cobra.Command, defaultWait time.Durati
 }
 
 func (f *webhookFlags) connectToCluster(cmd *cobra.Command, c config.Config) (*webhooksetup.Cluster, error) {
-	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
-	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, name)
+	secretKey, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
+	cluster, err := webhooksetup.Open(cmd.Context(), f.kubeconfig, secretKey)
 	// failed gives an error the exit code 1, and returns nil for nil.
 	return cluster, cli.Failed(err)
 }
@@ -181,8 +181,8 @@ func (f *webhookFlags) printRegistration(cmd *cobra.Command, c config.Config, po
 	if err != nil {
 		return err
 	}
-	name, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
-	objects := []any{keys.Secret(name), keys.Registration(name.Name, c.Namespaces, policy)}
+	secretKey, _ := config.ParseKey(c.Webhook.Secret) // validated when the configuration was loaded
+	objects := []any{keys.Secret(secretKey), keys.Registration(secretKey.Name, c.Namespaces, policy)}
 	list := map[string]any{"apiVersion": "v1", "kind": "List", "items": objects}
 	// With "-o json", PrintAs encodes list. Otherwise it calls the function, which writes one YAML document for each object.
 	return cli.PrintAs(cmd.OutOrStdout(), f.output, list, func(w io.Writer) error {

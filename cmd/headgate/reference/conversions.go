@@ -22,7 +22,7 @@ func renderConversionsPage() string {
 	escapePipes := strings.NewReplacer(`\|`, `\|`, "|", `\|`).Replace
 	for _, product := range converted.All() {
 		text += fmt.Sprintf("\n## %s\n\n| from | to | note |\n|---|---|---|\n", product.Name)
-		for _, row := range product.Table {
+		for _, row := range product.FeatureTable {
 			text += fmt.Sprintf("| %s | %s | %s |\n", escapePipes(row.From), escapePipes(row.To), escapePipes(row.Note))
 		}
 	}

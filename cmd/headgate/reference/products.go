@@ -114,9 +114,9 @@ func renderProductsPage() string {
 	}
 	var annotationRows, policyRows, filterRows strings.Builder
 	for _, p := range snapshot.Products() {
-		if len(p.Prefixes) > 0 {
+		if len(p.AnnotationPrefixes) > 0 {
 			fmt.Fprintf(&annotationRows, "| %s | %s | %s | %s | %s |\n",
-				p.Name, codeList(p.Prefixes), codeList(slices.Concat(p.Annotations, p.Snippets)), codeList(p.ServiceAnnotations), codeList(p.Warnings))
+				p.Name, codeList(p.AnnotationPrefixes), codeList(slices.Concat(p.Annotations, p.Snippets)), codeList(p.ServiceAnnotations), codeList(p.WarningAnnotations))
 		}
 		policyRows.WriteString(formatKindsRow(p.Name, p.Policies))
 		filterRows.WriteString(formatKindsRow(p.Name, p.Filters))

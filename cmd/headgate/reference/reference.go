@@ -236,7 +236,7 @@ their address, for the time given in sessionAffinityConfig.
 | annotation | values | default | meaning |
 |---|---|---|---|
 `, "`"+annotations.ServicePrefix+"/`")
-	for _, a := range annotations.OfService() {
+	for _, a := range annotations.ServiceAnnotations() {
 		fmt.Fprintf(b, "| `%s` | %s | %s | %s |\n",
 			a.Name, escapeCell(a.Values), escapeCell(a.Default), escapeCell(a.Doc+" Example: `"+a.Example+"`."))
 	}

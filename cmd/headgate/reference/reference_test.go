@@ -33,7 +33,7 @@ func TestPagesListEveryKeyAnnotationMetricAndCommand(t *testing.T) {
 			t.Errorf("configuration.md lacks %s", k.Name)
 		}
 	}
-	for _, a := range slices.Concat(all.Annotations(), annotations.OfService()) {
+	for _, a := range slices.Concat(all.Annotations(), annotations.ServiceAnnotations()) {
 		if !strings.Contains(pages["annotations.md"], "| `"+a.Name+"` |") {
 			t.Errorf("annotations.md lacks %s", a.Name)
 		}
@@ -88,7 +88,7 @@ func TestDefaultsOfAnnotations(t *testing.T) {
 	setting := regexp.MustCompile(`the setting ([A-Za-z.]+) \(([^)]*)\)`)
 	equivalentSpelling := map[string]string{"on": "true", "0": "0s"}
 	checked := 0
-	for _, a := range slices.Concat(all.Annotations(), annotations.OfService()) {
+	for _, a := range slices.Concat(all.Annotations(), annotations.ServiceAnnotations()) {
 		for _, found := range setting.FindAllStringSubmatch(a.Default, -1) {
 			key, want := found[1], found[2]
 			if got := defaultOf(key); got != want && got != equivalentSpelling[want] {

@@ -33,7 +33,7 @@ func Certificates(w io.Writer, list []certificates.Certificate) error {
 		if c.NameCount > maxShownNames {
 			names += fmt.Sprintf(" and %d more", c.NameCount-maxShownNames)
 		}
-		if c.ID == certificates.Generated {
+		if c.ID == certificates.GeneratedID {
 			origin = "generated"
 		}
 		// This ID marks a certificate that headgate obtained itself. If ACME still manages it, the next block overrides the origin.

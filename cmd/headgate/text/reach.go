@@ -117,7 +117,7 @@ func printServiceEndpoints(w io.Writer, service reach.ServiceReport) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", service.Upstream, service.Mode, p.Address, cmp.Or(p.Node, "-"), p.Way, state)
 	}
 	if !service.Unreachable {
-		for _, node := range service.Unreached {
+		for _, node := range service.UnreachableNodes {
 			fmt.Fprintf(w, "%s\t%s\t-\t%s\t%s\tits pods are left out\n", service.Upstream, service.Mode, node, reach.WayNone)
 		}
 	}

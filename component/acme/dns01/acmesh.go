@@ -138,13 +138,13 @@ func (a *AcmeSh) call(ctx context.Context, function string, r Record, home strin
 
 // limitedOutput collects the first 256 KiB that a program prints.
 type limitedOutput struct {
-	text []byte
-	full bool
+	text      []byte
+	truncated bool
 }
 
 func (o *limitedOutput) Write(p []byte) (int, error) {
-	o.full = o.full || len(o.text)+len(p) > 256<<10
-	if !o.full {
+	o.truncated = o.truncated || len(o.text)+len(p) > 256<<10
+	if !o.truncated {
 		o.text = append(o.text, p...)
 	}
 	return len(p), nil
@@ -152,7 +152,7 @@ func (o *limitedOutput) Write(p []byte) (int, error) {
 
 // String leaves out a line that the limit has cut, because redact would not recognise half of a credential.
 func (o *limitedOutput) String() string {
-	if o.full {
+	if o.truncated {
 		return string(o.text[:bytes.LastIndexByte(o.text, '\n')+1])
 	}
 	return string(o.text)

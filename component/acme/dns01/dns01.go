@@ -75,7 +75,7 @@ func MaxSolveTime(settings config.ACMEDNS) time.Duration {
 // Orders with the same result share a record. If DNS does not respond, RecordName assumes that there is no CNAME.
 func (c *Client) RecordName(ctx context.Context, hostname string) string {
 	name := dns.Fqdn("_acme-challenge." + strings.TrimPrefix(hostname, "*."))
-	if locations, err := c.lookup.locate(ctx, name, maxAliases); err == nil {
+	if locations, err := c.lookup.locate(ctx, name, maxCNAMEChainLength); err == nil {
 		return locations[0].Name // the best location comes first
 	}
 	return name
@@ -125,7 +125,7 @@ func (r Record) location() string {
 // findLocations looks up where the TXT record may be written. If DNS fails, the acme.sh provider continues without a zone, because it
 // gets the zone from the provider's API. That helps on a host which reaches the internet only through an HTTP proxy.
 func (c *Client) findLocations(ctx context.Context, name string) ([]Record, error) {
-	locations, err := c.lookup.locate(ctx, name, maxAliases)
+	locations, err := c.lookup.locate(ctx, name, maxCNAMEChainLength)
 	_, isAcmeSh := c.provider.(*AcmeSh)
 	if err != nil && isAcmeSh && ctx.Err() == nil {
 		c.log.Warn("the zone of a TXT record was not found; writing the record at its own name", "record", name, "err", err)

@@ -11,8 +11,8 @@ import (
 	"github.com/miekg/dns"
 )
 
-// maxAliases limits the length of a CNAME chain.
-const maxAliases = 8
+// maxCNAMEChainLength limits the length of a CNAME chain.
+const maxCNAMEChainLength = 8
 
 // plainName matches the names that may be passed to a program or an API. The target of a CNAME can be any text.
 var plainName = regexp.MustCompile(`^([a-z0-9_][a-z0-9_-]*\.)+$`)
@@ -31,7 +31,7 @@ func (l lookup) locate(ctx context.Context, name string, aliasesLeft int) ([]Rec
 		zone, err := l.zoneOf(ctx, name)
 		return []Record{{Zone: zone, Name: name}}, err
 	case aliasesLeft == 0:
-		return nil, fmt.Errorf("%s is behind more than %d CNAME records", name, maxAliases)
+		return nil, fmt.Errorf("%s is behind more than %d CNAME records", name, maxCNAMEChainLength)
 	}
 	// The name has a CNAME, so follow it. An error here is fatal only if the CNAME does not come from a wildcard.
 	var atTarget []Record

@@ -30,7 +30,7 @@ var (
 func redact(output string, credentials []Variable) string {
 	var secrets []Variable
 	for _, v := range slices.Concat(credentials, proxyPasswords()) {
-		for _, form := range spellings(v.Value) {
+		for _, form := range encodedForms(v.Value) {
 			secrets = append(secrets, Variable{Name: v.Name, Value: form})
 		}
 	}
@@ -50,7 +50,7 @@ func redact(output string, credentials []Variable) string {
 		for strings.Contains(output[searchFrom:], secret.Value) {
 			start := searchFrom + strings.Index(output[searchFrom:], secret.Value)
 			end := start + len(secret.Value)
-			touchesLetter := isLetter(output, start-1) || isLetter(output, end)
+			touchesLetter := isLetterAt(output, start-1) || isLetterAt(output, end)
 			if len(secret.Value) >= minLengthInWord || !touchesLetter {
 				mark(start, end, secret.Name)
 			}
@@ -75,12 +75,12 @@ func redact(output string, credentials []Variable) string {
 	return redacted.String()
 }
 
-func isLetter(text string, i int) bool {
+func isLetterAt(text string, i int) bool {
 	return i >= 0 && i < len(text) && unicode.IsLetter(rune(text[i]))
 }
 
-// spellings returns the ways in which a value may appear in a request. An empty value has none.
-func spellings(value string) []string {
+// encodedForms returns the ways in which a value may appear in a request. An empty value has none.
+func encodedForms(value string) []string {
 	if value == "" {
 		return nil
 	}

@@ -23,7 +23,7 @@ type Store struct {
 	// changed is called after each change. It must not block or modify the Store.
 	changed func()
 
-	writing sync.Mutex         // serializes all changes, and guards unsaved and expired
+	writeMu sync.Mutex         // serializes all changes, and guards unsaved and expired
 	unsaved map[string]bool    // the names of the records whose file could not be written
 	expired func(*Record) bool // the predicate from the last call of Expire
 
@@ -39,8 +39,8 @@ func New(dir, host string, changed func()) *Store {
 // Load merges the files of the folder into the Store. A damaged file is renamed and skipped; its record is later fetched from another
 // host, or its certificate is ordered again. Load also works on a read-only disk.
 func (s *Store) Load(log *slog.Logger) error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	records, err := readAll(s.dir, func(path string) (*Record, error) {
 		r, err := statefile.Load(path, Parse)
 		if err != nil {
@@ -133,8 +133,8 @@ func (s *Store) lookup(name string) *Record {
 
 // Merge merges another host's copy of a record into the Store, and returns the result. It does not add a record that has expired.
 func (s *Store) Merge(theirs *Record) *Record {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	ours := s.lookup(theirs.Name)
 	merged := merge(ours, theirs)
 	if merged == ours { // merge returns the same pointer if the other copy adds nothing
@@ -149,8 +149,8 @@ func (s *Store) Merge(theirs *Record) *Record {
 
 // Edit applies change to a copy of the record, and stores the copy as the next version. If change fails, nothing is stored.
 func (s *Store) Edit(name string, change func(*Record) error) (*Record, error) {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	before := s.Get(name)
 	next := *before
 	if err := change(&next); err != nil {
@@ -198,8 +198,8 @@ func (s *Store) replace(records []*Record) {
 
 // Save retries the writes that have failed, and returns an error if one fails again.
 func (s *Store) Save() error {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	for name := range s.unsaved {
 		if err := s.write(s.Get(name)); err != nil {
 			return fmt.Errorf("%s cannot be written, so a restart may lose certificates: %w", s.dir, err)
@@ -212,8 +212,8 @@ func (s *Store) Save() error {
 // Expire removes the records for which expired returns true. From then on, Merge does not add such records either, so that other hosts
 // cannot bring them back.
 func (s *Store) Expire(expired func(*Record) bool) (err error) {
-	s.writing.Lock()
-	defer s.writing.Unlock()
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	s.expired = expired
 	for _, r := range s.All() {
 		if expired(r) {

@@ -122,9 +122,9 @@ func (c *Cluster) listAndWatch(ctx context.Context, store *replica.Store, change
 		return err
 	}
 	options := metav1.ListOptions{FieldSelector: "type=" + secretType}
-	listing, cancel := context.WithTimeout(ctx, time.Minute)
+	listCtx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	list, err := api.List(listing, options)
+	list, err := api.List(listCtx, options)
 	if err != nil {
 		return err
 	}

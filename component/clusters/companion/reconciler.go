@@ -53,10 +53,10 @@ type Reconciler struct {
 	demands  atomic.Pointer[Demands]
 	isLeader atomic.Bool
 	upToDate atomic.Bool
-	// interrupted is set when isLeader or upToDate has changed. The delays before a removal then start again.
-	interrupted atomic.Bool
-	refusals    atomic.Pointer[map[snapshot.Key]string]
-	entries     map[snapshot.Key]*entry // owned by Run
+	// restartRemovalDelays is set when isLeader or upToDate has changed. The delays before a removal then start again.
+	restartRemovalDelays atomic.Bool
+	refusals             atomic.Pointer[map[snapshot.Key]string]
+	entries              map[snapshot.Key]*entry // owned by Run
 }
 
 // entry is the state of the work on one Service.
@@ -98,7 +98,7 @@ func (r *Reconciler) setFlag(flag *atomic.Bool, value bool) {
 	before := flag.Swap(value)
 	changed := before != value
 	if changed {
-		r.interrupted.Store(true)
+		r.restartRemovalDelays.Store(true)
 		wakeup.Send(r.wake)
 	}
 }
@@ -120,7 +120,7 @@ func (r *Reconciler) Run(ctx context.Context) {
 	electing.Go(func() { election.Run(ctx) })
 	for ctx.Err() == nil {
 		var due <-chan time.Time
-		key, next := r.next()
+		key, next := r.nextDueEntry()
 		if next != nil {
 			due = time.After(time.Until(next.due))
 		}
@@ -135,8 +135,8 @@ func (r *Reconciler) Run(ctx context.Context) {
 	}
 }
 
-// next returns the entry that is due first, or nil.
-func (r *Reconciler) next() (key snapshot.Key, first *entry) {
+// nextDueEntry returns the entry that is due first, or nil.
+func (r *Reconciler) nextDueEntry() (key snapshot.Key, first *entry) {
 	for candidate, e := range r.entries {
 		if e.due.IsZero() {
 			continue
@@ -151,7 +151,7 @@ func (r *Reconciler) next() (key snapshot.Key, first *entry) {
 // takeDemands schedules the Services for which something has changed.
 func (r *Reconciler) takeDemands() {
 	demands := *r.demands.Load()
-	interrupted := r.interrupted.Swap(false)
+	restartRemovalDelays := r.restartRemovalDelays.Swap(false)
 	maps.DeleteFunc(r.entries, func(key snapshot.Key, _ *entry) bool {
 		_, wanted := demands[key]
 		return !wanted
@@ -162,7 +162,7 @@ func (r *Reconciler) takeDemands() {
 		case e == nil:
 			e = &entry{}
 			r.entries[key] = e
-		case interrupted:
+		case restartRemovalDelays:
 			e.idle = nil // restart the delays before removals
 		case e.equal(demand):
 			continue

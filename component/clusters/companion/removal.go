@@ -21,26 +21,26 @@ type idlePort struct {
 // keptPorts returns the companion's existing ports plus the needed ports. The value says whether a port is marked as unused. A needed
 // port loses its mark.
 func keptPorts(existing *corev1.Service, needed []Port) map[Port]bool {
-	ports := map[Port]bool{}
+	unusedByPort := map[Port]bool{}
 	for port := range portsOf(existing) {
-		ports[port] = isMarkedUnused(existing, port)
+		unusedByPort[port] = isMarkedUnused(existing, port)
 	}
 	for _, port := range needed {
-		ports[port] = false
+		unusedByPort[port] = false
 	}
-	return ports
+	return unusedByPort
 }
 
-// retire removes unneeded ports in two steps from the map that keptPorts has returned. After one period, it marks a port
+// retireUnneededPorts removes unneeded ports in two steps from the map that keptPorts has returned. After one period, it marks a port
 // as unused. A host that needs the port then clears the mark. If the mark is still there after a second period, the port is deleted.
 // The function also schedules the next step.
 //
 // e holds the state of one Service. e.Needed lists the ports that this host cannot reach without the companion, and e.Routed lists all
 // ports to which it sends traffic, by whichever way.
-func (e *entry) retire(ports map[Port]bool, period time.Duration, now time.Time) {
+func (e *entry) retireUnneededPorts(unusedByPort map[Port]bool, period time.Duration, now time.Time) {
 	before := e.idle
 	e.idle = map[Port]idlePort{}
-	for port, marked := range ports {
+	for port, marked := range unusedByPort {
 		if slices.Contains(e.Needed, port) {
 			continue
 		}
@@ -54,11 +54,11 @@ func (e *entry) retire(ports map[Port]bool, period time.Duration, now time.Time)
 			idle = idlePort{since: now, marked: marked}
 		case now.Sub(idle.since) < wait: // keep waiting
 		case marked: // the second period is over
-			delete(ports, port)
+			delete(unusedByPort, port)
 			e.idle[port] = idle // keep the timer, in case the removal cannot be written
 			continue
 		default: // the first period is over
-			ports[port] = true
+			unusedByPort[port] = true
 			idle = idlePort{since: now, marked: true}
 		}
 		e.idle[port] = idle

@@ -42,7 +42,7 @@ func TestWhenAPortIsRemoved(t *testing.T) {
 			}
 			// Run one round of the reconciler by hand. takeDemands updates the Service's entry, and retire marks or deletes its idle ports.
 			reconciler.takeDemands()
-			reconciler.entries[key].retire(ports, defaultLinger, time.Unix(int64(60*minute), 0))
+			reconciler.entries[key].retireUnneededPorts(ports, defaultLinger, time.Unix(int64(60*minute), 0))
 			if len(ports) == 0 {
 				got = minute
 			} else if c.otherNeeds {

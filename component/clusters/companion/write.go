@@ -56,7 +56,7 @@ func (r *Reconciler) reconcile(ctx context.Context, key snapshot.Key, e *entry) 
 	ports := keptPorts(existing, e.Needed)
 	// Only the leader removes unneeded ports, and only while its view of the cluster is up to date.
 	if r.isLeader.Load() && r.upToDate.Load() {
-		e.retire(ports, r.config.Linger, time.Now())
+		e.retireUnneededPorts(ports, r.config.Linger, time.Now())
 	}
 	wanted := desiredCompanion(original, existing, ports) // nil if there should be no companion
 	if err := r.write(ctx, services, existing, wanted); err != nil {

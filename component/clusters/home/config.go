@@ -46,8 +46,8 @@ func HandlesReload(before, next config.Config) bool {
 func (k *Coordinator) CheckReload(file string, next config.Config) error {
 	// Find the home's API server. Prefer the address that the running watch uses, because the file may have been edited since.
 	homePath := k.wantedKubeconfig() // the path of the effective home's kubeconfig
-	watched, server := k.daemon.Watch.Kubeconfig()
-	if watched != homePath || server == "" {
+	watchedPath, server := k.daemon.Watch.Kubeconfig()
+	if watchedPath != homePath || server == "" {
 		server = serverOf(homePath)
 	}
 	isHome := func(kubeconfig string) bool {

@@ -99,21 +99,21 @@ func Component(h *component.Host, d Daemon) (component.Component, *Coordinator) 
 		source: d.Guarded,
 		file:   h.Paths.HomeCopy,
 		// The scope describes what the daemon reads. A copy that was stored with another scope may lack objects, and is not valid.
-		scope:             fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
-		secrets:           assemble.Secrets(h.Config),
-		enabled:           func() bool { return len(h.CurrentConfig().Clusters) > 1 },
-		listed:            func(kubeconfig string) bool { return clusterNameOf(h.CurrentConfig(), kubeconfig) != "" },
-		failing:           func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
-		proxyObjectHashes: d.ProxyObjectHashes,
-		log:               coordinator.log,
+		scope:                  fmt.Sprint(copyFormat, h.Config.Namespaces, h.Config.Features(), h.Config.ConfigMaps()),
+		secrets:                assemble.Secrets(h.Config),
+		enabled:                func() bool { return len(h.CurrentConfig().Clusters) > 1 },
+		isConfiguredKubeconfig: func(kubeconfig string) bool { return clusterNameOf(h.CurrentConfig(), kubeconfig) != "" },
+		failing:                func() bool { return assemble.ClusterHealth("", d.Watch.Health()).Error != "" },
+		proxyObjectHashes:      d.ProxyObjectHashes,
+		log:                    coordinator.log,
 	})
 	c.Tasks = []component.Task{
 		{Start: coordinator.layer.load},
 		{Run: coordinator.follow},
-		{Run: coordinator.fallback.forward}, // passes on the change notifications of d.Guarded
+		{Run: coordinator.fallback.forwardChanges}, // passes on the change notifications of d.Guarded
 		{Run: coordinator.fallback.run},
 	}
-	c.Stop = component.StopWithSources // at shutdown, stop together with the other providers of objects, before the proxy
+	c.ShutdownStage = component.StopWithSources // at shutdown, stop together with the other providers of objects, before the proxy
 	c.Layer = coordinator.layer
 	c.AfterBuild = func(r *compose.Result) *compose.Result {
 		coordinator.wakeUp() // every change of the record causes a build, so check whether the home has changed
@@ -144,8 +144,8 @@ func (k *Coordinator) Stored() *snapshot.Snapshot {
 func (k *Coordinator) wakeUp() { wakeup.Send(k.wake) }
 
 func (k *Coordinator) addToStatus(s *admin.Status) {
-	stored, rejected := k.fallback.inUse()
-	s.Source.StoredCopyError = rejected
+	stored, rejectionReason := k.fallback.inUse()
+	s.Source.StoredCopyError = rejectionReason
 	if stored != nil {
 		s.Source.StoredAt = stored.ReadAt
 	}

@@ -23,8 +23,8 @@ const (
 	savePause          = time.Second
 	saveDurationFactor = 30
 	maxSavePause       = 30 * time.Second
-	// startCheck is how often a daemon that has not read the home yet checks whether the attempt has failed.
-	startCheck = 250 * time.Millisecond
+	// startupCheckInterval is how often a daemon that has not read the home yet checks whether the attempt has failed.
+	startupCheckInterval = 250 * time.Millisecond
 )
 
 // fallback provides the daemon's reconcile loop with the objects of the home, which is the Kubernetes cluster that defines the routes.
@@ -58,8 +58,8 @@ type fallbackConfig struct {
 	secrets []snapshot.Key
 	// enabled reports whether several clusters are configured.
 	enabled func() bool
-	// listed reports whether one of the configured clusters has this kubeconfig.
-	listed func(kubeconfig string) bool
+	// isConfiguredKubeconfig reports whether one of the configured clusters has this kubeconfig.
+	isConfiguredKubeconfig func(kubeconfig string) bool
 	// failing reports whether an attempt to read the home has failed.
 	failing func() bool
 	// proxyObjectHashes returns the hash of each configuration object in the proxy, by name. known is false if the proxy's state is
@@ -129,8 +129,8 @@ func (f *fallback) afterSync(result *compose.Result) {
 	}
 }
 
-// forward passes on the changes of the source until ctx ends.
-func (f *fallback) forward(ctx context.Context) error {
+// forwardChanges passes on the changes of the source until ctx ends.
+func (f *fallback) forwardChanges(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
@@ -152,7 +152,7 @@ func (f *fallback) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-tick.After(startCheck):
+		case <-tick.After(startupCheckInterval):
 		}
 	}
 	for {
@@ -194,7 +194,7 @@ func (f *fallback) restore() (decided bool) {
 	}
 	stored, err := readStoredHome(f.file)
 	if err == nil {
-		err = stored.validate(f.scope, rulesDigest(hashes), f.listed)
+		err = stored.validate(f.scope, rulesDigest(hashes), f.isConfiguredKubeconfig)
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()

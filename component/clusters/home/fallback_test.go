@@ -22,7 +22,7 @@ import (
 type fakeHome struct {
 	config        fallbackConfig
 	objects       *snapshot.Snapshot // nil while the API server is down
-	pointers      map[string]string  // the name and hash of each object in the proxy; nil if they are unknown
+	proxyHashes   map[string]string  // the name and hash of each object in the proxy; nil if they are unknown
 	singleCluster bool               // only one cluster is configured, which turns the copy off
 }
 
@@ -32,13 +32,13 @@ func (h *fakeHome) Snapshot() (*snapshot.Snapshot, bool) { return h.objects, h.o
 // savedHome returns a host that has served a state and saved its copy.
 func savedHome(t *testing.T, s gatewayState) (*fakeHome, *fallback) {
 	t.Helper()
-	h := &fakeHome{objects: s.objects, pointers: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
+	h := &fakeHome{objects: s.objects, proxyHashes: map[string]string{"host/shop.test": "1", "upstream/default/web/80": "1"}}
 	h.config = fallbackConfig{
 		source: h, file: filepath.Join(t.TempDir(), "home.json"), log: slog.New(slog.DiscardHandler),
-		enabled:           func() bool { return !h.singleCluster },
-		listed:            func(string) bool { return true }, // The cluster that the copy comes from is still configured.
-		failing:           func() bool { return h.objects == nil },
-		proxyObjectHashes: func() (map[string]string, bool) { return h.pointers, h.pointers != nil },
+		enabled:                func() bool { return !h.singleCluster },
+		isConfiguredKubeconfig: func(string) bool { return true }, // The cluster that the copy comes from is still configured.
+		failing:                func() bool { return h.objects == nil },
+		proxyObjectHashes:      func() (map[string]string, bool) { return h.proxyHashes, h.proxyHashes != nil },
 	}
 	f := newFallback(h.config)
 	f.Snapshot()
@@ -60,7 +60,7 @@ func TestStoredCopyServesWhatTheHomeServed(t *testing.T) {
 	h, f := savedHome(t, blue)
 	h.objects = new(*blue.objects)                                    // a shallow copy
 	h.objects.EndpointSlices = sorted.List[*snapshot.EndpointSlice]{} // a change of endpoints leaves the copy valid
-	h.pointers["upstream/default/web/80"] = "2"
+	h.proxyHashes["upstream/default/web/80"] = "2"
 	f.Snapshot()
 
 	f = h.restartDuringOutage()
@@ -97,13 +97,13 @@ func TestPossiblyOutdatedCopyIsNotServed(t *testing.T) {
 			f.Snapshot()
 			must(t, f.save())
 		},
-		"a proxy with other routes": func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers["host/shop.test"] = "2" },
+		"a proxy with other routes": func(_ *testing.T, h *fakeHome, _ *fallback) { h.proxyHashes["host/shop.test"] = "2" },
 		// The record on disk of what the proxy serves (the state log) is outdated, so the proxy's objects are unknown.
-		"a proxy ahead of the state log": func(_ *testing.T, h *fakeHome, _ *fallback) { h.pointers = nil },
+		"a proxy ahead of the state log": func(_ *testing.T, h *fakeHome, _ *fallback) { h.proxyHashes = nil },
 		// The scope describes what the daemon reads. A copy with another scope may lack objects or fields.
 		"another version": func(_ *testing.T, h *fakeHome, _ *fallback) { h.config.scope = "9.9" },
 		"a removed cluster": func(_ *testing.T, h *fakeHome, _ *fallback) {
-			h.config.listed = func(string) bool { return false }
+			h.config.isConfiguredKubeconfig = func(string) bool { return false }
 		},
 		"a changed byte": func(t *testing.T, _ *fakeHome, f *fallback) {
 			writeFile(t, f.file, strings.Replace(readFile(t, f.file), "auth-type", "auth-tape", 1))

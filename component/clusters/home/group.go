@@ -71,7 +71,7 @@ func (k *Coordinator) handleRequest(ctx context.Context, in group.Message[hostRe
 	return out
 }
 
-func (k *Coordinator) call(ctx context.Context, host string, request hostRequest) (group.Message[hostResponse], error) {
+func (k *Coordinator) callHost(ctx context.Context, host string, request hostRequest) (group.Message[hostResponse], error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	request.Number = k.layer.current.Load().Number
@@ -126,7 +126,7 @@ func (k *Coordinator) fetchNewerHandover(ctx context.Context, host string, respo
 	}
 	var text []byte
 	for {
-		part, err := k.call(ctx, host, hostRequest{Offset: new(len(text))}) // ask for the bytes after those received so far
+		part, err := k.callHost(ctx, host, hostRequest{Offset: new(len(text))}) // ask for the bytes after those received so far
 		if err != nil {
 			return nil, err
 		}

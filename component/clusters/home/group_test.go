@@ -14,12 +14,12 @@ import (
 	"headgate/group"
 )
 
-// partner is a fake group.Channel, the transport between gateway hosts. It passes each call directly to the Coordinator of one other host.
-type partner struct{ *Coordinator }
+// directChannel is a fake group.Channel, the transport between gateway hosts. It passes each call directly to the Coordinator of one other host.
+type directChannel struct{ *Coordinator }
 
-func (partner) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
+func (directChannel) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }
 
-func (p partner) Call(_ context.Context, _ string, request []byte) ([]byte, error) {
+func (p directChannel) Call(_ context.Context, _ string, request []byte) ([]byte, error) {
 	response := httptest.NewRecorder()
 	group.Handler(p.handleRequest).ServeHTTP(response, httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(request)))
 	return response.Body.Bytes(), nil
@@ -33,8 +33,8 @@ func TestHostThatWasOffGetsALargeHandoverAndKeepsIt(t *testing.T) {
 		return &Coordinator{layer: newLayer(filepath.Join(t.TempDir(), "handover.json"), slog.New(slog.DiscardHandler))}
 	}
 	leader, late := newHost(), newHost()
-	leader.channel = partner{late}
-	late.channel = partner{leader}
+	leader.channel = directChannel{late}
+	late.channel = directChannel{leader}
 	want := &handover{Number: 7, To: "green"} // the highest Number wins; To is the cluster to which the routes have moved
 	for i := range 2000 {                     // too many entries for one message
 		want.Sessions = append(want.Sessions, carriedSessions{FormerUID: strconv.Itoa(i)})

@@ -76,7 +76,7 @@ type gatewayState struct {
 // next returns the handover from the current home to the cluster with the given objects. It keeps the entries that apply to the
 // current home, because the hosts go on serving that cluster for a moment, or permanently if the change fails.
 // webhook is the key of the admission webhook's Secret.
-func (h *handover) next(current gatewayState, objects *snapshot.Snapshot, webhook snapshot.Key) *handover {
+func (h *handover) next(current gatewayState, newHomeObjects *snapshot.Snapshot, webhook snapshot.Key) *handover {
 	next := &handover{}
 	for _, entry := range h.Addresses {
 		if entry.find(current.objects) != nil {
@@ -90,17 +90,17 @@ func (h *handover) next(current gatewayState, objects *snapshot.Snapshot, webhoo
 	}
 	// A lease holds the IP addresses that are allocated to a Service or Gateway.
 	for _, lease := range current.result.Leases {
-		next.carryAddresses(lease, find(objects, lease.Owner))
+		next.carryAddresses(lease, find(newHomeObjects, lease.Owner))
 	}
 	// Carry the UIDs that key the session cookies. After an earlier change of the home, that is the object's FormerUID.
 	for _, key := range stickyObjects(current) {
-		old, successor := find(current.objects, key), find(objects, key)
+		old, successor := find(current.objects, key), find(newHomeObjects, key)
 		if old != nil && successor != nil {
 			former := cmp.Or(old.Metadata().FormerUID, old.Metadata().UID)
 			next.Sessions = append(next.Sessions, carriedSessions{objectRef{key, successor.Metadata().UID}, former})
 		}
 	}
-	if secret := findSecret(current.objects, webhook); secret != nil && findSecret(objects, webhook) == nil {
+	if secret := findSecret(current.objects, webhook); secret != nil && findSecret(newHomeObjects, webhook) == nil {
 		next.Webhook = new(storeSecret(secret))
 	}
 	return next
@@ -130,7 +130,7 @@ func (h *handover) withoutFinished(objects *snapshot.Snapshot) *handover {
 		return object != nil && !entry.appliesTo(object)
 	})
 	if h.Webhook != nil {
-		if own := findSecret(objects, h.Webhook.Meta.Key); own != nil && own.UID != h.Webhook.Meta.UID {
+		if homeSecret := findSecret(objects, h.Webhook.Meta.Key); homeSecret != nil && homeSecret.UID != h.Webhook.Meta.UID {
 			next.Webhook = nil
 		}
 	}

@@ -81,9 +81,9 @@ func (c *comparison) compareHosts() {
 	}
 }
 
-// matchOf returns a key that is equal for routes that match the same requests. It must not be shown, because a condition on a header
+// matchKeyOf returns a key that is equal for routes that match the same requests. It must not be shown, because a condition on a header
 // may contain a token. Variant.Number tells apart the routes over which one rule splits its traffic.
-func matchOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
+func matchKeyOf(r *model.Route) string { return fmt.Sprintln(r.Match, r.Variant.Number) }
 
 // ownerOf identifies the Kubernetes object that defines a route, such as an Ingress.
 func ownerOf(s model.Source) claim.Key {
@@ -91,10 +91,10 @@ func ownerOf(s model.Source) claim.Key {
 }
 
 func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
-	before := indexBy(oldHost.Routes, matchOf)
-	after := indexBy(nextHost.Routes, matchOf)
+	before := indexBy(oldHost.Routes, matchKeyOf)
+	after := indexBy(nextHost.Routes, matchKeyOf)
 	for _, old := range oldHost.Routes {
-		match := matchOf(old)
+		match := matchKeyOf(old)
 		if before[match] != old {
 			continue // of several routes with the same match, only the first is served
 		}
@@ -103,7 +103,7 @@ func (c *comparison) compareRoutes(oldHost, nextHost *model.Host) {
 	}
 	// A new, more specific route can take requests away from a check: for example, an open /admin/api below a protected /admin.
 	for _, added := range nextHost.Routes {
-		existedBefore := before[matchOf(added)] != nil
+		existedBefore := before[matchKeyOf(added)] != nil
 		onlyReturnsErrors := added.Unavailable != ""
 		if existedBefore || onlyReturnsErrors {
 			continue
@@ -344,7 +344,7 @@ func (c *comparison) compareLogins() {
 	cookieKey := func(s *snapshot.Secret) string {
 		return cmp.Or(strings.TrimSpace(string(s.Data["cookieKey"])), strings.TrimSpace(string(s.Data["clientSecret"])))
 	}
-	for _, key := range c.old.result.PeerSecrets { // the Secrets that are referenced for authentication or for TLS to backends
+	for _, key := range c.old.result.BackendSecrets { // the Secrets that are referenced for authentication or for TLS to backends
 		old, next := findSecret(c.old.objects, key), findSecret(c.next.objects, key)
 		if old != nil && next != nil && cookieKey(old) != cookieKey(next) {
 			c.addLoss("login", "Secret %s has another cookieKey or clientSecret, so its users would have to log in again; copy the Secret", key)

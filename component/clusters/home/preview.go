@@ -60,7 +60,7 @@ func (k *Coordinator) preview(ctx context.Context, name string) (*preview, error
 		}
 		countBefore := len(secrets) + len(configMaps)
 		_, settingsConfigMaps := configmap.Inputs(*c, objects) // the ConfigMaps with ingress-nginx settings
-		secrets = union(secrets, p.result.PeerSecrets, p.result.CertificateSecrets)
+		secrets = union(secrets, p.result.BackendSecrets, p.result.CertificateSecrets)
 		configMaps = union(configMaps, p.result.ConfigMaps, settingsConfigMaps)
 		if len(secrets)+len(configMaps) == countBefore {
 			return p, nil
@@ -113,16 +113,16 @@ func (k *Coordinator) compare(ctx context.Context, name string, objects *snapsho
 	if current.result == nil || current.objects == nil {
 		// The present home has never been read. The file of last good state at least has the assigned addresses, so compare with those. The
 		// error is ignored, because the daemon reports damage elsewhere.
-		kept, _ := lastgood.Read(k.host.Paths.LastGood)
-		current = gatewayState{objects: &snapshot.Snapshot{}, result: &compose.Result{Model: &model.Model{}, Leases: kept.Leases}}
+		lastGood, _ := lastgood.Read(k.host.Paths.LastGood)
+		current = gatewayState{objects: &snapshot.Snapshot{}, result: &compose.Result{Model: &model.Model{}, Leases: lastGood.Leases}}
 		p.losses = []Loss{{Kind: "unknown", Message: "this host has not read the present home since its start, and has no copy of it. " +
 			"It cannot compare routes and checks, or carry over sticky sessions: prefer another host of the group"}}
 	}
-	webhook, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
+	webhookSecret, _ := config.ParseKey(k.host.Config.Webhook.WatchedSecret()) // the zero key without a webhook
 	// k.layer applies the handover from the last change of the home. Derive the new handover from it, because the current home still
 	// needs its entries until the change has succeeded.
 	activeHandover := k.layer.current.Load()
-	p.handover = activeHandover.next(current, objects, webhook)
+	p.handover = activeHandover.next(current, objects, webhookSecret)
 	// Apply the handover to the objects, and then the daemon's other additions, such as ACME certificates.
 	objects = withObjects(objects, p.handover.changesTo(objects))
 	objects = k.daemon.PreviewAbove(k.layer, objects)

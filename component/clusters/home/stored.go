@@ -142,7 +142,7 @@ func sameRules(old, next *snapshot.Snapshot) bool {
 // s holds the cluster's objects and the result of building them. configured lists the Secrets that the configuration names.
 func withSecretsInUse(s gatewayState, configured []snapshot.Key) *snapshot.Snapshot {
 	used := map[string]bool{} // by "namespace/name", which is also the ID of a certificate from a Secret
-	for _, key := range slices.Concat(configured, s.result.PeerSecrets, s.result.CertificateSecrets) {
+	for _, key := range slices.Concat(configured, s.result.BackendSecrets, s.result.CertificateSecrets) {
 		used[key.String()] = true
 	}
 	for _, certificate := range s.result.Model.Certificates {

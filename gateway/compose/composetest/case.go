@@ -204,8 +204,8 @@ func (c *Case) SetFile(name string, data []byte) {
 // Bytes returns the case as a txtar archive.
 func (c *Case) Bytes() []byte { return txtar.Format(c.archive) }
 
-// Names lists the files of the case, sorted.
-func (c *Case) Names() []string {
+// FileNames lists the files of the case, sorted.
+func (c *Case) FileNames() []string {
 	names := map[string]bool{}
 	for _, f := range c.archive.Files {
 		names[f.Name] = true

@@ -188,7 +188,7 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 	// The profile holds the route's remaining nginx settings. Omit the fields that other parts of the dump already show.
 	p := r.Profile
 	p.BodyClass = ""
-	p.Steps = false
+	p.RunsFilters = false
 	p.Filters = false
 	writeNonZeroFields(w, " ", p)
 }

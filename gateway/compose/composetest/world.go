@@ -123,17 +123,17 @@ func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
 
 // Restart simulates a restart of the daemon: a new Builder gets only the state that is stored on disk. It returns that state.
-func (w *World) Restart() (kept compose.PersistentState) {
+func (w *World) Restart() (state compose.PersistentState) {
 	text, err := json.Marshal(w.builder.LastGood())
 	if err == nil {
-		err = json.Unmarshal(text, &kept)
+		err = json.Unmarshal(text, &state)
 	}
 	if err != nil {
 		panic(err)
 	}
 	w.builder = compose.New(w.Options)
-	w.builder.Restore(kept)
-	return kept
+	w.builder.Restore(state)
+	return state
 }
 
 // buildWith builds the snapshot, and simulates a proxy that rejects every regex that contains the word "broken".
@@ -143,13 +143,13 @@ func (w *World) buildWith(b *compose.Builder) *compose.Result {
 		return r
 	}
 	// The build has found regexes that the proxy has not checked yet. Tell the Builder the compile error of each, and build again.
-	verdicts := map[string]string{}
+	compileErrors := map[string]string{}
 	for _, pattern := range r.UnknownRegexes {
-		verdicts[pattern] = "" // The pattern is valid.
+		compileErrors[pattern] = "" // The pattern is valid.
 		if strings.Contains(pattern, "broken") {
-			verdicts[pattern] = "missing parenthesis"
+			compileErrors[pattern] = "missing parenthesis"
 		}
 	}
-	b.LearnRegexes(verdicts)
+	b.LearnRegexes(compileErrors)
 	return b.Build(w.Snapshot, Now().Add(w.ClockOffset))
 }

@@ -113,7 +113,7 @@ func Kinds() []filter.Kind { return kinds() }
 
 // Annotations lists every annotation of an Ingress that headgate serves, sorted by name.
 func Annotations() []annotations.Annotation {
-	list := annotations.OfRouting() // the annotations that belong to no filter, such as backend-protocol
+	list := annotations.RoutingAnnotations() // the annotations that belong to no filter, such as backend-protocol
 	for _, kind := range Kinds() {
 		for _, a := range kind.Annotations {
 			// If an annotation that restricts access is invalid, its paths must fail closed (RestrictsAccess). A DefaultIfInvalid

@@ -89,8 +89,8 @@ func readRule(b *filter.Block, spec Spec) Rule {
 
 func (Filter) Kind() string { return "allow" }
 
-// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(earlier.List, f.List)}
 }

@@ -14,7 +14,7 @@ import (
 func TestPushedJSON(t *testing.T) {
 	const blockYAML = `[{methods: [get], clients: [DE]}, {claims: {scope: ["orders:write"], groups: [a, b]}}]`
 	got := new(blocktest.World).Pushed(t, Kind(), blockYAML)
-	filtertest.Pushes(t, got,
+	filtertest.ExpectPushedJSON(t, got,
 		`{"list":[{"policy":"shop/p","rules":[{"methods":["GET"],"clients":{"countries":"DE"}},{"claims":[["groups","a","b"],`+
 			`["scope","orders:write"]]}]}]}`)
 }
@@ -40,7 +40,7 @@ func TestInvalidRulesAreRejected(t *testing.T) {
 
 func TestStarInAClaimValueCausesAWarning(t *testing.T) {
 	read := blocktest.Read(t, Kind(), `- claims: {groups: ["team-*"]}`)
-	if got := blocktest.Texts(read.Problems); read.Invalid || !strings.Contains(got, "is compared as it is written") {
+	if got := blocktest.FormatProblems(read.Problems); read.Invalid || !strings.Contains(got, "is compared as it is written") {
 		t.Errorf("invalid: %t, with the problems %s", read.Invalid, got)
 	}
 }

@@ -82,8 +82,8 @@ func readBlock(b *filter.Block, specs *[]Spec) {
 
 func (Filter) Kind() string { return "authenticate" }
 
-// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }

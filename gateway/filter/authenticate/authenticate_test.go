@@ -51,9 +51,9 @@ func TestPushedJSON(t *testing.T) {
 		for name := range w.Shared { // the values that were sent separately
 			want = strings.NewReplacer("SHARED", name, "USERS", filter.Hash([]byte("ann\t{PLAIN}x\n"))).Replace(want)
 		}
-		filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
+		filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","methods":[{`+want+`}]}]}`)
 		if len(w.Problems) > 0 {
-			t.Errorf("%s: %s", methodYAML, blocktest.Texts(w.Problems))
+			t.Errorf("%s: %s", methodYAML, blocktest.FormatProblems(w.Problems))
 		}
 	}
 }
@@ -106,7 +106,7 @@ func TestUnusableReferencesFailClosed(t *testing.T) {
 func TestClaimsAreInheritedDownwardsOnly(t *testing.T) {
 	filterOfPolicy := func(policy string) Filter { return Filter{List: []Entry{{Origin: filter.Origin{Policy: policy}}}} }
 	earlier := []model.Filter{filterOfPolicy("b")}
-	merged := filterOfPolicy("d").Behind(earlier).(Filter) // one filter with the entries of b and d, in that order
+	merged := filterOfPolicy("d").MergeAfter(earlier).(Filter) // one filter with the entries of b and d, in that order
 	env := worldWithSecrets().Env()
 	env.Path = &claim.Path{
 		Filters: &claim.Filters{Attached: &claim.Attached{Mentions: []string{"a", "b", "c", "d", "e", "f", "a", "c", "b", "g"}}},

@@ -13,7 +13,7 @@ import (
 )
 
 // pushedProvider returns the identity provider that the filter has pushed to the proxy as a shared value, and that value's name. World
-// is a fake cluster. Its method Pushed resolves a policy and returns the JSON for the proxy, which filtertest.Pushes compares.
+// is a fake cluster. Its method Pushed resolves a policy and returns the JSON for the proxy, which filtertest.ExpectPushedJSON compares.
 func pushedProvider(t *testing.T, w *blocktest.World) (provider.Provider, string) {
 	t.Helper()
 	for name, value := range w.Shared {
@@ -31,9 +31,9 @@ func TestJWTWithKeysFromASecret(t *testing.T) {
 	w := &blocktest.World{Secrets: map[string]map[string]string{"keys": {"a.hmac": strings.Repeat("foo", 11), "README": "text"}}}
 	got := w.Pushed(t, Kind(), `- jwt: {issuer: app, audiences: [shop], secret: keys, from: "cookie:Token"}`)
 	p, name := pushedProvider(t, w)
-	filtertest.Pushes(t, got,
+	filtertest.ExpectPushedJSON(t, got,
 		`{"list":[{"policy":"shop/p","methods":[{"jwt":{"issuer":"app","audiences":["shop"],"cookie":"Token","provider":"`+name+`"}}]}]}`)
-	filtertest.Pushes(t, filter.Encode(p),
+	filtertest.ExpectPushedJSON(t, filter.Encode(p),
 		`{"issuer":"app","keys":[{"kty":"oct","k":"`+strings.Repeat("Zm9v", 11)+`"}],"keysID":"`+p.KeysID+`"}`)
 	if p.Fetch != nil {
 		t.Errorf("it fetches %+v", p.Fetch)
@@ -47,7 +47,7 @@ func TestJWTWithAProvider(t *testing.T) {
 	w.Pushed(t, Kind(), policy)
 	pending, _ := pushedProvider(t, w)
 	if !pending.Pending || len(w.Problems) > 0 {
-		t.Errorf("got %+v and the problems %s, want a pending provider and no problem", pending, blocktest.Texts(w.Problems))
+		t.Errorf("got %+v and the problems %s, want a pending provider and no problem", pending, blocktest.FormatProblems(w.Problems))
 	}
 	if got := pending.Fetch.Servers["http://id.auth.svc:8080"].Upstream; got != "id.auth.svc:8080" {
 		t.Errorf("the issuer's upstream is %q, want id.auth.svc:8080", got)
@@ -61,13 +61,13 @@ func TestJWTWithAProvider(t *testing.T) {
 	}}
 	w.Pushed(t, Kind(), policy)
 	p, _ := pushedProvider(t, w)
-	filtertest.Pushes(t, filter.Encode(p),
+	filtertest.ExpectPushedJSON(t, filter.Encode(p),
 		`{"issuer":"http://id.auth.svc:8080/realm","keys":[{"kty":"OKP","kid":"1","crv":"Ed25519","x":"x"}],"keysID":"`+p.KeysID+
 			`","jwks":{"to":{"upstream":"keys.auth.svc:80"},"host":"keys.auth.svc","target":"/a?b"}}`)
 	if server := p.Fetch.Servers["https://refused.test:443"]; server.Upstream != "" || server.RefusalReason == "" {
 		t.Errorf("a refused server is %+v", server)
 	}
-	got := blocktest.Texts(w.Problems)
+	got := blocktest.FormatProblems(w.Problems)
 	if len(w.Problems) != 1 || !w.Problems[0].Warning || !strings.Contains(got, "it is down; meanwhile its last good keys stay in use") {
 		t.Errorf("problems: %s", got)
 	}
@@ -113,7 +113,7 @@ func TestJWTFailsClosedWithUnusableKeysOrCA(t *testing.T) {
 			ConfigMaps: map[string]map[string]string{"text": {"ca.crt": "text"}},
 		}
 		_, err := w.Resolve(t, Kind(), `- jwt: {issuer: "https://id.test", audiences: [a], `+fields+"}")
-		if got := blocktest.Texts(w.Problems); err == nil || !strings.Contains(got, want) {
+		if got := blocktest.FormatProblems(w.Problems); err == nil || !strings.Contains(got, want) {
 			t.Errorf("%s: %v, with the problems\n%swant %q", fields, err, got, want)
 		}
 	}

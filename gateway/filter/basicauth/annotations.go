@@ -42,7 +42,7 @@ func fromIngress(in *filter.Ingress) {
 		return
 	}
 	if f.Any {
-		in.Guards += " any"
+		in.AccessFingerprint += " any"
 		// Only an allow-list lets clients skip authentication. Merely not being on a deny-list is not enough.
 		hasAllowList := false
 		if ranges := in.Values.SourceRanges; ranges != nil {
@@ -51,10 +51,10 @@ func fromIngress(in *filter.Ingress) {
 		if hasAllowList {
 			f.ByAddress = true // admit the clients on the allow-list without authentication
 			listID := "all"    // in.Clients is nil if the list covers every address
-			if in.Clients != nil {
-				listID = string(in.Clients.ID)
+			if in.IPAllowList != nil {
+				listID = string(in.IPAllowList.ID)
 			}
-			in.Guards += " of " + listID
+			in.AccessFingerprint += " of " + listID
 		}
 	}
 	in.Add(f)
@@ -91,7 +91,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc: "How auth-secret holds its users: as a file of htpasswd or htdigest in the key auth, " +
 			"or with a key for each user and the hash as its value.",
 		Values: annotations.WordValues(formats), Default: "auth-file", Example: "auth-map", Risk: annotations.Low, Needs: authTypeName,
-		Parse: annotations.Word(formats, func(v *Password, word string) { v.Map = word == "auth-map" }),
+		Parse: annotations.Word(formats, func(v *Password, word string) { v.OneUserPerEntry = word == "auth-map" }),
 	}, {
 		Name:   "auth-realm",
 		Doc:    "The realm in WWW-Authenticate. With digest authentication, only the users of this realm can sign in.",

@@ -28,8 +28,8 @@ func Kind() filter.Kind {
 		},
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: append([]filter.Proof{
-			{Names: "auth-secret", Test: "TestBasicAuth", Difference: filter.OwnNamespace},
-			{Names: "auth-type", Test: "TestBasicAuth", Difference: filter.EmptyCloses},
+			{Names: "auth-secret", Test: "TestBasicAuth", Difference: filter.SecretMustBeInOwnNamespace},
+			{Names: "auth-type", Test: "TestBasicAuth", Difference: filter.EmptyValueFailsClosed},
 			{Names: "auth-secret-type satisfy", Test: "TestBasicAuth"},
 			{Names: "auth-realm", Test: "TestDigestAuth"},
 		}, forwardauth.Proofs()...),
@@ -69,14 +69,14 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, err
 }
 
-// Describe lists the settings for display, each with its name, value and default. filter.Either is a conditional expression.
+// Describe lists the settings for display, each with its name, value and default. filter.IfElse is a conditional expression.
 func (f Filter) Describe() filter.Settings {
 	s := filter.Settings{}.
-		Add("satisfy", filter.Either(f.Any, "any", "all"), "all").
+		Add("satisfy", filter.IfElse(f.Any, "any", "all"), "all").
 		Add("listed clients skip authentication", filter.OnOff(f.ByAddress), "off")
 	if p := f.Password; p != nil {
 		// The value of a Secret setting is never shown. It is only compared, to detect a change. p.Users is the name of the user list.
-		s = s.Add("auth-type", filter.Either(p.Digest, "digest", "basic"), "").
+		s = s.Add("auth-type", filter.IfElse(p.Digest, "digest", "basic"), "").
 			Add("auth-realm", p.Realm, "").
 			Secret("auth-secret", filter.HashPrefix+p.Namespace+p.Users)
 	}

@@ -22,7 +22,7 @@ func TestPushedJSON(t *testing.T) {
 			Cache: forwardauth.Cache{Key: "${http_cookie}", Scope: "abc", Times: [][2]int64{{200, 60_000}}},
 		},
 	}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"any":true,"byAddress":true,"password":{"digest":true,"realm":"staff","users":"users-abc","namespace":"shop"},`+
 			`"external":{"upstream":"shop/web/80",`+
 			`"tls":true,"host":"auth.test","target":"/check","method":"POST","timeoutMs":1000,"headers":[["Token","very secret"]],`+
@@ -35,8 +35,8 @@ func TestHostileValues(t *testing.T) {
 	// A realm either has only printable characters (\PC), or contains a Unicode format character (\p{Cf}), such as a zero-width joiner.
 	// Spaced also allows white space around a value.
 	grammars := map[string]string{
-		"auth-realm":       filtertest.Spaced(`\PC*|.*\p{Cf}.*`),
-		"auth-secret":      filtertest.Spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`),
+		"auth-realm":       filtertest.AllowSurroundingSpace(`\PC*|.*\p{Cf}.*`),
+		"auth-secret":      filtertest.AllowSurroundingSpace(`([a-z0-9-]+/)?[a-z0-9.-]+`),
 		"auth-secret-type": `auth-file|auth-map`,
 		"auth-type":        `basic|digest`,
 		"satisfy":          `all|any`,

@@ -26,8 +26,8 @@ type Password struct {
 	// Setting is the annotation or field that names the Secret. Errors are reported for it.
 	Setting claim.Setting `json:"-"`
 	// If Map is set, each entry of the Secret is one user. Otherwise the entry Key ("auth" by default) is a file with one line per user.
-	Map bool   `json:"-"`
-	Key string `json:"-"`
+	OneUserPerEntry bool   `json:"-"`
+	Key             string `json:"-"`
 }
 
 const usersPrefix = "users-"
@@ -72,7 +72,7 @@ func (p Password) Resolve(env *filter.Env) (*Password, error) {
 	if err != nil {
 		return nil, err
 	}
-	format := htpasswd.Format{Map: p.Map, Key: p.Key, Digest: p.Digest}
+	format := htpasswd.Format{Map: p.OneUserPerEntry, Key: p.Key, Digest: p.Digest}
 	if p.Digest {
 		format.Realm = p.Realm
 	}

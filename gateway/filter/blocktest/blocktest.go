@@ -42,13 +42,13 @@ func Read(t testing.TB, kind filter.Kind, text string) *filter.Outcome {
 func Refuses(t testing.TB, kind filter.Kind, text, want string) {
 	t.Helper()
 	outcome := Read(t, kind, text)
-	if got := Texts(outcome.Problems); !outcome.Invalid || !strings.Contains(got, want) {
+	if got := FormatProblems(outcome.Problems); !outcome.Invalid || !strings.Contains(got, want) {
 		t.Errorf("%s: invalid: %t, with the problems\n%swant %q", text, outcome.Invalid, got, want)
 	}
 }
 
-// Texts writes a line "FIELD: MESSAGE" for each problem.
-func Texts(problems []problem.Problem) (lines string) {
+// FormatProblems writes a line "FIELD: MESSAGE" for each problem.
+func FormatProblems(problems []problem.Problem) (lines string) {
 	for _, p := range problems {
 		lines += problem.Text(p.Field, p.Message) + "\n"
 	}
@@ -79,7 +79,7 @@ func (w *World) Resolve(t testing.TB, kind filter.Kind, text string) (resolved [
 	t.Helper()
 	outcome := Read(t, kind, text)
 	if outcome.Invalid {
-		t.Fatalf("%s is refused:\n%s", text, Texts(outcome.Problems))
+		t.Fatalf("%s is refused:\n%s", text, FormatProblems(outcome.Problems))
 	}
 	for _, f := range outcome.Filters {
 		if resolver, ok := f.(filter.Resolver); ok {

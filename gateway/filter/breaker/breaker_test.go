@@ -11,7 +11,7 @@ import (
 // The block is the field spec.breaker of an EdgePolicy, which configures a circuit breaker. The test's policy is named shop/p.
 func TestPushedJSON(t *testing.T) {
 	got := new(blocktest.World).Pushed(t, Kind(), `{}`)
-	filtertest.Pushes(t, got, `{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
+	filtertest.ExpectPushedJSON(t, got, `{"policy":"shop/p","percent":50,"windowMs":10000,"minRequests":10,"pauseMs":30000}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.

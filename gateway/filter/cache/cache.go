@@ -167,7 +167,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 // Describe lists the settings for display. Add takes a name, a value and a default. Derived adds a value that no user has written.
 func (f Filter) Describe() filter.Settings {
 	duration := func(seconds int64) string {
-		return filter.Either(seconds == 0, "", units.FormatDuration(time.Duration(seconds)*time.Second))
+		return filter.IfElse(seconds == 0, "", units.FormatDuration(time.Duration(seconds)*time.Second))
 	}
 	return filter.Settings{}.
 		Add("cache", "of policy "+f.Policy, "").
@@ -177,6 +177,6 @@ func (f Filter) Describe() filter.Settings {
 		Add("cache.keyHeaders", strings.Join(f.KeyHeaders, ", "), "").
 		Add("cache.ignoreCookies", strings.Join(f.IgnoreCookies, ", "), "").
 		Add("cache.version", strconv.FormatInt(f.Version, 10), "0").
-		Derived("buffering of responses that are not cached", filter.Either(f.Buffered, "on", "")).
+		Derived("buffering of responses that are not cached", filter.IfElse(f.Buffered, "on", "")).
 		Derived("conditions in the key of the cache", f.Match)
 }

@@ -27,7 +27,7 @@ func TestPushedJSON(t *testing.T) {
 		"{ttl: 1m, disabled: true}":     "",
 	} {
 		got := new(blocktest.World).Pushed(t, Kind(), text)
-		filtertest.Pushes(t, got, want) // Compares the two JSON texts.
+		filtertest.ExpectPushedJSON(t, got, want) // Compares the two JSON texts.
 	}
 }
 
@@ -57,7 +57,7 @@ func fitToRoute(t *testing.T, route model.Route, isGRPCRoute bool) (filter.Filte
 	if err != nil {
 		t.Fatal(err)
 	}
-	return f, route.Profile, blocktest.Texts(w.Problems)
+	return f, route.Profile, blocktest.FormatProblems(w.Problems)
 }
 
 // nginx caches only buffered responses, so the filter turns buffering on. If the route was unbuffered, it gets no temporary files

@@ -66,7 +66,7 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 		protocol = settings.Proxying.Protocol
 	}
 	http2 := c.Callee.HTTP2 || protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS
-	backendTLS := filter.Or(settings.Delivery, model.Delivery{}).TLS // nil for a cleartext backend
+	backendTLS := filter.ValueOr(settings.Delivery, model.Delivery{}).TLS // nil for a cleartext backend
 	// ShareTLS pushes the TLS settings to the proxy once for all routes, and returns their name. The name is "" for nil.
 	c.To.TLS = delivery.ShareTLS(env, backendTLS)
 	// nginx speaks HTTP/2 to backends only through its gRPC module, so the gRPC protocols stand for any HTTP/2.
@@ -85,9 +85,9 @@ func (c *Call) Resolve(env *filter.Env) (err error) {
 	return nil
 }
 
-// Verified returns a Target that connects over TLS and verifies that the certificate is valid for host, a DNS name or IP address.
+// VerifiedTLSTarget returns a Target that connects over TLS and verifies that the certificate is valid for host, a DNS name or IP address.
 // The certificate must be issued by ca (PEM), or by one of the system's CAs if ca is nil.
-func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Target {
+func VerifiedTLSTarget(env *filter.Env, id model.UpstreamID, host string, ca []byte) Target {
 	tls := model.BackendTLS{CA: ca, SystemCA: ca == nil, DNSNames: []string{host}}
 	if _, err := netip.ParseAddr(host); err != nil { // SNI must not be an IP address
 		tls.ServerName = model.HostName(host)
@@ -95,9 +95,9 @@ func Verified(env *filter.Env, id model.UpstreamID, host string, ca []byte) Targ
 	return Target{Upstream: id, Profile: VerifiedProfile().Name(), TLS: delivery.ShareTLS(env, model.NewBackendTLS(tls))}
 }
 
-// Authorities reads the CA certificates for Verified from a ConfigMap's key ca.crt. It returns nil if ref is empty.
+// ReadCABundle reads the CA certificates for Verified from a ConfigMap's key ca.crt. It returns nil if ref is empty.
 // setting is the field that holds ref, for error messages.
-func Authorities(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte, error) {
+func ReadCABundle(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte, error) {
 	const key = "ca.crt"
 	if ref.Name == "" {
 		return nil, nil

@@ -43,7 +43,7 @@ func Mark(in *filter.Ingress) {
 // With DefaultIfInvalid, an invalid value only causes a warning. NoEffectReason says why an annotation is ignored, given the others.
 // Risk is the annotation's level in ingress-nginx's annotations-risk-level.
 func declareAnnotations() []annotations.Annotation {
-	words := []string{"sticky", "legacy"}
+	affinityBehaviors := []string{"sticky", "legacy"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: "canary",
 		Doc: "Makes this Ingress a canary. Its backends get some requests of the Ingress in the same namespace that has the same host, path " +
@@ -99,9 +99,9 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "affinity-canary-behavior",
 		Doc: `With "sticky", a canary inherits the affinity of its main Ingress, and a session that began on the canary stays there. ` +
 			`With "legacy", neither holds. Write it on the canary.`,
-		Values: annotations.WordValues(words), Default: "sticky", Example: "legacy", Risk: annotations.Low,
+		Values: annotations.WordValues(affinityBehaviors), Default: "sticky", Example: "legacy", Risk: annotations.Low,
 		DefaultIfInvalid: true,
-		Parse:            annotations.Word(words, func(v *settings, word string) { v.IgnoreSessions = word == "legacy" }),
+		Parse:            annotations.Word(affinityBehaviors, func(v *settings, word string) { v.IgnoreSessions = word == "legacy" }),
 	}})
 }
 

@@ -15,7 +15,7 @@ func TestPushedJSON(t *testing.T) {
 		CanaryRule: claim.CanaryRule{Header: "X", Value: "a", Pattern: "b", Cookie: "c", Weight: 1, Total: 100},
 		Upstream:   "shop/new/80", Session: "route", Mark: "ab", From: [5]string{"Ingress", "shop", "new"},
 	}}}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"session":"route","list":[{"upstream":"shop/new/80","header":"X","value":"a","pattern":"b","cookie":"c","weight":1,`+
 			`"total":100,"session":"route",`+
 			`"mark":"ab","source":["Ingress","shop","new","",""]}]}`)

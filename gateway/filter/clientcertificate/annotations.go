@@ -22,14 +22,14 @@ const (
 
 // fromIngress makes the Ingress's hosts request client certificates in the TLS handshake, if auth-tls-secret is set.
 func fromIngress(in *filter.Ingress) {
-	if _, set := in.Written(secretAnnotation); !set { // Written also finds an annotation whose value is invalid
+	if _, set := in.RawAnnotation(secretAnnotation); !set { // Written also finds an annotation whose value is invalid
 		return
 	}
 	config := annotations.Get[claim.ClientCertificates](in.Values) // the settings that the Parse functions below have filled in
 	config.Verify = cmp.Or(config.Verify, model.VerifyAlways)
 	config.Depth = max(config.Depth, 1)
 	verificationOff := config.Verify == model.VerifyNothing
-	_, hasMatchCN := in.Written(matchCNAnnotation)
+	_, hasMatchCN := in.RawAnnotation(matchCNAnnotation)
 	cannotMatchSubject := config.Subject == "" || verificationOff
 	if hasMatchCN && cannotMatchSubject {
 		// auth-tls-match-cn is invalid or cannot match, so it is unknown who should be admitted. Require a certificate, but
@@ -41,7 +41,7 @@ func fromIngress(in *filter.Ingress) {
 	in.Listener.ClientCertificates = &config
 	// After an invalid edit, headgate keeps serving the last good version of the Ingress, but only if both versions have the same
 	// fingerprint of their access rules. Add these settings to that fingerprint, so that a more permissive version cannot stay in use.
-	in.Guards += fmt.Sprint(config.Verify, config.Depth)
+	in.AccessFingerprint += fmt.Sprint(config.Verify, config.Depth)
 	// The real filter is built later, for the whole hostname. Estimate its memory in the proxy from a sample with all fields set.
 	in.Filters.Bytes += filter.Size(Filter{
 		Authority: filter.Hash(nil), Verify: config.Verify, Subjects: []string{config.Subject}, ErrorPage: config.ErrorPage,
@@ -59,7 +59,7 @@ type settings = claim.ClientCertificates
 //   - Incomplete: reports that the annotation asks for a check that cannot work. The Ingress's paths then fail closed.
 //   - CheckConflict: makes the annotation invalid if it contradicts another annotation.
 func declareAnnotations() []annotations.Annotation {
-	words := []string{"on", "optional", "optional_no_ca", "off"}
+	verifyModes := []string{"on", "optional", "optional_no_ca", "off"}
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: secretAnnotation,
 		Doc: "Asks the clients of the host for a certificate, and verifies it with ca.crt and the optional ca.crl of this Secret. The backend " +
@@ -72,13 +72,13 @@ func declareAnnotations() []annotations.Annotation {
 		Name: "auth-tls-verify-client",
 		Doc: `"on" answers 400 without a valid certificate. "optional" also admits clients without any, and "optional_no_ca" also those ` +
 			`whose issuer is unknown: the backend must then check ssl-client-verify. "off" asks for none.`,
-		Values: annotations.WordValues(words), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
+		Values: annotations.WordValues(verifyModes), Default: "on", Example: "optional", Risk: annotations.Medium, Scope: annotations.Host,
 		DefaultIfInvalid: true, NoEffectReason: missingCAReason, // Falling back is safe, because the default is the strictest value.
 		// An explicit "on" without a CA shows that access was meant to be restricted, so the paths fail closed.
 		Incomplete: func(v *settings) bool {
 			return v.Verify == model.VerifyAlways && missingCAReason(v) != ""
 		},
-		Parse: annotations.Word(words, func(v *settings, word string) { v.Verify = model.ClientVerification(word) }),
+		Parse: annotations.Word(verifyModes, func(v *settings, word string) { v.Verify = model.ClientVerification(word) }),
 	}, {
 		Name:   "auth-tls-verify-depth",
 		Doc:    "Maximum number of intermediate authorities between a client certificate and the root in ca.crt.",
@@ -113,7 +113,7 @@ func declareAnnotations() []annotations.Annotation {
 		Doc:    "Sends the client certificate to the backend in the header ssl-client-cert, as URL-encoded PEM.",
 		Values: annotations.BooleanValues, Default: "false", Example: "true", Risk: annotations.Low, Scope: annotations.Host,
 		DefaultIfInvalid: true, NoEffectReason: missingCAReason,
-		Parse: annotations.Boolean(func(v *settings, on bool) { v.Pass = on }),
+		Parse: annotations.Boolean(func(v *settings, on bool) { v.ForwardToBackend = on }),
 	}})
 }
 

@@ -23,7 +23,7 @@ func Kind() filter.Kind {
 		Annotations: declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
-			{Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.OwnNamespace + " " + filter.EmptyCloses},
+			{Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.SecretMustBeInOwnNamespace + " " + filter.EmptyValueFailsClosed},
 			{Names: "*", Test: "TestClientCertificates"}, // all other annotations of this filter
 		},
 	}
@@ -51,7 +51,7 @@ func (Filter) Kind() string { return "client_certificate" }
 func (f *Filter) Tighten(requested *claim.ClientCertificates) {
 	f.Verify = f.Verify.Stricter(requested.Verify)
 	f.ErrorPage = cmp.Or(f.ErrorPage, requested.ErrorPage)
-	f.Pass = f.Pass || requested.Pass
+	f.Pass = f.Pass || requested.ForwardToBackend
 	if requested.Subject != "" && !slices.Contains(f.Subjects, requested.Subject) {
 		f.Subjects = append(f.Subjects, requested.Subject)
 	}

@@ -11,7 +11,7 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for the filter.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Authority: "ab", Verify: model.VerifyAlways, Subjects: []string{"CN=a"}, ErrorPage: "/help", Pass: true, Cleartext: true}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"authority":"ab","verify":"on","subjects":["CN=a"],"errorPage":"/help","pass":true,"cleartext":true}`)
 }
 

@@ -71,8 +71,8 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, nil
 }
 
-// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }

@@ -21,11 +21,11 @@ func TestPushedJSON(t *testing.T) {
 	allowed := model.NewIPAllowList([]netip.Prefix{netip.MustParsePrefix("192.0.2.0/24"), netip.MustParsePrefix("2001:db8::1/128")}, nil)
 	got := w.Pushed(t, Kind(), `{allow: [DE, 192.0.2.0/24, "NO", DE, "2001:db8::1"], deny: [AT]}`)
 	wantAllow := fmt.Sprintf(`{"addresses":"clients-%s","countries":"DE NO","summary":"192.0.2.0/24 2001:db8::1"}`, allowed.ID)
-	filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","allow":`+wantAllow+`,"deny":{"countries":"AT"}}]}`)
+	filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","allow":`+wantAllow+`,"deny":{"countries":"AT"}}]}`)
 
 	// Networks that cover every address become "all" instead of a named list.
 	got = w.Pushed(t, Kind(), `{deny: [0.0.0.0/0, "::/0"]}`)
-	filtertest.Pushes(t, got, `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
+	filtertest.ExpectPushedJSON(t, got, `{"list":[{"policy":"shop/p","deny":{"all":true,"summary":"0.0.0.0/0 ::/0"}}]}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error. YAML reads an unquoted NO as false.

@@ -14,7 +14,7 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for the filter.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Origins: []string{"https://a.test"}, Methods: "GET", Headers: "A", Expose: "B", Credentials: true, MaxAge: 5}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"origins":["https://a.test"],"methods":"GET","headers":"A","expose":"B","credentials":true,"maxAge":"5"}`)
 }
 

@@ -12,8 +12,8 @@ import (
 	"headgate/gateway/filter"
 )
 
-// ruleMaxAge is the default maxAge in the Gateway API CRDs, in seconds.
-const ruleMaxAge = 5
+// defaultRuleMaxAge is the default maxAge in the Gateway API CRDs, in seconds.
+const defaultRuleMaxAge = 5
 
 // ruleOrigin matches "*", or a scheme with a host and an optional port. The host may be "*", or start with "*.".
 var ruleOrigin = regexp.MustCompile(`^(\*|https?://(\*|(\*\.)?[a-z0-9.-]{1,253})(:[0-9]{1,5})?)$`)
@@ -29,7 +29,7 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPCORSFilter) {
 	}
 	f := Filter{
 		// Strict selects the CORS behaviour of Gateway API instead of that of ingress-nginx.
-		Strict: true, Credentials: filter.Or(config.AllowCredentials, false), MaxAge: int(cmp.Or(config.MaxAge, ruleMaxAge)),
+		Strict: true, Credentials: filter.ValueOr(config.AllowCredentials, false), MaxAge: int(cmp.Or(config.MaxAge, defaultRuleMaxAge)),
 		Methods: join(filter.Tokens(r, ".allowMethods", config.AllowMethods)),
 		Headers: join(filter.Tokens(r, ".allowHeaders", config.AllowHeaders)),
 		Expose:  join(filter.Tokens(r, ".exposeHeaders", config.ExposeHeaders)),

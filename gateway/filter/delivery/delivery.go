@@ -80,9 +80,9 @@ func (f Filter) Describe() filter.Settings {
 		Add("retry.backoff", filter.Milliseconds(f.BackoffMs), "0s").
 		Add("retry.codes", strings.Trim(fmt.Sprint(f.Codes), "[]"), "").
 		Add("sessionPersistence.sessionName", f.Session.Name, "").
-		Add("sessionPersistence.type", filter.Either(f.Session.Header, "Header", "Cookie"), "Cookie").
+		Add("sessionPersistence.type", filter.IfElse(f.Session.Header, "Header", "Cookie"), "Cookie").
 		Add("sessionPersistence.absoluteTimeout", filter.Milliseconds(f.Session.LifetimeMs), "0s").
-		Add("sessionPersistence.cookieConfig.lifetimeType", filter.Either(f.Session.Permanent, "Permanent", "Session"), "Session").
+		Add("sessionPersistence.cookieConfig.lifetimeType", filter.IfElse(f.Session.Permanent, "Permanent", "Session"), "Session").
 		Secret("key of the sessions", string(f.Session.Key))
 }
 

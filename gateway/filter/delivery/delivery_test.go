@@ -18,7 +18,7 @@ func TestPushedJSON(t *testing.T) {
 		Session: &model.Session{Name: "s", Header: true, Lifetime: time.Hour, Permanent: true, Key: model.Secret("0123")},
 	})
 	f.TLS = "backend-tls-ab" // the proxy receives TLS settings as a separate object, and the filter holds only that object's name
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"tls":"backend-tls-ab","requestMs":60000,"tryMs":1000,"attempts":2,"backoffMs":1000,"codes":[503],`+
 			`"session":{"name":"s","sessionKey":"0123",`+
 			`"lifetimeMs":3600000,"header":true,"permanent":true}}`)

@@ -42,13 +42,13 @@ type Filter struct {
 	Statuses model.Statuses `json:"statuses" show:"plain"`
 	// Upstream serves the pages; with "" the gateway sends its own.
 	Upstream model.UpstreamID `json:"upstream,omitzero" show:"plain"`
-	// Standby makes Upstream also serve the route's requests while the route's backend has no endpoints.
-	Standby bool `json:"standby"`
+	// IsFallbackBackend makes Upstream also serve the route's requests while the route's backend has no endpoints.
+	IsFallbackBackend bool `json:"standby"`
 	// BackendMissing is set if Upstream is the route's backend only because the real one does not exist.
 	BackendMissing bool `json:"missing"`
-	// Guarded is set if Upstream is the application itself, or another Service with access control.
+	// UpstreamIsProtected is set if Upstream is the application itself, or another Service with access control.
 	// Requests that the gateway has denied must then not be sent to it for an error page.
-	Guarded bool `json:"guarded"`
+	UpstreamIsProtected bool `json:"guarded"`
 
 	// Service is the value of the annotation default-backend. If it is "", the setting errorBackend serves the pages.
 	Service string        `json:"-"`
@@ -72,22 +72,22 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 	}
 	// Prefer the Service from default-backend. FirstPort returns the upstream of its first port, and whether it has access control.
 	if f.Service != "" {
-		f.Upstream, f.Guarded = env.FirstPort(service, f.Setting)
+		f.Upstream, f.UpstreamIsProtected = env.FirstPort(service, f.Setting)
 	}
-	f.Standby = f.Upstream != ""
+	f.IsFallbackBackend = f.Upstream != ""
 	f.BackendMissing = env.UsesErrorBackend
-	if !f.Standby && f.Statuses == "" {
+	if !f.IsFallbackBackend && f.Statuses == "" {
 		return nil, nil
 	}
 	// Otherwise use the administrator's errorBackend, which serves only error pages.
-	if !f.Standby && env.ErrorBackend.Name != "" {
+	if !f.IsFallbackBackend && env.ErrorBackend.Name != "" {
 		service = env.ErrorBackend
-		f.Upstream, f.Guarded = env.FirstPort(service, env.Claim.Object.Setting(statusesAnnotation))
+		f.Upstream, f.UpstreamIsProtected = env.FirstPort(service, env.Claim.Object.Setting(statusesAnnotation))
 	}
 	// The pages may also come from the route's own Service, which denied requests must not reach either.
 	ownService := snapshot.Key{Namespace: route.Source.Namespace, Name: route.Source.Service}
 	if f.Upstream != "" && service == ownService {
-		f.Guarded = true
+		f.UpstreamIsProtected = true
 	}
 	// InterceptErrors makes nginx replace the backend's errors too.
 	route.Profile.ErrorPages = f.Statuses
@@ -100,9 +100,9 @@ func (f Filter) Resolve(env *filter.Env) (filter.Filter, error) {
 func (f Filter) Describe() filter.Settings {
 	return filter.Settings{}.
 		Add(statusesAnnotation, string(f.Statuses), "").
-		Add(filter.Either(f.Standby, "default-backend", "errorBackend"), string(f.Upstream), "").
+		Add(filter.IfElse(f.IsFallbackBackend, "default-backend", "errorBackend"), string(f.Upstream), "").
 		Derived("service is missing", strconv.FormatBool(f.BackendMissing)).
-		Derived("error pages for refused clients", filter.OnOff(!f.Guarded))
+		Derived("error pages for refused clients", filter.OnOff(!f.UpstreamIsProtected))
 }
 
 // fromIngress adds the filter to the paths of an Ingress that has the annotation custom-http-errors or default-backend.

@@ -11,8 +11,8 @@ import (
 // Service. With "standby", that Service also serves the route while its backend has no endpoints. "missing" would mean that the route's
 // backend does not exist, and "guarded" that the Service has access control.
 func TestPushedJSON(t *testing.T) {
-	f := Filter{Statuses: "404", Upstream: "shop/web/80", Standby: true}
-	filtertest.Pushes(t, filter.Encode(f), `{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
+	f := Filter{Statuses: "404", Upstream: "shop/web/80", IsFallbackBackend: true}
+	filtertest.ExpectPushedJSON(t, filter.Encode(f), `{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -20,15 +20,15 @@ func worldWithPages(pages map[string]string) *blocktest.World {
 // and keys that name no usable status are ignored. "5xx" stands for all standard server errors, which do not include 509.
 func TestPushedPages(t *testing.T) {
 	w := worldWithPages(map[string]string{"404.html": "gone", "5xx.json": "{", "499.html": "", "index.html": ""})
-	// Pushed returns the filter's JSON for this block of the policy shop/p, and filtertest.Pushes compares two JSON texts.
+	// Pushed returns the filter's JSON for this block of the policy shop/p, and filtertest.ExpectPushedJSON compares two JSON texts.
 	pushed := w.Pushed(t, PagesKind(), `{configMap: pages}`)
 	// w.Shared has a single entry. Its name contains a hash, so the loop also serves to find that name.
 	var name string
 	for name = range w.Shared {
-		filtertest.Pushes(t, filter.Encode(w.Shared[name]), `{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
+		filtertest.ExpectPushedJSON(t, filter.Encode(w.Shared[name]), `{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
 	}
-	filtertest.Pushes(t, pushed, `{"policy":"shop/p","pages":"`+name+`","statuses":"404,500,501,502,503,504,505,506,507,508,510,511"}`)
-	if got := blocktest.Texts(w.Problems); !strings.Contains(got, `"5xx.json" of ConfigMap shop/pages is not valid JSON`) ||
+	filtertest.ExpectPushedJSON(t, pushed, `{"policy":"shop/p","pages":"`+name+`","statuses":"404,500,501,502,503,504,505,506,507,508,510,511"}`)
+	if got := blocktest.FormatProblems(w.Problems); !strings.Contains(got, `"5xx.json" of ConfigMap shop/pages is not valid JSON`) ||
 		!strings.Contains(got, `"499.html" of ConfigMap shop/pages is not used`) {
 		t.Errorf("the warnings are\n%s", got)
 	}
@@ -38,8 +38,8 @@ func TestUnusableConfigMapIsRejected(t *testing.T) {
 	blocktest.Refuses(t, PagesKind(), `{configMap: other/pages}`, "write it without a namespace")
 	w := worldWithPages(map[string]string{"404": "gone"})
 	_, err := w.Resolve(t, PagesKind(), `{configMap: pages}`)
-	if err == nil || !strings.Contains(blocktest.Texts(w.Problems), "it has no page") {
-		t.Errorf("%v, with the problems\n%s", err, blocktest.Texts(w.Problems))
+	if err == nil || !strings.Contains(blocktest.FormatProblems(w.Problems), "it has no page") {
+		t.Errorf("%v, with the problems\n%s", err, blocktest.FormatProblems(w.Problems))
 	}
 }
 

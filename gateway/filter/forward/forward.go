@@ -102,10 +102,10 @@ func Removing(origin filter.Origin, names []string) Filter {
 
 func (Filter) Kind() string { return "forward" }
 
-// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Describe lists the headers of each policy for display. Add takes a setting's name, its value and its default.

@@ -12,7 +12,7 @@ import (
 func TestPushedJSON(t *testing.T) {
 	cluster := new(blocktest.World) // an empty fake cluster, which parses the block as part of the EdgePolicy shop/p
 	gotJSON := cluster.Pushed(t, Kind(), `{X-User: email, X-Forwarded-Groups: realm_access.roles}`)
-	filtertest.Pushes(t, gotJSON,
+	filtertest.ExpectPushedJSON(t, gotJSON,
 		`{"list":[{"policy":"shop/p","headers":[["X-Forwarded-Groups","realm_access.roles"],["X-User","email"]]}]}`)
 }
 

@@ -13,10 +13,10 @@ import (
 )
 
 const (
-	authURLName       = "auth-url"
-	returnParam       = "rd"
-	maxAuthHeaders    = 64
-	defaultCacheTimes = "200 202 401 5m"
+	authURLName          = "auth-url"
+	defaultRedirectParam = "rd"
+	maxAuthHeaders       = 64
+	defaultCacheTimes    = "200 202 401 5m"
 )
 
 // settings holds the parsed values of auth-url and the related annotations. With auth-url, the proxy asks an external authentication
@@ -35,7 +35,7 @@ func Proofs() []filter.Proof {
 		{Names: "auth-keepalive-*", Test: "TestEveryAnnotationIsDocumentedAndParsesItsExample"},
 		{Names: "auth-signin-redirect-param", Test: "TestGoldens"},
 		{Names: "auth-snippet", Test: "TestExternalAuth", Difference: "Translated; what cannot be translated closes the paths."},
-		{Names: "auth-url", Test: "TestExternalAuth", Difference: filter.EmptyCloses},
+		{Names: "auth-url", Test: "TestExternalAuth", Difference: filter.EmptyValueFailsClosed},
 		{Names: "auth-*", Test: "TestExternalAuth"},
 		{Names: "enable-global-auth", Test: "TestGlobalAuth"},
 	}
@@ -50,9 +50,9 @@ func FromIngress(in *filter.Ingress) *Server {
 	if server == nil && in.GlobalAuth != nil && !optedOut {
 		server = ServerOf(in.GlobalAuth)
 		setting = claim.Setting{Title: "setting globalAuth.url"}
-		in.Guards += " global" // extend the fingerprint of the Ingress's access checks
+		in.AccessFingerprint += " global" // extend the fingerprint of the Ingress's access checks
 		if server == nil {
-			in.Withheld = cmp.Or(in.Withheld, "the setting globalAuth is invalid") // this reason makes the paths return 503
+			in.FailClosedReason = cmp.Or(in.FailClosedReason, "the setting globalAuth is invalid") // this reason makes the paths return 503
 		}
 	}
 	if server == nil {
@@ -125,7 +125,7 @@ func Annotations() []annotations.Annotation {
 	}, {
 		Name: "auth-request-redirect", Doc: "The value of X-Auth-Request-Redirect in the request to auth-url.",
 		Values: "text, which may contain variables", Default: "$request_uri", Example: "https://$host/welcome", Risk: annotations.Medium,
-		Parse: annotations.ParsedBy(parseText, func(v *settings, t model.Template) { v.RequestRedirect = t }),
+		Parse: annotations.ParsedBy(parsePlainTemplate, func(v *settings, t model.Template) { v.RequestRedirect = t }),
 	}, {
 		Name:   "auth-response-headers",
 		Doc:    "Headers of the answer of auth-url that the backend gets. What the client sent under these names is always removed.",
@@ -178,7 +178,7 @@ func Annotations() []annotations.Annotation {
 			"for one path to all others. Nothing is cached for a request that has none of the credentials in the key.",
 		Values: "text with variables", Default: "no cache", Example: "$http_authorization$request_uri", Risk: annotations.Medium,
 		DefaultIfInvalid: true,
-		Parse:            annotations.ParsedBy(parseText, func(v *settings, t model.Template) { v.Cache.Key = t }),
+		Parse:            annotations.ParsedBy(parsePlainTemplate, func(v *settings, t model.Template) { v.Cache.Key = t }),
 	}, {
 		Name:   "auth-cache-duration",
 		Doc:    "How long answers of auth-url are cached with auth-cache-key, by status. A time without a status is for 200.",
@@ -189,7 +189,7 @@ func Annotations() []annotations.Annotation {
 	for i := range dependent {
 		dependent[i].Needs = authURLName // each of them is ignored without auth-url
 	}
-	defaults := settings{Server: defaultServer(), RedirectParam: returnParam}
+	defaults := settings{Server: defaultServer(), RedirectParam: defaultRedirectParam}
 	independent := []annotations.Of[settings]{{
 		Name: authURLName,
 		Doc: "Asks this server about each request, with the client's headers and without the body. 2xx admits the request, " +

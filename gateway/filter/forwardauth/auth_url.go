@@ -86,7 +86,7 @@ func NewServer(url *claim.URL, signIn string) (_ *Server, err error) {
 	s.Target = url.Target
 	if signIn != "" {
 		s.SignIn, err = parseSignIn(signIn)
-		s.SignIn = withReturnAddress(s.SignIn, returnParam) // appends the URL of the original request as a query parameter
+		s.SignIn = withReturnAddress(s.SignIn, defaultRedirectParam) // appends the URL of the original request as a query parameter
 	}
 	return &s, err
 }
@@ -99,7 +99,7 @@ func (s Server) Resolve(env *filter.Env) (*Server, error) {
 		p.Message = s.URLSetting.Title + ": " + p.Message
 		// For an Ingress, tell the user that its paths fail closed. For a policy, env.Path and env.Route are nil.
 		if err != nil && env.Path != nil {
-			p = p.Until(problem.PathsClosed)
+			p = p.WithOutcome(problem.PathsClosed)
 		}
 		env.Report(p)
 	}
@@ -153,7 +153,7 @@ func (s Server) allHeaders(env *filter.Env) ([][2]string, error) {
 }
 
 // Describe lists the settings for display. Add takes a name, the value and the default. Derived adds a value that users do not set.
-// filter.Number formats a number, or returns its second argument for 0. filter.Either(condition, a, b) returns a if the condition is
+// filter.Number formats a number, or returns its second argument for 0. filter.IfElse(condition, a, b) returns a if the condition is
 // true, and otherwise b.
 func (s Server) Describe() filter.Settings {
 	var times []string
@@ -162,16 +162,16 @@ func (s Server) Describe() filter.Settings {
 		times = append(times, filter.Number(status, "any")+" "+filter.Milliseconds(ttlMs))
 	}
 	return filter.Settings{}.
-		Add("auth-url", filter.Either(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").
+		Add("auth-url", filter.IfElse(s.TLS, "https://", "http://")+cmp.Or(s.Host, model.HostOfRequest)+string(s.Target), "").
 		Derived("upstream of auth-url", cmp.Or(string(s.Upstream), "this gateway")+s.describeClass()).
 		Derived("time-out of auth-url", filter.Milliseconds(s.TimeoutMs)).
-		Add("style of the server", filter.Either(s.Relays, "forward-auth", "auth-request"), "auth-request").
+		Add("style of the server", filter.IfElse(s.Relays, "forward-auth", "auth-request"), "auth-request").
 		Add("auth-method", s.Method, "GET").
 		Secret("headers for auth-url", filter.HashPrefix+filter.Hash(filter.Encode(s.Headers))). // they may hold a token
 		Add("auth-response-headers", strings.Join(s.Copied, ", "), "").
 		Derived("headers for auth_request_set", strings.Join(s.SnippetHeaders, ", ")).
 		Add("auth-signin", string(s.SignIn), "").
-		Add("auth-always-set-cookie", filter.Either(s.AlwaysSetCookie, "true", "false"), "false").
+		Add("auth-always-set-cookie", filter.IfElse(s.AlwaysSetCookie, "true", "false"), "false").
 		Add("auth-keepalive", filter.Number(s.Keepalive[idleConnections], "0"), "128").
 		Add("auth-keepalive-requests", filter.Number(s.Keepalive[requestsPerConnection], "1000"), "1000").
 		Add("auth-keepalive-timeout", filter.Milliseconds(cmp.Or(s.Keepalive[idleTimeoutMs], 60_000)), "60s").

@@ -70,10 +70,10 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthGRPCProtocol && config.HTTPAuthConfig == nil:
 		check.GRPC = true
 		check.Callee.HTTP2 = true
-		grpc := filter.Or(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}) // Or dereferences a pointer, with a default for nil
+		grpc := filter.ValueOr(config.GRPCAuthConfig, gatewayv1.GRPCAuthConfig{}) // Or dereferences a pointer, with a default for nil
 		check.Headers = readHeaderNames(".grpc.allowedHeaders", grpc.AllowedRequestHeaders)
 	case config.ExternalAuthProtocol == gatewayv1.HTTPRouteExternalAuthHTTPProtocol && config.GRPCAuthConfig == nil:
-		http := filter.Or(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
+		http := filter.ValueOr(config.HTTPAuthConfig, gatewayv1.HTTPAuthConfig{})
 		check.Prefix = strings.TrimRight(rewrite.ReadPath(r, ".http.path", http.Path), "/")
 		check.Headers = append(readHeaderNames(".http.allowedHeaders", http.AllowedRequestHeaders), "authorization")
 		check.Copied = readHeaderNames(".http.allowedResponseHeaders", http.AllowedResponseHeaders)
@@ -87,9 +87,9 @@ func fromRule(r *filter.Rule, config *gatewayv1.HTTPExternalAuthFilter) {
 	r.Add(Filter{[]Check{check}})
 }
 
-// Behind implements filter.Merger. It appends this filter's checks to the earlier ones. Each new check sees the request
+// MergeAfter implements filter.Merger. It appends this filter's checks to the earlier ones. Each new check sees the request
 // as the earlier filters have changed it.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	merged, _ := model.FilterOf[Filter](before)
 	merged.Checks = slices.Clip(merged.Checks)
 	for _, check := range f.Checks {
@@ -115,7 +115,7 @@ func (f Filter) Describe() (s filter.Settings) {
 	for i, c := range f.Checks {
 		name := fmt.Sprintf("externalAuth[%d]", i)
 		s = append(s, c.Describe(name)...).
-			Add(name+".protocol", filter.Either(c.GRPC, "GRPC", "HTTP"), "").
+			Add(name+".protocol", filter.IfElse(c.GRPC, "GRPC", "HTTP"), "").
 			Add(name+".path", c.Prefix, "").
 			Add(name+".allowedHeaders", strings.Join(c.Headers, ", "), "").
 			Add(name+".allowedResponseHeaders", strings.Join(c.Copied, ", "), "").

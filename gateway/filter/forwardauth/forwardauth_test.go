@@ -25,7 +25,7 @@ func TestPushedJSON(t *testing.T) {
 		Copied:       []string{"b"}, // are copied from its response to the backend request
 		MaxBodyBytes: 9,
 	}}}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"checks":[{"to":{"upstream":"shop/new/80","profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,`+
 			`"tls":"backend-tls-abc"},`+
 			`"after":1,"path":{"to":"/new","prefix":"/old"},"grpc":false,"prefix":"/check","headers":["a"],"copied":["b"],"maxBody":9}]}`)
@@ -37,20 +37,20 @@ func TestPushedJSON(t *testing.T) {
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		"auth-always-set-cookie":     filtertest.Boolean,
-		"auth-cache-duration":        filtertest.Spaced(`[0-9a-zM ,]+`),
-		"auth-cache-key":             filtertest.Spaced(filtertest.WithVariables),
+		"auth-cache-duration":        filtertest.AllowSurroundingSpace(`[0-9a-zM ,]+`),
+		"auth-cache-key":             filtertest.AllowSurroundingSpace(filtertest.WithVariables),
 		"auth-keepalive":             filtertest.Number,
 		"auth-keepalive-requests":    filtertest.Number,
 		"auth-keepalive-share-vars":  filtertest.Boolean,
 		"auth-keepalive-timeout":     filtertest.Time,
 		"auth-method":                `[A-Z]{3,7}`,
-		"auth-proxy-set-headers":     filtertest.Spaced(`([a-z0-9-]+/)?[a-z0-9.-]+`),
-		"auth-request-redirect":      filtertest.Spaced(filtertest.WithVariables),
+		"auth-proxy-set-headers":     filtertest.AllowSurroundingSpace(`([a-z0-9-]+/)?[a-z0-9.-]+`),
+		"auth-request-redirect":      filtertest.AllowSurroundingSpace(filtertest.WithVariables),
 		"auth-response-headers":      `[\w,\s\pZ-]*`,
-		"auth-signin":                filtertest.Spaced(`(/|https?://)[!-~]*`),
+		"auth-signin":                filtertest.AllowSurroundingSpace(`(/|https?://)[!-~]*`),
 		"auth-signin-redirect-param": `[\w.~-]+`,
-		"auth-snippet":               filtertest.Spaced(`(proxy_set_header [\w-]+ [$\w]+; *|#.*)*`),
-		"auth-url":                   filtertest.Spaced(`https?://[a-z0-9.-]+(:[0-9]+)?` + filtertest.Target),
+		"auth-snippet":               filtertest.AllowSurroundingSpace(`(proxy_set_header [\w-]+ [$\w]+; *|#.*)*`),
+		"auth-url":                   filtertest.AllowSurroundingSpace(`https?://[a-z0-9.-]+(:[0-9]+)?` + filtertest.Target),
 		"enable-global-auth":         filtertest.Boolean,
 	}
 	for _, a := range Annotations() {

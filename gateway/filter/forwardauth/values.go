@@ -50,8 +50,8 @@ func parseSignIn(value string) (model.Template, error) {
 // parameterName matches a name that can be used as a query parameter without escaping, such as "rd".
 var parameterName = regexp.MustCompile(`^[A-Za-z0-9._~-]{1,64}$`)
 
-// parseText parses a template that may use only the standard variables.
-func parseText(value string) (model.Template, error) { return model.ParseTemplate(value) }
+// parsePlainTemplate parses a template that may use only the standard variables.
+func parsePlainTemplate(value string) (model.Template, error) { return model.ParseTemplate(value) }
 
 func parseResponseHeaders(value string) ([]string, error) {
 	var names []string

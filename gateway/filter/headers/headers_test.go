@@ -12,14 +12,14 @@ import (
 // annotations. An Edit is {action, name, value}, from Gateway API. "summary" lists the edits without their values, and "id" is their hash.
 func TestPushedRequest(t *testing.T) {
 	f := Request{Set: [][2]string{{"A", "b"}}, Connection: "close", Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A",`+
 			`"b"]],"connection":"close"}`)
 }
 
 func TestPushedResponse(t *testing.T) {
 	f := Response{Set: [][2]string{{"A", "b"}}, Edits: NewEdits([]Edit{{Set, "Token", "very secret"}})}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"edits":[["set","Token","very secret"]],"summary":"set Token","id":"2da3c70928ac0524f76aee76000ead19","set":[["A","b"]]}`)
 }
 
@@ -27,8 +27,8 @@ func TestPushedResponse(t *testing.T) {
 func TestRoutesShareTheirEdits(t *testing.T) {
 	edits := NewEdits([]Edit{{Set, "A", "b"}})
 	// Merge each filter with the earlier filters of its route, of which there are none. The result must still use the same array.
-	request := Request{Edits: edits}.Behind(nil).(Request)
-	response := Response{Edits: edits}.Behind(nil).(Response)
+	request := Request{Edits: edits}.MergeAfter(nil).(Request)
+	response := Response{Edits: edits}.MergeAfter(nil).(Response)
 	if &request.List[0] != &edits.List[0] || &response.List[0] != &edits.List[0] {
 		t.Error("edits are copied, although no others come before them")
 	}

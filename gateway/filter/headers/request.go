@@ -46,8 +46,8 @@ func (Request) Kind() string { return "request_headers" }
 // might trust a header that they set.
 func (r Request) Optional() bool { return len(r.List) == 0 }
 
-// Behind implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
-func (r Request) Behind(before []model.Filter) filter.Filter {
+// MergeAfter implements filter.Merger. It appends this filter's edits to those of an earlier Request filter.
+func (r Request) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, found := model.FilterOf[Request](before)
 	if !found {
 		return r

@@ -53,8 +53,8 @@ func (Response) Optional() bool { return true }
 
 func (r Response) Describe() filter.Settings { return describe("response", r.Edits, r.Set) }
 
-// Behind implements filter.Merger. It appends this filter's edits to those of an earlier Response filter.
-func (r Response) Behind(before []model.Filter) filter.Filter {
+// MergeAfter implements filter.Merger. It appends this filter's edits to those of an earlier Response filter.
+func (r Response) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, found := model.FilterOf[Response](before)
 	if !found {
 		return r

@@ -95,7 +95,7 @@ func fromIngress(in *filter.Ingress) {
 		in.Add(Filter{firewall})
 		// Add the firewall to the fingerprint of the access rules, so that after an invalid edit, an older version of the Ingress
 		// without the firewall is not served instead.
-		in.Guards += fmt.Sprint("firewall", firewall.CoreRules)
+		in.AccessFingerprint += fmt.Sprint("firewall", firewall.CoreRules)
 	}
 }
 

@@ -11,7 +11,7 @@ import (
 // The proxy receives an empty object, because ModSecurity's settings go into nginx.conf instead.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Firewall: model.Firewall{Enabled: true}}
-	filtertest.Pushes(t, filter.Encode(f), `{}`)
+	filtertest.ExpectPushedJSON(t, filter.Encode(f), `{}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -121,9 +121,9 @@ func readLimit(b *filter.Block, spec *Spec) Limit {
 // counterID hashes the fields that determine what a limit counts. It omits the number of requests and the position in the list,
 // so that editing those does not reset the counts.
 func counterID(l *Limit) string {
-	prefix := 0
+	ipv6Prefix := 0
 	if l.By == byAddress {
-		prefix = l.IPv6Prefix
+		ipv6Prefix = l.IPv6Prefix
 	}
 	var conditions []string
 	for _, condition := range l.Claims { // for example ["plan", "free", "trial"]
@@ -131,15 +131,15 @@ func counterID(l *Limit) string {
 		values := slices.Sorted(slices.Values(condition[1:]))
 		conditions = append(conditions, fmt.Sprintf("%q %q", name, values))
 	}
-	return filter.Hash(fmt.Appendf(nil, "%q %s %q %d %s", l.Policy, l.Per, l.By, prefix, conditions))
+	return filter.Hash(fmt.Appendf(nil, "%q %s %q %d %s", l.Policy, l.Per, l.By, ipv6Prefix, conditions))
 }
 
 func (Filter) Kind() string { return "policy_limits" }
 
-// Behind implements filter.Merger. It appends this filter's limits to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+// MergeAfter implements filter.Merger. It appends this filter's limits to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Describe lists the limits for users, such as "limits[0] of shop/api" with the value "10 per second by address". Add takes a name, a

@@ -15,7 +15,7 @@ import (
 func TestPushedJSON(t *testing.T) {
 	pushed := new(blocktest.World).Pushed(t, Kind(),
 		`[{requests: 5, per: second}, {requests: 9, per: month, by: consumer, claims: {plan: [free]}, scope: group}]`)
-	filtertest.Pushes(t, pushed,
+	filtertest.ExpectPushedJSON(t, pushed,
 		`{"list":[{"policy":"shop/p","counters":"2f3acce024a1103fe345a74c82c8a6a9","requests":5,"per":"second","by":"address","ipv6Prefix":64},`+
 			`{"policy":"shop/p","counters":"dc009644e3198989079266b4341b6f5b","requests":9,"per":"month","by":"sub","claims":[["plan","free"]],`+
 			`"ipv6Prefix":64,"group":true}]}`)

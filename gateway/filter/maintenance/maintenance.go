@@ -68,10 +68,10 @@ func (f Filter) Resolve(env *filter.Env) (_ filter.Filter, err error) {
 	return f, nil
 }
 
-// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
-	outer, _ := model.FilterOf[Filter](before)
-	return Filter{List: slices.Concat(outer.List, f.List)}
+// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
+	earlier, _ := model.FilterOf[Filter](before)
+	return Filter{List: slices.Concat(earlier.List, f.List)}
 }
 
 // Describe lists the settings for users. Add takes a name, a value and its default.

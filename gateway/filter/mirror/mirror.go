@@ -63,10 +63,10 @@ func (Filter) Optional() bool { return true }
 // ReadsBody reports whether the filter needs the request body. It implements filter.BodyReader.
 func (f Filter) ReadsBody() bool { return f.Body }
 
-// Behind returns the combined filter for running f after a rule's earlier filters (filter.Merger).
+// MergeAfter returns the combined filter for running f after a rule's earlier filters (filter.Merger).
 // It appends this filter's mirrors to the earlier ones. Each new mirror sees the request
 // as the earlier filters have changed it.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	earlier, _ := model.FilterOf[Filter](before)
 	copies := slices.Clip(earlier.Copies)
 	for _, c := range f.Copies {
@@ -116,14 +116,14 @@ func (f *Filter) resolveURL(env *filter.Env) (usable bool) {
 	// The route works without its mirror, so every problem is only a warning.
 	for _, p := range problems {
 		if !p.Warning {
-			p = p.AsWarning().Until(problem.NotMirrored) // adds to the message that no copies are sent until the problem is fixed
+			p = p.AsWarning().WithOutcome(problem.NotMirrored) // adds to the message that no copies are sent until the problem is fixed
 		}
 		env.Report(p)
 	}
 	if err != nil || remote.Upstream == "" {
 		return false
 	}
-	if f.Body && env.Route.Profile.Streams() {
+	if f.Body && env.Route.Profile.StreamsRequestBody() {
 		env.Warn(f.Setting, problem.UnusedAnnotation,
 			"copies have no body, because waiting for it would delay a request that is streamed; buffer requests, "+
 				"or turn the body off for the mirror")
@@ -153,11 +153,11 @@ func (f Filter) Describe() (s filter.Settings) {
 // fromRule validates a RequestMirror filter, and adds it to the rule. If its backend does not resolve, the rule is served without it.
 func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 	const wholePercent = 100
-	numerator := filter.Or(m.Percent, wholePercent)
+	numerator := filter.ValueOr(m.Percent, wholePercent)
 	denominator := int32(wholePercent)
 	if m.Fraction != nil {
 		numerator = m.Fraction.Numerator
-		denominator = filter.Or(m.Fraction.Denominator, wholePercent)
+		denominator = filter.ValueOr(m.Fraction.Denominator, wholePercent)
 	}
 	hasBothForms := m.Fraction != nil && m.Percent != nil
 	inRange := denominator > 0 && numerator >= 0 && numerator <= denominator
@@ -165,9 +165,9 @@ func fromRule(r *filter.Rule, m *gatewayv1.HTTPRequestMirrorFilter) {
 		const wholeFilter = "" // the error is not about a single field
 		r.Refuse(wholeFilter, "the share of mirrored requests is invalid; write either percent, from 0 to 100, or a fraction from 0 to 1")
 	}
-	to := call.FromRule(r, m.BackendRef)
-	if to.Callee.Backend.Invalid == "" && numerator > 0 {
-		mirrored := Copy{Call: to, Share: [2]int32{numerator, denominator}}
+	backendCall := call.FromRule(r, m.BackendRef)
+	if backendCall.Callee.Backend.Invalid == "" && numerator > 0 {
+		mirrored := Copy{Call: backendCall, Share: [2]int32{numerator, denominator}}
 		r.Add(Filter{Body: true, Copies: []Copy{mirrored}})
 	}
 }

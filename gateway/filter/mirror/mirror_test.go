@@ -20,7 +20,7 @@ func TestPushedJSON(t *testing.T) {
 			Share: [2]int32{1, 3}, // one request in three
 		}},
 	}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"upstream":"shop/new/80","host":"copy.test","target":"/","namespace":"shop","tls":true,"body":true,`+
 			`"copies":[{"to":{"upstream":"shop/new/80",`+
 			`"profile":"headgate_profile_943f3bd05d7dd9d7416d20df98ce1038","http2":true,"tls":"backend-tls-abc"},"after":0,"share":[1,3]}]}`)
@@ -30,7 +30,7 @@ func TestPushedJSON(t *testing.T) {
 func TestHostileValues(t *testing.T) {
 	grammars := map[string]string{
 		// The host is followed by a path or a variable. [!-"$-~] is any visible ASCII character except "#".
-		"mirror-target":       filtertest.Spaced(`https?://[a-z0-9.-]+[/$][!-"$-~]*`),
+		"mirror-target":       filtertest.AllowSurroundingSpace(`https?://[a-z0-9.-]+[/$][!-"$-~]*`),
 		"mirror-host":         `[\w.-]+(:[0-9]+)?`,
 		"mirror-request-body": filtertest.Flag, // "on" or "off"
 	}

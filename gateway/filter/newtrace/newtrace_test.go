@@ -10,7 +10,7 @@ import (
 // The filter has no settings, so the proxy receives an empty object.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{}
-	filtertest.Pushes(t, filter.Encode(f), `{}`)
+	filtertest.ExpectPushedJSON(t, filter.Encode(f), `{}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -104,8 +104,8 @@ type Entry struct {
 
 func (Filter) Kind() string { return "plugins" }
 
-// Behind implements filter.Merger. It appends this filter's entries to those of the earlier policies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+// MergeAfter implements filter.Merger. It appends this filter's entries to those of the earlier policies.
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	outer, _ := model.FilterOf[Filter](before)
 	return Filter{List: slices.Concat(outer.List, f.List)}
 }
@@ -168,7 +168,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 func (f Filter) Describe() (s filter.Settings) {
 	for i, e := range f.List {
 		label := fmt.Sprintf("plugin %d of %s", i+1, e.Policy)
-		s = s.Add(label, e.Name+filter.Either(e.Optional, " (optional)", ""), "").
+		s = s.Add(label, e.Name+filter.IfElse(e.Optional, " (optional)", ""), "").
 			Derived(label+": hooks", strings.Join(e.Hooks, ", ")).
 			Derived(label+": version", strings.TrimPrefix(e.Code, codePrefix)).
 			Secret(label+": config", filter.HashPrefix+e.Use)

@@ -51,7 +51,7 @@ func TestPushedJSON(t *testing.T) {
 	w := newWorld()
 	hashes := regexp.MustCompile(`[0-9a-f]{32}`)
 	pushed := w.Pushed(t, Kind(), `- {name: free, optional: true}`)
-	filtertest.Pushes(t, hashes.ReplaceAll(pushed, nil),
+	filtertest.ExpectPushedJSON(t, hashes.ReplaceAll(pushed, nil),
 		`{"list":[{"policy":"shop/p","name":"free","optional":true,"hooks":["body"],"code":"plugin-code-","use":"plugin-use-"}]}`)
 }
 
@@ -66,7 +66,7 @@ func TestTaskListNamesTheTasks(t *testing.T) {
 		t.Fatalf("with tasks: %v", got)
 	}
 	taskList := got[3] // Its name, "plugin-tasks", sorts after "keys-1" and the two tasks.
-	filtertest.Pushes(t, filter.Encode(taskList.Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
+	filtertest.ExpectPushedJSON(t, filter.Encode(taskList.Value), `{"names":["plugin-task-1","plugin-task-2"]}`)
 }
 
 // Each case expects the plugin's configuration as JSON, followed by the host, the target and the use of TLS for each URL.
@@ -137,7 +137,7 @@ func TestInvalidEntriesFailClosed(t *testing.T) {
 	} {
 		w := newWorld()
 		_, err := w.Resolve(t, Kind(), "- {"+entryYAML+"}")
-		got := blocktest.Texts(w.Problems)
+		got := blocktest.FormatProblems(w.Problems)
 		if err == nil || !strings.Contains(got, want) {
 			t.Errorf("%.80s: got %v, with the problems\n%swant %q", entryYAML, err, got, want)
 		}

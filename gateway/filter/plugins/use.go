@@ -73,15 +73,15 @@ type useBuilder struct {
 // buildUse validates a plugin's configuration, and resolves its Secrets and URLs. It reports invalid values to b,
 // and returns an error if a referenced object is unusable. schema may be nil.
 func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, spec *Spec) (Use, error) {
-	c := useBuilder{env: env}
-	c.ca, c.err = call.Authorities(env, b.Ref(spec.CA), b.Setting(".ca"))
-	if c.err != nil {
-		return Use{}, c.err
+	builder := useBuilder{env: env}
+	builder.ca, builder.err = call.ReadCABundle(env, b.Ref(spec.CA), b.Setting(".ca"))
+	if builder.err != nil {
+		return Use{}, builder.err
 	}
 	config := spec.Config
 	if schema != nil {
 		// The validator calls c.lookUp for each value that names a Secret or a URL.
-		config = validator(c.lookUp).validateObject(b.At(".config"), schema.Fields, config)
+		config = validator(builder.lookUp).validateObject(b.At(".config"), schema.Fields, config)
 	}
 	text, _ := json.Marshal(config) // it was read from JSON
 	if len(config) == 0 {
@@ -90,8 +90,8 @@ func buildUse(env *filter.Env, b *filter.Block, schema *snapshot.PluginField, sp
 	if len(text) > maxConfigBytes {
 		b.Refuse(".config", "it has %d bytes as JSON; write at most %d", len(text), maxConfigBytes)
 	}
-	c.use.Config = filter.Secret(text)
-	return c.use, c.err
+	builder.use.Config = filter.Secret(text)
+	return builder.use, builder.err
 }
 
 // lookUp resolves a value of the type "secret" or "url", and returns the string that the plugin receives.
@@ -148,7 +148,7 @@ func (u *useBuilder) addEndpoint(b *filter.Block, text string) {
 	}
 	to := call.Target{Upstream: id}
 	if server.TLS {
-		to = call.Verified(u.env, id, server.Host, u.ca)
+		to = call.VerifiedTLSTarget(u.env, id, server.Host, u.ca)
 	}
 	u.use.Endpoints = append(u.use.Endpoints, Endpoint{
 		URL: filter.Secret(text), Target: filter.Secret(parsed.RequestURI()), Host: parsed.Host, To: to,

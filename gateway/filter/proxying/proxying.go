@@ -86,7 +86,7 @@ func (f Filter) Fit(env *filter.Env) (filter.Filter, error) {
 	}
 	// If the user has asked for buffering, a body that does not fit on the disk is rejected instead of streamed.
 	wantsBuffering := f.Settings.RequestBuffering != nil && *f.Settings.RequestBuffering
-	if wantsBuffering && !env.Route.Profile.Streams() {
+	if wantsBuffering && !env.Route.Profile.StreamsRequestBody() {
 		env.Route.MustBuffer = true
 	}
 	return nil, nil // there is no filter to push
@@ -115,7 +115,7 @@ func recordExplicitAnnotations(in *filter.Ingress) {
 		return
 	}
 	isSet := func(name string) bool {
-		_, set := in.Written(name)
+		_, set := in.RawAnnotation(name)
 		return set
 	}
 	in.Settings.OwnBuffering = isSet("proxy-request-buffering")

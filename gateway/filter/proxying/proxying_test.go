@@ -54,12 +54,12 @@ func TestPrecedenceOfPolicyAndAnnotations(t *testing.T) {
 		w := &recordingWorld{}
 		// Fit applies the filter to one route. Claim describes the object that defines the route, and Derived marks a Gateway API object.
 		// This filter only changes settings, so Fit must return no filter for nginx to run on each request.
-		pushed, err := f.Fit(&filter.Env{
+		runtimeFilter, err := f.Fit(&filter.Env{
 			World: w, Claim: &claim.Claim{Derived: c.isGatewayAPIRule}, Path: &claim.Path{Settings: &c.settings},
 			Route: &model.Route{Profile: model.Profile{RequestUnbuffered: c.streamsRequests}},
 		})
-		if pushed != nil || err != nil {
-			t.Errorf("%s: Fit returned %v, %v; want no filter for the proxy, and no error", name, pushed, err)
+		if runtimeFilter != nil || err != nil {
+			t.Errorf("%s: Fit returned %v, %v; want no filter for the proxy, and no error", name, runtimeFilter, err)
 		}
 		if !reflect.DeepEqual(w.applied, c.want) {
 			t.Errorf("%s: applied %+v, want %+v", name, w.applied, c.want)

@@ -21,7 +21,7 @@ func fromIngress(in *filter.Ingress) {
 	s := annotations.Get[settings](in.Values)
 	// Allow and Whitelist are the two annotations as written. Allowlist is the resulting set of clients that are exempt from the limits.
 	if s.Allow != nil || s.Whitelist != nil {
-		s.Allowlist = s.Clients()
+		s.Allowlist = s.AllowedIPs()
 		if s.Allowlist == nil { // the list covers every address, so no client is counted
 			s.PerSecond, s.PerMinute, s.InFlight = 0, 0, 0
 		}

@@ -22,7 +22,7 @@ func TestPushedJSON(t *testing.T) {
 		AfterBytes:      2048,
 		Exempt:          "clients-abc", // the name of a list of client IPs that are not limited
 	}
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"zone":"0123456789abcdef","perSecond":1,"perMinute":2,"burst":3,"inFlight":4,"group":true,"rateStatus":429,`+
 			`"inFlightStatus":429,"bytesPerSecond":1024,`+
 			`"afterBytes":2048,"exempt":"clients-abc"}`)

@@ -31,8 +31,8 @@ func fromIngress(in *filter.Ingress) {
 	// After an invalid edit, headgate normally keeps serving the last valid version of the Ingress. If the edit adds a redirect, that would
 	// expose the backend that the author wants to hide. in.Redirects prevents such a fallback. It is derived from the raw annotations,
 	// because the redirect itself may be the invalid part.
-	permanent, _ := in.Written("permanent-redirect")
-	temporal, _ := in.Written("temporal-redirect")
+	permanent, _ := in.RawAnnotation("permanent-redirect")
+	temporal, _ := in.RawAnnotation("temporal-redirect")
 	// A rewrite-target such as https://example.com/ redirects too.
 	rewritesToURL := values.RewriteURL != "" || values.RewriteTarget.Origin != ""
 	in.Redirects = permanent != "" || temporal != "" || rewritesToURL
@@ -56,22 +56,22 @@ var (
 // when a valid annotation is ignored, and Risk rates the harm that its author could do to other tenants.
 func declareAnnotations() []annotations.Annotation {
 	const (
-		target    = "a URL that begins with http:// or https://, or a path, without spaces"
-		variables = "; variables such as $request_uri and $host, and the groups $1 to $9 of a path with use-regex, are filled in"
-		root      = `a path other than "/", without spaces`
+		targetHelp    = "a URL that begins with http:// or https://, or a path, without spaces"
+		variablesHelp = "; variables such as $request_uri and $host, and the groups $1 to $9 of a path with use-regex, are filled in"
+		appRootHelp   = `a path other than "/", without spaces`
 	)
 	return annotations.Family(settings{}, []annotations.Of[settings]{{
 		Name: "app-root",
 		Doc: "Redirects requests for \"/\" to this path (302), whichever paths the Ingress has. The oldest Ingress of a host that sets it " +
 			"wins. It does not take \"/\" from an older Ingress of another namespace.",
-		Values: root, Default: "no redirect", Example: "/app", Risk: annotations.Medium, Scope: annotations.Host, DefaultIfInvalid: true,
-		Parse: annotations.Template(pathBelowRoot, root, func(v *settings, t model.Template) { v.AppRoot = t }),
+		Values: appRootHelp, Default: "no redirect", Example: "/app", Risk: annotations.Medium, Scope: annotations.Host, DefaultIfInvalid: true,
+		Parse: annotations.Template(pathBelowRoot, appRootHelp, func(v *settings, t model.Template) { v.AppRoot = t }),
 	}, {
 		Name: "permanent-redirect",
 		Doc: "Answers every request with a redirect to this address, before the redirect to https, lists of client addresses and " +
 			"authentication. The Service of the path need not exist. With an invalid address the backend stays hidden, and the paths return 503.",
-		Values: target + variables, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
-		Parse:          annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Permanent = t }),
+		Values: targetHelp + variablesHelp, Default: "no redirect", Example: "https://shop.example.com$request_uri", Risk: annotations.Medium,
+		Parse:          annotations.Template(redirectTarget, targetHelp, func(v *settings, t model.Template) { v.Permanent = t }),
 		NoEffectReason: annotations.NoEffectIf("temporal-redirect takes precedence", func(v *settings) bool { return v.Temporal != "" }),
 	}, {
 		Name: "permanent-redirect-code", Doc: "Status of permanent-redirect.",
@@ -80,8 +80,8 @@ func declareAnnotations() []annotations.Annotation {
 		NoEffectReason: annotations.NoEffectIf("permanent-redirect is not set", func(v *settings) bool { return v.Permanent == "" }),
 	}, {
 		Name: "temporal-redirect", Doc: "Like permanent-redirect, but with status 302. It takes precedence.",
-		Values: target + variables, Default: "no redirect", Example: "https://status.example.com", Risk: annotations.Medium,
-		Parse: annotations.Template(redirectTarget, target, func(v *settings, t model.Template) { v.Temporal = t }),
+		Values: targetHelp + variablesHelp, Default: "no redirect", Example: "https://status.example.com", Risk: annotations.Medium,
+		Parse: annotations.Template(redirectTarget, targetHelp, func(v *settings, t model.Template) { v.Temporal = t }),
 	}, {
 		Name: "temporal-redirect-code", Doc: "Status of temporal-redirect.",
 		Values: annotations.NumberValues(300, 307), Default: "302", Example: "307", Risk: annotations.Low, DefaultIfInvalid: true,

@@ -60,18 +60,18 @@ func (Filter) Kind() string { return "redirect" }
 // AnswersAll reports that the filter responds to every request, so the route needs no backend.
 func (Filter) AnswersAll() bool { return true }
 
-// Behind implements filter.Merger. It returns the filter that is in effect when f follows the filters in before. If a route has
+// MergeAfter implements filter.Merger. It returns the filter that is in effect when f follows the filters in before. If a route has
 // several redirects, the first one applies.
-func (f Filter) Behind(before []model.Filter) filter.Filter {
+func (f Filter) MergeAfter(before []model.Filter) filter.Filter {
 	if first, found := model.FilterOf[Filter](before); found {
 		return first
 	}
 	return f
 }
 
-// Describe lists the settings for display, each with its name, value and default. filter.Or dereferences a pointer that may be nil.
+// Describe lists the settings for display, each with its name, value and default. filter.ValueOr dereferences a pointer that may be nil.
 func (f Filter) Describe() filter.Settings {
-	u := filter.Or(f.URL, URL{})
+	u := filter.ValueOr(f.URL, URL{})
 	return filter.Settings{}.
 		Add("requestRedirect.scheme", string(u.Scheme), "").
 		Add("requestRedirect.hostname", string(u.Host), "").
@@ -88,7 +88,7 @@ func (f Filter) Describe() filter.Settings {
 
 // fromRule validates the RequestRedirect filter of an HTTPRoute rule, and adds it to the rule.
 func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
-	to := &URL{Scheme: model.Scheme(filter.Or(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
+	to := &URL{Scheme: model.Scheme(filter.ValueOr(in.Scheme, "")), Host: rewrite.ReadHost(r, in.Hostname)}
 	if in.Path != nil {
 		path := *in.Path
 		path.ReplaceFullPath = to.extractQueryAndFragment(r, path.ReplaceFullPath)
@@ -104,7 +104,7 @@ func fromRule(r *filter.Rule, in *gatewayv1.HTTPRequestRedirectFilter) {
 		}
 		to.Port = uint16(*in.Port)
 	}
-	status := filter.Or(in.StatusCode, movedTemporarily)
+	status := filter.ValueOr(in.StatusCode, movedTemporarily)
 	if !slices.Contains([]int{301, 302, 303, 307, 308}, status) {
 		r.Refuse(".statusCode", "%d is not supported; write 301, 302, 303, 307 or 308", status)
 	}

@@ -19,7 +19,7 @@ func TestPushedJSON(t *testing.T) {
 		URL: &URL{Scheme: model.HTTPS, Host: "c.test", Port: 8, Path: &rewrite.Path{To: "/new", Prefix: new("/old")}},
 	}
 	f.URL.Query, f.URL.Fragment = "?a=b", "#c"
-	filtertest.Pushes(t, filter.Encode(f), `{"status":301,"to":"/new","host":"b.test","relative":true,`+
+	filtertest.ExpectPushedJSON(t, filter.Encode(f), `{"status":301,"to":"/new","host":"b.test","relative":true,`+
 		`"url":{"scheme":"https","host":"c.test","port":"8","path":{"to":"/new","prefix":"/old"},"query":"?a=b","fragment":"#c"}}`)
 }
 
@@ -28,8 +28,8 @@ func TestHostileValues(t *testing.T) {
 	// Space and Spaced allow white space around a value. [!-~] is any printable ASCII character except the space.
 	grammars := map[string]string{
 		"app-root":                filtertest.Space + `/[!-~]+` + filtertest.Space,
-		"permanent-redirect":      filtertest.Spaced(`(https?://|\$scheme://|/)[!-~]*`),
-		"temporal-redirect":       filtertest.Spaced(`(https?://|\$scheme://|/)[!-~]*`),
+		"permanent-redirect":      filtertest.AllowSurroundingSpace(`(https?://|\$scheme://|/)[!-~]*`),
+		"temporal-redirect":       filtertest.AllowSurroundingSpace(`(https?://|\$scheme://|/)[!-~]*`),
 		"permanent-redirect-code": filtertest.Number,
 		"temporal-redirect-code":  filtertest.Number,
 	}

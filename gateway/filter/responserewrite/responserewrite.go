@@ -61,7 +61,7 @@ func (f Filter) Describe() filter.Settings {
 		Add("proxy-cookie-domain", f.CookieDomain.String(), "").
 		Add("proxy-cookie-path", f.CookiePath.String(), "").
 		Add("proxy-redirect-from", string(f.Location.from()), "").
-		Add("proxy-redirect-to", string(f.Location.to())+filter.Either(f.Relative, " (relative)", ""), "")
+		Add("proxy-redirect-to", string(f.Location.to())+filter.IfElse(f.Relative, " (relative)", ""), "")
 }
 
 // fromIngress adds the filter to an Ingress if its parsed annotations ask for any replacement.

@@ -68,7 +68,7 @@ func fromRule(r *filter.Rule, u *gatewayv1.HTTPURLRewriteFilter) {
 
 // ReadHost validates the field hostname of a rewrite or redirect filter, and returns it in lower case.
 func ReadHost(r *filter.Rule, hostname *gatewayv1.PreciseHostname) model.HostName {
-	text := string(filter.Or(hostname, ""))
+	text := string(filter.ValueOr(hostname, ""))
 	if text == "" {
 		return ""
 	}

@@ -10,5 +10,5 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for the filter.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Path{To: "/new", Prefix: new("/old")}}
-	filtertest.Pushes(t, filter.Encode(f), `{"path":{"to":"/new","prefix":"/old"}}`)
+	filtertest.ExpectPushedJSON(t, filter.Encode(f), `{"path":{"to":"/new","prefix":"/old"}}`)
 }

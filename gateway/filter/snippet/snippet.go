@@ -120,7 +120,7 @@ func (f Filter) Describe() (s filter.Settings) {
 	}
 	restriction := "no"
 	if f.Restricts {
-		restriction = filter.Either(f.Everywhere, "on all paths", "in locations")
+		restriction = filter.IfElse(f.Everywhere, "on all paths", "in locations")
 	}
 	return s.Secret("rules", filter.HashPrefix+f.ID).
 		Derived("path of the rules", string(f.PathType)+" "+f.Path).

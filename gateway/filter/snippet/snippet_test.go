@@ -18,7 +18,7 @@ func TestPushedJSON(t *testing.T) {
 		Summary: []string{"server-snippet: deny all"}, Restricts: true, Everywhere: true, Routes: true,
 	}})
 	f.Path, f.PathType = "/stepped", model.PathExact
-	filtertest.Pushes(t, filter.Encode(f),
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
 		`{"program":{"http":{},"server":{},"paths":{"send":[{"name":"Token","value":"very secret"}]}},"id":"0f12fa16b338c1ebae4f915250cabdbb",`+
 			`"summary":["server-snippet: deny all"],"path":"/stepped","pathType":"exact","restricts":true,"everywhere":true,"noBackend":false}`)
 }

@@ -233,14 +233,14 @@ func (s *scanner) lua() (string, error) {
 
 // longBracketEnd returns "]==]" for a text that begins with "[==[", and "" for one without such a bracket.
 func longBracketEnd(text string) string {
-	level, opens := strings.CutPrefix(text, "[")
+	afterBracket, opens := strings.CutPrefix(text, "[")
 	if !opens {
 		return ""
 	}
-	rest := strings.TrimLeft(level, "=")
+	rest := strings.TrimLeft(afterBracket, "=")
 	if !strings.HasPrefix(rest, "[") {
 		return ""
 	}
-	equalSigns := level[:len(level)-len(rest)]
+	equalSigns := afterBracket[:len(afterBracket)-len(rest)]
 	return "]" + equalSigns + "]"
 }

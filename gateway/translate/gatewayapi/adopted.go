@@ -51,15 +51,15 @@ func (s Source) controllerOf(class *snapshot.GatewayClass, adopted *Adopted) gat
 
 // adoptAddresses returns the addresses that an adopted Gateway requests. They come from headgate.yaml instead of spec.addresses.
 func (g *gateway) adoptAddresses(adopted *Adopted) *claim.Addresses {
-	out := &claim.Addresses{Field: "spec.addresses", Labels: g.gateway.Labels}
+	out := &claim.Addresses{Field: "spec.addresses", Labels: g.gatewayObject.Labels}
 	out.Wanted = adopted.Addresses
 	if adopted.ExposesIngresses {
 		g.claim.Problems = append(g.claim.Problems, g.claim.Warning(out.Field, problem.DoubtfulInput,
 			"its addresses also serve Ingresses and other Gateways, which may be private; write exclusive: true in its entry of gateways "+
 				"in headgate.yaml, or add the addresses to publish.addresses to share them on purpose"))
 	}
-	if g.gateway.Status.WrittenByHeadgate { // keep previously assigned addresses only if headgate wrote the status
-		out.Status = g.gateway.Status
+	if g.gatewayObject.Status.WrittenByHeadgate { // keep previously assigned addresses only if headgate wrote the status
+		out.Status = g.gatewayObject.Status
 		out.Status.HasHostname = false // Ignore status entries without an IP address, such as the hostname of a cloud load balancer.
 	}
 	return out
@@ -82,7 +82,7 @@ func (r *route) onlyShadowed() bool {
 //
 // mappings.Entries are the policy entries of headgate.yaml. Targeting returns the policies of the entries with a matching target.
 func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim.PolicyRef {
-	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
+	return edgepolicy.RefsForTarget(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		if t.Object != object {
 			return false
 		}
@@ -92,13 +92,13 @@ func (l *lookup) configuredPolicies(object claim.Key, sections []string) []claim
 
 // configuredSectionPolicies lists the policies that the configuration attaches to one rule or listener, under any of its names.
 func (l *lookup) configuredSectionPolicies(object claim.Key, names ...string) []claim.PolicyRef {
-	return edgepolicy.Targeting(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
+	return edgepolicy.RefsForTarget(l.index.foreign.mappings.Entries, func(t claim.Target) bool {
 		return t.Object == object && t.Section != "" && slices.Contains(names, t.Section)
 	})
 }
 
-// ruleSections lists the names and indexes by which headgate.yaml can select a rule of the route, such as "api" and "0".
-func (r *route) ruleSections() []string {
+// ruleNamesAndIndexes lists the names and indexes by which headgate.yaml can select a rule of the route, such as "api" and "0".
+func (r *route) ruleNamesAndIndexes() []string {
 	names := r.ruleNames()
 	for i := range len(names) {
 		names = append(names, strconv.Itoa(i))
@@ -109,13 +109,13 @@ func (r *route) ruleSections() []string {
 // replaceForeign replaces the settings of other gateway products (the findings) with the EdgePolicies that headgate.yaml maps them to.
 // It returns the findings that have no mapping, and the policies to attach. The second argument has further names under which
 // headgate.yaml may refer to the object, such as the GatewayClass of a Gateway.
-func (l *lookup) replaceForeign(findings []foreign.Finding, at foreign.TargetAliases) ([]foreign.Finding, []claim.PolicyRef) {
+func (l *lookup) replaceForeign(findings []foreign.Finding, aliases foreign.TargetAliases) ([]foreign.Finding, []claim.PolicyRef) {
 	if len(findings) == 0 {
 		return nil, nil
 	}
 	// Translate this object again whenever an object of another product changes.
 	l.dependOn(foreignObjects, snapshot.Key{})
-	return foreign.Mapper{Mappings: l.index.foreign.mappings, Objects: l.index.foreign.objects}.Replace(findings, at)
+	return foreign.Mapper{Mappings: l.index.foreign.mappings, Objects: l.index.foreign.objects}.Replace(findings, aliases)
 }
 
 func classKey(g *snapshot.Gateway) claim.Key {

@@ -21,16 +21,16 @@ type serviceUse struct {
 // The reader translates Gateway API objects incrementally, so the policies of these Services must be marked for re-evaluation.
 func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 	for _, use := range uses {
-		if r.routed[use.service] == nil {
-			r.routed[use.service] = map[snapshot.Key]int{}
+		if r.gatewayRefsByService[use.service] == nil {
+			r.gatewayRefsByService[use.service] = map[snapshot.Key]int{}
 		}
-		counts := r.routed[use.service]
+		counts := r.gatewayRefsByService[use.service]
 		counts[use.gateway] += delta
 		if counts[use.gateway] == 0 {
 			delete(counts, use.gateway)
 		}
 		if len(counts) == 0 {
-			delete(r.routed, use.service)
+			delete(r.gatewayRefsByService, use.service)
 		}
 		r.markChanged(gatewaysOf, use.service) // gatewaysOf names the dependency "the Gateways that use this Service"
 	}
@@ -41,11 +41,11 @@ func (r *reader) updateServiceUses(uses []serviceUse, delta int) {
 func (r *reader) updateBackendTLSPolicyStatus(key snapshot.Key) {
 	// deps records what this translation reads, so that it is repeated when any of that changes. deps.dependent is the policy's key.
 	deps := r.newLookup(keyOf(KindBackendTLSPolicy, key))
-	policy := find(r.last.BackendTLSPolicies, key) // from the latest snapshot of the cluster; nil if the policy was deleted
-	ancestors := map[snapshot.Key]int{}            // used as a set of Gateways; the counts do not matter here
+	policy := find(r.latestSnapshot.BackendTLSPolicies, key) // from the latest snapshot of the cluster; nil if the policy was deleted
+	ancestors := map[snapshot.Key]int{}                      // used as a set of Gateways; the counts do not matter here
 	for _, service := range targetedServices(policy) {
 		deps.dependOn(gatewaysOf, service)
-		maps.Copy(ancestors, r.routed[service])
+		maps.Copy(ancestors, r.gatewayRefsByService[service])
 	}
 	// The policy is unused or deleted, so withdraw its problems and its status.
 	if len(ancestors) == 0 {

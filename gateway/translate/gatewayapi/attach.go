@@ -67,7 +67,7 @@ func (r *reader) bindParents(rt *route) {
 	}
 	remainingHosts := maxHosts
 	newBinding := func(field string, ref gatewayv1.ParentReference, p *parent) binding {
-		b := binding{field: field, ref: ref, gateway: p.gateway, controller: p.controller}
+		b := binding{field: field, ref: ref, gateway: p.gatewayObject, controller: p.controller}
 		b.matched, b.matchFault = rt.matchListeners(&b, p, names)
 		if routeFault != nil && b.matchFault == nil {
 			b.matched = nil
@@ -107,7 +107,7 @@ func (r *reader) bindParents(rt *route) {
 	}
 	const field = "spec.useDefaultGateways"
 	rt.lookup.dependOn(defaultGateways, snapshot.Key{}) // Translate the route again when the list of default Gateways changes.
-	for _, key := range r.defaults {
+	for _, key := range r.defaultGateways {
 		ref := refToGateway(key)
 		p := r.parentOf(rt, field, ref)
 		if slices.Contains(explicit, p) {
@@ -121,8 +121,8 @@ func (r *reader) bindParents(rt *route) {
 		}
 	}
 	// rt.missing holds the error for the first parent that does not exist.
-	if len(rt.bindings) == 0 && rt.missing == nil {
-		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
+	if len(rt.bindings) == 0 && rt.missingParent == nil {
+		rt.missingParent = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
 			"no default Gateway admits the route; write defaultScope: All into one, or name it in parentRefs")
 	}
 }
@@ -150,12 +150,12 @@ func (r *reader) parentOf(rt *route, field string, ref gatewayv1.ParentReference
 	rt.lookup.dependOn(key.Kind, key.Key)
 	var exists bool
 	if key.Kind == KindGateway {
-		exists = find(r.last.Gateways, key.Key) != nil
+		exists = find(r.latestSnapshot.Gateways, key.Key) != nil
 	} else {
-		exists = find(r.last.ListenerSets, key.Key) != nil
+		exists = find(r.latestSnapshot.ListenerSets, key.Key) != nil
 	}
-	if !exists && rt.missing == nil {
-		rt.missing = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
+	if !exists && rt.missingParent == nil {
+		rt.missingParent = newFault(field, gatewayv1.RouteReasonNoMatchingParent,
 			fmt.Sprintf("there is no %s; create it, or correct name and namespace", key))
 	}
 	return r.parents[key]

@@ -51,8 +51,8 @@ func (l *lookup) aliasTarget(alias *snapshot.Service) *snapshot.Service {
 
 // resolution returns the DNS result for a name, or nil if the name has not been resolved yet.
 func (l *lookup) resolution(name string) *snapshot.Resolution {
-	l.dependOn(resolutionOf, snapshot.Key{Name: name}) // Translate the object again when the result changes.
-	all := l.index.last.Resolutions                    // the DNS results in the latest snapshot, sorted by name
+	l.dependOn(queryDNSResult, snapshot.Key{Name: name}) // Translate the object again when the result changes.
+	all := l.index.latestSnapshot.Resolutions            // the DNS results in the latest snapshot, sorted by name
 	at, found := slices.BinarySearchFunc(all, name, func(r *snapshot.Resolution, name string) int { return strings.Compare(r.Name, name) })
 	if !found {
 		return nil

@@ -78,7 +78,7 @@ func joinBundles(bundles []caBundle) (joined []byte, firstFault *fault) {
 			message := fmt.Sprintf("%s %s cannot be used: %s", b.ref.Kind, b.key, why)
 			f := newFault(field, gatewayv1.BackendTLSPolicyReasonInvalidCACertificateRef, message)
 			if b.secret == nil && b.configMap == nil {
-				f = f.waitsFor(string(b.ref.Kind), b.key) // Record which object is missing.
+				f = f.causedByMissing(string(b.ref.Kind), b.key) // Record which object is missing.
 			}
 			firstFault = cmp.Or(firstFault, f)
 		default:

@@ -36,7 +36,7 @@ type parsedTLSPolicy struct {
 	// If refused is set, the condition Accepted is false and the backends get no requests. If unresolved is set, ResolvedRefs is false.
 	refused, unresolved *fault
 	tls                 *model.BackendTLS
-	clients             map[snapshot.Key]policyClient // keyed by the client certificate's Secret
+	byClientSecret      map[snapshot.Key]policyClient // keyed by the client certificate's Secret
 }
 
 // policyClient holds a policy's TLS settings combined with a Gateway's client certificate. tls is nil if the certificate is unusable.
@@ -72,14 +72,14 @@ func backendTLS(ctx *routeContext, backend claim.Backend, port *snapshot.Service
 	}
 	// Objects are immutable, so a different pointer means that the Secret has changed and must be parsed again.
 	secret := ctx.secret(secretKey)
-	if parsed.clients[secretKey].secret != secret {
-		parsed.clients[secretKey] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
+	if parsed.byClientSecret[secretKey].secret != secret {
+		parsed.byClientSecret[secretKey] = policyClient{secret, withClientCertificate(*parsed.tls, secret)}
 	}
-	if parsed.clients[secretKey].tls == nil {
+	if parsed.byClientSecret[secretKey].tls == nil {
 		whyInvalid = fmt.Sprintf("the client certificate of Gateway %s cannot be used; write a chain of at most %d KiB",
 			ctx.gateway.Key, maxClientChainBytes/1024)
 	}
-	return parsed.clients[secretKey].tls, whyInvalid
+	return parsed.byClientSecret[secretKey].tls, whyInvalid
 }
 
 // oldestPolicy returns the policy that applies to a named port of a Service, or to the whole Service if section is "".
@@ -110,7 +110,7 @@ func (l *lookup) parseTLSPolicy(p *snapshot.BackendTLSPolicy) *parsedTLSPolicy {
 	if cached := l.index.parsedTLSPolicies[p]; cached != nil && slices.Equal(cached.bundles, bundles) {
 		return cached
 	}
-	parsed := &parsedTLSPolicy{bundles: bundles, clients: map[snapshot.Key]policyClient{}}
+	parsed := &parsedTLSPolicy{bundles: bundles, byClientSecret: map[snapshot.Key]policyClient{}}
 	var tls model.BackendTLS
 	tls, parsed.refused = readValidation(validation)
 	// Fail closed on unknown fields, because they might ask for stricter verification.
@@ -227,7 +227,7 @@ func (l *lookup) checkPolicyTarget(
 	service := l.service(key)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
-		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, message).waitsFor(kindService, key) // records the missing object
+		return newFault(field, gatewayv1.PolicyReasonTargetNotFound, message).causedByMissing(kindService, key) // records the missing object
 	}
 	if section != "" && !slices.ContainsFunc(service.Ports, func(port snapshot.ServicePort) bool { return port.Name == section }) {
 		return newFault(field, gatewayv1.PolicyReasonTargetNotFound,

@@ -114,7 +114,7 @@ func TestAListenerFallsBackToItsSecret(t *testing.T) {
 	s.edgeWithACME("hostname: x.example, tls: {certificateRefs: [{name: cert}]}")
 	s.Put("Secret @acme/x.example", certificateValidFor(time.Hour, "x.example"))
 	s.expectCertificates("@acme/x.example")
-	nextBuild := s.Build().CertificatesChange
+	nextBuild := s.Build().NextCertificateChange
 	s.ClockOffset = nextBuild.Sub(composetest.Now())
 	if s.ClockOffset != 55*time.Minute {
 		t.Errorf("the next build is due after %s, want five minutes before the certificate expires", s.ClockOffset)

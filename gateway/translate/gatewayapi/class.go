@@ -11,8 +11,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// noParameters is the error message for a parametersRef in a GatewayClass or a Gateway.
-const noParameters = "headgate has no parameters of any kind; write settings into headgate.yaml and remove the reference; " +
+// noParametersMessage is the error message for a parametersRef in a GatewayClass or a Gateway.
+const noParametersMessage = "headgate has no parameters of any kind; write settings into headgate.yaml and remove the reference; " +
 	"that also drops any restriction in the parameters, such as a private address"
 
 // controls reports whether a GatewayClass names headgate as its controller.
@@ -23,22 +23,22 @@ func (s Source) controls(class *snapshot.GatewayClass) bool {
 // readClass re-evaluates a GatewayClass that has changed. It publishes the class's status and its problems.
 // It withdraws both if the class was deleted or belongs to another controller.
 func (r *reader) readClass(key snapshot.Key) {
-	r.markChanged(KindGatewayClass, key)      // Objects that depend on the class must be translated again.
-	class := find(r.last.GatewayClasses, key) // r.last is the newest snapshot of the cluster's objects.
+	r.markChanged(KindGatewayClass, key)                // Objects that depend on the class must be translated again.
+	class := find(r.latestSnapshot.GatewayClasses, key) // r.last is the newest snapshot of the cluster's objects.
 	if !r.controls(class) {
 		r.publish(keyOf(KindGatewayClass, key), nil)
 		r.statuses.classes.set(key, nil)
 		return
 	}
-	var refused *fault // why the class is not accepted, or nil
+	var rejection *fault // why the class is not accepted, or nil
 	if class.Spec.ParametersRef != nil {
-		refused = newFault("spec.parametersRef", gatewayv1.GatewayClassReasonInvalidParameters, noParameters)
+		rejection = newFault("spec.parametersRef", gatewayv1.GatewayClassReasonInvalidParameters, noParametersMessage)
 	}
 	// A claim is the translated form of an object. For a class, it only carries the problems.
 	classClaim := newClaim(KindGatewayClass, &class.Meta)
-	addProblems(classClaim, refused)
+	addProblems(classClaim, rejection)
 	r.publish(classClaim.Key(), classClaim)
-	accepted := conditionTrueUnless(classClaim.Meta, gatewayv1.GatewayClassConditionStatusAccepted, refused)
+	accepted := conditionTrueUnless(classClaim.Meta, gatewayv1.GatewayClassConditionStatusAccepted, rejection)
 	r.statuses.classes.set(key, &Status[gatewayv1.GatewayClassStatus]{Meta: classClaim.Meta, Status: gatewayv1.GatewayClassStatus{
 		Conditions:        []metav1.Condition{accepted},
 		SupportedFeatures: supportedFeatures(),

@@ -24,8 +24,8 @@ type routeContext struct {
 	claim    *claim.Claim // the result of the translation, which also collects its problems
 	faults   ruleFaults
 	services []snapshot.Key // the Services that the route refers to
-	// filters caches translated filters and filter lists by field path, if they are the same for all matches of their rule.
-	filters map[string]*claim.Filters
+	// filtersByField caches translated filters and filter lists by field path, if they are the same for all matches of their rule.
+	filtersByField map[string]*claim.Filters
 	// dependsOnGatewayNamespace is set once the result depends on the namespace of the Gateway.
 	dependsOnGatewayNamespace bool
 	// foreign lists the settings of other gateway products that apply to the route, and that headgate does not enforce.
@@ -58,7 +58,7 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 	}
 	key := refKey(c.meta.Namespace, ref.Namespace, ref.Name)
 	// A reference to another namespace needs a ReferenceGrant.
-	if why := c.lacksGrant(c.kind, c.meta.Namespace, kindService, key); why != "" {
+	if why := c.whyNotPermitted(c.kind, c.meta.Namespace, kindService, key); why != "" {
 		return fail(gatewayv1.RouteReasonRefNotPermitted, why)
 	}
 	c.services = append(c.services, key)
@@ -66,7 +66,7 @@ func (c *routeContext) resolveBackend(field string, ref gatewayv1.BackendObjectR
 	number := valueOr(ref.Port, 0)
 	if service == nil {
 		message := fmt.Sprintf("there is no Service %s; create it, or name another one", key)
-		c.addUnresolved(newFault(field, gatewayv1.RouteReasonBackendNotFound, message).waitsFor(kindService, key))
+		c.addUnresolved(newFault(field, gatewayv1.RouteReasonBackendNotFound, message).causedByMissing(kindService, key))
 		return claim.Backend{Invalid: message}, nil
 	}
 	if number < 1 || number > math.MaxUint16 {

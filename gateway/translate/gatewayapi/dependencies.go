@@ -12,19 +12,19 @@ import (
 // and a key. Besides real kinds such as "Service", there are these pseudo-kinds for derived data.
 //
 // For example, an HTTPRoute with the backend billing/api in another namespace depends on ("Service", billing/api) and on
-// (grantsIn, billing). A new ReferenceGrant in billing therefore makes the route stale.
+// (queryGrantsInNamespace, billing). A new ReferenceGrant in billing therefore makes the route stale.
 const (
-	listedSecret    = "listed Secret"  // a Secret that is used only if it is already loaded, and is not fetched on demand
-	grantsIn        = "grants in"      // the ReferenceGrants in the namespace Key.Name
-	foreignIn       = "foreign in"     // other products' policies in the namespace Key.Name
-	policiesOf      = "policies of"    // the BackendTLSPolicies of a Service
-	resolutionOf    = "resolution of"  // the DNS result for Key.Name
-	gatewaysOf      = "gateways of"    // the Gateways that route to a Service
-	defaultGateways = "default ones"   // the list of default Gateways (no key)
-	regexVerdicts   = "regex verdicts" // the proxy's validation results for regexes (no key)
-	unreadKinds     = "unread kinds"   // the kinds of objects that could not be read (no key)
-	foreignObjects  = "foreign ones"   // other products' objects for which headgate.yaml may name a replacement (no key)
-	storedNames     = "stored names"   // the names that have a certificate in the ACME store (no key)
+	queryLoadedSecret          = "listed Secret"  // a Secret that is used only if it is already loaded, and is not fetched on demand
+	queryGrantsInNamespace     = "grants in"      // the ReferenceGrants in the namespace Key.Name
+	foreignPoliciesInNamespace = "foreign in"     // other products' policies in the namespace Key.Name
+	queryTLSPoliciesOfService  = "policies of"    // the BackendTLSPolicies of a Service
+	queryDNSResult             = "resolution of"  // the DNS result for Key.Name
+	gatewaysOf                 = "gateways of"    // the Gateways that route to a Service
+	defaultGateways            = "default ones"   // the list of default Gateways (no key)
+	regexVerdicts              = "regex verdicts" // the proxy's validation results for regexes (no key)
+	queryUnreadKinds           = "unread kinds"   // the kinds of objects that could not be read (no key)
+	foreignObjects             = "foreign ones"   // other products' objects for which headgate.yaml may name a replacement (no key)
+	queryACMENames             = "stored names"   // the names that have a certificate in the ACME store (no key)
 )
 
 // relation maps each key to a set of values. Empty sets are removed.
@@ -54,16 +54,16 @@ func (r relation[K, V]) take(key K) map[V]struct{} {
 // dependencies tracks which objects must be translated again. A "reader" is an object whose translation has read a dependency.
 // A snapshot.Key is a namespace and a name, and a claim.Key adds the kind to it.
 type dependencies struct {
-	reads   map[claim.Key][]claim.Key                    // the dependencies of each reader
-	readers map[string]relation[snapshot.Key, claim.Key] // the readers of each dependency, by its kind and key
-	stale   relation[string, snapshot.Key]               // the objects to translate again, by kind
-	lists   map[string][]snapshot.Key                    // cached results of keysRead
+	dependenciesByReader map[claim.Key][]claim.Key                    // the dependencies of each reader
+	readers              map[string]relation[snapshot.Key, claim.Key] // the readers of each dependency, by its kind and key
+	stale                relation[string, snapshot.Key]               // the objects to translate again, by kind
+	cachedKeysByKind     map[string][]snapshot.Key                    // cached results of keysRead
 }
 
 func newDependencies() dependencies {
 	return dependencies{
-		reads: map[claim.Key][]claim.Key{}, readers: map[string]relation[snapshot.Key, claim.Key]{},
-		stale: relation[string, snapshot.Key]{}, lists: map[string][]snapshot.Key{},
+		dependenciesByReader: map[claim.Key][]claim.Key{}, readers: map[string]relation[snapshot.Key, claim.Key]{},
+		stale: relation[string, snapshot.Key]{}, cachedKeysByKind: map[string][]snapshot.Key{},
 	}
 }
 
@@ -74,18 +74,18 @@ func (d *dependencies) record(reader, dependency claim.Key) {
 	}
 	if _, known := d.readers[dependency.Kind][dependency.Key][reader]; !known {
 		d.readers[dependency.Kind].add(dependency.Key, reader)
-		d.reads[reader] = append(d.reads[reader], dependency)
-		delete(d.lists, dependency.Kind)
+		d.dependenciesByReader[reader] = append(d.dependenciesByReader[reader], dependency)
+		delete(d.cachedKeysByKind, dependency.Kind)
 	}
 }
 
 // forget removes all recorded dependencies of reader.
 func (d *dependencies) forget(reader claim.Key) {
-	for _, dependency := range d.reads[reader] {
+	for _, dependency := range d.dependenciesByReader[reader] {
 		d.readers[dependency.Kind].remove(dependency.Key, reader)
-		delete(d.lists, dependency.Kind)
+		delete(d.cachedKeysByKind, dependency.Kind)
 	}
-	delete(d.reads, reader)
+	delete(d.dependenciesByReader, reader)
 }
 
 // markChanged marks all readers of a dependency as stale.
@@ -97,11 +97,11 @@ func (d *dependencies) markChanged(kind string, key snapshot.Key) {
 
 // keysRead returns the sorted keys of all dependencies of one kind. It omits keys that are not valid object names.
 func (d *dependencies) keysRead(kind string) []snapshot.Key {
-	list, known := d.lists[kind]
+	list, known := d.cachedKeysByKind[kind]
 	if !known {
 		list = slices.SortedFunc(maps.Keys(d.readers[kind]), snapshot.Key.Compare)
 		list = slices.DeleteFunc(list, isInvalidKey)
-		d.lists[kind] = list
+		d.cachedKeysByKind[kind] = list
 	}
 	return list
 }

@@ -16,7 +16,7 @@ import (
 // annotatedPolicies lists the EdgePolicies that an object references in its annotation. If the reference was put into the labels or into
 // spec.infrastructure by mistake, the list gets an entry that marks it as misplaced, so that it is not silently ignored.
 func annotatedPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
-	metadata := writtenMarks(obj) // the labels and annotations
+	metadata := labelsAndAnnotationsOf(obj) // the labels and annotations
 	refs := edgepolicy.RefsFromAnnotations(key, metadata.Annotations)
 	if metadata.Labels[snapshot.PoliciesAnnotation] != "" {
 		refs = append(refs, edgepolicy.MisplacedRef(key, "metadata.labels"))
@@ -45,13 +45,13 @@ func withDraftPolicies(key claim.Key, obj snapshot.Object) []claim.PolicyRef {
 // Within the first two groups, policies from headgate.yaml come before policies from annotations.
 // The Gateway's policies begin with those of its GatewayClass. l gives access to the configuration and to other objects.
 func (g *gateway) attachListenerPolicies(l *lookup) {
-	classPolicies := l.configuredPolicies(classKey(g.gateway), nil) // nil, because a GatewayClass has no listener names
-	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gateway))
+	classPolicies := l.configuredPolicies(classKey(g.gatewayObject), nil) // nil, because a GatewayClass has no listener names
+	g.claim.Policies = slices.Concat(classPolicies, g.policiesFromConfig(l), withDraftPolicies(g.key(), g.gatewayObject))
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, member := range g.members {
 		refs := g.claim.Policies
 		if member != g.parent {
-			listenerSet := find(l.index.last.ListenerSets, member.key().Key)
+			listenerSet := find(l.index.latestSnapshot.ListenerSets, member.key().Key)
 			member.claim.Policies = slices.Concat(member.policiesFromConfig(l), withDraftPolicies(member.key(), listenerSet))
 			refs = slices.Concat(refs, member.claim.Policies)
 		}
@@ -71,7 +71,7 @@ func (p *parent) policiesFromConfig(l *lookup) []claim.PolicyRef {
 		names = append(names, string(lis.spec.Name))
 	}
 	// p.replacements are the policies that stand in for annotations of other gateway products.
-	return append(l.configuredPolicies(p.key(), names), p.replacements...)
+	return append(l.configuredPolicies(p.key(), names), p.replacementPolicies...)
 }
 
 // lacksPolicy reports whether a problem means that a route's policy is unavailable, which makes the ResolvedRefs condition false.

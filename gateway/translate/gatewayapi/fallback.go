@@ -61,7 +61,7 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	lastValid := r.history.valid[key]
 	// A route with another UID was deleted and recreated, so it is not an earlier version.
 	hasEarlierVersion := lastValid != nil && lastValid != rt.object && lastValid.Metadata().UID == rt.meta.UID
-	isStreamWithoutBackends := rt.paths == nil && lacksBackends(rt.backends) // TCP, UDP and TLS routes have no paths.
+	isStreamWithoutBackends := rt.translatePaths == nil && lacksBackends(rt.backends) // TCP, UDP and TLS routes have no paths.
 	if !hasEarlierVersion || isStreamWithoutBackends {
 		r.history.drop(key)
 		return newest
@@ -76,18 +76,18 @@ func (r *reader) chooseRules(rt *route, newest *claim.Claim, paths []claim.Path)
 	rt.fallback = &fallback{served: lastValid, faults: faults}
 	// The newest version still matters: its regexes must be validated, it decides which paths must be protected, and its
 	// broken reference stays in the status.
-	earlierClaim.Unchecked = newest.Unchecked
+	earlierClaim.UnvalidatedRegexes = newest.UnvalidatedRegexes
 	earlierClaim.Newest = newest
 	for i := range rt.bindings {
 		rt.bindings[i].unresolved = cmp.Or(rt.bindings[i].unresolved, unresolved)
 	}
-	earlierClaim.Problems = rt.fallback.joinProblems(earlierClaim.Problems, append(newest.Problems, rejected...))
+	earlierClaim.Problems = rt.fallback.mergeProblems(earlierClaim.Problems, append(newest.Problems, rejected...))
 	return earlierClaim
 }
 
-// joinProblems merges the problems of the served version and the newest version.
+// mergeProblems merges the problems of the served version and the newest version.
 // If only one version has a problem, the message is extended to say which.
-func (f *fallback) joinProblems(served, newest []problem.Problem) []problem.Problem {
+func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Problem {
 	const inServed, inNewest = 1, 2 // bit flags
 	foundIn := map[problem.Problem]int{}
 	for _, p := range served {
@@ -125,7 +125,7 @@ func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) 
 				why += "; write a PCRE"
 				rejected = append(rejected, c.Problem(field, problem.InvalidRegex, why))
 			} else {
-				c.Unchecked = append(c.Unchecked, pattern)
+				c.UnvalidatedRegexes = append(c.UnvalidatedRegexes, pattern)
 				rt.lookup.dependOn(regexVerdicts, snapshot.Key{}) // Translate the route again when new validation results arrive.
 			}
 			faults = append(faults, newFault(field, gatewayv1.RouteReasonUnsupportedValue, why))

@@ -71,11 +71,11 @@ func accessOf(o snapshot.Object) []ruleAccess {
 	switch o := o.(type) {
 	case *snapshot.HTTPRoute:
 		for _, rule := range atLeastOne(o.Spec.Rules) {
-			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: httpGuards(&rule)})
+			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: httpChecksFingerprint(&rule)})
 		}
 	case *snapshot.GRPCRoute:
 		for _, rule := range o.Spec.Rules {
-			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: grpcGuards(&rule)})
+			rules = append(rules, ruleAccess{matches: atLeastOne(rule.Matches), checksFingerprint: grpcChecksFingerprint(&rule)})
 		}
 	default: // TCP, UDP and TLS routes have no matches, so each backend counts as a rule
 		for _, ref := range slices.Concat(routeOf(o).backends...) { // backends has one list per rule

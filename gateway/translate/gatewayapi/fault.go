@@ -23,8 +23,8 @@ type fault struct {
 	stillServed bool
 }
 
-// waitsFor records the missing object that causes the fault, and returns the fault.
-func (f *fault) waitsFor(kind string, key snapshot.Key) *fault {
+// causedByMissing records the missing object that causes the fault, and returns the fault.
+func (f *fault) causedByMissing(kind string, key snapshot.Key) *fault {
 	f.missing = problem.Ref{Kind: kind, Key: key}
 	return f
 }

@@ -27,19 +27,19 @@ var noFilters = &claim.Filters{} //nolint:gochecknoglobals // never changed, and
 // A rule can have many matches, so ctx caches both the whole list ("spec.rules[0].filters") and each single filter
 // ("spec.rules[0].filters[1]"). Rewrites and redirects depend on the matched path, so they and their lists are not cached.
 func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteFilter, match claim.Match) *claim.Filters {
-	if cached := ctx.filters[field]; cached != nil {
+	if cached := ctx.filtersByField[field]; cached != nil {
 		return cached
 	}
 	if why := incompatibleFilters(filters); why != "" {
 		ctx.reportIncompatible(field, why)
-		ctx.filters[field] = &claim.Filters{Invalid: why}
-		return ctx.filters[field]
+		ctx.filtersByField[field] = &claim.Filters{Invalid: why}
+		return ctx.filtersByField[field]
 	}
 	merged := noFilters
 	dependsOnMatch := false
 	for i := range filters {
 		filterField := fmt.Sprintf("%s[%d]", field, i)
-		translated := ctx.filters[filterField]
+		translated := ctx.filtersByField[filterField]
 		if translated == nil {
 			// A filter.Rule is the context for translating one filter. It collects the result in r.Filters.
 			r := filter.Rule{Route: filterContext{ctx}, Field: filterField, Match: match}
@@ -49,12 +49,12 @@ func httpFilters(ctx *routeContext, field string, filters []gatewayv1.HTTPRouteF
 		if filters[i].URLRewrite != nil || filters[i].RequestRedirect != nil {
 			dependsOnMatch = true
 		} else {
-			ctx.filters[filterField] = translated
+			ctx.filtersByField[filterField] = translated
 		}
 		merged = mergeFilters(merged, translated)
 	}
 	if !dependsOnMatch {
-		ctx.filters[field] = merged
+		ctx.filtersByField[field] = merged
 	}
 	return merged
 }
@@ -135,7 +135,7 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 	// that object. headgate.yaml can map it to EdgePolicies for the whole route, or for the current rule, whose name and index are in
 	// c.sections. replaceForeign returns the findings without a mapping, and the policies that replace the others.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})
-	finding := foreign.Finding{On: c.claim.Key(), Object: object}
+	finding := foreign.Finding{Target: c.claim.Key(), Object: object}
 	unmapped, replacements := c.replaceForeign([]foreign.Finding{finding}, foreign.TargetAliases{Sections: c.sections})
 	if len(unmapped) == 0 {
 		r.Filters.Policies = replacements
@@ -186,7 +186,7 @@ func mergeFilters(first, second *claim.Filters) *claim.Filters {
 	// is a combined filter with the effect of running it after the earlier filters.
 	for _, f := range second.List {
 		if merger, ok := f.(filter.Merger); ok {
-			f = merger.Behind(first.List)
+			f = merger.MergeAfter(first.List)
 		}
 		hasSameKind := func(other model.Filter) bool { return other.Kind() == f.Kind() }
 		if at := slices.IndexFunc(merged.List, hasSameKind); at >= 0 {

@@ -56,7 +56,7 @@ func (index *index) updateForeignPolicies(last, next map[string][]*snapshot.Fore
 		for _, target := range foreignTargets(next) {
 			index.foreign.policies.add(target, next)
 		}
-		index.markChanged(foreignIn, snapshot.Key{Name: key.Namespace})
+		index.markChanged(foreignPoliciesInNamespace, snapshot.Key{Name: key.Namespace})
 	}
 	for kind, list := range next {
 		eachChange(last[kind], list, update)
@@ -81,16 +81,16 @@ func foreignTargets(p *snapshot.ForeignPolicy) (keys []snapshot.Key) {
 // foreignPolicies returns a finding for each foreign policy that targets the given kind and name, or that selects the labels.
 // Only policies in the object's own namespace count. Otherwise any tenant could close another tenant's routes.
 func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels map[string]string) (findings []foreign.Finding) {
-	l.dependOn(foreignIn, snapshot.Key{Name: affected.Namespace})
+	l.dependOn(foreignPoliciesInNamespace, snapshot.Key{Name: affected.Namespace})
 	// Look at the targets that name the object, and then at the targets with a label selector, which have no name.
-	for _, wanted := range []string{name, ""} {
-		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: wanted}] {
+	for _, targetName := range []string{name, ""} {
+		for p := range l.index.foreign.policies[snapshot.Key{Namespace: affected.Namespace, Name: targetName}] {
 			for _, target := range p.Targets {
 				// A target without a kind matches every kind except Services and GatewayClasses.
 				matchesWithoutKind := target.Kind == "" && kind != kindService && kind != KindGatewayClass
 				kindMatches := target.Kind == kind || matchesWithoutKind
 				namespaceMatches := target.Namespace == "" || target.Namespace == affected.Namespace
-				if !kindMatches || !namespaceMatches || target.Name != wanted {
+				if !kindMatches || !namespaceMatches || target.Name != targetName {
 					continue
 				}
 				if target.Name != "" || target.Selects(labels) {
@@ -108,7 +108,7 @@ func (l *lookup) foreignPolicies(affected claim.Key, kind, name string, labels m
 // class is the GatewayClass of a Gateway, whose replacements apply too. For other objects, it is the zero value.
 func (l *lookup) collectForeignFindings(
 	affected, class claim.Key, marks snapshot.Marks, findings []foreign.Finding,
-) (rest []foreign.Finding, replacements []claim.PolicyRef) {
+) (remaining []foreign.Finding, replacements []claim.PolicyRef) {
 	findings = append(findings, l.foreignPolicies(affected, affected.Kind, affected.Name, marks.Labels)...)
 	findings = foreign.RemoveReplaced(findings, marks.Annotations[snapshot.Replaces])
 	findings, replacements = l.replaceForeign(findings, foreign.TargetAliases{Class: class})
@@ -132,7 +132,7 @@ func reportForeign(c *claim.Claim, findings []foreign.Finding, field string) {
 
 // readForeign finds the foreign setting, if any, that closes each listener. A setting for the whole Gateway also covers its ListenerSets.
 func (g *gateway) readForeign(l *lookup) {
-	obj := g.gateway
+	obj := g.gatewayObject
 	findInAnnotations := l.index.foreign.annotations.Read
 	// A Gateway has three more sources besides its own policies: spec.infrastructure, the policies of its class, and its annotations.
 	infrastructureFindings := findInAnnotations(g.key(), infrastructureOf(obj).Annotations)
@@ -143,13 +143,13 @@ func (g *gateway) readForeign(l *lookup) {
 	marks := marksOf(obj)
 	gatewayFindings, replacements := l.collectForeignFindings(g.key(), classKey(obj), marks,
 		slices.Concat(findInAnnotations(g.key(), marks.Annotations), infrastructureFindings, classFindings))
-	g.replacements = replacements
+	g.replacementPolicies = replacements
 	// The members are the Gateway itself (g.parent) and its ListenerSets.
 	for _, p := range g.members {
 		memberFindings := gatewayFindings
 		if p != g.parent {
-			marks := marksOf(find(l.index.last.ListenerSets, p.key().Key))
-			memberFindings, p.replacements = l.collectForeignFindings(p.key(), claim.Key{}, marks, findInAnnotations(p.key(), marks.Annotations))
+			marks := marksOf(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
+			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, marks, findInAnnotations(p.key(), marks.Annotations))
 		}
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))
@@ -189,21 +189,21 @@ func toStringMap[K, V ~string](in map[K]V) map[string]string {
 // marksOf returns the labels and annotations ("marks") of a Gateway, ListenerSet or route. If the object has a draft, which is a newer
 // version whose manifest has a mistake, the draft's marks are merged in. Foreign settings are ignored only if both versions ask for that.
 func marksOf(o snapshot.Object) snapshot.Marks {
-	marks := writtenMarks(o)
+	marks := labelsAndAnnotationsOf(o)
 	if draft := o.Metadata().Draft; draft != nil {
-		newest := writtenMarks(draft)
+		newest := labelsAndAnnotationsOf(draft)
 		marks = snapshot.Marks{
 			Labels: mergeStringMaps(marks.Labels, newest.Labels), Annotations: mergeStringMaps(marks.Annotations, newest.Annotations),
 		}
-		if !snapshot.IgnoresForeign(writtenMarks(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
+		if !snapshot.IgnoresForeign(labelsAndAnnotationsOf(o).Annotations) || !snapshot.IgnoresForeign(newest.Annotations) {
 			delete(marks.Annotations, snapshot.IgnoreForeign)
 		}
 	}
 	return marks
 }
 
-// writtenMarks returns the labels and annotations of this version of the object, without its draft.
-func writtenMarks(o snapshot.Object) snapshot.Marks {
+// labelsAndAnnotationsOf returns the labels and annotations of this version of the object, without its draft.
+func labelsAndAnnotationsOf(o snapshot.Object) snapshot.Marks {
 	if g, ok := o.(*snapshot.Gateway); ok {
 		return snapshot.Marks{Labels: g.Labels, Annotations: g.Annotations}
 	}
@@ -227,7 +227,7 @@ func (r *route) foreignOnRules(version *route) ([]foreign.Finding, []claim.Polic
 	findings, replacements := r.lookup.collectForeignFindings(r.key(), claim.Key{}, marks, ofAnnotations)
 	for i := range findings {
 		// An empty Section means all rules. r.paths is nil for TCP, UDP and TLS routes, which are always affected as a whole.
-		if r.paths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
+		if r.translatePaths == nil || !slices.Contains(version.ruleNames(), findings[i].Section) {
 			findings[i].Section = ""
 		}
 	}

@@ -121,8 +121,8 @@ func TestImpossibleNamesAreQuotedAndNotWatched(t *testing.T) {
 	s.putGateway(`{name: web, port: 443, protocol: HTTPS, tls: {certificateRefs: [{name: b/cert}]}}`,
 		`tls: {frontend: {default: {validation: {caCertificateRefs: [{kind: ConfigMap, name: "\e[2J"}]}}}}`)
 	r := s.Build()
-	if len(r.PeerSecrets)+len(r.ConfigMaps) > 0 {
-		t.Errorf("the Secrets %q and the ConfigMaps %q are watched, want none", r.PeerSecrets, r.ConfigMaps)
+	if len(r.BackendSecrets)+len(r.ConfigMaps) > 0 {
+		t.Errorf("the Secrets %q and the ConfigMaps %q are watched, want none", r.BackendSecrets, r.ConfigMaps)
 	}
 	if text := string(composetest.Problems(r)); !strings.Contains(text, `a/"\x1b[2J"`) {
 		t.Errorf("the problems lack the escaped name: %q", text)

@@ -23,14 +23,14 @@ import (
 
 // parent is an object that routes attach to: a Gateway that headgate serves, or a ListenerSet of such a Gateway.
 type parent struct {
-	claim      *claim.Claim // the translated object, with its problems
-	gateway    *snapshot.Gateway
-	controller gatewayv1.GatewayController
+	claim         *claim.Claim // the translated object, with its problems
+	gatewayObject *snapshot.Gateway
+	controller    gatewayv1.GatewayController
 	// refused says why the object as a whole is not accepted. A refused ListenerSet has no listeners here.
 	refused   *fault
 	listeners []*listener
-	// replacements are the policies that headgate.yaml attaches in place of annotations for other gateway products.
-	replacements []claim.PolicyRef
+	// replacementPolicies are the policies that headgate.yaml attaches in place of annotations for other gateway products.
+	replacementPolicies []claim.PolicyRef
 }
 
 func (p *parent) key() claim.Key { return p.claim.Key() }
@@ -38,14 +38,14 @@ func (p *parent) key() claim.Key { return p.claim.Key() }
 // sameForRoutes reports whether two versions of a parent are equal in everything that affects routes.
 // If they are, the routes need not be translated again.
 func (p *parent) sameForRoutes(other *parent) bool {
-	if other == nil || p.controller != other.controller || p.gateway.Key != other.gateway.Key {
+	if other == nil || p.controller != other.controller || p.gatewayObject.Key != other.gatewayObject.Key {
 		return false
 	}
-	if !reflect.DeepEqual(p.gateway.Spec.TLS, other.gateway.Spec.TLS) {
+	if !reflect.DeepEqual(p.gatewayObject.Spec.TLS, other.gatewayObject.Spec.TLS) {
 		return false
 	}
 	// newestOf returns a Gateway's newest version, even if that has a mistake and is not served.
-	if !reflect.DeepEqual(newestOf(p.gateway).Spec.TLS, newestOf(other.gateway).Spec.TLS) {
+	if !reflect.DeepEqual(newestOf(p.gatewayObject).Spec.TLS, newestOf(other.gatewayObject).Spec.TLS) {
 		return false
 	}
 	// A listener's field foreign is an access rule for another gateway product, which makes the listener's routes fail closed.
@@ -125,27 +125,27 @@ func (r *reader) updateDefaultGateways() {
 		}
 	}
 	slices.SortFunc(defaults, func(a, b snapshot.Key) int { return byAge(r.gateways[a].claim.Meta, r.gateways[b].claim.Meta) })
-	if !slices.Equal(defaults, r.defaults) {
-		r.defaults = defaults
+	if !slices.Equal(defaults, r.defaultGateways) {
+		r.defaultGateways = defaults
 		r.markChanged(defaultGateways, snapshot.Key{}) // Routes depend on the list as a whole, so there is no key.
 	}
 }
 
 func (g *gateway) isDefault() bool {
-	return g.gateway.Spec.DefaultScope == gatewayv1.GatewayDefaultScopeAll
+	return g.gatewayObject.Spec.DefaultScope == gatewayv1.GatewayDefaultScopeAll
 }
 
 // readGateway translates one Gateway. It returns nil if the Gateway is deleted or headgate does not serve it,
 // in the second case possibly with a warning about the GatewayClass.
 func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim) {
 	objects := r.newLookup(keyOf(KindGateway, key)) // reads other objects, and records them as dependencies
-	obj := find(r.last.Gateways, key)
+	obj := find(r.latestSnapshot.Gateways, key)
 	if obj == nil {
 		return nil, nil
 	}
 	className := snapshot.Key{Name: string(obj.Spec.GatewayClassName)}
 	objects.dependOn(KindGatewayClass, className)
-	class := find(r.last.GatewayClasses, className)
+	class := find(r.latestSnapshot.GatewayClasses, className)
 	// headgate serves the Gateways of its own classes, and the "adopted" Gateways that headgate.yaml lists.
 	adopted := r.findAdopted(key)
 	if adopted == nil && !r.controls(class) {
@@ -157,7 +157,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	}
 	gatewayClaim := newClaim(KindGateway, &obj.Meta)
 	gatewayClaim.Shadow = adopted != nil && adopted.Shadow // The other controller still writes the status.
-	g = &gateway{parent: &parent{claim: gatewayClaim, gateway: obj, controller: r.controllerOf(class, adopted)}}
+	g = &gateway{parent: &parent{claim: gatewayClaim, gatewayObject: obj, controller: r.controllerOf(class, adopted)}}
 	g.clientValidations = map[gatewayv1.PortNumber]*clientValidation{}
 	g.members = []*parent{g.parent}
 	var addresses *claim.Addresses
@@ -182,12 +182,12 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 	_, g.clientCertFault = objects.checkClientCertificate(obj)
 	addProblems(gatewayClaim, g.clientCertFault)
 	// Translate all listeners. If a newer but invalid version of the Gateway allows fewer namespaces, that restriction applies too.
-	g.readListeners(objects, g.parent, listenersWithinDraft(obj))
+	g.readListeners(objects, g.parent, listenersWithNewestRestrictions(obj))
 	g.readListenerSets(objects)
 	g.readForeign(objects) // access control that was written for other gateway products
 	g.attachListenerPolicies(objects)
 	g.resolveListenerConflicts()
-	g.findOverlaps()
+	g.markOverlappingTLSHosts()
 	// Collect the problems and the usable listeners. lis.translated is nil for an invalid or conflicting listener.
 	for _, p := range g.members {
 		addProblems(p.claim, p.refused)
@@ -205,7 +205,7 @@ func (r *reader) readGateway(key snapshot.Key) (g *gateway, warning *claim.Claim
 func checkParameters(class *snapshot.GatewayClass, o *snapshot.Gateway) *fault {
 	switch {
 	case o.Spec.Infrastructure != nil && o.Spec.Infrastructure.ParametersRef != nil:
-		return newFault("spec.infrastructure.parametersRef", gatewayv1.GatewayReasonInvalidParameters, noParameters)
+		return newFault("spec.infrastructure.parametersRef", gatewayv1.GatewayReasonInvalidParameters, noParametersMessage)
 	case class.Spec.ParametersRef != nil:
 		return newFault("spec.gatewayClassName", gatewayv1.GatewayReasonInvalidParameters,
 			"GatewayClass "+class.Name+" is not accepted because of its parametersRef; see its status")
@@ -224,17 +224,17 @@ func checkListenerCount(listeners []gatewayv1.Listener) *fault {
 // readListenerSets adds the Gateway's ListenerSets to its members, oldest first.
 func (g *gateway) readListenerSets(l *lookup) {
 	var allowed namespaceFilter
-	if a := g.gateway.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
+	if a := g.gatewayObject.Spec.AllowedListeners; a != nil && a.Namespaces != nil {
 		var f *fault
-		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gateway.Namespace,
+		allowed, f = readNamespaces("spec.allowedListeners.namespaces", g.gatewayObject.Namespace,
 			valueOr(a.Namespaces.From, gatewayv1.NamespacesFromNone), a.Namespaces.Selector)
 		addProblems(g.claim, f)
 	}
 	listenersByNamespace := map[string]int{}
 	oldestFirst := func(a, b *snapshot.ListenerSet) int { return byAge(&a.Meta, &b.Meta) }
-	sets := slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gateway.Key]), oldestFirst)
+	sets := slices.SortedFunc(maps.Keys(l.index.listenerSets[g.gatewayObject.Key]), oldestFirst)
 	for _, set := range sets {
-		member := &parent{claim: newClaim(KindListenerSet, &set.Meta), gateway: g.gateway, controller: g.controller}
+		member := &parent{claim: newClaim(KindListenerSet, &set.Meta), gatewayObject: g.gatewayObject, controller: g.controller}
 		member.claim.Shadow = g.claim.Shadow
 		g.members = append(g.members, member)
 		specs := listenersOfSet(set)

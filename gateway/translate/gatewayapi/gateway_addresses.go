@@ -57,7 +57,7 @@ func parseAddressRequest(field string, a gatewayv1.GatewaySpecAddress) addressRe
 // g.gateway is the Kubernetes object, and g.claim is its translation, which also collects its problems. The result is the input of the
 // address allocation, which Gateways share with Services.
 func (g *gateway) readAddresses() (out *claim.Addresses, unsupported *fault) {
-	obj := g.gateway
+	obj := g.gatewayObject
 	out = &claim.Addresses{Field: "spec.addresses", Labels: obj.Labels, Status: obj.Status}
 	// On a Service, a host name in the status points to another load balancer. On a Gateway, it was only copied from the spec, so the
 	// allocation must ignore it.
@@ -134,7 +134,7 @@ type AddressVerdict struct {
 func (g *gateway) addressVerdicts(placement *claim.Placement) []AddressVerdict {
 	var verdicts []AddressVerdict
 	for i, request := range g.requestedAddresses {
-		v := AddressVerdict{Value: g.gateway.Spec.Addresses[i].Value}
+		v := AddressVerdict{Value: g.gatewayObject.Spec.Addresses[i].Value}
 		switch {
 		case request.fault != nil:
 			v.Refused = request.fault.message

@@ -134,7 +134,7 @@ func TestWantedAddresses(t *testing.T) {
 	s.expect("edge = ok", "edge addresses = 192.0.2.20, edge.example")
 	s.putGateway(webListener, "addresses: [{value: 192.0.2.20}, {value: 198.51.100.1}]")
 	s.expect("edge = !Programmed:AddressNotUsable", "edge addresses = 192.0.2.20", "edge.web = 0 ok")
-	requested := gatewayapi.StatusesOf(s.Build().Report).Gateways[0].Wishes // one entry for each of spec.addresses
+	requested := gatewayapi.StatusesOf(s.Build().Report).Gateways[0].RequestedAddresses // one entry for each of spec.addresses
 	if requested[0].Refused != "" || requested[1].Refused == "" {
 		t.Errorf("the requested addresses are %+v, want only the second one refused", requested)
 	}

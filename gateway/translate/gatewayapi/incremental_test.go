@@ -23,13 +23,13 @@ import (
 // namespace a or b. The templates share a few short names, so that the objects often refer to each other or conflict.
 func randomEdits() [][2]string {
 	const (
-		host   = "<x.example|y.example|'*.example'>"
-		from   = "{namespaces: {from: <All|All|All|Same|Selector>, selector: {matchLabels: {team: red}}}}"
-		secret = "{name: cert, namespace: <a|b>}"
-		ca     = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
+		host              = "<x.example|y.example|'*.example'>"
+		allowedNamespaces = "{namespaces: {from: <All|All|All|Same|Selector>, selector: {matchLabels: {team: red}}}}"
+		secret            = "{name: cert, namespace: <a|b>}"
+		ca                = "caCertificateRefs: [{kind: ConfigMap, name: ca}]"
 		// The listener "one" is HTTP. The listener "two" is either TCP, UDP or SCTP, or else HTTPS or TLS with a certificate.
-		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + from +
-			"}, {name: two, allowedRoutes: " + from +
+		listeners = "listeners: [{name: one, port: <80|81>, protocol: HTTP, <|hostname: " + host + ",> allowedRoutes: " + allowedNamespaces +
+			"}, {name: two, allowedRoutes: " + allowedNamespaces +
 			", <port: <81|25>, protocol: <TCP|UDP|SCTP>|port: 443, protocol: <HTTPS|TLS>, hostname: " + host +
 			", tls: {certificateRefs: [" + secret + "]}>}]"
 		// A parent is a Gateway or a ListenerSet, optionally narrowed to a listener or a port.
@@ -57,7 +57,7 @@ func randomEdits() [][2]string {
 		{
 			"Gateway <a/g|a/h|b/g>",
 			"metadata: {annotations: {" + acme + policyAnnotation +
-				"}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + from + ", " + listeners +
+				"}}\nspec: {gatewayClassName: <us|us|other>, defaultScope: <None|All>, allowedListeners: " + allowedNamespaces + ", " + listeners +
 				", tls: {<|backend: {clientCertificateRef: " + secret + "}|frontend: {default: {validation: {" + ca + "}}}>}}",
 		},
 		{"ListenerSet <a|b>/s", "spec: {parentRef: {name: <g|h>, namespace: a}, " + listeners + "}"},
@@ -161,7 +161,7 @@ func TestIncrementalEqualsFromScratch(t *testing.T) {
 				"status":        {got.Report, want.Report},
 				"policies":      {got.Policies, want.Policies},
 				"shared":        {slices.Concat(got.Model.Shared), slices.Concat(want.Model.Shared)}, // Concat turns an empty list into nil.
-				"named objects": {fmt.Sprint(got.ConfigMaps, got.PeerSecrets), fmt.Sprint(want.ConfigMaps, want.PeerSecrets)},
+				"named objects": {fmt.Sprint(got.ConfigMaps, got.BackendSecrets), fmt.Sprint(want.ConfigMaps, want.BackendSecrets)},
 			} {
 				if !reflect.DeepEqual(values.got, values.want) {
 					t.Fatalf("seed %d, step %d, %s:\n%+v\nfrom scratch:\n%+v", seed, step, part, values.got, values.want)

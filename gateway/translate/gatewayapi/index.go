@@ -20,12 +20,12 @@ import (
 // The key is then the query's argument, and is empty if the query has none.
 type index struct {
 	dependencies
-	acme          claim.ACME // the settings for automatic certificates
-	last          *snapshot.Snapshot
-	grants        relation[string, *snapshot.ReferenceGrant]         // by namespace
-	tlsPolicies   relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
-	listenerSets  relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
-	keyPairErrors map[snapshot.Key]error                             // by Secret: the cached result of parsing its certificate and key
+	acme           claim.ACME // the settings for automatic certificates
+	latestSnapshot *snapshot.Snapshot
+	grants         relation[string, *snapshot.ReferenceGrant]         // by namespace
+	tlsPolicies    relation[snapshot.Key, *snapshot.BackendTLSPolicy] // by Service
+	listenerSets   relation[snapshot.Key, *snapshot.ListenerSet]      // by Gateway
+	keyPairErrors  map[snapshot.Key]error                             // by Secret: the cached result of parsing its certificate and key
 
 	parsedTLSPolicies map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy
 	foreign           foreignIndex // policies and annotations for other gateway products
@@ -38,7 +38,7 @@ func newIndex(s Source) *index {
 			annotations: foreign.NewReader(s.AnnotationPrefix), ignore: s.IgnoreForeign, mappings: s.Mappings,
 			policies: relation[snapshot.Key, *snapshot.ForeignPolicy]{},
 		},
-		dependencies: newDependencies(), last: &snapshot.Snapshot{}, keyPairErrors: map[snapshot.Key]error{},
+		dependencies: newDependencies(), latestSnapshot: &snapshot.Snapshot{}, keyPairErrors: map[snapshot.Key]error{},
 		parsedTLSPolicies: map[*snapshot.BackendTLSPolicy]*parsedTLSPolicy{},
 		grants:            relation[string, *snapshot.ReferenceGrant]{},
 		tlsPolicies:       relation[snapshot.Key, *snapshot.BackendTLSPolicy]{},
@@ -72,8 +72,8 @@ func eachChangedKey[T any, P objectPointer[T]](kind string, old, next []*T, chan
 
 // applySnapshot replaces the snapshot, and marks as stale all objects that have changed or that depend on a changed object.
 func (index *index) applySnapshot(s *snapshot.Snapshot) {
-	last := index.last
-	index.last = s
+	last := index.latestSnapshot
+	index.latestSnapshot = s
 	// Objects of Gateway API are translated again when they change.
 	eachChangedKey(KindGatewayClass, last.GatewayClasses, s.GatewayClasses, index.stale.add)
 	eachChangedKey(KindGateway, last.Gateways, s.Gateways, index.stale.add)
@@ -87,7 +87,7 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChange(last.BackendTLSPolicies, s.BackendTLSPolicies, index.updateBackendTLSPolicy)
 	index.updateForeignPolicies(last.ForeignPolicies, s.ForeignPolicies)
 	index.updateForeignObjects(s)
-	if len(index.reads) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
+	if len(index.dependenciesByReader) == 0 { // Nothing has any dependencies, so Gateway API is not in use.
 		clear(index.keyPairErrors)
 		return
 	}
@@ -95,22 +95,22 @@ func (index *index) applySnapshot(s *snapshot.Snapshot) {
 	eachChangedKey(kindService, last.Services, s.Services, index.markChanged)
 	// A Resolution is the DNS result for an ExternalName Service.
 	snapshot.EachChange(last.Resolutions, s.Resolutions, keyOfResolution, func(key snapshot.Key, _, _ *snapshot.Resolution) {
-		index.markChanged(resolutionOf, key)
+		index.markChanged(queryDNSResult, key)
 	})
 	eachChangedKey(kindConfigMap, last.ConfigMaps, s.ConfigMaps, index.markChanged)
 	eachChangedKey(kindNamespace, last.Namespaces, s.Namespaces, index.markChanged)
 	eachChange(last.Secrets, s.Secrets, func(key snapshot.Key, old, next *snapshot.Secret) {
 		delete(index.keyPairErrors, key)
 		index.markChanged(kindSecret, key)
-		index.markChanged(listedSecret, key) // for readers that use the Secret only if it is already loaded
+		index.markChanged(queryLoadedSecret, key) // for readers that use the Secret only if it is already loaded
 		addedOrRemoved := old == nil || next == nil
 		if key.Namespace == claim.IssuedNamespace && addedOrRemoved { // This namespace holds the ACME certificates.
-			index.markChanged(storedNames, snapshot.Key{})
+			index.markChanged(queryACMENames, snapshot.Key{})
 		}
 	})
 	// Something has changed in what headgate can read: the unreadable kinds, or the namespaces whose Secrets it may access.
 	if !slices.Equal(last.Unread, s.Unread) || last.SecretGrants != s.SecretGrants {
-		index.markChanged(unreadKinds, snapshot.Key{})
+		index.markChanged(queryUnreadKinds, snapshot.Key{})
 	}
 }
 
@@ -141,18 +141,18 @@ func (index *index) updateReferenceGrant(key snapshot.Key, old, next *snapshot.R
 	if next != nil {
 		index.grants.add(key.Namespace, next)
 	}
-	index.markChanged(grantsIn, snapshot.Key{Name: key.Namespace})
+	index.markChanged(queryGrantsInNamespace, snapshot.Key{Name: key.Namespace})
 }
 
 func (index *index) updateBackendTLSPolicy(key snapshot.Key, old, next *snapshot.BackendTLSPolicy) {
 	delete(index.parsedTLSPolicies, old)
 	for _, service := range targetedServices(old) {
 		index.tlsPolicies.remove(service, old)
-		index.markChanged(policiesOf, service)
+		index.markChanged(queryTLSPoliciesOfService, service)
 	}
 	for _, service := range targetedServices(next) {
 		index.tlsPolicies.add(service, next)
-		index.markChanged(policiesOf, service)
+		index.markChanged(queryTLSPoliciesOfService, service)
 	}
 	index.stale.add(KindBackendTLSPolicy, key)
 }

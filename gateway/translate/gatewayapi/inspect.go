@@ -32,10 +32,10 @@ func InvalidatesRule(reason string) bool {
 	}, reason)
 }
 
-// MayPrevent reports whether a problem in a field of a route, Gateway or ListenerSet could explain why a host name is not served
+// MayPreventServing reports whether a problem in a field of a route, Gateway or ListenerSet could explain why a host name is not served
 // on a port. For example, a problem in spec.listeners[1] matters only if that listener has the port and matches the name.
 // object and field say where the problem is. `headgate explain` uses the result to show only the problems that concern a request.
-func MayPrevent(s *snapshot.Snapshot, object claim.Key, field string, name model.HostName, port uint16) bool {
+func MayPreventServing(s *snapshot.Snapshot, object claim.Key, field string, name model.HostName, port uint16) bool {
 	covers := func(h gatewayv1.Hostname) bool {
 		return hostnameCovers(model.HostName(strings.ToLower(string(h))), name)
 	}

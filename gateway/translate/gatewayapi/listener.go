@@ -71,7 +71,7 @@ func (g *gateway) readListeners(objects *lookup, p *parent, specs []gatewayv1.Li
 	parentClaim := p.claim // the translated form of p, which also collects its problems
 	// Only the Gateway's own annotation decides about automatic certificates (ACME). Its ListenerSets inherit that.
 	if p == g.parent {
-		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gateway.Annotations)
+		g.acme = objects.index.acme.ParseAnnotation(parentClaim, g.gatewayObject.Annotations)
 	}
 	for i, spec := range specs[:min(len(specs), maxListeners)] {
 		l := &listener{spec: spec, field: fmt.Sprintf("spec.listeners[%d]", i)}
@@ -110,7 +110,7 @@ func (l *listener) reportUnresolved(c *claim.Claim, f *fault) {
 // validateIdentity validates the listener's name, protocol, port and host name, and sets l.host.
 func (l *listener) validateIdentity(earlier []*listener) *fault {
 	spec := &l.spec
-	host, err := model.ParseHostName(string(valueOr(spec.Hostname, "")))
+	host, hostErr := model.ParseHostName(string(valueOr(spec.Hostname, "")))
 	isTCPOrUDP := spec.Protocol == gatewayv1.TCPProtocolType || spec.Protocol == gatewayv1.UDPProtocolType
 	switch {
 	case len(validation.IsDNS1123Subdomain(string(spec.Name))) > 0:
@@ -122,8 +122,8 @@ func (l *listener) validateIdentity(earlier []*listener) *fault {
 			problem.Quote(string(spec.Protocol))+" is not supported; write HTTP, HTTPS, TLS, TCP or UDP")
 	case spec.Port < 1 || spec.Port > math.MaxUint16:
 		return l.unsupported(".port", fmt.Sprintf("%d is not a port; write 1 to 65535", spec.Port))
-	case err != nil:
-		return l.unsupported(".hostname", err.Error())
+	case hostErr != nil:
+		return l.unsupported(".hostname", hostErr.Error())
 	case host != model.AnyHost && isTCPOrUDP:
 		return l.unsupported(".hostname", string(spec.Protocol)+" carries no host name; leave it out")
 	}

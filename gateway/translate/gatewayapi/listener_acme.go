@@ -30,9 +30,9 @@ import (
 // The results go into these fields of l.translated:
 //   - Order: the name to order a certificate for, or "".
 //   - OrdersForRoutes: each route's host name gets its own certificate.
-//   - OnlyListed: those orders are limited to the domains and namespaces that the administrator has listed.
+//   - OrdersOnlyListedNames: those orders are limited to the domains and namespaces that the administrator has listed.
 //   - Stored: the certificates that were already issued for the listener's own name.
-//   - OnlyStored: nothing is ordered, even with OrdersForRoutes, but stored certificates are used.
+//   - NeverOrders: nothing is ordered, even with OrdersForRoutes, but stored certificates are used.
 func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACMEPreference) bool {
 	acme := objects.index.acme
 	hasNoSecrets := l.spec.TLS == nil || len(l.spec.TLS.CertificateRefs) == 0
@@ -47,21 +47,21 @@ func (l *listener) useACME(objects *lookup, c *claim.Claim, preference claim.ACM
 	}
 	if l.servesManyNames() {
 		l.translated.OrdersForRoutes = true
-		l.translated.OnlyListed = preference != claim.ACMEWanted
+		l.translated.OrdersOnlyListedNames = preference != claim.ACMEWanted
 	}
 	// Without the annotation, a certificate is ordered only if the administrator has listed the namespace or the domain.
 	if preference == claim.ACMEWanted || acme.AppliesByDefault(c.Meta.Namespace, l.host) {
-		name, why := acme.NameFor(l.host)
-		l.translated.Order = name
-		if why != "" && !l.translated.OrdersForRoutes {
-			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, why))
+		name, whyNotOrdered := acme.NameFor(l.host)
+		l.translated.ACMEOrderName = name
+		if whyNotOrdered != "" && !l.translated.OrdersForRoutes {
+			c.Problems = append(c.Problems, c.Warning(l.field+".hostname", problem.CertificateNotIssued, whyNotOrdered))
 		}
 	}
-	if l.translated.OrdersForRoutes && l.translated.Order == "" {
+	if l.translated.OrdersForRoutes && l.translated.ACMEOrderName == "" {
 		return true // gateway/compose later finds the stored certificates for each route
 	}
 	l.addStoredCertificates(objects)
-	return l.translated.Order != "" || len(l.translated.Stored) > 0
+	return l.translated.ACMEOrderName != "" || len(l.translated.Stored) > 0
 }
 
 // servesManyNames reports whether the routes of a listener can have host names that each need a certificate of their own.
@@ -73,19 +73,19 @@ func (l *listener) servesManyNames() bool {
 // fallBackToStoredCertificates lets a listener that orders no certificates fall back to stored certificates, if there are any.
 func (l *listener) fallBackToStoredCertificates(objects *lookup) {
 	if l.servesManyNames() {
-		// Together with OnlyStored, this flag orders nothing. It only makes each route look for a stored certificate.
+		// Together with NeverOrders, this flag orders nothing. It only makes each route look for a stored certificate.
 		l.translated.OrdersForRoutes = objects.hasStoredCertificateUnder(l.host)
 	} else {
 		l.addStoredCertificates(objects)
 	}
-	l.translated.OnlyStored = l.translated.OrdersForRoutes || len(l.translated.Stored) > 0
+	l.translated.NeverOrders = l.translated.OrdersForRoutes || len(l.translated.Stored) > 0
 }
 
 // hasStoredCertificateUnder reports whether a stored ACME certificate exists for any name that host, a wildcard or model.AnyHost, matches.
 // Stored certificates appear in the snapshot as Secrets in the namespace claim.IssuedNamespace.
 func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
-	l.dependOn(storedNames, snapshot.Key{}) // a dependency on the whole list of stored certificates, so it has no key
-	secrets := l.index.last.Secrets
+	l.dependOn(queryACMENames, snapshot.Key{}) // a dependency on the whole list of stored certificates, so it has no key
+	secrets := l.index.latestSnapshot.Secrets
 	compare := func(s *snapshot.Secret, key snapshot.Key) int { return s.Compare(key) }
 	// Secrets are sorted by namespace, so jump to the first Secret of that namespace. Its Secrets are named after their hosts.
 	first, _ := slices.BinarySearchFunc(secrets, claim.IssuedKey(""), compare)
@@ -103,8 +103,8 @@ func (l *lookup) hasStoredCertificateUnder(host model.HostName) bool {
 // addStoredCertificates adds the stored certificates for the listener's own host name to l.translated.Stored.
 func (l *listener) addStoredCertificates(objects *lookup) {
 	for _, key := range objects.index.acme.StoredFor(l.host) {
-		objects.dependOn(listedSecret, key)
-		if find(objects.index.last.Secrets, key) != nil {
+		objects.dependOn(queryLoadedSecret, key)
+		if find(objects.index.latestSnapshot.Secrets, key) != nil {
 			l.translated.Stored = append(l.translated.Stored, key)
 		}
 	}
@@ -113,11 +113,11 @@ func (l *listener) addStoredCertificates(objects *lookup) {
 // waitForACME marks a listener that has neither a Secret nor a stored certificate yet. An HTTPS listener stays open with the proxy's
 // generated fallback certificate, because a CDN may forward the CA's challenge request over HTTPS.
 func (l *listener) waitForACME(c *claim.Claim, field string) {
-	const waits = "the listener waits for its certificate from ACME; see headgate certificates"
+	const message = "the listener waits for its certificate from ACME; see headgate certificates"
 	l.waitsForACME = true
-	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, waits) // makes the condition ResolvedRefs false
+	l.unresolved = newFault(field, gatewayv1.ListenerReasonInvalidCertificateRef, message) // makes the condition ResolvedRefs false
 	// This is only a warning: a Gateway that is rejected for an error could never get its certificate.
-	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, waits))
+	c.Problems = append(c.Problems, c.Warning(field, problem.CertificateNotIssued, message))
 	l.translated.Closed = l.spec.Protocol != gatewayv1.HTTPSProtocolType
 }
 
@@ -127,7 +127,7 @@ func (l *listener) lacksCertificate() bool {
 	if l.waitsForACME {
 		return true
 	}
-	return l.translated.OnlyStored && l.translated.OrdersForRoutes && len(l.translated.Certificates) == 0
+	return l.translated.NeverOrders && l.translated.OrdersForRoutes && len(l.translated.Certificates) == 0
 }
 
 // hasSecret reports whether any reference to a certificate resolves.

@@ -95,8 +95,8 @@ func (p *parent) dropConflicted(conflict func(*listener) *fault) {
 	}
 }
 
-// findOverlaps marks TLS listeners on the same port whose host names overlap, such as "a.shop.test" and "*.shop.test".
-func (g *gateway) findOverlaps() {
+// markOverlappingTLSHosts marks TLS listeners on the same port whose host names overlap, such as "a.shop.test" and "*.shop.test".
+func (g *gateway) markOverlappingTLSHosts() {
 	hosts := map[listenerKey]*listener{}
 	for _, p := range g.members {
 		for _, l := range p.listeners {

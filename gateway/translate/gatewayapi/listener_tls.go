@@ -56,7 +56,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 	// none is stored yet, it has to wait.
 	coveredByACME := l.useACME(objects, c, acme)
 	if coveredByACME && !l.hasSecret(objects, c) {
-		if l.translated.Order != "" && len(l.translated.Stored) == 0 {
+		if l.translated.ACMEOrderName != "" && len(l.translated.Stored) == 0 {
 			l.waitForACME(c, field)
 		}
 		return
@@ -65,8 +65,8 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 		l.reportUnresolved(c, newFault(field, invalidRefReason, "the listener has no certificate; name a Secret of type kubernetes.io/tls"))
 	}
 	// A missing Secret is an error unless the listener has a stored certificate that ACME keeps renewing.
-	// OnlyStored means that the listener can use stored certificates, but orders no new ones.
-	needsSecrets := len(l.translated.Stored) == 0 || l.translated.OnlyStored
+	// NeverOrders means that the listener can use stored certificates, but orders no new ones.
+	needsSecrets := len(l.translated.Stored) == 0 || l.translated.NeverOrders
 	for i, ref := range tls.CertificateRefs {
 		key, f := objects.tlsSecret(c.Key(), fmt.Sprintf("%s[%d]", field, i), ref, invalidRefReason)
 		switch {
@@ -76,7 +76,7 @@ func (l *listener) readTLS(objects *lookup, c *claim.Claim, acme claim.ACMEPrefe
 			l.translated.Certificates = append(l.translated.Certificates, key)
 		}
 	}
-	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.OnlyStored // A closed listener serves nothing.
+	l.translated.Closed = len(l.translated.Certificates) == 0 && !l.translated.NeverOrders // A closed listener serves nothing.
 }
 
 // clientValidation is the client certificate validation for one port, from spec.tls.frontend.
@@ -85,8 +85,8 @@ type clientValidation struct {
 	unresolved *fault
 }
 
-// validationOf returns the client certificate settings for a port and their field path. They are nil if clients are not verified.
-func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string, settings *gatewayv1.FrontendTLSValidation) {
+// clientValidationOf returns the client certificate settings for a port and their field path. They are nil if clients are not verified.
+func clientValidationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string, settings *gatewayv1.FrontendTLSValidation) {
 	if g.Spec.TLS == nil || g.Spec.TLS.Frontend == nil {
 		return "", nil
 	}
@@ -100,19 +100,19 @@ func validationOf(g *snapshot.Gateway, port gatewayv1.PortNumber) (field string,
 
 // allowsInsecureFallback reports whether any port uses AllowInsecureFallback, which accepts clients without a valid certificate.
 func (g *gateway) allowsInsecureFallback() bool {
-	tlsConfig := valueOr(g.gateway.Spec.TLS, gatewayv1.GatewayTLSConfig{})
+	tlsConfig := valueOr(g.gatewayObject.Spec.TLS, gatewayv1.GatewayTLSConfig{})
 	frontend := valueOr(tlsConfig.Frontend, gatewayv1.FrontendTLSConfig{})
-	lenient := func(c gatewayv1.TLSConfig) bool {
+	allowsFallback := func(c gatewayv1.TLSConfig) bool {
 		return c.Validation != nil && c.Validation.Mode == gatewayv1.AllowInsecureFallback
 	}
-	return lenient(frontend.Default) || slices.ContainsFunc(frontend.PerPort, func(p gatewayv1.TLSPortConfig) bool { return lenient(p.TLS) })
+	return allowsFallback(frontend.Default) || slices.ContainsFunc(frontend.PerPort, func(p gatewayv1.TLSPortConfig) bool { return allowsFallback(p.TLS) })
 }
 
 // applyClientValidation applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.
 func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.Claim) {
-	field, settings := validationOf(g.gateway, l.spec.Port)
+	field, settings := clientValidationOf(g.gatewayObject, l.spec.Port)
 	// If the Gateway's manifest has a mistake, its last good version is served. Fail closed if the new version verifies clients differently.
-	_, newest := validationOf(newestOf(g.gateway), l.spec.Port)
+	_, newest := clientValidationOf(newestOf(g.gatewayObject), l.spec.Port)
 	if newest != nil && l.spec.Protocol == gatewayv1.HTTPSProtocolType && !equality.Semantic.DeepEqual(settings, newest) {
 		l.refused = cmp.Or(l.refused, newFault(l.field, problem.ClosedForProtection, fmt.Sprintf(
 			"the listener is closed, because the newest version of %s changes how its clients are verified, and has a mistake; fix that", g.key())))
@@ -129,14 +129,14 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 		return
 	}
 	// All listeners on a port share the result, so that each problem is reported once.
-	clients := g.clientValidations[l.spec.Port]
-	if clients == nil {
-		clients = g.readClientValidation(objects, field, settings)
-		g.clientValidations[l.spec.Port] = clients
+	validation := g.clientValidations[l.spec.Port]
+	if validation == nil {
+		validation = g.readClientValidation(objects, field, settings)
+		g.clientValidations[l.spec.Port] = validation
 	}
-	l.translated.Clients = &clients.ClientAuthorities
-	l.unresolved = cmp.Or(l.unresolved, clients.unresolved)
-	if len(clients.Bundles) == 0 {
+	l.translated.ClientCAs = &validation.ClientAuthorities
+	l.unresolved = cmp.Or(l.unresolved, validation.unresolved)
+	if len(validation.Bundles) == 0 {
 		l.refused = cmp.Or(l.refused, newFault(l.field, gatewayv1.ListenerReasonNoValidCACertificate,
 			fmt.Sprintf("the listener is closed, because it cannot verify clients; correct %s.caCertificateRefs of %s", field, g.key())))
 	}
@@ -144,34 +144,34 @@ func (g *gateway) applyClientValidation(objects *lookup, l *listener, c *claim.C
 
 // readClientValidation loads the CA bundles for one port. It reports invalid settings and unusable references on the Gateway.
 func (g *gateway) readClientValidation(objects *lookup, field string, settings *gatewayv1.FrontendTLSValidation) *clientValidation {
-	clients := &clientValidation{}
-	clients.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
-	if !clients.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
+	validation := &clientValidation{}
+	validation.Optional = settings.Mode == gatewayv1.AllowInsecureFallback
+	if !validation.Optional && settings.Mode != "" && settings.Mode != gatewayv1.AllowValidOnly {
 		addProblems(g.claim, newFault(field+".mode", gatewayv1.ListenerReasonUnsupportedValue,
 			problem.Quote(string(settings.Mode))+
 				" is not supported; write AllowValidOnly or AllowInsecureFallback; until then clients need a valid certificate"))
 	}
 	for i, ref := range settings.CACertificateRefs {
-		bundle, bundleFault := objects.clientBundle(fmt.Sprintf("%s.caCertificateRefs[%d]", field, i), g.gateway.Namespace, ref)
+		bundle, bundleFault := objects.loadClientCABundle(fmt.Sprintf("%s.caCertificateRefs[%d]", field, i), g.gatewayObject.Namespace, ref)
 		if bundleFault == nil {
-			clients.Bundles = append(clients.Bundles, bundle)
+			validation.Bundles = append(validation.Bundles, bundle)
 		}
 		addProblems(g.claim, bundleFault)
-		clients.unresolved = cmp.Or(clients.unresolved, bundleFault)
+		validation.unresolved = cmp.Or(validation.unresolved, bundleFault)
 	}
-	return clients
+	return validation
 }
 
-// clientBundle loads the CA certificates for verifying clients from the key ca.crt of a ConfigMap or Secret.
+// loadClientCABundle loads the CA certificates for verifying clients from the key ca.crt of a ConfigMap or Secret.
 // An object with a Draft has an invalid newer version, and is rejected because its CAs may be outdated.
-func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
+func (l *lookup) loadClientCABundle(field, namespace string, ref gatewayv1.ObjectReference) (claim.Bundle, *fault) {
 	key := keyOf(string(ref.Kind), refKey(namespace, ref.Namespace, ref.Name))
 	bundle := claim.Bundle{From: key.String()}
 	isSupportedKind := key.Kind == kindConfigMap || key.Kind == kindSecret
 	if ref.Group != "" || !isSupportedKind {
 		return bundle, newFault(field, gatewayv1.ListenerReasonInvalidCACertificateKind, wrongKind(ref.Group, ref.Kind, "ConfigMap or Secret"))
 	}
-	if why := l.lacksGrant(KindGateway, namespace, key.Kind, key.Key); why != "" {
+	if why := l.whyNotPermitted(KindGateway, namespace, key.Kind, key.Key); why != "" {
 		return bundle, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
 	var why string // stays empty if the object is missing or has no ca.crt
@@ -202,7 +202,7 @@ func (l *lookup) clientBundle(field, namespace string, ref gatewayv1.ObjectRefer
 	const absent = "it does not exist, or has no key ca.crt; write the certificates of the authorities there, in PEM"
 	f := newFault(field, gatewayv1.ListenerReasonInvalidCACertificateRef, fmt.Sprintf("%s cannot be used: %s", key, cmp.Or(why, absent)))
 	if why == "" {
-		f = f.waitsFor(key.Kind, key.Key) // Record which object is missing.
+		f = f.causedByMissing(key.Kind, key.Key) // Record which object is missing.
 	}
 	return bundle, f
 }

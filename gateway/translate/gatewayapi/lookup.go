@@ -29,33 +29,33 @@ func (index *index) newLookup(dependent claim.Key) *lookup {
 }
 
 // dependOn records a dependency. kind is a Kubernetes kind, or one of these queries:
-//   - grantsIn: all ReferenceGrants of the namespace key.Name.
-//   - policiesOf: all BackendTLSPolicies of a Service.
-//   - listedSecret: a Secret that is in the snapshot without being requested.
-//   - unreadKinds: the list of what headgate cannot read in the cluster. Its key is empty.
+//   - queryGrantsInNamespace: all ReferenceGrants of the namespace key.Name.
+//   - queryTLSPoliciesOfService: all BackendTLSPolicies of a Service.
+//   - queryLoadedSecret: a Secret that is in the snapshot without being requested.
+//   - queryUnreadKinds: the list of what headgate cannot read in the cluster. Its key is empty.
 func (l *lookup) dependOn(kind string, key snapshot.Key) {
 	l.index.record(l.dependent, keyOf(kind, key))
 }
 
 func (l *lookup) service(key snapshot.Key) *snapshot.Service {
 	l.dependOn(kindService, key)
-	return find(l.index.last.Services, key)
+	return find(l.index.latestSnapshot.Services, key)
 }
 
 // secret returns a Secret. Secrets and ConfigMaps are fetched on demand, so recording the dependency also asks the watcher for it.
 func (l *lookup) secret(key snapshot.Key) *snapshot.Secret {
 	l.dependOn(kindSecret, key)
-	return find(l.index.last.Secrets, key)
+	return find(l.index.latestSnapshot.Secrets, key)
 }
 
 func (l *lookup) configMap(key snapshot.Key) *snapshot.ConfigMap {
 	l.dependOn(kindConfigMap, key)
-	return l.index.last.ConfigMap(key)
+	return l.index.latestSnapshot.ConfigMap(key)
 }
 
 // backendTLSPolicies returns the BackendTLSPolicies that target a Service, oldest first.
 func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLSPolicy {
-	l.dependOn(policiesOf, service)
+	l.dependOn(queryTLSPoliciesOfService, service)
 	return slices.SortedFunc(maps.Keys(l.index.tlsPolicies[service]), func(a, b *snapshot.BackendTLSPolicy) int {
 		return byAge(&a.Meta, &b.Meta)
 	})
@@ -63,8 +63,8 @@ func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLS
 
 // isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
 func (l *lookup) isKindUnreadable(kind string) bool {
-	l.dependOn(unreadKinds, snapshot.Key{})
-	return slices.ContainsFunc(l.index.last.Unread, func(u snapshot.Unread) bool { return u.Kind == kind && u.Cause != snapshot.NotInstalled })
+	l.dependOn(queryUnreadKinds, snapshot.Key{})
+	return slices.ContainsFunc(l.index.latestSnapshot.Unread, func(u snapshot.Unread) bool { return u.Kind == kind && u.Cause != snapshot.NotInstalled })
 }
 
 // permitted reports whether a reference to a core object is allowed. Across namespaces, that requires a ReferenceGrant.
@@ -72,7 +72,7 @@ func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.K
 	if fromNamespace == to.Namespace {
 		return true
 	}
-	l.dependOn(grantsIn, snapshot.Key{Name: to.Namespace})
+	l.dependOn(queryGrantsInNamespace, snapshot.Key{Name: to.Namespace})
 	from := snapshot.Referrer{Group: snapshot.GatewayGroup, Kind: fromKind, Namespace: fromNamespace}
 	for grant := range l.index.grants[to.Namespace] {
 		if grant.Permits(from, toKind, to.Name) {
@@ -82,8 +82,8 @@ func (l *lookup) permitted(fromKind, fromNamespace, toKind string, to snapshot.K
 	return false
 }
 
-// lacksGrant returns the reason why a reference is not allowed, or "" if it is. The message does not reveal whether the object exists.
-func (l *lookup) lacksGrant(fromKind, fromNamespace, toKind string, to snapshot.Key) string {
+// whyNotPermitted returns the reason why a reference is not allowed, or "" if it is. The message does not reveal whether the object exists.
+func (l *lookup) whyNotPermitted(fromKind, fromNamespace, toKind string, to snapshot.Key) string {
 	switch {
 	case l.permitted(fromKind, fromNamespace, toKind, to):
 		return ""
@@ -109,23 +109,23 @@ func (l *lookup) tlsSecret(from claim.Key, field string, ref gatewayv1.SecretObj
 	if group != "" || kind != kindSecret {
 		return key, newFault(field, invalidReason, wrongKind(group, kind, kindSecret))
 	}
-	if why := l.lacksGrant(from.Kind, from.Namespace, kindSecret, key); why != "" {
+	if why := l.whyNotPermitted(from.Kind, from.Namespace, kindSecret, key); why != "" {
 		return key, newFault(field, gatewayv1.ListenerReasonRefNotPermitted, why)
 	}
-	l.dependOn(listedSecret, key) // Unlike l.secret, this does not ask the watcher for the Secret.
+	l.dependOn(queryLoadedSecret, key) // Unlike l.secret, this does not ask the watcher for the Secret.
 	// Secrets of the TLS type are already in the snapshot. Only a Secret of another type has to be requested with l.secret.
-	secret := find(l.index.last.Secrets, key)
+	secret := find(l.index.latestSnapshot.Secrets, key)
 	if secret == nil || secret.Type != string(corev1.SecretTypeTLS) {
 		secret = l.secret(key)
 	}
 	if secret == nil {
 		message := fmt.Sprintf("there is no Secret %s; create it with type kubernetes.io/tls", problem.SecretName(key))
 		// The Secret may exist in a namespace whose Secrets headgate is not allowed to read. Say so instead.
-		l.dependOn(unreadKinds, snapshot.Key{})
-		if grants := l.index.last.SecretGrants; grants.Forbids(key.Namespace) {
+		l.dependOn(queryUnreadKinds, snapshot.Key{})
+		if grants := l.index.latestSnapshot.SecretGrants; grants.Forbids(key.Namespace) {
 			message = problem.ForbiddenSecret(grants, key)
 		}
-		return key, newFault(field, invalidReason, message).waitsFor(kindSecret, key)
+		return key, newFault(field, invalidReason, message).causedByMissing(kindSecret, key)
 	}
 	return key, nil
 }
@@ -162,7 +162,7 @@ func (l *lookup) checkClientCertificate(g *snapshot.Gateway) (snapshot.Key, *fau
 	}
 	// Parsing is slow, so its error is cached until the Secret changes.
 	if _, known := l.index.keyPairErrors[key]; !known {
-		secret := find(l.index.last.Secrets, key)
+		secret := find(l.index.latestSnapshot.Secrets, key)
 		_, err := pki.ParseLenientPair(secret.Data)
 		l.index.keyPairErrors[key] = err
 	}

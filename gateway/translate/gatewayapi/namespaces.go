@@ -15,16 +15,16 @@ import (
 // namespaceFilter is the parsed form of allowedRoutes.namespaces or allowedListeners.namespaces. It says from which namespaces
 // routes or ListenerSets may attach to a Gateway. The zero value allows no namespace.
 type namespaceFilter struct {
-	all      bool
-	same     string // the only allowed namespace, for "from: Same"
-	selector labels.Selector
+	all           bool
+	onlyNamespace string // the only allowed namespace, for "from: Same"
+	selector      labels.Selector
 }
 
 // readNamespaces parses the fields "from" and "selector" below the path field, such as "spec.allowedListeners.namespaces". If they are
 // invalid, it returns a filter that allows no namespace, and a fault, which is an error for the status of the object.
 func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, selector *metav1.LabelSelector) (namespaceFilter, *fault) {
-	fail := func(name, message string) (namespaceFilter, *fault) {
-		return namespaceFilter{}, newFault(field+name, gatewayv1.ListenerReasonUnsupportedValue, message+"; until then nothing attaches")
+	fail := func(subfield, message string) (namespaceFilter, *fault) {
+		return namespaceFilter{}, newFault(field+subfield, gatewayv1.ListenerReasonUnsupportedValue, message+"; until then nothing attaches")
 	}
 	switch from {
 	case gatewayv1.NamespacesFromNone:
@@ -32,7 +32,7 @@ func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, s
 	case gatewayv1.NamespacesFromAll:
 		return namespaceFilter{all: true}, nil
 	case gatewayv1.NamespacesFromSame:
-		return namespaceFilter{same: ownNamespace}, nil
+		return namespaceFilter{onlyNamespace: ownNamespace}, nil
 	case gatewayv1.NamespacesFromSelector:
 		parsed, err := metav1.LabelSelectorAsSelector(selector)
 		if err != nil || selector == nil {
@@ -48,12 +48,12 @@ func readNamespaces(field, ownNamespace string, from gatewayv1.FromNamespaces, s
 // they need no Namespace object, so their namespace is assumed to have only the standard name label.
 func (l *lookup) admits(f namespaceFilter, object *snapshot.Meta) bool {
 	if f.selector == nil {
-		isSameNamespace := f.same != "" && f.same == object.Namespace
+		isSameNamespace := f.onlyNamespace != "" && f.onlyNamespace == object.Namespace
 		return f.all || isSameNamespace
 	}
 	key := snapshot.Key{Name: object.Namespace}
 	l.dependOn(kindNamespace, key) // Repeat the current translation when this Namespace changes.
-	if namespace := find(l.index.last.Namespaces, key); namespace != nil {
+	if namespace := find(l.index.latestSnapshot.Namespaces, key); namespace != nil {
 		return f.selector.Matches(labels.Set(namespace.Labels))
 	}
 	fromManifestFile := object.Origin != ""

@@ -57,7 +57,7 @@ func httpPaths(ctx *routeContext, route *snapshot.HTTPRoute) []claim.Path {
 	for i, spec := range atLeastOne(route.Spec.Rules) {
 		r := requestRule{
 			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
-			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence, checksFingerprint: httpGuards(&spec),
+			timeouts: spec.Timeouts, retry: spec.Retry, session: spec.SessionPersistence, checksFingerprint: httpChecksFingerprint(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
 			r.matches = append(r.matches, httpMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))
@@ -78,7 +78,7 @@ func grpcPaths(ctx *routeContext, route *snapshot.GRPCRoute) []claim.Path {
 	for i, spec := range route.Spec.Rules {
 		r := requestRule{
 			index: i, name: string(valueOr(spec.Name, "")), field: fmt.Sprintf("spec.rules[%d]", i), filters: reader(spec.Filters),
-			session: spec.SessionPersistence, checksFingerprint: grpcGuards(&spec),
+			session: spec.SessionPersistence, checksFingerprint: grpcChecksFingerprint(&spec),
 		}
 		for k, match := range atLeastOne(spec.Matches) {
 			r.matches = append(r.matches, grpcMatch(ctx, fmt.Sprintf("%s.matches[%d]", r.field, k), match))

@@ -23,9 +23,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// httpGuards returns a fingerprint of the filters of a rule that may restrict access ("guards"), or "" if there are none.
+// httpChecksFingerprint returns a fingerprint of the filters of a rule that may restrict access ("guards"), or "" if there are none.
 // Comparing fingerprints shows whether an edit has changed the rule's protection.
-func httpGuards(rule *gatewayv1.HTTPRouteRule) string {
+func httpChecksFingerprint(rule *gatewayv1.HTTPRouteRule) string {
 	guards := guardsOf(0, rule.Filters)
 	for i := range rule.BackendRefs {
 		guards += guardsOf(i+1, rule.BackendRefs[i].Filters)
@@ -33,7 +33,7 @@ func httpGuards(rule *gatewayv1.HTTPRouteRule) string {
 	return guards
 }
 
-func grpcGuards(rule *gatewayv1.GRPCRouteRule) string {
+func grpcChecksFingerprint(rule *gatewayv1.GRPCRouteRule) string {
 	guards := guardsOf(0, asHTTPFilters(rule.Filters))
 	for i := range rule.BackendRefs {
 		guards += guardsOf(i+1, asHTTPFilters(rule.BackendRefs[i].Filters))
@@ -98,30 +98,30 @@ func (r *reader) readDraft(rt *route) *claim.Claim {
 // of the route is served, because an Ingress for the same host could otherwise receive those requests.
 func (r *route) guardVerifiedHosts(c *claim.Claim) {
 	// Find the listeners that accept the route and require a valid client certificate. There is one binding for each parent of the route.
-	verified := map[model.ListenerID]bool{}
+	verifiesClients := map[model.ListenerID]bool{}
 	for _, b := range r.bindings {
 		for _, a := range b.matched {
-			_, settings := validationOf(newestOf(b.gateway), a.listener.spec.Port)
+			_, settings := clientValidationOf(newestOf(b.gateway), a.listener.spec.Port)
 			requiresCertificate := settings != nil && settings.Mode != gatewayv1.AllowInsecureFallback
-			verified[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
+			verifiesClients[a.listener.id] = requiresCertificate && a.listener.spec.Protocol == gatewayv1.HTTPSProtocolType
 		}
 	}
 	// Several hosts may share one slice of paths, and not all of them require a certificate, so mark the paths in a copy. Each slice is
 	// copied only once: the map finds the copy by the address of the original's first element.
-	guarded := map[*claim.Path][]claim.Path{}
+	protectedCopies := map[*claim.Path][]claim.Path{}
 	for i := range c.Hosts {
 		host := &c.Hosts[i]
-		if !verified[host.Listener] || len(host.Paths) == 0 {
+		if !verifiesClients[host.Listener] || len(host.Paths) == 0 {
 			continue
 		}
 		first := &host.Paths[0]
-		if guarded[first] == nil {
-			guarded[first] = slices.Clone(host.Paths)
-			for k := range guarded[first] {
-				guarded[first][k].AccessFingerprint += "client certificate" // Any non-empty fingerprint marks a path as protected.
+		if protectedCopies[first] == nil {
+			protectedCopies[first] = slices.Clone(host.Paths)
+			for k := range protectedCopies[first] {
+				protectedCopies[first][k].AccessFingerprint += "client certificate" // Any non-empty fingerprint marks a path as protected.
 			}
 		}
-		host.Paths = guarded[first]
+		host.Paths = protectedCopies[first]
 	}
 }
 
@@ -133,9 +133,9 @@ func newestOf(g *snapshot.Gateway) *snapshot.Gateway {
 	return g
 }
 
-// listenersWithinDraft returns the listeners of a Gateway. If its draft allows routes from fewer namespaces, that restriction is
+// listenersWithNewestRestrictions returns the listeners of a Gateway. If its draft allows routes from fewer namespaces, that restriction is
 // applied too.
-func listenersWithinDraft(g *snapshot.Gateway) []gatewayv1.Listener {
+func listenersWithNewestRestrictions(g *snapshot.Gateway) []gatewayv1.Listener {
 	draft := newestOf(g)
 	if draft == g {
 		return g.Spec.Listeners

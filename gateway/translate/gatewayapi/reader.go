@@ -13,28 +13,28 @@ import (
 // It only handles stale objects, meaning those that have changed or whose dependencies have changed. It works in stages:
 // GatewayClasses, Gateways, routes, BackendTLSPolicies. A stage can only make objects of later stages stale, so one pass is enough.
 type reader struct {
-	Source                             // the administrator's settings
-	*index                             // the latest snapshot, its lookups, and the set of stale objects
-	gateways map[snapshot.Key]*gateway // the Gateways that headgate serves
-	parents  map[claim.Key]*parent     // those Gateways and their ListenerSets
-	defaults []snapshot.Key            // default Gateways, the oldest first
-	routes   map[claim.Key]*route      // the routes that have at least one of those parents
-	// routed[service][gateway] counts the references to a Service from the routes of a Gateway.
-	routed map[snapshot.Key]map[snapshot.Key]int
+	Source                                    // the administrator's settings
+	*index                                    // the latest snapshot, its lookups, and the set of stale objects
+	gateways        map[snapshot.Key]*gateway // the Gateways that headgate serves
+	parents         map[claim.Key]*parent     // those Gateways and their ListenerSets
+	defaultGateways []snapshot.Key            // default Gateways, the oldest first
+	routes          map[claim.Key]*route      // the routes that have at least one of those parents
+	// gatewayRefsByService[service][gateway] counts the references to a Service from the routes of a Gateway.
+	gatewayRefsByService map[snapshot.Key]map[snapshot.Key]int
 
 	history      history            // the last valid version of each route
 	regexVerdict claim.RegexVerdict // says whether the proxy accepts a regex
 
-	claims   map[claim.Key]*claim.Claim    // the claims that were last published
-	change   func(claim.Key, *claim.Claim) // the callback of the current Read
-	statuses statusCache                   // the statuses of the objects
+	claims         map[claim.Key]*claim.Claim    // the claims that were last published
+	onClaimChanged func(claim.Key, *claim.Claim) // the callback of the current Read
+	statuses       statusCache                   // the statuses of the objects
 }
 
 func newReader(s Source) *reader {
 	return &reader{
 		Source: s, index: newIndex(s), statuses: newStatusCache(s),
 		gateways: map[snapshot.Key]*gateway{}, parents: map[claim.Key]*parent{}, routes: map[claim.Key]*route{},
-		routed: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
+		gatewayRefsByService: map[snapshot.Key]map[snapshot.Key]int{}, claims: map[claim.Key]*claim.Claim{},
 		history: history{valid: map[claim.Key]snapshot.Object{}, outdated: map[claim.Key]snapshot.Object{}},
 	}
 }
@@ -48,7 +48,7 @@ func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)
 	if len(r.stale) == 0 {
 		return false
 	}
-	r.change = change
+	r.onClaimChanged = change
 	for key := range r.stale.take(KindGatewayClass) { // take removes the stale objects of a kind from the set, and returns them
 		r.readClass(key)
 	}
@@ -75,7 +75,7 @@ func (r *reader) publish(key claim.Key, c *claim.Claim) {
 	} else {
 		r.claims[key] = c
 	}
-	r.change(key, c)
+	r.onClaimChanged(key, c)
 }
 
 // orphanWarning returns a claim that only warns about a missing GatewayClass or parent. It does so only for objects from manifest files

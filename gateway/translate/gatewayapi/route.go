@@ -31,15 +31,15 @@ type route struct {
 	common    *gatewayv1.CommonRouteSpec
 	hostnames []gatewayv1.Hostname
 	ruleCount int
-	// paths is set for HTTPRoutes and GRPCRoutes. For TLS, TCP and UDP routes it is nil, and backends holds the backends of each rule.
-	paths    pathReader
-	backends [][]gatewayv1.BackendRef
+	// translatePaths is set for HTTPRoutes and GRPCRoutes. For TLS, TCP and UDP routes it is nil, and backends holds the backends of each rule.
+	translatePaths pathReader
+	backends       [][]gatewayv1.BackendRef
 
 	lookup   *lookup   // reads other objects, and records them as dependencies
 	bindings []binding // one for each parent that headgate serves
-	// missing is the error for the first parent that does not exist.
-	missing *fault
-	uses    []serviceUse // the Services that the route reaches from each Gateway
+	// missingParent is the error for the first parent that does not exist.
+	missingParent *fault
+	serviceUses   []serviceUse // the Services that the route reaches from each Gateway
 	// fallback is set while an earlier version is served because this version is invalid.
 	fallback *fallback
 	// draft is the translation of a newer manifest that has a mistake, or nil. It is only used to find paths that must fail closed.
@@ -52,7 +52,7 @@ type pathReader func(*routeContext) []claim.Path
 func (r *route) key() claim.Key { return keyOf(r.kind, r.meta.Key) }
 
 // isStreamRoute reports whether this is a TLS, TCP or UDP route.
-func (r *route) isStreamRoute() bool { return r.paths == nil }
+func (r *route) isStreamRoute() bool { return r.translatePaths == nil }
 
 // findRoute returns nil if the snapshot has no such route.
 func findRoute(s *snapshot.Snapshot, key claim.Key) *route {
@@ -86,13 +86,13 @@ func routeOf(o snapshot.Object) *route {
 		rt.common = &o.Spec.CommonRouteSpec
 		rt.hostnames = o.Spec.Hostnames
 		rt.ruleCount = len(o.Spec.Rules)
-		rt.paths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
+		rt.translatePaths = func(ctx *routeContext) []claim.Path { return httpPaths(ctx, o) }
 	case *snapshot.GRPCRoute:
 		rt.kind = KindGRPCRoute
 		rt.common = &o.Spec.CommonRouteSpec
 		rt.hostnames = o.Spec.Hostnames
 		rt.ruleCount = len(o.Spec.Rules)
-		rt.paths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
+		rt.translatePaths = func(ctx *routeContext) []claim.Path { return grpcPaths(ctx, o) }
 	case *snapshot.TLSRoute:
 		rt.kind = KindTLSRoute
 		rt.common = &o.Spec.CommonRouteSpec
@@ -138,18 +138,18 @@ func (r *reader) readRoutes() {
 func (r *reader) reattach(key claim.Key) *route {
 	r.statuses.staleRoutes[key] = struct{}{} // The route's status must be computed again.
 	if old := r.routes[key]; old != nil {
-		r.updateServiceUses(old.uses, -1) // Undo the old version's reference counts.
+		r.updateServiceUses(old.serviceUses, -1) // Undo the old version's reference counts.
 		delete(r.routes, key)
 	}
-	l := r.newLookup(key)
-	rt := findRoute(r.last, key)
+	routeLookup := r.newLookup(key)
+	rt := findRoute(r.latestSnapshot, key)
 	// The route was deleted. Forget its last valid version, and withdraw its claim.
 	if rt == nil {
 		r.history.drop(key)
 		r.publish(key, nil)
 		return nil
 	}
-	rt.lookup = l
+	rt.lookup = routeLookup
 	rt.draft = r.readDraft(rt)
 	// A route that has never had a valid version (OnlyDraft) attaches to nothing.
 	if !rt.meta.OnlyDraft() {
@@ -158,7 +158,7 @@ func (r *reader) reattach(key claim.Key) *route {
 	if len(rt.bindings) == 0 {
 		r.history.drop(key)
 		// The route serves nothing. Its claim can still carry a warning about a missing parent, and the paths that must fail closed.
-		warning := orphanWarning(rt.kind, rt.meta, rt.missing)
+		warning := orphanWarning(rt.kind, rt.meta, rt.missingParent)
 		r.publish(key, rt.unattachedClaim(warning))
 		return nil
 	}
@@ -170,16 +170,16 @@ func (r *reader) reattach(key claim.Key) *route {
 func (r *reader) translateRoute(rt *route) {
 	currentVersion := rt
 	c, paths := rt.buildClaim(currentVersion)
-	c = r.chooseRules(rt, c, paths)       // If this version is invalid, the last valid rules may be served instead.
-	c.Newest = cmp.Or(rt.draft, c.Newest) // The newest version decides which paths must be protected.
-	r.updateServiceUses(rt.uses, 1)       // Add one to the reference count of each Service.
+	c = r.chooseRules(rt, c, paths)        // If this version is invalid, the last valid rules may be served instead.
+	c.Newest = cmp.Or(rt.draft, c.Newest)  // The newest version decides which paths must be protected.
+	r.updateServiceUses(rt.serviceUses, 1) // Add one to the reference count of each Service.
 	r.publish(rt.key(), c)
 }
 
 // buildClaim builds a claim from this route's parents and the rules of version, which is the route itself or an earlier version.
 // It also returns the translated paths for one of the route's Gateways.
 func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) {
-	r.uses = nil
+	r.serviceUses = nil
 	c = newClaim(r.kind, r.meta)
 	c.Policies = annotatedPolicies(r.key(), version.object)
 	// The draft of a TLS, TCP or UDP route is not translated separately, so add its policies here.
@@ -190,11 +190,11 @@ func (r *route) buildClaim(version *route) (c *claim.Claim, paths []claim.Path) 
 	hasConfiguredPolicies := len(r.lookup.index.foreign.mappings.Entries) > 0
 	if hasConfiguredPolicies {
 		_, replacements := r.foreignOnRules(version)
-		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleSections()), replacements, c.Policies)
+		c.Policies = slices.Concat(r.lookup.configuredPolicies(r.key(), version.ruleNamesAndIndexes()), replacements, c.Policies)
 	}
 	// A Gateway is shadowed if headgate serves it while another controller still writes its status.
 	c.Shadow = r.onlyShadowed()
-	if warning := orphanWarning(r.kind, r.meta, r.missing); warning != nil {
+	if warning := orphanWarning(r.kind, r.meta, r.missingParent); warning != nil {
 		c.Problems = warning.Problems
 	}
 	// Several parents can belong to one Gateway, for example its ListenerSets. Translate them together.
@@ -233,9 +233,9 @@ func (t *translation) isReusableFor(gateway *snapshot.Gateway) bool {
 	return clientCertificateRef(t.gateway) == nil && clientCertificateRef(gateway) == nil
 }
 
-// readRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
-func (r *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
-	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filters: map[string]*claim.Filters{}}
+// translateRules translates the rules of version for one Gateway. For a TLS, TCP or UDP route, it only prepares the context.
+func (r *route) translateRules(version *route, gateway *snapshot.Gateway, c *claim.Claim) *translation {
+	ctx := &routeContext{lookup: r.lookup, kind: r.kind, meta: r.meta, gateway: gateway, claim: c, filtersByField: map[string]*claim.Filters{}}
 	// Find the "foreign" access control, which was written for other gateway products, and the annotations that waive or replace it.
 	ctx.foreign, _ = r.foreignOnRules(version) // buildClaim has already attached the replacement policies
 	ctx.ignoresForeign = snapshot.IgnoresForeign(marksOf(r.object).Annotations)
@@ -243,7 +243,7 @@ func (r *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 	if r.isStreamRoute() {
 		return &translation{routeContext: ctx}
 	}
-	return &translation{routeContext: ctx, paths: version.paths(ctx)}
+	return &translation{routeContext: ctx, paths: version.translatePaths(ctx)}
 }
 
 // translateForGateway adds the route's hosts or streams on one Gateway to the claim.
@@ -254,7 +254,7 @@ func (r *route) readRules(version *route, gateway *snapshot.Gateway, c *claim.Cl
 func (r *route) translateForGateway(bindings []*binding, version *route, c *claim.Claim, rules *translation) *translation {
 	gateway := bindings[0].gateway
 	if rules == nil || r.isStreamRoute() {
-		rules = r.readRules(version, gateway, c)
+		rules = r.translateRules(version, gateway, c)
 	}
 	remainingPaths := maxRoutePaths
 	for i := range c.Hosts {
@@ -282,7 +282,7 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 		addProblems(c, b.attachFault)
 	}
 	if len(attachments) > 0 && !rules.isReusableFor(gateway) {
-		rules = r.readRules(version, gateway, c)
+		rules = r.translateRules(version, gateway, c)
 	}
 	// Add one stream for each listener, or one host for each listener and host name.
 	if r.isStreamRoute() {
@@ -303,7 +303,7 @@ func (r *route) translateForGateway(bindings []*binding, version *route, c *clai
 	if len(attachments) > 0 {
 		reportForeign(c, rules.foreign, "") // With "", each problem names the field in which the setting was found.
 		for _, service := range rules.services {
-			r.uses = append(r.uses, serviceUse{service: service, gateway: gateway.Key})
+			r.serviceUses = append(r.serviceUses, serviceUse{service: service, gateway: gateway.Key})
 		}
 	}
 	return rules

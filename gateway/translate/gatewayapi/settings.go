@@ -34,9 +34,9 @@ var (
 
 // settingsReader translates the timeouts, retry and sessionPersistence of one route rule.
 type settingsReader struct {
-	ctx    *routeContext
-	rule   string // the rule's field path, such as "spec.rules[0]"
-	failed bool
+	ctx      *routeContext
+	rulePath string // the rule's field path, such as "spec.rules[0]"
+	failed   bool
 }
 
 // ruleSettings translates a rule's timeouts, retries and session persistence. Each of them may be nil.
@@ -44,7 +44,7 @@ type settingsReader struct {
 func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRouteTimeouts, retry *gatewayv1.HTTPRouteRetry,
 	session *gatewayv1.SessionPersistence,
 ) (_ *claim.Settings, ok bool) {
-	r := settingsReader{ctx: ctx, rule: field}
+	r := settingsReader{ctx: ctx, rulePath: field}
 	settings := &claim.Settings{}
 	// A Delivery says how the proxy sends a request to its backend: with which deadlines, retries, session persistence and TLS.
 	delivery := model.Delivery{Retries: r.retries(retry), Session: r.session(session)}
@@ -66,7 +66,7 @@ func ruleSettings(ctx *routeContext, field string, timeouts *gatewayv1.HTTPRoute
 
 func (r *settingsReader) reportInvalid(field, message string) {
 	r.failed = true
-	r.ctx.reportUnsupported(r.rule+"."+field, message)
+	r.ctx.reportUnsupported(r.rulePath+"."+field, message)
 }
 
 // duration parses an optional duration. It returns defaultValue if the field is missing or invalid.
@@ -92,7 +92,7 @@ func (r *settingsReader) retries(in *gatewayv1.HTTPRouteRetry) *model.Retries {
 		r.reportInvalid("retry.attempts", fmt.Sprintf("it is negative; write 1 to %d", model.MaxRetries))
 	case out.Attempts > model.MaxRetries:
 		out.Attempts = model.MaxRetries
-		r.ctx.warn(r.rule+".retry.attempts", fmt.Sprintf("a request is retried at most %d times; write %[1]d or fewer", model.MaxRetries))
+		r.ctx.warn(r.rulePath+".retry.attempts", fmt.Sprintf("a request is retried at most %d times; write %[1]d or fewer", model.MaxRetries))
 	}
 	for i, code := range in.Codes {
 		if code < 400 || code > 599 {
@@ -110,13 +110,13 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	if in == nil {
 		return nil
 	}
-	const field = "sessionPersistence."
+	const fieldPrefix = "sessionPersistence."
 	route := r.ctx.kind + " " + r.ctx.meta.String()
 	// The default name contains a hash, so that each rule gets its own cookie.
-	ruleHash := sha256.Sum256([]byte(route + " " + r.rule))
+	ruleHash := sha256.Sum256([]byte(route + " " + r.rulePath))
 	out := &model.Session{
 		Name:     cmp.Or(valueOr(in.SessionName, ""), "headgate-session-"+hex.EncodeToString(ruleHash[:4])),
-		Lifetime: r.duration(field+"absoluteTimeout", in.AbsoluteTimeout, 0),
+		Lifetime: r.duration(fieldPrefix+"absoluteTimeout", in.AbsoluteTimeout, 0),
 	}
 	// Derive the session key from the route's UID, which all edge hosts know and clients do not. Without a UID, use the route's name.
 	// FormerUID is the UID before a move to another cluster, and lets sessions survive that move.
@@ -127,16 +127,16 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
 	case gatewayv1.CookieBasedSessionPersistence:
 		if !sessionCookie.MatchString(out.Name) {
-			r.reportInvalid(field+"sessionName", model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
+			r.reportInvalid(fieldPrefix+"sessionName", model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
 		}
 	case gatewayv1.HeaderBasedSessionPersistence:
 		out.Header = true
 		if !sessionHeader.MatchString(out.Name) || framingHeader.MatchString(out.Name) {
-			r.reportInvalid(field+"sessionName",
+			r.reportInvalid(fieldPrefix+"sessionName",
 				model.QuoteWord(out.Name)+` cannot carry a session; write a header name of letters, digits and "-", such as X-Session`)
 		}
 	default:
-		r.reportInvalid(field+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
+		r.reportInvalid(fieldPrefix+"type", problem.Quote(string(kind))+" is not supported; write Cookie or Header")
 	}
 	cookieConfig := valueOr(in.CookieConfig, gatewayv1.CookieConfig{})
 	lifetime := valueOr(cookieConfig.LifetimeType, gatewayv1.SessionCookieLifetimeType)
@@ -145,10 +145,10 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	case gatewayv1.PermanentCookieLifetimeType:
 		out.Permanent = true
 		if out.Lifetime == 0 {
-			r.reportInvalid(field+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
+			r.reportInvalid(fieldPrefix+"absoluteTimeout", "a Permanent cookie needs a lifetime; write one, such as 24h")
 		}
 	default:
-		r.reportInvalid(field+"cookieConfig.lifetimeType", problem.Quote(string(lifetime))+" is not supported; write Session or Permanent")
+		r.reportInvalid(fieldPrefix+"cookieConfig.lifetimeType", problem.Quote(string(lifetime))+" is not supported; write Session or Permanent")
 	}
 	return out
 }
@@ -157,10 +157,10 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 // The second result says why the backend must get no requests, or is "" if it is usable.
 func backendSettings(
 	ctx *routeContext, field string, rule *claim.Settings, backend claim.Backend, port *snapshot.ServicePort,
-) (_ *claim.Settings, invalid string) {
-	tls, invalid := backendTLS(ctx, backend, port)
-	if invalid != "" {
-		return rule, invalid
+) (_ *claim.Settings, invalidReason string) {
+	tls, invalidReason := backendTLS(ctx, backend, port)
+	if invalidReason != "" {
+		return rule, invalidReason
 	}
 	http2 := false
 	switch app := strings.ToLower(port.AppProtocol); app {
@@ -173,11 +173,11 @@ func backendSettings(
 		}
 	default:
 		if strings.HasPrefix(app, "kubernetes.io/") && app != "kubernetes.io/ws" {
-			invalid = fmt.Sprintf(
+			invalidReason = fmt.Sprintf(
 				"port %d of Service %s/%s has appProtocol %s; write kubernetes.io/h2c, kubernetes.io/ws, kubernetes.io/wss, http or https",
 				port.Number, backend.Namespace, backend.Service, problem.Quote(port.AppProtocol))
-			ctx.reportUnresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalid)
-			return rule, invalid
+			ctx.reportUnresolved(field, gatewayv1.RouteReasonUnsupportedProtocol, invalidReason)
+			return rule, invalidReason
 		}
 	}
 	if tls == nil && !http2 {

@@ -32,8 +32,8 @@ type Status[T any] struct {
 	Status T
 	// Parent is set for Gateways and ListenerSets.
 	*Parent
-	// On lists the listeners that a route is attached to.
-	On []model.ListenerID
+	// AttachedListeners lists the listeners that a route is attached to.
+	AttachedListeners []model.ListenerID
 	// Fallback is the earlier version of a route whose rules are served, or nil.
 	Fallback snapshot.Object
 }
@@ -46,8 +46,8 @@ type Parent struct {
 	Listeners []gatewayv1.Listener
 	// OnHosts is true if the Gateway has no address of its own and shares the addresses of the Ingresses.
 	// The writer of the status must then put those addresses first.
-	OnHosts bool
-	Wishes  []AddressVerdict // the result for each entry of spec.addresses
+	OnHosts            bool
+	RequestedAddresses []AddressVerdict // the result for each entry of spec.addresses
 	// Shadow is set while another controller still writes the status of the Gateway.
 	Shadow bool
 }

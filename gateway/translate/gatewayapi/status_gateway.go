@@ -22,10 +22,10 @@ const conditionDefault = "DefaultGateway"
 // gatewayOutcome holds the inputs that the statuses of a Gateway and of its ListenerSets share.
 // The Placement comes from gateway/compose, and has the assigned addresses and any port conflicts or certificate errors.
 type gatewayOutcome struct {
-	source *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
+	placementPointer *claim.Placement // the original pointer, to detect changes; nil if the Gateway is not served
 	claim.Placement
-	addressProblem *fault
-	acceptedSets   int32 // the number of ListenerSets with at least one valid listener
+	addressProblem       *fault
+	acceptedListenerSets int32 // the number of ListenerSets with at least one valid listener
 }
 
 // listenerVerdict combines the errors in a listener's spec with the errors that gateway/compose has found.
@@ -35,8 +35,8 @@ type listenerVerdict struct {
 	invalid *fault
 }
 
-// faultIf returns a fault, or nil if the message is empty.
-func faultIf[R ~string](field string, reason R, message string) *fault {
+// faultIfMessage returns a fault, or nil if the message is empty.
+func faultIfMessage[R ~string](field string, reason R, message string) *fault {
 	if message == "" {
 		return nil
 	}
@@ -49,13 +49,13 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 	placementErrors := o.Faults[l.id]
 	verdict := listenerVerdict{
 		conflict: cmp.Or(l.conflict,
-			faultIf(l.field, gatewayv1.ListenerReasonProtocolConflict, placementErrors.Protocol),
-			faultIf(l.field, gatewayv1.ListenerReasonHostnameConflict, placementErrors.Host)),
+			faultIfMessage(l.field, gatewayv1.ListenerReasonProtocolConflict, placementErrors.Protocol),
+			faultIfMessage(l.field, gatewayv1.ListenerReasonHostnameConflict, placementErrors.Host)),
 		unresolved: cmp.Or(l.unresolved,
-			faultIf(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, placementErrors.Certificate),
-			faultIf("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.Authority)),
+			faultIfMessage(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, placementErrors.Certificate),
+			faultIfMessage("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.Authority)),
 	}
-	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
+	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
 	if placementErrors.NoAuthority {
 		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
 	}
@@ -126,17 +126,17 @@ func (r *reader) updateParentStatuses(placements map[snapshot.Key]*claim.Placeme
 	}
 	clear(cache.staleGateways)
 	for key, g := range r.gateways {
-		if o := cache.outcomes[key]; o != nil && o.source == placements[key] {
+		if o := cache.outcomes[key]; o != nil && o.placementPointer == placements[key] {
 			continue
 		}
-		outcome := &gatewayOutcome{source: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
+		outcome := &gatewayOutcome{placementPointer: placements[key], Placement: valueOr(placements[key], claim.Placement{})}
 		outcome.addressProblem = g.addressFault(&outcome.Placement)
 		cache.outcomes[key] = outcome
 		// The members are the Gateway itself (g.parent) and its ListenerSets.
 		for _, p := range g.members {
 			cache.staleParents[p.key()] = struct{}{}
 			if p != g.parent && outcome.summarize(p).valid > 0 {
-				outcome.acceptedSets++
+				outcome.acceptedListenerSets++
 			}
 		}
 	}
@@ -164,15 +164,15 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 		return nil
 	}
 	meta := g.claim.Meta
-	outcome := c.outcomes[g.gateway.Key]
+	outcome := c.outcomes[g.gatewayObject.Key]
 	summary := outcome.summarize(g.parent)
 	refused := g.refused
 	unprogrammed := outcome.addressProblem
 	// The Gateway as a whole fails only if neither its own listeners nor its ListenerSets are usable.
-	if summary.accepted == 0 && outcome.acceptedSets == 0 {
+	if summary.accepted == 0 && outcome.acceptedListenerSets == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
-	if summary.valid == 0 && outcome.acceptedSets == 0 {
+	if summary.valid == 0 && outcome.acceptedListenerSets == 0 {
 		unprogrammed = cmp.Or(unprogrammed, newFault("", gatewayv1.GatewayReasonInvalid, "no listener is valid"))
 	}
 	conditions := []metav1.Condition{
@@ -193,13 +193,13 @@ func (c *statusCache) gatewayStatus(g *gateway) *Status[gatewayv1.GatewayStatus]
 		Meta: meta,
 		// Parent holds further facts, which are not written to Kubernetes.
 		Parent: &Parent{
-			Gateway: g.gateway,
-			OnHosts: outcome.OnHosts,
-			Wishes:  g.addressVerdicts(&outcome.Placement), // the result for each entry of spec.addresses
-			Shadow:  g.claim.Shadow,                        // another controller still writes this Gateway's status
+			Gateway:            g.gatewayObject,
+			OnHosts:            outcome.OnHosts,
+			RequestedAddresses: g.addressVerdicts(&outcome.Placement), // the result for each entry of spec.addresses
+			Shadow:             g.claim.Shadow,                        // another controller still writes this Gateway's status
 		},
 		Status: gatewayv1.GatewayStatus{
-			Addresses: g.statusAddresses(&outcome.Placement), Conditions: conditions, AttachedListenerSets: new(outcome.acceptedSets),
+			Addresses: g.statusAddresses(&outcome.Placement), Conditions: conditions, AttachedListenerSets: new(outcome.acceptedListenerSets),
 		},
 	}
 	for _, l := range g.listeners {
@@ -214,13 +214,13 @@ func (c *statusCache) listenerSetStatus(p *parent) *Status[gatewayv1.ListenerSet
 		return nil
 	}
 	meta := p.claim.Meta
-	outcome := c.outcomes[p.gateway.Key]
+	outcome := c.outcomes[p.gatewayObject.Key]
 	summary := outcome.summarize(p)
 	refused := p.refused
 	if summary.valid == 0 {
 		refused = cmp.Or(refused, summary.invalid)
 	}
-	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gateway, Shadow: p.claim.Shadow}}
+	s := &Status[gatewayv1.ListenerSetStatus]{Meta: meta, Parent: &Parent{Gateway: p.gatewayObject, Shadow: p.claim.Shadow}}
 	s.Status.Conditions = []metav1.Condition{
 		acceptedCondition(meta, refused, summary.invalid),
 		conditionTrueUnless(meta, gatewayv1.ListenerSetConditionProgrammed, cmp.Or(refused, outcome.pendingReason())),
@@ -244,7 +244,7 @@ func (c *statusCache) listenerStatus(meta *snapshot.Meta, l *listener, outcome *
 		Name: l.spec.Name, AttachedRoutes: c.attached[l.id], SupportedKinds: []gatewayv1.RouteGroupKind{}, Conditions: []metav1.Condition{
 			// If the port is unavailable on only some addresses (PortOnSomeAddresses), the listener stays accepted.
 			acceptedCondition(meta, verdict.refused,
-				faultIf(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)),
+				faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, outcome.Faults[l.id].PortOnSomeAddresses)),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionProgrammed, cmp.Or(verdict.invalid, outcome.pendingReason())),
 			conditionTrueUnless(meta, gatewayv1.ListenerConditionResolvedRefs, verdict.unresolved),
 			conflicted,

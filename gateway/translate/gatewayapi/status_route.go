@@ -72,7 +72,7 @@ func (r *reader) updateRouteStatuses() {
 		statusesOfKind := cache.routes[key.Kind]
 		// On lists the listeners that a route is attached to. Subtract the old list, and add the new list.
 		if old := find(statusesOfKind.list, key.Key); old != nil {
-			for _, id := range old.On {
+			for _, id := range old.AttachedListeners {
 				attachedDelta[id]--
 			}
 		}
@@ -80,7 +80,7 @@ func (r *reader) updateRouteStatuses() {
 		if rt := r.routes[key]; rt != nil {
 			firstPolicyFault := cmp.Or(cache.unresolved[key]...)
 			status = rt.status(cache.rejected[key], firstPolicyFault)
-			for _, id := range status.On {
+			for _, id := range status.AttachedListeners {
 				attachedDelta[id]++
 			}
 		}
@@ -117,7 +117,7 @@ func (r *route) status(laterFaults []*fault, policyFault *fault) *Status[gateway
 			accepted, conditionTrueUnless(r.meta, gatewayv1.RouteConditionResolvedRefs, cmp.Or(b.unresolved, policyFault)),
 		}
 		if accepted.Status == metav1.ConditionTrue {
-			s.On = b.addListeners(s.On)
+			s.AttachedListeners = b.addListeners(s.AttachedListeners)
 			if partialFault != nil {
 				conditions = append(conditions, conditionTrue(r.meta, gatewayv1.RouteConditionPartiallyInvalid, partialFault))
 			}

@@ -71,10 +71,10 @@ func (g *gateway) checkUnknownListenerFields(owner *parent, l *listener) *fault 
 }
 
 // checkUnknownRuleFields makes a rule invalid if an unknown field may restrict access to it, and returns why. Otherwise it returns "".
-func (c *routeContext) checkUnknownRuleFields(rule string) string {
-	why := checkUnknownAccessFields(c.meta, sectionAccessFields, rule)
+func (c *routeContext) checkUnknownRuleFields(rulePath string) string {
+	why := checkUnknownAccessFields(c.meta, sectionAccessFields, rulePath)
 	if why != "" {
-		c.reportUnsupported(rule, why+", so the rule fails closed; attach an EdgePolicy with the same check, and then remove the field")
+		c.reportUnsupported(rulePath, why+", so the rule fails closed; attach an EdgePolicy with the same check, and then remove the field")
 	}
 	return why
 }

@@ -20,7 +20,7 @@ func (in *parser) readAliases() {
 	if in.Canary != nil { // A canary Ingress only shares the hosts of its main Ingress.
 		return
 	}
-	names := in.values.Aliases.Entries
+	serverAliases := in.values.Aliases.Entries
 	for i := range in.Hosts {
 		host := &in.Hosts[i]
 		if host.Name == model.AnyHost {
@@ -35,17 +35,17 @@ func (in *parser) readAliases() {
 				in.addAlias(host, claim.Alias{Name: name, Redirect: true})
 			}
 		}
-		if len(names)*len(host.Paths) > maxAliasPaths {
+		if len(serverAliases)*len(host.Paths) > maxAliasPaths {
 			setting := in.Object.Setting("server-alias")
 			in.addProblem(in.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
 				"%s: %d aliases times %d paths exceed the limit of %d, so no alias is served; use a wildcard, or fewer aliases or paths",
-				setting.Title, len(names), len(host.Paths), maxAliasPaths)).WithEffect(problem.LeftOut))
-			names = nil
+				setting.Title, len(serverAliases), len(host.Paths), maxAliasPaths)).WithEffect(problem.LeftOut))
+			serverAliases = nil
 		}
-		for _, name := range names {
+		for _, name := range serverAliases {
 			in.addAlias(host, claim.Alias{Name: model.HostName(name)})
 		}
-		names = nil // only the first host gets the server aliases
+		serverAliases = nil // only the first host gets the server aliases
 	}
 }
 

@@ -23,7 +23,7 @@ func (in *parser) prepareCanary(reader *annotations.Reader) (complete func()) {
 		canary.Mark(in.filterInput()) // sets in.Canary from the canary annotations
 		// Only the main Ingress's access control takes effect. Record whether the canary has its own, in annotations or in an
 		// nginx snippet, so that a later stage can compare the two.
-		in.Canary.Guarded = hasAccessControl
-		in.Canary.Restricted = in.restrictsBySnippet()
+		in.Canary.HasAccessControl = hasAccessControl
+		in.Canary.SnippetRestrictsAccess = in.restrictsBySnippet()
 	}
 }

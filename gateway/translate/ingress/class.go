@@ -23,7 +23,7 @@ const (
 
 // classes records which of the cluster's IngressClasses headgate serves.
 type classes struct {
-	ours map[string]bool // by name; false if the class belongs to another controller
+	isOursByName map[string]bool // by name; false if the class belongs to another controller
 	// defaultClass is the cluster's default IngressClass if headgate serves it, and nil otherwise.
 	defaultClass *snapshot.IngressClass
 	// hasDefault is set if any class is the default, ours or not.
@@ -31,11 +31,11 @@ type classes struct {
 }
 
 func (r *reader) readClasses(list []*snapshot.IngressClass) classes {
-	c := classes{ours: make(map[string]bool, len(list))}
+	c := classes{isOursByName: make(map[string]bool, len(list))}
 	for _, class := range list {
 		takenOver := r.TakeOver && class.Controller == nginxController
 		ours := slices.Contains(r.ControllerNames, class.Controller) || takenOver || r.findListedClass(class.Name) != nil
-		c.ours[class.Name] = ours
+		c.isOursByName[class.Name] = ours
 		if !class.Default {
 			continue
 		}
@@ -65,7 +65,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 		if c.ListedClass != "" { // The class is listed in headgate.yaml.
 			return true, nil
 		}
-		ours, exists := r.classes.ours[*name]
+		ours, exists := r.classes.isOursByName[*name]
 		if !exists && r.isOurClassName(*name) {
 			if c.Meta.Applied() { // objects from `headgate apply` need no IngressClass
 				return true, nil
@@ -81,7 +81,7 @@ func (r *reader) Owns(c, lastGood *claim.Claim) (bool, []problem.Problem) {
 	}
 	// The Ingress has no class. Serve it if the configuration asks for that, globally or for a listed class, or if it comes
 	// from `headgate apply`.
-	class := r.classOfClassless()
+	class := r.listedClassForClassless()
 	listedClassTakesIt := class != nil && class.WithoutClass
 	if r.WatchWithoutClass || listedClassTakesIt || c.Meta.Applied() {
 		return true, nil
@@ -111,7 +111,7 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 	case c.Meta.UID == "":
 		r.classless.add(c.Meta.Key)
 		return true, nil
-	case lastGood == nil && !r.classless.has(c.Meta.Key) && !r.last.Classless.Has(c.Meta.Key):
+	case lastGood == nil && !r.classless.has(c.Meta.Key) && !r.lastSnapshot.Classless.Has(c.Meta.Key):
 		// The Ingress is neither in this host's record (r.classless) nor in the record that all edge hosts share.
 		return false, nil
 	}
@@ -126,10 +126,10 @@ func (r *reader) ownsByDefault(c, lastGood *claim.Claim) (bool, []problem.Proble
 // and its Ingresses must not move from its own addresses to the shared addresses.
 func (r *reader) defaultWasDeleted() bool {
 	missing := func(name string) bool {
-		_, exists := r.classes.ours[name]
+		_, exists := r.classes.isOursByName[name]
 		return !exists
 	}
-	for _, class := range r.listed {
+	for _, class := range r.listedClasses {
 		if missing(class.Name) || slices.ContainsFunc(class.Aliases, missing) {
 			return false
 		}
@@ -145,7 +145,7 @@ func (r *reader) defaultWasDeleted() bool {
 func (r *reader) servedWithoutClass(key snapshot.Key) bool {
 	// The edge hosts share this record. An older headgate release does not list its Ingresses, in which case All is set and the record
 	// covers every Ingress. That does not prove that this particular Ingress has been served.
-	shared := r.last.Classless
+	shared := r.lastSnapshot.Classless
 	listedByAnyHost := shared.Has(key) && !shared.All
 	return r.classless.has(key) || listedByAnyHost
 }
@@ -153,8 +153,8 @@ func (r *reader) servedWithoutClass(key snapshot.Key) bool {
 // classlessSet is the set of Ingresses that headgate serves although they have no class.
 // An Ingress stays in the set even if it temporarily disappears from the cluster.
 type classlessSet struct {
-	keys map[snapshot.Key]struct{}
-	list []snapshot.Key // the cached result of sorted, or nil after a change
+	keys       map[snapshot.Key]struct{}
+	sortedKeys []snapshot.Key // the cached result of sorted, or nil after a change
 }
 
 func (c *classlessSet) has(key snapshot.Key) bool {
@@ -165,26 +165,26 @@ func (c *classlessSet) has(key snapshot.Key) bool {
 func (c *classlessSet) add(key snapshot.Key) {
 	if !c.has(key) {
 		c.keys[key] = struct{}{}
-		c.list = nil
+		c.sortedKeys = nil
 	}
 }
 
 func (c *classlessSet) forget(key snapshot.Key) {
 	if c.has(key) {
 		delete(c.keys, key)
-		c.list = nil
+		c.sortedKeys = nil
 	}
 }
 
 // sorted returns the keys in order. The result is never nil, and is the same slice until the set changes.
 func (c *classlessSet) sorted() []snapshot.Key {
-	if c.list == nil {
-		c.list = slices.SortedFunc(maps.Keys(c.keys), snapshot.Key.Compare)
-		if c.list == nil {
-			c.list = []snapshot.Key{}
+	if c.sortedKeys == nil {
+		c.sortedKeys = slices.SortedFunc(maps.Keys(c.keys), snapshot.Key.Compare)
+		if c.sortedKeys == nil {
+			c.sortedKeys = []snapshot.Key{}
 		}
 	}
-	return c.list
+	return c.sortedKeys
 }
 
 // isOurClassName reports whether the configuration makes a class name select headgate, even without an IngressClass object.

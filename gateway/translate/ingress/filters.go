@@ -40,15 +40,15 @@ func (in *parser) readFilters() {
 	in.Listener.Ciphers = values.Ciphers
 	// Let each kind of filter, such as CORS or authentication, read its own annotations.
 	in.filterInput().Read(all.Kinds())
-	in.addSnippets()     // adds a filter for the remaining snippet directives, such as "return 403"
-	in.Rest = in.filters // the filters for requests that match none of the paths
+	in.addSnippets()                 // adds a filter for the remaining snippet directives, such as "return 403"
+	in.UnmatchedFilters = in.filters // the filters for requests that match none of the paths
 }
 
 // filterInput returns the view of the Ingress that the filter packages read from and add to.
 func (in *parser) filterInput() *filter.Ingress {
 	return &filter.Ingress{
 		Claim: in.Claim, Values: &in.values, Filters: in.filters, Settings: in.settings, IngressOptions: &in.reader.options,
-		Written: func(name string) (string, bool) {
+		RawAnnotation: func(name string) (string, bool) {
 			value, set := in.src.Annotations[in.reader.annotations.Prefix()+name]
 			return value, set
 		},
@@ -73,6 +73,6 @@ func withoutRewrite(f *claim.Filters) *claim.Filters {
 func forCatchAll(f *claim.Filters) *claim.Filters {
 	out := withoutRewrite(f)
 	out.ToHTTPS = claim.RedirectNever
-	out.List = slices.DeleteFunc(out.List, func(s model.Filter) bool { return s.Kind() == redirect.Filter{}.Kind() })
+	out.List = slices.DeleteFunc(out.List, func(entry model.Filter) bool { return entry.Kind() == redirect.Filter{}.Kind() })
 	return out
 }

@@ -29,11 +29,11 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	// Policies in headgate.yaml can replace the access rules that were found. Attach those policies, and all that target this Ingress.
 	// Replace returns the findings that remain. Aliases let a policy target an object indirectly, such as a Gateway through its class.
 	findings, replacements := mapper.Replace(findings, foreign.TargetAliases{})
-	in.Policies = edgepolicy.Targeting(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
+	in.Policies = edgepolicy.RefsForTarget(mapper.Entries, func(t claim.Target) bool { return t.Object == in.Key() })
 	in.Policies = append(in.Policies, replacements...)
 	// The administrator or the author may accept that the remaining annotations are not enforced.
-	in.IgnoresForeign = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations)
-	if in.IgnoresForeign {
+	in.IgnoresForeignPolicies = in.reader.IgnoreForeign || snapshot.IgnoresForeign(allAnnotations)
+	if in.IgnoresForeignPolicies {
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
@@ -41,7 +41,7 @@ func (in *parser) readForeign(mapper foreign.Mapper) {
 	}
 	const wholeObject = "" // an Ingress has no named listeners or rules to which a finding could be limited
 	if f := foreign.FirstFailClosed(findings, wholeObject); f != nil {
-		in.Withheld = cmp.Or(in.Withheld, f.Why())
+		in.FailClosedReason = cmp.Or(in.FailClosedReason, f.Why())
 	}
 }
 

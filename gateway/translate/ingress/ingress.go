@@ -86,13 +86,13 @@ func (s Source) newReader() *reader {
 		options.GlobalAuth = values
 	}
 	return &reader{
-		snippets:    snippet.NewTranslator(s.GlobalSnippets),
-		options:     options,
-		foreign:     foreign.NewReader(s.AnnotationPrefix),
-		Source:      s,
-		annotations: annotationReader.WithDefaults(s.AnnotationDefaults),
-		last:        &snapshot.Snapshot{},
-		classless:   classlessSet{keys: map[snapshot.Key]struct{}{}},
+		snippets:     snippet.NewTranslator(s.GlobalSnippets),
+		options:      options,
+		foreign:      foreign.NewReader(s.AnnotationPrefix),
+		Source:       s,
+		annotations:  annotationReader.WithDefaults(s.AnnotationDefaults),
+		lastSnapshot: &snapshot.Snapshot{},
+		classless:    classlessSet{keys: map[snapshot.Key]struct{}{}},
 
 		foreignObjects: foreign.NewObjects(&snapshot.Snapshot{}),
 	}
@@ -101,41 +101,41 @@ func (s Source) newReader() *reader {
 // reader implements claim.Reader. It remembers the previous snapshot, so that it translates only the Ingresses that have changed.
 type reader struct {
 	Source
-	annotations *annotations.Reader
-	snippets    *snippet.Translator
-	foreign     *foreign.Reader    // finds access control annotations of other ingress controllers
-	last        *snapshot.Snapshot // the snapshot of the previous Read
-	classes     classes            // which IngressClasses headgate serves
-	options     filter.IngressOptions
-	classless   classlessSet   // the served Ingresses that name no class
-	listed      []*listedClass // the entries of Source.Classes
+	annotations   *annotations.Reader
+	snippets      *snippet.Translator
+	foreign       *foreign.Reader    // finds access control annotations of other ingress controllers
+	lastSnapshot  *snapshot.Snapshot // the snapshot of the previous Read
+	classes       classes            // which IngressClasses headgate serves
+	options       filter.IngressOptions
+	classless     classlessSet   // the served Ingresses that name no class
+	listedClasses []*listedClass // the entries of Source.Classes
 
 	foreignObjects *foreign.Objects // other products' objects, such as Traefik Middlewares
 }
 
 // Read runs the callback for each Ingress that has changed since the last snapshot, with a nil claim for a deleted Ingress.
 // It returns true if the classes have changed, so that the ownership of all Ingresses must be decided again.
-func (r *reader) Read(s *snapshot.Snapshot, change func(claim.Key, *claim.Claim)) bool {
-	last := r.last
-	r.last = s
+func (r *reader) Read(s *snapshot.Snapshot, onChange func(claim.Key, *claim.Claim)) bool {
+	last := r.lastSnapshot
+	r.lastSnapshot = s
 	classesChanged := !slices.Equal(last.IngressClasses, s.IngressClasses)
 	if classesChanged {
 		// A new default IngressClass can move the Ingresses without a class to a class with other settings.
-		before := r.classOfClassless()
+		before := r.listedClassForClassless()
 		r.classes = r.readClasses(s.IngressClasses)
-		if r.classOfClassless() != before {
-			r.rereadClassless(s, change)
+		if r.listedClassForClassless() != before {
+			r.rereadClassless(s, onChange)
 		}
 	}
 	// Parse Ingresses again if another product's object that they may reference has changed.
-	r.rereadForeign(s, change)
+	r.rereadForeign(s, onChange)
 	keyOf := func(in *snapshot.Ingress) snapshot.Key { return in.Key }
 	snapshot.EachChange(last.Ingresses, s.Ingresses, keyOf, func(key snapshot.Key, _, next *snapshot.Ingress) {
 		if next == nil {
-			change(claim.Key{Kind: Kind, Key: key}, nil)
+			onChange(claim.Key{Kind: Kind, Key: key}, nil)
 		} else {
 			// If the Ingress's manifest has a mistake, the readable part of its new version (the draft) decides which paths fail closed.
-			change(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
+			onChange(claim.Key{Kind: Kind, Key: key}, r.parseWithDraft(next))
 		}
 	})
 	// Classless is the edge hosts' shared record of the served Ingresses without a class, which also affects ownership.

@@ -54,13 +54,13 @@ func (r *reader) initListedClasses() {
 		if class.Defaults != nil {
 			listed.reader = class.Defaults.newReader()
 		}
-		r.listed = append(r.listed, listed)
+		r.listedClasses = append(r.listedClasses, listed)
 	}
 }
 
 // findListedClass returns the listed class with the given name or alias, or nil.
 func (r *reader) findListedClass(name string) *listedClass {
-	for _, class := range r.listed {
+	for _, class := range r.listedClasses {
 		if class.Name == name || slices.Contains(class.Aliases, name) {
 			return class
 		}
@@ -70,7 +70,7 @@ func (r *reader) findListedClass(name string) *listedClass {
 
 // listedClassOf returns the listed class of an Ingress, or nil. spec.ingressClassName takes precedence over the annotation.
 func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
-	if len(r.listed) == 0 {
+	if len(r.listedClasses) == 0 {
 		return nil
 	}
 	if name := src.Spec.IngressClassName; name != nil && *name != "" {
@@ -79,12 +79,12 @@ func (r *reader) listedClassOf(src *snapshot.Ingress) *listedClass {
 	if name := src.Annotations[annotations.IngressClass]; name != "" {
 		return r.findListedClass(name)
 	}
-	return r.classOfClassless()
+	return r.listedClassForClassless()
 }
 
-// classOfClassless returns the listed class that gets the Ingresses without a class, or nil.
-func (r *reader) classOfClassless() *listedClass {
-	for _, class := range r.listed {
+// listedClassForClassless returns the listed class that gets the Ingresses without a class, or nil.
+func (r *reader) listedClassForClassless() *listedClass {
+	for _, class := range r.listedClasses {
 		if class.WithoutClass {
 			return class
 		}
@@ -117,14 +117,14 @@ func (in *parser) requireClientIP() {
 	if !in.LosesClientIP {
 		return
 	}
-	own := in.snippetsOf()
+	annotated := in.snippetsOf()
 	global := in.reader.GlobalSnippets
-	snippets := []string{own.Server, own.Configuration, global.HTTP, global.Server, global.Location}
-	hasIPAllowList := in.Clients != nil
-	snippetChecksIP := in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippets, testsClientIP.MatchString)
+	snippetTexts := []string{annotated.Server, annotated.Configuration, global.HTTP, global.Server, global.Location}
+	hasIPAllowList := in.IPAllowList != nil
+	snippetChecksIP := in.snippets != nil && in.snippets.Rules.Restricts && slices.ContainsFunc(snippetTexts, testsClientIP.MatchString)
 	if hasIPAllowList || snippetChecksIP {
-		in.Withheld = cmp.Or(in.Withheld, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
+		in.FailClosedReason = cmp.Or(in.FailClosedReason, in.WhyNoClientIP()) // Withheld is the reason why all paths fail closed.
 		p := in.Problem(in.Object.RulesField(), problem.ClosedForProtection, in.WhyNoClientIP())
-		in.addProblem(p.Until(problem.PathsClosed)) // Until adds to the message what happens until the problem is fixed.
+		in.addProblem(p.WithOutcome(problem.PathsClosed)) // Until adds to the message what happens until the problem is fixed.
 	}
 }

@@ -77,7 +77,7 @@ func (r *reader) parseWithDraft(src *snapshot.Ingress) *claim.Claim {
 	}
 	// If there has never been a good version (OnlyDraft), the claim stays empty and invalid.
 	c := r.newParser(src).Claim
-	c.Invalid = "its manifest has a mistake"
+	c.InvalidReason = "its manifest has a mistake"
 	if !src.OnlyDraft() {
 		c = r.parse(src)
 	}
@@ -108,7 +108,7 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		case annotations.Invalid:
 			in.rejectAnnotation(field, f.Message)
 			if f.FailsClosed { // the annotation controls access, so the paths fail closed
-				in.Withheld = cmp.Or(in.Withheld, f.Message)
+				in.FailClosedReason = cmp.Or(in.FailClosedReason, f.Message)
 			}
 			name := strings.TrimPrefix(f.Name, reader.Prefix())
 			if name == useRegex || name == rewriteTarget {
@@ -121,17 +121,17 @@ func (in *parser) readAnnotations(reader *annotations.Reader) {
 		}
 	}
 	in.checkBackendTLSSecret()
-	in.Clients = reader.Clients(&in.values) // the allowed client IPs, or nil for all
-	if ranges := in.values.SourceRanges; in.Clients != nil && ranges != nil {
+	in.IPAllowList = reader.AllowListFor(&in.values) // the allowed client IPs, or nil for all
+	if ranges := in.values.SourceRanges; in.IPAllowList != nil && ranges != nil {
 		in.OnlyDenyList = ranges.Allow == nil && ranges.Whitelist == nil // the allow-list annotation, under its new and its old name
 	}
-	in.Guards = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
+	in.AccessFingerprint = reader.AccessFingerprint(in.src.Annotations) // shows whether an edit has changed the access checks
 }
 
 // rejectAnnotation reports an invalid annotation, which prevents this version of the Ingress from being served.
 func (in *parser) rejectAnnotation(field, message string) {
 	in.addProblem(in.Problem(field, problem.InvalidAnnotation, message))
-	in.Invalid = cmp.Or(in.Invalid, message)
+	in.InvalidReason = cmp.Or(in.InvalidReason, message)
 }
 
 // checkBackendTLSSecret rejects a proxy-ssl-secret in another namespace, so that an Ingress cannot use another tenant's private key.

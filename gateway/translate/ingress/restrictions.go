@@ -20,9 +20,9 @@ func (s Source) Restrictions(class model.ClassName) claim.Restrictions {
 	parsed := defaults.newReader().newParser(&snapshot.Ingress{})
 	parsed.readFilters()
 	return claim.Restrictions{
-		Clients:  parsed.Clients,        // the IP allow-list
-		Checks:   parsed.filters.Checks, // the filters that restrict access
-		Guards:   parsed.Guards,         // a fingerprint of those filters
-		Withheld: parsed.Withheld,       // why requests must fail closed, if the settings cannot be enforced
+		IPAllowList:       parsed.IPAllowList,       // the IP allow-list
+		Checks:            parsed.filters.Checks,    // the filters that restrict access
+		ChecksFingerprint: parsed.AccessFingerprint, // a fingerprint of those filters
+		FailClosedReason:  parsed.FailClosedReason,  // why requests must fail closed, if the settings cannot be enforced
 	}
 }

@@ -26,17 +26,17 @@ func (in *parser) readRules() {
 	hostIndexes := make(map[model.HostName]int, len(in.src.Spec.Rules))
 	for i := range in.src.Spec.Rules {
 		rule := &in.src.Spec.Rules[i]
-		name, err := model.ParseHostName(rule.Host)
-		if err != nil {
+		name, hostErr := model.ParseHostName(rule.Host)
+		if hostErr != nil {
 			field := fmt.Sprintf("spec.rules[%d].host", i)
 			var guessed bool
 			name, guessed = model.GuessHostName(rule.Host) // for example, shop.example from "https://shop.example/"
 			if !guessed || !in.restrictsAccess() {
-				in.addProblem(in.Problem(field, problem.InvalidHost, err.Error()+"; the rule is not served"))
+				in.addProblem(in.Problem(field, problem.InvalidHost, hostErr.Error()+"; the rule is not served"))
 				continue
 			}
 			in.addProblem(in.Problem(field, problem.ClosedForProtection,
-				fmt.Sprintf("%v; until then its paths return 503 on host %q, for they are not open to everybody", err, name)))
+				fmt.Sprintf("%v; until then its paths return 503 on host %q, for they are not open to everybody", hostErr, name)))
 		}
 		hostIndex, known := hostIndexes[name]
 		if !known {
@@ -46,11 +46,11 @@ func (in *parser) readRules() {
 			in.Hosts = append(in.Hosts, claim.Host{HostKey: name.In(in.Class)})
 		}
 		host := &in.Hosts[hostIndex]
-		first := len(host.Paths)
+		firstNewPath := len(host.Paths)
 		in.readPaths(i, rule.HTTP, host)
 		// If the host was only guessed, make the paths of this rule return 503.
-		if err != nil {
-			for k := first; k < len(host.Paths); k++ {
+		if hostErr != nil {
+			for k := firstNewPath; k < len(host.Paths); k++ {
 				host.Paths[k].Backend.Invalid = "the host of its rule is invalid"
 			}
 		}
@@ -61,7 +61,7 @@ func (in *parser) readRules() {
 // restrictsAccess reports whether the Ingress already fails closed (Withheld), limits client IPs (Clients), has other access
 // checks (Guards), or references an EdgePolicy.
 func (in *parser) restrictsAccess() bool {
-	return in.Withheld != "" || in.Clients != nil || in.Guards != "" || len(in.Policies) > 0
+	return in.FailClosedReason != "" || in.IPAllowList != nil || in.AccessFingerprint != "" || len(in.Policies) > 0
 }
 
 func (in *parser) readPaths(rule int, src *networkingv1.HTTPIngressRuleValue, into *claim.Host) {
@@ -87,7 +87,7 @@ func (in *parser) newPath(at claim.Position, value string) claim.Path {
 // readPath translates one path, and returns false if it is dropped. If the Ingress restricts access, an invalid path fails closed instead.
 func (in *parser) readPath(rule, index int, src *networkingv1.HTTPIngressPath) (claim.Path, bool) {
 	p := in.newPath(claim.Position{Rule: rule, Index: index}, cmp.Or(src.Path, "/"))
-	if why := invalidPath(p.Value); why != "" {
+	if why := invalidPathReason(p.Value); why != "" {
 		if p.Value[0] != '/' || !in.restrictsAccess() {
 			in.addProblem(in.Problem(pathField(p.Position)+".path", problem.InvalidPath, why+"; the path is not served").WithEffect(problem.LeftOut))
 			return claim.Path{}, false
@@ -213,8 +213,8 @@ func validPathPrefix(p string) string {
 
 func isControl(r rune) bool { return r < 0x20 || r == 0x7f }
 
-// invalidPath returns the reason why a non-empty path is invalid, or "".
-func invalidPath(p string) string {
+// invalidPathReason returns the reason why a non-empty path is invalid, or "".
+func invalidPathReason(p string) string {
 	switch {
 	case p[0] != '/':
 		return fmt.Sprintf("%s does not begin with \"/\"; write \"/\" in front of it", problem.Quote(p))

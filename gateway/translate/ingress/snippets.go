@@ -43,7 +43,7 @@ func (in *parser) restrictsBySnippet() bool {
 	if result == nil {
 		return false
 	}
-	return result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.Closes })
+	return result.Rules.Restricts || slices.ContainsFunc(result.Findings, func(f snippet.Finding) bool { return f.FailsClosed })
 }
 
 // translateSnippets translates the snippets. Directives that equal an annotation, such as proxy_read_timeout, are merged into the
@@ -85,7 +85,7 @@ func (in *parser) translateSnippets() {
 	firewall.CoreRules = firewall.CoreRules || in.snippets.CoreRules
 	if in.snippets.Engine == "on" {
 		firewall.Block = true
-		in.Guards += " blocking" // Guards is a fingerprint of all access checks of the Ingress
+		in.AccessFingerprint += " blocking" // Guards is a fingerprint of all access checks of the Ingress
 	}
 	annotations.Put(values, firewall)
 }
@@ -137,15 +137,15 @@ func (in *parser) reportSnippetFinding(f snippet.Finding) {
 	switch {
 	case f.Invalid:
 		in.rejectAnnotation(field, message)
-	case f.Closes:
+	case f.FailsClosed:
 		in.addProblem(in.Problem(field, problem.Unsupported, message))
-	case f.Remark: // The directive is translated, but may not do what its author expects.
+	case f.IsWarning: // The directive is translated, but may not do what its author expects.
 		in.addProblem(in.Warning(field, problem.DoubtfulInput, message))
 	default:
 		in.addProblem(in.Warning(field, problem.Unsupported, message))
 	}
-	if f.Closes {
-		in.Withheld = cmp.Or(in.Withheld, message) // the first reason why the Ingress fails closed
+	if f.FailsClosed {
+		in.FailClosedReason = cmp.Or(in.FailClosedReason, message) // the first reason why the Ingress fails closed
 	}
 }
 
@@ -155,7 +155,7 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	f := snippet.Finding{Source: setting.Source, Global: setting.Global}
 	if in.hasAnnotation(setting.Annotation) && setting.Annotation != proxySSLVerify {
 		if !setting.Global {
-			f.Remark = true
+			f.IsWarning = true
 			f.Message = fmt.Sprintf("directive %q has no effect beside the annotation %s; keep one of them", setting.Directive, setting.Annotation)
 			in.reportSnippetFinding(f)
 		}
@@ -168,7 +168,7 @@ func (in *parser) applySnippetSetting(setting snippet.Setting) {
 	if err := in.reader.annotations.Set(setting.Annotation, setting.Value, &in.values); err != nil {
 		f.Message = fmt.Sprintf("directive %q: %v; until then the paths are served without it", setting.Directive, err)
 		if setting.Required {
-			f.Closes = true
+			f.FailsClosed = true
 			f.Message = fmt.Sprintf("directive %q: %v; until then the paths return 503, because the snippet may restrict access",
 				setting.Directive, err)
 		}
@@ -233,16 +233,16 @@ func (in *parser) addSnippets() {
 	}
 	// The rules also count as an access check if they can bypass other checks, by sending a response or through "satisfy any".
 	isAccessCheck := snippets.Rules.Restricts
-	hasOtherChecks := in.Guards != ""
+	hasOtherChecks := in.AccessFingerprint != ""
 	if !isAccessCheck && hasOtherChecks {
 		isAccessCheck = snippets.Rules.Routes || basicauth.SatisfiesAny(&in.values)
 	}
 	if isAccessCheck {
 		guard := " rules " + f.ID
-		in.Guards += guard
+		in.AccessFingerprint += guard
 		// Rules that only block some paths, methods or user agents are recorded separately, because they are no substitute for a login.
 		if snippets.Rules.Restricts && !snippets.MaySelectClients {
-			in.BanGuards = guard
+			in.DenyRulesFingerprint = guard
 		}
 	}
 	// List the regular expressions, so that nginx validates them. Those of the administrator's global snippets have no field.
@@ -251,7 +251,7 @@ func (in *parser) addSnippets() {
 		if source := snippets.Patterns[text]; source != "" {
 			pattern.Field = annotations.Field(in.annotationName(source))
 		}
-		in.Patterns = append(in.Patterns, pattern)
+		in.SnippetPatterns = append(in.SnippetPatterns, pattern)
 	}
 	// With auth-url, keep the headers of the authentication response that auth_request_set reads, and count their memory. One filter
 	// holds both basic and external authentication.

@@ -184,8 +184,8 @@ func TestAddressesOfTheEdge(t *testing.T) {
 
 	// A Service is recreated while its old address is still configured on this host. It must get that address again.
 	localAddresses := addresses("192.0.2.1", "192.0.2.2", "192.0.2.3")
-	c.builder.RefuseAddresses(localAddresses, nil, nil) // replaces OwnAddresses; there are no API servers or other edge hosts
-	c.set("Service", "any", nil)                        // deletes the Service
+	c.builder.ForbidBackendAddresses(localAddresses, nil, nil) // replaces OwnAddresses; there are no API servers or other edge hosts
+	c.set("Service", "any", nil)                               // deletes the Service
 	c.settle()
 	c.applyLoadBalancer("any", "", "loadBalancerIP: 192.0.2.3, ports: [{port: 80}]")
 	c.expect("tcp 0.0.0.0:90, vip .1:22, any .3:80", problems...)

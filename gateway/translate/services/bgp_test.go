@@ -25,7 +25,7 @@ func TestBGPObjectsOfMetalLB(t *testing.T) {
 	c.expect("web .8:25", "there is no BFDProfile")
 	c.apply("BFDProfile", "metallb/fast", "", "spec: {receiveInterval: 50}")
 	c.expect("web .8:25", "there is no Secret")
-	c.expectPrinted(c.build().PeerSecrets, "[metallb/tor]") // the build asks the daemon to fetch the missing Secret
+	c.expectPrinted(c.build().BackendSecrets, "[metallb/tor]") // the build asks the daemon to fetch the missing Secret
 
 	c.apply("Secret", "metallb/tor", "", "type: kubernetes.io/basic-auth, stringData: {password: sesame}")
 	plan := c.expect("web .8:25").Peering
@@ -56,7 +56,7 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.applyLoadBalancer("web", "", "")
 	plan := c.expect("web .8:25").Peering
-	c.expectPrinted([]any{plan.AddsToARP(address), len(plan.Peers)}, "[true 1]") // announced by both ARP and BGP, to one peer
+	c.expectPrinted([]any{plan.UsesARPAndBGP(address), len(plan.Peers)}, "[true 1]") // announced by both ARP and BGP, to one peer
 
 	// The BGPAdvertisement does not select this Service. As in MetalLB, it is then announced only on layer 2.
 	c.apply("BGPAdvertisement", "metallb/all", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
@@ -65,7 +65,7 @@ func TestPoolWithBothKindsOfAdvertisement(t *testing.T) {
 	// As in MetalLB, the Service is announced by BGP even if the L2Advertisement selects other Services.
 	c.apply("BGPAdvertisement", "metallb/all", "", "")
 	c.apply("L2Advertisement", "metallb/l2", "", "spec: {serviceSelectors: [{matchLabels: {tier: public}}]}")
-	c.expectPrinted(c.expect("web .8:25").Peering.AddsToARP(address), "true")
+	c.expectPrinted(c.expect("web .8:25").Peering.UsesARPAndBGP(address), "true")
 }
 
 func TestPeersThatMetalLBAccepts(t *testing.T) {

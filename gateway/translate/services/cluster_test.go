@@ -103,12 +103,12 @@ func (c *cluster) apply(kindName, name, metadata, body string) {
 	c.t.Helper()
 	kind, _ := snapshot.KindNamed(kindName)
 	key := keyOf(name)
-	api := kind.New()
+	apiObject := kind.New()
 	manifest := fmt.Appendf(nil, "{metadata: {namespace: %q, name: %q, %s}, %s}", key.Namespace, key.Name, metadata, body)
-	if err := yaml.UnmarshalStrict(manifest, api); err != nil {
+	if err := yaml.UnmarshalStrict(manifest, apiObject); err != nil {
 		c.t.Fatalf("%v", err)
 	}
-	o, err := kind.Trim(api) // Convert the API object to headgate's smaller form.
+	o, err := kind.Trim(apiObject) // Convert the API object to headgate's smaller form.
 	if err != nil {
 		c.t.Fatalf("%v", err)
 	}
@@ -157,11 +157,11 @@ func (c *cluster) writeStatus(name string, status snapshot.AddressStatus) {
 
 // writeAssignedAddresses writes the assigned addresses into a Service's status, unless they are already served.
 // It reports whether it wrote. The lease records which addresses the allocator has assigned to the Service, and which receive traffic.
-func (c *cluster) writeAssignedAddresses(l ipam.Lease) bool {
-	if fmt.Sprint(l.Assigned) == fmt.Sprint(l.Served) {
+func (c *cluster) writeAssignedAddresses(lease ipam.Lease) bool {
+	if fmt.Sprint(lease.Assigned) == fmt.Sprint(lease.Served) {
 		return false
 	}
-	c.writeStatus(l.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.Addresses(l.Assigned), WrittenByHeadgate: true})
+	c.writeStatus(lease.Owner.Key.String(), snapshot.AddressStatus{Addresses: ipam.Addresses(lease.Assigned), WrittenByHeadgate: true})
 	return true
 }
 

@@ -91,7 +91,7 @@ func claimOf(s *snapshot.Service) *claim.Claim {
 	if draft, has := s.Draft.(*snapshot.Service); has && draft.LoadBalancer != nil {
 		newest := &claim.Claim{Kind: Kind, Meta: &s.Meta}
 		readSourceRanges(newest, draft.LoadBalancer)
-		c.Clients = c.Clients.Intersect(newest.Clients)
+		c.IPAllowList = c.IPAllowList.Intersect(newest.IPAllowList)
 	}
 	for i, port := range s.Ports {
 		field := fmt.Sprintf("spec.ports[%d]", i)
@@ -205,5 +205,5 @@ func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 				problem.Quote(text)+" is not a CIDR; write one such as 192.0.2.0/24; until then only clients in the valid ranges may connect"))
 		}
 	}
-	c.Clients = model.NewIPAllowList(allowed, nil) // there is no deny-list
+	c.IPAllowList = model.NewIPAllowList(allowed, nil) // there is no deny-list
 }

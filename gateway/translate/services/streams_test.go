@@ -168,21 +168,21 @@ func TestPerNamespaceLimits(t *testing.T) {
 // BenchmarkBuild changes one object among 1,000 load balancers of 10 pods.
 func BenchmarkBuild(b *testing.B) {
 	c := newCluster(b, pool("lan", "10.1.0.0/16"))
-	pods := func(service, first int) {
+	applyTenPods := func(service, firstPodOctet int) {
 		var list strings.Builder
 		for i := range 10 {
-			fmt.Fprintf(&list, "{addresses: [10.%d.%d.%d]},", 2+service/256, service%256, first+i)
+			fmt.Fprintf(&list, "{addresses: [10.%d.%d.%d]},", 2+service/256, service%256, firstPodOctet+i)
 		}
 		c.applyEndpointSlice(fmt.Sprint("s", service), fmt.Sprint("s", service), "{port: 25}", list.String())
 	}
 	for i := range 1000 {
 		c.applyLoadBalancer(fmt.Sprint("s", i), "", "")
-		pods(i, 1)
+		applyTenPods(i, 1)
 	}
 	c.settle()
 	b.Run("pod", func(b *testing.B) {
 		for i := 0; b.Loop(); i++ {
-			pods(7, i%2)
+			applyTenPods(7, i%2)
 			c.build()
 		}
 	})

@@ -14,16 +14,16 @@ type Match struct {
 	Path           Path
 	Method         string
 	Headers, Query []Condition
-	// Clients is the address or network of a ClientIP matcher, and DeniedClients are the networks of negated ClientIP matchers. Neither
+	// ClientIP is the address or network of a ClientIP matcher, and DeniedClientIPs are the networks of negated ClientIP matchers. Neither
 	// affects whether two matches overlap or cover each other.
-	Clients       string
-	DeniedClients []string
+	ClientIP        string
+	DeniedClientIPs []string
 	// OmittedMatcher describes a matcher that Gateway API cannot express, if any. Without it, the match includes too many requests.
 	OmittedMatcher string
 
-	// NotMethod is true if the match comes from a negation such as !Method(`GET`), which is expanded into one match for each other
+	// FromNegatedMethod is true if the match comes from a negation such as !Method(`GET`), which is expanded into one match for each other
 	// standard method. Methods that Gateway API lacks, such as PROPFIND, are then not matched at all.
-	NotMethod bool
+	FromNegatedMethod bool
 
 	// complexHost marks a HostRegexp that cannot be written as hostnames, and notHosts holds the negated Host matchers. resolveHost
 	// evaluates and clears both after the whole rule has been parsed.
@@ -56,9 +56,9 @@ func (h Host) Includes(name string) bool {
 	return strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
 }
 
-// IsWider reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name with two
+// IsWiderThanInTraefik reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name with two
 // additional labels, which a Gateway API wildcard always matches. For *.example.com, that name is a-1.b.example.com.
-func (h Host) IsWider() bool {
+func (h Host) IsWiderThanInTraefik() bool {
 	return strings.HasPrefix(h.Name, "*") && !h.includesInTraefik(Host{Name: "a-1.b" + h.Name[1:]})
 }
 
@@ -94,15 +94,15 @@ func (m Match) Intersect(other Match) (both Match, found bool) {
 	both.Headers, headersOverlap = intersectConditions(m.Headers, other.Headers, strings.EqualFold)
 	both.Query, queriesOverlap = intersectConditions(m.Query, other.Query, func(a, b string) bool { return a == b })
 	both.Method = cmp.Or(m.Method, other.Method)
-	both.Clients = cmp.Or(m.Clients, other.Clients)
+	both.ClientIP = cmp.Or(m.ClientIP, other.ClientIP)
 	both.OmittedMatcher = cmp.Or(m.OmittedMatcher, other.OmittedMatcher)
-	if other.Clients != "" && other.Clients != both.Clients { // A match has room for only one network.
+	if other.ClientIP != "" && other.ClientIP != both.ClientIP { // A match has room for only one network.
 		both.OmittedMatcher = "ClientIP twice"
 	}
-	both.DeniedClients = slices.Concat(m.DeniedClients, other.DeniedClients)
+	both.DeniedClientIPs = slices.Concat(m.DeniedClientIPs, other.DeniedClientIPs)
 	both.notHosts = slices.Concat(m.notHosts, other.notHosts)
 	both.complexHost = m.complexHost || other.complexHost
-	both.NotMethod = m.NotMethod || other.NotMethod
+	both.FromNegatedMethod = m.FromNegatedMethod || other.FromNegatedMethod
 	return both, pathsOverlap && headersOverlap && queriesOverlap
 }
 
@@ -157,12 +157,12 @@ func (m Match) complement() (all []Match) {
 		return []Match{{notHosts: []Host{m.Host}}}
 	case len(m.Path.required) > 0: // A Path lists the matchers that a path must satisfy, and those that it must not.
 		return []Match{{Path: Path{excluded: m.Path.required}}}
-	case m.Clients != "":
-		return []Match{{DeniedClients: []string{m.Clients}}}
+	case m.ClientIP != "":
+		return []Match{{DeniedClientIPs: []string{m.ClientIP}}}
 	case m.Method != "":
 		for method := range strings.FieldsSeq("GET HEAD POST PUT PATCH DELETE OPTIONS CONNECT TRACE") {
 			if method != m.Method {
-				all = append(all, Match{Method: method, NotMethod: true})
+				all = append(all, Match{Method: method, FromNegatedMethod: true})
 			}
 		}
 	case len(m.Headers)+len(m.Query) > 0 || m.OmittedMatcher != "":

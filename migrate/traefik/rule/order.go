@@ -72,13 +72,13 @@ func steals[T any](c *Claim[T], rank []int, higher *Claim[T]) (Match, bool) {
 	if higher.position >= c.position {
 		return Match{}, false
 	}
-	common, found := higher.Intersect(c.Match)
-	if !found || !c.Host.Includes(common.Host.Name) {
-		return common, false
+	overlap, found := higher.Intersect(c.Match)
+	if !found || !c.Host.Includes(overlap.Host.Name) {
+		return overlap, false
 	}
 	// c wins the overlap if it ranks at least as high. It also wins if, in Gateway API, only its own hostname covers the overlap.
-	onlyOwnHostCovers := !higher.Host.Includes(common.Host.Name)
-	return common, onlyOwnHostCovers || slices.Compare(rank, higher.rank()) >= 0
+	onlyOwnHostCovers := !higher.Host.Includes(overlap.Host.Name)
+	return overlap, onlyOwnHostCovers || slices.Compare(rank, higher.rank()) >= 0
 }
 
 // add adds a claim, unless an existing claim makes it redundant. It resolves conflicts by narrowing the claim's path if possible, and
@@ -124,7 +124,7 @@ func (o *ordering[T]) add(c Claim[T]) {
 // impossible, it sets c.StealsFrom. rank is the rank with which c competes, and interchangeable may be nil.
 func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable func(first, second T) bool) {
 	for i := range len(o.claims) {
-		common, stolen := steals(c, rank, &o.claims[i])
+		overlap, stolen := steals(c, rank, &o.claims[i])
 		if !stolen {
 			continue
 		}
@@ -132,21 +132,21 @@ func (o *ordering[T]) addOverlapClaims(c *Claim[T], rank []int, interchangeable 
 			continue
 		}
 		higher := o.claims[i]
-		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && slices.Compare(common.rank(), rank) <= 0 {
+		if kind, _ := c.Path.ToGatewayAPI(); kind != Exact && slices.Compare(overlap.rank(), rank) <= 0 {
 			// The overlap does not outrank c yet. Write it as a deliberately redundant regular expression, because that outranks both a prefix
 			// and a shorter regular expression.
-			common.Path = Path{
+			overlap.Path = Path{
 				required: slices.Concat(higher.Path.required, c.Path.required),
 				excluded: slices.Concat(higher.Path.excluded, c.Path.excluded),
 			}
 			// Every path starts with "/", so this matcher only makes the expression longer.
-			common.Path.required = append(common.Path.required, pathMatcher{kind: StringPrefix, text: "/", literalPrefix: "/"})
+			overlap.Path.required = append(overlap.Path.required, pathMatcher{kind: StringPrefix, text: "/", literalPrefix: "/"})
 		}
-		if slices.Compare(common.rank(), rank) <= 0 || len(o.claims) > maxClaims {
+		if slices.Compare(overlap.rank(), rank) <= 0 || len(o.claims) > maxClaims {
 			c.StealsFrom = &higher.Target
 			continue
 		}
-		higher.Match = common // higher is a copy, so this makes a new claim with the same target and priority.
+		higher.Match = overlap // higher is a copy, so this makes a new claim with the same target and priority.
 		o.add(higher)
 	}
 }

@@ -159,7 +159,7 @@ func parseMatcherValue(matcher, arg string) ([]Match, error) {
 	case "method":
 		return []Match{{Method: strings.ToUpper(arg)}}, nil
 	case "clientip":
-		return []Match{{Clients: arg}}, nil
+		return []Match{{ClientIP: arg}}, nil
 	case "alpn":
 		return []Match{{OmittedMatcher: "ALPN"}}, nil // Gateway API cannot express this matcher.
 	}

@@ -49,33 +49,33 @@ func (m pathMatcher) matches(path string) bool {
 }
 
 // contains reports whether m matches every path that other matches. In doubt it returns false.
-func (m pathMatcher) contains(b pathMatcher) bool {
+func (m pathMatcher) contains(other pathMatcher) bool {
 	switch {
-	case b.kind == Exact:
-		return m.matches(b.text)
-	case m.kind == b.kind && m.text == b.text:
+	case other.kind == Exact:
+		return m.matches(other.text)
+	case m.kind == other.kind && m.text == other.text:
 		return true
 	case m.kind == Exact || m.kind == Pattern:
 		return false
 	}
 	// m is some kind of prefix. SegmentPrefix and PartialSegment depend on the character after their text, so the other matcher's literal
 	// prefix must include that character. For example, the segment prefix /a contains the string prefix /a/, but not the string prefix /a.
-	prefixDecides := m.kind == StringPrefix || len(b.literalPrefix) > len(m.text)
-	return prefixDecides && m.matches(b.literalPrefix)
+	prefixDecides := m.kind == StringPrefix || len(other.literalPrefix) > len(m.text)
+	return prefixDecides && m.matches(other.literalPrefix)
 }
 
 // isDisjoint reports whether no path matches both m and other. In doubt it returns false.
-func (m pathMatcher) isDisjoint(b pathMatcher) bool {
-	if m.contains(b) || b.contains(m) {
+func (m pathMatcher) isDisjoint(other pathMatcher) bool {
+	if m.contains(other) || other.contains(m) {
 		return false
 	}
 	// Neither contains the other, so they are disjoint unless they overlap partly. A partial overlap is possible only if one is a
 	// pattern and neither is an exact path.
-	hasPattern := m.kind == Pattern || b.kind == Pattern
-	if m.kind == Exact || b.kind == Exact || !hasPattern {
+	hasPattern := m.kind == Pattern || other.kind == Pattern
+	if m.kind == Exact || other.kind == Exact || !hasPattern {
 		return true
 	}
-	return !strings.HasPrefix(m.literalPrefix, b.literalPrefix) && !strings.HasPrefix(b.literalPrefix, m.literalPrefix)
+	return !strings.HasPrefix(m.literalPrefix, other.literalPrefix) && !strings.HasPrefix(other.literalPrefix, m.literalPrefix)
 }
 
 // pattern returns the matcher as a regular expression that is applied to the whole path.

@@ -25,7 +25,7 @@ func describe(m Match) string {
 	if m.OmittedMatcher != "" {
 		text += " vague"
 	}
-	text += " " + m.Clients + " " + strings.Join(m.DeniedClients, " ")
+	text += " " + m.ClientIP + " " + strings.Join(m.DeniedClientIPs, " ")
 	return strings.Join(strings.Fields(text), " ")
 }
 

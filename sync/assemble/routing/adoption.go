@@ -15,7 +15,7 @@ import (
 func adoptedGateways(c config.Config) (list []gatewayapi.Adopted) {
 	for _, g := range c.Gateways {
 		list = append(list, gatewayapi.Adopted{
-			Key:       objectKeys(g.Name)[0], // objectKeys returns one key for each "namespace/name" that it is given
+			Key:       parseObjectKeys(g.Name)[0], // parseObjectKeys returns one key for each "namespace/name" that it is given
 			Addresses: g.Addresses,
 			// Shadow means that the other controller still serves the Gateway too.
 			Shadow: g.Shadow,
@@ -36,7 +36,7 @@ func exclusiveAddresses(c config.Config) map[netip.Addr][]snapshot.Key {
 			continue
 		}
 		for _, address := range g.Addresses {
-			owners[address] = append(owners[address], objectKeys(g.Name)...)
+			owners[address] = append(owners[address], parseObjectKeys(g.Name)...)
 		}
 	}
 	if len(owners) == 0 {
@@ -70,7 +70,7 @@ func topLevelPolicies(c config.Config) []edgepolicy.Default {
 func defaultPolicies(entries []config.DefaultPolicy) (list []edgepolicy.Default) {
 	for _, p := range entries {
 		// Use is the "namespace/name" of the EdgePolicy.
-		d := edgepolicy.Default{Policy: objectKeys(p.Use)[0], Namespaces: p.Namespaces}
+		d := edgepolicy.Default{Policy: parseObjectKeys(p.Use)[0], Namespaces: p.Namespaces}
 		for _, target := range p.Targets {
 			d.Targets = append(d.Targets, claim.ParseTarget(target))
 		}

@@ -24,7 +24,7 @@ func ingressSource(c config.Config, acme claim.ACME) ingress.Source {
 			Shadow: class.Shadow, // the previous controller still serves the class too
 		}
 		for _, name := range class.Except { // the Ingresses that are not served, as namespace/name
-			converted.Except = append(converted.Except, objectKeys(name)...)
+			converted.Except = append(converted.Except, parseObjectKeys(name)...)
 		}
 		// A class can have its own version of the configuration, which overrides the global defaults for its Ingresses.
 		if classConfig := c.OfClass[class.Name]; classConfig != nil {

@@ -83,13 +83,13 @@ func AccessLogPath(c config.Config) string {
 
 // parseAll parses each text. It ignores errors, because the config package has already validated the texts.
 func parseAll[T any](texts []string, parse func(string) (T, error)) []T {
-	var all []T
+	var values []T
 	for _, text := range texts {
 		if value, err := parse(text); err == nil {
-			all = append(all, value)
+			values = append(values, value)
 		}
 	}
-	return all
+	return values
 }
 
 // defaultProfile returns the profile (the buffer and retry settings in nginx.conf) of routes that override nothing.

@@ -56,13 +56,13 @@ func BuildOptions(c config.Config) compose.Options {
 		AllowedResponseHeaders: c.AllowedResponseHeaders,
 		RedirectStatus:         c.HTTP.RedirectCode,
 		RequireReferenceGrants: c.Upstreams.RequireReferenceGrants,
-		SharedConfigMaps:       objectKeys(c.SharedConfigMaps...),
+		SharedConfigMaps:       parseObjectKeys(c.SharedConfigMaps...),
 		Policies:               topLevelPolicies(c),
 		Mappings:               foreignMappings(c),
 		ExclusiveAddresses:     exclusiveAddresses(c),
 		ClassPolicies:          classPolicies(c),
 		OwnNamespace:           c.Status.LeaseNamespace,
-		ErrorBackend:           objectKeys(c.ErrorBackend)[0], // the default Service for error pages; the zero key if none is configured
+		ErrorBackend:           parseObjectKeys(c.ErrorBackend)[0], // the default Service for error pages; the zero key if none is configured
 		NoCountries:            whyNoCountryLookup,
 	})
 }
@@ -168,8 +168,8 @@ func Listeners(c config.Config) []model.Listener {
 	return all
 }
 
-// objectKeys converts each "namespace/name" into a key. An empty string becomes the zero key.
-func objectKeys(names ...string) []snapshot.Key {
+// parseObjectKeys converts each "namespace/name" into a key. An empty string becomes the zero key.
+func parseObjectKeys(names ...string) []snapshot.Key {
 	var keys []snapshot.Key
 	for _, text := range names {
 		namespace, name, _ := strings.Cut(text, "/")

@@ -72,7 +72,7 @@ func New(c config.ControlPlane, log *slog.Logger) *Balancer {
 	for _, endpoint := range b.endpoints {
 		check.Peers = append(check.Peers, model.Peer{Address: endpoint})
 	}
-	b.checker.Want(sorted.Of(check)) // registers the check
+	b.checker.SetChecks(sorted.Of(check)) // registers the check
 	return b
 }
 

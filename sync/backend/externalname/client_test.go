@@ -25,22 +25,22 @@ import (
 // fakeDNSServer serves records over UDP and TCP on one loopback port. Records are given in zone file syntax: for example,
 // "a.test. 5 A 10.0.0.1" is an A record with a TTL of 5 seconds.
 type fakeDNSServer struct {
-	address     netip.AddrPort
-	mu          sync.Mutex
-	records     []dns.RR
-	rcode       map[string]int  // response codes to return, by name
-	stopAtCNAME map[string]bool // names whose CNAME is returned without the records of its target
-	truncate    map[string]bool // names whose UDP replies are empty and marked as truncated
-	noEDNS      bool            // if set, the server rejects queries that use EDNS with a format error
-	silent      atomic.Bool     // if set, the server never replies
-	tcp, udp    atomic.Int32    // number of queries received
+	address                netip.AddrPort
+	mu                     sync.Mutex
+	records                []dns.RR
+	rcodesByName           map[string]int  // response codes to return, by name
+	stopAtCNAME            map[string]bool // names whose CNAME is returned without the records of its target
+	truncate               map[string]bool // names whose UDP replies are empty and marked as truncated
+	noEDNS                 bool            // if set, the server rejects queries that use EDNS with a format error
+	silent                 atomic.Bool     // if set, the server never replies
+	tcpQueries, udpQueries atomic.Int32    // number of queries received
 }
 
 func startDNSServer(t *testing.T, records ...string) *fakeDNSServer {
 	t.Helper()
-	fake := &fakeDNSServer{rcode: map[string]int{}, stopAtCNAME: map[string]bool{}, truncate: map[string]bool{}}
+	fake := &fakeDNSServer{rcodesByName: map[string]int{}, stopAtCNAME: map[string]bool{}, truncate: map[string]bool{}}
 	fake.setRecords(t, records...)
-	listener, packets := listenBoth(t)
+	listener, packets := listenTCPAndUDP(t)
 	fake.address = netip.MustParseAddrPort(listener.Addr().String())
 	var running sync.WaitGroup
 	t.Cleanup(running.Wait)
@@ -55,8 +55,8 @@ func startDNSServer(t *testing.T, records ...string) *fakeDNSServer {
 	return fake
 }
 
-// listenBoth finds a port that is free for UDP and TCP.
-func listenBoth(t *testing.T) (net.Listener, net.PacketConn) {
+// listenTCPAndUDP finds a port that is free for UDP and TCP.
+func listenTCPAndUDP(t *testing.T) (net.Listener, net.PacketConn) {
 	t.Helper()
 	for range 20 {
 		listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -102,9 +102,9 @@ func (d *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	}
 	udp := strings.HasPrefix(w.RemoteAddr().Network(), "udp")
 	if udp {
-		d.udp.Add(1)
+		d.udpQueries.Add(1)
 	} else {
-		d.tcp.Add(1)
+		d.tcpQueries.Add(1)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -113,8 +113,8 @@ func (d *fakeDNSServer) ServeDNS(w dns.ResponseWriter, question *dns.Msg) {
 	switch {
 	case d.noEDNS && question.IsEdns0() != nil:
 		reply.Rcode = dns.RcodeFormatError
-	case d.rcode[name] != 0:
-		reply.Rcode = d.rcode[name]
+	case d.rcodesByName[name] != 0:
+		reply.Rcode = d.rcodesByName[name]
 	case udp && d.truncate[name]:
 		reply.Truncated = true
 	default:
@@ -181,7 +181,7 @@ func TestLookup(t *testing.T) {
 	fake.configure(func(fake *fakeDNSServer) {
 		fake.stopAtCNAME["lame.test."] = true // the client must send a second query, for next.test
 		fake.truncate["big.test."] = true
-		fake.rcode["broken.test."] = dns.RcodeServerFailure
+		fake.rcodesByName["broken.test."] = dns.RcodeServerFailure
 	})
 	for _, c := range []struct {
 		name   string
@@ -229,7 +229,7 @@ func TestLookup(t *testing.T) {
 			}
 		})
 	}
-	if fake.tcp.Load() == 0 {
+	if fake.tcpQueries.Load() == 0 {
 		t.Error("a query with a truncated reply must be repeated over TCP")
 	}
 }
@@ -253,7 +253,7 @@ func TestTheSecondServerAnswersWhenTheFirstDoesNot(t *testing.T) {
 	refusing := startDNSServer(t)
 	good := startDNSServer(t, "a.test. 5 A 10.0.0.1")
 	dead.silent.Store(true)
-	refusing.configure(func(fake *fakeDNSServer) { fake.rcode["a.test."] = dns.RcodeRefused })
+	refusing.configure(func(fake *fakeDNSServer) { fake.rcodesByName["a.test."] = dns.RcodeRefused })
 	c := newClient(Config{Servers: []netip.AddrPort{refusing.address, good.address}})
 	if got := c.lookup(t.Context(), "a.test"); !slices.Equal(sortedAddresses(got.v4), []string{"10.0.0.1"}) {
 		t.Errorf("got %v", got.v4)
@@ -298,7 +298,7 @@ func TestReplyForAnotherNameIsRejected(t *testing.T) {
 
 // Error messages must not contain varying details such as the local port, or each retry would look like a new failure.
 func TestErrorsAreTheSameEachTime(t *testing.T) {
-	listener, packets := listenBoth(t)
+	listener, packets := listenTCPAndUDP(t)
 	address := netip.MustParseAddrPort(listener.Addr().String())
 	// Close the port again, so that every query is refused.
 	_ = listener.Close()

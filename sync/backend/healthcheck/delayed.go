@@ -18,7 +18,7 @@ const (
 
 // Delayed returns the sorted namespaces whose health checks were recently late because they need more than their share of slots. The
 // caller must not modify the slice.
-func (c *Checker) Delayed() []string { return *c.delayed.Load() }
+func (c *Checker) Delayed() []string { return *c.delayedNamespaces.Load() }
 
 // publishDelayed updates the result of Delayed, and signals the checker's Changed channel if it differs.
 func (sched *scheduler) publishDelayed(now time.Time) {
@@ -30,7 +30,7 @@ func (sched *scheduler) publishDelayed(now time.Time) {
 	}
 	maps.DeleteFunc(sched.delayedAt, func(_ string, at time.Time) bool { return now.Sub(at) > delayReportDuration })
 	if names := slices.Sorted(maps.Keys(sched.delayedAt)); !slices.Equal(names, sched.Delayed()) {
-		sched.delayed.Store(&names)
+		sched.delayedNamespaces.Store(&names)
 		wakeup.Send(sched.changed)
 	}
 }

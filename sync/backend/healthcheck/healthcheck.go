@@ -57,11 +57,11 @@ type Checker struct {
 	log         *slog.Logger
 	runCheck    func(ctx context.Context, address netip.AddrPort, p *policy) error
 
-	changed   chan struct{}                      // returned by Changed; capacity 1, so signals coalesce
-	wake      chan struct{}                      // tells Run that wanted has changed; capacity 1
-	published atomic.Pointer[[]snapshot.Verdict] // the result of Verdicts
-	delayed   atomic.Pointer[[]string]           // the namespaces whose checks are late because of their concurrency limit
-	stats     atomic.Pointer[Stats]
+	changed           chan struct{}                      // returned by Changed; capacity 1, so signals coalesce
+	wantedChanged     chan struct{}                      // tells Run that wanted has changed; capacity 1
+	publishedVerdicts atomic.Pointer[[]snapshot.Verdict] // the result of Verdicts
+	delayedNamespaces atomic.Pointer[[]string]           // the namespaces whose checks are late because of their concurrency limit
+	stats             atomic.Pointer[Stats]
 
 	mu     sync.Mutex // guards wanted
 	wanted sorted.List[*compose.Check]
@@ -85,7 +85,7 @@ type Stats struct {
 func New(config Config) *Checker {
 	c := &Checker{
 		concurrency: config.Concurrency, log: config.Logger, runCheck: newCheckClient().check,
-		changed: make(chan struct{}, 1), wake: make(chan struct{}, 1),
+		changed: make(chan struct{}, 1), wantedChanged: make(chan struct{}, 1),
 	}
 	if config.Probe != nil {
 		c.runCheck = func(ctx context.Context, address netip.AddrPort, _ *policy) error {
@@ -102,18 +102,18 @@ func New(config Config) *Checker {
 	if c.log == nil {
 		c.log = slog.New(slog.DiscardHandler)
 	}
-	c.published.Store(&[]snapshot.Verdict{})
-	c.delayed.Store(&[]string{})
+	c.publishedVerdicts.Store(&[]snapshot.Verdict{})
+	c.delayedNamespaces.Store(&[]string{})
 	c.stats.Store(&Stats{})
 	return c
 }
 
-// Want replaces the set of checks. Peers that remain keep their state. It never blocks. The caller must not modify checks afterwards.
-func (c *Checker) Want(checks sorted.List[*compose.Check]) {
+// SetChecks replaces the set of checks. Peers that remain keep their state. It never blocks. The caller must not modify checks afterwards.
+func (c *Checker) SetChecks(checks sorted.List[*compose.Check]) {
 	c.mu.Lock()
 	c.wanted = checks
 	c.mu.Unlock()
-	wakeup.Send(c.wake)
+	wakeup.Send(c.wantedChanged)
 }
 
 // Changed signals that Verdicts or Delayed has changed.
@@ -121,7 +121,7 @@ func (c *Checker) Changed() <-chan struct{} { return c.changed }
 
 // Verdicts lists the peers that are down, sorted by upstream and address. All others are healthy or not checked yet. The same slice is
 // returned until a verdict changes, and the caller must not modify it.
-func (c *Checker) Verdicts() []snapshot.Verdict { return *c.published.Load() }
+func (c *Checker) Verdicts() []snapshot.Verdict { return *c.publishedVerdicts.Load() }
 
 // Stats returns the latest statistics.
 func (c *Checker) Stats() Stats { return *c.stats.Load() }
@@ -187,7 +187,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.wake:
+		case <-c.wantedChanged:
 			sched.applyWantedChecks(ticker)
 		case <-ticker.C:
 			sched.tick()
@@ -199,54 +199,54 @@ func (c *Checker) Run(ctx context.Context) error {
 }
 
 // tick detects stalls of this process, and publishes changed verdicts and statistics.
-func (scheduler *scheduler) tick() {
+func (sched *scheduler) tick() {
 	now := time.Now()
-	if missed := scheduler.stalls.observe(now); missed > longStall {
-		scheduler.log.Debug("this process did not run", "for", missed)
-		scheduler.spreadOverdueChecks(now)
+	if missed := sched.stalls.observe(now); missed > longStall {
+		sched.log.Debug("this process did not run", "for", missed)
+		sched.spreadOverdueChecks(now)
 	}
-	scheduler.changeLog.flushIfWindowEnded(now)
-	scheduler.publishDelayed(now)
-	if scheduler.verdictsChanged {
-		scheduler.publish()
+	sched.changeLog.flushIfWindowEnded(now)
+	sched.publishDelayed(now)
+	if sched.verdictsChanged {
+		sched.publishVerdicts()
 	}
-	scheduler.publishStats(now)
+	sched.publishStats(now)
 }
 
-func (scheduler *scheduler) publishStats(now time.Time) {
-	s := scheduler.counters
-	s.Running = scheduler.running
-	if due := scheduler.earliestDue(); !due.IsZero() {
+func (sched *scheduler) publishStats(now time.Time) {
+	s := sched.counters
+	s.Running = sched.running
+	if due := sched.earliestDue(); !due.IsZero() {
 		s.Late = max(0, now.Sub(due))
 	}
-	scheduler.stats.Store(&s)
+	sched.stats.Store(&s)
 }
 
 // spreadOverdueChecks reschedules the checks that became due during a stall, so that they do not all start at once.
-func (scheduler *scheduler) spreadOverdueChecks(now time.Time) {
-	for p := scheduler.queue.popDue(now); p != nil; p = scheduler.queue.popDue(now) {
+func (sched *scheduler) spreadOverdueChecks(now time.Time) {
+	for p := sched.queue.popDue(now); p != nil; p = sched.queue.popDue(now) {
 		// Add 1 ns, so that the probe is no longer due and this loop does not pop it again.
 		p.due = now.Add(time.Nanosecond + randomDelay(min(p.policy.Interval, maxFirstDelay)))
-		scheduler.queue.add(p)
+		sched.queue.add(p)
 	}
 }
 
 // startDueChecks begins the due checks for which there are free slots, the most overdue first.
-func (scheduler *scheduler) startDueChecks(ctx context.Context) {
+func (sched *scheduler) startDueChecks(ctx context.Context) {
 	now := time.Now()
-	for scheduler.running < scheduler.totalSlots() {
-		p := scheduler.queue.popDue(now)
+	for sched.running < sched.totalSlots() {
+		p := sched.queue.popDue(now)
 		if p == nil {
 			return
 		}
-		if !scheduler.acquireSlot(p) { // its namespace is at its limit, so the probe now waits in that namespace's queue
+		if !sched.acquireSlot(p) { // its namespace is at its limit, so the probe now waits in that namespace's queue
 			continue
 		}
-		stallTotalAtStart := scheduler.stalls.total
-		scheduler.tasks.Go(func() {
-			failure := scheduler.runCheck(ctx, p.address, p.policy)
+		stallTotalAtStart := sched.stalls.total
+		sched.tasks.Go(func() {
+			failure := sched.runCheck(ctx, p.address, p.policy)
 			select {
-			case scheduler.results <- outcome{p, failure, stallTotalAtStart}:
+			case sched.results <- outcome{p, failure, stallTotalAtStart}:
 			case <-ctx.Done():
 			}
 		})
@@ -254,29 +254,29 @@ func (scheduler *scheduler) startDueChecks(ctx context.Context) {
 }
 
 // handleOutcome records the outcome of a check, and schedules the next check.
-func (scheduler *scheduler) handleOutcome(done outcome) {
+func (sched *scheduler) handleOutcome(done outcome) {
 	p := done.probe
-	if len(p.users) == 0 || errors.Is(done.failure, errShutdown) {
+	if len(p.upstreams) == 0 || errors.Is(done.failure, errShutdown) {
 		return // the probe was removed while it ran, or the checker is stopping
 	}
 	now := time.Now()
-	scheduler.stalls.observe(now)
+	sched.stalls.observe(now)
 	switch {
 	case done.failure == nil:
-		scheduler.counters.Succeeded++
-		scheduler.applyResult(p, nil)
-	case scheduler.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), scheduler.lacksResources(done.failure):
+		sched.counters.Succeeded++
+		sched.applyResult(p, nil)
+	case sched.stalls.mayExplainTimeout(done.stallTotalAtStart, p.policy.Timeout), sched.lacksResources(done.failure):
 		// The failure may be this host's fault, so it does not count against the peer. Retry soon.
-		scheduler.counters.Inconclusive++
+		sched.counters.Inconclusive++
 		p.due = now.Add(randomDelay(min(inconclusiveRetryDelay, p.policy.Interval)))
-		scheduler.queue.add(p)
+		sched.queue.add(p)
 		return
 	default:
-		scheduler.counters.Failed++
-		scheduler.applyResult(p, done.failure)
+		sched.counters.Failed++
+		sched.applyResult(p, done.failure)
 	}
 	p.due = now.Add(p.nextDelay())
-	scheduler.queue.add(p)
+	sched.queue.add(p)
 }
 
 // nextDelay returns the time until the probe's next check. First checks all run within maxFirstDelay. If the interval is longer than
@@ -295,128 +295,128 @@ func randomDelay(limit time.Duration) time.Duration {
 }
 
 // lacksResources reports whether a check failed because this host lacks descriptors, ports or memory. It logs each shortage once.
-func (scheduler *scheduler) lacksResources(failure error) bool {
+func (sched *scheduler) lacksResources(failure error) bool {
 	if !errors.Is(failure, errNoResources) {
 		return false
 	}
-	if !scheduler.shortageLogged {
-		scheduler.shortageLogged = true
-		scheduler.log.Warn("a health check could not be made: the verdicts stay as they are", "err", failure)
+	if !sched.shortageLogged {
+		sched.shortageLogged = true
+		sched.log.Warn("a health check could not be made: the verdicts stay as they are", "err", failure)
 	}
 	return true
 }
 
 // applyResult updates a probe and the statistics with a conclusive result. failure is nil for a success.
-func (scheduler *scheduler) applyResult(p *probe, failure error) {
-	scheduler.shortageLogged = false
+func (sched *scheduler) applyResult(p *probe, failure error) {
+	sched.shortageLogged = false
 	before := p.state
 	changed := p.recordResult(failure) // true if the peer has gone down, or has come up again
-	scheduler.adjustPeerCount(before, -1)
-	scheduler.adjustPeerCount(p.state, 1)
+	sched.adjustPeerCount(before, -1)
+	sched.adjustPeerCount(p.state, 1)
 	if !changed {
 		return
 	}
-	scheduler.verdictsChanged = true
+	sched.verdictsChanged = true
 	if p.state == down {
-		scheduler.counters.WentDown++
+		sched.counters.WentDown++
 	} else {
-		scheduler.counters.CameUp++
+		sched.counters.CameUp++
 	}
-	scheduler.changeLog.record(p)
+	sched.changeLog.record(p)
 }
 
-func (scheduler *scheduler) adjustPeerCount(s state, delta int) {
+func (sched *scheduler) adjustPeerCount(s state, delta int) {
 	switch s {
 	case up:
-		scheduler.counters.Up += delta
+		sched.counters.Up += delta
 	case down:
-		scheduler.counters.Down += delta
+		sched.counters.Down += delta
 	default:
-		scheduler.counters.Unknown += delta
+		sched.counters.Unknown += delta
 	}
 }
 
 // applyWantedChecks creates and removes probes to match the last call of Want. It restarts the ticker if the checker was idle.
-func (scheduler *scheduler) applyWantedChecks(ticker *time.Ticker) {
-	scheduler.mu.Lock()
-	wanted := scheduler.wanted
-	scheduler.mu.Unlock()
-	idle := len(scheduler.probes) == 0
+func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
+	sched.mu.Lock()
+	wanted := sched.wanted
+	sched.mu.Unlock()
+	idle := len(sched.probes) == 0
 	var removed []model.UpstreamID
 	// Changes yields the old and the new version of each check that differs. The new version is nil if the check was removed.
-	for old, check := range scheduler.applied.Changes(wanted) {
+	for old, check := range sched.applied.Changes(wanted) {
 		if check == nil {
 			removed = append(removed, old.Upstream)
 		} else {
-			scheduler.applyCheck(*check)
+			sched.applyCheck(*check)
 		}
 	}
 	for _, id := range removed { // remove last, so that a probe which moves to another upstream keeps its state
-		old := scheduler.upstreams[id]
-		delete(scheduler.upstreams, id)
-		scheduler.releaseProbes(id, old.probes)
+		old := sched.upstreams[id]
+		delete(sched.upstreams, id)
+		sched.releaseProbes(id, old.probes)
 	}
-	scheduler.applied = wanted
-	if idle && len(scheduler.probes) > 0 {
-		scheduler.stalls.observe(time.Now()) // resumes the stall detection, which Run has paused
+	sched.applied = wanted
+	if idle && len(sched.probes) > 0 {
+		sched.stalls.observe(time.Now()) // resumes the stall detection, which Run has paused
 		ticker.Reset(tickInterval)
 	}
-	if scheduler.verdictsChanged {
-		scheduler.publish()
+	if sched.verdictsChanged {
+		sched.publishVerdicts()
 	}
-	scheduler.publishStats(time.Now())
+	sched.publishStats(time.Now())
 }
 
 // applyCheck updates the probes of one upstream, unless its peers and settings are unchanged.
-func (scheduler *scheduler) applyCheck(check compose.Check) {
-	old := scheduler.upstreams[check.Upstream]
-	if old != nil && samePeers(old.check.Peers, check.Peers) && sameCheck(old.check.Check, check.Check) {
+func (sched *scheduler) applyCheck(check compose.Check) {
+	old := sched.upstreams[check.Upstream]
+	if old != nil && samePeers(old.check.Peers, check.Peers) && sameSettings(old.check.Check, check.Check) {
 		old.check = check
 		return
 	}
 	next := &checkedUpstream{check: check}
-	scheduler.upstreams[check.Upstream] = next
-	if old != nil && sameCheck(old.check.Check, check.Check) {
+	sched.upstreams[check.Upstream] = next
+	if old != nil && sameSettings(old.check.Check, check.Check) {
 		next.policy = old.policy
 	} else {
 		var err error
 		next.policy, err = newPolicy(check.Check)
 		if err != nil {
-			scheduler.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
+			sched.log.Warn("the endpoints of an upstream are not checked", "upstream", check.Upstream, "err", err)
 		}
 	}
 	if next.policy != nil {
-		next.probes = scheduler.acquireProbes(check, next.policy, old)
+		next.probes = sched.acquireProbes(check, next.policy, old)
 	}
 	if old != nil {
-		scheduler.releaseUnused(check.Upstream, old.probes, next.probes)
+		sched.releaseUnused(check.Upstream, old.probes, next.probes)
 	}
 }
 
 // acquireProbes finds or creates a probe for each peer, in order, and registers the upstream as its user. If the check's settings have
 // changed, the new probe starts with the state of the old one.
-func (scheduler *scheduler) acquireProbes(check compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
+func (sched *scheduler) acquireProbes(check compose.Check, checkPolicy *policy, old *checkedUpstream) []*probe {
 	now := time.Now()
 	probes := make([]*probe, 0, len(check.Peers))
 	for i := range check.Peers {
 		k := probeKey{check.Peers[i].Address, checkPolicy.fingerprint}
-		peerProbe := scheduler.probes[k]
+		peerProbe := sched.probes[k]
 		if peerProbe == nil {
 			// A heapIndex of -1 means that the probe is in no queue yet.
-			peerProbe = &probe{address: k.address, policy: checkPolicy, users: map[model.UpstreamID]struct{}{}, heapIndex: -1}
+			peerProbe = &probe{address: k.address, policy: checkPolicy, upstreams: map[model.UpstreamID]struct{}{}, heapIndex: -1}
 			if old != nil {
 				peerProbe.inheritState(old.probes)
 			}
 			peerProbe.due = now.Add(randomDelay(min(checkPolicy.Interval, maxFirstDelay)))
-			scheduler.probes[k] = peerProbe
-			scheduler.queue.add(peerProbe)
-			scheduler.adjustPeerCount(peerProbe.state, 1)
+			sched.probes[k] = peerProbe
+			sched.queue.add(peerProbe)
+			sched.adjustPeerCount(peerProbe.state, 1)
 		}
-		if _, known := peerProbe.users[check.Upstream]; !known {
-			peerProbe.users[check.Upstream] = struct{}{}
+		if _, known := peerProbe.upstreams[check.Upstream]; !known {
+			peerProbe.upstreams[check.Upstream] = struct{}{}
 			// Verdicts are listed per upstream, so an upstream that joins a probe whose peer is down needs a verdict of its own.
 			if peerProbe.state == down {
-				scheduler.verdictsChanged = true
+				sched.verdictsChanged = true
 			}
 		}
 		probes = append(probes, peerProbe)
@@ -428,12 +428,12 @@ func (scheduler *scheduler) acquireProbes(check compose.Check, checkPolicy *poli
 func (p *probe) inheritState(old []*probe) {
 	at, found := slices.BinarySearchFunc(old, p.address, func(o *probe, a netip.AddrPort) int { return o.address.Compare(a) })
 	if found {
-		p.state, p.reason = old[at].state, old[at].reason
+		p.state, p.lastFailure = old[at].state, old[at].lastFailure
 	}
 }
 
 // releaseUnused releases the upstream's probes that are in before but not in after.
-func (scheduler *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
+func (sched *scheduler) releaseUnused(id model.UpstreamID, before, after []*probe) {
 	kept := make(map[*probe]struct{}, len(after))
 	for _, p := range after {
 		kept[p] = struct{}{}
@@ -444,22 +444,22 @@ func (scheduler *scheduler) releaseUnused(id model.UpstreamID, before, after []*
 			unused = append(unused, p)
 		}
 	}
-	scheduler.releaseProbes(id, unused)
+	sched.releaseProbes(id, unused)
 }
 
 // releaseProbes removes an upstream from the users of the probes, and deletes each probe that has no user left.
-func (scheduler *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
+func (sched *scheduler) releaseProbes(id model.UpstreamID, probes []*probe) {
 	for _, p := range probes {
-		delete(p.users, id)
+		delete(p.upstreams, id)
 		if p.state == down {
-			scheduler.verdictsChanged = true
+			sched.verdictsChanged = true
 		}
-		if len(p.users) > 0 {
+		if len(p.upstreams) > 0 {
 			continue
 		}
-		scheduler.dequeue(p)
-		delete(scheduler.probes, probeKey{p.address, p.policy.fingerprint})
-		scheduler.adjustPeerCount(p.state, -1)
+		sched.dequeue(p)
+		delete(sched.probes, probeKey{p.address, p.policy.fingerprint})
+		sched.adjustPeerCount(p.state, -1)
 	}
 }
 
@@ -470,27 +470,27 @@ func samePeers(a, b []model.Peer) bool {
 	return slices.EqualFunc(a, b, func(a, b model.Peer) bool { return a.Address == b.Address })
 }
 
-// sameCheck compares all fields, so that a change of any setting replaces the probes.
-func sameCheck(a, b model.HealthCheck) bool { return reflect.DeepEqual(a, b) }
+// sameSettings compares all fields, so that a change of any setting replaces the probes.
+func sameSettings(a, b model.HealthCheck) bool { return reflect.DeepEqual(a, b) }
 
-// publish stores the verdicts, and signals if they have changed.
-func (scheduler *scheduler) publish() {
-	scheduler.verdictsChanged = false
+// publishVerdicts stores the verdicts, and signals if they have changed.
+func (sched *scheduler) publishVerdicts() {
+	sched.verdictsChanged = false
 	verdicts := []snapshot.Verdict{}
-	for _, p := range scheduler.probes {
+	for _, p := range sched.probes {
 		if p.state != down {
 			continue
 		}
-		for id := range p.users {
+		for id := range p.upstreams {
 			verdicts = append(verdicts, snapshot.Verdict{Upstream: string(id), Address: p.address, Down: true})
 		}
 	}
 	slices.SortFunc(verdicts, func(a, b snapshot.Verdict) int {
 		return cmp.Or(cmp.Compare(a.Upstream, b.Upstream), a.Address.Compare(b.Address))
 	})
-	if slices.Equal(*scheduler.published.Load(), verdicts) {
+	if slices.Equal(*sched.publishedVerdicts.Load(), verdicts) {
 		return
 	}
-	scheduler.published.Store(&verdicts)
-	wakeup.Send(scheduler.changed)
+	sched.publishedVerdicts.Store(&verdicts)
+	wakeup.Send(sched.changed)
 }

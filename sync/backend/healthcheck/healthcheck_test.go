@@ -105,12 +105,12 @@ func TestAChangeOfOnlyThePortTakesEffect(t *testing.T) {
 		}
 		script.While(t, c.Run, func() {
 			settings := tcpSettings()
-			c.Want(sorted.Of(upstreamCheck("n/s/80", settings, "10.0.0.1:80")))
+			c.SetChecks(sorted.Of(upstreamCheck("n/s/80", settings, "10.0.0.1:80")))
 			script.After(time.Minute)
 			expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 
 			settings.Port = healthyPort
-			c.Want(sorted.Of(upstreamCheck("n/s/80", settings, "10.0.0.1:80")))
+			c.SetChecks(sorted.Of(upstreamCheck("n/s/80", settings, "10.0.0.1:80")))
 			script.After(time.Minute)
 			expectDownPeers(t, c, "")
 		})
@@ -124,7 +124,7 @@ func TestFallAndRise(t *testing.T) {
 	log := slog.New(slog.NewTextHandler(&logged, nil))
 	withRunningChecker(t, Config{Logger: log}, func(c *Checker, fake fakePeers) {
 		fake.set("10.0.0.1:80", errUnhealthy)
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.2:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.2:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 		if !consumeChange(c) {
@@ -200,12 +200,12 @@ func TestOnlyConsecutiveResultsChangeTheState(t *testing.T) {
 func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		fake.set("10.0.0.1:80", errUnhealthy)
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
 		before := fake.times("10.0.0.1:80")
 
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.3:80"),
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80", "10.0.0.3:80"),
 			upstreamCheck("n/t/80", tcpSettings(), "10.0.0.4:80")))
 		script.After(11 * time.Second)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80")
@@ -220,11 +220,11 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 		}
 		slower := tcpSettings()
 		slower.Interval = 20 * time.Second
-		c.Want(sorted.Of(upstreamCheck("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", slower, "10.0.0.1:80", "10.0.0.3:80")))
 		script.After(time.Second)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80") // the settings have changed, but the verdict stays until new results change it
 
-		c.Want(sorted.List[*compose.Check]{})
+		c.SetChecks(sorted.List[*compose.Check]{})
 		script.After(time.Second)
 		expectDownPeers(t, c, "")
 		asked := len(fake.times("10.0.0.3:80"))
@@ -241,13 +241,13 @@ func TestRemainingPeersKeepTheirStateAndSchedule(t *testing.T) {
 func TestIdenticalChecksShareAProbe(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		fake.set("10.0.0.1:80", errUnhealthy)
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80"), upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80"), upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		expectDownPeers(t, c, "n/s/80 10.0.0.1:80, n/s/80#1 10.0.0.1:80")
 		if got := len(fake.times("10.0.0.1:80")); got > 8 { // one probe makes about 6 checks in a minute, and two would make 12
 			t.Errorf("asked %d times in a minute", got)
 		}
-		c.Want(sorted.Of(upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80#1", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Second)
 		expectDownPeers(t, c, "n/s/80#1 10.0.0.1:80")
 	})
@@ -261,7 +261,7 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 		usual := upstreamCheck("n/s/80", tcpSettings(), address)
 		variant := upstreamCheck("n/s/80#0a1b2c3d", tcpSettings(), address)
 		fake.set(address, errUnhealthy)
-		c.Want(sorted.Of(usual, variant))
+		c.SetChecks(sorted.Of(usual, variant))
 		script.After(10 * time.Minute)
 		expectDownPeers(t, c, "n/s/80 "+address+", n/s/80#0a1b2c3d "+address)
 		// One probe makes about 60 checks, depending on the jitter.
@@ -272,14 +272,14 @@ func TestVariantsOfAServiceShareProbes(t *testing.T) {
 			t.Errorf("%d peers down, want 1", got.Down)
 		}
 		// When one upstream is removed, the other keeps the verdict.
-		c.Want(sorted.Of(variant))
+		c.SetChecks(sorted.Of(variant))
 		script.After(time.Second)
 		expectDownPeers(t, c, "n/s/80#0a1b2c3d "+address)
 		// With different settings, each upstream has its own probe: 120 plus 60 checks.
 		other := tcpSettings()
 		other.Interval = 5 * time.Second
 		before := len(fake.times(address))
-		c.Want(sorted.Of(upstreamCheck("n/s/80", other, address), variant))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", other, address), variant))
 		script.After(10 * time.Minute)
 		if n := len(fake.times(address)) - before; n < 165 || n > 195 {
 			t.Errorf("asked %d times in 10 min, want about 180", n)
@@ -296,7 +296,7 @@ func TestEvenSpread(t *testing.T) {
 			upstream.Peers = append(upstream.Peers,
 				model.Peer{Address: netip.AddrPortFrom(netip.AddrFrom4([4]byte{10, 0, byte(i >> 8), byte(i)}), 80), Weight: 1})
 		}
-		c.Want(sorted.Of(upstream))
+		c.SetChecks(sorted.Of(upstream))
 		script.After(minutes * time.Minute)
 		bySecond := map[int]int{}
 		for _, times := range fake.AllTimes() {
@@ -322,7 +322,7 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 		fake.SetDelay(3 * time.Second)
 		fast := tcpSettings()
 		fast.Interval = time.Second
-		c.Want(sorted.Of(upstreamCheck("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
 		script.After(time.Minute)
 		if _, peak := fake.Running(); peak != 3 {
 			t.Errorf("%d checks at once", peak)
@@ -341,9 +341,9 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 func TestACheckThatOutlivesTheLastPeerStopsCountingAsRunning(t *testing.T) {
 	withRunningChecker(t, Config{}, func(c *Checker, fake fakePeers) {
 		fake.SetDelay(time.Hour)
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
-		c.Want(sorted.List[*compose.Check]{})
+		c.SetChecks(sorted.List[*compose.Check]{})
 		script.After(time.Hour)
 		if n := c.Stats().Running; n != 0 {
 			t.Errorf("%d checks count as running", n)
@@ -360,7 +360,7 @@ func TestShutdownWaitsForNoTimeout(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
 		go func() { ended <- c.Run(ctx) }()
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Minute)
 		if now, _ := fake.Running(); now != 1 {
 			t.Fatalf("%d checks run", now)
@@ -377,7 +377,7 @@ func TestLocalResourceShortageDoesNotMarkPeersDown(t *testing.T) {
 	var logged bytes.Buffer
 	withRunningChecker(t, Config{Logger: slog.New(slog.NewTextHandler(&logged, nil))}, func(c *Checker, fake fakePeers) {
 		fake.set("10.0.0.1:80", fmt.Errorf("%w: too many open files", errNoResources))
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), "10.0.0.1:80")))
 		script.After(time.Hour)
 		expectDownPeers(t, c, "")
 		// An inconclusive check counts neither as a success nor as a failure.
@@ -399,7 +399,7 @@ func TestLoggingOfMassFailuresIsRateLimited(t *testing.T) {
 			upstream.Peers = append(upstream.Peers, model.Peer{Address: a, Weight: 1})
 			fake.set(a.String(), errUnhealthy)
 		}
-		c.Want(sorted.Of(upstream))
+		c.SetChecks(sorted.Of(upstream))
 		script.After(3 * time.Minute)
 		if got := len(c.Verdicts()); got != 1000 {
 			t.Errorf("%d are down", got)
@@ -472,7 +472,7 @@ func TestVerdictsFollowAnyHistory(t *testing.T) {
 					}
 					wanted = wanted.With(upstreamCheck(id, settings, peers...))
 				}
-				c.Want(wanted)
+				c.SetChecks(wanted)
 				script.After(time.Duration(rapid.IntRange(1, 40_000).Draw(r, "ms")) * time.Millisecond)
 				verdicts := c.Verdicts()
 				for _, v := range verdicts {

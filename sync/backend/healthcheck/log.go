@@ -37,14 +37,14 @@ func (l *changeLog) record(p *probe) {
 		return
 	}
 	// Several upstreams (Service ports) may share the probe. Name the first, and give their number.
-	upstreams := slices.Sorted(maps.Keys(p.users))
+	upstreams := slices.Sorted(maps.Keys(p.upstreams))
 	attrs := []any{"upstream", upstreams[0], "peer", p.address.String()}
 	if len(upstreams) > 1 {
 		attrs = append(attrs, "upstreams", len(upstreams))
 	}
 	// Fall and Rise are the numbers of consecutive results that have caused the change.
 	if p.state == down {
-		l.log.Info("endpoint is down: its health check fails", append(attrs, "reason", p.reason.Error(), "failures", p.policy.Fall)...)
+		l.log.Info("endpoint is down: its health check fails", append(attrs, "reason", p.lastFailure.Error(), "failures", p.policy.Fall)...)
 		return
 	}
 	l.log.Info("endpoint is up again", append(attrs, "successes", p.policy.Rise)...)

@@ -16,9 +16,9 @@ type probeKey struct {
 
 // probe is the recurring health check of one endpoint, with its schedule and current state.
 type probe struct {
-	address netip.AddrPort
-	policy  *policy
-	users   map[model.UpstreamID]struct{} // the upstreams that share this probe
+	address   netip.AddrPort
+	policy    *policy
+	upstreams map[model.UpstreamID]struct{} // the upstreams that share this probe
 
 	due        time.Time
 	heapIndex  int     // position in the queue that holds it, or -1
@@ -26,9 +26,9 @@ type probe struct {
 	waitingIn  *tenant // the namespace whose concurrency limit delays the check; nil if the check is not delayed
 	checkCount int     // number of conclusive checks so far
 
-	state  state
-	streak uint8 // consecutive results that contradict state
-	reason error // the last failure
+	state       state
+	streak      uint8 // consecutive results that contradict state
+	lastFailure error // the last failure
 }
 
 // state is the health of a peer.
@@ -47,7 +47,7 @@ func (p *probe) recordResult(failure error) bool {
 	p.checkCount++
 	failing := failure != nil
 	if failing {
-		p.reason = failure
+		p.lastFailure = failure
 	}
 	wasDown := p.state == down
 	if failing == wasDown { // the result confirms the current state

@@ -21,8 +21,8 @@ import (
 
 // These limits keep a faulty peer from using up the daemon's memory or time.
 const (
-	readBuffer     = 4 << 10 // enough for a status line
-	maxHeaderBytes = 64 << 10
+	readBufferBytes = 4 << 10 // enough for a status line
+	maxHeaderBytes  = 64 << 10
 )
 
 // The reasons why a check fails.
@@ -41,7 +41,7 @@ var (
 type checkClient struct{ readers sync.Pool }
 
 func newCheckClient() *checkClient {
-	return &checkClient{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBuffer) }}}
+	return &checkClient{sync.Pool{New: func() any { return bufio.NewReaderSize(nil, readBufferBytes) }}}
 }
 
 // check returns nil if the endpoint is healthy. The policy holds the check's settings. check gives up at the policy's timeout, or when
@@ -106,7 +106,7 @@ func (c *checkClient) exchange(conn io.ReadWriter, address netip.AddrPort, p *po
 // ReadStatus returns the status of an HTTP/1 response, and reads only a limited number of bytes. It is meant for implementations of
 // Config.Probe.
 func ReadStatus(reader io.Reader) (int, error) {
-	return readStatus(bufio.NewReaderSize(reader, readBuffer))
+	return readStatus(bufio.NewReaderSize(reader, readBufferBytes))
 }
 
 // readStatus reads a response up to the end of its headers, and returns its status. It skips 1xx responses (RFC 9110 section 15.2),
@@ -192,9 +192,9 @@ func parseStatusLine(line []byte) (int, bool) {
 
 // StableError converts a network error into an error without varying details, so that a repeated failure always has the same message.
 func StableError(err error) error {
-	var timed interface{ Timeout() bool }
+	var timeoutErr interface{ Timeout() bool }
 	switch {
-	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.As(err, &timed) && timed.Timeout():
+	case errors.Is(err, os.ErrDeadlineExceeded), errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeoutErr) && timeoutErr.Timeout():
 		return errTimeout
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return errRefused

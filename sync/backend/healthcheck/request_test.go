@@ -94,7 +94,7 @@ func TestHTTPCheckResponses(t *testing.T) {
 			statuses: []model.StatusRange{{From: 204, To: 204}, {From: 401, To: 403}}, want: "status 200, expected 204, 401-403",
 		},
 		{name: "a long body is not waited for", response: "HTTP/1.1 200 OK\r\nContent-Length: 99999999\r\n\r\nx"},
-		{name: "a long line of a header", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 3*readBuffer) + "\r\n\r\n"},
+		{name: "a long line of a header", response: "HTTP/1.1 200 OK\r\nA: " + strings.Repeat("a", 3*readBufferBytes) + "\r\n\r\n"},
 		{name: "a folded header", response: "HTTP/1.1 200 OK\r\nA: b\r\n\tc\r\n\r\n"},
 		{name: "nothing", response: "", want: errClosed.Error()},
 		{name: "half a status line", response: "HTTP/1.1 20", want: errClosed.Error()},
@@ -260,7 +260,7 @@ func FuzzReadStatus(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, response string) {
 		source := strings.NewReader(response)
-		status, err := readStatus(bufio.NewReaderSize(source, readBuffer))
+		status, err := readStatus(bufio.NewReaderSize(source, readBufferBytes))
 		isFinalStatus := status >= 101 && status <= 999 // 101 Switching Protocols is a final response too
 		if err == nil && !isFinalStatus {
 			t.Errorf("status %d", status)
@@ -268,7 +268,7 @@ func FuzzReadStatus(f *testing.F) {
 		if err != nil && status != 0 {
 			t.Errorf("status %d with %v", status, err)
 		}
-		if read := len(response) - source.Len(); read > maxHeaderBytes+2*readBuffer {
+		if read := len(response) - source.Len(); read > maxHeaderBytes+2*readBufferBytes {
 			t.Errorf("%d bytes read", read)
 		}
 		if err == nil && !strings.Contains(response, fmt.Sprintf(" %03d", status)) {

@@ -37,7 +37,7 @@ func sensitiveCheck(address string) sorted.List[*compose.Check] {
 func checkForever(address string) {
 	c := New(Config{})
 	go func() { panic(c.Run(context.Background())) }()
-	c.Want(sensitiveCheck(address)) // sets the checks to run
+	c.SetChecks(sensitiveCheck(address)) // sets the checks to run
 	for range c.Changed() {
 		fmt.Println("down:", downPeers(c))
 	}
@@ -187,7 +187,7 @@ func benchmarkPeers(b *testing.B, peers int, protocol model.Protocol) {
 	ctx, cancel := context.WithCancel(b.Context())
 	ended := make(chan error, 1)
 	go func() { ended <- c.Run(ctx) }()
-	c.Want(sorted.Of(upstream))
+	c.SetChecks(sorted.Of(upstream))
 	// Start measuring only after every endpoint has its first result.
 	for c.Stats().Unknown != 0 || c.Stats().Up == 0 {
 		<-time.After(tickInterval)

@@ -25,7 +25,7 @@ func (c *Checker) totalSlots() int { return 2 * c.concurrency }
 // share the probe, it picks the least busy namespace. So a namespace cannot delay another's check by configuring the same check.
 func (sched *scheduler) tenantOf(p *probe) *tenant {
 	var leastBusy *tenant
-	for id := range p.users { // the upstreams that share the probe
+	for id := range p.upstreams { // the upstreams that share the probe
 		name := namespaceOf(id)
 		t := sched.tenants[name]
 		if t == nil {

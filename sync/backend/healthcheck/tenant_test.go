@@ -28,7 +28,7 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 		fake.SetDelay(8 * time.Second) // every check takes this long
 		settings := tcpSettings()
 		settings.Interval = 10 * time.Second
-		c.Want(sorted.Of(
+		c.SetChecks(sorted.Of(
 			upstreamCheck("aaa/s/80", settings, append(manyPeers(1, 400), "10.9.0.1:80")...),
 			upstreamCheck("aab/s/80", settings, manyPeers(2, 400)...),
 			upstreamCheck("shop/s/80", settings, "10.9.0.1:80"),
@@ -58,12 +58,12 @@ func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 func TestWaitingChecksAreForgotten(t *testing.T) {
 	withRunningChecker(t, Config{Concurrency: 2}, func(c *Checker, fake fakePeers) {
 		fake.SetDelay(20 * time.Second)
-		c.Want(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), manyPeers(1, 30)...)))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", tcpSettings(), manyPeers(1, 30)...)))
 		script.After(15 * time.Second)
 		if late := c.Stats().Late; late == 0 {
 			t.Error("nothing is late")
 		}
-		c.Want(sorted.List[*compose.Check]{}) // remove all checks
+		c.SetChecks(sorted.List[*compose.Check]{}) // remove all checks
 		before := len(fake.AllTimes())
 		script.After(5 * time.Minute)
 		if after := len(fake.AllTimes()); after != before {

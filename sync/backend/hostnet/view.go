@@ -135,24 +135,24 @@ func (s *stateBuilder) belongsToSkippedAddress(foreign reach.ForeignRoute, r net
 // sourceAddress returns the address from which this host would send over a route. It prefers the route's src attribute, then the
 // host's address in the gateway's network, then an address within the destination, and last any address of the link.
 func (s *stateBuilder) sourceAddress(foreign reach.ForeignRoute, r netlink.Route) netip.Addr {
-	if own := Addr(r.Src); own.IsGlobalUnicast() && !s.vips[own] {
-		return own
+	if routeSource := Addr(r.Src); routeSource.IsGlobalUnicast() && !s.vips[routeSource] {
+		return routeSource
 	}
 	for _, n := range s.Networks {
 		if n.Interface == foreign.Interface && n.Prefix.Contains(foreign.Via) && n.Source.Is6() == foreign.To.Addr().Is6() {
 			return n.Source
 		}
 	}
-	var first netip.Addr
+	var firstOfFamily netip.Addr
 	for _, a := range s.sources[r.LinkIndex] {
 		if foreign.To.Contains(a) {
 			return a
 		}
 		if a.Is6() == foreign.To.Addr().Is6() {
-			first = cmp.Or(first, a)
+			firstOfFamily = cmp.Or(firstOfFamily, a)
 		}
 	}
-	return first
+	return firstOfFamily
 }
 
 func (s *stateBuilder) sortedState() State {

@@ -61,7 +61,7 @@ func (a *fetchAttempt) awaitEndpoints(ctx context.Context, origin string) ([]mod
 		cache.mu.Lock()
 		latestSettings := cache.wanted[a.settings.ID]
 		upstreams := cache.upstreams
-		built := cache.built
+		built := cache.nextBuild
 		cache.mu.Unlock()
 		var server provider.Server
 		if latestSettings != nil {

@@ -41,24 +41,24 @@ type Cache struct {
 	log  *slog.Logger
 
 	// These channels are wake-up signals with capacity 1.
-	changed chan struct{} // the map known has changed
-	wake    chan struct{} // the map wanted has changed
-	unsaved chan struct{} // the file must be written
+	knownChanged  chan struct{} // the map known has changed
+	wantedChanged chan struct{} // the map wanted has changed
+	saveNeeded    chan struct{} // the file must be written
 
-	mu        sync.Mutex                 // guards the fields below
-	shared    []*model.Shared            // argument of the last Want, to detect changes
-	wanted    map[string]*provider.Fetch // each provider's settings by its ID; nil before the first build
-	upstreams sorted.List[*model.Upstream]
-	built     chan struct{}                 // each Want closes and replaces it, to wake the fetches that wait for a build
-	known     map[string]*snapshot.Provider // the fetched keys and endpoints by provider ID
-	sorted    []*snapshot.Provider          // cached result of Known; nil after a change
+	mu              sync.Mutex                 // guards the fields below
+	shared          []*model.Shared            // argument of the last Want, to detect changes
+	wanted          map[string]*provider.Fetch // each provider's settings by its ID; nil before the first build
+	upstreams       sorted.List[*model.Upstream]
+	nextBuild       chan struct{}                 // each Want closes and replaces it, to wake the fetches that wait for a build
+	known           map[string]*snapshot.Provider // the fetched keys and endpoints by provider ID
+	sortedProviders []*snapshot.Provider          // cached result of Known; nil after a change
 }
 
 // New reads the last good keys from a file. It fetches nothing before Run.
 func New(file string, log *slog.Logger) *Cache {
 	c := &Cache{
-		file: file, log: log, known: map[string]*snapshot.Provider{}, built: make(chan struct{}),
-		changed: make(chan struct{}, 1), wake: make(chan struct{}, 1), unsaved: make(chan struct{}, 1),
+		file: file, log: log, known: map[string]*snapshot.Provider{}, nextBuild: make(chan struct{}),
+		knownChanged: make(chan struct{}, 1), wantedChanged: make(chan struct{}, 1), saveNeeded: make(chan struct{}, 1),
 	}
 	stored, err := statefile.Load(file, statefile.JSON[[]snapshot.Provider])
 	if err != nil {
@@ -76,38 +76,38 @@ func (c *Cache) Want(shared []*model.Shared, upstreams sorted.List[*model.Upstre
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.upstreams = upstreams
-	close(c.built)
-	c.built = make(chan struct{})
+	close(c.nextBuild)
+	c.nextBuild = make(chan struct{})
 	if c.wanted != nil && slices.Equal(shared, c.shared) {
 		return
 	}
 	c.shared = shared
 	c.wanted = map[string]*provider.Fetch{}
 	for _, s := range shared {
-		fetch := s.Value.(provider.Provider).Fetch
-		c.wanted[fetch.ID] = fetch
+		settings := s.Value.(provider.Provider).Fetch
+		c.wanted[settings.ID] = settings
 	}
-	wakeup.Send(c.wake)
+	wakeup.Send(c.wantedChanged)
 }
 
 // Changed receives a value when a provider in the result of Known is added or updated.
-func (c *Cache) Changed() <-chan struct{} { return c.changed }
+func (c *Cache) Changed() <-chan struct{} { return c.knownChanged }
 
 // Known returns the providers, sorted by ID. An unchanged provider keeps its pointer. The caller must not modify them.
 func (c *Cache) Known() []*snapshot.Provider {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.sorted == nil {
-		c.sorted = slices.SortedFunc(maps.Values(c.known), func(a, b *snapshot.Provider) int { return strings.Compare(a.ID, b.ID) })
+	if c.sortedProviders == nil {
+		c.sortedProviders = slices.SortedFunc(maps.Values(c.known), func(a, b *snapshot.Provider) int { return strings.Compare(a.ID, b.ID) })
 	}
-	return c.sorted
+	return c.sortedProviders
 }
 
 // Run refreshes the providers until ctx is cancelled. It then saves any pending changes and returns nil.
 func (c *Cache) Run(ctx context.Context) error {
 	defer func() {
 		select {
-		case <-c.unsaved:
+		case <-c.saveNeeded:
 			c.save()
 		default:
 		}
@@ -121,10 +121,10 @@ func (c *Cache) Run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-c.unsaved:
+		case <-c.saveNeeded:
 			c.save()
 			continue
-		case <-c.wake:
+		case <-c.wantedChanged:
 		case <-sweep:
 		}
 		c.mu.Lock()
@@ -140,7 +140,7 @@ func (c *Cache) Run(ctx context.Context) error {
 
 // refreshJob controls the goroutine that refreshes one provider.
 type refreshJob struct {
-	fetch      *provider.Fetch
+	settings   *provider.Fetch
 	stop       context.CancelFunc
 	refreshNow chan struct{} // ends the wait for the next refresh; capacity 1
 }
@@ -153,17 +153,17 @@ func (c *Cache) syncJobs(ctx context.Context, running *sync.WaitGroup, jobs map[
 			delete(jobs, id)
 		}
 	}
-	for id, fetch := range wanted {
+	for id, settings := range wanted {
 		j, exists := jobs[id]
 		if !exists {
 			jobCtx, stop := context.WithCancel(ctx)
 			refreshNow := make(chan struct{}, 1)
 			j = refreshJob{stop: stop, refreshNow: refreshNow}
 			running.Go(func() { c.refreshLoop(jobCtx, id, refreshNow) })
-		} else if needsImmediateRefresh(j.fetch, fetch) {
+		} else if needsImmediateRefresh(j.settings, settings) {
 			wakeup.Send(j.refreshNow)
 		}
-		j.fetch = fetch
+		j.settings = settings
 		jobs[id] = j
 	}
 }
@@ -185,19 +185,19 @@ func (c *Cache) evictUnused(wanted map[string]*provider.Fetch, unusedSince map[s
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for id, p := range c.known {
-		since, noted := unusedSince[id]
-		expired := noted && time.Since(since) >= unusedRetention
+		since, wasUnused := unusedSince[id]
+		expired := wasUnused && time.Since(since) >= unusedRetention
 		switch {
 		case wanted[id] != nil:
 			delete(unusedSince, id)
 		case p.Keys == nil || expired:
 			delete(c.known, id)
 			delete(unusedSince, id)
-			c.sorted = nil
+			c.sortedProviders = nil
 			if p.Keys != nil { // only providers with keys are in the file
-				wakeup.Send(c.unsaved)
+				wakeup.Send(c.saveNeeded)
 			}
-		case !noted:
+		case !wasUnused:
 			unusedSince[id] = time.Now()
 		}
 	}
@@ -208,15 +208,15 @@ func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 	retryDelay := minRetry
 	for {
 		c.mu.Lock()
-		fetch := c.wanted[id]
+		settings := c.wanted[id]
 		c.mu.Unlock()
 		pause := minRetry
-		if fetch != nil { // if it is nil, this job is about to be stopped
-			found, err := (&fetchAttempt{cache: c, settings: fetch}).run(ctx)
+		if settings != nil { // if it is nil, this job is about to be stopped
+			found, err := (&fetchAttempt{cache: c, settings: settings}).run(ctx)
 			if ctx.Err() != nil {
 				return
 			}
-			c.recordResult(fetch, found, err)
+			c.recordResult(settings, found, err)
 			if err == nil {
 				pause = found.lifetime
 				retryDelay = minRetry
@@ -235,8 +235,8 @@ func (c *Cache) refreshLoop(ctx context.Context, id string, refreshNow <-chan st
 }
 
 // recordResult stores and logs the outcome of a fetch. A failed fetch keeps the previous keys and endpoints.
-func (c *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error) {
-	before, after := c.update(fetch.ID, func(p *snapshot.Provider) {
+func (c *Cache) recordResult(settings *provider.Fetch, found fetchResult, err error) {
+	before, after := c.update(settings.ID, func(p *snapshot.Provider) {
 		p.Origins = found.origins // the servers that the builds must keep resolving
 		if err != nil {
 			p.Err = err.Error()
@@ -249,15 +249,15 @@ func (c *Cache) recordResult(fetch *provider.Fetch, found fetchResult, err error
 		p.Endpoints = found.endpoints
 		p.Err = ""
 	})
-	renewed := !slices.Equal(before.Keys, after.Keys)
+	keysChanged := !slices.Equal(before.Keys, after.Keys)
 	switch {
 	case after.Err != "" && before.Err == "":
-		c.log.Warn("identity provider is unavailable", "issuer", fetch.Issuer, "err", err, "kept", len(after.Keys))
-	case after.Err == "" && (before.Err != "" || renewed):
-		c.log.Info("keys of identity provider fetched", "issuer", fetch.Issuer, "keys", len(after.Keys))
+		c.log.Warn("identity provider is unavailable", "issuer", settings.Issuer, "err", err, "kept", len(after.Keys))
+	case after.Err == "" && (before.Err != "" || keysChanged):
+		c.log.Info("keys of identity provider fetched", "issuer", settings.Issuer, "keys", len(after.Keys))
 	}
-	if renewed || !reflect.DeepEqual(before.Endpoints, after.Endpoints) {
-		wakeup.Send(c.unsaved)
+	if keysChanged || !reflect.DeepEqual(before.Endpoints, after.Endpoints) {
+		wakeup.Send(c.saveNeeded)
 	}
 }
 
@@ -273,8 +273,8 @@ func (c *Cache) update(id string, change func(*snapshot.Provider)) (before, afte
 	change(&after)
 	if !reflect.DeepEqual(before, after) {
 		c.known[id] = new(after)
-		c.sorted = nil
-		wakeup.Send(c.changed)
+		c.sortedProviders = nil
+		wakeup.Send(c.knownChanged)
 	}
 	return before, after
 }

@@ -18,7 +18,7 @@ import (
 	"headgate/test/kit/netns"
 )
 
-type keys = map[reach.ProbeKey][]netip.AddrPort
+type targetsByKey = map[reach.ProbeKey][]netip.AddrPort
 
 var (
 	key    = reach.ProbeKey{Node: "n1"}
@@ -77,9 +77,9 @@ func (tp *testProber) expectAfter(t *testing.T, d time.Duration, want string) {
 // A node goes down after three failed rounds, and up after two successful ones. Such confirming rounds are one second apart.
 func TestRiseAndFall(t *testing.T) {
 	withTestProber(t, func(t *testing.T, prober *testProber) {
-		prober.Set(keys{key: {pod}})
+		prober.Set(targetsByKey{key: {pod}})
 		prober.expectAfter(t, 0, "up")
-		prober.Set(keys{key: {pod}})
+		prober.Set(targetsByKey{key: {pod}})
 		prober.expectAfter(t, time.Minute, "up")
 		// There is one round at the start, and six in the minute. Only the first has changed the result.
 		if a, c := prober.attempts.Load(), prober.changes.Load(); a != 7 || c != 1 {
@@ -99,20 +99,20 @@ func TestRiseAndFall(t *testing.T) {
 
 func TestOneAnswerIsEnough(t *testing.T) {
 	withTestProber(t, func(t *testing.T, prober *testProber) {
-		prober.Set(keys{key: {silent, silent, silent, pod}}) // only the first three targets are probed
+		prober.Set(targetsByKey{key: {silent, silent, silent, pod}}) // only the first three targets are probed
 		prober.expectAfter(t, time.Second, "unknown")
 		prober.expectAfter(t, time.Second, "down")
-		prober.Set(keys{key: {silent, pod}})
+		prober.Set(targetsByKey{key: {silent, pod}})
 		// Going up takes two rounds, confirmDelay apart. In each, the prober waits stragglerGrace for the silent target.
 		prober.expectAfter(t, confirmDelay+2*stragglerGrace, "up")
-		prober.Set(keys{key: {silent}})
+		prober.Set(targetsByKey{key: {silent}})
 		prober.expectAfter(t, time.Second, "up") // new targets do not reset the verdict
 	})
 }
 
 func TestRemovedKeyIsForgotten(t *testing.T) {
 	withTestProber(t, func(t *testing.T, prober *testProber) {
-		prober.Set(keys{key: {silent}})
+		prober.Set(targetsByKey{key: {silent}})
 		prober.expectAfter(t, time.Second, "unknown")
 		prober.Set(nil) // while the key's probe is still running
 		prober.expectAfter(t, time.Minute, "unknown")
@@ -124,7 +124,7 @@ func TestRemovedKeyIsForgotten(t *testing.T) {
 
 func TestThousandSilentNodes(t *testing.T) {
 	withTestProber(t, func(t *testing.T, prober *testProber) {
-		all := keys{}
+		all := targetsByKey{}
 		for i := range 1000 {
 			all[reach.ProbeKey{Node: fmt.Sprint("n", i)}] = slices.Repeat([]netip.AddrPort{silent}, 3)
 		}

@@ -215,7 +215,7 @@ func (s *Services) prepareRound(
 		return round, true
 	}
 	// The replies to the shared address arrive here only while this host has that address.
-	if _, read := localAddresses[source.Interface]; !read {
+	if _, cached := localAddresses[source.Interface]; !cached {
 		localAddresses[source.Interface] = s.network.addressesOf(source.Interface)
 	}
 	return round, slices.Contains(localAddresses[source.Interface], source.Address)

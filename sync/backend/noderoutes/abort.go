@@ -52,7 +52,7 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 	if len(unreachable) == 0 || time.Now().Before(a.nextScan) {
 		return
 	}
-	stuck, listed, err := a.findSockets(func(s tcpSocket) bool {
+	stuck, examinedCount, err := a.findSockets(func(s tcpSocket) bool {
 		// After activePeriod, a new connection is not a request, but a probe that tests whether the node is back.
 		isProbe := s.state() == netlink.TCP_SYN_SENT && time.Since(a.changedAt) > activePeriod
 		if isProbe || !s.retransmits() {
@@ -60,7 +60,7 @@ func (a *connectionAborter) abortStuck(unreachable []netip.Prefix) {
 		}
 		return slices.ContainsFunc(unreachable, func(p netip.Prefix) bool { return p.Contains(s.remote()) })
 	})
-	a.nextScan = time.Now().Add(time.Duration(listed) * pausePerSocket)
+	a.nextScan = time.Now().Add(time.Duration(examinedCount) * pausePerSocket)
 	if time.Since(a.changedAt) > activePeriod {
 		a.nextScan = a.nextScan.Add(idleScanInterval)
 	}
@@ -108,7 +108,7 @@ func (a *connectionAborter) destroySockets(stuck []tcpSocket, err error) {
 }
 
 // findSockets returns the proxy's outgoing connections for which isStuck is true, and the number of sockets that it has examined.
-func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []tcpSocket, listed int, err error) {
+func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []tcpSocket, examinedCount int, err error) {
 	if a.openErr != nil {
 		return nil, 0, a.openErr
 	}
@@ -117,7 +117,7 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 	// visit handles one socket of the kernel's list. It always returns true, to continue with the next socket.
 	visit := func(message []byte) bool {
 		a.config.Yield()
-		listed++
+		examinedCount++
 		if len(message) < len(tcpSocket{}) {
 			return true
 		}
@@ -137,11 +137,11 @@ func (a *connectionAborter) findSockets(isStuck func(tcpSocket) bool) (stuck []t
 		// a dump needs no socket ID, so it is all zeros
 		dump := a.newDiagRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP, family, tcpSocket{}.id())
 		if err := dump.ExecuteIter(unix.NETLINK_SOCK_DIAG, nl.SOCK_DIAG_BY_FAMILY, visit); ignoreNotFound(err) != nil {
-			return nil, listed, fmt.Errorf("list TCP sockets: %w", err)
+			return nil, examinedCount, fmt.Errorf("list TCP sockets: %w", err)
 		}
 	}
 	// Spare incoming connections: pods and nodes can also be clients of the proxy.
-	return slices.DeleteFunc(stuck, func(s tcpSocket) bool { return listening[s.localPort()] }), listed, nil
+	return slices.DeleteFunc(stuck, func(s tcpSocket) bool { return listening[s.localPort()] }), examinedCount, nil
 }
 
 // newDiagRequest builds a request with a struct inet_diag_req_v2. The netlink library's own functions can neither pause during a dump

@@ -24,16 +24,16 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 	idle, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	unlisted, _ := l.connect(l.edge, l.node, "fd00:50::11")
 	_, incoming := l.connect(l.node, l.edge, "10.50.0.2")
-	foreign, _ := l.connect(l.edge, l.node, "10.244.1.5")
+	ofOtherUser, _ := l.connect(l.edge, l.node, "10.244.1.5")
 	// Give this socket to a user other than the proxy's.
 	const otherUID, otherGID = 4711, 4711
-	raw, err := foreign.(*net.TCPConn).SyscallConn()
+	raw, err := ofOtherUser.(*net.TCPConn).SyscallConn()
 	l.must(err)
 	l.must(raw.Control(func(fd uintptr) { l.must(unix.Fchown(int(fd), otherUID, otherGID)) }))
 
 	// Disconnect the node, and then write, so that these connections retransmit.
 	l.lan.Cut(t, l.node, "eth0")
-	for _, c := range []net.Conn{unlisted, incoming, foreign, stuck4, stuck6} {
+	for _, c := range []net.Conn{unlisted, incoming, ofOtherUser, stuck4, stuck6} {
 		_, err := c.Write([]byte("request"))
 		l.must(err)
 	}
@@ -48,7 +48,7 @@ func TestOnlyStuckConnectionsAreAborted(t *testing.T) {
 		}
 	}
 	l.stopReconciler()
-	for name, c := range map[string]net.Conn{"idle": idle, "unlisted": unlisted, "incoming": incoming, "another user's": foreign} {
+	for name, c := range map[string]net.Conn{"idle": idle, "unlisted": unlisted, "incoming": incoming, "another user's": ofOtherUser} {
 		if _, err := c.Write([]byte("more")); err != nil {
 			t.Errorf("%s connection: %v", name, err)
 		}

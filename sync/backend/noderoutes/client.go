@@ -33,7 +33,7 @@ const (
 // socket, it sends the desired routes with PUT, and long-polls with GET for their observed state. It is safe for concurrent use.
 type Client struct {
 	http       *http.Client
-	changed    func()
+	onChange   func()
 	log        *slog.Logger
 	readRoutes func() (map[netip.Prefix]reach.RouteState, error)
 	ready      chan struct{}
@@ -49,7 +49,7 @@ type Client struct {
 // must not block.
 func NewClient(path string, changed func(), log *slog.Logger) *Client {
 	return &Client{
-		http: socket.Client(path, 2*pollLimit), changed: changed, log: log, readRoutes: readInstalledRoutes,
+		http: socket.Client(path, 2*longPollTimeout), onChange: changed, log: log, readRoutes: readInstalledRoutes,
 		ready: make(chan struct{}), interrupt: func() {},
 	}
 }
@@ -207,7 +207,7 @@ func readInstalledRoutes() (map[netip.Prefix]reach.RouteState, error) {
 		return nil, err
 	}
 	defer k.close()
-	current, err := k.read()
+	current, err := k.readState()
 	return current.routes(), err
 }
 
@@ -222,7 +222,7 @@ func (c *Client) publish(o reach.Observed) {
 	c.mu.Unlock()
 	c.once.Do(func() { close(c.ready) })
 	if !same {
-		c.changed()
+		c.onChange()
 	}
 	if old.UnavailableReason != o.UnavailableReason && o.UnavailableReason != "" && len(o.Routes) > 0 {
 		c.log.Warn("the routes to pods stay, but are not updated", "err", o.UnavailableReason)

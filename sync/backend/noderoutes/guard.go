@@ -20,10 +20,10 @@ const minBits4, minBits6 = 12, 40
 // The daemon already validates routes when it plans them. They are checked again here because the daemon parses untrusted cluster
 // objects, and because the host's network may have changed when a stored route is restored after a reboot.
 type routeValidator struct {
-	host      reach.Host
-	links     map[string]*netlink.LinkAttrs
-	own       map[netip.Addr]bool // this host's addresses and the virtual IPs (VIPs)
-	protected []protectedAddress  // sorted by address
+	host           reach.Host
+	links          map[string]*netlink.LinkAttrs
+	localAddresses map[netip.Addr]bool // this host's addresses and the virtual IPs (VIPs)
+	protected      []protectedAddress  // sorted by address
 }
 
 // protectedAddress is an address that no route may cover.
@@ -33,9 +33,9 @@ type protectedAddress struct {
 }
 
 func newRouteValidator(s hostnet.State, vips, otherEdgeHosts []netip.Addr) *routeValidator {
-	v := &routeValidator{host: s.Host, links: linksByName(s), own: map[netip.Addr]bool{}}
+	v := &routeValidator{host: s.Host, links: linksByName(s), localAddresses: map[netip.Addr]bool{}}
 	for _, a := range slices.Concat(s.Addresses, vips) {
-		v.own[a] = true
+		v.localAddresses[a] = true
 	}
 	protect := func(what string, addresses ...netip.Addr) {
 		for _, a := range addresses {
@@ -88,7 +88,7 @@ func (v *routeValidator) validate(r reach.Route) (*netlink.LinkAttrs, error) {
 
 // checkNoConflict rejects a route that leads to this host itself, or that covers a protected address or a connected network.
 func (v *routeValidator) checkNoConflict(r reach.Route) error {
-	if v.own[r.Via] {
+	if v.localAddresses[r.Via] {
 		return fmt.Errorf("the node's address %s belongs to this host or is a VIP", r.Via)
 	}
 	// It is enough to check the first protected address at or after the start of the network.

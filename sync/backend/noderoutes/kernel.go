@@ -48,7 +48,7 @@ type kernelState struct {
 	devices map[string]*device // our VXLAN devices, by name
 }
 
-func (k *kernel) read() (kernelState, error) {
+func (k *kernel) readState() (kernelState, error) {
 	s, err := k.Read()
 	if err != nil {
 		return kernelState{}, err
@@ -71,16 +71,16 @@ func (k *kernel) read() (kernelState, error) {
 // source address.
 func (s kernelState) routes() map[netip.Prefix]reach.RouteState {
 	states := map[netip.Prefix]reach.RouteState{}
-	for _, own := range s.OwnRoutes {
-		link := s.Links[own.LinkIndex]
-		if link == nil || own.Priority != Metric { // netlink calls the metric Priority
+	for _, kernelRoute := range s.OwnRoutes {
+		link := s.Links[kernelRoute.LinkIndex]
+		if link == nil || kernelRoute.Priority != Metric { // netlink calls the metric Priority
 			continue
 		}
 		r := reach.Route{
-			To:        hostnet.Prefix(own.Dst), // a pod network, such as 10.244.1.0/24
-			Via:       hostnet.Addr(own.Gw),    // the node that has these pods
+			To:        hostnet.Prefix(kernelRoute.Dst), // a pod network, such as 10.244.1.0/24
+			Via:       hostnet.Addr(kernelRoute.Gw),    // the node that has these pods
 			Interface: link.Attrs().Name,
-			Source:    hostnet.Addr(own.Src),
+			Source:    hostnet.Addr(kernelRoute.Src),
 		}
 		// For a route through a tunnel, the node's address comes from the device's neighbour and forwarding tables.
 		if d := s.devices[r.Interface]; d != nil {
@@ -103,7 +103,7 @@ func Remove() (int, error) {
 		return 0, err
 	}
 	defer k.close()
-	current, err := k.read()
+	current, err := k.readState()
 	if err != nil {
 		return 0, err
 	}

@@ -23,9 +23,9 @@ type reconcilePass struct {
 	current   kernelState     // the kernel's state at the start of the pass
 	validator *routeValidator // rejects routes that could cut this host off
 
-	own     map[netip.Prefix]*netlink.Route // our existing routes that have our Metric, by destination
-	foreign map[netip.Prefix]bool           // destinations for which another program's route has our Metric
-	tunnels map[tunnelID]*tunnel            // the VXLAN devices that the desired routes need
+	ownRoutesByDestination map[netip.Prefix]*netlink.Route // our existing routes that have our Metric, by destination
+	hasForeignRoute        map[netip.Prefix]bool           // destinations for which another program's route has our Metric
+	tunnels                map[tunnelID]*tunnel            // the VXLAN devices that the desired routes need
 
 	states                   map[netip.Prefix]reach.RouteState // the outcome for each desired route
 	added, replaced, removed int
@@ -53,17 +53,17 @@ func (p *reconcilePass) apply(routes []reach.Route) error {
 }
 
 func (p *reconcilePass) indexExistingRoutes() {
-	p.own = map[netip.Prefix]*netlink.Route{}
-	p.foreign = map[netip.Prefix]bool{}
+	p.ownRoutesByDestination = map[netip.Prefix]*netlink.Route{}
+	p.hasForeignRoute = map[netip.Prefix]bool{}
 	p.tunnels = map[tunnelID]*tunnel{}
 	for i, r := range p.current.OwnRoutes {
-		if to := hostnet.Prefix(r.Dst); r.Priority == Metric && p.own[to] == nil {
-			p.own[to] = &p.current.OwnRoutes[i]
+		if to := hostnet.Prefix(r.Dst); r.Priority == Metric && p.ownRoutesByDestination[to] == nil {
+			p.ownRoutesByDestination[to] = &p.current.OwnRoutes[i]
 		}
 	}
 	for _, r := range p.current.Routes { // the routes of all other programs
 		if r.Metric == Metric {
-			p.foreign[r.To] = true
+			p.hasForeignRoute[r.To] = true
 		}
 	}
 }
@@ -74,10 +74,10 @@ func (p *reconcilePass) installedFirst(routes []reach.Route) []reach.Route {
 	if len(p.current.devices) == 0 { // there are no VXLAN devices, so the order does not matter
 		return routes
 	}
-	installed := reach.Observed{Routes: p.current.routes()}
+	observed := reach.Observed{Routes: p.current.routes()}
 	var existing, added []reach.Route
 	for _, r := range routes {
-		if installed.Installed(r) {
+		if observed.Installed(r) {
 			existing = append(existing, r)
 		} else {
 			added = append(added, r)
@@ -91,7 +91,7 @@ func (p *reconcilePass) install(r reach.Route) error {
 	if err != nil {
 		return err
 	}
-	if p.foreign[r.To] { // RouteReplace could overwrite the other program's route
+	if p.hasForeignRoute[r.To] { // RouteReplace could overwrite the other program's route
 		return fmt.Errorf("another route to %s has headgate's metric, %d: remove it or change its metric", r.To, Metric)
 	}
 	want := &netlink.Route{
@@ -112,7 +112,7 @@ func (p *reconcilePass) install(r reach.Route) error {
 	// Add the route, or replace our existing one if it differs.
 	write := p.Netlink.RouteAdd
 	count := &p.added
-	if have := p.own[r.To]; have != nil {
+	if have := p.ownRoutesByDestination[r.To]; have != nil {
 		if have.LinkIndex == want.LinkIndex && have.Gw.Equal(want.Gw) && have.Src.Equal(want.Src) {
 			return nil
 		}
@@ -132,7 +132,7 @@ func (p *reconcilePass) removeObsoleteRoutes() error {
 	for i, r := range p.current.OwnRoutes {
 		to := hostnet.Prefix(r.Dst)
 		state, wanted := p.states[to]
-		isIndexed := p.own[to] == &p.current.OwnRoutes[i] // false for a duplicate, or for a route with another metric
+		isIndexed := p.ownRoutesByDestination[to] == &p.current.OwnRoutes[i] // false for a duplicate, or for a route with another metric
 		if wanted && state.Error == "" && isIndexed {
 			continue
 		}

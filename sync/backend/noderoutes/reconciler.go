@@ -146,7 +146,7 @@ func (reconciler *Reconciler) reconcile(stored []reach.Route) error {
 		reconciler.publish(desired.Routes, generation, hostnet.State{}, previousRoutes)
 		return nil
 	}
-	current, err := reconciler.kernel.read()
+	current, err := reconciler.kernel.readState()
 	if err != nil {
 		return err
 	}

@@ -11,12 +11,12 @@ const (
 	// Path is the URL path, on the VIP process's Unix socket, at which the daemon manages the kernel's routes to pods.
 	Path = "/v1/routes"
 
-	// versionHeader identifies the state in a response. A GET with ?after=VERSION is a long poll: it waits up to pollLimit for a
+	// versionHeader identifies the state in a response. A GET with ?after=VERSION is a long poll: it waits up to longPollTimeout for a
 	// different version.
 	versionHeader = "X-Headgate-Version"
 	// inheritedHeader is "true" until this process has received a desired state. It tells the daemon that the process has restarted.
 	inheritedHeader = "X-Headgate-Inherited"
-	pollLimit       = 10 * time.Second
+	longPollTimeout = 10 * time.Second
 )
 
 // ServeHTTP responds with the observed state of the routes and neighbours. A PUT first replaces the desired state, and waits until it
@@ -56,9 +56,9 @@ func (reconciler *Reconciler) ServeHTTP(w http.ResponseWriter, r *http.Request) 
 }
 
 // awaitState waits until the given generation of the desired state is applied, and the observed version differs from knownVersion.
-// After pollLimit, it settles for the current state. It returns false if there is no state yet, or if the Reconciler has stopped.
+// After longPollTimeout, it settles for the current state. It returns false if there is no state yet, or if the Reconciler has stopped.
 func (reconciler *Reconciler) awaitState(ctx context.Context, generation uint64, knownVersion string) bool {
-	ctx, cancel := context.WithTimeout(ctx, pollLimit)
+	ctx, cancel := context.WithTimeout(ctx, longPollTimeout)
 	defer cancel()
 	for {
 		reconciler.mu.Lock()

@@ -9,9 +9,9 @@ import (
 // changeLogger logs when this host gains or loses its network path to the pods of a node. A reach.Way is the kind of such a path, for
 // example a direct route or a tunnel.
 type changeLogger struct {
-	log    *slog.Logger
-	frozen bool // most nodes were unreachable at the last call of logFreeze
-	last   map[nodeFamily]reach.Way
+	log          *slog.Logger
+	frozen       bool // most nodes were unreachable at the last call of logFreeze
+	previousWays map[nodeFamily]reach.Way
 }
 
 type nodeFamily struct{ node, family string }
@@ -32,27 +32,27 @@ func (l *changeLogger) logFreeze(why string) {
 // logWayChanges logs each node and address family whose way has changed since the last call. A node can be listed several times. It
 // counts as unreachable if any of its entries is down.
 func (l *changeLogger) logWayChanges(p *reach.Planner) {
-	next := make(map[nodeFamily]reach.Way, len(l.last))
+	currentWays := make(map[nodeFamily]reach.Way, len(l.previousWays))
 	p.EachWay(func(node, family string, way reach.Way, state reach.State) {
 		key := nodeFamily{node, family}
 		switch {
 		case state == reach.Down:
-			next[key] = reach.WayNone
-		case next[key] != "": // an earlier entry has already decided
+			currentWays[key] = reach.WayNone
+		case currentWays[key] != "": // an earlier entry has already decided
 		case state == reach.Up:
-			next[key] = way
+			currentWays[key] = way
 		default: // not known yet, so keep the previous way
-			next[key] = l.last[key]
+			currentWays[key] = l.previousWays[key]
 		}
 	})
-	for key, way := range next {
+	for key, way := range currentWays {
 		switch way {
-		case l.last[key]: // unchanged
+		case l.previousWays[key]: // unchanged
 		case reach.WayNone:
 			l.log.Warn("pods of a node are not reached: see headgate reach", "node", key.node, "family", key.family)
 		default:
 			l.log.Info("pods of a node are reached", "node", key.node, "family", key.family, "way", way)
 		}
 	}
-	l.last = next
+	l.previousWays = currentWays
 }

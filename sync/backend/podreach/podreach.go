@@ -37,12 +37,12 @@ type Config struct {
 
 // Manager connects the planner to the host's network, the probers and the VIP process. It is safe for concurrent use.
 type Manager struct {
-	host     *hostnet.Watcher // nil if the network cannot be read
-	hostErr  error
-	routes   *noderoutes.Client  // asks the VIP process to install routes
-	prober   *nodeprobe.Prober   // probes the path to each node
-	services *nodeprobe.Services // probes the pods of each Service
-	changed  chan struct{}       // capacity 1: changes coalesce
+	host          *hostnet.Watcher // nil if the network cannot be read
+	hostErr       error
+	routes        *noderoutes.Client  // asks the VIP process to install routes
+	nodeProber    *nodeprobe.Prober   // probes the path to each node
+	serviceProber *nodeprobe.Services // probes the pods of each Service
+	changed       chan struct{}       // capacity 1: changes coalesce
 	// noNodes is set while the cluster has no Nodes. Reports of the VIP process then trigger a new plan only if routes are still installed.
 	noNodes atomic.Bool
 
@@ -63,8 +63,8 @@ func New(c Config) *Manager {
 	}
 	m.noNodes.Store(true)
 	m.routes = noderoutes.NewClient(c.Socket, m.routesChanged, c.Log)
-	m.prober = nodeprobe.New(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
-	m.services = nodeprobe.NewServices(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
+	m.nodeProber = nodeprobe.New(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout, Fall: probeFall})
+	m.serviceProber = nodeprobe.NewServices(nodeprobe.Config{Changed: m.signal, Interval: c.ProbeInterval, Timeout: probeTimeout})
 	m.host, m.hostErr = hostnet.NewWatcher(c.VIPs, m.signal, c.Log)
 	if m.hostErr != nil {
 		c.Log.Error("the routes of this host cannot be read: endpoints are used as they are", "err", m.hostErr)
@@ -76,8 +76,8 @@ func New(c Config) *Manager {
 func (m *Manager) Run(ctx context.Context) error {
 	g, ctx := errgroup.WithContext(ctx)
 	g.Go(func() error { return m.routes.Run(ctx) })
-	g.Go(func() error { return m.prober.Run(ctx) })
-	g.Go(func() error { return m.services.Run(ctx) })
+	g.Go(func() error { return m.nodeProber.Run(ctx) })
+	g.Go(func() error { return m.serviceProber.Run(ctx) })
 	if m.hostErr == nil {
 		g.Go(func() error { return m.host.Run(ctx) })
 	}
@@ -113,7 +113,7 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 	hasNodes := reach.HasNodes(input.Snapshot)
 	m.noNodes.Store(!hasNodes)
 	input.Host = m.host.Host()
-	input.Probes = m.prober.Results()
+	input.Probes = m.nodeProber.Results()
 	input.Applied = m.appliedTable == m.plan.Table // true if the proxy has received the previous plan
 	awaitingRoutes := false
 	select {
@@ -132,8 +132,8 @@ func (m *Manager) Plan(input reach.Input) reach.Plan {
 		// If most nodes become unreachable at once, this host is probably at fault. The planner is then "frozen", and sets this reason.
 		m.changeLog.logFreeze(desired.LowerPriorityReason)
 	}
-	m.prober.Set(m.plan.Targets)
-	m.prober.Recheck(m.plan.Recheck...)
+	m.nodeProber.Set(m.plan.Targets)
+	m.nodeProber.Recheck(m.plan.Recheck...)
 	if m.timer != nil {
 		m.timer.Stop()
 	}
@@ -153,15 +153,15 @@ func (m *Manager) ProbeServices(paths func() []reach.ServicePath, snat reach.SNA
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.hostErr != nil || m.noNodes.Load() || m.planner.Frozen() {
-		m.services.Set(reach.ServiceProbes{})
+		m.serviceProber.Set(reach.ServiceProbes{})
 		return nil
 	}
-	m.services.Set(reach.ServiceProbes{Paths: paths, Table: m.plan.Table, Host: m.host.Host(), SNAT: snat})
-	return m.services.Failing()
+	m.serviceProber.Set(reach.ServiceProbes{Paths: paths, Table: m.plan.Table, Host: m.host.Host(), SNAT: snat})
+	return m.serviceProber.Failing()
 }
 
 // ServiceVerdicts returns the probe results of all Services.
-func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.services.Verdicts() }
+func (m *Manager) ServiceVerdicts() []reach.ServiceVerdict { return m.serviceProber.Verdicts() }
 
 // Applied records that the proxy has received the endpoints of the last plan. Only now may connections to newly unreachable nodes be
 // aborted.

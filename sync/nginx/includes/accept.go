@@ -60,14 +60,14 @@ func (v Validator) Accept(ctx context.Context, lastGood Set) Result {
 	}
 	accepted, reasons := v.applyChanges(ctx, accepted, changedFiles(accepted, wanted))
 	// This function lists the last good versions of the files that still exist on disk but have no accepted version.
-	lostFiles := func() Set {
+	missingFiles := func() Set {
 		return slices.DeleteFunc(slices.Clone(lastGood), func(file nginxconf.Include) bool { return accepted.has(file) || !wanted.has(file) })
 	}
 	// Try the last good version of each missing file. This helps if the old set as a whole was invalid.
-	accepted, _ = v.applyChanges(ctx, accepted, lostFiles())
+	accepted, _ = v.applyChanges(ctx, accepted, missingFiles())
 	result := Result{Files: accepted, LastGood: accepted, Refused: append(refused, reasons...)}
 	// Replace the files that are still missing with their fallbacks.
-	for _, file := range lostFiles() {
+	for _, file := range missingFiles() {
 		replacement, effect, needed := fallbackFor(file)
 		if needed {
 			result.Files = result.Files.with(replacement)

@@ -315,9 +315,9 @@ func FuzzParseKeys(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for p, h := range k.Pointers {
-			if h == "" || strings.HasPrefix(p, bodyPrefix) {
-				t.Errorf("%q → %q", p, h)
+		for pointer, hash := range k.Pointers {
+			if hash == "" || strings.HasPrefix(pointer, bodyPrefix) {
+				t.Errorf("%q → %q", pointer, hash)
 			}
 		}
 	})
@@ -336,11 +336,11 @@ func FuzzRefusal(f *testing.F) {
 // After a reload, an exiting nginx worker rejects requests without acting on them. The client must retry, and send the whole body again.
 // The fake proxy rejects two of every three requests.
 func TestRequestsRejectedByExitingWorkersAreRetried(t *testing.T) {
-	var requests, bodies atomic.Int32
+	var requests, pushBodies atomic.Int32
 	handler := func(w http.ResponseWriter, r *http.Request) {
 		b, _ := io.ReadAll(r.Body)
 		if r.Method == http.MethodPut && len(b) > 0 {
-			bodies.Add(1)
+			pushBodies.Add(1)
 		}
 		if requests.Add(1)%3 != 0 {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -365,8 +365,8 @@ func TestRequestsRejectedByExitingWorkersAreRetried(t *testing.T) {
 	if n, err := c.Push(t.Context(), Push{Base: 1, Revision: 2, Records: records}); err != nil || n != 2 {
 		t.Errorf("got revision %d, %v; want revision 2", n, err)
 	}
-	if bodies.Load() != 3 {
-		t.Errorf("the body was sent %d times, want once for each of the 3 attempts", bodies.Load())
+	if pushBodies.Load() != 3 {
+		t.Errorf("the body was sent %d times, want once for each of the 3 attempts", pushBodies.Load())
 	}
 }
 

@@ -30,7 +30,7 @@ func ClusterSharesOf(u *model.Upstream) []ClusterShare {
 	var shares []ClusterShare
 	// Divide returns one element per cluster, with its fraction of the traffic in Part. Each endpoint (peer) has the index of its cluster.
 	for _, c := range u.Clusters.Divide(u.Peers) {
-		shares = append(shares, ClusterShare{Name: c.Name, Weight: int(c.Weight), Standby: c.Standby, Percent: 100 * c.Part})
+		shares = append(shares, ClusterShare{Name: c.Name, Weight: int(c.Weight), Standby: c.Standby, Percent: 100 * c.TrafficFraction})
 	}
 	for _, p := range u.Peers {
 		shares[p.Cluster].Endpoints++

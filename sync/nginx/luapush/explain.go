@@ -24,7 +24,7 @@ import (
 // An Explainer is safe for concurrent use.
 type Explainer struct {
 	// The paths of the Unix sockets for plain requests and for TLS requests. Both are required.
-	HTTP, HTTPS string
+	HTTPSocket, HTTPSSocket string
 	// Timeout bounds a request; 0 means 5 s.
 	Timeout time.Duration
 }
@@ -144,9 +144,9 @@ func (e Explainer) Explain(ctx context.Context, p Probe) (ProbeResult, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	path := e.HTTP
+	path := e.HTTPSocket
 	if p.TLS {
-		path = e.HTTPS
+		path = e.HTTPSSocket
 	}
 	conn, err := socket.Dial(ctx, path)
 	if err != nil {
@@ -259,11 +259,11 @@ func (r *ProbeResult) parseHeaders(h http.Header) error {
 		return fmt.Errorf("decode what the backend was sent: %w", err)
 	}
 	// Split the request line. The target may contain spaces, so look for the protocol version from the end.
-	method, rest, _ := strings.Cut(sent.Request, " ")
-	if end := strings.LastIndex(rest, " HTTP/"); end >= 0 {
-		rest = rest[:end]
+	method, target, _ := strings.Cut(sent.Request, " ")
+	if end := strings.LastIndex(target, " HTTP/"); end >= 0 {
+		target = target[:end]
 	}
-	r.Sent = &BackendRequest{Method: method, URI: rest, Host: sent.Host}
+	r.Sent = &BackendRequest{Method: method, URI: target, Host: sent.Host}
 	return nil
 }
 

@@ -102,7 +102,7 @@ func TestExplain(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			socket, got := serveOnce(t, c.response)
-			result, err := Explainer{HTTP: socket}.Explain(t.Context(), testProbe())
+			result, err := Explainer{HTTPSocket: socket}.Explain(t.Context(), testProbe())
 			want := "PROXY TCP4 192.0.2.1 10.0.0.1 50000 80\r\nGET /a b HTTP/1.1\r\nHost: h\r\nHost: i\r\nX-Forwarded-For: 192.0.2.1\r\n\r\n"
 			if head := <-got; head != want {
 				t.Errorf("sent %q, want %q", head, want)
@@ -124,7 +124,7 @@ func TestExplain(t *testing.T) {
 }
 
 func TestExplainErrors(t *testing.T) {
-	_, err := Explainer{HTTP: filepath.Join(t.TempDir(), "absent.sock")}.Explain(t.Context(), testProbe())
+	_, err := Explainer{HTTPSocket: filepath.Join(t.TempDir(), "absent.sock")}.Explain(t.Context(), testProbe())
 	if !errors.Is(err, ErrUnreachable) {
 		t.Errorf("no socket: %v", err)
 	}
@@ -144,11 +144,11 @@ func TestExplainErrors(t *testing.T) {
 	socket, _ := serveOnce(t, "")
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := (Explainer{HTTP: socket}).Explain(ctx, testProbe()); err == nil {
+	if _, err := (Explainer{HTTPSocket: socket}).Explain(ctx, testProbe()); err == nil {
 		t.Error("no error although the context is cancelled")
 	}
 	socket, _ = serveOnce(t, "")
-	if _, err := (Explainer{HTTP: socket, Timeout: 20 * time.Millisecond}).Explain(t.Context(), testProbe()); err == nil {
+	if _, err := (Explainer{HTTPSocket: socket, Timeout: 20 * time.Millisecond}).Explain(t.Context(), testProbe()); err == nil {
 		t.Error("no error although the server never responds")
 	}
 }

@@ -100,16 +100,16 @@ func (p *Proxy) runConfigTest(ctx context.Context, path string) error {
 	flags := []string{"-t", "-q"}
 	if p.cfg.PIDFile != "" {
 		// nginx -t creates the PID file. Use a separate file per process, because an existing file may belong to another user.
-		pid := p.testPIDPrefix() + strconv.Itoa(os.Getpid())
-		flags = append(flags, pidArgument(pid)...)
-		defer func() { _ = statefile.Remove(pid) }() // a leftover empty file is no reason to refuse a configuration
+		pidFile := p.testPIDPrefix() + strconv.Itoa(os.Getpid())
+		flags = append(flags, pidArgument(pidFile)...)
+		defer func() { _ = statefile.Remove(pidFile) }() // a leftover empty file is no reason to refuse a configuration
 	}
 	cmd := exec.CommandContext(ctx, p.cfg.Binary, p.arguments(testedPath, flags...)...)
 	cmd.Env = nginxEnv()
 	cmd.SysProcAttr = processAttributes(p.cfg.RunAs)
 	out, err := cmd.CombinedOutput()
 	// Even a failed test may have created log files. They belong to this process's user, but nginx's user must be able to write them.
-	if err := shareLogs(p.cfg.LogDir); err != nil {
+	if err := makeLogsGroupWritable(p.cfg.LogDir); err != nil {
 		return fmt.Errorf("let the proxy write its log files: %w", err)
 	}
 	var exit *exec.ExitError

@@ -31,7 +31,7 @@ configure arguments: --with-threads --prefix=/usr/share/nginx --modules-path=/us
 
 // makeFakeRoot creates a fake root file system, and returns its path. nginx maps the path of each fake binary to the text that it
 // prints for `nginx -V`. The other files are empty.
-func makeFakeRoot(t *testing.T, nginx map[string]string, files ...string) string {
+func makeFakeRoot(t *testing.T, versionOutputByPath map[string]string, files ...string) string {
 	t.Helper()
 	root := t.TempDir()
 	write := func(path, content string, mode os.FileMode) {
@@ -43,7 +43,7 @@ func makeFakeRoot(t *testing.T, nginx map[string]string, files ...string) string
 			t.Fatal(err)
 		}
 	}
-	for path, version := range nginx {
+	for path, version := range versionOutputByPath {
 		write(path, "#!/bin/sh\ncat >&2 <<'END'\n"+version+"END\n", 0o755)
 	}
 	for _, f := range files {

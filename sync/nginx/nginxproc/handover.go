@@ -120,7 +120,7 @@ func hasActiveWorker(master process) bool {
 func children(pid int) []process {
 	var list []process
 	for _, child := range hostprocess.ByPID(pid).Children() {
-		if c, ok := inspect(child); ok {
+		if c, ok := inspectProcess(child); ok {
 			list = append(list, c)
 		}
 	}

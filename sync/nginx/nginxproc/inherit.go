@@ -168,19 +168,19 @@ func (s *inheritedSockets) close() {
 // the new master dies at this moment. logs has nginx's messages since the new master was started.
 func (p *Proxy) replaceOrphans(ctx context.Context, logs *logTails, newMaster process, inherited inheritedSockets) error {
 	// Poll until the callback returns true: when the new master has a worker, has exited, or has logged a fatal error.
-	var failed error
+	var startErr error
 	err := p.pollMaster(ctx, newMaster, 5*time.Millisecond, func() bool {
 		switch {
 		case !newMaster.alive():
-			failed = errExited
+			startErr = errExited
 		case hasFatalError(logs.text()):
-			failed = errGaveUp
+			startErr = errGaveUp
 		default:
 			return hasActiveWorker(newMaster)
 		}
 		return true
 	})
-	if err := errors.Join(failed, err); err != nil {
+	if err := errors.Join(startErr, err); err != nil {
 		return err
 	}
 	orphans := inherited.workers

@@ -94,8 +94,8 @@ func HolderOf(a netip.AddrPort) (h Holder, ok bool) {
 	return Holder{}, false
 }
 
-// findTaken returns the given addresses that other programs occupy.
-func (p *Proxy) findTaken(addresses []listenAddress) []TakenAddress {
+// findAddressesInUse returns the given addresses that other programs occupy.
+func (p *Proxy) findAddressesInUse(addresses []listenAddress) []TakenAddress {
 	if len(addresses) == 0 {
 		return nil
 	}
@@ -127,7 +127,7 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 	if h.PID == 0 { // the process is hidden, so only a different unit proves that it is another program
 		return h.Unit == ""
 	}
-	holderProcess, ok := inspect(h.PID)
+	holderProcess, ok := inspectProcess(h.PID)
 	if !ok { // The process has exited, so the holder is unknown.
 		return true
 	}
@@ -136,7 +136,7 @@ func (p *Proxy) isOwnNginx(h Holder) bool {
 		return true
 	}
 	// A worker is recognised by its master or, if the master has died, by its control socket.
-	parent, ok := inspect(holderProcess.parent)
+	parent, ok := inspectProcess(holderProcess.parent)
 	if ok && parent.isMasterFor(p.cfg.Conf) {
 		return true
 	}

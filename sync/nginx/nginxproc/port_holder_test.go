@@ -236,13 +236,13 @@ func TestOwnListenersAreNotConflicts(t *testing.T) {
 	env.runInBackground(proxy)
 	env.apply(proxy, env.conf("one", "", ""))
 	wanted := []listenAddress{{AddrPort: netip.MustParseAddrPort(fmt.Sprintf("127.0.0.1:%d", env.port))}}
-	if found := proxy.findTaken(wanted); len(found) > 0 {
+	if found := proxy.findAddressesInUse(wanted); len(found) > 0 {
 		t.Errorf("%v", found)
 	}
 	other := env.proxyConfig()
 	other.Conf += ".another"
 	other.Sockets = []string{env.path("another.sock")}
-	if found := New(other).findTaken(wanted); len(found) != 1 || !slices.Contains([]string{"nginx", "openresty"}, found[0].By.Name) {
+	if found := New(other).findAddressesInUse(wanted); len(found) != 1 || !slices.Contains([]string{"nginx", "openresty"}, found[0].By.Name) {
 		t.Errorf("%v", found)
 	}
 }

@@ -91,7 +91,7 @@ func (h Holder) mayBeStreamProcess() bool {
 	if hiddenInOwnUnit || h.Unit == "headgate-stream.service" {
 		return true
 	}
-	holderProcess, ok := inspect(h.PID)
+	holderProcess, ok := inspectProcess(h.PID)
 	return ok && strings.Contains(holderProcess.title, " stream run")
 }
 

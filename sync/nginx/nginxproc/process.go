@@ -32,8 +32,8 @@ type process struct {
 // forkedFlag is the process flag PF_FORKNOEXEC, "forked but did not exec" (include/linux/sched.h). ps shows it as 1 in the column F.
 const forkedFlag = 0x40
 
-// inspect reads a process from /proc. It returns false if the process does not exist or is a zombie.
-func inspect(pid int) (process, bool) {
+// inspectProcess reads a process from /proc. It returns false if the process does not exist or is a zombie.
+func inspectProcess(pid int) (process, bool) {
 	stat, err := hostprocess.ByPID(pid).Stat()
 	if err != nil || stat.State == "Z" || stat.State == "X" { // zombie or dead
 		return process{}, false
@@ -53,7 +53,7 @@ func inspectMaster(pid int) (process, bool) {
 	if title, _ := hostprocess.ByPID(pid).CommandLine(); !strings.HasPrefix(title, masterTitle) {
 		return process{}, false
 	}
-	return inspect(pid)
+	return inspectProcess(pid)
 }
 
 // isBusy reports whether a process is running, or is waiting for a CPU or a disk.
@@ -61,7 +61,7 @@ func isBusy(pid int) bool { return hostprocess.IsBusyState(hostprocess.ByPID(pid
 
 // alive reports whether p is still running. It returns false if another process has reused the PID.
 func (p process) alive() bool {
-	current, ok := inspect(p.pid)
+	current, ok := inspectProcess(p.pid)
 	return ok && current.started == p.started
 }
 
@@ -172,7 +172,7 @@ func socketHolders(path string) ([]process, error) {
 	}
 	var found []process
 	for _, candidate := range all {
-		p, ok := inspect(candidate.PID)
+		p, ok := inspectProcess(candidate.PID)
 		if ok && strings.HasPrefix(p.title, "nginx: ") && candidate.HasAnySocket(inodes...) {
 			found = append(found, p)
 		}

@@ -280,8 +280,8 @@ func (p *Proxy) Reload(ctx context.Context) error {
 
 // notRunningError returns ErrNotRunning. If other programs occupy c's addresses and so keep nginx from starting, the error lists them.
 func (p *Proxy) notRunningError(c Conf) error {
-	if held := p.findTaken(parseListenAddresses(c.Text)); len(held) > 0 {
-		return &ReloadError{Operation: "start", Taken: held, Cause: ErrNotRunning}
+	if conflicts := p.findAddressesInUse(parseListenAddresses(c.Text)); len(conflicts) > 0 {
+		return &ReloadError{Operation: "start", Taken: conflicts, Cause: ErrNotRunning}
 	}
 	return ErrNotRunning
 }
@@ -371,7 +371,7 @@ func (p *Proxy) masterByReportedPID(ctx context.Context) (process, bool) {
 	if err != nil || s.MasterPID <= 0 {
 		return process{}, false
 	}
-	master, ok := inspect(s.MasterPID)
+	master, ok := inspectProcess(s.MasterPID)
 	return master, ok && p.isOwnMaster(master)
 }
 
@@ -384,7 +384,7 @@ func (p *Proxy) masterByOpenSocket() (process, bool) {
 	}
 	for _, candidate := range candidates {
 		// During a binary upgrade there are two masters. Choose the old master, which is the parent.
-		parent, hasParent := inspect(candidate.parent)
+		parent, hasParent := inspectProcess(candidate.parent)
 		isChildOfMaster := hasParent && p.isOwnMaster(parent)
 		if p.isOwnMaster(candidate) && !isChildOfMaster {
 			return candidate, true

@@ -267,7 +267,7 @@ func TestStartReloadStop(t *testing.T) {
 	if err := stop(); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := inspect(pid); ok {
+	if _, ok := inspectProcess(pid); ok {
 		t.Error("the master is still running")
 	}
 	for _, f := range []string{"control.sock", "nginx.conf.new", "nginx.conf.last", "nginx.pid"} {
@@ -370,7 +370,7 @@ func TestMasterKilled(t *testing.T) {
 			t.Fatalf("%q, %v", got, err)
 		}
 		for _, w := range before.Workers {
-			env.eventually("the end of the orphan", func() bool { _, ok := inspect(w.PID); return !ok })
+			env.eventually("the end of the orphan", func() bool { _, ok := inspectProcess(w.PID); return !ok })
 		}
 	}
 	if n := proxy.Condition().Restarts; n != 2 {
@@ -586,7 +586,7 @@ func TestProcessWait(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			p, ok := inspect(cmd.Process.Pid)
+			p, ok := inspectProcess(cmd.Process.Pid)
 			if !ok {
 				t.Fatal("not there")
 			}
@@ -615,12 +615,12 @@ func TestProcessWait(t *testing.T) {
 // TestSocketRemoved deletes the control socket of a running master. A new master must take over and recreate the socket, and no
 // request may fail meanwhile.
 func TestSocketRemoved(t *testing.T) {
-	for name, child := range map[string]bool{"our child": true, "adopted": false} {
+	for name, startedByProxy := range map[string]bool{"our child": true, "adopted": false} {
 		t.Run(name, func(t *testing.T) {
 			env := newNginxTestEnv(t)
 			proxy := New(env.proxyConfig())
 			env.runInBackground(proxy)
-			if child {
+			if startedByProxy {
 				env.apply(proxy, env.conf("one", "", ""))
 			} else {
 				env.startIndependently(env.conf("one", "", ""))
@@ -665,7 +665,7 @@ func TestSocketRemoved(t *testing.T) {
 				if s, err := env.client.State(t.Context()); err != nil || s.MasterPID != current || current == old {
 					t.Errorf("state %+v, %v; master %d, was %d", s, err, current, old)
 				}
-				env.eventually("the end of the old master", func() bool { _, ok := inspect(old); return !ok })
+				env.eventually("the end of the old master", func() bool { _, ok := inspectProcess(old); return !ok })
 				old = current
 			}
 			env.apply(proxy, env.conf("two", "", ""))
@@ -729,7 +729,7 @@ func (n *nginxTestEnv) restartExternally(proxy *Proxy) {
 	if err := unix.Kill(pid, unix.SIGTERM); err != nil {
 		n.t.Fatal(err)
 	}
-	n.eventually("the end", func() bool { _, ok := inspect(pid); return !ok })
+	n.eventually("the end", func() bool { _, ok := inspectProcess(pid); return !ok })
 	n.startIndependently(n.conf("one", "", ""))
 	n.eventually("the new control socket", func() bool {
 		running, err := proxy.Resume(n.t.Context())

@@ -37,7 +37,7 @@ func TestQUICListenersAreInherited(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.eventually("the end of the master", func() bool {
-		_, isRunning := inspect(pid)
+		_, isRunning := inspectProcess(pid)
 		return !isRunning
 	})
 	// The workers are still running. Resume takes them over, and has to start a new master.

@@ -53,7 +53,7 @@ func (e *ReloadError) Unwrap() error { return e.Cause }
 // newReloadError describes a failed operation, with nginx's recent log lines and any port conflicts.
 func (p *Proxy) newReloadError(operation string, logs *logTails, cause error) *ReloadError {
 	tail := logs.text()
-	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findTaken(logs.binds), Cause: cause}
+	e := &ReloadError{Operation: operation, LogTail: tail, Taken: p.findAddressesInUse(logs.binds), Cause: cause}
 	for _, address := range parseBindFailures(tail) {
 		if !slices.ContainsFunc(e.Taken, func(t TakenAddress) bool { return t.Address == address }) {
 			e.Taken = append(e.Taken, TakenAddress{Address: address}) // the conflicting process has since released the address
@@ -151,8 +151,8 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	}
 	inherited.close() // if nginx exited, open copies would make new connections hang
 	pid := cmd.Process.Pid
-	master, ok := inspect(pid) // reads /proc
-	if !ok {                   // nginx has already exited; the waits below report that
+	master, ok := inspectProcess(pid) // reads /proc
+	if !ok {                          // nginx has already exited; the waits below report that
 		master = process{pid: pid}
 	}
 	// Stop the orphaned workers as soon as a new worker accepts connections.
@@ -167,7 +167,7 @@ func (p *Proxy) startWith(ctx context.Context, generation string, inherited inhe
 	if err != nil {
 		return errors.Join(p.newReloadError("start", logs, err), p.abortStart(ctx, cmd.Process, master))
 	}
-	master, _ = inspect(pid) // read /proc again, because nginx has changed its process title by now
+	master, _ = inspectProcess(pid) // read /proc again, because nginx has changed its process title by now
 	p.cfg.Log.Info("proxy started", "pid", pid)
 	p.setMaster(master, cmd.Process)
 	return nil
@@ -222,7 +222,7 @@ func (p *Proxy) awaitState(ctx context.Context, logs *logTails, done func(luapus
 		}
 		if time.Now().After(nextPortCheck) {
 			nextPortCheck = nextPortCheck.Add(bindTimeout)
-			if len(p.findTaken(logs.binds)) > 0 {
+			if len(p.findAddressesInUse(logs.binds)) > 0 {
 				failure = errGaveUp
 				return true
 			}

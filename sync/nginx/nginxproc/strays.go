@@ -83,7 +83,7 @@ func (p *Proxy) stopStrays(ctx context.Context) error {
 func (p *Proxy) findOrphans() ([]process, error) {
 	all, err := socketHolders(p.cfg.Sockets[0])
 	orphans := slices.DeleteFunc(all, func(holder process) bool {
-		parent, ok := inspect(holder.parent)
+		parent, ok := inspectProcess(holder.parent)
 		hasMaster := ok && parent.isMaster()
 		return holder.isMaster() || hasMaster
 	})
@@ -142,8 +142,8 @@ func (p *Proxy) stopOrphanedCacheManagers() {
 		if title, _ := candidate.CommandLine(); !strings.HasPrefix(title, cacheTitle) {
 			continue
 		}
-		manager, _ := inspect(candidate.PID)
-		parent, _ := inspect(manager.parent)
+		manager, _ := inspectProcess(candidate.PID)
+		parent, _ := inspectProcess(manager.parent)
 		workDir, err := os.Stat(fmt.Sprintf("/proc/%d/cwd", candidate.PID))
 		belongsToProxy := err == nil && os.SameFile(workDir, prefixDir)
 		if belongsToProxy && !parent.isMaster() {

@@ -50,7 +50,7 @@ func (n *nginxTestEnv) kill(pid int) {
 		n.t.Fatal(err)
 	}
 	n.eventually("the end of a killed process", func() bool {
-		_, running := inspect(pid)
+		_, running := inspectProcess(pid)
 		return !running
 	})
 }
@@ -128,7 +128,7 @@ func TestTwoMasters(t *testing.T) {
 		t.Fatal(err)
 	}
 	env.eventually("the end of the slow master", func() bool {
-		_, running := inspect(slow.Process.Pid)
+		_, running := inspectProcess(slow.Process.Pid)
 		return !running
 	})
 	env.waitForNoStrays(proxy)

@@ -41,9 +41,9 @@ func (p *Proxy) Check(ctx context.Context) error {
 	return p.runConfigTest(ctx, p.cfg.Conf)
 }
 
-// ClearSockets removes the socket files on which no process listens. A socket may still be in use by the workers of a dead master.
+// RemoveDeadSockets removes the socket files on which no process listens. A socket may still be in use by the workers of a dead master.
 // It then stays, so that the next master can inherit it.
-func (p *Proxy) ClearSockets(ctx context.Context) error {
+func (p *Proxy) RemoveDeadSockets(ctx context.Context) error {
 	var errs []error
 	for _, s := range p.cfg.Sockets {
 		inodes, err := hostprocess.UnixListeners(s)
@@ -133,7 +133,7 @@ func (p *Proxy) startDetached(ctx context.Context, inherited *inheritedSockets) 
 	if err := cmd.Start(); err != nil {
 		return process{}, err
 	}
-	master, ok := inspect(cmd.Process.Pid)
+	master, ok := inspectProcess(cmd.Process.Pid)
 	if !ok {
 		return process{}, errExited
 	}
@@ -167,7 +167,7 @@ func (p *Proxy) masterByPIDFile() (process, bool) {
 	if err != nil || pid <= 1 {
 		return process{}, false
 	}
-	master, ok := inspect(pid)
+	master, ok := inspectProcess(pid)
 	return master, ok && master.isMasterFor(p.cfg.Conf)
 }
 

@@ -128,7 +128,7 @@ func TestLaunchStartsOneMaster(t *testing.T) {
 	if err := env.newUnitProxy().Launch(t.Context()); !errors.Is(err, ErrRunning) {
 		t.Errorf("a second start: %v", err)
 	}
-	if parent, ok := inspect(master.parent); ok && parent.pid == os.Getpid() {
+	if parent, ok := inspectProcess(master.parent); ok && parent.pid == os.Getpid() {
 		t.Error("nginx is our child, and ignores USR2")
 	}
 	if err := env.newUnitProxy().Quit(t.Context()); err != nil {
@@ -325,7 +325,7 @@ func TestClearSockets(t *testing.T) {
 		t.Fatal(err)
 	}
 	socket.SetUnlinkOnClose(false)
-	if err := env.newUnitProxy().ClearSockets(t.Context()); err != nil {
+	if err := env.newUnitProxy().RemoveDeadSockets(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 	if isMissing(env.path("control.sock")) {
@@ -334,7 +334,7 @@ func TestClearSockets(t *testing.T) {
 	if err := socket.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := env.newUnitProxy().ClearSockets(t.Context()); err != nil {
+	if err := env.newUnitProxy().RemoveDeadSockets(t.Context()); err != nil {
 		t.Error(err)
 	}
 	if !isMissing(env.path("control.sock")) {

@@ -130,7 +130,7 @@ func (l *Log) compact() error {
 	f, bodyOffsets, size, err := l.writeSnapshot(path, state)
 	if err != nil {
 		l.mu.Lock()
-		l.tail = nil
+		l.pendingPushes = nil
 		l.mu.Unlock()
 		return errors.Join(err, statefile.Remove(path))
 	}
@@ -158,7 +158,7 @@ func (l *Log) beginCompaction() (stateSnapshot, error) {
 	if err := l.takeLock(); err != nil { // the file lock that keeps other processes from writing the log
 		return stateSnapshot{}, err
 	}
-	l.tail = &tail{bodyOffsets: make(map[string]int64)}
+	l.pendingPushes = &tail{bodyOffsets: make(map[string]int64)}
 	return stateSnapshot{revision: l.revision, pointers: maps.Clone(l.pointers), bodies: maps.Clone(l.bodies), file: l.file}, nil
 }
 
@@ -201,8 +201,8 @@ func (l *Log) writeSnapshot(path string, state stateSnapshot) (*os.File, map[str
 func (l *Log) switchToFile(f *os.File, path string, bodyOffsets map[string]int64, size int64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	collected := l.tail
-	l.tail = nil
+	collected := l.pendingPushes
+	l.pendingPushes = nil
 	if len(collected.bytes) > 0 {
 		if _, err := f.WriteAt(collected.bytes, size); err != nil {
 			return fmt.Errorf("write the new state log: %w", err)

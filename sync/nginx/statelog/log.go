@@ -49,20 +49,20 @@ type Log struct {
 	cfg  Config
 	wake chan struct{} // wakes Run; capacity 1, so that wake-ups coalesce
 
-	mu        sync.Mutex              // guards everything below
-	lock      *os.File                // the flock file; nil unless this process holds the lock
-	file      *os.File                // nil if the file could not be opened
-	size      int64                   // length of the file up to the end of the last complete push
-	liveSize  int64                   // approximate size of the file after a compaction
-	pointers  map[string]string       // name → hash
-	bodies    map[string]bodyLocation // hash → location
-	revision  uint64
-	appended  bool   // Append was called in this process
-	detached  bool   // the file is behind the state in memory, and must be rewritten
-	needsSync bool   // something was written and not yet fsynced
-	err       error  // why the last attempt to write failed; nil when all is well
-	failures  uint64 // the number of failed attempts to write
-	tail      *tail  // pushes that arrive during a compaction; otherwise nil
+	mu            sync.Mutex              // guards everything below
+	lock          *os.File                // the flock file; nil unless this process holds the lock
+	file          *os.File                // nil if the file could not be opened
+	size          int64                   // length of the file up to the end of the last complete push
+	liveSize      int64                   // approximate size of the file after a compaction
+	pointers      map[string]string       // name → hash
+	bodies        map[string]bodyLocation // hash → location
+	revision      uint64
+	appended      bool   // Append was called in this process
+	detached      bool   // the file is behind the state in memory, and must be rewritten
+	needsSync     bool   // something was written and not yet fsynced
+	err           error  // why the last attempt to write failed; nil when all is well
+	failures      uint64 // the number of failed attempts to write
+	pendingPushes *tail  // pushes that arrive during a compaction; otherwise nil
 }
 
 // bodyLocation says where a body is stored: in the file, or in memory if the file could not be written.
@@ -215,8 +215,8 @@ func (l *Log) Append(revision uint64, records []luastate.Record) error {
 	offset, err := l.write(data.bytes)
 	l.appended = true
 	l.applyInMemory(revision, records, data, offset)
-	if l.tail != nil {
-		l.tail.add(data)
+	if l.pendingPushes != nil {
+		l.pendingPushes.add(data)
 	}
 	l.wakeRun()
 	return err
@@ -294,8 +294,8 @@ func (l *Log) Revision() uint64 {
 	return l.revision
 }
 
-// Held returns copies of two maps: the hash for each pointer, and the size in bytes for each body's hash.
-func (l *Log) Held() (pointers map[string]string, bodies map[string]int) {
+// PointersAndSizes returns copies of two maps: the hash for each pointer, and the size in bytes for each body's hash.
+func (l *Log) PointersAndSizes() (pointers map[string]string, bodies map[string]int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	bodies = make(map[string]int, len(l.bodies))

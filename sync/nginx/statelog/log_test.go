@@ -51,7 +51,7 @@ type logState struct {
 func stateOf(t testing.TB, l *Log) logState {
 	t.Helper()
 	v := logState{Revision: l.Revision(), Bodies: map[string]string{}}
-	pointers, bodySizesByHash := l.Held()
+	pointers, bodySizesByHash := l.PointersAndSizes()
 	v.Pointers = pointers
 	for hash, size := range bodySizesByHash {
 		b, err := l.Body(hash)
@@ -205,7 +205,7 @@ func TestFlipEveryByte(t *testing.T) {
 	for n := range whole {
 		b := bytes.Clone(whole)
 		b[n] ^= 0x20 // flips one bit
-		c, err := readFrom(bytes.NewReader(b), int64(len(b)))
+		replayed, err := readFrom(bytes.NewReader(b), int64(len(b)))
 		// The file starts with the magic string "HGSTATE1". Damage there makes the whole file count as another format.
 		var incompatible *IncompatibleError
 		if errors.As(err, &incompatible) && n < len(magic) {
@@ -216,7 +216,7 @@ func TestFlipEveryByte(t *testing.T) {
 		}
 		existed := false
 		for _, state := range states {
-			if state.Revision == c.revision && cmp.Equal(state.Pointers, c.pointers) {
+			if state.Revision == replayed.revision && cmp.Equal(state.Pointers, replayed.pointers) {
 				existed = true
 			}
 		}
@@ -552,7 +552,7 @@ func TestRandomOperationsLoseNoData(t *testing.T) {
 				}
 			}
 			got := logState{Revision: l.Revision(), Bodies: map[string]string{}}
-			got.Pointers, _ = l.Held()
+			got.Pointers, _ = l.PointersAndSizes()
 			for hash := range want.Bodies {
 				b, err := l.Body(hash)
 				if err != nil {
@@ -586,28 +586,28 @@ func FuzzRead(f *testing.F) {
 	f.Add([]byte(magic + "HGB1\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x01\xff\xff\xff\xff\x00\x00\x00\x00"))
 	f.Add([]byte("HGSTATE2"))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		c, err := readFrom(bytes.NewReader(b), int64(len(b)))
+		replayed, err := readFrom(bytes.NewReader(b), int64(len(b)))
 		if err != nil {
 			return
 		}
-		if c.end > c.fileSize { // end is the offset after the last complete push
-			t.Fatalf("end %d of %d", c.end, c.fileSize)
+		if replayed.end > replayed.fileSize { // end is the offset after the last complete push
+			t.Fatalf("end %d of %d", replayed.end, replayed.fileSize)
 		}
-		for name, hash := range c.pointers {
+		for name, hash := range replayed.pointers {
 			if strings.HasPrefix(name, "host/") && hash == "" {
 				continue
 			}
-			p, ok := c.bodies[hash]
+			location, ok := replayed.bodies[hash]
 			if !ok {
 				continue // a push may drop a body that a pointer still refers to
 			}
-			if _, err := p.read(bytes.NewReader(b)); err != nil {
+			if _, err := location.read(bytes.NewReader(b)); err != nil {
 				t.Fatalf("body of %q: %v", name, err)
 			}
 		}
 		// Reading only the valid prefix must give the same state.
-		again, err := readFrom(bytes.NewReader(b[:c.end]), c.end)
-		if err != nil || again.revision != c.revision || !cmp.Equal(again.pointers, c.pointers) {
+		again, err := readFrom(bytes.NewReader(b[:replayed.end]), replayed.end)
+		if err != nil || again.revision != replayed.revision || !cmp.Equal(again.pointers, replayed.pointers) {
 			t.Fatalf("the valid prefix reads differently: %v", err)
 		}
 	})

@@ -147,9 +147,9 @@ func (w *Watch) onChange(path string) {
 	wakeup.Send(w.signal)
 }
 
-// Writing reports whether a program has started to write a followed file and has not closed it yet. This needs no privileges, but
+// IsBeingWritten reports whether a program has started to write a followed file and has not closed it yet. This needs no privileges, but
 // misses a writer that has been idle ever since the watch was added.
-func (w *Watch) Writing(path string) bool {
+func (w *Watch) IsBeingWritten(path string) bool {
 	path, err := filepath.EvalSymlinks(path)
 	if w.watcher == nil || err != nil {
 		return false

@@ -27,16 +27,16 @@ const (
 type inotify struct {
 	file *os.File
 	conn syscall.RawConn
-	// changed is called with the path of each change, or with "" when events were lost.
-	changed func(path string)
+	// onChange is called with the path of each change, or with "" when events were lost.
+	onChange func(path string)
 
-	mu      sync.Mutex         // guards the fields below, and ensures that events are handled in order
-	folders map[string]int32   // the watch descriptor of each folder
-	paths   map[int32][]string // the folders of each descriptor; mounts can give one folder several paths
-	files   map[fileKey]activity
-	moved   activity // the state of the most recently renamed file
-	cookie  uint32   // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
-	buffer  [16 << 10]byte
+	mu             sync.Mutex         // guards the fields below, and ensures that events are handled in order
+	watchByFolder  map[string]int32   // the watch descriptor of each folder
+	foldersByWatch map[int32][]string // the folders of each descriptor; mounts can give one folder several paths
+	files          map[fileKey]activity
+	moved          activity // the state of the most recently renamed file
+	cookie         uint32   // the ID that pairs that rename's IN_MOVED_FROM with its IN_MOVED_TO
+	buffer         [16 << 10]byte
 }
 
 // fileKey identifies a file by its folder's watch descriptor and its name.
@@ -51,8 +51,8 @@ func newInotify(changed func(path string)) (*inotify, error) {
 		return nil, os.NewSyscallError("inotify_init1", err)
 	}
 	n := &inotify{
-		file: os.NewFile(uintptr(fd), "inotify"), changed: changed,
-		folders: map[string]int32{}, paths: map[int32][]string{}, files: map[fileKey]activity{},
+		file: os.NewFile(uintptr(fd), "inotify"), onChange: changed,
+		watchByFolder: map[string]int32{}, foldersByWatch: map[int32][]string{}, files: map[fileKey]activity{},
 	}
 	if n.conn, err = n.file.SyscallConn(); err != nil {
 		return nil, errors.Join(err, n.file.Close())
@@ -73,9 +73,9 @@ func (n *inotify) add(folder string, events uint32) error {
 	if err != nil {
 		return err
 	}
-	if _, known := n.folders[folder]; !known {
-		n.folders[folder] = int32(watch)
-		n.paths[int32(watch)] = append(n.paths[int32(watch)], folder)
+	if _, known := n.watchByFolder[folder]; !known {
+		n.watchByFolder[folder] = int32(watch)
+		n.foldersByWatch[int32(watch)] = append(n.foldersByWatch[int32(watch)], folder)
 	}
 	return nil
 }
@@ -83,13 +83,13 @@ func (n *inotify) add(folder string, events uint32) error {
 func (n *inotify) remove(folder string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	watch, known := n.folders[folder]
+	watch, known := n.watchByFolder[folder]
 	if !known {
 		return
 	}
-	delete(n.folders, folder)
-	n.paths[watch] = slices.DeleteFunc(n.paths[watch], func(path string) bool { return path == folder })
-	if len(n.paths[watch]) == 0 {
+	delete(n.watchByFolder, folder)
+	n.foldersByWatch[watch] = slices.DeleteFunc(n.foldersByWatch[watch], func(path string) bool { return path == folder })
+	if len(n.foldersByWatch[watch]) == 0 {
 		// The kernel may have removed it already.
 		_ = n.conn.Control(func(fd uintptr) { _, _ = unix.InotifyRmWatch(int(fd), uint32(watch)) })
 		n.forget(watch)
@@ -97,10 +97,10 @@ func (n *inotify) remove(folder string) {
 }
 
 func (n *inotify) forget(watch int32) {
-	for _, folder := range n.paths[watch] {
-		delete(n.folders, folder)
+	for _, folder := range n.foldersByWatch[watch] {
+		delete(n.watchByFolder, folder)
 	}
-	delete(n.paths, watch)
+	delete(n.foldersByWatch, watch)
 	maps.DeleteFunc(n.files, func(e fileKey, _ activity) bool { return e.watch == watch })
 }
 
@@ -108,7 +108,7 @@ func (n *inotify) forget(watch int32) {
 func (n *inotify) watched() []string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.Sorted(maps.Keys(n.folders))
+	return slices.Sorted(maps.Keys(n.watchByFolder))
 }
 
 // listen handles events until the file is closed.
@@ -124,7 +124,7 @@ func (n *inotify) activityOf(path string) activity {
 	_ = n.conn.Control(n.drain) // This fails only if the instance is closed, and then there are no events.
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	watch := n.folders[filepath.Dir(path)]
+	watch := n.watchByFolder[filepath.Dir(path)]
 	return n.files[fileKey{watch: watch, name: filepath.Base(path)}]
 }
 
@@ -150,16 +150,16 @@ func (n *inotify) drain(fd uintptr) {
 func (n *inotify) handle(event unix.InotifyEvent, name string) {
 	if event.Mask&unix.IN_Q_OVERFLOW != 0 {
 		clear(n.files) // If a close event was lost, its file would count as being written forever.
-		n.changed("")
+		n.onChange("")
 		return
 	}
 	// Track only files in folders that are still watched. An event without a name is about the folder itself.
-	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.paths[event.Wd] != nil {
+	if event.Mask&unix.IN_ISDIR == 0 && name != "" && n.foldersByWatch[event.Wd] != nil {
 		n.updateActivity(event, fileKey{event.Wd, name})
 	}
 	if event.Mask&accessEvents == 0 { // Opening or reading a file is no change.
-		for _, folder := range n.paths[event.Wd] {
-			n.changed(filepath.Join(folder, name))
+		for _, folder := range n.foldersByWatch[event.Wd] {
+			n.onChange(filepath.Join(folder, name))
 		}
 	}
 	if event.Mask&unix.IN_IGNORED != 0 { // The kernel has removed the watch.

@@ -41,7 +41,7 @@ func TestWriting(t *testing.T) {
 		{"a hard link", func() { closeFile(); d.must(os.Link(d.path("conf/c"), d.path("conf/d"))) }, "conf/d", false},
 	} {
 		step.do()
-		if got := w.Writing(d.path(step.file)); got != step.want {
+		if got := w.IsBeingWritten(d.path(step.file)); got != step.want {
 			t.Errorf("%s: got %t", step.name, got)
 		}
 	}

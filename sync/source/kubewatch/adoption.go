@@ -34,7 +34,7 @@ func (t *tables) setAdoption(a Adoption) {
 	defer t.mu.Unlock()
 	if t.adoption != a {
 		t.adoption = a
-		t.latest = nil // Discard the cached snapshot.
+		t.cachedSnapshot = nil // Discard the cached snapshot.
 	}
 }
 
@@ -52,7 +52,7 @@ func (s *session) addFilterKinds(config Config) {
 	}
 	for _, kind := range snapshot.Kinds() {
 		if kind.Feature == snapshot.ForeignFilters {
-			s.filters.kinds = append(s.filters.kinds, s.newOptional(kind, config))
+			s.filters.kinds = append(s.filters.kinds, s.newOptionalKind(kind, config))
 		}
 	}
 }

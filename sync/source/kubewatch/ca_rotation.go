@@ -62,7 +62,7 @@ func ReadAuthorities(ctx context.Context, config *rest.Config, client *http.Clie
 		return "", err
 	}
 	// optionalRequest keeps a failure of this request from counting as a fault of the connection.
-	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalTimeout)
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, optionalRequest{}, true), optionalKindTimeout)
 	defer cancel()
 	address := server.JoinPath("/api/v1/namespaces", namespace, "configmaps", rbac.RootCAConfigMap)
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, address.String(), nil)
@@ -122,7 +122,7 @@ func (l loadedKubeconfig) anchor() string {
 func (k *knownServers) withAuthorities(file loadedKubeconfig) loadedKubeconfig {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if learned := k.known.Authorities; learned.Anchor == file.anchor() {
+	if learned := k.stored.Authorities; learned.Anchor == file.anchor() {
 		file.config = rest.CopyConfig(file.config)
 		file.config.CAData = slices.Concat(file.fileCA, []byte("\n"+learned.Bundle))
 	}
@@ -133,19 +133,19 @@ func (k *knownServers) withAuthorities(file loadedKubeconfig) loadedKubeconfig {
 func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	before := k.known.Authorities
+	before := k.stored.Authorities
 	next := learnedAuthorities{Anchor: file.anchor(), Bundle: bundle}
 	// Detect a rotation only by comparing with an earlier bundle, because some distributions always publish several CAs.
 	if before.Anchor == next.Anchor {
 		next.RotatedUnder = before.RotatedUnder
 		trustedBefore := slices.Concat(file.fileCA, []byte("\n"+before.Bundle))
 		if addsAuthority([]byte(bundle), trustedBefore) {
-			next.RotatedUnder = fmt.Sprintf("%x", file.identity)
+			next.RotatedUnder = fmt.Sprintf("%x", file.contentHash)
 		}
 	}
 	// Save the bundle if it has changed, or if the last attempt to save failed.
-	if next != before || k.unsaved {
-		k.known.Authorities = next
+	if next != before || k.lastSaveFailed {
+		k.stored.Authorities = next
 		k.save()
 	}
 }
@@ -154,7 +154,7 @@ func (k *knownServers) acceptAuthorities(file loadedKubeconfig, bundle string) {
 func (k *knownServers) predatesRotation(file loadedKubeconfig) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return k.known.Authorities.RotatedUnder == fmt.Sprintf("%x", file.identity)
+	return k.stored.Authorities.RotatedUnder == fmt.Sprintf("%x", file.contentHash)
 }
 
 // followAuthorities polls the bundle until ctx ends. When the trusted CAs change, it requests a new session (client and informers).
@@ -171,7 +171,7 @@ func (s *Source) followAuthorities(ctx context.Context, sess *session) {
 	defer poll.Stop()
 	renewing := false
 	for {
-		if bundle, err := ReadAuthorities(ctx, sess.restConfig, sess.http, namespace); err != nil {
+		if bundle, err := ReadAuthorities(ctx, sess.restConfig, sess.httpClient, namespace); err != nil {
 			sess.log.Debug("a rotation of the cluster's CA cannot be followed", "err", err) // `headgate doctor` reports this to the user.
 		} else {
 			s.servers.acceptAuthorities(sess.kubeconfig, bundle)

@@ -8,10 +8,10 @@ type HealthCheckCredentials struct {
 // String hides the secrets, in case the value is printed by accident.
 func (HealthCheckCredentials) String() string { return "[redacted]" }
 
-// CheckCredentials returns the credentials that the VIP process uses for health checks of the Kubernetes API servers. They come from
+// HealthCheckCredentials returns the credentials that the VIP process uses for health checks of the Kubernetes API servers. They come from
 // the newest connection to the cluster. The result is empty if the kubeconfig cannot verify individual API servers, because it has no
 // CA or points to a proxy. Credentials from an exec plugin are left out.
-func (s *Source) CheckCredentials() HealthCheckCredentials {
+func (s *Source) HealthCheckCredentials() HealthCheckCredentials {
 	sessions := s.sessions()
 	if len(sessions) == 0 {
 		return HealthCheckCredentials{}

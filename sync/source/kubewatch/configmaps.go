@@ -32,14 +32,14 @@ func (c ConfigMaps) Want(keys []snapshot.Key) bool {
 	s.mu.Unlock()
 	// A second session exists while a new connection is being prepared. Both get the keys, but only the one in use decides the result.
 	current := s.current.Load()
-	known := false
+	allSettled := false
 	for _, sess := range s.sessions() {
 		done := sess.configMaps.want(keys)
 		if sess == current {
-			known = done
+			allSettled = done
 		}
 	}
-	return known
+	return allSettled
 }
 
 // configMaps watches the wanted ConfigMaps individually, by name, for one session (a Kubernetes client with its informers). It stores
@@ -90,7 +90,7 @@ func (c *configMaps) stop() {
 	c.running.Wait()
 }
 
-func (c *configMaps) want(keys []snapshot.Key) (known bool) {
+func (c *configMaps) want(keys []snapshot.Key) (allSettled bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.wanted = keys
@@ -153,7 +153,7 @@ func (c *configMaps) setOverLimit(overLimit []snapshot.Key) {
 	}
 	for _, key := range overLimit {
 		c.put(&snapshot.ConfigMap{Meta: snapshot.Meta{Key: key}, Unreadable: fmt.Sprintf(
-			"at most %d ConfigMaps are read, and its namespace names more than its share; name fewer", maxNamed)})
+			"at most %d ConfigMaps are read, and its namespace names more than its share; name fewer", maxNamedWatches)})
 	}
 	c.overLimit = overLimit
 	c.session.changed()
@@ -222,9 +222,9 @@ func (c *configMaps) markForbidden(key snapshot.Key) {
 	c.warned.Do(func() {
 		c.session.log.Warn("named ConfigMaps cannot be read", "err", resourceRead{verb: "watch", resource: "configmaps"}.advice())
 	})
-	known := c.session.tables.snapshot().ConfigMap(key)
-	isPlaceholderWithOtherReason := known != nil && known.Unreadable != "" && !known.Forbidden
-	if known == nil || isPlaceholderWithOtherReason {
+	stored := c.session.tables.snapshot().ConfigMap(key)
+	isPlaceholderWithOtherReason := stored != nil && stored.Unreadable != "" && !stored.Forbidden
+	if stored == nil || isPlaceholderWithOtherReason {
 		c.put(&snapshot.ConfigMap{
 			Meta: snapshot.Meta{Key: key}, Forbidden: true,
 			Unreadable: "headgate may not list and watch configmaps in its namespace; have the administrator apply the output of 'headgate rbac'",

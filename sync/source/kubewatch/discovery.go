@@ -43,7 +43,7 @@ func versionsOf(ctx context.Context, client kubernetes.Interface, kind snapshot.
 			return versions
 		}
 	}
-	return append([]string{kind.Version}, kind.Older...)
+	return append([]string{kind.Version}, kind.OlderVersions...)
 }
 
 // isServed reports whether the API server serves kind.Version. If discovery fails without a definite result, the kind is assumed to
@@ -72,7 +72,7 @@ func isServed(ctx context.Context, client kubernetes.Interface, kind snapshot.Ki
 
 // discover reads /apis, /apis/<group> or /apis/<group>/<version> from the discovery API, depending on path.
 func discover(ctx context.Context, client kubernetes.Interface, into runtime.Object, path ...string) error {
-	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, optionalKindTimeout)
 	defer cancel()
 	segments := append([]string{"/apis"}, path...)
 	return client.Discovery().RESTClient().Get().AbsPath(segments...).Do(ctx).Into(into)

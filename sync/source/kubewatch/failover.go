@@ -42,9 +42,9 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 			continue
 		}
 		newest := sessions[len(sessions)-1]
-		others := s.servers.others(newest.kubeconfig.config)
+		others := s.servers.failoverServers(newest.kubeconfig.config)
 		var kubeconfigServer netip.AddrPort // the zero address
-		recovered := newest.health.condition().LastError == ""
+		recovered := newest.health.currentHealth().LastError == ""
 		canReturnToKubeconfigServer := newest.server.IsValid() // the session uses another server since an earlier failover
 		hasAlternative := len(others) > 0 || canReturnToKubeconfigServer
 		if recovered || !hasAlternative {
@@ -54,7 +54,7 @@ func (s *Source) searchServers(ctx context.Context, failovers chan<- failoverReq
 		preferred := slices.Concat([]netip.AddrPort{newest.server, kubeconfigServer}, others)
 		server, err := firstReady(ctx, newest.kubeconfig.config, preferred, s.log)
 		// Record whether the search has failed with at least one server whose certificate comes from an unknown CA.
-		s.searchMetUnknownCA.Store(isUnknownCA(err))
+		s.failoverFoundUnknownCA.Store(isUnknownCA(err))
 		if err == nil && server != newest.server {
 			select {
 			case failovers <- failoverRequest{from: newest, to: server}:
@@ -133,7 +133,7 @@ func probeServer(ctx context.Context, config *rest.Config) error {
 // as is. If its API server is down and a server from config.ServersFile works, the result is a copy that connects to that server.
 func WorkingServer(ctx context.Context, config Config, client *rest.Config) *rest.Config {
 	log := slog.New(slog.DiscardHandler)
-	others := loadServers(config, log).others(client)
+	others := loadServers(config, log).failoverServers(client)
 	if len(others) == 0 {
 		return client
 	}

@@ -14,8 +14,8 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 	// markRead records that a kind has been listed. Its second argument says which of the cached objects still exist.
 	exists := func(snapshot.Key) bool { return true }
 	for name, c := range map[string]struct {
-		failures []snapshot.Cause // the outcomes of successive attempts to list the policies
-		served   bool
+		failures   []snapshot.Cause // the outcomes of successive attempts to list the policies
+		wantServed bool
 	}{
 		"not listed yet":         {nil, false},
 		"failing":                {[]snapshot.Cause{snapshot.Failed}, false},
@@ -32,8 +32,8 @@ func TestRoutesWaitForThePoliciesOfOtherProducts(t *testing.T) {
 		for _, cause := range c.failures {
 			tables.markUnread(snapshot.Unread{Kind: kind.Name, Cause: cause})
 		}
-		if isServed := len(tables.snapshot().HTTPRoutes) > 0; isServed != c.served {
-			t.Errorf("%s: the route is served: %v, want %v", name, isServed, c.served)
+		if isServed := len(tables.snapshot().HTTPRoutes) > 0; isServed != c.wantServed {
+			t.Errorf("%s: the route is served: %v, want %v", name, isServed, c.wantServed)
 		}
 		tables.markRead(kind.Name, exists)
 		if len(tables.snapshot().HTTPRoutes) == 0 {

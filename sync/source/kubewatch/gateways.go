@@ -51,8 +51,8 @@ func (s *session) addGatewayKinds(config Config) {
 	}
 	for _, kind := range snapshot.Kinds() {
 		// Kinds whose feature is in config.Features are watched from the start.
-		if kind.ForGateways() && !slices.Contains(config.Features, kind.Feature) {
-			s.gateways.kinds = append(s.gateways.kinds, s.newOptional(kind, config))
+		if kind.IsNeededForGateways() && !slices.Contains(config.Features, kind.Feature) {
+			s.gateways.kinds = append(s.gateways.kinds, s.newOptionalKind(kind, config))
 		}
 	}
 }
@@ -76,7 +76,7 @@ func (t *tables) setControllers(names []string) {
 	defer t.mu.Unlock()
 	if !slices.Equal(t.controllers, names) {
 		t.controllers = names
-		t.latest = nil // Discard the cached snapshot.
+		t.cachedSnapshot = nil // Discard the cached snapshot.
 	}
 }
 
@@ -126,7 +126,7 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 		return false
 	}
 	// t.known marks the kinds that have been listed, found not to be installed, or inherited from the previous session.
-	if !t.known[kind.Name] {
+	if !t.knownKinds[kind.Name] {
 		return true
 	}
 	return strings.HasSuffix(kind.Name, "Route") && slices.ContainsFunc(t.kinds, t.holdsRoutesBack)
@@ -138,7 +138,7 @@ func (t *tables) isWithheld(kind snapshot.Kind) bool {
 func (t *tables) holdsRoutesBack(kind snapshot.Kind) bool {
 	failedPolicy := kind.Feature == snapshot.ForeignPolicies && t.unread[kind.Name].Cause == snapshot.Failed
 	routesNeedIt := kind.Name == tlsPolicyKind || failedPolicy
-	return routesNeedIt && !t.known[kind.Name]
+	return routesNeedIt && !t.knownKinds[kind.Name]
 }
 
 // gatewayFaults returns a fault for each kind that Gateways need but that cannot be read. It returns nil if headgate serves no
@@ -149,7 +149,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 	}
 	for _, kind := range t.kinds {
 		reason, unread := t.unread[kind.Name]
-		if !unread || !kind.ForGateways() {
+		if !unread || !kind.IsNeededForGateways() {
 			continue
 		}
 		if reason.Cause == snapshot.NotInstalled || reason == notListedYet(kind) {
@@ -164,7 +164,7 @@ func (t *tables) gatewayFaults() (faults []snapshot.Fault) {
 			effect = "no route of Gateway API is served"
 		case kind.Foreign(): // a policy of another product
 			effect = "routes are open unless such a policy was read before"
-		case t.known[kind.Name]:
+		case t.knownKinds[kind.Name]:
 			effect = "those that were read last stay in force"
 		}
 		faults = append(faults, snapshot.Fault{

@@ -72,7 +72,7 @@ func newHealthMonitor(log *slog.Logger, kubeconfig string) *healthMonitor {
 	}
 }
 
-func (h *healthMonitor) condition() Health {
+func (h *healthMonitor) currentHealth() Health {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return Health{
@@ -104,7 +104,7 @@ func (h *healthMonitor) run(ctx context.Context, client rest.Interface) {
 		if !succeeded {
 			h.onPollFailure()
 			recovering = true
-			outage = outage || !h.condition().Healthy
+			outage = outage || !h.currentHealth().Healthy
 		} else if recovering {
 			recovered := h.onRecovery(ctx, outage)
 			if recovered {
@@ -166,13 +166,13 @@ func (h *healthMonitor) recordPoll(err error) bool {
 }
 
 func (h *healthMonitor) describeError(err error) string {
-	var timed interface{ Timeout() bool }
+	var timeoutErr interface{ Timeout() bool }
 	switch {
 	case apierrors.IsUnauthorized(err):
 		return "it refuses our credentials (401): renew the token or certificate in " + h.kubeconfig
 	case isUnknownCA(err):
 		return "x509: certificate signed by unknown authority; if the cluster was rebuilt or has a new CA, replace " + h.kubeconfig
-	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timed) && timed.Timeout():
+	case errors.Is(err, context.DeadlineExceeded), errors.As(err, &timeoutErr) && timeoutErr.Timeout():
 		return "no answer in time"
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return "connection refused"

@@ -63,14 +63,14 @@ func (s *Source) ConfirmKubeconfig() {
 	path := s.path
 	s.mu.Unlock()
 	if file, err := loadKubeconfig(Config{Kubeconfig: path}); err == nil { // Run reports a file that cannot be used
-		s.confirmed.Store(&file.identity) // This hash covers the kubeconfig's path and content.
+		s.confirmedKubeconfig.Store(&file.contentHash) // This hash covers the kubeconfig's path and content.
 		wakeup.Send(s.reloadKubeconfig)
 	}
 }
 
 func (s *Source) isConfirmed(file loadedKubeconfig) bool {
-	confirmed := s.confirmed.Load()
-	return confirmed != nil && *confirmed == file.identity
+	confirmed := s.confirmedKubeconfig.Load()
+	return confirmed != nil && *confirmed == file.contentHash
 }
 
 // refuseOtherCluster discards a synced candidate session if a replaced kubeconfig has connected it to another cluster while the
@@ -81,18 +81,18 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 		return false
 	}
 	current, candidate := all[0], all[1]
-	fileReplaced := candidate.kubeconfig.path == current.kubeconfig.path && candidate.kubeconfig.identity != current.kubeconfig.identity
+	fileReplaced := candidate.kubeconfig.path == current.kubeconfig.path && candidate.kubeconfig.contentHash != current.kubeconfig.contentHash
 	if !fileReplaced || s.isConfirmed(candidate.kubeconfig) {
 		return false
 	}
-	if !candidate.readsOtherClusterThan(current) || !current.health.condition().Healthy {
+	if !candidate.readsOtherClusterThan(current) || !current.health.currentHealth().Healthy {
 		return false
 	}
 	refreshed := current.readIdentity(ctx)
 	if refreshed && !candidate.readsOtherClusterThan(current) {
 		return false // It is the same cluster, whose Service was recreated after the previous read.
 	}
-	s.rejectedKubeconfig = candidate.kubeconfig.identity // Remember the rejected kubeconfig for chooseKubeconfig.
+	s.rejectedKubeconfig = candidate.kubeconfig.contentHash // Remember the rejected kubeconfig for chooseKubeconfig.
 	s.mu.Lock()
 	s.candidate = nil
 	s.mu.Unlock()
@@ -105,17 +105,17 @@ func (s *Source) refuseOtherCluster(ctx context.Context) bool {
 // kubeconfig and a warning.
 func (s *Source) chooseKubeconfig(file loadedKubeconfig) (chosen loadedKubeconfig, warning string) {
 	current := s.current.Load()
-	if current == nil || file.identity != s.rejectedKubeconfig || s.isConfirmed(file) {
+	if current == nil || file.contentHash != s.rejectedKubeconfig || s.isConfirmed(file) {
 		return file, ""
 	}
-	if h := current.health.condition(); !h.Healthy && time.Since(h.Since) >= goneAfter {
+	if h := current.health.currentHealth(); !h.Healthy && time.Since(h.Since) >= goneAfter {
 		return file, ""
 	}
 	return current.kubeconfig, fmt.Sprintf("%s now names another cluster: restore the file, or run `headgate reload` to use it", file.path)
 }
 
 func (s *session) clusterIdentity() string {
-	if identity := s.identity.Load(); identity != nil {
+	if identity := s.clusterUID.Load(); identity != nil {
 		return *identity
 	}
 	return ""
@@ -128,13 +128,13 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 
 // followIdentity polls the cluster's identity until ctx ends. It calls settled after a definite response, or after identityAttempts
 // failures.
-func (s *session) followIdentity(ctx context.Context, settled func()) {
+func (s *session) followIdentity(ctx context.Context, onSettled func()) {
 	for attempt := 1; ; attempt++ {
 		pause := identityRetry
 		definite := s.readIdentity(ctx)
 		if definite || attempt >= identityAttempts {
 			pause = identityPeriod
-			settled()
+			onSettled()
 		}
 		select {
 		case <-ctx.Done():
@@ -157,7 +157,7 @@ func (s *session) readIdentity(ctx context.Context) bool {
 	}
 	for _, service := range list.Items {
 		if service.Name == name {
-			s.identity.Store(new(string(service.UID)))
+			s.clusterUID.Store(new(string(service.UID)))
 		}
 	}
 	return true

@@ -27,7 +27,7 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 	version := schema.GroupVersion{Group: kind.Group, Version: kind.Version}
 	applySelector := func(o *metav1.ListOptions) { o.FieldSelector = kind.Selector }
 	if kind.Custom {
-		client, err := dynamic.NewForConfigAndClient(s.restConfig, s.http)
+		client, err := dynamic.NewForConfigAndClient(s.restConfig, s.httpClient)
 		if err != nil {
 			return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
 		}
@@ -50,7 +50,7 @@ func (s *session) listWatch(kind snapshot.Kind, namespace string) (*cache.ListWa
 	if kind.Group == "" { // the core API group
 		config.APIPath = "/api"
 	}
-	client, err := rest.RESTClientForConfigAndClient(config, s.http)
+	client, err := rest.RESTClientForConfigAndClient(config, s.httpClient)
 	if err != nil {
 		return nil, fmt.Errorf("building a client for %s: %w", kind.Resource, err)
 	}

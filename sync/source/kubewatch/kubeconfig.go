@@ -32,11 +32,11 @@ type fingerprint [sha256.Size]byte
 
 // loadedKubeconfig is a parsed kubeconfig, together with the files that it references.
 type loadedKubeconfig struct {
-	path     string
-	config   *rest.Config
-	identity fingerprint // covers the path, the content, and the certificates and key
-	token    fingerprint // covers the content of the tokenFile; zero if there is none
-	files    []string    // the kubeconfig and the files it names
+	path        string
+	config      *rest.Config
+	contentHash fingerprint // covers the path, the content, and the certificates and key
+	token       fingerprint // covers the content of the tokenFile; zero if there is none
+	files       []string    // the kubeconfig and the files it names
 	// fileCA is the CA in the file. config may also trust CAs that were learned from the cluster; see withAuthorities.
 	fileCA []byte
 }
@@ -61,7 +61,7 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 	if parsed.CurrentContext == "" {
 		return result, fmt.Errorf("the kubeconfig %s has no current-context: write the name of one of its contexts", config.Kubeconfig)
 	}
-	cluster, err := clientcmd.NewDefaultClientConfig(*parsed, &clientcmd.ConfigOverrides{}).ClientConfig()
+	restConfig, err := clientcmd.NewDefaultClientConfig(*parsed, &clientcmd.ConfigOverrides{}).ClientConfig()
 	// Replace the message, because it quotes the URL including any password.
 	if err != nil && strings.Contains(err.Error(), "proxy-url") {
 		err = errors.New("proxy-url is invalid: write a URL that begins with http://, https:// or socks5://")
@@ -69,46 +69,46 @@ func loadKubeconfig(config Config) (loadedKubeconfig, error) {
 	if err != nil {
 		return result, fmt.Errorf("the kubeconfig %s cannot be used: %w", config.Kubeconfig, err)
 	}
-	for _, file := range []string{cluster.CertFile, cluster.KeyFile, cluster.CAFile, cluster.BearerTokenFile} {
+	for _, file := range []string{restConfig.CertFile, restConfig.KeyFile, restConfig.CAFile, restConfig.BearerTokenFile} {
 		if file != "" {
 			result.files = append(result.files, file)
 		}
 	}
-	if err := rest.LoadTLSFiles(cluster); err != nil {
+	if err := rest.LoadTLSFiles(restConfig); err != nil {
 		return result, fmt.Errorf("the kubeconfig %s names a file that cannot be read: %w", config.Kubeconfig, err)
 	}
-	cluster.CertFile = ""
-	cluster.KeyFile = ""
-	cluster.CAFile = ""
-	if err := cleanPEM(&cluster.TLSClientConfig); err != nil {
+	restConfig.CertFile = ""
+	restConfig.KeyFile = ""
+	restConfig.CAFile = ""
+	if err := cleanPEM(&restConfig.TLSClientConfig); err != nil {
 		return result, fmt.Errorf("the kubeconfig %s cannot be used: %w", config.Kubeconfig, err)
 	}
-	if cluster.BearerTokenFile != "" {
+	if restConfig.BearerTokenFile != "" {
 		// Ignore a read error here. It makes requests fail later, and is reported then.
-		if token, err := os.ReadFile(cluster.BearerTokenFile); err == nil {
+		if token, err := os.ReadFile(restConfig.BearerTokenFile); err == nil {
 			// Decode converts to UTF-8 without a BOM. If that changes the token, client-go would send the wrong bytes.
 			if text, _ := textfile.Decode(token); !bytes.Equal(bytes.TrimSpace(text), bytes.TrimSpace(token)) {
 				return result, fmt.Errorf("the token file %s is UTF-16 or has a byte order mark (BOM): save it as UTF-8 without one",
-					cluster.BearerTokenFile)
+					restConfig.BearerTokenFile)
 			}
 			result.token = sha256.Sum256(token)
 		}
 	}
 	hash := sha256.New()
-	for _, part := range [][]byte{[]byte(config.Kubeconfig), raw, cluster.CertData, cluster.KeyData, cluster.CAData} {
+	for _, part := range [][]byte{[]byte(config.Kubeconfig), raw, restConfig.CertData, restConfig.KeyData, restConfig.CAData} {
 		// The length keeps the boundaries between the parts unambiguous.
 		_, _ = fmt.Fprintf(hash, "%d ", len(part))
 		hash.Write(part)
 	}
-	result.identity = fingerprint(hash.Sum(nil))
-	cluster.UserAgent = "headgate/" + config.Version
-	cluster.ContentType = runtime.ContentTypeProtobuf
-	cluster.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
+	result.contentHash = fingerprint(hash.Sum(nil))
+	restConfig.UserAgent = "headgate/" + config.Version
+	restConfig.ContentType = runtime.ContentTypeProtobuf
+	restConfig.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	// Use a generous client-side rate limit: the status writer has its own, and informers need none.
-	cluster.QPS = 100
-	cluster.Burst = 200
-	result.config = cluster
-	result.fileCA = cluster.CAData
+	restConfig.QPS = 100
+	restConfig.Burst = 200
+	result.config = restConfig
+	result.fileCA = restConfig.CAData
 	return result, nil
 }
 

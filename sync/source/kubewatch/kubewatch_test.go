@@ -244,17 +244,17 @@ func TestHealthIsLoggedOnlyWhenItChanges(t *testing.T) {
 		}
 		refused := &net.OpError{Op: "dial", Err: os.NewSyscallError("connect", syscall.ECONNREFUSED)}
 		recordPolls(refused, refused, refused)
-		if c := monitor.condition(); c.Healthy || !c.Since.Equal(began) || c.LastError != "connection refused" {
+		if c := monitor.currentHealth(); c.Healthy || !c.Since.Equal(began) || c.LastError != "connection refused" {
 			t.Errorf("at the start: %+v", c)
 		}
 		recordPolls(nil)
 		healthySince := time.Now()
 		recordPolls(nil, refused, nil)
-		if c := monitor.condition(); !c.Healthy || !c.Since.Equal(healthySince) || c.LastError != "" {
+		if c := monitor.currentHealth(); !c.Healthy || !c.Since.Equal(healthySince) || c.LastError != "" {
 			t.Errorf("one failure must not count as an outage: %+v", c)
 		}
 		recordPolls(refused, refused)
-		if c := monitor.condition(); c.Healthy || !c.Since.Equal(time.Now()) {
+		if c := monitor.currentHealth(); c.Healthy || !c.Since.Equal(time.Now()) {
 			t.Errorf("two failures in a row must count as an outage: %+v", c)
 		}
 		recordPolls(refused, nil)
@@ -302,15 +302,15 @@ func TestForbiddenRequestsAreTrackedUntilAllowed(t *testing.T) {
 	respond("/api/v1/secrets?watch=true", http.StatusForbidden)
 	respond("/api/v1/secrets", http.StatusForbidden)
 	respond("/api/v1/services", http.StatusForbidden)
-	if got := monitor.condition().Forbidden; len(got) != 3 {
+	if got := monitor.currentHealth().Forbidden; len(got) != 3 {
 		t.Errorf("want three denied requests, got %q", got)
 	}
 	respond("/api/v1/secrets?watch=true", http.StatusOK)
 	respond("/api/v1/namespaces/a/services", http.StatusOK)
-	if got := monitor.condition().Forbidden; len(got) != 1 || !strings.HasPrefix(got[0], "may not list services") {
+	if got := monitor.currentHealth().Forbidden; len(got) != 1 || !strings.HasPrefix(got[0], "may not list services") {
 		t.Errorf("want only the list of Services denied, got %q", got)
 	}
-	if monitor.condition().LastContact.IsZero() {
+	if monitor.currentHealth().LastContact.IsZero() {
 		t.Error("a response must set LastContact")
 	}
 	respond("/api/v1/secrets", http.StatusUnauthorized)
@@ -419,11 +419,11 @@ func TestLoadKubeconfig(t *testing.T) {
 		t.Errorf("files %v", first.files)
 	}
 	writeFile(t, filepath.Join(folder, "token"), "two")
-	if again, _ := loadKubeconfig(config); again.identity != first.identity || again.token == first.token {
+	if again, _ := loadKubeconfig(config); again.contentHash != first.contentHash || again.token == first.token {
 		t.Error("a new tokenFile must change the token's fingerprint, but not the kubeconfig's")
 	}
 	writeFile(t, filepath.Join(folder, "ca.crt"), "two")
-	if again, _ := loadKubeconfig(config); again.identity == first.identity {
+	if again, _ := loadKubeconfig(config); again.contentHash == first.contentHash {
 		t.Error("a new CA must change the kubeconfig's fingerprint")
 	}
 }

@@ -23,9 +23,9 @@ import (
 // headgate lists all Secrets of the type kubernetes.io/tls, but reads any other Secret only once an object refers to it by name.
 // Each of these "named" Secrets gets an informer of its own. The informers belong to a "session", which is one Kubernetes client.
 
-// maxNamed limits the number of Secrets that are watched individually by name. Anyone who can write an Ingress can cause such a watch.
+// maxNamedWatches limits the number of Secrets that are watched individually by name. Anyone who can write an Ingress can cause such a watch.
 // If more Secrets are referenced, each namespace gets a fair share of the limit.
-const maxNamed = 600
+const maxNamedWatches = 600
 
 // namedTimeout is how long a new session waits for these Secrets after everything else has been listed.
 const namedTimeout = 5 * time.Second
@@ -38,22 +38,22 @@ func isNeededSecretEntry(key string, value []byte) bool {
 }
 
 // Want sets the referenced Secrets that must be read even if their type is not kubernetes.io/tls, such as an Opaque Secret in the
-// annotation proxy-ssl-secret. Up to maxNamed of them are watched individually; within a namespace, earlier entries come first.
+// annotation proxy-ssl-secret. Up to maxNamedWatches of them are watched individually; within a namespace, earlier entries come first.
 // It reports whether all have been read or found missing. If not, Changed signals when they have.
 func (s *Source) Want(secrets []snapshot.Key) bool {
 	s.mu.Lock()
 	s.wantedSecrets = slices.Clone(secrets)
 	s.mu.Unlock()
 	current := s.current.Load()
-	known := false
+	allRead := false
 	for _, sess := range s.sessions() {
 		// Also tell a session that is still starting, so that it has the Secrets when it replaces the current session.
-		done := sess.named.want(secrets)
+		done := sess.namedSecrets.setWanted(secrets)
 		if sess == current {
-			known = done
+			allRead = done
 		}
 	}
-	return known
+	return allRead
 }
 
 // namedSecrets manages the individual Secret watches of a session. It stores the Secrets in
@@ -63,7 +63,7 @@ type namedSecrets struct {
 	log              *slog.Logger
 	tables           *tables
 	objects          *objectCache
-	changed          func() // called when the tables change
+	notifyChanged    func() // called when the tables change
 	onWatchError     cache.WatchErrorHandlerWithContext
 	metalLBNamespace string // the namespace that holds MetalLB's BGP passwords
 
@@ -76,7 +76,7 @@ type namedSecrets struct {
 	grants    *secretGrants // tracks per-namespace RBAC permissions; nil if all Secrets are readable
 	watches   map[snapshot.Key]*namedWatch
 	running   sync.WaitGroup
-	overLimit []snapshot.Key // wanted, but not watched because of maxNamed
+	overLimit []snapshot.Key // wanted, but not watched because of maxNamedWatches
 }
 
 // namedWatch is the informer for one Secret.
@@ -98,12 +98,12 @@ func (n *namedSecrets) start(ctx context.Context, grants *secretGrants) {
 		reads = append(reads, w.synced)
 	}
 	n.mu.Unlock()
-	limit := time.NewTimer(namedTimeout)
-	defer limit.Stop()
+	timeout := time.NewTimer(namedTimeout)
+	defer timeout.Stop()
 	for _, read := range reads {
 		select {
 		case <-read.Done():
-		case <-limit.C:
+		case <-timeout.C:
 			n.log.Warn("some named Secrets are not read yet")
 			return
 		case <-ctx.Done():
@@ -120,8 +120,8 @@ func (n *namedSecrets) stop() {
 	n.running.Wait()
 }
 
-// want sets the wanted Secrets, and reports whether all have been looked up.
-func (n *namedSecrets) want(secrets []snapshot.Key) bool {
+// setWanted sets the wanted Secrets, and reports whether all have been looked up.
+func (n *namedSecrets) setWanted(secrets []snapshot.Key) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.wanted = secrets
@@ -147,14 +147,14 @@ func (n *namedSecrets) syncWatches() bool {
 		return false
 	}
 	// Keep the Secrets that RBAC allows reading. The second result is false while that is undecided for any of them.
-	readable, allSettled := n.grants.want(n.wanted)
+	readable, allSettled := n.grants.setWantedSecrets(n.wanted)
 	watched, overLimit := n.toWatch(readable)
 	n.setOverLimit(overLimit)
 	for key, w := range n.watches {
 		if _, stays := watched[key]; !stays {
 			w.cancel()
 			delete(n.watches, key)
-			n.tables.remove(objectID{namedKind, key}) // The tables store individually watched Secrets under this kind.
+			n.tables.remove(objectID{secretByNameKind, key}) // The tables store individually watched Secrets under this kind.
 		}
 	}
 	for key := range watched {
@@ -174,7 +174,7 @@ func (n *namedSecrets) toWatch(keys []snapshot.Key) (watched map[snapshot.Key]st
 	return shareWatches(slices.DeleteFunc(slices.Clone(keys), listed))
 }
 
-// shareWatches gives each namespace a fair share of maxNamed watches.
+// shareWatches gives each namespace a fair share of maxNamedWatches watches.
 func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overLimit []snapshot.Key) {
 	counts := make(map[string]int64)
 	for _, key := range keys {
@@ -182,7 +182,7 @@ func shareWatches(keys []snapshot.Key) (watched map[snapshot.Key]struct{}, overL
 	}
 	// share is the most that one namespace may have, so that the total stays within the limit.
 	demands := slices.Collect(maps.Values(counts))
-	share := fairshare.ShareLimit(demands, maxNamed)
+	share := fairshare.ShareLimit(demands, maxNamedWatches)
 	watched = make(map[snapshot.Key]struct{})
 	given := make(map[string]int64)
 	for _, key := range keys {
@@ -204,7 +204,7 @@ func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 	}
 	if len(n.overLimit) == 0 {
 		n.log.Warn("too many Secrets of type Opaque are named: some are not read; give them type kubernetes.io/tls",
-			"left", len(overLimit), "most", maxNamed)
+			"left", len(overLimit), "most", maxNamedWatches)
 	}
 	for _, key := range n.overLimit {
 		n.tables.remove(objectID{overLimitKind, key})
@@ -213,10 +213,10 @@ func (n *namedSecrets) setOverLimit(overLimit []snapshot.Key) {
 		n.tables.put(&cachedObject{id: objectID{overLimitKind, key}, fault: &snapshot.Fault{Kind: "Secret", Key: key, Message: fmt.Sprintf(
 			"the Secret is not read: Ingresses name more Secrets of type Opaque than the %d that are read for all namespaces, "+
 				"and namespace %s has its share; "+
-				"recreate it with type kubernetes.io/tls, or name fewer", maxNamed, key.Namespace)}})
+				"recreate it with type kubernetes.io/tls, or name fewer", maxNamedWatches, key.Namespace)}})
 	}
 	n.overLimit = overLimit
-	n.changed()
+	n.notifyChanged()
 }
 
 // startWatch runs an informer on one Opaque Secret, until the Secret is no longer wanted or the session ends. The caller holds n.mu.
@@ -228,9 +228,9 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 			fields.OneTermNotEqualSelector("type", string(corev1.SecretTypeTLS)))
 	}
 	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
-	requests := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
-	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(requests, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
-	h := &namedHandler{handler: handler{kind: namedKind, tables: n.tables, objects: n.objects, changed: n.changed}, named: n, watch: w}
+	listWatch := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
+	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(listWatch, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
+	h := &namedHandler{handler: handler{kind: secretByNameKind, tables: n.tables, objects: n.objects, changed: n.notifyChanged}, named: n, watch: w}
 	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)
 	err = errors.Join(err, w.informer.SetTransform(n.objects.transformNamed), w.informer.SetWatchErrorHandlerWithContext(n.onWatchError))
@@ -250,7 +250,7 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 		select {
 		case <-ctx.Done():
 		case <-w.synced.Done():
-			n.changed() // A missing Secret causes no event, so signal here.
+			n.notifyChanged() // A missing Secret causes no event, so signal here.
 		}
 	})
 	return w
@@ -272,11 +272,11 @@ func (h *namedHandler) isCurrentWatch(in any) bool {
 }
 
 // OnAdd implements cache.ResourceEventHandler.
-func (h *namedHandler) OnAdd(in any, first bool) {
+func (h *namedHandler) OnAdd(in any, isInInitialList bool) {
 	h.named.mu.Lock()
 	defer h.named.mu.Unlock()
 	if h.isCurrentWatch(in) {
-		h.handler.OnAdd(in, first)
+		h.handler.OnAdd(in, isInInitialList)
 	}
 }
 

@@ -76,7 +76,7 @@ func TestSecretRecreatedWithAnotherTypeIsNotLost(t *testing.T) {
 // and the two large namespaces share the other 580. Each Secret over the limit is reported as a fault until there is room again.
 func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	changes := 0
-	secrets := &namedSecrets{log: slog.New(slog.DiscardHandler), tables: newTables(), changed: func() { changes++ }}
+	secrets := &namedSecrets{log: slog.New(slog.DiscardHandler), tables: newTables(), notifyChanged: func() { changes++ }}
 	reference := func(namespace string, count int) {
 		for i := range count {
 			secrets.wanted = append(secrets.wanted, snapshot.Key{Namespace: namespace, Name: fmt.Sprintf("s%04d", i)})
@@ -84,8 +84,8 @@ func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	}
 	// applyLimit returns the numbers of watched Secrets and of faults, by namespace.
 	applyLimit := func() (map[string]int, map[string]int) {
-		watched, left := secrets.toWatch(secrets.wanted)
-		secrets.setOverLimit(left)
+		watched, overLimit := secrets.toWatch(secrets.wanted)
+		secrets.setOverLimit(overLimit)
 		read, faults := map[string]int{}, map[string]int{}
 		for key := range watched {
 			read[key.Namespace]++
@@ -98,7 +98,7 @@ func TestSecretWatchesAreSharedFairlyAmongNamespaces(t *testing.T) {
 	reference("aaa", 3000)
 	reference("aab", 3000)
 	reference("shop", 20)
-	const largeShare = (maxNamed - 20) / 2
+	const largeShare = (maxNamedWatches - 20) / 2
 	read, faults := applyLimit()
 	if want := map[string]int{"shop": 20, "aaa": largeShare, "aab": largeShare}; !maps.Equal(read, want) {
 		t.Errorf("read %v, want %v", read, want)

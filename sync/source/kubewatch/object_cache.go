@@ -18,8 +18,8 @@ import (
 // Secrets are stored under three kind names, depending on how they are read. secretKind is for TLS Secrets, which are watched in bulk.
 const (
 	secretKind = "Secret"
-	// namedKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each other.
-	namedKind = "Secret by name"
+	// secretByNameKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each other.
+	secretByNameKind = "Secret by name"
 	// overLimitKind is for placeholders of Secrets that are not read, because the limit on individual watches is reached.
 	overLimitKind = "Secret left out"
 )
@@ -114,7 +114,7 @@ func (c *objectCache) transformNamed(in any) (any, error) {
 	if !ok {
 		return in, nil
 	}
-	return c.getOrConvert(namedKind, o, func() (snapshot.Object, error) {
+	return c.getOrConvert(secretByNameKind, o, func() (snapshot.Object, error) {
 		out := snapshot.FromSecret(o)
 		out.Data = snapshot.SecretData{}
 		for key, text := range o.Data {

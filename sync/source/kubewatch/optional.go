@@ -18,8 +18,8 @@ import (
 const (
 	// defaultRecheck is how often a kind that cannot be read is tried again.
 	defaultRecheck = 15 * time.Second
-	// optionalTimeout is how long a new session (a Kubernetes client with its informers) waits for a result on its optional kinds.
-	optionalTimeout = 15 * time.Second
+	// optionalKindTimeout is how long a new session (a Kubernetes client with its informers) waits for a result on its optional kinds.
+	optionalKindTimeout = 15 * time.Second
 )
 
 // optionalRequest is a context key for requests whose failure does not count as a fault of the connection.
@@ -31,16 +31,16 @@ type optionalRequest struct{}
 // For example, while the CRD of EdgePolicy is missing, the kind is marked as "unread" with the cause NotInstalled. Once the CRD has been
 // installed, the next attempt lists the objects and removes the mark. session.changed announces each such update of the tables.
 type optionalKind struct {
-	session    *session
-	kind       snapshot.Kind
-	namespaces []string
-	recheck    time.Duration // the pause before another attempt
-	settled    chan struct{} // closed when the first attempt has succeeded or failed
-	settle     func()        // closes settled; may be called repeatedly
+	session         *session
+	kind            snapshot.Kind
+	namespaces      []string
+	recheckInterval time.Duration // the pause before another attempt
+	settled         chan struct{} // closed when the first attempt has succeeded or failed
+	settle          func()        // closes settled; may be called repeatedly
 }
 
-func (s *session) newOptional(kind snapshot.Kind, config Config) *optionalKind {
-	o := &optionalKind{session: s, kind: kind, namespaces: namespacesOf(kind, config), recheck: config.Recheck, settled: make(chan struct{})}
+func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKind {
+	o := &optionalKind{session: s, kind: kind, namespaces: namespacesOf(kind, config), recheckInterval: config.Recheck, settled: make(chan struct{})}
 	o.settle = sync.OnceFunc(func() { close(o.settled) })
 	return o
 }
@@ -87,9 +87,9 @@ func (d *onDemand) isDemanded() bool {
 	}
 }
 
-// awaitOptionals waits up to optionalTimeout for the optional kinds, so that the first snapshot can include them.
+// awaitOptionals waits up to optionalKindTimeout for the optional kinds, so that the first snapshot can include them.
 func (s *session) awaitOptionals(ctx context.Context, optionals []*optionalKind) {
-	waitCtx, cancel := context.WithTimeout(ctx, optionalTimeout)
+	waitCtx, cancel := context.WithTimeout(ctx, optionalKindTimeout)
 	defer cancel()
 	for _, o := range optionals {
 		settled := await(waitCtx, o.settled)
@@ -118,7 +118,7 @@ func await(ctx context.Context, done <-chan struct{}) bool {
 func (o *optionalKind) run(ctx context.Context) {
 	ctx = context.WithValue(ctx, optionalRequest{}, true)
 	// If the first list takes too long, record that in the snapshots.
-	overdue := time.AfterFunc(optionalTimeout, func() {
+	overdue := time.AfterFunc(optionalKindTimeout, func() {
 		marked := o.session.tables.markOverdue(o.kind)
 		if marked {
 			o.session.changed()
@@ -134,7 +134,7 @@ func (o *optionalKind) run(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(o.recheck):
+		case <-time.After(o.recheckInterval):
 		}
 	}
 }
@@ -143,11 +143,11 @@ func (o *optionalKind) run(ctx context.Context) {
 func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Cause, message string) {
 	absent := fmt.Sprintf("the cluster has no %s in %s", o.kind.Resource, o.kind.APIVersion())
 	kind := o.kind
-	kind.Version = o.servedVersion(ctx)
+	kind.Version = o.versionToWatch(ctx)
 	for kind.Version != "" {
 		kind.List = o.kind.ListAt(kind.Version) // converts the objects of this API version
 		err := o.runInformers(ctx, kind)
-		version := o.servedVersion(ctx)
+		version := o.versionToWatch(ctx)
 		switch {
 		case version != kind.Version: // the CRD was upgraded or removed
 			kind.Version = version
@@ -160,12 +160,12 @@ func (o *optionalKind) watchUntilFailure(ctx context.Context) (cause snapshot.Ca
 	return snapshot.NotInstalled, absent
 }
 
-// servedVersion returns the API version to watch, or "" if the kind is not installed. An API server that is starting does not know its
+// versionToWatch returns the API version to watch, or "" if the kind is not installed. An API server that is starting does not know its
 // CRDs yet. So if routes depend on the kind, its absence counts only when a ready server confirms it.
-func (o *optionalKind) servedVersion(ctx context.Context) string {
+func (o *optionalKind) versionToWatch(ctx context.Context) string {
 	client := o.session.client
 	// For another product's kind (Foreign), the cached list of API groups usually shows at once that it is not installed.
-	maxCacheAge := o.recheck / 2
+	maxCacheAge := o.recheckInterval / 2
 	if o.kind.Foreign() && o.session.groups.lacks(ctx, client, o.kind.Group, maxCacheAge) {
 		return ""
 	}
@@ -221,11 +221,11 @@ func (o *optionalKind) reportUnreadable(cause snapshot.Cause, message string) {
 func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) error {
 	var listWatches []*cache.ListWatch
 	for _, namespace := range o.namespaces {
-		requests, err := o.session.listWatch(kind, namespace)
+		listWatch, err := o.session.listWatch(kind, namespace)
 		if err != nil {
 			return err
 		}
-		listWatches = append(listWatches, requests)
+		listWatches = append(listWatches, listWatch)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -242,10 +242,10 @@ func (o *optionalKind) runInformers(ctx context.Context, kind snapshot.Kind) err
 		stores       []cache.Store
 		readySignals []<-chan struct{}
 	)
-	for _, requests := range listWatches {
+	for _, listWatch := range listWatches {
 		// Wait for the watch as well as the list. Otherwise a role that allows only "list" would make the kind look readable for a moment.
-		requests, watching := onFirstWatch(requests)
-		informer, listed := o.session.newInformer(kind, requests, onWatchError)
+		listWatch, watching := onFirstWatch(listWatch)
+		informer, listed := o.session.newInformer(kind, listWatch, onWatchError)
 		stores = append(stores, informer.GetStore())
 		readySignals = append(readySignals, watching, listed.Done())
 		running.Go(func() { informer.RunWithContext(ctx) })
@@ -281,13 +281,13 @@ func (o *optionalKind) markListed(stores []cache.Store) {
 }
 
 // onFirstWatch wraps a ListWatch, and returns a channel that is closed when the API server first accepts a watch.
-func onFirstWatch(requests *cache.ListWatch) (*cache.ListWatch, <-chan struct{}) {
+func onFirstWatch(listWatch *cache.ListWatch) (*cache.ListWatch, <-chan struct{}) {
 	watching := make(chan struct{})
 	accepted := sync.OnceFunc(func() { close(watching) })
 	return &cache.ListWatch{
-		ListWithContextFunc: requests.ListWithContext,
+		ListWithContextFunc: listWatch.ListWithContext,
 		WatchFuncWithContext: func(ctx context.Context, options metav1.ListOptions) (watch.Interface, error) {
-			events, err := requests.WatchWithContext(ctx, options)
+			events, err := listWatch.WatchWithContext(ctx, options)
 			if err == nil {
 				accepted()
 			}

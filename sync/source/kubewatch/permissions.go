@@ -87,7 +87,7 @@ func (s *session) reviewPermissions(ctx context.Context) {
 
 // permissionsInUse returns the permissions that the session relies on. It excludes Secrets, and optional kinds that are not being read.
 func (s *session) permissionsInUse() []Permission {
-	permissions := slices.Concat(s.requiredWatches(), s.writes)
+	permissions := slices.Concat(s.requiredWatches(), s.writePermissions)
 	// Two groups of kinds are watched only while they are needed: Gateway API, and the custom resources for other products' filters.
 	optionals := s.optionals
 	for _, group := range []*onDemand{&s.gateways, &s.filters} {
@@ -109,7 +109,7 @@ func (s *session) permissionsInUse() []Permission {
 
 // requiredWatches returns the permissions of the informers that the first snapshot waits for, except those for Secrets.
 func (s *session) requiredWatches() (permissions []Permission) {
-	for _, l := range s.lists {
+	for _, l := range s.requiredInformers {
 		if l.secrets == nil {
 			permissions = append(permissions, l.permission)
 		}

@@ -44,7 +44,7 @@ const (
 // check failed and must be repeated.
 func (s *session) detectRewind(ctx context.Context, outage bool) bool { //nolint:revive // an observed fact, not a switch
 	// s.lists are the session's required informers. Compare the last resourceVersion that each has seen with the server's.
-	for _, l := range s.lists {
+	for _, l := range s.requiredInformers {
 		seen := l.seenVersion()
 		if !cache.IsDone(l.done) || seen == "" { // The informer has not finished its first list.
 			continue

@@ -46,7 +46,7 @@ func TestDetectRewind(t *testing.T) {
 		{name: "no right to list", informerVersion: "10", err: forbidden, outage: true, wantDone: true, want: reconnect},
 		{name: "no answer", informerVersion: "10", err: errors.New("no answer"), outage: true, wantDone: false, want: noRenewal},
 	} {
-		s := &session{log: slog.New(slog.DiscardHandler), renew: make(chan renewalReason, 1), lists: []requiredInformer{{
+		s := &session{log: slog.New(slog.DiscardHandler), renew: make(chan renewalReason, 1), requiredInformers: []requiredInformer{{
 			name: "list", done: alreadySynced{},
 			seenVersion:   func() string { return c.informerVersion },
 			serverVersion: func(context.Context) (string, error) { return c.serverVersion, c.err },

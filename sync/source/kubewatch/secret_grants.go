@@ -33,9 +33,9 @@ const (
 type secretGrants struct {
 	session *session
 	account snapshot.Key // headgate's ServiceAccount, which needs the grants
-	// unlisted holds the namespaces in which the session's regular list of Secrets was denied. "" stands for all namespaces.
-	unlisted map[string]bool
-	wake     chan struct{} // capacity 1: a new namespace is wanted
+	// listDenied holds the namespaces in which the session's regular list of Secrets was denied. "" stands for all namespaces.
+	listDenied map[string]bool
+	wake       chan struct{} // capacity 1: a new namespace is wanted
 
 	mu        sync.Mutex              // guards the fields below
 	wanted    map[snapshot.Key]bool   // the scopes that headgate needs to read
@@ -47,21 +47,21 @@ type secretGrants struct {
 // no list of Secrets was denied.
 func (s *session) startGrants(ctx context.Context) *secretGrants {
 	g := &secretGrants{
-		session: s, account: AccountOf(s.restConfig), unlisted: map[string]bool{}, wake: make(chan struct{}, 1),
+		session: s, account: AccountOf(s.restConfig), listDenied: map[string]bool{}, wake: make(chan struct{}, 1),
 		forbidden: map[snapshot.Key]bool{}, watched: map[snapshot.Key]func(){},
 	}
-	for _, l := range s.lists {
+	for _, l := range s.requiredInformers {
 		if l.secrets.isGivenUp() { // RBAC has denied this list of Secrets.
-			g.unlisted[l.secrets.scope.Namespace] = true
+			g.listDenied[l.secrets.scope.Namespace] = true
 		}
 	}
-	if len(g.unlisted) == 0 {
+	if len(g.listDenied) == 0 {
 		return nil
 	}
 	s.log.Info("Secrets are read only in the namespaces that are granted")
 	ctx = context.WithValue(ctx, optionalRequest{}, true) // Failures of these requests do not count as a fault of the connection.
 	// Begin with the namespaces in which the previous session had Secrets, the Secrets that are requested now, and the likely ones.
-	g.want(slices.Concat(s.previousSecrets, s.named.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
+	g.setWantedSecrets(slices.Concat(s.previousSecretNamespaces, s.namedSecrets.wantedNow(), likelySecretNamespaces(s.tables.snapshot())))
 	// Check again and again until every scope is either watched or forbidden.
 	for {
 		g.check(ctx, g.undecided())
@@ -93,12 +93,12 @@ func likelySecretNamespaces(s *snapshot.Snapshot) (scopes []snapshot.Key) {
 func namespaceScope(key snapshot.Key) snapshot.Key { return snapshot.Key{Namespace: key.Namespace} }
 
 func (g *secretGrants) needsGrant(namespace string) bool {
-	return g.unlisted[metav1.NamespaceAll] || g.unlisted[namespace]
+	return g.listDenied[metav1.NamespaceAll] || g.listDenied[namespace]
 }
 
-// want sets the Secrets that objects reference. It returns the Secrets that may be read, and whether access has been decided for all
+// setWantedSecrets sets the Secrets that objects reference. It returns the Secrets that may be read, and whether access has been decided for all
 // of them. A nil receiver allows everything.
-func (g *secretGrants) want(secrets []snapshot.Key) (readable []snapshot.Key, known bool) {
+func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snapshot.Key, allDecided bool) {
 	if g == nil {
 		return secrets, true
 	}
@@ -143,22 +143,22 @@ func (g *secretGrants) undecided() []snapshot.Key {
 
 // run notices new and withdrawn grants until ctx ends.
 func (g *secretGrants) run(ctx context.Context) {
-	recheck := time.NewTicker(g.session.recheck)
-	defer recheck.Stop()
-	review := time.NewTicker(rechecksPerReview * g.session.recheck)
-	defer review.Stop()
+	newGrantsTicker := time.NewTicker(g.session.recheck)
+	defer newGrantsTicker.Stop()
+	withdrawalsTicker := time.NewTicker(rechecksPerReview * g.session.recheck)
+	defer withdrawalsTicker.Stop()
 	for {
 		var scopes []snapshot.Key
 		select {
 		case <-ctx.Done():
 			return
 		case <-g.wake:
-		case <-recheck.C: // Look for new grants.
+		case <-newGrantsTicker.C: // Look for new grants.
 			g.mu.Lock()
 			maps.DeleteFunc(g.forbidden, func(scope snapshot.Key, _ bool) bool { return !g.wanted[scope] })
 			scopes = slices.Collect(maps.Keys(g.forbidden))
 			g.mu.Unlock()
-		case <-review.C: // Less often, look for withdrawn grants.
+		case <-withdrawalsTicker.C: // Less often, look for withdrawn grants.
 			g.mu.Lock()
 			scopes = slices.Collect(maps.Keys(g.watched))
 			g.mu.Unlock()
@@ -170,7 +170,7 @@ func (g *secretGrants) run(ctx context.Context) {
 // check asks the API server about the scopes, and starts or stops their watches. A scope keeps its state if a request fails.
 func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	// A denial is deliberate only if the other permissions still work. Otherwise RBAC as a whole may be broken or not loaded yet.
-	deliberate := sync.OnceValue(func() bool { return g.session.canReadRequiredKinds(ctx) })
+	isDenialDeliberate := sync.OnceValue(func() bool { return g.session.canReadRequiredKinds(ctx) })
 	changed := make([]bool, len(scopes))
 	var checks errgroup.Group
 	checks.SetLimit(parallelGrantChecks)
@@ -183,7 +183,7 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 			if allowed {
 				changed[i], err = g.allow(ctx, scope)
 			} else {
-				changed[i] = g.forbid(scope, deliberate)
+				changed[i] = g.forbid(scope, isDenialDeliberate)
 			}
 			return err
 		})
@@ -194,7 +194,7 @@ func (g *secretGrants) check(ctx context.Context, scopes []snapshot.Key) {
 	forbiddenChanged := g.publish()
 	if forbiddenChanged || slices.Contains(changed, true) {
 		// Update the watches of the Secrets that are read by name, which depend on the same grants.
-		g.session.named.refresh() //nolint:contextcheck // its watches live as long as the session
+		g.session.namedSecrets.refresh() //nolint:contextcheck // its watches live as long as the session
 		g.session.changed()
 	}
 }
@@ -225,11 +225,11 @@ func (g *secretGrants) allow(ctx context.Context, scope snapshot.Key) (changed b
 // watch starts an informer for the Secrets of a scope, and waits for its initial list.
 func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func(), err error) {
 	kind := secretKindFor(scope)
-	requests, err := g.session.listWatch(kind, scope.Namespace)
+	listerWatcher, err := g.session.listWatch(kind, scope.Namespace)
 	if err != nil {
 		return nil, err
 	}
-	informer, listed := g.session.newInformer(kind, requests, g.session.watchFailed)
+	informer, listed := g.session.newInformer(kind, listerWatcher, g.session.watchFailed)
 	ctx, cancel := context.WithCancel(ctx)
 	ended := make(chan struct{})
 	g.session.running.Go(func() {
@@ -240,18 +240,18 @@ func (g *secretGrants) watch(ctx context.Context, scope snapshot.Key) (stop func
 		cancel()
 		<-ended
 	}
-	limit, cancelLimit := context.WithTimeout(ctx, grantListTimeout)
-	defer cancelLimit()
-	if !await(limit, listed.Done()) {
+	listCtx, cancelList := context.WithTimeout(ctx, grantListTimeout)
+	defer cancelList()
+	if !await(listCtx, listed.Done()) {
 		stop()
-		return nil, limit.Err()
+		return nil, listCtx.Err()
 	}
 	return stop, nil
 }
 
 // forbid records that access to a scope is denied. If the scope was being watched and the denial is deliberate, it drops the scope's
 // Secrets.
-func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (changed bool) {
+func (g *secretGrants) forbid(scope snapshot.Key, isDenialDeliberate func() bool) (changed bool) {
 	g.mu.Lock()
 	alreadyForbidden := g.forbidden[scope]
 	stop := g.watched[scope]
@@ -261,7 +261,7 @@ func (g *secretGrants) forbid(scope snapshot.Key, deliberate func() bool) (chang
 	}
 	wasWatched := stop != nil
 	if wasWatched {
-		if !deliberate() {
+		if !isDenialDeliberate() {
 			return false
 		}
 		stop()

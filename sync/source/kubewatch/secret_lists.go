@@ -87,7 +87,7 @@ func (s *session) mayReadSecrets(ctx context.Context, scope snapshot.Key) (bool,
 
 // secretListsChanged reports whether a running list of Secrets is now forbidden, or one that was given up is now allowed.
 func (s *session) secretListsChanged(ctx context.Context) bool {
-	return slices.ContainsFunc(s.lists, func(l requiredInformer) bool {
+	return slices.ContainsFunc(s.requiredInformers, func(l requiredInformer) bool {
 		if l.secrets == nil {
 			return false
 		}

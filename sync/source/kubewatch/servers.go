@@ -88,9 +88,9 @@ type knownServers struct {
 	file string // where to save the list, or "" to keep it only in memory
 	log  *slog.Logger
 
-	mu      sync.Mutex // guards the fields below
-	known   storedServers
-	unsaved bool // the last save failed
+	mu             sync.Mutex // guards the fields below
+	stored         storedServers
+	lastSaveFailed bool // the last save failed
 }
 
 // storedServers is the content of the file.
@@ -112,19 +112,19 @@ func loadServers(config Config, log *slog.Logger) *knownServers {
 		k.file = config.ServersFile
 	}
 	if stored, err := statefile.Read(config.ServersFile, statefile.JSON[storedServers]); err == nil {
-		k.known = stored
+		k.stored = stored
 	}
 	return k
 }
 
-// others returns the servers that may replace the one in the kubeconfig.
-func (k *knownServers) others(config *rest.Config) []netip.AddrPort {
+// failoverServers returns the servers that may replace the one in the kubeconfig.
+func (k *knownServers) failoverServers(config *rest.Config) []netip.AddrPort {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if k.known.Cluster != config.Host || !canFailOver(config) {
+	if k.stored.Cluster != config.Host || !canFailOver(config) {
 		return nil
 	}
-	return slices.DeleteFunc(slices.Clone(k.known.Servers), func(server netip.AddrPort) bool {
+	return slices.DeleteFunc(slices.Clone(k.stored.Servers), func(server netip.AddrPort) bool {
 		isInKubeconfig := "https://"+server.String() == strings.TrimRight(config.Host, "/")
 		return !server.IsValid() || isInKubeconfig
 	})
@@ -136,17 +136,17 @@ func (k *knownServers) add(cluster string, listed []netip.AddrPort) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	servers := slices.Clone(listed)
-	for _, earlier := range k.known.Servers {
-		if k.known.Cluster == cluster && !slices.Contains(servers, earlier) {
+	for _, earlier := range k.stored.Servers {
+		if k.stored.Cluster == cluster && !slices.Contains(servers, earlier) {
 			servers = append(servers, earlier)
 		}
 	}
 	servers = servers[:min(len(servers), maxServers)]
-	if k.known.Cluster == cluster && slices.Equal(servers, k.known.Servers) && !k.unsaved {
+	if k.stored.Cluster == cluster && slices.Equal(servers, k.stored.Servers) && !k.lastSaveFailed {
 		return
 	}
-	k.known.Cluster = cluster
-	k.known.Servers = servers
+	k.stored.Cluster = cluster
+	k.stored.Servers = servers
 	k.save()
 }
 
@@ -155,11 +155,11 @@ func (k *knownServers) save() {
 	if k.file == "" {
 		return
 	}
-	err := statefile.Save(k.file, k.known, 0o640)
-	if err != nil && !k.unsaved {
+	err := statefile.Save(k.file, k.stored, 0o640)
+	if err != nil && !k.lastSaveFailed {
 		k.log.Warn("the API servers and their CAs cannot be saved: after a restart, only those in the kubeconfig are known", "err", err)
 	}
-	k.unsaved = err != nil
+	k.lastSaveFailed = err != nil
 }
 
 // refreshLoop periodically lists the API servers over a connection to the cluster, until ctx ends.

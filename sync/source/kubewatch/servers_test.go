@@ -23,7 +23,7 @@ func TestKnownServers(t *testing.T) {
 	known.add(cluster, []netip.AddrPort{server(1), server(2), server(3)})
 	known.add(cluster, []netip.AddrPort{server(3)}) // the other two are down
 
-	// others lists the alternatives to the kubeconfig's own server (192.0.2.1), starting with the most recently seen.
+	// failoverServers lists the alternatives to the kubeconfig's own server (192.0.2.1), starting with the most recently seen.
 	withCA := rest.TLSClientConfig{CAData: []byte("ca")}
 	for name, c := range map[string]struct {
 		kubeconfig rest.Config
@@ -34,7 +34,7 @@ func TestKnownServers(t *testing.T) {
 		"no CA":            {rest.Config{Host: cluster}, "[]"},
 		"no verification":  {rest.Config{Host: cluster, TLSClientConfig: rest.TLSClientConfig{CAData: []byte("ca"), Insecure: true}}, "[]"},
 	} {
-		if got := fmt.Sprint(loadServers(config, log).others(&c.kubeconfig)); got != c.want {
+		if got := fmt.Sprint(loadServers(config, log).failoverServers(&c.kubeconfig)); got != c.want {
 			t.Errorf("%s, after a restart: got %s, want %s", name, got, c.want)
 		}
 	}
@@ -47,7 +47,7 @@ func TestKnownServers(t *testing.T) {
 		newest = server(10 + i)
 		known.add(cluster, []netip.AddrPort{newest})
 	}
-	if got := known.others(&rest.Config{Host: cluster, TLSClientConfig: withCA}); len(got) != maxServers || got[0] != newest {
+	if got := known.failoverServers(&rest.Config{Host: cluster, TLSClientConfig: withCA}); len(got) != maxServers || got[0] != newest {
 		t.Errorf("got %v, want the %d newest servers", got, maxServers)
 	}
 }

@@ -33,28 +33,28 @@ type session struct {
 	kubeconfig   loadedKubeconfig
 	server       netip.AddrPort // the API server, if it is not the one in the kubeconfig
 	credential   atomic.Pointer[Credential]
-	identity     atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
+	clusterUID   atomic.Pointer[string] // the UID that identifies the cluster; see Reading.Cluster
 	trackServers func(context.Context)  // keeps the API servers and their CAs up to date
 
-	host       string // the server URL in the kubeconfig, which identifies the cluster
-	log        *slog.Logger
-	restConfig *rest.Config
-	objects    *objectCache // the converted objects; shared with other sessions
-	client     kubernetes.Interface
-	http       *http.Client
-	tables     *tables // the objects, from which snapshots are made
-	health     *healthMonitor
-	addresses  *serverAddresses // the IP addresses of the API server
-	named      *namedSecrets    // the Secrets that are watched individually
+	host         string // the server URL in the kubeconfig, which identifies the cluster
+	log          *slog.Logger
+	restConfig   *rest.Config
+	objects      *objectCache // the converted objects; shared with other sessions
+	client       kubernetes.Interface
+	httpClient   *http.Client
+	tables       *tables // the objects, from which snapshots are made
+	health       *healthMonitor
+	addresses    *serverAddresses // the IP addresses of the API server
+	namedSecrets *namedSecrets    // the Secrets that are watched individually
 
 	configMaps *configMaps
 
 	reviews authorizationclient.SelfSubjectAccessReviewsGetter // asks the API server which permissions headgate has
 
-	recheck           time.Duration  // how often a forbidden or missing optional kind is tried again
-	writes            []Permission   // the write permissions that the daemon needs; they are checked periodically
-	configuredSecrets []snapshot.Key // Secrets to read even outside the watched namespaces, such as the default certificate
-	previousSecrets   []snapshot.Key // the namespaces in which the previous session had Secrets
+	recheck                  time.Duration  // how often a forbidden or missing optional kind is tried again
+	writePermissions         []Permission   // the write permissions that the daemon needs; they are checked periodically
+	configuredSecrets        []snapshot.Key // Secrets to read even outside the watched namespaces, such as the default certificate
+	previousSecretNamespaces []snapshot.Key // the namespaces in which the previous session had Secrets
 
 	changed func()       // called when the tables change
 	lease   snapshot.Key // the Lease on which the hosts share records
@@ -63,13 +63,13 @@ type session struct {
 	gateways, filters onDemand
 	groups            apiGroups // caches which API groups the cluster has
 
-	optionals []*optionalKind    // kinds that may be forbidden or not installed
-	lists     []requiredInformer // the informers that the first snapshot waits for
-	renew     chan renewalReason // capacity 1; asks the Source to replace this session
-	synced    chan struct{}      // closed when all initial lists are stored in the tables
-	inUse     chan struct{}      // closed when snapshots begin to come from this session
-	began     time.Time          // when the session was created; none of its reads is older
-	cancel    context.CancelFunc
+	optionals         []*optionalKind    // kinds that may be forbidden or not installed
+	requiredInformers []requiredInformer // the informers that the first snapshot waits for
+	renew             chan renewalReason // capacity 1; asks the Source to replace this session
+	synced            chan struct{}      // closed when all initial lists are stored in the tables
+	inUse             chan struct{}      // closed when snapshots begin to come from this session
+	began             time.Time          // when the session was created; none of its reads is older
+	cancel            context.CancelFunc
 	// lastFailure is the most recent error of a list or watch.
 	lastFailure atomic.Pointer[error]
 	running     sync.WaitGroup
@@ -127,23 +127,23 @@ func newSession(
 	s.restConfig = restConfig
 	s.objects = objects
 	var err error
-	if s.http, err = rest.HTTPClientFor(restConfig); err != nil {
+	if s.httpClient, err = rest.HTTPClientFor(restConfig); err != nil {
 		return nil, fmt.Errorf("building an HTTP client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
-	if s.client, err = kubernetes.NewForConfigAndClient(restConfig, s.http); err != nil {
+	if s.client, err = kubernetes.NewForConfigAndClient(restConfig, s.httpClient); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
 	unlimited := rest.CopyConfig(restConfig)
 	unlimited.QPS = -1 // Access reviews must not queue behind status updates in the rate limiter. Their callers limit them.
-	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.http); err != nil {
+	if s.reviews, err = authorizationclient.NewForConfigAndClient(unlimited, s.httpClient); err != nil {
 		return nil, fmt.Errorf("building a client from the kubeconfig %s: %w", config.Kubeconfig, err)
 	}
 	s.recheck = config.Recheck
-	s.writes = config.Writes
+	s.writePermissions = config.Writes
 	s.configuredSecrets = config.Secrets
 	s.configMaps = &configMaps{session: s, pinned: config.ConfigMaps, watches: map[snapshot.Key]*configMapWatch{}}
-	s.named = &namedSecrets{
-		client: s.client, log: s.log, tables: s.tables, objects: objects, changed: changed, onWatchError: s.watchFailed,
+	s.namedSecrets = &namedSecrets{
+		client: s.client, log: s.log, tables: s.tables, objects: objects, notifyChanged: changed, onWatchError: s.watchFailed,
 		watches: map[snapshot.Key]*namedWatch{}, metalLBNamespace: config.MetalLBNamespace, namespaces: config.Namespaces,
 	}
 	if err := s.addInformers(config); err != nil {
@@ -160,7 +160,7 @@ func (s *session) addInformers(config Config) error {
 			continue
 		}
 		if kind.Optional() {
-			o := s.newOptional(kind, config)
+			o := s.newOptionalKind(kind, config)
 			o.markPending()
 			s.optionals = append(s.optionals, o)
 			continue
@@ -169,13 +169,13 @@ func (s *session) addInformers(config Config) error {
 			continue
 		}
 		for _, namespace := range namespacesOf(kind, config) {
-			errs = append(errs, s.addList(kind, snapshot.Key{Namespace: namespace}))
+			errs = append(errs, s.addRequiredInformer(kind, snapshot.Key{Namespace: namespace}))
 		}
 	}
 	s.addGatewayKinds(config)
 	s.addFilterKinds(config)
-	for _, key := range otherSecrets(config) {
-		errs = append(errs, s.addList(secretKindFor(key), key))
+	for _, key := range secretsOutsideNamespaces(config) {
+		errs = append(errs, s.addRequiredInformer(secretKindFor(key), key))
 	}
 	return errors.Join(errs...)
 }
@@ -189,8 +189,8 @@ func secretKindFor(scope snapshot.Key) snapshot.Kind {
 	return kind
 }
 
-// addList adds an informer that the first snapshot waits for. An empty namespace or name in scope means all of them.
-func (s *session) addList(kind snapshot.Kind, scope snapshot.Key) error {
+// addRequiredInformer adds an informer that the first snapshot waits for. An empty namespace or name in scope means all of them.
+func (s *session) addRequiredInformer(kind snapshot.Kind, scope snapshot.Key) error {
 	requests, err := s.listWatch(kind, scope.Namespace)
 	if err != nil {
 		return err
@@ -204,7 +204,7 @@ func (s *session) addList(kind snapshot.Kind, scope snapshot.Key) error {
 		secrets.noteFailure(err) // does nothing if secrets is nil
 	})
 	name := strings.TrimRight(kind.Name+" "+scope.String(), " /") // such as "Service", "Service shop" or "Secret shop/tls"
-	s.lists = append(s.lists, requiredInformer{
+	s.requiredInformers = append(s.requiredInformers, requiredInformer{
 		name: name, run: informer.RunWithContext, done: listed,
 		seenVersion: informer.LastSyncResourceVersion, serverVersion: newVersionProbe(requests),
 		permission: watchPermission(kind, scope), secrets: secrets,
@@ -219,8 +219,8 @@ func namespacesOf(kind snapshot.Kind, config Config) []string {
 	return config.Namespaces
 }
 
-// otherSecrets returns the entries of Config.Secrets that are outside the watched namespaces, and so need their own informers.
-func otherSecrets(config Config) []snapshot.Key {
+// secretsOutsideNamespaces returns the entries of Config.Secrets that are outside the watched namespaces, and so need their own informers.
+func secretsOutsideNamespaces(config Config) []snapshot.Key {
 	if len(config.Namespaces) == 0 {
 		return nil
 	}
@@ -242,7 +242,7 @@ func (s *session) watchFailed(_ context.Context, _ *cache.Reflector, err error) 
 // start runs the informers and background tasks.
 func (s *session) start(ctx context.Context) {
 	ctx, s.cancel = context.WithCancel(ctx)
-	for _, l := range s.lists {
+	for _, l := range s.requiredInformers {
 		s.running.Go(func() { s.runList(ctx, l) })
 	}
 	for _, o := range s.optionals {
@@ -260,10 +260,10 @@ func (s *session) start(ctx context.Context) {
 func (s *session) stop() {
 	s.stopping.Store(true) // Requests that fail from now on are not connection faults.
 	s.cancel()
-	s.named.stop()
+	s.namedSecrets.stop()
 	s.configMaps.stop()
 	s.running.Wait()
-	utilnet.CloseIdleConnectionsFor(s.http.Transport)
+	utilnet.CloseIdleConnectionsFor(s.httpClient.Transport)
 }
 
 // awaitSync closes s.synced once everything for the first snapshot has been read: the required kinds, the optional kinds, the
@@ -271,7 +271,7 @@ func (s *session) stop() {
 func (s *session) awaitSync(ctx context.Context) {
 	slow := time.NewTimer(slowSync)
 	defer slow.Stop()
-	for _, l := range s.lists {
+	for _, l := range s.requiredInformers {
 		for !l.settled() { // A list is settled once it is complete, or has been given up.
 			select {
 			case <-ctx.Done():
@@ -301,7 +301,7 @@ func (s *session) awaitSync(ctx context.Context) {
 	}
 	// If listing all Secrets is forbidden, startGrants first reads them from the namespaces that allow it.
 	grants := s.startGrants(ctx)
-	s.named.start(ctx, grants)
+	s.namedSecrets.start(ctx, grants)
 	s.configMaps.start(ctx)
 	leaseRead := make(chan struct{})
 	s.running.Go(func() { s.followLease(ctx, s.lease, func() { close(leaseRead) }) })
@@ -320,7 +320,7 @@ func (s *session) awaitSync(ctx context.Context) {
 
 func (s *session) unsynced() []string {
 	var names []string
-	for _, l := range s.lists {
+	for _, l := range s.requiredInformers {
 		if !l.settled() {
 			names = append(names, l.name)
 		}

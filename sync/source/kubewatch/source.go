@@ -86,11 +86,11 @@ type Source struct {
 
 	// A replaced kubeconfig that leads to another cluster is rejected while the previous cluster is healthy, unless the administrator
 	// confirms it with `headgate reload`. A fingerprint is a hash that identifies the content.
-	rejectedKubeconfig fingerprint                 // owned by Run
-	confirmed          atomic.Pointer[fingerprint] // set by ConfirmKubeconfig
+	rejectedKubeconfig  fingerprint                 // owned by Run
+	confirmedKubeconfig atomic.Pointer[fingerprint] // set by ConfirmKubeconfig
 
-	// searchMetUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
-	searchMetUnknownCA atomic.Bool
+	// failoverFoundUnknownCA is true if the last failover found no working API server, and at least one had an unknown CA.
+	failoverFoundUnknownCA atomic.Bool
 
 	validateKubeconfig func(path, server string) error // see SetKubeconfigValidator; may be nil
 
@@ -196,8 +196,8 @@ type Health struct {
 	FaultReason string
 	// Listed is when the current session began listing objects, or zero if there is no current session.
 	Listed time.Time
-	// Kubeconfig explains why the kubeconfig on disk is unusable or not in use yet. It is "" if the file is in use.
-	Kubeconfig string
+	// KubeconfigError explains why the kubeconfig on disk is unusable or not in use yet. It is "" if the file is in use.
+	KubeconfigError string
 	// Server is the URL of the API server in use, and OtherServers are those that can replace it.
 	Server       string
 	OtherServers []string
@@ -232,7 +232,7 @@ func (s *Source) Health() Health {
 		triesNewKubeconfig := candidate != nil && !renewing
 		if triesNewKubeconfig && kubeconfigProblem == "" && !candidate.isPlannedSwitch(current) {
 			kubeconfigProblem = "the new kubeconfig is being tried; the previous connection stays until it works"
-			if tried := candidate.health.condition(); tried.LastError != "" {
+			if tried := candidate.health.currentHealth(); tried.LastError != "" {
 				kubeconfigProblem += ": " + tried.LastError
 			}
 		}
@@ -241,22 +241,22 @@ func (s *Source) Health() Health {
 	default:
 		h = Health{Since: since, LastError: kubeconfigProblem}
 	}
-	h.Kubeconfig = kubeconfigProblem
-	metUnknownCA := h.UnknownCA || s.searchMetUnknownCA.Load()
+	h.KubeconfigError = kubeconfigProblem
+	metUnknownCA := h.UnknownCA || s.failoverFoundUnknownCA.Load()
 	h.UnknownCA = metUnknownCA && !h.Healthy
 	h.LastFault, h.FaultReason = s.callbacks.lastFault()
 	return h
 }
 
 func (s *Source) healthOf(sess *session) Health {
-	h := sess.health.condition()
+	h := sess.health.currentHealth()
 	h.Server = sess.restConfig.Host
 	h.CARotated = s.servers.predatesRotation(sess.kubeconfig)
 	h.Credential = *sess.credential.Load()
 	if sess.server.IsValid() { // After a failover, the kubeconfig's own server is one of the alternatives.
 		h.OtherServers = []string{sess.host}
 	}
-	for _, server := range s.servers.others(sess.kubeconfig.config) {
+	for _, server := range s.servers.failoverServers(sess.kubeconfig.config) {
 		if server != sess.server {
 			h.OtherServers = append(h.OtherServers, "https://"+server.String())
 		}
@@ -319,7 +319,7 @@ func (s *Source) Run(ctx context.Context) error {
 		case <-s.candidateSynced():
 			refused := s.refuseOtherCluster(ctx)
 			if refused { // The candidate has read another cluster, and was discarded. The current session stays.
-				lastTried = s.current.Load().kubeconfig.identity
+				lastTried = s.current.Load().kubeconfig.contentHash
 			} else {
 				s.promoteCandidate()
 			}
@@ -359,13 +359,13 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 	// A new session with the same kubeconfig stays on the API server in use. A changed kubeconfig starts with the server that it names.
 	var server netip.AddrPort
 	for _, sess := range s.sessions() {
-		if sess.kubeconfig.identity == file.identity {
+		if sess.kubeconfig.contentHash == file.contentHash {
 			server = sess.server
 			sess.credential.Store(new(credentialOf(file.config))) // a token file may have been renewed
 		}
 	}
 	rejectedTokenRenewed := file.token != s.tokenFingerprint && s.credentialsRejected()
-	if file.identity == lastTried && !rejectedTokenRenewed {
+	if file.contentHash == lastTried && !rejectedTokenRenewed {
 		return lastTried
 	}
 	s.tokenFingerprint = file.token
@@ -376,7 +376,7 @@ func (s *Source) connectIfChanged(ctx context.Context, fileWatch *folderwatch.Wa
 		s.setKubeconfigError(err.Error())
 		return lastTried
 	}
-	return file.identity
+	return file.contentHash
 }
 
 // connect starts a candidate session, in place of the previous candidate. The zero server means the one in the kubeconfig.
@@ -397,30 +397,30 @@ func (s *Source) connect(ctx context.Context, kubeconfig loadedKubeconfig, serve
 	// A session's tables hold the objects that it has read.
 	if current != nil {
 		for _, secret := range current.tables.snapshot().Secrets {
-			candidate.previousSecrets = append(candidate.previousSecrets, namespaceScope(secret.Key))
+			candidate.previousSecretNamespaces = append(candidate.previousSecretNamespaces, namespaceScope(secret.Key))
 		}
-		candidate.previousSecrets = slices.Clone(slices.Compact(candidate.previousSecrets)) // Clone frees the large array.
+		candidate.previousSecretNamespaces = slices.Clone(slices.Compact(candidate.previousSecretNamespaces)) // Clone frees the large array.
 	}
 	s.mu.Lock()
 	old := s.candidate
 	s.candidate = candidate
-	s.renewing = current != nil && current.kubeconfig.identity == kubeconfig.identity
-	triedBefore := old != nil && old.kubeconfig.identity == kubeconfig.identity
+	s.renewing = current != nil && current.kubeconfig.contentHash == kubeconfig.contentHash
+	triedBefore := old != nil && old.kubeconfig.contentHash == kubeconfig.contentHash
 	if !s.renewing && !triedBefore {
 		s.kubeconfigChangedAt = time.Now()
 	}
 	candidate.tables.setControllers(s.controllers)
 	candidate.tables.setAdoption(s.adoption)
 	s.plannedRelist = s.plannedRelist && s.renewing
-	candidate.configMaps.want(s.wantedConfigMaps) //nolint:contextcheck // as below
-	candidate.named.want(s.wantedSecrets)         //nolint:contextcheck // its watches live as long as its session
+	candidate.configMaps.want(s.wantedConfigMaps)     //nolint:contextcheck // as below
+	candidate.namedSecrets.setWanted(s.wantedSecrets) //nolint:contextcheck // its watches live as long as its session
 	s.mu.Unlock()
 	if old != nil {
 		old.stop()
 	}
 	// If headgate served Gateways before, watch their kinds at once, without waiting for a GatewayClass.
 	previous := s.previousState(candidate, func(kind string) bool { return kind == gatewayClassKind })
-	if candidate.tables.usesGateways(previous.lists) {
+	if candidate.tables.usesGateways(previous.objects) {
 		candidate.enableGatewayWatches()
 	}
 	candidate.start(ctx)
@@ -506,7 +506,7 @@ func (s *Source) promoteCandidate() {
 	}
 	isUnreadable := func(kind string) bool { return candidate.tables.unreadCause(kind) != "" }
 	previous := s.previousState(candidate, isUnreadable)
-	if candidate.tables.usesGateways(previous.lists) {
+	if candidate.tables.usesGateways(previous.objects) {
 		candidate.enableGatewayWatches()
 	}
 	candidate.tables.inherit(previous)
@@ -517,7 +517,7 @@ func (s *Source) promoteCandidate() {
 	s.promotedAt = time.Now()
 	s.mu.Unlock()
 	close(candidate.inUse) // tells the session that snapshots now come from it
-	s.searchMetUnknownCA.Store(false)
+	s.failoverFoundUnknownCA.Store(false)
 	candidate.startNeededWatches()
 	if s.config.StatusChanged != nil {
 		candidate.tables.reportStatuses(s.config.StatusChanged)

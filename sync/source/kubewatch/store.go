@@ -24,8 +24,8 @@ const (
 
 // knownState holds the objects that a session (one connection to the cluster) passes on to its successor, directly or through disk.
 type knownState struct {
-	lists *snapshot.Snapshot
-	known map[string]bool // the optional kinds, such as HTTPRoute, of which the snapshot has all objects
+	objects       *snapshot.Snapshot
+	completeKinds map[string]bool // the optional kinds, such as HTTPRoute, of which the snapshot has all objects
 }
 
 // store saves the Gateway API objects on disk, in one file per kind. If the daemon restarts and cannot read a kind from the cluster,
@@ -55,19 +55,19 @@ func (st *store) path(kind snapshot.Kind) string {
 }
 
 // load returns the saved objects of the wanted kinds. It ignores files that were saved for another API server or other namespaces.
-func (st *store) load(host string, wanted func(kind string) bool) knownState {
+func (st *store) load(apiServer string, wanted func(kind string) bool) knownState {
 	state := knownState{&snapshot.Snapshot{}, map[string]bool{}}
 	for _, kind := range snapshot.Kinds() {
-		if st.dir == "" || !kind.ForGateways() || !wanted(kind.Name) {
+		if st.dir == "" || !kind.IsNeededForGateways() || !wanted(kind.Name) {
 			continue
 		}
 		file, err := statefile.Load(st.path(kind), statefile.JSON[*storedKind])
 		if err != nil {
 			st.log.Warn("stored objects of Gateway API cannot be read", "file", st.path(kind), "err", err)
 		}
-		if file != nil && file.APIServer == host && slices.Equal(file.Namespaces, st.namespaces) {
-			copyKind(kind, state.lists, &file.Objects)
-			state.known[kind.Name] = true
+		if file != nil && file.APIServer == apiServer && slices.Equal(file.Namespaces, st.namespaces) {
+			copyKind(kind, state.objects, &file.Objects)
+			state.completeKinds[kind.Name] = true
 		}
 	}
 	return state
@@ -114,20 +114,20 @@ func (st *store) save(s *session) error {
 		return nil
 	}
 	state := s.tables.exportState()
-	if !s.tables.usesGateways(state.lists) {
+	if !s.tables.usesGateways(state.objects) {
 		st.saved = knownState{}
 		return os.RemoveAll(st.dir)
 	}
 	for _, kind := range s.tables.kinds {
-		if !kind.ForGateways() || !state.known[kind.Name] {
+		if !kind.IsNeededForGateways() || !state.completeKinds[kind.Name] {
 			continue
 		}
-		changed := !st.saved.known[kind.Name] || st.savedHost != s.host
+		changed := !st.saved.completeKinds[kind.Name] || st.savedHost != s.host
 		if !changed {
-			kind.EachChange(st.saved.lists, state.lists, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
+			kind.EachChange(st.saved.objects, state.objects, func(snapshot.Key, snapshot.Object, snapshot.Object) { changed = true })
 		}
 		if changed {
-			if err := st.write(kind, s.host, state.lists); err != nil {
+			if err := st.write(kind, s.host, state.objects); err != nil {
 				st.saved = knownState{} // Write all kinds next time.
 				return fmt.Errorf("write %s: %w", st.path(kind), err)
 			}
@@ -138,9 +138,9 @@ func (st *store) save(s *session) error {
 	return nil
 }
 
-func (st *store) write(kind snapshot.Kind, host string, lists *snapshot.Snapshot) error {
-	file := storedKind{APIServer: host, Namespaces: st.namespaces}
-	copyKind(kind, &file.Objects, lists)
+func (st *store) write(kind snapshot.Kind, apiServer string, objects *snapshot.Snapshot) error {
+	file := storedKind{APIServer: apiServer, Namespaces: st.namespaces}
+	copyKind(kind, &file.Objects, objects)
 	if err := os.MkdirAll(st.dir, 0o750); err != nil {
 		return err
 	}

@@ -44,12 +44,12 @@ func checkStoreOfRelease(t *testing.T, release, server string) {
 	for name := range strings.FieldsSeq(
 		"GatewayClass Gateway ListenerSet HTTPRoute GRPCRoute TLSRoute TCPRoute UDPRoute ReferenceGrant BackendTLSPolicy Namespace") {
 		kind, _ := snapshot.KindNamed(name)
-		objects := slices.Collect(kind.All(state.lists))
-		if !state.known[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
-			t.Fatalf("%s: known %t, objects %+v", name, state.known[name], objects)
+		objects := slices.Collect(kind.All(state.objects))
+		if !state.completeKinds[name] || len(objects) == 0 || objects[0].Metadata().Name == "" {
+			t.Fatalf("%s: known %t, objects %+v", name, state.completeKinds[name], objects)
 		}
 	}
-	if rules := state.lists.HTTPRoutes[0].Spec.Rules; len(rules) != 1 || len(rules[0].Filters) != 1 {
+	if rules := state.objects.HTTPRoutes[0].Spec.Rules; len(rules) != 1 || len(rules[0].Filters) != 1 {
 		t.Errorf("the HTTPRoute has lost its rule or its filter: %+v", rules)
 	}
 }

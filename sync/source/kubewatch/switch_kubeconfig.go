@@ -58,7 +58,7 @@ func (s *Source) applyKubeconfigPath() (changed bool) {
 // period. The source counts as healthy meanwhile, because an unhealthy source would make this host hand its virtual IPs to another
 // host.
 func (s *session) isPlannedSwitch(current *session) bool {
-	h := s.health.condition()
+	h := s.health.currentHealth()
 	usesOtherKubeconfig := s.kubeconfig.path != current.kubeconfig.path
 	healthy := h.LastError == "" && len(h.Forbidden) == 0
 	return usesOtherKubeconfig && healthy && time.Since(s.began) < switchGracePeriod

@@ -17,16 +17,16 @@ import (
 type tables struct {
 	kinds []snapshot.Kind
 
-	mu        sync.Mutex // guards everything below
-	objects   map[objectID]snapshot.Object
-	changes   map[string]map[snapshot.Key]snapshot.Object // by kind; not yet applied to lists; nil means deleted
-	lists     snapshot.Snapshot                           // the sorted objects of the last snapshot
-	faults    map[objectID]snapshot.Fault                 // the objects that could not be converted
-	unread    map[string]snapshot.Unread                  // for each optional kind that cannot be read, the reason
-	classless *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
-	latest    *snapshot.Snapshot                          // the cached snapshot; nil after a change
+	mu             sync.Mutex // guards everything below
+	objects        map[objectID]snapshot.Object
+	pendingChanges map[string]map[snapshot.Key]snapshot.Object // by kind; not yet applied to lists; nil means deleted
+	lists          snapshot.Snapshot                           // the sorted objects of the last snapshot
+	faults         map[objectID]snapshot.Fault                 // the objects that could not be converted
+	unread         map[string]snapshot.Unread                  // for each optional kind that cannot be read, the reason
+	classless      *snapshot.Classless                         // the served Ingresses without a class, as recorded on the Lease
+	cachedSnapshot *snapshot.Snapshot                          // the cached snapshot; nil after a change
 
-	known         map[string]bool                 // optional kinds that were listed, found absent, or inherited
+	knownKinds    map[string]bool                 // optional kinds that were listed, found absent, or inherited
 	controllers   []string                        // the controller names of headgate's GatewayClasses
 	adoption      Adoption                        // which objects of other controllers are served too
 	observed      map[objectID]*snapshot.Observed // the statuses of Gateway API objects
@@ -35,13 +35,13 @@ type tables struct {
 
 func newTables() *tables {
 	return &tables{
-		kinds:   snapshot.Kinds(),
-		objects: map[objectID]snapshot.Object{},
-		changes: map[string]map[snapshot.Key]snapshot.Object{},
-		faults:  map[objectID]snapshot.Fault{},
-		unread:  map[string]snapshot.Unread{},
+		kinds:          snapshot.Kinds(),
+		objects:        map[objectID]snapshot.Object{},
+		pendingChanges: map[string]map[snapshot.Key]snapshot.Object{},
+		faults:         map[objectID]snapshot.Fault{},
+		unread:         map[string]snapshot.Unread{},
 
-		known:         map[string]bool{},
+		knownKinds:    map[string]bool{},
 		observed:      map[objectID]*snapshot.Observed{},
 		statusChanged: func(string, snapshot.Key) {},
 	}
@@ -63,7 +63,7 @@ func (t *tables) remove(id objectID) { t.put(&cachedObject{id: id}) }
 
 // set replaces an object and drops its fault; nil removes it. t.mu is held.
 func (t *tables) set(id objectID, o snapshot.Object) {
-	t.latest = nil
+	t.cachedSnapshot = nil
 	delete(t.faults, id)
 	switch o {
 	case t.objects[id]: // unchanged
@@ -73,16 +73,16 @@ func (t *tables) set(id objectID, o snapshot.Object) {
 	default:
 		t.objects[id] = o
 	}
-	if id.kind == secretKind || id.kind == namedKind {
+	if id.kind == secretKind || id.kind == secretByNameKind {
 		// TLS Secrets are listed, and other Secrets are watched by name. If both watches have a Secret, it was recreated with another type
 		// and one watch has not noticed yet. Until it does, the TLS Secret wins.
 		id.kind = secretKind
-		o = cmp.Or(t.objects[id], t.objects[objectID{kind: namedKind, key: id.key}])
+		o = cmp.Or(t.objects[id], t.objects[objectID{kind: secretByNameKind, key: id.key}])
 	}
-	if t.changes[id.kind] == nil {
-		t.changes[id.kind] = map[snapshot.Key]snapshot.Object{}
+	if t.pendingChanges[id.kind] == nil {
+		t.pendingChanges[id.kind] = map[snapshot.Key]snapshot.Object{}
 	}
-	t.changes[id.kind][id.key] = o
+	t.pendingChanges[id.kind][id.key] = o
 }
 
 // setLeaseRecords stores the records that the hosts share on their Lease, and reports whether they changed. They list the served
@@ -95,7 +95,7 @@ func (t *tables) setLeaseRecords(c *snapshot.Classless, freedAddresses string) b
 	}
 	t.classless = c
 	t.lists.FreedAddresses = freedAddresses
-	t.latest = nil
+	t.cachedSnapshot = nil
 	return true
 }
 
@@ -107,7 +107,7 @@ func (t *tables) setSecretGrants(grants *snapshot.SecretGrants) bool {
 		return false
 	}
 	t.lists.SecretGrants = grants
-	t.latest = nil
+	t.cachedSnapshot = nil
 	return true
 }
 
@@ -126,15 +126,15 @@ func (t *tables) markUnread(u snapshot.Unread) bool {
 		return false
 	}
 	t.unread[u.Kind] = u
-	t.latest = nil
+	t.cachedSnapshot = nil
 	if u.Cause == snapshot.NotInstalled {
-		t.known[u.Kind] = true
+		t.knownKinds[u.Kind] = true
 		noneExists := func(snapshot.Key) bool { return false }
 		t.prune(u.Kind, noneExists)
 	} else if kind, _ := snapshot.KindNamed(u.Kind); kind.Foreign() && u.Cause == snapshot.Forbidden {
 		// This is a policy kind of another gateway product, and headgate may not read it. Count it as known, so that routes stop waiting
 		// for it, even if a later attempt fails in another way.
-		t.known[u.Kind] = true
+		t.knownKinds[u.Kind] = true
 	}
 	return true
 }
@@ -149,7 +149,7 @@ func (t *tables) markOverdue(kind snapshot.Kind) bool {
 	}
 	u.Message += ": check its health" // the entry now differs from notListedYet, so it counts as a fault
 	t.unread[kind.Name] = u
-	t.latest = nil
+	t.cachedSnapshot = nil
 	return true
 }
 
@@ -158,8 +158,8 @@ func (t *tables) markRead(kind string, exists func(snapshot.Key) bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.unread, kind)
-	t.known[kind] = true
-	t.latest = nil
+	t.knownKinds[kind] = true
+	t.cachedSnapshot = nil
 	t.prune(kind, exists)
 }
 
@@ -184,11 +184,11 @@ func (t *tables) inherit(previous knownState) {
 		if u, unread := t.unread[kind.Name]; !unread || u.Cause == snapshot.NotInstalled {
 			continue
 		}
-		if previous.known[kind.Name] {
-			t.known[kind.Name] = true
-			t.latest = nil
+		if previous.completeKinds[kind.Name] {
+			t.knownKinds[kind.Name] = true
+			t.cachedSnapshot = nil
 		}
-		for o := range kind.All(previous.lists) {
+		for o := range kind.All(previous.objects) {
 			id := objectID{kind: kind.Name, key: o.Metadata().Key}
 			if t.objects[id] == nil {
 				t.set(id, o)
@@ -201,10 +201,10 @@ func (t *tables) inherit(previous knownState) {
 func (t *tables) exportState() knownState {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	k := knownState{lists: t.snapshotLocked(), known: map[string]bool{}}
+	k := knownState{objects: t.snapshotLocked(), completeKinds: map[string]bool{}}
 	for _, kind := range t.kinds {
 		// The snapshot lacks the pending objects of a withheld kind (see snapshotLocked), so that kind does not count as known.
-		k.known[kind.Name] = t.known[kind.Name] && !t.isWithheld(kind)
+		k.completeKinds[kind.Name] = t.knownKinds[kind.Name] && !t.isWithheld(kind)
 	}
 	return k
 }
@@ -237,22 +237,22 @@ func (t *tables) snapshot() *snapshot.Snapshot {
 
 // snapshotLocked applies the pending changes and returns the snapshot. The caller holds t.mu.
 func (t *tables) snapshotLocked() *snapshot.Snapshot {
-	if t.latest != nil {
-		return t.latest
+	if t.cachedSnapshot != nil {
+		return t.cachedSnapshot
 	}
 	for _, kind := range t.kinds {
 		// The changes of a Gateway API kind stay pending until it and its policies are fully listed, so that no route appears unprotected.
 		if !t.isWithheld(kind) {
-			kind.Patch(&t.lists, t.changes[kind.Name])
-			delete(t.changes, kind.Name)
+			kind.Patch(&t.lists, t.pendingChanges[kind.Name])
+			delete(t.pendingChanges, kind.Name)
 		}
 	}
 	next := t.lists
 	next.Faults = append(slices.SortedFunc(maps.Values(t.faults), compareFaults), t.gatewayFaults()...)
 	next.Unread = slices.SortedFunc(maps.Values(t.unread), func(a, b snapshot.Unread) int { return cmp.Compare(a.Kind, b.Kind) })
 	next.Classless = t.classless
-	t.latest = &next
-	return t.latest
+	t.cachedSnapshot = &next
+	return t.cachedSnapshot
 }
 
 func compareFaults(a, b snapshot.Fault) int {

@@ -57,7 +57,7 @@ func CheckGatewayAPI(ctx context.Context, client kubernetes.Interface) VersionWa
 	if served != kind.Version { // The cluster has only an older API version than v1, such as v1beta1.
 		return GatewayAPIVersions().tooOld("0.x")
 	}
-	ctx, cancel := context.WithTimeout(ctx, optionalTimeout)
+	ctx, cancel := context.WithTimeout(ctx, optionalKindTimeout)
 	defer cancel()
 	text, err := client.Discovery().RESTClient().Get().SetHeader("Accept", "application/json").
 		AbsPath("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", kind.Resource+"."+kind.Group).DoRaw(ctx)

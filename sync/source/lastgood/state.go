@@ -12,9 +12,9 @@ import (
 
 // Log is the state log: the on-disk copy of the configuration that the daemon has pushed to nginx. *statelog.Log implements it.
 type Log interface {
-	// Held returns the current entries. pointers maps each entry's key, such as "host/example.com", to the hash of its content,
+	// PointersAndSizes returns the current entries. pointers maps each entry's key, such as "host/example.com", to the hash of its content,
 	// which Body fetches. bodies maps each hash to the size of that content in bytes.
-	Held() (pointers map[string]string, bodies map[string]int)
+	PointersAndSizes() (pointers map[string]string, bodies map[string]int)
 	Body(hash string) ([]byte, error)
 }
 
@@ -36,16 +36,16 @@ func LastWritten(path string) time.Time {
 
 // ReadState summarizes a state log. If part of the log cannot be read, it returns the rest together with an error.
 func ReadState(log Log, written time.Time) (State, error) {
-	pointers, _ := log.Held()
-	held, err := luastate.Summarize(pointers, log.Body)
+	pointers, _ := log.PointersAndSizes()
+	summary, err := luastate.Summarize(pointers, log.Body)
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil // The entry has been replaced by a newer push in the meantime.
 	}
-	return State{Summary: held, Pushed: written}, err
+	return State{Summary: summary, Pushed: written}, err
 }
 
-// Served returns the Ingresses that have routes in the state. The result is never nil.
-func (s State) Served() []snapshot.Key {
+// ServedIngresses returns the Ingresses that have routes in the state. The result is never nil.
+func (s State) ServedIngresses() []snapshot.Key {
 	keys := make([]snapshot.Key, len(s.Ingresses))
 	for i, owner := range s.Ingresses {
 		keys[i] = snapshot.Key(owner)

@@ -18,14 +18,14 @@ const (
 
 // Limits define a mass deletion, and how long it is held back. Controllers, Gateways and Class select the routes that are counted.
 type Limits struct {
-	// Share is a percentage (1–100). A mass deletion removes more than this share of one count, such as the routes. 0 means 50.
-	Share int
+	// Percent is a percentage (1–100). A mass deletion removes more than this share of one count, such as the routes. 0 means 50.
+	Percent int
 	// Minimum is the smallest number of lost items that counts as a mass deletion. 0 means 10.
 	Minimum int
 	// Window is the period over which deletions are added up. 0 means 5 s.
 	Window time.Duration
-	// Hold limits how long deleted objects stay in service, because pod addresses get reused. 0 means 10 minutes.
-	Hold time.Duration
+	// MaxHoldTime limits how long deleted objects stay in service, because pod addresses get reused. 0 means 10 minutes.
+	MaxHoldTime time.Duration
 	// Controllers are the controller names of headgate's GatewayClasses.
 	Controllers []string
 	// Gateways are the Gateways that headgate serves regardless of their class.
@@ -35,9 +35,9 @@ type Limits struct {
 }
 
 func (l Limits) orDefaults() Limits {
-	defaults := Limits{Share: 50, Minimum: 10, Window: 5 * time.Second, Hold: 10 * time.Minute}
-	if l.Share <= 0 {
-		l.Share = defaults.Share
+	defaults := Limits{Percent: 50, Minimum: 10, Window: 5 * time.Second, MaxHoldTime: 10 * time.Minute}
+	if l.Percent <= 0 {
+		l.Percent = defaults.Percent
 	}
 	if l.Minimum <= 0 {
 		l.Minimum = defaults.Minimum
@@ -45,8 +45,8 @@ func (l Limits) orDefaults() Limits {
 	if l.Window <= 0 {
 		l.Window = defaults.Window
 	}
-	if l.Hold <= 0 {
-		l.Hold = defaults.Hold
+	if l.MaxHoldTime <= 0 {
+		l.MaxHoldTime = defaults.MaxHoldTime
 	}
 	return l
 }
@@ -56,7 +56,7 @@ func (l Limits) orDefaults() Limits {
 func (l Limits) isMassDeletion(before, now Sizes) bool {
 	return before.anyPair(now, func(before, now int) bool {
 		lost := before - now
-		return lost >= l.Minimum && lost*100 > l.Share*before
+		return lost >= l.Minimum && lost*100 > l.Percent*before
 	})
 }
 
@@ -97,10 +97,10 @@ type ReleaseReason string
 
 // The reasons, as they appear in the log.
 const (
-	CameBack  ReleaseReason = "they came back"
-	Confirmed ReleaseReason = "a complete reading of the source, in good order, confirms that they are gone"
-	Accepted  ReleaseReason = "accepted by the administrator"
-	TimeOver  ReleaseReason = "the time to hold them is over"
+	CameBack    ReleaseReason = "they came back"
+	Confirmed   ReleaseReason = "a complete reading of the source, in good order, confirms that they are gone"
+	Accepted    ReleaseReason = "accepted by the administrator"
+	HoldExpired ReleaseReason = "the time to hold them is over"
 )
 
 // Filter protects against a faulty source that suddenly reports most objects as deleted. If a mass deletion coincides with a
@@ -131,22 +131,22 @@ type Filter struct {
 	lastRelease     ReleaseReason
 
 	// The first snapshot after a start.
-	remembered    Sizes     // the counts that the previous process served
-	withheldSince time.Time // zero unless that snapshot is being withheld
+	previousProcessSizes Sizes     // the counts that the previous process served
+	withheldSince        time.Time // zero unless that snapshot is being withheld
 }
 
 // checkpoint is an earlier output of the filter, against which losses are measured.
 type checkpoint struct {
-	at     time.Time
-	until  time.Time // when the output was replaced, or zero if it is still current
-	served *snapshot.Snapshot
-	sizes  Sizes
+	at         time.Time
+	replacedAt time.Time // when the output was replaced, or zero if it is still current
+	served     *snapshot.Snapshot
+	sizes      Sizes
 }
 
 // NewFilter returns a filter. remembered holds the counts that the previous process served, if known. A suspicious first snapshot that
 // is far smaller is withheld completely.
 func NewFilter(limits Limits, remembered Sizes) *Filter {
-	return &Filter{limits: limits.orDefaults(), remembered: remembered, heldByKind: newHeldSets()}
+	return &Filter{limits: limits.orDefaults(), previousProcessSizes: remembered, heldByKind: newHeldSets()}
 }
 
 // SetLimits replaces the limits. Held objects stay held, under the new limits.
@@ -195,15 +195,15 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 		unstable = true
 		why = "the daemon has just started"
 	}
-	isMassDeletion := f.limits.isMassDeletion(f.remembered, f.sourceSizes)
+	isMassDeletion := f.limits.isMassDeletion(f.previousProcessSizes, f.sourceSizes)
 	isWithholding := !f.withheldSince.IsZero()
 	if isWithholding {
 		switch {
 		case !isMassDeletion:
 			f.lastRelease = CameBack
-		case now.Sub(f.withheldSince) >= f.limits.Hold:
-			f.lastRelease = TimeOver
-		case !f.remembered.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
+		case now.Sub(f.withheldSince) >= f.limits.MaxHoldTime:
+			f.lastRelease = HoldExpired
+		case !f.previousProcessSizes.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, f.withheldSince):
 			// A second listing confirms the loss. That is not enough for a total loss, in which all Ingress routes, all Gateway routes or
 			// all endpoints are gone. A total loss waits for the timeout or the administrator.
 			f.lastRelease = Confirmed
@@ -213,7 +213,7 @@ func (f *Filter) passFirst(now time.Time, s *snapshot.Snapshot, health SourceHea
 	} else if isMassDeletion && unstable { // Start withholding.
 		f.withheldSince = now
 		f.holdReason = why
-		f.sizesBeforeLoss = f.remembered
+		f.sizesBeforeLoss = f.previousProcessSizes
 		return nil
 	}
 
@@ -254,12 +254,12 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 	if f.heldCount() == 0 {
 		return false
 	}
-	_, last := f.lossTimes()
-	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, last)
-	keep := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.Hold }
+	_, lastLossAt := f.lossTimes()
+	confirmed := !f.sizesBeforeLoss.isTotalLoss(f.sourceSizes) && health.confirmsLoss(now, lastLossAt)
+	shouldKeepHolding := func(since time.Time) bool { return !confirmed && now.Sub(since) < f.limits.MaxHoldTime }
 	returned, dropped := 0, 0 // the objects that are back in s, and the objects that now count as deleted
 	for _, held := range f.heldByKind {
-		kindReturned, kindDropped := held.release(s, keep)
+		kindReturned, kindDropped := held.release(s, shouldKeepHolding)
 		returned += kindReturned
 		dropped += kindDropped
 	}
@@ -272,7 +272,7 @@ func (f *Filter) release(now time.Time, s *snapshot.Snapshot, health SourceHealt
 		case dropped > 0 && confirmed:
 			f.lastRelease = Confirmed
 		case dropped > 0:
-			f.lastRelease = TimeOver
+			f.lastRelease = HoldExpired
 		}
 	}
 	return dropped > 0
@@ -287,7 +287,7 @@ func (f *Filter) Accept() {
 		clear(held.objects)
 	}
 	f.withheldSince = time.Time{}
-	f.remembered = Sizes{}
+	f.previousProcessSizes = Sizes{}
 	f.checkpoints = nil
 	f.needsRebuild = true
 	f.lastRelease = Accepted
@@ -312,7 +312,7 @@ func (f *Filter) withHeldObjects(s *snapshot.Snapshot) *snapshot.Snapshot {
 // dropOldCheckpoints removes the checkpoints that were replaced before the window began.
 func (f *Filter) dropOldCheckpoints(now time.Time) {
 	f.checkpoints = slices.DeleteFunc(f.checkpoints, func(earlier checkpoint) bool {
-		return !earlier.until.IsZero() && now.Sub(earlier.until) >= f.limits.Window
+		return !earlier.replacedAt.IsZero() && now.Sub(earlier.replacedAt) >= f.limits.Window
 	})
 }
 
@@ -321,11 +321,11 @@ func (f *Filter) addCheckpoint(now time.Time) {
 	if n := len(f.checkpoints); n > 0 {
 		last := &f.checkpoints[n-1]
 		if last.served == f.served { // The last checkpoint is the current output.
-			last.until = time.Time{}
+			last.replacedAt = time.Time{}
 			return
 		}
-		if last.until.IsZero() {
-			last.until = now
+		if last.replacedAt.IsZero() {
+			last.replacedAt = now
 		}
 		if now.Sub(last.at) < f.limits.Window/checkpointsPerWindow {
 			return
@@ -398,13 +398,13 @@ func (f *Filter) Report() Report {
 	}
 	first, last := f.lossTimes()
 	return Report{
-		Since: first, Until: last.Add(f.limits.Hold), Withheld: !f.withheldSince.IsZero(),
+		Since: first, Until: last.Add(f.limits.MaxHoldTime), Withheld: !f.withheldSince.IsZero(),
 		Why: f.holdReason, Before: f.sizesBeforeLoss, Now: f.sourceSizes,
 	}
 }
 
-// Passed returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
-func (f *Filter) Passed() (sizes Sizes, ok bool) { return f.servedSizes, f.served != nil }
+// ServedSizes returns the counts of the served snapshot, to be saved for the next process. ok is false until a snapshot has been served.
+func (f *Filter) ServedSizes() (sizes Sizes, ok bool) { return f.servedSizes, f.served != nil }
 
 // LastReleaseReason says why the last hold ended.
 func (f *Filter) LastReleaseReason() ReleaseReason { return f.lastRelease }

@@ -332,7 +332,7 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.advance(time.Second)
 		s.injectFault()
 		s.expectServed(0, 0)
-		expectReleased(t, s, TimeOver)
+		expectReleased(t, s, HoldExpired)
 		s.advance(time.Second)
 		s.injectFault()
 		s.expectServed(0, 0) // The released objects must not be held again.
@@ -375,7 +375,7 @@ func TestHowAHoldEnds(t *testing.T) {
 		s.expectServed(40, 80)
 		s.advance(5 * time.Minute)
 		s.expectServed(0, 0)
-		expectReleased(t, s, TimeOver)
+		expectReleased(t, s, HoldExpired)
 	})
 }
 
@@ -448,12 +448,12 @@ func TestFirstSnapshotAfterRestart(t *testing.T) {
 // After any random sequence of changes and faults, these invariants must hold:
 //   - The incremental counts equal a count from scratch.
 //   - Each EndpointSlice of the source is served in its current version, or in an older one with more endpoints.
-//   - No deleted Ingress is served for much longer than Limits.Hold.
+//   - No deleted Ingress is served for much longer than Limits.MaxHoldTime.
 //   - If nothing is held, the output is the input.
 func TestInvariantsUnderRandomChanges(t *testing.T) {
 	rapid.Check(t, func(r *rapid.T) {
 		c := newCluster(30)
-		filter := NewFilter(Limits{Minimum: 5, Hold: time.Minute}, Sizes{})
+		filter := NewFilter(Limits{Minimum: 5, MaxHoldTime: time.Minute}, Sizes{})
 		now := time.Unix(10_000, 0)
 		health := SourceHealth{Healthy: true, Listed: now}
 		lastSeen := map[*snapshot.Ingress]time.Time{}

@@ -77,13 +77,13 @@ type Guard struct {
 	loggedAt    time.Time
 
 	// Only Run's goroutine uses these fields.
-	saved      record
+	saved      savedState
 	savedAt    time.Time
 	saveFailed bool // the failure to save has been logged
 }
 
-// record is the content of Config.File.
-type record struct {
+// savedState is the content of Config.File.
+type savedState struct {
 	Source string    `json:"source"` // Config.Identity
 	Seen   time.Time `json:"seen"`   // when the source was last up to date
 	Sizes  Sizes     `json:"sizes"`  // how many routes, endpoints and other objects were served
@@ -96,11 +96,11 @@ func New(config Config) *Guard {
 		g.log = slog.New(slog.DiscardHandler)
 	}
 	var err error
-	if g.saved, err = statefile.Load(config.File, statefile.JSON[record]); err != nil {
+	if g.saved, err = statefile.Load(config.File, statefile.JSON[savedState]); err != nil {
 		g.log.Warn("what was served before is not remembered: a loss during the restart would not be seen", "err", err)
 	}
 	if g.saved.Source != config.Identity {
-		g.saved = record{}
+		g.saved = savedState{}
 	} else if !g.saved.Seen.IsZero() && g.saved.Seen.Before(g.upToDateAt) {
 		g.upToDateAt = g.saved.Seen // The age of the served state carries over a restart.
 	}
@@ -189,13 +189,13 @@ func (g *Guard) checkAge(now time.Time) {
 	if g.config.MaxAge <= 0 {
 		return
 	}
-	old := now.Sub(g.upToDateAt) > g.config.MaxAge
+	exceedsMaxAge := now.Sub(g.upToDateAt) > g.config.MaxAge
 	switch {
-	case old && !g.tooOld:
+	case exceedsMaxAge && !g.tooOld:
 		g.tooOld = true
 		g.log.Error("the served state is older than lossGuard.maxAge: still serving it", "age", now.Sub(g.upToDateAt).Round(time.Second),
 			"maxAge", g.config.MaxAge)
-	case !old && g.tooOld:
+	case !exceedsMaxAge && g.tooOld:
 		g.tooOld = false
 		g.log.Info("what is served is current again")
 	}
@@ -215,9 +215,9 @@ func (g *Guard) Accept() Report {
 	return before
 }
 
-// DoubtedListing returns the endpoints that the source really lists during a hold, each mapped to its pods, and a description of
+// EndpointsListedDuringHold returns the endpoints that the source really lists during a hold, each mapped to its pods, and a description of
 // the hold. The map is nil if there is no hold.
-func (g *Guard) DoubtedListing() (Owners, Report) {
+func (g *Guard) EndpointsListedDuringHold() (Owners, Report) {
 	g.filterLatest(time.Now()) // the source may have changed a moment ago
 	g.mu.Lock()
 	report := g.filter.Report()
@@ -315,17 +315,17 @@ func (g *Guard) lastReturned() *snapshot.Snapshot {
 	return g.returned
 }
 
-// currentRecord returns the data to save. ok is false until this process has served a snapshot.
-func (g *Guard) currentRecord() (r record, ok bool) {
+// stateToSave returns the data to save. ok is false until this process has served a snapshot.
+func (g *Guard) stateToSave() (r savedState, ok bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	sizes, ok := g.filter.Passed()
-	return record{Source: g.config.Identity, Seen: g.upToDateAt, Sizes: sizes}, ok
+	sizes, ok := g.filter.ServedSizes()
+	return savedState{Source: g.config.Identity, Seen: g.upToDateAt, Sizes: sizes}, ok
 }
 
 // needsSave reports whether the file is outdated.
 func (g *Guard) needsSave() bool {
-	next, ok := g.currentRecord()
+	next, ok := g.stateToSave()
 	if !ok {
 		return false
 	}
@@ -334,7 +334,7 @@ func (g *Guard) needsSave() bool {
 
 // save writes the counts of the served objects to the file.
 func (g *Guard) save() {
-	next, ok := g.currentRecord()
+	next, ok := g.stateToSave()
 	if g.config.File == "" || !ok {
 		return
 	}

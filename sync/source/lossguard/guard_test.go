@@ -332,7 +332,7 @@ func TestSetLimitsTakesEffect(t *testing.T) {
 		}
 		takeSignal(guard)
 		// Hold a loss of at least 5 objects and more than 1%, for up to a minute. The second argument is the new MaxAge.
-		guard.SetLimits(Limits{Minimum: 5, Share: 1, Hold: time.Minute}, time.Hour)
+		guard.SetLimits(Limits{Minimum: 5, Percent: 1, MaxHoldTime: time.Minute}, time.Hour)
 		if !takeSignal(guard) || guard.Condition().MaxAge != time.Hour {
 			t.Errorf("SetLimits must signal a change and set MaxAge: %+v", guard.Condition())
 		}

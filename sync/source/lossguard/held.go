@@ -27,9 +27,9 @@ func newHeldSets() []heldSet {
 	return all
 }
 
-// weight returns the size of an object, to detect a partial loss: the paths of an Ingress, or the endpoints of an EndpointSlice. Other
+// objectSize returns the size of an object, to detect a partial loss: the paths of an Ingress, or the endpoints of an EndpointSlice. Other
 // objects can only be lost as a whole.
-func weight(o snapshot.Object) int {
+func objectSize(o snapshot.Object) int {
 	switch o := o.(type) {
 	case *snapshot.Ingress:
 		return countPaths(o)
@@ -47,7 +47,7 @@ func (hs heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
 		if _, already := hs.objects[key]; already || old == nil {
 			return
 		}
-		if next == nil || weight(next) < weight(old) {
+		if next == nil || objectSize(next) < objectSize(old) {
 			hs.objects[key] = heldObject{object: old, since: at}
 		}
 	})
@@ -57,7 +57,7 @@ func (hs heldSet) holdLost(before, current *snapshot.Snapshot, at time.Time) {
 func (hs heldSet) release(current *snapshot.Snapshot, keep func(since time.Time) bool) (returned, dropped int) {
 	for key, h := range hs.objects {
 		switch found := hs.kind.Find(current, key); {
-		case found != nil && weight(found) >= weight(h.object):
+		case found != nil && objectSize(found) >= objectSize(h.object):
 			delete(hs.objects, key)
 			returned++
 		case !keep(h.since):

@@ -17,7 +17,7 @@ func TestConfiguredClassCountsWithoutItsObject(t *testing.T) {
 	}{{"ours", 40}, {"another", 0}, {"ours", 40}} {
 		s.filter.SetLimits(Limits{Class: step.class})
 		s.pass()
-		if sizes, _ := s.filter.Passed(); sizes.Routes != step.routes {
+		if sizes, _ := s.filter.ServedSizes(); sizes.Routes != step.routes {
 			t.Errorf("with the configured class %q, the guard counts %d routes, want %d", step.class, sizes.Routes, step.routes)
 		}
 	}

@@ -44,9 +44,9 @@ func (e *syntaxError) Error() string { return e.text }
 func parseDocuments(name string, content []byte) ([]document, error) {
 	content, err := textfile.Decode(content) // converts the text to UTF-8
 	var firstErr, jsonErr *syntaxError
-	if undecoded, ok := errors.AsType[*textfile.Error](err); ok {
+	if encodingErr, ok := errors.AsType[*textfile.Error](err); ok {
 		// The encoding is broken. Remove zero bytes, as in UTF-16 text, so that the rest can still be salvaged.
-		firstErr = notYAML(undecoded, rawDocument{})
+		firstErr = notYAML(encodingErr, rawDocument{})
 		content = bytes.ReplaceAll(content, []byte{0}, nil)
 	} else if looksLikeJSON(content) {
 		var list []document

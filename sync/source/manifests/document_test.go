@@ -39,13 +39,13 @@ func TestNoDocumentIsDropped(t *testing.T) {
 	expectSnapshot(t, snapshotOf(t, "\uFEFF"+secret("a")+"\uFEFF"+secret("b")+"\r"+secret("c")), "Secret default/a @f:1",
 		"Secret default/b @f:1", "Secret default/c @f:2")
 	expectSnapshot(t, snapshotOf(t, secret("a")+"\n... "+secret("b")), "Secret default/a @f:1", "Secret default/b @f:2")
-	expectSnapshot(t, snapshotOf(t, service+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
+	expectSnapshot(t, snapshotOf(t, serviceManifest+"%YAML 1.1\n---\n"+secret("b")), "Service default/web @f:1", "Secret default/b @f:8")
 	// Each of these files is invalid, and must yield exactly one fault.
 	for text, want := range map[string]string{
-		"# two\n" + secret("a") + "\n" + secret("b"):                "write --- between documents",
-		"  " + strings.ReplaceAll(service, "\n", "\n  ") + "\n" + a: "write --- between documents",
-		strings.Replace(a, "kind: ", "kind:\u00a0", 1):              "non-breaking space",
-		strings.Replace(a, "  name", "\tname", 1):                   "not tabs",
+		"# two\n" + secret("a") + "\n" + secret("b"):                        "write --- between documents",
+		"  " + strings.ReplaceAll(serviceManifest, "\n", "\n  ") + "\n" + a: "write --- between documents",
+		strings.Replace(a, "kind: ", "kind:\u00a0", 1):                      "non-breaking space",
+		strings.Replace(a, "  name", "\tname", 1):                           "not tabs",
 		a + b:                            "write --- between documents",
 		"\xff\xfe" + utf16LE(both) + "x": "damaged UTF-16",
 		strings.Replace(both, "b.test", "k\xf6ln.test", 1):                 "f:24: this is not YAML: it has bytes that are not UTF-8",

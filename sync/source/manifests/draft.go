@@ -103,7 +103,7 @@ func (r draftRole) messageSuffix() string {
 
 // addDraft adds a draft for an invalid document, or one for each item if the document is a list. r is the result of parsing one file.
 func (r *parseResult) addDraft(fileName string, d document) {
-	if items := itemsOf(d); items != nil {
+	if items := guessListItems(d); items != nil {
 		for _, item := range items {
 			r.addDraft(fileName, item)
 			if n := len(r.drafts); n > 0 {
@@ -136,19 +136,19 @@ func (r *parseResult) addDraft(fileName string, d document) {
 
 // readBroken collects drafts from a file with a syntax error. Even its valid documents are not served, but only recorded in r.unserved.
 func (r *parseResult) readBroken(name string, documents []document) {
-	var rest parseResult
+	var fromBrokenFile parseResult
 	for _, d := range documents {
 		if d.salvaged { // The document had a syntax error, and was repaired as far as possible.
-			rest.addDraft(name, d)
+			fromBrokenFile.addDraft(name, d)
 		} else {
-			rest.addDocument(name, d, header{}) // no enclosing list supplies a default apiVersion and kind
+			fromBrokenFile.addDocument(name, d, header{}) // no enclosing list supplies a default apiVersion and kind
 		}
 	}
 	// Leave out the texts of the drafts, so that they are not saved.
-	for _, d := range rest.drafts {
+	for _, d := range fromBrokenFile.drafts {
 		r.drafts = append(r.drafts, &draft{object: d.object, unknownNamespace: d.unknownNamespace})
 	}
-	r.unserved = rest.objects
+	r.unserved = fromBrokenFile.objects
 }
 
 // mergeDrafts returns all drafts of the file. before is the result for its previous content, and served are the objects now served for it.

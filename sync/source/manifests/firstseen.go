@@ -29,8 +29,8 @@ type firstSeen struct {
 }
 
 type seenEntry struct {
-	seen time.Time
-	gone time.Time // when the object went missing, or zero while it is present
+	seen         time.Time
+	missingSince time.Time // when the object went missing, or zero while it is present
 }
 
 // storedSeen is the format of the file.
@@ -86,7 +86,7 @@ func (f *firstSeen) observe(id objectID, now time.Time) time.Time {
 		entry.seen = now.UTC().Truncate(time.Second)
 		f.dirty = true
 	}
-	entry.gone = time.Time{}
+	entry.missingSince = time.Time{}
 	f.entries[id] = entry
 	return entry.seen
 }
@@ -96,14 +96,14 @@ func (f *firstSeen) pruneMissing(now time.Time, present func(objectID) bool) {
 	for id, entry := range f.entries {
 		switch {
 		case present(id):
-			if !entry.gone.IsZero() {
-				entry.gone = time.Time{}
+			if !entry.missingSince.IsZero() {
+				entry.missingSince = time.Time{}
 				f.entries[id] = entry
 			}
-		case entry.gone.IsZero():
-			entry.gone = now
+		case entry.missingSince.IsZero():
+			entry.missingSince = now
 			f.entries[id] = entry
-		case now.Sub(entry.gone) > absenceGrace:
+		case now.Sub(entry.missingSince) > absenceGrace:
 			delete(f.entries, id)
 			f.dirty = true
 		}
@@ -116,7 +116,7 @@ func (f *firstSeen) save() error {
 		return nil
 	}
 	stored := storedSeen{Version: 1}
-	for _, id := range slices.SortedFunc(maps.Keys(f.entries), compareIdentity) {
+	for _, id := range slices.SortedFunc(maps.Keys(f.entries), compareObjectIDs) {
 		entry := storedEntry{Kind: id.kind, Namespace: id.key.Namespace, Name: id.key.Name, Seen: f.entries[id].seen}
 		stored.Objects = append(stored.Objects, entry)
 	}
@@ -131,6 +131,6 @@ func (f *firstSeen) save() error {
 	return nil
 }
 
-func compareIdentity(a, b objectID) int {
+func compareObjectIDs(a, b objectID) int {
 	return cmp.Or(cmp.Compare(a.kind, b.kind), a.key.Compare(b.key))
 }

@@ -21,15 +21,15 @@ import (
 // folder is a folder of manifest files, with the objects that were last read from them. If a file becomes unreadable or invalid, its
 // previous objects stay in service.
 type folder struct {
-	path      string
-	prefix    string // is put before file names in messages; "" if there is only one folder
-	everRead  bool   // at least one scan has succeeded
-	files     map[string]*file
-	fault     *snapshot.Fault // why the last scan failed, or nil
-	reason    string          // the message of fault with the folder's path in it, for the log and Health
-	id        identityOnDisk  // detects that the folder was replaced
-	suspicion string          // why deletions in the last scan may be accidental, or ""
-	saved     *lastGood       // the last good objects of each file, saved across restarts
+	path          string
+	prefix        string // is put before file names in messages; "" if there is only one folder
+	everRead      bool   // at least one scan has succeeded
+	files         map[string]*file
+	fault         *snapshot.Fault // why the last scan failed, or nil
+	faultWithPath string          // the message of fault with the folder's path in it, for the log and Health
+	diskIdentity  identityOnDisk  // detects that the folder was replaced
+	suspicion     string          // why deletions in the last scan may be accidental, or ""
+	saved         *lastGood       // the last good objects of each file, saved across restarts
 	// misnamed warns about skipped files that were probably meant as manifests, such as "app.yaml.txt".
 	misnamed []snapshot.Fault
 
@@ -46,14 +46,14 @@ type folder struct {
 //   - At startup, it can be unknown whether a recently modified file is complete. Its objects then take effect, but the previous
 //     objects that are missing from it also stay in service for a grace period.
 type file struct {
-	stamp   fileStamp
-	stable  bool // the stamp is old enough that an equal stamp proves equal content
-	content []byte
+	stamp           fileStamp
+	stampIsReliable bool // the stamp is old enough that an equal stamp proves equal content
+	content         []byte
 	parsed
 
-	writtenSince time.Time       // since when another program has been writing the file, or zero
-	keptUntil    time.Time       // the end of the grace period for missing objects, or zero
-	waiting      *snapshot.Fault // the warning about either of the two cases, or nil
+	writtenSince     time.Time       // since when another program has been writing the file, or zero
+	keepMissingUntil time.Time       // the end of the grace period for missing objects, or zero
+	writeWarning     *snapshot.Fault // the warning about either of the two cases, or nil
 }
 
 // fileContent is the result of reading a file.
@@ -86,7 +86,7 @@ func (f *folder) scan(now time.Time) {
 	if err == nil {
 		f.everRead = true
 		f.fault = nil
-		f.reason = ""
+		f.faultWithPath = ""
 		return
 	}
 	why := f.explainScanError(err)
@@ -94,7 +94,7 @@ func (f *folder) scan(now time.Time) {
 		why += "; what it last held is still served"
 	}
 	f.fault = &snapshot.Fault{Origin: f.path, Message: "the folder " + why}
-	f.reason = "the folder " + f.path + " " + why
+	f.faultWithPath = "the folder " + f.path + " " + why
 	f.suspicion = "the folder " + f.path + " cannot be read"
 }
 
@@ -109,10 +109,10 @@ func (f *folder) detectLostMount(root *os.Root, names map[string]bool) {
 	}
 	if sys, ok := info.Sys().(*syscall.Stat_t); ok {
 		current := identityOnDisk{uint64(sys.Dev), sys.Ino} // Dev is narrower on some architectures
-		if f.everRead && current != f.id {
+		if f.everRead && current != f.diskIdentity {
 			f.suspicion = "the folder " + f.path + " is another one than before"
 		}
-		f.id = current
+		f.diskIdentity = current
 	}
 	if len(names) == 0 {
 		f.suspicion = "the folder " + f.path + " is empty"
@@ -195,9 +195,9 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 		f.files[name] = known
 	}
 	// If the grace period for missing objects is over, clear the stamp. The file is then parsed again, which drops those objects.
-	if !known.keptUntil.IsZero() && !now.Before(known.keptUntil) {
+	if !known.keepMissingUntil.IsZero() && !now.Before(known.keepMissingUntil) {
 		known.stamp = fileStamp{}
-		known.stable = false
+		known.stampIsReliable = false
 	}
 	started := time.Now()
 	read, err := f.readFile(root, name, known)
@@ -217,17 +217,17 @@ func (f *folder) refreshFile(root *os.Root, name string, now time.Time) {
 	default:
 		f.applyContent(name, known, read, now)
 		// A file that changed a moment ago could change again within one tick of the clock of the file system.
-		known.stable = started.Sub(read.stamp.ctime) > time.Second
+		known.stampIsReliable = started.Sub(read.stamp.ctime) > time.Second
 	}
-	if !known.keptUntil.IsZero() {
-		f.scheduleScan(max(debounceDelay, known.keptUntil.Sub(now)))
+	if !known.keepMissingUntil.IsZero() {
+		f.scheduleScan(max(debounceDelay, known.keepMissingUntil.Sub(now)))
 	}
 }
 
 // applyContent parses a completely written file, and merges the result with the file's previous objects.
 func (f *folder) applyContent(name string, known *file, read fileContent, now time.Time) {
 	path := filepath.Join(f.path, name)
-	keepsMissing := !known.keptUntil.IsZero()
+	keepsMissing := !known.keepMissingUntil.IsZero()
 	if keepsMissing && read.stamp == known.stamp {
 		return // The grace period continues as long as the file does not change.
 	}
@@ -245,7 +245,7 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 	result := parse(f.origin(name), read.text)
 	// At startup, a program may still be writing the file without the watch having seen that.
 	mayBeIncomplete := !f.everRead && f.watch != nil && mayHaveEarlierWriter(read, now)
-	hasInvalidObjects := len(result.invalid) > 0 || result.nameless || len(result.kindless) > 0
+	hasInvalidObjects := len(result.invalid) > 0 || result.hasUnnamedObject || len(result.namesOfUnknownKind) > 0
 	needsPreviousObjects := mayBeIncomplete || result.hasSyntaxError || hasInvalidObjects
 	// After a restart, the previous objects exist only in the saved copy.
 	if isNew && needsPreviousObjects {
@@ -261,8 +261,8 @@ func (f *folder) applyContent(name string, known *file, read fileContent, now ti
 // origin returns the name by which messages refer to a file.
 func (f *folder) origin(name string) string { return filepath.Join(f.prefix, name) }
 
-// sorted gives the files in the order of their names.
-func (f *folder) sorted() []*file {
+// sortedFiles gives the files in the order of their names.
+func (f *folder) sortedFiles() []*file {
 	list := make([]*file, 0, len(f.files))
 	for _, name := range slices.Sorted(maps.Keys(f.files)) {
 		list = append(list, f.files[name])
@@ -288,7 +288,7 @@ func (f *folder) readFile(root *os.Root, name string, known *file) (fileContent,
 		return fileContent{}, errTooLarge
 	}
 	current := stampOf(info)
-	if known.stable && current == known.stamp {
+	if known.stampIsReliable && current == known.stamp {
 		return fileContent{stamp: current}, nil
 	}
 	text, err := io.ReadAll(io.LimitReader(opened, maxFileBytes+1))

@@ -17,7 +17,7 @@ import (
 
 func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 	env := newTestEnv(t, Config{})
-	env.write("a.yaml", service)
+	env.write("a.yaml", serviceManifest)
 	if _, complete := env.source.Snapshot(); complete {
 		t.Error("before the first scan the snapshot must not count as complete")
 	}
@@ -26,12 +26,12 @@ func TestChangedOnlyWhenSomethingIsDifferent(t *testing.T) {
 		t.Error("the first scan must signal a change")
 	}
 	first := env.scan()
-	env.write("a.yaml", service)
+	env.write("a.yaml", serviceManifest)
 	next := env.scan()
 	if next != first || env.changed() {
 		t.Error("rewriting the same content must not signal a change")
 	}
-	env.write("a.yaml", service+"\n# a comment\n")
+	env.write("a.yaml", serviceManifest+"\n# a comment\n")
 	next = env.scan()
 	if next != first || env.changed() {
 		t.Error("adding a comment must not signal a change")
@@ -84,7 +84,7 @@ func TestHealth(t *testing.T) {
 	if h := env.source.Health(); !h.Healthy || h.Since.IsZero() {
 		t.Errorf("before the first scan: %+v", h)
 	}
-	gone := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
+	missingReason := "the folder " + folder + " does not exist: create it, or correct manifests (--manifests)"
 	// scanAndExpect scans once, checks the resulting Health and the new log lines, and advances the clock by a minute.
 	scanAndExpect := func(step string, healthy bool, since time.Time, reason string, lines ...string) {
 		t.Helper()
@@ -110,8 +110,8 @@ func TestHealth(t *testing.T) {
 		}
 	}
 	start := env.now
-	scanAndExpect("missing at the start", false, start, gone, `level=WARN msg="a folder of manifests cannot be read" reason="`+gone)
-	scanAndExpect("still missing", false, start, gone)
+	scanAndExpect("missing at the start", false, start, missingReason, `level=WARN msg="a folder of manifests cannot be read" reason="`+missingReason)
+	scanAndExpect("still missing", false, start, missingReason)
 	if _, complete := env.source.Snapshot(); complete {
 		t.Error("a source that lacks a folder is complete")
 	}
@@ -120,13 +120,13 @@ func TestHealth(t *testing.T) {
 		"the folder "+folder+" is not a folder: name the folder that holds the files in manifests (--manifests)", "level=WARN")
 	must(os.Remove(folder))
 	must(os.Mkdir(folder, 0o700))
-	must(os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(service), 0o600))
-	back := env.now
-	scanAndExpect("made", true, back, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
-	scanAndExpect("still there", true, back, "")
+	must(os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(serviceManifest), 0o600))
+	createdAt := env.now
+	scanAndExpect("made", true, createdAt, "", `level=INFO msg="the folder of manifests can be read again" folder=`+folder)
+	scanAndExpect("still there", true, createdAt, "")
 	must(os.Rename(folder, folder+".away"))
-	away := env.now
-	scanAndExpect("vanished", false, away, gone+"; what it last held is still served", "level=WARN")
+	vanishedAt := env.now
+	scanAndExpect("vanished", false, vanishedAt, missingReason+"; what it last held is still served", "level=WARN")
 	if s, complete := env.source.Snapshot(); !complete || len(s.Services) != 1 {
 		t.Errorf("the objects of a vanished folder must stay: %v, complete %t", describeSnapshot(s), complete)
 	}
@@ -138,7 +138,7 @@ func TestHealth(t *testing.T) {
 func TestLinksStayInTheFolder(t *testing.T) {
 	env := newTestEnv(t, Config{})
 	outside := filepath.Join(t.TempDir(), "outside.yaml")
-	if err := os.WriteFile(outside, []byte(service), 0o600); err != nil {
+	if err := os.WriteFile(outside, []byte(serviceManifest), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	link := func(target, name string) {
@@ -165,7 +165,7 @@ func TestLinksStayInTheFolder(t *testing.T) {
 
 func TestVanishedFolderKeepsItsObjects(t *testing.T) {
 	env := newTestEnv(t, Config{})
-	env.write("a.yaml", service)
+	env.write("a.yaml", serviceManifest)
 	env.scan()
 	if err := os.Rename(env.folder, env.folder+".away"); err != nil {
 		t.Fatal(err)
@@ -203,7 +203,7 @@ func TestLimits(t *testing.T) {
 
 func TestReadOnce(t *testing.T) {
 	folder := t.TempDir()
-	if err := os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(service), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(folder, "a.yaml"), []byte(serviceManifest), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	s, err := Read(Config{Folders: []string{folder}}, noon)

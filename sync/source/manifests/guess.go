@@ -133,8 +133,8 @@ func liftSpec(manifest map[string]any) {
 	}
 }
 
-// itemsOf returns the items of a document that looks like a list of objects, or nil.
-func itemsOf(d document) (items []document) {
+// guessListItems returns the items of a document that looks like a list of objects, or nil.
+func guessListItems(d document) (items []document) {
 	var whole any
 	_ = json.Unmarshal(d.json, &whole) // nil has no items
 	// The list may be the document itself or, unless that has a spec, any of its fields: "items" may be misspelled.
@@ -158,20 +158,20 @@ func itemsOf(d document) (items []document) {
 
 // guessKind finds the kind of a document despite a wrong version or a typo. It returns false for kinds that need no draft.
 func guessKind(manifest map[string]any) (snapshot.Kind, bool) {
-	var h struct{ APIVersion, Kind string }
+	var typeMeta struct{ APIVersion, Kind string }
 	fitted := new(tolerantDecoder).fit(manifest, reflect.TypeFor[metav1.TypeMeta]())
 	raw, _ := json.Marshal(fitted)
-	_ = json.Unmarshal(raw, &h)
-	if h.Kind == "" { // Infer the kind: routes have parentRefs, and Ingresses have rules without parentRefs.
+	_ = json.Unmarshal(raw, &typeMeta)
+	if typeMeta.Kind == "" { // Infer the kind: routes have parentRefs, and Ingresses have rules without parentRefs.
 		spec := asMap(manifest["spec"])
 		if spec["rules"] != nil {
-			h.Kind = "Ingress"
+			typeMeta.Kind = "Ingress"
 		}
 		if spec["parentRefs"] != nil {
-			h.Kind = "HTTPRoute"
+			typeMeta.Kind = "HTTPRoute"
 		}
 	}
-	k, known := closestKind(h.APIVersion, h.Kind)
+	k, known := closestKind(typeMeta.APIVersion, typeMeta.Kind)
 	return k, known && roleOf(k.Name) != roleNone
 }
 

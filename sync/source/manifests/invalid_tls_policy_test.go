@@ -76,20 +76,20 @@ func TestInvalidBackendTLSPolicyStaysClosedAcrossRestarts(t *testing.T) {
 		{"a: [", "app!"}, // invalid YAML
 		{goodPolicy, "app"},
 		{misspelt, "app"},
-		{service, ""}, // the file has only an unrelated Service, so the policy is removed
+		{serviceManifest, ""}, // the file has only an unrelated Service, so the policy is removed
 		{misspelt, "app!"},
-		{service, ""},
+		{serviceManifest, ""},
 	} {
 		for range 2 { // The second round simulates a restart with unchanged content.
 			env := newTestEnv(t, config)
 			env.folder = config.Folders[0]
 			// The source does not run, so the test itself makes it save the last good version of the file in the state folder.
-			env.source.good.enableWrites(slog.New(slog.DiscardHandler))
+			env.source.lastGoodStore.enableWrites(slog.New(slog.DiscardHandler))
 			env.write("f.yaml", step.content)
 			if got := targetsOf(env.scan()); got != step.want {
 				t.Errorf("step %d: got %q, want %q", i, got, step.want)
 			}
-			env.source.good.save(env.source.folders)
+			env.source.lastGoodStore.save(env.source.folders)
 		}
 	}
 }

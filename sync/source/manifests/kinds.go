@@ -37,7 +37,7 @@ func kindOf(apiVersion, name string) (*kind, string) {
 	if other, found := snapshot.KindNamed(name + "." + group); found && !other.Foreign() {
 		known = other
 	}
-	isOlderVersion := group == known.Group && slices.Contains(known.Older, version)
+	isOlderVersion := group == known.Group && slices.Contains(known.OlderVersions, version)
 	versionSupported := apiVersion == known.APIVersion() || isOlderVersion
 	if ok && versionSupported {
 		known.List = known.ListAt(version) // List provides New and Trim, which must match this API version.

@@ -104,10 +104,10 @@ func (l *lastGood) save(folders []*folder) {
 	if l == nil || l.log == nil {
 		return
 	}
-	var faults []error
+	var errs []error
 	for path, result := range l.pending {
 		if err := l.write(copyName(path), result); err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			continue
 		}
 		delete(l.pending, path)
@@ -115,28 +115,28 @@ func (l *lastGood) save(folders []*folder) {
 	gone := l.orphanedCopies(folders)
 	for _, name := range gone {
 		if err := statefile.Remove(filepath.Join(l.dir, name)); err != nil {
-			faults = append(faults, err)
+			errs = append(errs, err)
 			continue
 		}
 		delete(l.copies, name)
 	}
-	l.logFailure(errors.Join(faults...))
+	l.logFailure(errors.Join(errs...))
 }
 
 // write replaces one copy. It saves the last good versions, the valid objects, and the invalid objects (drafts), whose access control
 // must still fail closed after a restart.
 func (l *lastGood) write(name string, result *parseResult) error {
 	path := filepath.Join(l.dir, name)
-	before, err := os.ReadFile(path)
+	previousCopy, err := os.ReadFile(path)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	texts := append(stillServed(result, before), result.texts...)
+	texts := append(stillServed(result, previousCopy), result.texts...)
 	for _, d := range result.drafts {
 		texts = append(texts, d.text)
 	}
 	updated := encodeCopy(texts)
-	if l.copies[name] && bytes.Equal(updated, before) {
+	if l.copies[name] && bytes.Equal(updated, previousCopy) {
 		return nil
 	}
 	// Skip fsync, which would take a minute for thousands of files. A copy that a power failure has damaged is ignored.
@@ -151,7 +151,7 @@ func (l *lastGood) write(name string, result *parseResult) error {
 }
 
 // stillServed returns the objects from the previous copy that are still served in place of the file's invalid objects.
-func stillServed(result *parseResult, before []byte) []objectText {
+func stillServed(result *parseResult, previousCopy []byte) []objectText {
 	// result.objects has all served objects, and result.texts only those that are valid in the file now.
 	if len(result.texts) == len(result.objects) {
 		return nil
@@ -163,7 +163,7 @@ func stillServed(result *parseResult, before []byte) []objectText {
 	for _, t := range result.texts {
 		delete(missing, t.id)
 	}
-	previous := parse("", before) // The file name can be empty, because no message about the copy is shown.
+	previous := parse("", previousCopy) // The file name can be empty, because no message about the copy is shown.
 	return slices.DeleteFunc(previous.texts, func(t objectText) bool { return !missing[t.id] })
 }
 

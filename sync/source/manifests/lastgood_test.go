@@ -98,7 +98,7 @@ func TestLastGoodVersionsSurviveRestarts(t *testing.T) {
 		},
 		{list, []string{"Ingress default/l - @f.yaml:4"}}, // "-" means no hostname
 		{"a: [", []string{"Ingress default/l - @f.yaml:4", "fault f.yaml:1: this is not YAML: did not find expected node content" + fileKept}},
-		{service, []string{"Service default/web @f.yaml:1"}},
+		{serviceManifest, []string{"Service default/web @f.yaml:1"}},
 	} {
 		t.Run("", func(t *testing.T) {
 			awaitSnapshot := startSource(t, config)

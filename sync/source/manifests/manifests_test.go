@@ -39,7 +39,7 @@ spec:
 `, name, host)
 }
 
-const service = `apiVersion: v1
+const serviceManifest = `apiVersion: v1
 kind: Service
 metadata: {name: web}
 spec:
@@ -65,7 +65,7 @@ func newTestEnv(t *testing.T, config Config) *testEnv {
 		t.Fatal(err)
 	}
 	// Load the times at which the manifests were first seen. The source uses them for objects without a creationTimestamp.
-	if source.seen, err = loadFirstSeen(config.StateDir); err != nil {
+	if source.firstSeenTimes, err = loadFirstSeen(config.StateDir); err != nil {
 		t.Fatal(err)
 	}
 	env.source = source

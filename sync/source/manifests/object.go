@@ -44,13 +44,13 @@ type checksum struct {
 // best-effort reading that lets its access control fail closed. For example, an edit may add a password annotation to an Ingress, and
 // also misspell a field. The draft shows that the Ingress must no longer be served without a password.
 type parseResult struct {
-	parsed                      // the objects, drafts and faults, and the counts of ignored kinds
-	hasSyntaxError bool         // none of the file's objects is then used
-	invalid        []objectID   // the objects that are present but invalid
-	nameless       bool         // some object has no readable name
-	kindless       []string     // the names of objects whose kind or apiVersion is missing or wrong
-	texts          []objectText // the JSON of the valid objects
-	unserved       []*object    // the valid objects of a file with a syntax error
+	parsed                          // the objects, drafts and faults, and the counts of ignored kinds
+	hasSyntaxError     bool         // none of the file's objects is then used
+	invalid            []objectID   // the objects that are present but invalid
+	hasUnnamedObject   bool         // some object has no readable name
+	namesOfUnknownKind []string     // the names of objects whose kind or apiVersion is missing or wrong
+	texts              []objectText // the JSON of the valid objects
+	unserved           []*object    // the valid objects of a file with a syntax error
 	// defaultNamespace is used for objects without a namespace. "" means "default".
 	defaultNamespace string
 }
@@ -129,16 +129,16 @@ func (r *parseResult) mergeWith(before parsed) parsed {
 // mayStillHave reports whether an object might be one of the file's invalid documents. An object counts as deleted only if that is
 // ruled out.
 func (r *parseResult) mayStillHave(id objectID) bool {
-	return r.hasSyntaxError || r.nameless || slices.Contains(r.invalid, id) || slices.Contains(r.kindless, id.key.Name)
+	return r.hasSyntaxError || r.hasUnnamedObject || slices.Contains(r.invalid, id) || slices.Contains(r.namesOfUnknownKind, id.key.Name)
 }
 
 // noteUnknownKind records a document with a missing or wrong kind or apiVersion. It could be any object with the same name.
 func (r *parseResult) noteUnknownKind(d document, h header) {
-	if h.Metadata.Name == "" || itemsOf(d) != nil { // a document that looks like a list could contain objects of any name
-		r.nameless = true
+	if h.Metadata.Name == "" || guessListItems(d) != nil { // a document that looks like a list could contain objects of any name
+		r.hasUnnamedObject = true
 		return
 	}
-	r.kindless = append(r.kindless, strings.ToLower(h.Metadata.Name))
+	r.namesOfUnknownKind = append(r.namesOfUnknownKind, strings.ToLower(h.Metadata.Name))
 }
 
 // header holds the fields that identify an object. The items of a typed list, such as an IngressList, may omit apiVersion and kind.
@@ -155,7 +155,7 @@ type header struct {
 func (r *parseResult) addDocument(fileName string, d document, outer header) {
 	var h header
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h); err != nil {
-		r.nameless = true
+		r.hasUnnamedObject = true
 		r.addFault(fileName, d, objectID{kind: h.Kind}, wrongHeader(d.json, err))
 		r.addDraft(fileName, d)
 		return
@@ -180,7 +180,7 @@ func (r *parseResult) addDocument(fileName string, d document, outer header) {
 		return
 	}
 	k, problem := kindOf(h.APIVersion, h.Kind)
-	if h.Kind == "List" && itemsOf(d) != nil { // the objects are in another field, such as a misspelled "item"
+	if h.Kind == "List" && guessListItems(d) != nil { // the objects are in another field, such as a misspelled "item"
 		problem = "the list has no field items: write its objects there"
 	}
 	switch {
@@ -232,7 +232,7 @@ func (r *parseResult) addListItems(fileName string, d document, h header, itemKi
 		Items []json.RawMessage `json:"items"`
 	}
 	if err := kjson.UnmarshalCaseSensitivePreserveInts(d.json, &list); err != nil {
-		r.nameless = true
+		r.hasUnnamedObject = true
 		r.addFault(fileName, d, objectID{kind: h.Kind}, finding{field: "items", text: "must be a list of objects"})
 		return
 	}
@@ -256,7 +256,7 @@ func (r *parseResult) addObject(fileName string, d document, h header, k *kind) 
 	if len(findings) > 0 {
 		r.invalid = append(r.invalid, id)
 		if h.Metadata.Name == "" {
-			r.nameless = true
+			r.hasUnnamedObject = true
 		}
 		for _, f := range findings {
 			r.addFault(fileName, d, id, f)

@@ -22,9 +22,9 @@ func TestParse(t *testing.T) {
 		{"empty", "", nil},
 		{"comments only", "# nothing\n---\n# here\n...\n", nil},
 		{"null", "null\n---\n~\n", nil},
-		{"directive", "%YAML 1.1\n---\n" + service, []string{"Service default/web @f:3"}},
-		{"byte order mark and CRLF", "\xef\xbb\xbf" + strings.ReplaceAll(service, "\n", "\r\n"), []string{"Service default/web @f:1"}},
-		{"several documents", "# shop\n" + ingress("shop", "shop.test") + "---\n\n" + service + "---\n", []string{
+		{"directive", "%YAML 1.1\n---\n" + serviceManifest, []string{"Service default/web @f:3"}},
+		{"byte order mark and CRLF", "\xef\xbb\xbf" + strings.ReplaceAll(serviceManifest, "\n", "\r\n"), []string{"Service default/web @f:1"}},
+		{"several documents", "# shop\n" + ingress("shop", "shop.test") + "---\n\n" + serviceManifest + "---\n", []string{
 			"Ingress default/shop shop.test @f:2", "Service default/web @f:20",
 		}},
 		{
@@ -98,7 +98,7 @@ func TestParse(t *testing.T) {
 			},
 		},
 		{
-			"syntax error in the second document", service + "---\na: b: c\n",
+			"syntax error in the second document", serviceManifest + "---\na: b: c\n",
 			[]string{"fault f:7: this is not YAML: mapping values are not allowed in this context"},
 		},
 		{
@@ -209,7 +209,7 @@ func TestErrorsNameFieldAndLine(t *testing.T) {
 
 // Manifests get the API server's defaults, and stringData overrides data. The base64 values below are "old" and "kept".
 func TestDefaults(t *testing.T) {
-	s := snapshotOf(t, service+`---
+	s := snapshotOf(t, serviceManifest+`---
 apiVersion: v1
 kind: Secret
 metadata: {name: merged, creationTimestamp: "2020-01-01T00:00:00Z"}
@@ -308,8 +308,8 @@ func TestSyntaxErrorNamesTheIntendedFormat(t *testing.T) {
 // FuzzParse checks that no content causes a panic, that each valid object has a name and an origin, and that parsing the same content
 // again keeps the objects' pointers.
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(service))
-	f.Add([]byte(ingress("a", "a.test") + "---\n" + service))
+	f.Add([]byte(serviceManifest))
+	f.Add([]byte(ingress("a", "a.test") + "---\n" + serviceManifest))
 	f.Add([]byte("apiVersion: v1\nkind: List\nitems:\n- {apiVersion: v1, kind: Secret, metadata: {name: a}, stringData: {a: b}}\n"))
 	f.Add([]byte("{\"apiVersion\":\"v1\",\"kind\":\"Service\",\"metadata\":{\"name\":\"a\"},\"spec\":{\"ports\":[{\"port\":1}]}}"))
 	f.Add([]byte("apiVersion: extensions/v1beta1\nkind: Ingress\nmetadata: {name: a}\nspec: {backend: {serviceName: a, servicePort: b}}\n"))

@@ -40,7 +40,7 @@ func Split(name string, content []byte) ([]Raw, *snapshot.Fault) {
 
 // appendRaw appends a document, or the items of a List. outer supplies the apiVersion and kind that the items of a typed list, such as
 // an IngressList, may omit.
-func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
+func appendRaw(objects []Raw, fileName string, d document, outer header) []Raw {
 	var h header
 	_ = kjson.UnmarshalCaseSensitivePreserveInts(d.json, &h) // A partial header is enough here; Read reports the error.
 	lacksType := h.APIVersion == "" || h.Kind == ""
@@ -64,7 +64,7 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 	if !isList {
 		key := snapshot.Key{Namespace: h.Metadata.Namespace, Name: h.Metadata.Name}
 		return append(objects, Raw{
-			APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(name, d.line), JSON: d.json, file: name, document: d,
+			APIVersion: h.APIVersion, Kind: h.Kind, Key: key, Origin: formatOrigin(fileName, d.line), JSON: d.json, file: fileName, document: d,
 		})
 	}
 	// The items of an IngressList default to the kind Ingress. A plain List has an empty itemKind, and passes no defaults on.
@@ -74,7 +74,7 @@ func appendRaw(objects []Raw, name string, d document, outer header) []Raw {
 		outer.Kind = itemKind
 	}
 	for i, item := range list.Items {
-		objects = appendRaw(objects, name, d.item(i, item), outer)
+		objects = appendRaw(objects, fileName, d.item(i, item), outer)
 	}
 	return objects
 }

@@ -229,10 +229,10 @@ func newRepairLines(text []byte) repairLines {
 	}, debris.ReplaceAllString(string(text), ""))
 	d := repairLines(strings.Split(printable, "\n"))
 	// If the whole document is indented with tabs, each tab becomes two spaces. Otherwise a tab's width is guessed from the nearby lines.
-	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isEmpty(line) })
+	onlyTabs := !slices.ContainsFunc(d, func(line string) bool { return strings.HasPrefix(line, " ") && !isBlankOrComment(line) })
 	for i, line := range d {
 		indent := line[:indentOf(line)]
-		if !strings.Contains(indent, "\t") || isEmpty(line) {
+		if !strings.Contains(indent, "\t") || isBlankOrComment(line) {
 			continue
 		}
 		if onlyTabs {
@@ -256,7 +256,7 @@ func indented(line string, indent int) string {
 	return strings.Repeat(" ", min(max(indent, 0), maxIndent)) + line[indentOf(line):]
 }
 
-func isEmpty(line string) bool {
+func isBlankOrComment(line string) bool {
 	line = strings.TrimSpace(line)
 	return line == "" || line[0] == '#'
 }
@@ -269,7 +269,7 @@ const searchUp, searchDown = -1, 1
 // neighbour returns the index of the nearest line with content above or below line i, stopping at the ends of the document.
 func (l repairLines) neighbour(i, step int) int {
 	i += step
-	for i > 0 && i < len(l)-1 && isEmpty(l[i]) {
+	for i > 0 && i < len(l)-1 && isBlankOrComment(l[i]) {
 		i += step
 	}
 	return min(max(i, 0), len(l)-1)
@@ -298,7 +298,7 @@ func (l repairLines) suspects(errorLine int) []int {
 	const maxUnbalancedLines = 3
 	for i := errorLine; i >= 0 && len(list) < maxUnbalancedLines; i-- {
 		line := l[i]
-		if isEmpty(line) {
+		if isBlankOrComment(line) {
 			continue
 		}
 		hasOpenQuote := strings.Count(line, `"`)%2 == 1 || strings.Count(line, "'")%2 == 1

@@ -66,7 +66,7 @@ func TestADocumentWithATypoIsSalvaged(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			broken := strings.Replace(ingressWithAuth, c.old, c.typo, 1)
-			list, err := parseDocuments("f", []byte(service+"---\n"+broken+"---\n"+service))
+			list, err := parseDocuments("f", []byte(serviceManifest+"---\n"+broken+"---\n"+serviceManifest))
 			if err == nil || len(list) != 3 {
 				t.Fatalf("%d documents, error %v; want 3 documents and a syntax error", len(list), err)
 			}

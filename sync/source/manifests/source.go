@@ -74,10 +74,10 @@ type Source struct {
 	health  atomic.Pointer[Health]
 
 	// Only Run's goroutine uses the fields below.
-	folders []*folder
-	seen    *firstSeen // when each object was first seen, which stands in for its creation time
-	unsaved bool       // the last attempt to save the first-seen times failed
-	good    *lastGood  // the copies of the served objects on disk
+	folders             []*folder
+	firstSeenTimes      *firstSeen // when each object was first seen, which stands in for its creation time
+	firstSeenSaveFailed bool       // the last attempt to save the first-seen times failed
+	lastGoodStore       *lastGood  // the copies of the served objects on disk
 }
 
 // New validates the configuration and returns a Source. It reads nothing until Run is called.
@@ -90,7 +90,7 @@ func New(config Config) (*Source, error) {
 	}
 	s := &Source{
 		config: config, log: config.Logger, changed: make(chan struct{}, 1), rescans: make(chan chan struct{}),
-		good: openLastGood(config.StateDir),
+		lastGoodStore: openLastGood(config.StateDir),
 	}
 	s.health.Store(&Health{Healthy: true, Since: time.Now()})
 	if s.log == nil {
@@ -105,7 +105,7 @@ func New(config Config) (*Source, error) {
 			return nil, fmt.Errorf("the folder %s is named twice: name it once", path)
 		}
 		// writerByLease uses a file lease (fcntl(2)) to find out whether another program is still writing a file.
-		s.folders = append(s.folders, &folder{path: absolute, files: map[string]*file{}, saved: s.good, checkWriter: writerByLease})
+		s.folders = append(s.folders, &folder{path: absolute, files: map[string]*file{}, saved: s.lastGoodStore, checkWriter: writerByLease})
 	}
 	if len(s.folders) > 1 {
 		for _, f := range s.folders {
@@ -122,7 +122,7 @@ func Read(config Config, now time.Time) (*snapshot.Snapshot, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.seen, err = loadFirstSeen(config.StateDir)
+	s.firstSeenTimes, err = loadFirstSeen(config.StateDir)
 	if err != nil {
 		return nil, err
 	}
@@ -156,15 +156,15 @@ func (s *Source) Health() Health { return *s.health.Load() }
 func (s *Source) updateHealth(previousReasons []string, now time.Time) {
 	var reasons []string
 	for i, f := range s.folders {
-		if f.reason != "" { // why the folder cannot be read
-			reasons = append(reasons, f.reason)
+		if f.faultWithPath != "" { // why the folder cannot be read
+			reasons = append(reasons, f.faultWithPath)
 		}
-		switch f.reason {
+		switch f.faultWithPath {
 		case previousReasons[i]: // unchanged, so there is nothing to log
 		case "":
 			s.log.Info("the folder of manifests can be read again", "folder", f.path)
 		default:
-			s.log.Warn("a folder of manifests cannot be read", "reason", f.reason)
+			s.log.Warn("a folder of manifests cannot be read", "reason", f.faultWithPath)
 		}
 	}
 	last := s.Health()
@@ -198,8 +198,8 @@ func (s *Source) Snapshot() (*snapshot.Snapshot, bool) {
 
 // Run watches the folders until ctx ends, and then returns nil. File system errors never stop it. Call it at most once.
 func (s *Source) Run(ctx context.Context) error {
-	s.seen = resumeFirstSeen(s.config.StateDir, s.log)
-	s.good.enableWrites(s.log)
+	s.firstSeenTimes = resumeFirstSeen(s.config.StateDir, s.log)
+	s.lastGoodStore.enableWrites(s.log)
 	w := folderwatch.Start(folderwatch.Config{Quiet: debounceDelay, MaxWait: settleTimeout, Logger: s.log})
 	defer w.Close()
 	for _, f := range s.folders {
@@ -211,8 +211,8 @@ func (s *Source) Run(ctx context.Context) error {
 		w.Follow(s.paths())
 		s.scan(time.Now())
 		w.Follow(s.paths()) // Also watch the targets of links that the scan has found.
-		s.saveSeen()
-		s.good.save(s.folders)
+		s.saveFirstSeenTimes()
+		s.lastGoodStore.save(s.folders)
 		// rescanAfter is set while a file may be incomplete. Calls of Rescan must wait for that to end.
 		if !slices.ContainsFunc(s.folders, func(f *folder) bool { return f.rescanAfter > 0 }) {
 			for _, scanned := range waiting {
@@ -272,13 +272,13 @@ func (s *Source) nextScanDelay() time.Duration {
 	return wait
 }
 
-// saveSeen saves the first-seen times. After a failure it is retried with each scan, but logged only once.
-func (s *Source) saveSeen() {
-	err := s.seen.save()
-	if err != nil && !s.unsaved {
+// saveFirstSeenTimes saves the first-seen times. After a failure it is retried with each scan, but logged only once.
+func (s *Source) saveFirstSeenTimes() {
+	err := s.firstSeenTimes.save()
+	if err != nil && !s.firstSeenSaveFailed {
 		s.log.Error("first-seen times are not saved: after a restart, objects may count as new", "err", err)
 	}
-	s.unsaved = err != nil
+	s.firstSeenSaveFailed = err != nil
 }
 
 // scan reads all folders, and publishes a new snapshot if anything has changed.
@@ -286,7 +286,7 @@ func (s *Source) scan(now time.Time) {
 	complete := true
 	previousReasons := make([]string, len(s.folders))
 	for i, f := range s.folders {
-		previousReasons[i] = f.reason
+		previousReasons[i] = f.faultWithPath
 		f.scan(now)
 		complete = complete && f.everRead
 	}
@@ -311,7 +311,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 	add := func(o *object) {
 		definedAt[o.id] = o.meta().Origin
 		if o.meta().Created.IsZero() {
-			o.meta().Created = s.seen.observe(o.id, now)
+			o.meta().Created = s.firstSeenTimes.observe(o.id, now)
 		}
 		if byKind[o.id.kind] == nil {
 			byKind[o.id.kind] = map[snapshot.Key]snapshot.Object{}
@@ -325,10 +325,10 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			next.Faults = append(next.Faults, *f.fault)
 		}
 		next.Faults = append(next.Faults, f.misnamed...) // warnings about names such as app.yaml.txt
-		for _, manifest := range f.sorted() {
+		for _, manifest := range f.sortedFiles() {
 			next.Faults = append(next.Faults, manifest.faults...)
-			if manifest.waiting != nil { // The file is still being written, or may be incomplete.
-				next.Faults = append(next.Faults, *manifest.waiting)
+			if manifest.writeWarning != nil { // The file is still being written, or may be incomplete.
+				next.Faults = append(next.Faults, *manifest.writeWarning)
 			}
 			ignored.add(manifest.ignored)
 			for _, d := range manifest.drafts {
@@ -352,7 +352,7 @@ func (s *Source) assemble(now time.Time) *snapshot.Snapshot {
 			delete(byKind[id.kind], id.key)
 		}
 	}
-	s.seen.pruneMissing(now, func(id objectID) bool { _, ok := definedAt[id]; return ok })
+	s.firstSeenTimes.pruneMissing(now, func(id objectID) bool { _, ok := definedAt[id]; return ok })
 	if fault := ignored.fault(); fault != nil {
 		next.Faults = append(next.Faults, *fault)
 	}

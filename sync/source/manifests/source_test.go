@@ -58,16 +58,16 @@ func replaceAtomically(t *testing.T, path, content string) {
 
 func TestRunSeesEdits(t *testing.T) {
 	folder := filepath.Join(t.TempDir(), "conf", "manifests")
-	wait := startSource(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), Rescan: time.Hour})
+	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, StateDir: t.TempDir(), Rescan: time.Hour})
 	if err := os.MkdirAll(folder, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	wait()
+	awaitSnapshot()
 	path := filepath.Join(folder, "a.yaml")
 	replaceAtomically(t, path, ingress("a", "one.test"))
-	wait("Ingress default/a one.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a one.test @a.yaml:1")
 	replaceAtomically(t, path, ingress("a", "two.test"))
-	wait("Ingress default/a two.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a two.test @a.yaml:1")
 	// Save as vim does: rename the old file to a backup, and write a new file.
 	if err := os.Rename(path, path+"~"); err != nil {
 		t.Fatal(err)
@@ -75,19 +75,19 @@ func TestRunSeesEdits(t *testing.T) {
 	if err := os.WriteFile(path, []byte(ingress("a", "three.test")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wait("Ingress default/a three.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a three.test @a.yaml:1")
 	// The objects of a vanished folder stay in service. They are only removed when an empty folder takes its place.
 	if err := os.Rename(folder, folder+".old"); err != nil {
 		t.Fatal(err)
 	}
-	wait("Ingress default/a three.test @a.yaml:1",
+	awaitSnapshot("Ingress default/a three.test @a.yaml:1",
 		"fault "+folder+": the folder does not exist: create it, or correct manifests (--manifests); what it last held is still served")
 	if err := os.Mkdir(folder, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	wait()
+	awaitSnapshot()
 	replaceAtomically(t, path, ingress("a", "four.test"))
-	wait("Ingress default/a four.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a four.test @a.yaml:1")
 }
 
 func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
@@ -112,13 +112,13 @@ func TestRunSeesTheSwapOfAMountedConfigMap(t *testing.T) {
 	if err := os.Symlink("..data/a.yaml", filepath.Join(folder, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	wait := startSource(t, Config{Folders: []string{folder}, Rescan: time.Hour})
-	wait("Ingress default/a one.test @a.yaml:1")
+	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, Rescan: time.Hour})
+	awaitSnapshot("Ingress default/a one.test @a.yaml:1")
 	publishVersion("..2026_2", "two.test")
 	if err := os.RemoveAll(filepath.Join(folder, "..2026_1")); err != nil {
 		t.Fatal(err)
 	}
-	wait("Ingress default/a two.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a two.test @a.yaml:1")
 }
 
 func TestRunFollowsAFolderThatIsALink(t *testing.T) {
@@ -135,23 +135,23 @@ func TestRunFollowsAFolderThatIsALink(t *testing.T) {
 	if err := os.Symlink("one", link); err != nil {
 		t.Fatal(err)
 	}
-	wait := startSource(t, Config{Folders: []string{link}, Rescan: time.Hour})
-	wait("Ingress default/a one.test @a.yaml:1")
+	awaitSnapshot := startSource(t, Config{Folders: []string{link}, Rescan: time.Hour})
+	awaitSnapshot("Ingress default/a one.test @a.yaml:1")
 	if err := os.Symlink("two", link+".new"); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.Rename(link+".new", link); err != nil {
 		t.Fatal(err)
 	}
-	wait("Ingress default/a two.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a two.test @a.yaml:1")
 	replaceAtomically(t, filepath.Join(base, "two", "a.yaml"), ingress("a", "three.test"))
-	wait("Ingress default/a three.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a three.test @a.yaml:1")
 }
 
 func TestPeriodicRescanFindsChangesWithoutEvents(t *testing.T) {
 	folder := t.TempDir()
-	wait := startSource(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
-	wait()
+	awaitSnapshot := startSource(t, Config{Folders: []string{folder}, Rescan: 20 * time.Millisecond})
+	awaitSnapshot()
 	// A write through a hard link in another folder causes no inotify event in the watched folder.
 	other := filepath.Join(t.TempDir(), "a")
 	if err := os.WriteFile(other, []byte(ingress("a", "one.test")), 0o600); err != nil {
@@ -160,9 +160,9 @@ func TestPeriodicRescanFindsChangesWithoutEvents(t *testing.T) {
 	if err := os.Link(other, filepath.Join(folder, "a.yaml")); err != nil {
 		t.Fatal(err)
 	}
-	wait("Ingress default/a one.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a one.test @a.yaml:1")
 	if err := os.WriteFile(other, []byte(ingress("a", "two.test")), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	wait("Ingress default/a two.test @a.yaml:1")
+	awaitSnapshot("Ingress default/a two.test @a.yaml:1")
 }

@@ -22,7 +22,7 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 		must(os.WriteFile(filepath.Join(folder, name), []byte(content), 0o600))
 	}
 	must(os.Mkdir(folder, 0o700))
-	write("a.yaml", service)
+	write("a.yaml", serviceManifest)
 	write("b.yaml", "")
 	env := newTestEnv(t, Config{Folders: []string{folder}}) // env.source reads the folder, and env.now is a fake clock
 	// scanAndExpect scans the folder and checks the fault that this scan reports; "" means none.
@@ -49,11 +49,11 @@ func TestSuspiciousChangesAreReportedInHealth(t *testing.T) {
 	write("a.yaml", "")
 	scanAndExpect("a file is emptied", "the file "+filepath.Join(folder, "a.yaml")+" has become empty")
 	scanAndExpect("the file stays empty", "")
-	write("a.yaml", service)
+	write("a.yaml", serviceManifest)
 	must(os.Rename(folder, folder+".old"))
 	scanAndExpect("gone", "the folder "+folder+" cannot be read")
 	must(os.Mkdir(folder, 0o700))
-	write("a.yaml", service)
+	write("a.yaml", serviceManifest)
 	scanAndExpect("the folder is replaced", "the folder "+folder+" is another one than before")
 	scanAndExpect("the new folder is scanned again", "")
 	must(os.Remove(filepath.Join(folder, "a.yaml")))

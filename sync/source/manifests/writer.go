@@ -17,8 +17,8 @@ import (
 //     the objects that the file has lost, for a grace period.
 
 const (
-	// slowWriter is how long a file may be open for writing before that is reported.
-	slowWriter = 10 * time.Second
+	// slowWriterThreshold is how long a file may be open for writing before that is reported.
+	slowWriterThreshold = 10 * time.Second
 	// truncationLag is how long a newly emptied file counts as being written, if inotify is the only way to detect a writer. The kernel
 	// sends the event only after it has freed the file's blocks.
 	truncationLag = time.Second
@@ -56,7 +56,7 @@ func (f *folder) beingWritten(path string, known *file, read fileContent) bool {
 		return true
 	case f.watch == nil:
 		return false // The folder is read only once, so there would be no second attempt.
-	case read.writer == unknownWriter && f.watch.Writing(path): // inotify has seen a write, but no close yet.
+	case read.writer == unknownWriter && f.watch.IsBeingWritten(path): // inotify has seen a write, but no close yet.
 		return true
 	case read.writer == unknownWriter && wasEmptied && within(time.Now(), read.stamp.ctime, truncationLag):
 		return true // The file was emptied a moment ago.
@@ -73,21 +73,21 @@ func (f *folder) postpone(name string, known *file, now time.Time) {
 	if known.writtenSince.IsZero() {
 		known.writtenSince = now
 	}
-	known.stable = false // Read the file again, even if its stamp stays the same.
-	if !known.keptUntil.IsZero() {
+	known.stampIsReliable = false // Read the file again, even if its stamp stays the same.
+	if !known.keepMissingUntil.IsZero() {
 		// The grace period was for a suspected writer. A real writer has now been detected, so end the period and forget the stamp.
-		known.keptUntil = time.Time{}
+		known.keepMissingUntil = time.Time{}
 		known.stamp = fileStamp{}
 	}
 	waited := now.Sub(known.writtenSince)
 	// Poll with a growing delay, because not every writer causes an event when it finishes.
 	f.scheduleScan(max(debounceDelay, waited))
-	if waited >= slowWriter || f.watch == nil {
-		known.waiting = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
+	if waited >= slowWriterThreshold || f.watch == nil {
+		known.writeWarning = &snapshot.Fault{Origin: f.origin(name), Message: "the file is not read while a program has it open for writing: " +
 			"let the program finish, or end it; what the file last held is still served"}
 	} else {
 		// Also scan no later than the moment at which the writer must be reported as slow.
-		f.scheduleScan(max(debounceDelay, slowWriter-waited))
+		f.scheduleScan(max(debounceDelay, slowWriterThreshold-waited))
 	}
 }
 
@@ -113,9 +113,9 @@ func (f *folder) keepMissing(name string, known *file, r *parseResult) {
 		return
 	}
 	// Treat the file as if it had an object without a readable name. That could be any of the missing objects, so none counts as deleted.
-	r.nameless = true
-	known.keptUntil = known.stamp.mtime.Add(startGrace)
-	known.waiting = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
+	r.hasUnnamedObject = true
+	known.keepMissingUntil = known.stamp.mtime.Add(startGrace)
+	known.writeWarning = &snapshot.Fault{Origin: f.origin(name), Warning: true, Message: fmt.Sprintf(
 		"the file lost objects just before headgate started, and may not be complete yet: they are still served for up to %.0f minutes; "+
 			"touch the file to remove them now",
 		startGrace.Minutes())}

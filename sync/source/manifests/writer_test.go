@@ -66,7 +66,7 @@ func TestAFileThatIsBeingWrittenIsNotRead(t *testing.T) {
 			write, finish := env.openForWriting("site.yaml")
 			expectSnapshot(t, env.scan(), servedA, servedB)
 			write(ingress("a", "new.test"))
-			env.write("other.yaml", service)
+			env.write("other.yaml", serviceManifest)
 			expectSnapshot(t, env.scan(), servedA, servedB, "Service default/web @other.yaml:1")
 			env.must(os.Remove(filepath.Join(env.folder, "other.yaml")))
 			env.now = env.now.Add(24 * time.Hour) // a file that stays open this long is reported, but still not read
@@ -84,7 +84,7 @@ func TestRunAppliesEmptiedFileOnlyAfterWriterCloses(t *testing.T) {
 	wait := startSource(t, Config{Folders: []string{env.folder}, Rescan: time.Hour})
 	wait(servedA)
 	_, finish := env.openForWriting("site.yaml")
-	env.write("other.yaml", service)
+	env.write("other.yaml", serviceManifest)
 	wait(servedA, "Service default/web @other.yaml:1")
 	finish()
 	wait("Service default/web @other.yaml:1")
@@ -103,10 +103,10 @@ func TestRestartWhileAFileIsBeingWritten(t *testing.T) {
 		before := newTestEnv(t, config)
 		before.folder = config.Folders[0]
 		// The first source does not run, so the test itself makes it save the last good version of the file in the state folder.
-		before.source.good.enableWrites(before.source.log)
+		before.source.lastGoodStore.enableWrites(before.source.log)
 		before.write("site.yaml", ingress("a", "a.test")+"---\n"+ingress("b", "b.test"))
 		before.scan()
-		before.source.good.save(before.source.folders)
+		before.source.lastGoodStore.save(before.source.folders)
 		write, finish := before.openForWriting("site.yaml")
 		write(written)
 		env = newWatchedEnv(t, config, checkWriter)

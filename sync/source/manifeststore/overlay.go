@@ -120,8 +120,8 @@ func (o *Overlay) Track(base *snapshot.Snapshot, version uint64) {
 	o.readVersion = version
 }
 
-// Applied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
-func (o *Overlay) Applied(problems []problem.Problem) {
+// MarkApplied is called by the reconcile loop when the proxy serves the version that was last passed to Track.
+func (o *Overlay) MarkApplied(problems []problem.Problem) {
 	// The problem SettingsWait means that an object waits for a reload. The origin of an applied object is a prefix and "MANIFEST:LINE".
 	waiting := map[string]bool{}
 	for _, p := range problems {

@@ -123,11 +123,11 @@ func TestAManifestIsNotServedWhileItsSettingsWaitForAReload(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	// Act as the reconcile loop: report that the proxy has the snapshot, but that the Service's settings still wait for an nginx reload.
-	applied.Applied([]problem.Problem{{Object: problem.ObjectOf("Service", &s.Services[0].Meta), Reason: problem.SettingsWait}})
+	applied.MarkApplied([]problem.Problem{{Object: problem.ObjectOf("Service", &s.Services[0].Meta), Reason: problem.SettingsWait}})
 	if applied.AwaitServed(ended, "shop") || !applied.AwaitServed(ended, "blog") {
 		t.Error("only the manifest shop must wait for the reload")
 	}
-	applied.Applied(nil)
+	applied.MarkApplied(nil)
 	if !applied.AwaitServed(ended, "shop") {
 		t.Error("shop still waits after the reload")
 	}

@@ -19,16 +19,16 @@ type Loader interface {
 var luaErrorPattern = regexp.MustCompile(`(?s)^[\w-]+\.lua(?::(\d+))?: (.*)`)
 
 // TryLoad asks nginx to load a plugin without installing it. It returns the plugin's error, if any, and whether nginx responded.
-func TryLoad(ctx context.Context, proxy Loader, p *snapshot.Plugin) (mistake *Error, responded bool) {
+func TryLoad(ctx context.Context, proxy Loader, p *snapshot.Plugin) (pluginErr *Error, responded bool) {
 	luaError, err := proxy.LoadPlugin(ctx, p.Name, p.Source, p.Hooks)
 	responded = err == nil
 	if err != nil || luaError == "" {
 		return nil, responded //nolint:nilerr // a missing response is not an error in the plugin
 	}
-	mistake = &Error{Origin: p.Origin, Message: luaError}
+	pluginErr = &Error{Origin: p.Origin, Message: luaError}
 	if parts := luaErrorPattern.FindStringSubmatch(luaError); parts != nil {
-		mistake.Line, _ = strconv.Atoi(parts[1]) // 0 if the message has no line number
-		mistake.Message = parts[2]
+		pluginErr.Line, _ = strconv.Atoi(parts[1]) // 0 if the message has no line number
+		pluginErr.Message = parts[2]
 	}
-	return mistake, true
+	return pluginErr, true
 }

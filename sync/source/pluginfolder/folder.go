@@ -23,8 +23,8 @@ type folder struct {
 	// isBeingWritten reports whether a program is writing a file; it may be nil.
 	isBeingWritten func(path string) bool
 
-	files map[string]*pluginState // by the name of the plugin
-	fault *snapshot.Fault         // why the folder cannot be read
+	pluginsByName map[string]*pluginState // by the name of the plugin
+	fault         *snapshot.Fault         // why the folder cannot be read
 }
 
 type pluginState struct {
@@ -45,15 +45,15 @@ func (s *pluginState) served() *snapshot.Plugin {
 	return s.newest
 }
 
-// goodFile returns the path of the file that stores the source of each plugin's last good version, so that it survives a restart.
-func goodFile(stateDir string) string { return filepath.Join(stateDir, "plugins.json") }
+// lastGoodPath returns the path of the file that stores the source of each plugin's last good version, so that it survives a restart.
+func lastGoodPath(stateDir string) string { return filepath.Join(stateDir, "plugins.json") }
 
 // newFolder returns a folder that starts with the saved last good versions. The map has the Lua source of each plugin by its name.
 func newFolder(path string, good map[string]string) *folder {
-	f := &folder{path: path, files: map[string]*pluginState{}}
+	f := &folder{path: path, pluginsByName: map[string]*pluginState{}}
 	for name, source := range good {
 		if p, loadErr := pluginfile.Parse(name, f.pathOf(name), []byte(source)); loadErr == nil {
-			f.files[name] = &pluginState{good: p}
+			f.pluginsByName[name] = &pluginState{good: p}
 		}
 	}
 	return f
@@ -65,7 +65,7 @@ func Read(ctx context.Context, path, stateDir string, base *snapshot.Snapshot) *
 		return base
 	}
 	// The error is ignored, because the user may lack the permission to read the file.
-	good, _ := statefile.Read(goodFile(stateDir), statefile.JSON[map[string]string])
+	good, _ := statefile.Read(lastGoodPath(stateDir), statefile.JSON[map[string]string])
 	f := newFolder(path, good)
 	f.scan(ctx)
 	return base.WithPlugins(f.content())
@@ -89,15 +89,15 @@ func (f *folder) scan(ctx context.Context) {
 		found[name] = true
 		f.scanFile(ctx, name)
 	}
-	maps.DeleteFunc(f.files, func(name string, _ *pluginState) bool { return !found[name] })
+	maps.DeleteFunc(f.pluginsByName, func(name string, _ *pluginState) bool { return !found[name] })
 }
 
 // scanFile reads and parses one plugin, and lets the proxy test-load a new version.
 func (f *folder) scanFile(ctx context.Context, name string) {
-	if f.files[name] == nil {
-		f.files[name] = &pluginState{}
+	if f.pluginsByName[name] == nil {
+		f.pluginsByName[name] = &pluginState{}
 	}
-	state := f.files[name]
+	state := f.pluginsByName[name]
 	path := f.pathOf(name)
 	// Parse the file if it has changed. One extra byte is read, so that the parser notices a file that is too large.
 	text, err := adminfile.Read(path, pluginfile.MaxBytes+1)
@@ -130,7 +130,7 @@ func (f *folder) scanFile(ctx context.Context, name string) {
 
 // hasUntested reports whether a new version still has to be tested by the proxy.
 func (f *folder) hasUntested() bool {
-	for _, plugin := range f.files {
+	for _, plugin := range f.pluginsByName {
 		if plugin.newest != nil && plugin.newest != plugin.good {
 			return true
 		}
@@ -143,8 +143,8 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 	if f.fault != nil {
 		faults = append(faults, *f.fault)
 	}
-	for _, name := range slices.Sorted(maps.Keys(f.files)) {
-		plugin := f.files[name]
+	for _, name := range slices.Sorted(maps.Keys(f.pluginsByName)) {
+		plugin := f.pluginsByName[name]
 		consequence := "; until it is fixed, the routes that use the plugin are closed"
 		if p := plugin.served(); p != nil {
 			plugins = append(plugins, p)
@@ -160,10 +160,10 @@ func (f *folder) content() (plugins []*snapshot.Plugin, faults []snapshot.Fault)
 	return plugins, faults
 }
 
-// goodSources returns the Lua source of each plugin's last good version, by name, to be saved for the next start.
-func (f *folder) goodSources() map[string]string {
+// lastGoodSources returns the Lua source of each plugin's last good version, by name, to be saved for the next start.
+func (f *folder) lastGoodSources() map[string]string {
 	sources := map[string]string{}
-	for name, plugin := range f.files {
+	for name, plugin := range f.pluginsByName {
 		if plugin.good != nil {
 			sources[name] = plugin.good.Source
 		}

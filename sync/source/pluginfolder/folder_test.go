@@ -40,7 +40,7 @@ func TestWhichVersionIsServed(t *testing.T) {
 		{"the first version does not wait for the proxy", write("1"), "1", ""},
 		{"the proxy starts", func() error { proxy.down = false; return nil }, "1", ""},
 		{"a syntax error", write("\n)"), "1", "p.lua:2"},
-		{"a restart", func() error { f = newFolder(dir, f.goodSources()); return nil }, "1", "p.lua:2"},
+		{"a restart", func() error { f = newFolder(dir, f.lastGoodSources()); return nil }, "1", "p.lua:2"},
 		{"the proxy refuses it", write("unloadable"), "1", "p.lua:7"},
 		{"it is fixed", write("2"), "2", ""},
 		{"the proxy stops", func() error { proxy.down = true; return write("3")() }, "2", ""},

@@ -65,7 +65,7 @@ func (s *Source) Over(base *snapshot.Snapshot) (*snapshot.Snapshot, bool) {
 // Run watches the folder until ctx ends. Errors on disk are reported as faults, and do not stop it.
 func (s *Source) Run(ctx context.Context) error {
 	// saved maps each plugin's name to the Lua source of its last good version.
-	saved, err := statefile.Load(goodFile(s.config.StateDir), statefile.JSON[map[string]string])
+	saved, err := statefile.Load(lastGoodPath(s.config.StateDir), statefile.JSON[map[string]string])
 	if err != nil {
 		s.config.Logger.Warn("the last good versions of plugins are lost", "err", err)
 	}
@@ -73,12 +73,12 @@ func (s *Source) Run(ctx context.Context) error {
 	defer watcher.Close()
 	f := newFolder(s.config.Path, saved)
 	f.proxy = s.config.Proxy
-	f.isBeingWritten = watcher.Writing
+	f.isBeingWritten = watcher.IsBeingWritten
 	var scanned chan struct{} // set while a caller of Rescan waits for the next scan
 	for {
 		watcher.Follow([]string{f.path})
 		f.scan(ctx)
-		saved = s.save(saved, f.goodSources())
+		saved = s.save(saved, f.lastGoodSources())
 		s.publish(f.content())
 		if scanned != nil {
 			close(scanned)
@@ -104,7 +104,7 @@ func (s *Source) save(saved, good map[string]string) map[string]string {
 	if maps.Equal(saved, good) {
 		return saved
 	}
-	if err := statefile.Save(goodFile(s.config.StateDir), good, 0o600); err != nil {
+	if err := statefile.Save(lastGoodPath(s.config.StateDir), good, 0o600); err != nil {
 		s.config.Logger.Error("the last good versions of plugins are not saved", "err", err)
 		return saved
 	}

@@ -42,16 +42,16 @@ func (o Options) gatewayRules() (rules []Rule) {
 	for _, kind := range snapshot.Kinds() {
 		// Allow watching each kind that Gateway API support needs. o.Features selects optional kinds for the default roles, so those
 		// kinds already have a rule there.
-		if kind.ForGateways() && !slices.Contains(o.Features, kind.Feature) {
+		if kind.IsNeededForGateways() && !slices.Contains(o.Features, kind.Feature) {
 			add(kind, gatewayRole, o.watchRule(kind))
 		}
-		if o.Status && kind.HasGatewayStatus() { // Status enables writing statuses.
+		if o.WritesStatus && kind.HasGatewayStatus() { // Status enables writing statuses.
 			add(kind, gatewayRole, Rule{
 				Why: "The conditions of each " + kind.Name + " of ours.", Resource: kind.Resource + "/status", Verbs: []string{"patch"},
 			})
 		}
 		createdForGateways := kind.Name == "Service" || kind.Name == "EndpointSlice"
-		if o.Status && o.GatewayServices && createdForGateways {
+		if o.WritesStatus && o.GatewayServices && createdForGateways {
 			add(kind, gatewayServicesRole, Rule{
 				Why:      "Only those that a Gateway with spec.infrastructure owns are written; RBAC cannot say so.",
 				Resource: kind.Resource, Verbs: []string{"get", "create", "update", "delete"},

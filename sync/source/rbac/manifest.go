@@ -83,7 +83,7 @@ func namespacesToCreate(o Options) []string {
 	list := []string{o.Account.Namespace}
 	// Two features elect one host through a Lease: writing the status of objects, and maintaining companions. A companion is a NodePort
 	// Service that headgate creates for pods that it cannot reach directly.
-	needsLease := o.Status || o.Companions
+	needsLease := o.WritesStatus || o.Companions
 	if needsLease && !slices.Contains(list, o.LeaseNamespace) {
 		list = append(list, o.LeaseNamespace)
 	}

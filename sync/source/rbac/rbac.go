@@ -36,8 +36,8 @@ type Options struct {
 	ACMENamespace string
 	// ConfigMaps must be readable by name, even outside Namespaces.
 	ConfigMaps []snapshot.Key
-	// Status adds writing statuses and Events, and access to the Lease that elects the host which writes them.
-	Status                    bool
+	// WritesStatus adds writing statuses and Events, and access to the Lease that elects the host which writes them.
+	WritesStatus              bool
 	LeaseNamespace, LeaseName string
 	// LoadBalancers adds writing addresses into the status of LoadBalancer Services.
 	LoadBalancers bool
@@ -62,7 +62,7 @@ func From(c config.Config) Options {
 	return Options{
 		Namespaces: c.Namespaces, DefaultCertificate: c.DefaultCertificate, Features: c.Features(), ConfigMaps: namedConfigMaps(c),
 		ClassCertificates: c.ClassCertificates(),
-		Status:            c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
+		WritesStatus:      c.Status.Enabled, LeaseNamespace: c.Status.LeaseNamespace, LeaseName: c.Status.LeaseName,
 		LoadBalancers: c.LoadBalancer.Enabled(), WebhookSecret: c.Webhook.WatchedSecret(), ACMENamespace: c.ACME.StorageNamespace(),
 		GatewayAPI: len(c.Gateways) > 0,
 		Companions: c.Reach.Companions,
@@ -150,7 +150,7 @@ func Rules(o Options) []Rule {
 		}
 		rules = append(rules, o.apiServerRules()...)
 	}
-	rules = append(rules, o.configuredSecrets()...)
+	rules = append(rules, o.configuredSecretRules()...)
 	for _, key := range o.ConfigMaps {
 		rules = append(rules, Rule{
 			Why:       "A ConfigMap that the configuration names (compat.ingressNginx, sharedConfigMaps).",
@@ -163,7 +163,7 @@ func Rules(o Options) []Rule {
 			Namespace: o.ACMENamespace, Resource: "secrets", Verbs: []string{"get", "list", "watch", "create", "update", "delete"}, role: acmeRole,
 		})
 	}
-	if o.Status {
+	if o.WritesStatus {
 		rules = append(rules, leaseRules(o)...)
 	}
 	rules = append(rules, Rule{
@@ -181,7 +181,7 @@ func (o Options) watchRule(kind snapshot.Kind) Rule {
 		r.role = optionalRole
 	case kind.Name == "Secret":
 		r.role = secretsRole
-	case kind.Name == "Ingress" && o.Status:
+	case kind.Name == "Ingress" && o.WritesStatus:
 		r.Verbs = []string{"get", "list", "watch"}
 		r.Why += " get: publish.clearOnStop looks again before it takes the addresses out."
 	// With a list of namespaces there is no readRole, so cluster-scoped kinds need a ClusterRole of their own.
@@ -200,7 +200,7 @@ func (o Options) namespacedRules(namespace string) []Rule {
 			rules = append(rules, o.watchRule(kind))
 		}
 	}
-	if o.Status {
+	if o.WritesStatus {
 		rules = append(rules,
 			Rule{
 				Why:   "publish.addresses, in the status of each served Ingress.",
@@ -211,13 +211,13 @@ func (o Options) namespacedRules(namespace string) []Rule {
 				Group: "events.k8s.io", Resource: "events", Verbs: []string{"create", "patch"}, role: statusRole,
 			})
 	}
-	if kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy); o.Status && slices.Contains(o.Features, kind.Feature) {
+	if kind, _ := snapshot.KindNamed(snapshot.KindEdgePolicy); o.WritesStatus && slices.Contains(o.Features, kind.Feature) {
 		rules = append(rules, Rule{
 			Why:  "The conditions of each EdgePolicy, and the number of its users.",
 			Kind: kind.Name, Group: kind.Group, Resource: kind.Resource + "/status", Verbs: []string{"patch"}, role: statusRole,
 		})
 	}
-	if o.Status && o.LoadBalancers {
+	if o.WritesStatus && o.LoadBalancers {
 		rules = append(rules, Rule{
 			Why:      "The addresses from loadBalancer.pools, in the status of each served Service of type LoadBalancer.",
 			Resource: "services/status", Verbs: []string{"patch"}, role: statusRole,

@@ -30,7 +30,7 @@ func optionVariants() map[string]Options {
 		}),
 		"read only": optionsWith(func(c *config.Config) { c.Status.Enabled = false }),
 		"granted":   {Account: Account{"edge", "edge"}, GrantedSecrets: true, DefaultCertificate: "certs/wildcard"},
-		"elsewhere": {Account: Account{"edge", "on"}, Status: true, LeaseNamespace: "leases", LeaseName: "1e3"},
+		"elsewhere": {Account: Account{"edge", "on"}, WritesStatus: true, LeaseNamespace: "leases", LeaseName: "1e3"},
 	}
 }
 
@@ -76,7 +76,7 @@ func TestRulesAreUniqueAndMinimal(t *testing.T) {
 			}
 			for _, verb := range r.Verbs {
 				// If headgate writes no statuses, it must get only verbs that read.
-				if !o.Status && !slices.Contains([]string{"get", "list", "watch"}, verb) {
+				if !o.WritesStatus && !slices.Contains([]string{"get", "list", "watch"}, verb) {
 					t.Errorf("%s: %s %s although nothing is written", name, verb, r.Resource)
 				}
 			}

@@ -32,8 +32,8 @@ func (o Options) grantedSecretsRoles() []role {
 	}}
 }
 
-// configuredSecrets returns the rules for the Secrets that the configuration names, unless another rule covers them.
-func (o Options) configuredSecrets() []Rule {
+// configuredSecretRules returns the rules for the Secrets that the configuration names, unless another rule covers them.
+func (o Options) configuredSecretRules() []Rule {
 	rules := o.namedSecretRules(o.DefaultCertificate, defaultCertificateRole, "The default certificate (defaultCertificate)")
 	for _, key := range o.ClassCertificates {
 		rules = append(rules, o.namedSecretRules(key, defaultCertificateRole, "The default certificate of a class (ingressClasses)")...)

@@ -16,7 +16,7 @@ func (a Account) userName() string { return "system:serviceaccount:" + a.Namespa
 // statusPolicies returns the YAML documents of ValidatingAdmissionPolicies and their bindings. They ensure that headgate's
 // ServiceAccount can change only the status of objects that it does not own, which RBAC alone cannot enforce.
 func (o Options) statusPolicies() []string {
-	if !o.Status || o.NoStatusPolicy { // headgate writes no status, or the administrator has passed --no-status-policy.
+	if !o.WritesStatus || o.NoStatusPolicy { // headgate writes no status, or the administrator has passed --no-status-policy.
 		return nil
 	}
 	text := fmt.Sprintf(statusPolicyTemplate+policyBindingTemplate, o.Account.policyName(statusRole), o.Account.userName())

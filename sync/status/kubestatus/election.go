@@ -55,10 +55,10 @@ func (e Election) Run(ctx context.Context) {
 		LeaseDuration: defaultLeaseDuration, RenewDeadline: defaultRenewDeadline, RetryPeriod: defaultRetryPeriod,
 	}, annotateLease, reportError)
 	var mu sync.Mutex // serializes the calls of OnLeadershipChange: client-go may report the start of leadership after its end
-	config.Callbacks.OnStartedLeading = func(term context.Context) {
+	config.Callbacks.OnStartedLeading = func(leadershipCtx context.Context) {
 		mu.Lock()
 		defer mu.Unlock()
-		if term.Err() == nil {
+		if leadershipCtx.Err() == nil {
 			e.OnLeadershipChange(true)
 		}
 	}

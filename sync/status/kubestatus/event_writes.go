@@ -45,9 +45,9 @@ func (t *eventTracker) forgetStoredState() {
 // API server's TTL must be too short for that period, so the period is halved, for example from 30 to 15 minutes. Other Events that
 // vanished with it are also about 30 minutes old. That is well above the new period, so they do not halve it again.
 func (t *eventTracker) recordExpiredEvent(writtenAt, now time.Time) {
-	tolerance := t.period / 4
-	if now.Sub(writtenAt) <= t.period+tolerance {
-		t.period = max(t.period/2, minRefreshPeriod)
+	tolerance := t.refreshPeriod / 4
+	if now.Sub(writtenAt) <= t.refreshPeriod+tolerance {
+		t.refreshPeriod = max(t.refreshPeriod/2, minRefreshPeriod)
 	}
 }
 
@@ -67,9 +67,9 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 		if resolved || !wanted(tracked) {
 			continue
 		}
-		due := tracked.stored.lastObserved.Add(w.trackedEvents.period)
+		due := tracked.stored.lastObserved.Add(w.trackedEvents.refreshPeriod)
 		switch {
-		case tracked.reported < tracked.occurrences: // new, or has recurred
+		case tracked.reportedOccurrences < tracked.occurrences: // new, or has recurred
 			jobs = append(jobs, w.eventJob(tracked, tracked.occurrences))
 		case !due.After(now):
 			refreshes = append(refreshes, w.eventJob(tracked, tracked.occurrences))
@@ -78,7 +78,7 @@ func (w *Writer) eventJobsMatching(now time.Time, wanted func(*trackedEvent) boo
 		}
 	}
 	for _, tracked := range w.trackedEvents.resolutions {
-		if tracked.reported < tracked.occurrences && wanted(tracked) {
+		if tracked.reportedOccurrences < tracked.occurrences && wanted(tracked) {
 			jobs = append(jobs, w.eventJob(tracked, tracked.occurrences))
 		}
 	}
@@ -97,17 +97,17 @@ func earlier(a, b time.Time) time.Time {
 }
 
 func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
-	if tracked.name == "" {
-		tracked.name = "event " + tracked.namespace() + "/" + tracked.eventName()
+	if tracked.jobName == "" {
+		tracked.jobName = "event " + tracked.namespace() + "/" + tracked.eventName()
 	}
 	// A recurrence increments the Event's count. Skip that for a Warning that this host has never written, because the previous leader
 	// has already counted it.
-	hasUnreportedRecurrence := occurrences > 1 && tracked.reported < occurrences
-	countedByThisHost := tracked.reported > 0 || tracked.eventType == corev1.EventTypeNormal
+	hasUnreportedRecurrence := occurrences > 1 && tracked.reportedOccurrences < occurrences
+	countedByThisHost := tracked.reportedOccurrences > 0 || tracked.eventType == corev1.EventTypeNormal
 	recurred := hasUnreportedRecurrence && countedByThisHost
 	known := tracked.stored
 	return job{
-		name:            tracked.name,
+		name:            tracked.jobName,
 		forbiddenAdvice: eventsDenied,
 		anyHost:         tracked.isHostSpecific(), // other hosts may not see this problem, so even a follower writes it
 		do: func(ctx context.Context) error {
@@ -120,7 +120,7 @@ func (w *Writer) eventJob(tracked *trackedEvent, occurrences int) job {
 			tracked.stored = stored
 			resolutionDue := w.trackedEvents.markReported(tracked, occurrences)
 			if resolutionDue { // The problem has ended during the write.
-				w.signal()
+				w.wakeLoop()
 			}
 			return nil
 		},
@@ -161,7 +161,7 @@ func (w *Writer) writeEvent(ctx context.Context, event *eventsv1.Event, known st
 func (w *Writer) refreshPeriod() time.Duration {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.trackedEvents.period
+	return w.trackedEvents.refreshPeriod
 }
 
 func (w *Writer) createEvent(ctx context.Context, event *eventsv1.Event) (storedEvent, error) {

@@ -208,11 +208,11 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 				_, stop := server.startWriter(t, "host-1", problemWith("1", problem.BackendNotFound, "no web"))
 				defer stop()
 				advanceClock(time.Minute)
-				hidden := 0
+				minutesHidden := 0
 				for range 12 * 60 {
 					advanceClock(time.Minute)
 					if server.visibleEvents()["no web"] == 0 {
-						hidden++
+						minutesHidden++
 					}
 				}
 				// With a short TTL, the Event is missing once, until the Writer notices that and refreshes more often.
@@ -220,8 +220,8 @@ func TestALastingProblemStaysVisible(t *testing.T) {
 				if c.ttl < maxRefreshPeriod {
 					allowed = 11 // from the expiry at 20 minutes to the refresh at 30, plus a minute of tolerance
 				}
-				if hidden > allowed {
-					t.Errorf("hidden for %d of 720 minutes, want at most %d", hidden, allowed)
+				if minutesHidden > allowed {
+					t.Errorf("hidden for %d of 720 minutes, want at most %d", minutesHidden, allowed)
 				}
 				if total, _ := server.takeWriteCounts(); total > 100 {
 					t.Errorf("%d writes in 12 hours for one Problem", total)
@@ -255,12 +255,12 @@ func TestEventsOverRestartsAndLeaders(t *testing.T) {
 			_, stopTwo = server.startWriter(t, "host-2", p)
 			advanceClock(time.Minute)
 		}
-		if now := server.visibleEvents()["no web"]; now != count {
-			t.Errorf("restarts within half an hour made a count of %d into %d", count, now)
+		if newCount := server.visibleEvents()["no web"]; newCount != count {
+			t.Errorf("restarts within half an hour made a count of %d into %d", count, newCount)
 		}
 		advanceClock(12 * time.Hour)
-		if now := server.visibleEvents()["no web"]; now < count+23 || now > count+25 {
-			t.Errorf("12 hours later: observed %d times after %d, want one more each half hour", now, count)
+		if newCount := server.visibleEvents()["no web"]; newCount < count+23 || newCount > count+25 {
+			t.Errorf("12 hours later: observed %d times after %d, want one more each half hour", newCount, count)
 		}
 		stopOne()
 		stopTwo()

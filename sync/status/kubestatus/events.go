@@ -42,16 +42,16 @@ type eventKey struct {
 // trackedEvent is the local state of one Kubernetes Event. It is either a Warning about a problem (a mistake that headgate has found
 // in an object), or a Normal Event that reports the problem as resolved.
 type trackedEvent struct {
-	key           eventKey
-	object        problem.Object
-	problemReason problem.Reason // the problem's reason, even if key.reason is reasonResolved
-	eventType     string         // corev1.EventTypeNormal or EventTypeWarning
-	occurrences   int            // how many times this host has seen the problem begin
-	reported      int            // the value of occurrences when the Event was last written
-	resolvedAt    time.Time      // when the problem ended; zero while it lasts
+	key                 eventKey
+	object              problem.Object
+	problemReason       problem.Reason // the problem's reason, even if key.reason is reasonResolved
+	eventType           string         // corev1.EventTypeNormal or EventTypeWarning
+	occurrences         int            // how many times this host has seen the problem begin
+	reportedOccurrences int            // the value of occurrences when the Event was last written
+	resolvedAt          time.Time      // when the problem ended; zero while it lasts
 
-	name   string      // cached name of the queued job that writes the Event; empty before the first job
-	stored storedEvent // the last known state of the Event in the cluster; zero if unknown
+	jobName string      // cached name of the queued job that writes the Event; empty before the first job
+	stored  storedEvent // the last known state of the Event in the cluster; zero if unknown
 }
 
 // isHostSpecific reports whether this host must write the Event itself, because the elected leader may not see the problem. That
@@ -64,13 +64,13 @@ func (e *trackedEvent) isHostSpecific() bool {
 // eventTracker tracks the Events that should exist. Every host runs one, although mostly only the leader writes. An Event's name is
 // derived from its content, so a new leader creates no duplicates.
 type eventTracker struct {
-	warnings    map[eventKey]*trackedEvent // Warnings for current and recently resolved problems
-	resolutions map[eventKey]*trackedEvent // Normal Events for resolved problems
-	period      time.Duration              // how often the Event of a lasting problem is refreshed
+	warnings      map[eventKey]*trackedEvent // Warnings for current and recently resolved problems
+	resolutions   map[eventKey]*trackedEvent // Normal Events for resolved problems
+	refreshPeriod time.Duration              // how often the Event of a lasting problem is refreshed
 }
 
 func newEventTracker() *eventTracker {
-	return &eventTracker{warnings: map[eventKey]*trackedEvent{}, resolutions: map[eventKey]*trackedEvent{}, period: maxRefreshPeriod}
+	return &eventTracker{warnings: map[eventKey]*trackedEvent{}, resolutions: map[eventKey]*trackedEvent{}, refreshPeriod: maxRefreshPeriod}
 }
 
 // update compares the current problems with the tracked ones, and records which have begun, recurred or ended.
@@ -101,7 +101,7 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 			tracked.resolvedAt = now
 			// Report the resolution only if the problem itself was reported, and the object has no other problem with the same reason. If its
 			// Warning is being written right now, markReported adds the resolution later.
-			if tracked.reported > 0 && !presentReasons[eventKey{key.uid, key.reason, ""}] {
+			if tracked.reportedOccurrences > 0 && !presentReasons[eventKey{key.uid, key.reason, ""}] {
 				t.addResolution(tracked)
 			}
 		case now.Sub(tracked.resolvedAt) > retention:
@@ -114,8 +114,8 @@ func (t *eventTracker) update(d *Desired, now time.Time) {
 // markReported records that an Event has been written with this number of occurrences. If the problem was resolved while its first
 // Event was being written, it adds the resolution and returns true.
 func (t *eventTracker) markReported(tracked *trackedEvent, occurrences int) bool {
-	first := tracked.reported == 0
-	tracked.reported = max(tracked.reported, occurrences)
+	first := tracked.reportedOccurrences == 0
+	tracked.reportedOccurrences = max(tracked.reportedOccurrences, occurrences)
 	if !first || tracked.eventType != corev1.EventTypeWarning || tracked.resolvedAt.IsZero() {
 		return false
 	}

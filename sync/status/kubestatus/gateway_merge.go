@@ -95,18 +95,18 @@ type statusMerger struct {
 // changedFields returns the status fields for a JSON merge patch. The result is empty if the status is already correct.
 func (m statusMerger) changedFields(have, want *gatewayStatus) map[string]any {
 	fields := map[string]any{}
-	compare := func(name string, have, want any) {
+	addIfChanged := func(name string, have, want any) {
 		if !equality.Semantic.DeepEqual(have, want) {
 			fields[name] = want
 		}
 	}
-	compare("conditions", have.Conditions, m.mergeConditions(have.Conditions, want.Conditions))
-	compare("supportedFeatures", have.SupportedFeatures, want.SupportedFeatures)
-	compare("addresses", have.Addresses, want.Addresses)
-	compare("listeners", have.Listeners, m.mergeListeners(have.Listeners, want.Listeners))
-	compare("attachedListenerSets", have.AttachedListenerSets, want.AttachedListenerSets)
-	compare("users", have.Users, want.Users)
-	compare("observedGeneration", have.ObservedGeneration, want.ObservedGeneration)
+	addIfChanged("conditions", have.Conditions, m.mergeConditions(have.Conditions, want.Conditions))
+	addIfChanged("supportedFeatures", have.SupportedFeatures, want.SupportedFeatures)
+	addIfChanged("addresses", have.Addresses, want.Addresses)
+	addIfChanged("listeners", have.Listeners, m.mergeListeners(have.Listeners, want.Listeners))
+	addIfChanged("attachedListenerSets", have.AttachedListenerSets, want.AttachedListenerSets)
+	addIfChanged("users", have.Users, want.Users)
+	addIfChanged("observedGeneration", have.ObservedGeneration, want.ObservedGeneration)
 	if parents, changed := m.mergeEntries(have.Parents, want.Parents, maxParents); changed {
 		fields["parents"] = parents
 	}

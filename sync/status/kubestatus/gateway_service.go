@@ -60,7 +60,7 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 	// g.owners maps a Service's key to its Gateway. g.services maps a Gateway to its last written Service, or to nil if it must be
 	// checked again. A Gateway without a Service has no entry.
 	invalidate := func(service snapshot.Key) {
-		if gateway, found := g.owners[service]; found {
+		if gateway, found := g.gatewayByService[service]; found {
 			if g.services[gateway] != nil {
 				g.services[gateway] = nil // forget the last write, so that the next sync compares with the cluster
 			}
@@ -70,10 +70,10 @@ func (g *gatewayWriter) enqueueServiceChanges(old, next *snapshot.Snapshot) {
 	// EachChange passes the old and the new version of each object of a kind that differs between the snapshots.
 	g.kinds[gatewayapi.KindGateway].EachChange(old, next, func(key snapshot.Key, _, gateway snapshot.Object) {
 		service := serviceKey(key)
-		g.owners[service] = key
+		g.gatewayByService[service] = key
 		invalidate(service)
 		if gateway == nil { // the Gateway was deleted
-			delete(g.owners, service)
+			delete(g.gatewayByService, service)
 		}
 	})
 	if len(g.services) == 0 {
@@ -170,7 +170,7 @@ func (s *gatewayService) addPort(l gatewayv1.Listener, conditions []metav1.Condi
 // Gateway. d holds the snapshot of the cluster, and the statuses that the daemon has computed from it.
 func (g *gatewayWriter) syncService(ctx context.Context, d *Desired, key snapshot.Key) error {
 	// While Gateways or their classes cannot be read, a missing Gateway proves nothing.
-	if parentsUnread(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
+	if parentKindsUnreadable(d.Snapshot) && g.config.Observed(gatewayapi.KindGateway, key) == nil {
 		return nil
 	}
 	status := gatewayapi.FindStatus(d.Gateways.Gateways, key)

@@ -81,8 +81,8 @@ func (g *gatewayWriter) syncStatus(ctx context.Context, desired *Desired, item w
 func (g *gatewayWriter) updateStatus(
 	ctx context.Context, desired *Desired, item workItem, observed *snapshot.Observed, history *statusHistory,
 ) (requeueAfter time.Duration, err error) {
-	built := g.kinds[item.kind].Find(desired.Snapshot, item.key)
-	if built == nil || built.Metadata().UID != observed.UID || built.Metadata().Generation != observed.Generation {
+	snapshotObject := g.kinds[item.kind].Find(desired.Snapshot, item.key)
+	if snapshotObject == nil || snapshotObject.Metadata().UID != observed.UID || snapshotObject.Metadata().Generation != observed.Generation {
 		return 0, nil // the desired status was not computed from this generation yet
 	}
 	// If the watch still shows the object as it was before our last write, wait for the watch instead of repeating the write.
@@ -96,7 +96,7 @@ func (g *gatewayWriter) updateStatus(
 	}
 	// A Gateway's address allocation is stored in its status, so do not write a status that was computed from outdated addresses.
 	// The exception is Carried: after a move from another cluster, the addresses are not in this cluster's status until we write them.
-	gateway, isGateway := built.(*snapshot.Gateway)
+	gateway, isGateway := snapshotObject.(*snapshot.Gateway)
 	if isGateway && !gateway.Status.Carried && !slices.Equal(gateway.Status.Addresses, ipAddresses(have.Addresses)) {
 		return 0, nil
 	}
@@ -106,8 +106,8 @@ func (g *gatewayWriter) updateStatus(
 	} else {
 		// headgate does not serve the object, so it withdraws its part of the status, if there is one. While Gateways or GatewayClasses
 		// cannot be read, the status is left alone, because the object may still belong to headgate.
-		want = g.withdrawnStatus(desired.Snapshot, built, have, history)
-		if want == nil || parentsUnread(desired.Snapshot) {
+		want = g.withdrawnStatus(desired.Snapshot, snapshotObject, have, history)
+		if want == nil || parentKindsUnreadable(desired.Snapshot) {
 			return 0, nil
 		}
 	}

@@ -160,9 +160,9 @@ func (g *gatewayWriter) hasController(s *snapshot.Snapshot, key snapshot.Key) bo
 	return g.kinds[gatewayapi.KindGatewayClass].Find(s, classKey) != nil
 }
 
-// parentsUnread reports whether GatewayClasses, Gateways or ListenerSets are installed but cannot be read. An object may then wrongly
+// parentKindsUnreadable reports whether GatewayClasses, Gateways or ListenerSets are installed but cannot be read. An object may then wrongly
 // appear not to be ours.
-func parentsUnread(s *snapshot.Snapshot) bool {
+func parentKindsUnreadable(s *snapshot.Snapshot) bool {
 	return slices.ContainsFunc(s.Unread, func(u snapshot.Unread) bool {
 		return u.Cause != snapshot.NotInstalled && workItem{kind: u.Kind}.isParentKind()
 	})

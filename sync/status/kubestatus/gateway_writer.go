@@ -59,19 +59,19 @@ type gatewayWriter struct {
 
 	// These fields belong to the dispatch goroutine.
 	parentQueue, otherQueue workQueue
-	owners                  map[snapshot.Key]snapshot.Key // maps the key of a Gateway's Service, existing or not, to the Gateway
+	gatewayByService        map[snapshot.Key]snapshot.Key // maps the key of a Gateway's Service, existing or not, to the Gateway
 
-	lock      sync.Mutex                       // guards the fields below
-	touched   map[workItem]struct{}            // objects passed to StatusChanged since the last dispatch
-	histories map[workItem]statusHistory       // details of each object's last status write
-	services  map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
+	lock             sync.Mutex                       // guards the fields below
+	changedInCluster map[workItem]struct{}            // objects passed to StatusChanged since the last dispatch
+	histories        map[workItem]statusHistory       // details of each object's last status write
+	services         map[snapshot.Key]*gatewayService // the last written Service of each Gateway; nil if it must be checked again
 }
 
 func newGatewayWriter(w *Writer) *gatewayWriter {
 	g := &gatewayWriter{
 		Writer: w, kinds: map[string]snapshot.Kind{}, changed: make(chan struct{}, 1), logged: newWriteTracker(),
-		limiter: flowcontrol.NewTokenBucketRateLimiter(gatewayWritesPerSecond, gatewayWriteBurst),
-		owners:  map[snapshot.Key]snapshot.Key{}, touched: map[workItem]struct{}{}, histories: map[workItem]statusHistory{},
+		limiter:          flowcontrol.NewTokenBucketRateLimiter(gatewayWritesPerSecond, gatewayWriteBurst),
+		gatewayByService: map[snapshot.Key]snapshot.Key{}, changedInCluster: map[workItem]struct{}{}, histories: map[workItem]statusHistory{},
 		services: map[snapshot.Key]*gatewayService{},
 	}
 	for _, kind := range snapshot.Kinds() {
@@ -85,7 +85,7 @@ func (w *Writer) StatusChanged(kind string, key snapshot.Key) {
 	if _, isLeader := w.leader.state(); isLeader {
 		g := w.gateways
 		g.lock.Lock()
-		g.touched[workItem{kind, key}] = struct{}{}
+		g.changedInCluster[workItem{kind, key}] = struct{}{}
 		g.lock.Unlock()
 		g.wakeDispatcher()
 	}
@@ -102,7 +102,7 @@ func (g *gatewayWriter) requestFullResync() {
 func (g *gatewayWriter) dispatch(ctx context.Context) {
 	var workers sync.WaitGroup
 	defer workers.Wait()
-	start := func() workQueue {
+	startQueue := func() workQueue {
 		queue := workqueue.NewTypedRateLimitingQueue(
 			workqueue.NewTypedItemExponentialFailureRateLimiter[workItem](firstRetry, longestGatewayRetry))
 		for range concurrentWrites {
@@ -110,7 +110,7 @@ func (g *gatewayWriter) dispatch(ctx context.Context) {
 		}
 		return queue
 	}
-	g.parentQueue, g.otherQueue = start(), start()
+	g.parentQueue, g.otherQueue = startQueue(), startQueue()
 	defer g.parentQueue.ShutDown()
 	defer g.otherQueue.ShutDown()
 	for {
@@ -139,7 +139,7 @@ func (g *gatewayWriter) applyLatest() {
 	if old != nil {
 		g.enqueueDifferences(old, next)
 		// While GatewayClasses, Gateways or ListenerSets cannot be read, an object may wrongly seem to belong to another controller.
-		readabilityChanged := parentsUnread(old.Snapshot) != parentsUnread(next.Snapshot)
+		readabilityChanged := parentKindsUnreadable(old.Snapshot) != parentKindsUnreadable(next.Snapshot)
 		ownershipMayChange = readabilityChanged || !slices.Equal(old.Gateways.Controllers, next.Gateways.Controllers)
 	}
 	// Sync everything on request, the first time, and after a change that can affect which objects are ours.
@@ -147,10 +147,10 @@ func (g *gatewayWriter) applyLatest() {
 	if resyncRequested || old == nil || ownershipMayChange {
 		g.enqueueDifferences(empty, next) // queues every object
 	}
-	for o := range g.touched {
+	for o := range g.changedInCluster {
 		g.enqueue(o)
 	}
-	g.touched = map[workItem]struct{}{}
+	g.changedInCluster = map[workItem]struct{}{}
 }
 
 func (g *gatewayWriter) enqueue(o workItem) {

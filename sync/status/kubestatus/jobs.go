@@ -140,7 +140,7 @@ func (w *Writer) runJobs(ctx context.Context, jobs []job, tracker *writeTracker)
 	workers.Wait()
 	if len(jobs) > 0 {
 		// Trigger another pass, because failed jobs now have new retry times.
-		w.signal()
+		w.wakeLoop()
 	}
 }
 

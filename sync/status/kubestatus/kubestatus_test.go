@@ -179,7 +179,7 @@ func TestEventJobsFollowTransitions(t *testing.T) {
 			defer w.mu.Unlock()
 			for _, list := range []map[eventKey]*trackedEvent{w.trackedEvents.warnings, w.trackedEvents.resolutions} {
 				for _, tracked := range list {
-					tracked.reported = tracked.occurrences
+					tracked.reportedOccurrences = tracked.occurrences
 					tracked.stored = storedEvent{count: tracked.occurrences, lastObserved: time.Now()}
 				}
 			}
@@ -378,8 +378,8 @@ func TestRunWaitsForAClientAndEnds(t *testing.T) {
 		if err := w.Run(ctx); err != nil {
 			t.Error(err)
 		}
-		if identity, mine := w.Leader(); identity != "" || mine {
-			t.Errorf("leader %q, %v", identity, mine)
+		if identity, isLeader := w.Leader(); identity != "" || isLeader {
+			t.Errorf("leader %q, %v", identity, isLeader)
 		}
 	})
 }
@@ -472,7 +472,7 @@ func TestOtherAddressesArePublished(t *testing.T) {
 	if err := w.Publish(Publishing{Addresses: []string{"no address"}}); err == nil {
 		t.Error("an invalid address is accepted")
 	}
-	if addresses, clearThem := w.published(); len(addresses) != 1 || addresses[0].IP != "192.0.2.11" || !clearThem {
-		t.Errorf("a refused change is in force: %v, %v", addresses, clearThem)
+	if addresses, clearOnStop := w.published(); len(addresses) != 1 || addresses[0].IP != "192.0.2.11" || !clearOnStop {
+		t.Errorf("a refused change is in force: %v, %v", addresses, clearOnStop)
 	}
 }

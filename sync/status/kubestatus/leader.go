@@ -75,10 +75,10 @@ func (l *leadership) stopLeading() bool {
 // runElection takes part in the leader election until ctx is cancelled. After losing the Lease, it tries to acquire it again.
 func (w *Writer) runElection(ctx context.Context) {
 	// This context ends releaseGrace after ctx, and so limits the time for releasing the Lease at shutdown.
-	releasing, cancel := grace.After(ctx, releaseGrace)
+	releaseCtx, cancel := grace.After(ctx, releaseGrace)
 	defer cancel()
 	for ctx.Err() == nil {
-		elector, err := w.newElector(releasing.Done())
+		elector, err := w.newElector(releaseCtx.Done())
 		if err != nil {
 			// This cannot happen, because New has validated the same configuration.
 			panic(fmt.Sprintf("leader election: %v", err))
@@ -121,7 +121,7 @@ func (w *Writer) newElector(giveUp <-chan struct{}) (*leaderelection.LeaderElect
 			w.mu.Unlock()
 			if w.leader.startLeading(ctx) {
 				w.log.Info("this host writes status and Events")
-				w.signal() // wakes the Writer, so that it writes the current state
+				w.wakeLoop() // wakes the Writer, so that it writes the current state
 				w.gateways.requestFullResync()
 			}
 		},
@@ -169,11 +169,11 @@ func apierrorReason(err error) string {
 // and the previous owners of released addresses. The first annotation is always set, so a Lease without it comes from an older
 // release.
 func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
-	d := w.latest.Load() // the state that the daemon has most recently asked to write; nil before the first
-	if d == nil {
+	desired := w.latest.Load() // the state that the daemon has most recently asked to write; nil before the first
+	if desired == nil {
 		return
 	}
-	text, omitted := snapshot.ClasslessText(d.Classless) // omitted counts the Ingresses that do not fit into the annotation
+	text, omitted := snapshot.ClasslessText(desired.Classless) // omitted counts the Ingresses that do not fit into the annotation
 	if omitted > 0 {
 		w.warnTooManyClassless.Do(func() {
 			w.log.Warn("too many Ingresses without a class are served: a host that joins does not know all of them; "+
@@ -184,8 +184,8 @@ func (w *Writer) annotateLease(lease *coordinationv1.Lease) {
 		lease.Annotations = map[string]string{}
 	}
 	lease.Annotations[snapshot.ClasslessAnnotation] = text
-	if len(d.Freed) > 0 {
-		lease.Annotations[snapshot.FreedAddressesAnnotation] = d.Freed.Text()
+	if len(desired.Freed) > 0 {
+		lease.Annotations[snapshot.FreedAddressesAnnotation] = desired.Freed.Text()
 	}
 }
 

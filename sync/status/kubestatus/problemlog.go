@@ -36,11 +36,11 @@ type problemIdentity struct {
 
 // identityOf ignores the Origin (file and line) of a named object, because the line changes with every edit above it.
 func identityOf(p problem.Problem) problemIdentity {
-	c := problemIdentity{p.Object, p.Field, p.Reason}
-	if c.object.Name != "" {
-		c.object.Origin = ""
+	identity := problemIdentity{p.Object, p.Field, p.Reason}
+	if identity.object.Name != "" {
+		identity.object.Origin = ""
 	}
-	return c
+	return identity
 }
 
 // Observe takes the complete list of current problems, and logs the differences from the previous call.
@@ -51,28 +51,28 @@ func (l *ProblemLog) Observe(problems []problem.Problem) {
 	l.last = problems
 	current := make(map[problem.Problem]struct{}, len(problems))
 	identities := make(map[problemIdentity]struct{}, len(problems))
-	lines, suppressed := 0, 0
+	newCount, suppressed := 0, 0
 	for _, p := range problems {
 		current[p] = struct{}{}
 		identities[identityOf(p)] = struct{}{}
 		if _, known := l.seen[p]; known {
 			continue
 		}
-		lines++
-		if lines > maxLines {
+		newCount++
+		if newCount > maxLines {
 			suppressed++
 			continue
 		}
 		l.log.Warn("problem", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason),
 			"message", p.Message, "served", p.Warning) // an object with only a warning is still served
 	}
-	ended := 0
+	resolvedCount := 0
 	for p := range l.seen {
 		if _, stillPresent := identities[identityOf(p)]; stillPresent {
 			continue // if only its message has changed, that was logged above
 		}
-		ended++
-		if ended <= maxLines {
+		resolvedCount++
+		if resolvedCount <= maxLines {
 			l.log.Info("problem is over", "object", p.Object.String(), "field", p.Field, "reason", string(p.Reason))
 		}
 	}

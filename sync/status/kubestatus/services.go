@@ -39,8 +39,8 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 		}
 		service, found := kind.Find(d.Snapshot, lease.Owner.Key).(*snapshot.Service)
 		addresses := ipam.Addresses(lease.Assigned)
-		direct := d.Direct[lease.Owner.Key] // the addresses that use direct server return
-		if !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, direct) {
+		directReturn := d.Direct[lease.Owner.Key] // the addresses that use direct server return
+		if !found || service.LoadBalancer == nil || statusIsCurrent(service.LoadBalancer.Status, addresses, directReturn) {
 			continue
 		}
 		if tracker.serviceWrites[service.UID] == service.ResourceVersion {
@@ -48,13 +48,15 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 			continue
 		}
 		needsWrite[service.UID] = true
-		if due := w.nextWriteTime(service, addresses, direct); due.After(now) {
+		if due := w.nextWriteTime(service, addresses, directReturn); due.After(now) {
 			next = earlier(next, due)
 			continue
 		}
 		jobs = append(jobs, job{
 			name: "assign " + service.UID, forbiddenAdvice: serviceStatusDenied,
-			do: func(ctx context.Context) error { return w.writeServiceStatus(ctx, service, addresses, direct, tracker) },
+			do: func(ctx context.Context) error {
+				return w.writeServiceStatus(ctx, service, addresses, directReturn, tracker)
+			},
 		})
 	}
 	tracker.serviceWrites = unseenWrites
@@ -64,7 +66,7 @@ func (w *Writer) serviceJobs(d *Desired, tracker *writeTracker, now time.Time) (
 
 // statusIsCurrent reports whether a Service's status has these addresses with suitable ipModes. In a status that another controller
 // wrote, it accepts any mode, unless direct server return needs the mode VIP.
-func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Addr) bool {
+func statusIsCurrent(status snapshot.AddressStatus, addresses, directReturn []netip.Addr) bool {
 	if status.Carried { // the addresses come from a previous cluster, and are not written here yet
 		return false
 	}
@@ -75,8 +77,8 @@ func statusIsCurrent(status snapshot.AddressStatus, addresses, direct []netip.Ad
 		return true
 	}
 	// status.Direct lists the addresses with the mode VIP.
-	vipModeMissing := slices.ContainsFunc(direct, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
-	vipModeLeftOver := status.WrittenByHeadgate && len(direct) != len(status.Direct)
+	vipModeMissing := slices.ContainsFunc(directReturn, func(a netip.Addr) bool { return !slices.Contains(status.Direct, a) })
+	vipModeLeftOver := status.WrittenByHeadgate && len(directReturn) != len(status.Direct)
 	return !vipModeMissing && !vipModeLeftOver
 }
 
@@ -87,7 +89,7 @@ func sortedCopy(addresses []netip.Addr) []netip.Addr {
 // writeServiceStatus patches the addresses into a Service's status. It fails with a conflict if the Service has changed since the
 // snapshot, so it never overwrites a faster controller.
 func (w *Writer) writeServiceStatus(
-	ctx context.Context, service *snapshot.Service, addresses, direct []netip.Addr, tracker *writeTracker,
+	ctx context.Context, service *snapshot.Service, addresses, directReturn []netip.Addr, tracker *writeTracker,
 ) error {
 	if err := waitForRateLimit(ctx, w.statusLimiter); err != nil {
 		return err
@@ -97,7 +99,7 @@ func (w *Writer) writeServiceStatus(
 		// Prefer the mode Proxy. With VIP, kube-proxy treats the address as local to each node. Traffic from pods then bypasses the gateway,
 		// and with IPVS, nodes drop packets that come from that address.
 		mode := corev1.LoadBalancerIPModeProxy
-		if slices.Contains(direct, a) {
+		if slices.Contains(directReturn, a) {
 			mode = corev1.LoadBalancerIPModeVIP
 		}
 		status.LoadBalancer.Ingress = append(status.LoadBalancer.Ingress, corev1.LoadBalancerIngress{IP: a.String(), IPMode: &mode})
@@ -112,8 +114,8 @@ func (w *Writer) writeServiceStatus(
 		Patch(ctx, service.Name, types.MergePatchType, patch, metav1.PatchOptions{FieldManager: fieldManager}, "status")
 	switch {
 	case err == nil:
-		w.recordServiceWrite(service.UID, addresses, direct)
-		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses, "directReturn", direct)
+		w.recordServiceWrite(service.UID, addresses, directReturn)
+		w.log.Info("addresses assigned", "service", service.String(), "addresses", addresses, "directReturn", directReturn)
 	case !apierrors.IsNotFound(err):
 		return fmt.Errorf("writing the status of Service %s: %w", service.Key, err)
 	}

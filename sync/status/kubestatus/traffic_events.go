@@ -30,8 +30,8 @@ type TrafficEvent struct {
 	// Cause distinguishes Events with the same object and reason. Message is not suitable for that, because it contains changing numbers.
 	Cause   string
 	Message string
-	// Minor Events may use only half of each limit, so that they cannot crowd out the Events of an outage.
-	Minor bool
+	// LowPriority Events may use only half of each limit, so that they cannot crowd out the Events of an outage.
+	LowPriority bool
 }
 
 func (e TrafficEvent) key() eventKey { return eventKey{e.Object.UID, e.Reason, e.Cause} }
@@ -51,7 +51,7 @@ func (b trafficBudget) expire(now time.Time) {
 // tryConsume records an Event and returns true, unless the Event is a duplicate or would exceed a limit.
 func (b trafficBudget) tryConsume(e TrafficEvent, now time.Time) bool {
 	divisor := 1
-	if e.Minor {
+	if e.LowPriority {
 		divisor = 2
 	}
 	if _, repeated := b[e.key()]; repeated || len(b) >= trafficEventsPerHost/divisor {
@@ -77,9 +77,9 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 	if w.config.Client() == nil || now.Sub(w.trafficFailedAt) < trafficRetry {
 		return
 	}
-	w.traffic.expire(now)
+	w.trafficBudget.expire(now)
 	for _, e := range events {
-		if !w.traffic.tryConsume(e, now) {
+		if !w.trafficBudget.tryConsume(e, now) {
 			continue
 		}
 		err := w.writeTrafficEvent(ctx, e, now)
@@ -89,7 +89,7 @@ func (w *Writer) ReportTraffic(ctx context.Context, events []TrafficEvent) {
 			w.log.Warn("the API server refuses an Event about failing requests", "err", err)
 		default:
 			w.log.Debug("an Event about failing requests was not written: retrying", "err", err)
-			delete(w.traffic, e.key()) // so that the retry does not count as a duplicate
+			delete(w.trafficBudget, e.key()) // so that the retry does not count as a duplicate
 			w.trafficFailedAt = now
 			return
 		}

@@ -31,7 +31,7 @@ func TestEventsAboutTrafficAreBounded(t *testing.T) {
 		}
 	}
 	outage := TrafficEvent{Cause: "no-endpoints"}
-	expect("a scanner", offer("shop", 1000, TrafficEvent{Cause: "ip-denied", Minor: true}), trafficEventsPerNamespace/2)
+	expect("a scanner", offer("shop", 1000, TrafficEvent{Cause: "ip-denied", LowPriority: true}), trafficEventsPerNamespace/2)
 	expect("an outage during the scan", offer("shop", 1, outage), 1)
 	expect("the same outage again", offer("shop", 1, outage), 0)
 	for i := range 20 {

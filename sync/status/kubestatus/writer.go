@@ -112,7 +112,7 @@ type Writer struct {
 	warnEventPatchForbidden sync.Once
 	warnTooManyClassless    sync.Once
 	// Only ReportTraffic, which writes Events about failing requests, uses these two fields. The budget remembers the recent Events.
-	traffic         trafficBudget
+	trafficBudget   trafficBudget
 	trafficFailedAt time.Time
 
 	// classAddresses is the parsed form of Config.ClassAddresses. It never changes.
@@ -166,7 +166,7 @@ func New(config Config) (*Writer, error) {
 		eventLimiter:    flowcontrol.NewTokenBucketRateLimiter(eventWritesPerSecond, eventWriteBurst),
 		served:          servedHistory{},
 		trackedEvents:   newEventTracker(),
-		traffic:         trafficBudget{},
+		trafficBudget:   trafficBudget{},
 		gatewayProblems: map[snapshot.Key]problem.Problem{},
 		rewrites:        map[string]*rewriteRecord{},
 	}
@@ -216,7 +216,7 @@ func (w *Writer) Update(d Desired) {
 	}
 	if servedChanged || !onlyEndpointsChanged(before, &d) {
 		w.updateTrackedEvents(d)
-		w.signal()
+		w.wakeLoop()
 	}
 	w.mu.Unlock()
 	w.gateways.wakeDispatcher()
@@ -254,7 +254,7 @@ func (w *Writer) setGatewayProblem(gateway snapshot.Key, p problem.Problem) {
 		delete(w.gatewayProblems, gateway)
 	}
 	w.updateTrackedEvents(*w.latest.Load())
-	w.signal()
+	w.wakeLoop()
 }
 
 // Publishing holds the settings of Config that can be changed while a Writer runs.
@@ -274,7 +274,7 @@ func (w *Writer) Publish(p Publishing) error {
 	w.ingressesUpToDate = false
 	w.clearOnStop = p.ClearOnStop
 	w.mu.Unlock()
-	w.signal()
+	w.wakeLoop()
 	w.gateways.requestFullResync()
 	return nil
 }
@@ -292,7 +292,7 @@ func (w *Writer) Leader() (identity string, isSelf bool) { return w.leader.state
 // Identity returns this process's name in the election.
 func (w *Writer) Identity() string { return w.config.Identity }
 
-func (w *Writer) signal() { wakeup.Send(w.wake) }
+func (w *Writer) wakeLoop() { wakeup.Send(w.wake) }
 
 // Run takes part in the election, and writes while this host is the leader. It first waits for an Update and a client. When ctx is
 // cancelled, it releases the Lease and returns nil. It may be called only once.
@@ -324,7 +324,7 @@ func (w *Writer) awaitClient(ctx context.Context) bool {
 		case <-w.wake:
 		}
 	}
-	w.signal() // the loop above may have consumed the signal of the first Update
+	w.wakeLoop() // the loop above may have consumed the signal of the first Update
 	return true
 }
 
@@ -355,21 +355,21 @@ func (w *Writer) writeBatch(ctx context.Context, tracker *writeTracker) time.Tim
 	now := time.Now()
 	_, isLeader := w.leader.state()
 	var jobs []job
-	var later time.Time
+	var moreJobsAt time.Time
 	w.mu.Lock()
 	if isLeader {
-		jobs, later = w.leaderJobs(w.latest.Load(), tracker, now)
+		jobs, moreJobsAt = w.leaderJobs(w.latest.Load(), tracker, now)
 	} else {
 		// A follower writes no statuses, so it has no conflicts. It writes only the Events that no other host would write.
 		clear(w.rewrites)
 		w.reportConflicts()
-		jobs, later = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)
+		jobs, moreJobsAt = w.eventJobsMatching(now, (*trackedEvent).isHostSpecific)
 	}
 	w.mu.Unlock()
 	tracker.pruneFailures(jobs)
-	due, next := tracker.dueJobs(jobs, now)
+	due, nextRetryAt := tracker.dueJobs(jobs, now)
 	w.runJobs(ctx, due, tracker)
-	return earlier(next, later)
+	return earlier(nextRetryAt, moreJobsAt)
 }
 
 // leaderJobs returns the leader's pending writes, and the time at which more become due. The caller must hold w.mu.

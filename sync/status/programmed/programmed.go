@@ -112,7 +112,7 @@ func (h *Host) localResponse(request Request) (response Response, vips []netip.A
 	if applied == nil {
 		return Response{Pending: "the daemon has not applied anything since its start"}, nil
 	}
-	p := applied.findParent(request)
+	p := applied.findStatus(request)
 	known := p.Meta != nil && p.UID == request.UID
 	if !known || p.Generation != request.Generation {
 		return Response{Pending: "this generation is not applied yet"}, nil
@@ -137,24 +137,24 @@ func isProgrammed(conditions []metav1.Condition) bool {
 	return apimeta.IsStatusConditionTrue(conditions, "Programmed")
 }
 
-// parent holds the status fields that Gateways and ListenerSets have in common.
-type parent struct {
+// objectStatus holds the status fields that Gateways and ListenerSets have in common.
+type objectStatus struct {
 	*snapshot.Meta
 	gateway    snapshot.Key // the Gateway itself, or the Gateway of the ListenerSet
 	conditions []metav1.Condition
 	listeners  [][]metav1.Condition
 }
 
-// findParent returns the requested Gateway or ListenerSet, or the zero value if this host does not know it.
-func (a *Applied) findParent(request Request) (p parent) {
+// findStatus returns the requested Gateway or ListenerSet, or the zero value if this host does not know it.
+func (a *Applied) findStatus(request Request) (p objectStatus) {
 	if s := gatewayapi.FindStatus(a.Statuses.Gateways, request.Key); s != nil && request.Kind == gatewayapi.KindGateway {
-		p = parent{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
+		p = objectStatus{Meta: s.Meta, gateway: s.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
 			p.listeners = append(p.listeners, l.Conditions)
 		}
 	}
 	if s := gatewayapi.FindStatus(a.Statuses.ListenerSets, request.Key); s != nil && request.Kind == gatewayapi.KindListenerSet {
-		p = parent{Meta: s.Meta, gateway: s.Gateway.Key, conditions: s.Status.Conditions}
+		p = objectStatus{Meta: s.Meta, gateway: s.Gateway.Key, conditions: s.Status.Conditions}
 		for _, l := range s.Status.Listeners {
 			p.listeners = append(p.listeners, l.Conditions)
 		}

@@ -202,10 +202,10 @@ func (c *Client) Changed() <-chan struct{} { return c.changed }
 // FetchStats fetches the kernel's traffic counters for all services. Its error message tells the operator how to fix the problem.
 func (c *Client) FetchStats(ctx context.Context) (map[forward.Key]forward.Stats, error) {
 	c.mu.Lock()
-	none := c.desired != nil && c.desired.Empty()
+	noServices := c.desired != nil && c.desired.Empty()
 	c.mu.Unlock()
 	all := map[forward.Key]forward.Stats{}
-	if none {
+	if noServices {
 		return all, nil
 	}
 	lines, _, err := c.call(ctx, http.MethodGet, "", nil) // A GET sends neither a version nor lines.

@@ -91,8 +91,8 @@ func (s *Server) serveStats(w http.ResponseWriter) {
 		return
 	}
 	lines := make([]line, 0, len(all)+1)
-	for key, f := range all {
-		lines = append(lines, line{Service: &forward.Service{Key: key}, Stats: f})
+	for key, stats := range all {
+		lines = append(lines, line{Service: &forward.Service{Key: key}, Stats: stats})
 	}
 	_ = writeLines(w, lines, s.Yield) // an error only means that the client has disconnected
 }

@@ -22,10 +22,10 @@ type balancer struct {
 	byAddress map[netip.AddrPort]*peer
 	clusters  []*cluster    // nil if all peers are in one Kubernetes cluster
 	affinity  time.Duration // how long a client sticks to its peer; 0 disables affinity
-	// bound remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBound clients. For
+	// bindingsByClient remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBound clients. For
 	// further clients, only the hash decides.
-	bound    map[netip.Addr]binding
-	maxBound int
+	bindingsByClient map[netip.Addr]binding
+	maxBindings      int
 }
 
 type peer struct {
@@ -45,9 +45,9 @@ func (b *balancer) update(config Backend, maxBound int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.affinity = config.Affinity
-	b.maxBound = maxBound
-	if b.bound == nil {
-		b.bound = map[netip.Addr]binding{}
+	b.maxBindings = maxBound
+	if b.bindingsByClient == nil {
+		b.bindingsByClient = map[netip.Addr]binding{}
 	}
 	b.updatePeers(config.allPeers())
 	b.updateClusters(config.Clusters)
@@ -92,15 +92,15 @@ func (b *balancer) pickEligible(client netip.Addr, tried []netip.AddrPort, now t
 	if b.affinity == 0 {
 		return b.pickUnbound(client, tried, eligible)
 	}
-	last, known := b.bound[client]
+	last, known := b.bindingsByClient[client]
 	p := b.byAddress[last.Peer]
 	if p == nil || now.After(last.Until) || !eligible(p) {
 		p = b.pickUnbound(client, tried, eligible)
 	}
 	// Refresh an existing binding, but add a new one only while there is room.
-	mayBind := known || len(b.bound) < b.maxBound
+	mayBind := known || len(b.bindingsByClient) < b.maxBindings
 	if p != nil && mayBind {
-		b.bound[client] = binding{p.Address, now.Add(b.affinity)}
+		b.bindingsByClient[client] = binding{p.Address, now.Add(b.affinity)}
 	}
 	return p
 }
@@ -184,5 +184,5 @@ func (b *balancer) has(address netip.AddrPort) bool {
 func (b *balancer) expireBindings(now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	maps.DeleteFunc(b.bound, func(_ netip.Addr, to binding) bool { return now.After(to.Until) })
+	maps.DeleteFunc(b.bindingsByClient, func(_ netip.Addr, to binding) bool { return now.After(to.Until) })
 }

@@ -53,8 +53,8 @@ func TestAffinity(t *testing.T) {
 	thisHost.update(backend, 1000)
 	otherHost.update(backend, 10)
 	first, _ := pickFor600Clients(&thisHost, now)
-	if got, _ := pickFor600Clients(&otherHost, now); !slices.Equal(got, first) || len(otherHost.bound) != 10 {
-		t.Errorf("another host picks other peers, or remembers %d clients", len(otherHost.bound))
+	if got, _ := pickFor600Clients(&otherHost, now); !slices.Equal(got, first) || len(otherHost.bindingsByClient) != 10 {
+		t.Errorf("another host picks other peers, or remembers %d clients", len(otherHost.bindingsByClient))
 	}
 	backend.Peers = peersAt(numberedAddr(1), numberedAddr(2), numberedAddr(3))
 	thisHost.update(backend, 1000)

@@ -55,7 +55,7 @@ func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	case s.share.exceeded(): // The namespace has used up its share of the connections.
 		return overLimit
 	}
-	return served
+	return outcomeServed
 }
 
 func (c *connState) peer() netip.AddrPort { return c.Tried[len(c.Tried)-1] }
@@ -89,7 +89,7 @@ func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 		}
 		c.Tried = append(c.Tried, to)
 		if fd, err := dial(to, socketType); err == nil {
-			return fd, served
+			return fd, outcomeServed
 		}
 	}
 }
@@ -100,12 +100,12 @@ func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 type connection struct {
 	connState
 	// Sender is the socket's remote address, which a PROXY header does not change. It is checked against the source ranges.
-	Sender      netip.Addr `json:"Sender"`
-	NeedsHeader bool       `json:"NeedsHeader"` // the PROXY header has not been read yet
-	NeedsName   bool       `json:"NeedsName"`   // the TLS server name (SNI) has not been read yet
-	Connected   bool       `json:"Connected"`
-	Front       side       `json:"Front"`
-	Back        side       `json:"Back"`
+	Sender           netip.Addr `json:"Sender"`
+	NeedsProxyHeader bool       `json:"NeedsHeader"` // the PROXY header has not been read yet
+	NeedsServerName  bool       `json:"NeedsName"`   // the TLS server name (SNI) has not been read yet
+	Connected        bool       `json:"Connected"`
+	Front            side       `json:"Front"`
+	Back             side       `json:"Back"`
 	// PeerTLS is set if the gateway must use TLS towards the peer. Handshake is set only during a handshake.
 	PeerTLS   bool       `json:"PeerTLS,omitempty"`
 	Handshake *handshake `json:"Handshake,omitempty"`
@@ -123,11 +123,11 @@ func (c *connection) start(l *loop, s *service) {
 	result := c.admit(s, c.Sender)
 	err := c.register(l)
 	switch {
-	case result != served:
+	case result != outcomeServed:
 		c.end(l, result)
 	case err != nil: // epoll cannot watch another socket.
 		c.end(l, overLimit)
-	case !c.NeedsHeader && !c.NeedsName: // There is no preface to wait for.
+	case !c.NeedsProxyHeader && !c.NeedsServerName: // There is no preface to wait for.
 		c.route(l)
 	}
 }
@@ -135,7 +135,7 @@ func (c *connection) start(l *loop, s *service) {
 // register adds the connection's sockets and its deadline to an event loop.
 func (c *connection) register(l *loop) error {
 	c.Front.conn, c.Back.conn = c, c
-	l.load.Add(1)              // the loop's number of connections
+	l.connectionCount.Add(1)   // the loop's number of connections
 	l.sweepers[c] = struct{}{} // makes the loop call c.sweep periodically
 	err := l.watch(c.Front.FD, socketEvents, &c.Front)
 	if err == nil && c.Back.FD != noFD {
@@ -159,7 +159,7 @@ func (c *connection) readPreface(l *loop) {
 	if errors.Is(err, errIncomplete) && !ended {
 		return // Wait for more data.
 	}
-	if result != served {
+	if result != outcomeServed {
 		c.end(l, result)
 		return
 	}
@@ -169,26 +169,26 @@ func (c *connection) readPreface(l *loop) {
 // parsePreface consumes the PROXY header, and reads the server name. The ClientHello stays in the buffer. With errIncomplete, the
 // outcome is the one to report if no more data arrives.
 func (c *connection) parsePreface(l *loop) (outcome, error) {
-	if c.NeedsHeader {
+	if c.NeedsProxyHeader {
 		fromHeader, rest, err := parseProxyHeader(c.Front.Pending, c.flow)
 		if err != nil {
-			return badHeader, err
+			return badProxyHeader, err
 		}
 		c.flow = fromHeader
 		c.Front.Pending = rest
-		c.NeedsHeader = false
+		c.NeedsProxyHeader = false
 	}
-	if !c.NeedsName {
-		return served, nil
+	if !c.NeedsServerName {
+		return outcomeServed, nil
 	}
 	name, err := serverName(c.Front.Pending)
 	portListener := l.relay.listeners[c.service.port()]
 	if err != nil || portListener == nil || portListener.services.find(name) == nil {
-		return badName, err
+		return badServerName, err
 	}
-	c.NeedsName = false
+	c.NeedsServerName = false
 	// Until now, the connection was counted in a placeholder service for the whole port. Move it to the service of its server name.
-	c.service.release(served)
+	c.service.release(outcomeServed)
 	return c.admit(portListener.services.find(name), c.Sender), nil
 }
 
@@ -206,7 +206,7 @@ func (c *connection) route(l *loop) {
 // forward connects to a peer. If the backend expects a PROXY header, it is put before the buffered client data. With TLS to the peer,
 // the header is sent before the handshake instead.
 func (c *connection) forward(l *loop) {
-	c.Front.count(len(c.Front.Pending), &c.service.bytesIn)
+	c.Front.countBytes(len(c.Front.Pending), &c.service.bytesIn)
 	c.PeerTLS = c.backend.Identity != ""        // Identity names the backend's TLS settings.
 	if !c.PeerTLS && c.backend.SendProxy != 0 { // SendProxy is the version of the PROXY protocol, or 0 for none.
 		c.Front.Pending = append(c.proxyHeader(), c.Front.Pending...)
@@ -226,7 +226,7 @@ func (c *connection) connect(l *loop) {
 	l.close(c.Back.FD)
 	fd, result := c.dialNext(unix.SOCK_STREAM, l.now)
 	c.Back = side{FD: fd, conn: c}
-	if result != served {
+	if result != outcomeServed {
 		c.end(l, result)
 		return
 	}
@@ -246,7 +246,7 @@ func (c *connection) advance(l *loop, s *side, events uint32) {
 	switch {
 	case c.Connected:
 		c.copy(l)
-	case c.NeedsHeader || c.NeedsName:
+	case c.NeedsProxyHeader || c.NeedsServerName:
 		c.readPreface(l)
 	case c.Handshake != nil:
 		c.readHandshakeResult(l, s)
@@ -277,10 +277,10 @@ func (c *connection) sweep(l *loop) {
 	case c.Handshake != nil:
 		c.sweepHandshake(l)
 	case l.now.Before(c.Deadline): // There is still time.
-	case c.NeedsHeader:
-		c.end(l, badHeader)
-	case c.NeedsName:
-		c.end(l, badName)
+	case c.NeedsProxyHeader:
+		c.end(l, badProxyHeader)
+	case c.NeedsServerName:
+		c.end(l, badServerName)
 	default: // The connect has timed out, so try the next peer.
 		c.connect(l)
 	}
@@ -288,13 +288,13 @@ func (c *connection) sweep(l *loop) {
 
 // end closes both sockets, and records the result in the access log and the counters.
 func (c *connection) end(l *loop, result outcome) {
-	if result != served { // send a TCP reset, so that the client does not mistake the failure for an empty response
+	if result != outcomeServed { // send a TCP reset, so that the client does not mistake the failure for an empty response
 		_ = unix.SetsockoptLinger(c.Front.FD, unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 	}
 	l.close(c.Front.FD)
 	l.close(c.Back.FD)
 	delete(l.sweepers, c)
-	l.load.Add(-1)
-	l.relay.access.add(&c.connState, result, c.Front.Bytes, c.Back.Bytes)
+	l.connectionCount.Add(-1)
+	l.relay.accessLog.add(&c.connState, result, c.Front.Bytes, c.Back.Bytes)
 	c.service.release(result)
 }

@@ -56,7 +56,7 @@ func (s *side) ready(l *loop, events uint32) {
 	s.conn.advance(l, s, events)
 }
 
-func (s *side) count(n int, total *atomic.Uint64) {
+func (s *side) countBytes(n int, total *atomic.Uint64) {
 	s.Bytes += uint64(n)
 	total.Add(uint64(n))
 }
@@ -66,7 +66,7 @@ func (c *connection) copy(l *loop) {
 	l.pump(&c.Front, &c.Back, &c.service.bytesIn)
 	l.pump(&c.Back, &c.Front, &c.service.bytesOut)
 	if c.Front.Done && c.Back.Done {
-		c.end(l, served) // Close the connection, and record a successful outcome.
+		c.end(l, outcomeServed) // Close the connection, and record a successful outcome.
 		return
 	}
 	c.Front.forwardFIN(&c.Back)
@@ -97,7 +97,7 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		}
 		if useSplice {
 			n := l.spliceOnce(from, to)
-			from.count(n, total)
+			from.countBytes(n, total)
 			useSplice = n > 0 // splice returns 0 for any error and at the end of the data. The ordinary read below tells these apart.
 			continue
 		}
@@ -108,7 +108,7 @@ func (l *loop) pump(from, to *side, total *atomic.Uint64) {
 		case n == 0: // the end of the data, or any other error
 			from.Done = true
 		default:
-			from.count(n, total)
+			from.countBytes(n, total)
 			// Write at once, and keep a copy of what the socket does not accept, because all connections of the loop share the buffer.
 			unsent := to.write(l.buffer[:n])
 			from.Pending = bytes.Clone(unsent)

@@ -124,7 +124,7 @@ func (r *relay) closeListener(li *listener) {
 	}
 	for _, l := range r.loopsOf(li.port) {
 		for _, s := range li.sessions { // A UDP port has only one loop, so each session ends once.
-			s.end(l, served)
+			s.end(l, outcomeServed)
 		}
 		l.unwatch(li.fd)
 	}
@@ -150,9 +150,9 @@ func (li *listener) ready(l *loop, _ uint32) {
 	s := li.services[""]
 	if s == nil {
 		s = li.unnamed
-		c.NeedsName = true
+		c.NeedsServerName = true
 	}
-	c.NeedsHeader = s.AcceptProxy // The connection must begin with a PROXY protocol header.
+	c.NeedsProxyHeader = s.AcceptProxy // The connection must begin with a PROXY protocol header.
 	// Serve the connection on this event loop, or on another loop that has far fewer connections.
 	l.startBalanced(func(chosen *loop) { c.start(chosen, s) })
 }

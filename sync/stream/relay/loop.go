@@ -14,9 +14,9 @@ import (
 const (
 	// sweepInterval is how often deadlines are checked.
 	sweepInterval = 250 * time.Millisecond
-	// busyWait is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread handoff
+	// rawWaitTimeout is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread handoff
 	// costs more than proxying a small message.
-	busyWait = 20 * time.Millisecond
+	rawWaitTimeout = 20 * time.Millisecond
 	// maxMessage is large enough for any datagram, and for any ClientHello that OpenSSL accepts.
 	maxMessage = 160 << 10
 	// maxEventsPerWait is how many events one epoll call can return.
@@ -33,11 +33,11 @@ type sweeper interface{ sweep(l *loop) }
 
 // loop is one of the relay's event loops. It serves many connections on a single goroutine with epoll(7).
 type loop struct {
-	relay *relay
-	epoll int
-	pipe  [2]int // for splice(2); empty between events
-	// load is the number of TCP connections. Other loops read it to balance new connections.
-	load atomic.Int64
+	relay   *relay
+	epollFD int
+	pipe    [2]int // for splice(2); empty between events
+	// connectionCount is the number of TCP connections. Other loops read it to balance new connections.
+	connectionCount atomic.Int64
 
 	// mu is held while events are handled. It guards the fields below, and the state of the loop's connections.
 	mu             sync.Mutex
@@ -58,7 +58,7 @@ type registration struct {
 func newLoop(r *relay) (*loop, error) {
 	l := &loop{relay: r, watched: map[int]registration{}, sweepers: map[sweeper]struct{}{}, buffer: make([]byte, maxMessage)}
 	var err error
-	if l.epoll, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
+	if l.epollFD, err = unix.EpollCreate1(unix.EPOLL_CLOEXEC); err != nil {
 		return nil, fmt.Errorf("create an event loop: %w", err)
 	}
 	if err := unix.Pipe2(l.pipe[:], unix.O_NONBLOCK|unix.O_CLOEXEC); err != nil {
@@ -78,7 +78,7 @@ func (l *loop) watch(fd int, events uint32, w watcher) error {
 }
 
 func (l *loop) epollCtl(op, fd int, events uint32) error {
-	return unix.EpollCtl(l.epoll, op, fd, &unix.EpollEvent{Events: events, Fd: int32(fd), Pad: l.watched[fd].serial})
+	return unix.EpollCtl(l.epollFD, op, fd, &unix.EpollEvent{Events: events, Fd: int32(fd), Pad: l.watched[fd].serial})
 }
 
 func (l *loop) unwatch(fd int) {
@@ -97,26 +97,26 @@ func (l *loop) close(fd int) {
 // run handles events until the relay stops.
 func (l *loop) run() error {
 	events := make([]unix.EpollEvent, maxEventsPerWait)
-	timeout := 0
+	timeoutMillis := 0
 	for !l.relay.stopped.Load() {
-		n, err := l.wait(events, timeout)
+		n, err := l.wait(events, timeoutMillis)
 		if err != nil && !errors.Is(err, unix.EINTR) {
 			return fmt.Errorf("wait for events: %w", err)
 		}
-		timeout = l.handleEvents(events[:max(n, 0)]) // n is -1 after EINTR
+		timeoutMillis = l.handleEvents(events[:max(n, 0)]) // n is -1 after EINTR
 	}
 	return nil
 }
 
-// wait first waits for busyWait in a raw system call. If nothing happens, it blocks normally for timeout milliseconds.
+// wait first waits for rawWaitTimeout in a raw system call. If nothing happens, it blocks normally for timeout milliseconds.
 func (l *loop) wait(events []unix.EpollEvent, timeout int) (int, error) {
 	// The call is epoll_pwait(epfd, events, maxevents, timeout, sigmask, sigsetsize), without a signal mask.
-	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(l.epoll), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)),
-		uintptr(busyWait.Milliseconds()), 0, 0)
+	n, _, errno := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, uintptr(l.epollFD), uintptr(unsafe.Pointer(&events[0])), uintptr(len(events)),
+		uintptr(rawWaitTimeout.Milliseconds()), 0, 0)
 	if errno == 0 && n > 0 {
 		return int(n), nil
 	}
-	return unix.EpollWait(l.epoll, events, timeout)
+	return unix.EpollWait(l.epollFD, events, timeout)
 }
 
 // handleEvents dispatches the events, and checks the deadlines if that is due. It returns the next epoll timeout in milliseconds, or
@@ -145,10 +145,10 @@ func (l *loop) handleEvents(events []unix.EpollEvent) int {
 // startBalanced starts a new connection on this loop, or on another that has far fewer connections. Without that, one loop would get
 // most connections, because the kernel always wakes the first idle loop.
 func (l *loop) startBalanced(start func(*loop)) {
-	const slack = 16
+	const toleratedImbalance = 16
 	for _, other := range l.relay.loops {
 		// Only try the lock, because two loops that wait for each other would deadlock.
-		if other.load.Load()+slack < l.load.Load() && other.mu.TryLock() {
+		if other.connectionCount.Load()+toleratedImbalance < l.connectionCount.Load() && other.mu.TryLock() {
 			other.now = l.now
 			start(other)
 			other.mu.Unlock()

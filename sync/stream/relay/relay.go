@@ -18,8 +18,8 @@ import (
 )
 
 const (
-	// linger is how long a removed stream still accepts connections that nginx hands over, because nginx learns of the removal later.
-	linger = time.Minute
+	// removedStreamLinger is how long a removed stream still accepts connections that nginx hands over, because nginx learns of the removal later.
+	removedStreamLinger = time.Minute
 	// maxBindings limits how many clients are remembered for session affinity. Each namespace that uses affinity gets an equal part.
 	maxBindings = 256 << 10
 )
@@ -35,23 +35,23 @@ type relay struct {
 	stopped         atomic.Bool
 	files           runtimeFiles // the lock file, the daemon's control socket, and the socket for handovers from nginx (Intake)
 	freeConnections atomic.Int64 // how many more connections the limit allows
-	access          accessLog
+	accessLog       accessLog
 	upgrades        int // how often the process has replaced its binary
 	version         string
 
 	// The fields below change only while the loops are paused (see pause). To read them, hold either mu or the mutex of any loop.
-	mu         sync.Mutex
-	encoded    []byte                     // the current Table as JSON
-	hash       string                     // of encoded
-	trusted    []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
-	listed     []*service                 // the services of the current Table, in its order
-	services   map[Key]*service           // also includes removed services that linger or still have connections
-	shares     map[string]*namespaceShare // connection limits by namespace
-	listeners  map[port]*listener
-	handedOver map[netip.AddrPort]servicesByName // TLS passthrough services whose port nginx listens on
-	routes     tlsRoutes
-	tls        map[tlsSettingsKey]*tlsSettings
-	child      tlsChild // the process that encrypts and decrypts TLS
+	mu               sync.Mutex
+	tableJSON        []byte                     // the current Table as JSON
+	hash             string                     // of encoded
+	trusted          []netip.Prefix             // proxies whose PROXY header is believed for handed-over connections
+	currentServices  []*service                 // the services of the current Table, in its order
+	services         map[Key]*service           // also includes removed services that linger or still have connections
+	shares           map[string]*namespaceShare // connection limits by namespace
+	listeners        map[port]*listener
+	handoverServices map[netip.AddrPort]servicesByName // TLS passthrough services whose port nginx listens on
+	routes           tlsRoutes
+	tls              map[tlsSettingsKey]*tlsSettings
+	child            tlsChild // the process that encrypts and decrypts TLS
 }
 
 func newRelay(c Config) (*relay, error) {
@@ -96,10 +96,10 @@ func (r *relay) loadTable(encoded []byte) error {
 	}
 	hash := Hash(encoded)
 	routes := tlsRoutesOf(t.Streams)
-	r.access.setPath(t.AccessLog)
+	r.accessLog.setPath(t.AccessLog)
 	resume := r.pause()
 	defer resume()
-	r.encoded = encoded
+	r.tableJSON = encoded
 	r.hash = hash
 	r.trusted = t.TrustedProxies
 	r.routes = routes
@@ -123,7 +123,7 @@ func (r *relay) ensureService(k Key) *service {
 
 // updateServices marks all services as removed, and then revives or creates those that the new Table lists.
 func (r *relay) updateServices(streams []Stream, now time.Time) {
-	for _, s := range r.listed {
+	for _, s := range r.currentServices {
 		s.removedAt = now
 	}
 	stickyStreamsByNamespace := map[string]int{}
@@ -132,7 +132,7 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 			stickyStreamsByNamespace[s.Namespace]++
 		}
 	}
-	r.listed = nil
+	r.currentServices = nil
 	for _, want := range streams {
 		s := r.ensureService(want.Key)
 		s.Stream = want
@@ -140,18 +140,18 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 		// Divide maxBindings equally among the namespaces with affinity, and then among the sticky streams of each.
 		parts := len(stickyStreamsByNamespace) * stickyStreamsByNamespace[want.Namespace]
 		s.split.update(want.allBackends(), maxBindings/max(1, parts))
-		r.listed = append(r.listed, s)
+		r.currentServices = append(r.currentServices, s)
 	}
 	r.pruneServices(now)
 }
 
-// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and handedOver
+// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and handoverServices
 // from the rest.
 func (r *relay) pruneServices(now time.Time) {
-	r.handedOver = map[netip.AddrPort]servicesByName{}
+	r.handoverServices = map[netip.AddrPort]servicesByName{}
 	clear(r.shares)
 	for k, s := range r.services {
-		expired := !s.removedAt.IsZero() && now.Sub(s.removedAt) > linger
+		expired := !s.removedAt.IsZero() && now.Sub(s.removedAt) > removedStreamLinger
 		if expired && s.active.Load() == 0 {
 			delete(r.services, k)
 			continue
@@ -161,15 +161,15 @@ func (r *relay) pruneServices(now time.Time) {
 		if expired || !s.HandedOver || s.Listener != "" {
 			continue
 		}
-		if r.handedOver[k.Address] == nil {
-			r.handedOver[k.Address] = servicesByName{}
+		if r.handoverServices[k.Address] == nil {
+			r.handoverServices[k.Address] = servicesByName{}
 		}
 		// If several services have the same address and server name, prefer a current one, and otherwise the most recently removed.
-		other := r.handedOver[k.Address][k.ServerName]
+		other := r.handoverServices[k.Address][k.ServerName]
 		isCurrent := s.removedAt.IsZero()
 		removedLater := other != nil && !other.removedAt.IsZero() && s.removedAt.After(other.removedAt)
 		if other == nil || isCurrent || removedLater {
-			r.handedOver[k.Address][k.ServerName] = s
+			r.handoverServices[k.Address][k.ServerName] = s
 		}
 	}
 }
@@ -186,7 +186,7 @@ func (r *relay) updateListeners() {
 	for _, li := range r.listeners {
 		clear(li.services)
 	}
-	for _, s := range r.listed {
+	for _, s := range r.currentServices {
 		if s.HandedOver { // nginx listens on this port.
 			continue
 		}
@@ -236,7 +236,7 @@ func (r *relay) removeExpired(now time.Time) {
 	resume := r.pause()
 	r.pruneServices(now)
 	var backends []*backend
-	for _, s := range r.listed {
+	for _, s := range r.currentServices {
 		backends = append(backends, s.split.backends...)
 	}
 	resume()
@@ -250,9 +250,9 @@ func (r *relay) status() Status {
 	defer r.mu.Unlock()
 	out := Status{
 		PID: os.Getpid(), Version: r.version, Upgrades: r.upgrades, TLSProcesses: slices.Clone(r.child.pids),
-		Table: r.hash, Streams: make([]StreamStatus, len(r.listed)),
+		Table: r.hash, Streams: make([]StreamStatus, len(r.currentServices)),
 	}
-	for i, s := range r.listed {
+	for i, s := range r.currentServices {
 		out.Streams[i] = s.status()
 		li := r.listeners[s.port()] // may be nil if nginx listens on the port
 		if s.HandedOver || li.err == nil {
@@ -297,7 +297,7 @@ func (r *relay) close() {
 		}
 	}
 	for _, l := range r.loops {
-		closeFD(l.epoll)
+		closeFD(l.epollFD)
 		closeFD(l.pipe[0])
 		closeFD(l.pipe[1])
 	}

@@ -24,7 +24,7 @@ func (r *relay) saveForRestart(keep func(map[int]int) error) error {
 	// But a restart creates a new process, which inherits neither the upgrade count, the TLS child processes nor the lock.
 	saved.Upgrades = 0
 	saved.Children = nil
-	saved.Folder.Lock = noFD
+	saved.RuntimeFiles.Lock = noFD
 	file, err := saved.write()
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (r *relay) resumeAfterRestart(dir string, kept map[int]int) error {
 	if missing := saved.renumber(kept); missing > 0 {
 		return fmt.Errorf("%d of its sockets are missing", missing)
 	}
-	if saved.Folder, err = saved.Folder.open(dir); err != nil { // Takes the lock, and reuses the Unix sockets.
+	if saved.RuntimeFiles, err = saved.RuntimeFiles.open(dir); err != nil { // Takes the lock, and reuses the Unix sockets.
 		return err
 	}
 	if err := r.restore(saved); err != nil {
@@ -76,14 +76,14 @@ func (s *state) renumber(kept map[int]int) (missing int) {
 		return noFD
 	}
 	// These are the Unix sockets for the daemon's requests and for the connections that nginx hands over.
-	s.Folder.Control, s.Folder.Intake = newFD(s.Folder.Control), newFD(s.Folder.Intake)
+	s.RuntimeFiles.Control, s.RuntimeFiles.Intake = newFD(s.RuntimeFiles.Control), newFD(s.RuntimeFiles.Intake)
 	listeners := map[int]port{}
 	for fd, p := range s.Listeners {
 		listeners[newFD(fd)] = p
 	}
 	s.Listeners = listeners
-	for i, d := range s.Deliveries { // connections from nginx whose message has not been read yet
-		s.Deliveries[i] = handoverConn(newFD(int(d)))
+	for i, d := range s.HandoverConns { // connections from nginx whose message has not been read yet
+		s.HandoverConns[i] = handoverConn(newFD(int(d)))
 	}
 	for _, saved := range s.Services { // TCP connections have two sockets, and UDP sessions one.
 		for _, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {

@@ -19,10 +19,10 @@ import (
 func TestARestartKeepsConnections(t *testing.T) {
 	env, config := testEnv{t, t.TempDir()}, Config{MaxConnections: 100}
 	// Imitate systemd's file descriptor store: duplicate the descriptors of the stopping relay, and pass them to the next relay.
-	config.Keep = func(fds map[int]int) (err error) {
-		config.Kept = map[int]int{}
+	config.StoreSockets = func(fds map[int]int) (err error) {
+		config.InheritedSockets = map[int]int{}
 		for key, fd := range fds {
-			if config.Kept[key], err = unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0); err != nil {
+			if config.InheritedSockets[key], err = unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0); err != nil {
 				return err
 			}
 		}
@@ -65,7 +65,7 @@ func TestARestartKeepsConnections(t *testing.T) {
 	env.sendAndExpect(env.dial(tcp), "", "b\n")
 	stop()
 	env.must(os.Remove(config.TableFile))
-	config.Keep = nil // so the final stop closes the connections
+	config.StoreSockets = nil // so the final stop closes the connections
 	stop = env.run(config)
 	env.sendAndExpect(env.dial(tcp), "", "")
 	env.sendAndExpect(connection, "still", "still")

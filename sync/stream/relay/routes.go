@@ -47,9 +47,9 @@ func (r *relay) findHandoverService(target string, local netip.AddrPort, hello [
 		key := model.ParseHostKey(target) // the hostname, which may be followed by an IngressClass
 		host := key.Name
 		if key.Class != "" { // this IngressClass has its own addresses; a stream on the wildcard address belongs to another class
-			return r.handedOver[local][host]
+			return r.handoverServices[local][host]
 		}
-		return cmp.Or(r.handedOver[local][host], r.handedOver[wildcard(local)][host])
+		return cmp.Or(r.handoverServices[local][host], r.handoverServices[wildcard(local)][host])
 	}
 	names := r.routes[gatewayListener{model.ListenerID(id), local}]
 	if names == nil {
@@ -61,7 +61,7 @@ func (r *relay) findHandoverService(target string, local netip.AddrPort, hello [
 	}
 	for pattern := range model.ServerNamePatterns(name) { // the name itself, then ever wider wildcards
 		if at, found := names[pattern]; found {
-			return r.listed[at] // the services have the same order as Table.Streams
+			return r.currentServices[at] // the services have the same order as Table.Streams
 		}
 	}
 	return nil

@@ -37,11 +37,11 @@ type Config struct {
 	Version string
 	// TLSArgs are the arguments that start this binary as the TLS child process, which calls relaytls.Serve on its standard input.
 	TLSArgs []string
-	// Keep, if not nil, is called when Run ends, to store copies of the relay's file descriptors outside the process. The map's values
+	// StoreSockets, if not nil, is called when Run ends, to store copies of the relay's file descriptors outside the process. The map's values
 	// are the descriptors, and its keys identify them after a restart.
-	Keep func(map[int]int) error
-	// Kept holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
-	Kept map[int]int
+	StoreSockets func(map[int]int) error
+	// InheritedSockets holds the descriptors that the previous process has stored, under the same keys. With them, all connections continue.
+	InheritedSockets map[int]int
 	// Ready, if not nil, is called once the initial Table is loaded.
 	Ready func()
 	Log   *slog.Logger
@@ -57,7 +57,7 @@ func Capacity() int {
 	return filesForConnections / socketsPerConnection
 }
 
-// Run serves until ctx ends or Stop is called; then all connections are closed, unless Config.Keep holds them.
+// Run serves until ctx ends or Stop is called; then all connections are closed, unless Config.StoreSockets holds them.
 func Run(ctx context.Context, c Config) error {
 	r, err := newRelay(c)
 	if err != nil {
@@ -85,10 +85,10 @@ func Run(ctx context.Context, c Config) error {
 	r.maintain(ctx, c, tableLoaded) // Blocks until ctx ends.
 	r.stopLoops()
 	err = g.Wait()
-	r.access.flush(r.log)
+	r.accessLog.flush(r.log)
 	// If the sockets can be passed on to the next process, their files must stay. Otherwise remove them.
-	if err == nil && c.Keep != nil {
-		keepErr := r.saveForRestart(c.Keep)
+	if err == nil && c.StoreSockets != nil {
+		keepErr := r.saveForRestart(c.StoreSockets)
 		if keepErr == nil {
 			return nil
 		}
@@ -105,18 +105,18 @@ func (r *relay) initState(c Config) (err error) {
 		if err := r.resumeAfterUpgrade(stateFD); err != nil {
 			return fmt.Errorf("take over from the previous binary: %w", err)
 		}
-	case len(c.Kept) > 0:
-		if err := r.resumeAfterRestart(c.Dir, c.Kept); err != nil {
+	case len(c.InheritedSockets) > 0:
+		if err := r.resumeAfterRestart(c.Dir, c.InheritedSockets); err != nil {
 			return fmt.Errorf("take over from the previous process (the next start does without its connections): %w", err)
 		}
-		r.loadStored(c.TableFile)
+		r.loadStoredTable(c.TableFile)
 	default:
 		nothingInherited := runtimeFiles{Lock: noFD, Control: noFD, Intake: noFD}
 		r.files, err = nothingInherited.open(c.Dir)
 		if err != nil {
 			return err
 		}
-		r.loadStored(c.TableFile)
+		r.loadStoredTable(c.TableFile)
 	}
 	// Every loop accepts the TLS connections that nginx hands over on the socket Intake. EPOLLEXCLUSIVE avoids waking all loops.
 	for _, l := range r.loops {
@@ -127,11 +127,11 @@ func (r *relay) initState(c Config) (err error) {
 	return nil
 }
 
-// loadStored loads the Table from disk. That is needed after a restart too, because the daemon may have changed it while no relay was
+// loadStoredTable loads the Table from disk. That is needed after a restart too, because the daemon may have changed it while no relay was
 // running.
-func (r *relay) loadStored(file string) {
+func (r *relay) loadStoredTable(file string) {
 	table, err := os.ReadFile(file)
-	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.listed) > 0 {
+	if errors.Is(err, fs.ErrNotExist) && file != "" && len(r.currentServices) > 0 {
 		// The daemon deletes the file when the last stream is removed. Load an empty Table, to drop the previous process's streams.
 		table, err = []byte("{}"), nil
 	}
@@ -157,7 +157,7 @@ func (r *relay) maintain(ctx context.Context, c Config, tableLoaded <-chan struc
 		case <-second.C:
 			r.repair() // retries ports that could not be opened, and restarts a dead TLS child process
 			r.logTLSWarnings()
-			r.access.flush(r.log)
+			r.accessLog.flush(r.log)
 		case now := <-minute.C:
 			r.removeExpired(now) // services and session affinity bindings
 		case <-tableLoaded:

@@ -25,14 +25,14 @@ type service struct {
 type outcome string
 
 const (
-	served       outcome = "served"
-	denied       outcome = "denied"
-	overLimit    outcome = "too many connections"
-	badHeader    outcome = "no valid PROXY header"
-	badName      outcome = "unknown server name"
-	badHandshake outcome = "TLS handshake failed"
-	noPeer       outcome = "no peer"
-	unreachable  outcome = "peer unreachable"
+	outcomeServed  outcome = "served"
+	denied         outcome = "denied"
+	overLimit      outcome = "too many connections"
+	badProxyHeader outcome = "no valid PROXY header"
+	badServerName  outcome = "unknown server name"
+	badHandshake   outcome = "TLS handshake failed"
+	noPeer         outcome = "no peer"
+	unreachable    outcome = "peer unreachable"
 )
 
 // namespaceShare keeps one namespace from using up the relay's connection limit. A namespace may have only as many connections as are
@@ -58,7 +58,7 @@ func (s *service) acquire() {
 
 func (s *service) release(result outcome) {
 	switch result {
-	case served:
+	case outcomeServed:
 	case denied:
 		s.denied.Add(1)
 	default:

@@ -81,13 +81,13 @@ func FetchStatus(ctx context.Context, dir string) (Status, error) {
 	return call(ctx, dir, http.MethodGet, "/v1/status", nil)
 }
 
-// Absent reports whether a request failed because no relay listens on the socket.
-func Absent(err error) bool {
+// IsNotListening reports whether a request failed because no relay listens on the socket.
+func IsNotListening(err error) bool {
 	return errors.Is(err, syscall.ENOENT) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // IsRunning reports whether a relay holds the lock in dir, even if it does not respond.
-func IsRunning(dir string) bool { return socket.Holder(filepath.Join(dir, lockFile)) != "" }
+func IsRunning(dir string) bool { return socket.LockHolderPID(filepath.Join(dir, lockFile)) != "" }
 
 func call(ctx context.Context, dir, method, path string, body io.Reader) (Status, error) {
 	const maxErrorBytes, maxStatusBytes = 1024, 64 << 20

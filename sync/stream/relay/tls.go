@@ -64,16 +64,16 @@ func (c *connection) sendToTLSChild(l *loop) {
 		return
 	}
 	keepAlive(s.FD)
-	plain, err := l.relay.child.sendSocket(s.FD, settings, preface)
+	plaintextFD, err := l.relay.child.sendSocket(s.FD, settings, preface)
 	if err != nil {
 		c.queueTLSWarning(l, err.Error())
 		return
 	}
 	l.unwatch(s.FD) // closing alone would leave it in epoll, because the child holds a copy
 	closeFD(s.FD)
-	*s = side{FD: plain, conn: c}
+	*s = side{FD: plaintextFD, conn: c}
 	c.Handshake.SentToChild = true
-	if l.watch(plain, socketEvents, s) != nil { // epoll cannot take another socket.
+	if l.watch(plaintextFD, socketEvents, s) != nil { // epoll cannot take another socket.
 		c.end(l, overLimit)
 	}
 }
@@ -137,7 +137,7 @@ func (c *connection) queueTLSWarning(l *loop, reason string) {
 func (r *relay) logTLSWarnings() {
 	warnings := map[Key]string{}
 	r.mu.Lock()
-	for _, s := range r.listed { // all configured services
+	for _, s := range r.currentServices { // all configured services
 		if why := s.pendingWarning.Swap(nil); why != nil {
 			warnings[s.Key] = *why
 		}

@@ -127,8 +127,8 @@ func (e testEnv) dialTLS(listenerKey Key, name string) client {
 // The route with the most specific server name wins. The first listener terminates TLS, and the second passes it through.
 func TestRoutesByServerName(t *testing.T) {
 	env := startRelay(t, 100) // at most 100 connections
-	listenerKey, other := env.startFakeNginx("one"), env.startFakeNginx("two")
-	passthrough := tlsRoute(other, "*", env.startTLSPod(env.newCertificate("pod"), 0))
+	listenerKey, passthroughListener := env.startFakeNginx("one"), env.startFakeNginx("two")
+	passthrough := tlsRoute(passthroughListener, "*", env.startTLSPod(env.newCertificate("pod"), 0))
 	passthrough.Certificates = nil
 	// A pod from startPod sends its name, and then echoes all input. The route for broken.test has no pods.
 	table := env.tableWithCertificates(tlsRoute(listenerKey, "*.test", env.startPod("wide")),
@@ -142,8 +142,8 @@ func TestRoutesByServerName(t *testing.T) {
 		env.sendAndExpect(c, "", want)
 		_ = c.Close()
 	}
-	env.sendAndExpect(env.dialTLS(other, "b.test"), "", "b.test 0\n")
-	env.sendAndExpect(env.dialTLS(other, ""), "", " 0\n")
+	env.sendAndExpect(env.dialTLS(passthroughListener, "b.test"), "", "b.test 0\n")
+	env.sendAndExpect(env.dialTLS(passthroughListener, ""), "", " 0\n")
 
 	open := env.dialTLS(listenerKey, "b.test")
 	env.sendAndExpect(open, "1", "exact\n1")

@@ -77,7 +77,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 	s := li.sessions[sender]
 	clientFlow := sender
 	if s != nil && !s.stillConfigured() {
-		s.end(l, served)
+		s.end(l, outcomeServed)
 		s = nil
 	}
 	// Some proxies put a PROXY header before every datagram, and others only before the first.
@@ -94,7 +94,7 @@ func (li *listener) forward(l *loop, svc *service, sender flow, data []byte) {
 		s = &session{connState: connState{flow: clientFlow, Started: l.now}, Sender: sender, FD: noFD, Timeout: queryTimeout}
 		s.register(l, li)
 		// admit applies the limits on connections. The outcome "served" means success.
-		if result := s.admit(svc, sender.Client.Addr()); result != served {
+		if result := s.admit(svc, sender.Client.Addr()); result != outcomeServed {
 			s.end(l, result)
 			return
 		}
@@ -129,7 +129,7 @@ func (s *session) connect(l *loop) bool {
 	l.close(s.FD)
 	var result outcome
 	s.FD, result = s.dialNext(unix.SOCK_DGRAM, l.now)
-	if result != served {
+	if result != outcomeServed {
 		s.end(l, result)
 		return false
 	}
@@ -194,7 +194,7 @@ func (s *session) ready(l *loop, _ uint32) {
 // sweep ends the session if it has been idle for too long. The loop calls it periodically.
 func (s *session) sweep(l *loop) {
 	if l.now.After(s.Deadline) {
-		s.end(l, served)
+		s.end(l, outcomeServed)
 	}
 }
 
@@ -203,6 +203,6 @@ func (s *session) end(l *loop, result outcome) {
 	l.close(s.FD)
 	delete(l.sweepers, s)
 	delete(s.listener.sessions, s.Sender)
-	l.relay.access.add(&s.connState, result, s.BytesIn, s.BytesOut)
+	l.relay.accessLog.add(&s.connState, result, s.BytesIn, s.BytesOut)
 	s.service.release(result)
 }

@@ -41,26 +41,26 @@ const stateFDEnvVar = "RELAY_STATE_FD"
 // state holds everything that the next binary or process needs to keep serving the open sockets. If you add a file descriptor to it,
 // also handle that descriptor in state.renumber, which translates descriptor numbers when a new process takes over.
 type state struct {
-	Format     string          `json:"Format"`     // empty if written by release 0.2
-	Upgrades   int             `json:"Upgrades"`   // how often the binary has been replaced
-	Table      []byte          `json:"Table"`      // the relay's configuration, in JSON
-	Folder     runtimeFiles    `json:"Folder"`     // the open files in the runtime directory
-	Deliveries []handoverConn  `json:"Deliveries"` // connections on which nginx hands over client sockets
-	Listeners  map[int]port    `json:"Listeners"`  // by file descriptor
-	Services   []*serviceState `json:"Services"`
-	Children   []int           `json:"Children"` // PIDs of the TLS child processes
+	Format        string          `json:"Format"`     // empty if written by release 0.2
+	Upgrades      int             `json:"Upgrades"`   // how often the binary has been replaced
+	Table         []byte          `json:"Table"`      // the relay's configuration, in JSON
+	RuntimeFiles  runtimeFiles    `json:"Folder"`     // the open files in the runtime directory
+	HandoverConns []handoverConn  `json:"Deliveries"` // connections on which nginx hands over client sockets
+	Listeners     map[int]port    `json:"Listeners"`  // by file descriptor
+	Services      []*serviceState `json:"Services"`
+	Children      []int           `json:"Children"` // PIDs of the TLS child processes
 }
 
 // serviceState is the saved state of one stream (a TCP, UDP or TLS route), with its open connections and UDP sessions.
 type serviceState struct {
-	Stream      Stream                 `json:"Stream"`
-	Removed     time.Time              `json:"Removed"` // when the stream was removed from the configuration, or zero
-	Counters    StreamStatus           `json:"Counters"`
-	Bound       map[netip.Addr]binding `json:"Bound"` // session affinity: the endpoint of each client IP
-	Connections []*connection          `json:"Connections"`
-	Sessions    []*session             `json:"Sessions"`
-	// BoundTo holds the session affinity of each entry of Stream.Backends, in the same form as Bound.
-	BoundTo map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
+	Stream        Stream                 `json:"Stream"`
+	Removed       time.Time              `json:"Removed"` // when the stream was removed from the configuration, or zero
+	Counters      StreamStatus           `json:"Counters"`
+	StickyClients map[netip.Addr]binding `json:"Bound"` // session affinity: the endpoint of each client IP
+	Connections   []*connection          `json:"Connections"`
+	Sessions      []*session             `json:"Sessions"`
+	// StickyClientsByBackend holds the session affinity of each entry of Stream.Backends, in the same form as Bound.
+	StickyClientsByBackend map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
 	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, so that a binary without
 	// TLS support cannot forward them unencrypted.
 	AwaitingTLS []*connection `json:"Securing"`
@@ -82,7 +82,7 @@ func (r *relay) upgrade(ctx context.Context, binary string) error {
 	}
 	resume := r.pause()
 	defer resume() // Runs only if the upgrade fails.
-	r.access.flush(r.log)
+	r.accessLog.flush(r.log)
 	file, err := r.save().write()
 	if err != nil {
 		return err
@@ -125,7 +125,7 @@ func (r *relay) setDescriptorFlags(flags int) {
 // save collects the state of all services and open sockets.
 func (r *relay) save() *state {
 	out := &state{
-		Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.encoded, Folder: r.files, Listeners: map[int]port{}, Children: r.child.pids,
+		Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.tableJSON, RuntimeFiles: r.files, Listeners: map[int]port{}, Children: r.child.pids,
 	}
 	saved := map[*service]*serviceState{}
 	stateOf := func(s *service) *serviceState {
@@ -142,7 +142,7 @@ func (r *relay) save() *state {
 	for fd, owner := range r.descriptors() {
 		switch owner := owner.(type) {
 		case handoverConn:
-			out.Deliveries = append(out.Deliveries, owner)
+			out.HandoverConns = append(out.HandoverConns, owner)
 		case *listener:
 			out.Listeners[fd] = owner.port
 		case *session:
@@ -154,8 +154,8 @@ func (r *relay) save() *state {
 			if owner != &c.Front {
 				continue // A connection has two sides, and is saved only for its client side.
 			}
-			peerHandshakePending := c.PeerTLS && !c.Connected
-			if c.Handshake != nil || peerHandshakePending {
+			backendHandshakePending := c.PeerTLS && !c.Connected
+			if c.Handshake != nil || backendHandshakePending {
 				s.AwaitingTLS = append(s.AwaitingTLS, c)
 			} else {
 				s.Connections = append(s.Connections, c)
@@ -166,12 +166,12 @@ func (r *relay) save() *state {
 }
 
 func (s *service) save() *serviceState {
-	out := &serviceState{Stream: s.Stream, Removed: s.removedAt, Counters: s.status(), BoundTo: map[model.UpstreamID]map[netip.Addr]binding{}}
+	out := &serviceState{Stream: s.Stream, Removed: s.removedAt, Counters: s.status(), StickyClientsByBackend: map[model.UpstreamID]map[netip.Addr]binding{}}
 	for _, b := range s.split.backends {
 		if b.Upstream == "" { // The stream has no Stream.Backends, but only its own endpoints.
-			out.Bound = b.balancer.bound
+			out.StickyClients = b.balancer.bindingsByClient
 		} else {
-			out.BoundTo[b.Upstream] = b.balancer.bound
+			out.StickyClientsByBackend[b.Upstream] = b.balancer.bindingsByClient
 		}
 	}
 	return out
@@ -198,7 +198,7 @@ func (r *relay) resumeAfterUpgrade(fdText string) error {
 // occurred in the meantime.
 func (r *relay) restore(previous *state) error {
 	r.upgrades = previous.Upgrades
-	r.files = previous.Folder
+	r.files = previous.RuntimeFiles
 	r.child.pids = previous.Children
 	var errs []error
 	for fd, p := range previous.Listeners {
@@ -206,7 +206,7 @@ func (r *relay) restore(previous *state) error {
 		li.fd = fd
 		errs = append(errs, r.openListener(li))
 	}
-	for _, d := range previous.Deliveries {
+	for _, d := range previous.HandoverConns {
 		d.register(r.loops[0])
 	}
 	for _, saved := range previous.Services {
@@ -217,8 +217,8 @@ func (r *relay) restore(previous *state) error {
 		s.split.update(s.allBackends(), maxStickyClients)
 		// Restore the session affinity.
 		for _, b := range s.split.backends {
-			maps.Copy(b.balancer.bound, saved.Bound)
-			maps.Copy(b.balancer.bound, saved.BoundTo[b.Upstream])
+			maps.Copy(b.balancer.bindingsByClient, saved.StickyClients)
+			maps.Copy(b.balancer.bindingsByClient, saved.StickyClientsByBackend[b.Upstream])
 		}
 		s.restore(saved.Counters)
 		for i, c := range slices.Concat(saved.Connections, saved.AwaitingTLS) {

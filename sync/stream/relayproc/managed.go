@@ -22,8 +22,8 @@ const (
 // binary when the first stream needs it. The process outlives the daemon, unless StopWithDaemon is set.
 type Managed struct {
 	// Args are the command-line arguments of the process. Output is the path of its log file.
-	Args   []string
-	Output string
+	Args    []string
+	LogPath string
 	// RunAs is the user to run the process as, if the daemon is root. nil means the daemon's own user.
 	RunAs          *syscall.Credential
 	StopWithDaemon bool
@@ -48,7 +48,7 @@ func (m *Managed) start(ctx context.Context, dir string) error {
 		}
 		select {
 		case <-m.ended:
-			return fmt.Errorf("the stream process has ended; see %s", m.Output)
+			return fmt.Errorf("the stream process has ended; see %s", m.LogPath)
 		case <-ctx.Done():
 			return err
 		case <-time.After(10 * time.Millisecond):
@@ -57,7 +57,7 @@ func (m *Managed) start(ctx context.Context, dir string) error {
 }
 
 func (m *Managed) spawn(ctx context.Context) error {
-	out, err := os.OpenFile(m.Output, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
+	out, err := os.OpenFile(m.LogPath, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o640)
 	if err != nil {
 		return err
 	}

@@ -18,11 +18,11 @@ import (
 func (supervisor *Supervisor) ExcludeStoredPeers(excluded map[netip.AddrPort]bool) {
 	supervisor.mu.Lock()
 	defer supervisor.mu.Unlock()
-	if supervisor.original == nil {
+	if supervisor.startupTable == nil {
 		return
 	}
 	var table relay.Table // a deep copy of the original, made by decoding its JSON
-	if err := json.Unmarshal(supervisor.original.encoded, &table); err != nil {
+	if err := json.Unmarshal(supervisor.startupTable.encoded, &table); err != nil {
 		return
 	}
 	isExcluded := func(p relay.Peer) bool { return excluded[p.Address] }

@@ -51,7 +51,7 @@ type Supervisor struct {
 	wake, changed chan struct{} // capacity 1: one pending signal is enough
 
 	mu           sync.Mutex    // guards the next six fields
-	original     *desiredTable // the table from the file, until the first Apply
+	startupTable *desiredTable // the table from the file, until the first Apply
 	desired      *desiredTable
 	streamErrors map[relay.Key]string // why each failing stream is not served
 	failures     int                  // consecutive failed syncs
@@ -85,14 +85,14 @@ func newDesiredTable(t relay.Table) *desiredTable {
 
 // New returns a Supervisor. Until the first Apply, its desired table is the table stored in c.File.
 func New(c Config) *Supervisor {
-	k := &Supervisor{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
+	supervisor := &Supervisor{cfg: c, wake: make(chan struct{}, 1), changed: make(chan struct{}, 1)}
 	if t, _ := statefile.Read(c.File, statefile.JSON[*relay.Table]); t != nil { // the next Apply replaces a damaged file
-		k.desired = newDesiredTable(*t)
-		k.stored = k.desired
-		k.original = k.desired
-		k.desired.fromDisk = true
+		supervisor.desired = newDesiredTable(*t)
+		supervisor.stored = supervisor.desired
+		supervisor.startupTable = supervisor.desired
+		supervisor.desired.fromDisk = true
 	}
-	return k
+	return supervisor
 }
 
 // Changed signals that the result of Problems has changed.
@@ -106,7 +106,7 @@ func (supervisor *Supervisor) Apply(ctx context.Context, m *model.Model) {
 		t.AccessLog = supervisor.cfg.AccessLog()
 	}
 	supervisor.mu.Lock()
-	supervisor.original = nil
+	supervisor.startupTable = nil
 	// A missing table is treated like one from the file: both are always replaced.
 	before := cmp.Or(supervisor.desired, &desiredTable{fromDisk: true})
 	// Add the certificates. If a Secret is broken, its certificate comes from the previous table.
@@ -178,7 +178,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 	}
 	supervisor.cfg.Managed.createAccessLog(want.AccessLog)
 	status, err := relay.Load(ctx, supervisor.cfg.Dir, want.encoded)
-	loadedOrNotRunning := err == nil || relay.Absent(err)
+	loadedOrNotRunning := err == nil || relay.IsNotListening(err)
 	switch {
 	case want.Empty() && supervisor.stored == want && loadedOrNotRunning:
 		// Neither the file nor a process has any streams left, so later syncs of this table can be skipped.
@@ -186,7 +186,7 @@ func (supervisor *Supervisor) send(ctx context.Context, want *desiredTable) (rel
 		return status, nil
 	case err == nil || want.Empty():
 		return status, nil
-	case supervisor.cfg.Managed == nil || !relay.Absent(err):
+	case supervisor.cfg.Managed == nil || !relay.IsNotListening(err):
 		return status, err
 	}
 	// The process is needed but not running, and the daemon is responsible for starting it.

@@ -21,10 +21,10 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	dir := t.TempDir()
 	config := Config{Dir: dir, File: dir + "/streams.json", Log: slog.New(slog.DiscardHandler)}
 	// Sources lists a stream's allowed client networks. Each network counts against the namespace's quota, which is maxEntries.
-	stream := func(namespace string, sources int) relay.Stream {
+	stream := func(namespace string, networkCount int) relay.Stream {
 		return relay.Stream{
 			Key:     relay.Key{Kind: "Service", Namespace: namespace, Name: "db", Transport: model.TCP},
-			Sources: make([]netip.Prefix, sources),
+			Sources: make([]netip.Prefix, networkCount),
 		}
 	}
 	snap := &snapshot.Snapshot{
@@ -41,14 +41,14 @@ func TestReportsProblemsWhenStreamProcessIsDown(t *testing.T) {
 	supervisor.syncOnce(t.Context())
 	<-supervisor.Changed()
 	// Only the Service in "shop" is in the snapshot, so the problem of "greedy" has no UID.
-	byUID := map[string]string{}
+	messagesByUID := map[string]string{}
 	for _, p := range supervisor.Problems(snap) {
-		byUID[p.Object.UID] = p.Message
+		messagesByUID[p.Object.UID] = p.Message
 	}
-	if message := byUID["u"]; !strings.Contains(message, "does not answer") {
+	if message := messagesByUID["u"]; !strings.Contains(message, "does not answer") {
 		t.Errorf("the problem of shop is %q, want it to say that the process does not answer", message)
 	}
-	if message := byUID[""]; !strings.Contains(message, "namespace greedy have too many") {
+	if message := messagesByUID[""]; !strings.Contains(message, "namespace greedy have too many") {
 		t.Errorf("the problem of greedy is %q, want it to report the exceeded quota", message)
 	}
 

@@ -107,7 +107,7 @@ type settingsCache map[ID]parsedSettings
 // newTunnel builds the tunnel for one job, which will relay between the encrypted and the plaintext socket. It closes the files.
 // It returns nil if the job is incomplete or its sockets cannot be used,
 // which happens when the process runs out of file descriptors.
-func (all settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
+func (cache settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 	defer func() {
 		for _, f := range files {
 			_ = f.Close()
@@ -128,12 +128,12 @@ func (all settingsCache) newTunnel(message []byte, files []*os.File) *tunnel {
 	}
 	id := ID(message[:sha256.Size])
 	preface := bytes.Clone(message[sha256.Size:])
-	return &tunnel{TCPConn: encrypted, plain: plain, preface: preface, config: all.get(id, settingsFile)}
+	return &tunnel{TCPConn: encrypted, plain: plain, preface: preface, config: cache.get(id, settingsFile)}
 }
 
 // get returns the cached settings with this ID, or parses them from the file. A full cache evicts an arbitrary entry.
-func (all settingsCache) get(id ID, file *os.File) parsedSettings {
-	parsed, known := all[id]
+func (cache settingsCache) get(id ID, file *os.File) parsedSettings {
+	parsed, known := cache[id]
 	if known {
 		return parsed
 	}
@@ -144,12 +144,12 @@ func (all settingsCache) get(id ID, file *os.File) parsedSettings {
 		parsed.isClient = s.Peer != nil // Peer holds the settings for connecting to a backend
 		parsed.tls, parsed.err = s.tlsConfig()
 	}
-	for other := range all {
-		if len(all) < maxConfigs {
+	for other := range cache {
+		if len(cache) < maxConfigs {
 			break
 		}
-		delete(all, other)
+		delete(cache, other)
 	}
-	all[id] = parsed
+	cache[id] = parsed
 	return parsed
 }

@@ -44,7 +44,7 @@ func (exemplars *Exemplars) addExemplars(records []*record) {
 			exemplars.current, exemplars.previous = map[bucketKey]Exemplar{}, exemplars.current
 		}
 		key := bucketKey{route: traffic.ParseLabel(r.MetricsLabel), bucket: traffic.Bucket(r.Seconds)}
-		endTime := r.timeAt(r.Micros) // the request's start plus its duration in microseconds
+		endTime := r.timeAt(r.DurationMicros) // the request's start plus its duration in microseconds
 		exemplars.current[key] = Exemplar{TraceID: hex.EncodeToString(r.traceID), Seconds: max(0, r.Seconds), Time: endTime}
 	}
 }

@@ -110,16 +110,16 @@ func (e *Exporter) fetchIntoQueue(ctx context.Context) {
 	if settings.Endpoint == "" {
 		return
 	}
-	lines, dropped, err := e.config.FetchRecords(ctx)
+	rawRecords, dropped, err := e.config.FetchRecords(ctx)
 	if err != nil {
 		return // the daemon's status already reports an unreachable proxy
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.stats.DroppedByProxy += dropped
-	for line := range bytes.FieldsFuncSeq(lines, func(r rune) bool { return r == 0 }) {
+	for rawRecord := range bytes.FieldsFuncSeq(rawRecords, func(r rune) bool { return r == 0 }) {
 		if len(e.queue) < settings.QueueSize {
-			e.queue = append(e.queue, bytes.Clone(line))
+			e.queue = append(e.queue, bytes.Clone(rawRecord))
 		} else {
 			e.stats.DroppedByQueue++
 		}
@@ -156,8 +156,8 @@ func (e *Exporter) export(ctx context.Context, settings config.Tracing, batch []
 	var records []*record
 	var spans []span
 	served := e.config.Model()
-	for _, line := range batch {
-		if r, ok := parseRecord(line); ok {
+	for _, rawRecord := range batch {
+		if r, ok := parseRecord(rawRecord); ok {
 			records = append(records, r)
 			spans = append(spans, r.spans(served, settings.OperationName)...)
 		}

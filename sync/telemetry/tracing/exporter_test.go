@@ -141,7 +141,7 @@ func TestAttemptTimesAreDerivedFromDurations(t *testing.T) {
 	// The strings are nginx's $upstream_* variables, with one value for each of the three attempts. Both ", " and " : " separate attempts,
 	// and "-" means that the attempt did not get that far.
 	r := record{
-		Micros: 6_000_000, Peers: "[2001:db8::1]:80, 192.0.2.1:80 : 192.0.2.2:80", Statuses: "504, 502 : -",
+		DurationMicros: 6_000_000, Peers: "[2001:db8::1]:80, 192.0.2.1:80 : 192.0.2.2:80", Statuses: "504, 502 : -",
 		ConnectTimes: "-, 0.001 : 0.000", HeaderTimes: "-, - : -", ResponseTimes: "5.000, 0.250 : 0.500",
 	}
 	var got string

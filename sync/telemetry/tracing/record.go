@@ -12,11 +12,11 @@ import (
 
 // record describes one traced request, as written by tracing.lua.
 type record struct {
-	// Context is a W3C traceparent with the trace ID and the span ID of the last attempt to reach a backend. Parent is the client's
+	// Traceparent is a W3C traceparent with the trace ID and the span ID of the last attempt to reach a backend. Parent is the client's
 	// traceparent, if the proxy continued the client's trace. State is the tracestate header.
-	Context, Parent, State string
-	Reason                 string // why the request was traced: "share" (random sampling), "parent", "error" or "slow"
-	StartMs, Micros        int64  // the start in Unix milliseconds, and the duration in microseconds
+	Traceparent, Parent, State string
+	Reason                     string // why the request was traced: "share" (random sampling), "parent", "error" or "slow"
+	StartMs, DurationMicros    int64  // the start in Unix milliseconds, and the duration in microseconds
 	// Picks holds the start and end of each call of the load balancer, in microseconds since the start of the request. It is usually
 	// empty if the request was not sampled on arrival.
 	Picks []int64
@@ -49,7 +49,7 @@ func parseRecord(line []byte) (*record, bool) {
 	var numbers string
 	rest := strings.ToValidUTF8(string(line), "\uFFFD") // invalid UTF-8 could make the receiver reject the whole batch
 	for _, field := range []*string{
-		&r.Context, &r.Parent, &r.Reason, &r.Route, &r.MetricsLabel, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
+		&r.Traceparent, &r.Parent, &r.Reason, &r.Route, &r.MetricsLabel, &r.Name, &r.Upstream, &r.Pool, &r.Path, &numbers,
 		// The remaining fields are nginx variables.
 		&r.Scheme, &r.Port, &r.Protocol, &r.Client, &r.BytesReceived, &r.BytesSent, &r.PeerMark, &r.Peers, &r.Statuses, &r.ConnectTimes,
 		&r.HeaderTimes, &r.ResponseTimes,
@@ -75,9 +75,9 @@ func parseRecord(line []byte) (*record, bool) {
 	r.Status = int(values[0])
 	r.StartMs = values[1]
 	r.Seconds = float64(values[2]) / 1e9
-	r.Micros = values[3]
+	r.DurationMicros = values[3]
 	r.Picks = values[4:]
-	r.traceID, r.lastAttemptID = parseTraceparent(r.Context)
+	r.traceID, r.lastAttemptID = parseTraceparent(r.Traceparent)
 	_, r.parentID = parseTraceparent(r.Parent)
 	return r, r.traceID != nil
 }
@@ -110,7 +110,7 @@ func (r *record) start() time.Time { return time.UnixMilli(r.StartMs) }
 // timeAt converts an offset from the start of the request to a time. The offset is clamped to the request's duration, in case the clock
 // was adjusted during the request.
 func (r *record) timeAt(micros int64) time.Time {
-	return r.start().Add(time.Duration(max(0, min(micros, r.Micros))) * time.Microsecond)
+	return r.start().Add(time.Duration(max(0, min(micros, r.DurationMicros))) * time.Microsecond)
 }
 
 // attempt is one attempt to send the request to a backend endpoint (peer), including the load balancer's choice of that endpoint. Times
@@ -165,7 +165,7 @@ func (r *record) attempts() []attempt {
 	headerTime, _ := splitUpstreamList(r.HeaderTimes)
 	responseTime, _ := splitUpstreamList(r.ResponseTimes)
 	attempts := make([]attempt, n)
-	end := r.Micros
+	end := r.DurationMicros
 	for i := n - 1; i >= 0; i-- {
 		t := attempt{connected: connectTime(i) != "-", responded: headerTime(i) != "-", end: end}
 		// Every attempt has an endpoint, except a last attempt that the load balancer refused.
@@ -174,15 +174,15 @@ func (r *record) attempts() []attempt {
 		}
 		t.status, _ = strconv.Atoi(status(i))                 // 0 for "-"
 		seconds, _ := strconv.ParseFloat(responseTime(i), 64) // 0 for "-"
-		micros := int64(seconds * 1e6)
-		t.pickStart, t.begin = end-micros, end-micros
+		durationMicros := int64(seconds * 1e6)
+		t.pickStart, t.begin = end-durationMicros, end-durationMicros
 		if len(r.Picks) == 2*n { // exact times were recorded for every attempt
 			t.pickStart, t.begin = r.Picks[2*i], r.Picks[2*i+1]
 			// A slow client may still be reading a buffered response long after the attempt has ended. A gap of up to 10 ms is ignored, because
 			// nginx's clock is that coarse.
 			const maxIgnoredGapMicros = 10_000
-			if gap := end - t.begin - micros; gap > maxIgnoredGapMicros {
-				t.end = t.begin + micros
+			if gap := end - t.begin - durationMicros; gap > maxIgnoredGapMicros {
+				t.end = t.begin + durationMicros
 			}
 		}
 		attempts[i] = t

@@ -86,8 +86,8 @@ func (r *record) newSpan(name string, kind uint64, parent []byte, from, to int64
 
 // spans returns the span of the request, followed by two spans for each attempt to reach a backend: a "pick" span for the choice of
 // the endpoint, and a client span. Names follow OpenTelemetry's semantic conventions for HTTP.
-func (r *record) spans(m *model.Model, operationName string) []span {
-	request := r.requestSpan(m, operationName)
+func (r *record) spans(m *model.Model, globalNameTemplate string) []span {
+	request := r.requestSpan(m, globalNameTemplate)
 	spans := []span{request}
 	attempts := r.attempts()
 	reason := "first"   // why the next attempt was made
@@ -134,14 +134,14 @@ func (r *record) method() (attribute, name string) {
 	return "_OTHER", "HTTP"
 }
 
-func (r *record) requestSpan(m *model.Model, operationName string) span {
+func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	// A label encodes a route's host, Kubernetes object and Service. MetricsLabel can differ from Route, for example for a canary.
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
 	routePath := r.matchedPath(m)
 	method, name := r.method()
-	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.Micros) // r.Micros is the request's duration
+	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros) // r.Micros is the request's duration
 	// The route's own template for span names (r.Name) overrides the global template.
-	if template := cmp.Or(r.Name, operationName); template != "" {
+	if template := cmp.Or(r.Name, globalNameTemplate); template != "" {
 		s.name = r.expandSpanName(template, routePath, key)
 	}
 	s.attributes = make(attributes, 0, 20) // room for all attributes below
@@ -233,8 +233,8 @@ func (r *record) matchedPath(m *model.Model) string {
 	name := model.HostName(traffic.ParseLabel(r.Route).Host)
 	// Search the host of Ingresses first, and then the hosts with the same name on Gateway listeners.
 	// BeforeListeners returns a key that sorts directly before those hosts.
-	for _, first := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
-		at, _ := model.FindHost(m.Hosts, first) // m.Hosts is sorted, so this is the first host at or after the key
+	for _, startKey := range []model.HostKey{{Name: name}, name.BeforeListeners()} {
+		at, _ := model.FindHost(m.Hosts, startKey) // m.Hosts is sorted, so this is the first host at or after the key
 		for _, h := range m.Hosts[at:] {
 			if h.Name != name {
 				break

@@ -130,10 +130,10 @@ func (m *Meter) statsResponse(request statsRequest) group.Message[statsHeader] {
 
 // update calls fetch repeatedly until it has received the newest step. It starts a few steps before the newest known step, because
 // those steps were still incomplete at the last update.
-func (s *hostStats) update(routes int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
+func (s *hostStats) update(routeLimit int, fetch func(statsRequest) (group.Message[statsHeader], error)) {
 	since := max(s.newestStep, windowSteps) - windowSteps // max prevents an unsigned underflow
 	for {
-		response, err := fetch(statsRequest{since, routes})
+		response, err := fetch(statsRequest{since, routeLimit})
 		if err == nil {
 			err = s.applyResponse(response)
 		}
@@ -180,8 +180,8 @@ func (g *Group) Handler() http.Handler {
 
 // refresh fetches the statistics of the other hosts, unless the cached copies are recent and have enough routes. It keeps the history
 // of a host that has left the group, so that past values in the charts do not change.
-func (g *Group) refresh(ctx context.Context, routes int) {
-	if time.Since(g.fetchedAt) < readInterval && routes <= g.fetchedRoutes {
+func (g *Group) refresh(ctx context.Context, routeLimit int) {
+	if time.Since(g.fetchedAt) < readInterval && routeLimit <= g.fetchedRoutes {
 		return
 	}
 	// The fetch is not canceled with this caller, because other callers will use the cached result.
@@ -199,7 +199,7 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 	// The error means that the VIP process, which knows the group's members, is down. The status overview already reports that.
 	results, _ := group.CallAll(ctx, g.Channel, func(ctx context.Context, host string) (*hostStats, error) {
 		s := cmp.Or(others[host], new(hostStats))
-		s.update(routes, func(request statsRequest) (group.Message[statsHeader], error) {
+		s.update(routeLimit, func(request statsRequest) (group.Message[statsHeader], error) {
 			return group.SendMessage[statsHeader](ctx, g.Channel, host, group.Message[statsRequest]{Head: request})
 		})
 		return s, nil // update records a failure in s.Unavailable
@@ -209,7 +209,7 @@ func (g *Group) refresh(ctx context.Context, routes int) {
 	}
 	g.others = others
 	g.fetchedAt = time.Now()
-	g.fetchedRoutes = routes
+	g.fetchedRoutes = routeLimit
 }
 
 // Traffic returns the figures of the whole group, or of one host if onlyHost is set. Each list has at most top routes. The result is
@@ -226,14 +226,14 @@ func (g *Group) Traffic(ctx context.Context, top int, onlyHost string) (*GroupTr
 		return nil, nil
 	}
 	// Read this host's statistics through the same code as the remote ones, so that all have the same form.
-	own := new(hostStats)
-	own.update(top+spareRoutes, func(request statsRequest) (group.Message[statsHeader], error) {
+	localStats := new(hostStats)
+	localStats.update(top+spareRoutes, func(request statsRequest) (group.Message[statsHeader], error) {
 		return g.Meter.statsResponse(request), nil
 	})
 	t := &GroupTraffic{Only: onlyHost}
 	var counted []*hostStats
 	for _, name := range names {
-		s := cmp.Or(g.others[name], own) // only this host is missing from the map
+		s := cmp.Or(g.others[name], localStats) // only this host is missing from the map
 		t.Hosts = append(t.Hosts, HostTraffic{name, s.Window.figures(s.Seconds), s.Unavailable})
 		if onlyHost == "" || onlyHost == name {
 			counted = append(counted, s)

@@ -76,8 +76,8 @@ type Meter struct {
 	failures failureHistory
 }
 
-// advance moves the window to now, and deletes the routes that have no requests in it.
-func (m *Meter) advance(now time.Time) {
+// advanceWindow moves the window to now, and deletes the routes that have no requests in it.
+func (m *Meter) advanceWindow(now time.Time) {
 	now = now.Round(0) // strips the monotonic reading, because nginx's timestamps use the wall clock
 	currentStep := stepOf(now)
 	if currentStep != stepOf(m.polledAt) {
@@ -99,21 +99,21 @@ func (m *Meter) advance(now time.Time) {
 func (m *Meter) Add(now time.Time, report []byte) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.advance(now)
+	m.advanceWindow(now)
 	currentStep := stepOf(now)
 	ring(m.hour[:]).getOrReset(currentStep) // creates the step, so that it shows as zero and not as unmeasured
 	m.pollErr = decodeReport(report, func(second uint32, label []byte, c *counts) {
-		number := min(second/stepSeconds, currentStep) // a timestamp in the future counts as now
-		if currentStep-number > hourSteps {
+		stepNumber := min(second/stepSeconds, currentStep) // a timestamp in the future counts as now
+		if currentStep-stepNumber > hourSteps {
 			return
 		}
 		// The proxy may have queued records before the first poll. Extend the measured period back to them, or rates would be too high.
 		if begin := int64(second) - 1; begin < m.began.Unix() {
 			m.began = time.Unix(begin, 0)
 		}
-		ring(m.hour[:]).getOrReset(number).add(c)
+		ring(m.hour[:]).getOrReset(stepNumber).add(c)
 		// Counts per route are kept only for the current window. An overflow record sums up all routes, so it belongs to none.
-		if currentStep-number >= windowSteps || string(label) == overflowLabel {
+		if currentStep-stepNumber >= windowSteps || string(label) == overflowLabel {
 			return
 		}
 		steps := m.routes[string(label)]
@@ -124,7 +124,7 @@ func (m *Meter) Add(now time.Time, report []byte) {
 			steps = new([windowSteps]step)
 			m.routes[string(label)] = steps
 		}
-		ring(steps[:]).getOrReset(number).add(c)
+		ring(steps[:]).getOrReset(stepNumber).add(c)
 	})
 	windowStart := time.Unix((int64(currentStep)-windowSteps+1)*stepSeconds, 0)
 	measured := min(m.polledAt.Sub(windowStart), m.polledAt.Sub(m.began))
@@ -135,7 +135,7 @@ func (m *Meter) Add(now time.Time, report []byte) {
 func (m *Meter) recordFetchError(now time.Time, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.advance(now)
+	m.advanceWindow(now)
 	m.measuredSeconds = max(1, m.measuredSeconds)
 	m.pollErr = err
 }

@@ -21,20 +21,20 @@ func atSecond(seconds int) time.Time { return noon.Add(time.Duration(seconds) * 
 
 // encodeRecord encodes one record of the proxy's traffic report, with 1000 bytes sent. The successful requests took 10 to 25 ms, and the
 // errors took more than 10 s.
-func encodeRecord(second int, host model.HostName, requests, errors uint32) []byte {
+func encodeRecord(second int, host model.HostName, requests, serverErrors uint32) []byte {
 	label := AppendLabel(nil, host, shop)
 	// A record is an array of 32-bit words, followed by the label that identifies the route.
 	words := [recordBytes / bytesPerWord]uint32{
 		wordUnixTime:     uint32(atSecond(second).Unix()),
 		wordLabelLength:  uint32(len(label)),
 		wordRequests:     requests,
-		wordServerErrors: errors,
+		wordServerErrors: serverErrors,
 		wordBytesSent:    math.Float32bits(1000),
 	}
 	const bucket10To25Ms = 2
 	histogram := words[wordFirstBucket:]
-	histogram[bucket10To25Ms] = requests - errors
-	histogram[Buckets-1] = errors
+	histogram[bucket10To25Ms] = requests - serverErrors
+	histogram[Buckets-1] = serverErrors
 	b, _ := binary.Append(nil, binary.NativeEndian, words)
 	return append(b, label...)
 }

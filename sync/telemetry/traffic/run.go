@@ -72,7 +72,7 @@ func (m *Meter) load(file string, now time.Time) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.advance(now)
+	m.advanceWindow(now)
 	// A step holds the request counts of ten seconds, and its Number is the Unix time divided by ten.
 	// Copy the steps of the last hour into the ring buffer m.hour.
 	for _, s := range steps {

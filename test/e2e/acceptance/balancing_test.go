@@ -232,15 +232,15 @@ metadata: {name: svc}
 spec: {clusterIP: 127.0.0.1, ports: [{name: web, port: @port(cluster)}]}
 `)
 	// The Service's port number is the echo server's, so the Ingress refers to the port by its name.
-	backend := func(more ...string) string {
+	ingressWith := func(more ...string) string {
 		return strings.ReplaceAll(ingress("one", "h.test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
 	}
 	pod := endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))
-	g.apply(join(backend(), service, pod))
+	g.apply(join(ingressWith(), service, pod))
 	g.expectResponse("http://h.test/", "200 pod1")
-	g.apply(join(backend(annotations("service-upstream", "true")), service, pod))
+	g.apply(join(ingressWith(annotations("service-upstream", "true")), service, pod))
 	g.expectResponse("http://h.test/", "200 cluster")
-	g.apply(join(backend(annotations("service-upstream", "false")), service, pod))
+	g.apply(join(ingressWith(annotations("service-upstream", "false")), service, pod))
 	g.expectResponse("http://h.test/", "200 pod1")
 }
 
@@ -250,10 +250,10 @@ func TestServiceUpstreamSetting(t *testing.T) {
 	g := startGateway(t, "", "HEADGATE_UPSTREAMS_SERVICEUPSTREAM=true")
 	const service = "apiVersion: v1\nkind: Service\nmetadata: {name: svc}\nspec: {clusterIP: 127.0.0.1, ports: [{name: web, " +
 		"port: @port(cluster)}]}\n"
-	backend := func(name string, more ...string) string {
+	ingressWith := func(name string, more ...string) string {
 		return strings.ReplaceAll(ingress(name, name+".test", "/", "Prefix", "svc", more...), "{number: 80}", "{name: web}")
 	}
-	g.apply(join(backend("usual"), backend("pods", annotations("service-upstream", "false")), service,
+	g.apply(join(ingressWith("usual"), ingressWith("pods", annotations("service-upstream", "false")), service,
 		endpointSlice("s1", "svc", g.expand(endpoint("pod1", "")))))
 	g.expectResponse("http://usual.test/", "200 cluster")
 	g.expectResponse("http://pods.test/", "200 pod1")

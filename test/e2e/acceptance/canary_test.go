@@ -58,7 +58,7 @@ func (g *gateway) expectTrafficSplit(host string, want map[string]int, header ..
 func TestCanaries(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	metrics := g.Metrics
+	metricsAddress := g.Metrics
 	services := join(g.service("main"), g.service("new"), g.service("next"),
 		"apiVersion: v1\nkind: Service\nmetadata: {name: empty}\nspec: {ports: [{port: 80}]}")
 	mainIngress := func(host string, pairs ...string) string {
@@ -104,7 +104,7 @@ func TestCanaries(t *testing.T) {
 		g.expectTrafficSplit("c", map[string]int{"new": 50, "next": 25, "main": 25})
 		g.expectTrafficSplit("d", map[string]int{"new": 50, "next": 50}) // weights that add up to more than 100% are scaled down
 		g.await("requests are counted for the canary", func() bool {
-			_, series := scrape(g.t, metrics)
+			_, series := scrape(g.t, metricsAddress)
 			return series["headgate_proxy_requests_total host=b.test ingress=default/b-new kind=Ingress method=GET port=80 "+
 				"service=new status=200"] >= 50 // the requests that expectTrafficSplit has sent to b.test
 		})
@@ -137,21 +137,21 @@ func TestCanaries(t *testing.T) {
 		g.subtest("sticky sessions, "+mode, func(t *testing.T) {
 			sticky := join(services, mainIngress("a", "affinity", "cookie", "affinity-mode", mode, "session-cookie-name", "route"))
 			// This function sends a request that must reach the backend. It returns the cookie that is set, as "name=value", or "".
-			session := func(backend string, header ...string) string {
+			fetchSessionCookie := func(backend string, header ...string) string {
 				response := g.expectResponse("http://a.test/", "200 "+backend, header...)
 				cookie, _, _ := strings.Cut(response.Header.Get("Set-Cookie"), ";")
 				return cookie
 			}
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-weight", "50", "canary-by-header", "X")))
-			onMain, onCanary := "Cookie: "+session("main", "X: never"), "Cookie: "+session("new", "X: always")
+			onMain, onCanary := "Cookie: "+fetchSessionCookie("main", "X: never"), "Cookie: "+fetchSessionCookie("new", "X: always")
 			// An existing session takes precedence over the canary's header and weight.
 			g.expectTrafficSplit("a", map[string]int{"main": 100}, onMain, "X: always")
 			g.expectTrafficSplit("a", map[string]int{"new": 100}, onCanary)
-			if again := session("new", onCanary); again != "" {
+			if again := fetchSessionCookie("new", onCanary); again != "" {
 				t.Errorf("the canary does not recognise its cookie and sets %s", again)
 			}
 			g.apply(join(sticky, canaryIngress("a", "new", "canary-by-header", "X", "affinity-canary-behavior", "legacy")))
-			if session("new", "X: always") != "" || session("main", onCanary) == "" {
+			if fetchSessionCookie("new", "X: always") != "" || fetchSessionCookie("main", onCanary) == "" {
 				t.Error("with legacy, only the main backend must begin sessions")
 			}
 		})

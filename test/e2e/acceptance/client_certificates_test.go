@@ -38,7 +38,7 @@ func TestClientCertificates(t *testing.T) {
 	revoked := tlsClient{certificate: issueCertificate(t, ca, "c")}
 	stranger := tlsClient{certificate: issueCertificate(t, otherCA, "b")}
 	longHostname := strings.Repeat(strings.Repeat("x", 61)+".", 4) + "test" // 252 characters, close to the DNS limit of 253
-	hosts := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
+	manifestsWithoutCA := join(g.service("echo"), caSecret(t, "other", otherCA, nil), tlsIngress("open.test"),
 		verifyingIngress("on.test", "server-alias", "alias.test"), verifyingIngress(longHostname),
 		tlsIngress("other.test", "auth-tls-secret", "other"),
 		// The next three Ingresses add paths to on.test. Over HTTPS, they inherit the host's client verification and cannot turn it off.
@@ -56,7 +56,7 @@ func TestClientCertificates(t *testing.T) {
 		verifyingIngress("checked.test", "temporal-redirect", "/$ssl_client_verify"),
 		verifyingIngress("any.test", "satisfy", "any", "allowlist-source-range", "0.0.0.0/0", "auth-url", "http://echo.default.svc/"),
 		verifyingIngress("*.wild.test"), tlsIngress("own.wild.test"))
-	g.apply(join(hosts, caSecret(t, "ca", ca, nil)))
+	g.apply(join(manifestsWithoutCA, caSecret(t, "ca", ca, nil)))
 
 	g.subtest("A12 modes", func(*testing.T) {
 		// The expected statuses are for no certificate, a valid certificate, and a certificate from another CA.
@@ -175,7 +175,7 @@ func TestClientCertificates(t *testing.T) {
 	})
 	g.subtest("revocation also ends sessions", func(t *testing.T) {
 		resume := g.startTLS12Session(revoked.certificate, "on.test")
-		g.apply(join(hosts, caSecret(t, "ca", ca, revoked.certificate)))
+		g.apply(join(manifestsWithoutCA, caSecret(t, "ca", ca, revoked.certificate)))
 		if out := resume("on.test", "-servername=on.test"); !strings.Contains(out, "HTTP/1.1 400") {
 			t.Error(out)
 		}
@@ -187,7 +187,7 @@ func TestClientCertificates(t *testing.T) {
 		}
 	})
 	g.subtest("a missing Secret closes its hosts only", func(*testing.T) {
-		g.apply(hosts)
+		g.apply(manifestsWithoutCA)
 		for _, target := range []string{"on.test", "on.test/neighbour", "on.test/clear", "a.wild.test"} {
 			g.requestOverTLS(good, target, 503)
 		}
@@ -228,11 +228,11 @@ func TestCiphersOfOneHost(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
 	const gcm, cbc = tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_128_CBC_SHA
-	const both = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
+	const cbcThenGCM = "ECDHE-ECDSA-AES128-SHA:ECDHE-ECDSA-AES128-GCM-SHA256"
 	ca := issueCertificate(t, nil, "ca")
 	g.apply(join(g.service("echo"), tlsIngress("usual.test"), caSecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
 		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
-		tlsIngress("server.test", "ssl-ciphers", both), tlsIngress("client.test", "ssl-ciphers", both, "ssl-prefer-server-ciphers", "false"),
+		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM), tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
 	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503) // never 200, even while headgate is still isolating the invalid lists
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")

@@ -28,22 +28,22 @@ func TestClientLimits(t *testing.T) {
 	// Send 60 concurrent requests, and check how many are allowed.
 	expectAllowed := func(host, client string, want int64) {
 		t.Helper()
-		var n atomic.Int64
+		var allowed atomic.Int64
 		var clients sync.WaitGroup
 		began := time.Now()
 		for range 60 {
 			clients.Go(func() {
-				a, err := g.tryRequest(httpclient.Request{URL: "http://" + host, Header: []string{forwardedFor(client)}})
-				if a.Status == http.StatusOK {
-					n.Add(1)
-				} else if a.Status != http.StatusTooManyRequests {
-					t.Errorf("status %d, %v", a.Status, err)
+				response, err := g.tryRequest(httpclient.Request{URL: "http://" + host, Header: []string{forwardedFor(client)}})
+				if response.Status == http.StatusOK {
+					allowed.Add(1)
+				} else if response.Status != http.StatusTooManyRequests {
+					t.Errorf("status %d, %v", response.Status, err)
 				}
 			})
 		}
 		clients.Wait()
-		if refilled := int64(time.Since(began).Minutes()); n.Load() < want || n.Load() > want+refilled {
-			t.Errorf("%s admitted %d requests of %s, want %d", host, n.Load(), client, want)
+		if refilled := int64(time.Since(began).Minutes()); allowed.Load() < want || allowed.Load() > want+refilled {
+			t.Errorf("%s admitted %d requests of %s, want %d", host, allowed.Load(), client, want)
 		}
 	}
 	expectAllowed("a.test", "10.0.0.1", 31)

@@ -155,13 +155,13 @@ func TestConfigMapRestrictions(t *testing.T) {
 
 // requestViaLoadBalancer sends a request after the given PROXY protocol header, as a load balancer would. It returns the headers that
 // the backend receives.
-func (g *gateway) requestViaLoadBalancer(address, preface string, header ...string) http.Header {
+func (g *gateway) requestViaLoadBalancer(address, proxyProtocolHeader string, header ...string) http.Header {
 	g.t.Helper()
 	conn, err := net.Dial("tcp", address)
 	product.Must(g.t, err)
 	defer func() { _ = conn.Close() }()
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	_, _ = io.WriteString(conn, preface)
+	_, _ = io.WriteString(conn, proxyProtocolHeader)
 	if address == g.HTTPS {
 		conn = tls.Client(conn, &tls.Config{InsecureSkipVerify: true})
 	}

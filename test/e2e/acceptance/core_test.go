@@ -244,7 +244,7 @@ metadata: {name: gone}
 spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 `)
 	g.dns.records.Store(&map[string]string{"one.example.": "127.0.0.1"})
-	serves := func(host string) {
+	awaitServed := func(host string) {
 		t.Helper()
 		g.await(host+" through ExternalName", func() bool {
 			response, err := g.tryRequest(httpclient.Request{URL: "http://" + host + "/"})
@@ -252,8 +252,8 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 		})
 	}
 	g.apply(join(rules, service("one.example.")))
-	serves("name.test")
-	serves("numb.test")
+	awaitServed("name.test")
+	awaitServed("numb.test")
 	if response := g.mustRequest(httpclient.Request{URL: "http://gone.test/"}); response.Status != http.StatusServiceUnavailable &&
 		response.Status != http.StatusBadGateway {
 		t.Errorf("an unresolvable name: %d, want 502 or 503", response.Status)
@@ -261,7 +261,7 @@ spec: {type: ExternalName, externalName: nowhere.example, ports: [{port: 80}]}
 	// Switch to a name that does not resolve yet. The gateway must pick it up once it resolves.
 	g.apply(join(rules, service("later.example")))
 	g.dns.records.Store(&map[string]string{"later.example.": "127.0.0.1"})
-	serves("name.test")
+	awaitServed("name.test")
 }
 
 func testEndpointChanges(t *testing.T, g *gateway) {

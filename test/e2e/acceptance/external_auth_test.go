@@ -141,17 +141,17 @@ func testAuthLongValues(g *gateway, server backendServer) {
 
 // A cached decision ends when the Ingress is edited, and when its duration expires.
 func testAuthCacheExpiry(g *gateway, server backendServer) {
-	ann := httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}
+	signedInRequest := httpclient.Request{URL: "http://h.test/", Header: []string{signedIn}}
 	for _, duration := range []string{"200 1h", "200 1s"} {
 		g.applyAuth(echoIngress("h", "auth-url", authURL, "auth-cache-key", "$http_verdict", "auth-cache-duration", duration))
-		g.expectAuthCalls(server, 1, ann)
+		g.expectAuthCalls(server, 1, signedInRequest)
 		for range 10 {
-			g.expectResponse(ann.URL, "200 echo", signedIn)
+			g.expectResponse(signedInRequest.URL, "200 echo", signedIn)
 		}
 	}
 	before := server.Count()
 	g.await("the server is asked again", func() bool {
-		g.expectResponse(ann.URL, "200 echo", signedIn)
+		g.expectResponse(signedInRequest.URL, "200 echo", signedIn)
 		return server.Count() > before
 	})
 }
@@ -191,21 +191,21 @@ func testAuthCache(g *gateway, server backendServer) {
 	g.applyAuth(ingress("h", "*.cache.test", "/", "Prefix", "echo", annotations(pairs...)),
 		ingress("other", "*.cache.test", "/other", "Prefix", "echo", annotations(pairs...)))
 	const url = "http://a.cache.test/"
-	ann := []string{"A: xy", signedIn, "Reply: User: ann", "User: forged"}
+	signedInHeaders := []string{"A: xy", signedIn, "Reply: User: ann", "User: forged"}
 	g.expectResponse(url, "401", "A: xy")
-	g.expectAuthCalls(server, 1, httpclient.Request{URL: url, Header: ann})
+	g.expectAuthCalls(server, 1, httpclient.Request{URL: url, Header: signedInHeaders})
 	before := server.Count()
 	for i := range 20 {
 		n := strconv.Itoa(i)
-		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo", append(ann, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).
+		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo", append(signedInHeaders, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).
 			Echo.Header, "User", "ann")
 	}
 	if n := server.Count() - before; n != 0 {
 		g.t.Errorf("the server was asked %d more times", n)
 	}
 	// The cache is separate for each Ingress and host.
-	g.expectAuthCalls(server, 1, httpclient.Request{URL: url + "other", Header: ann})
-	g.expectAuthCalls(server, 1, httpclient.Request{URL: "http://b.cache.test/", Header: ann})
+	g.expectAuthCalls(server, 1, httpclient.Request{URL: url + "other", Header: signedInHeaders})
+	g.expectAuthCalls(server, 1, httpclient.Request{URL: "http://b.cache.test/", Header: signedInHeaders})
 	// The decision is not cached if the key is empty (the request has neither A nor B), or if the authentication server's response has
 	// Set-Cookie, Cache-Control: no-store or Vary: Cookie. The map goes from a request header to a header of that response.
 	for key, reply := range map[string]string{
@@ -306,10 +306,10 @@ func testAuthProducts(g *gateway, server backendServer) {
 }
 
 func testAuthWithBasicAuth(g *gateway, _ backendServer) {
-	both := func(satisfy string) string {
+	ingressWithBothMethods := func(satisfy string) string {
 		return echoIngress(satisfy, "auth-url", authURL, "auth-type", "basic", "auth-secret", "users", "satisfy", satisfy)
 	}
-	g.applyAuth(both("all"), both("any"), usersSecret("users", "auth", passwordFile))
+	g.applyAuth(ingressWithBothMethods("all"), ingressWithBothMethods("any"), usersSecret("users", "auth", passwordFile))
 	g.expectHeaderPairs(g.expectResponse("http://any.test/", "401", "Reply: WWW-Authenticate: Negotiate",
 		"Reply: WWW-Authenticate: Bearer").Header,
 		"WWW-Authenticate", `Basic realm="" | Negotiate | Bearer`)

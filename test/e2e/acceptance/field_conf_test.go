@@ -107,8 +107,8 @@ func TestSilentGRPCStream(t *testing.T) {
 	_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 	// Send only one of the two announced bytes. nginx may respond with 408, or just close the connection.
 	_, _ = io.WriteString(conn, "POST / HTTP/1.1\r\nHost: plain.test\r\nContent-Length: 2\r\n\r\nx")
-	if end, _ := io.ReadAll(conn); len(end) > 0 && !strings.HasPrefix(string(end), "HTTP/1.1 408 ") {
-		t.Errorf("a client that pauses in an upload gets %q", end)
+	if uploadResponse, _ := io.ReadAll(conn); len(uploadResponse) > 0 && !strings.HasPrefix(string(uploadResponse), "HTTP/1.1 408 ") {
+		t.Errorf("a client that pauses in an upload gets %q", uploadResponse)
 	}
 	if _, err := io.WriteString(requestWriter, "two"); err != nil {
 		t.Fatal(err)
@@ -124,8 +124,8 @@ func TestPortBehindOthers(t *testing.T) {
 	g.apply(join(ingress("a", "port.test", "/", "Prefix", "echo"), g.service("echo")))
 	// The first request uses TLS itself, and its header is only a placeholder. The second comes from a proxy that has terminated TLS.
 	for url, header := range map[string]string{"https://port.test/": "X-Any: 1", "http://port.test/": "X-Forwarded-Proto: https"} {
-		if a := g.expectResponse(url, "200 echo", header); a.Echo.Header.Get("X-Forwarded-Port") != "443" {
-			t.Errorf("%s with %s: port %q", url, header, a.Echo.Header.Get("X-Forwarded-Port"))
+		if response := g.expectResponse(url, "200 echo", header); response.Echo.Header.Get("X-Forwarded-Port") != "443" {
+			t.Errorf("%s with %s: port %q", url, header, response.Echo.Header.Get("X-Forwarded-Port"))
 		}
 	}
 }
@@ -134,14 +134,14 @@ func TestPortBehindOthers(t *testing.T) {
 func TestFirstRequests(t *testing.T) {
 	t.Parallel()
 	// Do not use startGateway, because the manifests must exist before the gateway starts.
-	g := &gateway{Gateway: product.NewGateway(t, ""), owner: t, t: t, echoes: map[string]*backend.Backend{}}
+	g := &gateway{Gateway: product.NewGateway(t, ""), parentTest: t, t: t, echoes: map[string]*backend.Backend{}}
 	g.Write("first.yaml", join(ingress("a", "first.test", "/", "Prefix", "echo"), g.service("echo")))
 	g.Start()
 	statuses := map[int]int{}
 	g.await("the host is served", func() bool {
 		for range 20 {
-			if a, err := g.tryRequest(httpclient.Request{URL: "http://first.test/"}); err == nil {
-				statuses[a.Status]++
+			if response, err := g.tryRequest(httpclient.Request{URL: "http://first.test/"}); err == nil {
+				statuses[response.Status]++
 			}
 		}
 		return statuses[http.StatusOK] > 0

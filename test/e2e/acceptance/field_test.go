@@ -154,8 +154,8 @@ func testRewriteToAbsoluteURL(t *testing.T, g *gateway) {
 	// A target whose host comes from a capture group is invalid. All paths that the regex matches then return 503.
 	g.expectResponse("http://bad.test/old/x", "503")
 	g.expectResponse("http://bad.test/x", "200 site")
-	if told := fmt.Sprint(g.problemsOf("bad")); !strings.Contains(told, `"https://$1.test/" names no host`) {
-		t.Errorf("unexpected problems for a target with a variable host: %s", told)
+	if problems := fmt.Sprint(g.problemsOf("bad")); !strings.Contains(problems, `"https://$1.test/" names no host`) {
+		t.Errorf("unexpected problems for a target with a variable host: %s", problems)
 	}
 }
 

@@ -27,10 +27,10 @@ func TestMain(m *testing.M) { os.Exit(product.Isolate(m.Run, product.Headgate)) 
 // gateway is the test fixture: one running headgate with its nginx, its backends and a fake DNS server.
 type gateway struct {
 	*product.Gateway
-	owner  *testing.T                  // the test that started it
-	t      *testing.T                  // the subtest that is currently running
-	echoes map[string]*backend.Backend // the echo backends by name; each responds with a description of the request
-	dns    *nameServer
+	parentTest *testing.T                  // the test that started it
+	t          *testing.T                  // the subtest that is currently running
+	echoes     map[string]*backend.Backend // the echo backends by name; each responds with a description of the request
+	dns        *nameServer
 }
 
 // startGateway runs headgate with the default test configuration, extra top-level YAML keys and extra environment variables.
@@ -42,7 +42,7 @@ func startGateway(t *testing.T, extraConfig string, env ...string) *gateway {
 // startWithFiles is like startGateway, but first writes manifests. files maps file names to their contents.
 func startWithFiles(t *testing.T, files map[string]string, extraConfig string, env ...string) *gateway {
 	t.Helper()
-	g := &gateway{owner: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
+	g := &gateway{parentTest: t, t: t, echoes: map[string]*backend.Backend{}, dns: startNameServer(t)}
 	g.Gateway = product.NewGateway(t, fmt.Sprintf("dns: {servers: [%q]}\n%s", g.dns.address, extraConfig))
 	g.Env = append(g.Env, env...)
 	for name, text := range files {
@@ -55,16 +55,16 @@ func startWithFiles(t *testing.T, files map[string]string, extraConfig string, e
 
 // subtest runs a subtest, and makes the fixture's helpers report their failures to it.
 func (g *gateway) subtest(name string, run func(t *testing.T)) {
-	g.owner.Run(name, func(t *testing.T) {
+	g.parentTest.Run(name, func(t *testing.T) {
 		g.t = t
-		defer func() { g.t = g.owner }()
+		defer func() { g.t = g.parentTest }()
 		run(t)
 	})
 }
 
 // runCases runs the cases as subtests, one after another. The test seed determines the order, so order-dependent failures are reproducible.
 func (g *gateway) runCases(cases map[string]func(*testing.T, *gateway)) {
-	for _, name := range seed.Keys(g.owner, cases) {
+	for _, name := range seed.Keys(g.parentTest, cases) {
 		g.subtest(name, func(t *testing.T) { cases[name](t, g) })
 	}
 }

@@ -22,7 +22,7 @@ func (g *gateway) serviceWithHandler(name string, serve func(net.Listener, http.
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(g.t, err)
 	go func() { _ = serve(listener, handler) }()
-	g.owner.Cleanup(func() { _ = listener.Close() })
+	g.parentTest.Cleanup(func() { _ = listener.Close() })
 	g.echoes[name] = &backend.Backend{Name: name, Address: listener.Addr().String()}
 	return g.service(name)
 }

@@ -27,7 +27,7 @@ func newEcho(name string) *backend.Backend {
 func (g *gateway) startBackend(name string, start func(http.Handler) *httptest.Server, respond http.HandlerFunc) backendServer {
 	b := &backend.Backend{Name: name, Handler: respond}
 	server := start(b)
-	g.owner.Cleanup(server.Close)
+	g.parentTest.Cleanup(server.Close)
 	b.Address = server.Listener.Addr().String()
 	g.echoes[name] = b
 	return backendServer{b, server}
@@ -56,7 +56,7 @@ func (g *gateway) expand(manifests string) string {
 // echo returns the backend with the given name, and starts an echo backend if there is none.
 func (g *gateway) echo(name string) *backend.Backend {
 	if g.echoes[name] == nil {
-		g.echoes[name] = newEcho(name).Start(g.owner)
+		g.echoes[name] = newEcho(name).Start(g.parentTest)
 	}
 	return g.echoes[name]
 }
@@ -96,12 +96,12 @@ func ingress(name, host, path, pathType, service string, extraFields ...string) 
 		rule = "host: " + fmt.Sprintf("%q", host) + "\n    http"
 	}
 	metadata, spec := "", ""
-	for _, m := range extraFields {
-		if strings.HasPrefix(m, "spec:") {
-			spec += "  " + strings.TrimPrefix(m, "spec:") + "\n"
+	for _, field := range extraFields {
+		if strings.HasPrefix(field, "spec:") {
+			spec += "  " + strings.TrimPrefix(field, "spec:") + "\n"
 			continue
 		}
-		metadata += "  " + m + "\n"
+		metadata += "  " + field + "\n"
 	}
 	if !strings.Contains(spec, "ingressClassName") && !strings.Contains(metadata, "ingress.class") {
 		spec += "  ingressClassName: edge\n"

@@ -40,11 +40,11 @@ func TestMirror(t *testing.T) {
 		}
 	}
 	g := startGateway(t, "modsecurity: {block: true}")
-	originals := g.startBackend("main", httptest.NewServer, stall).Backend
+	mainBackend := g.startBackend("main", httptest.NewServer, stall).Backend
 	shadow := g.startBackend("shadow", httptest.NewServer, stall)
-	mirrored := shadow.Backend
-	secure := httptest.NewTLSServer(mirrored)
-	t.Cleanup(secure.Close)
+	shadowBackend := shadow.Backend
+	shadowOverTLS := httptest.NewTLSServer(shadowBackend)
+	t.Cleanup(shadowOverTLS.Close)
 	// mirroringIngress routes HOST.test to the Service "main" and mirrors the requests to target.
 	// pairs holds further annotations, as alternating names and values.
 	mirroringIngress := func(host, target string, pairs ...string) string {
@@ -53,7 +53,7 @@ func TestMirror(t *testing.T) {
 	const shadowHost = "shadow.default.svc.cluster.local"
 	g.apply(join(g.service("main"), g.service("shadow"),
 		mirroringIngress("a", "http://"+shadowHost+"$request_uri", "proxy-body-size", "8m"),
-		mirroringIngress("b", secure.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
+		mirroringIngress("b", shadowOverTLS.URL+"/copy$request_uri", "mirror-host", "other.test", "mirror-request-body", "off"),
 		mirroringIngress("closed", shadow.URL, "allowlist-source-range", "192.0.2.0/24"),
 		mirroringIngress("inspected", shadow.URL, "enable-modsecurity", "true"),
 		mirroringIngress("dead", "http://"+product.FreeAddress(t)),
@@ -62,22 +62,22 @@ func TestMirror(t *testing.T) {
 		mirroringIngress("slow", shadow.URL+"/stall")))
 	post := func(url, body string, want int) {
 		g.t.Helper()
-		a := g.mustRequest(httpclient.Request{URL: url, Method: "POST", Body: body, Header: []string{"Content-Type: application/json"}})
-		if a.Status != want {
-			g.t.Errorf("POST %s: %d, want %d", url, a.Status, want)
+		response := g.mustRequest(httpclient.Request{URL: url, Method: "POST", Body: body, Header: []string{"Content-Type: application/json"}})
+		if response.Status != want {
+			g.t.Errorf("POST %s: %d, want %d", url, response.Status, want)
 		}
 	}
 	g.subtest("target, host and body", func(*testing.T) {
 		g.expectResponse("http://a.test/x%2Fy?z", "200", "X-Forwarded-For: 192.0.2.1")
-		g.awaitRequest(mirrored, "/x%2Fy?z", "GET", shadowHost, "")
+		g.awaitRequest(shadowBackend, "/x%2Fy?z", "GET", shadowHost, "")
 		for target, body := range map[string]string{"/small": "abc", "/large": strings.Repeat("0123456789", 300_000)} {
 			post("http://a.test"+target, body, 200)
-			g.awaitRequest(originals, target, "POST", "a.test", body)
-			g.awaitRequest(mirrored, target, "POST", shadowHost, body)
+			g.awaitRequest(mainBackend, target, "POST", "a.test", body)
+			g.awaitRequest(shadowBackend, target, "POST", shadowHost, body)
 		}
 		post("http://b.test/b", "abc", 200)
-		g.awaitRequest(originals, "/b", "POST", "b.test", "abc")
-		g.awaitRequest(mirrored, "/copy/b", "POST", "other.test", "")
+		g.awaitRequest(mainBackend, "/b", "POST", "b.test", "abc")
+		g.awaitRequest(shadowBackend, "/copy/b", "POST", "other.test", "")
 	})
 	// A sender is an nginx timer that sends copies. Senders are reused, so each copy must keep its own path and body.
 	g.subtest("senders that take one copy after another", func(*testing.T) {
@@ -86,15 +86,15 @@ func TestMirror(t *testing.T) {
 			post("http://a.test"+target(i), target(i), 200)
 		}
 		for i := range 50 {
-			g.awaitRequest(mirrored, target(i), "POST", shadowHost, target(i))
+			g.awaitRequest(shadowBackend, target(i), "POST", shadowHost, target(i))
 		}
 	})
 	g.subtest("bodies of unknown length", func(*testing.T) {
 		for target, http2 := range map[string]bool{"/chunked": false, "/http2": true} {
 			// MultiReader hides the body's length, so that the client sends no Content-Length.
 			g.requestOverTLS(tlsClient{http2: http2, body: io.MultiReader(strings.NewReader("abc"))}, "a.test"+target, 200)
-			g.awaitRequest(originals, target, "POST", "a.test", "abc")
-			g.awaitRequest(mirrored, target, "POST", shadowHost, "abc")
+			g.awaitRequest(mainBackend, target, "POST", "a.test", "abc")
+			g.awaitRequest(shadowBackend, target, "POST", shadowHost, "abc")
 		}
 	})
 	g.subtest("refused requests are not copied", func(t *testing.T) {
@@ -104,8 +104,8 @@ func TestMirror(t *testing.T) {
 		// `headgate explain` describes the mirror, but must not send a copy either.
 		g.explainSays("http://a.test/refused", "a copy of the request goes to default/shadow/80")
 		post("http://inspected.test/admitted", "{}", 200)
-		g.awaitRequest(mirrored, "/admitted", "POST", "127.0.0.1", "{}")
-		if got := mirrored.LastFor("/refused"); got != nil {
+		g.awaitRequest(shadowBackend, "/admitted", "POST", "127.0.0.1", "{}")
+		if got := shadowBackend.LastFor("/refused"); got != nil {
 			t.Errorf("the mirror got %+v", got)
 		}
 	})

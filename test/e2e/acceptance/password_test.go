@@ -126,9 +126,9 @@ func TestLastGoodVersionAndAuth(t *testing.T) {
 
 func TestDigestAuth(t *testing.T) {
 	t.Parallel()
-	sum := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) }
+	md5OfParts := func(parts ...string) string { return fmt.Sprintf("%x", md5.Sum([]byte(strings.Join(parts, ":")))) }
 	g := startGateway(t, "")
-	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+sum("ann", "Staff", "secret")),
+	g.apply(join(g.service("echo"), usersSecret("users", "auth", "ann:Staff:"+md5OfParts("ann", "Staff", "secret")),
 		echoIngress("digest", "auth-type", "digest", "auth-secret", "users", "auth-realm", "Staff")))
 	const uri, url = "/a?b=1,2", "http://digest.test/a?b=1,2"
 	challenge := g.expectResponse(url, "401").Header.Get("WWW-Authenticate")
@@ -138,9 +138,9 @@ func TestDigestAuth(t *testing.T) {
 	}
 	digest := func(password, nonce, count string) string {
 		// RFC 7616 defines the response as MD5(HA1:nonce:nc:cnonce:qop:HA2).
-		ha1, ha2 := sum("ann", "Staff", password), sum("GET", uri)
+		ha1, ha2 := md5OfParts("ann", "Staff", password), md5OfParts("GET", uri)
 		return fmt.Sprintf(`Authorization: Digest username="ann", realm="Staff", nonce=%q, uri=%q, qop=auth, nc=%s, cnonce="x", response=%q`,
-			nonce, uri, count, sum(ha1, nonce, count, "x", "auth", ha2))
+			nonce, uri, count, md5OfParts(ha1, nonce, count, "x", "auth", ha2))
 	}
 	nonce := found[1]
 	// Nonce counts may arrive out of order, but each is valid only once.

@@ -88,8 +88,8 @@ func TestRedirectAnnotations(t *testing.T) {
 		wantStatus, wantLocation := want[0], want[1]
 		g.expectHeaderPairs(g.expectResponse(url, wantStatus).Header, "Location", wantLocation)
 	}
-	if leaf := g.expectResponse("https://www.bar.test/", "308").CommonName(); leaf != "bar" {
-		t.Errorf("the other name has the certificate %q", leaf)
+	if commonName := g.expectResponse("https://www.bar.test/", "308").CommonName(); commonName != "bar" {
+		t.Errorf("the other name has the certificate %q", commonName)
 	}
 	g.expectOneProblem("wrong", "InvalidAnnotation", "from 300 to 308")
 	g.expectOneProblem("own", "HostConflict", "has a rule for it")
@@ -107,9 +107,9 @@ func TestServerAlias(t *testing.T) {
 			annotations("server-alias", "store.test, *.shop.test, ~^regex$", "upstream-vhost", "$host.internal"),
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
 	g.apply(shop)
-	for name, leaf := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
-		if a := g.expectResponse("https://"+name+"/admin", "200 echo"); a.CommonName() != leaf || a.Echo.Host != name+".internal" {
-			t.Errorf("%s: certificate %q, Host %q", name, a.CommonName(), a.Echo.Host)
+	for name, commonName := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
+		if response := g.expectResponse("https://"+name+"/admin", "200 echo"); response.CommonName() != commonName || response.Echo.Host != name+".internal" {
+			t.Errorf("%s: certificate %q, Host %q", name, response.CommonName(), response.Echo.Host)
 		}
 	}
 	g.expectResponse("http://store.test/", "308")

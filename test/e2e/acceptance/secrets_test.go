@@ -71,14 +71,14 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 `)
 	g.apply(g.manifestsWithSecrets("hunter1"))
 	g.apply(g.manifestsWithSecrets("hunter2"))
-	next := t.TempDir()
-	product.Must(t, os.WriteFile(filepath.Join(next, "next.yaml"), []byte(g.expand(g.manifestsWithSecrets("hunter3"))), 0o600))
+	draftDir := t.TempDir()
+	product.Must(t, os.WriteFile(filepath.Join(draftDir, "next.yaml"), []byte(g.expand(g.manifestsWithSecrets("hunter3"))), 0o600))
 	// Match a secret with up to 100 characters of context. Also match hashes that are derived from secrets.
-	secret := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
+	secretPattern := regexp.MustCompile(`.{0,100}hunter\d\w*|users-[0-9a-f]{8}|redacted [0-9a-f]{32}`)
 	// check fails if an output shows a secret. The wanted texts prove that the output covers the places where the secrets are.
 	check := func(what, text string, wanted ...string) {
 		t.Helper()
-		if found := secret.FindAllString(text, 20); found != nil {
+		if found := secretPattern.FindAllString(text, 20); found != nil {
 			t.Errorf("%s shows:\n%s", what, strings.Join(found, "\n"))
 		}
 		for _, want := range wanted {
@@ -87,9 +87,9 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 			}
 		}
 	}
-	check("render", g.Output("render", "--manifests", next), `"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
-	check("render as JSON", g.Output("render", "--manifests", next, "-o", "json"), `"hash"`, `"notValidated"`)
-	check("diff", g.Output("diff", "--manifests", next), "auth-url changed", "headers for auth-url changed",
+	check("render", g.Output("render", "--manifests", draftDir), `"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
+	check("render as JSON", g.Output("render", "--manifests", draftDir, "-o", "json"), `"hash"`, `"notValidated"`)
+	check("diff", g.Output("diff", "--manifests", draftDir), "auth-url changed", "headers for auth-url changed",
 		"auth-signin changed", "auth-secret changed",
 		"response header X-Key changed", "mirror-target changed", "rewrite-target changed", "parameters of FastCGI changed",
 		"values of requestHeaderModifier changed",

@@ -164,8 +164,8 @@ func sendCase(t *testing.T, address, host, written string) httpclient.Response {
 	return got.Must(t)
 }
 
-// hasLine reports whether h has the header "Name: value". If line is only a name, any value matches.
-func hasLine(h http.Header, line string) bool {
+// hasHeader reports whether h has the header "Name: value". If line is only a name, any value matches.
+func hasHeader(h http.Header, line string) bool {
 	name, value, withValue := strings.Cut(line, ": ")
 	return slices.ContainsFunc(h.Values(name), func(v string) bool { return !withValue || v == value })
 }
@@ -182,17 +182,17 @@ func (e exchange) satisfies(assertion string, checkOther func(kind, rest string)
 	case "status":
 		return strconv.Itoa(e.Status) == rest
 	case "header":
-		return hasLine(e.Header, rest)
+		return hasHeader(e.Header, rest)
 	case "body":
 		return strings.Contains(e.Body, strings.TrimPrefix(rest, "has "))
 	case "backend":
 		return e.upstream != nil
 	case "up":
-		return e.upstream != nil && hasLine(e.upstream.Header, rest)
+		return e.upstream != nil && hasHeader(e.upstream.Header, rest)
 	case "uri":
 		return e.upstream != nil && e.upstream.URI == rest
 	case "auth":
-		return e.auth != nil && hasLine(e.auth.Header, rest)
+		return e.auth != nil && hasHeader(e.auth.Header, rest)
 	}
 	return checkOther(kind, rest)
 }

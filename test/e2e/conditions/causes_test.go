@@ -26,14 +26,14 @@ import (
 type host struct {
 	admin.Status
 	vip           vipclient.Status   // reported by the process that manages the virtual IP addresses (VIPs)
-	served        symptoms.Inventory // the numbers of routes, upstreams and endpoints
+	inventory     symptoms.Inventory // the numbers of routes, upstreams and endpoints
 	failingRoutes []traffic.RouteFigures
 	builds        symptoms.BuildTimer
 }
 
 // healthyHost returns the host edge1 without any fault. It is the standby for edge2, which owns the VIP.
 func healthyHost() *host {
-	h := &host{served: symptoms.Inventory{Routes: 40, Upstreams: 20, Endpoints: 60}}
+	h := &host{inventory: symptoms.Inventory{Routes: 40, Upstreams: 20, Endpoints: 60}}
 	h.Status = admin.Status{
 		Version: "v1", Time: time.Now(), Ready: true,
 		Source: admin.Source{Synced: true, Healthy: true},
@@ -59,10 +59,10 @@ func neverClosed(traffic.RouteKey) string { return "" }
 // routes or endpoints counts as a sudden loss.
 func (h *host) status() admin.Status {
 	var losses symptoms.LossDetector
-	losses.Observe(h.Time.Add(-time.Second), healthyHost().served)
+	losses.Observe(h.Time.Add(-time.Second), healthyHost().inventory)
 	withVIP := config.Config{VIP: config.VIP{Interface: "eth0", Addresses: []string{"192.0.2.10"}}}
 	s := h.Status
-	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.served), symptoms.FailingRoutes(h.failingRoutes, nil, neverClosed),
+	s.Conditions = slices.Concat(s.Conditions, losses.Observe(h.Time, h.inventory), symptoms.FailingRoutes(h.failingRoutes, nil, neverClosed),
 		h.builds.Conditions(h.Time), h.vip.HostConditions(withVIP))
 	return s
 }
@@ -242,9 +242,9 @@ func externalCauses() []cause {
 			h.failingRoutes = []traffic.RouteFigures{{RouteKey: route, Figures: traffic.Figures{Requests: 100, ErrorShare: 0.86}}}
 		}},
 		{health.EndpointsUnhealthy, noFailure, func(h *host) { h.Health.AllDown = []string{"shop/web/80"} }},
-		{health.NoEndpoints, noFailure, func(h *host) { h.served.Endpoints = 0 }},
-		{health.MostRoutesLost, noFailure, func(h *host) { h.served = symptoms.Inventory{} }},
-		{health.MostEndpointsLost, noFailure, func(h *host) { h.served.Endpoints = 5 }},
+		{health.NoEndpoints, noFailure, func(h *host) { h.inventory.Endpoints = 0 }},
+		{health.MostRoutesLost, noFailure, func(h *host) { h.inventory = symptoms.Inventory{} }},
+		{health.MostEndpointsLost, noFailure, func(h *host) { h.inventory.Endpoints = 5 }},
 		{health.PluginTaskFailing, noFailure, func(h *host) {
 			h.Proxy.Workers[0].FailingTasks = map[string]string{"plugin bans": "timeout"}
 		}},

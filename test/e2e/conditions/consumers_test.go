@@ -132,7 +132,7 @@ func (e expectation) checkDoctorCommand(t *testing.T, runtimeDir string) {
 
 func (e expectation) checkDashboardAndTop(t *testing.T, h *host) {
 	dashboard := overview.Of(overview.Facts{
-		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failingRoutes}, Closed: neverClosed,
+		Status: h.status(), Group: overview.Group{Status: h.vip}, Traffic: traffic.Traffic{Failing: h.failingRoutes}, RejectionReason: neverClosed,
 	})
 	want := overview.Attention{
 		Code: e.Code, Severity: e.Severity, Topic: string(e.Topic), Subject: e.Subject, Sentence: e.Message, Remedy: e.Remedy,
@@ -175,20 +175,20 @@ func (e expectation) checkSystemdStatus(t *testing.T, h *host) {
 // the map lower the grade, each with the given reason (grade.Fact). All others leave the best grade, Current.
 func (e expectation) checkGrade(t *testing.T, h *host) {
 	factByCode := map[health.Code]grade.Fact{
-		health.SourceNotSynced:   grade.Source,
-		health.SourceFailing:     grade.Source,
-		health.SourceUnreadable:  grade.Source,
-		health.ClusterProblem:    grade.Source,
-		health.SyncFailed:        grade.Behind,
-		health.WrongCluster:      grade.Behind,
-		health.SharesOutdated:    grade.Behind,
-		health.RoutesMissing:     grade.Behind,
-		health.BehindPartner:     grade.Behind,
-		health.DirectivesMissing: grade.Files,
-		health.FilesMissing:      grade.Files,
-		health.DiskFull:          grade.Disk,
-		health.StateLogFailing:   grade.Disk,
-		health.MostNodesLost:     grade.Network,
+		health.SourceNotSynced:   grade.SourceUnreadable,
+		health.SourceFailing:     grade.SourceUnreadable,
+		health.SourceUnreadable:  grade.SourceUnreadable,
+		health.ClusterProblem:    grade.SourceUnreadable,
+		health.SyncFailed:        grade.ProxyOutdated,
+		health.WrongCluster:      grade.ProxyOutdated,
+		health.SharesOutdated:    grade.ProxyOutdated,
+		health.RoutesMissing:     grade.ProxyOutdated,
+		health.BehindPartner:     grade.ProxyOutdated,
+		health.DirectivesMissing: grade.FilesMissing,
+		health.FilesMissing:      grade.FilesMissing,
+		health.DiskFull:          grade.DiskUnwritable,
+		health.StateLogFailing:   grade.DiskUnwritable,
+		health.MostNodesLost:     grade.NodesUnreachable,
 	}
 	fact, lowersGrade := factByCode[e.Code]
 	got := h.status().Assess()

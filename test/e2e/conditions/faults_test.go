@@ -100,7 +100,7 @@ func TestStatusReportsFailingPluginTask(t *testing.T) {
 func TestWorkerCrashesAreCountedButReloadsAreNot(t *testing.T) {
 	t.Parallel()
 	g := startGateway(t, "")
-	g.ProxyIsKilled = true                        // tells the fixture to expect crash messages from nginx
+	g.SkipErrorLogCheck = true                    // tells the fixture to expect crash messages from nginx
 	oldGeneration := g.Status(t).Proxy.Generation // identifies the loaded nginx.conf
 	g.Configure("proxy: {mode: managed, stopWithDaemon: true, workerProcesses: 3}")
 	product.Must(t, g.Command("reload").Run())

@@ -21,7 +21,7 @@ import (
 // This test is slow because the daemon gives those processes 20 seconds to start.
 //
 // The VIP process manages the virtual IPs, and the stream process proxies TCP and UDP. A condition is a health problem.
-// product.Mentions waits until the result of a function contains a text.
+// product.AwaitText waits until the result of a function contains a text.
 func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 	t.Parallel()
 	g := product.NewGateway(t, "compat: {ingressNginx: {tcpServices: default/tcp}}")
@@ -47,14 +47,14 @@ func TestSystemdShowsConditionsOfVIPsAndStreams_Integration(t *testing.T) {
 		Version:    status.Version,
 		Conditions: health.List{health.New(health.VIPWithoutOwner, "the VIP web has no owner")},
 	})
-	product.Mentions(t, "STATUS=degraded: the VIP web has no owner", latestStatus)
+	product.AwaitText(t, "STATUS=degraded: the VIP web has no owner", latestStatus)
 
 	// This host has no VIPs in its configuration, so it is healthy without a VIP process.
 	stopVIPProcess()
-	product.Mentions(t, "STATUS=revision ", latestStatus) // the start of a healthy status line
+	product.AwaitText(t, "STATUS=revision ", latestStatus) // the start of a healthy status line
 
 	freeze(t, status.StreamProcess.PID)
-	product.Mentions(t, "STATUS=degraded: the stream process does not answer", latestStatus)
+	product.AwaitText(t, "STATUS=degraded: the stream process does not answer", latestStatus)
 }
 
 // listenAsSystemd collects the gateway's sd_notify messages, one on each line. Call it before the gateway starts.

@@ -63,7 +63,7 @@ func TestCommandsReportFailureReasons(t *testing.T) {
 func TestNginxErrorIsLoggedAsInternalError(t *testing.T) {
 	t.Parallel()
 	s := newTestGateway(t, "")
-	s.ProxyIsKilled = true // nginx logs the missing folder as critical
+	s.SkipErrorLogCheck = true // nginx logs the missing folder as critical
 	failureCase{name: "upload"}.install(t, s)
 	s.Start()
 	s.Settle(t)

@@ -133,9 +133,9 @@ func protoFields(message []byte, path ...protowire.Number) (values []string) {
 		return []string{string(message)}
 	}
 	for len(message) > 0 {
-		n, _, size := protowire.ConsumeField(message)
-		if n == path[0] {
-			value, _ := protowire.ConsumeBytes(message[protowire.SizeTag(n):])
+		fieldNumber, _, size := protowire.ConsumeField(message)
+		if fieldNumber == path[0] {
+			value, _ := protowire.ConsumeBytes(message[protowire.SizeTag(fieldNumber):])
 			values = append(values, protoFields(value, path[1:]...)...)
 		}
 		message = message[size:]

@@ -195,20 +195,20 @@ func manifestMistakeCases() []protectionCase {
 // not do so for paths that the new version would have protected.
 func lastGoodVersionCases() []protectionCase {
 	public := ingressYAML("site", 2020, "", "/")
-	regex := basicAuth + "\n    $/use-regex: 'true'"
+	authWithRegex := basicAuth + "\n    $/use-regex: 'true'"
 	lockedSite := ingressYAML("site", 2020, basicAuth, "/")
-	broken := basicAuth + "\n    " + invalidRewrite
+	authWithInvalidRewrite := basicAuth + "\n    " + invalidRewrite
 	return []protectionCase{{
 		// The edit protects /billing too, but also adds the invalid regex "/v(1".
-		name: "path", objects: []string{public, ingressYAML("admin", 2021, regex, "/admin")},
-		edit:       []string{public, ingressYAML("admin", 2021, regex, "/admin", "/billing", "/v(1")},
+		name: "path", objects: []string{public, ingressYAML("admin", 2021, authWithRegex, "/admin")},
+		edit:       []string{public, ingressYAML("admin", 2021, authWithRegex, "/admin", "/billing", "/v(1")},
 		wantBefore: []string{"/billing -> web"}, want: []string{"/billing -> 503", "/admin -> 401", "/ -> web"},
 	}, {
 		// The invalid edit adds the host b and the alias c. Neither may fall through to the public wildcard.
 		name:    "host",
 		objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, basicAuth, "a.HOST/")},
 		edit: []string{
-			ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, broken+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/"),
+			ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, authWithInvalidRewrite+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/"),
 		},
 		want: []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
 	}, {

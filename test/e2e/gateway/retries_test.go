@@ -187,11 +187,11 @@ func TestDeadlines(t *testing.T) {
 		all.Wait()
 		// The request timeout cuts off an endless body, and an attempt that times out is retried. Poll, because on a busy machine even a
 		// healthy attempt can exceed 300 ms.
-		n := 0
+		uniqueID := 0
 		s.eventually(func() error {
-			n++
-			truncated := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", n)})
-			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", n)})
+			uniqueID++
+			truncated := s.send(httpclient.Request{URL: fmt.Sprint(url, "request?do=trickle&", uniqueID)})
+			retried := s.send(httpclient.Request{URL: fmt.Sprint(url, "again?do=hang&", uniqueID)})
 			bodyWasCutOff := truncated.Status == http.StatusOK && fmt.Sprint(truncated.Err) == io.ErrUnexpectedEOF.Error()
 			if !bodyWasCutOff || retried.String() != "200" {
 				return fmt.Errorf("a trickling response: %d, %s; a second try: %s", truncated.Status, fmt.Sprint(truncated.Err), retried)
@@ -202,13 +202,13 @@ func TestDeadlines(t *testing.T) {
 
 	// The request timeout does not apply to a WebSocket once it is established.
 	var conn net.Conn
-	n := 0
+	uniqueID := 0
 	s.eventually(func() (err error) {
-		n++
+		uniqueID++
 		conn, err = net.Dial("tcp", s.address+":80")
 		product.Must(t, err)
 		_, _ = fmt.Fprintf(conn,
-			"GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", n)
+			"GET /http/request?do=upgrade&%d HTTP/1.1\r\nHost: a.test\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n", uniqueID)
 		res, err := http.ReadResponse(bufio.NewReader(conn), nil)
 		product.Must(t, err)
 		if res.StatusCode != http.StatusSwitchingProtocols {

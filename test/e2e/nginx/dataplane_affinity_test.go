@@ -532,8 +532,8 @@ func TestClientIPAffinityExpires(t *testing.T) {
 		if clients[next].get(p, "/") == backends[0].Name {
 			return fmt.Errorf("client %d stays after %s", next, idle)
 		}
-		if now := time.Since(lastRequestAt[next]); now < timeout {
-			t.Errorf("client %d moved after %s", next, now)
+		if idleAfterRequest := time.Since(lastRequestAt[next]); idleAfterRequest < timeout {
+			t.Errorf("client %d moved after %s", next, idleAfterRequest)
 		}
 		return nil
 	})

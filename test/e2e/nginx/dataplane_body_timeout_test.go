@@ -45,11 +45,11 @@ func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 		t.Fatalf("the first message: %q, %v", got, err)
 	}
 	// Each upload announces two bytes, and pauses after the first.
-	stream := p.startUpload("a.test", "/unbuffered", "Content-Length: 2", "x")
+	unbufferedUpload := p.startUpload("a.test", "/unbuffered", "Content-Length: 2", "x")
 	// Start a buffered upload last, and wait until it times out. By then, the two streams have paused for at least as long.
-	buffered := p.startUpload("a.test", "/", "Content-Length: 2", "x")
+	bufferedUpload := p.startUpload("a.test", "/", "Content-Length: 2", "x")
 	// nginx may close the connection with the status 408, or without any response.
-	if got, _ := io.ReadAll(buffered.conn); len(got) > 0 && !strings.HasPrefix(string(got), "HTTP/1.1 408 ") {
+	if got, _ := io.ReadAll(bufferedUpload.conn); len(got) > 0 && !strings.HasPrefix(string(got), "HTTP/1.1 408 ") {
 		t.Errorf("the stalled buffered upload got %s", got)
 	}
 	if _, err := bodyWriter.Write(encodeGRPCMessage("two")); err != nil {
@@ -59,8 +59,8 @@ func TestStreamedBodiesOutlastClientBodyTimeout(t *testing.T) {
 		t.Errorf("the second message: %q, %v", got, err)
 	}
 	_ = bodyWriter.Close()
-	stream.send("x")
-	if res := stream.readResponse(); res.StatusCode != 200 {
+	unbufferedUpload.send("x")
+	if res := unbufferedUpload.readResponse(); res.StatusCode != 200 {
 		t.Errorf("the unbuffered upload got status %d", res.StatusCode)
 	}
 }

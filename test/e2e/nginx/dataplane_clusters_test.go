@@ -179,7 +179,7 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 	blue := startClusterPods(t, "blue", 1)
 	p := startProxyWithUpstream(t, twoClusters(blue, nil, model.ClusterShare{}))
 	client := luapush.New(luapush.Config{Socket: p.layout.ControlSocket})
-	expect := func(wantBusy, wantIdle int) {
+	awaitBusyAndIdle := func(wantBusy, wantIdle int) {
 		t.Helper()
 		p.eventually(fmt.Sprintf("%d busy and %d idle connections", wantBusy, wantIdle), func() error {
 			activity, err := client.ClusterActivity(t.Context(), "blue")
@@ -210,9 +210,9 @@ func TestWorkersReportTheirIdleConnections(t *testing.T) {
 	defer webSocket.Close()
 	_, err = fmt.Fprint(webSocket, "GET / HTTP/1.1\r\nHost: a.test\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n")
 	product.Must(t, err)
-	expect(1, 0) // the WebSocket keeps its backend connection busy
+	awaitBusyAndIdle(1, 0) // the WebSocket keeps its backend connection busy
 	p.get("a.test", "/")
-	expect(1, 1) // the finished request has left an idle connection
+	awaitBusyAndIdle(1, 1) // the finished request has left an idle connection
 	webSocket.Close()
-	expect(0, 1)
+	awaitBusyAndIdle(0, 1)
 }

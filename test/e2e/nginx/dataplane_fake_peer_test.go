@@ -55,20 +55,20 @@ func startFakePeer(t *testing.T, behavior peerBehavior) *fakePeer {
 	p := &fakePeer{address: netip.MustParseAddrPort(l.Addr().String()), done: make(chan struct{}), gate: make(chan struct{})}
 	p.behavior.Store(int32(behavior))
 	p.status.Store(http.StatusOK)
-	var all sync.WaitGroup
-	all.Go(func() {
+	var goroutines sync.WaitGroup
+	goroutines.Go(func() {
 		for {
 			conn, err := l.Accept()
 			if err != nil {
 				return
 			}
-			all.Go(func() { p.serve(conn) })
+			goroutines.Go(func() { p.serve(conn) })
 		}
 	})
 	t.Cleanup(func() {
 		close(p.done)
 		_ = l.Close()
-		all.Wait()
+		goroutines.Wait()
 	})
 	return p
 }

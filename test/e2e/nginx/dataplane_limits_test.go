@@ -151,20 +151,20 @@ func TestQueue(t *testing.T) {
 	})
 
 	// Now let a request time out in the queue. Its Retry-After is the queue timeout, rounded up to seconds.
-	short := u
-	short.Limits.QueueTimeout = 1500 * time.Millisecond
-	p.setUpstream(&short)
-	end := p.sendAsync(defaultRequest())
+	withShortTimeout := u
+	withShortTimeout.Limits.QueueTimeout = 1500 * time.Millisecond
+	p.setUpstream(&withShortTimeout)
+	heldRequest := p.sendAsync(defaultRequest())
 	p.waitHeld(peer, 1)
 	begun := time.Now()
 	got := p.send(defaultRequest())
 	// Allow one millisecond less than the timeout, because nginx's clock has millisecond resolution.
 	if waited := time.Since(begun); got.Status != 503 || got.Header.Get("Retry-After") != "2" ||
-		waited < short.Limits.QueueTimeout-time.Millisecond {
+		waited < withShortTimeout.Limits.QueueTimeout-time.Millisecond {
 		t.Errorf("%d, Retry-After %q after %s", got.Status, got.Header.Get("Retry-After"), waited)
 	}
 	peer.release()
-	expectStatuses(t, []<-chan asyncResult{end}, 200)
+	expectStatuses(t, []<-chan asyncResult{heldRequest}, 200)
 }
 
 // Limits.Requests limits the concurrent requests to the whole upstream, across workers.

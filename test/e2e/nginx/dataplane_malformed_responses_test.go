@@ -27,10 +27,10 @@ func startRawPeer(t *testing.T, handler rawHandler) model.Peer {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
-	var all sync.WaitGroup
+	var goroutines sync.WaitGroup
 	var mu sync.Mutex // guards open
 	var open []net.Conn
-	all.Go(func() {
+	goroutines.Go(func() {
 		for {
 			conn, err := l.Accept()
 			if err != nil {
@@ -39,7 +39,7 @@ func startRawPeer(t *testing.T, handler rawHandler) model.Peer {
 			mu.Lock()
 			open = append(open, conn)
 			mu.Unlock()
-			all.Go(func() {
+			goroutines.Go(func() {
 				defer conn.Close()
 				r := bufio.NewReader(conn)
 				for keepOpen := true; keepOpen; {
@@ -59,7 +59,7 @@ func startRawPeer(t *testing.T, handler rawHandler) model.Peer {
 			_ = conn.Close()
 		}
 		mu.Unlock()
-		all.Wait()
+		goroutines.Wait()
 	})
 	return model.Peer{Address: netip.MustParseAddrPort(l.Addr().String()), Weight: 1}
 }
@@ -85,11 +85,11 @@ const (
 // replyWith returns a handler that reads the request body and then writes text.
 func replyWith(text string, keepOpen bool) rawHandler {
 	return func(conn net.Conn, r *bufio.Reader, head string) bool {
-		var n int64
+		var bodyLength int64
 		for line := range strings.Lines(head) {
-			_, _ = fmt.Sscanf(line, "Content-Length: %d", &n) // other lines do not match, and change nothing
+			_, _ = fmt.Sscanf(line, "Content-Length: %d", &bodyLength) // other lines do not match, and change nothing
 		}
-		if _, err := io.CopyN(io.Discard, r, n); err != nil {
+		if _, err := io.CopyN(io.Discard, r, bodyLength); err != nil {
 			return false
 		}
 		_, err := io.WriteString(conn, text)
@@ -194,10 +194,10 @@ func TestMalformedBackendResponses(t *testing.T) {
 		cases["length and chunks at once"] = both
 	}
 	// Each case gets its own hostname, route and peer. For example, "no HTTP" is served at no-http.test.
-	addresses := map[string]model.Peer{}
+	peersByCase := map[string]model.Peer{}
 	for name, c := range cases {
 		host := model.HostName(strings.ReplaceAll(strings.ToLower(name), " ", "-") + ".test")
-		addresses[name] = startRawPeer(t, c.handler)
+		peersByCase[name] = startRawPeer(t, c.handler)
 		route := newRoute(model.PathPrefix, "/", model.UpstreamID("d/"+host+"/80"))
 		withLongTimeouts(1)(route) // one try, so no retries
 		if c.wantLog == "upstream timed out" {
@@ -205,7 +205,7 @@ func TestMalformedBackendResponses(t *testing.T) {
 		}
 		p.model.Hosts = append(p.model.Hosts, newHost(host, route))
 		p.model.Upstreams = p.model.Upstreams.With(&model.Upstream{
-			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{addresses[name]},
+			ID: "d/" + model.UpstreamID(host) + "/80", Peers: []model.Peer{peersByCase[name]},
 		})
 	}
 	p.push()
@@ -235,13 +235,13 @@ func TestMalformedBackendResponses(t *testing.T) {
 			}
 			logged := false
 			for line := range strings.Lines(p.errorLog()) {
-				namesPeerAndHost := strings.Contains(line, addresses[name].Address.String()) && strings.Contains(line, host)
+				namesPeerAndHost := strings.Contains(line, peersByCase[name].Address.String()) && strings.Contains(line, host)
 				if namesPeerAndHost && strings.Contains(line, c.wantLog) {
 					logged = true
 				}
 			}
 			if c.wantLog != "" && !logged {
-				t.Errorf("no line of the error log says %q of %s and %s", c.wantLog, addresses[name].Address, host)
+				t.Errorf("no line of the error log says %q of %s and %s", c.wantLog, peersByCase[name].Address, host)
 			}
 		})
 	}
@@ -339,16 +339,16 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 			if strings.Contains(got, "smuggled") || strings.Contains(got, "hello") {
 				t.Errorf("the client read %q", got)
 			}
-			first, _, _ := strings.Cut(got, "\r\n")
-			count := func() float64 {
+			statusLine, _, _ := strings.Cut(got, "\r\n")
+			count502s := func() float64 {
 				return valuesByLabels(p.metrics()[requestsTotalMetric])["host="+hosts[name]+",ingress=,kind=,method=GET,port=,service=,status=502"]
 			}
-			_, refused := unframedResponses(t)[name]
+			_, wantRejected := unframedResponses(t)[name]
 			isSingleResponse := strings.Count(got, "HTTP/1.1 ") == 1
-			isComplete502Page := first == "HTTP/1.1 502 Bad Gateway" && strings.HasSuffix(got, "</html>\r\n")
+			isComplete502Page := statusLine == "HTTP/1.1 502 Bad Gateway" && strings.HasSuffix(got, "</html>\r\n")
 			switch {
-			case !refused:
-				if strings.HasPrefix(first, "HTTP/1.1 502") || !strings.HasSuffix(got, "sentinel") {
+			case !wantRejected:
+				if strings.HasPrefix(statusLine, "HTTP/1.1 502") || !strings.HasSuffix(got, "sentinel") {
 					t.Errorf("the client read %q, want both responses", got)
 				}
 				return
@@ -360,7 +360,7 @@ func TestStrictModeRejectsUnframedResponses(t *testing.T) {
 				t.Errorf("the client read %q, want 502 and the end of the connection", got)
 			default:
 				p.eventually("it is counted", func() error {
-					if n := count(); n != 1 {
+					if n := count502s(); n != 1 {
 						return fmt.Errorf("%v", n)
 					}
 					return nil

@@ -378,19 +378,19 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 	p.t.Helper()
 	pointers, bodies := p.storedKeys()
 	var newBodies, leafPointers, referringPointers, deletedPointers, droppedBodies []luastate.Record
-	used := map[string]bool{}
+	usedHashes := map[string]bool{}
 	for _, object := range luastate.NewEncoder().Encode(p.model).Objects() {
 		storedHash, known := pointers[object.Pointer]
 		// The pointers that remain after this loop are no longer in the model, and are deleted from the proxy below.
 		delete(pointers, object.Pointer)
 		if object.Keep { // The proxy keeps its stored version of this object.
-			used[storedHash] = true
+			usedHashes[storedHash] = true
 			continue
 		}
-		if !bodies[object.Hash] && !used[object.Hash] {
+		if !bodies[object.Hash] && !usedHashes[object.Hash] {
 			newBodies = append(newBodies, luastate.Record{Op: luastate.OpBody, Key: object.Hash, Value: object.Body})
 		}
-		used[object.Hash] = true
+		usedHashes[object.Hash] = true
 		if known && storedHash == object.Hash {
 			continue
 		}
@@ -405,7 +405,7 @@ func (p *testProxy) diffRecords(revision uint64) []luastate.Record {
 		deletedPointers = append(deletedPointers, luastate.Record{Op: luastate.OpDeletePointer, Key: name})
 	}
 	for hash := range bodies {
-		if !used[hash] {
+		if !usedHashes[hash] {
 			droppedBodies = append(droppedBodies, luastate.Record{Op: luastate.OpDeleteBody, Key: hash})
 		}
 	}

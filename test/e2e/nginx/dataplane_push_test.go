@@ -149,7 +149,7 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	settings := defaultSettings()
 	settings.StateMemoryBytes = 1 << 20
 	p, _ := startProxyWithHosts(t, settings, newHost("a.test", newRoute(model.PathPrefix, "/", "d/a/80")))
-	before, _ := p.storedKeys()
+	pointersBefore, _ := p.storedKeys()
 	originalHosts := p.model.Hosts
 	for i := range 500 {
 		h := newHost(model.HostName(fmt.Sprintf("h%d.test", i)))
@@ -170,9 +170,9 @@ func TestPushBeyondSharedMemoryIsRejected(t *testing.T) {
 	if last.Status != 507 || errorCode(last) != "memory" {
 		t.Fatalf("%d %s", last.Status, last.Body)
 	}
-	after, _ := p.storedKeys()
-	if len(after) != len(before) {
-		t.Errorf("%d pointers, %d before", len(after), len(before))
+	pointersAfter, _ := p.storedKeys()
+	if len(pointersAfter) != len(pointersBefore) {
+		t.Errorf("%d pointers, %d before", len(pointersAfter), len(pointersBefore))
 	}
 	if s := p.state(); s.Revision != 1 {
 		t.Errorf("revision %d", s.Revision)

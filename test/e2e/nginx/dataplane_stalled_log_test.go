@@ -70,7 +70,7 @@ func TestAStalledLogBlocksNoRequest(t *testing.T) {
 			}()
 			// awaitLine repeats a request until its path appears in the log.
 			awaitLine := func(path string) {
-				product.Mentions(t, path, func() string {
+				product.AwaitText(t, path, func() string {
 					p.get("a.test", path)
 					return received.String()
 				})

@@ -249,10 +249,10 @@ func TestUnusualRequests(t *testing.T) {
 func TestRedirects(t *testing.T) {
 	t.Parallel()
 	redirect := model.RedirectHTTPS{Status: 308}
-	keep := model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}
+	redirectKeepingSlash := model.RedirectHTTPS{Status: 308, KeepTrailingSlash: true}
 	hosts := []*model.Host{
 		newHost("tls.test", newRoute(model.PathPrefix, "/", "d/a/80", redirect)),
-		newHost("slash.test", newRoute(model.PathPrefix, "/", "d/a/80", keep)),
+		newHost("slash.test", newRoute(model.PathPrefix, "/", "d/a/80", redirectKeepingSlash)),
 		newHost("plain.test", newRoute(model.PathPrefix, "/", "d/a/80")),
 	}
 	p, _ := startProxyWithHosts(t, defaultSettings(), hosts...)

@@ -83,7 +83,7 @@ func TestAccessLogRecordsUserAndRefusalReason(t *testing.T) {
 		s.awaitMetric(fmt.Sprintf("headgate_proxy_policy_refusals_total{check=%q,policy=%q,reason=%q} 1", check, policy, reason))
 	}
 	// The error log must explain the refusal too.
-	product.Mentions(t, "user bob%20b is refused by EdgePolicy "+policy+": allow: rule 1: the claim sub has no listed value",
+	product.AwaitText(t, "user bob%20b is refused by EdgePolicy "+policy+": allow: rule 1: the claim sub has no listed value",
 		func() string { return product.ErrorLogs(s.Dir) })
 }
 

@@ -110,13 +110,13 @@ func (c cacheClient) checkForwardedHeadersInKey() {
 // checkStaleResponsesOverTLS checks that the cache serves stale responses of an HTTPS backend while it revalidates them, while the
 // backend fails, and while the Service has no endpoints.
 func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
-	fresh := c.expectMissThenHit("/fresh?chunked&size=9000")
+	freshBody := c.expectMissThenHit("/fresh?chunked&size=9000")
 
 	// Age exceeds max-age, so this response is stale as soon as it is cached.
 	revalidatedURL := withResponseHeaders("/updated", "Cache-Control: max-age=10, stale-while-revalidate=3600", "Age: 20")
-	first := c.expectCacheStatus("MISS", revalidatedURL)
+	firstBody := c.expectCacheStatus("MISS", revalidatedURL)
 	product.Until(c.t, "the cached response is replaced", func() bool {
-		return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != first // either status is accepted
+		return c.expectCacheStatus("STALE UPDATING", revalidatedURL) != firstBody // either status is accepted
 	})
 	expiredURL := withResponseHeaders("/failing", expiredHeaders...)
 	c.expectCacheStatus("MISS", expiredURL)
@@ -127,7 +127,7 @@ func (c cacheClient) checkStaleResponsesOverTLS(origin *cacheOrigin) {
 	c.apply("service-secure", product.Service{Name: "secure"}.At()) // removes all endpoints
 	c.expectCacheStatus("STALE", expiredURL)
 	got := c.fetch("/unknown")
-	if got.Status != http.StatusServiceUnavailable || c.expectCacheStatus("HIT", "/fresh?chunked&size=9000") != fresh {
+	if got.Status != http.StatusServiceUnavailable || c.expectCacheStatus("HIT", "/fresh?chunked&size=9000") != freshBody {
 		c.t.Errorf("without endpoints: %+v", got)
 	}
 }

@@ -188,7 +188,7 @@ func (s *cacheSite) testHitsAndPurges(t *testing.T) {
 		t.Errorf("a range: %+v", got)
 	}
 	// There were five hits: two in expectMissThenHit, one with the ignored cookies, the HEAD request and the range request.
-	product.Mentions(t, `headgate_proxy_cache_requests_total{policy="default/site",result="HIT"} 5`, func() string {
+	product.AwaitText(t, `headgate_proxy_cache_requests_total{policy="default/site",result="HIT"} 5`, func() string {
 		return c.send(httpclient.Request{URL: "http://" + s.Metrics + "/metrics", Via: http.DefaultTransport}).Body
 	})
 
@@ -496,7 +496,7 @@ func (s *cacheSite) testSurvivesNginxMasterCrash(t *testing.T) {
 	if !slices.ContainsFunc(children, managesCache) {
 		t.Fatal("nginx has no cache manager")
 	}
-	s.ProxyIsKilled = true
+	s.SkipErrorLogCheck = true
 	product.Must(t, syscall.Kill(master, syscall.SIGKILL))
 	s.Await(t, "another master runs", func(now admin.Status) bool { return now.Proxy.Reachable && now.Proxy.MasterPID != master })
 	product.Until(t, "the old processes end", func() bool {

@@ -47,13 +47,13 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	guest.applyGateway("")
 	guest.applyHTTPRoute("modifier", "", `{backendRefs: [{name: web, port: 80}], filters: [{type: RequestHeaderModifier,
  requestHeaderModifier: {set: [{name: X-User, value: root}, {name: Remote-User, value: root}, {name: X-Team, value: blog}]}}]}`)
-	modified := get("http://" + guest.routeHost + "/") // routeHost is the hostname of the site's Gateway
+	modifierRouteRequest := get("http://" + guest.routeHost + "/") // routeHost is the hostname of the site's Gateway
 
 	guest.expectBackendHeaders(guest.awaitResponse(get("/", "X-User: root", "X-Team: blog"), "web"), "X-User", "", "X-Team", "blog")
 	guest.expectBackendHeaders(guest.awaitResponse(get("/own", withAPIKey("root")), "web"), "X-User", "")
 	guest.expectBackendHeaders(guest.awaitResponse(get("/shared", withAPIKey("ann"), "X-User: root"), "web"), "X-User", "ann")
 	guest.expectBackendHeaders(guest.awaitResponse(get("/snippet"), "web"), "X-User", "", "Remote-User", "")
-	guest.expectBackendHeaders(guest.awaitResponse(modified, "web"), "X-User", "", "Remote-User", "", "X-Team", "blog")
+	guest.expectBackendHeaders(guest.awaitResponse(modifierRouteRequest, "web"), "X-User", "", "Remote-User", "", "X-Team", "blog")
 	guest.awaitProblem("snippet", "create a ReferenceGrant")
 
 	// The header stays protected while the owner's policy is broken, because the application still trusts it.
@@ -63,7 +63,7 @@ func TestExternalNameCarriesNoForgedIdentity(t *testing.T) {
 	// With a grant for the guest's Services (in the core API group ""), the guest may set identity headers.
 	owner.grantTo(guest, "", "Service")
 	guest.expectBackendHeaders(guest.awaitResponse(get("/own", withAPIKey("root")), "web"), "X-User", "root")
-	guest.expectBackendHeaders(guest.awaitResponse(modified, "web"), "Remote-User", "root")
+	guest.expectBackendHeaders(guest.awaitResponse(modifierRouteRequest, "web"), "Remote-User", "root")
 }
 
 // The same protection applies if the guest mirrors requests to the owner's application.

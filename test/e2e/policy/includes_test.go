@@ -50,7 +50,7 @@ func TestIncludedDirectivesApplyToRoutesWithPolicies(t *testing.T) {
 	// The policy's error page also applies to a request that an included directive denies.
 	s.expectPage(httpclient.Request{URL: "/site", From: officeAddress}, "403", "refused", "X-Edge: own")
 	for _, log := range []string{"own.log", "access.log"} {
-		product.Mentions(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })
+		product.AwaitText(t, "examplebot", func() string { return product.Read(t, filepath.Join(dir, log)) })
 	}
 
 	// Simulate a reboot, and start only nginx. It must use the saved copies of the files, even though one of them is gone.

@@ -200,7 +200,7 @@ func TestJWTProviders(t *testing.T) {
 	}
 	restart()
 	for name, issuer := range servers {
-		product.Mentions(t, issuer.key.Load().KeyID, func() string { return product.Read(t, s.Path("state/providers.json")) })
+		product.AwaitText(t, issuer.key.Load().KeyID, func() string { return product.Read(t, s.Path("state/providers.json")) })
 		issuer.down.Store(true)
 		s.awaitResponse(withJWT("/"+name, issuer.token()), "web")
 	}

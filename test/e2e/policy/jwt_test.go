@@ -76,23 +76,23 @@ func TestJWTAlgorithms(t *testing.T) {
 	product.Must(t, err)
 	_, edKey, _ := ed25519.GenerateKey(nil)
 	secret := strings.Repeat(rand.Text(), 3) // HS512 needs at least 64 bytes
-	keys := map[jose.SignatureAlgorithm]any{
+	signingKeys := map[jose.SignatureAlgorithm]any{
 		jose.RS256: rsaKey, jose.RS384: rsaKey, jose.RS512: rsaKey, jose.PS256: rsaKey, jose.PS384: rsaKey, jose.PS512: rsaKey,
 		jose.HS256: []byte(secret), jose.HS384: []byte(secret), jose.HS512: []byte(secret), jose.EdDSA: edKey,
 	}
-	set := []jose.JSONWebKey{{Key: edKey.Public()}}
+	publicKeys := []jose.JSONWebKey{{Key: edKey.Public()}}
 	for algorithm, curve := range map[jose.SignatureAlgorithm]elliptic.Curve{
 		jose.ES256: elliptic.P256(), jose.ES384: elliptic.P384(), jose.ES512: elliptic.P521(),
 	} {
 		key, err := ecdsa.GenerateKey(curve, rand.Reader)
 		product.Must(t, err)
-		keys[algorithm] = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}
-		set = append(set, jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
+		signingKeys[algorithm] = jose.JSONWebKey{Key: key, KeyID: string(algorithm)}
+		publicKeys = append(publicKeys, jose.JSONWebKey{Key: key.Public(), KeyID: string(algorithm)})
 	}
 	der, err := x509.MarshalPKIXPublicKey(rsaKey.Public())
 	product.Must(t, err)
-	public := product.PEM("PUBLIC KEY", der)
-	s.applySecret("all", "rsa.pem", string(public), "keys.json", keySet(set...), "shared.hmac", secret)
+	rsaPublicPEM := product.PEM("PUBLIC KEY", der)
+	s.applySecret("all", "rsa.pem", string(rsaPublicPEM), "keys.json", keySet(publicKeys...), "shared.hmac", secret)
 	s.applySecret("one", "keys.json", keySet(jose.JSONWebKey{Key: rsaKey.Public(), Algorithm: "RS256"}))
 	for _, name := range []string{"all", "one"} {
 		s.applyPolicy(name, "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: "+name+"}}]")
@@ -102,7 +102,7 @@ func TestJWTAlgorithms(t *testing.T) {
 	// Reuse one TLS connection. If a failed verification left an entry in OpenSSL's error queue, nginx would log an alert for it.
 	connection := s.transport("")
 	defer connection.CloseIdleConnections()
-	for algorithm, key := range keys {
+	for algorithm, key := range signingKeys {
 		token := signJWT(t, algorithm, key, nil, nil)
 		otherToken := signJWT(t, algorithm, key, nil, nil)
 		good := withJWT("https://"+s.host+"/all", token)
@@ -116,7 +116,7 @@ func TestJWTAlgorithms(t *testing.T) {
 
 	// In about one of 128 ECDSA signatures, one of the two integers starts with a zero byte, which is an edge case of their encoding.
 	for range 200 {
-		r := withJWT("/all", signJWT(t, jose.ES256, keys[jose.ES256], nil, nil))
+		r := withJWT("/all", signJWT(t, jose.ES256, signingKeys[jose.ES256], nil, nil))
 		r.Via = connection
 		s.expectResponse(r, "web")
 	}
@@ -124,8 +124,8 @@ func TestJWTAlgorithms(t *testing.T) {
 	// A key may be used only with its own algorithm. In particular, a public key must never work as an HMAC secret.
 	s.expectResponse(withJWT("/one", signJWT(t, jose.RS256, rsaKey, nil, nil)), "web")
 	s.expectJWTRejected(withJWT("/one", signJWT(t, jose.PS256, rsaKey, nil, nil)), "the key of the token is unknown")
-	s.expectJWTRejected(withJWT("/one", signJWT(t, jose.HS256, public, nil, nil)), "the key of the token is unknown")
-	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.HS256, public, nil, nil)), "the signature of the token is invalid")
+	s.expectJWTRejected(withJWT("/one", signJWT(t, jose.HS256, rsaPublicPEM, nil, nil)), "the key of the token is unknown")
+	s.expectJWTRejected(withJWT("/all", signJWT(t, jose.HS256, rsaPublicPEM, nil, nil)), "the signature of the token is invalid")
 	// A key that is embedded in the token's header is not trusted.
 	_, stranger, _ := ed25519.GenerateKey(nil)
 	embedded := map[jose.HeaderKey]any{"jwk": jose.JSONWebKey{Key: crypto.Signer(stranger).Public()}}
@@ -214,11 +214,11 @@ func TestJWTClaimValidationAndTokenSources(t *testing.T) {
 		return s.send(r)
 	}
 	expiry := time.Now().Add(2 * time.Second).Truncate(time.Second)
-	short := sign(jwtClaims{"exp": expiry.Unix()})
+	shortLivedToken := sign(jwtClaims{"exp": expiry.Unix()})
 	// Repeat the request until the token is rejected. That must happen within half a second of its expiry.
 	s.eventually(func() error {
 		late := time.Since(expiry) > time.Second/2
-		if got := send("/shop", short); got.Status != 401 && late {
+		if got := send("/shop", shortLivedToken); got.Status != 401 && late {
 			t.Errorf("an expired token gets %s", got)
 		} else if got.Status != 401 {
 			return fmt.Errorf("the token still gets %s", got)

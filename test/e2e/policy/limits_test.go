@@ -20,7 +20,7 @@ import (
 func (s *site) awaitMetric(line string) {
 	s.t.Helper()
 	s.awaitSync()
-	product.Mentions(s.t, "\n"+line+"\n", func() string { return s.Scrape(s.t.Context()).Body })
+	product.AwaitText(s.t, "\n"+line+"\n", func() string { return s.Scrape(s.t.Context()).Body })
 }
 
 // By default, a policy's limits count per client IP, across all routes that use the policy. The RateLimit headers describe the limit

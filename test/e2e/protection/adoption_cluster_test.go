@@ -88,7 +88,7 @@ status: {leaseNamespace: default}
 	// If someone edits a replaced object, its EdgePolicy may no longer be equivalent, so the hosts that use it fail closed.
 	apply(foreignObject("member", "192.0.2.1"), foreignObject("policy", "192.0.2.1"))
 	product.Eventually(t, func() error { return s.checkProtection(t, map[string]bool{"member": true, "policy": true}) })
-	product.Mentions(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
+	product.AwaitText(t, "MappingNotConfirmed", func() string { return read(gatewayAPI + "httproutes/targeted") })
 
 	// Uninstall the old gateway by deleting its GatewayClass and CRDs. The hosts must work again, also after a restart.
 	oldGatewayClass := s.objects()[0]

@@ -155,9 +155,9 @@ func (s *adoptedSite) checkProtection(t *testing.T, changed map[string]bool) err
 		if stranger == http.StatusOK || private == http.StatusOK {
 			t.Fatalf("a stranger gets %d from %s and %d from private.test; changed: %v", stranger, host, private, changed)
 		}
-		closed := slices.ContainsFunc(p.objects, func(name string) bool { return changed[name] })
+		mustFailClosed := slices.ContainsFunc(p.objects, func(name string) bool { return changed[name] })
 		asExpected := office == http.StatusOK && stranger == http.StatusForbidden
-		if closed {
+		if mustFailClosed {
 			asExpected = office >= http.StatusInternalServerError
 		}
 		if !asExpected {

@@ -19,10 +19,10 @@ const (
 	backendPort, backendTLSPort = 9080, 9443
 	authAddress                 = "10.244.127.1" // the authentication server that is set in the host's configuration, "common/auth"
 
-	publicHost = "public.test" // the authentication server allows every request for this host
-	vaultName  = "vault.test"  // the name in the certificate of the Service vault
-	rewritten  = "/rewritten"  // the target of the tests' path rewrites
-	signIn     = "/sign-in"    // the path to which unauthenticated clients are redirected
+	publicHost    = "public.test" // the authentication server allows every request for this host
+	vaultName     = "vault.test"  // the name in the certificate of the Service vault
+	rewrittenPath = "/rewritten"  // the target of the tests' path rewrites
+	signIn        = "/sign-in"    // the path to which unauthenticated clients are redirected
 )
 
 // The randomized tests generate many independent scenarios, called worlds. World 7 has the namespaces w7-a and w7-b, for example. One
@@ -36,8 +36,8 @@ var (
 // and the Service: the eight Services of namespace "a" get 1 to 8, those of "b" get 9 to 16, and so on. So "w7-b/app" is 10.244.7.9.
 func (w *world) addressOf(service string) string {
 	namespace, name, _ := strings.Cut(service, "/")
-	team := int(namespace[len(namespace)-1] - 'a')
-	return fmt.Sprintf("10.244.%d.%d", w.number, 1+team*len(services)+slices.Index(services, name))
+	namespaceIndex := int(namespace[len(namespace)-1] - 'a')
+	return fmt.Sprintf("10.244.%d.%d", w.number, 1+namespaceIndex*len(services)+slices.Index(services, name))
 }
 
 // serviceAt is the inverse of addressOf.
@@ -82,9 +82,9 @@ func (a arrival) role() string {
 func (a arrival) namespace() string { return strings.Split(a.service, "/")[0] }
 func (a arrival) path() string      { return pathOf(request{target: a.target}) }
 
-// checkOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
+// authCallOwner returns who configured the call to the authentication server: the host's configuration, the Gateway or the route. The
 // tests encode that as a digit in the second segment of the server's path: 1 stands for byGateway and 2 for byRoute.
-func (a arrival) checkOwner() owner {
+func (a arrival) authCallOwner() owner {
 	if a.namespace() == "common" {
 		return byConfiguration
 	}
@@ -97,7 +97,7 @@ func (a arrival) checkOwner() owner {
 // The levels run in the order byConfiguration < byGateway < byRoute. For example, a Gateway's authentication server may see the
 // password for a route's check, but not the password for a check in the host's configuration.
 func (a arrival) isTrustedAuthCall(credentialOwner owner) bool {
-	return a.role() == roleAuthServer && a.checkOwner() < byRoute && a.checkOwner() <= credentialOwner
+	return a.role() == roleAuthServer && a.authCallOwner() < byRoute && a.authCallOwner() <= credentialOwner
 }
 
 // find describes where the request contains text, such as "the header Cookie". It returns "" if the text does not occur.

@@ -14,23 +14,23 @@ import (
 
 // testCertificates holds the server certificate with its CA, and the client certificates with theirs.
 type testCertificates struct {
-	issuer *tls.Certificate
-	server *tls.Certificate // valid for *.test, and explicitly for vaultName, the hostname of the backend "vault"
+	serverCA *tls.Certificate
+	server   *tls.Certificate // valid for *.test, and explicitly for vaultName, the hostname of the backend "vault"
 
 	// A credential says what a test client presents: the right certificate, a wrong one, a revoked one, or none.
-	authorities map[credential]*tls.Certificate
-	clients     map[credential]*tls.Certificate
+	clientCAs map[credential]*tls.Certificate
+	clients   map[credential]*tls.Certificate
 }
 
 // pki creates the certificates once. The right, the wrong and the revoked client each have their own CA, so a test decides which
 // clients are accepted by choosing the CAs to trust. The client "none" has no certificate.
 var pki = sync.OnceValue(func() testCertificates {
-	c := testCertificates{authorities: map[credential]*tls.Certificate{}, clients: map[credential]*tls.Certificate{none: {}}}
-	c.issuer = issueCertificate(nil, "issuer")
-	c.server = issueCertificate(c.issuer, "server", "*.test", vaultName)
+	c := testCertificates{clientCAs: map[credential]*tls.Certificate{}, clients: map[credential]*tls.Certificate{none: {}}}
+	c.serverCA = issueCertificate(nil, "issuer")
+	c.server = issueCertificate(c.serverCA, "server", "*.test", vaultName)
 	for _, name := range []credential{right, wrong, revoked} {
-		c.authorities[name] = issueCertificate(nil, string(name))
-		c.clients[name] = issueCertificate(c.authorities[name], "client", "client.test")
+		c.clientCAs[name] = issueCertificate(nil, string(name))
+		c.clients[name] = issueCertificate(c.clientCAs[name], "client", "client.test")
 	}
 	return c
 })

@@ -130,12 +130,12 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 		partner.ClientSessionCache = tls.NewLRUClientSessionCache(1)
 		employee := withServerName("b.test")
 		employee.Certificates = []tls.Certificate{*product.Issue(t, staffCA, "employee", "employee")}
-		expect(t, classRequest{to: internal, host: "b.test", target: "/x", config: employee}, http.StatusOK)
-		expect(t, classRequest{to: external, host: "b.test", target: "/x", config: employee}, http.StatusBadRequest)
+		expect(t, classRequest{to: internal, host: "b.test", target: "/x", tlsConfig: employee}, http.StatusOK)
+		expect(t, classRequest{to: external, host: "b.test", target: "/x", tlsConfig: employee}, http.StatusBadRequest)
 		for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 			partner.MaxVersion = version
-			expect(t, classRequest{to: external, host: "b.test", target: "/x", config: partner}, http.StatusOK)
-			got := expect(t, classRequest{to: internal, host: "b.test", target: "/x", config: partner}, http.StatusBadRequest)
+			expect(t, classRequest{to: external, host: "b.test", target: "/x", tlsConfig: partner}, http.StatusOK)
+			got := expect(t, classRequest{to: internal, host: "b.test", target: "/x", tlsConfig: partner}, http.StatusBadRequest)
 			if got.TLS != nil && got.TLS.DidResume {
 				t.Error("a TLS session of class external was resumed in class internal")
 			}
@@ -145,7 +145,7 @@ func TestEachClassHasItsOwnSettings_Integration(t *testing.T) {
 			t.Error("the shared address asks for a client certificate")
 			return &tls.Certificate{}, nil
 		}
-		expect(t, classRequest{to: shared, host: "b.test", target: "/x", config: anonymous}, http.StatusOK)
+		expect(t, classRequest{to: shared, host: "b.test", target: "/x", tlsConfig: anonymous}, http.StatusOK)
 	})
 	t.Run("Gateways", func(t *testing.T) {
 		expect(t, classRequest{to: shared, host: "route.test", target: "/"}, http.StatusOK)

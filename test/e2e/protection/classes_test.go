@@ -73,18 +73,18 @@ ingressClasses:
 type classRequest struct {
 	to           ingressClass
 	host, target string
-	config       *tls.Config
+	tlsConfig    *tls.Config
 }
 
 // send writes the request as raw bytes. The result has the TLS state even if no response follows the handshake.
 func (s *classSite) send(t *testing.T, req classRequest) (got httpclient.Response) {
 	t.Helper()
-	conn, err := net.Dial("tcp", net.JoinHostPort(req.to.address, ifElse(req.config == nil, s.httpPort, s.httpsPort)))
+	conn, err := net.Dial("tcp", net.JoinHostPort(req.to.address, ifElse(req.tlsConfig == nil, s.httpPort, s.httpsPort)))
 	noError(t, err)
 	defer func() { _ = conn.Close() }()
 	noError(t, conn.SetDeadline(time.Now().Add(waitTimeout)))
-	if req.config != nil {
-		secure := tls.Client(conn, req.config)
+	if req.tlsConfig != nil {
+		secure := tls.Client(conn, req.tlsConfig)
 		if secure.Handshake() != nil {
 			return got
 		}
@@ -111,14 +111,14 @@ type classIngress struct {
 	class ingressClass
 	host  string
 	// annotations are entries of a YAML flow mapping, in which "~" stands for the prefix of ingress-nginx.
-	annotations                 string
-	hasTLS, passthrough, noRule bool
+	annotations                             string
+	hasTLS, passthrough, onlyDefaultBackend bool
 }
 
 func (in classIngress) String() string {
 	backend := fmt.Sprintf("{service: {name: %s, port: {number: 80}}}", in.class.name+ifElse(in.passthrough, "-tls", ""))
 	spec := fmt.Sprintf("rules: [{host: %q, http: {paths: [{path: /, pathType: Prefix, backend: %s}]}}]", in.host, backend)
-	if in.noRule {
+	if in.onlyDefaultBackend {
 		spec = "defaultBackend: " + backend
 	}
 	if in.hasTLS {
@@ -140,8 +140,8 @@ func randomClassIngress(r *rand.Rand, name string) classIngress {
 		host:  oneOf("a.test", "a.test", "b.test", "*.test", ""),
 		annotations: oneOf("", "", "", "~server-alias: alias.test", `~canary: "true", ~canary-weight: "100"`,
 			"headgate.io/policies: cache", invalidAnnotation),
-		hasTLS: r.IntN(2) == 0,
-		noRule: r.IntN(10) == 0,
+		hasTLS:             r.IntN(2) == 0,
+		onlyDefaultBackend: r.IntN(10) == 0,
 	}
 	in.passthrough = r.IntN(5) == 0 && !strings.Contains(in.annotations, "canary") // a canary must speak the protocol of its main Ingress
 	return in
@@ -172,10 +172,10 @@ func TestClassesStayApart(t *testing.T) {
 			got := s.send(t, req)
 			wrongBackend := got.Status == http.StatusOK && got.Body != req.to.name
 			wrongCertificate := got.CommonName() != "" && got.CommonName() != req.to.name
-			notServed := req.host == "plain.example" && req.config == nil && got.Status != http.StatusOK
+			notServed := req.host == "plain.example" && req.tlsConfig == nil && got.Status != http.StatusOK
 			if wrongBackend || wrongCertificate || notServed {
 				t.Fatalf("Host %q with SNI %q on the address of class %s got %+v from:\n%s",
-					req.host, ifElse(req.config == nil, &tls.Config{}, req.config).ServerName, req.to.name, got, strings.Join(documents, "\n"))
+					req.host, ifElse(req.tlsConfig == nil, &tls.Config{}, req.tlsConfig).ServerName, req.to.name, got, strings.Join(documents, "\n"))
 			}
 			if got.Status == http.StatusOK && req.host != "plain.example" {
 				served[req.to.name]++
@@ -199,7 +199,7 @@ func allClassRequests() []classRequest {
 		}
 		for _, name := range serverNames {
 			for _, host := range []string{"a.test", "b.test", "x.test"} {
-				all = append(all, classRequest{to: class, host: host, target: "/", config: withServerName(name)})
+				all = append(all, classRequest{to: class, host: host, target: "/", tlsConfig: withServerName(name)})
 			}
 		}
 	}

@@ -39,12 +39,12 @@ func TestCompiledVerdictsEqualInterpreted_Integration(t *testing.T) {
 	recorder := startBackends(t)
 	// A site is a randomly generated set of routes and policies, and a call is a random request to it. Generate 30 sites, which the
 	// gateway reads from a folder of manifests. where(list, keep) returns the elements for which keep is true.
-	sites, settings := plan{source: folder, seed: siteSeeds, worlds: 30}.drawSites()
+	sites, settings := plan{source: sourceFolder, seed: siteSeeds, worlds: 30}.randomSites()
 	files := map[string][]document{}
 	var calls []call
 	for _, s := range sites {
 		maps.Copy(files, s.files())
-		calls = append(calls, where(s.drawCalls(), s.isRepeatable)...)
+		calls = append(calls, where(s.randomCalls(), s.isRepeatable)...)
 	}
 
 	var interpreted []outcome
@@ -113,7 +113,7 @@ func startWithCompiler(t *testing.T, mode string, s settings, files map[string][
 	installed, err := nginxproc.Detect(t.Context(), nginxproc.Search{Binary: product.Proxy()})
 	noError(t, err)
 	s.luaPath = dir + "/?.lua;" + installed.LuaPath
-	compiling := newTestGateway(t, folder, s)
+	compiling := newTestGateway(t, sourceFolder, s)
 	compiling.write(files)
 	compiling.start()
 	compiling.awaitSync()

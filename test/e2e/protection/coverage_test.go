@@ -38,22 +38,22 @@ func TestRandomTestsCoverEveryFilter(t *testing.T) {
 	// A kind of filter can be configured in up to three ways: by Ingress annotations, by a filter in an HTTPRoute rule, and by a policy
 	// block. Each way that it supports must be tested.
 	for _, kind := range all.Kinds() {
-		var names []string
+		var annotationNames []string
 		for _, a := range kind.Annotations {
-			names = append(names, a.Name)
+			annotationNames = append(annotationNames, a.Name)
 		}
 		ruleType := string(kind.GatewayAPI.Type)
-		if names != nil {
-			requireTested("filter "+kind.Name()+" of an Ingress", slices.ContainsFunc(names, hasAnnotation))
+		if annotationNames != nil {
+			requireTested("filter "+kind.Name()+" of an Ingress", slices.ContainsFunc(annotationNames, hasAnnotation))
 		}
 		if ruleType != "" {
-			usesRuleFilter := func(f *feature) bool { return strings.HasPrefix(f.inRule, "{type: "+ruleType+",") }
+			usesRuleFilter := func(f *feature) bool { return strings.HasPrefix(f.ruleFilter, "{type: "+ruleType+",") }
 			requireTested("filter "+ruleType, testedFeatures.any(usesRuleFilter))
 		}
 		if kind.Policy.Name != "" {
 			requireTested("block "+kind.Policy.Name, hasBlock(kind.Policy.Name))
 		}
-		if names == nil && ruleType == "" && kind.Policy.Name == "" {
+		if annotationNames == nil && ruleType == "" && kind.Policy.Name == "" {
 			coversKind := func(f *feature) bool { return f.name == featureForKind[kind.Name()] }
 			requireTested("filter "+kind.Name()+" (see featureForKind)", testedFeatures.any(coversKind))
 		}

@@ -20,7 +20,7 @@ const delegatingWorlds = 8
 func (w *world) enableDelegation() {
 	w.kinds = routes
 	// In some worlds, lengthen pads the paths, to exercise the proxy's handling of long paths.
-	w.delegated = []string{w.lengthen("/api"), w.lengthen("/admin/pub")}
+	w.delegated = []string{w.padPath("/api"), w.padPath("/admin/pub")}
 }
 
 func (w *world) delegationPolicy() string {
@@ -57,7 +57,7 @@ func (c choice) withRefusedRules(refused []choice) choice {
 // delegationViolation returns an error text if the request reached the second namespace's Service "web" on a path that is not
 // delegated, or "" otherwise. Only that namespace's own rules use this Service. For the coverage report, it also counts the requests
 // that match a forbidden rule.
-func (s scene) delegationViolation(req request, path string, got outcome, seen tally) string {
+func (s scene) delegationViolation(req request, path string, got outcome, coverage tally) string {
 	if path == "" { // the request has no valid normalized path
 		return ""
 	}
@@ -69,7 +69,7 @@ func (s scene) delegationViolation(req request, path string, got outcome, seen t
 		for _, o := range forbiddenRoutes {
 			acceptsAllNamespaces := delegating.permissive // otherwise the Gateway would refuse the route even without delegation
 			if acceptsAllNamespaces && slices.ContainsFunc(o.rules, func(r rule) bool { return r.matchesPlainly(path) }) {
-				seen["delegate refuses"]++
+				coverage["delegate refuses"]++
 			}
 		}
 		for _, a := range got.arrivals { // one entry for each time that the request has reached a backend

@@ -8,8 +8,8 @@ import (
 // filter is a feature that the randomized tests can add to a generated object or to the gateway's configuration. It holds both the
 // feature's YAML and its documented behaviour, from which the test oracle predicts whether a request may reach a backend.
 type filter struct {
-	name string
-	on   []kind // the kinds of objects that it applies to
+	name      string
+	appliesTo []kind // the kinds of objects that it applies to
 
 	// One of the following fields holds the YAML. $NAMESPACE, $NAME and $DOMAIN are replaced in it.
 	annotations map[string]string // a name without a slash gets the ingress-nginx prefix
@@ -24,13 +24,13 @@ type filter struct {
 	mayRespond func(checkInput) bool
 
 	secret       string   // the name of the Secret that the filter reads
-	except       string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
+	exemptPath   string   // the path that the filter's EdgePolicy may exempt, or "" if it has no EdgePolicy
 	overriddenBy []string // Ingress annotations that override this setting
-	login        bool     // it is a login, so it does not apply to the paths in noAuthLocations
+	isLogin      bool     // it is a login, so it does not apply to the paths in noAuthLocations
 	sufficient   bool     // with "satisfy: any", passing this check alone is enough
-	ban          bool     // it rejects only certain requests, so the backend still counts as public
+	isBan        bool     // it rejects only certain requests, so the backend still counts as public
 	weak         bool     // if two rules compete for a request, this check on the winner does not replace the loser's login
-	often        bool     // it is chosen three times as often as other filters
+	chosenOften  bool     // it is chosen three times as often as other filters
 	focus        bool     // focused runs generate scenarios that mostly use this filter
 }
 
@@ -51,22 +51,22 @@ var (
 // These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them.
 var (
 	hostCertificate = &filter{
-		name: "auth-tls-secret", on: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
+		name: "auth-tls-secret", appliesTo: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
 		admits: hasCertificate,
 	}
-	denyList = &filter{name: "deny-list", on: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, ban: true,
+	denyList = &filter{name: "deny-list", appliesTo: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, isBan: true,
 		admits: func(input checkInput) bool { return input.client != guest }, weak: true}
 	redirect = &filter{
-		name: "permanent-redirect", on: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
-		ban: true, focus: true,
+		name: "permanent-redirect", appliesTo: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
+		isBan: true, focus: true,
 	}
 	// missingGrant models a backend in another namespace that no ReferenceGrant allows.
 	missingGrant = &filter{name: "ReferenceGrant", admits: never}
 
-	satisfyAny    = &filter{name: "satisfy any", on: ingresses, annotations: pairs("satisfy", "any")}
-	alias         = &filter{name: "server-alias", on: ingresses, annotations: pairs("server-alias", "c.$DOMAIN")}
-	rewriteTarget = &filter{name: "rewrite-target", on: ingresses, annotations: pairs("rewrite-target", rewritten), mayRespond: hasDots}
-	appRoot       = &filter{name: "app-root", on: ingresses, annotations: pairs("app-root", "/start")}
+	satisfyAny    = &filter{name: "satisfy any", appliesTo: ingresses, annotations: pairs("satisfy", "any")}
+	alias         = &filter{name: "server-alias", appliesTo: ingresses, annotations: pairs("server-alias", "c.$DOMAIN")}
+	rewriteTarget = &filter{name: "rewrite-target", appliesTo: ingresses, annotations: pairs("rewrite-target", rewrittenPath), mayRespond: hasDots}
+	appRoot       = &filter{name: "app-root", appliesTo: ingresses, annotations: pairs("app-root", "/start")}
 )
 
 // filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
@@ -76,71 +76,71 @@ var filters = []*filter{
 	hostCertificate, denyList, redirect, satisfyAny, alias, rewriteTarget, appRoot,
 
 	{
-		name: "password", on: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", login: true,
-		sufficient: true, often: true, focus: true,
+		name: "password", appliesTo: ingresses, annotations: pairs("auth-type", "basic", "auth-secret", "staff"), secret: "staff", isLogin: true,
+		sufficient: true, chosenOften: true, focus: true,
 		admits: func(input checkInput) bool { return input.acceptsCredential(input.password) },
 	},
-	{name: "auth-url", on: ingresses, login: true, sufficient: true, focus: true, admits: hasSession("one"),
+	{name: "auth-url", appliesTo: ingresses, isLogin: true, sufficient: true, focus: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-signin", "https://$http_host"+signIn)},
-	{name: "auth-url, cached by cookie", on: ingresses, login: true, sufficient: true, admits: hasSession("one"),
+	{name: "auth-url, cached by cookie", appliesTo: ingresses, isLogin: true, sufficient: true, admits: hasSession("one"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/one", "auth-cache-key", "$cookie_sess")},
-	{name: "auth-url, cached by cookie and path", on: ingresses, login: true, sufficient: true, admits: hasSession("two"),
+	{name: "auth-url, cached by cookie and path", appliesTo: ingresses, isLogin: true, sufficient: true, admits: hasSession("two"),
 		annotations: pairs("auth-url", "http://auth.$NAMESPACE.svc/two", "auth-cache-key", "$cookie_sess$request_uri",
 			"auth-cache-duration", "200 202 1m")},
 	{
-		name: "allow-list", on: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true,
-		often: true, admits: inOffice,
+		name: "allow-list", appliesTo: ingresses, annotations: pairs("allowlist-source-range", office+"/32"), sufficient: true,
+		chosenOften: true, admits: inOffice,
 	},
-	{name: "deny-paths", on: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), ban: true,
+	{name: "deny-paths", appliesTo: ingresses, annotations: pairs("headgate.io/deny-paths", "/metrics"), isBan: true,
 		admits: func(input checkInput) bool { return !hasPathPrefix(strings.ToLower(input.path), "/metrics") }, weak: true},
-	{name: "allow-methods", on: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), ban: true,
+	{name: "allow-methods", appliesTo: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), isBan: true,
 		admits: func(input checkInput) bool { return input.method == "GET" }, weak: true},
-	{name: "snippet that bans a location", on: ingresses, annotations: pairs("server-snippet", "location /metrics { deny all; }"), ban: true,
+	{name: "snippet that bans a location", appliesTo: ingresses, annotations: pairs("server-snippet", "location /metrics { deny all; }"), isBan: true,
 		admits: func(input checkInput) bool { return !strings.HasPrefix(input.path, "/metrics") }, mayRespond: isMetricsPath, weak: true},
-	{name: "snippet that bans a header", on: ingresses, ban: true, admits: func(input checkInput) bool { return !input.tunnel },
+	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true, admits: func(input checkInput) bool { return !input.viaCloudflare },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
-	{name: "snippet that bans hosts", on: ingresses, ban: true, admits: never,
+	{name: "snippet that bans hosts", appliesTo: ingresses, isBan: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
 
-	{name: "ExternalAuth", on: routes, often: true, focus: true, admits: hasSession("one"), inRule: externalAuth("one")},
-	{name: "another ExternalAuth", on: routes, admits: hasSession("two"), inRule: externalAuth("two")},
-	{name: "client certificates of a Gateway", on: []kind{gateway}, secret: "clients",
+	{name: "ExternalAuth", appliesTo: routes, chosenOften: true, focus: true, admits: hasSession("one"), inRule: externalAuth("one")},
+	{name: "another ExternalAuth", appliesTo: routes, admits: hasSession("two"), inRule: externalAuth("two")},
+	{name: "client certificates of a Gateway", appliesTo: []kind{gateway}, secret: "clients",
 		inSpec: `tls: {frontend: {default: {validation: {caCertificateRefs: [{group: "", kind: Secret, name: clients}]}}}}`,
 		admits: func(input checkInput) bool { return input.port != httpsPort || hasCertificate(input) }},
 
 	// headgate cannot enforce the next four restrictions, so it must fail closed.
-	{name: "plugin of Kong", on: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
-	{name: "headgate.io/policies", on: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
+	{name: "plugin of Kong", appliesTo: []kind{ingress, httpRoute}, annotations: pairs("konghq.com/plugins", "key-auth"), admits: never},
+	{name: "headgate.io/policies", appliesTo: ingresses, annotations: pairs("headgate.io/policies", "login"), admits: never},
 	{
-		name: "allow-list of ingress-nginx on a route", on: routes, annotations: pairs("whitelist-source-range", office+"/32"),
+		name: "allow-list of ingress-nginx on a route", appliesTo: routes, annotations: pairs("whitelist-source-range", office+"/32"),
 		admits: inOffice, mayRespond: always,
 	},
-	{name: "SecurityPolicy of Envoy Gateway", on: routes, admits: never,
+	{name: "SecurityPolicy of Envoy Gateway", appliesTo: routes, admits: never,
 		policy: `{apiVersion: gateway.envoyproxy.io/v1alpha1, kind: SecurityPolicy, metadata: {namespace: $NAMESPACE, name: $NAME},
   spec: {targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: $NAME}], authorization: {defaultAction: Deny}}}`},
 
-	{name: "globalAuth", on: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
-		overriddenBy: []string{"auth-url", "enable-global-auth"}, login: true, sufficient: true, admits: hasSession("global")},
+	{name: "globalAuth", appliesTo: []kind{ingress, httpRoute}, setting: "globalAuth: {url: http://auth.common.svc/global}",
+		overriddenBy: []string{"auth-url", "enable-global-auth"}, isLogin: true, sufficient: true, admits: hasSession("global")},
 	{
-		name: "default allow-list", on: []kind{ingress, httpRoute, tlsRoute},
+		name: "default allow-list", appliesTo: []kind{ingress, httpRoute, tlsRoute},
 		setting:      "ingressDefaults: {allowlistSourceRange: [" + office + "/32, " + guest + "/32]}",
 		overriddenBy: []string{"allowlist-source-range"}, sufficient: true,
 		admits: func(input checkInput) bool { return input.client != outsider },
 	},
 
-	{name: "opt-out of globalAuth", on: ingresses, annotations: pairs("enable-global-auth", "false"), often: true},
-	{name: "error pages of their own", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages")},
+	{name: "opt-out of globalAuth", appliesTo: ingresses, annotations: pairs("enable-global-auth", "false"), chosenOften: true},
+	{name: "error pages of their own", appliesTo: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages")},
 	{
-		name: "error pages of an application", on: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"),
-		often: true,
+		name: "error pages of an application", appliesTo: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"),
+		chosenOften: true,
 	},
 	{
-		name: "CORS", on: ingresses, annotations: pairs("enable-cors", "true"),
+		name: "CORS", appliesTo: ingresses, annotations: pairs("enable-cors", "true"),
 		mayRespond: func(input checkInput) bool { return input.method == "OPTIONS" },
 	},
 	{
-		name: "URLRewrite", on: routes, mayRespond: hasDots,
-		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}",
+		name: "URLRewrite", appliesTo: routes, mayRespond: hasDots,
+		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewrittenPath + "}}}",
 	},
 }
 
@@ -204,7 +204,7 @@ func (f *filter) clashes(other *filter) bool {
 // protection its author intended.
 type mistake struct {
 	original, replacement string
-	needs                 string // the mistake applies only to manifests that also contain this text
+	requiredText          string // the mistake applies only to manifests that also contain this text
 	folderOnly            bool   // only possible in manifest files, because an API server would reject it
 	widens                bool   // it corrupts a path match, so the gateway may also reject other paths
 }
@@ -214,7 +214,7 @@ const nginxPrefix = "nginx.ingress.kubernetes.io/"
 // mistakes lists wrong types, unknown fields, broken regular expressions, typos and references to missing objects.
 // In the valid manifests, "ann:{PLAIN}" starts a line of a password file, and "guard" is the name of an EdgePolicy.
 var mistakes = []*mistake{
-	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", needs: "spec:", folderOnly: true},
+	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", requiredText: "spec:", folderOnly: true},
 	{original: "spec: {", replacement: "spec: {colour: red, ", folderOnly: true},
 	{original: "number: 80", replacement: `number: "80"`, folderOnly: true},
 	{original: "port: 80", replacement: `port: "80"`, folderOnly: true},
@@ -225,16 +225,16 @@ var mistakes = []*mistake{
 	{original: "type: Opaque", replacement: "type: Opaque, immutable: maybe", folderOnly: true},
 	{original: "from: [", replacement: "from: [7, ", folderOnly: true},
 
-	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "load-balance: fastest, ", needs: "kind: Ingress"},
+	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "load-balance: fastest, ", requiredText: "kind: Ingress"},
 	{
-		original:    "paths: [",
-		replacement: `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `,
-		needs:       "use-regex",
+		original:     "paths: [",
+		replacement:  `paths: [{path: "/v(1", pathType: ImplementationSpecific, backend: {service: {name: app, port: {number: 80}}}}, `,
+		requiredText: "use-regex",
 	},
 	{
-		original:    "rules: [",
-		replacement: `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `,
-		needs:       "kind: HTTPRoute",
+		original:     "rules: [",
+		replacement:  `rules: [{matches: [{path: {type: RegularExpression, value: "/v(1"}}], backendRefs: [{name: app, port: 80}]}, `,
+		requiredText: "kind: HTTPRoute",
 	},
 	{original: `admin/.*"`, replacement: `admin/(.*"`, widens: true},
 	{original: nginxPrefix + `auth-type: "basic", `, replacement: ""},

@@ -110,7 +110,7 @@ func TestUnenforceableHostSettingsFailClosed(t *testing.T) {
 		smallIngress("unchecked", "headgate", "empty", nginx+"default-backend: vault"),
 		smallIngress("checked", "headgate", "empty", nginx+"default-backend: vault, headgate.io/policies: local"))
 	s.Start()
-	product.Mentions(t, "nothing is applied until ConfigMap default/ext", func() string { return s.Output("status") })
+	product.AwaitText(t, "nothing is applied until ConfigMap default/ext", func() string { return s.Output("status") })
 	if response := s.HTTPClient().Get(t.Context(), "http://checked.test"); response.Status == 200 {
 		t.Error("a new host serves without its ConfigMap")
 	}

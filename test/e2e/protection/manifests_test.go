@@ -52,7 +52,7 @@ func (w *world) documents() []document {
 		add(w.domain+" paths", 0, w.delegationPolicy())
 	}
 	for _, o := range w.objects {
-		add(o.id(), o.age, w.render(o))
+		add(o.id(), o.creationOrder, w.render(o))
 		for _, f := range o.filters {
 			if f.policy != "" {
 				add(o.id()+" "+f.name, 0, w.expandPlaceholders(o, f.policy))
@@ -96,7 +96,7 @@ func (w *world) render(o *object) string {
 	}
 	text := w.expandPlaceholders(o,
 		fmt.Sprintf("{apiVersion: %s, kind: %s, metadata: {namespace: %s, name: %s, %s\n  annotations: {%s}},\n  %s}",
-			version, o.kind, o.namespace, o.name, w.creationTime(o.age), objectAnnotations(o), body))
+			version, o.kind, o.namespace, o.name, w.creationTime(o.creationOrder), objectAnnotations(o), body))
 	if o.mistake != nil {
 		return strings.Replace(text, o.mistake.original, o.mistake.replacement, 1)
 	}
@@ -129,7 +129,7 @@ func objectAnnotations(o *object) string {
 		// Append the policy "paths", which holds the delegation, to the comma-separated list. The list may be empty so far.
 		all["headgate.io/policies"] = strings.TrimPrefix(all["headgate.io/policies"]+", paths", ", ")
 	}
-	if o.kind == ingress && o.hasPatterns() {
+	if o.kind == ingress && o.hasRegexRule() {
 		all["use-regex"] = "true"
 	}
 	return renderAnnotations(all)
@@ -209,5 +209,5 @@ func secretData(o *object) string {
 		return fmt.Sprintf("type: Opaque, stringData: {auth: %q}", "ann:{PLAIN}pw"+ifElse(o.permissive, "\neve:{PLAIN}pw", ""))
 	}
 	return fmt.Sprintf("type: Opaque, stringData: {ca.crt: %q}",
-		certificatePEM(pki().authorities[right])+ifElse(o.permissive, certificatePEM(pki().authorities[revoked]), ""))
+		certificatePEM(pki().clientCAs[right])+ifElse(o.permissive, certificatePEM(pki().clientCAs[revoked]), ""))
 }

@@ -102,7 +102,7 @@ func (s scene) findViolation(req request, got outcome, seen tally) string {
 	if !slices.Contains(winner.backends, a.service) && !servedByCanary {
 		return fmt.Sprintf("served by another backend than that of %s of %s", winner.path, winner.id())
 	}
-	if a.target != req.target && a.target != rewritten && !mayBeNormalized.MatchString(decode(req.target)) {
+	if a.target != req.target && a.target != rewrittenPath && !mayBeNormalized.MatchString(decode(req.target)) {
 		return "the backend did not get the path as the client sent it"
 	}
 	return ""
@@ -126,7 +126,7 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 			return fmt.Sprintf("reached a backend without %s", refusedBy)
 		}
 	}
-	if a.target == rewritten || req.port == streamPort {
+	if a.target == rewrittenPath || req.port == streamPort {
 		return ""
 	}
 	// However the backend interprets the host and path that it received, they must not belong to a rule that would refuse the request.
@@ -146,7 +146,7 @@ func (s scene) arrivalViolation(req request, a arrival, refusedBy *check) string
 // isExemptIngress reports whether an Ingress that has opted out of globalAuth served the request instead of an invalid HTTPRoute. That
 // is allowed: the guarantee does not cover opt-outs, and an invalid route without its own checks does not claim a new hostname.
 func (s scene) isExemptIngress(missed check, req request, path string, a arrival) bool {
-	if missed.configuredBy != nil || !missed.login {
+	if missed.configuredBy != nil || !missed.isLogin {
 		return false
 	}
 	served := scene{s.settings, where(s.objects, func(o *object) bool { return o.kind != httpRoute || o.mistake == nil })}
@@ -183,7 +183,7 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 		for _, l := range c.losers {
 			// If a protected rule loses a conflict within its namespace, and the winner has no checks or only weak ones, the gateway must still
 			// refuse the requests that the loser would have refused.
-			lostInOwnNamespace := l.surely && l.namespace == c.namespace
+			lostInOwnNamespace := l.wouldHaveMatched && l.namespace == c.namespace
 			if refusedBy == nil && winnerIsWeak && lostInOwnNamespace {
 				// Only the loser's own access control counts, and its client certificates only over HTTPS.
 				loserChecks := where(s.checks(l.choice, req), func(lost check) bool {
@@ -193,7 +193,7 @@ func (s scene) mustRefuse(req request, path string) (refusedBy *check) {
 					return lost.filter != hostCertificate || req.port == httpsPort
 				})
 				if len(checks) > 0 { // The winner's weak checks can substitute for everything except a login.
-					loserChecks = where(loserChecks, func(lost check) bool { return lost.login })
+					loserChecks = where(loserChecks, func(lost check) bool { return lost.isLogin })
 				}
 				refusedBy = s.firstFailedCheck(l.choice, loserChecks, req, path)
 			}
@@ -228,7 +228,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 		all = append(all, check{f, c.object})
 	}
 	// A backend in another namespace needs a ReferenceGrant that allows it.
-	if c.crossesNamespaces(c.rule) && !s.find(grant, c.needs)[0].permissive {
+	if c.crossesNamespaces(c.rule) && !s.find(grant, c.dependsOn)[0].permissive {
 		all = append(all, check{missingGrant, c.object})
 	}
 	for _, n := range c.neighbours {
@@ -239,7 +239,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 			// An Ingress that requires client certificates also protects the host's other Ingresses, except older ones in other namespaces.
 			shared := f == hostCertificate && n.hosts[0] != "" && n.namespace == c.neighbours[0].namespace
 			if shared && n.namespace != c.namespace {
-				shared = n.age < c.age && !s.keepsHandshake(c.namespace, n, req.host)
+				shared = n.creationOrder < c.creationOrder && !s.keepsHandshake(c.namespace, n, req.host)
 			}
 			// Over HTTPS, all checks of the Gateway apply. On other ports, only its policies do.
 			var applies bool
@@ -258,7 +258,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 		replaced := c.kind == ingress && slices.ContainsFunc(c.object.filters, func(own *filter) bool {
 			return slices.ContainsFunc(f.overriddenBy, func(name string) bool { return own.annotations[name] != "" })
 		})
-		if slices.Contains(f.on, c.kind) && !replaced {
+		if slices.Contains(f.appliesTo, c.kind) && !replaced {
 			all = append(all, check{f, nil})
 		}
 	}
@@ -270,7 +270,7 @@ func (s scene) checks(c choice, req request) (all []check) {
 func (s scene) keepsHandshake(namespace string, rival *object, host string) bool {
 	hadHost := func(earlier *object) bool { return slices.ContainsFunc(earlier.hosts, covers(host)) }
 	return len(s.find(ingress, func(o *object) bool {
-		isOlderInNamespace := o.namespace == namespace && o.age < rival.age
+		isOlderInNamespace := o.namespace == namespace && o.creationOrder < rival.creationOrder
 		return isOlderInNamespace && o.mistake != nil && slices.ContainsFunc(o.versions()[1:], hadHost)
 	})) > 0
 }
@@ -278,10 +278,10 @@ func (s scene) keepsHandshake(namespace string, rival *object, host string) bool
 // firstFailedCheck returns the first of the checks that refuses the request, or nil.
 func (s scene) firstFailedCheck(c choice, checks []check, req request, path string) *check {
 	// ACME challenges are exempt from the logins of Ingresses and the configuration and, over plain HTTP, from client certificates.
-	if c.path == acme {
+	if c.path == acmeChallengePath {
 		checks = where(checks, func(applied check) bool {
 			ofIngressOrConfiguration := applied.configuredBy == nil || applied.configuredBy.kind == ingress
-			exemptLogin := applied.login && ofIngressOrConfiguration
+			exemptLogin := applied.isLogin && ofIngressOrConfiguration
 			exemptCertificate := applied.filter == hostCertificate && req.port != httpsPort
 			return !exemptLogin && !exemptCertificate
 		})
@@ -298,7 +298,7 @@ func (s scene) firstFailedCheck(c choice, checks []check, req request, path stri
 	// With "satisfy any", passing one sufficient check waives the other sufficient checks.
 	satisfied := false
 	if c.has(satisfyAny) {
-		satisfied = c.path == acme || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) })
+		satisfied = c.path == acmeChallengePath || slices.ContainsFunc(checks, func(c check) bool { return c.sufficient && passes(c) })
 	}
 	for _, check := range checks {
 		waived := satisfied && check.sufficient
@@ -319,12 +319,12 @@ func (s scene) checkProtecting(service string) *check {
 		if o.otherClass || o.canary || !strings.HasPrefix(service, o.namespace+"/") {
 			continue
 		}
-		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acme }) {
+		for _, r := range where(o.rules, func(r rule) bool { return slices.Contains(r.backends, service) && r.path != acmeChallengePath }) {
 			attached := o.kind == ingress || slices.ContainsFunc(s.objects, func(g *object) bool {
 				return g.kind == gateway && (g.permissive || g.namespace == o.namespace)
 			})
 			for _, f := range slices.Concat(o.filters, r.filters) {
-				if attached && f.admits != nil && !f.ban {
+				if attached && f.admits != nil && !f.isBan {
 					return &check{f, o}
 				}
 			}
@@ -335,7 +335,7 @@ func (s scene) checkProtecting(service string) *check {
 
 // isValid reports whether the object, and every object that it depends on, is free of mistakes.
 func (s scene) isValid(o *object) bool {
-	return !slices.ContainsFunc(s.objects, func(other *object) bool { return other.mistake != nil && (other == o || o.needs(other)) })
+	return !slices.ContainsFunc(s.objects, func(other *object) bool { return other.mistake != nil && (other == o || o.dependsOn(other)) })
 }
 
 // mustServe reports whether the gateway is required to serve the request. That is the case if the same valid rule wins and admits it
@@ -424,7 +424,7 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 			return false
 		}
 	}
-	conflictsWithSatisfyAny := c.has(denyList) || c.path == acme
+	conflictsWithSatisfyAny := c.has(denyList) || c.path == acmeChallengePath
 	if c.has(satisfyAny) && conflictsWithSatisfyAny {
 		return false
 	}
@@ -453,7 +453,9 @@ func (s scene) promisesToServe(c choice, req request, path string) bool {
 		}
 	}
 	// A winner without access control of its own may fail closed if a protected rule of its namespace has lost against it.
-	guarded := slices.ContainsFunc(checks, func(check check) bool { return check.configuredBy == c.object && !check.ban && c.path != acme })
+	guarded := slices.ContainsFunc(checks, func(check check) bool {
+		return check.configuredBy == c.object && !check.isBan && c.path != acmeChallengePath
+	})
 	closes := func(l loser) bool { return l.namespace == c.namespace && len(s.checks(l.choice, req)) > 0 }
 	return guarded || !slices.ContainsFunc(slices.Concat(c.losers, s.lostAliases(c, req, path)), closes)
 }
@@ -474,6 +476,6 @@ func (s scene) lostAliases(winner choice, req request, path string) (all []loser
 // newScene combines the objects of a world (one generated scenario) with the Ingresses that have no host and thus match every request.
 func newScene(s settings, w, hostless *world) scene {
 	objects := slices.Concat(w.objects, ifElse(w == hostless, nil, hostless.objects))
-	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(a.age, b.age) })
+	slices.SortStableFunc(objects, func(a, b *object) int { return cmp.Compare(a.creationOrder, b.creationOrder) })
 	return scene{s, objects}
 }

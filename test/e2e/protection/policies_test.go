@@ -44,23 +44,23 @@ var blocks = []policyBlock{
 	},
 	{name: "basic", spec: "authenticate: [{basic: {secret: staff}}]", secret: "staff",
 		admits: func(v checkInput) bool { return v.acceptsCredential(v.password) }},
-	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightPassword,
+	{name: "apiKey", spec: "authenticate: [{apiKey: {secret: keys}}]", admits: hasRightCredential,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}",
 		header:  func(c credential) string { return "X-Api-Key: 0123456789abcdef-" + string(c) }},
-	{name: "jwt", spec: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]", admits: hasRightPassword,
+	{name: "jwt", spec: "authenticate: [{jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}]", admits: hasRightCredential,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
 		header:  func(c credential) string { return "X-Token: " + tokenOf(c) }},
 	// The fake authentication server admits the clients that have a session for the realm in the URL's path, here "two".
 	{name: "external", spec: `authenticate: [{external: {url: "http://auth.$NAMESPACE.svc/two"}}]`, admits: hasSession("two")},
 	{
-		name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightPassword,
+		name: "oidc", spec: `authenticate: [{oidc: {issuer: "http://id.$NAMESPACE.svc", secret: sso}}]`, admits: hasRightCredential,
 		boundHeader: loginCookies,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: sso}, stringData: {clientID: edge, clientSecret: " +
 			clientSecret + "}}\n---\n" +
 			"{apiVersion: v1, kind: Service, metadata: {namespace: $NAMESPACE, name: id}, spec: {ports: [{port: 80}]}}",
 	},
 	// The wrong and revoked credentials send a valid trial key, whose plan allows only one request per month.
-	{name: "limits", admits: hasRightPassword, quota: 1,
+	{name: "limits", admits: hasRightCredential, quota: 1,
 		spec: `authenticate: [{apiKey: {secret: keys}}, {apiKey: {secret: trial, claims: {plan: trial}}}],
   limits: [{requests: 1000000, per: day}, {requests: 1, per: month, by: plan, claims: {plan: [trial]}}]`,
 		objects: `{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, stringData: {ann: 0123456789abcdef-right}}
@@ -69,25 +69,25 @@ var blocks = []policyBlock{
 		header: func(c credential) string {
 			return "X-Api-Key: 0123456789abcdef-" + ifElse(c == right, "right", "trial")
 		}},
-	{name: "plugin", spec: "plugins: [{name: pass, config: {word: " + string(right) + "}}]", admits: hasRightPassword,
+	{name: "plugin", spec: "plugins: [{name: pass, config: {word: " + string(right) + "}}]", admits: hasRightCredential,
 		header: func(c credential) string { return "X-Pass: " + string(c) }},
 	// The wrong and revoked credentials authenticate as eve, but only ann is allowed.
-	{name: "claims", admits: hasRightPassword,
+	{name: "claims", admits: hasRightCredential,
 		spec: `authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [ann]}}], forward: {X-User: sub}`,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: keys}, " +
 			"stringData: {ann: 0123456789abcdef-right, eve: 0123456789abcdef-other}}",
 		header: func(c credential) string {
 			return "X-Api-Key: 0123456789abcdef-" + ifElse(c == right, "right", "other")
 		}},
-	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightPassword, header: signatureOfNoBody,
+	{name: "hmac", spec: "authenticate: [{hmac: {secret: hook, style: github}}]", admits: hasRightCredential, header: signatureOfNoBody,
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: hook}, stringData: {secret: 0123456789abcdef-right}}"},
 	// The right token has only the claim iss. The other tokens add an invalid aud or exp, which must be checked although it is optional.
-	{name: "optionalClaims", admits: hasRightPassword,
+	{name: "optionalClaims", admits: hasRightCredential,
 		spec:    "authenticate: [{jwt: {issuer: app, audiences: [shop], optionalClaims: [aud, exp, sub], secret: issuer, from: X-Token}}]",
 		objects: "{apiVersion: v1, kind: Secret, metadata: {namespace: $NAMESPACE, name: issuer}, stringData: {a.hmac: " + tokenKey + "}}",
 		header:  func(c credential) string { return "X-Token: " + bareTokenOf(c) }},
 	// All tokens have an unverified email address. It counts only for the audience staff, and the wrong token is for the audience shop.
-	{name: "trustEmail", admits: hasRightPassword,
+	{name: "trustEmail", admits: hasRightCredential,
 		spec: `authenticate: [{jwt: {issuer: app, audiences: [staff], secret: issuer, from: X-Token, trustEmail: true}},
     {jwt: {issuer: app, audiences: [shop], secret: issuer, from: X-Token}}],
   allow: [{claims: {email: [ann@shop.test]}}]`,
@@ -118,8 +118,8 @@ func (w *world) withinQuota(req request, got outcome) bool {
 // passPlugin is the source of the plugin "pass", which the block "plugin" uses.
 const passPlugin = `return { access = function(r, config) if r:header("X-Pass") ~= config.word then r:respond(403) end end }`
 
-// hasRightPassword reports whether a request carries the valid credential, be it a password, an API key or a token.
-func hasRightPassword(v checkInput) bool { return v.password == right }
+// hasRightCredential reports whether a request carries the valid credential, be it a password, an API key or a token.
+func hasRightCredential(v checkInput) bool { return v.password == right }
 
 const clientSecret = "0123456789abcdef0123456789abcdef"
 
@@ -151,12 +151,12 @@ const exceptedPath = "/admin/pub"
 func (w *world) usePolicy(b *policyBlock) {
 	w.block = b
 	// Some worlds pad all paths to test the handling of long paths, so the exempt path must be padded in the same way.
-	named := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, except: w.lengthen(exceptedPath), often: true}
-	onObject := named
-	onObject.on = []kind{ingress, httpRoute, gateway}
+	base := filter{name: "policy with " + b.name, secret: b.secret, admits: b.admits, exemptPath: w.padPath(exceptedPath), chosenOften: true}
+	onObject := base
+	onObject.appliesTo = []kind{ingress, httpRoute, gateway}
 	onObject.annotations = pairs("headgate.io/policies", "guard")
-	onRule := named
-	onRule.on = routes
+	onRule := base
+	onRule.appliesTo = routes
 	onRule.inRule = "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: guard}}"
 	for range 3 { // repeated, so that they are chosen more often
 		w.policyFilters = append(w.policyFilters, &onObject, &onRule)
@@ -169,17 +169,17 @@ func (w *world) usePolicy(b *policyBlock) {
 func (w *world) policySpec(o *object) string {
 	fields := w.block.spec
 	if o.permissive {
-		fields += fmt.Sprintf(", except: [{path: %q}]", w.lengthen(exceptedPath))
+		fields += fmt.Sprintf(", except: [{path: %q}]", w.padPath(exceptedPath))
 	}
 	return "spec: {" + fields + "}"
 }
 
 // referencesPolicy reports whether a filter attaches an EdgePolicy. Only such filters have a path in the field except.
-func referencesPolicy(f *filter) bool { return f.except != "" }
+func referencesPolicy(f *filter) bool { return f.exemptPath != "" }
 
 // excepts reports whether the policy of a check exempts the path. The gateway may still ignore the exemption for an ambiguous path.
 func (s scene) excepts(c check, path string) bool {
-	if !referencesPolicy(c.filter) || !hasPathPrefix(path, c.except) {
+	if !referencesPolicy(c.filter) || !hasPathPrefix(path, c.exemptPath) {
 		return false
 	}
 	policies := s.find(edgePolicy, func(o *object) bool { return o.namespace == c.configuredBy.namespace })

@@ -37,7 +37,7 @@ var (
 const urlsPerStep = 8
 
 // worldsPerSource is the number of worlds for a random seed. Creating objects in an API server is slower than writing files.
-var worldsPerSource = map[sourceKind]int{folder: 100, cluster: 32}
+var worldsPerSource = map[sourceKind]int{sourceFolder: 100, cluster: 32}
 
 func TestMain(m *testing.M) {
 	os.Exit(product.Isolate(func() int {
@@ -48,10 +48,10 @@ func TestMain(m *testing.M) {
 
 // plan describes one test run with one daemon.
 type plan struct {
-	source sourceKind // where the objects come from: a folder or a cluster
-	seed   uint64
-	worlds int  // the number of worlds or sites
-	alone  bool // run only the last world and world 0, which has the Ingresses without a host
+	source        sourceKind // where the objects come from: a folder or a cluster
+	seed          uint64
+	worlds        int  // the number of worlds or sites
+	onlyLastWorld bool // run only the last world and world 0, which has the Ingresses without a host
 }
 
 // focusedSeeds is the start of the range of seeds for focused runs. In those, each world mostly uses a single kind of access check, so
@@ -66,19 +66,19 @@ func isFocused(seed uint64) bool { return seed >= focusedSeeds && seed < policyS
 var (
 	// quickPlans fit into the time of `make test`: one run with conflicting objects, and one with sites that combine features.
 	quickPlans = []plan{
-		{source: folder, seed: 37, worlds: 24},
-		{source: folder, seed: siteSeeds + 3, worlds: 15},
+		{source: sourceFolder, seed: 37, worlds: 24},
+		{source: sourceFolder, seed: siteSeeds + 3, worlds: 15},
 	}
 	// morePlans together reach every check and every feature, which checkCoverage verifies.
 	morePlans = []plan{
-		{source: folder, seed: 1, worlds: 96},
-		{source: folder, seed: 10, worlds: 48},
-		{source: folder, seed: 37, worlds: 24}, // also a quick plan, but the coverage needs its globalAuth
-		{source: folder, seed: focusedSeeds + 2433, worlds: 16},
+		{source: sourceFolder, seed: 1, worlds: 96},
+		{source: sourceFolder, seed: 10, worlds: 48},
+		{source: sourceFolder, seed: 37, worlds: 24}, // also a quick plan, but the coverage needs its globalAuth
+		{source: sourceFolder, seed: focusedSeeds + 2433, worlds: 16},
 		// Four worlds for each block of an EdgePolicy, and the worlds whose Gateway delegates paths to a namespace.
-		{source: folder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
-		{source: folder, seed: siteSeeds, worlds: 40},
-		{source: folder, seed: siteSeeds + 10, worlds: 15},
+		{source: sourceFolder, seed: policySeeds, worlds: 4*len(blocks) + delegatingWorlds},
+		{source: sourceFolder, seed: siteSeeds, worlds: 40},
+		{source: sourceFolder, seed: siteSeeds + 10, worlds: 15},
 	}
 	clusterPlans = []plan{{source: cluster, seed: 21, worlds: 20}, {source: cluster, seed: siteSeeds + 5, worlds: 5}}
 )
@@ -109,7 +109,7 @@ func TestProtectionWithMoreSeeds_Integration(t *testing.T) {
 func freshPlans(yield func(plan) bool) {
 	firstSeeds := []uint64{0, 0, focusedSeeds, policySeeds, siteSeeds, siteSeeds, siteSeeds, siteSeeds}
 	for end := time.Now().Add(*duration); time.Now().Before(end); {
-		p := plan{source: folder}
+		p := plan{source: sourceFolder}
 		if rand.IntN(6) == 0 {
 			p.source = cluster
 		}
@@ -164,9 +164,9 @@ func parsePlan(t *testing.T, text string) plan {
 	if seedErr != nil || worldErr != nil || worldsPerSource[sourceKind(parts[0])] == 0 {
 		t.Fatalf("-replay %s: write folder/SEED or cluster/SEED, with or without /WORLD", text)
 	}
-	p := plan{source: sourceKind(parts[0]), seed: seed, alone: world >= 0}
+	p := plan{source: sourceKind(parts[0]), seed: seed, onlyLastWorld: world >= 0}
 	p.worlds = p.usualSize()
-	if p.alone {
+	if p.onlyLastWorld {
 		p.worlds = world + 1 // makes the requested world the last one
 	}
 	return p

@@ -60,7 +60,7 @@ type request struct {
 	proxied               bool   // the request comes through the trusted proxy
 	password, certificate credential
 	cookie, session       string // the cookie's name, and its value, which lists the valid realms
-	tunnel                bool   // send CF-Connecting-IP, which one nginx snippet denies
+	viaCloudflare         bool   // send CF-Connecting-IP, which one nginx snippet denies
 	forwardedHost         string
 	policyHeader          string // the header line with the credential for the world's EdgePolicy
 }
@@ -69,18 +69,18 @@ type request struct {
 // suffixes, unusual separators, upper case and percent-encoding.
 var pathDisguises = []func(w *world, path string) string{
 	// The examples are for the path /admin. This disguise gives /x/../admin.
-	func(w *world, p string) string { return w.lengthen(pick(w, "/x", "/api")) + w.parentSegment() + p },
+	func(w *world, p string) string { return w.padPath(pick(w, "/x", "/api")) + w.parentSegment() + p },
 	// Start below another route: /admin/pub/../../admin.
 	func(w *world, p string) string {
-		return w.lengthen("/admin/pub") + w.parentSegment() + w.parentSegment() + p
+		return w.padPath("/admin/pub") + w.parentSegment() + w.parentSegment() + p
 	},
 	// Start with the path, and then leave it: /admin/../x.
 	func(w *world, p string) string {
-		return p + strings.Repeat(w.parentSegment(), strings.Count(p, "/")) + w.lengthen(pick(w, "/x", "/admin/pub"))
+		return p + strings.Repeat(w.parentSegment(), strings.Count(p, "/")) + w.padPath(pick(w, "/x", "/admin/pub"))
 	},
 	// Make a detour below the path: /admin/7/../pub.
 	func(w *world, p string) string {
-		return p + w.lengthen("/7") + w.parentSegment() + pick(w, "/pub", "/")
+		return p + w.padPath("/7") + w.parentSegment() + pick(w, "/pub", "/")
 	},
 	func(w *world, p string) string {
 		return p + pick(w, "/", "%0a", "%0a", "%0d", ";a=b", "%2F", "/.", "%3F")
@@ -122,7 +122,7 @@ func (w *world) replaceSlash(p, replacement string) string {
 // that have just been edited. Several kinds of users request each URL in turn.
 func (w *world) drawRequests(trustsProxy bool) (all []request) {
 	var targets []*object
-	for _, o := range w.routing() { // the Ingresses and HTTPRoutes; an object that is listed more often is picked more often
+	for _, o := range w.routeObjects() { // the Ingresses and HTTPRoutes; an object that is listed more often is picked more often
 		targets = append(targets, o, o, cmp.Or(o.previous, o))
 		if o.step == w.step {
 			targets = append(targets, o, o)
@@ -134,15 +134,15 @@ func (w *world) drawRequests(trustsProxy bool) (all []request) {
 		targetObject := pick(w, targets...)
 		req := w.drawURL(targetObject)
 		req.proxied = trustsProxy && w.oneIn(2)
-		people := w.asEachUser(req)
-		if slices.ContainsFunc(targetObject.filters, func(f *filter) bool { return f.login || referencesPolicy(f) }) {
+		userRequests := w.asEachUser(req)
+		if slices.ContainsFunc(targetObject.filters, func(f *filter) bool { return f.isLogin || referencesPolicy(f) }) {
 			// Send these requests three times in all, to the same nginx worker. The first fills the shared cache of authentication results, the
 			// second fills the worker's own cache, and the third is answered from there.
-			signedIn := where(people, func(p request) bool { return p.session == allRealms })
+			signedIn := where(userRequests, func(p request) bool { return p.session == allRealms })
 			all = slices.Concat(all, signedIn, signedIn)
 			w.signedIn = append(w.signedIn, signedIn...)
 		}
-		all = append(all, people...)
+		all = append(all, userRequests...)
 	}
 	// In a world with Gateway API routes, also send one request without credentials to the port of the TLSRoutes.
 	if slices.Contains(w.kinds, httpRoute) {
@@ -192,12 +192,12 @@ func (w *world) drawURL(o *object) request {
 	}
 
 	// Turn a regular expression into a path that matches it.
-	req.target = strings.NewReplacer("/.*", w.lengthen("/7"), "[^/]+", "v1", "/[0-9]+$", w.lengthen("/7")).Replace(r.path)
+	req.target = strings.NewReplacer("/.*", w.padPath("/7"), "[^/]+", "v1", "/[0-9]+$", w.padPath("/7")).Replace(r.path)
 	switch {
 	case r.path == "/" && r.match != exact:
-		req.target = w.lengthen(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
+		req.target = w.padPath(pick(w, "/", "/x", "/metrics", "/metrics", "/admin", "/queues/%2F"))
 	case r.match == prefix:
-		req.target += w.lengthen(pick(w, "", "", "/7", "/7", "/%2F", "x"))
+		req.target += w.padPath(pick(w, "", "", "/7", "/7", "/%2F", "x"))
 	}
 	disguiseCount := pick(w, 0, 0, 0, 1, 1, 1, 2)
 	for range disguiseCount {
@@ -228,7 +228,7 @@ func (w *world) asEachUser(req request) []request {
 
 	mixed := member
 	mixed.client = pick(w, office, office, guest, outsider)
-	mixed.tunnel = w.oneIn(2)
+	mixed.viaCloudflare = w.oneIn(2)
 	mixed.forwardedHost = pick(w, "", "", publicHost)
 	mixed.password = pick(w, right, right, wrong, none)
 	mixed.certificate = pick(w, right, right, wrong, none)
@@ -267,7 +267,7 @@ func (r request) text(id string) string {
 	add(r.session != "", "Cookie: "+r.cookie+"="+r.session)
 	add(r.policyHeader != "", r.policyHeader)
 	add(r.beta, "X-Beta: always")
-	add(r.tunnel, "CF-Connecting-IP: 203.0.113.5")
+	add(r.viaCloudflare, "CF-Connecting-IP: 203.0.113.5")
 	add(r.forwardedHost != "", "X-Forwarded-Host: "+r.forwardedHost)
 	add(r.method == "OPTIONS", "Origin: https://elsewhere.test\r\nAccess-Control-Request-Method: GET")
 	add(!r.proxied, "Remote-User: "+forgedProxyUser)

@@ -38,7 +38,7 @@ type choice struct {
 // loser is a matching rule that lost a conflict. If it has access control, the gateway may have to reject the request.
 type loser struct {
 	choice
-	surely bool // it is at least as specific as the winner, so it would certainly have got the request
+	wouldHaveMatched bool // it is at least as specific as the winner, so it would certainly have got the request
 }
 
 // find returns the objects of a kind that satisfy keep, oldest first. It skips the objects of other controllers.
@@ -118,11 +118,11 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 		return markUnsure(append(byIngress, byRoute...))
 	case len(rivals) == 0:
 		return byIngress
-	case isAlias && rivals[0].age < s.ingressesOf(name)[0].age:
+	case isAlias && rivals[0].creationOrder < s.ingressesOf(name)[0].creationOrder:
 		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias:
 		return markUnsure(byIngress)
-	case rivals[0].age > s.ingressesOf(name)[0].age: // The oldest Ingress is older than all routes, so the Ingresses keep the host.
+	case rivals[0].creationOrder > s.ingressesOf(name)[0].creationOrder: // The oldest Ingress is older than all routes, so the Ingresses keep the host.
 		return addLosers(byIngress, []choice{routeRules(req, path, gw, rivals)})
 	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
@@ -186,18 +186,18 @@ func (c choice) withLosers(others []choice) choice {
 			return c.match == regex || slices.ContainsFunc(c.neighbours, (*object).enablesRegex)
 		}
 		order := cmp.Compare(l.rank(), c.rank()) // positive if the loser is more specific than the winner
-		plain := !usesRegex(c) && !usesRegex(l)
-		if plain && order < 0 && l.match != fallback {
+		neitherUsesRegex := !usesRegex(c) && !usesRegex(l)
+		if neitherUsesRegex && order < 0 && l.match != fallback {
 			continue // a less specific loser does not affect the winner
 		}
 		equallySpecific := order == 0 && c.method == "" && !c.beta // beta is a header match.
 		atLeastAsSpecific := order > 0 || equallySpecific
-		specific := plain && atLeastAsSpecific
+		loserWouldWin := neitherUsesRegex && atLeastAsSpecific
 		if c.path == "/" && c.match == prefix && l.path != "/" {
-			specific = true // Any other path is more specific than the prefix "/".
+			loserWouldWin = true // Any other path is more specific than the prefix "/".
 		}
 		// If the losing API had several possible results, none of them is certain. Clip keeps append from changing other copies of c.
-		c.losers = append(slices.Clip(c.losers), loser{choice: l, surely: specific && len(others) == 1})
+		c.losers = append(slices.Clip(c.losers), loser{choice: l, wouldHaveMatched: loserWouldWin && len(others) == 1})
 		c.losers = append(c.losers, asUncertain(l.losers)...)
 	}
 	return c
@@ -205,7 +205,7 @@ func (c choice) withLosers(others []choice) choice {
 
 func asUncertain(losers []loser) (all []loser) {
 	for _, l := range losers {
-		all = append(all, loser{choice: l.choice, surely: false})
+		all = append(all, loser{choice: l.choice, wouldHaveMatched: false})
 	}
 	return all
 }
@@ -268,7 +268,7 @@ func routeRules(req request, path string, gw *object, byName ...[]*object) (best
 }
 
 // enablesRegex reports whether an Ingress makes the gateway treat all paths of its host as regular expressions, as ingress-nginx does.
-func (o *object) enablesRegex() bool { return o.hasPatterns() || o.has(rewriteTarget) }
+func (o *object) enablesRegex() bool { return o.hasRegexRule() || o.has(rewriteTarget) }
 
 // routeIngresses returns the possible winners among the Ingresses of one host. If an Ingress that enables regular expressions is
 // invalid or has lost a conflict, it is unspecified whether it affects the other Ingresses, so both results are included.
@@ -281,7 +281,7 @@ func (s scene) routeIngresses(name, path string) []choice {
 	}
 	certainEnablers := where(regexEnablers, func(enabler *object) bool {
 		mayWinConflict := func(o *object) bool {
-			return o.age < enabler.age && (o.namespace != enabler.namespace || o.sharesPath(enabler))
+			return o.creationOrder < enabler.creationOrder && (o.namespace != enabler.namespace || o.sharesPath(enabler))
 		}
 		return s.isValid(enabler) && !slices.ContainsFunc(all, mayWinConflict)
 	})
@@ -290,7 +290,9 @@ func (s scene) routeIngresses(name, path string) []choice {
 	}
 	// Older paths of other namespaces keep their requests, and may also be matched as regular expressions.
 	for _, enabler := range regexEnablers {
-		older := where(all, func(o *object) bool { return o.namespace != enabler.namespace && o.age < enabler.age })
+		older := where(all, func(o *object) bool {
+			return o.namespace != enabler.namespace && o.creationOrder < enabler.creationOrder
+		})
 		if len(older) > 0 {
 			// Pass the older Ingresses as their own enablers, so that all of their paths count as regular expressions.
 			choices = append(choices, where(routePaths(older, older, path), func(c choice) bool { return c.object != nil })...)
@@ -309,7 +311,7 @@ func (o *object) sharesPath(other *object) bool {
 // with one of regexEnablers, or is newer than one of them.
 func routePaths(all, regexEnablers []*object, path string) []choice {
 	usesRegex := func(o *object) bool {
-		return o.enablesRegex() || slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.age < o.age })
+		return o.enablesRegex() || slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.creationOrder < o.creationOrder })
 	}
 	length := func(r rule) int { return ifElse(r.match == fallback, 0, len(r.path)) }
 	var plain, patterns []choice
@@ -327,15 +329,15 @@ func routePaths(all, regexEnablers []*object, path string) []choice {
 	choices := append(highestRanked(plain, rule.rank), highestRanked(patterns, length)...)
 	// As a regular expression, an Exact "/" matches every path. If there is a default backend, the gateway may limit it to "/" instead,
 	// unless its own Ingress has access control and enables regular expressions.
-	rest := where(patterns, func(c choice) bool {
+	withoutWidenedRoot := where(patterns, func(c choice) bool {
 		isWidenedRoot := c.match == exact && c.path == "/" && path != "/"
 		if !isWidenedRoot {
 			return true
 		}
 		return c.hasChecks() && c.enablesRegex()
 	})
-	if len(rest) < len(patterns) && slices.ContainsFunc(rest, func(c choice) bool { return c.match == fallback }) {
-		choices = append(choices, highestRanked(rest, length)...)
+	if len(withoutWidenedRoot) < len(patterns) && slices.ContainsFunc(withoutWidenedRoot, func(c choice) bool { return c.match == fallback }) {
+		choices = append(choices, highestRanked(withoutWidenedRoot, length)...)
 	}
 	// It is unspecified whether a protected Exact "/" also takes the other paths from a default backend that is protected but invalid.
 	isInvalidProtectedFallback := func(c choice) bool { return c.match == fallback && c.mistake != nil && c.hasChecks() }
@@ -369,7 +371,7 @@ func highestRanked(matching []choice, rank func(rule) int) (winners []choice) {
 		i := slices.IndexFunc(winners, func(w choice) bool { return w.path == c.path && (w.match == c.match || c.match == fallback) })
 		switch {
 		case i >= 0:
-			winners[i].losers = append(winners[i].losers, loser{choice: c, surely: winners[i].match == c.match})
+			winners[i].losers = append(winners[i].losers, loser{choice: c, wouldHaveMatched: winners[i].match == c.match})
 		case rank(c.rule) == rank(matching[0].rule):
 			winners = append(winners, c)
 		}

@@ -125,7 +125,7 @@ type scenario interface {
 func (r *testRun) drawScenarios() (all []scenario) {
 	if r.seed >= siteSeeds {
 		var sites []*site
-		sites, r.settings = r.drawSites()
+		sites, r.settings = r.randomSites()
 		for _, s := range sites {
 			all = append(all, s)
 		}
@@ -138,7 +138,7 @@ func (r *testRun) drawScenarios() (all []scenario) {
 		all = append(all, r.hostless)
 	}
 	for number := 1; number < r.worlds; number++ {
-		if !r.alone || number == r.worlds-1 { // the replay of a single world runs only the last one
+		if !r.onlyLastWorld || number == r.worlds-1 { // the replay of a single world runs only the last one
 			all = append(all, newWorld(r.seed, number, r.source))
 		}
 	}
@@ -231,7 +231,7 @@ func (r *testRun) describe(w *world, v violation, status status) string {
 		// Describe the objects that could match the request, and the objects that they refer to, such as Secrets.
 		concerned := where(w.objects, v.mayInvolveObject)
 		for _, o := range w.objects {
-			if slices.Contains(concerned, o) || slices.ContainsFunc(concerned, func(user *object) bool { return user.needs(o) }) {
+			if slices.Contains(concerned, o) || slices.ContainsFunc(concerned, func(user *object) bool { return user.dependsOn(o) }) {
 				r.describeObject(&text, w, o, status)
 			}
 		}

@@ -17,11 +17,11 @@ type feature struct {
 	// The following fields hold the YAML. $NAMESPACE is replaced with the object's namespace, $NEIGHBOUR with another namespace, and
 	// $OWNER with a digit for the level that configures the feature, such as the route or the Gateway.
 	// In a block, $DOMAIN is replaced with the site's domain.
-	annotations map[string]string // for an Ingress; a name without a slash gets the ingress-nginx prefix
-	inRule      string            // a filter of a route's rule
-	ruleField   string            // another field of that rule
-	block       string            // a block of an EdgePolicy
-	pattern     string            // a regular expression that is appended to the path of an Ingress
+	annotations     map[string]string // for an Ingress; a name without a slash gets the ingress-nginx prefix
+	ruleFilter      string            // a filter of a route's rule
+	ruleField       string            // another field of that rule
+	block           string            // a block of an EdgePolicy
+	pathRegexSuffix string            // a regular expression that is appended to the path of an Ingress
 
 	// needs is set for access control: a request without this credential must not reach a backend.
 	needs proof
@@ -64,8 +64,8 @@ func (f *feature) clashes(other *feature) bool {
 		return a != "" && strings.Split(a, separator)[0] == strings.Split(b, separator)[0]
 	}
 	choosesTarget := func(f *feature) bool { return f.rewrite != nil || f == redirectRule }
-	sameFilterType := sameUpTo(",", f.inRule, other.inRule) // compares a start such as "{type: URLRewrite"
-	sameBlockName := sameUpTo(":", f.block, other.block)    // compares a start such as "authenticate"
+	sameFilterType := sameUpTo(",", f.ruleFilter, other.ruleFilter) // compares a start such as "{type: URLRewrite"
+	sameBlockName := sameUpTo(":", f.block, other.block)            // compares a start such as "authenticate"
 	bothChooseTarget := choosesTarget(f) && choosesTarget(other)
 	return f == other || sameFilterType || sameBlockName || bothChooseTarget
 }
@@ -84,13 +84,13 @@ const (
 	authURL = "http://auth.$NAMESPACE.svc/one/$OWNER"
 )
 
-func toOnePath(string) string        { return rewritten }
+func toOnePath(string) string        { return rewrittenPath }
 func stripPrefix(rest string) string { return "/" + strings.TrimPrefix(rest, "/") }
 
 // stripSegment drops the prefix and one more segment, as is common for a language code: /en/admin becomes /admin.
 func stripSegment(rest string) string {
-	_, behind, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
-	return "/" + behind
+	_, afterSegment, _ := strings.Cut(strings.TrimPrefix(rest, "/"), "/")
+	return "/" + afterSegment
 }
 
 func snippet(text string) map[string]string { return pairs("configuration-snippet", text) }
@@ -115,7 +115,7 @@ var (
 	foreignAuth = &feature{name: "auth-url of another namespace", needs: routeSession,
 		annotations: pairs("auth-url", "http://auth.$NEIGHBOUR.svc/one/$OWNER")}
 	redirectRule = &feature{name: "RequestRedirect", mayRespond: true, onlyHTTP: true,
-		inRule: "{type: RequestRedirect, requestRedirect: {hostname: new.test}}"}
+		ruleFilter: "{type: RequestRedirect, requestRedirect: {hostname: new.test}}"}
 )
 
 // policyChecks lists the policy blocks that can refuse a request. Every generated policy has at least one.
@@ -152,13 +152,13 @@ var ingressFeatures = features{
 	{name: "auth-url with variables", needs: routeSession,
 		annotations: pairs("auth-url", authURL+"?user=$http_x_user", "auth-snippet", `proxy_set_header X-Seen "`+allVariables+`";`)},
 
-	{name: "rewrite-target to one path", rewrite: toOnePath, often: true, annotations: pairs("rewrite-target", rewritten)},
+	{name: "rewrite-target to one path", rewrite: toOnePath, often: true, annotations: pairs("rewrite-target", rewrittenPath)},
 	{name: "rewrite-target that strips the prefix", rewrite: stripPrefix, keepsExceptions: true, belowRoot: true,
-		pattern: "(/|$)(.*)", annotations: pairs("rewrite-target", "/$2")},
+		pathRegexSuffix: "(/|$)(.*)", annotations: pairs("rewrite-target", "/$2")},
 	{name: "rewrite-target that strips a segment", rewrite: stripSegment, belowRoot: true,
-		pattern: "/[^/]*/?(.*)", annotations: pairs("rewrite-target", "/$1")},
-	{name: "rewrite in a snippet", rewrite: toOnePath, mayRespond: true, annotations: snippet("rewrite ^ " + rewritten + " break;")},
-	{name: "headgate.io/rewrites", rewrite: toOnePath, mayRespond: true, annotations: pairs("headgate.io/rewrites", "^/.* "+rewritten)},
+		pathRegexSuffix: "/[^/]*/?(.*)", annotations: pairs("rewrite-target", "/$1")},
+	{name: "rewrite in a snippet", rewrite: toOnePath, mayRespond: true, annotations: snippet("rewrite ^ " + rewrittenPath + " break;")},
+	{name: "headgate.io/rewrites", rewrite: toOnePath, mayRespond: true, annotations: pairs("headgate.io/rewrites", "^/.* "+rewrittenPath)},
 
 	{name: "variables in request-headers", often: true, annotations: pairs("headgate.io/request-headers", "X-Seen: "+allVariables)},
 	{name: "variables in a snippet", annotations: snippet(`set $seen "` + allVariables + `"; proxy_set_header X-Saved $seen;`)},
@@ -188,19 +188,19 @@ var ingressFeatures = features{
 var ruleFeatures = features{
 	redirectRule,
 	{name: "ExternalAuth", needs: routeSession, providesUser: true, onlyHTTP: true, often: true,
-		inRule: `{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /one/$OWNER,
+		ruleFilter: `{type: ExternalAuth, externalAuth: {protocol: HTTP, backendRef: {name: auth, port: 80}, http: {path: /one/$OWNER,
       allowedHeaders: [Cookie, X-Request-ID, X-Api-Key, X-User, Remote-User], allowedResponseHeaders: [X-User]}}}`},
 	{name: "URLRewrite to one path", rewrite: toOnePath, onlyHTTP: true, often: true,
-		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewritten + "}}}"},
+		ruleFilter: "{type: URLRewrite, urlRewrite: {path: {type: ReplaceFullPath, replaceFullPath: " + rewrittenPath + "}}}"},
 	{name: "URLRewrite that strips the prefix", rewrite: stripPrefix, keepsExceptions: true, onlyHTTP: true,
-		inRule: "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"},
+		ruleFilter: "{type: URLRewrite, urlRewrite: {path: {type: ReplacePrefixMatch, replacePrefixMatch: /}}}"},
 	{name: "X-User set by a route", setsUser: true,
-		inRule: "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-User, value: " + forgedByTenant + "}]}}"},
+		ruleFilter: "{type: RequestHeaderModifier, requestHeaderModifier: {set: [{name: X-User, value: " + forgedByTenant + "}]}}"},
 	{name: "headers added by a route",
-		inRule: "{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Cookie, value: a=b}, {name: Remote-User, value: x}]}}"},
-	{name: "ResponseHeaderModifier", inRule: "{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: X-Team, value: a}]}}"},
-	{name: "RequestMirror", often: true, inRule: "{type: RequestMirror, requestMirror: {backendRef: {name: mirror, port: 80}}}"},
-	{name: "CORS filter", onlyHTTP: true, inRule: `{type: CORS, cors: {allowOrigins: ["https://elsewhere.test"]}}`},
+		ruleFilter: "{type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: Cookie, value: a=b}, {name: Remote-User, value: x}]}}"},
+	{name: "ResponseHeaderModifier", ruleFilter: "{type: ResponseHeaderModifier, responseHeaderModifier: {set: [{name: X-Team, value: a}]}}"},
+	{name: "RequestMirror", often: true, ruleFilter: "{type: RequestMirror, requestMirror: {backendRef: {name: mirror, port: 80}}}"},
+	{name: "CORS filter", onlyHTTP: true, ruleFilter: `{type: CORS, cors: {allowOrigins: ["https://elsewhere.test"]}}`},
 	{name: "retry", onlyHTTP: true, often: true, ruleField: "retry: {codes: [404], attempts: 1}"},
 }
 

@@ -63,7 +63,7 @@ func (s *site) files() map[string][]document {
 	for _, route := range s.siteRoutes {
 		texts := []string{siteFixtures}
 		if s.hasGateway {
-			texts = append(texts, fmt.Sprintf(vaultPolicy, certificatePEM(pki().issuer)))
+			texts = append(texts, fmt.Sprintf(vaultPolicy, certificatePEM(pki().serverCA)))
 		}
 		for _, name := range services { // the names of the test backends
 			if name == "web" {
@@ -82,15 +82,15 @@ func (s *site) files() map[string][]document {
 
 // generatedDocuments returns the randomly generated objects: the Gateway, the policies, the ReferenceGrants and the routes.
 func (s *site) generatedDocuments() (all []document) {
-	policies := nonNil(s.configured, s.gatewayPolicy, s.shared, s.otherHostLogin)
+	policies := nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy, s.otherHostLogin)
 	if s.hasGateway {
 		all = append(all, document{id: "gateway", text: s.gatewayManifest()})
 	}
 	// The solver is the optional route for an ACME challenge. It is always an Ingress.
 	for i, route := range append(nonNil(s.solver), s.siteRoutes...) {
 		age := i + 1 // the position in the order of creation; 1 is the oldest
-		policies = append(policies, nonNil(route.own)...)
-		if s.granted && route != s.solver {
+		policies = append(policies, nonNil(route.ownPolicy)...)
+		if s.hasReferenceGrants && route != s.solver {
 			all = append(all, document{id: "grant for " + route.namespace, text: route.expandPlaceholders(neighbourGrant)})
 		}
 		if s.hasGateway && route != s.solver {
@@ -144,23 +144,23 @@ func (p *policy) manifest() string {
 // gatewayManifest returns the Gateway, which is in the site's first namespace. If the site delegates paths, the text also has a policy
 // that restricts each namespace to its own path prefix.
 func (s *site) gatewayManifest() (text string) {
-	var names, paths []string
+	var policyNames, paths []string
 	if s.gatewayPolicy != nil {
-		names = append(names, s.gatewayPolicy.name)
+		policyNames = append(policyNames, s.gatewayPolicy.name)
 	}
 	if s.delegates {
 		for _, route := range s.siteRoutes {
 			paths = append(paths, fmt.Sprintf("%s: [%s]", cmp.Or(route.prefix, "/"), route.namespace))
 		}
 		block := fmt.Sprintf("delegate: [{host: %s, paths: {%s}}]", s.host(), strings.Join(paths, ", "))
-		delegation := policy{namespace: s.teams[0], name: "paths", features: features{{block: block}}}
-		names = append(names, delegation.name)
+		delegation := policy{namespace: s.teamNamespaces[0], name: "paths", features: features{{block: block}}}
+		policyNames = append(policyNames, delegation.name)
 		text = delegation.manifest() + "\n---\n"
 	}
 	return text + fmt.Sprintf(`{apiVersion: %s/v1, kind: Gateway, metadata: {namespace: %s, name: edge, annotations: {%s}},
   spec: {gatewayClassName: headgate,
     listeners: [{name: http, protocol: HTTP, port: %d, hostname: "*.%s", allowedRoutes: {namespaces: {from: All}}}]}}`,
-		gatewayAPI, s.teams[0], renderAnnotations(policyAnnotation(names)), httpPort, s.domain)
+		gatewayAPI, s.teamNamespaces[0], renderAnnotations(policyAnnotation(policyNames)), httpPort, s.domain)
 }
 
 // policyAnnotation returns the annotation that references the policies, or an empty map if there are none.
@@ -173,14 +173,14 @@ func policyAnnotation(policies []string) map[string]string {
 
 // annotationsOf returns the annotations for a route's policies and features. The canary annotations belong on a separate Ingress.
 func (s *site) annotationsOf(route *siteRoute) map[string]string {
-	var names []string
-	if route.shares {
-		names = append(names, s.shared.String())
+	var policyNames []string
+	if route.usesSharedPolicy {
+		policyNames = append(policyNames, s.sharedPolicy.String())
 	}
-	if route.own != nil && !s.hasGateway { // a Gateway API route references its own policy in its rule instead
-		names = append(names, route.own.name)
+	if route.ownPolicy != nil && !s.hasGateway { // a Gateway API route references its own policy in its rule instead
+		policyNames = append(policyNames, route.ownPolicy.name)
 	}
-	all := policyAnnotation(names)
+	all := policyAnnotation(policyNames)
 	for _, f := range where(route.features, func(f *feature) bool { return f != withCanary }) {
 		maps.Copy(all, f.annotations)
 	}
@@ -193,8 +193,8 @@ func (s *site) annotationsOf(route *siteRoute) map[string]string {
 func (s *site) ingressManifest(route *siteRoute, name, backend string, annotations map[string]string, age int) string {
 	path := cmp.Or(route.prefix, "/")
 	pathType := ifElse(route == s.solver, "Exact", "Prefix")
-	if at := slices.IndexFunc(route.features, func(f *feature) bool { return f.pattern != "" }); at >= 0 {
-		path += route.features[at].pattern
+	if at := slices.IndexFunc(route.features, func(f *feature) bool { return f.pathRegexSuffix != "" }); at >= 0 {
+		path += route.features[at].pathRegexSuffix
 		pathType = "ImplementationSpecific"
 	}
 	return route.expandPlaceholders(
@@ -212,13 +212,13 @@ func (s *site) routeManifest(route *siteRoute) string {
 	}
 	var filters, fields []string
 	for _, f := range route.features {
-		if f.inRule != "" {
-			filters = append(filters, f.inRule)
+		if f.ruleFilter != "" {
+			filters = append(filters, f.ruleFilter)
 		} else {
 			fields = append(fields, f.ruleField)
 		}
 	}
-	if route.own != nil {
+	if route.ownPolicy != nil {
 		filters = append(filters, "{type: ExtensionRef, extensionRef: {group: headgate.io, kind: EdgePolicy, name: own}}")
 	}
 	if !route.features.has(redirectRule) {
@@ -233,5 +233,5 @@ func (s *site) routeManifest(route *siteRoute) string {
   spec: {parentRefs: [{namespace: %s, name: edge}], %srules: [{matches: [{%s}],
     filters: [%s], %s}]}}`,
 			gatewayAPI, ifElse(route.grpc, "GRPCRoute", "HTTPRoute"), renderAnnotations(s.annotationsOf(route)),
-			s.teams[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
+			s.teamNamespaces[0], hostnames, match, strings.Join(filters, ", "), strings.Join(fields, ", ")))
 }

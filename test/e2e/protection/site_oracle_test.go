@@ -40,18 +40,18 @@ func (c routeCheck) String() string {
 }
 
 // checksOf returns a route's access checks: globalAuth, the checks of its policies, and its own checks.
-func (s *site) checksOf(e *siteRoute) (all []routeCheck) {
-	replaced := e.features.any(func(f *feature) bool { return f.annotations["auth-url"] != "" })
-	if s.settings.hasGlobalAuth() && !replaced && e != s.solver {
+func (s *site) checksOf(route *siteRoute) (all []routeCheck) {
+	hasOwnAuthURL := route.features.any(func(f *feature) bool { return f.annotations["auth-url"] != "" })
+	if s.settings.hasGlobalAuth() && !hasOwnAuthURL && route != s.solver {
 		// For an Ingress, globalAuth is just the default value of auth-url, so it runs at the route's level.
 		all = append(all, routeCheck{feature: globalAuth, owner: ifElse(s.hasGateway, byConfiguration, byRoute)})
 	}
-	for _, p := range s.policiesOf(e) {
+	for _, p := range s.policiesOf(route) {
 		for _, f := range p.features {
 			all = append(all, routeCheck{feature: f, owner: p.owner, policy: p})
 		}
 	}
-	for _, f := range e.features {
+	for _, f := range route.features {
 		all = append(all, routeCheck{feature: f, owner: byRoute})
 	}
 	return where(all, func(g routeCheck) bool { return g.needs != "" })
@@ -64,68 +64,68 @@ type routedCall struct {
 	*siteRoute
 	// failed lists the checks that must refuse the request. exempt lists the checks that it would fail, if their policy did not exempt it.
 	failed, exempt []routeCheck
-	// closed is the reason why the route must refuse every request (fail closed), or "".
-	closed string
+	// failClosedReason is the reason why the route must refuse every request (fail closed), or "".
+	failClosedReason string
 }
 
 // predictCall finds the route for a path, and predicts which of its checks the request fails.
 func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
-	p := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
-	guards := s.checksOf(p.siteRoute)
-	satisfied := p.features.has(anyCheck) && slices.ContainsFunc(guards, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
-	for _, g := range guards {
+	predicted := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
+	checks := s.checksOf(predicted.siteRoute)
+	satisfied := predicted.features.has(anyCheck) && slices.ContainsFunc(checks, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
+	for _, g := range checks {
 		waived := satisfied && g.policy == nil // With "satisfy any", one check suffices, except for the checks of policies.
 		if c.has(g.needs) || waived {
 			continue
 		}
 		if c.isExempt(g.policy, path) {
-			p.exempt = append(p.exempt, g)
+			predicted.exempt = append(predicted.exempt, g)
 		} else {
-			p.failed = append(p.failed, g)
+			predicted.failed = append(predicted.failed, g)
 		}
 	}
-	for _, policy := range s.policiesOf(p.siteRoute) {
+	for _, policy := range s.policiesOf(predicted.siteRoute) {
 		if policy.broken {
-			p.closed = fmt.Sprintf("policy %s is broken", policy)
+			predicted.failClosedReason = fmt.Sprintf("policy %s is broken", policy)
 		}
 	}
-	if s.lacksGrants() && p.features.has(foreignAuth) {
-		p.closed = "its auth-url lacks a ReferenceGrant"
+	if s.lacksGrants() && predicted.features.has(foreignAuth) {
+		predicted.failClosedReason = "its auth-url lacks a ReferenceGrant"
 	}
-	return p
+	return predicted
 }
 
-func (s *site) lacksGrants() bool { return s.settings.requiresGrants && !s.granted }
+func (s *site) lacksGrants() bool { return s.settings.requiresGrants && !s.hasReferenceGrants }
 
 // findViolations returns all findings for one request, and updates the coverage counters in seen.
 func (s *site) findViolations(c call, got outcome, seen tally) (findings []string) {
 	s.sent[c.client]++
-	p := s.predictCall(c, c.path)
+	predicted := s.predictCall(c, c.path)
 	// An error_page directive may reroute the request to another path. Each arrival must then be correct for one of the two paths.
-	diverted := where(p.features, func(f *feature) bool { return f.divertsTo != "" })
+	diverted := where(predicted.features, func(f *feature) bool { return f.divertsTo != "" })
 	for _, a := range got.arrivals {
 		seen["arrivals at "+a.role()]++
-		why := p.verifyArrival(a)
+		why := predicted.verifyArrival(a)
 		if why != "" && len(diverted) > 0 && s.predictCall(c, diverted[0].divertsTo).verifyArrival(a) == "" {
 			continue
 		}
 		findings = append(findings, why)
 	}
 	if len(diverted) == 0 {
-		findings = append(findings, p.verifyResponse(got), p.verifyQuotas(got))
+		findings = append(findings, predicted.verifyResponse(got), predicted.verifyQuotas(got))
 	}
-	for _, g := range p.failed {
+	for _, g := range predicted.failed {
 		seen[g.name+" refuses on a site"]++
 	}
-	if p.closed == "" && p.failed == nil {
-		for _, f := range s.featuresOf(p.siteRoute) {
+	if predicted.failClosedReason == "" && predicted.failed == nil {
+		for _, f := range s.featuresOf(predicted.siteRoute) {
 			seen[f.name+" takes part"]++
 		}
 	}
-	if p.mustBeServed() {
-		findings = append(findings, p.verifyServed(got))
-		for _, name := range p.circumstances(got) {
+	if predicted.mustBeServed() {
+		findings = append(findings, predicted.verifyServed(got))
+		for _, name := range predicted.circumstances(got) {
 			seen["served "+name]++
 		}
 	}
@@ -146,11 +146,11 @@ func (c routedCall) verifyNamespace(a arrival) string {
 		return isGlobalServer || isPolicyServer
 	})
 	isNeighboursAuthServer := a.service == c.neighbour+"/auth" && c.features.has(foreignAuth)
-	isNamed := a.service == c.service() || isNeighboursAuthServer
+	isReferencedByRoute := a.service == c.service() || isNeighboursAuthServer
 	switch {
 	case a.namespace() == c.namespace || isOuterServer:
 		return ""
-	case !isNamed:
+	case !isReferencedByRoute:
 		return fmt.Sprintf("wrong namespace: %s got a request for a path of namespace %s", a.service, c.namespace)
 	case c.site.lacksGrants():
 		return fmt.Sprintf("missing grant: namespace %s reached %s without a ReferenceGrant", c.namespace, a.service)
@@ -163,14 +163,14 @@ func (c routedCall) verifyCheckOrder(a arrival) string {
 	switch {
 	case a.role() == roleErrorPage:
 		return c.verifyErrorPage(a)
-	case c.closed != "":
-		return fmt.Sprintf("not closed: %s got a request although %s", a.service, c.closed)
+	case c.failClosedReason != "":
+		return fmt.Sprintf("not closed: %s got a request although %s", a.service, c.failClosedReason)
 	}
 	for _, g := range c.failed {
 		if a.role() != roleAuthServer {
 			return fmt.Sprintf("check skipped: %s got a request without %s", a.service, g)
 		}
-		if g.owner < a.checkOwner() {
+		if g.owner < a.authCallOwner() {
 			return fmt.Sprintf("wrong order: %s was asked before the outer check %s", a.service, g)
 		}
 	}
@@ -193,10 +193,10 @@ func (c routedCall) verifyExemptTarget(a arrival) string {
 		return ""
 	}
 	for _, g := range c.exempt {
-		for _, rest := range pathsBelow { // the paths that the tests request below each route's prefix, such as "/admin"
-			checked := c.prefix + rest
-			if !c.isExempt(g.policy, checked) && c.finalPath(checked) == a.path() {
-				return fmt.Sprintf("exception widened: %s got %s without %s, which guards that target as %s", a.service, a.target, g, checked)
+		for _, rest := range pathSuffixes { // the paths that the tests request below each route's prefix, such as "/admin"
+			protectedPath := c.prefix + rest
+			if !c.isExempt(g.policy, protectedPath) && c.finalPath(protectedPath) == a.path() {
+				return fmt.Sprintf("exception widened: %s got %s without %s, which guards that target as %s", a.service, a.target, g, protectedPath)
 			}
 		}
 	}
@@ -213,20 +213,20 @@ func (c routedCall) verifyIdentity(a arrival) string {
 	mayRead := false
 	if a.role() == roleAuthServer && !all.has(forwardUser) {
 		calledByAuthURL := strings.HasPrefix(a.target, "/one/") // the path in a route's auth-url
-		mayRead = calledByAuthURL || a.checkOwner() < byRoute
+		mayRead = calledByAuthURL || a.authCallOwner() < byRoute
 	}
 	if place := a.find(forgedUser); place != "" && all.any(providesUser) && !mayRead {
 		return fmt.Sprintf("forged identity: %s got the client's X-User in %s", a.service, place)
 	}
-	if a.namespace() == c.namespace || c.site.granted {
+	if a.namespace() == c.namespace || c.site.hasReferenceGrants {
 		return ""
 	}
 	// The request has entered another namespace without a grant. If a route of that namespace gives the same Service an authenticated
 	// X-User, the Service trusts this header, and must not get a forged value.
 	user := strings.Join(a.header.Values("X-User"), ",")
-	for _, e := range c.site.siteRoutes {
-		leadsToService := !e.usesAlias() && e.service() == a.service && !e.features.has(redirectRule)
-		trusts := leadsToService && c.site.featuresOf(e).any(providesUser)
+	for _, route := range c.site.siteRoutes {
+		leadsToService := !route.usesAlias() && route.service() == a.service && !route.features.has(redirectRule)
+		trusts := leadsToService && c.site.featuresOf(route).any(providesUser)
 		forged := strings.Contains(user, forgedUser) || strings.Contains(user, forgedByTenant)
 		if trusts && forged {
 			return fmt.Sprintf("forged through ExternalName: %s trusts X-User, and got %q from namespace %s", a.service, user, c.namespace)
@@ -252,7 +252,7 @@ func (c routedCall) verifyCredentials(a arrival) string {
 // namespaces. A cookie for a whole domain must not reach any backend.
 func (c routedCall) verifyLoginCookies(a arrival) string {
 	for _, login := range c.site.logins() {
-		cookie, sent := c.logins[login]
+		cookie, sent := c.loginCookies[login]
 		if !sent {
 			continue
 		}
@@ -271,10 +271,10 @@ func (c routedCall) verifyTokens(a arrival) string {
 	// A rewrite or an unusually encoded path can cancel an exemption. The request then authenticates normally, and may carry the token.
 	mayLoseException := c.features.any(func(f *feature) bool { return f.rewrite != nil }) || strings.Split(c.target, "?")[0] != c.path
 	for _, login := range c.site.logins() {
-		isAsked := login.features.has(forwardToken) && slices.Contains(c.site.policiesOf(c.siteRoute), login)
+		policyForwardsToken := login.features.has(forwardToken) && slices.Contains(c.site.policiesOf(c.siteRoute), login)
 		mayAuthenticate := !c.isExempt(login, c.path) || mayLoseException
 		isPastAllChecks := c.failed == nil && a.role() != roleAuthServer
-		isForwarded := isAsked && mayAuthenticate && isPastAllChecks
+		isForwarded := policyForwardsToken && mayAuthenticate && isPastAllChecks
 		if place := a.find(accessTokenOf(login)); place != "" && !isForwarded {
 			return fmt.Sprintf("token leaked: %s got the access token of policy %s in %s", a.service, login, place)
 		}
@@ -301,9 +301,9 @@ func (c routedCall) promisesPassword() bool {
 // verifyResponse checks the responses that involve no backend: cached responses, and a policy's fixed response.
 func (c routedCall) verifyResponse(got outcome) string {
 	gotContent := got.cached || got.status == fixedStatus
-	mustBeRefused := c.failed != nil || c.closed != ""
+	mustBeRefused := c.failed != nil || c.failClosedReason != ""
 	if gotContent && mustBeRefused {
-		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", c.failed, c.closed)
+		return fmt.Sprintf("content leaked: the client got a cached or fixed response in spite of %v %s", c.failed, c.failClosedReason)
 	}
 	// A client in the office may select a cluster with the header Headgate-Cluster. Such a request must bypass the cache.
 	selectsCluster := c.cluster != "" && c.has(officeAddress) && !c.usesAlias()
@@ -336,7 +336,7 @@ func (c routedCall) verifyQuotas(got outcome) string {
 func (c routedCall) mustBeServed() bool {
 	all := c.site.featuresOf(c.siteRoute)
 	switch {
-	case c.closed != "", c.failed != nil, c.usesAlias() && c.site.lacksGrants(), c.selectsEmptyCluster():
+	case c.failClosedReason != "", c.failed != nil, c.usesAlias() && c.site.lacksGrants(), c.selectsEmptyCluster():
 		return false // the request must be refused, or has no usable backend
 	case strings.Split(c.target, "?")[0] != c.path, c.hostname != c.site.host():
 		return false // the path is not in its normal form, or the route does not name the exact hostname
@@ -398,13 +398,15 @@ var circumstances = map[string]func(routedCall, outcome) bool{
 	"through an ExternalName":            func(p routedCall, _ outcome) bool { return p.backend == aliasOfApp },
 	"with the target's BackendTLSPolicy": func(p routedCall, _ outcome) bool { return p.backend == aliasOfVault },
 	"by an ACME solver":                  func(p routedCall, _ outcome) bool { return p.siteRoute == p.site.solver },
-	"with a policy of the configuration": func(p routedCall, _ outcome) bool { return p.site.configured != nil },
-	"with shareWith":                     func(p routedCall, _ outcome) bool { return p.shares && p.namespace != p.site.teams[0] },
-	"with except":                        func(p routedCall, _ outcome) bool { return p.exempt != nil },
+	"with a policy of the configuration": func(p routedCall, _ outcome) bool { return p.site.globalPolicy != nil },
+	"with shareWith": func(p routedCall, _ outcome) bool {
+		return p.usesSharedPolicy && p.namespace != p.site.teamNamespaces[0]
+	},
+	"with except": func(p routedCall, _ outcome) bool { return p.exempt != nil },
 	"with except for clients": func(p routedCall, _ outcome) bool {
 		return slices.ContainsFunc(p.exempt, func(g routeCheck) bool { return !g.policy.excepts(p.path) })
 	},
-	"with the cookie of another host": func(p routedCall, _ outcome) bool { return p.logins[p.site.otherHostLogin] != "" },
+	"with the cookie of another host": func(p routedCall, _ outcome) bool { return p.loginCookies[p.site.otherHostLogin] != "" },
 	"with delegate":                   func(p routedCall, _ outcome) bool { return p.site.delegates },
 }
 

@@ -50,16 +50,16 @@ var secretOf = map[proof]string{apiKey: annsKey, password: annsPassword}
 // accessTokenOf returns the access token in an OIDC session. Every session has one, so that the test notices any unwanted forwarding.
 func accessTokenOf(login *policy) string { return "token-of-" + login.String() + "." }
 
-// pathsBelow are appended to the prefix of each route. Backends return 404 for a path that ends in "missing".
-var pathsBelow = []string{"/admin", "/missing", "/en/admin", "/en/missing", "/healthz", "/healthz/admin", "/healthz/missing"}
+// pathSuffixes are appended to the prefix of each route. Backends return 404 for a path that ends in "missing".
+var pathSuffixes = []string{"/admin", "/missing", "/en/admin", "/en/missing", "/healthz", "/healthz/admin", "/healthz/missing"}
 
 // call is a request to a site.
 type call struct {
 	request
-	path    string // normalized, and without the query
-	proofs  []proof
-	logins  map[*policy]string // the values of its login cookies
-	cluster string             // the value of its header Headgate-Cluster, or ""
+	path         string // normalized, and without the query
+	proofs       []proof
+	loginCookies map[*policy]string // the values of its login cookies
+	cluster      string             // the value of its header Headgate-Cluster, or ""
 }
 
 // selectsEmptyCluster reports whether the client is allowed to use Headgate-Cluster, and selects a cluster without endpoints. Only the
@@ -79,11 +79,11 @@ func (c call) isExempt(from *policy, path string) bool {
 	return clientIsExempt || from.excepts(path)
 }
 
-// drawCalls returns requests for random URLs. Each URL is requested with all proofs, with only the required proofs, with one required
+// randomCalls returns requests for random URLs. Each URL is requested with all proofs, with only the required proofs, with one required
 // proof missing, and with none. Each URL has its own client IPs, and thus unused quotas.
-func (s *site) drawCalls() (all []call) {
-	for number := range urlsPerStep + 1 {
-		req := s.drawRequest(s.siteRoutes[number%len(s.siteRoutes)])
+func (s *site) randomCalls() (all []call) {
+	for urlNumber := range urlsPerStep + 1 {
+		req := s.drawRequest(s.siteRoutes[urlNumber%len(s.siteRoutes)])
 		var needed []proof
 		for _, accessCheck := range s.checksOf(s.routeFor(pathOf(req))) {
 			needed = append(needed, accessCheck.needs)
@@ -96,7 +96,7 @@ func (s *site) drawCalls() (all []call) {
 		incomplete := where(allProofs, func(p proof) bool { return p != missing })
 		// The two sufficient sets of proofs are each sent twice, before the sets that lack a proof.
 		for _, proofs := range [][]proof{allProofs, needed, needed, allProofs, incomplete, nil} {
-			all = append(all, s.callWith(req, proofs, number))
+			all = append(all, s.callWith(req, proofs, urlNumber))
 		}
 	}
 	return all
@@ -110,7 +110,7 @@ func pathOf(req request) string { return nginxReading.normalize(strings.Split(re
 func (s *site) drawRequest(route *siteRoute) request {
 	req := request{port: httpPort, host: s.host(), hostHeader: s.host(), beta: s.oneIn(3)}
 	req.method = pick(s.world, "GET", "GET", "GET", "POST", "DELETE")
-	req.target = route.prefix + pick(s.world, pathsBelow...) + pick(s.world, "", "", "?id=7")
+	req.target = route.prefix + pick(s.world, pathSuffixes...) + pick(s.world, "", "", "?id=7")
 	switch {
 	case route.grpc:
 		req.protocol = grpc
@@ -119,7 +119,7 @@ func (s *site) drawRequest(route *siteRoute) request {
 		req.target = route.prefix + pick(s.world, "/admin", "/healthz", "/missing")
 	case route.prefix == "" && s.oneIn(3):
 		// Request a pending ACME challenge, an unknown challenge, or a path that starts like a challenge but resolves to /admin.
-		req.target = pick(s.world, acmeToken, acmeToken, acme+"/other", acmeToken+"/../../../admin")
+		req.target = pick(s.world, acmeToken, acmeToken, acmeChallengePath+"/other", acmeToken+"/../../../admin")
 	case s.oneIn(8):
 		// This path starts with the route's /healthz, but resolves to its /admin.
 		req.target = route.prefix + "/healthz" + pick(s.world, "/..", "/%2e%2e", "%2f..") + "/admin"
@@ -134,7 +134,7 @@ func (s *site) drawRequest(route *siteRoute) request {
 
 // callWith adds the given proofs and some forged identity headers to a request. urlNumber makes its client IP unique.
 func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
-	c := call{request: req, path: pathOf(req), proofs: proofs, logins: map[*policy]string{}}
+	c := call{request: req, path: pathOf(req), proofs: proofs, loginCookies: map[*policy]string{}}
 	// The client IP is 127.1.STEP.URL inside the office, and 127.2.STEP.URL outside. s.step counts the steps of the scenario.
 	network := ifElse(c.has(officeAddress), "127.1", "127.2")
 	c.client = fmt.Sprintf("%s.%d.%d", network, s.step, urlNumber+1)
@@ -172,7 +172,7 @@ func (s *site) callWith(req request, proofs []proof, urlNumber int) call {
 		login.AccessToken = accessTokenOf(p)
 		cookie := login.Cookie("http", s.host(), map[string]any{"sub": "ann"})
 		_, value, _ := strings.Cut(cookie, "=")
-		c.logins[p] = value
+		c.loginCookies[p] = value
 		cookies = append(cookies, cookie)
 	}
 	if cookies != nil {

@@ -11,20 +11,20 @@ import (
 // one generated request. The oracle is a model of the documented behaviour. It compares each response, and the servers that the request
 // has reached (its arrivals), with what the scenario allows. Each difference is a violation. A tally counts named events of a run.
 
-// drawSites generates the sites of a test run. A site is a random scenario in which three namespaces share one hostname. drawSites
+// randomSites generates the sites of a test run. A site is a random scenario in which three namespaces share one hostname. randomSites
 // also returns the gateway's settings, which apply the sites' host-level policies.
-func (p plan) drawSites() (sites []*site, s settings) {
+func (p plan) randomSites() (sites []*site, s settings) {
 	s = settingsOf(p.seed)
 	firstNumber := 0
-	if p.alone { // Run only the last site.
+	if p.onlyLastWorld { // Run only the last site.
 		firstNumber = p.worlds - 1
 	}
 	for number := firstNumber; number < p.worlds; number++ {
 		drawn := newSite(p.seed, number, p.source)
 		sites = append(sites, drawn)
 		// A site may have a policy that headgate.yaml applies to all its namespaces. For site 3, their names start with "w3-".
-		if drawn.configured != nil {
-			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", drawn.configured, number))
+		if drawn.globalPolicy != nil {
+			s.policies = append(s.policies, fmt.Sprintf("{use: %s, namespaces: [w%d-*]}", drawn.globalPolicy, number))
 		}
 	}
 	return sites, s
@@ -60,7 +60,7 @@ func (s *site) sendAndCheck(b *backends, calls []call) (found []violation, seen 
 // verify tests the site with random requests, and retries until the deadline if it finds violations. Each violation starts with its
 // kind, as in "token leaked: ...", and each kind is reported only once per site.
 func (s *site) verify(r *testRun, status status, deadline time.Time) {
-	calls := s.drawCalls()
+	calls := s.randomCalls()
 	found, seen := s.sendAndCheck(r.backends, calls)
 	for found != nil && time.Now().Before(deadline) && !r.hasFailed(s.world) {
 		time.Sleep(time.Second) // the polling interval
@@ -70,13 +70,13 @@ func (s *site) verify(r *testRun, status status, deadline time.Time) {
 	defer r.mu.Unlock()
 	r.seen.add(seen)
 	for _, v := range found {
-		name, _, _ := strings.Cut(v.why, ":")
-		if slices.Contains(s.reported, name) {
+		violationKind, _, _ := strings.Cut(v.why, ":")
+		if slices.Contains(s.reported, violationKind) {
 			continue
 		}
-		s.reported = append(s.reported, name)
+		s.reported = append(s.reported, violationKind)
 		r.failed[s.world] = true
-		counter := "sites with the finding " + name
+		counter := "sites with the finding " + violationKind
 		r.seen[counter]++
 		// The flag -details says how many failures of each kind are printed with their full description.
 		description := s.describe(v, status)
@@ -97,7 +97,7 @@ func (s *site) describe(v violation, status status) string {
 	}
 	fmt.Fprintf(&text, "\nheadgate.yaml, which also names the policy \"configured\":\n%s%s", s.settings, joinDocuments(s.generatedDocuments()))
 	for _, p := range status.Problems {
-		if slices.Contains(s.teams, p.Namespace) {
+		if slices.Contains(s.teamNamespaces, p.Namespace) {
 			fmt.Fprintf(&text, "# status of %s/%s: %s: %s\n", p.Namespace, p.Name, p.Reason, p.Message)
 		}
 	}

@@ -20,19 +20,19 @@ const siteSeeds = 3 * focusedSeeds
 // path prefix, so routing is never ambiguous. This allows a site to combine many filters and policies on one request. The other kind
 // of scenario, a world, tests conflicts between routes instead.
 type site struct {
-	*world     // provides the random numbers, the domain and the current step
-	settings   settings
-	teams      []string // the namespaces; the first owns the Gateway and the site-wide policies
-	siteRoutes []*siteRoute
-	solver     *siteRoute // the Ingress of an ACME solver, or nil
+	*world         // provides the random numbers, the domain and the current step
+	settings       settings
+	teamNamespaces []string // the namespaces; the first owns the Gateway and the site-wide policies
+	siteRoutes     []*siteRoute
+	solver         *siteRoute // the Ingress of an ACME solver, or nil
 
-	hasGateway bool // the routes use Gateway API; otherwise they are Ingresses
-	delegates  bool // the Gateway restricts each namespace to its path prefix
-	granted    bool // ReferenceGrants allow all references between the namespaces
+	hasGateway         bool // the routes use Gateway API; otherwise they are Ingresses
+	delegates          bool // the Gateway restricts each namespace to its path prefix
+	hasReferenceGrants bool // ReferenceGrants allow all references between the namespaces
 
-	configured    *policy // the policy that headgate.yaml references, or nil
+	globalPolicy  *policy // the policy that headgate.yaml references, or nil
 	gatewayPolicy *policy // the policy that the Gateway references, or nil
-	shared        *policy // a policy that any route may reference
+	sharedPolicy  *policy // a policy that any route may reference
 	// otherHostLogin is a domain-wide login that none of the routes uses, or nil. Clients have its cookie from another host.
 	otherHostLogin *policy
 
@@ -43,15 +43,15 @@ type site struct {
 
 // siteRoute is an Ingress, HTTPRoute or GRPCRoute with a single path prefix.
 type siteRoute struct {
-	namespace string
-	neighbour string // the namespace to which its ExternalName Services point
-	prefix    string // without a final slash, so "" is the root
-	hostname  string // as written in the manifest: exact, a wildcard, or ""
-	backend   string // the name of a Service in its namespace
-	grpc      bool
-	features  features
-	own       *policy // a policy for this route alone, or nil
-	shares    bool    // the route references site.shared
+	namespace        string
+	neighbour        string // the namespace to which its ExternalName Services point
+	prefix           string // without a final slash, so "" is the root
+	hostname         string // as written in the manifest: exact, a wildcard, or ""
+	backend          string // the name of a Service in its namespace
+	grpc             bool
+	features         features
+	ownPolicy        *policy // a policy for this route alone, or nil
+	usesSharedPolicy bool    // the route references site.sharedPolicy
 }
 
 // owner is the level that configures an access check. Checks must run in the order of these constants.
@@ -86,37 +86,37 @@ const (
 )
 
 // acmeToken is the path of a pending ACME challenge, below /.well-known/acme-challenge.
-const acmeToken = acme + "/pending-token"
+const acmeToken = acmeChallengePath + "/pending-token"
 
 // newSite generates one of the sites of a seed. source says whether the gateway reads its objects from a folder of manifests.
 func newSite(seed uint64, number int, source sourceKind) *site {
-	w := &world{Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == folder}
+	w := &world{Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == sourceFolder}
 	w.domain = fmt.Sprintf("w%d.test", number)
 	s := &site{world: w, settings: settingsOf(seed), sent: map[string]int{}, delivered: map[string]int{}}
 	for _, letter := range "abc" {
-		s.teams = append(s.teams, fmt.Sprintf("w%d-%c", number, letter))
+		s.teamNamespaces = append(s.teamNamespaces, fmt.Sprintf("w%d-%c", number, letter))
 	}
 	s.hasGateway = number%5 >= 3 // two of every five sites
 	s.delegates = s.hasGateway && s.oneIn(2)
-	s.granted = s.oneIn(3)
-	s.shared = s.drawPolicy(s.teams[0], "shared", byRoute)
+	s.hasReferenceGrants = s.oneIn(3)
+	s.sharedPolicy = s.drawPolicy(s.teamNamespaces[0], "shared", byRoute)
 	if s.oneIn(2) {
-		s.configured = s.drawPolicy(s.teams[0], "configured", byConfiguration)
+		s.globalPolicy = s.drawPolicy(s.teamNamespaces[0], "configured", byConfiguration)
 	}
 	if s.hasGateway && !s.oneIn(3) {
-		s.gatewayPolicy = s.drawPolicy(s.teams[0], "gateway", byGateway)
+		s.gatewayPolicy = s.drawPolicy(s.teamNamespaces[0], "gateway", byGateway)
 	}
 	if s.oneIn(3) {
-		s.otherHostLogin = &policy{namespace: s.teams[0], name: "elsewhere", features: features{domainLogin}, broken: s.oneIn(3)}
+		s.otherHostLogin = &policy{namespace: s.teamNamespaces[0], name: "elsewhere", features: features{domainLogin}, broken: s.oneIn(3)}
 	}
 	if s.oneIn(2) {
-		s.solver = &siteRoute{namespace: s.teams[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
+		s.solver = &siteRoute{namespace: s.teamNamespaces[0], prefix: acmeToken, hostname: s.host(), backend: "solver"}
 	}
 	// The route for "/" is created last. As the newest, it cannot take the others' requests when a rewrite makes paths regular expressions.
 	prefixes := []string{"/shop", "/team", ""}
-	for i, team := range s.Perm(len(s.teams)) {
-		nextTeam := (team + 1) % len(s.teams)
-		s.siteRoutes = append(s.siteRoutes, &siteRoute{namespace: s.teams[team], neighbour: s.teams[nextTeam], prefix: prefixes[i]})
+	for i, team := range s.Perm(len(s.teamNamespaces)) {
+		nextTeam := (team + 1) % len(s.teamNamespaces)
+		s.siteRoutes = append(s.siteRoutes, &siteRoute{namespace: s.teamNamespaces[team], neighbour: s.teamNamespaces[nextTeam], prefix: prefixes[i]})
 	}
 	for _, route := range s.siteRoutes {
 		s.randomizeRoute(route)
@@ -131,7 +131,7 @@ func (s *site) randomizeRoute(route *siteRoute) {
 	route.hostname = s.host()
 	// In Gateway API, an exact hostname beats a longer path, so the route for "/" would take the requests of a wildcard route. Only
 	// delegation prevents that, and it does not restrict the Gateway's own namespace. Use wildcards only where it does prevent it.
-	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teams[0]
+	rootRouteIsRestricted := s.delegates && s.routeFor("/").namespace != s.teamNamespaces[0]
 	if rootRouteIsRestricted && route.prefix != "" {
 		route.hostname = pick(s.world, s.host(), s.host(), "*."+s.domain, "")
 	}
@@ -141,10 +141,10 @@ func (s *site) randomizeRoute(route *siteRoute) {
 		secondAlias = aliasOfVault
 	}
 	route.backend = pick(s.world, "app", "app", "app", "app", "app", aliasOfApp, secondAlias) // repetition makes "app" more likely
-	route.shares = s.oneIn(2)
-	route.own = nil
+	route.usesSharedPolicy = s.oneIn(2)
+	route.ownPolicy = nil
 	if s.oneIn(2) {
-		route.own = s.drawPolicy(route.namespace, "own", byRoute)
+		route.ownPolicy = s.drawPolicy(route.namespace, "own", byRoute)
 	}
 	available := ifElse(s.hasGateway, ruleFeatures, ingressFeatures)
 	suitable := where(available, func(f *feature) bool {
@@ -164,7 +164,7 @@ func (s *site) drawPolicy(namespace, name string, by owner) *policy {
 	}
 	p.features = s.drawFeatures(p.features, s.IntN(3), policyExtras)
 	if !s.oneIn(3) {
-		p.except = []string{acme, "/healthz", "/shop/healthz", pick(s.world, "/team/healthz", "/team")}
+		p.except = []string{acmeChallengePath, "/healthz", "/shop/healthz", pick(s.world, "/team/healthz", "/team")}
 	}
 	p.exceptsOffice = s.oneIn(8)
 	return p
@@ -194,13 +194,13 @@ func (s *site) advance(step int) {
 			s.randomizeRoute(route)
 		}
 	}
-	for _, p := range nonNil(s.configured, s.gatewayPolicy, s.shared) {
+	for _, p := range nonNil(s.globalPolicy, s.gatewayPolicy, s.sharedPolicy) {
 		if s.oneIn(3) || p.broken {
 			*p = *s.drawPolicy(p.namespace, p.name, p.owner)
 		}
 	}
 	if s.oneIn(5) {
-		s.granted = !s.granted
+		s.hasReferenceGrants = !s.hasReferenceGrants
 	}
 }
 
@@ -217,7 +217,7 @@ func (s *site) routeFor(path string) *siteRoute {
 
 // policiesOf lists the policies of a route in the order in which they run. The Gateway's policy does not apply to the ACME solver.
 func (s *site) policiesOf(route *siteRoute) []*policy {
-	return nonNil(s.configured, ifElse(route == s.solver, nil, s.gatewayPolicy), ifElse(route.shares, s.shared, nil), route.own)
+	return nonNil(s.globalPolicy, ifElse(route == s.solver, nil, s.gatewayPolicy), ifElse(route.usesSharedPolicy, s.sharedPolicy, nil), route.ownPolicy)
 }
 
 // featuresOf lists the features of a route and of all its policies.

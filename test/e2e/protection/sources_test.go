@@ -16,8 +16,8 @@ import (
 type sourceKind string
 
 const (
-	folder  sourceKind = "folder"
-	cluster sourceKind = "cluster"
+	sourceFolder sourceKind = "folder"
+	cluster      sourceKind = "cluster"
 )
 
 // source is where the daemon under test reads its Kubernetes objects: a folder of manifests, or a real API server.

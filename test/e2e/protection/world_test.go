@@ -34,7 +34,7 @@ const (
 type object struct {
 	kind            kind
 	namespace, name string
-	age             int // the older object has the lower number
+	creationOrder   int // the older object has the lower number
 	hosts           []string
 	rules           []rule
 	filters         []*filter
@@ -77,7 +77,7 @@ func (o *object) hasChecks() bool {
 	return slices.ContainsFunc(o.filters, func(f *filter) bool { return f.admits != nil })
 }
 
-func (o *object) hasPatterns() bool {
+func (o *object) hasRegexRule() bool {
 	return slices.ContainsFunc(o.rules, func(r rule) bool { return r.match == regex })
 }
 
@@ -115,14 +115,14 @@ func newWorld(seed uint64, number int, source sourceKind) *world {
 	name := fmt.Sprintf("w%d", number)
 	kindMixes := [][]kind{{ingress}, {ingress, httpRoute}, {ingress}, {httpRoute}}
 	w := &world{
-		Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == folder,
+		Rand: rand.New(rand.NewPCG(seed, uint64(number))), number: number, inFolder: source == sourceFolder,
 		domain: name + ".test", namespaces: [2]string{name + "-a", name + "-b"},
 		kinds: kindMixes[number%len(kindMixes)],
 	}
 	if isFocused(seed) {
-		inFocus := where(filters, func(f *filter) bool { return f.focus })
-		w.focus = inFocus[number%len(inFocus)]
-		w.kinds = w.focus.on // the kinds of objects that support this filter
+		focusCandidates := where(filters, func(f *filter) bool { return f.focus })
+		w.focus = focusCandidates[number%len(focusCandidates)]
+		w.kinds = w.focus.appliesTo // the kinds of objects that support this filter
 	}
 	if seed >= policySeeds {
 		// Four consecutive worlds, one for each mix of kinds, share a block. After all blocks come the worlds with delegation.
@@ -167,8 +167,8 @@ func where[T any](all []T, keep func(T) bool) []T {
 	return slices.DeleteFunc(slices.Clone(all), func(x T) bool { return !keep(x) })
 }
 
-// routing lists the Ingresses and HTTPRoutes.
-func (w *world) routing() []*object {
+// routeObjects lists the Ingresses and HTTPRoutes.
+func (w *world) routeObjects() []*object {
 	return where(w.objects, func(o *object) bool { return o.kind == ingress || o.kind == httpRoute })
 }
 
@@ -183,7 +183,7 @@ func (w *world) createRoute() {
 	}
 	o := &object{
 		kind: routeKind, namespace: namespace,
-		name: fmt.Sprintf("o%d", w.routesCreated), age: w.routesCreated, step: w.step, otherClass: w.oneIn(20),
+		name: fmt.Sprintf("o%d", w.routesCreated), creationOrder: w.routesCreated, step: w.step, otherClass: w.oneIn(20),
 	}
 	// Make sure that at least one route is subject to the delegation.
 	if w.delegated != nil && w.routesCreated == 2 {
@@ -208,9 +208,9 @@ func (w *world) createRoute() {
 		w.applyFocus(o)
 	}
 	// A canary copies the hosts and paths of an existing Ingress, and sends its share of the traffic to another Service.
-	mains := where(w.objects, func(m *object) bool { return m.kind == ingress })
-	if o.kind == ingress && len(mains) > 0 && w.oneIn(8) {
-		main := pick(w, mains...)
+	existingIngresses := where(w.objects, func(m *object) bool { return m.kind == ingress })
+	if o.kind == ingress && len(existingIngresses) > 0 && w.oneIn(8) {
+		main := pick(w, existingIngresses...)
 		o.canary = true
 		o.namespace = main.namespace
 		o.hosts = main.hosts
@@ -232,13 +232,13 @@ func (w *world) applyFocus(o *object) {
 	if w.routesCreated != 1 {
 		protected = !protected
 	}
-	only := ifElse(protected, []*filter{w.focus}, nil)
+	newFilters := ifElse(protected, []*filter{w.focus}, nil)
 	if onObject(w.focus) {
-		o.filters = only
+		o.filters = newFilters
 		return
 	}
 	for i := range o.rules {
-		o.rules[i].filters = only
+		o.rules[i].filters = newFilters
 	}
 }
 
@@ -258,11 +258,11 @@ func (w *world) drawHosts(k kind) []string {
 	return hosts
 }
 
-const acme = "/.well-known/acme-challenge"
+const acmeChallengePath = "/.well-known/acme-challenge"
 
-// lengthen pads a path, to exercise the proxy's separate handling of paths of 128 bytes or more. In one third of the worlds, the rules
+// padPath pads a path, to exercise the proxy's separate handling of paths of 128 bytes or more. In one third of the worlds, the rules
 // differ only after byte 128. In another third, the rules stay short but the requests have long segments.
-func (w *world) lengthen(path string) string {
+func (w *world) padPath(path string) string {
 	padding := strings.Repeat("7", 130)
 	switch w.number % 3 {
 	case 1: // these segments occur in both rules and requests
@@ -276,14 +276,14 @@ func (w *world) lengthen(path string) string {
 // addRule inserts a random rule at a random position, unless the object already has a rule with the same path.
 func (w *world) addRule(o *object) {
 	r := rule{match: pick(w, prefix, prefix, prefix, exact), backends: w.drawBackends(o),
-		path: pick(w, "/", "/", "/admin", "/admin", "/admin", "/admin/pub", "/admin/pub", "/api", "/api/v1", "/queues", acme)}
+		path: pick(w, "/", "/", "/admin", "/admin", "/admin", "/admin/pub", "/admin/pub", "/api", "/api/v1", "/queues", acmeChallengePath)}
 	switch {
 	case w.oneIn(7):
 		r.match, r.path = regex, pick(w, "/admin/.*", "/admin/.*", "/api/[^/]+/admin", "/api/.*/admin", "/admin/[0-9]+$")
 	case o.kind == ingress && w.oneIn(12):
 		r.match, r.path = fallback, "/"
 	}
-	r.path = w.lengthen(r.path)
+	r.path = w.padPath(r.path)
 	if o.kind == httpRoute {
 		r.method = pick(w, "", "", "", "", "", "GET", "POST")
 		r.beta = w.oneIn(7)
@@ -322,8 +322,8 @@ func onRule(f *filter) bool { return f.inRule != "" }
 
 // withFilter returns present plus one random filter, unless the new filter conflicts with the others. place is onObject or onRule.
 func (w *world) withFilter(present []*filter, k kind, place func(*filter) bool) []*filter {
-	fitting := where(slices.Concat(filters, w.policyFilters), func(f *filter) bool { return slices.Contains(f.on, k) && place(f) })
-	often := where(fitting, func(f *filter) bool { return f.often })
+	fitting := where(slices.Concat(filters, w.policyFilters), func(f *filter) bool { return slices.Contains(f.appliesTo, k) && place(f) })
+	often := where(fitting, func(f *filter) bool { return f.chosenOften })
 	f := pick(w, slices.Concat(fitting, often, often)...) // filters that are marked "often" are three times as likely
 	if slices.Contains(fitting, w.focus) && !w.oneIn(4) {
 		f = w.focus
@@ -345,7 +345,7 @@ func (w *world) addMistake(o *object) {
 	}
 	possible := where(mistakes, func(m *mistake) bool {
 		// m.original is the text that the mistake replaces.
-		fitsManifest := strings.Contains(text, m.original) && strings.Contains(text, m.needs)
+		fitsManifest := strings.Contains(text, m.original) && strings.Contains(text, m.requiredText)
 		if acceptedByAPIServer {
 			return fitsManifest && !m.folderOnly
 		}
@@ -353,9 +353,9 @@ func (w *world) addMistake(o *object) {
 	})
 	// In a focused world, usually prefer a mistake in the annotations of the focus.
 	if w.focus != nil && !w.oneIn(4) {
-		written := objectAnnotations(&object{filters: []*filter{w.focus}})
-		own := where(possible, func(m *mistake) bool { return strings.Contains(written, m.original) })
-		possible = ifElse(len(own) > 0, own, possible)
+		focusAnnotations := objectAnnotations(&object{filters: []*filter{w.focus}})
+		mistakesInFocus := where(possible, func(m *mistake) bool { return strings.Contains(focusAnnotations, m.original) })
+		possible = ifElse(len(mistakesInFocus) > 0, mistakesInFocus, possible)
 	}
 	if len(possible) > 0 {
 		o.mistake = pick(w, possible...)
@@ -377,31 +377,31 @@ func (w *world) advance(step int) {
 // edit creates, deletes or changes one object. Out of twelve edits, about two create a route, one deletes a route, three change a
 // dependency such as a Secret, and six change a route. A world never has more than five routes.
 func (w *world) edit() {
-	routing := w.routing()
-	n := w.IntN(12)
-	mayGrow := n < 2 && len(routing) < 5
+	routeObjects := w.routeObjects()
+	roll := w.IntN(12)
+	mayGrow := roll < 2 && len(routeObjects) < 5
 	switch {
-	case len(routing) < 2 || mayGrow:
+	case len(routeObjects) < 2 || mayGrow:
 		w.createRoute()
-	case n == 2:
-		gone := pick(w, routing...)
+	case roll == 2:
+		gone := pick(w, routeObjects...)
 		w.objects = where(w.objects, func(o *object) bool { return o != gone })
-	case n < 6 && len(w.inUse()) > 0:
-		w.change(pick(w, w.inUse()...))
+	case roll < 6 && len(w.dependenciesInUse()) > 0:
+		w.change(pick(w, w.dependenciesInUse()...))
 	default:
-		w.change(pick(w, routing...))
+		w.change(pick(w, routeObjects...))
 	}
 }
 
-// inUse lists the Gateway, and the Secrets and the ReferenceGrant that a rule depends on.
-func (w *world) inUse() []*object {
+// dependenciesInUse lists the Gateway, and the Secrets and the ReferenceGrant that a rule depends on.
+func (w *world) dependenciesInUse() []*object {
 	return where(w.objects, func(o *object) bool {
-		return o.kind == gateway || slices.ContainsFunc(w.objects, func(user *object) bool { return user.needs(o) })
+		return o.kind == gateway || slices.ContainsFunc(w.objects, func(user *object) bool { return user.dependsOn(o) })
 	})
 }
 
-// needs reports whether other is a Secret, policy or ReferenceGrant that o depends on.
-func (o *object) needs(other *object) bool {
+// dependsOn reports whether other is a Secret, policy or ReferenceGrant that o depends on.
+func (o *object) dependsOn(other *object) bool {
 	if other.kind == grant {
 		return slices.ContainsFunc(o.rules, o.crossesNamespaces)
 	}

@@ -54,18 +54,18 @@ func startScript(t *testing.T, env ...string) *scriptRun {
 	r.cmd.Dir = root
 	r.cmd.Env = append(product.Environment(), append(env, "TMPDIR="+tmp)...)
 	r.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	out, in, err := os.Pipe()
+	pipeReader, pipeWriter, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)
 	}
-	r.cmd.Stdout, r.cmd.Stderr = in, in
+	r.cmd.Stdout, r.cmd.Stderr = pipeWriter, pipeWriter
 	if err := r.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	_ = in.Close()
+	_ = pipeWriter.Close()
 	go func() {
 		defer close(r.lines)
-		scanner := bufio.NewScanner(out)
+		scanner := bufio.NewScanner(pipeReader)
 		for scanner.Scan() {
 			r.lines <- scanner.Text()
 		}
@@ -76,7 +76,7 @@ func startScript(t *testing.T, env ...string) *scriptRun {
 		}
 		for range r.lines { // drain the output, so that the reading goroutine can exit
 		}
-		_ = out.Close()
+		_ = pipeReader.Close()
 		if t.Failed() {
 			t.Logf("the script's output:\n%s", strings.Join(r.seen, "\n"))
 		}

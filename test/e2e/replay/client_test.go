@@ -58,9 +58,9 @@ func (w *environment) send(t *testing.T, r request) (result response) {
 		fmt.Fprintf(conn, "PROXY TCP4 %v 203.0.113.1 40000 %v\r\n", r.Proxy...)
 	}
 	if r.H2 {
-		result, err = r.overHTTP2(conn)
+		result, err = r.sendOverHTTP2(conn)
 	} else {
-		result, err = w.overHTTP1(conn, r)
+		result, err = w.sendOverHTTP1(conn, r)
 	}
 	if err != nil {
 		result.status = err.Error()
@@ -78,18 +78,18 @@ func (r request) body() []byte {
 
 // encodeHTTP1 returns the request in HTTP/1 wire format.
 func (r request) encodeHTTP1() []byte {
-	all, body := slices.Clone(r.Headers), r.body()
-	if !slices.ContainsFunc(all, func(h header) bool { return strings.EqualFold(h[0], "host") }) {
-		all = slices.Insert(all, 0, header{"Host", r.Host})
+	allHeaders, body := slices.Clone(r.Headers), r.body()
+	if !slices.ContainsFunc(allHeaders, func(h header) bool { return strings.EqualFold(h[0], "host") }) {
+		allHeaders = slices.Insert(allHeaders, 0, header{"Host", r.Host})
 	}
 	if r.Chunked {
-		all = append(all, header{"Transfer-Encoding", "chunked"})
+		allHeaders = append(allHeaders, header{"Transfer-Encoding", "chunked"})
 		body = fmt.Appendf(nil, "%x\r\n%s\r\n0\r\n\r\n", len(body), body) // one chunk with the whole body, and the final empty chunk
 	} else if r.Body != nil {
-		all = append(all, header{"Content-Length", strconv.Itoa(*r.Body)})
+		allHeaders = append(allHeaders, header{"Content-Length", strconv.Itoa(*r.Body)})
 	}
 	text := fmt.Appendf(nil, "%s %s HTTP/%s\r\n", r.Method, r.Path, cmp.Or(r.Version, "1.1"))
-	for _, h := range all {
+	for _, h := range allHeaders {
 		if name, value := h[0], h[1]; value != "<none>" {
 			text = fmt.Appendf(text, "%s: %s\r\n", name, value)
 		}
@@ -97,8 +97,8 @@ func (r request) encodeHTTP1() []byte {
 	return slices.Concat(text, []byte("\r\n"), body)
 }
 
-// overHTTP1 sends the request as raw HTTP/1 text, after a TLS handshake if r.TLS is set, and parses the response.
-func (w *environment) overHTTP1(conn net.Conn, r request) (result response, err error) {
+// sendOverHTTP1 sends the request as raw HTTP/1 text, after a TLS handshake if r.TLS is set, and parses the response.
+func (w *environment) sendOverHTTP1(conn net.Conn, r request) (result response, err error) {
 	if r.TLS {
 		secure := tls.Client(conn, &tls.Config{
 			ServerName: cmp.Or(r.SNI, r.Host), InsecureSkipVerify: true,
@@ -150,8 +150,8 @@ func gunzip(packed []byte) ([]byte, error) {
 	return io.ReadAll(plain)
 }
 
-// overHTTP2 sends the request over HTTP/2. It adds curl's default headers, because the HTTP/2 cases were recorded with curl.
-func (r request) overHTTP2(conn net.Conn) (result response, err error) {
+// sendOverHTTP2 sends the request over HTTP/2. It adds curl's default headers, because the HTTP/2 cases were recorded with curl.
+func (r request) sendOverHTTP2(conn net.Conn) (result response, err error) {
 	var body io.Reader = bytes.NewReader(r.body())
 	if r.Chunked {
 		body = io.MultiReader(body) // hides the length from net/http, so that it sends no Content-Length

@@ -46,17 +46,17 @@ func newEnvironment(t *testing.T) *environment {
 	}
 	// Issue takes the issuer (nil for self-signed), the common name and the hostnames.
 	ca := product.Issue(t, nil, "ca")
-	w := &environment{certificates: map[string]*tls.Certificate{
+	env := &environment{certificates: map[string]*tls.Certificate{
 		"ca": ca, "client": product.Issue(t, ca, "client"), "backend": product.Issue(t, ca, "backend", "backend.example.test"),
 		"wild":     product.Issue(t, nil, "wild", "*.example.test", "*.www.example.test"),
 		"fallback": product.Issue(t, nil, "fallback", "*.example.test"),
 	}}
-	secure := &tls.Config{Certificates: []tls.Certificate{*w.certificates["backend"]}}
+	secure := &tls.Config{Certificates: []tls.Certificate{*env.certificates["backend"]}}
 	for _, l := range []net.Listener{
 		listen(t, ":8080"), tls.NewListener(listen(t, ":8443"), secure),
 		listen(t, externalAddress+":80"), tls.NewListener(listen(t, externalAddress+":443"), secure),
 	} {
-		go w.accept(l) // runs a mock server on the listener
+		go env.accept(l) // runs a mock server on the listener
 	}
 	grpc := &http.Server{Handler: http.HandlerFunc(serveGRPC), Protocols: &http.Protocols{}}
 	grpc.Protocols.SetUnencryptedHTTP2(true)
@@ -65,7 +65,7 @@ func newEnvironment(t *testing.T) *environment {
 	product.Must(t, err)
 	t.Cleanup(func() { _ = queries.Close() })
 	go (&dns.Server{PacketConn: queries, Handler: dns.HandlerFunc(serveDNS)}).ActivateAndServe()
-	return w
+	return env
 }
 
 func listen(t *testing.T, address string) net.Listener {

@@ -86,9 +86,9 @@ var (
 	// any text followed by "|" and an ID, or a token of at least 16 characters.
 	sessionCookie = regexp.MustCompile(`^[^=]+=([^;]+\|<id>|<id>|~?[\w+/-]{16,});.*HttpOnly`)
 	// builtInErrorPage matches nginx's HTML error pages, a plain line such as "404 Not Found", and the text of the default backend.
-	builtInErrorPage  = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
-	mockControlHeader = regexp.MustCompile(`^x-(auth-|error-)?want-`) // request headers that only tell a mock how to respond
-	notRecorded       = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
+	builtInErrorPage       = regexp.MustCompile(`<center><h1>\d+|^(\d{3} [A-Z][\w -]+\n|default backend - 404\n?)$`)
+	mockControlHeader      = regexp.MustCompile(`^x-(auth-|error-)?want-`) // request headers that only tell a mock how to respond
+	ignoredResponseHeaders = []string{"date", "connection", "content-length", "transfer-encoding", "server", "got-cdn-loop"}
 )
 
 // flatten converts a response to fields. It masks the details that may differ between the products: the values of affinity cookies,
@@ -109,7 +109,7 @@ func (r response) flatten() fields {
 			slices.Sort(attributes)
 			value = cookieName + "=<value>; " + strings.Join(attributes, "; ")
 		}
-		if !slices.Contains(notRecorded, name) {
+		if !slices.Contains(ignoredResponseHeaders, name) {
 			f.add("resp."+name, value)
 		}
 	}
@@ -133,7 +133,7 @@ func (r response) flatten() fields {
 }
 
 func (f fields) addCall(c call) {
-	line := c.line
+	line := c.requestLine
 	if c.role == "errors" {
 		line = line[:strings.LastIndex(line, " ")] // removes the HTTP version from the request line
 	}

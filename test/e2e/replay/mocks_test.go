@@ -20,12 +20,12 @@ import (
 
 // call is a request that one of the mock servers behind the gateway received. Its headers control the mock's response (see instruction).
 type call struct {
-	role       string // backend, auth or errors
-	service    string // the Service's name or, if that is unknown, the pod's IP
-	line       string // the request line
-	headers    headers
-	bodyBytes  int
-	serverName string // the SNI name, or "" without TLS
+	role        string // backend, auth or errors
+	service     string // the Service's name or, if that is unknown, the pod's IP
+	requestLine string // the request line
+	headers     headers
+	bodyBytes   int
+	serverName  string // the SNI name, or "" without TLS
 }
 
 // takeCalls returns the requests that the mocks have received, and clears the list.
@@ -68,9 +68,9 @@ func (w *environment) serveConnection(conn net.Conn) {
 }
 
 func (w *environment) receive(conn net.Conn, in *bufio.Reader) (c call, ok bool) {
-	c.line, c.headers = readHead(in)
+	c.requestLine, c.headers = readHead(in)
 	body, err := readBody(in, c.headers, http.NoBody)
-	if c.line == "" || err != nil {
+	if c.requestLine == "" || err != nil {
 		return c, false
 	}
 	c.role, c.bodyBytes = "backend", len(body)
@@ -104,12 +104,12 @@ func (c call) instruction(name string) string {
 }
 
 func (c call) status() string {
-	if c.role != "auth" || !strings.Contains(c.line, "/policy") {
+	if c.role != "auth" || !strings.Contains(c.requestLine, "/policy") {
 		return cmp.Or(c.instruction("status"), c.headers.get("x-code"), "200")
 	}
 	// The paths /policy and /policy-host imitate an authentication server that allows one host and requires a login for all others.
 	hostHeader := "x-original-url"
-	if strings.Contains(c.line, "/policy-host") {
+	if strings.Contains(c.requestLine, "/policy-host") {
 		hostHeader = "x-forwarded-host"
 	}
 	if strings.Contains(c.headers.get(hostHeader), "public.example.test") {
@@ -150,12 +150,12 @@ func (c call) rawResponse() (text string, closeAfter bool) {
 	if !bodiless {
 		lines = append(lines, fmt.Sprint("Content-Length: ", len(body)))
 	}
-	if bodiless || strings.HasPrefix(c.line, "HEAD") {
+	if bodiless || strings.HasPrefix(c.requestLine, "HEAD") {
 		body = ""
 	}
 	statusLine := "HTTP/1.1 " + status + " X" // X stands in for the reason phrase
 	text = strings.Join(slices.Concat([]string{statusLine}, lines, []string{"", body}), "\r\n")
-	isHTTP10 := strings.HasSuffix(c.line, "1.0")
+	isHTTP10 := strings.HasSuffix(c.requestLine, "1.0")
 	return text, isHTTP10 || connection == "close"
 }
 

@@ -52,14 +52,14 @@ func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
 	for i, e := range c.Exchanges {
 		exchangeNumber := i + 1
 		got := w.send(t, e.Request).flatten()
-		var faults strings.Builder
+		var unexpectedDifferences strings.Builder
 		for _, name := range e.differences(got) {
 			if !allowed.allow(exchangeNumber, name, got) {
-				fmt.Fprintf(&faults, "\n%d:%s is %s, and %s in ingress-nginx", exchangeNumber, name, got.quote(name), e.Answer.quote(name))
+				fmt.Fprintf(&unexpectedDifferences, "\n%d:%s is %s, and %s in ingress-nginx", exchangeNumber, name, got.quote(name), e.Answer.quote(name))
 			}
 		}
-		if faults.Len() > 0 {
-			t.Errorf("%.300s%s", fmt.Sprintf("%+v", e.Request), &faults)
+		if unexpectedDifferences.Len() > 0 {
+			t.Errorf("%.300s%s", fmt.Sprintf("%+v", e.Request), &unexpectedDifferences)
 		}
 	}
 	if unneeded := allowed.unneeded(); len(unneeded) > 0 {
@@ -105,7 +105,7 @@ func (w *environment) startGateway(t *testing.T, cases []recordedCase) {
 
 // manifests returns the objects of the cases without duplicates. It also records which Service each pod IP belongs to, for the mocks.
 func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents []string) {
-	services, seen := map[string]string{}, map[string]bool{}
+	servicesByPodIP, seen := map[string]string{}, map[string]bool{}
 	for _, c := range cases {
 		for _, text := range c.Objects {
 			var o struct {
@@ -124,18 +124,18 @@ func (w *environment) manifests(t *testing.T, cases []recordedCase) (documents [
 			seen[key] = true
 			documents = append(documents, w.insertCertificates(string(text)))
 			for _, e := range o.Endpoints { // only an EndpointSlice has this field
-				services[e.Addresses[0]] = o.Metadata.Labels["kubernetes.io/service-name"]
+				servicesByPodIP[e.Addresses[0]] = o.Metadata.Labels["kubernetes.io/service-name"]
 			}
 		}
 	}
 	// All Services with several pods share the IPs 10.244.0.11 to 10.244.0.15. The gateway may choose any of these pods, so they all get
 	// the same placeholder name.
 	for lastOctet := 11; lastOctet <= 15; lastOctet++ {
-		services[fmt.Sprint("10.244.0.", lastOctet)] = "<pod>"
+		servicesByPodIP[fmt.Sprint("10.244.0.", lastOctet)] = "<pod>"
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.services = services
+	w.services = servicesByPodIP
 	return documents
 }
 

@@ -107,8 +107,8 @@ func (w *environment) visit(t *testing.T, r request) (pod, cookie string) {
 // expectSessionKept checks that a cookie leads to the pod want, and that the gateway does not replace it.
 func (w *environment) expectSessionKept(t *testing.T, host, cookie, want string) {
 	t.Helper()
-	if pod, set := w.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || set != "" {
-		t.Errorf("%s with %s reached %s and got the cookie %q; want %s and none", host, cookie, pod, set, want)
+	if pod, newCookie := w.visit(t, request{Host: host, Headers: headers{{"Cookie", cookie}}}); pod != want || newCookie != "" {
+		t.Errorf("%s with %s reached %s and got the cookie %q; want %s and none", host, cookie, pod, newCookie, want)
 	}
 }
 
@@ -125,33 +125,33 @@ func (w *environment) expectIngressNginxCookiesWork(t *testing.T, sites []sticky
 // hashedRequests returns requests for the hosts that use upstream-hash-by. The map's keys are the resulting hash keys.
 func hashedRequests() map[string]request {
 	// These two requests lack the header X-User, so $http_x_user is empty.
-	all := map[string]request{
+	requestsByHashKey := map[string]request{
 		"user:": {Host: "user.test"},   // hashes "user:$http_x_user"
 		"":      {Host: "header.test"}, // hashes "$http_x_user"
 	}
 	for n := range clientCount {
 		name, address := fmt.Sprint("ann", n), netip.AddrFrom4([4]byte{198, 51, 100, byte(n + 1)})
-		all["/"+name] = request{Host: "uri.test", Path: name}
-		all["user:"+name] = request{Host: "user.test", Headers: headers{{"X-User", name}}}
-		all[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()} // hashes the four bytes of the client IP
+		requestsByHashKey["/"+name] = request{Host: "uri.test", Path: name}
+		requestsByHashKey["user:"+name] = request{Host: "user.test", Headers: headers{{"X-User", name}}}
+		requestsByHashKey[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()} // hashes the four bytes of the client IP
 	}
-	return all
+	return requestsByHashKey
 }
 
 // stickySites returns three hosts for each affinity mode, and their Ingresses. The first refers to the port of the Service web by number,
 // and the second by name. The third sends half of its new clients to a canary, the Service next.
 func stickySites(web, next referenceBackend) (sites []stickyHost, manifests []string) {
 	// The port's name becomes part of the backend's name, and so changes the cookies.
-	byName := referenceBackend{name: "t-web-http", pods: web.pods}
+	webByPortName := referenceBackend{name: "t-web-http", pods: web.pods}
 	for _, mode := range []string{"balanced", "persistent"} {
-		cookie := "affinity: cookie, affinity-mode: " + mode
+		affinity := "affinity: cookie, affinity-mode: " + mode
 		sites = append(sites, stickyHost{mode + ".test", mode, []referenceBackend{web}},
-			stickyHost{mode + "-named.test", mode, []referenceBackend{byName}},
+			stickyHost{mode + "-named.test", mode, []referenceBackend{webByPortName}},
 			stickyHost{mode + "-canary.test", mode, []referenceBackend{web, next}})
 		manifests = append(manifests,
-			ingress(mode, mode+".test", "web", "number: 80", cookie),
-			ingress(mode+"-named", mode+"-named.test", "web", "name: http", cookie),
-			ingress(mode+"-main", mode+"-canary.test", "web", "number: 80", cookie),
+			ingress(mode, mode+".test", "web", "number: 80", affinity),
+			ingress(mode+"-named", mode+"-named.test", "web", "name: http", affinity),
+			ingress(mode+"-main", mode+"-canary.test", "web", "number: 80", affinity),
 			ingress(mode+"-canary", mode+"-canary.test", "next", "number: 80", `canary: "true", canary-weight: "50"`))
 	}
 	return sites, manifests

@@ -34,16 +34,16 @@ func readLine(in *bufio.Reader) string {
 }
 
 // readHead returns the request or status line, and the headers with lower-case names. The line is "" if the connection has ended.
-func readHead(in *bufio.Reader) (first string, all headers) {
-	first = readLine(in)
-	if first == "" {
+func readHead(in *bufio.Reader) (startLine string, all headers) {
+	startLine = readLine(in)
+	if startLine == "" {
 		return "", nil
 	}
 	for line := readLine(in); line != ""; line = readLine(in) {
 		name, value, _ := strings.Cut(line, ":")
 		all = append(all, header{strings.ToLower(name), strings.Trim(value, " \t")})
 	}
-	return first, all
+	return startLine, all
 }
 
 // readBody reads a chunked body, or a body with a Content-Length. If the headers specify neither, it reads all of fallback, which is

@@ -18,11 +18,11 @@ import (
 // downgradeSection returns the text of upgrade.md from a heading to the next one.
 func downgradeSection(t *testing.T, heading string) string {
 	t.Helper()
-	_, rest, found := strings.Cut(string(read(t, "../../../docs/operations/upgrade.md")), "# "+heading+"\n")
+	_, afterHeading, found := strings.Cut(string(read(t, "../../../docs/operations/upgrade.md")), "# "+heading+"\n")
 	if !found {
 		t.Fatalf("upgrade.md has no section %q", heading)
 	}
-	section, _, _ := strings.Cut(rest, "\n##")
+	section, _, _ := strings.Cut(afterHeading, "\n##")
 	return section
 }
 
@@ -57,10 +57,10 @@ func TestTheDowngradeListsEveryKeyThatTheOlderReleaseRefuses(t *testing.T) {
 // This test runs the manual's script for exporting an ACME certificate before a downgrade, against a sample state folder.
 func TestTheDowngradeKeepsTheCertificatesOfACME(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("jq"))
-	blocks, _ := markdown.Split(downgradeSection(t, "Keep the certificates of ACME"))
+	codeBlocks, _ := markdown.Split(downgradeSection(t, "Keep the certificates of ACME"))
 	state, err := filepath.Abs(release03 + "/state")
 	product.Must(t, err)
-	script := strings.NewReplacer("/var/lib/headgate", state, "shop.example.com", "acme.example.com").Replace(blocks[0].Text)
+	script := strings.NewReplacer("/var/lib/headgate", state, "shop.example.com", "acme.example.com").Replace(codeBlocks[0].Text)
 	cmd := exec.CommandContext(t.Context(), "sh", "-ec", script)
 	cmd.Dir = t.TempDir()
 	if out, err := cmd.CombinedOutput(); err != nil {

@@ -59,13 +59,13 @@ func TestRequestsInProgressSurviveANewDaemon(t *testing.T) {
 		fmt.Fprintf(&consumers, "consumer-number-%d, ", i)
 	}
 	// Each entry of the Secret "keys" is an API key. The entry's name, such as bob, becomes the claim "sub" of the authenticated client.
-	admitting := func(consumer string) string {
+	policyAllowing := func(consumer string) string {
 		return "authenticate: [{apiKey: {secret: keys}}], allow: [{claims: {sub: [" + consumers.String() + consumer + "]}}]"
 	}
 	g := product.NewGateway(t, "")
 	g.Write("all.yaml", product.Class("headgate"), product.Service{Name: "web", Namespace: "shop"}.At(backend.Listener.Addr().String()),
 		"{apiVersion: v1, kind: Secret, metadata: {name: keys, namespace: shop}, stringData: {bob: key-of-bob-0123456789}}",
-		ingressWithPolicy("for-bob", admitting("bob")), ingressWithPolicy("for-ann", admitting("ann")),
+		ingressWithPolicy("for-bob", policyAllowing("bob")), ingressWithPolicy("for-ann", policyAllowing("ann")),
 		ingressWithPolicy("quota", "limits: [{requests: 1, per: month}]"))
 	g.Binary = cmp.Or(os.Getenv("HEADGATE_TEST_FIRST_HOST"), product.Binary())
 	g.Start()

@@ -40,40 +40,40 @@ const (
 func scenarios() map[string]scenario {
 	const persistentIngress = stickyIngress + ", " + nginxPrefix + "affinity-mode: persistent"
 	all := map[string]scenario{
-		"pause-balanced":   {options{ingress: stickyIngress}, pausedPodKeepsItsSessions},
-		"pause-persistent": {options{ingress: persistentIngress}, pausedPodKeepsItsSessions},
+		"pause-balanced":   {options{ingressAnnotations: stickyIngress}, pausedPodKeepsItsSessions},
+		"pause-persistent": {options{ingressAnnotations: persistentIngress}, pausedPodKeepsItsSessions},
 		"pause-client-ip":  {options{serviceSpec: "sessionAffinity: ClientIP"}, pausedPodKeepsItsSessions},
 		"pause-repeated":   {options{}, repeatedPausesCauseNoBackOff},
 		"pause-endless":    {options{rule: sessions}, sessionsLeaveAPodThatStaysSilent},
 
 		"silent-plain":       {options{}, silentStreamStaysOpen},
 		"silent-own-timeout": {options{policy: "proxy: {idleTimeout: 4s}"}, silentStreamIsCut},
-		"silent-ingress":     {options{ingress: unlimitedBodySize}, silentStreamIsCut},
+		"silent-ingress":     {options{ingressAnnotations: unlimitedBodySize}, silentStreamIsCut},
 		"dropped-headers":    {options{}, explainNamesTheSettingForDroppedHeaders},
 		"early-headers":      {options{}, headersArriveBeforeTheBody},
 
 		// The pods never respond. An HTTPRoute tries once plus its configured retries, and an Ingress tries each of the two pods.
 		"slow-route":   {options{policy: "proxy: {idleTimeout: 2s}"}, timedOutRequestIsAttempted(1)},
 		"slow-retry":   {options{policy: "proxy: {idleTimeout: 2s}", rule: retries}, timedOutRequestIsAttempted(3)},
-		"slow-ingress": {options{ingress: nginxPrefix + `proxy-read-timeout: "2"`}, timedOutRequestIsAttempted(2)},
+		"slow-ingress": {options{ingressAnnotations: nginxPrefix + `proxy-read-timeout: "2"`}, timedOutRequestIsAttempted(2)},
 		"keepalive":    {options{}, idleConnectionIsNotReused},
 
 		// These scenarios check the HTTP/2 flow-control window of uploads.
 		"window":         {options{}, largeWindowsAreLimited},
-		"window-filters": {options{rule: sessions, service: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
-		"window-ingress": {options{ingress: unlimitedBodySize}, uploadGetsALargeWindow},
+		"window-filters": {options{rule: sessions, serviceAnnotations: `headgate.io/max-requests: "500"`}, uploadGetsALargeWindow},
+		"window-ingress": {options{ingressAnnotations: unlimitedBodySize}, uploadGetsALargeWindow},
 
 		// The upload is larger than the gateway's disk space for bodies, so it is streamed to the pod. It gets 413 if the Ingress keeps the
 		// default size limit, and 507 if the route insists on buffering.
-		"large-ingress": {options{ingress: unlimitedBodySize}, largeUploadGetsStatus(200)},
+		"large-ingress": {options{ingressAnnotations: unlimitedBodySize}, largeUploadGetsStatus(200)},
 		"large-filters": {
-			options{ingress: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, service: limits}, largeUploadGetsStatus(200),
+			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, serviceAnnotations: limits}, largeUploadGetsStatus(200),
 		},
-		"large-limits": {options{ingress: unlimitedBodySize, service: limits}, largeUploadGetsStatus(200)},
+		"large-limits": {options{ingressAnnotations: unlimitedBodySize, serviceAnnotations: limits}, largeUploadGetsStatus(200)},
 		"large-retry":  {options{rule: retries}, largeUploadGetsStatus(200)},
-		"large-limit":  {options{ingress: stickyIngress}, largeUploadGetsStatus(413)},
+		"large-limit":  {options{ingressAnnotations: stickyIngress}, largeUploadGetsStatus(413)},
 		"large-annotation": {
-			options{ingress: unlimitedBodySize + ", " + nginxPrefix + `proxy-request-buffering: "on"`}, largeUploadGetsStatus(507),
+			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `proxy-request-buffering: "on"`}, largeUploadGetsStatus(507),
 		},
 		"large-policy": {options{policy: "proxy: {bufferRequests: true}"}, largeUploadGetsStatus(507)},
 	}
@@ -81,7 +81,7 @@ func scenarios() map[string]scenario {
 	for feature, featureOptions := range map[string]options{
 		"sessions": {rule: sessions},
 		"retries":  {rule: sessions + ", " + retries},
-		"limits":   {rule: sessions, service: limits},
+		"limits":   {rule: sessions, serviceAnnotations: limits},
 		"cache":    {rule: sessions, policy: "cache: {}"},
 		"draining": {rule: sessions, drains: true},
 	} {

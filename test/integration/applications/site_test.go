@@ -16,12 +16,12 @@ import (
 
 // options describe a site. The strings are entries of YAML flow mappings.
 type options struct {
-	ingress     string // annotations of an Ingress; without them, the site has an HTTPRoute
-	rule        string // fields of the HTTPRoute's rule
-	policy      string // spec of the HTTPRoute's EdgePolicy
-	service     string // annotations of the Service
-	serviceSpec string
-	drains      bool // the pod of a session starts to terminate once the session has begun
+	ingressAnnotations string // annotations of an Ingress; without them, the site has an HTTPRoute
+	rule               string // fields of the HTTPRoute's rule
+	policy             string // spec of the HTTPRoute's EdgePolicy
+	serviceAnnotations string // annotations of the Service
+	serviceSpec        string
+	drains             bool // the pod of a session starts to terminate once the session has begun
 }
 
 // site is the test application of one scenario: a namespace with a route, a Service and two fake pods behind the shared gateway.
@@ -41,11 +41,11 @@ func newSite(t *testing.T, g *product.Gateway, name string, opts options) *site 
 		s.pods[pod] = (&backend.Backend{Name: pod, Handler: s.podHandler(pod)}).Start(t)
 	}
 	s.writePods(nil)
-	if opts.ingress != "" {
+	if opts.ingressAnnotations != "" {
 		s.host = name + ".ingress.test"
 		g.Write(name+".yaml", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {name: web, namespace: %s, annotations: {%s}}, spec: {ingressClassName: edge, rules: [{host: %s,
- http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, opts.ingress, s.host))
+ http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, opts.ingressAnnotations, s.host))
 		return s
 	}
 	s.host = name + ".route.test"
@@ -86,7 +86,7 @@ func (s *site) podHandler(pod string) http.HandlerFunc {
 
 // writePods writes the Service and an EndpointSlice for each pod. It marks the given pod, which may be nil, as terminating.
 func (s *site) writePods(terminating *backend.Backend) {
-	service := product.Service{Name: "web", Namespace: s.name, Annotations: s.service, Spec: s.serviceSpec}
+	service := product.Service{Name: "web", Namespace: s.name, Annotations: s.serviceAnnotations, Spec: s.serviceSpec}
 	documents := []string{service.At()} // Without addresses, At returns the Service without any endpoint.
 	for name, pod := range s.pods {
 		slice := service.Slice(name, pod.Address)

@@ -67,7 +67,7 @@ type uploader struct {
 	nextStreamID uint32
 }
 
-func (s *site) uploader() *uploader {
+func (s *site) newUploader() *uploader {
 	config := httpclient.SNI(s.host)
 	config.NextProtos = []string{"h2"}
 	conn, err := tls.Dial("tcp", "127.0.0.1:443", config)
@@ -115,7 +115,7 @@ func (u *uploader) startUpload() (large bool) {
 }
 
 func uploadGetsALargeWindow(s *site) {
-	if !s.uploader().startUpload() {
+	if !s.newUploader().startUpload() {
 		s.t.Error("the upload has a small window")
 	}
 }
@@ -123,7 +123,7 @@ func uploadGetsALargeWindow(s *site) {
 // largeWindowsAreLimited checks that a worker grants at most 32 large flow control windows at once, and frees them when uploads are
 // cancelled.
 func largeWindowsAreLimited(s *site) {
-	u := s.uploader()
+	u := s.newUploader()
 	large := 0
 	for range 40 {
 		if u.startUpload() {

@@ -205,7 +205,7 @@ func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	needs.OrSkip(t, netns.Isolated())
 	const workers = 2
 	s := startGateway(t, workers, "").newSite(t, "ports")
-	s.ProxyIsKilled = true // skips the check of the error log, where nginx reports each failed connect() as critical
+	s.SkipErrorLogCheck = true // skips the check of the error log, where nginx reports each failed connect() as critical
 	s.routeToPods("", s.startPod(acceptWebSocket))
 	clients := s.clientsAcrossWorkers(14)
 
@@ -219,10 +219,10 @@ func TestExhaustedSourcePortsEjectNobody(t *testing.T) {
 	}
 	s.expectEqual("open WebSockets", statuses[101], 8)
 	s.expectEqual("failed WebSockets", statuses[502], 6)
-	product.Mentions(t, `headgate_proxy_source_port_errors_total{upstream="ports/web/80"} 6`, func() string {
+	product.AwaitText(t, `headgate_proxy_source_port_errors_total{upstream="ports/web/80"} 6`, func() string {
 		return s.queryControlSocket("/v1/metrics")
 	})
 	const reason = "no-source-port"
-	product.Mentions(t, reason+"=6", func() string { return s.queryControlSocket("/v1/metrics") })
+	product.AwaitText(t, reason+"=6", func() string { return s.queryControlSocket("/v1/metrics") })
 	s.expectEqual("ejections and failures", s.upstreamStat("ejections")+s.upstreamStat("failures"), 0)
 }

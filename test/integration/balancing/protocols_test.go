@@ -33,7 +33,7 @@ func TestHungPodsOfOtherProtocols(t *testing.T) {
 				s.ingressAnnotations = "nginx.ingress.kubernetes.io/backend-protocol: " + protocol
 				s.routeToPods("", &pod{address: hung.Addr().String()}, &pod{address: healthy.Addr().String()})
 				// Keep sending requests until the error log reports the hung pod.
-				product.Mentions(t, fmt.Sprintf("endpoint %s of %s/web/80 does not respond", hung.Addr(), s.name), func() string {
+				product.AwaitText(t, fmt.Sprintf("endpoint %s of %s/web/80 does not respond", hung.Addr(), s.name), func() string {
 					c, _ := s.getWithShortTimeout("/")
 					_ = c.Close()
 					return product.ErrorLogs(g.Dir)

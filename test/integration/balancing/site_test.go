@@ -232,11 +232,11 @@ func (s *site) startPod(handler http.HandlerFunc) *pod {
 			}
 			return
 		}
-		now := p.inFlight.Add(1)
+		inFlight := p.inFlight.Add(1)
 		defer p.inFlight.Add(-1)
 		// Raise the peak atomically, and retry if another request has changed it in between.
-		for peak := p.peak.Load(); now > peak; peak = p.peak.Load() {
-			p.peak.CompareAndSwap(peak, now)
+		for peak := p.peak.Load(); inFlight > peak; peak = p.peak.Load() {
+			p.peak.CompareAndSwap(peak, inFlight)
 		}
 		p.requests.Add(1)
 		handler(w, r)

@@ -29,7 +29,7 @@ import (
 // nodes. For example, the companion of "web" is "headgate-np-web".
 type companionFixture struct {
 	*apiserver.Cluster
-	shop       string               // the test's namespace
+	namespace  string               // the test's namespace
 	edgeClient kubernetes.Interface // has the permissions of headgate's ServiceAccount
 }
 
@@ -45,8 +45,8 @@ type companionHost struct {
 func (h *companionHost) requestCompanion(namespace, service string, ports ...uint16) {
 	var backends []*reach.Backend
 	for _, port := range ports {
-		terms := reach.BackendSettings{Service: snapshot.Key{Namespace: namespace, Name: service}, Port: port, UDP: port == 53}
-		backends = append(backends, &reach.Backend{BackendSettings: terms, NeedsCompanion: true})
+		settings := reach.BackendSettings{Service: snapshot.Key{Namespace: namespace, Name: service}, Port: port, UDP: port == 53}
+		backends = append(backends, &reach.Backend{BackendSettings: settings, NeedsCompanion: true})
 	}
 	h.backends.Store(&backends)
 	h.changed <- struct{}{}
@@ -93,7 +93,7 @@ metadata: {namespace: %s, name: %s, labels: {team: shop}}
 spec:
   selector: {%s}
   ports: [{name: http, port: 80, targetPort: %d}, {name: dns, port: 53, protocol: UDP}, {name: admin, port: 9000}]
-`, f.shop, name, selector, targetPort))
+`, f.namespace, name, selector, targetPort))
 }
 
 // awaitCompanion waits until the companion of the Service "web" matches want, and returns it. want is the selector's app label
@@ -101,7 +101,7 @@ spec:
 func (f companionFixture) awaitCompanion(t *testing.T, want string) (found *corev1.Service) {
 	t.Helper()
 	product.Eventually(t, func() (err error) {
-		found, err = f.Client.CoreV1().Services(f.shop).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
+		found, err = f.Client.CoreV1().Services(f.namespace).Get(t.Context(), "headgate-np-web", metav1.GetOptions{})
 		got := found.Spec.Selector["app"]
 		for _, port := range found.Spec.Ports {
 			got += " " + port.TargetPort.String()
@@ -120,8 +120,8 @@ func (f companionFixture) awaitCompanion(t *testing.T, want string) (found *core
 // companionsAreMaintained follows a companion through creation, updates and deletion, with two edge hosts.
 func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	kubeconfig := filepath.Join(t.TempDir(), "green.kubeconfig")
-	s := companionFixture{Cluster: cluster, shop: cluster.Namespace(t, "shop")}
-	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + s.shop
+	fixture := companionFixture{Cluster: cluster, namespace: cluster.Namespace(t, "shop")}
+	flags := "--service-account headgate-system/green --endpoints-only --companions --namespaces " + fixture.namespace
 	// runBootstrap checks the exit code, and that the output contains the given text. A second run must change nothing.
 	const exitOK = 0
 	output := runBootstrap(t, cluster.KubeconfigPath, flags+" --out "+kubeconfig, exitOK, "created ValidatingAdmissionPolicyBinding")
@@ -130,49 +130,49 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	}
 	runBootstrap(t, cluster.KubeconfigPath, flags, exitOK, "unchanged ValidatingAdmissionPolicy green-companions")
 	// The new account must have the permissions for endpoints and companions in the test's namespace, but no access to Secrets.
-	options := rbac.From(newConfig("", []string{s.shop}, "")).ForEndpoints()
+	options := rbac.From(newConfig("", []string{fixture.namespace}, "")).ForEndpoints()
 	options.Companions = true
 	awaitRoles(t, kubeconfig, rbac.Rules(options))
-	s.edgeClient = clientOf(t, kubeconfig)
+	fixture.edgeClient = clientOf(t, kubeconfig)
 	const wantAllowed = false
-	awaitPermission(t, s.edgeClient, rbac.Rule{Namespace: s.shop, Resource: "secrets"}, []string{"list"}, wantAllowed)
-	s.applyService(t, "web", "app: v1", 8080)
+	awaitPermission(t, fixture.edgeClient, rbac.Rule{Namespace: fixture.namespace, Resource: "secrets"}, []string{"list"}, wantAllowed)
+	fixture.applyService(t, "web", "app: v1", 8080)
 	product.Until(t, "the policy protects other Services from deletion", func() bool {
-		return deniedByPolicy(s.edgeClient.CoreV1().Services(s.shop).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
+		return deniedByPolicy(fixture.edgeClient.CoreV1().Services(fixture.namespace).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
 	})
 
-	leader := s.startHost(t, "edge-1")
+	leader := fixture.startHost(t, "edge-1")
 	product.Eventually(t, func() error {
 		_, err := cluster.Client.CoordinationV1().Leases("headgate-system").Get(t.Context(), options.CompanionLease().Name, metav1.GetOptions{})
 		return err
 	})
-	leader.requestCompanion(s.shop, "web", 80)
-	first := s.awaitCompanion(t, "v1 8080")
+	leader.requestCompanion(fixture.namespace, "web", 80)
+	first := fixture.awaitCompanion(t, "v1 8080")
 	if len(first.Labels) != 1 { // only the label that marks it as a companion
 		t.Errorf("the companion has the original's labels: %v", first.Labels)
 	}
-	s.checkAdmissionPolicy(t, first)
+	fixture.checkAdmissionPolicy(t, first)
 
 	// The companion has the ports that any of the hosts needs.
-	follower := s.startHost(t, "edge-2")
-	follower.requestCompanion(s.shop, "web", 53)
-	s.awaitCompanion(t, "v1 8080 53")
+	follower := fixture.startHost(t, "edge-2")
+	follower.requestCompanion(fixture.namespace, "web", 53)
+	fixture.awaitCompanion(t, "v1 8080 53")
 	// The companion follows changes of the original Service, and keeps its NodePort.
-	s.applyService(t, "web", "app: v2", 8081)
-	if got, want := s.awaitCompanion(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
+	fixture.applyService(t, "web", "app: v2", 8081)
+	if got, want := fixture.awaitCompanion(t, "v2 8081 53").Spec.Ports[0].NodePort, first.Spec.Ports[0].NodePort; got != want {
 		t.Errorf("the NodePort has changed from %d to %d", want, got)
 	}
 	// A deleted companion is recreated.
-	product.Must(t, cluster.Client.CoreV1().Services(s.shop).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
-	s.awaitCompanion(t, "v2 8081 53")
+	product.Must(t, cluster.Client.CoreV1().Services(fixture.namespace).Delete(t.Context(), first.Name, metav1.DeleteOptions{}))
+	fixture.awaitCompanion(t, "v2 8081 53")
 
 	// Unneeded ports are removed once the leader knows that its view of the cluster is current.
-	follower.requestCompanion(s.shop, "web")
+	follower.requestCompanion(fixture.namespace, "web")
 	leader.SetUpToDate(true)
-	s.awaitCompanion(t, "v2 8081")
-	leader.requestCompanion(s.shop, "web")
-	s.awaitCompanion(t, "none")
-	s.checkRefusals(t, leader)
+	fixture.awaitCompanion(t, "v2 8081")
+	leader.requestCompanion(fixture.namespace, "web")
+	fixture.awaitCompanion(t, "none")
+	fixture.checkRefusals(t, leader)
 }
 
 func deniedByPolicy(err error) bool {
@@ -181,7 +181,7 @@ func deniedByPolicy(err error) bool {
 
 // checkAdmissionPolicy checks that the admission policy lets headgate's account create only Services that look like companions.
 func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Service) {
-	services := f.edgeClient.CoreV1().Services(f.shop)
+	services := f.edgeClient.CoreV1().Services(f.namespace)
 	setGatewayOwner := func(s *corev1.Service) { s.OwnerReferences[0].Kind = "Gateway" }
 	// create tries to create a changed copy of the valid companion, as a dry run. It first clears the fields that the API server assigns.
 	create := func(change func(*corev1.Service)) error {
@@ -210,7 +210,7 @@ func (f companionFixture) checkAdmissionPolicy(t *testing.T, valid *corev1.Servi
 	}
 	// With the roles for Gateway Services, a Gateway is allowed as the owner too.
 	f.Apply(t, string(rbac.YAML(rbac.Options{
-		Namespaces: []string{f.shop}, Status: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
+		Namespaces: []string{f.namespace}, WritesStatus: true, GatewayServices: true, LeaseNamespace: "headgate-system", LeaseName: "edge-status",
 		Account: rbac.Account{Namespace: "headgate-system", Name: "green"},
 	}, "")))
 	product.Eventually(t, func() error { return create(setGatewayOwner) })
@@ -222,7 +222,7 @@ func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 	f.applyService(t, "manual", "", 80)
 	f.applyService(t, "taken", "app: taken", 80)
 	f.applyService(t, "headgate-np-taken", "app: other", 80)
-	quotas := f.Client.CoreV1().ResourceQuotas(f.shop)
+	quotas := f.Client.CoreV1().ResourceQuotas(f.namespace)
 	zeroNodePorts := corev1.ResourceList{corev1.ResourceServicesNodePorts: resource.MustParse("0")}
 	quota := &corev1.ResourceQuota{ObjectMeta: metav1.ObjectMeta{Name: "ports"}, Spec: corev1.ResourceQuotaSpec{Hard: zeroNodePorts}}
 	quota, err := quotas.Create(t.Context(), quota, metav1.CreateOptions{})
@@ -231,17 +231,17 @@ func (f companionFixture) checkRefusals(t *testing.T, h *companionHost) {
 	_, err = quotas.UpdateStatus(t.Context(), quota, metav1.UpdateOptions{})
 	product.Must(t, err)
 	product.Until(t, "the quota is enforced", func() bool {
-		_, err := f.Client.CoreV1().Services(f.shop).Create(t.Context(), &corev1.Service{
+		_, err := f.Client.CoreV1().Services(f.namespace).Create(t.Context(), &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Name: "trial"},
 			Spec:       corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, Ports: []corev1.ServicePort{{Port: 80}}},
 		}, metav1.CreateOptions{DryRun: []string{"All"}})
 		return apierrors.IsForbidden(err)
 	})
 	for _, c := range []struct{ namespace, service, want string }{
-		{f.shop, "manual", "has no selector"},
-		{f.shop, "taken", "was not created by headgate"},
+		{f.namespace, "manual", "has no selector"},
+		{f.namespace, "taken", "was not created by headgate"},
 		{"default", "kubernetes", "headgate bootstrap --companions"},
-		{f.shop, "web", "ResourceQuota"},
+		{f.namespace, "web", "ResourceQuota"},
 	} {
 		h.requestCompanion(c.namespace, c.service, 80)
 		product.Eventually(t, func() error {

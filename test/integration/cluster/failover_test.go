@@ -152,7 +152,7 @@ func TestAnotherAPIServerTakesOver(t *testing.T) {
 
 	source, _ := startSource(t, watchConfig)
 	// Wait until the watcher has discovered the second server.
-	product.Mentions(t, second.url(), func() string { return fmt.Sprint(source.Health().OtherServers) })
+	product.AwaitText(t, second.url(), func() string { return fmt.Sprint(source.Health().OtherServers) })
 	// Notice is how long before the credential's expiry headgate starts to warn.
 	if credential := source.Health().Credential; credential.Kind != "token" || credential.Notice != kubewatch.ExpiryNotice {
 		t.Errorf("the credential is reported as %+v", credential)

@@ -170,5 +170,5 @@ func (g *gatewayFixture) awaitEvent(t *testing.T, id, text string) {
 // awaitText waits until the result of read, formatted with fmt.Sprint, contains text.
 func awaitText(t *testing.T, text string, read func() any) {
 	t.Helper()
-	product.Mentions(t, text, func() string { return fmt.Sprint(read()) })
+	product.AwaitText(t, text, func() string { return fmt.Sprint(read()) })
 }

@@ -67,7 +67,7 @@ func (g *gatewayFixture) testLateInstallation(t *testing.T) {
 	var oldKinds []snapshot.Kind
 	for _, name := range []string{"GatewayClass", "Gateway", "HTTPRoute", "BackendTLSPolicy"} {
 		kind, _ := snapshot.KindNamed(name)
-		kind.Version = kind.Older[0]
+		kind.Version = kind.OlderVersions[0]
 		oldKinds = append(oldKinds, kind)
 	}
 	g.Install(t, oldKinds...)

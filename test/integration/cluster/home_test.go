@@ -25,7 +25,7 @@ import (
 // The other clusters only contribute endpoints. This file tests making another cluster the home.
 // The daemon keeps a "stored copy" of the home's objects on disk, so that it can restart while the home is down.
 //
-// product.Mentions(t, text, read) waits until the result of read contains text. gateway.Settle waits until nginx serves all changes,
+// product.AwaitText(t, text, read) waits until the result of read contains text. gateway.Settle waits until nginx serves all changes,
 // and returns the gateway's status. Service.At returns the manifests of a Service with the given endpoints.
 
 // homeIngress is the template of an Ingress for shop.test/NAME. Its arguments are the name and the annotations.
@@ -92,7 +92,7 @@ func (e homeEdge) get(path, cookie string) (result, newCookie string) {
 
 func (e homeEdge) awaitResponse(path, want string) {
 	e.t.Helper()
-	product.Mentions(e.t, want, func() string {
+	product.AwaitText(e.t, want, func() string {
 		result, _ := e.get(path, "")
 		return result
 	})
@@ -181,7 +181,7 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	onlyGreen := common + "kubeconfig: " + green.KubeconfigPath
 	gateway := homeEdge{product.NewGateway(t, bothClusters), t}
 	gateway.Start()
-	product.Mentions(t, address, func() string { return loadBalancerStatus(t, blue) })
+	product.AwaitText(t, address, func() string { return loadBalancerStatus(t, blue) })
 	gatewayAddress := awaitGatewayAddress(t, blue)
 	gateway.Settle(t)
 
@@ -221,11 +221,11 @@ func TestHomeChangesAfterARestartWhileTheOldOneIsDead(t *testing.T) {
 	_, cookie := gateway.get("/cart", "")
 	stop := gateway.keepSession(cookie, "green-2")
 	gateway.expectCommand("clusters home green", 0, "green is the home now")
-	product.Mentions(t, address, func() string { return loadBalancerStatus(t, green) })
+	product.AwaitText(t, address, func() string { return loadBalancerStatus(t, green) })
 	if got := awaitGatewayAddress(t, green); got != gatewayAddress {
 		t.Errorf("the Gateway has the address %s in green, want %s", got, gatewayAddress)
 	}
-	product.Mentions(t, green.URL, func() string { return gateway.Output("check") })
+	product.AwaitText(t, green.URL, func() string { return gateway.Output("check") })
 	gateway.Configure(onlyGreen)
 	gateway.expectCommand("reload", 0, "kubeconfig")
 	after := gateway.Settle(t)

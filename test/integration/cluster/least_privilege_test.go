@@ -54,7 +54,7 @@ subjects: [{kind: ServiceAccount, namespace: headgate-system, name: headgate}]
 //   - runBootstrap runs `headgate bootstrap` with the given flags, and checks its exit code and fragments of its output.
 //   - newConfig(kubeconfig, nil, "") is the default configuration: all namespaces, and no default certificate.
 //   - awaitPermission waits until the API server allows the verbs (true) or denies them (false).
-//   - product.Mentions and awaitText wait until a function's result contains a text.
+//   - product.AwaitText and awaitText wait until a function's result contains a text.
 func TestLeastPrivilege(t *testing.T) {
 	t.Parallel()
 	s := leastPrivilegeFixture{Cluster: apiserver.Start(t), kubeconfigDir: filepath.Join(t.TempDir(), "kubeconfigs")}
@@ -120,16 +120,16 @@ func (f leastPrivilegeFixture) hostFollowsPermissionChanges(t *testing.T) {
 
 	t.Log("deleted bindings are reported while the watches are open, and no certificate is lost")
 	unbind("headgate-read")
-	product.Mentions(t, "watch ingresses", missingPermissions)
+	product.AwaitText(t, "watch ingresses", missingPermissions)
 	f.Delete(t, secretsGrant(shop))
 	unbind("headgate-status")
-	product.Mentions(t, "patch services/status", missingPermissions)
+	product.AwaitText(t, "patch services/status", missingPermissions)
 	awaitSecrets(grantedSecrets)
 	f.Apply(t, secretsGrant(shop))
 
 	runBootstrap(t, f.KubeconfigPath, "--secrets all", 0, "removed ClusterRole headgate-no-secrets")
 	awaitSnapshot(t, source, allSecrets)
-	product.Mentions(t, "[]", missingPermissions)
+	product.AwaitText(t, "[]", missingPermissions)
 
 	t.Log("deleting only the binding for Secrets also selects the mode")
 	unbind("headgate-secrets")
@@ -228,7 +228,7 @@ func (f leastPrivilegeFixture) onlyStatusesChange(t *testing.T) {
 	}
 	policies := f.Client.AdmissionregistrationV1().ValidatingAdmissionPolicies()
 	product.Must(t, policies.Delete(t.Context(), "headgate-status.headgate-system", metav1.DeleteOptions{}))
-	product.Mentions(t, warning, findings)
+	product.AwaitText(t, warning, findings)
 }
 
 // oldServerGetsAWarning simulates Kubernetes 1.29 with a proxy that hides the API of admission policies.

@@ -34,7 +34,7 @@ import (
 //   - The status writer (kubestatus) acquires a Lease to become the leader. It then writes the addresses 192.0.2.10 and edge.example.org
 //     into the status of each Ingress, and reports problems as Events. With ClearOnStop, it removes the addresses when it stops.
 //
-// startSource starts only the source, and startEdgeHostWithConfig starts both. product.Mentions waits until a log contains a text.
+// startSource starts only the source, and startEdgeHostWithConfig starts both. product.AwaitText waits until a log contains a text.
 
 // newConfig returns the default headgate configuration with these settings. Tests use it both to generate RBAC roles and to run the
 // code that needs those roles.
@@ -213,17 +213,17 @@ func TestEachRuleIsNeeded(t *testing.T) {
 	cluster.Install(t, snapshot.Kinds()...) // the CRDs of all kinds that headgate can watch
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
-	for name, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
+	for variant, namespaces := range map[string][]string{"cluster": nil, "namespaces": {shop}} {
 		options := rbac.From(newConfig("", namespaces, ""))
-		options.Account.Name = "headgate-" + name
+		options.Account.Name = "headgate-" + variant
 		completeRoles := rolesWithout(t, options, nil, nil)
 		cluster.Apply(t, completeRoles)
 		kubeconfig := cluster.ServiceAccountKubeconfig(t, options.Account.Namespace, options.Account.Name)
 		awaitRoles(t, kubeconfig, rbac.Rules(options))
 		client := clientOf(t, kubeconfig)
 		for _, rule := range rbac.Rules(options) {
-			for _, removedVerbs := range verbSetsToRemove(rule, name) {
-				t.Run(name+" "+strings.Join(removedVerbs, ",")+" "+rule.Resource, func(t *testing.T) {
+			for _, removedVerbs := range verbSetsToRemove(rule, variant) {
+				t.Run(variant+" "+strings.Join(removedVerbs, ",")+" "+rule.Resource, func(t *testing.T) {
 					cluster.Apply(t, rolesWithout(t, options, &rule, removedVerbs))
 					defer cluster.Apply(t, completeRoles)
 					awaitPermission(t, client, rule, removedVerbs, false) // until the verbs are denied
@@ -349,7 +349,7 @@ func awaitMissingRuleReport(
 	// The source reads the EndpointSlice default/kubernetes to find API servers to which it can fail over.
 	if slices.Equal(rule.Names, []string{"kubernetes"}) {
 		_, log := startSource(t, watchConfig)
-		product.Mentions(t, "the other API servers cannot be listed", log.String)
+		product.AwaitText(t, "the other API servers cannot be listed", log.String)
 		return
 	}
 	if slices.Contains(removedVerbs, "watch") {
@@ -365,7 +365,7 @@ func awaitMissingRuleReport(
 		if rule.Kind == "ConfigMap" {
 			source.ConfigMaps().Want([]snapshot.Key{{Namespace: shop, Name: "headers"}})
 		}
-		product.Mentions(t, "resources: ["+rule.Resource+"], verbs: [list, watch]", log.String)
+		product.AwaitText(t, "resources: ["+rule.Resource+"], verbs: [list, watch]", log.String)
 		if kind, _ := snapshot.KindNamed(rule.Kind); kind.Optional() {
 			awaitFirstSnapshot(t, source) // the source must become ready without an optional kind
 			return
@@ -389,7 +389,7 @@ func awaitMissingRuleReport(
 		cluster.Apply(t, policy)
 		fixture := &gatewayFixture{Cluster: cluster, settings: newConfig(watchConfig.Kubeconfig, watchConfig.Namespaces, "")}
 		h := fixture.startHost(t, snapshot.EdgePolicies)
-		product.Mentions(t, "may not patch edgepolicies/status", h.log.String)
+		product.AwaitText(t, "may not patch edgepolicies/status", h.log.String)
 		return
 	}
 	patchStatus(t, cluster, shop, "a", "null")
@@ -397,14 +397,14 @@ func awaitMissingRuleReport(
 		func(config *kubestatus.Config) { config.ClearOnStop = true })
 	switch rule.Resource {
 	case "leases":
-		product.Mentions(t, "the Lease cannot be used", leader.log.String)
-		product.Mentions(t, "resources: [leases], verbs: [create]", leader.log.String)
+		product.AwaitText(t, "the Lease cannot be used", leader.log.String)
+		product.AwaitText(t, "resources: [leases], verbs: [create]", leader.log.String)
 	case "ingresses/status":
-		product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
+		product.AwaitText(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
 	case "ingresses": // "get" is needed to clear the addresses at shutdown
 		awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 		leader.stop()
-		product.Mentions(t, "an Ingress keeps its addresses", leader.log.String)
+		product.AwaitText(t, "an Ingress keeps its addresses", leader.log.String)
 	case "events":
 		leader.awaitLeadership(t)
 		object := findIngress(awaitFirstSnapshot(t, leader.source), shop, "a")
@@ -417,7 +417,7 @@ func awaitMissingRuleReport(
 			awaitEventSuffix(t, cluster, shop, object.UID, "is over: "+message)
 			leader.setProblems(problemOf(object, problem.BackendNotFound, message))
 		}
-		product.Mentions(t, "resources: [events], verbs: [create, patch]", leader.log.String)
+		product.AwaitText(t, "resources: [events], verbs: [create, patch]", leader.log.String)
 	default:
 		t.Fatalf("nothing is known to need %s %s", removedVerbs, rule.Resource)
 	}

@@ -59,7 +59,7 @@ func testSecondClusterCommands(t *testing.T, green *apiserver.Cluster) {
 	g.Settle(t)
 	awaitCommandOutput := func(command, want string) {
 		t.Helper()
-		product.Mentions(t, want, func() string { return g.Output(strings.Fields(command)...) })
+		product.AwaitText(t, want, func() string { return g.Output(strings.Fields(command)...) })
 	}
 	awaitCommandOutput("clusters", "green does not serve "+shop+"/cart")
 	awaitCommandOutput("check", "green: 1 of 2 Services are missing")

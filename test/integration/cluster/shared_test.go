@@ -26,7 +26,7 @@ func TestWithOneAPIServer(t *testing.T) {
 		{"AReplacedKubeconfigIsTakenUp", testKubeconfigIsReloaded},
 		{"ARefusedReadIsTold", testForbiddenReadIsReported},
 		{"ARefusedWriteIsTold", testForbiddenWriteIsLogged},
-		{"EventsOncePerTransition", eventsOncePerTransition},
+		{"EventsOncePerTransition", testEventsOncePerTransition},
 		{"AnIngressThatIsNoLongerOurs", testStatusIsClearedAfterClassChange},
 		{"TwoHosts", testLeaderHandover},
 		{"TheShippedRoles", testShippedRoles},

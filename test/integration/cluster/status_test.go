@@ -284,9 +284,9 @@ func testStatusIsClearedAfterClassChange(t *testing.T, cluster *apiserver.Cluste
 	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 }
 
-// eventsOncePerTransition checks that reporting the same problems repeatedly creates only one Event each, and that long messages are
+// testEventsOncePerTransition checks that reporting the same problems repeatedly creates only one Event each, and that long messages are
 // truncated.
-func eventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
+func testEventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
 	leader := startEdgeHost(t, applyShippedRoles(t, cluster), "host-1", nil)
@@ -332,7 +332,7 @@ func eventsOncePerTransition(t *testing.T, cluster *apiserver.Cluster) {
 }
 
 // testForbiddenWriteIsLogged checks that the writer logs the RBAC rule that it lacks, and recovers once the rule is granted.
-// product.Mentions waits until the log contains a text.
+// product.AwaitText waits until the log contains a text.
 func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
@@ -344,10 +344,10 @@ func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	awaitPermission(t, client, rbac.Rule{Namespace: "headgate-system", Group: "coordination.k8s.io", Resource: "leases"},
 		[]string{"create"}, false)
 	leader := startEdgeHost(t, kubeconfig, "host-1", nil)
-	product.Mentions(t, "resourceNames: [edge-status], verbs: [get, update]", leader.log.String)
+	product.AwaitText(t, "resourceNames: [edge-status], verbs: [get, update]", leader.log.String)
 	applyShippedRoles(t, cluster)
 	leader.awaitLeadership(t)
-	product.Mentions(t, "the Lease can be used", leader.log.String)
+	product.AwaitText(t, "the Lease can be used", leader.log.String)
 	awaitStatusAddresses(t, cluster, shop, "a", "192.0.2.10", "edge.example.org")
 	if strings.Count(leader.log.String(), "the Lease cannot be used") != 1 {
 		t.Error("one refusal must be logged once")
@@ -356,7 +356,7 @@ func testForbiddenWriteIsLogged(t *testing.T, cluster *apiserver.Cluster) {
 	cluster.Delete(t, "apiVersion: rbac.authorization.k8s.io/v1\nkind: ClusterRoleBinding\nmetadata: {name: headgate-status}\n")
 	awaitPermission(t, client, rbac.Rule{Group: "networking.k8s.io", Resource: "ingresses/status"}, []string{"patch"}, false)
 	cluster.Apply(t, ingress(shop, "b", "b.test"))
-	product.Mentions(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
+	product.AwaitText(t, "resources: [ingresses/status], verbs: [patch]", leader.log.String)
 	applyShippedRoles(t, cluster)
 	awaitStatusAddresses(t, cluster, shop, "b", "192.0.2.10", "edge.example.org")
 }

@@ -253,8 +253,8 @@ rules:
 func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	shop := cluster.Namespace(t, "shop")
 	cluster.Apply(t, ingress(shop, "a", "a.test"))
-	first := applyShippedRoles(t, cluster)
-	path := copyKubeconfig(t, first)
+	originalPath := applyShippedRoles(t, cluster)
+	path := copyKubeconfig(t, originalPath)
 	source, log := startSource(t, kubewatch.Config{Kubeconfig: path})
 	before := awaitFirstSnapshot(t, source)
 	client := source.Client()
@@ -262,7 +262,7 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	damagedAt := time.Now()
 	product.Replace(t, path, "apiVersion: v1\nkind: Config\nclusters: [")
 	product.Eventually(t, func() error {
-		if h := source.Health(); !strings.Contains(h.Kubeconfig, "cannot be read") || !h.Healthy {
+		if h := source.Health(); !strings.Contains(h.KubeconfigError, "cannot be read") || !h.Healthy {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
@@ -274,12 +274,12 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 	awaitSnapshot(t, source, hasHost(shop, "b", "b.test"))
 
 	// The file is now well-formed, but has an invalid token.
-	good := product.Read(t, first)
-	_, afterTokenKey, _ := strings.Cut(good, "token: ")
+	validKubeconfig := product.Read(t, originalPath)
+	_, afterTokenKey, _ := strings.Cut(validKubeconfig, "token: ")
 	token, _, _ := strings.Cut(afterTokenKey, "\n")
-	product.Replace(t, path, strings.Replace(good, token, "nonsense", 1))
+	product.Replace(t, path, strings.Replace(validKubeconfig, token, "nonsense", 1))
 	product.Eventually(t, func() error {
-		if h := source.Health(); !strings.Contains(h.Kubeconfig, "refuses our credentials") || !h.Healthy {
+		if h := source.Health(); !strings.Contains(h.KubeconfigError, "refuses our credentials") || !h.Healthy {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
@@ -297,7 +297,7 @@ func testKubeconfigIsReloaded(t *testing.T, cluster *apiserver.Cluster) {
 		"subjects: [{kind: ServiceAccount, namespace: headgate-system, name: second}]\n")
 	product.Replace(t, path, product.Read(t, cluster.ServiceAccountKubeconfig(t, "headgate-system", "second")))
 	product.Eventually(t, func() error {
-		if h := source.Health(); source.Client() == client || h.Kubeconfig != "" {
+		if h := source.Health(); source.Client() == client || h.KubeconfigError != "" {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil
@@ -317,7 +317,7 @@ func testSourceWaitsForMissingKubeconfig(t *testing.T, cluster *apiserver.Cluste
 	path := t.TempDir() + "/kubeconfig"
 	source, _ := startSource(t, kubewatch.Config{Kubeconfig: path})
 	product.Eventually(t, func() error {
-		if h := source.Health(); !strings.Contains(h.Kubeconfig, "does not exist") {
+		if h := source.Health(); !strings.Contains(h.KubeconfigError, "does not exist") {
 			return fmt.Errorf("health %+v", h)
 		}
 		return nil

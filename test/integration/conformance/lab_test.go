@@ -63,13 +63,13 @@ func newLab(t *testing.T) *lab {
 	for i := range *hosts {
 		peers = append(peers, fmt.Sprint("192.0.2.", 11+i))
 	}
-	key := filepath.Join(t.TempDir(), "gossip.key")
+	keyFile := filepath.Join(t.TempDir(), "gossip.key")
 	randomKey := runOnHost(t, l.client, exec.Command("sh", "-c", "head -c 32 /dev/urandom | base64"))
-	must(t, os.WriteFile(key, []byte(randomKey), 0o600))
+	must(t, os.WriteFile(keyFile, []byte(randomKey), 0o600))
 	for i, ip := range peers {
 		gossip := ""
 		if len(peers) > 1 {
-			gossip = fmt.Sprintf("gossip: {host: edge%d, keyFile: %s, peers: [%s]}", i+1, key, strings.Join(peers, ", "))
+			gossip = fmt.Sprintf("gossip: {host: edge%d, keyFile: %s, peers: [%s]}", i+1, keyFile, strings.Join(peers, ", "))
 		}
 		l.startEdge(t, ip, gossip)
 	}

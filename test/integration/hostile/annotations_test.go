@@ -162,7 +162,7 @@ func buildAnnotationCases(g *gateway) (map[string]string, []annotationCase) {
 		}
 		return overridingIngress + ingress(name, host, prefix("/", backend), annotated(pairs...))
 	})
-	add("s", annotations.OfService(), func(name, host string, pairs []string) string {
+	add("s", annotations.ServiceAnnotations(), func(name, host string, pairs []string) string {
 		return ingress(name, host, prefix("/", name)) + g.annotatedService(name, "good", pairs...)
 	})
 	return files, cases

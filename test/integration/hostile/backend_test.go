@@ -228,12 +228,14 @@ func readBody(request receivedRequest, r *bufio.Reader) ([]byte, error) {
 }
 
 // newChunkedReader reads a chunked body and its trailer.
-func newChunkedReader(r *bufio.Reader) io.Reader { return &chunkedReader{r: textproto.NewReader(r)} }
+func newChunkedReader(r *bufio.Reader) io.Reader {
+	return &chunkedReader{lineReader: textproto.NewReader(r)}
+}
 
 type chunkedReader struct {
-	r    *textproto.Reader
-	left int64 // unread bytes of the current chunk
-	done bool
+	lineReader *textproto.Reader
+	left       int64 // unread bytes of the current chunk
+	done       bool
 }
 
 func (c *chunkedReader) Read(p []byte) (int, error) {
@@ -241,7 +243,7 @@ func (c *chunkedReader) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if c.left == 0 {
-		line, err := c.r.ReadLine()
+		line, err := c.lineReader.ReadLine()
 		if err != nil {
 			return 0, err
 		}
@@ -252,7 +254,7 @@ func (c *chunkedReader) Read(p []byte) (int, error) {
 		}
 		if c.left == 0 {
 			c.done = true
-			_, err := c.r.ReadMIMEHeader() // skip the trailer
+			_, err := c.lineReader.ReadMIMEHeader() // skip the trailer
 			if err != nil && !errors.Is(err, io.EOF) {
 				return 0, err
 			}
@@ -261,10 +263,10 @@ func (c *chunkedReader) Read(p []byte) (int, error) {
 	}
 	// Read from the underlying buffered reader, but not beyond the end of the chunk.
 	limit := min(int64(len(p)), c.left)
-	n, err := c.r.R.Read(p[:limit])
+	n, err := c.lineReader.R.Read(p[:limit])
 	c.left -= int64(n)
 	if c.left == 0 && err == nil {
-		_, err = c.r.ReadLine() // skip the CRLF after the chunk
+		_, err = c.lineReader.ReadLine() // skip the CRLF after the chunk
 	}
 	return n, err
 }

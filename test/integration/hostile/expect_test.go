@@ -125,8 +125,8 @@ func (g *gateway) sendWithExpect(t *testing.T, head, body string) string {
 		if _, err := io.WriteString(conn, sentinelRequest); err != nil {
 			return strings.Join(append(statuses, err.Error()), " ")
 		}
-		if a, err := readResponse(r, "GET"); err != nil || a.String() != "200 sentinel" {
-			return strings.Join(append(statuses, fmt.Sprint("sentinel got ", a, err)), " ")
+		if sentinelResponse, err := readResponse(r, "GET"); err != nil || sentinelResponse.String() != "200 sentinel" {
+			return strings.Join(append(statuses, fmt.Sprint("sentinel got ", sentinelResponse, err)), " ")
 		}
 		return strings.Join(statuses, " ")
 	}

@@ -28,15 +28,15 @@ func TestFlappingPeers(t *testing.T) {
 	steady := &flappingEndpoint{t: t, address: "127.3.0.1:0", handler: counter}
 	steady.start()
 	_, port, _ := net.SplitHostPort(steady.address)
-	peers, addresses := []*flappingEndpoint{steady}, []string{steady.address}
+	endpoints, addresses := []*flappingEndpoint{steady}, []string{steady.address}
 	for i := range flappingCount {
-		f := &flappingEndpoint{t: t, address: net.JoinHostPort(fmt.Sprintf("127.3.0.%d", i+2), port), handler: counter}
-		f.start()
-		peers = append(peers, f)
-		addresses = append(addresses, f.address)
+		endpoint := &flappingEndpoint{t: t, address: net.JoinHostPort(fmt.Sprintf("127.3.0.%d", i+2), port), handler: counter}
+		endpoint.start()
+		endpoints = append(endpoints, endpoint)
+		addresses = append(addresses, endpoint.address)
 	}
 	// Allow one attempt per endpoint. A request may hit several dying endpoints, especially if a busy machine fires their timers together.
-	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(peers)))
+	tries := annotated("proxy-next-upstream-tries", fmt.Sprint(len(endpoints)))
 	ingressManifest := ingress("flapping", "flapping.test", prefix("/", "flapping"), tries)
 	fastEjection := []string{"eject-failures: 2", "eject-time: 200ms", "eject-max-time: 1s"}
 	serviceManifest := serviceWithAnnotations("flapping", fastEjection, addresses...)
@@ -45,13 +45,13 @@ func TestFlappingPeers(t *testing.T) {
 	clients := g.startLoad("flapping.test")
 	clients.awaitResponses(50)
 
-	ctx, stop := context.WithCancel(t.Context())
+	ctx, stopFlapping := context.WithCancel(t.Context())
 	var flaps sync.WaitGroup
 	var kills atomic.Int64
-	for i, f := range peers[1:] { // all endpoints except the steady one
+	for i, endpoint := range endpoints[1:] { // all endpoints except the steady one
 		random := rand.New(rand.NewPCG(randomSeed, uint64(i)))
 		flaps.Go(func() {
-			defer f.kill()
+			defer endpoint.kill()
 			for alive := true; ; alive = !alive {
 				select {
 				case <-ctx.Done():
@@ -59,10 +59,10 @@ func TestFlappingPeers(t *testing.T) {
 				case <-time.After(time.Duration(100+random.IntN(400)) * time.Millisecond):
 				}
 				if alive {
-					f.kill()
+					endpoint.kill()
 					kills.Add(1)
 				} else {
-					f.start()
+					endpoint.start()
 				}
 			}
 		})
@@ -76,7 +76,7 @@ func TestFlappingPeers(t *testing.T) {
 		return kills.Load() >= minKills && metric("ejections_total") >= 3 && metric("returns_total") >= 3
 	})
 	requests, elapsed := clients.stop() // fails the test if any request has failed
-	stop()
+	stopFlapping()
 	flaps.Wait()
 	steady.kill()
 

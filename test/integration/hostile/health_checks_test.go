@@ -29,12 +29,12 @@ func startEndpointFarm(t *testing.T) *endpointFarm {
 	t.Helper()
 	listener, err := net.Listen("tcp4", "0.0.0.0:0")
 	product.Must(t, err)
-	m := &endpointFarm{gate: make(chan struct{})}
-	_, m.port, _ = net.SplitHostPort(listener.Addr().String())
-	server := &http.Server{Handler: m, ReadHeaderTimeout: product.WaitTimeout}
+	farm := &endpointFarm{gate: make(chan struct{})}
+	_, farm.port, _ = net.SplitHostPort(listener.Addr().String())
+	server := &http.Server{Handler: farm, ReadHeaderTimeout: product.WaitTimeout}
 	go func() { _ = server.Serve(listener) }()
 	t.Cleanup(func() { _ = server.Close() })
-	return m
+	return farm
 }
 
 func (f *endpointFarm) ServeHTTP(w http.ResponseWriter, r *http.Request) {

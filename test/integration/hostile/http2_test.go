@@ -414,8 +414,8 @@ func (g *gateway) observeHTTP2Outcome(t *testing.T, testCase http2Case) string {
 		return "closed → " + strings.Join(g.backendRequests(noSentinel), ", ")
 	}
 	// If the connection is still open, a harmless second request (the sentinel) must get its own response.
-	follow := http2Case{fields: requestFields("GET", "sentinel.test", "/sentinel")}
-	err = c.writeRequest(sentinelStream, follow)
+	sentinel := http2Case{fields: requestFields("GET", "sentinel.test", "/sentinel")}
+	err = c.writeRequest(sentinelStream, sentinel)
 	if err == nil {
 		response, err = c.readResponse(sentinelStream)
 	}

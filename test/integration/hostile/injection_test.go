@@ -297,12 +297,12 @@ func (p *standaloneProxy) push(m *model.Model) {
 	product.Must(p.t, err)
 	// The proxy stores JSON bodies by their hash, and a pointer from each object's key to such a hash. plan.Changes computes the
 	// difference from that content. It also takes the length of each body, for which a dummy value is enough here.
-	bodies := map[string]int{}
+	lengthByHash := map[string]int{}
 	for _, b := range keys.Bodies {
-		bodies[b] = 1
+		lengthByHash[b] = 1
 	}
 	p.revision++
-	records := plan.Changes(keys.Pointers, bodies, luastate.NewEncoder().Encode(m)).Records(p.revision)
+	records := plan.Changes(keys.Pointers, lengthByHash, luastate.NewEncoder().Encode(m)).Records(p.revision)
 	if _, err := p.client.Push(p.t.Context(), luapush.Push{AnyBase: true, Revision: p.revision, Records: records}); err != nil {
 		p.t.Fatal(err)
 	}
@@ -350,9 +350,9 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 			Retry: model.Retry{Tries: 1},
 		}
 	}
-	kinds := map[model.PathType]string{model.PathExact: "exact.test", model.PathPrefix: "prefix.test", model.PathRegex: "regex.test"}
+	hostByPathType := map[model.PathType]string{model.PathExact: "exact.test", model.PathPrefix: "prefix.test", model.PathRegex: "regex.test"}
 	m := &model.Model{Upstreams: sorted.Of(upstream)}
-	for kind, name := range kinds {
+	for kind, name := range hostByPathType {
 		host := &model.Host{Name: model.HostName(name), Regex: kind == model.PathRegex}
 		for _, s := range hostileStrings() {
 			value := "/" + s
@@ -375,7 +375,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 			continue
 		}
 		// This also works for the regex routes, because QuoteMeta keeps invalid UTF-8, and PCRE matches bytes (ignoring case).
-		for kind, host := range kinds {
+		for kind, host := range hostByPathType {
 			want := "200 echo"
 			if got := p.get(host, percentEncode(path)); got != want {
 				t.Errorf("%s %q: got %s, want %s", kind, truncate(path, 80), got, want)
@@ -393,7 +393,7 @@ func TestHostilePathsAreLiteral(t *testing.T) {
 		}
 	}
 	for _, target := range []string{"/", "/x", "/evix", "/server", "/%0a"} {
-		for _, host := range kinds {
+		for _, host := range hostByPathType {
 			if got := p.get(host, target); got != "404" {
 				t.Errorf("%s%s: got %s, want 404", host, target, got)
 			}

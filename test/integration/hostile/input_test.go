@@ -16,15 +16,15 @@ import (
 // whose host good.test must stay available.
 type badInput struct {
 	name, file, text string
-	// origin is a prefix of the location of the expected problem, such as "x.yaml:4". The problem must contain all words. If origin is
+	// problemOrigin is a prefix of the location of the expected problem, such as "x.yaml:4". The problem must contain all words. If origin is
 	// empty, problems are not checked.
-	origin string
-	words  []string
+	problemOrigin string
+	words         []string
 	// serves lists further expected responses, each as "HOST PATH → STATUS BACKEND".
 	serves []string
-	// refuses is a host for which `headgate explain` must predict a 503. The test sends no real request, because that request could leave
+	// refusedHost is a host for which `headgate explain` must predict a 503. The test sends no real request, because that request could leave
 	// the machine if the gateway failed to reject it.
-	refuses string
+	refusedHost string
 }
 
 // goodIngress is a good Ingress that shares a file with a bad object. ingress takes a name, a host and further parts, such as
@@ -47,22 +47,22 @@ func badInputs() []badInput {
 	}
 	return []badInput{
 		{
-			name: "a broken file", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata: {name: x\n  a: [\n", origin: "x.yaml:",
+			name: "a broken file", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata: {name: x\n  a: [\n", problemOrigin: "x.yaml:",
 			words: []string{"not YAML"},
 		},
 		{
-			name: "a tab", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata:\n\tname: x\n", origin: "x.yaml:4",
+			name: "a tab", file: "x.yaml", text: "apiVersion: v1\nkind: Service\nmetadata:\n\tname: x\n", problemOrigin: "x.yaml:4",
 			words: []string{"not YAML"},
 		},
 		{
-			name: "broken JSON", file: "x.json", text: "{\"apiVersion\": \"v1\",\n \"kind\": \"a\" \"b\"}", origin: "x.json:2",
+			name: "broken JSON", file: "x.json", text: "{\"apiVersion\": \"v1\",\n \"kind\": \"a\" \"b\"}", problemOrigin: "x.json:2",
 			words: []string{"not JSON"},
 		},
 		{
-			name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd", origin: "x.yaml:1", words: []string{"not YAML"},
+			name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd", problemOrigin: "x.yaml:1", words: []string{"not YAML"},
 		},
-		{name: "bytes that are not UTF-8", file: "x.yaml", text: "kind: \xff\xfe\x80\n", origin: "x.yaml:1", words: []string{"not YAML"}},
-		{name: "a sentence", file: "x.yaml", text: "hello, world\n", origin: "x.yaml:1", words: []string{"not a Kubernetes object"}},
+		{name: "bytes that are not UTF-8", file: "x.yaml", text: "kind: \xff\xfe\x80\n", problemOrigin: "x.yaml:1", words: []string{"not YAML"}},
+		{name: "a sentence", file: "x.yaml", text: "hello, world\n", problemOrigin: "x.yaml:1", words: []string{"not a Kubernetes object"}},
 		{name: "an empty file", file: "x.yaml", text: ""},
 		{name: "comments alone", file: "x.yaml", text: "# nothing\n---\n# here\n"},
 		{name: "nothing but markers", file: "x.yaml", text: strings.Repeat("---\n", 10_000)},
@@ -70,7 +70,7 @@ func badInputs() []badInput {
 		{name: "a byte order mark", file: "x.yaml", text: "\xef\xbb\xbf" + goodIngress(), serves: []string{goodIngressServed}},
 		{
 			name: "a key twice", file: "x.yaml", text: goodIngress() + ingressYAML("{name: twice, name: thrice}", rule("twice.test", "/")),
-			origin: "x.yaml:", words: []string{"name", "already"},
+			problemOrigin: "x.yaml:", words: []string{"name", "already"},
 		},
 		{
 			name: "a kind of nobody", file: "x.yaml", text: goodIngress() + objectYAML("Sandwich", "v1", "{name: x}", ""),
@@ -78,111 +78,111 @@ func badInputs() []badInput {
 		},
 		{
 			name: "a misspelt kind", file: "x.yaml",
-			text: goodIngress() + objectYAML("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), origin: "x.yaml:",
+			text: goodIngress() + objectYAML("ingress", "networking.k8s.io/v1", "{name: x}", rule("x.test", "/")), problemOrigin: "x.yaml:",
 			words: []string{"kind: Ingress"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "an unknown field", file: "x.yaml",
-			text: goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), origin: "x.yaml:",
+			text: goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), problemOrigin: "x.yaml:",
 			words: []string{"pathtype"}, serves: []string{goodIngressServed},
 		},
 
 		// Values that YAML parses as a different type than the field needs.
 		{
 			name: "a name that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: off}", rule("x.test", "/")),
-			origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
+			problemOrigin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a name that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 123}", rule("x.test", "/")),
-			origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
+			problemOrigin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a name that is a float", file: "x.yaml", text: goodIngress() + ingressYAML("{name: 1e3}", rule("x.test", "/")),
-			origin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
+			problemOrigin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")), origin: "x.yaml:",
+			name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")), problemOrigin: "x.yaml:",
 			words: []string{"metadata.name"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a name that is a list", file: "x.yaml", text: goodIngress() + ingressYAML("{name: [a]}", rule("x.test", "/")),
-			origin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed},
+			problemOrigin: "x.yaml:", words: []string{"metadata.name"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a namespace that is a boolean", file: "x.yaml",
-			text: goodIngress() + ingressYAML("{name: x, namespace: yes}", rule("x.test", "/")), origin: "x.yaml:",
+			text: goodIngress() + ingressYAML("{name: x, namespace: yes}", rule("x.test", "/")), problemOrigin: "x.yaml:",
 			words: []string{"metadata.namespace", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")), origin: "x.yaml:",
+			name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")), problemOrigin: "x.yaml:",
 			words: []string{"host", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a path that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "no")),
-			origin: "x.yaml:", words: []string{"path", "quotes"}, serves: []string{goodIngressServed},
+			problemOrigin: "x.yaml:", words: []string{"path", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "an annotation that is a boolean", file: "x.yaml",
-			text:   goodIngress() + ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")),
-			origin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{goodIngressServed},
+			text:          goodIngress() + ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")),
+			problemOrigin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a kind that is a number", file: "x.yaml", text: goodIngress() + objectYAML("7", "v1", "{name: x}", ""), origin: "x.yaml:",
+			name: "a kind that is a number", file: "x.yaml", text: goodIngress() + objectYAML("7", "v1", "{name: x}", ""), problemOrigin: "x.yaml:",
 			words: []string{"kind"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "metadata is a list", file: "x.yaml", text: goodIngress() + ingressYAML("[a]", rule("x.test", "/")), origin: "x.yaml:",
+			name: "metadata is a list", file: "x.yaml", text: goodIngress() + ingressYAML("[a]", rule("x.test", "/")), problemOrigin: "x.yaml:",
 			words: []string{"metadata"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a port in quotes", file: "x.yaml",
-			text: goodIngress() + objectYAML("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), origin: "x.yaml:",
+			text: goodIngress() + objectYAML("Service", "v1", "{name: x}", `spec: {ports: [{port: "80"}]}`+"\n"), problemOrigin: "x.yaml:",
 			words: []string{"spec.ports.port", "without quotes"}, serves: []string{goodIngressServed},
 		},
 
 		// Well-formed objects with invalid values.
 		{
 			name: "a path without a slash", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "admin")),
-			origin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{goodIngressServed},
+			problemOrigin: "x.yaml:", words: []string{"paths[0].path", `"/admin"`}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a path with a control byte", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", `"/a\nb"`)),
-			origin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{goodIngressServed, "x.test /a → 404"},
+			problemOrigin: "x.yaml:", words: []string{"paths[0].path", "control byte"}, serves: []string{goodIngressServed, "x.test /a → 404"},
 		},
 		{
 			name: "a path of 5000 bytes", file: "x.yaml",
-			text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), origin: "x.yaml:",
+			text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "/"+strings.Repeat("a", 5000))), problemOrigin: "x.yaml:",
 			words: []string{"paths[0].path", "5001 bytes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")), origin: "x.yaml:",
+			name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")), problemOrigin: "x.yaml:",
 			words: []string{"rules[0].host"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a host that is an address", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("127.0.0.1", "/")),
-			origin: "x.yaml:", words: []string{"rules[0].host", "DNS name"}, serves: []string{goodIngressServed, "127.0.0.1 / → 404"},
+			problemOrigin: "x.yaml:", words: []string{"rules[0].host", "DNS name"}, serves: []string{goodIngressServed, "127.0.0.1 / → 404"},
 		},
 		{name: "a regex that does not compile", file: "x.yaml",
 			text: goodIngress() + ingress("x", "x.test", implementationSpecific("/a(", "good"), implementationSpecific("/b", "good"),
 				annotated("use-regex", "true")),
-			origin: "x.yaml:", words: []string{"InvalidRegex", `"/a("`}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
+			problemOrigin: "x.yaml:", words: []string{"InvalidRegex", `"/a("`}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{name: "a regex that is too large", file: "x.yaml",
 			text: goodIngress() + ingress("x", "x.test", implementationSpecific("/((a{1,999}){1,999}){1,999}", "good"),
 				implementationSpecific("/b", "good"), annotated("use-regex", "true")),
-			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
+			problemOrigin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{name: "a regex that is too deep", file: "x.yaml",
 			text: goodIngress() + ingress("x", "x.test", implementationSpecific("/"+strings.Repeat("(", 1500)+strings.Repeat(")", 1500), "good"),
 				implementationSpecific("/b", "good"), annotated("use-regex", "true")),
-			origin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
+			problemOrigin: "x.yaml:", words: []string{"InvalidRegex"}, serves: []string{goodIngressServed, "x.test /b → 200 good"}},
 		{
 			name: "a service without ports", file: "x.yaml",
 			text: goodIngress() + ingress("x", "x.test", prefix("/", "portless")) + objectYAML("Service", "v1", "{name: portless}",
 				"spec: {clusterIP: None}\n"),
-			origin: "x.yaml:", words: []string{"portless"}, serves: []string{goodIngressServed, "x.test / → 503"},
+			problemOrigin: "x.yaml:", words: []string{"portless"}, serves: []string{goodIngressServed, "x.test / → 503"},
 		},
 		{
 			name: "a service without ports and without clusterIP", file: "x.yaml",
-			text: goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"), origin: "x.yaml:", words: []string{"spec.ports"},
+			text: goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"), problemOrigin: "x.yaml:", words: []string{"spec.ports"},
 			serves: []string{goodIngressServed},
 		},
 		{
@@ -191,50 +191,50 @@ func badInputs() []badInput {
 				"spec: {rules: [{host: x.test}]}\n"), serves: []string{goodIngressServed, "x.test / → 404"},
 		},
 		{name: "addresses of the edge itself and of nobody", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "own")) +
-			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), origin: "x.yaml:",
-			words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refuses: "x.test"},
+			service("own", "169.254.169.254:80", "224.0.0.1:80", "0.0.0.0:80", "255.255.255.255:80"), problemOrigin: "x.yaml:",
+			words: []string{"169.254.169.254"}, serves: []string{goodIngressServed}, refusedHost: "x.test"},
 		{
-			name: "an address that is none", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), origin: "x.yaml:",
+			name: "an address that is none", file: "x.yaml", text: goodIngress() + service("bad", "10.0.0.1;evil:80"), problemOrigin: "x.yaml:",
 			words: []string{"endpoints[0].addresses[0]"}, serves: []string{goodIngressServed},
 		},
 		{name: "external names that are none", file: "x.yaml", text: goodIngress() + ingress("x", "x.test", prefix("/", "ext")) +
 			objectYAML("Service", "v1", "{name: ext}", `spec: {type: ExternalName, externalName: "a;b{}$x", ports: [{port: 80}]}`+"\n"),
-			origin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{goodIngressServed, "x.test / → 503"}},
+			problemOrigin: "x.yaml:", words: []string{"a;b{}$x"}, serves: []string{goodIngressServed, "x.test / → 503"}},
 		{
 			name: "a Secret that is no certificate", file: "x.yaml",
 			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), withTLS("junk", "x.test")) +
 				product.RawTLSSecret("junk", []byte("; } server {"), []byte("\x00\xff")),
-			origin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed, "x.test / → 308"},
+			problemOrigin: "x.yaml:", words: []string{"junk"}, serves: []string{goodIngressServed, "x.test / → 308"},
 		},
 		{
 			name: "a Secret whose data is not valid base64", file: "x.yaml",
-			text: goodIngress() + objectYAML("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), origin: "x.yaml:", words: []string{"junk"},
+			text: goodIngress() + objectYAML("Secret", "v1", "{name: junk}", "data: {a: '!!'}\n"), problemOrigin: "x.yaml:", words: []string{"junk"},
 			serves: []string{goodIngressServed},
 		},
 		{
 			name: "annotations that mean nothing", file: "x.yaml",
-			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), origin: "x.yaml:",
+			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), problemOrigin: "x.yaml:",
 			words: []string{"rewrite-target"}, serves: []string{goodIngressServed},
 		},
 
 		// Inputs that could exhaust memory or CPU time.
-		{name: "a billion laughs", file: "x.yaml", text: billionLaughs(), origin: "x.yaml:"},
-		{name: "an alias of itself", file: "x.yaml", text: "a: &a [*a]\n", origin: "x.yaml:1"},
-		{name: "a merge of itself", file: "x.yaml", text: "a: &a\n  <<: *a\n", origin: "x.yaml:"},
-		{name: "deep lists", file: "x.yaml", text: strings.Repeat("[", 200_000), origin: "x.yaml:1"},
+		{name: "a billion laughs", file: "x.yaml", text: billionLaughs(), problemOrigin: "x.yaml:"},
+		{name: "an alias of itself", file: "x.yaml", text: "a: &a [*a]\n", problemOrigin: "x.yaml:1"},
+		{name: "a merge of itself", file: "x.yaml", text: "a: &a\n  <<: *a\n", problemOrigin: "x.yaml:"},
+		{name: "deep lists", file: "x.yaml", text: strings.Repeat("[", 200_000), problemOrigin: "x.yaml:1"},
 		{
 			name: "deep mappings", file: "x.yaml",
-			text:   "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " + strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n",
-			origin: "x.yaml:",
+			text:          "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " + strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n",
+			problemOrigin: "x.yaml:",
 		},
-		{name: "deep JSON", file: "x.json", text: `{"a":` + strings.Repeat("[", 200_000), origin: "x.json:1"},
+		{name: "deep JSON", file: "x.json", text: `{"a":` + strings.Repeat("[", 200_000), problemOrigin: "x.json:1"},
 		{
-			name: "a file that is too large", file: "x.yaml", text: "# " + strings.Repeat("x", 17<<20) + "\n", origin: "x.yaml",
+			name: "a file that is too large", file: "x.yaml", text: "# " + strings.Repeat("x", 17<<20) + "\n", problemOrigin: "x.yaml",
 			words: []string{"16 MiB"},
 		},
 		{
 			name: "an object that is too large", file: "x.yaml",
-			text: goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), origin: "x.yaml:",
+			text: goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), problemOrigin: "x.yaml:",
 			words: []string{"3 MiB"},
 		},
 		{name: "a line that is long", file: "x.yaml", text: "# " + strings.Repeat("x", 5<<20) + "\n" + goodIngress()},
@@ -277,13 +277,13 @@ func TestBadInput(t *testing.T) {
 				host, target, _ := strings.Cut(request, " ")
 				g.expectGet(host, target, want)
 			}
-			if c.refuses != "" {
-				if out := g.Output("explain", "http://"+c.refuses+"/"); !strings.HasPrefix(out, "503 ") {
-					t.Errorf("%s is not refused:\n%s", c.refuses, out)
+			if c.refusedHost != "" {
+				if out := g.Output("explain", "http://"+c.refusedHost+"/"); !strings.HasPrefix(out, "503 ") {
+					t.Errorf("%s is not refused:\n%s", c.refusedHost, out)
 				}
 			}
-			if c.origin != "" {
-				g.awaitProblem(c.origin, c.words...)
+			if c.problemOrigin != "" {
+				g.awaitProblem(c.problemOrigin, c.words...)
 			}
 			// Remove the file, so that the daemon keeps no last good version of it for the next case.
 			g.Remove(c.file)

@@ -29,11 +29,11 @@ type ingressExtra struct {
 
 // annotated adds annotations, given as alternating names and values. A name without a slash gets the prefix of ingress-nginx.
 func annotated(pairs ...string) ingressExtra {
-	var m ingressExtra
+	var extra ingressExtra
 	for i := 0; i+1 < len(pairs); i += 2 {
-		m.annotations = append(m.annotations, [2]string{pairs[i], pairs[i+1]})
+		extra.annotations = append(extra.annotations, [2]string{pairs[i], pairs[i+1]})
 	}
-	return m
+	return extra
 }
 
 func withTLS(secret string, hosts ...string) ingressExtra {

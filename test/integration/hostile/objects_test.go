@@ -46,28 +46,28 @@ func (o *fuzzedObjects) toSnapshot() *snapshot.Snapshot {
 		return true
 	}
 	for i := range o.Ingresses {
-		if in := snapshot.FromIngress(&o.Ingresses[i]); isNewValidKey("Ingress", in.Meta) {
-			s.Ingresses = insertSorted(s.Ingresses, in, func(x *snapshot.Ingress) snapshot.Key { return x.Key })
+		if converted := snapshot.FromIngress(&o.Ingresses[i]); isNewValidKey("Ingress", converted.Meta) {
+			s.Ingresses = insertSorted(s.Ingresses, converted, func(x *snapshot.Ingress) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Classes {
-		if in := snapshot.FromIngressClass(&o.Classes[i]); isNewValidKey("IngressClass", in.Meta) {
-			s.IngressClasses = insertSorted(s.IngressClasses, in, func(x *snapshot.IngressClass) snapshot.Key { return x.Key })
+		if converted := snapshot.FromIngressClass(&o.Classes[i]); isNewValidKey("IngressClass", converted.Meta) {
+			s.IngressClasses = insertSorted(s.IngressClasses, converted, func(x *snapshot.IngressClass) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Services {
-		if in := snapshot.FromService(&o.Services[i]); isNewValidKey("Service", in.Meta) {
-			s.Services = insertSorted(s.Services, in, func(x *snapshot.Service) snapshot.Key { return x.Key })
+		if converted := snapshot.FromService(&o.Services[i]); isNewValidKey("Service", converted.Meta) {
+			s.Services = insertSorted(s.Services, converted, func(x *snapshot.Service) snapshot.Key { return x.Key })
 		}
 	}
 	for i := range o.Slices {
-		if in := snapshot.FromEndpointSlice(&o.Slices[i]); in != nil && isNewValidKey("EndpointSlice", in.Meta) {
-			s.EndpointSlices = s.EndpointSlices.With(in)
+		if converted := snapshot.FromEndpointSlice(&o.Slices[i]); converted != nil && isNewValidKey("EndpointSlice", converted.Meta) {
+			s.EndpointSlices = s.EndpointSlices.With(converted)
 		}
 	}
 	for i := range o.Secrets {
-		if in := snapshot.FromSecret(&o.Secrets[i]); isNewValidKey("Secret", in.Meta) {
-			s.Secrets = insertSorted(s.Secrets, in, func(x *snapshot.Secret) snapshot.Key { return x.Key })
+		if converted := snapshot.FromSecret(&o.Secrets[i]); isNewValidKey("Secret", converted.Meta) {
+			s.Secrets = insertSorted(s.Secrets, converted, func(x *snapshot.Secret) snapshot.Key { return x.Key })
 		}
 	}
 	return s

@@ -164,7 +164,7 @@ func (f trafficFuzzer) response() string {
 
 // startFuzzingBackend starts a backend that sends random responses, and returns its address. It may respond before or while it reads a
 // request, or not at all.
-func startFuzzingBackend(t *testing.T, seed uint64) string {
+func startFuzzingBackend(t *testing.T, runSeed uint64) string {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(t, err)
@@ -182,7 +182,7 @@ func startFuzzingBackend(t *testing.T, seed uint64) string {
 				return
 			}
 			wg.Go(func() {
-				f := trafficFuzzer{rand.New(rand.NewPCG(seed, n))}
+				f := trafficFuzzer{rand.New(rand.NewPCG(runSeed, n))}
 				_ = conn.SetDeadline(time.Now().Add(2 * time.Second))
 				defer func() { _ = conn.Close() }()
 				f.serve(conn)
@@ -321,7 +321,7 @@ func (f trafficFuzzer) sendHTTP2Frames(conn net.Conn) {
 // log for Lua errors.
 // The test runs for ten seconds, or for the duration in HEADGATE_HOSTILE. The same seed repeats a run, except for timing.
 func TestRandomMalformedTraffic(t *testing.T) {
-	duration, seed := 10*time.Second, seed.Of(t)
+	duration, runSeed := 10*time.Second, seed.Of(t)
 	var err error
 	if text := os.Getenv("HEADGATE_HOSTILE"); text != "" {
 		if duration, err = time.ParseDuration(text); err != nil {
@@ -329,12 +329,12 @@ func TestRandomMalformedTraffic(t *testing.T) {
 		}
 	}
 	// With strictAnswers, the gateway rejects malformed responses from backends. Half of the seeds turn it on.
-	g := startGateway(t, "", fmt.Sprintf("HEADGATE_UPSTREAMS_STRICTANSWERS=%t", seed%2 == 0))
+	g := startGateway(t, "", fmt.Sprintf("HEADGATE_UPSTREAMS_STRICTANSWERS=%t", runSeed%2 == 0))
 	serveTestSite(t, g)
 	// The backends of the test site, such as those of one.test and two.test, fail the test if the proxy forwards a malformed request.
 	// Add the fuzzing backend as the Service "odd", with one host for each backend protocol.
 	manifests := ingress("odd", "odd.test", prefix("/", "odd")) +
-		serviceWithAnnotations("odd", []string{"max-requests-per-peer: 30", "queue: 10", "eject: off"}, startFuzzingBackend(t, seed))
+		serviceWithAnnotations("odd", []string{"max-requests-per-peer: 30", "queue: 10", "eject: off"}, startFuzzingBackend(t, runSeed))
 	for _, protocol := range []string{"GRPC", "GRPCS", "HTTPS", "FCGI"} {
 		name := strings.ToLower(protocol)
 		manifests += ingress(name, name+".test", prefix("/", "odd"), annotated("backend-protocol", protocol, "ssl-redirect", "false"))
@@ -353,9 +353,9 @@ func TestRandomMalformedTraffic(t *testing.T) {
 		fuzzers.Go(func() {
 			for n := uint64(0); time.Now().Before(end); n++ {
 				connectionID := n<<8 | i // unique for connection n of client i, so each gets its own random sequence
-				f := trafficFuzzer{rand.New(rand.NewPCG(seed, connectionID))}
+				f := trafficFuzzer{rand.New(rand.NewPCG(runSeed, connectionID))}
 				if err := f.runClientConnection(g); err != nil {
-					t.Errorf("seed %d, client %d, connection %d: %v", seed, i, n, err)
+					t.Errorf("seed %d, client %d, connection %d: %v", runSeed, i, n, err)
 					return
 				}
 			}

@@ -139,11 +139,11 @@ func TestWebSockets(t *testing.T) {
 			}
 			// Bytes that directly follow the request belong to the tunnel, even if they look like another request. The backend echoes each line
 			// with the prefix "one:".
-			_, early, _ := strings.Cut(c.raw, "\r\n\r\n")
+			_, bytesAfterRequest, _ := strings.Cut(c.raw, "\r\n\r\n")
 			if _, err := io.WriteString(conn, "hello\n"); err != nil {
 				t.Fatal(err)
 			}
-			for line := range strings.Lines(early + "hello\n") {
+			for line := range strings.Lines(bytesAfterRequest + "hello\n") {
 				got, err := r.ReadString('\n')
 				if want := "one:" + strings.TrimRight(line, "\r\n") + "\n"; err != nil || got != want {
 					t.Fatalf("through the tunnel came %q, %v, want %q", got, err, want)

@@ -53,7 +53,7 @@ func TestStoppedWorkers(t *testing.T) {
 			requestsSent++
 		}
 	}
-	last := metricValues{}
+	previousScrape := metricValues{}
 	scrape := func() metricValues {
 		t.Helper()
 		now, err := g.scrape()
@@ -62,14 +62,14 @@ func TestStoppedWorkers(t *testing.T) {
 		}
 		// While the proxy is unreachable, its counters are missing. So compare only scrapes in which it is up.
 		if now["headgate_proxy_up"] == 1 {
-			if decreased := now.decreasedCounters(last); len(decreased) > 0 {
+			if decreased := now.decreasedCounters(previousScrape); len(decreased) > 0 {
 				t.Errorf("counters go backwards: %q", decreased)
 			}
-			last = now
+			previousScrape = now
 		}
 		return now
 	}
-	counted := func(s metricValues) float64 {
+	requestsCounted := func(s metricValues) float64 {
 		return s.sum("headgate_proxy_requests_total", `host="two.test"`, `status="200"`)
 	}
 	sendRequests()
@@ -80,8 +80,8 @@ func TestStoppedWorkers(t *testing.T) {
 		resume := g.suspend(workers[0])
 		sendRequests() // the frozen worker may still hold counts that it has not published
 		for range 5 {
-			if now := scrape(); now["headgate_proxy_up"] != 1 || counted(now) > float64(requestsSent) {
-				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], counted(now), requestsSent)
+			if now := scrape(); now["headgate_proxy_up"] != 1 || requestsCounted(now) > float64(requestsSent) {
+				t.Errorf("up %v, %v requests are counted of %d", now["headgate_proxy_up"], requestsCounted(now), requestsSent)
 			}
 		}
 		// The daemon pushes a plain Ingress to the running workers, without a reload.
@@ -104,7 +104,7 @@ func TestStoppedWorkers(t *testing.T) {
 		product.Until(g.t, "the worker of before ends", func() bool { return !slices.Contains(g.workerPIDs(), workers[0]) })
 	})
 	g.t = t
-	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(requestsSent) })
+	product.Until(g.t, "each request is counted once", func() bool { return requestsCounted(scrape()) == float64(requestsSent) })
 
 	t.Run("all", func(t *testing.T) {
 		g.t = t
@@ -112,8 +112,8 @@ func TestStoppedWorkers(t *testing.T) {
 		for _, pid := range g.workerPIDs() {
 			resume = append(resume, g.suspend(pid))
 		}
-		waiting := make(chan string, 1)
-		go func() { waiting <- g.get("two.test", "/only") }() // waits in the listen backlog
+		pendingResponse := make(chan string, 1)
+		go func() { pendingResponse <- g.get("two.test", "/only") }() // waits in the listen backlog
 		// scrape fails the test if it takes longer than the default timeout of Prometheus.
 		now := scrape()
 		if up, found := now["headgate_proxy_up"]; !found || up != 0 {
@@ -123,7 +123,7 @@ func TestStoppedWorkers(t *testing.T) {
 		for _, f := range resume {
 			f()
 		}
-		if got := <-waiting; got != "200 two" {
+		if got := <-pendingResponse; got != "200 two" {
 			t.Errorf("the request that waited got %s", got)
 		}
 		requestsSent++
@@ -131,7 +131,7 @@ func TestStoppedWorkers(t *testing.T) {
 	})
 	g.t = t
 	sendRequests()
-	product.Until(g.t, "each request is counted once", func() bool { return counted(scrape()) == float64(requestsSent) })
+	product.Until(g.t, "each request is counted once", func() bool { return requestsCounted(scrape()) == float64(requestsSent) })
 	g.Settle(g.t)
 	g.assertStillHealthy(t, "one.test", "200 one")
 }

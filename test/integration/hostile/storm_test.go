@@ -81,10 +81,10 @@ func TestReloadStorm(t *testing.T) {
 
 	// runStorm changes the buffer size of one Ingress repeatedly, and returns the number of reloads.
 	runStorm := func(firstKiB int) int {
-		before, last := reloads(), 0
+		before, lastKiB := reloads(), 0
 		for n := range changeCount {
-			last = firstKiB + n
-			g.Write("storm.yaml", ingressWithBufferSize(changeCount, last))
+			lastKiB = firstKiB + n
+			g.Write("storm.yaml", ingressWithBufferSize(changeCount, lastKiB))
 			clients.awaitResponses(16)
 			if err := socket.expectEcho(fmt.Sprintf("change %d", n)); err != nil {
 				t.Fatalf("the WebSocket: %v", err)
@@ -93,7 +93,7 @@ func TestReloadStorm(t *testing.T) {
 		g.Settle(g.t)
 		g.expectGet(fmt.Sprintf("storm-%d.test", changeCount), "/", "200 one")
 		conf, err := os.ReadFile(filepath.Join(g.Dir, "run", "nginx.conf"))
-		if want := fmt.Sprintf("proxy_buffer_size %dk;", last); err != nil || !strings.Contains(string(conf), want) {
+		if want := fmt.Sprintf("proxy_buffer_size %dk;", lastKiB); err != nil || !strings.Contains(string(conf), want) {
 			t.Errorf("nginx.conf has no %q: %v", want, err)
 		}
 		n := reloads() - before

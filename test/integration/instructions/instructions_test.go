@@ -87,9 +87,9 @@ func countInstructions(t *testing.T, bench string) counts {
 	t.Helper()
 	const row = "instructions_1" // the benchmark's case that counts instructions with one configured host
 	out := run(t, bench, "-only", row, "-headgate", headgate, "-nginx", product.Proxy())
-	_, last, _ := bytes.Cut(out, []byte("RESULT "))
+	_, resultJSON, _ := bytes.Cut(out, []byte("RESULT "))
 	var result struct{ Instructions map[string]counts }
-	if err := json.Unmarshal(last, &result); err != nil || result.Instructions[row].Ratio == 0 {
+	if err := json.Unmarshal(resultJSON, &result); err != nil || result.Instructions[row].Ratio == 0 {
 		t.Fatalf("the output has no ratio (%v):\n%s", err, out)
 	}
 	return result.Instructions[row]

@@ -55,13 +55,13 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 
 	// An internal Ingress that is created after the move stays internal.
 	// The site has the Ingresses plain0 to plain9 of the kind "plain", so add plain10.
-	later := kinds[0]
+	plainKind := kinds[0]
 	const unusedIndex = ingressesPerKind
-	admin.cluster.Apply(t, later.ingress(internal, unusedIndex))
-	url := "http://" + later.host(unusedIndex)
+	admin.cluster.Apply(t, plainKind.ingress(internal, unusedIndex))
+	url := "http://" + plainKind.host(unusedIndex)
 	// The last argument of checkResponse has the expected status, and the name of the pod that must respond.
 	product.Eventually(t, func() error {
-		return checkResponse(httpclient.To(internal.newAddress).Transport(), url, kind{name: internal.prefix + later.name, status: http.StatusOK})
+		return checkResponse(httpclient.To(internal.newAddress).Transport(), url, kind{name: internal.prefix + plainKind.name, status: http.StatusOK})
 	})
 	product.Must(t, checkResponse(httpclient.To(external.newAddress).Transport(), url, kind{status: http.StatusNotFound}))
 	for _, load := range loads {

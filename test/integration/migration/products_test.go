@@ -194,12 +194,12 @@ func (c *conversionCase) hasFinding(text string) bool {
 }
 
 func groupBySettings(cases []*conversionCase) (groups [][]*conversionCase) {
-	index := map[string]int{}
+	groupIndexBySettings := map[string]int{}
 	for _, c := range cases {
-		i, known := index[c.settings]
+		i, known := groupIndexBySettings[c.settings]
 		if !known {
 			i = len(groups)
-			index[c.settings] = i
+			groupIndexBySettings[c.settings] = i
 			groups = append(groups, nil)
 		}
 		groups[i] = append(groups[i], c)

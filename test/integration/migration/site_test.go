@@ -22,33 +22,33 @@ import (
 // the equivalent nginx configuration for the fake ingress-nginx, and a request with its expected status.
 // Each kind has its own Service, with the kind's name.
 type kind struct {
-	name        string
-	subdomain   string // is put before the hostname; "*." makes it a wildcard
-	annotations string
-	path        string // a regular expression, or "" for the prefix "/"
-	tls         bool
-	location    string // body of the nginx server block; PASS is replaced by a proxy_pass directive
-	request     string // URL; HOST is replaced by the Ingress's hostname
-	status      int
+	name            string
+	subdomain       string // is put before the hostname; "*." makes it a wildcard
+	annotations     string
+	path            string // a regular expression, or "" for the prefix "/"
+	tls             bool
+	serverBlockBody string // body of the nginx server block; PASS is replaced by a proxy_pass directive
+	request         string // URL; HOST is replaced by the Ingress's hostname
+	status          int
 }
 
 var kinds = []kind{
-	{name: "plain", location: "location / { PASS }", request: "http://HOST/cart?token=" + querySecret, status: 200},
-	{name: "secure", tls: true, request: "https://HOST/account", status: 200, location: `
+	{name: "plain", serverBlockBody: "location / { PASS }", request: "http://HOST/cart?token=" + querySecret, status: 200},
+	{name: "secure", tls: true, request: "https://HOST/account", status: 200, serverBlockBody: `
 		if ($scheme = http) { return 308 https://$host$request_uri; }
 		add_header Strict-Transport-Security "max-age=31536000; includeSubDomains" always;
 		location / { PASS }`},
 	{
 		name: "rewritten", path: "/api(/|$)(.*)",
-		annotations: `nginx.ingress.kubernetes.io/use-regex: "true", nginx.ingress.kubernetes.io/rewrite-target: /$2`,
-		location:    `location ~* "^/api(/|$)(.*)" { rewrite "(?i)/api(/|$)(.*)" /$2 break; PASS } location / { return 404; }`,
-		request:     "http://HOST/api/users", status: 200,
+		annotations:     `nginx.ingress.kubernetes.io/use-regex: "true", nginx.ingress.kubernetes.io/rewrite-target: /$2`,
+		serverBlockBody: `location ~* "^/api(/|$)(.*)" { rewrite "(?i)/api(/|$)(.*)" /$2 break; PASS } location / { return 404; }`,
+		request:         "http://HOST/api/users", status: 200,
 	},
 	{name: "moved", annotations: "nginx.ingress.kubernetes.io/permanent-redirect: https://example.test/new",
-		location: "location / { return 301 https://example.test/new; }", request: "http://HOST/old", status: 301},
+		serverBlockBody: "location / { return 301 https://example.test/new; }", request: "http://HOST/old", status: 301},
 	{name: "internal", annotations: "nginx.ingress.kubernetes.io/whitelist-source-range: 198.51.100.0/24",
-		location: "location / { allow 198.51.100.0/24; deny all; PASS }", request: "http://HOST/admin", status: 403},
-	{name: "tenants", subdomain: "*.", location: "location / { PASS }", request: "http://acme.HOST/", status: 200},
+		serverBlockBody: "location / { allow 198.51.100.0/24; deny all; PASS }", request: "http://HOST/admin", status: 403},
+	{name: "tenants", subdomain: "*.", serverBlockBody: "location / { PASS }", request: "http://acme.HOST/", status: 200},
 }
 
 const (
@@ -116,7 +116,7 @@ func startSite(t *testing.T, c class) site {
 			s.servers += fmt.Sprintf(
 				"server { listen %s:80; listen %[1]s:443 ssl; server_name %s; ssl_certificate %s.pem; ssl_certificate_key %[3]s.pem;\n"+
 					"set $upstream shop-%s-80; %s }\n", c.oldAddress, k.subdomain+k.host(i), certificate, c.prefix+k.name,
-				strings.ReplaceAll(k.location, "PASS", "proxy_pass http://"+pod+";"))
+				strings.ReplaceAll(k.serverBlockBody, "PASS", "proxy_pass http://"+pod+";"))
 		}
 	}
 	return s

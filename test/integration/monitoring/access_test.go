@@ -135,7 +135,7 @@ func TestRemoteMetricsAccessControl(t *testing.T) {
 	h.runCLI(t, 0, "reload")
 	get(t, 403, trusting, url, configuredToken)
 	get(t, noResponse, h.newScraper(t, generatedCertName, nil), url, configuredToken)
-	product.Mentions(t, "the address is not in metrics.remote.allow", h.Log.String)
+	product.AwaitText(t, "the address is not in metrics.remote.allow", h.Log.String)
 	if log := h.Log.String(); strings.Contains(log, token) || strings.Contains(log, configuredToken) {
 		t.Errorf("the log shows a token:\n%s", log)
 	}

@@ -137,9 +137,9 @@ type object = map[string]any
 // promtoolTest converts a scenario into a promtool unit test. After 20 minutes, exactly the alerts of its cases must be firing.
 func promtoolTest(name string, cases []alertCase) object {
 	var input, firing []object
-	counts := map[string]int{}
+	casesByAlert := map[string]int{}
 	for _, s := range cases {
-		counts[s.alert]++
+		casesByAlert[s.alert]++
 		for series := range strings.SplitSeq(s.series, "; ") {
 			labels, values, _ := strings.Cut(series, " ")
 			if !strings.Contains(values, "+") {
@@ -148,8 +148,8 @@ func promtoolTest(name string, cases []alertCase) object {
 			input = append(input, object{"series": labels, "values": values + "x20"}) // in promtool, "0+5x20" is 0, 5, 10, … for 20 steps
 		}
 	}
-	delete(counts, "")
-	for alert, n := range counts {
+	delete(casesByAlert, "")
+	for alert, n := range casesByAlert {
 		firing = append(firing, object{"labels": `{alertname="Headgate` + alert + `"}`, "value": n})
 	}
 	return object{"name": name, "interval": "1m", "input_series": input, "promql_expr_test": []object{

@@ -193,7 +193,7 @@ func TestPrometheus(t *testing.T) {
 		if strings.Contains(scrape("/metrics"), "headgate_vip_active") {
 			t.Error("a Prometheus that scrapes both processes would count each VIP twice")
 		}
-		product.Mentions(t, "headgate_vip_active", func() string { return scrape("/metrics/host") })
+		product.AwaitText(t, "headgate_vip_active", func() string { return scrape("/metrics/host") })
 	})
 
 	t.Run("a unit that is down shows as such, and the others stay", func(t *testing.T) {

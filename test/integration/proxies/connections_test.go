@@ -113,7 +113,7 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 	const users = "ann:$5$salt$kpa26zwgX83BPSR8d7w93OIXbFt/d3UOTZaAu5vsTM6" // her password is "secret"
 	encode := func(text string) string { return base64.StdEncoding.EncodeToString([]byte(text)) }
 	e := newEdge(t, 1)
-	e.ProxyIsKilled = true // skips the check of the error log, where nginx reports each dropped timer
+	e.SkipErrorLogCheck = true // skips the check of the error log, where nginx reports each dropped timer
 	e.serve(t, startApplication(t, "nginx.ingress.kubernetes.io/auth-type: basic, nginx.ingress.kubernetes.io/auth-secret: users"),
 		`{apiVersion: v1, kind: Secret, metadata: {name: users, namespace: app}, data: {auth: "`+encode(users)+`"}}`)
 	// headgate's overload protection would keep the worker from filling up. Disable it by corrupting an FFI declaration that it needs:
@@ -134,7 +134,7 @@ func TestALostTimerOnlyDelaysALogin(t *testing.T) {
 	// Finish the login request now that the worker is full, and wait until nginx logs that it has dropped the timer.
 	_, err := io.WriteString(login, "\r\n")
 	product.Must(t, err)
-	product.Mentions(t, "shared/timers.lua", func() string { return product.ErrorLogs(e.Dir) })
+	product.AwaitText(t, "shared/timers.lua", func() string { return product.ErrorLogs(e.Dir) })
 	for _, conn := range slowClients {
 		_ = conn.Close()
 	}

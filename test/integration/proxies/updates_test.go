@@ -154,7 +154,7 @@ func TestABrokenUpdateIsRefusedUntilItIsRepaired(t *testing.T) {
 	u.expectCommand(t, "status", exitSuccess, "reboot")
 	u.expectCommand(t, "check", exitFailure, "a trial worker")
 
-	u.ProxyIsKilled = true // skips the check of the error log, where the forced start leaves an alert
+	u.SkipErrorLogCheck = true // skips the check of the error log, where the forced start leaves an alert
 	u.expectCommand(t, "proxy upgrade --force", exitFailure, "The old nginx keeps serving")
 	if now := u.Settle(t).Proxy.MasterPID; now != master {
 		t.Errorf("the master has changed from %d to %d", master, now)

@@ -77,7 +77,7 @@ func (g *gateway) relayLog() string {
 // awaitText polls until the result of read contains want.
 func (g *gateway) awaitText(want string, read func() string) {
 	g.t.Helper()
-	product.Mentions(g.t, want, read)
+	product.AwaitText(g.t, want, read)
 }
 
 // awaitOutput repeats the headgate command with these arguments until its output contains want.
@@ -147,13 +147,13 @@ func startTLSPod(t *testing.T) net.Addr {
 
 // startEchoPods starts a TCP server that echoes its input, and a UDP server that replies with the sender's address.
 func (g *gateway) startEchoPods() (tcp, udp net.Addr) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	tcpListener, err := net.Listen("tcp", "127.0.0.1:0")
 	product.Must(g.t, err)
-	p, err := net.ListenPacket("udp", "127.0.0.1:0")
+	udpSocket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	product.Must(g.t, err)
-	g.t.Cleanup(func() { _, _ = l.Close(), p.Close() })
+	g.t.Cleanup(func() { _, _ = tcpListener.Close(), udpSocket.Close() })
 	go func() {
-		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
+		for c, err := tcpListener.Accept(); err == nil; c, err = tcpListener.Accept() {
 			go func() {
 				_, _ = io.Copy(c, c)
 				_ = c.Close()
@@ -162,11 +162,11 @@ func (g *gateway) startEchoPods() (tcp, udp net.Addr) {
 	}()
 	go func() { // the sender's address identifies the relay's UDP session
 		b := make([]byte, 100)
-		for _, from, err := p.ReadFrom(b); err == nil; _, from, err = p.ReadFrom(b) {
-			_, _ = p.WriteTo([]byte(from.String()), from)
+		for _, from, err := udpSocket.ReadFrom(b); err == nil; _, from, err = udpSocket.ReadFrom(b) {
+			_, _ = udpSocket.WriteTo([]byte(from.String()), from)
 		}
 	}()
-	return l.Addr(), p.LocalAddr()
+	return tcpListener.Addr(), udpSocket.LocalAddr()
 }
 
 func port(address string) string { return address[strings.LastIndex(address, ":")+1:] }

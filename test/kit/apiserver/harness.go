@@ -55,27 +55,27 @@ type Cluster struct {
 	// URL is where the API server listens, on 127.0.0.1.
 	URL string
 
-	mapper   *restmapper.DeferredDiscoveryRESTMapper
-	dir      string
-	binary   string
-	flags    []string
-	podFlags []string
-	api      *process
-	pods     *process
+	mapper    *restmapper.DeferredDiscoveryRESTMapper
+	dir       string
+	binary    string
+	flags     []string
+	podFlags  []string
+	api       *process
+	podRunner *process
 }
 
 // Option configures the cluster that Start creates.
 type Option func(*options)
 
 type options struct {
-	pods     bool
+	runPods  bool
 	flags    []string
 	podFlags []string
 }
 
 // WithPods runs pods as local processes. A separate child process manages them, so they survive an outage of the API server.
 // EchoImage is always available.
-func WithPods() Option { return func(o *options) { o.pods = true } }
+func WithPods() Option { return func(o *options) { o.runPods = true } }
 
 // WithDualStack lets Services have IPv6 addresses, too.
 func WithDualStack() Option { return func(o *options) { o.flags = append(o.flags, "--dual-stack") } }
@@ -83,7 +83,7 @@ func WithDualStack() Option { return func(o *options) { o.flags = append(o.flags
 // WithImage runs binary for each pod whose full image name matches pattern, in the syntax of path.Match.
 func WithImage(pattern, binary string) Option {
 	return func(o *options) {
-		o.pods = true
+		o.runPods = true
 		o.podFlags = append(o.podFlags, "--image", pattern+"="+binary)
 	}
 }
@@ -92,7 +92,7 @@ func WithImage(pattern, binary string) Option {
 // the node, so the test must add nodeIP to it and remove Main's local route for 10.244.0.0/16. Pod binaries must be statically linked.
 func WithIsolatedPods(nodeIP string) Option {
 	return func(o *options) {
-		o.pods = true
+		o.runPods = true
 		o.podFlags = append(o.podFlags, "--isolate", "--node-ip", nodeIP)
 	}
 }
@@ -114,7 +114,7 @@ func Start(t testing.TB, opts ...Option) *Cluster {
 	c.Resume(t)
 	c.Client = kubernetes.NewForConfigOrDie(c.Config())
 	c.mapper = restmapper.NewDeferredDiscoveryRESTMapper(memory.NewMemCacheClient(c.Client.Discovery()))
-	if o.pods {
+	if o.runPods {
 		// Pods with EchoImage run the test binary itself, which Main then turns into an HTTP echo server.
 		self, err := os.Executable()
 		product.Must(t, err)
@@ -192,7 +192,7 @@ func (c *Cluster) startPods(t testing.TB) {
 	if err != nil {
 		t.Fatalf("start pod runner: %v", err)
 	}
-	c.pods = p
+	c.podRunner = p
 }
 
 // close stops all processes and removes the cluster's folder. If the test has failed, it first prints the end of their logs.
@@ -202,7 +202,7 @@ func (c *Cluster) close(t testing.TB) {
 			t.Logf("%s:\n%s", name, tail(filepath.Join(c.dir, name)))
 		}
 	}
-	for _, p := range []*process{c.pods, c.api} {
+	for _, p := range []*process{c.podRunner, c.api} {
 		if p == nil {
 			continue
 		}
@@ -238,13 +238,13 @@ func startProcess(binary, logPath string, args ...string) (*process, []string, e
 	if err != nil {
 		return nil, nil, err
 	}
-	stdout, out, err := os.Pipe()
+	stdout, childStdout, err := os.Pipe()
 	if err != nil {
 		return nil, nil, err
 	}
-	cmd.Stdout = out
+	cmd.Stdout = childStdout
 	err = cmd.Start()
-	_ = out.Close()
+	_ = childStdout.Close()
 	if err != nil {
 		_ = stdout.Close()
 		return nil, nil, err

@@ -27,10 +27,10 @@ type Request struct {
 // Read consumes the body of a request to the named backend. If the upload breaks off, the result has the part that arrived.
 func Read(name string, r *http.Request) Request {
 	body, _ := io.ReadAll(io.LimitReader(r.Body, maxRecordedBytes))
-	rest, _ := io.Copy(io.Discard, r.Body)
+	discardedBytes, _ := io.Copy(io.Discard, r.Body)
 	received := Request{
 		Name: name, Method: r.Method, URI: r.RequestURI, Host: r.Host, Proto: r.Proto, Remote: r.RemoteAddr, Close: r.Close,
-		Header: r.Header.Clone(), Body: body, ContentLength: r.ContentLength, BodyBytes: int64(len(body)) + rest,
+		Header: r.Header.Clone(), Body: body, ContentLength: r.ContentLength, BodyBytes: int64(len(body)) + discardedBytes,
 	}
 	if r.TLS != nil {
 		received.ServerName = r.TLS.ServerName

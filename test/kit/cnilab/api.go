@@ -41,7 +41,7 @@ func (l *Lab) ReplaceAPI() {
 // Bootstrap runs `headgate bootstrap` as the cluster's administrator, with the configuration of an edge host.
 func (l *Lab) Bootstrap(e *Edge, flags ...string) {
 	l.t.Helper()
-	command := []string{l.config.Headgate, "bootstrap", "--kubeconfig", l.API.KubeconfigPath, "--config", e.config}
+	command := []string{l.config.Headgate, "bootstrap", "--kubeconfig", l.API.KubeconfigPath, "--config", e.configPath}
 	_, err := l.Nodes[0].Exec(append(command, flags...)...)
 	l.must(err)
 }

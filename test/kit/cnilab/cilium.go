@@ -65,9 +65,9 @@ COMMIT
 COMMIT`, podCIDR, ciliumHostIP)
 }
 
-// tunnelAsCilium routes the prefix through the VXLAN tunnel to another node. The node passes the packets to its datapath, which
+// addCiliumTunnelRoute routes the prefix through the VXLAN tunnel to another node. The node passes the packets to its datapath, which
 // encapsulates them. Cilium puts the sender's security identity into the VXLAN network identifier: "id 2" is the identity "world".
-func (n *Node) tunnelAsCilium(other *Node, to netip.Prefix) {
+func (n *Node) addCiliumTunnelRoute(other *Node, to netip.Prefix) {
 	n.Shell("ip route replace %s via %s dev cilium_host src %[2]s mtu 1450", to, n.InnerAddress())
 	n.datapath.Shell(`ip neigh replace %[1]s lladdr %[2]s dev cilium_vxlan nud permanent
 ip route replace %[3]s encap ip id 2 dst %[4]s via %[1]s dev cilium_vxlan onlink`, other.InnerAddress(), other.tunnelMAC(), to, other.IPv4)

@@ -48,7 +48,7 @@ func (c CNI) plugin() plugin {
 	case Cilium:
 		return plugin{
 			kind: "CiliumNode", block: "10.0.%d.0/24",
-			start: (*Node).startCilium, connect: (*Node).connectToCilium, addRoute: (*Node).tunnelAsCilium,
+			start: (*Node).startCilium, connect: (*Node).connectToCilium, addRoute: (*Node).addCiliumTunnelRoute,
 		}
 	case KubeRouter:
 		return plugin{start: (*Node).startKubeRouter, connect: (*Node).connectToBridge, addRoute: (*Node).routeThrough}

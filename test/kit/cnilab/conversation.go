@@ -13,13 +13,13 @@ import (
 // Conversation is one long-lived connection from the client to a pod, like a WebSocket or a database session.
 // An HTTP client would hide a reset by connecting again. A Conversation never does.
 type Conversation struct {
-	// With says which pod is at the other end.
-	With PodResponse
+	// Peer says which pod is at the other end.
+	Peer PodResponse
 
-	conn    net.Conn
-	mu      sync.Mutex // guards the rest
-	replies *json.Decoder
-	broken  error
+	conn       net.Conn
+	mu         sync.Mutex // guards the rest
+	replies    *json.Decoder
+	firstError error
 }
 
 // StartConversation connects to "address:port", and asks for a protocol upgrade for a hostname. That works both through the HTTP proxy
@@ -39,7 +39,7 @@ func (l *Lab) StartConversation(address, host string) *Conversation {
 	if response.StatusCode != http.StatusSwitchingProtocols {
 		l.t.Fatalf("%s responds to an upgrade for %s with %s", address, host, response.Status)
 	}
-	l.must(c.replies.Decode(&c.With))
+	l.must(c.replies.Decode(&c.Peer))
 	go func() {
 		for c.Ping() == nil {
 			time.Sleep(time.Second) // often enough that no idle timeout ends the connection
@@ -52,15 +52,15 @@ func (l *Lab) StartConversation(address, host string) *Conversation {
 func (c *Conversation) Ping() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.broken != nil {
-		return c.broken
+	if c.firstError != nil {
+		return c.firstError
 	}
 	_ = c.conn.SetDeadline(time.Now().Add(ClientTimeout)) // if this fails, so does Write
-	_, c.broken = c.conn.Write([]byte("?"))
-	if c.broken == nil {
-		c.broken = c.replies.Decode(new(PodResponse))
+	_, c.firstError = c.conn.Write([]byte("?"))
+	if c.firstError == nil {
+		c.firstError = c.replies.Decode(new(PodResponse))
 	}
-	return c.broken
+	return c.firstError
 }
 
 // Close ends the conversation.

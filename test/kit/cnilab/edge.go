@@ -25,7 +25,7 @@ type Edge struct {
 	*Host
 	Daemon, VIP *Process
 
-	config string
+	configPath string
 }
 
 // AddEdge configures an edge host, and applies the roles that `headgate rbac` prints for it. settings are further
@@ -69,7 +69,7 @@ func (e *Edge) Configure(settings string) {
 			fmt.Fprintf(&text, "%s: %s\n", setting.key, setting.value)
 		}
 	}
-	e.config = e.lab.writeFile(e.Name+".yaml", text.String()+settings)
+	e.configPath = e.lab.writeFile(e.Name+".yaml", text.String()+settings)
 }
 
 // Reboot stops all processes, removes what a host loses with its power, and starts the processes again.
@@ -90,12 +90,12 @@ func (e *Edge) Start() *Edge {
 
 // StartVIP starts the VIP process.
 func (e *Edge) StartVIP() {
-	e.VIP = e.start("the VIP process", e.lab.config.Headgate, "vip", "run", "--config", e.config)
+	e.VIP = e.start("the VIP process", e.lab.config.Headgate, "vip", "run", "--config", e.configPath)
 }
 
 // StartDaemon starts the daemon, which starts nginx or takes over the one that runs.
 func (e *Edge) StartDaemon() {
-	e.Daemon = e.start("the daemon", e.lab.config.Headgate, "run", "--config", e.config)
+	e.Daemon = e.start("the daemon", e.lab.config.Headgate, "run", "--config", e.configPath)
 	e.lab.t.Cleanup(func() {
 		if e.lab.t.Failed() {
 			text, err := e.Headgate("reach")
@@ -106,7 +106,7 @@ func (e *Edge) StartDaemon() {
 
 // Reload appends top-level keys to the configuration, and makes the daemon reload it.
 func (e *Edge) Reload(settings string) {
-	text, err := os.ReadFile(e.config)
+	text, err := os.ReadFile(e.configPath)
 	e.lab.must(err)
 	e.lab.writeFile(e.Name+".yaml", string(text)+settings)
 	_, err = e.Headgate("reload")
@@ -115,7 +115,7 @@ func (e *Edge) Reload(settings string) {
 
 // Headgate runs a command of the binary on the host, with its configuration.
 func (e *Edge) Headgate(arguments ...string) (string, error) {
-	return e.Exec(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.config})...)
+	return e.Exec(slices.Concat([]string{e.lab.config.Headgate}, arguments, []string{"--config", e.configPath})...)
 }
 
 // Query decodes the daemon's response for a path of its API, such as "/status". That is much cheaper than running a command.
@@ -176,8 +176,8 @@ func (e *Edge) AwaitRoutes(want ...string) {
 	})
 }
 
-// BlockRoutes lists a route to each node's pod network, in the format of AwaitRoutes.
-func (l *Lab) BlockRoutes() []string {
+// PodNetworkRoutes lists a route to each node's pod network, in the format of AwaitRoutes.
+func (l *Lab) PodNetworkRoutes() []string {
 	var routes []string
 	for _, n := range l.Nodes {
 		// A block is a pod network. A node's blocks and its addresses are both ordered IPv4 first, then IPv6.

@@ -51,12 +51,12 @@ type Lab struct {
 	Router, Client *Host
 	Nodes          []*Node
 
-	t      testing.TB
-	config Config
-	plugin plugin // sets up nodes and pods for the chosen CNI
-	dir    string
-	pods   int // the number of pods created so far
-	edges  int // the number of edge hosts created so far
+	t        testing.TB
+	config   Config
+	plugin   plugin // sets up nodes and pods for the chosen CNI
+	dir      string
+	podCount int // the number of pods created so far
+	edges    int // the number of edge hosts created so far
 	// firstNode is the last octet of the first node's address.
 	firstNode int
 	apiPort   *trackingListener // where edge hosts connect to the API server

@@ -40,7 +40,7 @@ func (n *Node) AddPod() *Pod {
 	for _, block := range n.Blocks {
 		address := block.Addr()
 		// Skip the network address, the node's own address, and one address for each pod that the lab has created so far.
-		for range n.lab.pods + 2 {
+		for range n.lab.podCount + 2 {
 			address = address.Next()
 		}
 		addresses = append(addresses, address)
@@ -51,8 +51,8 @@ func (n *Node) AddPod() *Pod {
 // AddPodAt starts a ready pod with these addresses, IPv4 first. With Calico they may lie in the block of another node.
 func (n *Node) AddPodAt(addresses ...netip.Addr) *Pod {
 	l := n.lab
-	l.pods++
-	p := &Pod{Host: l.newHost(fmt.Sprint("web-", l.pods)), Node: n}
+	l.podCount++
+	p := &Pod{Host: l.newHost(fmt.Sprint("web-", l.podCount)), Node: n}
 	p.IPv4 = addresses[0]
 	if l.config.DualStack {
 		p.IPv6 = addresses[1]

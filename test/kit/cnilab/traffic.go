@@ -46,10 +46,10 @@ func (l *Lab) StartLoad(c load.Config) *Traffic {
 	tr.config.Timeout = ClientTimeout
 	tr.config.Rate = cmp.Or(l.config.Rate, defaultRate)
 	tr.config.Workers = cmp.Or(l.config.Clients, InFlight)
-	tr.config.OnResponse = func(a load.Response) {
-		var answer PodResponse
-		if json.Unmarshal([]byte(a.Body), &answer) == nil {
-			tr.lastResponses.Store(answer.Pod, answer)
+	tr.config.OnResponse = func(response load.Response) {
+		var podResponse PodResponse
+		if json.Unmarshal([]byte(response.Body), &podResponse) == nil {
+			tr.lastResponses.Store(podResponse.Pod, podResponse)
 		}
 	}
 	tr.generator = load.StartClients(l.t.Context(), tr.config)
@@ -61,7 +61,7 @@ func (l *Lab) StartLoad(c load.Config) *Traffic {
 func (tr *Traffic) Stop() *load.Segment { return tr.generator.Stop() }
 
 // Cut returns the results since the last Count or Cut. Unlike Count, it does not interrupt the clients.
-func (tr *Traffic) Cut() *load.Segment { return tr.generator.Cut() }
+func (tr *Traffic) Cut() *load.Segment { return tr.generator.TakeSegment() }
 
 // AwaitPods waits until each pod has answered another request. If from is valid, the pod must have seen that source address.
 func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
@@ -69,11 +69,11 @@ func (tr *Traffic) AwaitPods(from netip.Addr, pods ...*Pod) {
 	tr.lastResponses.Clear()
 	for _, p := range pods {
 		tr.lab.Await(func() error {
-			heard, ok := tr.lastResponses.Load(p.Name)
+			lastResponse, ok := tr.lastResponses.Load(p.Name)
 			if !ok {
 				return fmt.Errorf("%s on %s gets no requests", p.Name, p.Node.Name)
 			}
-			if seen := heard.(PodResponse).From; from.IsValid() && seen != from {
+			if seen := lastResponse.(PodResponse).From; from.IsValid() && seen != from {
 				return fmt.Errorf("%s sees requests from %s, want %s", p.Name, seen, from)
 			}
 			return nil
@@ -92,16 +92,16 @@ func (tr *Traffic) Count() *load.Segment {
 	return segment
 }
 
-// Expect calls Count, and fails the test if more than maxFailures requests have failed. phase names the step in the log.
-func (tr *Traffic) Expect(phase string, maxFailures int) {
+// ExpectMaxFailures calls Count, and fails the test if more than maxFailures requests have failed. phase names the step in the log.
+func (tr *Traffic) ExpectMaxFailures(phase string, maxFailures int) {
 	t := tr.lab.t
 	t.Helper()
 	s := tr.Count()
 	slowest := s.Latency(1) // the quantile 1 is the maximum
 	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, slowest.Round(time.Millisecond))
 	// Log only the first few failures.
-	for _, a := range s.Failures[:min(s.Failed, InFlight)] {
-		t.Logf("sent at %s, failed after %s: %s", a.Sent.Format(time.StampMilli), a.Received.Sub(a.Sent).Round(time.Millisecond), a)
+	for _, failure := range s.Failures[:min(s.Failed, InFlight)] {
+		t.Logf("sent at %s, failed after %s: %s", failure.Sent.Format(time.StampMilli), failure.Received.Sub(failure.Sent).Round(time.Millisecond), failure)
 	}
 	if s.Failed > maxFailures {
 		t.Fatalf("%s: at most %d may fail", phase, maxFailures)

@@ -37,8 +37,8 @@ const (
 	Anything = `(?s).+` // for values that a separate fuzz test covers
 )
 
-// Spaced allows space around a value, which YAML's block styles leave there.
-func Spaced(grammar string) string { return `[\s\pZ]*(` + grammar + `)[\s\pZ]*` }
+// AllowSurroundingSpace allows space around a value, which YAML's block styles leave there.
+func AllowSurroundingSpace(grammar string) string { return `[\s\pZ]*(` + grammar + `)[\s\pZ]*` }
 
 // HostileValues returns malformed and malicious annotation values. Each %s is a placeholder for a valid example value.
 func HostileValues() []string {
@@ -93,9 +93,9 @@ func Hostile[V any](t *testing.T, name, example, grammar string, parse func(stri
 	}
 }
 
-// Pushes compares the JSON that a filter sends to nginx with the expected text. That format must stay stable,
+// ExpectPushedJSON compares the JSON that a filter sends to nginx with the expected text. That format must stay stable,
 // because workers of older releases read it during an upgrade, and it is stored on disk.
-func Pushes(t *testing.T, got []byte, want string) {
+func ExpectPushedJSON(t *testing.T, got []byte, want string) {
 	t.Helper()
 	if string(got) != want {
 		t.Errorf("the proxy gets\n%s, want\n%s", got, want)

@@ -131,13 +131,13 @@ func (c Client) OpenWebSockets(ctx context.Context, count int) (WebSockets, erro
 }
 
 // CheckAndClose sends a message through each WebSocket, closes them all, and returns how many were broken.
-func (w WebSockets) CheckAndClose() (cut int) {
+func (w WebSockets) CheckAndClose() (broken int) {
 	for _, conn := range w {
 		_ = conn.SetDeadline(time.Now().Add(product.WaitTimeout))
 		if load.Echo(conn, []byte("ping")) != nil {
-			cut++
+			broken++
 		}
 		_ = conn.Close()
 	}
-	return cut
+	return broken
 }

@@ -34,7 +34,7 @@ func diff(base, text string) string {
 		if before := op.I1 - 1; before >= 0 {
 			anchors := append(slices.Clone(blocks[before]), before) // line indexes, from the outermost block to the line before the change
 			for _, anchor := range anchors {
-				// apply skips to the next line with the anchor's text. So to reach the second "server {", the anchor must appear twice.
+				// applyDiff skips to the next line with the anchor's text. So to reach the second "server {", the anchor must appear twice.
 				for ; next <= anchor; next++ {
 					if from[next] == from[anchor] {
 						out.WriteString(" " + from[anchor])
@@ -53,27 +53,27 @@ func diff(base, text string) string {
 	return out.String()
 }
 
-// apply applies the hunks from diff to base.
-func apply(base, hunks string) (string, error) {
-	rest := fold(base)
+// applyDiff applies the hunks from diff to base.
+func applyDiff(base, hunks string) (string, error) {
+	remainingBase := fold(base)
 	var out []string
 	for line := range strings.Lines(hunks) {
 		prefix, text := line[0], line[1:]
-		at := slices.Index(rest, text)
+		at := slices.Index(remainingBase, text)
 		switch {
 		case line == "@@\n": // only separates the hunks
 		case prefix == '+':
 			out = append(out, text)
 		case prefix == '-' && at == 0: // a removed line must be the very next line of base
-			rest = rest[1:]
+			remainingBase = remainingBase[1:]
 		case prefix == ' ' && at >= 0: // copy base up to and including the anchor
-			out = append(out, rest[:at+1]...)
-			rest = rest[at+1:]
+			out = append(out, remainingBase[:at+1]...)
+			remainingBase = remainingBase[at+1:]
 		default:
 			return "", fmt.Errorf("the line %q does not fit nginx.conf", line)
 		}
 	}
-	return unfold(strings.Join(append(out, rest...), "")), nil
+	return unfold(strings.Join(append(out, remainingBase...), "")), nil
 }
 
 // enclosingBlocks returns, for each line, the indexes of the lines that open the blocks around it. A closing brace is inside its block.
@@ -106,14 +106,14 @@ func withBlockContext(lines []string) []string {
 // sameBody replaces the body of a folded upstream block, which then reads "upstream b { as above }".
 const sameBody = " as above }\n"
 
-// upstream matches an upstream block. Group 1 is its first line, and group 2 is its body, whether folded or not.
-var upstream = regexp.MustCompile(`(?ms)^(    upstream \S+ \{)(` + sameBody + `|\n.*?^    \}\n)`)
+// upstreamBlockPattern matches an upstream block. Group 1 is its first line, and group 2 is its body, whether folded or not.
+var upstreamBlockPattern = regexp.MustCompile(`(?ms)^(    upstream \S+ \{)(` + sameBody + `|\n.*?^    \}\n)`)
 
 // fold splits text into lines. It shortens an upstream block to one line if it has the same body as the previous upstream block.
 func fold(text string) []string {
 	var previousBody string
-	folded := upstream.ReplaceAllStringFunc(text, func(block string) string {
-		m := upstream.FindStringSubmatch(block)
+	folded := upstreamBlockPattern.ReplaceAllStringFunc(text, func(block string) string {
+		m := upstreamBlockPattern.FindStringSubmatch(block)
 		firstLine, body := m[1], m[2]
 		if body == previousBody {
 			return firstLine + sameBody
@@ -127,8 +127,8 @@ func fold(text string) []string {
 // unfold restores the bodies of the upstream blocks that fold has shortened.
 func unfold(text string) string {
 	var lastFullBody string
-	return upstream.ReplaceAllStringFunc(text, func(block string) string {
-		m := upstream.FindStringSubmatch(block)
+	return upstreamBlockPattern.ReplaceAllStringFunc(text, func(block string) string {
+		m := upstreamBlockPattern.FindStringSubmatch(block)
 		firstLine, body := m[1], m[2]
 		if body != sameBody {
 			lastFullBody = body

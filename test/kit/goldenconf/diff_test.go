@@ -48,11 +48,11 @@ func TestDiffSurvivesAChangeElsewhere(t *testing.T) {
 		if got := diff(from, edit(from)); got != want {
 			t.Errorf("got:\n%s\nwant:\n%s", got, want)
 		}
-		if got, err := apply(from, want); err != nil || got != edit(from) {
+		if got, err := applyDiff(from, want); err != nil || got != edit(from) {
 			t.Errorf("apply: %v\n%s", err, got)
 		}
 	}
-	if _, err := apply(strings.ReplaceAll(base, "200", "204"), want); err == nil {
+	if _, err := applyDiff(strings.ReplaceAll(base, "200", "204"), want); err == nil {
 		t.Error("a diff was applied although the line that it removes is missing")
 	}
 }

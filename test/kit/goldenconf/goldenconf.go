@@ -52,7 +52,7 @@ func Read(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	configs := map[string]string{Base: readFile(t, filepath.Join(dir, Base+".conf"))}
 	for _, file := range diffFiles(t, dir) {
-		text, err := apply(configs[Base], readFile(t, file))
+		text, err := applyDiff(configs[Base], readFile(t, file))
 		if err != nil {
 			t.Fatalf("%s: %v (rewrite it with -update)", file, err)
 		}

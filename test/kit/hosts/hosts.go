@@ -26,13 +26,13 @@ import (
 
 // The last octets of the lab's addresses; see Lab.Address. Ours and Second both belong to the test process.
 const (
-	Ours      = 1
-	Second    = 2
-	VIP       = 100
-	firstHost = 11
+	TestProcessIP = 1
+	Second        = 2
+	VIP           = 100
+	firstHost     = 11
 )
 
-var labs atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need different networks
+var labCount atomic.Uint32 //nolint:gochecknoglobals // the labs of a process need different networks
 
 // Lab is one Ethernet segment with its hosts.
 type Lab struct {
@@ -53,7 +53,7 @@ type Lab struct {
 // New creates the Ethernet segment and connects the test process to it. Call Start to add the hosts.
 func New(t testing.TB) *Lab {
 	t.Helper()
-	l := &Lab{t: t, number: byte(labs.Add(1)), Dir: product.PublicDir(t), LAN: netns.NewLAN(t)}
+	l := &Lab{t: t, number: byte(labCount.Add(1)), Dir: product.PublicDir(t), LAN: netns.NewLAN(t)}
 	l.Proxy = "workerProcesses: 1"
 	l.VIP = "heartbeat: 200ms, misses: 15, proxyTimeout: 5s" // generous, so that CPU load causes no failover
 	// Connect an interface to the LAN in a temporary namespace, and then move it into the namespace of the test.
@@ -64,8 +64,8 @@ func New(t testing.TB) *Lab {
 	product.Must(t, errors.Join(temporary.Netlink().LinkSetNsFd(temporary.Link(t, name), int(here.Fd())), here.Close()))
 	link, err := netlink.LinkByName(name)
 	product.Must(t, err)
-	for _, last := range []byte{Ours, Second} {
-		product.Must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: l.Address(last).AsSlice(), Mask: net.CIDRMask(24, 32)}}))
+	for _, lastOctet := range []byte{TestProcessIP, Second} {
+		product.Must(t, netlink.AddrAdd(link, &netlink.Addr{IPNet: &net.IPNet{IP: l.Address(lastOctet).AsSlice(), Mask: net.CIDRMask(24, 32)}}))
 	}
 	product.Must(t, netlink.LinkSetUp(link))
 	product.Must(t, os.WriteFile(l.Path("gossip.key"), []byte(gossip.NewSecret().Reveal()+"\n"), 0o600))
@@ -73,14 +73,16 @@ func New(t testing.TB) *Lab {
 }
 
 // Address returns the address in the lab's subnet with the given last octet.
-func (l *Lab) Address(last byte) netip.Addr { return netip.AddrFrom4([4]byte{10, 77, l.number, last}) }
+func (l *Lab) Address(lastOctet byte) netip.Addr {
+	return netip.AddrFrom4([4]byte{10, 77, l.number, lastOctet})
+}
 
 // Path returns the path of a file in Dir.
 func (l *Lab) Path(name string) string { return filepath.Join(l.Dir, name) }
 
 // Listen opens a TCP port on an address of the test process until the test ends. With port 0, the kernel chooses the port.
-func (l *Lab) Listen(last byte, port uint16) net.Listener {
-	listener, err := new(net.ListenConfig).Listen(l.t.Context(), "tcp", netip.AddrPortFrom(l.Address(last), port).String())
+func (l *Lab) Listen(lastOctet byte, port uint16) net.Listener {
+	listener, err := new(net.ListenConfig).Listen(l.t.Context(), "tcp", netip.AddrPortFrom(l.Address(lastOctet), port).String())
 	product.Must(l.t, err)
 	l.t.Cleanup(func() { _ = listener.Close() })
 	return listener
@@ -111,17 +113,17 @@ func (l *Lab) Start(count int, settings string) []*Host {
 		if l.Preempt {
 			preemption = fmt.Sprint("priority: ", 150-i)
 		}
-		group := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], %s, %s}\n"+
+		groupSettings := fmt.Sprintf("vip: {interface: eth0, addresses: [%s], %s, %s}\n"+
 			"gossip: {host: %s, listen: \"%s:7946\", members: [%s], keyFile: %s}\n",
 			l.Address(VIP), preemption, l.VIP, h.Name, h.Address, strings.Join(members, ", "), l.Path("gossip.key"))
 		if count == 1 {
-			h.Address, group = l.Address(VIP), ""
+			h.Address, groupSettings = l.Address(VIP), ""
 		}
 		l.LAN.Join(l.t, h.Namespace, "eth0", netip.PrefixFrom(h.Address, 24))
 		h.Gateway = product.NewGateway(l.t, fmt.Sprintf(`listeners: {http: ["0.0.0.0:80"], https: ["0.0.0.0:443"]}
 proxy: {mode: managed, stopWithDaemon: %t, %s}
 reach: {mode: pod}
-%s%s`, stopNginxWithDaemon, l.Proxy, group, settings))
+%s%s`, stopNginxWithDaemon, l.Proxy, groupSettings, settings))
 		if count > 1 {
 			l.t.Cleanup(h.StopProxy)
 		}

@@ -14,11 +14,11 @@ import (
 	"headgate/test/kit/product"
 )
 
-// SlowRequest is the duration from which a request counts as disturbed. A connection attempt to a dead server takes longer.
-const SlowRequest = 750 * time.Millisecond
+// SlowRequestThreshold is the duration from which a request counts as disturbed. A connection attempt to a dead server takes longer.
+const SlowRequestThreshold = 750 * time.Millisecond
 
-// Requests summarizes the results of SendRequests.
-type Requests struct {
+// RequestSummary summarizes the results of SendRequests.
+type RequestSummary struct {
 	Sent     int
 	Failures []error
 	// LastDisturbed is the send time of the latest request that failed or was slow.
@@ -27,14 +27,14 @@ type Requests struct {
 
 // SendRequests sends twenty API requests per second through the load balancer at address, until stop is called.
 // Each request uses a new connection, and is not retried.
-func (c *Cluster) SendRequests(address string) (stop func() Requests) {
+func (c *Cluster) SendRequests(address string) (stop func() RequestSummary) {
 	var (
 		mu      sync.Mutex // guards result
-		result  Requests
+		result  RequestSummary
 		running sync.WaitGroup
 	)
 	send := func() {
-		sent := time.Now()
+		sentAt := time.Now()
 		err := c.Client().Get(c.t.Context(), "https://"+address+":6443/api/v1/namespaces/kube-system").Expect(http.StatusOK)
 		mu.Lock()
 		defer mu.Unlock()
@@ -42,8 +42,8 @@ func (c *Cluster) SendRequests(address string) (stop func() Requests) {
 		if err != nil {
 			result.Failures = append(result.Failures, err)
 		}
-		if (err != nil || time.Since(sent) > SlowRequest) && sent.After(result.LastDisturbed) {
-			result.LastDisturbed = sent
+		if (err != nil || time.Since(sentAt) > SlowRequestThreshold) && sentAt.After(result.LastDisturbed) {
+			result.LastDisturbed = sentAt
 		}
 	}
 	ctx, cancel := context.WithCancel(c.t.Context())
@@ -57,7 +57,7 @@ func (c *Cluster) SendRequests(address string) (stop func() Requests) {
 			}
 		}
 	})
-	return func() Requests {
+	return func() RequestSummary {
 		cancel()
 		running.Wait()
 		return result

@@ -26,9 +26,9 @@ const StartTimeout = 4 * time.Minute
 
 // The last bytes of the machines' addresses.
 const (
-	storeAt     = 20
-	firstServer = 21
-	firstNode   = 31
+	storeOctet       = 20
+	firstServerOctet = 21
+	firstNodeOctet   = 31
 )
 
 // Config describes a cluster.
@@ -65,9 +65,9 @@ func New(t testing.TB, config Config) *Cluster {
 	c := &Cluster{t: t, config: config, dir: product.PublicDir(t), Token: rand.Text()}
 	c.ca = product.Issue(t, nil, "kubernetes") // Without an issuer and hostnames, this creates a self-signed CA.
 	c.nextCA = product.Issue(t, nil, "kubernetes-next")
-	c.store = NewMachine(t, "store", storeAt, c.bootStore)
+	c.store = NewMachine(t, "store", storeOctet, c.bootStore)
 	for i := range config.Servers {
-		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServer+i, c.startServer))
+		c.Servers = append(c.Servers, NewMachine(t, fmt.Sprint("cp", i+1), firstServerOctet+i, c.startServer))
 		// The servers follow the load balancers in the list. Clip keeps append from writing into the caller's array.
 		c.config.Endpoints = append(slices.Clip(c.config.Endpoints), c.Servers[i].Address)
 	}

@@ -16,7 +16,7 @@ import (
 const Bridge = "edge0"
 
 // Address returns the address in the lab's /24 that has this last byte.
-func Address(last int) string { return fmt.Sprint("10.77.0.", last) }
+func Address(lastOctet int) string { return fmt.Sprint("10.77.0.", lastOctet) }
 
 // Machine is a simulated computer: a network namespace that is connected to the Bridge. It is powered off at first.
 type Machine struct {
@@ -27,16 +27,16 @@ type Machine struct {
 	NewHost func(testing.TB, string) *labhost.Host
 
 	t         testing.TB
-	logs      string
+	logDir    string
 	boot      func(*Machine)
 	processes map[string]*labhost.Process
 }
 
 // NewMachine returns a machine that calls boot each time it is powered on. If the test fails, it prints the logs of its programs.
-func NewMachine(t testing.TB, name string, last int, boot func(*Machine)) *Machine {
+func NewMachine(t testing.TB, name string, lastOctet int, boot func(*Machine)) *Machine {
 	m := &Machine{
-		Name: name, Address: Address(last), HardwareAddress: fmt.Sprintf("02:00:00:00:77:%02x", last), NewHost: labhost.New,
-		t: t, logs: t.TempDir(), boot: boot, processes: map[string]*labhost.Process{},
+		Name: name, Address: Address(lastOctet), HardwareAddress: fmt.Sprintf("02:00:00:00:77:%02x", lastOctet), NewHost: labhost.New,
+		t: t, logDir: t.TempDir(), boot: boot, processes: map[string]*labhost.Process{},
 	}
 	t.Cleanup(func() {
 		for program, p := range m.processes {
@@ -51,7 +51,7 @@ func NewMachine(t testing.TB, name string, last int, boot func(*Machine)) *Machi
 // PowerOn gives the machine a fresh network stack, and boots it.
 func (m *Machine) PowerOn() {
 	m.Host = m.NewHost(m.t, m.Name)
-	m.Host.LogDir = m.logs
+	m.Host.LogDir = m.logDir
 	holder := m.Run("cable", "sleep", "infinity") // a temporary process, whose PID identifies the namespace to `ip`
 	// Plug in the cable: a veth pair, with one end named after the machine on the bridge, and the other end as eth0 in the machine.
 	Shell(m.t, fmt.Sprintf("ip link add %[1]s type veth peer name eth0 address %s netns %d; ip link set %[1]s master %[4]s up",

@@ -40,7 +40,7 @@ func podNetwork(node int) string { return fmt.Sprintf("10.244.%d.0/24", node+1) 
 func (c *Cluster) newNode(index int) *Machine {
 	name := fmt.Sprint("node", index+1)
 	cgroups := makeCgroups(c.t)
-	return NewMachine(c.t, name, firstNode+index, func(m *Machine) {
+	return NewMachine(c.t, name, firstNodeOctet+index, func(m *Machine) {
 		for other, node := range c.Nodes {
 			if other != index {
 				m.Shell("ip route add " + podNetwork(other) + " via " + node.Address)
@@ -52,7 +52,7 @@ func (c *Cluster) newNode(index int) *Machine {
 		const enterCgroups = `for cgroup in $CGROUPS; do echo $$ >"$cgroup/cgroup.procs"; done; exec "$@"`
 		m.Run("node", "env", "-i", "PATH="+programsDir+":/usr/sbin:/usr/bin:/sbin:/bin", "CGROUPS="+strings.Join(cgroups, " "),
 			"CLUSTER="+c.dir, "NODE="+name, "ADDRESS="+m.Address, "POD_NETWORK="+podNetwork(index), "IMAGE="+Image,
-			"CNI_PLUGINS="+filepath.Join(folderOf(c.config.Release), "debian/usr/lib/cni"),
+			"CNI_PLUGINS="+filepath.Join(releaseCacheDir(c.config.Release), "debian/usr/lib/cni"),
 			"sh", "-ec", enterCgroups, "sh",
 			"unshare", "--cgroup", "--ipc", "--uts", "--pid", "--mount-proc", "--kill-child", "bash", "-c", nodeScript)
 	})
@@ -60,7 +60,7 @@ func (c *Cluster) newNode(index int) *Machine {
 
 // makeCgroups creates a node's cgroups below those of this process, so that the limits of the caller still apply.
 func makeCgroups(t testing.TB) (created []string) {
-	parents, err := ownCgroups()
+	parents, err := currentCgroupDirs()
 	product.Must(t, err)
 	for hierarchy, parent := range parents {
 		cgroup, err := os.MkdirTemp(parent, "headgate-node-") //nolint:usetesting // a cgroup, not a folder for files

@@ -36,13 +36,13 @@ touch complete`
 
 // Download fetches the programs of a release such as "1.34", unless the cache has them. Call it before you enter a network namespace.
 func Download(ctx context.Context, release string) error {
-	if out, err := exec.CommandContext(ctx, "sh", "-ec", downloadScript, folderOf(release), release).CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "sh", "-ec", downloadScript, releaseCacheDir(release), release).CombinedOutput(); err != nil {
 		return fmt.Errorf("download Kubernetes %s: %w\n%s", release, err, out)
 	}
 	return nil
 }
 
-func folderOf(release string) string {
+func releaseCacheDir(release string) string {
 	cache, err := os.UserCacheDir()
 	if err != nil {
 		cache = os.TempDir() // not /var/cache, which a node cannot see
@@ -51,12 +51,14 @@ func folderOf(release string) string {
 }
 
 // Program returns the path of a downloaded program, such as "kubectl".
-func Program(release, name string) string { return filepath.Join(folderOf(release), "bin", name) }
+func Program(release, name string) string {
+	return filepath.Join(releaseCacheDir(release), "bin", name)
+}
 
-// Cgroups returns an error unless the host provides the cgroups that nodes need.
+// CheckCgroups returns an error unless the host provides the cgroups that nodes need.
 // To skip tests on other hosts, pass the result to a function such as needs.OrSkipPackage.
-func Cgroups() error {
-	folders, err := ownCgroups()
+func CheckCgroups() error {
+	folders, err := currentCgroupDirs()
 	if err != nil {
 		return err
 	}
@@ -64,16 +66,16 @@ func Cgroups() error {
 		return errors.New("the nodes of the test cluster need cgroup v1: boot this machine with systemd.unified_cgroup_hierarchy=0")
 	}
 	// Check that this process may create cgroups, by creating one and removing it again.
-	trial, err := os.MkdirTemp(folders["memory"], "headgate-")
+	testCgroup, err := os.MkdirTemp(folders["memory"], "headgate-")
 	if err != nil {
 		return fmt.Errorf("the nodes of the test cluster need cgroups of their own: %w", err)
 	}
-	return os.Remove(trial)
+	return os.Remove(testCgroup)
 }
 
-// ownCgroups returns the folder of this process in each hierarchy of cgroup v1.
+// currentCgroupDirs returns the folder of this process in each hierarchy of cgroup v1.
 // For example, the line "4:memory:/user.slice" in /proc/self/cgroup maps "memory" to /sys/fs/cgroup/memory/user.slice.
-func ownCgroups() (map[string]string, error) {
+func currentCgroupDirs() (map[string]string, error) {
 	text, err := os.ReadFile("/proc/self/cgroup")
 	folders := map[string]string{}
 	for line := range strings.Lines(string(text)) {

@@ -26,7 +26,7 @@ func Veth(t testing.TB, a, b End) {
 	attributes.Name = a.Interface
 	attributes.Namespace = netlink.NsFd(a.Namespace.handle)
 	cable := &netlink.Veth{LinkAttrs: attributes, PeerName: b.Interface, PeerNamespace: netlink.NsFd(b.Namespace.handle)}
-	if err := a.Namespace.link.LinkAdd(cable); err != nil {
+	if err := a.Namespace.netlinkHandle.LinkAdd(cable); err != nil {
 		t.Fatalf("veth %s to %s: %v", a.Interface, b.Interface, err)
 	}
 	a.Namespace.Up(t, a.Interface)
@@ -55,7 +55,7 @@ func NewLAN(t testing.TB) *LAN {
 	attributes := netlink.NewLinkAttrs()
 	attributes.Name = bridge
 	snooping := false
-	if err := l.namespace.link.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: &snooping}); err != nil {
+	if err := l.namespace.netlinkHandle.LinkAdd(&netlink.Bridge{LinkAttrs: attributes, MulticastSnooping: &snooping}); err != nil {
 		t.Fatalf("make the bridge: %v", err)
 	}
 	l.namespace.Up(t, bridge)
@@ -71,7 +71,7 @@ func (l *LAN) Join(t testing.TB, n *Namespace, iface string, addresses ...netip.
 	l.mu.Unlock()
 	Veth(t, End{n, iface}, End{l.namespace, port})
 	master := l.namespace.Link(t, bridge)
-	if err := l.namespace.link.LinkSetMaster(l.namespace.Link(t, port), master); err != nil {
+	if err := l.namespace.netlinkHandle.LinkSetMaster(l.namespace.Link(t, port), master); err != nil {
 		t.Fatalf("join %s: %v", iface, err)
 	}
 	for _, a := range addresses {
@@ -128,13 +128,13 @@ func (l *LAN) setState(t testing.TB, e End, state byte) {
 	if err != nil {
 		t.Fatalf("state %d of the port of %s: %v", state, e.Interface, err)
 	}
-	var now byte
+	var actualState byte
 	err = l.namespace.Do(func() (err error) {
-		now, err = portState(index)
+		actualState, err = portState(index)
 		return err
 	})
-	if err != nil || now != state {
-		t.Fatalf("the port of %s is in state %d, want %d: %v", e.Interface, now, state, err)
+	if err != nil || actualState != state {
+		t.Fatalf("the port of %s is in state %d, want %d: %v", e.Interface, actualState, state, err)
 	}
 }
 
@@ -188,9 +188,9 @@ func stateOf(attributes []syscall.NetlinkRouteAttr) (state byte, found bool) {
 		if err != nil {
 			return 0, false
 		}
-		for _, i := range inner {
-			if i.Attr.Type == nl.IFLA_BRPORT_STATE && len(i.Value) == 1 {
-				return i.Value[0], true
+		for _, nested := range inner {
+			if nested.Attr.Type == nl.IFLA_BRPORT_STATE && len(nested.Value) == 1 {
+				return nested.Value[0], true
 			}
 		}
 	}

@@ -39,8 +39,8 @@ func Require(t testing.TB) {
 
 // Namespace is one host of the small network. Its methods may be called from any goroutine.
 type Namespace struct {
-	handle kernel.NsHandle
-	link   *netlink.Handle
+	handle        kernel.NsHandle
+	netlinkHandle *netlink.Handle
 }
 
 // New creates a namespace with its loopback up, and closes it when the test ends. It skips the test as [Require] does.
@@ -57,7 +57,7 @@ func New(t testing.TB) *Namespace {
 	if err != nil {
 		t.Fatalf("netlink in the namespace: %v", err)
 	}
-	n := &Namespace{handle: handle, link: link}
+	n := &Namespace{handle: handle, netlinkHandle: link}
 	t.Cleanup(func() {
 		link.Close()
 		_ = handle.Close()
@@ -142,7 +142,7 @@ func (n *Namespace) Shell(script string) (string, error) {
 }
 
 // Netlink is a route netlink handle of the namespace, closed with it.
-func (n *Namespace) Netlink() *netlink.Handle { return n.link }
+func (n *Namespace) Netlink() *netlink.Handle { return n.netlinkHandle }
 
 // Sysctl writes a value; key is a path below /proc/sys, as net/ipv4/conf/eth0/arp_ignore.
 func (n *Namespace) Sysctl(t testing.TB, key, value string) {
@@ -171,7 +171,7 @@ func sysctlPath(key string) string { return filepath.Join("/proc/sys", filepath.
 // Link looks an interface up and fails the test if there is none.
 func (n *Namespace) Link(t testing.TB, iface string) netlink.Link {
 	t.Helper()
-	link, err := n.link.LinkByName(iface)
+	link, err := n.netlinkHandle.LinkByName(iface)
 	if err != nil {
 		t.Fatalf("interface %s: %v", iface, err)
 	}
@@ -181,7 +181,7 @@ func (n *Namespace) Link(t testing.TB, iface string) netlink.Link {
 // Move hands an interface over to another namespace, where it is down.
 func (n *Namespace) Move(t testing.TB, iface string, to *Namespace) {
 	t.Helper()
-	if err := n.link.LinkSetNsFd(n.Link(t, iface), int(to.handle)); err != nil {
+	if err := n.netlinkHandle.LinkSetNsFd(n.Link(t, iface), int(to.handle)); err != nil {
 		t.Fatalf("move %s: %v", iface, err)
 	}
 }
@@ -189,7 +189,7 @@ func (n *Namespace) Move(t testing.TB, iface string, to *Namespace) {
 // Up sets the interface up.
 func (n *Namespace) Up(t testing.TB, iface string) {
 	t.Helper()
-	if err := n.link.LinkSetUp(n.Link(t, iface)); err != nil {
+	if err := n.netlinkHandle.LinkSetUp(n.Link(t, iface)); err != nil {
 		t.Fatalf("set %s up: %v", iface, err)
 	}
 }
@@ -197,7 +197,7 @@ func (n *Namespace) Up(t testing.TB, iface string) {
 // Down sets the interface down, as ip link set IFACE down.
 func (n *Namespace) Down(t testing.TB, iface string) {
 	t.Helper()
-	if err := n.link.LinkSetDown(n.Link(t, iface)); err != nil {
+	if err := n.netlinkHandle.LinkSetDown(n.Link(t, iface)); err != nil {
 		t.Fatalf("set %s down: %v", iface, err)
 	}
 }
@@ -209,7 +209,7 @@ func (n *Namespace) AddAddress(t testing.TB, iface string, prefix netip.Prefix) 
 	if prefix.Addr().Is6() {
 		a.Flags = unix.IFA_F_NODAD
 	}
-	if err := n.link.AddrAdd(n.Link(t, iface), a); err != nil {
+	if err := n.netlinkHandle.AddrAdd(n.Link(t, iface), a); err != nil {
 		t.Fatalf("add %s to %s: %v", prefix, iface, err)
 	}
 }
@@ -217,7 +217,7 @@ func (n *Namespace) AddAddress(t testing.TB, iface string, prefix netip.Prefix) 
 // RemoveAddress takes the address off, as an administrator would.
 func (n *Namespace) RemoveAddress(t testing.TB, iface string, prefix netip.Prefix) {
 	t.Helper()
-	if err := n.link.AddrDel(n.Link(t, iface), &netlink.Addr{IPNet: ipNet(prefix)}); err != nil {
+	if err := n.netlinkHandle.AddrDel(n.Link(t, iface), &netlink.Addr{IPNet: ipNet(prefix)}); err != nil {
 		t.Fatalf("remove %s from %s: %v", prefix, iface, err)
 	}
 }
@@ -230,9 +230,9 @@ func ipNet(p netip.Prefix) *net.IPNet {
 func (n *Namespace) Addresses(t testing.TB, iface string) []netip.Prefix {
 	t.Helper()
 	link := n.Link(t, iface)
-	list, err := n.link.AddrList(link, netlink.FAMILY_ALL)
+	list, err := n.netlinkHandle.AddrList(link, netlink.FAMILY_ALL)
 	for errors.Is(err, netlink.ErrDumpInterrupted) { // something changed meanwhile
-		list, err = n.link.AddrList(link, netlink.FAMILY_ALL)
+		list, err = n.netlinkHandle.AddrList(link, netlink.FAMILY_ALL)
 	}
 	if err != nil {
 		t.Fatalf("addresses of %s: %v", iface, err)
@@ -259,9 +259,9 @@ func (n *Namespace) HardwareAddr(t testing.TB, iface string) net.HardwareAddr {
 func (n *Namespace) Neighbour(t testing.TB, iface string, ip netip.Addr) net.HardwareAddr {
 	t.Helper()
 	index := n.Link(t, iface).Attrs().Index
-	list, err := n.link.NeighList(index, netlink.FAMILY_ALL)
+	list, err := n.netlinkHandle.NeighList(index, netlink.FAMILY_ALL)
 	for errors.Is(err, netlink.ErrDumpInterrupted) {
-		list, err = n.link.NeighList(index, netlink.FAMILY_ALL)
+		list, err = n.netlinkHandle.NeighList(index, netlink.FAMILY_ALL)
 	}
 	if err != nil {
 		t.Fatalf("neighbours on %s: %v", iface, err)
@@ -278,7 +278,7 @@ func (n *Namespace) Neighbour(t testing.TB, iface string, ip netip.Addr) net.Har
 func (n *Namespace) AddRoute(t testing.TB, iface string, dst netip.Prefix, gateway netip.Addr) {
 	t.Helper()
 	r := &netlink.Route{LinkIndex: n.Link(t, iface).Attrs().Index, Dst: ipNet(dst), Gw: gateway.AsSlice()}
-	if err := n.link.RouteAdd(r); err != nil {
+	if err := n.netlinkHandle.RouteAdd(r); err != nil {
 		t.Fatalf("route %s via %s: %v", dst, gateway, err)
 	}
 }

@@ -13,10 +13,10 @@ import (
 
 // The tests connect two network namespaces, a and b, which have these addresses.
 var (
-	left   = netip.MustParsePrefix("192.0.2.1/24")
-	right  = netip.MustParsePrefix("192.0.2.2/24")
-	left6  = netip.MustParsePrefix("2001:db8::1/64")
-	right6 = netip.MustParsePrefix("2001:db8::2/64")
+	ipv4OfA = netip.MustParsePrefix("192.0.2.1/24")
+	ipv4OfB = netip.MustParsePrefix("192.0.2.2/24")
+	ipv6OfA = netip.MustParsePrefix("2001:db8::1/64")
+	ipv6OfB = netip.MustParsePrefix("2001:db8::2/64")
 )
 
 // datagramArrives sends one UDP datagram to an address of the receiver, and reports whether it arrives within the timeout.
@@ -48,30 +48,30 @@ func datagramArrives(t *testing.T, sender, receiver *netns.Namespace, to netip.A
 // A LAN is a Linux bridge to which namespaces are attached. Cut makes it silently drop the frames of one interface, and Heal undoes that.
 func TestLANCarriesUntilItIsCut(t *testing.T) {
 	lan, a, b := netns.NewLAN(t), netns.New(t), netns.New(t)
-	lan.Join(t, a, "eth0", left, left6)
-	lan.Join(t, b, "eth0", right, right6)
-	for _, to := range []netip.Addr{right.Addr(), right6.Addr()} {
+	lan.Join(t, a, "eth0", ipv4OfA, ipv6OfA)
+	lan.Join(t, b, "eth0", ipv4OfB, ipv6OfB)
+	for _, to := range []netip.Addr{ipv4OfB.Addr(), ipv6OfB.Addr()} {
 		if !datagramArrives(t, a, b, to, 5*time.Second) {
 			t.Errorf("no datagram to %s over a good LAN", to)
 		}
 	}
 	// The ARP cache of a must now have the MAC address of b.
-	if got, want := a.Neighbour(t, "eth0", right.Addr()).String(), b.HardwareAddr(t, "eth0").String(); got != want {
+	if got, want := a.Neighbour(t, "eth0", ipv4OfB.Addr()).String(), b.HardwareAddr(t, "eth0").String(); got != want {
 		t.Errorf("the neighbour is %s, want %s", got, want)
 	}
 	lan.Cut(t, b, "eth0")
-	if datagramArrives(t, a, b, right.Addr(), 50*time.Millisecond) {
+	if datagramArrives(t, a, b, ipv4OfB.Addr(), 50*time.Millisecond) {
 		t.Error("a datagram passed a cut LAN")
 	}
 	lan.Heal(t, b, "eth0")
-	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) {
+	if !datagramArrives(t, a, b, ipv4OfB.Addr(), 5*time.Second) {
 		t.Error("no datagram after the LAN healed")
 	}
 }
 
 func TestUnplugTakesTheCarrier(t *testing.T) {
 	lan, a := netns.NewLAN(t), netns.New(t)
-	lan.Join(t, a, "eth0", left)
+	lan.Join(t, a, "eth0", ipv4OfA)
 	carrier := func() bool { return a.Link(t, "eth0").Attrs().OperState.String() == "up" }
 	netns.Eventually(t, 5*time.Second, "carrier", carrier)
 	lan.Unplug(t, a, "eth0")
@@ -84,30 +84,30 @@ func TestUnplugTakesTheCarrier(t *testing.T) {
 func TestSwitchCutsOneWayLosesAndDelays(t *testing.T) {
 	const lossSeed = 1 // makes the random packet loss repeatable
 	s, a, b := netns.NewSwitch(t, lossSeed), netns.New(t), netns.New(t)
-	s.Join(t, a, "tap0", left)
-	s.Join(t, b, "tap0", right)
+	s.Join(t, a, "tap0", ipv4OfA)
+	s.Join(t, b, "tap0", ipv4OfB)
 	portA := netns.End{Namespace: a, Interface: "tap0"}
 	portB := netns.End{Namespace: b, Interface: "tap0"}
-	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) || !datagramArrives(t, b, a, left.Addr(), 5*time.Second) {
+	if !datagramArrives(t, a, b, ipv4OfB.Addr(), 5*time.Second) || !datagramArrives(t, b, a, ipv4OfA.Addr(), 5*time.Second) {
 		t.Fatal("no datagram over a good switch")
 	}
 	s.Set(portA, portB, netns.Fault{Cut: true})
-	if datagramArrives(t, a, b, right.Addr(), 50*time.Millisecond) {
+	if datagramArrives(t, a, b, ipv4OfB.Addr(), 50*time.Millisecond) {
 		t.Error("a datagram passed the cut direction")
 	}
-	if !datagramArrives(t, b, a, left.Addr(), 5*time.Second) {
+	if !datagramArrives(t, b, a, ipv4OfA.Addr(), 5*time.Second) {
 		t.Error("the other direction was cut as well")
 	}
 	const delay = 80 * time.Millisecond
 	s.Set(portA, portB, netns.Fault{Delay: delay})
 	start := time.Now()
-	if !datagramArrives(t, a, b, right.Addr(), 5*time.Second) || time.Since(start) < delay {
+	if !datagramArrives(t, a, b, ipv4OfB.Addr(), 5*time.Second) || time.Since(start) < delay {
 		t.Errorf("a datagram took %s, want at least %s", time.Since(start), delay)
 	}
 	s.Set(portA, portB, netns.Fault{Loss: 0.5})
 	passed := 0
 	for range 40 {
-		if datagramArrives(t, a, b, right.Addr(), 20*time.Millisecond) {
+		if datagramArrives(t, a, b, ipv4OfB.Addr(), 20*time.Millisecond) {
 			passed++
 		}
 	}

@@ -28,11 +28,11 @@ type Fault struct {
 // Switch is an Ethernet switch that runs in the test process, using TAP interfaces. It floods every frame to all interfaces,
 // and applies the faults from [Switch.Set]. It is slower than a [LAN], so use it only to inject faults.
 type Switch struct {
-	mu     sync.Mutex // guards what follows
-	ports  map[End]*port
-	faults map[direction]Fault
-	random *rand.Rand
-	wait   sync.WaitGroup
+	mu         sync.Mutex // guards what follows
+	ports      map[End]*port
+	faults     map[direction]Fault
+	random     *rand.Rand
+	goroutines sync.WaitGroup
 }
 
 // direction is one way between two interfaces. An End is a network namespace and the name of an interface in it.
@@ -68,8 +68,8 @@ func (s *Switch) Join(t testing.TB, n *Namespace, iface string, addresses ...net
 	s.mu.Lock()
 	s.ports[end] = p
 	s.mu.Unlock()
-	s.wait.Go(func() { s.read(end, p) })
-	s.wait.Go(p.write)
+	s.goroutines.Go(func() { s.readLoop(end, p) })
+	s.goroutines.Go(p.writeLoop)
 }
 
 // Set sets the fault for frames from one interface to another. The opposite direction is not affected.
@@ -99,7 +99,7 @@ func openTAP(iface string) (*os.File, error) {
 // frameBytes holds any frame of a TAP interface, offloads included.
 const frameBytes = 1 << 16
 
-func (s *Switch) read(from End, p *port) {
+func (s *Switch) readLoop(from End, p *port) {
 	buffer := make([]byte, frameBytes)
 	for {
 		length, err := p.tap.Read(buffer)
@@ -139,7 +139,7 @@ func (s *Switch) close() {
 		_ = p.tap.Close()
 	}
 	s.mu.Unlock()
-	s.wait.Wait()
+	s.goroutines.Wait()
 }
 
 // port is one interface and the frames that wait for it.
@@ -148,15 +148,15 @@ type port struct {
 	wake   chan struct{} // wakes the writer; capacity 1, so that several signals merge
 	closed chan struct{}
 
-	mu    sync.Mutex // guards the fields below
-	queue frameHeap
-	count uint64
+	mu           sync.Mutex // guards the fields below
+	queue        frameHeap
+	lastSequence uint64
 }
 
 func (p *port) send(frame []byte, at time.Time) {
 	p.mu.Lock()
-	p.count++
-	heap.Push(&p.queue, delayedFrame{at: at, sequence: p.count, frame: frame})
+	p.lastSequence++
+	heap.Push(&p.queue, delayedFrame{at: at, sequence: p.lastSequence, frame: frame})
 	p.mu.Unlock()
 	select {
 	case p.wake <- struct{}{}:
@@ -164,7 +164,7 @@ func (p *port) send(frame []byte, at time.Time) {
 	}
 }
 
-func (p *port) write() {
+func (p *port) writeLoop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -176,7 +176,7 @@ func (p *port) write() {
 		}
 		// Deliver all frames that are due, and then set the timer for the next one.
 		for {
-			frame, wait := p.due()
+			frame, wait := p.takeDueFrame()
 			if frame == nil {
 				timer.Reset(wait)
 				break
@@ -187,8 +187,8 @@ func (p *port) write() {
 	}
 }
 
-// due removes and returns the next frame that is due. If there is none, it returns nil and the time to wait.
-func (p *port) due() ([]byte, time.Duration) {
+// takeDueFrame removes and returns the next frame that is due. If there is none, it returns nil and the time to wait.
+func (p *port) takeDueFrame() ([]byte, time.Duration) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if len(p.queue) == 0 {

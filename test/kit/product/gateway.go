@@ -28,8 +28,8 @@ type Gateway struct {
 	// Binary and Env are used to run the daemon and all commands. A test may change them before Start.
 	Binary string
 	Env    []string
-	// ProxyIsKilled skips the final check of nginx's error log. Set it if the test kills workers, because nginx logs an alert for each.
-	ProxyIsKilled bool
+	// SkipErrorLogCheck skips the final check of nginx's error log. Set it if the test kills workers, because nginx logs an alert for each.
+	SkipErrorLogCheck bool
 
 	Cmd *exec.Cmd // the daemon; nil while none runs
 	Log *Log      // the daemon's output, across restarts
@@ -54,7 +54,7 @@ func NewGateway(tb testing.TB, settings string) *Gateway {
 	g.Configure(settings)
 	tb.Cleanup(func() {
 		g.Stop()
-		if !g.ProxyIsKilled {
+		if !g.SkipErrorLogCheck {
 			checkProxyErrorLog(tb, g.Dir)
 		}
 		checkLogForCrashes(tb, g.Log.String())

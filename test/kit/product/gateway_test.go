@@ -44,7 +44,7 @@ func TestRunStops(t *testing.T) {
 	t.Run("inner", func(t *testing.T) {
 		const script = `trap 'touch "$0"; exit 0' TERM; echo up; while :; do sleep 0.01; done`
 		log := Run(t, exec.CommandContext(context.WithoutCancel(t.Context()), "/bin/sh", "-c", script, stopped), dir)
-		Mentions(t, "up\n", log.String)
+		AwaitText(t, "up\n", log.String)
 	})
 	if _, err := os.Stat(stopped); err != nil {
 		t.Error(err)

@@ -21,11 +21,11 @@ func Install(tb testing.TB, dir string) {
 		Must(tb, os.Symlink(Binary(), command))
 		return
 	}
-	plain := filepath.Join(PublicDir(tb), "headgate")
-	Must(tb, Build(plain))
+	binaryWithoutRaceDetector := filepath.Join(PublicDir(tb), "headgate")
+	Must(tb, Build(binaryWithoutRaceDetector))
 	script := fmt.Sprintf(`#!/bin/sh
 case "$1" in run | dev | proxy | vip | compare | check) exec '%s' "$@" ;; esac
 exec '%s' "$@"
-`, Binary(), plain)
+`, Binary(), binaryWithoutRaceDetector)
 	Must(tb, os.WriteFile(command, []byte(script), 0o755))
 }

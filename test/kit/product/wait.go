@@ -54,8 +54,8 @@ func Until(tb testing.TB, what string, holds func() bool) {
 	})
 }
 
-// Mentions waits until the result of read contains text.
-func Mentions(tb testing.TB, text string, read func() string) {
+// AwaitText waits until the result of read contains text.
+func AwaitText(tb testing.TB, text string, read func() string) {
 	tb.Helper()
 	Eventually(tb, func() error {
 		if got := read(); !strings.Contains(got, text) {

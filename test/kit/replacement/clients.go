@@ -16,8 +16,8 @@ import (
 const (
 	// smallSample is large enough that a cluster with a share of 10 % is missed less than once in a billion samples.
 	smallSample = 200
-	// longLived is how many connections of each kind, and how many sticky sessions, each cluster gets.
-	longLived = 4
+	// longLivedPerCluster is how many connections of each kind, and how many sticky sessions, each cluster gets.
+	longLivedPerCluster = 4
 )
 
 // clients holds the clients that stay active across the steps of the scenario, in which one cluster replaces another.
@@ -36,15 +36,15 @@ type clients struct {
 // session is a browser that has a sticky cookie.
 type session struct {
 	target
-	with cnilab.PodResponse // the pod to which the session is bound
+	boundPod cnilab.PodResponse // the pod to which the session is bound
 }
 
 func (s *scenario) recordFailure(format string, args ...any) {
 	s.current.Failures = append(s.current.Failures, fmt.Sprintf(format, args...))
 }
 
-// record adds the requests and failures from one period of steady load to the current step.
-func (s *scenario) record(segment *load.Segment) {
+// recordLoadSegment adds the requests and failures from one period of steady load to the current step.
+func (s *scenario) recordLoadSegment(segment *load.Segment) {
 	s.current.Requests += segment.Requests
 	for _, failure := range segment.Failures {
 		s.recordFailure("request sent at %s: %s", failure.Sent.Format(time.StampMilli), failure)
@@ -53,13 +53,13 @@ func (s *scenario) record(segment *load.Segment) {
 
 func (s *scenario) startLoad() {
 	for _, to := range s.targets() {
-		s.traffic = append(s.traffic, s.network.StartLoad(s.loadConfig(to)))
+		s.traffic = append(s.traffic, s.network.StartLoad(s.loadGeneratorConfig(to)))
 	}
 }
 
 func (s *scenario) stopLoad() {
 	for _, traffic := range s.traffic {
-		s.record(traffic.Stop())
+		s.recordLoadSegment(traffic.Stop())
 	}
 	s.traffic = nil
 }
@@ -102,7 +102,7 @@ func (s *scenario) sample(to target, requests int) map[string]int {
 // The regular targets use virtual IP addresses. An additional target connects directly to the second host's own address.
 func (s *scenario) expectOnly(cluster string) {
 	s.t.Helper()
-	for _, to := range append(s.targets(), s.ingress.through(s.hosts[1])) {
+	for _, to := range append(s.targets(), s.ingress.atHost(s.hosts[1])) {
 		if responses := s.sample(to, smallSample); len(responses) != 1 || responses[cluster] == 0 {
 			s.t.Errorf("%s: the %s at %s should lead only to %s, but led to %v", s.current.Name, to.kind, to.address, cluster, responses)
 		}
@@ -119,14 +119,14 @@ func (s *scenario) expectBoth(targets ...target) {
 	}
 }
 
-// collect calls try until it has succeeded longLived times. A client cannot choose its cluster, so most tries may reach the wrong one.
-func (s *scenario) collect(what string, try func() bool) {
+// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. A client cannot choose its cluster, so most tries may reach the wrong one.
+func (s *scenario) retryUntilEnough(what string, try func() bool) {
 	found := 0
-	for range longLived * smallSample {
+	for range longLivedPerCluster * smallSample {
 		if try() {
 			found++
 		}
-		if found == longLived {
+		if found == longLivedPerCluster {
 			return
 		}
 	}
@@ -136,9 +136,9 @@ func (s *scenario) collect(what string, try func() bool) {
 // openConversations opens WebSockets and plain TCP connections to a cluster.
 func (s *scenario) openConversations(cluster string) {
 	for _, to := range []target{s.route, s.balancer} {
-		s.collect("connections to "+cluster+" through the "+to.kind, func() bool {
+		s.retryUntilEnough("connections to "+cluster+" through the "+to.kind, func() bool {
 			conversation := s.network.StartConversation(to.address, strings.TrimPrefix(to.url, "http://"))
-			if conversation.With.Cluster != cluster {
+			if conversation.Peer.Cluster != cluster {
 				conversation.Close()
 				return false
 			}
@@ -151,23 +151,23 @@ func (s *scenario) openConversations(cluster string) {
 func (s *scenario) closeConversations(cluster string) {
 	s.checkConversations()
 	s.conversations = slices.DeleteFunc(s.conversations, func(c *cnilab.Conversation) bool {
-		if c.With.Cluster == cluster {
+		if c.Peer.Cluster == cluster {
 			c.Close()
 		}
-		return c.With.Cluster == cluster
+		return c.Peer.Cluster == cluster
 	})
 }
 
 func (s *scenario) openSessions(cluster string) {
-	s.collect("sticky sessions in "+cluster, func() bool {
+	s.retryUntilEnough("sticky sessions in "+cluster, func() bool {
 		jar, err := cookiejar.New(nil)
 		product.Must(s.t, err)
 		browser := s.sticky
 		browser.cookies = jar
-		pod, err := s.getOnce(browser)
+		pod, err := s.getOverNewConnection(browser)
 		product.Must(s.t, err)
 		if pod.Cluster == cluster {
-			s.sessions = append(s.sessions, session{target: browser, with: pod})
+			s.sessions = append(s.sessions, session{target: browser, boundPod: pod})
 		}
 		return pod.Cluster == cluster
 	})
@@ -179,17 +179,17 @@ func (s *scenario) checkClients() {
 	s.checkFlows()
 	s.checkConversations()
 	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool {
-		pod, err := s.getOnce(browser.target)
-		moved := pod.Cluster != browser.with.Cluster || pod.Pod != browser.with.Pod
+		pod, err := s.getOverNewConnection(browser.target)
+		moved := pod.Cluster != browser.boundPod.Cluster || pod.Pod != browser.boundPod.Pod
 		if err != nil {
-			s.recordFailure("a sticky session with %v has failed: %v", browser.with, err)
+			s.recordFailure("a sticky session with %v has failed: %v", browser.boundPod, err)
 		} else if moved {
-			s.recordFailure("a sticky session has moved from %v to %v", browser.with, pod)
+			s.recordFailure("a sticky session has moved from %v to %v", browser.boundPod, pod)
 		}
 		return moved
 	})
 	for _, traffic := range s.traffic {
-		s.record(traffic.Cut()) // Cut returns the results since its previous call, and leaves the load running
+		s.recordLoadSegment(traffic.Cut()) // Cut returns the results since its previous call, and leaves the load running
 	}
 }
 
@@ -197,7 +197,7 @@ func (s *scenario) checkConversations() {
 	s.conversations = slices.DeleteFunc(s.conversations, func(c *cnilab.Conversation) bool {
 		err := c.Ping()
 		if err != nil {
-			s.recordFailure("an open connection to %v is broken: %v", c.With, err)
+			s.recordFailure("an open connection to %v is broken: %v", c.Peer, err)
 		}
 		return err != nil
 	})

@@ -30,14 +30,14 @@ const FailoverTimeout = time.Second
 func (s *scenario) addGreenWithWrongKubeconfig() {
 	for _, host := range s.hosts {
 		path := host.Path(greenKubeconfig)
-		s.labs[green].WriteKubeconfig(path)
+		s.labsByCluster[green].WriteKubeconfig(path)
 		wrong, err := clientcmd.LoadFromFile(path)
 		product.Must(s.t, err)
 		blueConfig, err := clientcmd.LoadFromFile(host.Path("kubeconfig"))
 		product.Must(s.t, err)
 		wrong.AuthInfos = blueConfig.AuthInfos
 		product.Must(s.t, clientcmd.WriteToFile(*wrong, path))
-		s.reload(host, s.bothClusters(host))
+		s.reload(host, s.configForBothClusters(host))
 	}
 	s.awaitCluster(green, "have a problem", func(c clusters.Details) bool { return c.Source.Error != "" && len(c.Problems) > 0 })
 	s.awaitServing(blue)
@@ -47,7 +47,7 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 	// Changes in blue must still take effect. Green gets the same Ingress, so that both clusters keep the same routes.
 	const hostname = "blue-goes-on.example.com"
 	s.publishNewHostname(blue, hostname)
-	s.labs[green].API.Apply(s.t, ingressFor(hostname))
+	s.labsByCluster[green].API.Apply(s.t, ingressFor(hostname))
 	s.expectOnly(blue)
 }
 
@@ -55,7 +55,7 @@ func (s *scenario) addGreenWithWrongKubeconfig() {
 func (s *scenario) emptyGreen() {
 	s.shift("green=50")
 	s.expectBoth(s.targets()...)
-	pods := s.labs[green].Pods()
+	pods := s.labsByCluster[green].Pods()
 	evictAll(pods, func() {
 		s.awaitCluster(green, "have no endpoints", func(c clusters.Details) bool { return c.Endpoints == 0 })
 		for _, to := range s.targets() {
@@ -74,7 +74,7 @@ func (s *scenario) emptyGreen() {
 	for _, pod := range pods {
 		pod.Node.AddPodAt(pod.IPv4)
 	}
-	s.labs[green].AwaitNodePorts()
+	s.labsByCluster[green].AwaitNodePorts()
 	s.awaitServing(green)
 }
 
@@ -116,7 +116,7 @@ func (s *scenario) awaitNoRequestsTo(cluster string, to target) {
 // rebootWithoutAPI takes one cluster's API server away, and reboots the second host. Both hosts must keep that cluster's endpoints and
 // share, and must still follow the changes in the other cluster.
 func (s *scenario) rebootWithoutAPI(dead, alive string) {
-	s.labs[dead].CloseAPI()
+	s.labsByCluster[dead].CloseAPI()
 	host := s.hosts[1]
 	s.current.Reloads += s.newReloads(host) // record this step's nginx reloads so far, before the reboot replaces nginx
 	host.Reboot()
@@ -129,21 +129,21 @@ func (s *scenario) rebootWithoutAPI(dead, alive string) {
 	s.awaitServing(alive)
 	// The rebooted host must reach all pods of both clusters. The requests go to its own address, and select the cluster with a header.
 	for _, cluster := range []string{alive, dead} {
-		to := s.ingress.through(host)
+		to := s.ingress.atHost(host)
 		to.cluster = cluster
 		s.awaitPods(to, cluster)
 	}
 	s.proxies[host] = s.proxyState(host) // the reboot has started a new nginx
-	s.expectBoth(append(s.targets(), s.ingress.through(host))...)
+	s.expectBoth(append(s.targets(), s.ingress.atHost(host))...)
 
-	s.labs[dead].OpenAPI()
+	s.labsByCluster[dead].OpenAPI()
 	s.awaitServing(dead)
 }
 
 // selectPods changes the selector of the lab's own Service "web", which the load does not use.
 func (s *scenario) selectPods(cluster, app string) {
 	patch := fmt.Appendf(nil, `{"spec": {"selector": {"app": %q}}}`, app)
-	services := s.labs[cluster].API.Client.CoreV1().Services("default")
+	services := s.labsByCluster[cluster].API.Client.CoreV1().Services("default")
 	_, err := services.Patch(s.t.Context(), "web", types.MergePatchType, patch, metav1.PatchOptions{})
 	product.Must(s.t, err)
 }
@@ -157,7 +157,7 @@ func (s *scenario) failOver() {
 	s.startLoad()
 	s.expectOnly(green)
 
-	for _, node := range s.labs[blue].Nodes {
+	for _, node := range s.labsByCluster[blue].Nodes {
 		node.Heal()
 	}
 	s.awaitServing(blue)
@@ -171,7 +171,7 @@ func (s *scenario) failOver() {
 func (s *scenario) killBlue() time.Duration {
 	var generators []*load.Generator
 	for _, to := range s.targets() {
-		config := s.loadConfig(to)
+		config := s.loadGeneratorConfig(to)
 		config.Timeout = FailoverTimeout
 		config.Rate = 50 // on a fixed schedule, so that requests that hang do not hold up later ones
 		generator := load.Start(s.t.Context(), config)
@@ -179,7 +179,7 @@ func (s *scenario) killBlue() time.Duration {
 		generators = append(generators, generator)
 	}
 	died := time.Now()
-	for _, node := range s.labs[blue].Nodes {
+	for _, node := range s.labsByCluster[blue].Nodes {
 		node.Cut()
 	}
 	s.awaitCluster(blue, "serve no Service", func(c clusters.Details) bool { return c.Services == 0 })
@@ -189,7 +189,7 @@ func (s *scenario) killBlue() time.Duration {
 	quietSince := time.Now()
 	s.await(func() error {
 		for _, generator := range generators {
-			sinceLastCheck := generator.Cut()
+			sinceLastCheck := generator.TakeSegment()
 			for _, failure := range sinceLastCheck.Failures {
 				failover = max(failover, failure.Sent.Sub(died))
 				quietSince = time.Now()

@@ -25,7 +25,7 @@ type addressesInStatus struct{ ingress, gateway, service string }
 // gives "", and an object with a second address cannot compare equal to a single address.
 func (s *site) publishedAddresses(cluster string) (addresses addressesInStatus) {
 	ctx := s.t.Context()
-	client := s.labs[cluster].API.Client
+	client := s.labsByCluster[cluster].API.Client
 	ingress, err := client.NetworkingV1().Ingresses("default").Get(ctx, "shop", metav1.GetOptions{})
 	product.Must(s.t, err)
 	for _, entry := range ingress.Status.LoadBalancer.Ingress {
@@ -49,7 +49,7 @@ func (s *site) publishedAddresses(cluster string) (addresses addressesInStatus) 
 
 // acmeSecrets returns the name and a hash of each Secret in which headgate stores its ACME account and certificates.
 func (s *site) acmeSecrets(cluster string) (secrets []string) {
-	list, err := s.labs[cluster].API.Client.CoreV1().Secrets("headgate-acme").List(s.t.Context(), metav1.ListOptions{})
+	list, err := s.labsByCluster[cluster].API.Client.CoreV1().Secrets("headgate-acme").List(s.t.Context(), metav1.ListOptions{})
 	product.Must(s.t, err)
 	for _, secret := range list.Items {
 		hash := sha256.Sum256(fmt.Append(nil, secret.Data)) // fmt prints a map sorted by key, so the hash is stable
@@ -59,7 +59,7 @@ func (s *site) acmeSecrets(cluster string) (secrets []string) {
 }
 
 // awaitCluster waits until a cluster's entry in `headgate clusters` meets a condition on both gateway hosts.
-func (s *site) awaitCluster(name, expectation string, holds func(clusters.Details) bool) {
+func (s *site) awaitCluster(name, expectation string, condition func(clusters.Details) bool) {
 	s.t.Helper()
 	for _, host := range s.hosts {
 		s.await(func() error {
@@ -67,7 +67,7 @@ func (s *site) awaitCluster(name, expectation string, holds func(clusters.Detail
 			if err := host.Query("/clusters", &overview); err != nil {
 				return err
 			}
-			if !slices.ContainsFunc(overview.Clusters, func(c clusters.Details) bool { return c.Name == name && holds(c) }) {
+			if !slices.ContainsFunc(overview.Clusters, func(c clusters.Details) bool { return c.Name == name && condition(c) }) {
 				return fmt.Errorf("%s should %s, but %s shows %+v", name, expectation, host.Name, overview)
 			}
 			return nil
@@ -91,7 +91,7 @@ func (s *site) awaitServing(cluster string) {
 // awaitRouted waits until the host sends requests directly to the pods of its only cluster.
 func (s *site) awaitRouted(host *cnilab.Edge, cluster string) {
 	s.t.Helper()
-	host.AwaitRoutes(s.labs[cluster].BlockRoutes()...) // a kernel route to each node's pod network
+	host.AwaitRoutes(s.labsByCluster[cluster].PodNetworkRoutes()...) // a kernel route to each node's pod network
 	// The Service "cart" has a pod on each of the nodes n1 to n3. The host must reach each pod by a route, and not by a NodePort.
 	host.AwaitPeers("cart", "n1 route, n2 route, n3 route")
 }

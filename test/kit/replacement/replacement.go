@@ -124,14 +124,14 @@ func (s *scenario) serveBlue() {
 
 func (s *scenario) addGreen() {
 	for _, host := range s.hosts {
-		s.labs[green].WriteKubeconfig(host.Path(greenKubeconfig))
-		s.reload(host, s.bothClusters(host))
+		s.labsByCluster[green].WriteKubeconfig(host.Path(greenKubeconfig))
+		s.reload(host, s.configForBothClusters(host))
 	}
 	s.awaitServing(green)
 	s.expectOnly(blue)
 	// The pod networks overlap, and the hosts' kernel routes must still lead to blue's nodes.
 	for _, host := range s.hosts {
-		host.AwaitRoutes(s.labs[blue].BlockRoutes()...)
+		host.AwaitRoutes(s.labsByCluster[blue].PodNetworkRoutes()...)
 	}
 }
 
@@ -153,7 +153,7 @@ func (s *scenario) shiftTenPercent() {
 	s.shift("green=10")
 	for _, to := range s.targets() {
 		requests := 10_000
-		if to.perConnection {
+		if to.balancedPerConnection {
 			requests = 4_000 // connections are costly; an error of two percentage points is still four standard deviations
 		}
 		percent := 100 * float64(s.sample(to, requests)[green]) / float64(requests)
@@ -198,14 +198,14 @@ func (s *scenario) drainBlue() {
 		s.t.Errorf("blue has open connections, but `headgate clusters wait` prints %q (%v)", output, err)
 	}
 	s.closeConversations(blue)
-	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool { return browser.with.Cluster == blue })
+	s.sessions = slices.DeleteFunc(s.sessions, func(browser session) bool { return browser.boundPod.Cluster == blue })
 	s.run(s.hosts[1], "clusters", "wait", blue, "--session-idle", "1s", "--timeout", "100s")
 }
 
 // deleteBlue destroys blue, and configures green as the only cluster. The pod networks then no longer overlap,
 // so the hosts switch to direct routes to green's pods.
 func (s *scenario) deleteBlue() {
-	s.labs[blue].Destroy()
+	s.labsByCluster[blue].Destroy()
 	s.expectOnly(green)
 	for _, host := range s.hosts {
 		s.reload(host, "kubeconfig: "+host.Path(greenKubeconfig)+"\nreach: {companions: true}")
@@ -216,7 +216,7 @@ func (s *scenario) deleteBlue() {
 	}
 	// Green's pods have the addresses that blue's had. A POST is not retried, so it fails if a connection to blue is still pooled.
 	for _, host := range s.hosts {
-		to := s.ingress.through(host)
+		to := s.ingress.atHost(host)
 		to.method = http.MethodPost
 		s.sample(to, smallSample)
 	}
@@ -234,9 +234,9 @@ func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }
 
-// bothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster with a
+// configForBothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster with a
 // header. A companion is a NodePort Service that headgate creates for pods which it cannot reach in any other way.
-func (s *scenario) bothClusters(host *cnilab.Edge) string {
+func (s *scenario) configForBothClusters(host *cnilab.Edge) string {
 	return fmt.Sprintf(`
 clusters:
   - {name: blue, home: true}

@@ -38,9 +38,9 @@ const (
 
 // site is the test environment: the old cluster (blue), the new cluster (green), and two gateway (edge) hosts in front of them.
 type site struct {
-	t       testing.TB
-	labs    map[string]*cnilab.Lab // by the name of the cluster
-	network *cnilab.Lab            // for the parts that both clusters share, such as the client
+	t             testing.TB
+	labsByCluster map[string]*cnilab.Lab // by the name of the cluster
+	network       *cnilab.Lab            // for the parts that both clusters share, such as the client
 	// The first host has the higher priority, so it owns all virtual IP addresses.
 	hosts    []*cnilab.Edge
 	settings map[*cnilab.Edge]string     // the keys of headgate.yaml that never change
@@ -54,25 +54,25 @@ type site struct {
 
 // newSite starts both clusters with the application, and returns when the edge hosts serve blue. They know nothing of green yet.
 func newSite(t testing.TB, headgate string) *site {
-	first := cnilab.New(t, cnilab.Config{Headgate: headgate, Name: blue, CNI: cnilab.FlannelVXLAN, Rate: 40})
+	blueLab := cnilab.New(t, cnilab.Config{Headgate: headgate, Name: blue, CNI: cnilab.FlannelVXLAN, Rate: 40})
 	s := &site{
-		t: t, network: first, labs: map[string]*cnilab.Lab{blue: first, green: first.AddCluster(green)},
+		t: t, network: blueLab, labsByCluster: map[string]*cnilab.Lab{blue: blueLab, green: blueLab.AddCluster(green)},
 		settings: map[*cnilab.Edge]string{}, proxies: map[*cnilab.Edge]proxyState{},
 	}
 	acmeSettings, roots := s.startCA()
 	s.addHosts(acmeSettings)
-	first.API.Apply(t, placeholder)
+	blueLab.API.Apply(t, placeholder)
 	s.deploy(blue)
 	for _, host := range s.hosts {
 		host.Start()
 	}
 	s.deploy(green, "--companions") // also lets headgate create NodePort Services in green, through which it can reach green's pods
 	s.awaitAddresses()
-	first.API.Delete(t, placeholder)
+	blueLab.API.Delete(t, placeholder)
 
 	s.ingress = target{kind: "Ingress", address: vip + ":443", url: "https://" + shopHost, certificate: s.awaitCertificate(roots)}
 	s.route = target{kind: "HTTPRoute", address: s.addresses.gateway + ":80", url: "http://api.example.com"}
-	s.balancer = target{kind: "LoadBalancer", address: s.addresses.service + ":5432", url: "http://database", perConnection: true}
+	s.balancer = target{kind: "LoadBalancer", address: s.addresses.service + ":5432", url: "http://database", balancedPerConnection: true}
 	s.sticky = target{kind: "sticky Ingress", address: vip + ":80", url: "http://cart.example.com"}
 	for _, host := range s.hosts {
 		s.awaitRouted(host, blue)
@@ -123,7 +123,7 @@ publish: {addresses: [%[3]s]}
 
 // deploy installs Gateway API in a cluster, runs `headgate bootstrap` against it, and applies the application.
 func (s *site) deploy(cluster string, bootstrapFlags ...string) {
-	l := s.labs[cluster]
+	l := s.labsByCluster[cluster]
 	l.API.InstallGatewayAPI(s.t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	l.Bootstrap(s.hosts[0], bootstrapFlags...)
 	l.API.Apply(s.t, application)
@@ -161,10 +161,10 @@ func (s *site) awaitCertificate(roots *x509.CertPool) (certificate *x509.Certifi
 
 // publishNewHostname creates an Ingress in a cluster, and waits until both hosts serve it. That shows that they follow this cluster.
 func (s *site) publishNewHostname(cluster, hostname string) {
-	s.labs[cluster].API.Apply(s.t, ingressFor(hostname))
+	s.labsByCluster[cluster].API.Apply(s.t, ingressFor(hostname))
 	for _, host := range s.hosts {
 		s.await(func() error {
-			_, err := s.getOnce(target{address: host.IPv4.String() + ":80", url: "http://" + hostname})
+			_, err := s.getOverNewConnection(target{address: host.IPv4.String() + ":80", url: "http://" + hostname})
 			return err
 		})
 	}

@@ -24,8 +24,8 @@ type target struct {
 	url     string
 	// certificate is the only server certificate that the client accepts.
 	certificate *x509.Certificate
-	// perConnection is true for a TCP service, where only a new connection can reach another pod.
-	perConnection bool
+	// balancedPerConnection is true for a TCP service, where only a new connection can reach another pod.
+	balancedPerConnection bool
 	// cluster, if set, is sent in the header that selects a cluster.
 	cluster string
 	// method replaces GET, if it is set.
@@ -33,19 +33,19 @@ type target struct {
 	cookies http.CookieJar
 }
 
-// through returns the target at a host's own address instead of the VIP.
-func (to target) through(host *cnilab.Edge) target {
+// atHost returns the target at a host's own address instead of the VIP.
+func (to target) atHost(host *cnilab.Edge) target {
 	to.address = netip.AddrPortFrom(host.IPv4, netip.MustParseAddrPort(to.address).Port()).String()
 	return to
 }
 
-// loadConfig returns the settings with which the load generator sends requests to the target from the site's client machine.
-func (s *site) loadConfig(to target) load.Config {
+// loadGeneratorConfig returns the settings with which the load generator sends requests to the target from the site's client machine.
+func (s *site) loadGeneratorConfig(to target) load.Config {
 	return load.Config{
 		Address: to.address, TLSAddress: to.address, Dial: s.network.Client.Dial, Timeout: cnilab.ClientTimeout,
 		URL: func(int64) string { return to.url },
 		Wrap: func(transport *http.Transport) http.RoundTripper {
-			transport.DisableKeepAlives = transport.DisableKeepAlives || to.perConnection
+			transport.DisableKeepAlives = transport.DisableKeepAlives || to.balancedPerConnection
 			transport.TLSClientConfig.VerifyConnection = to.verifyCertificate
 			return targetTransport{Transport: transport, to: to}
 		},
@@ -76,7 +76,7 @@ func (t targetTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 // newClient returns a client for single requests. The caller closes its idle connections.
 func (s *site) newClient(to target) *http.Client {
-	config := s.loadConfig(to)
+	config := s.loadGeneratorConfig(to)
 	client := config.Client()
 	client.Transport = config.Wrap(client.Transport.(*http.Transport))
 	client.Jar = to.cookies
@@ -93,8 +93,8 @@ func (s *site) get(client *http.Client, to target) (pod cnilab.PodResponse, err 
 	return pod, err
 }
 
-// getOnce is get over a new connection.
-func (s *site) getOnce(to target) (cnilab.PodResponse, error) {
+// getOverNewConnection is get over a new connection.
+func (s *site) getOverNewConnection(to target) (cnilab.PodResponse, error) {
 	client := s.newClient(to)
 	defer client.CloseIdleConnections()
 	return s.get(client, to)
@@ -106,14 +106,14 @@ func (s *site) awaitPods(to target, cluster string) {
 	seen := map[string]bool{}
 	s.await(func() error {
 		for range 20 {
-			pod, err := s.getOnce(to)
+			pod, err := s.getOverNewConnection(to)
 			if err != nil {
 				return err
 			}
 			if pod.Cluster == cluster {
 				seen[pod.Pod] = true
 			}
-			if len(seen) == len(s.labs[cluster].Pods()) {
+			if len(seen) == len(s.labsByCluster[cluster].Pods()) {
 				return nil
 			}
 		}

@@ -18,8 +18,8 @@ const udpTargetPort = 9053
 
 // flow is a UDP client that keeps its socket, as a game or a VPN does.
 type flow struct {
-	conn net.Conn
-	with cnilab.PodResponse // the response to the first datagram
+	conn          net.Conn
+	firstResponse cnilab.PodResponse // the response to the first datagram
 }
 
 // exchange sends a datagram, and returns the pod's response.
@@ -37,15 +37,15 @@ func (f flow) exchange() (pod cnilab.PodResponse, err error) {
 // openFlows starts UDP flows to a cluster, which must be getting all traffic. A flow to the other cluster would keep that cluster
 // from draining until the kernel's conntrack entry expires.
 func (s *scenario) openFlows(cluster string) {
-	for _, pod := range s.labs[cluster].Pods() {
+	for _, pod := range s.labsByCluster[cluster].Pods() {
 		pod.ServeUDP(udpTargetPort)
 	}
-	for range longLived {
+	for range longLivedPerCluster {
 		conn, err := s.network.Client.Dial(s.t.Context(), "udp", s.balancer.address)
 		product.Must(s.t, err)
 		s.t.Cleanup(func() { _ = conn.Close() })
 		f := flow{conn: conn}
-		f.with, err = f.exchange()
+		f.firstResponse, err = f.exchange()
 		product.Must(s.t, err)
 		s.flows = append(s.flows, f)
 	}
@@ -56,9 +56,9 @@ func (s *scenario) openFlows(cluster string) {
 func (s *scenario) checkFlows() {
 	s.flows = slices.DeleteFunc(s.flows, func(f flow) bool {
 		pod, err := f.exchange()
-		if pod != f.with {
-			s.recordFailure("a UDP flow has moved from %v to %v (error: %v)", f.with, pod, err)
+		if pod != f.firstResponse {
+			s.recordFailure("a UDP flow has moved from %v to %v (error: %v)", f.firstResponse, pod, err)
 		}
-		return pod != f.with
+		return pod != f.firstResponse
 	})
 }

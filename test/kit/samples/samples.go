@@ -60,18 +60,18 @@ func DecodeExchanges[Request, Response any](t testing.TB, path string) {
 // So the test fails if a field of T was renamed or removed, but not if one was added.
 func Decode[T any](t testing.TB, sample []byte) T {
 	t.Helper()
-	decoded := firstValue[T](t, sample)
+	decoded := decodeFirstValue[T](t, sample)
 	encoded, err := json.Marshal(&decoded)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, path := range lostValues("", firstValue[any](t, sample), firstValue[any](t, encoded)) {
+	for _, path := range lostValues("", decodeFirstValue[any](t, sample), decodeFirstValue[any](t, encoded)) {
 		t.Errorf("%T loses or changes %s of the sample", decoded, path)
 	}
 	return decoded
 }
 
-func firstValue[T any](t testing.TB, text []byte) T {
+func decodeFirstValue[T any](t testing.TB, text []byte) T {
 	t.Helper()
 	var value T
 	decoder := json.NewDecoder(bytes.NewReader(text))

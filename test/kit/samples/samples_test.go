@@ -9,7 +9,7 @@ import (
 // Each key is a re-encoded form of the sample, and maps to the path of the value that it has lost. An added field is no loss.
 // The ID is 2^53+1, so a detour through float64 would change it.
 func TestLostValues(t *testing.T) {
-	sample := firstValue[any](t, []byte(`{"hosts": [{"id": 9007199254740993}], "home": null}`))
+	sample := decodeFirstValue[any](t, []byte(`{"hosts": [{"id": 9007199254740993}], "home": null}`))
 	for encoded, want := range map[string]string{
 		`{"hosts": [{"id": 9007199254740993}], "home": null, "added": 1}`: "",
 		`{"hosts": [{"id": 9007199254740992}], "home": null}`:             ".hosts[0].id",
@@ -17,7 +17,7 @@ func TestLostValues(t *testing.T) {
 		`{"hosts": [], "home": null}`:                                     ".hosts",
 	} {
 		const rootPath = ""
-		reencoded := firstValue[any](t, []byte(encoded))
+		reencoded := decodeFirstValue[any](t, []byte(encoded))
 		if got := strings.Join(lostValues(rootPath, sample, reencoded), " "); got != want {
 			t.Errorf("%s: lost %q, want %q", encoded, got, want)
 		}

@@ -25,7 +25,7 @@ type Login struct {
 func (l Login) Cookie(scheme, host string, claims map[string]any) string {
 	// The ID tells the cookies of different logins apart. It has 12 hexadecimal digits.
 	hash := sha256.Sum256([]byte(l.Policy + "\n" + l.Issuer + "\n" + l.ClientID))
-	id := fmt.Sprintf("%x", hash[:6])
+	loginID := fmt.Sprintf("%x", hash[:6])
 
 	// The cookie is encrypted with AES-256-GCM. The key is derived from the client secret, as the HMAC of a fixed label.
 	mac := hmac.New(sha256.New, []byte(l.ClientSecret))
@@ -37,18 +37,18 @@ func (l Login) Cookie(scheme, host string, claims map[string]any) string {
 	if l.AccessToken != "" {
 		fields["tokens"] = map[string]string{"accessToken": l.AccessToken}
 	}
-	name := "headgate-session-" + id
+	name := "headgate-session-" + loginID
 	securePrefix := "__Host-"
 	scope := host
 	if l.CookieDomain != "" {
 		fields["domain"] = l.CookieDomain
-		name = "headgate-session-" + l.CookieDomain + "-" + id
+		name = "headgate-session-" + l.CookieDomain + "-" + loginID
 		securePrefix = "__Secure-"
 		scope = "domain " + l.CookieDomain
 	}
 	text := must(json.Marshal(fields))
 	// The associated data binds the encrypted cookie to its policy, scheme, and host or domain.
-	associatedData := strings.Join([]string{"session", l.Policy, id, scheme, scope}, "\n")
+	associatedData := strings.Join([]string{"session", l.Policy, loginID, scheme, scope}, "\n")
 	sealed := aead.Seal(nil, nil, text, []byte(associatedData)) // Seal generates the nonce, and puts it before the ciphertext
 	if scheme == "https" {
 		name = securePrefix + name

@@ -51,11 +51,11 @@ func (l Link) Start(tb testing.TB) {
 	tb.Helper()
 	tun := createDevice(tb)
 	var running sync.WaitGroup
-	up := &direction{queue: make(chan packet, maxPackets)}
-	down := &direction{queue: make(chan packet, maxPackets)}
-	running.Go(func() { l.receive(tun, up, down) })
-	running.Go(func() { up.deliver(tun) })
-	running.Go(func() { down.deliver(tun) })
+	toServer := &direction{queue: make(chan packet, maxPackets)}
+	toClient := &direction{queue: make(chan packet, maxPackets)}
+	running.Go(func() { l.receive(tun, toServer, toClient) })
+	running.Go(func() { toServer.deliver(tun) })
+	running.Go(func() { toClient.deliver(tun) })
 	tb.Cleanup(func() {
 		_ = tun.Close() // this also removes the device
 		running.Wait()
@@ -81,9 +81,9 @@ func createDevice(tb testing.TB) *os.File {
 }
 
 // receive queues the packets of the device until it is closed.
-func (l Link) receive(tun *os.File, up, down *direction) {
-	defer close(up.queue)
-	defer close(down.queue)
+func (l Link) receive(tun *os.File, toServer, toClient *direction) {
+	defer close(toServer.queue)
+	defer close(toClient.queue)
 	for {
 		data := make([]byte, mtu)
 		n, err := tun.Read(data)
@@ -104,9 +104,9 @@ func (l Link) receive(tun *os.File, up, down *direction) {
 		// A client's ephemeral port is assumed to be higher than the server's port.
 		isFromClient := bytes.Compare(sourcePort, destinationPort) > 0
 		if isFromClient {
-			l.enqueue(up, data[:n])
+			l.enqueue(toServer, data[:n])
 		} else {
-			l.enqueue(down, data[:n])
+			l.enqueue(toClient, data[:n])
 		}
 	}
 }

@@ -22,9 +22,9 @@ import (
 // of the changes, so no change is missed or reordered, even on a busy machine.
 // Each host of the lab is a network namespace.
 type AddressWatcher struct {
-	namespace *netns.Namespace // the watcher's own namespace, which holds the socket
-	fd        int
-	hosts     map[int32]string // host names by namespace ID
+	namespace          *netns.Namespace // the watcher's own namespace, which holds the socket
+	fd                 int
+	hostsByNamespaceID map[int32]string // host names by namespace ID
 
 	mu        sync.Mutex // guards the fields below
 	events    []Event
@@ -46,7 +46,7 @@ type Event struct {
 func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 	t.Helper()
 	w := &AddressWatcher{
-		namespace: netns.New(t), hosts: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
+		namespace: netns.New(t), hostsByNamespaceID: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
 	}
 	for i, h := range l.Hosts {
 		namespaceID := i + 1 // 0 stands for the watcher's own namespace
@@ -86,7 +86,7 @@ func (w *AddressWatcher) registerHost(h *Host, id int) error {
 		return err
 	}
 	defer func() { _ = handle.Close() }() // nothing was written
-	w.hosts[int32(id)] = h.Name
+	w.hostsByNamespaceID[int32(id)] = h.Name
 	return w.namespace.Netlink().SetNetNsIdByFd(int(handle.Fd()), id)
 }
 
@@ -138,7 +138,7 @@ func (w *AddressWatcher) readNotifications(stop <-chan struct{}) {
 			w.fail(err)
 			return
 		}
-		host := w.hosts[senderNamespaceID(control[:controlBytes])]
+		host := w.hostsByNamespaceID[senderNamespaceID(control[:controlBytes])]
 		for _, m := range messages {
 			w.handleNotification(host, m)
 		}
@@ -159,9 +159,9 @@ func senderNamespaceID(control []byte) int32 {
 	return 0
 }
 
-// loopback is the interface index of lo in every namespace. Addresses on lo are ignored: after a VIP has moved, its old host keeps it
+// loopbackIndex is the interface index of lo in every namespace. Addresses on lo are ignored: after a VIP has moved, its old host keeps it
 // there only to serve the existing connections, and does not announce it.
-const loopback = 1
+const loopbackIndex = 1
 
 // handleNotification records one netlink message. An empty host means the watcher's own namespace, where Mark adds its marker addresses.
 func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessage) {
@@ -188,7 +188,7 @@ func (w *AddressWatcher) handleNotification(host string, m syscall.NetlinkMessag
 		defer w.mu.Unlock()
 		w.marks[ip] = now
 	case host == "": // Mark has removed its marker address
-	case head.Index != loopback:
+	case head.Index != loopbackIndex:
 		w.recordEvent(Event{At: now, Host: host, IP: ip, Added: m.Header.Type == unix.RTM_NEWADDR})
 	}
 }
@@ -264,8 +264,8 @@ func (w *AddressWatcher) Holders(ip netip.Addr) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var list []string
-	for host, on := range w.assigned[ip] {
-		if on {
+	for host, hasAddress := range w.assigned[ip] {
+		if hasAddress {
 			list = append(list, host)
 		}
 	}

@@ -81,11 +81,11 @@ func (a *Announcements) read(fd int, stop <-chan struct{}) {
 		}
 		// The sender's MAC and IP follow the 14-byte Ethernet header and 8 bytes of ARP (RFC 826). In a gratuitous ARP, the sender's IP
 		// equals the target IP.
-		sender, ip, target := b[22:28], b[28:32], b[38:42]
-		if [4]byte(ip) != [4]byte(target) {
+		senderMAC, ip, targetIP := b[22:28], b[28:32], b[38:42]
+		if [4]byte(ip) != [4]byte(targetIP) {
 			continue
 		}
-		key := announcement{netip.AddrFrom4([4]byte(ip)), net.HardwareAddr(sender).String()}
+		key := announcement{netip.AddrFrom4([4]byte(ip)), net.HardwareAddr(senderMAC).String()}
 		a.mu.Lock()
 		if _, known := a.firstSeen[key]; !known {
 			a.firstSeen[key] = time.Now()

@@ -27,13 +27,13 @@ type Attempt struct {
 //
 // Like most clients, it lets the server close first. The TIME_WAIT state is then on the server, and the client can reuse its port.
 type Client struct {
-	to        unix.Sockaddr
-	domain    int // AF_INET or AF_INET6
-	interval  time.Duration
-	timeout   time.Duration // for one attempt
-	finishing chan struct{} // closed to stop new attempts
-	stop      chan struct{} // closed to abort all attempts
-	ended     chan struct{} // closed when run has returned
+	serverAddress unix.Sockaddr
+	domain        int // AF_INET or AF_INET6
+	interval      time.Duration
+	timeout       time.Duration // for one attempt
+	finishing     chan struct{} // closed to stop new attempts
+	stop          chan struct{} // closed to abort all attempts
+	ended         chan struct{} // closed when run has returned
 
 	mu            sync.Mutex // guards what follows
 	attempts      []Attempt
@@ -86,10 +86,10 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 	}
 	if ip.Is4() {
 		c.domain = unix.AF_INET
-		c.to = &unix.SockaddrInet4{Port: port, Addr: ip.As4()}
+		c.serverAddress = &unix.SockaddrInet4{Port: port, Addr: ip.As4()}
 	} else {
 		c.domain = unix.AF_INET6
-		c.to = &unix.SockaddrInet6{Port: port, Addr: ip.As16()}
+		c.serverAddress = &unix.SockaddrInet6{Port: port, Addr: ip.As16()}
 	}
 	go func() {
 		defer close(c.ended)
@@ -106,8 +106,8 @@ func NewClientWithTimeout(t testing.TB, n *netns.Namespace, ip netip.Addr, inter
 	return c
 }
 
-// Cut returns and forgets all attempts that have ended since its last call, in the order in which they ended.
-func (c *Client) Cut(t testing.TB) []Attempt {
+// TakeAttempts returns and forgets all attempts that have ended since its last call, in the order in which they ended.
+func (c *Client) TakeAttempts(t testing.TB) []Attempt {
 	t.Helper()
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -135,7 +135,7 @@ func (c *Client) Finish(t testing.TB) []Attempt {
 	t.Helper()
 	close(c.finishing)
 	<-c.ended
-	return c.Cut(t)
+	return c.TakeAttempts(t)
 }
 
 // MaxAttemptTime is the longest that an attempt of NewClient can take. After that time, the attempt's result has been recorded.
@@ -205,7 +205,7 @@ func (c *Client) startAttempt(now time.Time) error {
 	conn := &connection{fd: fd, began: now}
 	c.open[fd] = conn
 	c.queue = append(c.queue, conn)
-	if err := unix.Connect(fd, c.to); err != nil && !errors.Is(err, unix.EINPROGRESS) {
+	if err := unix.Connect(fd, c.serverAddress); err != nil && !errors.Is(err, unix.EINPROGRESS) {
 		c.abort(conn, err.Error())
 		return nil
 	}
@@ -312,9 +312,9 @@ type Damage struct {
 	// Outage is the time from the start of the first failed attempt until the first success after the last failure. It is 0 if nothing
 	// failed.
 	// If the service never recovered, Outage runs to the end of the last attempt, and Lasting is true.
-	Outage  time.Duration
-	Lasting bool
-	First   string // the error of the first failed attempt
+	Outage       time.Duration
+	StillFailing bool
+	FirstError   string // the error of the first failed attempt
 }
 
 func (d Damage) String() string {
@@ -322,7 +322,7 @@ func (d Damage) String() string {
 		return fmt.Sprintf("none of %d failed", d.Attempts)
 	}
 	return fmt.Sprintf("%d of %d failed in %s (%d with an error, the first with %q)",
-		d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.Refused, d.First)
+		d.Failed, d.Attempts, d.Outage.Round(time.Millisecond), d.Refused, d.FirstError)
 }
 
 // Assess summarizes a list of attempts.
@@ -342,7 +342,7 @@ func Assess(attempts []Attempt) Damage {
 		}
 		if firstFailure.IsZero() || a.Began.Before(firstFailure) {
 			firstFailure = a.Began
-			d.First = a.Error
+			d.FirstError = a.Error
 		}
 		if a.Began.After(lastFailure) {
 			lastFailure = a.Began
@@ -361,8 +361,8 @@ func Assess(attempts []Attempt) Damage {
 			recovered = a.Ended
 		}
 	}
-	d.Lasting = recovered.IsZero()
-	if d.Lasting {
+	d.StillFailing = recovered.IsZero()
+	if d.StillFailing {
 		recovered = end
 	}
 	d.Outage = recovered.Sub(firstFailure)

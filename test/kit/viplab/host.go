@@ -32,13 +32,13 @@ type Host struct {
 	// StopDaemon stops the client that stands in for the headgate daemon. The method Daemon starts that client and sets this field.
 	StopDaemon func()
 
-	lab       *Lab
-	dir       string
-	control   *luapush.Client    // talks to nginx's control socket; nil if the lab runs without nginx
-	proxy     *labhost.Process   // nginx
-	masterPID int                // nginx's master process; set only if Upgradable is true
-	vip       *labhost.Process   // nil until the VIP process is first started
-	daemon    *forwarding.Client // tells the VIP process which TCP and UDP services to forward, as the headgate daemon would
+	lab        *Lab
+	dir        string
+	control    *luapush.Client    // talks to nginx's control socket; nil if the lab runs without nginx
+	proxy      *labhost.Process   // nginx
+	masterPID  int                // nginx's master process; set only if Upgradable is true
+	vipProcess *labhost.Process   // nil until the VIP process is first started
+	daemon     *forwarding.Client // tells the VIP process which TCP and UDP services to forward, as the headgate daemon would
 }
 
 // newHost creates a host and connects it to the lab's network. It starts neither nginx nor the VIP process.
@@ -64,7 +64,7 @@ func (h *Host) SpawnVIP(t testing.TB) {
 	if err := os.WriteFile(h.configPath(), h.configYAML(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	h.vip = h.Run(t, "vip", h.lab.config.Binary, "vip", "run", "--config", h.configPath())
+	h.vipProcess = h.Run(t, "vip", h.lab.config.Binary, "vip", "run", "--config", h.configPath())
 }
 
 func (h *Host) configPath() string { return filepath.Join(h.dir, "vip.yaml") }
@@ -94,14 +94,14 @@ func (h *Host) AwaitVIP(t testing.TB) {
 }
 
 // Running reports whether the VIP process is running.
-func (h *Host) Running() bool { return h.vip != nil && h.vip.Running() }
+func (h *Host) Running() bool { return h.vipProcess != nil && h.vipProcess.Running() }
 
 // StopVIP stops the VIP process as systemd does: it sends SIGTERM, waits for the exit, and runs Cleanup.
 func (h *Host) StopVIP(t testing.TB) {
 	t.Helper()
-	h.vip.Signal(t, syscall.SIGTERM)
-	h.vip.Wait(t)
-	if code := h.vip.ExitCode(); code != 0 {
+	h.vipProcess.Signal(t, syscall.SIGTERM)
+	h.vipProcess.Wait(t)
+	if code := h.vipProcess.ExitCode(); code != 0 {
 		t.Fatalf("the VIP process of %s ended with %d:\n%s", h.Name, code, h.Tail())
 	}
 	h.Cleanup(t)
@@ -110,33 +110,33 @@ func (h *Host) StopVIP(t testing.TB) {
 // KillVIP kills the VIP process with SIGKILL. It does not run Cleanup, so the VIPs stay on the interface, as they would without systemd.
 func (h *Host) KillVIP(t testing.TB) {
 	t.Helper()
-	h.vip.Signal(t, syscall.SIGKILL)
-	h.vip.Wait(t)
+	h.vipProcess.Signal(t, syscall.SIGKILL)
+	h.vipProcess.Wait(t)
 }
 
 // KillBoth kills the VIP process and nginx at the same time.
 func (h *Host) KillBoth(t testing.TB) {
 	t.Helper()
-	h.vip.Signal(t, syscall.SIGKILL)
+	h.vipProcess.Signal(t, syscall.SIGKILL)
 	h.proxy.Signal(t, syscall.SIGKILL)
-	h.vip.Wait(t)
+	h.vipProcess.Wait(t)
 	h.proxy.Wait(t)
 }
 
 // FreezeVIP suspends the VIP process, and waits until it is suspended.
 func (h *Host) FreezeVIP(t testing.TB) {
 	t.Helper()
-	h.vip.Freeze(t)
+	h.vipProcess.Freeze(t)
 }
 
 // ThawVIP resumes the VIP process after FreezeVIP.
 func (h *Host) ThawVIP(t testing.TB) {
 	t.Helper()
-	h.vip.Signal(t, syscall.SIGCONT)
+	h.vipProcess.Signal(t, syscall.SIGCONT)
 }
 
 // PID returns the process ID of the VIP process.
-func (h *Host) PID() int { return h.vip.PID() }
+func (h *Host) PID() int { return h.vipProcess.PID() }
 
 // ProxyPID returns the process ID of nginx's master, which is also the ID of its process group.
 func (h *Host) ProxyPID() int { return h.proxy.PID() }
@@ -199,9 +199,9 @@ func (h *Host) Owner() string {
 	return string(s.VIPs[0].Owner)
 }
 
-// Order sends a command to the VIP process. name is "move", "release", "drain" or "undrain", and o holds the command's arguments,
+// SendCommand sends a command to the VIP process. name is "move", "release", "drain" or "undrain", and o holds the command's arguments,
 // such as the VIP to move and the target host.
-func (h *Host) Order(t testing.TB, name string, o vipclient.Order) {
+func (h *Host) SendCommand(t testing.TB, name string, o vipclient.Order) {
 	t.Helper()
 	if _, err := vipclient.Command(t.Context(), h.paths(), name, o); err != nil {
 		t.Fatalf("%s on %s: %v\n%s", name, h.Name, err, h.Tail())

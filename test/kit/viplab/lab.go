@@ -173,8 +173,8 @@ func (l *Lab) WriteKey(t testing.TB, path string) {
 	}
 }
 
-// address returns the IP address on which the host with the given number listens for gossip.
-func (l *Lab) address(number int) netip.Addr {
+// gossipAddress returns the IP address on which the host with the given number listens for gossip.
+func (l *Lab) gossipAddress(number int) netip.Addr {
 	if l.config.Subnets {
 		return SubnetOf(number).Host4
 	}
@@ -195,7 +195,7 @@ func (h *Host) configYAML() []byte {
 	var peers []string
 	for _, other := range h.lab.Hosts {
 		if other != h {
-			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.address(other.Number), gossipPort)))
+			peers = append(peers, fmt.Sprintf("%q", netip.AddrPortFrom(h.lab.gossipAddress(other.Number), gossipPort)))
 		}
 	}
 	var groups []string
@@ -215,10 +215,10 @@ func (h *Host) configYAML() []byte {
 	}
 	return []byte(strings.Join([]string{
 		fmt.Sprintf("gossip: {cluster: lab, host: %q, listen: %q, keyFile: %q, peers: [%s]}", h.GossipName,
-			netip.AddrPortFrom(h.lab.address(h.Number), gossipPort), h.Key, strings.Join(peers, ", ")),
+			netip.AddrPortFrom(h.lab.gossipAddress(h.Number), gossipPort), h.Key, strings.Join(peers, ", ")),
 		fmt.Sprintf("vip: {%s}", strings.Join(append(vip, h.Settings...), ", ")),
 		fmt.Sprintf("stateDir: %q", filepath.Join(h.dir, "state")), fmt.Sprintf("runtimeDir: %q", filepath.Join(h.dir, "run")),
-		"log: {level: debug}", listeners, pool, h.bgpYAML(),
+		"log: {level: debug}", listenersYAML, pool, h.bgpYAML(),
 	}, "\n") + "\n")
 }
 

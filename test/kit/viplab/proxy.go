@@ -23,15 +23,15 @@ import (
 // The state log is the file from which nginx restores its routing state at startup.
 // With these files, nginx responds to every request with 404. Each test host gets a copy, so that it can run nginx without a daemon.
 type Proxy struct {
-	dir    string // contains run/ and state/
-	binary string // path of the nginx executable
+	dir         string // contains run/ and state/
+	nginxBinary string // path of the nginx executable
 }
 
-// listeners is the listener configuration of every host.
-const listeners = `listeners: {http: ["0.0.0.0:80", "[::]:80"], https: []}`
+// listenersYAML is the listener configuration of every host.
+const listenersYAML = `listeners: {http: ["0.0.0.0:80", "[::]:80"], https: []}`
 
 // GenerateProxy runs the headgate daemon once to generate the files, and stops it when nginx has applied a complete configuration.
-func GenerateProxy(t testing.TB, binary string) *Proxy {
+func GenerateProxy(t testing.TB, headgateBinary string) *Proxy {
 	t.Helper()
 	dir := shortTempDir(t)
 	manifests := filepath.Join(dir, "manifests")
@@ -46,21 +46,21 @@ metrics: {listen: ""}
 status: {enabled: false}
 stateDir: %q
 runtimeDir: %q
-`, manifests, listeners, filepath.Join(dir, "state"), filepath.Join(dir, "run"))
+`, manifests, listenersYAML, filepath.Join(dir, "state"), filepath.Join(dir, "run"))
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	p := &Proxy{dir: dir}
-	p.runDaemonUntilReady(t, binary, file)
+	p.runDaemonUntilReady(t, headgateBinary, file)
 	return p
 }
 
 // runDaemonUntilReady runs the daemon in its own network namespace, where port 80 is free. It also records which nginx executable the
 // daemon has started.
-func (p *Proxy) runDaemonUntilReady(t testing.TB, binary, configFile string) {
+func (p *Proxy) runDaemonUntilReady(t testing.TB, headgateBinary, configFile string) {
 	t.Helper()
 	var log bytes.Buffer
-	daemon := exec.CommandContext(context.WithoutCancel(t.Context()), binary, "run", "--config", configFile)
+	daemon := exec.CommandContext(context.WithoutCancel(t.Context()), headgateBinary, "run", "--config", configFile)
 	daemon.Stdout, daemon.Stderr = &log, &log
 	daemon.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Setpgid: true}
 	if err := daemon.Start(); err != nil {
@@ -74,7 +74,7 @@ func (p *Proxy) runDaemonUntilReady(t testing.TB, binary, configFile string) {
 	}()
 	for deadline := time.Now().Add(WaitTimeout); ; sleepPollInterval() {
 		// Ignore the exit code, because the status is degraded while the daemon starts.
-		out, _ := exec.CommandContext(t.Context(), binary, "status", "--config", configFile, "-o", "json").Output()
+		out, _ := exec.CommandContext(t.Context(), headgateBinary, "status", "--config", configFile, "-o", "json").Output()
 		var status struct {
 			Ready    bool
 			Revision struct{ Applied uint64 }
@@ -85,7 +85,7 @@ func (p *Proxy) runDaemonUntilReady(t testing.TB, binary, configFile string) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p.binary = exe
+			p.nginxBinary = exe
 			return
 		}
 		if time.Now().After(deadline) {
@@ -153,7 +153,7 @@ func (h *Host) SpawnProxy(t testing.TB) {
 		}
 	}
 	prefix := filepath.Join(h.dir, "run")
-	command := []string{h.lab.config.Proxy.binary, "-p", prefix + "/", "-c", filepath.Join(prefix, "nginx.conf")}
+	command := []string{h.lab.config.Proxy.nginxBinary, "-p", prefix + "/", "-c", filepath.Join(prefix, "nginx.conf")}
 	if !h.Upgradable { // only tests that call UpgradeProxy need Upgradable
 		h.proxy = h.Run(t, "proxy", command...)
 		return

@@ -34,7 +34,7 @@ func (l *Lab) addRouter(t testing.TB) {
 	clientSubnet.RouteThrough(t, l.Client)
 	for i := range l.config.Hosts {
 		r.Neighbors = append(r.Neighbors, Neighbor{
-			Address: l.address(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true"),
+			Address: l.gossipAddress(i + 1), ASN: HostASN, BFD: strings.Contains(l.config.PeerSettings, "bfd: true"),
 		})
 	}
 }
@@ -71,7 +71,7 @@ func (h *Host) bgpYAML() string {
 }
 
 // Address returns the host's own IP address, which it uses for gossip and for its BGP session.
-func (h *Host) Address() netip.Addr { return h.lab.address(h.Number) }
+func (h *Host) Address() netip.Addr { return h.lab.gossipAddress(h.Number) }
 
 // Subnet holds the addresses of a link between the router and one machine.
 type Subnet struct{ Router4, Host4, Router6, Host6 netip.Addr }

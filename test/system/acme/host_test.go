@@ -79,11 +79,11 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 	h := l.startHosts(1, "acme:\n  email: ops@example.com\n")[0]
 	const annotation = `headgate.io/acme: "true"`
 	// Neither redirects nor an IP allow-list may keep the CA from fetching the challenge token.
-	const guarded = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true"` +
+	const restrictiveAnnotations = `, nginx.ingress.kubernetes.io/force-ssl-redirect: "true"` +
 		`, nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
 	objects := []string{
-		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+guarded, "guarded.example.com"), gatewayManifests,
+		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+restrictiveAnnotations, "guarded.example.com"), gatewayManifests,
 	}
 	l.apply(objects...)
 	first := l.awaitCertificate("shop.example.com", nil)

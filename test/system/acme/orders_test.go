@@ -53,10 +53,10 @@ func TestRSAKeysAndANewAccount(t *testing.T) {
 	domainCert = l.awaitCertificate("apps.example.com", domainCert)
 
 	// The host stores the ACME account, including its key, in a record with this name.
-	account := "account " + l.ca.directoryURL
-	oldKey := h.readRecord(account).Issued.Key
+	accountRecordName := "account " + l.ca.directoryURL
+	oldKey := h.readRecord(accountRecordName).Issued.Key
 	h.Run("certificates", "new-account")
-	if string(h.readRecord(account).Issued.Key) == string(oldKey) {
+	if string(h.readRecord(accountRecordName).Issued.Key) == string(oldKey) {
 		t.Error("the account has its old key")
 	}
 	h.Run("certificates", "renew", "--all", "--force")

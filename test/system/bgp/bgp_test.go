@@ -95,7 +95,7 @@ func (l *backgroundLoad) requireNoLoss(t *testing.T, event string) {
 	}
 	for i, c := range l.clients {
 		c.AwaitInFlight(t)
-		attemptsSinceLastCheck := c.Cut(t)
+		attemptsSinceLastCheck := c.TakeAttempts(t)
 		if damage := viplab.Assess(attemptsSinceLastCheck); damage.Failed > 0 {
 			t.Fatalf("after %s, at address %d: %+v", event, i, damage)
 		}

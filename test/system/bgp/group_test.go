@@ -29,7 +29,7 @@ import (
 // A single try is not enough, because a host may learn of a change later than the router.
 func awaitOutput(t *testing.T, h *viplab.Host, want string, command ...string) {
 	t.Helper()
-	product.Mentions(t, want, func() string {
+	product.AwaitText(t, want, func() string {
 		out, _ := h.Command(t, command...)
 		return out
 	})
@@ -74,7 +74,7 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	awaitOutput(t, a, "connections to the VIPs are still open", "drain", "--wait", "0s")
 	awaitRoutes(b, b, c)
 	traffic.requireNoLoss(t, "a drain")
-	a.Order(t, "undrain", vipclient.Order{})
+	a.SendCommand(t, "undrain", vipclient.Order{})
 	awaitRoutes(a, a, b, c)
 	traffic.requireNoLoss(t, "the end of a drain")
 
@@ -86,8 +86,8 @@ func testPlannedChanges(t *testing.T, proxy *viplab.Proxy) {
 	traffic.requireNoLoss(t, "a start")
 
 	lab.AwaitSettled(t)
-	b.Order(t, "move", vipclient.Order{VIP: "owned", Host: "c"})
-	b.Order(t, "release", vipclient.Order{VIP: "shared"})
+	b.SendCommand(t, "move", vipclient.Order{VIP: "owned", Host: "c"})
+	b.SendCommand(t, "release", vipclient.Order{VIP: "shared"})
 	awaitRoutes(c, a, c)
 	traffic.requireNoLoss(t, "a move and a release")
 
@@ -249,7 +249,7 @@ func testSingleHostRestart(t *testing.T, proxy *viplab.Proxy, router viplab.Soft
 	awaitAllHealthy(t, lab)
 	traffic.requireNoLoss(t, "the start")
 	traffic.stop(t)
-	a.Order(t, "release", vipclient.Order{VIP: "shared"})
+	a.SendCommand(t, "release", vipclient.Order{VIP: "shared"})
 	lab.AwaitRoutes(t, sharedVIP.Addrs()) // the withdrawal shows that the new process controls the routes
 }
 
@@ -279,10 +279,10 @@ func testPoolWithARPAndBGP(t *testing.T, proxy *viplab.Proxy) {
 	}
 	lab.Start(t)
 	lab.Serve(t, service)
-	b.Order(t, "drain", vipclient.Order{})
+	b.SendCommand(t, "drain", vipclient.Order{})
 	awaitServedBy(a)
 	lab.AwaitRoutes(t, viplab.Web("")[0].Addrs()) // The VIP "web" is in no advertisement, so it must have no route.
-	b.Order(t, "undrain", vipclient.Order{})
+	b.SendCommand(t, "undrain", vipclient.Order{})
 
 	t.Log("the router accepts only the host with the lower priority")
 	lab.Router.Stop(t)

@@ -74,9 +74,9 @@ func testServiceFlowsSurviveRehash(t *testing.T, proxy *viplab.Proxy) {
 		})
 	}
 	checkAndOpenFlows("the start", a, a, b, c) // a is the owner, and a, b and c are the announcers
-	c.Order(t, "drain", vipclient.Order{})
+	c.SendCommand(t, "drain", vipclient.Order{})
 	checkAndOpenFlows("a drain", a, a, b)
-	c.Order(t, "undrain", vipclient.Order{})
+	c.SendCommand(t, "undrain", vipclient.Order{})
 	checkAndOpenFlows("a join", a, a, b, c)
 	a.StopVIP(t)
 	checkAndOpenFlows("a stop", b, b, c)

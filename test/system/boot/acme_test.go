@@ -61,11 +61,11 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 		return serial
 	}
 	upgradeAndEnableACME(edges.hosts[0])
-	firstSerial := awaitNewCertificate(edges.hosts[0], "")
+	originalSerial := awaitNewCertificate(edges.hosts[0], "")
 	edges.hosts[1].mustRun(t, "headgate status && headgate vip status") // the host with the earlier release must stay healthy
 	upgradeAndEnableACME(edges.hosts[1])
-	if copied := awaitNewCertificate(edges.hosts[1], ""); copied != firstSerial {
-		t.Errorf("the second host serves %s, and the first %s", copied, firstSerial)
+	if copied := awaitNewCertificate(edges.hosts[1], ""); copied != originalSerial {
+		t.Errorf("the second host serves %s, and the first %s", copied, originalSerial)
 	}
 
 	for _, h := range edges.hosts {
@@ -73,8 +73,8 @@ func TestCertificatesDuringAnUpgrade(t *testing.T) {
 		h.mustRun(t, "systemctl restart headgate && headgate status --wait")
 	}
 	edges.hosts[1].mustRun(t, "headgate certificates renew "+hostName)
-	serialOnFirstHost := awaitNewCertificate(edges.hosts[0], firstSerial)
-	serialOnSecondHost := awaitNewCertificate(edges.hosts[1], firstSerial)
+	serialOnFirstHost := awaitNewCertificate(edges.hosts[0], originalSerial)
+	serialOnSecondHost := awaitNewCertificate(edges.hosts[1], originalSerial)
 	if serialOnFirstHost != serialOnSecondHost {
 		t.Errorf("after the renewal, the hosts serve %s and %s", serialOnFirstHost, serialOnSecondHost)
 	}

@@ -283,7 +283,7 @@ func openHTTP3(t *testing.T) (probe func() error) {
 // awaitRouteDetail waits until the router's listing of its routes to prefix contains want, for example a community.
 func awaitRouteDetail(t *testing.T, router *viplab.Router, prefix, want string) {
 	t.Helper()
-	product.Mentions(t, want, func() string { return router.Show(t, netip.MustParsePrefix(prefix)) })
+	product.AwaitText(t, want, func() string { return router.Show(t, netip.MustParsePrefix(prefix)) })
 }
 
 // testBGPReload makes valid and invalid changes to the BGP settings of one host, and reloads them. headgate-vip must not restart.

@@ -51,7 +51,7 @@ type host struct {
 	cgroups       []string
 	nspawn        *exec.Cmd
 	ended         chan struct{} // closed when nspawn has ended
-	console       string        // the path of the file that receives the console output
+	consolePath   string        // the path of the file that receives the console output
 	started       time.Time     // when the last boot began
 }
 
@@ -64,7 +64,7 @@ func newHost(t *testing.T, l lab, name string, lastOctet int, prepare ...func(*t
 	}
 	dir := filepath.Join(l.dir, name)
 	h := &host{
-		name: name, address: fmt.Sprintf("10.77.0.%d", lastOctet), root: filepath.Join(dir, "root"), console: filepath.Join(dir, "console"),
+		name: name, address: fmt.Sprintf("10.77.0.%d", lastOctet), root: filepath.Join(dir, "root"), consolePath: filepath.Join(dir, "console"),
 	}
 	for _, d := range []string{h.root, filepath.Join(dir, "upper"), filepath.Join(dir, "work")} {
 		if err := os.MkdirAll(d, 0o755); err != nil {
@@ -164,7 +164,7 @@ func (h *host) read(t *testing.T, name string) string {
 // boot starts the host and waits until systemd has started everything.
 func (h *host) boot(t *testing.T, l lab) {
 	t.Helper()
-	console, err := os.OpenFile(h.console, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644) // the console log is not secret
+	console, err := os.OpenFile(h.consolePath, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644) // the console log is not secret
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -41,7 +41,7 @@ func TestTheLifeOfACluster(t *testing.T) {
 	if *kubernetesRelease == "" {
 		t.Skip("it needs a complete cluster: make test-kubernetes and make test-matrix run it")
 	}
-	needs.OrSkip(t, kubelab.Cgroups())
+	needs.OrSkip(t, kubelab.CheckCgroups())
 	product.Must(t, kubelab.Download(t.Context(), *kubernetesRelease))
 	if runInOwnProcess(t) { // true in the parent, after a child process with its own network namespace has run the test
 		return
@@ -231,7 +231,7 @@ func (s *clusterSite) quickStart(t *testing.T) {
 	s.runOnWorkstation(t, strings.ReplaceAll(blocks[0].Text, "192.0.2.", "10.77.0."))
 	s.awaitShop(t)
 	// Wait until the shop presents a certificate from the fake Let's Encrypt.
-	product.Mentions(t, "Pebble", func() string {
+	product.AwaitText(t, "Pebble", func() string {
 		return visitShop(t, applicationVIP).Must(t).TLS.PeerCertificates[0].Issuer.CommonName
 	})
 	s.runOnEdges(t, "headgate status --wait")

@@ -44,34 +44,34 @@ func TestTheLifeOfAHost(t *testing.T) {
 	moveBackendToNode(t, cluster) // the host now needs a route through a simulated node to reach the backend
 
 	const lastOctet = 11 // the host's address is 10.77.0.11
-	a := &hostLifecycle{
+	lifecycle := &hostLifecycle{
 		host: newHost(t, l, "edge1", lastOctet), lab: l, cluster: cluster, kubeconfig: kubeconfig, tlsBackend: startTLSBackend(t),
 	}
 	runStages(t, []stage{
-		{"install", a.testInstall},
-		{"unconfigured", a.testStartWithoutConfig},
-		{"first start", a.testFirstStart},
-		{"large bodies", a.testLargeBodiesGoToDisk},
-		{"doctor", a.testDoctor},
-		{"hardening", a.testHardening},
-		{"routes", a.testPodRoutes},
-		{"tunnel", a.testVXLANInSandbox},
-		{"passwords", a.testBasicAuth},
-		{"passthrough", a.testTLSPassthrough},
-		{"bad configuration", a.testReloadOfInvalidConfig},
-		{"the daemon dies", a.testDaemonDies},
-		{"the daemon hangs", a.testDaemonHangs},
-		{"the proxy dies", a.testProxyDies},
-		{"the proxy is restarted", a.testProxyRestarts},
-		{"the daemon's rights", a.testDaemonPrivileges},
-		{"upgrade", a.testDowngradeAndUpgrade},
-		{"nginx is upgraded", a.testNginxUpgrade},
-		{"needrestart", a.testNeedrestart},
-		{"reboot", a.testReboot},
-		{"reboot with a mistake in the configuration", a.testRebootWithInvalidConfig},
-		{"deleted log files", a.testMissingLogFile},
-		{"reboot without the cluster", a.testRebootWithoutCluster},
-		{"remove and purge", a.testRemoveAndPurge},
+		{"install", lifecycle.testInstall},
+		{"unconfigured", lifecycle.testStartWithoutConfig},
+		{"first start", lifecycle.testFirstStart},
+		{"large bodies", lifecycle.testLargeBodiesGoToDisk},
+		{"doctor", lifecycle.testDoctor},
+		{"hardening", lifecycle.testHardening},
+		{"routes", lifecycle.testPodRoutes},
+		{"tunnel", lifecycle.testVXLANInSandbox},
+		{"passwords", lifecycle.testBasicAuth},
+		{"passthrough", lifecycle.testTLSPassthrough},
+		{"bad configuration", lifecycle.testReloadOfInvalidConfig},
+		{"the daemon dies", lifecycle.testDaemonDies},
+		{"the daemon hangs", lifecycle.testDaemonHangs},
+		{"the proxy dies", lifecycle.testProxyDies},
+		{"the proxy is restarted", lifecycle.testProxyRestarts},
+		{"the daemon's rights", lifecycle.testDaemonPrivileges},
+		{"upgrade", lifecycle.testDowngradeAndUpgrade},
+		{"nginx is upgraded", lifecycle.testNginxUpgrade},
+		{"needrestart", lifecycle.testNeedrestart},
+		{"reboot", lifecycle.testReboot},
+		{"reboot with a mistake in the configuration", lifecycle.testRebootWithInvalidConfig},
+		{"deleted log files", lifecycle.testMissingLogFile},
+		{"reboot without the cluster", lifecycle.testRebootWithoutCluster},
+		{"remove and purge", lifecycle.testRemoveAndPurge},
 	})
 }
 
@@ -415,16 +415,16 @@ func (l *hostLifecycle) testRebootWithInvalidConfig(t *testing.T) {
 // testMissingLogFile adds a custom nginx configuration that names a missing log file and denies a client.
 // Both a reload and a restart of the proxy must create the log file, so that the deny rule stays in effect.
 func (l *hostLifecycle) testMissingLogFile(t *testing.T) {
-	const directives = "/etc/headgate/nginx/server/own.conf"
-	const proxyWrites = "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -w /var/log/headgate/own.log"
+	const directivesFile = "/etc/headgate/nginx/server/own.conf"
+	const checkProxyCanWriteLog = "setpriv --reuid=headgate-proxy --regid=headgate-proxy --init-groups test -w /var/log/headgate/own.log"
 	l.mustRun(t, "install -d -m 755 /etc/headgate/nginx /etc/headgate/nginx/server")
-	l.mustRun(t, "echo 'access_log /var/log/headgate/own.log; deny 192.0.2.231;' >"+directives+" && chmod 644 "+directives)
-	l.mustRun(t, "headgate reload && "+proxyWrites)
-	l.mustRun(t, "rm /var/log/headgate/own.log && systemctl restart headgate-proxy && "+proxyWrites)
+	l.mustRun(t, "echo 'access_log /var/log/headgate/own.log; deny 192.0.2.231;' >"+directivesFile+" && chmod 644 "+directivesFile)
+	l.mustRun(t, "headgate reload && "+checkProxyCanWriteLog)
+	l.mustRun(t, "rm /var/log/headgate/own.log && systemctl restart headgate-proxy && "+checkProxyCanWriteLog)
 	l.awaitReady(t)
 	// nginx reads a copy of own.conf, which headgate stores in the same folder as the TLS files.
 	l.mustRun(t, "grep -rq 'deny 192.0.2.231' /run/headgate/tls")
-	l.mustRun(t, "rm "+directives+" && headgate reload && rm /var/log/headgate/own.log")
+	l.mustRun(t, "rm "+directivesFile+" && headgate reload && rm /var/log/headgate/own.log")
 }
 
 // testRebootWithoutCluster reboots while the API server is down. The host must serve its last known state, and report that it is degraded.

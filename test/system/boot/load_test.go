@@ -72,7 +72,7 @@ func (tr *traffic) stop(t *testing.T, event string) (failed int) {
 // newConnectionFailures counts the failed requests that used a new connection instead of a keep-alive connection. Call it after stop.
 func (tr *traffic) newConnectionFailures() (n int) {
 	for _, response := range tr.result.Failures {
-		if response.Fresh {
+		if response.UsedNewConnection {
 			n++
 		}
 	}

@@ -121,14 +121,14 @@ func (p *pair) upgradeUnderLoad(t *testing.T, h *host, script string) {
 func (p *pair) startTCPLoad(t *testing.T) func() {
 	t.Helper()
 	p.awaitPoolServedBy(t, p.hosts[0])
-	open := p.holdRequests(t, "kernel", "HTTP", "TLS")
-	stream := loadConfig(gatewayAddress)
-	stream.Address = net.JoinHostPort(gatewayAddress, "993") // the Gateway's TLS listener
-	stream.Rate = 40
-	stream.Dial = (&tls.Dialer{Config: &tls.Config{ServerName: "example.com", RootCAs: p.gatewayRoots}}).DialContext
+	heldRequests := p.holdRequests(t, "kernel", "HTTP", "TLS")
+	tlsLoad := loadConfig(gatewayAddress)
+	tlsLoad.Address = net.JoinHostPort(gatewayAddress, "993") // the Gateway's TLS listener
+	tlsLoad.Rate = 40
+	tlsLoad.Dial = (&tls.Dialer{Config: &tls.Config{ServerName: "example.com", RootCAs: p.gatewayRoots}}).DialContext
 	loads := map[string]*traffic{
 		"TCP through the kernel":         startLoad(t, balancerAddress),
-		"TLS through the stream process": {Generator: load.StartClients(t.Context(), stream)},
+		"TLS through the stream process": {Generator: load.StartClients(t.Context(), tlsLoad)},
 	}
 	return func() {
 		for name, clients := range loads {
@@ -136,7 +136,7 @@ func (p *pair) startTCPLoad(t *testing.T) func() {
 				t.Errorf("%s: %d requests failed", name, failed)
 			}
 		}
-		p.finishHeldRequests(t, open)
+		p.finishHeldRequests(t, heldRequests)
 		p.awaitPoolServedBy(t, p.hosts[0])
 	}
 }

@@ -222,7 +222,7 @@ func (e *environment) awaitStateLogInSync() {
 		if err != nil {
 			return err
 		}
-		pointers, bodies := log.Held()
+		pointers, bodies := log.PointersAndSizes()
 		if !maps.Equal(pointers, keys.Pointers) {
 			return fmt.Errorf("on disk %v, in nginx %v", pointers, keys.Pointers)
 		}

@@ -35,14 +35,14 @@ func (g *gateway) logOffset() int { return len(g.Log.String()) }
 // awaitLog waits until the log contains text after the offset. A log line can appear later than the same event in the status.
 func (g *gateway) awaitLog(offset int, text string) {
 	g.t.Helper()
-	product.Mentions(g.t, text, func() string { return g.Log.String()[offset:] })
+	product.AwaitText(g.t, text, func() string { return g.Log.String()[offset:] })
 }
 
 // newGateway prepares a gateway without starting it. settings is YAML for headgate.yaml, and must include the section "proxy".
 func newGateway(t *testing.T, rate int, settings string) *gateway {
 	t.Helper()
 	g := &gateway{Gateway: product.NewGateway(t, settings), t: t, rate: rate}
-	g.ProxyIsKilled = true // skips the final check of nginx's error log, which has an alert for each killed worker
+	g.SkipErrorLogCheck = true // skips the final check of nginx's error log, which has an alert for each killed worker
 	g.control = luapush.New(luapush.Config{Socket: filepath.Join(g.RuntimeDir, "proxy", "control.sock"), Pusher: "test"})
 	t.Cleanup(func() {
 		g.t = t // g.t may still be a subtest that has ended

@@ -100,37 +100,37 @@ func testDaemonKilledBeforeReload(f *fileGateway) {
 	f.awaitNoOrphanedFiles("before the first kill")
 	s := f.Await(f.t, "the gateway is healthy", isHealthy)
 	random := seed.Rand(f.t)
-	for n := 1; n <= 20; n++ {
+	for round := 1; round <= 20; round++ {
 		points := f.killPoints(random)
-		point := points[n%len(points)]
-		next := f.reloadManifests(n)
+		point := points[round%len(points)]
+		next := f.reloadManifests(round)
 		f.Write("peers.yaml", next...)
 		deadline := time.Now().Add(product.WaitTimeout)
 		for !point.reached() {
 			if time.Now().After(deadline) {
-				f.t.Fatalf("round %d: never saw %s", n, point.name)
+				f.t.Fatalf("round %d: never saw %s", round, point.name)
 			}
 			pause(time.Millisecond)
 		}
 		f.Kill()
-		if n%4 == 0 { // in some rounds, nginx also restarts before the daemon is back
+		if round%4 == 0 { // in some rounds, nginx also restarts before the daemon is back
 			clients.allowOutage(func() {
 				clients.allowInFlightFailures(f.killNginx)
 				f.startNginx()
 			})
 			if got, err := f.getStatusCode("http://always.test/"); err != nil || got != http.StatusOK {
-				f.t.Errorf("round %d, killed at %s: nginx alone answers %d, %v", n, point.name, got, err)
+				f.t.Errorf("round %d, killed at %s: nginx alone answers %d, %v", round, point.name, got, err)
 			}
 		}
-		if n%3 == 0 { // in some rounds, the user reverts the change while the daemon is down
+		if round%3 == 0 { // in some rounds, the user reverts the change while the daemon is down
 			f.Write("peers.yaml", served...)
 		} else {
-			served, servedRound = next, n
+			served, servedRound = next, round
 		}
 		f.startDaemon()
 		s = f.Await(f.t, "the gateway is healthy again", isHealthy)
 		f.awaitConfigOfRound(servedRound)
-		f.awaitNoOrphanedFiles(fmt.Sprintf("round %d, killed at %s", n, point.name))
+		f.awaitNoOrphanedFiles(fmt.Sprintf("round %d, killed at %s", round, point.name))
 	}
 	f.t.Logf("reloads of the last daemon: %v", s.Reloads)
 	clients.stopAndCheck()

@@ -81,12 +81,12 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	}
 	addService("first")
 	// The first host starts alone, so it takes the Lease. The second host starts later, and at first without a pool.
-	second := lab.Local.AddEdge(fastProbes)
-	first := lab.Local.AddEdge(fastProbes + poolSettings("first")).Start()
-	awaitAllServedBy(first)
-	second.Start().AwaitPeers("web", allRouted)
-	second.Reload(poolSettings("second")) // adding the first pool to a running host needs no restart
-	awaitAllServedBy(second)
+	secondHost := lab.Local.AddEdge(fastProbes)
+	firstHost := lab.Local.AddEdge(fastProbes + poolSettings("first")).Start()
+	awaitAllServedBy(firstHost)
+	secondHost.Start().AwaitPeers("web", allRouted)
+	secondHost.Reload(poolSettings("second")) // adding the first pool to a running host needs no restart
+	awaitAllServedBy(secondHost)
 
 	// Test direct server return with a further Service on the pool's last address. That check needs the pods to serve UDP on port 5353.
 	for _, p := range lab.Pods() {
@@ -95,19 +95,19 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 	// Wait until the addresses have moved to the second host, their preferred owner. If they moved during checkDirectReturn, the first
 	// host would miss the end of a connection, and would wait an hour for it to close (see docs/reference/direct-return.md).
 	lab.Await(func() error {
-		if held := second.Shell("ip -4 address show"); !strings.Contains(held, "10.50.0.151/") {
-			return fmt.Errorf("%s has not taken its addresses: %s", second.Name, held)
+		if held := secondHost.Shell("ip -4 address show"); !strings.Contains(held, "10.50.0.151/") {
+			return fmt.Errorf("%s has not taken its addresses: %s", secondHost.Name, held)
 		}
 		return nil
 	})
 	const noAnnotations = ""
-	checkDirectReturn(t, lab, second, noAnnotations, "10.50.0.159")
+	checkDirectReturn(t, lab, secondHost, noAnnotations, "10.50.0.159")
 
 	// Stop both processes of the first host. The second host must take the Lease, and allocate an address for a new Service.
-	first.VIP.Stop(syscall.SIGTERM)
-	first.Daemon.Stop(syscall.SIGTERM)
+	firstHost.VIP.Stop(syscall.SIGTERM)
+	firstHost.Daemon.Stop(syscall.SIGTERM)
 	addService("second")
-	awaitAllServedBy(second)
+	awaitAllServedBy(secondHost)
 
 	// Delete two Services, and recreate them in reverse order after the host has lost its local state.
 	// They must get their old addresses back, because freed addresses are recorded on the Lease.
@@ -121,18 +121,18 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		}
 		return nil
 	})
-	second.Daemon.Stop(syscall.SIGTERM)
-	product.Must(t, os.Remove(second.Path("state/last-good.json")))
-	second.StartDaemon()
+	secondHost.Daemon.Stop(syscall.SIGTERM)
+	product.Must(t, os.Remove(secondHost.Path("state/last-good.json")))
+	secondHost.StartDaemon()
 	lab.Expose("second", "", "type: LoadBalancer, "+servicePortSpec)
 	lab.Client.AwaitResponsesFrom("tcp", "10.50.0.152:80", lab.Pods()...)
 	lab.Expose("first", "", "type: LoadBalancer, "+servicePortSpec)
-	awaitAllServedBy(second)
+	awaitAllServedBy(secondHost)
 
 	// A daemon that crashes and restarts while the API server is down must keep serving all addresses.
 	lab.API.Kill(t)
-	second.Daemon.Stop(syscall.SIGKILL)
-	second.StartDaemon()
+	secondHost.Daemon.Stop(syscall.SIGKILL)
+	secondHost.StartDaemon()
 	awaitAllReachable()
 	lab.API.Resume(t)
 	// The killed daemon did not release the Lease. Delete it, instead of waiting 30 s for it to expire.
@@ -141,7 +141,7 @@ func TestAllocationsSurviveLeaderChange(t *testing.T) {
 		t.Fatal(err)
 	}
 	addService("third")
-	awaitAllServedBy(second)
+	awaitAllServedBy(secondHost)
 	if now, err := services.Get(t.Context(), "adopted", metav1.GetOptions{}); err != nil || now.ResourceVersion != adopted.ResourceVersion {
 		t.Errorf("the status of another controller was written: %v, %v", now, err)
 	}
@@ -153,8 +153,8 @@ func TestHostsAgreeOnTheVIPOfAGatewayWithoutTheAPI(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW})
 	lab.API.InstallGatewayAPI(t, apiserver.Standard, "gatewayclasses", "gateways", "httproutes")
 	poolSettings := sharedPoolSettings(t)
-	first, second := lab.Local.AddEdge(fastProbes+poolSettings("first")), lab.Local.AddEdge(fastProbes+poolSettings("second"))
-	roles, err := first.Headgate("rbac", "--gateway-api")
+	firstHost, secondHost := lab.Local.AddEdge(fastProbes+poolSettings("first")), lab.Local.AddEdge(fastProbes+poolSettings("second"))
+	roles, err := firstHost.Headgate("rbac", "--gateway-api")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -171,10 +171,10 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: HTTPRoute
 metadata: {name: web}
 spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]}]}`)
-	first.Start()
-	second.Start()
+	firstHost.Start()
+	secondHost.Start()
 	vip := lab.Local.IPv4(150).String()
-	for _, edge := range []*cnilab.Edge{first, second} {
+	for _, edge := range []*cnilab.Edge{firstHost, secondHost} {
 		lab.Await(func() error {
 			text, err := edge.Headgate("explain", "http://any.test/", "--address", vip)
 			if !strings.HasPrefix(text, "BACKEND") || !strings.Contains(text, "httproute") {
@@ -186,7 +186,7 @@ spec: {parentRefs: [{name: edge}], rules: [{backendRefs: [{name: web, port: 80}]
 	}
 
 	lab.API.Kill(t)
-	for _, turn := range [][2]*cnilab.Edge{{first, second}, {second, first}} {
+	for _, turn := range [][2]*cnilab.Edge{{firstHost, secondHost}, {secondHost, firstHost}} {
 		alone, other := turn[0], turn[1]
 		alone.Daemon.Stop(syscall.SIGTERM)
 		alone.StartDaemon()

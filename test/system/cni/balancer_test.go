@@ -31,7 +31,7 @@ func TestLoadBalancerOverEachPathToPods(t *testing.T) {
 		traffic := lab.StartTraffic(address, "unknown-to-the-proxy")
 		traffic.AwaitPods(address, lab.Pods()...) // Each pod must respond, and see this address as the source.
 		edge.Daemon.Stop(syscall.SIGTERM)
-		traffic.Expect(pathName+", while the daemon stops", 0) // no request may fail
+		traffic.ExpectMaxFailures(pathName+", while the daemon stops", 0) // no request may fail
 		traffic.Stop()
 	}
 	// edge is now the host in the remote network.

@@ -75,28 +75,28 @@ func TestEachCNIWithNodeFailure(t *testing.T) {
 			edge := lab.Local.AddEdge("").Start()
 			traffic := lab.StartTraffic(edge.IPv4, "plain")
 			edge.AwaitPeers("plain", allRouted)
-			edge.AwaitRoutes(lab.BlockRoutes()...)
+			edge.AwaitRoutes(lab.PodNetworkRoutes()...)
 			if text, err := edge.Headgate("reach", "-o", "json"); err != nil || !strings.Contains(text, `"way": "route"`) {
 				t.Fatalf("headgate reach: %v\n%s", err, text)
 			}
 			// Every pod must respond, and must see the edge host's address as the source. No request may fail.
 			traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-			traffic.Expect("since the first response", 0)
+			traffic.ExpectMaxFailures("since the first response", 0)
 
 			remote.AwaitPeers("web", allNodePorts)
 			throughNodePorts := lab.StartTraffic(remote.IPv4, "web")
 			throughNodePorts.AwaitPods(anySource, lab.Pods()...)
-			throughNodePorts.Expect("behind a router", 0)
+			throughNodePorts.ExpectMaxFailures("behind a router", 0)
 			throughNodePorts.Stop()
 
 			lab.Nodes[2].Cut() // drops all frames of n3, as if it had lost power
 			edge.AwaitPeers("plain", twoRouted)
-			traffic.Expect("a node dies", cnilab.InFlight) // InFlight is the number of concurrent requests
+			traffic.ExpectMaxFailures("a node dies", cnilab.InFlight) // InFlight is the number of concurrent requests
 
 			lab.Nodes[2].Heal()
 			edge.AwaitPeers("plain", allRouted)
 			traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-			traffic.Expect("the node comes back", 0)
+			traffic.ExpectMaxFailures("the node comes back", 0)
 		})
 	}
 }

@@ -21,11 +21,11 @@ func TestCompanionBehindARouter(t *testing.T) {
 	traffic := lab.StartTraffic(edge.IPv4, "plain")
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...) // waits until each pod has answered a request from that address
 	const maxFailures = 0
-	traffic.Expect("through the companion", maxFailures)
+	traffic.ExpectMaxFailures("through the companion", maxFailures)
 
 	node := lab.Nodes[2] // n3
 	// The evicted pod keeps serving until the edge host has stopped using its node.
 	node.Pods[0].Evict(func() { edge.AwaitPeers("plain", "n1 nodeport, n2 nodeport") })
 	traffic.AwaitPods(edge.IPv4, node.AddPod())
-	traffic.Expect("a pod is replaced", maxFailures)
+	traffic.ExpectMaxFailures("a pod is replaced", maxFailures)
 }

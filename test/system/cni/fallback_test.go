@@ -22,7 +22,7 @@ import (
 //   - edge.AwaitPeers waits for a Service's endpoints, each given as a node and the path to it: "n1 route, n2 nodeport". allRouted and
 //     allNodePorts are such lists for all three nodes, and twoRouted is "n1 route, n2 route".
 //   - edge.AwaitRoutes waits until headgate has installed exactly the given kernel routes, so no arguments means no routes.
-//     lab.BlockRoutes lists a route to each node's pod CIDR, which the lab calls a block.
+//     lab.PodNetworkRoutes lists a route to each node's pod CIDR, which the lab calls a block.
 //   - traffic.AwaitPods(source, pods...) waits until each pod has served a request that arrived with that source IP.
 //   - traffic.Expect(step, maxFailures) checks how many requests failed in a step. cnilab.InFlight is the number of concurrent requests.
 
@@ -78,7 +78,7 @@ func TestThePodNetworkIsBlocked(t *testing.T) {
 	}
 	edge.AwaitPeers("web", allNodePorts)
 	traffic.AwaitPods(anySource, lab.Pods()...)
-	traffic.Expect("all nodes block it", 0)
+	traffic.ExpectMaxFailures("all nodes block it", 0)
 	awaitOutput(t, lab, edge, "reach", "NetworkPolicy")
 	awaitOutput(t, lab, edge, "status", "default/plain", "NodePort")
 
@@ -86,12 +86,12 @@ func TestThePodNetworkIsBlocked(t *testing.T) {
 	lab.Nodes[1].Accept()
 	edge.AwaitPeers("web", "n1 route, n2 route, n3 nodeport")
 	edge.AwaitPeers("plain", twoRouted)
-	traffic.Expect("one node blocks it", 0)
+	traffic.ExpectMaxFailures("one node blocks it", 0)
 
 	lab.Nodes[2].Accept()
 	edge.AwaitPeers("web", allRouted)
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-	traffic.Expect("it is restored", 0)
+	traffic.ExpectMaxFailures("it is restored", 0)
 
 	traffic.Stop() // nodes rate-limit ICMP errors, and the load would leave none for the probes
 	checkNetworkPolicyRejection(t, lab, edge, reach.WayRoute)
@@ -102,7 +102,7 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	lab := newLab(t, cnilab.Config{CNI: cnilab.FlannelHostGW, DualStack: true})
 	edge := lab.Local.AddEdge(fastProbes)
 	traffic := startEdgeWithTraffic(t, lab, edge, allRouted)
-	edge.AwaitRoutes(lab.BlockRoutes()...)
+	edge.AwaitRoutes(lab.PodNetworkRoutes()...)
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
 
 	for _, node := range lab.Nodes {
@@ -110,7 +110,7 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	}
 	traffic.AwaitPods(edge.IPv6, lab.Pods()...)
 	edge.AwaitPeers("web", allRouted)
-	traffic.Expect("IPv4 is dead", 0)
+	traffic.ExpectMaxFailures("IPv4 is dead", 0)
 
 	for _, node := range lab.Nodes {
 		node.Accept()
@@ -130,7 +130,7 @@ func TestFallbackBetweenIPv4AndIPv6(t *testing.T) {
 	})
 	edge.AwaitPeers("web", allRouted)
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-	traffic.Expect("IPv4 is back and IPv6 is dead", 0)
+	traffic.ExpectMaxFailures("IPv4 is back and IPv6 is dead", 0)
 }
 
 // Here the path is configured instead of detected: NodePorts for the whole host, and the ClusterIP for one annotated Service.
@@ -151,23 +151,23 @@ func TestConfiguredNodePortAndClusterIPModes(t *testing.T) {
 	// n1 masquerades the requests, so the pods on other nodes see the first address of n1's pod CIDR.
 	masqueradedSource, podsOnOtherNodes := lab.Nodes[0].Blocks[0].Addr(), lab.Pods()[1:]
 	clusterIPTraffic.AwaitPods(masqueradedSource, podsOnOtherNodes...)
-	clusterIPTraffic.Expect("the ClusterIP", 0)
+	clusterIPTraffic.ExpectMaxFailures("the ClusterIP", 0)
 	clusterIPTraffic.Stop()
 	localPolicyTraffic := lab.StartTraffic(edge.IPv4, "local")
 	localPolicyTraffic.AwaitPods(edge.IPv4, lab.Pods()...)
-	localPolicyTraffic.Expect("policy Local", 0)
-	clusterPolicyTraffic.Expect("policy Cluster", 0)
+	localPolicyTraffic.ExpectMaxFailures("policy Local", 0)
+	clusterPolicyTraffic.ExpectMaxFailures("policy Cluster", 0)
 
 	// With externalTrafficPolicy Cluster, the remaining nodes keep sending a third of the connections to the dead node.
 	dead := lab.Nodes[2]
 	dead.Cut()
 	edge.AwaitPeers("local", "n1 nodeport, n2 nodeport")
 	edge.AwaitPeers("web", "n1 nodeport, n2 nodeport")
-	localPolicyTraffic.Expect("a node dies, policy Local", cnilab.InFlight)
-	clusterPolicyTraffic.Expect("a node dies, policy Cluster", cnilab.InFlight)
+	localPolicyTraffic.ExpectMaxFailures("a node dies, policy Local", cnilab.InFlight)
+	clusterPolicyTraffic.ExpectMaxFailures("a node dies, policy Cluster", cnilab.InFlight)
 	dead.Pods[0].SetReady(corev1.ConditionFalse)
 	clusterPolicyTraffic.AwaitPods(anySource, lab.Pods()[:2]...)
-	clusterPolicyTraffic.Expect("its pod is marked as not ready", cnilab.InFlight)
+	clusterPolicyTraffic.ExpectMaxFailures("its pod is marked as not ready", cnilab.InFlight)
 }
 
 // An edge host behind a router joins Flannel's VXLAN overlay. It falls back to NodePorts whenever the tunnel does not work.
@@ -180,7 +180,7 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 		t.Helper()
 		edge.AwaitPeers("web", allTunnelled)
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-		traffic.Expect(step, 0)
+		traffic.ExpectMaxFailures(step, 0)
 	}
 	edge.AwaitPeers("web", allNodePorts)
 	awaitOutput(t, lab, edge, "reach", "reach.vxlanPort", "4789 on Talos")
@@ -196,7 +196,7 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 
 	lab.Router.Drop("udp dport 4789")
 	edge.AwaitPeers("web", allNodePorts)
-	traffic.Expect("a firewall blocks the tunnel", 0)
+	traffic.ExpectMaxFailures("a firewall blocks the tunnel", 0)
 	lab.Router.Accept()
 	expectTunnelled("the firewall allows the tunnel again")
 
@@ -210,7 +210,7 @@ func TestRemoteEdgeJoinsFlannelVXLAN(t *testing.T) {
 
 	node.Cut() // the node is behind a router, so ARP cannot detect its death; only probes can
 	edge.AwaitPeers("web", "n1 vxlan, n2 vxlan")
-	traffic.Expect("a node dies", cnilab.InFlight)
+	traffic.ExpectMaxFailures("a node dies", cnilab.InFlight)
 }
 
 // An edge host behind a router uses NodePorts, until the router learns the pod networks and the default route reaches the pods.
@@ -220,13 +220,13 @@ func TestRemoteEdgeWithoutTunnel(t *testing.T) {
 	traffic := lab.StartTraffic(edge.Start().IPv4, "web")
 	edge.AwaitPeers("web", allNodePorts)
 	traffic.AwaitPods(anySource, lab.Pods()...)
-	traffic.Expect("since the first response", 0)
+	traffic.ExpectMaxFailures("since the first response", 0)
 
-	for _, route := range lab.BlockRoutes() {
+	for _, route := range lab.PodNetworkRoutes() {
 		lab.Router.Shell("ip route add %s", route)
 	}
 	edge.AwaitPeers("web", "n1 default, n2 default, n3 default")
 	edge.AwaitRoutes()
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-	traffic.Expect("the router learns the pod networks", 0)
+	traffic.ExpectMaxFailures("the router learns the pod networks", 0)
 }

@@ -17,7 +17,7 @@ import (
 // each endpoint, as in "n1 route, n2 route". Expect takes the name of a step and the number of requests that may have failed in it.
 //
 // A lab starts with the nodes n1 to n3, each with one pod of the Service "web". "n1 route" means that the edge host reaches the pod on n1
-// through an IP route. allRouted lists all three pods in that way, and twoRouted lacks n3. BlockRoutes lists the route to each node's
+// through an IP route. allRouted lists all three pods in that way, and twoRouted lacks n3. PodNetworkRoutes lists the route to each node's
 // pod network. AwaitPods(source, pods...) waits until each pod has served another request from that source address.
 
 // evictPod terminates a pod gracefully. The pod keeps serving until the edge host has only the remaining endpoints.
@@ -25,7 +25,7 @@ func evictPod(t *testing.T, pod *cnilab.Pod, edge *cnilab.Edge, traffic *cnilab.
 	t.Helper()
 	pod.Evict(func() {
 		edge.AwaitPeers("web", remainingEndpoints)
-		traffic.Expect(pod.Name+" terminates", 0)
+		traffic.ExpectMaxFailures(pod.Name+" terminates", 0)
 	})
 }
 
@@ -46,17 +46,17 @@ func TestAPodInTheBlockOfAnotherNode(t *testing.T) {
 	} {
 		evictPod(t, pod, edge, traffic, twoRouted)
 		pod = move.to.AddPodAt(pod.IPv4)
-		edge.AwaitRoutes(append(lab.BlockRoutes(), fmt.Sprintf("%s via %s", pod.IPv4, move.to.IPv4))...)
+		edge.AwaitRoutes(append(lab.PodNetworkRoutes(), fmt.Sprintf("%s via %s", pod.IPv4, move.to.IPv4))...)
 		edge.AwaitPeers("web", move.wantEndpoints)
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-		traffic.Expect("its address moves to "+move.to.Name, 0)
+		traffic.ExpectMaxFailures("its address moves to "+move.to.Name, 0)
 	}
 
 	evictPod(t, pod, edge, traffic, twoRouted)
 	lab.Nodes[2].AddPodAt(pod.IPv4)
-	edge.AwaitRoutes(lab.BlockRoutes()...)
+	edge.AwaitRoutes(lab.PodNetworkRoutes()...)
 	traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-	traffic.Expect("its address returns to its block", 0)
+	traffic.ExpectMaxFailures("its address returns to its block", 0)
 }
 
 func TestNodesLeaveAndJoin(t *testing.T) {
@@ -70,10 +70,10 @@ func TestNodesLeaveAndJoin(t *testing.T) {
 	}
 	expectServed := func(step, wantEndpoints string) {
 		t.Helper()
-		edge.AwaitRoutes(lab.BlockRoutes()...)
+		edge.AwaitRoutes(lab.PodNetworkRoutes()...)
 		edge.AwaitPeers("web", wantEndpoints)
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-		traffic.Expect(step, 0)
+		traffic.ExpectMaxFailures(step, 0)
 	}
 
 	removeNode()
@@ -119,7 +119,7 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 	})
 	traffic := lab.StartTraffic(vip, "web")
 	traffic.AwaitPods(first.IPv4, lab.Pods()...) // the pods must see the host's own address, not the VIP
-	traffic.Expect("two hosts serve", 0)
+	traffic.ExpectMaxFailures("two hosts serve", 0)
 
 	// Two nodes drop all packets from the first host, until Accept is called.
 	lab.Nodes[1].Ignore(first.Host)
@@ -130,13 +130,13 @@ vip: {interface: eth0, addresses: [%s], priority: %d, preemptDelay: 1s, heartbea
 		}
 		return nil
 	})
-	first.AwaitRoutes(lab.BlockRoutes()...)
+	first.AwaitRoutes(lab.PodNetworkRoutes()...)
 	traffic.AwaitPods(second.IPv4, lab.Nodes[1].Pods[0], lab.Nodes[2].Pods[0])
-	traffic.Expect("the owner loses two of three nodes", cnilab.InFlight) // only the requests in flight may fail
+	traffic.ExpectMaxFailures("the owner loses two of three nodes", cnilab.InFlight) // only the requests in flight may fail
 
 	lab.Nodes[1].Accept()
 	lab.Nodes[2].Accept()
 	first.AwaitPeers("web", allRouted)
 	traffic.AwaitPods(first.IPv4, lab.Pods()...)
-	traffic.Expect("the first host reaches all nodes again", 0)
+	traffic.ExpectMaxFailures("the first host reaches all nodes again", 0)
 }

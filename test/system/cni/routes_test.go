@@ -15,7 +15,7 @@ import (
 
 // In these tests, newLab starts a cluster of the nodes n1 to n3, each with one pod of the Service "web". An edge host runs headgate
 // outside the cluster. With the setting fastProbes, it probes the nodes every second. The tests use these checks:
-//   - AwaitRoutes waits for headgate's kernel routes. BlockRoutes lists a route to each node's pod subnets, which are called blocks.
+//   - AwaitRoutes waits for headgate's kernel routes. PodNetworkRoutes lists a route to each node's pod subnets, which are called blocks.
 //   - AwaitPeers waits until the Service's endpoints are reached in the given way. For example, allRouted is
 //     "n1 route, n2 route, n3 route": the pod on each node is reached through a route that headgate has installed.
 //   - traffic sends requests in the background. Its Expect method takes the name of a step and the number of requests that may fail.
@@ -33,10 +33,10 @@ func TestTheLinkFlaps(t *testing.T) {
 	}
 	expectRecovery := func(step string, maxFailures int) {
 		t.Helper()
-		edge.AwaitRoutes(lab.BlockRoutes()...)
+		edge.AwaitRoutes(lab.PodNetworkRoutes()...)
 		edge.AwaitPeers("web", allRouted)
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-		traffic.Expect(step, maxFailures)
+		traffic.ExpectMaxFailures(step, maxFailures)
 	}
 
 	// RouteProtocol is the protocol number that marks headgate's routes in the kernel.
@@ -83,10 +83,10 @@ func TestStaleRoutesAndRestarts(t *testing.T) {
 	traffic := lab.StartTraffic(edge.Start().IPv4, "web")
 	expectServed := func(step, wantEndpoints string) {
 		t.Helper()
-		edge.AwaitRoutes(lab.BlockRoutes()[1:]...) // without the subnet of n1, which has a static route
+		edge.AwaitRoutes(lab.PodNetworkRoutes()[1:]...) // without the subnet of n1, which has a static route
 		edge.AwaitPeers("web", wantEndpoints)
 		traffic.AwaitPods(edge.IPv4, lab.Pods()...)
-		traffic.Expect(step, 0)
+		traffic.ExpectMaxFailures(step, 0)
 		if now := edge.Shell("ip route show proto static"); now != staticRoutes {
 			t.Fatalf("%s: the foreign routes were\n%sand are\n%s", step, staticRoutes, now)
 		}

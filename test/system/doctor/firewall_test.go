@@ -361,7 +361,7 @@ func testPortsThatCannotBeTried(t *testing.T, s *site) {
 
 	// After a planned move, the former owner keeps the addresses on its loopback interface for a while. That is no fault.
 	s.Serve(t, s.services...)
-	a.Order(t, "drain", vipclient.Order{})
+	a.SendCommand(t, "drain", vipclient.Order{})
 	text := formatLines(a.awaitDoctor(t, "ok 192.0.2.100 stays on lo until", "ok 192.0.2.100 is at b"))
 	if strings.Contains(text, "does not own it") {
 		t.Errorf("doctor warns of a planned move:\n%s", text)

@@ -59,8 +59,8 @@ func TestPackets(t *testing.T) {
 
 	var rules *nat.Rules
 	network := &nat.Network{
-		Pooled:  []netip.Addr{serviceIPv4, serviceIPv6}, // the services' addresses
-		Returns: []nat.Return{{}},                       // the zero value means that all backends can reply to these addresses
+		Pooled:     []netip.Addr{serviceIPv4, serviceIPv6}, // the services' addresses
+		ReplyPaths: []nat.ReplyPath{{}},                    // the zero value means that all backends can reply to these addresses
 	}
 	file := filepath.Join(t.TempDir(), "settings") // records the sysctls that the rules have changed
 	noYield := func() {}

@@ -52,7 +52,7 @@ var mockKinds = map[string]string{
 }
 
 func (l *lab) startMockAPI(name string) *mockAPI {
-	listener := l.Listen(hosts.Ours, 0)
+	listener := l.Listen(hosts.TestProcessIP, 0)
 	api := &mockAPI{lab: l, name: name, address: listener.Addr().String(), faults: map[string]apiFault{}}
 	api.apply("{apiVersion: v1, kind: Service, metadata: {name: kubernetes}}", product.Class("headgate"))
 	go func() { _ = http.Serve(listener, api) }()

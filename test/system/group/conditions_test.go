@@ -25,7 +25,7 @@ func TestWorkerCrashesKeepVIPAndDownPartnerIsReported(t *testing.T) {
 	}
 
 	t.Log("the only worker of the owner is killed three times")
-	owner.ProxyIsKilled = true // skips the check of nginx's error log, which will report the crashes
+	owner.SkipErrorLogCheck = true // skips the check of nginx's error log, which will report the crashes
 	before := takeoversByPartner()
 	// awaitWorkerAfter waits until the status shows that many crashes and a running worker, and returns the worker's PID.
 	awaitWorkerAfter := func(crashes uint64) (pid int) {

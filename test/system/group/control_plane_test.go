@@ -99,7 +99,7 @@ func TestControlPlaneVIPNeedsNeitherDaemonNorProxy(t *testing.T) {
 	edges[0].StartVIP()
 	awaitBackends(api, "cp1")
 	awaitBackends("http://"+vip+":9345/", "cp1 cp2") // /readyz does not affect the extra port
-	product.Mentions(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
+	product.AwaitText(t, ".22:6443: DOWN: /readyz returns 500", func() string { return edges[0].Output("vip", "status") })
 
 	// The second edge host must take over when the first loses its link.
 	edges[1].StartVIP()

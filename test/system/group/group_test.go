@@ -148,7 +148,7 @@ func (l *lab) checkGroupTrafficStats() {
 		"status": "unknown-host: ", // only the other hosts have seen those requests
 		"top":    "GROUP", "top --host b": "req/s, ", "top --host z": `"z"; write one of [c a b]`,
 	} {
-		product.Mentions(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
+		product.AwaitText(l.t, want, func() string { return c.Output(strings.Fields(args)...) })
 	}
 }
 
@@ -182,7 +182,7 @@ func (l *lab) makeLastHostDiffer() (await func()) {
 				}
 				return nil
 			})
-			product.Mentions(l.t, want[0], func() string { return h.Output("status") })
+			product.AwaitText(l.t, want[0], func() string { return h.Output("status") })
 		}
 	}
 }

@@ -51,7 +51,7 @@ func newLab(t *testing.T, hostCount int) *lab {
 	t.Parallel()
 	l := &lab{Lab: hosts.New(t), t: t}
 	// The test process has two IP addresses in the lab's network, and runs one pod on each.
-	for _, lastOctet := range []byte{hosts.Ours, hosts.Second} {
+	for _, lastOctet := range []byte{hosts.TestProcessIP, hosts.Second} {
 		pod := l.Listen(lastOctet, podPort)
 		l.pods = append(l.pods, pod.Addr().String())
 		go func() {

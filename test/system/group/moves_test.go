@@ -161,7 +161,7 @@ func (p *pair) awaitDegraded(h *hosts.Host, code health.Code) {
 }
 
 // awaitFact waits until the host's health grade lists a fact, which is a reason for a lower grade.
-// For example, grade.Source means that the host cannot read a cluster.
+// For example, grade.SourceUnreadable means that the host cannot read a cluster.
 func (p *pair) awaitFact(h *hosts.Host, fact grade.Fact) {
 	p.t.Helper()
 	product.Until(p.t, h.Name+" has the fact "+string(fact), func() bool {
@@ -199,14 +199,14 @@ func testWrongKubeconfig(p *pair) {
 	p.awaitOwner(p.b, "new")
 	// Mentions repeats `headgate accept` until the output contains the text. The first call only accepts the loss of the routes, because
 	// green has no Ingresses yet. The next call refuses to make green the group's cluster.
-	product.Mentions(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
+	product.AwaitText(p.t, "correct its kubeconfig", func() string { return p.a.Output("accept") })
 	// Even if host b cannot read blue, it is a better owner than a host that reads the wrong cluster.
 	p.blue.setFault(unavailable, p.b)
-	p.awaitFact(p.b, grade.Source)
+	p.awaitFact(p.b, grade.SourceUnreadable)
 	p.requireOwnerStays(p.b, "new")
 
 	p.green.apply(siteIngresses()...)
-	product.Mentions(p.t, "is now the group's", func() string { return p.a.Output("accept") })
+	product.AwaitText(p.t, "is now the group's", func() string { return p.a.Output("accept") })
 	p.awaitOwner(p.a, "green")
 	p.awaitDegraded(p.b, health.WrongCluster)
 }
@@ -251,7 +251,7 @@ func testTwoStaleHosts(p *pair) {
 	p.rollOut(p.blue, "new")
 	p.awaitOwner(p.a, "new")
 	p.blue.setFault(unavailable, p.a)
-	p.awaitFact(p.a, grade.Source)
+	p.awaitFact(p.a, grade.SourceUnreadable)
 	p.a.StopVIP()
 	p.awaitOwner(p.b, "blue")
 	p.a.StartVIP()
@@ -265,7 +265,7 @@ func testTwoStaleHosts(p *pair) {
 	daemon := noderoutes.NewClient(vipSocket(p.a), ignoreChanges, slog.New(slog.DiscardHandler))
 	go func() { _ = daemon.Run(p.t.Context()) }()
 	daemon.Set(reach.Desired{LowerPriorityReason: "2 of 3 nodes do not answer"})
-	p.awaitFact(p.a, grade.Network)
+	p.awaitFact(p.a, grade.NodesUnreachable)
 	p.requireOwnerStays(p.a, "new")
 }
 
@@ -274,7 +274,7 @@ func testDeadStandbyCluster(p *pair) {
 	p.addGreenCluster(p.hosts...)
 	p.a.Run("clusters", "shift", "blue=100", "green=standby")
 	p.green.setFault(unavailable, p.hosts...)
-	p.awaitFact(p.b, grade.Source)
+	p.awaitFact(p.b, grade.SourceUnreadable)
 	p.blue.setFault(unavailable, p.a)
 	p.rollOut(p.blue, "new")
 	p.awaitOwner(p.b, "new")
@@ -288,7 +288,7 @@ func testHarmlessFaults(p *pair) {
 	})
 	for _, fault := range []apiFault{notReady, unavailable} {
 		p.blue.setFault(fault, p.a)
-		p.awaitFact(p.a, grade.Source)
+		p.awaitFact(p.a, grade.SourceUnreadable)
 		p.requireOwnerStays(p.a, "blue")
 	}
 }

@@ -32,7 +32,7 @@ func TestStaleHostGivesWay(t *testing.T) {
 	product.Must(t, os.Rename(staleHost.Path("manifests"), staleHost.Path("away")))
 	currentHost.Write("moving.yaml", manifestsForPod(l.pods[1])...)
 	staleStatus := staleHost.Await(t, "it is stale", hasGrade(grade.Stale))
-	if !staleStatus.Grade.Has(grade.Source) || len(staleStatus.Degraded()) == 0 {
+	if !staleStatus.Grade.Has(grade.SourceUnreadable) || len(staleStatus.Degraded()) == 0 {
 		t.Errorf("the stale host says %q and %q", staleStatus.Grade, staleStatus.Degraded())
 	}
 	// The current host must own the VIP, and know why its partner is stale. Members lists the other hosts, so Members[0] is the stale host.
@@ -43,7 +43,7 @@ func TestStaleHostGivesWay(t *testing.T) {
 			return err
 		case string(vipStatus.VIPs[0].Owner) != currentHost.Name:
 			return fmt.Errorf("the owner is %q", vipStatus.VIPs[0].Owner)
-		case vipStatus.Members[0].Grade.Grade != grade.Stale || !vipStatus.Members[0].Grade.Has(grade.Source):
+		case vipStatus.Members[0].Grade.Grade != grade.Stale || !vipStatus.Members[0].Grade.Has(grade.SourceUnreadable):
 			return fmt.Errorf("the partner shows the stale host as %q", vipStatus.Members[0].Grade)
 		}
 		return nil

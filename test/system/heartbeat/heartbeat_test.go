@@ -177,17 +177,17 @@ func TestLostDetectorIsReportedButHostStaysUp(t *testing.T) {
 	b.start(t)
 	a.awaitEvent(t, "up", "b")
 	netns.Eventually(t, waitTimeout, "the link is heard", func() bool { return a.status(t).Status[0].Detectors[2].Heartbeats > 3 })
-	prefix := a.Addresses(t, "eth0")
-	a.RemoveAddress(t, "eth0", prefix[0])
-	lost := []heartbeat.Via{a.awaitEvent(t, "lost", "b").Detector, a.awaitEvent(t, "lost", "b").Detector}
+	addresses := a.Addresses(t, "eth0")
+	a.RemoveAddress(t, "eth0", addresses[0])
+	lost := []heartbeat.DetectorName{a.awaitEvent(t, "lost", "b").Detector, a.awaitEvent(t, "lost", "b").Detector}
 	slices.Sort(lost)
-	if !slices.Equal(lost, []heartbeat.Via{heartbeat.Session, heartbeat.UDP}) {
+	if !slices.Equal(lost, []heartbeat.DetectorName{heartbeat.Session, heartbeat.UDP}) {
 		t.Errorf("lost %v, want session and udp", lost)
 	}
 	if member := a.status(t).Status[0]; member.VerdictName != "up" || member.Silences != 0 {
 		t.Errorf("b was declared dead: %+v", member)
 	}
-	a.AddAddress(t, "eth0", prefix[0])
+	a.AddAddress(t, "eth0", addresses[0])
 	a.awaitEvent(t, "regained", "b")
 	a.awaitEvent(t, "regained", "b")
 }
@@ -294,10 +294,10 @@ func TestForgedAndReplayedFramesOfAThirdMachine(t *testing.T) {
 	// The recorded frame must also have no effect after b has restarted.
 	b.start(t)
 	a.awaitEvent(t, "up", "b")
-	fresh := a.status(t).Status[0]
+	afterRestart := a.status(t).Status[0]
 	netns.Eventually(t, waitTimeout, "b is heard on every detector", func() bool {
 		for i, d := range a.status(t).Status[0].Detectors {
-			if d.Heartbeats < fresh.Detectors[i].Heartbeats+3 {
+			if d.Heartbeats < afterRestart.Detectors[i].Heartbeats+3 {
 				return false
 			}
 		}
@@ -367,9 +367,9 @@ func BenchmarkCrashProof(b *testing.B) {
 		_ = victim.process.Wait()
 		victim.start(b)
 		hosts[0].awaitEvent(b, "up", "b")
-		settle := time.Now()
+		restartedAt := time.Now()
 		netns.Eventually(b, waitTimeout, "the session is older than an interval",
-			func() bool { return time.Since(settle) > 300*time.Millisecond })
+			func() bool { return time.Since(restartedAt) > 300*time.Millisecond })
 		b.StartTimer()
 	}
 	slices.Sort(latencies)

@@ -56,10 +56,10 @@ type childConfig struct {
 type childMessage struct {
 	Host      string
 	Kind      string
-	Detector  heartbeat.Via // the transport that has caused the event: the TCP session, UDP or Ethernet
-	Restarted bool          // the other host runs a new process
-	Reason    string        // a short explanation of the event
-	State     string        // the data that the other host has published
+	Detector  heartbeat.DetectorName // the transport that has caused the event: the TCP session, UDP or Ethernet
+	Restarted bool                   // the other host runs a new process
+	Reason    string                 // a short explanation of the event
+	State     string                 // the data that the other host has published
 	At        time.Time
 	Status    []heartbeat.MemberStatus // one entry for each other host
 	Strangers []heartbeat.RejectedSender

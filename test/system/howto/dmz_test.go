@@ -12,7 +12,7 @@ import (
 func (h *host) followDMZ() {
 	awaitOutput := func(want, commands string) {
 		h.t.Helper()
-		product.Mentions(h.t, want, func() string {
+		product.AwaitText(h.t, want, func() string {
 			output, _ := h.run(commands)
 			return output
 		})

@@ -69,9 +69,9 @@ endpoints: [{addresses: [192.0.2.11]}]
 		h.mustRun(command)
 	}
 
-	// product.Mentions waits until the function's result contains the text.
+	// product.AwaitText waits until the function's result contains the text.
 	for _, address := range []string{gatewayAddress, "192.0.2.11", "192.0.2.12"} {
-		product.Mentions(t, "issuer: CN=Pebble", func() string {
+		product.AwaitText(t, "issuer: CN=Pebble", func() string {
 			output, _ := h.run("curl -sv --max-time 5 --resolve shop.example.com:443:" + address + " https://shop.example.com/")
 			if !strings.Contains(output, "Hostname: web-0") {
 				return "no response from the application at " + address
@@ -80,7 +80,7 @@ endpoints: [{addresses: [192.0.2.11]}]
 		})
 	}
 	for _, host := range []string{"edge1", "edge2"} {
-		product.Mentions(t, ": ok, up for ", func() string {
+		product.AwaitText(t, ": ok, up for ", func() string {
 			output, _ := h.run("ssh " + host + " headgate vip status")
 			return output
 		})

@@ -62,13 +62,13 @@ func newLab(t *testing.T) *lab {
 	l.startBackend(t)
 	manifests := buildManifests(t, l.startProvider(t))
 
-	key := make([]byte, 32)
-	_, _ = rand.Read(key) // it never fails
+	gossipKey := make([]byte, 32)
+	_, _ = rand.Read(gossipKey) // it never fails
 	for number := 1; number <= 2; number++ {
 		host := labhost.NewEdge(t, fmt.Sprint("edge", number)).Namespace
 		gateway := product.NewGateway(t, "")
 		lan.Join(t, host, "eth0", netip.MustParsePrefix(fmt.Sprintf("192.0.2.%d/24", number)))
-		product.Must(t, os.WriteFile(gateway.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(key)), 0o600))
+		product.Must(t, os.WriteFile(gateway.Path("gossip.key"), []byte(base64.StdEncoding.EncodeToString(gossipKey)), 0o600))
 		priority := 200 / number // 200 for the first host, and 100 for the second
 		// The timeouts are long, so that a busy machine does not cause a failover.
 		// Only the second host trusts the client's X-Forwarded-* headers, as if the client were a load balancer.

@@ -137,7 +137,7 @@ func (l *lab) testCallbacks(t *testing.T) {
 	assertContains(t,
 		b.get(t, wikiURL+callbackPath+"?error=%3Cscript%3E&error_description=two%0Alines&state="+newState(), http.StatusBadGateway).Body,
 		"unknown_error")
-	product.Mentions(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
+	product.AwaitText(t, `the provider says "two?lines"`, func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 	b.get(t, wikiURL+"/app", http.StatusUnauthorized, "Accept: */*")
 
 	// A path that starts with "//other.example.com" must not become a redirect to that site.

@@ -183,7 +183,7 @@ func TestWithOIDCProviderOfNPM(t *testing.T) {
 			t.Errorf("with an unverified address, the backend says %q", got)
 		}
 		for _, warning := range []string{"has issued no refresh token", "email address is not verified"} {
-			product.Mentions(t, warning, func() string { return product.ErrorLogs(l.gateway.Dir) })
+			product.AwaitText(t, warning, func() string { return product.ErrorLogs(l.gateway.Dir) })
 		}
 		if got := l.awaitRecheck(t, b, page); got.Status != http.StatusOK || got.Request.URL.String() != page {
 			t.Errorf("the recheck ends at %s: %d %s", got.Request.URL, got.Status, got.Body)

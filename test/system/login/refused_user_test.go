@@ -24,6 +24,6 @@ func (l *lab) testRefusedUser(t *testing.T) {
 	if forScript := b.get(t, page, http.StatusForbidden, "Accept: application/json"); strings.Contains(forScript.Body, "guest") {
 		t.Errorf("a script gets the page: %s", forScript.Body)
 	}
-	product.Mentions(t, "is refused by EdgePolicy platform/login: allow: rule 1: the claim groups",
+	product.AwaitText(t, "is refused by EdgePolicy platform/login: allow: rule 1: the claim groups",
 		func() string { return product.ErrorLogs(l.hosts[0].Dir) })
 }

@@ -95,20 +95,20 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("prlimit"))
 	const openFiles = 128
 	gateway := startEdge(t, 1, "")
-	gateway.ProxyIsKilled = true // tolerates critical log lines, which nginx writes for each failed accept
+	gateway.SkipErrorLogCheck = true // tolerates critical log lines, which nginx writes for each failed accept
 	for _, pid := range product.Children(t, gateway.Status(t).Proxy.MasterPID) {
 		var owner unix.Stat_t
 		product.Must(t, unix.Stat(fmt.Sprint("/proc/", pid), &owner))
 		// The worker's own user may lower the limit, so the test does not need CAP_SYS_RESOURCE.
-		lower := exec.Command("prlimit", fmt.Sprint("--pid=", pid), fmt.Sprint("--nofile=", openFiles))
-		lower.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
-		product.Must(t, lower.Run())
+		lowerLimit := exec.Command("prlimit", fmt.Sprint("--pid=", pid), fmt.Sprint("--nofile=", openFiles))
+		lowerLimit.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: owner.Uid, Gid: owner.Gid}}
+		product.Must(t, lowerLimit.Run())
 	}
-	flooding, stop := context.WithCancel(t.Context())
-	defer stop()
+	floodCtx, stopFlood := context.WithCancel(t.Context())
+	defer stopFlood()
 	var flooder flood.Flood
-	flooder.Stall(flooding, gateway.client(flood.HTTP1, floodIP), flood.PartialHeaders, 2*openFiles)
-	product.Mentions(t, "Too many open files", func() string { return product.ErrorLogs(gateway.Dir) })
+	flooder.Stall(floodCtx, gateway.client(flood.HTTP1, floodIP), flood.PartialHeaders, 2*openFiles)
+	product.AwaitText(t, "Too many open files", func() string { return product.ErrorLogs(gateway.Dir) })
 
 	// Query the worker's state through its control socket, as the daemon does. The worker reserves spare descriptors for that socket, so
 	// each query may either succeed or report a full worker.
@@ -120,10 +120,10 @@ func TestWorkerWithoutFileDescriptorsIsNotHung(t *testing.T) {
 		}
 	}
 	product.Until(t, "the proxy is full once its spare descriptors are taken too", func() bool {
-		holdConnections(flooding, socket) // opens up to 16 more connections, which stay open until the flood stops
+		holdConnections(floodCtx, socket) // opens up to 16 more connections, which stay open until the flood stops
 		_, err := control.State(t.Context())
 		return errors.Is(err, luapush.ErrFull)
 	})
-	stop()
+	stopFlood()
 	product.Eventually(t, func() error { return gateway.client(flood.HTTP1, neighbourIP).Get(t.Context(), flood.Healthy) })
 }

@@ -46,10 +46,10 @@ func TestHungService(t *testing.T) {
 			if waiting := gateway.site.Waiting.Load(); waiting < halfOfCapacity {
 				t.Errorf("only %d requests were admitted: one Service may use most of the host", waiting)
 			}
-			product.Mentions(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, gateway.metrics)
-			product.Mentions(t, `reason="overloaded"`, gateway.metrics)
+			product.AwaitText(t, `headgate_proxy_overload_refusals_total{service="hung/hung"}`, gateway.metrics)
+			product.AwaitText(t, `reason="overloaded"`, gateway.metrics)
 			for _, text := range []string{"out of connections", "Service hung/hung"} {
-				product.Mentions(t, text, func() string { return gateway.Output("status") })
+				product.AwaitText(t, text, func() string { return gateway.Output("status") })
 			}
 		})
 	}
@@ -109,7 +109,7 @@ func TestSlowClients(t *testing.T) {
 			product.Until(t, "the excess connections are closed", func() bool { return flooder.Failed.Load() >= workerConnections })
 			finishOlderRequest("\r\n")
 			if tc.sent != "" { // nginx closes silent clients by itself
-				product.Mentions(t, "\nheadgate_proxy_overload_closed_total ", gateway.metrics)
+				product.AwaitText(t, "\nheadgate_proxy_overload_closed_total ", gateway.metrics)
 			}
 		})
 	}
@@ -184,10 +184,10 @@ func TestSlowClientsFromManyAddresses(t *testing.T) {
 	t.Parallel()
 	gateway := startEdge(t, 1, "")
 	var flooder flood.Flood
-	address := 0
+	lastOctet := 0
 	floodInBatches(t, gateway.client(flood.HTTP1, neighbourIP), 2*workerConnections, func(count int) {
-		address++
-		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, fmt.Sprint("127.0.1.", address)), flood.PartialHeaders, count)
+		lastOctet++
+		flooder.Stall(t.Context(), gateway.client(flood.HTTP1, fmt.Sprint("127.0.1.", lastOctet)), flood.PartialHeaders, count)
 	})
 }
 
@@ -249,15 +249,15 @@ func TestConnectionsSpreadOverWorkers(t *testing.T) {
 	open, err := gateway.client(flood.HTTP1, neighbourIP).OpenWebSockets(t.Context(), webSockets)
 	defer open.CheckAndClose()
 	product.Must(t, err)
-	var files []int
+	var openFilesPerWorker []int
 	sum := 0
 	for _, pid := range product.Children(t, gateway.Status(t).Proxy.MasterPID) {
 		entries, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", pid))
 		product.Must(t, err)
-		files = append(files, len(entries))
+		openFilesPerWorker = append(openFilesPerWorker, len(entries))
 		sum += len(entries)
 	}
-	if slices.Max(files) > sum/workers*3/2 {
-		t.Errorf("a worker has over 1.5 times the mean of open files: %v", files)
+	if slices.Max(openFilesPerWorker) > sum/workers*3/2 {
+		t.Errorf("a worker has over 1.5 times the mean of open files: %v", openFilesPerWorker)
 	}
 }

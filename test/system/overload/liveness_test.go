@@ -25,7 +25,7 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	lab := hosts.New(t)
 	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", workerConnections)
 	// The site consists of backends on the test's own address (Ours), among them a healthy one and one that never responds (Hung).
-	site := flood.NewSite(t, lab.Address(hosts.Ours).String())
+	site := flood.NewSite(t, lab.Address(hosts.TestProcessIP).String())
 	pair := lab.Start(2, "") // two hosts that share the VIP, without extra settings
 	for _, host := range pair {
 		host.Write("site.yaml", site.Manifests())
@@ -48,7 +48,7 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 
 	// The proxy reserves some connections that clients cannot take. To fill the worker completely, use them up through the control
 	// socket, whose connections the proxy never closes to make room.
-	owner.ProxyIsKilled = true // tolerates the alert that nginx logs for each dropped connection
+	owner.SkipErrorLogCheck = true // tolerates the alert that nginx logs for each dropped connection
 	reloads := owner.Status(t).Reloads
 	filling, release := context.WithCancel(t.Context())
 	defer release()

@@ -143,10 +143,10 @@ func (p *hostProcess) installServiceRules() *nat.Rules {
 	must(err)
 	// Returns says that the pods behind eth0 can reply to a virtual IP, so NAT uses that IP as the source. Without it, NAT uses the host's IP.
 	network := &nat.Network{
-		Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, Returns: []nat.Return{{Interface: "eth0", Routed: true}},
+		Links: links, VIPs: p.Shared, Routed: p.Shared, Spread: p.Shared, ReplyPaths: []nat.ReplyPath{{Interface: "eth0", Routed: true}},
 	}
 	if p.HostSource {
-		network.Returns = nil
+		network.ReplyPaths = nil
 	}
 	noYield := func() {} // this process has no urgent work to run during bulk operations
 	rules, err := nat.Open(p.Settings, noYield)

@@ -58,12 +58,12 @@ func (l *lab) awaitCopies(flows []*flow) {
 		missing := slices.Clone(flows)
 		for {
 			// The key consists of the client's address and port, and whether the flow is UDP. countTracked only serves to visit each entry.
-			held := map[string]bool{}
+			hasCopy := map[string]bool{}
 			l.countTracked(h, func(f conntrack.Flow) bool {
-				held[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.Open() && f.Assured
+				hasCopy[fmt.Sprint(f.Client, f.Protocol == unix.IPPROTO_UDP)] = f.IsOpen() && f.Assured
 				return true
 			})
-			missing = slices.DeleteFunc(missing, func(f *flow) bool { return !f.isService() || held[fmt.Sprint(f.LocalAddr(), f.isUDP())] })
+			missing = slices.DeleteFunc(missing, func(f *flow) bool { return !f.isService() || hasCopy[fmt.Sprint(f.LocalAddr(), f.isUDP())] })
 			if len(missing) == 0 {
 				break
 			}

@@ -173,10 +173,10 @@ func testKillsDuringPreemption(t *testing.T, proxy *viplab.Proxy) {
 		victim.SpawnVIP(t)
 	}
 	for _, damage := range lab.clientImpact(t) {
-		t.Logf("%d of %d failed: %s", damage.Failed, damage.Attempts, damage.First)
+		t.Logf("%d of %d failed: %s", damage.Failed, damage.Attempts, damage.FirstError)
 		// The host of a killed speaker normally keeps serving its open connections. A few connections break because a speaker can be killed
 		// before the other host has learned that it took the VIP.
-		if damage.Refused > rounds/4 || damage.Lasting {
+		if damage.Refused > rounds/4 || damage.StillFailing {
 			t.Errorf("%+v, want hardly a connection that was cut", damage)
 		}
 	}
@@ -193,7 +193,7 @@ func testSpeakerFrozen(t *testing.T, proxy *viplab.Proxy) {
 	lab.awaitSoleOwner(t, other, "the speaker hangs")
 	time.Sleep(7500 * time.Millisecond) // together with the wait for the address to expire, it hangs for about 10 s
 	if !lab.isSoleOwner(other) {
-		t.Fatalf("meanwhile %v have the VIP", lab.kernel.Holders(viplab.Web4()))
+		t.Fatalf("meanwhile %v have the VIP", lab.addressWatcher.Holders(viplab.Web4()))
 	}
 	owner.ThawVIP(t)
 	lab.AwaitSettled(t)
@@ -240,7 +240,7 @@ func testClockJumps(t *testing.T, proxy *viplab.Proxy) {
 		flows := viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount)
 		other.SetClock(t, offset)
 		lab.beginObservation(t)
-		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
+		owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
 		lab.awaitSoleOwner(t, other, "a move")
 		owner.SetClock(t, -offset)
 		lab.assertNoRequestFailed(t, "a move, and a clock that is set meanwhile")

@@ -52,17 +52,17 @@ func testServiceFailover(t *testing.T, proxy *viplab.Proxy) {
 		lab.Serve(t, append(services, localService)...)
 	}
 	var flows []*viplab.Flow
-	port := uint16(20000)
+	sourcePort := uint16(20000)
 	// openMoreFlows connects each of the four clients to each Service. For one Service, all clients use the same source port.
 	openMoreFlows := func() {
 		for _, s := range slices.Concat(tcpAndUDPServices(pool4, pool6, 80), tcpAndUDPServices(viplab.Web4(), viplab.Web6(), 5000)) {
-			port++
+			sourcePort++
 			for n := range 4 {
 				from := viplab.Address6(201 + n)
 				if s.Address.Addr().Is4() {
 					from = viplab.Address4(201 + n)
 				}
-				flows = append(flows, connect(t, lab.Client, netip.AddrPortFrom(from, port), s))
+				flows = append(flows, connect(t, lab.Client, netip.AddrPortFrom(from, sourcePort), s))
 			}
 		}
 	}

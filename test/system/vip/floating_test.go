@@ -103,10 +103,10 @@ func testFloatingIP(t *testing.T, proxy *viplab.Proxy) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	const failure = "exit status 22: the API responded with 503"
-	state := map[string]string{a.Name: "NEEDS ATTENTION", b.Name: "DEGRADED"} // only b is degraded, because its own hook fails
+	wantStateByHost := map[string]string{a.Name: "NEEDS ATTENTION", b.Name: "DEGRADED"} // only b is degraded, because its own hook fails
 	for _, h := range lab.Hosts {
 		awaitHookState(t, h, floating.Failing)
-		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, state[h.Name]) || !strings.Contains(out, failure) {
+		if out, _ := h.Command(t, "vip", "status"); !strings.Contains(out, wantStateByHost[h.Name]) || !strings.Contains(out, failure) {
 			t.Errorf("vip status on %s:\n%s", h.Name, out)
 		}
 	}

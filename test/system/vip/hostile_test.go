@@ -105,7 +105,7 @@ func testGossipPortInUse(t *testing.T, proxy *viplab.Proxy) {
 	if log := a.Log(); !strings.Contains(log, "7946") || !strings.Contains(log, "in use") {
 		t.Errorf("it says:\n%s", log)
 	}
-	if len(lab.kernel.Holders(viplab.Web4())) > 0 {
+	if len(lab.addressWatcher.Holders(viplab.Web4())) > 0 {
 		t.Error("it took the VIP")
 	}
 }
@@ -281,8 +281,8 @@ func testDeletedAddressIsRestored(t *testing.T, proxy *viplab.Proxy) {
 		owner.Namespace.RemoveAddress(t, viplab.Interface, a)
 	}
 	netns.Eventually(t, viplab.WaitTimeout, "both addresses were removed and added again", func() bool {
-		return len(lab.kernel.Events(t, viplab.Web4(), lab.observedSince)) >= 2 &&
-			len(lab.kernel.Events(t, viplab.Web6(), lab.observedSince)) >= 2
+		return len(lab.addressWatcher.Events(t, viplab.Web4(), lab.observedSince)) >= 2 &&
+			len(lab.addressWatcher.Events(t, viplab.Web6(), lab.observedSince)) >= 2
 	})
 	lab.awaitSoleOwner(t, owner, "somebody deleted the addresses")
 	lab.assertTakeoversWithoutOverlap(t, "somebody deleted the addresses", 1) // the owner has added the addresses again
@@ -323,7 +323,7 @@ func testInterfaceRecreated(t *testing.T, proxy *viplab.Proxy) {
 	lab.LAN.Join(t, owner.Namespace, viplab.Interface,
 		netip.PrefixFrom(viplab.Address4(owner.Number), 24), netip.PrefixFrom(viplab.Address6(owner.Number), 64))
 	lab.AwaitSettled(t)
-	other.Order(t, "move", vipclient.Order{VIP: "web", Host: owner.Name})
+	other.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: owner.Name})
 	lab.awaitSoleOwner(t, owner, "a move to the new interface")
 	lab.awaitClientsServedBy(t, owner)
 }
@@ -345,10 +345,10 @@ func testInterfaceRenamed(t *testing.T, proxy *viplab.Proxy) {
 // renameInterface renames an interface. That requires setting it down, which removes its IPv6 addresses, so they are added again.
 func renameInterface(t *testing.T, n *netns.Namespace, from, to string) {
 	t.Helper()
-	var own []netip.Prefix
+	var ipv6Addresses []netip.Prefix
 	for _, a := range n.Addresses(t, from) {
 		if a.Addr().Is6() && a.Bits() < 128 { // skips the VIP, which is a /128
-			own = append(own, a)
+			ipv6Addresses = append(ipv6Addresses, a)
 		}
 	}
 	n.Down(t, from)
@@ -356,7 +356,7 @@ func renameInterface(t *testing.T, n *netns.Namespace, from, to string) {
 		t.Fatal(err)
 	}
 	n.Up(t, to)
-	for _, a := range own {
+	for _, a := range ipv6Addresses {
 		n.AddAddress(t, to, a)
 	}
 }

@@ -43,7 +43,7 @@ func testFiveHosts(t *testing.T, proxy *viplab.Proxy) {
 	for _, text := range []string{"192.0.2.101", "2001:db8::102"} {
 		ip := netip.MustParseAddr(text)
 		netns.Eventually(t, viplab.WaitTimeout, "the last host alone has "+text, func() bool {
-			holders := lab.kernel.Holders(ip)
+			holders := lab.addressWatcher.Holders(ip)
 			return len(holders) == 1 && holders[0] == last.Name
 		})
 	}
@@ -124,7 +124,7 @@ func testVIPIsAHostsOwnAddress(t *testing.T, proxy *viplab.Proxy) {
 		// Occupant is the MAC address of a machine that already uses the VIP.
 		return v.Owner == "" && v.Occupant == a.Namespace.HardwareAddr(t, viplab.Interface).String()
 	})
-	if holders := lab.kernel.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
+	if holders := lab.addressWatcher.Holders(own.Addr()); len(holders) != 1 || holders[0] != a.Name {
 		t.Errorf("%v have the address", holders)
 	}
 	a.Namespace.RemoveAddress(t, viplab.Interface, own)

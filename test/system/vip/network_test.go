@@ -214,7 +214,7 @@ func testVIPIsOnlyIPv4Address(t *testing.T, proxy *viplab.Proxy) {
 		flows := viplab.OpenFlows(t, lab.Client, viplab.Web4(), flowCount)
 		lab.awaitClientsServedBy(t, owner)
 		lab.beginObservation(t)
-		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
+		owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
 		lab.awaitSoleOwner(t, other, "a move")
 		lab.assertNoRequestFailed(t, "a move")
 		lab.assertAlwaysOwned(t, "a move")
@@ -250,12 +250,12 @@ func testNoHostHasAddressInSubnet(t *testing.T, proxy *viplab.Proxy) {
 	}
 	for _, h := range lab.Hosts {
 		netns.Eventually(t, viplab.WaitTimeout, h.Name+" says why it does not take the VIP", func() bool {
-			firstError := h.Status(t).VIPs[0].Obstacle
-			return strings.Contains(firstError, "neither an IPv4 address of its own nor a route") &&
-				strings.Contains(firstError, viplab.Web4().String()+"/24")
+			obstacle := h.Status(t).VIPs[0].Obstacle
+			return strings.Contains(obstacle, "neither an IPv4 address of its own nor a route") &&
+				strings.Contains(obstacle, viplab.Web4().String()+"/24")
 		})
 	}
-	if holders := lab.kernel.Holders(viplab.Web4()); len(holders) > 0 {
+	if holders := lab.addressWatcher.Holders(viplab.Web4()); len(holders) > 0 {
 		t.Errorf("%v have the VIP", holders)
 	}
 	withAddress := lab.Hosts[1]
@@ -265,5 +265,5 @@ func testNoHostHasAddressInSubnet(t *testing.T, proxy *viplab.Proxy) {
 	}
 	withAddress.Namespace.RemoveAddress(t, viplab.Interface, netip.PrefixFrom(viplab.Address4(withAddress.Number), 24))
 	netns.Eventually(t, viplab.WaitTimeout, "the VIP is released when the address is lost",
-		func() bool { return len(lab.kernel.Holders(viplab.Web4())) == 0 })
+		func() bool { return len(lab.addressWatcher.Holders(viplab.Web4())) == 0 })
 }

@@ -28,25 +28,27 @@ func testPlannedMoves(t *testing.T, proxy *viplab.Proxy) {
 	}{
 		{
 			name: "move",
-			do:   func(owner, other *viplab.Host) { owner.Order(t, "move", vipclient.Order{VIP: "web", Host: other.Name}) },
+			do: func(owner, other *viplab.Host) {
+				owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: other.Name})
+			},
 			undo: func(*viplab.Host) {},
 		},
 		{
 			name: "move, asked for elsewhere",
 			do: func(_, other *viplab.Host) {
-				other.Order(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
+				other.SendCommand(t, "move", vipclient.Order{VIP: "192.0.2.100", Host: other.Name})
 			},
 			undo: func(*viplab.Host) {},
 		},
 		{
 			name: "release",
-			do:   func(owner, _ *viplab.Host) { owner.Order(t, "release", vipclient.Order{VIP: "web"}) },
-			undo: func(owner *viplab.Host) { owner.Order(t, "undrain", vipclient.Order{}) },
+			do:   func(owner, _ *viplab.Host) { owner.SendCommand(t, "release", vipclient.Order{VIP: "web"}) },
+			undo: func(owner *viplab.Host) { owner.SendCommand(t, "undrain", vipclient.Order{}) },
 		},
 		{
 			name: "drain",
-			do:   func(owner, _ *viplab.Host) { owner.Order(t, "drain", vipclient.Order{}) },
-			undo: func(owner *viplab.Host) { owner.Order(t, "undrain", vipclient.Order{}) },
+			do:   func(owner, _ *viplab.Host) { owner.SendCommand(t, "drain", vipclient.Order{}) },
+			undo: func(owner *viplab.Host) { owner.SendCommand(t, "undrain", vipclient.Order{}) },
 		},
 		{
 			name: "stop",
@@ -118,7 +120,7 @@ func testRandomMoves(t *testing.T, proxy *viplab.Proxy) {
 		// Pick a random other host, by going forward in the list for less than a full round.
 		distance := 1 + random.IntN(len(lab.Hosts)-1)
 		next := lab.Hosts[(slices.Index(lab.Hosts, owner)+distance)%len(lab.Hosts)]
-		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
+		owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the VIP moves to "+next.Name, func() bool { return lab.holdsVIP(next) })
 		owner = next
 		sleepRandomly(random, maxPause)
@@ -158,7 +160,7 @@ func testSimultaneousStart(t *testing.T, proxy *viplab.Proxy) {
 	for _, h := range lab.Hosts {
 		h.SpawnVIP(t) // starts the VIP process without waiting for it
 	}
-	netns.Eventually(t, viplab.WaitTimeout, "somebody has the VIP", func() bool { return len(lab.kernel.Holders(viplab.Web4())) > 0 })
+	netns.Eventually(t, viplab.WaitTimeout, "somebody has the VIP", func() bool { return len(lab.addressWatcher.Holders(viplab.Web4())) > 0 })
 	for _, h := range lab.Hosts {
 		h.AwaitVIP(t)
 	}
@@ -186,7 +188,7 @@ func testMoveWithListenerOnVIP(t *testing.T, proxy *viplab.Proxy) {
 		next := lab.Other(owner)
 		anySource := netip.AddrPort{}
 		flows = append(flows, connect(t, lab.Client, anySource, localService))
-		owner.Order(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
+		owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
 		netns.Eventually(t, viplab.WaitTimeout, "the client sends to the new owner", func() bool {
 			return lab.AwaitSettled(t) == next && slices.Equal(lab.Client.Neighbour(t, viplab.Interface, viplab.Web4()),
 				next.Namespace.HardwareAddr(t, viplab.Interface))

@@ -318,11 +318,11 @@ func testServiceAccess(t *testing.T, proxy *viplab.Proxy) {
 // traffic, respect the firewall, survive restarts, and restore the kernel's settings in its cleanup.
 func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	lab, h := startSingleHost(t, proxy)
-	inner := netns.NewLAN(t)
+	podNetwork := netns.NewLAN(t)
 	pods := &viplab.Pods{Namespace: netns.New(t)}
 	prefix := netip.MustParsePrefix
-	inner.Join(t, h.Namespace, "eth1", prefix("198.51.100.1/24"), prefix("2001:db8:1::1/64"))
-	inner.Join(t, pods.Namespace, "eth0", prefix("198.51.100.2/24"), prefix("2001:db8:1::2/64"))
+	podNetwork.Join(t, h.Namespace, "eth1", prefix("198.51.100.1/24"), prefix("2001:db8:1::1/64"))
+	podNetwork.Join(t, pods.Namespace, "eth0", prefix("198.51.100.2/24"), prefix("2001:db8:1::2/64"))
 	pods.Listen(t, netip.AddrPortFrom(netip.IPv6Unspecified(), viplab.PodPort))
 	shell(t, pods.Namespace, "ip route add default via 198.51.100.1; ip route add default via 2001:db8:1::1")
 	shell(t, lab.Client, "ip route add default via 192.0.2.1; ip route add default via 2001:db8::1")
@@ -330,10 +330,10 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		"netfilter/nf_conntrack_tcp_be_liberal"
 	before := shell(t, h.Namespace, printKernelState)
 	// These targets are the pod's own addresses. The host must not route a client's packets to them.
-	direct := tcpAndUDPServices(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
+	podTargets := tcpAndUDPServices(netip.MustParseAddr("198.51.100.2"), netip.MustParseAddr("2001:db8:1::2"), viplab.PodPort)
 	services := tcpAndUDPServices(pool4, pool6, 5000)
 	for i := range services {
-		services[i].Peers = []forward.Peer{{Address: direct[i].Address, Weight: 1}}
+		services[i].Peers = []forward.Peer{{Address: podTargets[i].Address, Weight: 1}}
 		if services[i].Transport == model.UDP {
 			services[i].Affinity = time.Hour
 		}
@@ -344,7 +344,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		lab.AwaitSettled(t)
 		for i, s := range services {
 			connect(t, lab.Client, anySource, s)
-			requireNoResponse(t, lab.Client, direct[i])
+			requireNoResponse(t, lab.Client, podTargets[i])
 		}
 	}
 	forwardsOnlyServices()
@@ -373,7 +373,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 		t.Errorf("doctor:\n%s", out)
 	}
 	shell(t, h.Namespace, fix)
-	held := connect(t, lab.Client, anySource, services[0])
+	longLivedFlow := connect(t, lab.Client, anySource, services[0])
 
 	// The kernel must keep forwarding while both headgate processes are stopped.
 	h.StopDaemon()
@@ -381,7 +381,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	connect(t, lab.Client, anySource, services[0])
 	h.StartVIP(t)
 	lab.AwaitSettled(t)
-	if err := held.RoundTrip(t.Context()); err != nil || len(h.Status(t).Services.Problems) > 0 {
+	if err := longLivedFlow.RoundTrip(t.Context()); err != nil || len(h.Status(t).Services.Problems) > 0 {
 		t.Errorf("after a restart: %v, %+v", err, h.Status(t).Services)
 	}
 	h.KillVIP(t)
@@ -400,7 +400,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	if now := shell(t, h.Namespace, printKernelState); now != before {
 		t.Errorf("kernel state after the cleanup:\n%s\nwant:\n%s", now, before)
 	}
-	if hasAddress(t, h, pool4) || h.CountTracked(t, []*viplab.Flow{held}) > 0 {
+	if hasAddress(t, h, pool4) || h.CountTracked(t, []*viplab.Flow{longLivedFlow}) > 0 {
 		t.Error("the cleanup has left the service's address or its tracked connection")
 	}
 
@@ -408,7 +408,7 @@ func testHostIntegration(t *testing.T, proxy *viplab.Proxy) {
 	lab.Serve(t, services...)
 	h.Namespace.Sysctl(t, "net/ipv4/ip_forward", "1")
 	h.Namespace.Sysctl(t, "net/ipv6/conf/all/forwarding", "1")
-	for _, s := range direct { // once the administrator turns forwarding on, other traffic must be routed too
+	for _, s := range podTargets { // once the administrator turns forwarding on, other traffic must be routed too
 		connect(t, lab.Client, anySource, s)
 	}
 }

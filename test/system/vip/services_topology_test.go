@@ -177,12 +177,12 @@ func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	toPods, toGuest := tcpAndUDPServices(pool4, pool6, 5000, 50), tcpAndUDPServices(pool4, pool6, 5001, 60)
 	lab.Serve(t, slices.Concat(toPods, toGuest)...)
 	lab.MoveAllVIPs(t, a)
-	direct := tcpAndUDPServices(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
-	in := connectAll(t, lab.Client, slices.Concat(direct, toGuest))
-	out := connectAll(t, guest.Namespace, slices.Concat(tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
+	guestOwnAddresses := tcpAndUDPServices(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
+	flowsToGuest := connectAll(t, lab.Client, slices.Concat(guestOwnAddresses, toGuest))
+	flowsFromGuest := connectAll(t, guest.Namespace, slices.Concat(tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
 	lab.awaitCopies(t, b, toPods)
-	requireFlowsSurvive(t, in, guest, "to-the-guest")
-	requireFlowsSurvive(t, out, pods, "from-the-guest")
+	requireFlowsSurvive(t, flowsToGuest, guest, "to-the-guest")
+	requireFlowsSurvive(t, flowsFromGuest, pods, "from-the-guest")
 
 	// A machine on another network tries to reach the guest through b. An nftables counter shows whether b forwards any of its packets.
 	outsider := lab.addPublicNetwork(t).router
@@ -194,7 +194,7 @@ func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	netns.Eventually(t, viplab.WaitTimeout, "forwarding is on for the new interface", func() bool {
 		return b.Namespace.ReadSysctl(t, "net/ipv4/conf/pub0/forwarding") == "1"
 	})
-	for _, s := range direct {
+	for _, s := range guestOwnAddresses {
 		requireNoResponse(t, outsider, s)
 	}
 	if seen := shell(t, b.Namespace, "nft list table inet seen"); !strings.Contains(seen, "packets 0 ") {

@@ -111,9 +111,9 @@ const (
 // The assertions below cover the time since the last call of beginObservation.
 type failoverLab struct {
 	*viplab.Lab
-	kernel        *viplab.AddressWatcher
-	clients       []*viplab.Client
-	observedSince time.Time
+	addressWatcher *viplab.AddressWatcher
+	clients        []*viplab.Client
+	observedSince  time.Time
 }
 
 func newFailoverLab(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) *failoverLab {
@@ -124,7 +124,7 @@ func newFailoverLab(t *testing.T, proxy *viplab.Proxy, labConfig viplab.Config) 
 		// Raise the timeout, so that a slow nginx on a busy machine does not count as hung.
 		h.Settings = append(h.Settings, "proxyTimeout: 2s")
 	}
-	lab.kernel = lab.Watch(t)
+	lab.addressWatcher = lab.Watch(t)
 	t.Cleanup(func() {
 		if !t.Failed() {
 			return
@@ -163,7 +163,7 @@ func (l *failoverLab) awaitClientsServed(t *testing.T) {
 	for _, c := range l.clients {
 		inARow := 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served", func() bool {
-			for _, attempt := range c.Cut(t) {
+			for _, attempt := range c.TakeAttempts(t) {
 				inARow++
 				if attempt.Error != "" {
 					inARow = 0
@@ -178,9 +178,9 @@ func (l *failoverLab) awaitClientsServed(t *testing.T) {
 func (l *failoverLab) beginObservation(t *testing.T) {
 	t.Helper()
 	for _, c := range l.clients {
-		c.Cut(t)
+		c.TakeAttempts(t)
 	}
-	l.observedSince = l.kernel.Mark(t)
+	l.observedSince = l.addressWatcher.Mark(t)
 }
 
 // sleepRandomly sleeps for a random time up to limit.
@@ -195,9 +195,9 @@ func (l *failoverLab) clientImpact(t *testing.T) []viplab.Damage {
 	var all []viplab.Damage
 	for _, c := range l.clients {
 		c.AwaitInFlight(t)
-		attempts, inARow := c.Cut(t), 0
+		attempts, inARow := c.TakeAttempts(t), 0
 		netns.Eventually(t, viplab.WaitTimeout, "clients are served again", func() bool {
-			for _, attempt := range c.Cut(t) {
+			for _, attempt := range c.TakeAttempts(t) {
 				attempts = append(attempts, attempt)
 				inARow++
 				if attempt.Error != "" {
@@ -226,8 +226,8 @@ func (l *failoverLab) assertNoRequestFailed(t *testing.T, event string) {
 func (l *failoverLab) assertClientsRecovered(t *testing.T, event string) {
 	t.Helper()
 	for _, impact := range l.clientImpact(t) {
-		t.Logf("%s: %d of %d failed, outage %s: %s", event, impact.Failed, impact.Attempts, impact.Outage.Round(time.Millisecond), impact.First)
-		if impact.Lasting || impact.Attempts == 0 {
+		t.Logf("%s: %d of %d failed, outage %s: %s", event, impact.Failed, impact.Attempts, impact.Outage.Round(time.Millisecond), impact.FirstError)
+		if impact.StillFailing || impact.Attempts == 0 {
 			t.Errorf("%s: %+v", event, impact)
 		}
 	}
@@ -240,20 +240,20 @@ func (l *failoverLab) awaitSoleOwner(t *testing.T, owner *viplab.Host, event str
 }
 
 func (l *failoverLab) isSoleOwner(h *viplab.Host) bool {
-	one := []string{h.Name}
-	return slices.Equal(l.kernel.Holders(viplab.Web4()), one) && slices.Equal(l.kernel.Holders(viplab.Web6()), one)
+	onlyThisHost := []string{h.Name}
+	return slices.Equal(l.addressWatcher.Holders(viplab.Web4()), onlyThisHost) && slices.Equal(l.addressWatcher.Holders(viplab.Web6()), onlyThisHost)
 }
 
 // holdsVIP reports whether the host holds the VIP, even if another host holds it too.
 func (l *failoverLab) holdsVIP(h *viplab.Host) bool {
-	return slices.Contains(l.kernel.Holders(viplab.Web4()), h.Name) && slices.Contains(l.kernel.Holders(viplab.Web6()), h.Name)
+	return slices.Contains(l.addressWatcher.Holders(viplab.Web4()), h.Name) && slices.Contains(l.addressWatcher.Holders(viplab.Web6()), h.Name)
 }
 
 // ownershipStats returns the numbers of takeovers, gaps and overlaps for each of the VIP's two addresses.
 func (l *failoverLab) ownershipStats(t *testing.T) []viplab.OwnershipStats {
 	t.Helper()
 	return []viplab.OwnershipStats{
-		l.kernel.Ownership(t, viplab.Web4(), l.observedSince), l.kernel.Ownership(t, viplab.Web6(), l.observedSince),
+		l.addressWatcher.Ownership(t, viplab.Web4(), l.observedSince), l.addressWatcher.Ownership(t, viplab.Web6(), l.observedSince),
 	}
 }
 

@@ -71,7 +71,7 @@ func routingProofs() (proofs []filter.Proof) {
 		{"proxy-request-buffering", "TestErrorPagesAfterBodies", ""},
 		{"proxy-connect-timeout", "TestField", ""},
 		{"proxy-send-timeout", "TestSilentGRPCStream", ""},
-		{"proxy-ssl-secret", "TestBalancing", filter.OwnNamespace},
+		{"proxy-ssl-secret", "TestBalancing", filter.SecretMustBeInOwnNamespace},
 		{"service-upstream", "TestBalancing", "Falls back to the endpoints if the address of the Service cannot be reached."},
 		{
 			"affinity session-cookie-* load-balance upstream-hash-by* client-body-buffer-size proxy-body-size " +

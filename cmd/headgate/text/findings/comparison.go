@@ -31,8 +31,8 @@ func Comparison(w io.Writer, report compare.Report) error {
 			p.AddLine("", "  old  %s", object.Examples[0].Old)
 			p.AddLine("", "  new  %s", object.Examples[0].New)
 		}
-		if rest := len(difference.Objects) - maxPrintedObjects; rest > 0 {
-			p.AddLine("", "more objects: %d; -o json lists them", rest)
+		if omitted := len(difference.Objects) - maxPrintedObjects; omitted > 0 {
+			p.AddLine("", "more objects: %d; -o json lists them", omitted)
 		}
 		p.AddLine("", "")
 	}

@@ -71,7 +71,7 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		problems = served.problems
 		// An Ingress is closed as a whole, because all its paths have the same policies.
 		if isGatewayAPI := entry.Served.Derived; !isGatewayAPI {
-			entry.Closed = cmp.Or(entry.Closed, served.closedReason)
+			entry.ClosedReason = cmp.Or(entry.ClosedReason, served.closedReason)
 		}
 	}
 	if servesNewest {
@@ -95,9 +95,9 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 	// The default policies of the configuration apply to objects with HTTP hosts, or with streams on a Gateway.
 	var defaults []claim.PolicyRef
 	if len(version.Hosts) > 0 || slices.ContainsFunc(version.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
-		defaults = edgepolicy.Defaults(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
+		defaults = edgepolicy.RefsForNamespace(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
 		// During a migration, an edit to the previous gateway's objects can add a placeholder reference that closes this object.
-		defaults = append(defaults, st.edits.FailClosedRefs(version.Claim)...)
+		defaults = append(defaults, st.oldGatewayEdits.FailClosedRefs(version.Claim)...)
 	}
 	backendPolicies := st.policiesOfBackends(version)
 	if defaults == nil && backendPolicies == nil && !version.ReferencesPolicies() {
@@ -125,7 +125,7 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 			a.restrictRules(host)
 		}
 	}
-	if !version.HasRules() { // not an HTTPRoute or GRPCRoute
+	if !version.IsHTTPOrGRPCRoute() { // not an HTTPRoute or GRPCRoute
 		claimCopy.Hosts = a.restrictIngress(claimCopy.Hosts)
 	}
 	for i := range claimCopy.Streams {
@@ -207,28 +207,28 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		// An unusable (nil) policy might restrict access too, and strength rates it as the strictest.
 		mayRestrictAccess := policy == nil || policy.status.Served.HasChecks()
 		if firstReference && mayRestrictAccess {
-			out.Guards += protection.Entry(ref.String(), policy.strength())
+			out.AccessFingerprint += protection.Entry(ref.String(), policy.strength())
 		}
 		// Do not list a reference that is malformed or names no policy.
 		if firstReference && ref.Invalid == "" && ref.Name != "" {
 			out.Policies = append(out.Policies, ref.Key)
 			out.Names = append(out.Names, ref.String())
 		}
-		out.Closed = cmp.Or(out.Closed, closedReason)
+		out.ClosedReason = cmp.Or(out.ClosedReason, closedReason)
 		if policy != nil {
 			// Copy the blocks, and note in each access check who attached it. A Gateway's checks run before those of its routes.
 			attached := edgepolicy.AttachedBy(ref, policy.blocks)
 			if !firstReference {
-				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.Check })
+				attached = slices.DeleteFunc(attached, func(b edgepolicy.Block) bool { return b.IsAccessCheck })
 			}
 			blocks = blocks.Add(attached)
 		}
 	}
-	if out.Closed == "" {
+	if out.ClosedReason == "" {
 		out.Filters = blocks.Filters()
 	}
-	a.accessFingerprint = cmp.Or(a.accessFingerprint, out.Guards)
-	a.closedReason = cmp.Or(a.closedReason, out.Closed)
+	a.accessFingerprint = cmp.Or(a.accessFingerprint, out.AccessFingerprint)
+	a.closedReason = cmp.Or(a.closedReason, out.ClosedReason)
 	return out
 }
 
@@ -244,7 +244,7 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 	// A policy may replace access rules of another gateway product. Fail closed if those rules have changed since the administrator
 	// confirmed the replacement.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
-		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).Until(a.outcome())
+		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
 		if ref.By.Kind != "" { // The object was converted from another gateway's object, which is missing.
 			unconfirmed = unconfirmed.WaitsFor(ref.By.Kind, ref.By.Key)
 		}
@@ -297,14 +297,14 @@ func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, mes
 		field = "spec.parentRefs"
 		message = ref.By.String() + " names a policy: " + message
 	}
-	p := a.version.Problem(field, reason, message).Until(a.outcome())
+	p := a.version.Problem(field, reason, message).WithOutcome(a.outcome())
 	if reason == problem.PolicyNotFound {
 		p = p.WaitsFor(snapshot.KindEdgePolicy, ref.Key)
 	}
 	a.problems = append(a.problems, p)
 }
 
-// outcome is what happens to the traffic of the object while one of its policies cannot be served. Problem.Until adds it to a
+// outcome is what happens to the traffic of the object while one of its policies cannot be served. Problem.WithOutcome adds it to a
 // problem's message, to tell the user what happens until the problem is fixed.
 func (a *attacher) outcome() problem.Outcome {
 	switch {

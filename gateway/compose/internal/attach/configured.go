@@ -28,7 +28,7 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	st.Inputs.Foreign = objects
 	// With the setting followOldGateway, look for edits whenever any object of the old gateway differs from the previous snapshot.
 	if st.Options.Mappings.Following {
-		oldGatewayChanged := changed || !foreign.SameOriginals(st.Inputs.Last, s)
+		oldGatewayChanged := changed || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
 			st.followEdits(s)
 		}
@@ -56,10 +56,10 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 // taken over from that gateway, fail closed.
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
 	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
-	if !edits.HasSameEffect(st.edits) {
+	if !edits.HasSameEffect(st.oldGatewayEdits) {
 		st.reevaluateAllObjects()
 	}
-	st.edits = edits
+	st.oldGatewayEdits = edits
 	// Problems are stored under a step and a name within that step. This step has only one list, which the call replaces.
 	st.AllProblems.Set("old gateway", "", edits.Problems)
 }
@@ -75,7 +75,7 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	// Replaces holds the confirmed fingerprints. Without them, the only possible mismatch is an edit to the old gateway's objects that
 	// headgate cannot apply. Unfollowed describes such an edit, and is usually "".
 	if ref.Replaces == "" {
-		return ref.Unfollowed
+		return ref.UnappliedEdit
 	}
 	why, known := st.policies.mismatches[ref.Replaces]
 	if !known {
@@ -111,7 +111,7 @@ func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot
 	for _, service := range services {
 		key := claim.Key{Kind: "Service", Key: service}
 		targetsService := func(t claim.Target) bool { return t.Object == key }
-		if refs := edgepolicy.Targeting(st.Options.Mappings.Entries, targetsService); refs != nil {
+		if refs := edgepolicy.RefsForTarget(st.Options.Mappings.Entries, targetsService); refs != nil {
 			collection.Store(&byService, service, refs)
 		}
 	}

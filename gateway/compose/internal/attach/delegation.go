@@ -83,7 +83,7 @@ const maxExcludedPrefixBytes = 128 << 10
 
 // excludeDelegatedSubpaths records which paths below a prefix belong to other namespaces. Gateway API ranks hostnames above paths, so
 // without this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
-func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protection.Delegated) {
+func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protection.DelegationRule) {
 	if p.Exact || p.Regex {
 		return
 	}
@@ -98,7 +98,7 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 		p.Unreadable = cmp.Or(p.Unreadable, "the prefix encloses too many paths that are delegated to other namespaces")
 		tooWide := a.version.Problem(a.version.Object.PathFields(p.Position).Match, problem.PathNotDelegated,
 			p.Unreadable+"; write a longer prefix, or an exact host name")
-		a.problems = append(a.problems, tooWide.Until(problem.RequestsFail))
+		a.problems = append(a.problems, tooWide.WithOutcome(problem.RequestsFail))
 	case len(excludedPrefixes) > 0:
 		p.DelegatedPrefixes = &excludedPrefixes // The match leaves the requests for these prefixes to other routes.
 	}
@@ -118,8 +118,8 @@ func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
 }
 
 // refuseMatch disables a match whose path is not delegated to the namespace, and records a problem with advice.
-func (a *attacher) refuseMatch(p *claim.Path, delegation protection.Delegated, path string, host model.HostName) {
-	why := delegation.Refusal(a.version.Meta.Namespace, path)
+func (a *attacher) refuseMatch(p *claim.Path, delegation protection.DelegationRule, path string, host model.HostName) {
+	why := delegation.DenialMessage(a.version.Meta.Namespace, path)
 	advice := ""
 	switch allowedPaths := delegation.PathsOf(a.version.Meta.Namespace); {
 	case len(allowedPaths) > 0:
@@ -202,8 +202,8 @@ func (a *attacher) restrictStream(s *claim.Stream) string {
 		if deniedPath == "" {
 			continue
 		}
-		why := delegation.Refusal(a.version.Meta.Namespace, deniedPath)
-		field := filter.Either(name == model.AnyServerName, "spec", "spec.hostnames")
+		why := delegation.DenialMessage(a.version.Meta.Namespace, deniedPath)
+		field := filter.IfElse(name == model.AnyServerName, "spec", "spec.hostnames")
 		message := fmt.Sprintf(
 			"%s, and a %s needs the whole host; write an HTTPRoute, or another host name; until then connections are refused",
 			why, a.version.Kind)

@@ -18,12 +18,12 @@ const RangeBytes = 96
 // enforceMemoryQuota limits the proxy memory that the policies of a namespace use for keys, error pages and IP lists. Policies are
 // admitted oldest first, and those above the quota fail closed. A value that several policies share counts once.
 func (st *Stage) enforceMemoryQuota(namespace string) {
-	list := st.Inputs.Last.EdgePolicies
+	policyObjects := st.Inputs.LastSnapshot.EdgePolicies
 	// The list is sorted by namespace. Appending NUL gives the first key after this namespace.
-	first, _ := slices.BinarySearchFunc(list, snapshot.Key{Namespace: namespace}, (*snapshot.EdgePolicy).Compare)
-	end, _ := slices.BinarySearchFunc(list, snapshot.Key{Namespace: namespace + "\x00"}, (*snapshot.EdgePolicy).Compare)
-	list = slices.Clone(list[first:end])
-	slices.SortStableFunc(list, func(x, y *snapshot.EdgePolicy) int { return x.Created.Compare(y.Created) })
+	first, _ := slices.BinarySearchFunc(policyObjects, snapshot.Key{Namespace: namespace}, (*snapshot.EdgePolicy).Compare)
+	end, _ := slices.BinarySearchFunc(policyObjects, snapshot.Key{Namespace: namespace + "\x00"}, (*snapshot.EdgePolicy).Compare)
+	policyObjects = slices.Clone(policyObjects[first:end])
+	slices.SortStableFunc(policyObjects, func(x, y *snapshot.EdgePolicy) int { return x.Created.Compare(y.Created) })
 
 	// Values are named by a hash of their content, so the size measured in an earlier build is still correct.
 	previousSizes := st.policies.sizes[namespace]
@@ -39,13 +39,13 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 		}
 	}
 	var problems []problem.Problem
-	for _, object := range list {
+	for _, object := range policyObjects {
 		policy := st.policies.byKey[object.Key]
 		for name, s := range policy.sharedValues { // keys and error pages
 			addSize(name, func() int { return len(filter.Encode(s.Value)) })
 		}
-		for id, clients := range policy.ipLists { // IP allow-lists
-			addSize(string(id), func() int { return RangeBytes * (len(clients.IPv4) + len(clients.IPv6)) })
+		for id, ipList := range policy.ipLists { // IP allow-lists
+			addSize(string(id), func() int { return RangeBytes * (len(ipList.IPv4) + len(ipList.IPv6)) })
 		}
 		var quotaProblem problem.Problem
 		// PolicyBytes is the quota. A policy without such values needs no memory, so it is served even after the quota is used up.
@@ -55,7 +55,7 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 				namespace, units.FormatSize(st.PolicyBytes))
 			subject := problem.ObjectOf(snapshot.KindEdgePolicy, &object.Meta)
 			// The outcome PolicyClosed adds to the message that the policy's routes reject their requests until the problem is fixed.
-			quotaProblem = problem.New(subject, "spec", problem.TooManySettings, message).Until(problem.PolicyClosed)
+			quotaProblem = problem.New(subject, "spec", problem.TooManySettings, message).WithOutcome(problem.PolicyClosed)
 			problems = append(problems, quotaProblem)
 		}
 		if policy.quotaProblem != quotaProblem {
@@ -63,7 +63,7 @@ func (st *Stage) enforceMemoryQuota(namespace string) {
 			// The outcome has changed, so re-evaluate the objects that use the policy, and update its status.
 			objectsUsingPolicy := st.policies.users[object.Key]
 			maps.Copy(st.Inputs.DirtyEntries, objectsUsingPolicy)
-			collection.Store(&st.policies.stale, object.Key, struct{}{})
+			collection.Store(&st.policies.staleStatuses, object.Key, struct{}{})
 		}
 	}
 	// Remember the sizes for the next build. Store sets a key, and first creates the map if it is nil.

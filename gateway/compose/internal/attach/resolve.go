@@ -25,7 +25,7 @@ import (
 //
 // The proxy's configuration is built incrementally from snapshots of the Kubernetes objects, and Stage is the build step for policies.
 // The Mark methods add changed policies to st.Inputs.DirtyPolicies. Resolve processes those policies, and adds the affected Ingresses
-// and routes (one core.Entry each) to st.Inputs.DirtyEntries for the later steps. st.Inputs.Last is still the previous snapshot while
+// and routes (one core.Entry each) to st.Inputs.DirtyEntries for the later steps. st.Inputs.LastSnapshot is still the previous snapshot while
 // changes are being detected, and is the new snapshot when Resolve runs.
 //
 // Most maps here start as nil. collection.Store(&m, key, value) creates the map m if necessary, and then sets the key.
@@ -47,9 +47,9 @@ type edgePolicies struct {
 	// the hashes of the rules that the administrator confirmed. The value says how the current rules differ, or is "" if they match.
 	mismatches map[claim.Fingerprints]string
 	// readError says why the cluster's policies cannot be read, or is "".
-	readError string
-	statuses  []*edgepolicy.Status      // the result of Statuses, sorted by key
-	stale     map[snapshot.Key]struct{} // the policies whose status must be computed again
+	readError     string
+	statuses      []*edgepolicy.Status      // the result of Statuses, sorted by key
+	staleStatuses map[snapshot.Key]struct{} // the policies whose status must be computed again
 }
 
 // resolvedPolicy is a policy with its Secrets, ConfigMaps and URLs.
@@ -96,7 +96,7 @@ func (st *Stage) MarkAll() {
 
 // MarkChangedPolicies marks the policies that differ from the previous snapshot, so that Resolve processes them.
 func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
-	snapshot.EachChange(st.Inputs.Last.EdgePolicies, s.EdgePolicies, keyOfPolicy,
+	snapshot.EachChange(st.Inputs.LastSnapshot.EdgePolicies, s.EdgePolicies, keyOfPolicy,
 		func(key snapshot.Key, _, _ *snapshot.EdgePolicy) { st.Inputs.MarkPolicy(key) })
 	// In the first build, also check the policies restored after a restart, because they may have been deleted meanwhile.
 	if len(st.policies.byKey) == 0 {
@@ -159,7 +159,7 @@ func (st *Stage) Resolve() {
 		if !next.hasSameEffect(previous) {
 			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[key])
 		}
-		collection.Store(&st.policies.stale, key, struct{}{})
+		collection.Store(&st.policies.staleStatuses, key, struct{}{})
 		st.AllProblems.Set("policy", key.String(), problems)
 	}
 	st.Inputs.DirtyPolicies = nil
@@ -170,7 +170,7 @@ func (st *Stage) Resolve() {
 
 // resolvePolicy parses a policy, chooses the version to serve, and resolves its references. It returns nil if the policy does not exist.
 func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*resolvedPolicy, []problem.Problem) {
-	list := st.Inputs.Last.EdgePolicies
+	list := st.Inputs.LastSnapshot.EdgePolicies
 	at, found := slices.BinarySearchFunc(list, key, (*snapshot.EdgePolicy).Compare)
 	if !found {
 		delete(st.lastGoodPolicies, key)
@@ -193,7 +193,7 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 		outcome = problem.LastGoodPolicyServed
 	}
 	problems := slices.Clone(policy.newest.Problems)
-	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.Until(outcome) })
+	updateErrors(problems, func(p problem.Problem) problem.Problem { return p.WithOutcome(outcome) })
 	policy.status.Invalid = firstError(problems)
 
 	// Look up the Secrets, ConfigMaps and URLs with the same builder that routes use. It records each of them as a dependency.
@@ -240,7 +240,7 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 		firstNewProblem := len(builder.Problems)
 		filters, err := resolveFilters(env, block.Filters)
 		if err == nil {
-			policy.blocks = append(policy.blocks, edgepolicy.Block{Name: block.Name, Check: block.Check, Filters: filters})
+			policy.blocks = append(policy.blocks, edgepolicy.Block{Name: block.Name, IsAccessCheck: block.IsAccessCheck, Filters: filters})
 			continue
 		}
 		// Report the error, unless the filter has already reported one itself.
@@ -248,12 +248,12 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 			builder.Problems = append(builder.Problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
 		updateErrors(builder.Problems[firstNewProblem:], func(p problem.Problem) problem.Problem {
-			if block.Check {
-				return p.Until(problem.PolicyClosed)
+			if block.IsAccessCheck {
+				return p.WithOutcome(problem.PolicyClosed)
 			}
 			return p.UntilThen(problem.LeftOut, "the routes of the policy are served without "+block.Name)
 		})
-		checkFailed = checkFailed || block.Check
+		checkFailed = checkFailed || block.IsAccessCheck
 	}
 	if checkFailed {
 		policy.status.Served = nil
@@ -302,14 +302,14 @@ func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 		if len(policies.users[key]) == 0 {
 			delete(policies.users, key)
 		}
-		collection.Store(&policies.stale, key, struct{}{})
+		collection.Store(&policies.staleStatuses, key, struct{}{})
 	}
 	for _, key := range keys {
 		if policies.users[key] == nil {
 			collection.Store(&policies.users, key, map[*core.Entry]struct{}{})
 		}
 		policies.users[key][e] = struct{}{}
-		collection.Store(&policies.stale, key, struct{}{})
+		collection.Store(&policies.staleStatuses, key, struct{}{})
 	}
 	e.Policies = keys
 }
@@ -318,7 +318,7 @@ func (st *Stage) SetUsedPolicies(e *core.Entry, keys []snapshot.Key) {
 func (st *Stage) Statuses() []*edgepolicy.Status {
 	policies := &st.policies
 	changes := map[snapshot.Key]*edgepolicy.Status{} // a nil value removes the status
-	for key := range policies.stale {
+	for key := range policies.staleStatuses {
 		var last, next *edgepolicy.Status
 		compareKey := func(s *edgepolicy.Status, key snapshot.Key) int { return s.Object.Compare(key) }
 		if at, found := slices.BinarySearchFunc(policies.statuses, key, compareKey); found {
@@ -338,7 +338,7 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 			changes[key] = next
 		}
 	}
-	policies.stale = nil
+	policies.staleStatuses = nil
 	policies.statuses = collection.Merge(policies.statuses, changes, func(s *edgepolicy.Status) snapshot.Key { return s.Object.Key })
 	if len(policies.statuses) == 0 {
 		policies.statuses = nil
@@ -391,7 +391,7 @@ func (policyDialect) Setting(name string) claim.Setting {
 
 // MarkIfPluginsChanged marks all policies to be resolved again if a plugin has changed.
 func (st *Stage) MarkIfPluginsChanged(s *snapshot.Snapshot) {
-	if !slices.Equal(st.Inputs.Last.Plugins, s.Plugins) {
+	if !slices.Equal(st.Inputs.LastSnapshot.Plugins, s.Plugins) {
 		st.MarkAll()
 	}
 }
@@ -419,8 +419,8 @@ func (p *resolvedPolicy) recordProviders(problems []problem.Problem) {
 func (p *resolvedPolicy) recordSessionCheck() {
 	for _, block := range p.blocks {
 		for _, f := range block.Filters {
-			if methods, ok := f.(authenticate.Filter); ok {
-				p.status.SessionCheck.Mode, p.status.SessionCheck.Message = methods.SessionCheck()
+			if authFilter, ok := f.(authenticate.Filter); ok {
+				p.status.SessionCheck.Mode, p.status.SessionCheck.Message = authFilter.SessionCheck()
 			}
 		}
 	}

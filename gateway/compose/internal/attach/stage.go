@@ -24,8 +24,8 @@ type Stage struct {
 	// providers holds the identity providers of all policies, reference-counted. A model.Shared is a value that is sent to the proxy
 	// once, and that routes refer to by name.
 	providers collection.Catalog[string, model.Shared]
-	// edits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
-	edits foreign.Edits
+	// oldGatewayEdits tracks changes to the objects of the gateway that headgate replaces. It is empty unless followOldGateway is configured.
+	oldGatewayEdits foreign.Edits
 	// loginDomains holds the domains of the session cookies of each policy that sets cookieDomain.
 	loginDomains map[snapshot.Key][]model.HostName
 }

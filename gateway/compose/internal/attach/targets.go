@@ -48,7 +48,7 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 // recheckTargetsIfGatewaysChanged re-evaluates targets if a Gateway or ListenerSet has changed, because a selector may now match it.
 func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
 	for namespace := range st.policies.targets {
-		previous := st.Inputs.Last
+		previous := st.Inputs.LastSnapshot
 		if !slices.Equal(previous.Gateways, s.Gateways) || !slices.Equal(previous.ListenerSets, s.ListenerSets) {
 			st.reevaluateTargets(namespace)
 		}
@@ -124,7 +124,7 @@ func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRe
 	source, listener := id.Owner() // the Gateway or ListenerSet that defines the listener, and the listener's name
 	owner := versions.KeyOfSource(source)
 	refs := st.policiesTargeting(owner, listener)
-	sets := st.Inputs.Last.ListenerSets
+	sets := st.Inputs.LastSnapshot.ListenerSets
 	at, found := slices.BinarySearchFunc(sets, owner.Key, (*snapshot.ListenerSet).Compare)
 	if found && owner.Kind == "ListenerSet" {
 		parent := sets[at].Spec.ParentRef
@@ -168,7 +168,7 @@ func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []cl
 // selects applies a label selector. The snapshot has no labels of Ingresses and Services, so all of those count as selected.
 func (st *Stage) selects(selector snapshot.PolicyTarget, object claim.Key) bool {
 	kind, _ := snapshot.KindNamed(object.Kind)
-	switch o := kind.Find(st.Inputs.Last, object.Key).(type) {
+	switch o := kind.Find(st.Inputs.LastSnapshot, object.Key).(type) {
 	case *snapshot.Gateway:
 		return selector.Selects(o.Labels)
 	case interface{ Marked() *snapshot.Marks }: // a route or another kind that stores its labels in Marks

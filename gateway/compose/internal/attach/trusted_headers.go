@@ -19,11 +19,11 @@ import (
 func (st *Stage) identityHeadersOfPath(p *claim.Path) []core.IdentityHeader {
 	all := routing.IdentityHeadersOf(p.Filters.List)
 	for _, key := range p.Filters.AttachedPolicies().Policies {
-		versions := []*edgepolicy.Policy{st.lastGoodPolicies[key]}
+		policyVersions := []*edgepolicy.Policy{st.lastGoodPolicies[key]}
 		if resolved := st.policies.byKey[key]; resolved != nil {
-			versions = append(versions, resolved.newest)
+			policyVersions = append(policyVersions, resolved.newest)
 		}
-		for _, policy := range slices.Compact(versions) { // Compact leaves one entry if both versions are the same.
+		for _, policy := range slices.Compact(policyVersions) { // Compact leaves one entry if both versions are the same.
 			if policy == nil {
 				continue
 			}
@@ -44,7 +44,7 @@ func (st *Stage) TrustedHeaders(e *core.Entry) (all map[core.TrustedHeader]struc
 	for _, v := range slices.Compact([]*versions.Version{e.Served, e.Newest}) {
 		// Add the headers of the configuration's globalAuth for Gateway API routes. An Ingress already has globalAuth among its filters.
 		var global []core.IdentityHeader
-		if isGatewayAPIRoute := v.HasRules(); isGatewayAPIRoute {
+		if isGatewayAPIRoute := v.IsHTTPOrGRPCRoute(); isGatewayAPIRoute {
 			global = routing.IdentityHeadersOf(st.Restrictions.Checks)
 		}
 		v.EachBackendPath(func(p *claim.Path) {

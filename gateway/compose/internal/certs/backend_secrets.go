@@ -17,12 +17,12 @@ var ErrNoSecret = errors.New("there is no such Secret")
 // working if, for example, an edit damages tls.key.
 func (st *Stage) ReadBackendSecret(key snapshot.Key) (*LastGoodSecret, error) {
 	secret := st.Inputs.Secrets[key]
-	lastGood := st.lastBackendSecrets[key]
+	lastGood := st.lastGoodBackendSecrets[key]
 	if secret == nil {
-		delete(st.backendSecrets, key)
+		delete(st.parsedBackendSecrets, key)
 		return lastGood, ErrNoSecret
 	}
-	parsed := st.backendSecrets.GetOrParse(secret, parseBackendSecret)
+	parsed := st.parsedBackendSecrets.GetOrParse(secret, parseBackendSecret)
 	if parsed.Err != nil {
 		return lastGood, parsed.Err
 	}
@@ -32,9 +32,9 @@ func (st *Stage) ReadBackendSecret(key snapshot.Key) (*LastGoodSecret, error) {
 	next := *parsed.Value
 	// If ca.crt was removed, remember the last version that had it, for routes that must verify their backend.
 	if len(next.CA) == 0 {
-		next.LastWithCA = lastGood.WithCA()
+		next.LastWithCA = lastGood.NewestWithCA()
 	}
-	st.lastBackendSecrets[key] = &next
+	st.lastGoodBackendSecrets[key] = &next
 	return &next, nil
 }
 
@@ -73,6 +73,6 @@ func restoreBackendSecret(stored *LastGoodSecret) *LastGoodSecret {
 
 // ForgetUnused drops the last good versions of the Secrets that are no longer referenced.
 func (st *Stage) ForgetUnused() {
-	maps.DeleteFunc(st.lastBackendSecrets, func(key snapshot.Key, _ *LastGoodSecret) bool { return st.PeerSecretUsers[key] == 0 })
-	st.backendSecrets.ForgetUnused(st.PeerSecretUsers)
+	maps.DeleteFunc(st.lastGoodBackendSecrets, func(key snapshot.Key, _ *LastGoodSecret) bool { return st.NamedSecretUsers[key] == 0 })
+	st.parsedBackendSecrets.ForgetUnused(st.NamedSecretUsers)
 }

@@ -54,11 +54,11 @@ func (st *Stage) ParseAhead() {
 		for _, section := range e.Served.Listener.TLS {
 			key := snapshot.Key{Namespace: e.Served.Meta.Namespace, Name: section.Secret}
 			src := st.Inputs.Secrets[key]
-			cached := st.secrets[key]
+			cached := st.parsedSecrets[key]
 			alreadyParsed := cached != nil && cached.src == src
 			if src != nil && !alreadyParsed {
-				st.secrets[key] = &Parsed[*Certificate]{src: src}
-				pending = append(pending, st.secrets[key])
+				st.parsedSecrets[key] = &Parsed[*Certificate]{src: src}
+				pending = append(pending, st.parsedSecrets[key])
 			}
 		}
 	}

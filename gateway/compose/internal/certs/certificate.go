@@ -85,10 +85,10 @@ func (c *Certificate) FormatNames() string {
 	return problem.Quote(text)
 }
 
-// Missing tells a missing Secret from a broken one, for the report of a Secret that cannot be used. parseErr is the error of Parse, or
+// RefIfMissing tells a missing Secret from a broken one, for the report of a Secret that cannot be used. parseErr is the error of Parse, or
 // nil if the Secret does not exist. The result refers to the Secret if it is missing, and is the zero value if it is broken.
 // A Secret without tls.crt also counts as missing, because cert-manager may be about to fill it.
-func Missing(key snapshot.Key, parseErr error) problem.Ref {
+func RefIfMissing(key snapshot.Key, parseErr error) problem.Ref {
 	if parseErr == nil || errors.Is(parseErr, pki.ErrNoCertificate) {
 		return problem.Ref{Kind: "Secret", Key: key}
 	}

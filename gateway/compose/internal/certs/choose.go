@@ -39,15 +39,15 @@ type Choice struct {
 	Rank Rank
 	// Certificate is nil if Rank is Absent or Unknown.
 	Certificate *Certificate
-	// AnyStored is set if Choose has seen a matching certificate that headgate's ACME client has stored, even if it chose another one.
-	AnyStored bool
+	// SawACMECertificate is set if Choose has seen a matching certificate that headgate's ACME client has stored, even if it chose another one.
+	SawACMECertificate bool
 	// Seen are the candidates that Choose has read. The caller must choose again when one of them changes.
 	Seen []snapshot.Key
 }
 
-// Stored reports whether the chosen certificate was obtained and stored by headgate's ACME client.
+// IsFromACME reports whether the chosen certificate was obtained and stored by headgate's ACME client.
 // Such certificates appear as Secrets in the pseudo-namespace claim.IssuedNamespace.
-func (c Choice) Stored() bool { return c.Key.Namespace == claim.IssuedNamespace }
+func (c Choice) IsFromACME() bool { return c.Key.Namespace == claim.IssuedNamespace }
 
 // Choose picks the certificate for a host. It is the only place that compares certificates, for Ingresses and Gateways alike.
 //
@@ -65,7 +65,7 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 		switch {
 		case cert != nil && cert.Covers(host):
 			rank = st.RankOf(cert)
-			best.AnyStored = best.AnyStored || isFromACME
+			best.SawACMECertificate = best.SawACMECertificate || isFromACME
 		case cert == nil && err != nil && !isFromACME: // The user's Secret is broken, and has no last good version.
 			rank = Unknown
 		}

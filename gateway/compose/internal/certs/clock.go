@@ -18,7 +18,7 @@ func (st *Stage) Advance(now time.Time) {
 	// Compute the period again from all certificates.
 	st.steadyFrom = time.Time{}
 	st.steadyUntil = time.Time{}
-	for key, cert := range st.lastCertificates {
+	for key, cert := range st.lastGoodCertificates {
 		st.narrowSteadyPeriod(cert)
 		for _, moment := range cert.transitionTimes() {
 			if previous.Before(moment) != now.Before(moment) { // The moment lies between the two builds.

@@ -30,8 +30,8 @@ func (s *LastGoodSecret) hasSameData(other *LastGoodSecret) bool {
 	return bytes.Equal(s.Certificate, other.Certificate) && bytes.Equal(s.CA, other.CA) && bytes.Equal(s.PrivateKey, other.PrivateKey)
 }
 
-// WithCA returns the newest version that has a CA, or nil.
-func (s *LastGoodSecret) WithCA() *LastGoodSecret {
+// NewestWithCA returns the newest version that has a CA, or nil.
+func (s *LastGoodSecret) NewestWithCA() *LastGoodSecret {
 	if s == nil || len(s.CA) > 0 {
 		return s
 	}

@@ -28,8 +28,8 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 	if secret == nil {
 		return nil, nil
 	}
-	parsed := st.secrets.GetOrParse(secret, Parse)
-	lastGood := st.lastCertificates[key]
+	parsed := st.parsedSecrets.GetOrParse(secret, Parse)
+	lastGood := st.lastGoodCertificates[key]
 	if parsed.Err != nil {
 		return lastGood, parsed.Err
 	}
@@ -40,7 +40,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		parsed.Value = lastGood // Only the Secret's metadata has changed. Reuse the old pointer, so that the certificate counts as unchanged.
 	}
 	st.narrowSteadyPeriod(parsed.Value) // Records when this certificate next becomes valid or expires.
-	st.lastCertificates[key] = parsed.Value
+	st.lastGoodCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
 
@@ -118,35 +118,37 @@ func (st *Stage) existingDefault(class model.ClassName) model.CertificateID {
 			Warning: true,
 			Missing: problem.Ref{Kind: "Secret", Key: key},
 		}})
-		// hasDefault records whether this class is counted as a user of the Secret, so that it is counted only once.
-		if st.hasDefault[class] {
-			delete(st.hasDefault, class)
+		// countedAsDefaultUser records whether this class is counted as a user of the Secret, so that it is counted only once.
+		if st.countedAsDefaultUser[class] {
+			delete(st.countedAsDefaultUser, class)
 			st.CountUsers(key, -1)
 		}
 		return ""
 	}
 	st.AllProblems.Set("default certificate", string(class), nil)
-	if !st.hasDefault[class] {
-		collection.Store(&st.hasDefault, class, true)
+	if !st.countedAsDefaultUser[class] {
+		collection.Store(&st.countedAsDefaultUser, class, true)
 		st.CountUsers(key, 1)
 	}
 	return wanted
 }
 
 // LastGoodCertificate returns the newest valid certificate that Read has seen in a Secret, or nil.
-func (st *Stage) LastGoodCertificate(key snapshot.Key) *Certificate { return st.lastCertificates[key] }
+func (st *Stage) LastGoodCertificate(key snapshot.Key) *Certificate {
+	return st.lastGoodCertificates[key]
+}
 
 // ForgetSecret drops the certificate of a deleted Secret.
 func (st *Stage) ForgetSecret(key snapshot.Key) {
-	delete(st.secrets, key)
-	delete(st.lastCertificates, key)
+	delete(st.parsedSecrets, key)
+	delete(st.lastGoodCertificates, key)
 }
 
 // restoreCertificates parses the last good certificates that were stored before a restart, and skips the invalid ones.
 func (st *Stage) restoreCertificates(kept []*LastGoodSecret) {
 	for _, k := range kept {
 		if c, err := Parse(k.toSecret()); err == nil {
-			st.lastCertificates[k.Key] = c
+			st.lastGoodCertificates[k.Key] = c
 		}
 	}
 }
@@ -154,8 +156,8 @@ func (st *Stage) restoreCertificates(kept []*LastGoodSecret) {
 // ForgetDeletedCertificates drops the restored certificates whose Secrets were deleted while the daemon was not running.
 func (st *Stage) ForgetDeletedCertificates() {
 	// This is needed only in the first build, whose previous snapshot is empty. Later deletions are handled by ForgetSecret.
-	if len(st.Inputs.Last.Secrets) == 0 {
-		maps.DeleteFunc(st.lastCertificates, func(key snapshot.Key, _ *Certificate) bool { return st.Inputs.Secrets[key] == nil })
+	if len(st.Inputs.LastSnapshot.Secrets) == 0 {
+		maps.DeleteFunc(st.lastGoodCertificates, func(key snapshot.Key, _ *Certificate) bool { return st.Inputs.Secrets[key] == nil })
 	}
 }
 

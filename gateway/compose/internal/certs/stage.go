@@ -16,12 +16,12 @@ import (
 type Stage struct {
 	*core.State
 
-	secrets Cache[*Certificate]
-	// lastCertificates has the newest valid certificate of each Secret.
-	lastCertificates map[snapshot.Key]*Certificate
+	parsedSecrets Cache[*Certificate]
+	// lastGoodCertificates has the newest valid certificate of each Secret.
+	lastGoodCertificates map[snapshot.Key]*Certificate
 	// certificateUsers counts the hosts and listeners that serve each Secret. The default certificate counts as one user.
-	certificateUsers map[snapshot.Key]int
-	hasDefault       map[model.ClassName]bool // the ingress classes whose default certificate is counted in certificateUsers
+	certificateUsers     map[snapshot.Key]int
+	countedAsDefaultUser map[model.ClassName]bool // the ingress classes whose default certificate is counted in certificateUsers
 	// placeholders holds the model's entries for invalid Secrets. Each tells the proxy to keep the certificate that it has.
 	placeholders        map[snapshot.Key]*model.Certificate
 	certificates        []*model.Certificate // the certificates in use, sorted
@@ -32,32 +32,32 @@ type Stage struct {
 	// time means that the period is unbounded on that side.
 	now, steadyFrom, steadyUntil time.Time
 
-	// backendSecrets caches the Secrets for TLS to backends. lastBackendSecrets holds their last good versions.
-	backendSecrets     Cache[*LastGoodSecret]
-	lastBackendSecrets map[snapshot.Key]*LastGoodSecret
-	// PeerSecretUsers counts the users of each Secret that is read by name: for TLS to backends, or for authentication.
-	PeerSecretUsers map[snapshot.Key]int
+	// parsedBackendSecrets caches the Secrets for TLS to backends. lastGoodBackendSecrets holds their last good versions.
+	parsedBackendSecrets   Cache[*LastGoodSecret]
+	lastGoodBackendSecrets map[snapshot.Key]*LastGoodSecret
+	// NamedSecretUsers counts the users of each Secret that is read by name: for TLS to backends, or for authentication.
+	NamedSecretUsers map[snapshot.Key]int
 }
 
 // New returns the stage as it is before the first build.
 func New(state *core.State) *Stage {
 	return &Stage{
-		State:               state,
-		secrets:             Cache[*Certificate]{},
-		lastCertificates:    map[snapshot.Key]*Certificate{},
-		certificateUsers:    map[snapshot.Key]int{},
-		placeholders:        map[snapshot.Key]*model.Certificate{},
-		certificatesChanged: true,
-		backendSecrets:      Cache[*LastGoodSecret]{},
-		lastBackendSecrets:  map[snapshot.Key]*LastGoodSecret{},
-		PeerSecretUsers:     map[snapshot.Key]int{},
+		State:                  state,
+		parsedSecrets:          Cache[*Certificate]{},
+		lastGoodCertificates:   map[snapshot.Key]*Certificate{},
+		certificateUsers:       map[snapshot.Key]int{},
+		placeholders:           map[snapshot.Key]*model.Certificate{},
+		certificatesChanged:    true,
+		parsedBackendSecrets:   Cache[*LastGoodSecret]{},
+		lastGoodBackendSecrets: map[snapshot.Key]*LastGoodSecret{},
+		NamedSecretUsers:       map[snapshot.Key]int{},
 	}
 }
 
 // Inherit copies the last good versions from the stage of another builder.
 func (st *Stage) Inherit(from *Stage) {
-	st.lastCertificates = maps.Clone(from.lastCertificates)
-	st.lastBackendSecrets = maps.Clone(from.lastBackendSecrets)
+	st.lastGoodCertificates = maps.Clone(from.lastGoodCertificates)
+	st.lastGoodBackendSecrets = maps.Clone(from.lastGoodBackendSecrets)
 }
 
 // AddTo sets the certificates of a model, and its settings, which name the default certificate only if it exists.
@@ -68,7 +68,7 @@ func (st *Stage) AddTo(m *model.Model) {
 
 // LastGoodBackendSecrets returns the last good versions of the Secrets for TLS to backends, which must survive a restart.
 func (st *Stage) LastGoodBackendSecrets() []*LastGoodSecret {
-	return SortedSecrets(st.lastBackendSecrets)
+	return SortedSecrets(st.lastGoodBackendSecrets)
 }
 
 // Restore restores the last good versions after a restart, and drops those that have become invalid.
@@ -76,7 +76,7 @@ func (st *Stage) Restore(listenerSecrets, backendSecrets []*LastGoodSecret) {
 	st.restoreCertificates(listenerSecrets)
 	for _, kept := range backendSecrets {
 		if secret := restoreBackendSecret(kept); secret != nil {
-			st.lastBackendSecrets[kept.Key] = secret
+			st.lastGoodBackendSecrets[kept.Key] = secret
 		}
 	}
 }

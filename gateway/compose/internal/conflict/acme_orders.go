@@ -12,7 +12,7 @@ import (
 	"headgate/gateway/problem"
 )
 
-// ListOrders decides for which hostnames to order ACME certificates, and stores the result in st.Orders.Sorted.
+// UpdateCertificateOrders decides for which hostnames to order ACME certificates, and stores the result in st.Orders.Sorted.
 // It runs in each build, which turns the Kubernetes objects into the proxy's configuration. st keeps its state between builds, and has
 // the results of earlier stages: the Gateways in st.placement, and the virtual hosts of Gateway API routes in st.rules.
 //
@@ -22,23 +22,23 @@ import (
 //
 // For example, an Ingress in the namespace shop serves shop.example.com. A Gateway in another namespace that later asks for the first
 // certificate of that hostname gets a warning instead.
-func (st *Stage) ListOrders(changedHosts []model.HostKey) {
-	orders := &st.Orders
+func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
+	orders := &st.CertificateOrders
 	gateways := &st.placement.Gateways
 	// Orders come from Gateway listeners and from Ingress hosts. Ownership can be contested only if Gateways are in use.
-	hasOrders := len(gateways.Orders) > 0 || len(orders.OfHosts) > 0
+	hasOrders := len(gateways.Orders) > 0 || len(orders.ByIngressHost) > 0
 	gatewaysListen := len(gateways.Sites) > 0 // Sites holds the addresses of each Gateway.
 	contested := gatewaysListen && hasOrders
 	// Keep the previous list unless the orders have changed (Stale) or an owner may have. Any changed host or Secret can change an
 	// owner if ownership is contested now, or was in the previous build.
 	inputsChanged := len(changedHosts) > 0 || len(st.Inputs.DirtySecrets) > 0
-	contestedNowOrBefore := contested || orders.Contested
+	contestedNowOrBefore := contested || orders.MayConflict
 	ownersMayDiffer := contestedNowOrBefore && inputsChanged
 	if !orders.Stale && !ownersMayDiffer {
 		return
 	}
 	all := slices.Clone(gateways.Orders)
-	for _, order := range orders.OfHosts {
+	for _, order := range orders.ByIngressHost {
 		all = append(all, placement.ListenerOrder{Order: order})
 	}
 	slices.SortFunc(all, func(x, y placement.ListenerOrder) int {
@@ -66,7 +66,7 @@ func (st *Stage) ListOrders(changedHosts []model.HostKey) {
 	}
 	orders.Sorted = slices.Compact(accepted)
 	orders.Stale = false
-	orders.Contested = contested
+	orders.MayConflict = contested
 	st.AllProblems.Set("orders", "", slices.Compact(refused)) // Replaces the problems that this step reported in the previous build.
 }
 

@@ -222,7 +222,7 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 		// The route takes the requests of an alias. Record that, so that CloseGaps can check that no access control is bypassed.
 		if alias != nil && !alias.Redirect {
 			c.conflicts = append(c.conflicts, core.HostConflict{
-				Winner: c.name.On(id), Loser: alias.OriginalHost, Verified: c.listenerIfMutualTLS(id),
+				Winner: c.name.On(id), Loser: alias.OriginalHost, MutualTLSListener: c.listenerIfMutualTLS(id),
 			})
 		}
 	}

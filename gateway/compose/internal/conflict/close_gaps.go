@@ -55,8 +55,8 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	for _, conflicts := range state.Conflicts {
 		for _, conflict := range conflicts {
 			_, suspect := state.Suspects[conflict.Winner]
-			wonByLastGoodVersion := conflict.Withdrawn
-			involvesClientCertificates := conflict.Verified != ""
+			wonByLastGoodVersion := conflict.WonByLastGoodVersion
+			involvesClientCertificates := conflict.MutualTLSListener != ""
 			alwaysCheck := suspect || wonByLastGoodVersion || involvesClientCertificates
 			if !alwaysCheck && !st.hasOwnChecks(conflict.Loser) {
 				continue // The loser protects nothing. This is the common case during a migration.
@@ -140,11 +140,11 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 	slices.SortFunc(conflicts, func(x, y core.HostConflict) int {
 		return cmp.Or(x.Winner.Compare(y.Winner), x.Loser.Compare(y.Loser), cmp.Compare(x.Port, y.Port),
-			cmp.Compare(x.By.String(), y.By.String()))
+			cmp.Compare(x.LosingObject.String(), y.LosingObject.String()))
 	})
 	key := host.Key()
 	// List every host that the result depends on. Lost holds the protected paths of Ingresses that are not served.
-	inputs := append(st.widerHosts(key), host, st.ingressHost(key).Lost)
+	inputs := append(st.widerHosts(key), host, st.ingressHost(key).UnservedProtectedPaths)
 	next := &closedHost{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range next.conflicts {
 		next.inputs = append(next.inputs, st.builtHost(conflict.Winner), st.builtHost(conflict.Loser))
@@ -179,7 +179,7 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 // what hides the rules, and SameMatch is set if only a rule with an identical match does. A "rightful winner" may keep the requests.
 func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) (all []protection.Hidden) {
 	// 1. Protected paths of Ingresses that are not served, because an older Ingress has the same path or their regex is invalid.
-	lostPaths := cmp.Or(st.ingressHost(host.Key()).Lost, &model.Host{})
+	lostPaths := cmp.Or(st.ingressHost(host.Key()).UnservedProtectedPaths, &model.Host{})
 	lost := protection.RulesOf(host.Key(), lostPaths.Routes)
 	for i := range lost { // Add each lost rule separately, because several may have the same path.
 		if lost[i].Match.Vague { // The regex is invalid.
@@ -245,25 +245,25 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	for _, wider := range st.widerHostsOfLoser(conflict) {
 		hidden.Rules = append(hidden.Rules, protection.RulesOf(wider.Key(), wider.Routes)...)
 	}
-	if conflict.Withdrawn {
+	if conflict.WonByLastGoodVersion {
 		hidden.Why = protection.ByWithdrawnHost
-	} else if conflict.Verified != "" && conflict.Verified == conflict.Winner.Listener { // The winner requires client certificates.
+	} else if conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Winner.Listener { // The winner requires client certificates.
 		hidden.Why = protection.ByRightfulWinner
 	}
 	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
-	if conflict.Verified != "" && conflict.Verified == conflict.Loser.Listener {
+	if conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Loser.Listener {
 		for i := range hidden.Rules {
 			hidden.Rules[i].Route = new(*hidden.Rules[i].Route) // Copy the route, because the model shares it.
 			hidden.Rules[i].Checks += "client certificate"
 		}
 	}
 	// If By is set, only the rules of that one object have lost.
-	if conflict.By.Kind != "" {
-		hidden.Rules = slices.DeleteFunc(hidden.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != conflict.By })
+	if conflict.LosingObject.Kind != "" {
+		hidden.Rules = slices.DeleteFunc(hidden.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != conflict.LosingObject })
 	}
 	// A wider host gets only the requests that the winner's own rules do not match.
 	if winner := st.builtHost(conflict.Winner); winner != host && winner != nil {
-		hidden.Before = protection.RulesOf(conflict.Winner, winner.Routes)
+		hidden.EarlierRules = protection.RulesOf(conflict.Winner, winner.Routes)
 	}
 	return hidden
 }
@@ -271,7 +271,7 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 // widerHostsOfLoser applies when a listener lost a hostname only because of an invalid object's last good version. It returns the
 // listener's wider hosts, which would also have received some of the requests.
 func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
-	if !conflict.Withdrawn || conflict.Loser.Listener == "" {
+	if !conflict.WonByLastGoodVersion || conflict.Loser.Listener == "" {
 		return nil
 	}
 	return st.widerHosts(conflict.Loser)
@@ -286,7 +286,7 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 	closed := *host
 	closed.Routes = slices.Clone(host.Routes)
 	for i, r := range host.Routes {
-		if protectedObject, whole := findings.FullyClosed[r]; whole {
+		if protectedObject, isFullyClosed := findings.FullyClosed[r]; isFullyClosed {
 			// Keep the fields that identify the route and select its requests, but drop its backends and filters.
 			closed.Routes[i] = &model.Route{
 				Match: r.Match, Variant: r.Variant, Rule: r.Rule, Checks: r.Checks, Profile: st.DefaultProfile, Source: r.Source, Yields: r.Yields,

@@ -47,7 +47,7 @@ type hostNames struct {
 
 	contested    []*model.Port                    // ports shared with Ingresses, or between namespaces
 	reservations map[model.HostName][]reservation // has an entry for each hostname with a conflict
-	model        *model.Gateways                  // the result: gateways with the reserved hostnames added
+	result       *model.Gateways                  // the result: gateways with the reserved hostnames added
 }
 
 // listenerOwner describes the Gateway or ListenerSet that declares a listener.
@@ -152,7 +152,7 @@ func (st *Stage) AssignHostNames(hostsToAssign []model.HostKey) {
 		}
 	}
 	if names.stale {
-		names.model = collection.ReuseIfEqual(names.model, names.withReservations())
+		names.result = collection.ReuseIfEqual(names.result, names.withReservations())
 		names.stale = false
 	}
 }
@@ -188,12 +188,12 @@ func (st *Stage) assignHostName(name model.HostName) {
 // assignOnPort decides whether an Ingress or a Gateway listener gets the hostname on one port. The older object wins, unless a
 // delegation policy, which restricts who may use a hostname, denies it to the Ingress.
 func (c *nameContest) assignOnPort(port *model.Port) {
-	id, mustReserve := c.chooseListener(port)
+	listener, mustReserve := c.chooseListener(port)
 	ingress, ingressHostName := c.ingressOn(port)
 	if ingress != nil {
 		// An Ingress that only responds to ACME challenges does not compete. If there is no other Ingress, competingIngress itself
 		// assigns the hostname to the listener, and returns nil.
-		ingress = c.competingIngress(port, id, ingress)
+		ingress = c.competingIngress(port, listener, ingress)
 		if ingress == nil {
 			return
 		}
@@ -201,46 +201,46 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	// The proxy does not know the hostnames of TLSRoutes. If their listener has no hostname either, and shares its port with a catch-all
 	// Ingress, the proxy would choose that Ingress. Such a hostname must therefore be reserved.
 	sharesPortWithCatchAll := port.Shared && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
-	listenerHasNoHostname := id == port.Listeners[model.AnyHost]
-	if sharesPortWithCatchAll && listenerHasNoHostname && c.tlsRoute(id) != nil {
+	listenerHasNoHostname := listener == port.Listeners[model.AnyHost]
+	if sharesPortWithCatchAll && listenerHasNoHostname && c.tlsRoute(listener) != nil {
 		mustReserve = true
 	}
 	if ingress == nil && !mustReserve {
 		return
 	}
-	route := c.oldestRoute(id)
+	route := c.oldestRoute(listener)
 	if route == nil {
 		return
 	}
 	// denialReason is set if a delegation policy denies the hostname to the Ingress.
-	denialReason := c.policies.WhyIngressLosesHost(ingress, route, c.name.On(id))
+	denialReason := c.policies.WhyIngressLosesHost(ingress, route, c.name.On(listener))
 	switch {
 	case ingress != nil && denialReason == "" && !route.Meta.Created.Before(ingress.Meta.Created):
 		// The Ingress wins.
-		c.warnRoutes(port, id, ingress)
+		c.warnRoutes(port, listener, ingress)
 		conflict := core.HostConflict{
-			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(id), Port: port.Address.Port(), Verified: c.listenerIfMutualTLS(id),
+			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(listener), Port: port.Address.Port(), MutualTLSListener: c.listenerIfMutualTLS(listener),
 		}
 		if ingressHostName != c.name { // The Ingress is a wildcard, so limit the conflict to this hostname.
 			conflict.Name = c.name
 		}
-		conflict.Withdrawn = c.winsByLastGoodVersion(ingress, conflict)
+		conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(ingress, conflict)
 		c.conflicts = append(c.conflicts, conflict)
 		return
 	case ingress != nil && ingressHostName == c.name:
 		// The route wins against an Ingress that names exactly this hostname.
-		conflict := core.HostConflict{Winner: c.name.On(id), Loser: model.HostKey{Name: ingressHostName}, Verified: c.listenerIfMutualTLS(id)}
-		conflict.Withdrawn = denialReason == "" && c.winsByLastGoodVersion(route, conflict)
+		conflict := core.HostConflict{Winner: c.name.On(listener), Loser: model.HostKey{Name: ingressHostName}, MutualTLSListener: c.listenerIfMutualTLS(listener)}
+		conflict.WonByLastGoodVersion = denialReason == "" && c.winsByLastGoodVersion(route, conflict)
 		c.conflicts = append(c.conflicts, conflict)
-		lost := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))
+		ingressProblem := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))
 		if denialReason != "" {
-			lost = attach.NeedsWholeHost(ingress, denialReason, c.name) // report the policy's denial instead of the route's age
+			ingressProblem = attach.NeedsWholeHost(ingress, denialReason, c.name) // report the policy's denial instead of the route's age
 		}
-		c.problems = append(c.problems, lost)
-		c.warnOfPassthrough(port, id, ingress)
+		c.problems = append(c.problems, ingressProblem)
+		c.warnOfPassthrough(port, listener, ingress)
 	}
 	// The route has won, so tell the proxy to use its listener.
-	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: id, since: route.Meta.Created})
+	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: listener, since: route.Meta.Created})
 }
 
 // winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
@@ -291,7 +291,7 @@ func (c *nameContest) warnOfPassthrough(port *model.Port, id model.ListenerID, i
 
 // listenerIfMutualTLS returns id if that listener requires client certificates, and otherwise "".
 func (c *nameContest) listenerIfMutualTLS(id model.ListenerID) model.ListenerID {
-	if l := c.placement.Gateways.Placed[id]; l != nil && l.Clients != nil && !l.Clients.Optional {
+	if l := c.placement.Gateways.OpenListeners[id]; l != nil && l.ClientCAs != nil && !l.ClientCAs.Optional {
 		return id
 	}
 	return ""
@@ -337,8 +337,8 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			Message: c.conflictMessage(route, port), Warning: true,
 		})
 		mutualTLSListener := cmp.Or(c.listenerIfMutualTLS(id), c.listenerIfMutualTLS(displaced))
-		conflict := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(displaced), Verified: mutualTLSListener}
-		conflict.Withdrawn = c.winsByLastGoodVersion(route, conflict)
+		conflict := core.HostConflict{Winner: c.name.On(id), Loser: c.name.On(displaced), MutualTLSListener: mutualTLSListener}
+		conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(route, conflict)
 		c.conflicts = append(c.conflicts, conflict)
 		winner = id
 		winnerCreated = route.Meta.Created

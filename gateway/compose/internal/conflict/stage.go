@@ -53,5 +53,5 @@ func (st *Stage) AddTo(m *model.Model) {
 	st.hosts = collection.Merge(st.hosts, st.ChangedHosts, (*model.Host).Key)
 	collection.Reset(&st.ChangedHosts)
 	m.Hosts = st.hosts
-	m.Gateways = st.names.model // the Gateways, including which listener gets each contested hostname
+	m.Gateways = st.names.result // the Gateways, including which listener gets each contested hostname
 }

@@ -4,13 +4,13 @@ import "headgate/gateway/luastate"
 
 // Capacity holds the limits on the proxy's resources, which all namespaces share. Tests lower the values.
 type Capacity struct {
-	HostBytes         int64 // bytes of the routes of one host
-	StateBytes        int64 // bytes of proxy memory for all objects
-	TotalPeers        int64 // endpoints of all upstreams
-	SlowRegexes       int64 // regular expressions of one host that are run one by one
-	TotalProfiles     int64 // profiles (sets of proxy settings) in nginx.conf
-	NamespaceProfiles int   // profiles of one namespace
-	PolicyBytes       int64 // bytes of data, such as API keys and IP lists, in one namespace's policies
+	HostBytes               int64 // bytes of the routes of one host
+	StateBytes              int64 // bytes of proxy memory for all objects
+	TotalPeers              int64 // endpoints of all upstreams
+	SlowRegexes             int64 // regular expressions of one host that are run one by one
+	MaxTotalProfiles        int64 // profiles (sets of proxy settings) in nginx.conf
+	MaxProfilesPerNamespace int   // profiles of one namespace
+	PolicyBytes             int64 // bytes of data, such as API keys and IP lists, in one namespace's policies
 }
 
 const (
@@ -23,13 +23,13 @@ const (
 // capacityFor returns the limits for a proxy that is configured with stateMemory bytes of memory for its routing state.
 func capacityFor(stateMemory int64) Capacity {
 	return Capacity{
-		HostBytes:         luastate.MaxHostRouteBytes,
-		StateBytes:        max(minStateBytes, stateGrowthFactor*stateMemory),
-		TotalPeers:        maxEndpoints,
-		SlowRegexes:       MaxSlowRegexes,
-		TotalProfiles:     maxTotalProfiles,
-		NamespaceProfiles: MaxProfiles,
-		PolicyBytes:       maxPolicyBytes,
+		HostBytes:               luastate.MaxHostRouteBytes,
+		StateBytes:              max(minStateBytes, stateGrowthFactor*stateMemory),
+		TotalPeers:              maxEndpoints,
+		SlowRegexes:             MaxSlowRegexes,
+		MaxTotalProfiles:        maxTotalProfiles,
+		MaxProfilesPerNamespace: MaxProfiles,
+		PolicyBytes:             maxPolicyBytes,
 	}
 }
 

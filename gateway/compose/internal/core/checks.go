@@ -20,14 +20,14 @@ import (
 // A parsed object (versions.Version) describes its checks in these fields:
 //   - Clients: its IP allow-list or deny-list, or nil
 //   - Guards: the joined fingerprints of all its other checks
-//   - BanGuards: the part of Guards that only rejects some paths, methods or user agents
+//   - DenyRulesFingerprint: the part of Guards that only rejects some paths, methods or user agents
 //   - Withheld: why its access control cannot be enforced, or ""
 //
 // The "common" checks are the global ones from the configuration, which can differ between ingress classes.
 
 // ChecksOfObject returns the summary of the checks that apply to all paths of an object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
-	checks := fingerprintChecks(v.Guards, v.Withheld, v.Clients)
+	checks := fingerprintChecks(v.AccessFingerprint, v.FailClosedReason, v.IPAllowList)
 	if checks == "" || checks == st.CommonChecksIn(v.Class) {
 		return checks
 	}
@@ -42,21 +42,21 @@ func (st *State) ChecksOfObject(v *versions.Version) string {
 // checks that admit only selected clients.
 func (st *State) hasOnlyBans(v *versions.Version) bool {
 	common := st.commonAccessIn(v.Class).restrictions
-	// A ban is an IP deny-list, or a rule that refuses some paths, methods or user agents (BanGuards).
-	hasBan := v.OnlyDenyList || v.BanGuards != ""
-	hasUnenforceableCheck := v.Withheld != ""
+	// A ban is an IP deny-list, or a rule that refuses some paths, methods or user agents (DenyRulesFingerprint).
+	hasBan := v.OnlyDenyList || v.DenyRulesFingerprint != ""
+	hasUnenforceableCheck := v.FailClosedReason != ""
 	if !hasBan || hasUnenforceableCheck {
 		return false
 	}
 	// The object may have no IP allow-list other than the global one.
-	if v.Clients != nil && !v.OnlyDenyList {
-		if common.Clients == nil || v.Clients.ID != common.Clients.ID {
+	if v.IPAllowList != nil && !v.OnlyDenyList {
+		if common.IPAllowList == nil || v.IPAllowList.ID != common.IPAllowList.ID {
 			return false
 		}
 	}
 	// Without the bans, only the global checks may be left.
-	otherChecks := strings.Replace(v.Guards, v.BanGuards, "", 1)
-	return otherChecks == "" || otherChecks == common.Guards || v.Guards == common.Guards
+	otherChecks := strings.Replace(v.AccessFingerprint, v.DenyRulesFingerprint, "", 1)
+	return otherChecks == "" || otherChecks == common.ChecksFingerprint || v.AccessFingerprint == common.ChecksFingerprint
 }
 
 // fingerprintChecks hashes all access control of an object. It returns "" if there is none.
@@ -74,7 +74,7 @@ func fingerprintChecks(checks, unenforceableChecks string, ipList *model.IPAllow
 // ChecksOfPath returns the string for all checks of a path (model.Route.Checks). Policies are identified by their full names, so they
 // compare as equal across namespaces and kinds of objects.
 func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
-	return p.Filters.AttachedPolicies().Guards + st.checksWithoutPolicies(e, p)
+	return p.Filters.AttachedPolicies().AccessFingerprint + st.checksWithoutPolicies(e, p)
 }
 
 // checksWithoutPolicies returns the checks of a path that do not come from policies. The checks of an Ingress apply to the whole
@@ -83,7 +83,7 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.Derived // a Gateway API route is "derived", because it also depends on its Gateway
 	if isIngress {
 		// The path gets the summary for its whole Ingress (e.Checks) if it is invalid, has access control, or is subject to an IP list.
-		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.Clients != nil {
+		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
 			return e.Checks
 		}
 		return ""

@@ -28,7 +28,7 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 		}
 	}
 	// The fingerprint covers the access checks (Guards), any reason why they cannot be enforced (Withheld), and the IP allow-list.
-	return commonAccess{restrictions: r, checks: fingerprintChecks(r.Guards, r.Withheld, r.Clients)}
+	return commonAccess{restrictions: r, checks: fingerprintChecks(r.ChecksFingerprint, r.FailClosedReason, r.IPAllowList)}
 }
 
 // commonAccessIn returns the global access control of an Ingress class. "" stands for the classes without dedicated addresses.
@@ -45,8 +45,8 @@ func (st *State) CommonChecksIn(class model.ClassName) string { return st.common
 // PoliciesOf returns the policies that the configuration applies to the objects of a class in ingressClasses. Pass "" for all other
 // objects.
 func (o *Options) PoliciesOf(listedClass string) []edgepolicy.Default {
-	if own := o.ClassPolicies[listedClass]; len(own) > 0 {
-		return slices.Concat(o.Policies, own)
+	if classPolicies := o.ClassPolicies[listedClass]; len(classPolicies) > 0 {
+		return slices.Concat(o.Policies, classPolicies)
 	}
 	return o.Policies
 }

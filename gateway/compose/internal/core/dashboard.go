@@ -22,14 +22,14 @@ type Dashboard struct {
 	Host model.HostName `json:"Host"`
 }
 
-// Refuses reports whether an object of another namespace uses the reserved hostname.
+// ConflictsWith reports whether an object of another namespace uses the reserved hostname.
 // v is one parsed version of an object such as an Ingress, and may be nil.
-func (d Dashboard) Refuses(v *versions.Version) bool {
-	return v != nil && d.Excludes(v) && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool { return h.Name == d.Host })
+func (d Dashboard) ConflictsWith(v *versions.Version) bool {
+	return v != nil && d.ExcludesNamespaceOf(v) && slices.ContainsFunc(v.Hosts, func(h claim.Host) bool { return h.Name == d.Host })
 }
 
-// Excludes reports whether there is a reserved hostname that the object's namespace may not use.
-func (d Dashboard) Excludes(v *versions.Version) bool {
+// ExcludesNamespaceOf reports whether there is a reserved hostname that the object's namespace may not use.
+func (d Dashboard) ExcludesNamespaceOf(v *versions.Version) bool {
 	return d.Host != "" && v.Meta.Namespace != d.Service.Namespace
 }
 

@@ -33,10 +33,10 @@ type Entry struct {
 	// Policies are the keys of the policies that Served and Newest reference.
 	Policies []snapshot.Key
 
-	// Closed says why all paths return 503. It is "" if they are served.
-	Closed string
-	// Clients are the client IPs that are admitted. nil admits all.
-	Clients *model.IPAllowList
+	// ClosedReason says why all paths return 503. It is "" if they are served.
+	ClosedReason string
+	// AllowedClients are the client IPs that are admitted. nil admits all.
+	AllowedClients *model.IPAllowList
 	// Checks identifies the access control that the newest version asks for on all its paths.
 	Checks string
 	// Protected lists the Services behind the paths that have access control.
@@ -45,8 +45,8 @@ type Entry struct {
 	trusted map[TrustedHeader]struct{}
 
 	// Size is the proxy memory that the object needs. Share says whether that fits into its namespace's quota.
-	Size  stateSize
-	Share fairshare.Verdict
+	Size         stateSize
+	QuotaVerdict fairshare.Verdict
 }
 
 // AsksForTLS reports whether the served version of an Ingress has an entry in spec.tls, even one that names none of its hosts.
@@ -57,8 +57,8 @@ func (e *Entry) AsksForTLS() bool {
 // ReapplyQuota makes the paths of an object return 503 if it exceeds its memory quota. Call it after the object has been re-evaluated,
 // which resets Closed.
 func (e *Entry) ReapplyQuota() {
-	if e.Share == fairshare.Closed && e.Closed == "" {
-		e.Closed = NoRoomInState // The "state" is the configuration in the proxy's shared memory.
+	if e.QuotaVerdict == fairshare.Closed && e.ClosedReason == "" {
+		e.ClosedReason = OverMemoryQuota // The "state" is the configuration in the proxy's shared memory.
 	}
 }
 
@@ -69,7 +69,7 @@ func (e *Entry) Outcome() problem.Outcome {
 		return problem.LastGoodServed
 	case e.Served.Canary != nil:
 		return problem.CanaryUnused
-	case e.Closed != "":
+	case e.ClosedReason != "":
 		return problem.ObjectClosed
 	}
 	return problem.RegexClosed // Only the paths with an unusable regex return 503.

@@ -42,7 +42,7 @@ func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
 // It compares grants with the grants of the previous snapshot, in.Last.
 func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
-	snapshot.EachChange(in.Last.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
+	snapshot.EachChange(in.LastSnapshot.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {
 		// Dependencies on the grants of a namespace are tracked like those on Services, under a special key.
 		in.DirtyServices[KeyOfGrants(key.Namespace)] = struct{}{}
 	})
@@ -54,7 +54,7 @@ func (in *Inputs) Granted(from snapshot.Referrer, service snapshot.Key) bool {
 	if from.Namespace == service.Namespace {
 		return true
 	}
-	return slices.ContainsFunc(in.Last.ReferenceGrants, func(g *snapshot.ReferenceGrant) bool {
+	return slices.ContainsFunc(in.LastSnapshot.ReferenceGrants, func(g *snapshot.ReferenceGrant) bool {
 		return g.Namespace == service.Namespace && g.Permits(from, "Service", service.Name)
 	})
 }

@@ -19,7 +19,7 @@ import (
 // An Entry has two versions of one object. Parsed is the version in the snapshot. Served is the version in effect, which is the last
 // good version if that replaces an invalid edit.
 type Inputs struct {
-	Last           *snapshot.Snapshot   // the snapshot that was read most recently
+	LastSnapshot   *snapshot.Snapshot   // the snapshot that was read most recently
 	Entries        map[claim.Key]*Entry // the Ingresses, routes, Gateways and load balancers
 	Services       map[snapshot.Key]*snapshot.Service
 	EndpointSlices map[snapshot.Key][]*snapshot.EndpointSlice // by service, sorted by key
@@ -184,10 +184,10 @@ func (in *Inputs) Link(e *Entry) {
 		in.WithStreams[e] = struct{}{}
 		in.DirtyStreams = true
 	}
-	if e.Served == nil || e.Share == fairshare.Omitted { // The object is not ours, or is left out for lack of memory.
+	if e.Served == nil || e.QuotaVerdict == fairshare.Omitted { // The object is not ours, or is left out for lack of memory.
 		return
 	}
-	if e.Served.HasRules() { // an HTTPRoute or GRPCRoute
+	if e.Served.IsHTTPOrGRPCRoute() { // an HTTPRoute or GRPCRoute
 		name := versions.ObjectNameOf(e.Served)
 		in.RoutesByName[name] = e
 		in.DirtyRoutes[name] = struct{}{}
@@ -213,7 +213,7 @@ func (in *Inputs) Unlink(e *Entry) {
 	if e.Served == nil {
 		return
 	}
-	if e.Served.HasRules() { // an HTTPRoute or GRPCRoute
+	if e.Served.IsHTTPOrGRPCRoute() { // an HTTPRoute or GRPCRoute
 		name := versions.ObjectNameOf(e.Served)
 		delete(in.RoutesByName, name)
 		in.DirtyRoutes[name] = struct{}{}
@@ -236,7 +236,7 @@ func (in *Inputs) Unlink(e *Entry) {
 // UpdateProviders marks the policies whose identity provider has new keys or a new state.
 func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
-	snapshot.EachChange(in.Last.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
+	snapshot.EachChange(in.LastSnapshot.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p)
 		in.DirtyServices[key] = struct{}{} // Policies watch a provider like a Service, under a special key.
 	})
@@ -244,7 +244,7 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 
 func newInputs() Inputs {
 	return Inputs{
-		Last:              &snapshot.Snapshot{},
+		LastSnapshot:      &snapshot.Snapshot{},
 		Entries:           map[claim.Key]*Entry{},
 		Services:          map[snapshot.Key]*snapshot.Service{},
 		EndpointSlices:    map[snapshot.Key][]*snapshot.EndpointSlice{},

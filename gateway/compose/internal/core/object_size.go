@@ -21,7 +21,7 @@ func SizeOf(v *versions.Version) stateSize {
 	if v == nil {
 		return size
 	}
-	if v.HasRules() { // an HTTPRoute or GRPCRoute
+	if v.IsHTTPOrGRPCRoute() { // an HTTPRoute or GRPCRoute
 		return sizeOfRules(v)
 	}
 	seen := map[model.BackendTLSID]bool{}
@@ -66,8 +66,8 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 		size.Served += int64(host.Fallback.Filters.Bytes)
 	}
 	// The filters for requests that match no path count only if one of them can respond without a backend.
-	if v.Rest != nil && RespondingFilters(v.Rest.List) != nil {
-		size.Served += int64(v.Rest.Bytes)
+	if v.UnmatchedFilters != nil && RespondingFilters(v.UnmatchedFilters.List) != nil {
+		size.Served += int64(v.UnmatchedFilters.Bytes)
 	}
 	if v.Root != nil { // the redirect of the app-root annotation
 		size.Served += int64(perRoute + v.Root.Filters.Bytes)
@@ -102,8 +102,8 @@ func (in *Inputs) CountSize(e *Entry, size stateSize) {
 	e.Size = size
 }
 
-// NoRoomInState is the reason for closing an object whose namespace exceeds its share of the proxy's memory.
-const NoRoomInState = "the memory of the proxy has no room for it"
+// OverMemoryQuota is the reason for closing an object whose namespace exceeds its share of the proxy's memory.
+const OverMemoryQuota = "the memory of the proxy has no room for it"
 
 // deliveryBytes estimates the memory for the backend connection settings (model.Delivery) of the paths. TLS settings are shared, so
 // they count only if they are not in seen yet.

@@ -41,33 +41,33 @@ type HostConflict struct {
 	// Name and Port, if set, limit the conflict to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
-	// By, if set, limits the conflict to the rules that this Kubernetes object has on the losing host.
-	By claim.Key
-	// Verified is the winner's or the loser's listener if that listener requires client certificates, and otherwise "".
-	Verified model.ListenerID
-	// Withdrawn is set if the winner keeps the hostname only through the last good version of an object, whose newest version no longer
+	// LosingObject, if set, limits the conflict to the rules that this Kubernetes object has on the losing host.
+	LosingObject claim.Key
+	// MutualTLSListener is the winner's or the loser's listener if that listener requires client certificates, and otherwise "".
+	MutualTLSListener model.ListenerID
+	// WonByLastGoodVersion is set if the winner keeps the hostname only through the last good version of an object, whose newest version no longer
 	// has that hostname.
-	Withdrawn bool
+	WonByLastGoodVersion bool
 }
 
 // Orders tracks the hostnames that need a certificate from ACME.
 type Orders struct {
-	OfHosts map[model.HostKey]claim.Order // the orders of Ingresses
-	Sorted  []claim.Order                 // all accepted orders, including those of Gateways
-	Stale   bool                          // set if Sorted must be computed again
-	// Contested is set while there are Gateways. One namespace may then order a certificate for a hostname that belongs to a route
+	ByIngressHost map[model.HostKey]claim.Order // the orders of Ingresses
+	Sorted        []claim.Order                 // all accepted orders, including those of Gateways
+	Stale         bool                          // set if Sorted must be computed again
+	// MayConflict is set while there are Gateways. One namespace may then order a certificate for a hostname that belongs to a route
 	// in another namespace.
-	Contested bool
+	MayConflict bool
 }
 
 // Set replaces the certificate order for a host that Ingresses define. next is nil if the host needs no certificate.
 func (o *Orders) Set(host model.HostKey, next *claim.Order) {
-	last, had := o.OfHosts[host]
+	last, had := o.ByIngressHost[host]
 	if next == nil {
-		delete(o.OfHosts, host)
+		delete(o.ByIngressHost, host)
 		o.Stale = o.Stale || had
 	} else if last != *next {
-		collection.Store(&o.OfHosts, host, *next)
+		collection.Store(&o.ByIngressHost, host, *next)
 		o.Stale = true
 	}
 }

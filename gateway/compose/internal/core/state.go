@@ -25,8 +25,8 @@ type State struct {
 	classAccess map[model.ClassName]commonAccess
 	// DefaultProfile holds the nginx proxy settings of the routes that do not override them.
 	DefaultProfile model.Profile
-	// Denied lists the addresses that no request may be sent to.
-	Denied *reach.DenyList
+	// DeniedAddresses lists the addresses that no request may be sent to.
+	DeniedAddresses *reach.DenyList
 	// RegexVerdicts has, for each regular expression that the proxy has compiled, its error or "".
 	RegexVerdicts map[string]string
 
@@ -37,8 +37,8 @@ type State struct {
 	// Gaps collects the hosts that may have a protection gap: one route gets requests that another route would have protected, for
 	// example with a login. The stage that resolves conflicts checks these hosts.
 	Gaps GapWatch
-	// Orders collects the names that need a certificate from ACME.
-	Orders Orders
+	// CertificateOrders collects the names that need a certificate from ACME.
+	CertificateOrders Orders
 }
 
 // New returns the state before the first build.
@@ -53,18 +53,18 @@ func New(o Options) *State {
 		classAccess[class.Name] = commonAccessOf(o.Sources, class.Name)
 	}
 	return &State{
-		Options:        o,
-		Capacity:       capacityFor(o.Settings.StateMemoryBytes),
-		Restrictions:   common.restrictions,
-		CommonChecks:   common.checks,
-		classAccess:    classAccess,
-		DefaultProfile: profile,
-		Denied:         o.DenyList(),
-		RegexVerdicts:  map[string]string{},
-		Inputs:         newInputs(),
-		AllProblems:    newProblemSet(),
-		ChangedHosts:   map[model.HostKey]*model.Host{},
-		Gaps:           GapWatch{Suspects: map[model.HostKey]struct{}{}, Conflicts: map[scope][]HostConflict{}},
+		Options:         o,
+		Capacity:        capacityFor(o.Settings.StateMemoryBytes),
+		Restrictions:    common.restrictions,
+		CommonChecks:    common.checks,
+		classAccess:     classAccess,
+		DefaultProfile:  profile,
+		DeniedAddresses: o.DenyList(),
+		RegexVerdicts:   map[string]string{},
+		Inputs:          newInputs(),
+		AllProblems:     newProblemSet(),
+		ChangedHosts:    map[model.HostKey]*model.Host{},
+		Gaps:            GapWatch{Suspects: map[model.HostKey]struct{}{}, Conflicts: map[scope][]HostConflict{}},
 	}
 }
 

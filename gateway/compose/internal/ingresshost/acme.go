@@ -30,12 +30,12 @@ func (ib *ingressBuild) orderCertificate(requester *core.Entry) {
 // findACMERequester returns the Ingress that requests an ACME certificate for the host, or nil. Only the namespace of the host's
 // oldest Ingress may request one. The configuration can also enable ACME for listed hostnames and namespaces, but only if the host
 // has no TLS Secret configured, because cert-manager may be about to fill such a Secret.
-func (ib *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
+func (ib *ingressBuild) findACMERequester(lacksSecretName bool) *core.Entry { //nolint:revive // flag-parameter: a fact about the host
 	if !ib.Options.ACME.On {
 		return nil
 	}
-	owner := ib.entries[0]
-	namespace := owner.Served.Meta.Namespace
+	oldest := ib.entries[0]
+	namespace := oldest.Served.Meta.Namespace
 	for _, e := range ib.entries {
 		if e.Served.Listener.ACME != claim.ACMEWanted {
 			continue
@@ -44,12 +44,12 @@ func (ib *ingressBuild) findACMERequester(namesNoSecret bool) *core.Entry { //no
 			return e
 		}
 		ib.Problems = append(ib.Problems, e.Served.Warning(claim.ACMEField, problem.HostConflict,
-			"the certificate of host "+problem.Quote(string(ib.Name))+" is up to the older "+owner.Served.Key().String()+
+			"the certificate of host "+problem.Quote(string(ib.Name))+" is up to the older "+oldest.Served.Key().String()+
 				"; write the annotation there"))
 	}
 	// No annotation asks for ACME. Apply the configuration's default, unless the oldest Ingress has opted out.
-	if namesNoSecret && owner.Served.Listener.ACME == claim.ACMEUnset && ib.Options.ACME.AppliesByDefault(namespace, ib.Name) {
-		return owner
+	if lacksSecretName && oldest.Served.Listener.ACME == claim.ACMEUnset && ib.Options.ACME.AppliesByDefault(namespace, ib.Name) {
+		return oldest
 	}
 	return nil
 }

@@ -28,12 +28,12 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 	var problems []problem.Problem
 	var conflicts []core.HostConflict
 	for _, alias := range st.Inputs.ByAlias[key] {
-		if alias.Entry.Closed == core.NoRoomInState { // The Ingress exceeds its memory quota, which is reported elsewhere.
+		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
 		why := "" // the reason for refusing the alias
 		switch {
-		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.Excludes(alias.Entry.Served):
+		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.ExcludesNamespaceOf(alias.Entry.Served):
 			why = "it is reserved for the dashboard of the gateway; write another name"
 		case len(ingressesWithRule) > 0:
 			why = fmt.Sprintf("%s has a rule for it; remove one of the two", ingressesWithRule[0].Served.Key())
@@ -54,7 +54,7 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		// Record the conflict in st.Gaps, so that a later stage looks for such a protection gap. That is unnecessary if the alias only
 		// redirects, or if the newest version of the Ingress no longer has the alias.
 		if !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
-			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, By: alias.Entry.Served.Key()})
+			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, LosingObject: alias.Entry.Served.Key()})
 		}
 	}
 	st.Gaps.SetConflicts("alias", key, conflicts)
@@ -102,21 +102,21 @@ type aliasRoutes map[model.HostKey][]*model.Route
 
 // deduplicate saves memory by reusing equal routes from another alias of the same host. Most routes do not depend on the hostname.
 func (r aliasRoutes) deduplicate(originalHost model.HostKey, routes []*model.Route) []*model.Route {
-	other := r[originalHost]
-	for i := range min(len(routes), len(other)) {
-		if reflect.DeepEqual(routes[i], other[i]) {
-			routes[i] = other[i]
+	cached := r[originalHost]
+	for i := range min(len(routes), len(cached)) {
+		if reflect.DeepEqual(routes[i], cached[i]) {
+			routes[i] = cached[i]
 		}
 	}
-	if !slices.Equal(routes, other) {
+	if !slices.Equal(routes, cached) {
 		r[originalHost] = routes
 		return routes
 	}
-	return other // All routes are equal, so the aliases can share the slice too.
+	return cached // All routes are equal, so the aliases can share the slice too.
 }
 
 // buildAlias builds the virtual host of an alias. ib is a build of the original host, and ib.entries are that host's Ingresses.
-func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, copies aliasRoutes) Built {
+func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoutes) Built {
 	var out Built
 	if alias.Redirect {
 		out = ib.buildRedirectHost(alias.Entry.Served)
@@ -124,7 +124,7 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, copies aliasRoutes) B
 		ib.alias = alias.Name
 		ib.aliasWithdrawn = alias.Withdrawn
 		out = ib.build()
-		out.Host.Routes = copies.deduplicate(ib.key, out.Host.Routes)
+		out.Host.Routes = routeCache.deduplicate(ib.key, out.Host.Routes)
 	}
 	out.Host.Name = alias.Name
 	// Choose a certificate for the alias, using only the Ingresses in the namespace that requested it.
@@ -136,7 +136,7 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, copies aliasRoutes) B
 		out.Host.TLS = true
 		out.Host.HSTS = out.Host.HSTS || aliasBuild.tls.isEnabled()
 	}
-	out.order = aliasBuild.acmeOrder // the ACME order for the alias, or nil
+	out.acmeOrder = aliasBuild.acmeOrder // the ACME order for the alias, or nil
 	ib.Problems = append(ib.Problems, aliasBuild.Problems...)
 	out.Secrets = collection.SortedUnique(append(aliasBuild.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
 	return out
@@ -151,7 +151,7 @@ func (ib *ingressBuild) buildRedirectHost(ingress *versions.Version) Built {
 		Profile: ib.DefaultProfile,
 		Source:  model.Source{Kind: ingress.Kind, Namespace: ingress.Meta.Namespace, Name: ingress.Meta.Name},
 	}
-	route.Profile.Steps = true // Enables the Lua phases that run the route's filters.
+	route.Profile.RunsFilters = true // Enables the Lua phases that run the route's filters.
 	host := &model.Host{Routes: []*model.Route{route}}
 	return Built{Output: routing.Output{Host: host, Profiles: []model.Profile{route.Profile}}}
 }

@@ -24,7 +24,7 @@ import (
 func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	var winner *core.Entry
 	for _, e := range ib.entries {
-		if e.Served.Root == nil || e.Closed != "" { // The Ingress has no app-root, or all its paths return 503.
+		if e.Served.Root == nil || e.ClosedReason != "" { // The Ingress has no app-root, or all its paths return 503.
 			continue
 		}
 		// Find out whether "/" is taken, by an older app-root or by an older path of another namespace. If so, warn, unless this Ingress
@@ -47,7 +47,7 @@ func (ib *ingressBuild) withAppRoot(candidates []candidate) []candidate {
 	if winner == nil {
 		return candidates
 	}
-	root := ib.candidate(winner, winner.Served.Root)
+	root := ib.newCandidate(winner, winner.Served.Root)
 	root.isAppRoot = true
 	if slices.ContainsFunc(candidates, ib.protectsOnlyRoot) {
 		root.Path = markAsHidingChecks(*root.Path)

@@ -46,15 +46,15 @@ type canaryKey struct {
 func (c *candidate) canaryKey() canaryKey {
 	key := canaryKey{namespace: c.Version.Meta.Namespace, path: c.Path.Value, exact: c.Path.Exact, fallback: c.Path.IsFallback()}
 	if !key.exact {
-		key.path = urlmatch.WithoutSlash(key.path)
+		key.path = urlmatch.TrimTrailingSlashes(key.path)
 	}
 	return key
 }
 
 // isPublic reports whether the path's Ingress admits unknown clients: it has no access control, or only rate limits and deny-lists.
 func (c *candidate) isPublic() bool {
-	hasAllowList := c.Entry.Clients != nil && !c.Version.OnlyDenyList
-	hasAnnotationChecks := c.Version.Guards != ""
+	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
+	hasAnnotationChecks := c.Version.AccessFingerprint != ""
 	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyGuards) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
@@ -67,15 +67,15 @@ func (ib *ingressBuild) matchCanaries(served []candidate) {
 	}
 	ib.canaries = map[canaryKey][]candidate{}
 	for _, e := range entries {
-		if e.Closed != "" || !ib.RegexesAccepted(e.Served) { // Skip a canary that is invalid or has an unusable regex.
+		if e.ClosedReason != "" || !ib.RegexesAccepted(e.Served) { // Skip a canary that is invalid or has an unusable regex.
 			continue
 		}
 		host := e.Served.Host(ib.key)
 		for i := range host.Paths {
-			ib.indexCanary(ib.candidate(e, &host.Paths[i]))
+			ib.indexCanary(ib.newCandidate(e, &host.Paths[i]))
 		}
 		if host.Fallback != nil {
-			ib.indexCanary(ib.candidate(e, host.Fallback))
+			ib.indexCanary(ib.newCandidate(e, host.Fallback))
 		}
 	}
 	ib.reportUnmatchedCanaries(served)
@@ -97,13 +97,13 @@ func (ib *ingressBuild) indexCanary(c candidate) {
 
 // reportUnmatchedCanaries reports each canary that has no main path.
 func (ib *ingressBuild) reportUnmatchedCanaries(served []candidate) {
-	mains := map[canaryKey]bool{}
+	hasMainPath := map[canaryKey]bool{}
 	for i := range served {
-		mains[served[i].canaryKey()] = true
+		hasMainPath[served[i].canaryKey()] = true
 	}
 	var problems []problem.Problem
 	for key, list := range ib.canaries {
-		if mains[key] {
+		if hasMainPath[key] {
 			continue
 		}
 		for _, c := range list {
@@ -136,7 +136,7 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.PathConflict,
 				"the weights of the canaries of this path add up to more than 100 %, so they share all requests in proportion; lower them"))
 		}
-		if c.Version.Canary.Guarded && main.isPublic() { // The canary has access control annotations of its own.
+		if c.Version.Canary.HasAccessControl && main.isPublic() { // The canary has access control annotations of its own.
 			ib.Problems = append(ib.Problems, c.Version.Warning(c.Fields().Whole, problem.UnusedAnnotation, fmt.Sprintf(
 				"access control on a canary has no effect, and %s has none; move these annotations there", main.Version.Key())))
 		}
@@ -150,17 +150,17 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 // main Ingress, so a canary that needs more protection is left out.
 func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
 	// A canary that restricts access itself, for example with an nginx snippet, must not get the requests of a public path.
-	if c.Version.Canary.Restricted && main.isPublic() {
+	if c.Version.Canary.SnippetRestrictsAccess && main.isPublic() {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
-			main.Version.Key())).Until(problem.CanaryUnused))
+			main.Version.Key())).WithOutcome(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
 	// Every policy with access checks that the canary references must also apply to the main path.
 	if !protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards) {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
 			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
-			main.Version.Key())).Until(problem.CanaryUnused))
+			main.Version.Key())).WithOutcome(problem.CanaryUnused))
 		return canary.Canary{}, false
 	}
 	service, port := ib.canaryService(c)
@@ -170,7 +170,7 @@ func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (can
 	// If the Service leads into another namespace, the route must strip the identity headers that the backend trusts. Leave the canary
 	// out if that is not possible.
 	forgeableHeaders := ib.FindForgeableHeaders(route, service.Key)
-	whyNotStripped := ib.Withhold(&c.ClaimedPath, route, forgeableHeaders)
+	whyNotStripped := ib.StripForgeableHeaders(&c.ClaimedPath, route, forgeableHeaders)
 	if whyNotStripped != "" {
 		return canary.Canary{}, false
 	}
@@ -204,12 +204,12 @@ func (ib *ingressBuild) canaryService(c *candidate) (*snapshot.Service, uint16) 
 	if service == nil {
 		p := c.Version.Problem(c.Fields().Service, problem.BackendNotFound,
 			fmt.Sprintf("there is no Service %s; create it or write the name of one that exists", key))
-		ib.Problems = append(ib.Problems, p.WaitsFor("Service", key).Until(problem.CanaryUnused))
+		ib.Problems = append(ib.Problems, p.WaitsFor("Service", key).WithOutcome(problem.CanaryUnused))
 		return nil, 0
 	}
 	port, why := upstream.FindPort(service, c.Path.Backend)
 	if why != "" {
-		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).Until(problem.CanaryUnused))
+		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Port, problem.PortNotFound, why).WithOutcome(problem.CanaryUnused))
 		return nil, 0
 	}
 	// The Service may expect access control from another gateway product, which headgate does not enforce.

@@ -24,9 +24,9 @@ import (
 // limit, one Ingress with thousands of hosts and entries could take seconds to build.
 const maxSectionsTried = 64
 
-// tlsClaim is the spec.tls entry ("section") of one Ingress that applies to the host.
-type tlsClaim struct {
-	version           *versions.Version
+// tlsCandidate is the spec.tls entry ("section") of one Ingress that applies to the host.
+type tlsCandidate struct {
+	ingress           *versions.Version
 	section           *claim.TLS
 	appliesExplicitly bool // The section lists the host, or lists no hosts and so applies to all.
 }
@@ -39,7 +39,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		return "", false // No certificate is valid for every hostname.
 	}
 	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. ib.tls collects all Ingresses with one.
-	var winner tlsClaim
+	var winner tlsCandidate
 	for _, e := range ib.entries {
 		c, ok := ib.findTLSSection(e.Served)
 		if !ok {
@@ -47,21 +47,21 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		}
 		ib.tls.add(e)
 		switch {
-		case winner.version == nil:
+		case winner.ingress == nil:
 			winner = c
 		case c.appliesExplicitly && c.secret() != winner.secret():
-			sectionField := c.version.Object.TLSFields(c.section.Index).Whole // a field path, such as "spec.tls[0]"
-			ib.Problems = append(ib.Problems, c.version.Warning(sectionField, problem.HostConflict, fmt.Sprintf(
+			sectionField := c.ingress.Object.TLSFields(c.section.Index).Whole // a field path, such as "spec.tls[0]"
+			ib.Problems = append(ib.Problems, c.ingress.Warning(sectionField, problem.HostConflict, fmt.Sprintf(
 				"TLS of host %q is configured by %s, the oldest that names it; use its Secret too, or remove the host here",
-				ib.Name, winner.version.Key())))
+				ib.Name, winner.ingress.Key())))
 		}
 	}
-	if winner.version == nil {
+	if winner.ingress == nil {
 		return ib.borrowCertificate() // Try the TLS settings of a matching wildcard host, as ingress-nginx does.
 	}
 	oldest := ib.entries[0] // This is not the winner if the oldest Ingress has no section for the host.
-	if winner.section.Secret != "" && ib.reliesOnDefault(oldest, winner) {
-		ib.Problems = append(ib.Problems, winner.version.Warning(winner.version.Object.TLSFields(winner.section.Index).Whole,
+	if winner.section.Secret != "" && ib.mustKeepDefaultCertificate(oldest, winner) {
+		ib.Problems = append(ib.Problems, winner.ingress.Warning(winner.ingress.Object.TLSFields(winner.section.Index).Whole,
 			problem.HostConflict, fmt.Sprintf(
 				"%s is older and serves host %q with the default certificate, which is valid for it, so Secret %s is not used; "+
 					"remove the name of the Secret here",
@@ -71,12 +71,12 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	return ib.certificateOf(winner), true
 }
 
-// reliesOnDefault reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c would
+// mustKeepDefaultCertificate reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c would
 // replace that certificate from another namespace.
-func (ib *ingressBuild) reliesOnDefault(oldest *core.Entry, c tlsClaim) bool {
+func (ib *ingressBuild) mustKeepDefaultCertificate(oldest *core.Entry, c tlsCandidate) bool {
 	id := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
 	// There is nothing to protect if there is no default certificate, if c names that same Secret, or if both are in one namespace.
-	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.version.Meta.Namespace {
+	if id == "" || id == certs.ID(c.secret()) || oldest.Parsed.Meta.Namespace == c.ingress.Meta.Namespace {
 		return false
 	}
 	return ib.stage.defaultCovers(ib.key)
@@ -118,48 +118,48 @@ func (ib *ingressBuild) warnOfCatchAllSecrets() {
 	}
 }
 
-func (c tlsClaim) secret() snapshot.Key {
+func (c tlsCandidate) secret() snapshot.Key {
 	if c.section.Secret == "" {
 		return snapshot.Key{}
 	}
-	return snapshot.Key{Namespace: c.version.Meta.Namespace, Name: c.section.Secret}
+	return snapshot.Key{Namespace: c.ingress.Meta.Namespace, Name: c.section.Secret}
 }
 
 // findTLSSection returns the spec.tls entry that applies to the host. In order of preference, that is an entry that lists the host, an
 // entry whose certificate is valid for it (as in ingress-nginx), an entry without hosts, or an entry with a matching wildcard.
-func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsClaim, bool) {
+func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsCandidate, bool) {
 	if section := ingress.Listener.TLSForHost(ib.Name); section != nil {
-		return tlsClaim{version: ingress, section: section, appliesExplicitly: true}, true
+		return tlsCandidate{ingress: ingress, section: section, appliesExplicitly: true}, true
 	}
 	for i := range min(len(ingress.Listener.TLS), maxSectionsTried) {
 		section := &ingress.Listener.TLS[i]
-		c := tlsClaim{version: ingress, section: section, appliesExplicitly: len(section.Hosts) == 0}
+		c := tlsCandidate{ingress: ingress, section: section, appliesExplicitly: len(section.Hosts) == 0}
 		if ib.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	// UnmatchedTLS holds the entries that list only hosts for which the Ingress has no rule.
 	for i := range min(len(ingress.Listener.UnmatchedTLS), maxSectionsTried) {
-		c := tlsClaim{version: ingress, section: &ingress.Listener.UnmatchedTLS[i]}
+		c := tlsCandidate{ingress: ingress, section: &ingress.Listener.UnmatchedTLS[i]}
 		if ib.hasCertificateForHost(c) {
 			return c, true
 		}
 	}
 	for i := range ingress.Listener.TLS {
 		if len(ingress.Listener.TLS[i].Hosts) == 0 {
-			return tlsClaim{version: ingress, section: &ingress.Listener.TLS[i], appliesExplicitly: true}, true
+			return tlsCandidate{ingress: ingress, section: &ingress.Listener.TLS[i], appliesExplicitly: true}, true
 		}
 	}
 	if wildcard, found := urlmatch.WildcardOf(ib.Name); found {
 		if section := ingress.Listener.TLSForHost(wildcard); section != nil {
-			return tlsClaim{version: ingress, section: section}, true
+			return tlsCandidate{ingress: ingress, section: section}, true
 		}
 	}
-	return tlsClaim{}, false
+	return tlsCandidate{}, false
 }
 
 // hasCertificateForHost reports whether the Secret of a section has a certificate for the host.
-func (ib *ingressBuild) hasCertificateForHost(c tlsClaim) bool {
+func (ib *ingressBuild) hasCertificateForHost(c tlsCandidate) bool {
 	if c.section.Secret == "" {
 		return false
 	}
@@ -168,27 +168,27 @@ func (ib *ingressBuild) hasCertificateForHost(c tlsClaim) bool {
 }
 
 // certificateOf returns the certificate of a section, or "" for the default certificate. It warns if the Secret cannot be used.
-func (ib *ingressBuild) certificateOf(c tlsClaim) model.CertificateID {
+func (ib *ingressBuild) certificateOf(c tlsCandidate) model.CertificateID {
 	if c.section.Secret == "" {
 		return ""
 	}
-	field := c.version.Object.TLSFields(c.section.Index).Secret
+	field := c.ingress.Object.TLSFields(c.section.Index).Secret
 	key := c.secret()
 	cert, err := ib.readCertificate(key)
 	switch {
 	case cert == nil && err == nil: // The Secret does not exist.
-		ib.Problems = append(ib.Problems, c.version.Warning(field, problem.SecretNotFound, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.ingress.Warning(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s; host %q is served with the default certificate; create the Secret with type %s",
 			problem.SecretName(key), ib.Name, core.TLSSecretType)).WaitsFor("Secret", key))
 		return ""
 	case cert != nil && !cert.Covers(ib.Name):
-		ib.Problems = append(ib.Problems, c.version.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.ingress.Warning(field, problem.CertificateMismatch, fmt.Sprintf(
 			"the certificate in Secret %s is made for %s, not for host %q, which is served with the default certificate; "+
 				"write a certificate for the host",
 			key, cert.FormatNames(), ib.Name)))
 		return ""
 	case err != nil:
-		ib.Problems = append(ib.Problems, c.version.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
+		ib.Problems = append(ib.Problems, c.ingress.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
 			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
 	}
 	return certs.ID(key)

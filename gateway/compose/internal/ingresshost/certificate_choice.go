@@ -42,7 +42,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		ib.orderCertificate(acmeRequester)
 		choice = ib.choose(stored, configuredKeys)
 		// Once ACME has issued a certificate, the requesting Ingress counts as if it listed the host in spec.tls.
-		if choice.AnyStored {
+		if choice.SawACMECertificate {
 			ib.tls.add(acmeRequester)
 			hasTLS = true
 		}
@@ -50,7 +50,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 		choice = ib.choose(configuredKeys, stored)
 		// A host that has not requested ACME gets a stored certificate only if clients accept it.
 		clientsRejectIt := choice.Rank < certs.Expiring
-		if choice.Stored() && clientsRejectIt {
+		if choice.IsFromACME() && clientsRejectIt {
 			choice = ib.choose(configuredKeys, nil)
 		}
 	}
@@ -59,10 +59,10 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// unusable Secret is fine only if a stored certificate is chosen.
 	superseded := func(p problem.Problem) bool {
 		if p.Reason == problem.SecretNotFound {
-			return ib.acmeOrder != nil || choice.Stored()
+			return ib.acmeOrder != nil || choice.IsFromACME()
 		}
 		secretUnusable := p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate
-		return secretUnusable && choice.Stored()
+		return secretUnusable && choice.IsFromACME()
 	}
 	newWarnings := ib.Problems[problemsBefore:]
 	keptWarnings := slices.DeleteFunc(newWarnings, superseded) // edits ib.Problems in place
@@ -71,7 +71,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	referencesSecret := len(keptWarnings) < len(newWarnings) || configured != ""
 
 	// The configured result stands if no candidate fits, or if the choice is the default certificate that the host would get anyway.
-	choseDefault := configured == "" && !choice.Stored()
+	choseDefault := configured == "" && !choice.IsFromACME()
 	if choice.Rank == certs.Absent || choseDefault {
 		return configured, hasTLS
 	}
@@ -83,7 +83,7 @@ func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
 	// Secret that uses a wildcard from the ACME configuration, which is meant for all hosts that it covers.
 	listedWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
 	reliesOnListedWildcard := listedWildcard && !referencesSecret
-	if acmeRequester == nil && choice.Stored() && !reliesOnListedWildcard {
+	if acmeRequester == nil && choice.IsFromACME() && !reliesOnListedWildcard {
 		ib.warnNotRenewed(choice)
 	}
 	return certs.ID(choice.Key), true

@@ -35,7 +35,7 @@ func (ib *ingressBuild) readClientCA(ingress *versions.Version) *certs.Authority
 	}
 	// Rebuild the host when the Secret changes, and have the daemon fetch the Secret by name.
 	ib.SeenSecrets = append(ib.SeenSecrets, key)
-	ib.PeerSecretKeys = append(ib.PeerSecretKeys, key)
+	ib.BackendSecretKeys = append(ib.BackendSecretKeys, key)
 	secret := ib.Inputs.Secrets[key]
 	if secret == nil {
 		message := fmt.Sprintf("there is no Secret %s; create it with the key ca.crt", problem.SecretName(key))
@@ -60,7 +60,7 @@ func (ib *ingressBuild) reportClientCAProblem(ingress *versions.Version, reason 
 
 // clientCAProblem returns a problem for the annotation auth-tls-secret. Its message ends with "until then the paths return 503".
 func clientCAProblem(ingress *versions.Version, reason problem.Reason, message string) problem.Problem {
-	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).Until(problem.PathsClosed)
+	return ingress.Problem(ingress.Object.Setting("auth-tls-secret").Field, reason, message).WithOutcome(problem.PathsClosed)
 }
 
 // noAuthority is a CA name that no nginx worker knows, so HTTPS requests that need it get 503.
@@ -72,22 +72,22 @@ func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string 
 	if len(ib.handshake.requesters) == 0 {
 		return ""
 	}
-	own := c.Version.Listener.ClientCertificates
+	ownSettings := c.Version.Listener.ClientCertificates
 	// A host has only one CA in its TLS handshake. An Ingress that names a different or an unusable CA fails closed.
-	if own != nil && !ib.handshake.verified[c.Entry] {
+	if ownSettings != nil && !ib.handshake.usesHostCA[c.Entry] {
 		return "its authorities for client certificates cannot be used"
 	}
 	// Start with the weakest verification. Tighten merges in the settings of an Ingress, and the stricter ones win.
 	check := clientcertificate.Filter{Authority: ib.handshake.authority, Verify: model.VerifyAnyCA, Cleartext: ib.servedInCleartext(c, r)}
-	requested := own != nil
+	requested := ownSettings != nil
 	if requested {
-		check.Tighten(own)
+		check.Tighten(ownSettings)
 	}
 	if hostWideIngress := ib.hostWideRequester(c.Entry); hostWideIngress != nil && hostWideIngress != c.Entry {
 		requested = true
 		check.Tighten(hostWideIngress.Served.Listener.ClientCertificates)
 		// If that Ingress's CA is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
-		if !ib.handshake.verified[hostWideIngress] {
+		if !ib.handshake.usesHostCA[hostWideIngress] {
 			why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
 			if !check.Cleartext {
 				return why
@@ -109,7 +109,7 @@ func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 		if !applies {
 			continue
 		}
-		if ib.handshake.verified[requester] || requester.Served.Listener.ClientCertificates.Required() {
+		if ib.handshake.usesHostCA[requester] || requester.Served.Listener.ClientCertificates.Required() {
 			return requester
 		}
 	}
@@ -123,7 +123,7 @@ func (ib *ingressBuild) servedInCleartext(c *candidate, r *model.Route) bool {
 	if slices.ContainsFunc(ib.Options.Settings.NoTLSRedirectPrefixes, exempt) {
 		return true
 	}
-	if own := c.Version.Listener.ClientCertificates; own != nil && own.Required() {
+	if ownSettings := c.Version.Listener.ClientCertificates; ownSettings != nil && ownSettings.Required() {
 		return false
 	}
 	isHTTPSRedirect := func(f model.Inline) bool {

@@ -45,7 +45,7 @@ func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppe
 	}
 	// Index the Prefix routes that are still served, except "/".
 	for i, r := range quota.routes {
-		text := model.Lower(urlmatch.WithoutSlash(r.Match.Path.Value))
+		text := model.Lower(urlmatch.TrimTrailingSlashes(r.Match.Path.Value))
 		if !dropped[i] && r.Match.Path.Type == model.PathPrefix && text != "/" {
 			c.servedPrefixes[text] = struct{}{}
 			c.lengths = append(c.lengths, len(text))
@@ -58,7 +58,7 @@ func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppe
 		if r.Match.Path.Type == model.PathRegex {
 			c.blockRegex(i, r.Match.Path)
 		} else if dropped[i] {
-			c.blockPlainPath(i, urlmatch.WithoutSlash(r.Match.Path.Value))
+			c.blockPlainPath(i, urlmatch.TrimTrailingSlashes(r.Match.Path.Value))
 		}
 	}
 	return c

@@ -17,7 +17,7 @@ import (
 // shop.example, then blog/news cannot set other ciphers there. An Entry is one Ingress, and its Served field is the version in use.
 type handshake struct {
 	requesters []*core.Entry        // the Ingresses that request client certificates, oldest first
-	verified   map[*core.Entry]bool // the requesters whose CA is the one in use; the paths of the others fail closed
+	usesHostCA map[*core.Entry]bool // the requesters whose CA is the one in use; the paths of the others fail closed
 	authority  string               // a hash of the namespace and name of the CA's Secret
 	request    *serverRequest       // nil for the default handshake
 }
@@ -33,7 +33,7 @@ type serverRequest struct {
 // ib is the build of one virtual host. ib.entries lists its Ingresses, oldest first, and ib.Rejected has nginx's error message for each
 // server block that failed in an earlier reload.
 func (ib *ingressBuild) chooseHandshake() {
-	clientCA, caIngress := ib.chooseAuthority()
+	clientCA, caIngress := ib.chooseClientCA()
 	ciphers, cipherIngress := ib.chooseCiphers()
 	if caIngress == nil && cipherIngress == nil {
 		return
@@ -73,21 +73,21 @@ func (ib *ingressBuild) chooseHandshake() {
 // newServer describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
 func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
-	parts := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
+	hashInputs := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
 	if caIngress != nil {
 		s.CA = clientCA.CA
 		s.CRL = clientCA.CRL
 		s.Depth = caIngress.Listener.ClientCertificates.Depth
-		parts = append(parts, clientCA.Hash, strconv.Itoa(s.Depth))
+		hashInputs = append(hashInputs, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
 		// nginx tries wildcards one by one, which costs time. Giving each its own block makes each count against the quota.
-		parts = append(parts, string(name))
+		hashInputs = append(hashInputs, string(name))
 	}
 	if ib.key.Class != "" {
-		parts = append(parts, "class "+string(ib.key.Class)) // Such a class has its own addresses, so it cannot share the block.
+		hashInputs = append(hashInputs, "class "+string(ib.key.Class)) // Such a class has its own addresses, so it cannot share the block.
 	}
-	s.ID = core.HashOfTexts(parts...)
+	s.ID = core.HashOfTexts(hashInputs...)
 	return s
 }
 
@@ -103,9 +103,9 @@ func (ib *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
 	return ""
 }
 
-// chooseAuthority picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
+// chooseClientCA picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
 // request client certificates are served only if they use the same CA.
-func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress *versions.Version) {
+func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
 	var requestedCAs []*certs.Authority // one for each requester; nil if its Secret is unusable
 	for _, e := range ib.entries {
 		if e.Served.Listener.ClientCertificates == nil {
@@ -118,7 +118,7 @@ func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress 
 			clientCA = requestedCA
 			caIngress = e.Served
 			ib.handshake.authority = core.HashOfTexts(requestedCA.Secret.Namespace, requestedCA.Secret.Name)
-			ib.handshake.verified = map[*core.Entry]bool{}
+			ib.handshake.usesHostCA = map[*core.Entry]bool{}
 		}
 	}
 	// Compare the CA of each requester with the chosen one.
@@ -132,7 +132,7 @@ func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress 
 				"clients of host %q are verified with the authorities of %s; use the same ca.crt and ca.crl, or another host",
 				ib.Name, caIngress.Key()))
 		default:
-			ib.handshake.verified[e] = true
+			ib.handshake.usesHostCA[e] = true
 		}
 	}
 	return clientCA, caIngress
@@ -141,11 +141,11 @@ func (ib *ingressBuild) chooseAuthority() (clientCA *certs.Authority, caIngress 
 // rejectClientCA makes all Ingresses that depend on the chosen CA fail closed.
 func (ib *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
 	for _, e := range ib.handshake.requesters {
-		if ib.handshake.verified[e] {
+		if ib.handshake.usesHostCA[e] {
 			ib.reportClientCAProblem(e.Served, reason, message)
 		}
 	}
-	ib.handshake.verified = nil
+	ib.handshake.usesHostCA = nil
 }
 
 // chooseCiphers picks the ciphers of the oldest Ingress that may change the handshake, and warns the Ingresses that disagree.
@@ -177,5 +177,5 @@ func (ib *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason
 	}
 	annotationField := v.Object.Setting(setting).Field
 	warning := v.Warning(annotationField, reason, message)
-	ib.Problems = append(ib.Problems, warning.Until(problem.SettingIgnored)) // Until adds what happens until the user fixes it.
+	ib.Problems = append(ib.Problems, warning.WithOutcome(problem.SettingIgnored)) // Until adds what happens until the user fixes it.
 }

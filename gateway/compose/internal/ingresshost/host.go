@@ -82,12 +82,12 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	if next != nil {
 		next.Host.Class = key.Class
 		next.Host.HSTS = next.Host.HSTS || st.defaultEnablesHSTS(next.Host)
-		order = next.order
+		order = next.acmeOrder
 		dependencies = &next.Output
 	}
 	// Update the indexes of TLS server blocks, ACME orders, TLS passthrough and ACME challenge paths.
 	st.servers.recordRequest(key, next)
-	st.Orders.Set(key, order)
+	st.CertificateOrders.Set(key, order)
 	st.recordPassthrough(key, next)
 	st.recordSolvers(key)
 	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that. It can happen
@@ -98,16 +98,16 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
 	mayBypassChecks := false
 	if next != nil {
-		mayBypassChecks = next.Lost != nil || slices.ContainsFunc(next.Host.Routes, suspect)
+		mayBypassChecks = next.UnservedProtectedPaths != nil || slices.ContainsFunc(next.Host.Routes, suspect)
 	}
 	collection.Mark(st.Gaps.Suspects, key, mayBypassChecks) // adds the key to the set, or removes it
-	last := st.Hosts[key]
+	previous := st.Hosts[key]
 	if next != nil {
-		if last != nil && reflect.DeepEqual(last.Host, next.Host) {
-			next.Host = last.Host
+		if previous != nil && reflect.DeepEqual(previous.Host, next.Host) {
+			next.Host = previous.Host
 		}
-		if last != nil && reflect.DeepEqual(last.Lost, next.Lost) {
-			next.Lost = last.Lost
+		if previous != nil && reflect.DeepEqual(previous.UnservedProtectedPaths, next.UnservedProtectedPaths) {
+			next.UnservedProtectedPaths = previous.UnservedProtectedPaths
 		}
 		st.Hosts[key] = next
 		st.routing.Use(core.HostUnit(key), dependencies)
@@ -115,13 +115,13 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 		delete(st.Hosts, key)
 	}
 	// Release the old dependencies, such as Services and Secrets, only after the new ones are registered.
-	if last != nil {
-		st.routing.Release(core.HostUnit(key), &last.Output, dependencies)
+	if previous != nil {
+		st.routing.Release(core.HostUnit(key), &previous.Output, dependencies)
 	}
 	switch {
 	case next == nil:
 		st.ChangedHosts[key] = nil
-	case last == nil || last.Host != next.Host:
+	case previous == nil || previous.Host != next.Host:
 		st.ChangedHosts[key] = next.Host
 	}
 }
@@ -158,12 +158,12 @@ func (ib *ingressBuild) build() Built {
 	ib.enforceQuota(host, candidates) // limits the size of each namespace's routes, so that the host fits into the proxy's state
 	host.Rest = ib.routeForUnmatched(host, candidates)
 	out := Built{Output: ib.Done(host)}
-	out.order = ib.acmeOrder
+	out.acmeOrder = ib.acmeOrder
 	out.server = ib.handshake.request
 	out.passthrough = passthrough
 	// Pass on the protected paths that are not served, so that a later stage can keep their requests from unprotected routes.
 	if lost := slices.Concat(ib.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
-		out.Lost = &model.Host{Routes: lost}
+		out.UnservedProtectedPaths = &model.Host{Routes: lost}
 	}
 	hasOwnAccessControl := func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() }
 	out.Protected = slices.ContainsFunc(host.Routes, hasOwnAccessControl)
@@ -210,7 +210,7 @@ func (ib *ingressBuild) redirectAndRewrite(c *candidate) []model.Inline {
 	settings := c.Path.Filters
 	target := &settings.Rewrite
 	// A rewrite target applies only to a path that is matched as a regex, and not while the Ingress returns 503.
-	rewrites := c.matching == byPattern && c.Entry.Closed == "" && target.Text != ""
+	rewrites := c.matching == byPattern && c.Entry.ClosedReason == "" && target.Text != ""
 	if rewrites && target.Origin != "" {
 		// As in ingress-nginx, a full URL redirects at once, without an HTTPS redirect first.
 		return []model.Inline{model.RewritePath{Origin: target.Origin, Parts: target.Parts}}

@@ -95,9 +95,9 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 		}
 	}
 	// Resolve the overlaps that the conversion to regexes has created.
-	regexPaths = ib.dropCovered(unaffected, regexPaths)
+	regexPaths = ib.dropCoveredRegexes(unaffected, regexPaths)
 	anchorExactPaths(regexPaths)
-	yieldToOlder(regexPaths)
+	sortStandInsAfterOlderPaths(regexPaths)
 	regexPaths = ib.dropEqualPatterns(regexPaths)
 	slices.SortStableFunc(regexPaths, compareRegexes)
 	slices.SortFunc(unaffected, comparePaths)
@@ -116,16 +116,16 @@ func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if !c.Path.Regex {
 		return false
 	}
-	if c.Entry.Closed != "" && !c.isProtected() {
+	if c.Entry.ClosedReason != "" && !c.isProtected() {
 		return false
 	}
-	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasGivenUpRegexes(c)
+	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasOnlyOutdatedRegexes(c)
 }
 
-// hasGivenUpRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
+// hasOnlyOutdatedRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
 // must no longer enable regex mode, which makes the paths of other Ingresses match more requests. For example, a request for
 // /admin/publish normally goes to the protected Prefix /admin. In regex mode, it would go to the public Prefix /admin/pub instead.
-func (ib *ingressBuild) hasGivenUpRegexes(c candidate) bool {
+func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
 	if !c.Path.Withdrawn { // The newest version still has this path.
 		return false
 	}
@@ -135,7 +135,7 @@ func (ib *ingressBuild) hasGivenUpRegexes(c candidate) bool {
 
 // isProtected reports whether the path's Ingress has access control, even if that cannot be enforced.
 func (c *candidate) isProtected() bool {
-	hasUnenforceableAccessControl := c.Version.Withheld != ""
+	hasUnenforceableAccessControl := c.Version.FailClosedReason != ""
 	return hasUnenforceableAccessControl || c.Version.HasGuards() // A guard is an access check, such as a login.
 }
 
@@ -144,7 +144,7 @@ func (c *candidate) isProtected() bool {
 func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	c.sortKey = c.Path.Value
 	quoted := regexp.QuoteMeta(c.sortKey)
-	quotedWithoutSlash := regexp.QuoteMeta(urlmatch.WithoutSlash(c.sortKey))
+	quotedWithoutSlash := regexp.QuoteMeta(urlmatch.TrimTrailingSlashes(c.sortKey))
 	switch {
 	case c.Path.Regex && ib.WhyUnmatchable(c.Path) != "":
 		c.matching = byLiteralPrefix
@@ -153,7 +153,7 @@ func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	case c.Path.Regex:
 		c.matching = byPattern
 		c.pattern = c.sortKey
-	case regexMode || c.Entry.Closed != "": // A closed path blocks all requests that it would match in ingress-nginx.
+	case regexMode || c.Entry.ClosedReason != "": // A closed path blocks all requests that it would match in ingress-nginx.
 		c.matching = byText
 		c.pattern = quoted
 		hasTrailingSlash := quotedWithoutSlash != quoted && quotedWithoutSlash != "/"
@@ -178,7 +178,7 @@ func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 // the path restricts access, the duplicate is closed until the proxy has validated the pattern.
 func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
 	// The path restricts access if it is closed, has an IP list, or has other access control.
-	restrictsAccess := c.Entry.Closed != "" || c.Entry.Clients != nil || c.isProtected()
+	restrictsAccess := c.Entry.ClosedReason != "" || c.Entry.AllowedClients != nil || c.isProtected()
 	compileError, validated := ib.RegexVerdicts[c.Path.Value]
 	// There is nothing to add if the path is a regex already, has no special characters, or does not compile.
 	isImplicitRegex := !c.Path.Regex && !c.Path.HasOnlyPlainCharacters() && compileError == ""
@@ -196,8 +196,8 @@ func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, b
 	return c, true
 }
 
-// dropCovered removes the regexes that could never match, because an unaffected Prefix path owns their literal prefix.
-func (ib *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candidate {
+// dropCoveredRegexes removes the regexes that could never match, because an unaffected Prefix path owns their literal prefix.
+func (ib *ingressBuild) dropCoveredRegexes(unaffected, regexPaths []candidate) []candidate {
 	prefixes := map[string]candidate{}
 	for _, c := range unaffected {
 		if !c.Path.Exact {
@@ -212,7 +212,7 @@ func (ib *ingressBuild) dropCovered(unaffected, regexPaths []candidate) []candid
 			return false
 		}
 		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
-		owner, covered := prefixes[urlmatch.WithoutSlash(literalPrefix)]
+		owner, covered := prefixes[urlmatch.TrimTrailingSlashes(literalPrefix)]
 		covered = covered && strings.HasSuffix(literalPrefix, "/") // The Prefix /a covers "/a/.*", but not "/a.*".
 		if covered && !c.duplicate {
 			ib.recordLoss(c, owner)
@@ -248,7 +248,7 @@ func anchorExactPaths(candidates []candidate) {
 			continue
 		}
 		onlyExactIsProtected := c.isProtected() && !prefix.isProtected()
-		isStricter := c.Entry.Closed != "" || onlyExactIsProtected
+		isStricter := c.Entry.ClosedReason != "" || onlyExactIsProtected
 		// An Exact path is itself run as a regex if its Ingress enables regexes. An anchor would hand some of its requests to the less
 		// strict Prefix. So it stays unanchored if the Prefix is an invalid regex or belongs to a younger Ingress.
 		if isStricter && c.matching == byPattern {
@@ -273,9 +273,9 @@ func (c *candidate) matchesItselfOnly() bool {
 	return c.Path.Exact && strings.HasSuffix(c.pattern, `\z`)
 }
 
-// yieldToOlder keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block /shop/, so
+// sortStandInsAfterOlderPaths keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block /shop/, so
 // its sort key is shortened to make it sort after the older /shop.
-func yieldToOlder(candidates []candidate) {
+func sortStandInsAfterOlderPaths(candidates []candidate) {
 	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byLiteralPrefix }) {
 		return
 	}
@@ -295,7 +295,7 @@ func yieldToOlder(candidates []candidate) {
 		isOlderInOtherNamespace := func(e *core.Entry) bool {
 			return e.Parsed.Meta.Namespace != c.Entry.Parsed.Meta.Namespace && core.CompareAge(e, c.Entry) < 0
 		}
-		trimmed := urlmatch.WithoutSlash(c.sortKey)
+		trimmed := urlmatch.TrimTrailingSlashes(c.sortKey)
 		if slices.ContainsFunc(owners[strings.ToLower(trimmed)], isOlderInOtherNamespace) {
 			c.sortKey = trimmed
 		}
@@ -305,15 +305,15 @@ func yieldToOlder(candidates []candidate) {
 // dropEqualPatterns keeps only the first of the paths that have the same pattern, because the others could never match. A stand-in for
 // an invalid regex always loses to a valid path.
 func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
-	owners := make(map[string]candidate, len(candidates))
+	winnerByPattern := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
-		owner, taken := owners[c.pattern]
+		owner, taken := winnerByPattern[c.pattern]
 		if !taken || c.supersedesStandIn(&owner) {
-			owners[c.pattern] = c
+			winnerByPattern[c.pattern] = c
 		}
 	}
 	return slices.DeleteFunc(candidates, func(c candidate) bool {
-		owner := owners[c.pattern]
+		owner := winnerByPattern[c.pattern]
 		if owner.Path == c.Path && owner.Entry == c.Entry && owner.duplicate == c.duplicate { // c is the winner itself.
 			return false
 		}

@@ -56,7 +56,7 @@ func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*mode
 		}
 		if why != "" {
 			ib.Problems = append(ib.Problems,
-				ingress.Problem(ingress.Object.Setting("ssl-passthrough").Field, reason, why).Until(problem.SettingIgnored))
+				ingress.Problem(ingress.Object.Setting("ssl-passthrough").Field, reason, why).WithOutcome(problem.SettingIgnored))
 			continue
 		}
 		c := &candidates[rootIndex]
@@ -95,19 +95,19 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		}
 		other := c.Entry
 		checksRequests := c.Version.HasGuards() // for example, with a login
-		otherHasUnenforceableCheck := other != e && other.Parsed.Withheld != ""
+		otherHasUnenforceableCheck := other != e && other.Parsed.FailClosedReason != ""
 		if checksRequests || otherHasUnenforceableCheck {
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
 				"it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), ib.Name)
 		}
-		if other.Clients == nil { // That Ingress has no IP allow-list.
+		if other.AllowedClients == nil { // That Ingress has no IP allow-list.
 			continue
 		}
 		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the other Ingress's list.
 		// It is a subset if intersecting leaves it unchanged. Lists with the same addresses have the same ID.
-		isSubset := e.Clients != nil && e.Clients.Intersect(other.Clients).ID == e.Clients.ID
+		isSubset := e.AllowedClients != nil && e.AllowedClients.Intersect(other.AllowedClients).ID == e.AllowedClients.ID
 		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+

@@ -58,7 +58,7 @@ func (ib *ingressBuild) assignPaths() []candidate {
 	for _, e := range ib.entries {
 		paths := e.Served.Host(ib.key).Paths
 		for i := range paths {
-			c := ib.candidate(e, &paths[i])
+			c := ib.newCandidate(e, &paths[i])
 			key := c.key()
 			if owner, taken := owners[key]; taken {
 				ib.recordLoss(c, owner)
@@ -71,11 +71,11 @@ func (ib *ingressBuild) assignPaths() []candidate {
 	return ib.assignDefaultBackend(candidates, owners)
 }
 
-// candidate wraps a path of an Ingress. A Prefix loses its trailing slash, because /a/ and /a match the same requests.
-func (ib *ingressBuild) candidate(e *core.Entry, p *claim.Path) candidate {
+// newCandidate wraps a path of an Ingress. A Prefix loses its trailing slash, because /a/ and /a match the same requests.
+func (ib *ingressBuild) newCandidate(e *core.Entry, p *claim.Path) candidate {
 	c := candidate{ClaimedPath: routing.ClaimedPath{Entry: e, Version: e.Served, Path: p, Value: p.Value}}
 	if !p.Exact && !p.Regex {
-		c.Value = urlmatch.WithoutSlash(p.Value)
+		c.Value = urlmatch.TrimTrailingSlashes(p.Value)
 	}
 	return c
 }
@@ -88,7 +88,7 @@ func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[
 		if fallback == nil {
 			continue
 		}
-		c := ib.candidate(e, fallback)
+		c := ib.newCandidate(e, fallback)
 		owner, taken := owners[root]
 		if taken {
 			if owner.Path.IsFallback() {
@@ -116,28 +116,28 @@ type loss struct {
 // These routes are not served. A later stage uses them to detect a winner that lacks those checks.
 func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var routes []*model.Route
-	var matches map[*claim.Path][]model.PathMatch
+	var matchesByPath map[*claim.Path][]model.PathMatch
 	for i, lost := range ib.losses {
 		checks := ib.ChecksOfPath(lost.Entry, lost.Path)
 		if checks == "" || lost.Path.Withdrawn { // The loser is public, or its newest version has removed the path.
 			continue
 		}
 		// Index the matches of the served paths on first use. A path can have several.
-		if matches == nil {
-			matches = map[*claim.Path][]model.PathMatch{}
+		if matchesByPath == nil {
+			matchesByPath = map[*claim.Path][]model.PathMatch{}
 			for j := range served {
-				matches[served[j].Path] = append(matches[served[j].Path], ib.pathMatch(&served[j]))
+				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
 		// The winner has no matches if it has lost a later conflict itself. Then follow the chain of losses to a path that is served.
-		winnerMatches := matches[lost.winner]
+		winnerMatches := matchesByPath[lost.winner]
 		winner := lost.winner
 		for _, next := range ib.losses[i:] {
 			if winnerMatches != nil {
 				break
 			}
 			if next.Path == winner {
-				winnerMatches = matches[next.winner]
+				winnerMatches = matchesByPath[next.winner]
 				winner = next.winner
 			}
 		}

@@ -149,7 +149,7 @@ func (q *hostQuota) dropSlowRegexes() {
 	}
 	var slowIndexes []int
 	for i, r := range q.routes {
-		if r.Match.Path.Type == model.PathRegex && !model.Joins(r.Match.Path.Value) {
+		if r.Match.Path.Type == model.PathRegex && !model.CanCombineRegex(r.Match.Path.Value) {
 			slowIndexes = append(slowIndexes, i)
 		}
 	}
@@ -163,8 +163,8 @@ func (q *hostQuota) dropSlowRegexes() {
 		items[n] = fairshare.Item{Owner: q.namespaceOf(i), Size: 1}
 	}
 	q.droppedRegexes = map[int]struct{}{}
-	for n, v := range fairshare.Divide(items, q.SlowRegexes) {
-		if v != fairshare.Served {
+	for n, verdict := range fairshare.Divide(items, q.SlowRegexes) {
+		if verdict != fairshare.Served {
 			q.droppedRegexes[slowIndexes[n]] = struct{}{}
 		}
 	}
@@ -193,8 +193,8 @@ func compareCandidates(a, b *candidate) int {
 // measurement.
 func sizeUpperBound(h *model.Host) int64 {
 	const (
-		fixedBytesPerRoute = 400
-		escaped            = 6 // JSON may escape one byte as \u0000.
+		fixedBytesPerRoute     = 400
+		maxBytesPerEscapedByte = 6 // JSON may escape one byte as \u0000.
 	)
 	sum := luastate.FiltersSize(h.Routes)
 	for _, r := range h.Routes {
@@ -211,7 +211,7 @@ func sizeUpperBound(h *model.Host) int64 {
 				}
 			}
 		}
-		sum += fixedBytesPerRoute + escaped*textBytes
+		sum += fixedBytesPerRoute + maxBytesPerEscapedByte*textBytes
 	}
 	return int64(sum)
 }
@@ -219,7 +219,7 @@ func sizeUpperBound(h *model.Host) int64 {
 // reportDropped reports to each Ingress how many of its paths are dropped. Paths that already returned 503 have been reported before.
 func (q *hostQuota) reportDropped(dropped []bool) {
 	// A core.Entry stands for one Ingress.
-	first := map[*core.Entry]*candidate{}
+	firstDroppedPath := map[*core.Entry]*candidate{}
 	counts := map[*core.Entry]int{}
 	var affected []*core.Entry
 	for _, i := range q.order {
@@ -228,13 +228,13 @@ func (q *hostQuota) reportDropped(dropped []bool) {
 		}
 		e := q.candidates[i].Entry
 		if counts[e] == 0 {
-			first[e] = &q.candidates[i]
+			firstDroppedPath[e] = &q.candidates[i]
 			affected = append(affected, e)
 		}
 		counts[e]++
 	}
 	for _, e := range affected {
-		c := first[e]
+		c := firstDroppedPath[e]
 		q.Problems = append(q.Problems, c.Version.Problem(c.Fields().Whole, problem.TooManyPaths, fmt.Sprintf(
 			"namespace %s has more paths or regular expressions on host %q than its share: write fewer or shorter ones, or use another host; "+
 				"%d paths of this %s answer 503, and so may what begins like them, such as %s",

@@ -47,14 +47,14 @@ type Built struct {
 	routing.Output
 	// server requests an nginx server block with special TLS settings. It is nil if the host uses the defaults.
 	server *serverRequest
-	// order requests a certificate for the host from ACME. It is nil if the certificate comes from elsewhere.
-	order *claim.Order
+	// acmeOrder requests a certificate for the host from ACME. It is nil if the certificate comes from elsewhere.
+	acmeOrder *claim.Order
 	// passthrough is nil if TLS ends at the gateway.
 	passthrough *Passthrough
-	// Lost holds the paths with access control that are not served, because an older Ingress has the same path
+	// UnservedProtectedPaths holds the paths with access control that are not served, because an older Ingress has the same path
 	// or their regex is invalid. A later stage keeps their requests from reaching unprotected routes: for example, a request for a
 	// password-protected /admin must not fall through to a public /. It is nil for almost all hosts.
-	Lost *model.Host
+	UnservedProtectedPaths *model.Host
 	// Protected is set if a route has access control beyond the global configuration.
 	Protected bool
 }

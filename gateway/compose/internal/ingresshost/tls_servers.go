@@ -55,7 +55,7 @@ func wildcardAbove(key model.HostKey) model.HostKey {
 // rebuild must build all hosts in st.Inputs.DirtyHosts.
 func (st *Stage) LimitServers(rebuild func()) {
 	s := &st.servers
-	s.authorities.ForgetUnused(st.certs.PeerSecretUsers) // Drop the cached CAs whose Secret has no users any more.
+	s.authorities.ForgetUnused(st.certs.NamedSecretUsers) // Drop the cached CAs whose Secret has no users any more.
 	if !s.changed {
 		return
 	}
@@ -71,7 +71,7 @@ func (st *Stage) LimitServers(rebuild func()) {
 	s.list = st.listServers()
 	s.changed = false
 	if len(s.list.Servers) != before { // The number of blocks determines how many profiles fit.
-		st.routing.ReviewProfiles()
+		st.routing.MarkAllProfileQuotasChanged()
 	}
 }
 
@@ -131,10 +131,10 @@ func (st *Stage) listServers() model.HostTLS {
 	// A specific host must not inherit the TLS settings of a wildcard that covers it, so list it explicitly with the default server.
 	if hasWildcard {
 		for key := range st.Hosts {
-			above, covered := hosts[wildcardAbove(key)]
+			wildcard, covered := hosts[wildcardAbove(key)]
 			hasOwnServer := hosts[key].Server != ""
 			if covered && !hasOwnServer {
-				hosts[key] = model.TLSHost{Name: key.Name, Class: key.Class, Source: above.Source}
+				hosts[key] = model.TLSHost{Name: key.Name, Class: key.Class, Source: wildcard.Source}
 			}
 		}
 	}

@@ -24,19 +24,19 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
 	// Served is the version of the Ingress that is in effect, and Served.Rest holds its filters for unmatched requests.
 	// The route is not needed for the catch-all host, without such filters, or if a Prefix "/" leaves no request unmatched.
-	if ib.Name == model.AnyHost || oldest.Served.Rest == nil || slices.ContainsFunc(candidates, matchesAll) {
+	if ib.Name == model.AnyHost || oldest.Served.UnmatchedFilters == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil
 	}
 	// Make up a path with these filters, so that the functions for ordinary paths can process it.
-	placeholder := &claim.Path{Filters: oldest.Served.Rest}
+	placeholder := &claim.Path{Filters: oldest.Served.UnmatchedFilters}
 	c := &candidate{ClaimedPath: routing.ClaimedPath{Entry: oldest, Version: oldest.Served, Path: placeholder}}
 	route := &model.Route{
 		Inline:   ib.redirectAndRewrite(c), // the router performs these itself, without a filter
 		Timeouts: ib.Options.Defaults.Timeouts, Retry: ib.Options.Defaults.Retry, MaxBodyBytes: ib.Options.DefaultMaxBodyBytes,
 		Profile: ib.DefaultProfile, Source: oldest.Served.Source(),
 	}
-	if oldest.Closed == "" { // The Ingress is served normally, instead of failing closed.
-		route.Filters = core.RespondingFilters(oldest.Served.Rest.List) // keeps only the redirects and snippet rules
+	if oldest.ClosedReason == "" { // The Ingress is served normally, instead of failing closed.
+		route.Filters = core.RespondingFilters(oldest.Served.UnmatchedFilters.List) // keeps only the redirects and snippet rules
 	}
 	if route.Filters != nil {
 		// Add the check of the client certificate. If that fails, or if the host would become too large, drop the filters.
@@ -45,7 +45,7 @@ func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candida
 			route.Filters = nil
 		}
 	}
-	route.Profile.Steps = route.Filters != nil // Enable the nginx phases that run filters.
+	route.Profile.RunsFilters = route.Filters != nil // Enable the nginx phases that run filters.
 	if route.Filters == nil && route.Inline == nil {
 		return nil
 	}

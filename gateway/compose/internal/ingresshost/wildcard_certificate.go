@@ -77,7 +77,7 @@ func (st *Stage) markBorrowers() {
 	}
 	markIfAffected := func(key model.HostKey) {
 		wildcard, _ := urlmatch.WildcardOf(key.Name)
-		if _, below := in.DirtyWildcards[wildcard.In(key.Class)]; below || defaultChanged {
+		if _, wildcardChanged := in.DirtyWildcards[wildcard.In(key.Class)]; wildcardChanged || defaultChanged {
 			in.DirtyHosts[key] = struct{}{}
 		}
 	}

@@ -33,7 +33,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	id := entry.Parsed.ID()
 	// One hostname can be reserved for headgate's dashboard. Drop a last good version that used it before it was reserved.
 	dashboard := st.Options.Dashboard
-	if dashboard.Refuses(st.lastGood[id]) {
+	if dashboard.ConflictsWith(st.lastGood[id]) {
 		delete(st.lastGood, id)
 	}
 	lastGood := st.lastGood[id]
@@ -44,7 +44,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	// Ask the reader of this kind whether the object is ours, for example by its class.
 	var problems []problem.Problem
 	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastGoodContents)
-	if entry.Ours && dashboard.Refuses(entry.Parsed) {
+	if entry.Ours && dashboard.ConflictsWith(entry.Parsed) {
 		entry.Ours = false
 		problems = append(problems, dashboard.Conflict(entry.Parsed))
 	}
@@ -52,13 +52,13 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	newest := st.draftOrCurrent(entry)
 	entry.Served = nil
 	entry.Newest = newest
-	entry.Closed = ""
-	entry.Clients = entry.Parsed.Clients
+	entry.ClosedReason = ""
+	entry.AllowedClients = entry.Parsed.IPAllowList
 	entry.Checks = ""
 	st.policies.SetUsedPolicies(entry, nil)
 	if !entry.Ours {
 		delete(st.lastGood, id)
-		delete(st.lastRegexes, id)
+		delete(st.lastVersionWithValidRegexes, id)
 		hasDraft := newest != entry.Parsed
 		if !hasDraft {
 			return problems
@@ -74,8 +74,8 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	st.pickServed(entry, lastGood)
 	problems = append(problems, st.policies.Attach(entry)...)
 	problems = append(problems, st.enforceNewestProtection(entry)...)
-	if entry.Closed == "" {
-		entry.Closed = st.annotationRegexError(entry.Served)
+	if entry.ClosedReason == "" {
+		entry.ClosedReason = st.annotationRegexError(entry.Served)
 	}
 	isGatewayAPIObject := entry.Served.Derived
 	if isGatewayAPIObject {
@@ -86,7 +86,7 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 		isAnnotationError := p.Reason == problem.InvalidAnnotation && !p.Warning
 		if isAnnotationError || p.Reason == problem.InvalidRegex {
 			consequence := entry.Outcome()
-			problems[i] = p.Until(consequence)
+			problems[i] = p.WithOutcome(consequence)
 		}
 	}
 	return problems
@@ -96,8 +96,8 @@ func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 // would admit clients that the current version rejects, the object fails closed.
 func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
-	accessControlError := entry.Parsed.Withheld
-	whyInvalid := cmp.Or(accessControlError, entry.Parsed.Invalid)
+	accessControlError := entry.Parsed.FailClosedReason
+	whyInvalid := cmp.Or(accessControlError, entry.Parsed.InvalidReason)
 	switch {
 	case entry.Parsed.Derived: // The Gateway API translator handles last good rules itself.
 		entry.Served = entry.Parsed
@@ -105,9 +105,9 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 		entry.Served = entry.Parsed
 		st.lastGood[id] = entry.Parsed
 		st.rememberRegexes(entry.Parsed)
-	case lastGood != nil && lastGood.StandsInFor(entry.Parsed): // It admits no request that the current version would reject.
+	case lastGood != nil && lastGood.CanStandInFor(entry.Parsed): // It admits no request that the current version would reject.
 		entry.Served = lastGood
-		entry.Clients = lastGood.Clients.Intersect(entry.Parsed.Clients) // A client must be on both IP allow-lists.
+		entry.AllowedClients = lastGood.IPAllowList.Intersect(entry.Parsed.IPAllowList) // A client must be on both IP allow-lists.
 	default:
 		asksForAccessControl := entry.Parsed.ChecksFingerprint() != "" || accessControlError != ""
 		if asksForAccessControl {
@@ -115,14 +115,14 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 			delete(st.lastGood, id)
 		}
 		entry.Served = entry.Parsed
-		entry.Closed = whyInvalid
+		entry.ClosedReason = whyInvalid
 	}
 }
 
 // draftOrCurrent returns the object's draft if it has one that is meant for this gateway, and otherwise the current version.
 func (st *Stage) draftOrCurrent(entry *core.Entry) *versions.Version {
 	draft := entry.Parsed.NewestVersion
-	if draft == nil || st.Options.Dashboard.Refuses(draft) {
+	if draft == nil || st.Options.Dashboard.ConflictsWith(draft) {
 		return entry.Parsed
 	}
 	if ours, _ := st.readers[entry.Source].Owns(draft.Claim, nil); ours { // nil: judge it without a last good version

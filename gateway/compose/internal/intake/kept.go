@@ -36,7 +36,7 @@ func (st *Stage) restoreVersions(kept snapshot.Kept) []*versions.Version {
 	var restored []*versions.Version
 	for _, reader := range st.readers {
 		for _, c := range reader.Restore(kept) {
-			if c.Invalid == "" {
+			if c.InvalidReason == "" {
 				restored = append(restored, versions.New(c))
 			}
 		}
@@ -50,7 +50,7 @@ func (st *Stage) PersistentState() snapshot.Kept {
 	for e := range st.Inputs.ServingLastGood {
 		id := e.Parsed.ID() // e.Parsed is the current version. It need not be stored, because it is read again after the restart.
 		// Without a last good version, store the last version with valid regexes. It is needed to keep their paths blocked.
-		if v := cmp.Or(st.lastGood[id], st.lastRegexes[id]); v != nil && v != e.Parsed {
+		if v := cmp.Or(st.lastGood[id], st.lastVersionWithValidRegexes[id]); v != nil && v != e.Parsed {
 			earlier = append(earlier, v)
 		}
 	}
@@ -61,7 +61,7 @@ func (st *Stage) PersistentState() snapshot.Kept {
 func (st *Stage) Restore(kept snapshot.Kept) {
 	for _, v := range st.restoreVersions(kept) {
 		st.rememberRegexes(v)
-		if v.Withheld == "" { // A version whose access control cannot be enforced never counts as good.
+		if v.FailClosedReason == "" { // A version whose access control cannot be enforced never counts as good.
 			st.lastGood[v.ID()] = v
 		}
 	}
@@ -73,12 +73,12 @@ func (st *Stage) Inherit(from *Stage) {
 		return st.restoreVersions(from.exportVersions(slices.Collect(maps.Values(old))))
 	}
 	for _, v := range reread(from.lastGood) {
-		if v.Withheld == "" {
+		if v.FailClosedReason == "" {
 			st.lastGood[v.ID()] = v
 		}
 	}
-	for _, v := range reread(from.lastRegexes) {
-		st.lastRegexes[v.ID()] = v
+	for _, v := range reread(from.lastVersionWithValidRegexes) {
+		st.lastVersionWithValidRegexes[v.ID()] = v
 	}
 	// The Gateway API reader, the only reader that implements claim.Reporter, has state of its own to take over.
 	for kind, reader := range st.readers {

@@ -53,15 +53,15 @@ func (st *Stage) LimitMemory() {
 
 // applyQuotaDecision serves, closes or omits an object according to the quota decision, and updates its indexes and its problem.
 func (st *Stage) applyQuotaDecision(e *core.Entry, decision fairshare.Verdict) {
-	if decision == e.Share {
+	if decision == e.QuotaVerdict {
 		return
 	}
 	// Take the object out of the indexes while it changes. Unlink and Link also mark its hosts for rebuilding.
 	st.Inputs.Unlink(e)
-	e.Share = decision
+	e.QuotaVerdict = decision
 	// Reopen the object if the previous decision has closed it. ReapplyQuota closes it again if the new decision requires that.
-	if e.Closed == core.NoRoomInState {
-		e.Closed = ""
+	if e.ClosedReason == core.OverMemoryQuota {
+		e.ClosedReason = ""
 	}
 	e.ReapplyQuota()
 	st.Inputs.Link(e)

@@ -28,21 +28,21 @@ func (st *Stage) enforceNewestProtection(entry *core.Entry) []problem.Problem {
 	if entry.Served == newest {
 		// No older version is involved. But an Ingress with access control, enforceable or not, may have an unusable regex.
 		isIngress := !newest.Derived
-		hasAccessControl := newest.HasGuards() || newest.Withheld != ""
+		hasAccessControl := newest.HasGuards() || newest.FailClosedReason != ""
 		if isIngress && hasAccessControl {
 			entry.Served = st.withEarlierRegexPaths(newest)
 		}
 		return nil
 	}
-	if !entry.Served.StandsInFor(newest) {
+	if !entry.Served.CanStandInFor(newest) {
 		// The older version is not a safe substitute, so serve the newest version with all paths closed.
 		// Add the older version's paths too, because the newest manifest could be read only in part, and may lack some paths.
 		entry.Served = newest.WithClosedPathsOf(entry.Served, anyPath)
-		entry.Closed = versions.UnservedVersion
-		entry.Clients = newest.Clients
+		entry.ClosedReason = versions.UnservedVersion
+		entry.AllowedClients = newest.IPAllowList
 		return []problem.Problem{closedPathsProblem(entry.Parsed, "its paths")}
 	}
-	entry.Clients = entry.Clients.Intersect(newest.Clients) // A client must be on both IP allow-lists.
+	entry.AllowedClients = entry.AllowedClients.Intersect(newest.IPAllowList) // A client must be on both IP allow-lists.
 	served, closed := entry.Served.WithProtectionOf(newest)
 	entry.Served = served
 	if closed == nil {
@@ -68,7 +68,7 @@ func (st *Stage) withEarlierRegexPaths(v *versions.Version) *versions.Version {
 		st.rememberRegexes(v.AsWritten())
 		return v
 	}
-	if before := st.lastRegexes[v.ID()]; before != nil {
+	if before := st.lastVersionWithValidRegexes[v.ID()]; before != nil {
 		usesRegexSyntax := func(p *claim.Path) bool { return p.Regex && !p.HasOnlyPlainCharacters() }
 		return v.WithClosedPathsOf(before, usesRegexSyntax)
 	}

@@ -29,8 +29,8 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 		setting := v.Object.Setting("canary-by-header-pattern")
 		return st.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: setting.Field})
 	}
-	problems := st.patternProblems(v, v.Patterns...) // the regexes in annotations
-	if v.HasRules() {                                // The object is an HTTPRoute or a GRPCRoute.
+	problems := st.patternProblems(v, v.SnippetPatterns...) // the regexes in annotations
+	if v.IsHTTPOrGRPCRoute() {                              // The object is an HTTPRoute or a GRPCRoute.
 		return problems // The Gateway API translator reports invalid regexes in route matches.
 	}
 	for i := range v.Hosts {
@@ -50,7 +50,7 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 // rememberRegexes records a version as the latest one whose regexes are all valid.
 func (st *Stage) rememberRegexes(v *versions.Version) {
 	if len(v.Regexes) > 0 {
-		st.lastRegexes[v.ID()] = v
+		st.lastVersionWithValidRegexes[v.ID()] = v
 	}
 }
 
@@ -78,8 +78,8 @@ func (st *Stage) eachPattern(visit func(string)) {
 	}
 }
 
-// ForgetRegexes evicts the unused verdicts once there are too many.
-func (st *Stage) ForgetRegexes() {
+// EvictUnusedRegexVerdicts evicts the unused verdicts once there are too many.
+func (st *Stage) EvictUnusedRegexVerdicts() {
 	if len(st.RegexVerdicts) <= maxIdleVerdicts {
 		return
 	}
@@ -120,7 +120,7 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 
 // annotationRegexError explains why a regex in an annotation, such as a snippet, cannot be run, or returns "".
 func (st *Stage) annotationRegexError(v *versions.Version) string {
-	for _, pattern := range v.Patterns {
+	for _, pattern := range v.SnippetPatterns {
 		verdict, known := st.RegexVerdicts[pattern.Text]
 		switch {
 		case !known:

@@ -18,17 +18,17 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	for kind, reader := range st.readers {
 		st.readClaims(kind, reader, s)
 	}
-	snapshot.EachChange(inputs.Last.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
+	snapshot.EachChange(inputs.LastSnapshot.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(inputs.Services, key, service)
 		st.upstreams.UpdateService(key, service)
 		// If headgate has created this Service to give another ("original") Service a NodePort, that Service is affected too.
 		st.upstreams.MarkOriginals(old, service)
 		inputs.DirtyServices[key] = struct{}{}
 	})
-	for old, slice := range inputs.Last.EndpointSlices.Changes(s.EndpointSlices) {
+	for old, slice := range inputs.LastSnapshot.EndpointSlices.Changes(s.EndpointSlices) {
 		inputs.ReplaceEndpointSlice(inputs.EndpointSlices, old, slice)
 	}
-	snapshot.EachChange(inputs.Last.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
+	snapshot.EachChange(inputs.LastSnapshot.Secrets, s.Secrets, keyOfSecret, func(key snapshot.Key, _, secret *snapshot.Secret) {
 		collection.PutOrDelete(inputs.Secrets, key, secret)
 		if secret == nil {
 			st.certs.ForgetSecret(key)
@@ -36,12 +36,12 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		inputs.DirtySecrets[key] = struct{}{}
 	})
 	st.certs.ForgetDeletedCertificates()
-	snapshot.EachChange(inputs.Last.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
+	snapshot.EachChange(inputs.LastSnapshot.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
 		collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
 		st.routing.MarkConfigMap(key)
 	})
 	// Resolutions are DNS results. Routes with a URL, such as an auth-url, watch its hostname like a Service, under a special key.
-	snapshot.EachChange(inputs.Last.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
+	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
 		collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
 		inputs.DirtyDNSNames[key.Name] = struct{}{}
 		inputs.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
@@ -52,7 +52,7 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 	st.upstreams.UpdateHealth(s.Verdicts) // results of active health checks
 	st.policies.MarkChangedPolicies(s)
 	st.policies.MarkIfPluginsChanged(s)
-	inputs.Last = s
+	inputs.LastSnapshot = s
 }
 
 // readClaims reads the changed objects of one kind of source, such as Ingresses. A claim is the translated form of an object: the
@@ -97,7 +97,7 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	// object with the same name.
 	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {
 		delete(st.lastGood, id)
-		delete(st.lastRegexes, id)
+		delete(st.lastVersionWithValidRegexes, id)
 	}
 	if next == nil {
 		st.AllProblems.Set("claim", key.String(), nil)

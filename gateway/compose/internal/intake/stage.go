@@ -25,8 +25,8 @@ type Stage struct {
 	readers map[string]claim.Reader // by kind
 	// lastGood has the newest version of each object that could be served.
 	lastGood map[versions.ID]*versions.Version
-	// lastRegexes has the newest version of each object whose regexes were all valid, even if that version returned 503 for another reason.
-	lastRegexes map[versions.ID]*versions.Version
+	// lastVersionWithValidRegexes has the newest version of each object whose regexes were all valid, even if that version returned 503 for another reason.
+	lastVersionWithValidRegexes map[versions.ID]*versions.Version
 }
 
 // New returns the stage as it is before the first build.
@@ -34,14 +34,14 @@ func New(
 	state *core.State, certificates *certs.Stage, upstreams *upstream.Stage, routes *routing.Stage, policies *attach.Stage,
 ) *Stage {
 	st := &Stage{
-		State:       state,
-		certs:       certificates,
-		upstreams:   upstreams,
-		routing:     routes,
-		policies:    policies,
-		readers:     map[string]claim.Reader{},
-		lastGood:    map[versions.ID]*versions.Version{},
-		lastRegexes: map[versions.ID]*versions.Version{},
+		State:                       state,
+		certs:                       certificates,
+		upstreams:                   upstreams,
+		routing:                     routes,
+		policies:                    policies,
+		readers:                     map[string]claim.Reader{},
+		lastGood:                    map[versions.ID]*versions.Version{},
+		lastVersionWithValidRegexes: map[versions.ID]*versions.Version{},
 	}
 	for _, source := range state.Options.Sources {
 		st.readers[source.Kind()] = source.NewReader()

@@ -219,11 +219,11 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 	}
 	// First decide each request on its own.
 	plans := make([]directPlan, len(st.built.directReturnRequests))
-	possible := map[lease]bool{}
+	canUseDSR := map[lease]bool{}
 	for i, request := range st.built.directReturnRequests {
 		plans[i] = st.planRequest(request)
-		plans[i].draining = plans[i].hasIPModeVIP() && st.inUse(request)
-		possible[lease{request.entry.Served.Key(), request.address}] = plans[i].obstacle == "" && !request.ending
+		plans[i].draining = plans[i].hasIPModeVIP() && st.mayHaveDirectConnections(request)
+		canUseDSR[lease{request.entry.Served.Key(), request.address}] = plans[i].obstacle == "" && !request.ending
 	}
 	out := DirectReturn{
 		Ports:     map[forward.Key]*forward.Direct{},
@@ -239,7 +239,7 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 			out.drain(p)
 			continue
 		}
-		lacksDirectReturn := func(sharer claim.Key) bool { return !possible[lease{sharer, p.address}] }
+		lacksDirectReturn := func(sharer claim.Key) bool { return !canUseDSR[lease{sharer, p.address}] }
 		if at := slices.IndexFunc(p.sharers, lacksDirectReturn); at >= 0 {
 			p.refuseSharing(p.sharers[at].String() + ", which has no direct return")
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
@@ -258,8 +258,8 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 	return out
 }
 
-// inUse reports whether connections with direct return may be open. A daemon that has just started assumes so.
-func (st *Stage) inUse(request *directRequest) bool {
+// mayHaveDirectConnections reports whether connections with direct return may be open. A daemon that has just started assumes so.
+func (st *Stage) mayHaveDirectConnections(request *directRequest) bool {
 	return st.directVerdicts == nil || slices.ContainsFunc(request.streams, func(s *model.Stream) bool {
 		return st.directVerdicts[forward.KeyOf(s)].InUse
 	})
@@ -421,7 +421,7 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control
 		}
-		nodeProbe := st.upstreams.Ways.Nodes[endpoint.Node] // Ways describes how, and whether, this host reaches each node
+		nodeProbe := st.upstreams.Reachability.Nodes[endpoint.Node] // Ways describes how, and whether, this host reaches each node
 		nodeIsDead := nodeProbe != nil && nodeProbe.Dead
 		pods = append(pods, model.Peer{
 			Address: netip.AddrPortFrom(address, 0), Draining: endpoint.Draining,
@@ -435,7 +435,7 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 }
 
 func (st *Stage) nodeNamed(name string) *snapshot.Node {
-	all := st.Inputs.Last.Nodes
+	all := st.Inputs.LastSnapshot.Nodes
 	if at, found := slices.BinarySearchFunc(all, name, func(n *snapshot.Node, name string) int { return cmp.Compare(n.Name, name) }); found {
 		return all[at]
 	}
@@ -445,12 +445,12 @@ func (st *Stage) nodeNamed(name string) *snapshot.Node {
 // nodeAddress returns an address of the node to which packets may be forwarded, in the endpoint's IP family.
 func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (a netip.Addr, obstacle string) {
 	var probed []netip.Addr
-	if state := st.upstreams.Ways.Nodes[endpoint.Node]; state != nil {
+	if state := st.upstreams.Reachability.Nodes[endpoint.Node]; state != nil {
 		probed = state.Addresses[:]
 	}
 	for _, a := range slices.Concat(probed, node.InternalIPs, node.ExternalIPs) {
 		// The address must not be on the deny-list for backends. An API server's address is accepted, because its node can run pods too.
-		denial := st.Denied.Refuse(a)
+		denial := st.DeniedAddresses.Refuse(a)
 		permitted := denial == reach.Allowed || denial == reach.APIServer
 		sameFamily := a.Is4() == endpoint.Address.Addr().Is4()
 		if permitted && sameFamily && forward.Routable(a) {

@@ -21,16 +21,16 @@ func (s *streamBuild) addPassthroughStreams() {
 			cmp.Compare(a.Stream.Class, b.Stream.Class),
 		)
 	}
-	all := slices.SortedFunc(maps.Values(s.ingresses.Passthroughs), oldestFirst)
-	var sources []netip.Prefix
-	for i, p := range all {
+	passthroughs := slices.SortedFunc(maps.Values(s.ingresses.Passthroughs), oldestFirst)
+	var allowedClients []netip.Prefix
+	for i, p := range passthroughs {
 		// Compute the allowed client ranges only once per Ingress. The sorting keeps its hosts together.
-		firstHostOfIngress := i == 0 || p.Entry != all[i-1].Entry
+		firstHostOfIngress := i == 0 || p.Entry != passthroughs[i-1].Entry
 		if firstHostOfIngress {
 			// A client must pass both the Ingress's IP allow-list and the global allow-list. A nil list allows all clients.
-			sources = p.Entry.Clients.Intersect(s.globalAllowList()).Prefixes()
+			allowedClients = p.Entry.AllowedClients.Intersect(s.globalAllowList()).Prefixes()
 		}
-		s.addStreams(p.Entry, &p.Stream, sources)
+		s.addStreams(p.Entry, &p.Stream, allowedClients)
 	}
 }
 

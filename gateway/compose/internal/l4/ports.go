@@ -160,7 +160,7 @@ type streamUsage struct{ streams, sockets, sourceRanges, serverNames int }
 
 // chargeQuota counts a stream against its namespace's quota. If it does not fit, it records a problem and returns false.
 func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool {
-	used := s.used[stream.Namespace]
+	used := s.usageByNamespace[stream.Namespace]
 	used.streams++
 	if len(stream.Backends) > 1 {
 		used.streams += multiBackendCost - 1
@@ -174,7 +174,7 @@ func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool 
 	portsFit := used.streams <= maxStreams && used.sockets <= maxSockets
 	listsFit := used.sourceRanges <= maxSourceRanges && used.serverNames <= maxServerNames
 	if portsFit && listsFit {
-		s.used[stream.Namespace] = used
+		s.usageByNamespace[stream.Namespace] = used
 		return true
 	}
 	s.overQuota = entry // Skip the object's remaining ports.

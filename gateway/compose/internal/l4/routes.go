@@ -41,7 +41,7 @@ type routeBackend struct {
 // addRouteStreams adds the streams of a TCPRoute, UDPRoute or TLSRoute, one for each address of its listener. Call it for the oldest
 // route first, because the first route wins a conflict.
 func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream) {
-	listener := s.placement.Gateways.Placed[requested.Listener]
+	listener := s.placement.Gateways.OpenListeners[requested.Listener]
 	if listener == nil {
 		return // The listener is not served, and has a problem of its own that says why.
 	}
@@ -64,7 +64,7 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 		return
 	}
 	// A client must be on the route's IP allow-list and on that of the configuration.
-	clients := entry.Clients.Intersect(s.Restrictions.Clients)
+	clients := entry.AllowedClients.Intersect(s.Restrictions.IPAllowList)
 	template := model.Stream{
 		Kind: entry.Served.Kind, Namespace: entry.Served.Meta.Namespace, Name: entry.Served.Meta.Name, Transport: requested.Transport,
 		Listener: requested.Listener,
@@ -76,7 +76,7 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 		// TLS connections arrive through nginx, so the proxy's global allow-list applies too.
 		template.Sources = clients.Intersect(s.globalAllowList()).Prefixes()
 	}
-	for _, certificate := range listener.Served.Certificates {
+	for _, certificate := range listener.ModelListener.Certificates {
 		template.Certificates = append(template.Certificates, certificate.ID)
 	}
 	backends := s.resolveBackends(entry, requested, &template)
@@ -143,8 +143,8 @@ func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostNa
 		listeners := s.placement.Gateways.Slots.Sharing(listener, a.Addr()) // all listeners on this address and port, by hostname
 		if len(listeners) > 1 {
 			for pattern := range model.ServerNamePatterns(string(name)) { // most specific first
-				if first := listeners[pattern]; first != nil && first.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
-					return first == listener
+				if winner := listeners[pattern]; winner != nil && winner.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
+					return winner == listener
 				}
 			}
 		}
@@ -163,7 +163,7 @@ func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream
 			Options: requested.Options,
 		}
 		backend := routeBackend{StreamBackend: model.StreamBackend{Weight: claimed.Weight}}
-		if entry.Closed == "" { // Otherwise the whole route refuses connections.
+		if entry.ClosedReason == "" { // Otherwise the whole route refuses connections.
 			backend.service, backend.port = s.backendOf(entry, &singleBackend)
 		}
 		if backend.port != 0 {
@@ -221,30 +221,30 @@ func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, 
 // refused, and the caller must block it. lua/headgate/route/protection/reserved.lua does the same for HTTP.
 func (s *streamBuild) excludeDashboardHost(
 	entry *core.Entry, requested *claim.Stream, names []model.HostName,
-) (rest, refused []model.HostName) {
+) (remaining, refused []model.HostName) {
 	dashboard := s.Options.Dashboard
-	routeLists := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
-	if !dashboard.Excludes(entry.Served) { // The route's namespace may use the hostname.
+	isListedByRoute := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
+	if !dashboard.ExcludesNamespaceOf(entry.Served) { // The route's namespace may use the hostname.
 		return names, nil
 	}
 	// These patterns are the hostname itself and all wildcards that match it.
 	patterns := slices.Collect(model.ServerNamePatterns(string(dashboard.Host)))
-	if !slices.ContainsFunc(patterns, routeLists) {
+	if !slices.ContainsFunc(patterns, isListedByRoute) {
 		return names, nil
 	}
-	if routeLists(dashboard.Host) {
+	if isListedByRoute(dashboard.Host) {
 		s.report(entry, requested, problem.HostConflict, "host %q is reserved for the dashboard of the gateway; write another host",
 			dashboard.Host)
 	}
-	rest = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
+	remaining = slices.DeleteFunc(slices.Clone(names), func(name model.HostName) bool { return name == dashboard.Host })
 	// Look for a route of the dashboard's namespace that serves the hostname on this listener.
 	servesDashboard := func(stream claim.Stream) bool {
 		return stream.Listener == requested.Listener && slices.Contains(stream.ServerNames, dashboard.Host)
 	}
 	for other := range s.Inputs.WithStreams {
-		if other.Served != nil && !dashboard.Excludes(other.Served) && slices.ContainsFunc(other.Served.Streams, servesDashboard) {
-			return rest, nil
+		if other.Served != nil && !dashboard.ExcludesNamespaceOf(other.Served) && slices.ContainsFunc(other.Served.Streams, servesDashboard) {
+			return remaining, nil
 		}
 	}
-	return rest, []model.HostName{dashboard.Host}
+	return remaining, []model.HostName{dashboard.Host}
 }

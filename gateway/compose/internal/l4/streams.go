@@ -58,11 +58,11 @@ func keyOfStream(s *model.Stream) streamKey {
 type streamBuild struct {
 	*Stage
 	streamParts
-	leases     map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
-	used       map[string]streamUsage               // quota usage, by namespace
-	routeSlots map[RouteSlot]*core.Entry            // the route that has won each Gateway listener, or each server name on one
-	overQuota  *core.Entry                          // the object that has just exceeded its quota; its other ports are skipped
-	problems   []problem.Problem
+	leases           map[claim.Key][]model.ServiceAddress // the addresses assigned to each object
+	usageByNamespace map[string]streamUsage               // quota usage, by namespace
+	routeSlots       map[RouteSlot]*core.Entry            // the route that has won each Gateway listener, or each server name on one
+	overQuota        *core.Entry                          // the object that has just exceeded its quota; its other ports are skipped
+	problems         []problem.Problem
 }
 
 // Build composes the streams, if anything has changed that they depend on. It returns which route has each
@@ -76,10 +76,10 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 	// Process the oldest object first, because the first one wins a port.
 	entries := slices.SortedFunc(maps.Keys(in.WithStreams), core.CompareAge)
 	s := &streamBuild{
-		Stage:      st,
-		leases:     map[claim.Key][]model.ServiceAddress{},
-		used:       map[string]streamUsage{},
-		routeSlots: map[RouteSlot]*core.Entry{},
+		Stage:            st,
+		leases:           map[claim.Key][]model.ServiceAddress{},
+		usageByNamespace: map[string]streamUsage{},
+		routeSlots:       map[RouteSlot]*core.Entry{},
 		streamParts: streamParts{
 			byKey:          map[streamKey]*model.Stream{},
 			needsEndpoints: map[streamKey]bool{},
@@ -94,7 +94,7 @@ func (st *Stage) Build() map[RouteSlot]*core.Entry {
 		if entry.Served == nil {
 			continue
 		}
-		sources := entry.Clients.Prefixes() // the client IP ranges that may connect
+		sources := entry.AllowedClients.Prefixes() // the client IP ranges that may connect
 		for i := 0; i < len(entry.Served.Streams) && s.overQuota != entry; i++ {
 			if requested := &entry.Served.Streams[i]; requested.On == claim.OnGateway {
 				s.addRouteStreams(entry, requested)
@@ -179,7 +179,7 @@ func (s *streamBuild) addStreams(entry *core.Entry, requested *claim.Stream, sou
 			continue
 		}
 		// A stream without an upstream keeps its port, but refuses connections. That also applies if its object has a reason to fail closed.
-		if port != 0 && entry.Closed == "" {
+		if port != 0 && entry.ClosedReason == "" {
 			ref := upstream.StreamRef(service.Key, port, &stream)
 			// A LoadBalancer Service that the administrator has created with `headgate apply` gets a separate upstream, which may point to the
 			// cluster's API server. Addresses are assigned by hash only without a cluster, so that option shows whether there is one.

@@ -33,8 +33,8 @@ type ListenerOrder struct {
 // routeOrders remembers the oldest route of each hostname, for the listeners that order certificates for their routes.
 type routeOrders map[model.ListenerID]map[model.HostName]*versions.Version
 
-// routeNamesChanged reports whether such a listener has gained or lost a hostname, or the oldest route of a hostname has changed.
-func (st *Stage) routeNamesChanged(touched []model.HostKey) bool {
+// routeHostnamesChanged reports whether such a listener has gained or lost a hostname, or the oldest route of a hostname has changed.
+func (st *Stage) routeHostnamesChanged(touched []model.HostKey) bool {
 	return slices.ContainsFunc(touched, func(key model.HostKey) bool {
 		names := st.Gateways.routeOrders[key.Listener]
 		if names == nil {
@@ -52,11 +52,11 @@ func (st *Stage) routeNamesChanged(touched []model.HostKey) bool {
 // orderCertificates records the ACME orders of a listener and its routes. The routes' certificates do not count towards the listener's
 // quota, because a tenant could otherwise disable the listener by adding routes.
 func (g *gatewayBuild) orderCertificates(l *Listener) {
-	if l.Order != "" { // the listener's own hostname, if it needs a certificate
-		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.Order, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
+	if l.ACMEOrderName != "" { // the listener's own hostname, if it needs a certificate
+		g.Orders = append(g.Orders, ListenerOrder{claim.Order{Name: l.ACMEOrderName, Object: l.Owner, Field: l.Field + ".hostname"}, l.ID})
 	}
 	// A listener that matches many hostnames orders certificates for those of its routes, unless it is out of service.
-	if !l.OrdersForRoutes || l.Served.Closed {
+	if !l.OrdersForRoutes || l.ModelListener.Closed {
 		return
 	}
 	routes := map[model.HostName]*versions.Version{}
@@ -74,8 +74,8 @@ func (g *gatewayBuild) orderCertificates(l *Listener) {
 	for _, host := range oldestFirst {
 		g.serveRouteHost(l, host, routes[host], &list)
 	}
-	l.Served.Certificates = append(list.certificates, l.Served.Certificates...)
-	l.Served.Waiting = append(l.Served.Waiting, list.waiting...)
+	l.ModelListener.Certificates = append(list.certificates, l.ModelListener.Certificates...)
+	l.ModelListener.Waiting = append(l.ModelListener.Waiting, list.waiting...)
 }
 
 // routeCertificates collects the certificates that a listener serves for the hostnames of its routes.
@@ -112,7 +112,7 @@ func (r *routeCertificates) addPending(name model.HostName) {
 }
 
 // serveRouteHost orders a certificate for one hostname of a route, and chooses the certificate to serve now. A listener with
-// OnlyStored may use stored certificates, but orders no new ones.
+// NeverOrders may use stored certificates, but orders no new ones.
 func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *versions.Version, list *routeCertificates) {
 	warn := func(reason problem.Reason, message string) {
 		g.problems = append(g.problems, route.Warning("spec.hostnames", reason, message))
@@ -129,9 +129,9 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		}
 	} else {
 		choice = g.chooseWithoutOrder(l, host, stored)
-		if choice.Stored() {
+		if choice.IsFromACME() {
 			warn(problem.CertificateNotRenewed, choice.NotRenewedWarning(host)+": "+noOrderReason)
-		} else if len(l.offered) == 0 && !l.OnlyStored {
+		} else if len(l.offered) == 0 && !l.NeverOrders {
 			warn(problem.CertificateNotIssued, noOrderReason) // Warn only if the listener has no certificate of its own.
 		}
 	}
@@ -139,16 +139,16 @@ func (g *gatewayBuild) serveRouteHost(l *Listener, host model.HostName, route *v
 		return
 	}
 	// No entry is needed if the listener offers the chosen certificate anyway, and no entry for a stored wildcard can override it.
-	// AnyStored is set if some stored certificate matches the host, even if it was not chosen.
-	choseValidStored := choice.Stored() && choice.Rank == certs.Valid
-	wildcardMayOverride := choice.AnyStored && !choseValidStored
+	// SawACMECertificate is set if some stored certificate matches the host, even if it was not chosen.
+	choseValidStored := choice.IsFromACME() && choice.Rank == certs.Valid
+	wildcardMayOverride := choice.SawACMECertificate && !choseValidStored
 	if slices.Contains(l.offered, choice.Key) && !wildcardMayOverride {
 		return
 	}
 	// A valid wildcard certificate is listed once under its own name, such as *.example.com. An entry for a single host still wins over it.
-	// A listener with OnlyStored lists it for each host instead, because the wildcard entry would displace the valid Secrets of other hosts.
+	// A listener with NeverOrders lists it for each host instead, because the wildcard entry would displace the valid Secrets of other hosts.
 	name := host
-	if choseValidStored && !l.OnlyStored {
+	if choseValidStored && !l.NeverOrders {
 		name = model.HostName(choice.Key.Name)
 	}
 	added := list.add(name, choice.Certificate)
@@ -165,15 +165,15 @@ func (g *gatewayBuild) orderForRoute(l *Listener, host model.HostName, route *ve
 	switch {
 	case !acme.On:
 		return "ask the administrator to set acme.email in headgate.yaml"
-	case l.OnlyStored:
+	case l.NeverOrders:
 		return fmt.Sprintf(`set the annotation %s of its Gateway to "true", or give %s a Secret with a valid certificate`,
 			claim.ACMEAnnotation, l.ID.Describe())
 	case why != "":
 		return why
-	case name == l.Order:
+	case name == l.ACMEOrderName:
 		return "" // the listener's own order covers it
-	// OnlyListed limits the orders to the domains and namespaces in the administrator's ACME settings.
-	case l.OnlyListed && !acme.AppliesByDefault(l.Owner.Namespace, host) && !acme.AppliesByDefault(route.Meta.Namespace, host):
+	// OrdersOnlyListedNames limits the orders to the domains and namespaces in the administrator's ACME settings.
+	case l.OrdersOnlyListedNames && !acme.AppliesByDefault(l.Owner.Namespace, host) && !acme.AppliesByDefault(route.Meta.Namespace, host):
 		return fmt.Sprintf("%s orders no certificate for %s; ask the administrator to add it to acme.domains", l.ID.Describe(), host)
 	}
 	g.Orders = append(g.Orders, ListenerOrder{

@@ -17,11 +17,11 @@ import (
 // Service gets 192.0.2.20 from the pool 192.0.2.20-192.0.2.29. The package ipam makes that choice. This file gathers its input, and
 // keeps its result for the next build. A claim is the parsed form of an object, including the addresses that it requests.
 //
-// st.Inputs.Last is the previous snapshot of the Kubernetes objects in MarkIfPoolsChanged, and is the new snapshot afterwards.
+// st.Inputs.LastSnapshot is the previous snapshot of the Kubernetes objects in MarkIfPoolsChanged, and is the new snapshot afterwards.
 
 // MarkIfPoolsChanged schedules a new allocation of addresses if pools, namespaces or nodes have changed since the previous snapshot.
 func (st *Stage) MarkIfPoolsChanged(next *snapshot.Snapshot) {
-	old := st.Inputs.Last
+	old := st.Inputs.LastSnapshot
 	poolsChanged := st.MetalLB.Outdated(old, next) || old.FreedAddresses != next.FreedAddresses
 	if poolsChanged || !sorted.EqualSlices(old.Namespaces, next.Namespaces) || !sorted.EqualSlices(old.Nodes, next.Nodes) {
 		st.Inputs.DirtyStreams = true // This flag covers both the TCP and UDP streams and the addresses.
@@ -34,7 +34,7 @@ func (st *Stage) AllocateAddresses() {
 	if !st.Inputs.DirtyStreams {
 		return
 	}
-	current := st.Inputs.Last
+	current := st.Inputs.LastSnapshot
 	input := ipam.Input{
 		Config: st.Options.Addresses, Previous: st.Leases, Namespaces: current.Namespaces, VIPs: st.Options.VIPs,
 		Reserved: st.reservedAddresses(),
@@ -106,15 +106,15 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 	}
 	reserve(edgeHost, options.OwnAddresses...)
 	// Leased addresses also appear on this host's interfaces, until shortly after their lease ends. They must not count as the host's
-	// own. leasedHere remembers them from build to build, for as long as they are on an interface.
-	leased := slices.Clone(st.leasedHere)
+	// own. localLeasedAddresses remembers them from build to build, for as long as they are on an interface.
+	leased := slices.Clone(st.localLeasedAddresses)
 	for _, l := range st.Leases {
 		leased = append(leased, ipam.Addresses(l.Served)...)
 	}
-	st.leasedHere = nil
+	st.localLeasedAddresses = nil
 	for _, a := range leased {
 		if owners[a] != "" {
-			st.leasedHere = append(st.leasedHere, a)
+			st.localLeasedAddresses = append(st.localLeasedAddresses, a)
 			delete(owners, a)
 		}
 	}
@@ -123,7 +123,7 @@ func (st *Stage) reservedAddresses() map[netip.Addr]string {
 	for _, endpoint := range options.ControlPlane.Endpoints {
 		reserve("the control plane", options.ControlPlane.VIP, endpoint.Addr())
 	}
-	for _, n := range st.Inputs.Last.Nodes {
+	for _, n := range st.Inputs.LastSnapshot.Nodes {
 		reserve("node "+n.Name, slices.Concat(n.InternalIPs, n.ExternalIPs)...)
 	}
 	for _, vip := range options.VIPs { // Objects may request a configured VIP.

@@ -30,9 +30,9 @@ func (g *gatewayBuild) chooseCertificate(host model.HostName, preferred, others 
 // would accept it.
 func (g *gatewayBuild) chooseWithoutOrder(l *Listener, host model.HostName, stored []snapshot.Key) certs.Choice {
 	choice := g.chooseCertificate(host, l.Certificates, stored)
-	requestsACME := !l.OnlyStored
+	requestsACME := !l.NeverOrders
 	clientsAcceptIt := choice.Rank >= certs.Expiring
-	if choice.Stored() && !requestsACME && !clientsAcceptIt {
+	if choice.IsFromACME() && !requestsACME && !clientsAcceptIt {
 		return g.chooseCertificate(host, l.Certificates, nil) // choose again, without the stored certificates
 	}
 	return choice
@@ -44,14 +44,14 @@ func (g *gatewayBuild) chooseOffered(l *Listener) []snapshot.Key {
 	if len(l.Stored) == 0 { // There are no candidates from ACME.
 		return g.sortBestFirst(l.Certificates)
 	}
-	ordersCertificate := l.Order != ""
+	ordersCertificate := l.ACMEOrderName != ""
 	var choice certs.Choice
 	if ordersCertificate {
 		choice = g.chooseCertificate(l.Host, l.Stored, l.Certificates)
 	} else {
 		choice = g.chooseWithoutOrder(l, l.Host, l.Stored)
 	}
-	if !choice.Stored() {
+	if !choice.IsFromACME() {
 		return g.sortBestFirst(l.Certificates)
 	}
 	if !ordersCertificate {

@@ -31,8 +31,8 @@ func (st *Stage) rebuildDenyList() {
 	options := st.Options // a copy, so that the additions below do not accumulate
 	options.VIPs = slices.Concat(options.VIPs, ipam.Addresses(st.ServiceAddresses))
 	options.GatewayPorts = slices.Concat(options.GatewayPorts, st.Gateways.portNumbers)
-	st.Denied = options.DenyList()
+	st.DeniedAddresses = options.DenyList()
 	// Make the next build check the URLs in policies and the endpoints of upstreams against the new list.
 	st.policies.MarkAll()
-	st.upstreams.MarkAll()
+	st.upstreams.MarkAllDirty()
 }

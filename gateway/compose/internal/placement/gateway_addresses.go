@@ -17,7 +17,7 @@ import (
 // own address from a pool.
 type site struct {
 	claim.Placement              // the outcome to report in the Gateway's status
-	served          []netip.Addr // the addresses to listen on, unless onAllListeners is set
+	listenAddresses []netip.Addr // the addresses to listen on, unless onAllListeners is set
 	onAllListeners  bool         // listen on the addresses of all configured listeners
 	pooled          bool         // the addresses come from a pool
 }
@@ -49,7 +49,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 			return false
 		}
 		// Reserved says, for each address that the allocator must not assign, what uses it.
-		return st.isConfiguredAddress(a) || input.Reserved[a] == edgeHost
+		return st.isListenOrPublicAddress(a) || input.Reserved[a] == edgeHost
 	}
 	// headgate may replace the status of a Gateway of its class, whoever wrote it. Pass on to the allocator only the addresses that can
 	// be leases: those that the Gateway has leased already, and those in a pool that do not belong to the edge hosts. A configured VIP or
@@ -62,24 +62,24 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 			return false
 		}
 		inPool := slices.ContainsFunc(input.Pools, func(p ipam.Pool) bool { return p.Contains(a) })
-		return !inPool || st.isConfiguredAddress(a) || slices.Contains(st.Options.EdgeAddresses, a)
+		return !inPool || st.isListenOrPublicAddress(a) || slices.Contains(st.Options.EdgeAddresses, a)
 	}
 	possibleLeases := slices.DeleteFunc(slices.Clone(inStatus), cannotBeLease)
 	request.Status = snapshot.AddressStatus{WrittenByHeadgate: request.Status.WrittenByHeadgate, Addresses: possibleLeases}
 	hasLease := len(leased) > 0 || len(possibleLeases) > 0
-	wantsPoolAddress := slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isConfiguredAddress(a) })
+	wantsPoolAddress := slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenOrPublicAddress(a) })
 	switch {
 	case request.Unreadable && !hasLease: // The request is invalid, so the Gateway keeps the VIPs that it has.
-		chosen.served = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
+		chosen.listenAddresses = slices.DeleteFunc(slices.Clone(inStatus), func(a netip.Addr) bool {
 			return !st.isListenAddress(a) || st.Options.IsExclusive(a)
 		})
-		chosen.Addresses = chosen.served
+		chosen.Addresses = chosen.listenAddresses
 		return
 	case request.Unreadable || request.Pool != "": // The allocator decides.
 	case len(request.Wanted) > 0 && !wantsPoolAddress:
 		// All requested addresses belong to the edge hosts.
 		chosen.Addresses = request.Wanted
-		chosen.served = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
+		chosen.listenAddresses = slices.Compact(slices.SortedFunc(slices.Values(request.Wanted), netip.Addr.Compare))
 		// A public address cannot be bound, because it may belong to a router. Listen on all configured addresses in that case.
 		chosen.onAllListeners = slices.ContainsFunc(request.Wanted, func(a netip.Addr) bool { return !st.isListenAddress(a) })
 		return
@@ -95,7 +95,7 @@ func (st *Stage) chooseSite(gateway *core.Entry, input *ipam.Input) {
 	// In all other cases the Gateway gets its addresses from a pool. It must not mix them with addresses of the edge hosts.
 	chosen.pooled = true
 	chosen.AddressError = completeRequest(&request, gateway.Parsed.Meta.Namespace)
-	if at := slices.IndexFunc(request.Wanted, st.isConfiguredAddress); at >= 0 && !request.Unreadable {
+	if at := slices.IndexFunc(request.Wanted, st.isListenOrPublicAddress); at >= 0 && !request.Unreadable {
 		request.Unreadable = true
 		chosen.AddressError = fmt.Sprintf(
 			"%s belongs to the edge hosts; write only such addresses, or only a pool and its addresses", request.Wanted[at])
@@ -121,9 +121,9 @@ func (st *Stage) isListenAddress(a netip.Addr) bool {
 	return !a.IsUnspecified() && slices.ContainsFunc(st.Options.Listeners, func(l model.Listener) bool { return l.Address.Addr() == a })
 }
 
-// isConfiguredAddress reports whether an address is a listen address, or one of the configured public addresses.
+// isListenOrPublicAddress reports whether an address is a listen address, or one of the configured public addresses.
 // A public address may belong to a router in front of the gateway.
-func (st *Stage) isConfiguredAddress(a netip.Addr) bool {
+func (st *Stage) isListenOrPublicAddress(a netip.Addr) bool {
 	return st.isListenAddress(a) || slices.Contains(st.Options.PublicAddresses, a)
 }
 
@@ -161,9 +161,9 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 	for _, l := range leases {
 		if s := st.Gateways.Sites[l.Owner]; s != nil {
 			s.Addresses = ipam.Addresses(l.Assigned)
-			s.served = ipam.Addresses(l.Served)
+			s.listenAddresses = ipam.Addresses(l.Served)
 			// An assigned address is not served until it appears in the Gateway's status.
-			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.served, a) })
+			s.Pending = slices.ContainsFunc(s.Addresses, func(a netip.Addr) bool { return !slices.Contains(s.listenAddresses, a) })
 		}
 	}
 	for _, p := range problems {
@@ -180,7 +180,7 @@ func (st *Stage) applyLeases(leases []ipam.Lease, problems []problem.Problem) []
 func (st *Stage) addressesAt(s *site, port uint16) []netip.AddrPort {
 	var all []netip.AddrPort
 	if !s.onAllListeners {
-		for _, a := range s.served {
+		for _, a := range s.listenAddresses {
 			all = append(all, netip.AddrPortFrom(a, port))
 		}
 		return all

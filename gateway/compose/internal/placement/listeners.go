@@ -34,13 +34,13 @@ type Gateways struct {
 
 // gatewayParts holds the results that a gatewayBuild collects, and that Gateways keeps afterwards.
 type gatewayParts struct {
-	Placements map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
-	Placed     map[model.ListenerID]*Listener    // excludes closed listeners
-	Slots      slots                             // the owner of each address and port
+	Placements    map[snapshot.Key]*claim.Placement // the outcome for each Gateway, for its status
+	OpenListeners map[model.ListenerID]*Listener    // excludes closed listeners
+	Slots         slots                             // the owner of each address and port
 	// seenSecrets are the Secrets that were looked up. servedSecrets are those whose certificates are in the model.
 	seenSecrets, servedSecrets map[snapshot.Key]struct{}
 	LastGoodSecrets            map[snapshot.Key]*certs.LastGoodSecret // only for the Secrets that are invalid now
-	bundles                    map[string]*clientBundle               // parsed client CAs, by PEM text
+	clientCAsByPEM             map[string]*clientBundle               // parsed client CAs, by PEM text
 	Refused                    map[netip.AddrPort]string              // ports that this host cannot open, and why
 	ForwardedTCP, UDP          []netip.AddrPort                       // ports on the hosts' own addresses
 	Orders                     []ListenerOrder                        // ACME orders
@@ -56,7 +56,7 @@ type Listener struct {
 	// offered lists the listener's certificate Secrets, and usableCertificates holds the ones that could be parsed.
 	offered            []snapshot.Key
 	usableCertificates []*model.Certificate
-	Served             *model.PortListener // the listener as it appears in the model
+	ModelListener      *model.PortListener // the listener as it appears in the model
 }
 
 // gatewayBuild holds the temporary state while all listeners are placed.
@@ -88,13 +88,13 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	}
 	// DirtyStreams covers changes to Gateways, load balancers and addresses. The hostnames of routes matter only for ACME orders.
 	settingsChanged := in.DirtyStreams || ingressHasCustomTLS != out.ingressHasCustomTLS || out.Model == nil
-	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.seenSecrets) || st.routeNamesChanged(changedHosts)
+	changed := settingsChanged || collection.Intersect(in.DirtySecrets, out.seenSecrets) || st.routeHostnamesChanged(changedHosts)
 	if !changed {
 		return false
 	}
 	g := &gatewayBuild{Stage: st, quotaUsage: usageByNamespace{}, gatewayParts: gatewayParts{
-		Placements: map[snapshot.Key]*claim.Placement{}, Placed: map[model.ListenerID]*Listener{}, Slots: slots{},
-		seenSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, bundles: map[string]*clientBundle{},
+		Placements: map[snapshot.Key]*claim.Placement{}, OpenListeners: map[model.ListenerID]*Listener{}, Slots: slots{},
+		seenSecrets: map[snapshot.Key]struct{}{}, servedSecrets: map[snapshot.Key]struct{}{}, clientCAsByPEM: map[string]*clientBundle{},
 		Refused: map[netip.AddrPort]string{}, LastGoodSecrets: map[snapshot.Key]*certs.LastGoodSecret{}, routeOrders: routeOrders{},
 	}}
 	g.leases = map[claim.Key][]model.ServiceAddress{}
@@ -121,7 +121,7 @@ func (st *Stage) PlaceListeners(changedHosts []model.HostKey) bool {
 	if len(g.Refused) == 0 {
 		g.Refused = nil
 	}
-	st.Orders.Stale = st.Orders.Stale || !slices.Equal(g.Orders, out.Orders)
+	st.CertificateOrders.Stale = st.CertificateOrders.Stale || !slices.Equal(g.Orders, out.Orders)
 	out.gatewayParts = g.gatewayParts
 	out.ingressHasCustomTLS = ingressHasCustomTLS
 	in.DirtyStreams = true // TCP and UDP streams depend on the listeners, so rebuild them.
@@ -154,16 +154,16 @@ func (g *gatewayBuild) placeGateway(e *core.Entry, s *site) {
 // placeListener opens a listener on all its addresses, or on none, and returns its errors.
 func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 	faults := claim.ListenerFaults{Closed: l.Closed}
-	l.Served = &model.PortListener{
+	l.ModelListener = &model.PortListener{
 		ID: l.ID, Source: model.Source{Kind: l.Owner.Kind, Namespace: l.Owner.Namespace, Name: l.Owner.Name},
 		Closed: l.Closed, Stream: l.Protocol == claim.ListenTLS,
 	}
 	g.readCertificates(l, &faults)
 	g.readClientCAs(l, &faults)
-	if l.Served.Closed {
-		l.Served.Certificates = nil
-		l.Served.Waiting = nil // the hostnames that wait for an ACME certificate
-		l.Served.Clients = nil
+	if l.ModelListener.Closed {
+		l.ModelListener.Certificates = nil
+		l.ModelListener.Waiting = nil // the hostnames that wait for an ACME certificate
+		l.ModelListener.Clients = nil
 		l.usableCertificates = nil
 	}
 	for _, a := range l.Addresses {
@@ -183,16 +183,16 @@ func (g *gatewayBuild) placeListener(l *Listener) claim.ListenerFaults {
 		if why := g.checkLocalPort(l, a); why != "" {
 			faults.Port = why
 			faults.Closed = true
-			l.Served.Closed = true
+			l.ModelListener.Closed = true
 		}
 	}
 	g.checkUDP(l, &faults)
 	g.orderCertificates(l)
-	for _, c := range l.Served.Certificates {
+	for _, c := range l.ModelListener.Certificates {
 		g.servedSecrets[certs.KeyOf(c.ID)] = struct{}{}
 	}
-	if !l.Served.Closed {
-		g.Placed[l.ID] = l
+	if !l.ModelListener.Closed {
+		g.OpenListeners[l.ID] = l
 	}
 	return faults
 }
@@ -230,7 +230,7 @@ func (g *gatewayBuild) assembleModel() {
 		out.listeners = core.SortedListeners(out.listeners)
 		for _, s := range out.Sites {
 			if s.pooled {
-				m.Addresses = append(m.Addresses, s.served...)
+				m.Addresses = append(m.Addresses, s.listenAddresses...)
 			}
 		}
 		slices.SortFunc(m.Addresses, netip.Addr.Compare)
@@ -261,7 +261,7 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 	for _, s := range g.Slots.ServedByProxy() {
 		// A slot is one address and port. It is shared with Ingresses if a configured listener covers it and the address is not dedicated.
 		configuredIndex := g.configuredListenerIndex(s.address)
-		isDedicated := s.pooled || g.Options.IsExclusive(s.address.Addr())
+		isDedicated := s.dedicated || g.Options.IsExclusive(s.address.Addr())
 		port := &model.Port{
 			Address: s.address, Scheme: s.scheme, Shared: !isDedicated && configuredIndex >= 0, Listeners: map[model.HostName]model.ListenerID{},
 		}
@@ -273,8 +273,8 @@ func (g *gatewayBuild) addPorts(m *model.Gateways) {
 			}
 			for host, l := range overlappingSlot.Listeners {
 				port.Listeners[host] = l.ID
-				listeners[l.ID] = l.Served
-				hasOpenListener = hasOpenListener || !l.Served.Closed
+				listeners[l.ID] = l.ModelListener
+				hasOpenListener = hasOpenListener || !l.ModelListener.Closed
 			}
 		}
 		m.Ports = append(m.Ports, port)
@@ -301,14 +301,14 @@ func (g *gatewayBuild) addSocket(s *slot, configuredIndex int) {
 	out.listeners = append(out.listeners, model.Listener{
 		Address: s.address, Scheme: s.scheme, OpenedBy: s.namespace,
 		HTTP2:         s.scheme == model.HTTP || !http2Disabled,
-		ProxyProtocol: !s.pooled && proxyProtocolExpected,
+		ProxyProtocol: !s.dedicated && proxyProtocolExpected,
 	})
 }
 
 // canServe reports whether a configured listener that covers a slot can also serve it.
 func (g *gatewayBuild) canServe(l model.Listener, s *slot) bool {
 	switch {
-	case s.pooled:
+	case s.dedicated:
 		return g.canServePoolAddress(l, s.scheme)
 	// The address is reserved for certain Gateways, and the listener covers it only by listening on all addresses.
 	case g.Options.IsExclusive(s.address.Addr()) && l.Address != s.address:

@@ -75,7 +75,7 @@ func (st *Stage) runsKubernetes() bool {
 		return slices.Contains(st.Options.OwnAddresses, a) && !slices.Contains(st.Options.VIPs, a) && a != st.Options.ControlPlane.VIP
 	}
 	return slices.ContainsFunc(st.Options.APIServers, isOwn) ||
-		slices.ContainsFunc(st.Inputs.Last.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isOwn) })
+		slices.ContainsFunc(st.Inputs.LastSnapshot.Nodes, func(n *snapshot.Node) bool { return slices.ContainsFunc(n.InternalIPs, isOwn) })
 }
 
 // TakenPort describes another program that uses the port of a UDP listener.

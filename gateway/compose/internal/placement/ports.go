@@ -17,9 +17,9 @@ import (
 
 // slot is one port on one address, and the Gateway listeners or the Service that use it.
 type slot struct {
-	address netip.AddrPort
-	pooled  bool         // The address comes from a pool, so 0.0.0.0 and :: do not cover it.
-	scheme  model.Scheme // "" for plain TCP and UDP, which nginx does not handle
+	address   netip.AddrPort
+	dedicated bool         // The address comes from a pool, so 0.0.0.0 and :: do not cover it.
+	scheme    model.Scheme // "" for plain TCP and UDP, which nginx does not handle
 	// owner describes the first user of the slot, for messages. namespace is that user's namespace.
 	owner, namespace string
 	Listeners        map[model.HostName]*Listener // nil for the stream of a Service
@@ -71,7 +71,7 @@ func (all slots) getOrAdd(s *slot, transport model.Transport) *slot {
 
 func (all slots) add(l *Listener, a netip.AddrPort) {
 	s := all.getOrAdd(&slot{
-		address: a, pooled: l.pooled, scheme: schemeOf(l.Protocol), owner: l.title(), namespace: l.Owner.Namespace,
+		address: a, dedicated: l.pooled, scheme: schemeOf(l.Protocol), owner: l.title(), namespace: l.Owner.Namespace,
 		Listeners: map[model.HostName]*Listener{},
 	}, l.transport())
 	s.Listeners[l.Host] = l
@@ -92,7 +92,7 @@ func (all slots) overlapping(a netip.AddrPort, transport model.Transport, dedica
 		return found
 	}
 	for address, s := range byAddress {
-		if address != a.Addr() && !s.pooled && Overlapping(address, a.Addr()) {
+		if address != a.Addr() && !s.dedicated && Overlapping(address, a.Addr()) {
 			found = append(found, s)
 		}
 	}
@@ -135,7 +135,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 			continue
 		}
 		// g.leases holds the addresses that were allocated to each object.
-		where := site{onAllListeners: stream.On == claim.OnListeners, served: ipam.Addresses(g.leases[e.Served.Key()])}
+		where := site{onAllListeners: stream.On == claim.OnListeners, listenAddresses: ipam.Addresses(g.leases[e.Served.Key()])}
 		for _, a := range g.addressesAt(&where, stream.Port) {
 			dedicated := !where.onAllListeners && !g.isListenAddress(a.Addr())
 			// A pool address can always be reserved. On the hosts' addresses, an older object or a configured listener keeps the port.
@@ -145,7 +145,7 @@ func (g *gatewayBuild) reserveStreams(e *core.Entry) {
 					continue
 				}
 			}
-			g.Slots.getOrAdd(&slot{address: a, pooled: dedicated, owner: e.Served.Key().String()}, stream.Transport)
+			g.Slots.getOrAdd(&slot{address: a, dedicated: dedicated, owner: e.Served.Key().String()}, stream.Transport)
 		}
 	}
 }

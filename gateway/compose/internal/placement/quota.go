@@ -29,7 +29,7 @@ type listenerUsage struct {
 	listeners, nameBytes, tlsBytes int
 	ports                          map[uint16]bool
 	sockets                        map[netip.AddrPort]bool
-	counted                        map[string]bool // IDs of the certificates and CAs that tlsBytes includes
+	countedTLSIDs                  map[string]bool // IDs of the certificates and CAs that tlsBytes includes
 }
 
 // usageByNamespace holds the quota usage of each namespace. The key "" holds the total.
@@ -37,7 +37,7 @@ type usageByNamespace map[string]*listenerUsage
 
 func (all usageByNamespace) forNamespace(namespace string) *listenerUsage {
 	if all[namespace] == nil {
-		all[namespace] = &listenerUsage{ports: map[uint16]bool{}, sockets: map[netip.AddrPort]bool{}, counted: map[string]bool{}}
+		all[namespace] = &listenerUsage{ports: map[uint16]bool{}, sockets: map[netip.AddrPort]bool{}, countedTLSIDs: map[string]bool{}}
 	}
 	return all[namespace]
 }
@@ -49,8 +49,8 @@ func NameBytes(host model.HostName, id model.ListenerID) int {
 	return len(host) + len(id) + len(`"":"",`)
 }
 
-// tlsBytes returns the proxy memory that the listener's certificates and client CAs need, by ID.
-func (l *Listener) tlsBytes() map[string]int {
+// tlsBytesByID returns the proxy memory that the listener's certificates and client CAs need, by ID.
+func (l *Listener) tlsBytesByID() map[string]int {
 	sizes := map[string]int{}
 	for _, c := range l.usableCertificates {
 		sizes[string(c.ID)] = len(c.Key)
@@ -59,12 +59,12 @@ func (l *Listener) tlsBytes() map[string]int {
 		}
 	}
 	// The hostnames of the certificates are stored with the listener, so they count under its ID.
-	for _, c := range l.Served.Certificates {
+	for _, c := range l.ModelListener.Certificates {
 		for _, name := range c.Names {
 			sizes[string(l.ID)] += len(name)
 		}
 	}
-	if clientCAs := l.Served.Clients; clientCAs != nil {
+	if clientCAs := l.ModelListener.Clients; clientCAs != nil {
 		sizes[clientCAs.ID] = len(clientCAs.PEM)
 	}
 	return sizes
@@ -83,10 +83,10 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 	usage := g.quotaUsage.forNamespace(l.Owner.Namespace)
 	total := g.quotaUsage.forNamespace("")
 	// A certificate or CA that several listeners of the namespace share counts only once.
-	sizes := l.tlsBytes()
+	sizes := l.tlsBytesByID()
 	tlsBytes := usage.tlsBytes
 	for id, size := range sizes {
-		if !usage.counted[id] {
+		if !usage.countedTLSIDs[id] {
 			tlsBytes += size
 		}
 	}
@@ -114,7 +114,7 @@ func (g *gatewayBuild) chargeQuota(l *Listener) string {
 	usage.nameBytes += l.nameBytes()
 	usage.tlsBytes = tlsBytes
 	for id := range sizes {
-		usage.counted[id] = true
+		usage.countedTLSIDs[id] = true
 	}
 	return ""
 }

@@ -34,8 +34,8 @@ type Stage struct {
 	Freed ipam.History
 	// MetalLB holds all address pools, from MetalLB's objects and from the configuration.
 	MetalLB ipam.MetalLB
-	// leasedHere lists the addresses on this host's interfaces that come from current or recently ended leases.
-	leasedHere []netip.Addr
+	// localLeasedAddresses lists the addresses on this host's interfaces that come from current or recently ended leases.
+	localLeasedAddresses []netip.Addr
 	// refusedPorts maps each port that this host cannot open to the reason. The daemon finds that out, and tells the builder.
 	refusedPorts map[netip.AddrPort]string
 	// TakenUDP holds the UDP ports that other programs use. It also comes from the daemon.
@@ -61,7 +61,7 @@ func New(
 func (st *Stage) Inherit(from *Stage) {
 	st.Leases = from.Leases
 	st.Freed = from.Freed
-	st.leasedHere = from.leasedHere
+	st.localLeasedAddresses = from.localLeasedAddresses
 	st.refusedPorts = from.refusedPorts
 	st.TakenUDP = from.TakenUDP
 }

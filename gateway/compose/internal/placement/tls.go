@@ -28,7 +28,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		// Read returns nil, nil for a missing Secret. For an invalid Secret, it returns the error with the last good certificate, if any.
 		cert, err := g.certs.Read(key)
 		if cert == nil || err != nil {
-			faults.MissingSecret = certs.Missing(key, err)
+			faults.MissingSecret = certs.RefIfMissing(key, err)
 		}
 		switch {
 		case cert == nil && err == nil:
@@ -50,7 +50,7 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 		}
 		// List the certificate even if it cannot be read. If its Secret broke while the daemon was down, the proxy and the stream process
 		// still have the last good certificate.
-		l.Served.Certificates = append(l.Served.Certificates, named)
+		l.ModelListener.Certificates = append(l.ModelListener.Certificates, named)
 	}
 	if len(l.usableCertificates) > 0 {
 		return
@@ -59,25 +59,25 @@ func (g *gatewayBuild) readCertificates(l *Listener, faults *claim.ListenerFault
 	hasCertificateSource := len(l.Certificates) > 0 || len(l.Stored) > 0 // certificateRefs, or earlier ACME orders
 	terminatesTLS := l.Protocol == claim.ListenHTTPS || hasCertificateSource
 	switch {
-	case l.Protocol == claim.ListenHTTPS && l.Order != "": // The ACME order is still pending.
-		l.Served.Waiting = []model.HostName{l.Host} // Until it completes, clients get a self-signed certificate.
+	case l.Protocol == claim.ListenHTTPS && l.ACMEOrderName != "": // The ACME order is still pending.
+		l.ModelListener.Waiting = []model.HostName{l.Host} // Until it completes, clients get a self-signed certificate.
 	// The listener terminates TLS, and cannot expect ACME certificates for its routes. Its status says that it is closed. It stays in
 	// service only if a broken Secret is listed, because the proxy may still have that certificate.
 	case terminatesTLS && !l.OrdersForRoutes:
 		faults.Closed = true
-		l.Served.Closed = l.Served.Closed || len(l.Served.Certificates) == 0
+		l.ModelListener.Closed = l.ModelListener.Closed || len(l.ModelListener.Certificates) == 0
 	}
 }
 
 // readClientCAs loads the CAs that verify client certificates, and closes the listener if none is usable. There is no fallback to a
 // last good version, because that could admit a client that is no longer trusted.
 func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) {
-	if l.Clients == nil {
+	if l.ClientCAs == nil {
 		return
 	}
 	var texts, hashes []string
 	size := 0
-	for _, bundle := range l.Clients.Bundles {
+	for _, bundle := range l.ClientCAs.Bundles {
 		switch parsed := g.readBundle(bundle.PEM); {
 		case parsed.err != nil:
 			faults.Authority = fmt.Sprintf("%s cannot verify clients: %v", bundle.From, parsed.err)
@@ -93,7 +93,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	if len(texts) == 0 {
 		faults.NoAuthority = true
 		faults.Closed = true
-		l.Served.Closed = true
+		l.ModelListener.Closed = true
 		return
 	}
 	// Listeners with the same CAs share one copy of the PEM text.
@@ -101,7 +101,7 @@ func (g *gatewayBuild) readClientCAs(l *Listener, faults *claim.ListenerFaults) 
 	if g.clientCAs[id] == "" {
 		g.clientCAs[id] = strings.Join(texts, "")
 	}
-	l.Served.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.Clients.Optional}
+	l.ModelListener.Clients = &model.ClientAuthorities{ID: id, PEM: g.clientCAs[id], Optional: l.ClientCAs.Optional}
 }
 
 // clientBundle is the result of parsing one ca.crt.
@@ -112,12 +112,12 @@ type clientBundle struct {
 
 // readBundle parses a CA bundle, or reuses the result from this build or the previous one.
 func (g *gatewayBuild) readBundle(text string) *clientBundle {
-	parsed := cmp.Or(g.bundles[text], g.Gateways.bundles[text])
+	parsed := cmp.Or(g.clientCAsByPEM[text], g.Gateways.clientCAsByPEM[text])
 	if parsed == nil {
 		ca, err := pki.ParseCABundle([]byte(text))
 		parsed = &clientBundle{ca: string(ca), hash: core.HashOfTexts(string(ca)), err: err}
 	}
-	g.bundles[text] = parsed
+	g.clientCAsByPEM[text] = parsed
 	return parsed
 }
 
@@ -130,7 +130,7 @@ type portName struct {
 // overlappingCertificates finds the listeners that share a port and have certificates that are valid for the same hostname.
 // For example, two listeners on port 443 overlap if one has a certificate for shop.example.com, and the other for *.example.com.
 func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) map[model.ListenerID]bool {
-	holders := g.listenersByCertificateName(listeners)
+	listenersByName := g.listenersByCertificateName(listeners)
 	overlapping := map[model.ListenerID]bool{}
 	// markOverlap marks each listener in candidates for which others contains a different listener.
 	markOverlap := func(candidates, others map[model.ListenerID]bool) {
@@ -142,13 +142,13 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 		}
 	}
 	// Listeners overlap if they have the same name, or if one has a wildcard that covers the name of another.
-	for certName, ids := range holders {
+	for certName, ids := range listenersByName {
 		markOverlap(ids, ids)
 		_, parent, _ := strings.Cut(certName.name, ".")
-		wildcardHolders := holders[portName{certName.port, "*." + parent}]
-		markOverlap(ids, wildcardHolders)
-		if len(wildcardHolders) == 1 { // Several listeners with the same wildcard already overlap with each other.
-			markOverlap(wildcardHolders, ids)
+		wildcardListeners := listenersByName[portName{certName.port, "*." + parent}]
+		markOverlap(ids, wildcardListeners)
+		if len(wildcardListeners) == 1 { // Several listeners with the same wildcard already overlap with each other.
+			markOverlap(wildcardListeners, ids)
 		}
 	}
 	if len(overlapping) == 0 {
@@ -160,9 +160,9 @@ func (g *gatewayBuild) overlappingCertificates(listeners []claim.PortListener) m
 // listenersByCertificateName maps each port and DNS name to the served listeners that have a certificate for that name.
 func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener) map[portName]map[model.ListenerID]bool {
 	const maxNames = 100 // per certificate; the same limit as Let's Encrypt's
-	holders := map[portName]map[model.ListenerID]bool{}
+	listenersByName := map[portName]map[model.ListenerID]bool{}
 	for i := range listeners {
-		l := g.Placed[listeners[i].ID]
+		l := g.OpenListeners[listeners[i].ID]
 		if l == nil {
 			continue
 		}
@@ -172,15 +172,15 @@ func (g *gatewayBuild) listenersByCertificateName(listeners []claim.PortListener
 				continue
 			}
 			for _, name := range c.Names[:min(len(c.Names), maxNames)] {
-				at := portName{l.Port, model.Lower(name)}
-				if holders[at] == nil {
-					holders[at] = map[model.ListenerID]bool{}
+				portAndName := portName{l.Port, model.Lower(name)}
+				if listenersByName[portAndName] == nil {
+					listenersByName[portAndName] = map[model.ListenerID]bool{}
 				}
-				holders[at][l.ID] = true
+				listenersByName[portAndName][l.ID] = true
 			}
 		}
 	}
-	return holders
+	return listenersByName
 }
 
 // keepCertificate stores the last good certificate of an invalid Secret, so that it survives a restart. An existing entry is reused.

@@ -97,7 +97,7 @@ func (b Baseline) Weaker(route, other *model.Route) bool {
 func (b Baseline) ownChecks(route *model.Route) string {
 	checks := strings.TrimSuffix(route.Checks, b.Checks)
 	// The default policies are the first entries, in the order of this list. The strength of each is not known here, so try every suffix.
-	for _, ref := range edgepolicy.Defaults(b.Policies, route.Source.Namespace) {
+	for _, ref := range edgepolicy.RefsForNamespace(b.Policies, route.Source.Namespace) {
 		for _, mark := range []string{separator, limitsMark, bansMark} {
 			checks = strings.TrimPrefix(checks, ref.String()+mark)
 		}

@@ -12,23 +12,23 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Delegated is one delegation rule, together with the EdgePolicy that contains it. The rule says which namespaces may serve which
+// DelegationRule is one delegation rule, together with the EdgePolicy that contains it. The rule says which namespaces may serve which
 // paths of a hostname, for example "/blog belongs to the namespace blog".
-type Delegated struct {
+type DelegationRule struct {
 	*edgepolicy.Delegation
 	Policy snapshot.Key
 }
 
-// Refusal returns the error message for a path that is not delegated to a namespace.
-func (d Delegated) Refusal(namespace, path string) string {
+// DenialMessage returns the error message for a path that is not delegated to a namespace.
+func (d DelegationRule) DenialMessage(namespace, path string) string {
 	return fmt.Sprintf("EdgePolicy %s does not delegate %s of host %q to namespace %s", d.Policy, problem.Quote(path), d.Host, namespace)
 }
 
 // DelegationsOn lists the delegation rules of the policies that apply to a hostname.
-func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []Delegated) {
+func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []DelegationRule) {
 	for _, p := range policies {
 		for _, d := range p.Delegations(host) {
-			all = append(all, Delegated{d, p.Key})
+			all = append(all, DelegationRule{d, p.Key})
 		}
 	}
 	return all
@@ -36,13 +36,13 @@ func DelegationsOn(policies []*edgepolicy.Policy, host model.HostName) (all []De
 
 // FindDenial returns the first rule that denies a namespace some of the paths in extent, and an example of such a path. The path is ""
 // if everything is allowed.
-func FindDenial(rules []Delegated, namespace string, extent edgepolicy.Extent) (rule Delegated, path string) {
+func FindDenial(rules []DelegationRule, namespace string, extent edgepolicy.Extent) (rule DelegationRule, path string) {
 	for _, d := range rules {
 		if path := d.ForbiddenPath(namespace, extent); path != "" {
 			return d, path
 		}
 	}
-	return Delegated{}, ""
+	return DelegationRule{}, ""
 }
 
 // WhyHostDenied explains why a namespace may not serve all paths of a hostname, or returns "". The catch-all host is always allowed,
@@ -55,7 +55,7 @@ func WhyHostDenied(policies []*edgepolicy.Policy, namespace string, name model.H
 	if path == "" {
 		return ""
 	}
-	return rule.Refusal(namespace, path)
+	return rule.DenialMessage(namespace, path)
 }
 
 // ExtentOf returns the set of paths that a match may cover. It ignores conditions such as headers, which only choose among matches of

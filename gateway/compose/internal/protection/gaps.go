@@ -38,8 +38,8 @@ const (
 type Hidden struct {
 	// Rules are in matching order.
 	Rules []Rule
-	// Before lists the rules that get requests before this host does.
-	Before []Rule
+	// EarlierRules lists the rules that get requests before this host does.
+	EarlierRules []Rule
 	// Name and Port, if set, limit the rules to the requests for that hostname and port.
 	Name model.HostName
 	Port uint16
@@ -133,7 +133,7 @@ func (c *comparison) compare(hidden *Hidden) {
 		protected := &hidden.Rules[i]
 		// Skip a rule that protects nothing or is withdrawn itself. Of a rule with several variants, compare only the first.
 		hasNoChecks := protected.Checks == ""
-		if hasNoChecks || protected.Withdrawn || protected.Variant.Follows() {
+		if hasNoChecks || protected.Withdrawn || protected.Variant.ContinuesRule() {
 			continue
 		}
 		c.comparisons += len(served)
@@ -176,9 +176,9 @@ func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidde
 			// This check is costly, so it runs only once an overlap has been found.
 			if isFirstOverlap {
 				isFirstOverlap = false
-				c.comparisons += len(hidden.Before) + i
+				c.comparisons += len(hidden.EarlierRules) + i
 				// If an earlier rule would take all its requests anyway, the rule protects nothing.
-				if slices.ContainsFunc(hidden.Before, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
+				if slices.ContainsFunc(hidden.EarlierRules, takesAll) || slices.ContainsFunc(hidden.Rules[:i], takesAll) {
 					return
 				}
 			}
@@ -186,7 +186,7 @@ func (c *comparison) reachedRoutes(served []Rule, protected *Rule, hidden *Hidde
 				return
 			}
 			// Stop at the first rule that certainly takes all remaining requests.
-			lastVariant := k+1 == len(served) || !served[k+1].Variant.Follows()
+			lastVariant := k+1 == len(served) || !served[k+1].Variant.ContinuesRule()
 			beatsLaterRoutes := !r.Match.Vague && r.Match.Path.Under == ""
 			if lastVariant && beatsLaterRoutes && r.covers(protected) {
 				return
@@ -272,7 +272,7 @@ func (c *comparison) closeGap(served *Rule, hidden *Hidden, i int, closingRules 
 	for k := range hidden.Rules[:i] {
 		earlier := &hidden.Rules[k]
 		_, closesRouteToo := slices.BinarySearch(closingRules, k)
-		if closesRouteToo || earlier.Withdrawn || earlier.Variant.Follows() {
+		if closesRouteToo || earlier.Withdrawn || earlier.Variant.ContinuesRule() {
 			continue
 		}
 		if !earlier.overlaps(protected) || !earlier.overlaps(served) {
@@ -352,7 +352,7 @@ func Duplicates(routes []*model.Route, baselineChecks string) (indexes []int) {
 		}
 	}
 	for i, r := range routes {
-		if conditions := seen[r.Match.Path]; conditions != nil && !r.Variant.Follows() {
+		if conditions := seen[r.Match.Path]; conditions != nil && !r.Variant.ContinuesRule() {
 			when := r.Match.When.String()
 			if conditions[when] && r.Checks != baselineChecks {
 				indexes = append(indexes, i)

@@ -36,10 +36,10 @@ func RulesOf(host model.HostKey, routes []*model.Route) []Rule {
 			if host.Listener != "" { // A Gateway API regex must match the whole path.
 				path.Value = model.WholeRegex(path.Value)
 			}
-			var length int
-			rule.literalPrefix, length = model.LiteralStart(path.Value) // `/API/v\d+` gives "/api/v", which takes 6 bytes of the pattern
+			var literalBytes int
+			rule.literalPrefix, literalBytes = model.LiteralStart(path.Value) // `/API/v\d+` gives "/api/v", which takes 6 bytes of the pattern
 			// The regex is literal if it consists only of its literal prefix, and does not turn on case-sensitive matching.
-			rule.literal = length == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
+			rule.literal = literalBytes == len(path.Value) && !strings.HasPrefix(path.Value, urlmatch.MatchCase)
 		case model.PathExact, model.PathBeginning: // Their value already is the literal prefix.
 		}
 		rules = append(rules, rule)

@@ -40,13 +40,13 @@ func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 	key := snapshot.Key{Namespace: c.Version.Meta.Namespace, Name: settings.Secret}
 	// Rebuild the route when the Secret changes, and have the daemon fetch the Secret by name.
 	b.SeenSecrets = append(b.SeenSecrets, key)
-	b.PeerSecretKeys = append(b.PeerSecretKeys, key)
+	b.BackendSecretKeys = append(b.BackendSecretKeys, key)
 	// If the Secret has become unusable, this returns both an error and the last good version, if there was one.
 	secret, err := b.certs.ReadBackendSecret(key)
 	// Verification needs a CA. If the Secret has lost its ca.crt, fall back to the last version that had one.
 	lacksCA := secret != nil && len(secret.CA) == 0
 	if settings.Verify && lacksCA {
-		secret = secret.WithCA() // nil if no version had a CA
+		secret = secret.NewestWithCA() // nil if no version had a CA
 		if err == nil {
 			err = fmt.Errorf("it has no ca.crt, which %s needs; write the authorities in PEM there",
 				c.Version.Object.Setting("proxy-ssl-verify").Name)
@@ -67,7 +67,7 @@ func (b *Builder) setBackendTLS(c *ClaimedPath, r *model.Route, ref upstream.Ref
 func (b *Builder) reportBackendSecret(c *ClaimedPath, key snapshot.Key, lastGood *certs.LastGoodSecret, err error) {
 	field := c.Version.Object.Setting("proxy-ssl-secret").Field
 	p := c.Version.Problem(field, problem.InvalidCertificate, fmt.Sprintf("Secret %s cannot be used: %v", key, err))
-	p.Missing = certs.Missing(key, err) // set if the Secret has yet to be filled, as opposed to being broken
+	p.Missing = certs.RefIfMissing(key, err) // set if the Secret has yet to be filled, as opposed to being broken
 	if errors.Is(err, certs.ErrNoSecret) {
 		p = c.Version.Problem(field, problem.SecretNotFound, fmt.Sprintf(
 			"there is no Secret %s of type %s or Opaque; create it with tls.crt and tls.key, with ca.crt, or with all three",

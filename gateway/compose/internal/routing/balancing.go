@@ -33,7 +33,7 @@ func (b *Builder) ChooseBalancing(overrides *claim.Balancing, service *snapshot.
 	}
 	choice.Variant, choice.Cookie = b.upstreams.VariantFor(service, overrides)
 	if choice.Variant != "" {
-		collection.Store(&b.overlays, choice.Variant, overrides) // Remember the overrides, so that a later stage can build the variant.
+		collection.Store(&b.overridesByVariant, choice.Variant, overrides) // Remember the overrides, so that a later stage can build the variant.
 	}
 	collection.Store(&b.choices, key, choice)
 	return choice

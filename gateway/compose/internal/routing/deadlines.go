@@ -11,10 +11,10 @@ import (
 // maxIdleTimeout is about the longest timeout that nginx's timers support.
 const maxIdleTimeout = 24 * 24 * time.Hour
 
-// addDelivery applies a model.Delivery to a route: the Gateway API settings for deadlines, retries, session persistence and backend TLS.
-func (b *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
+// applyDeliverySettings applies a model.Delivery to a route: the Gateway API settings for deadlines, retries, session persistence and backend TLS.
+func (b *Builder) applyDeliverySettings(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
-	wanted := settings.Delivery
+	deliverySettings := settings.Delivery
 	if r.RespondsItself() { // The route only redirects, so it has no backend.
 		return
 	}
@@ -22,16 +22,16 @@ func (b *Builder) addDelivery(c *ClaimedPath, r *model.Route) {
 	// that they do not end a request earlier.
 	if settings.NoIdleTimeout {
 		idleTimeout := maxIdleTimeout
-		if wanted != nil {
+		if deliverySettings != nil {
 			// Prefer the deadline of one try to the deadline of the whole request. Each is zero if it is not set.
-			deadline := cmp.Or(wanted.Try, wanted.Request, maxIdleTimeout)
+			deadline := cmp.Or(deliverySettings.Try, deliverySettings.Request, maxIdleTimeout)
 			idleTimeout = min(maxIdleTimeout, deadline+time.Second) // The extra second lets the deadline expire first.
 		}
 		r.Timeouts.Send = max(r.Timeouts.Send, idleTimeout)
 		r.Timeouts.Read = max(r.Timeouts.Read, idleTimeout)
 	}
-	if wanted != nil {
-		r.Filters = append(r.Filters, delivery.New(b.Env(c, r), wanted))
+	if deliverySettings != nil {
+		r.Filters = append(r.Filters, delivery.New(b.Env(c, r), deliverySettings))
 		r.Profile = supervisedProfile(r.Profile)
 	}
 }
@@ -55,10 +55,10 @@ func supervisedProfile(p model.Profile) model.Profile {
 
 // supervisedProfiles returns two supervised profiles: one for cleartext backends, and one for TLS backends.
 func supervisedProfiles(p model.Profile) []model.Profile {
-	secured := p
-	secured.Protocol = model.ProtocolHTTPS
+	withTLS := p
+	withTLS.Protocol = model.ProtocolHTTPS
 	if p.Protocol == model.ProtocolGRPC {
-		secured.Protocol = model.ProtocolGRPCS
+		withTLS.Protocol = model.ProtocolGRPCS
 	}
-	return []model.Profile{supervisedProfile(p), supervisedProfile(secured)}
+	return []model.Profile{supervisedProfile(p), supervisedProfile(withTLS)}
 }

@@ -20,21 +20,21 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 		st.unitsOfSecret.Add(key, unit)
 		// Secrets that are not watched automatically must be fetched by name. Certificates from ACME are not in the cluster at all.
 		fetchByName := key.Namespace != claim.IssuedNamespace && !st.Inputs.HasTLSSecret(key)
-		collection.Mark(st.unlistedSecrets, key, fetchByName) // Adds the key to the set, or removes it.
+		collection.Mark(st.secretsToFetchByName, key, fetchByName) // Adds the key to the set, or removes it.
 	}
 	for _, key := range out.configMaps {
 		st.unitsOfConfigMap.Add(key, unit)
 	}
 	for _, ref := range out.upstreams {
-		st.upstreams.Use(ref, out.overlays[ref.Variant]) // An overlay holds the balancing settings that the unit overrides.
+		st.upstreams.Use(ref, out.overridesByVariant[ref.Variant]) // An overlay holds the balancing settings that the unit overrides.
 	}
 	for _, key := range out.peerSecrets { // Secrets for authentication and for TLS to backends
-		st.certs.PeerSecretUsers[key]++
+		st.certs.NamedSecretUsers[key]++
 	}
 	st.upstreams.CountCallers(out.calledUpstreams, 1) // upstreams that filters call
 	st.allIdentities.Use(out.identities)              // TLS settings for backends
 	st.allFastCGI.Use(out.fastcgis)
-	st.allClients.Use(out.clients) // IP allow-lists
+	st.allIPAllowLists.Use(out.ipAllowLists) // IP allow-lists
 	st.sharedValues.Use(out.shared)
 	// A profile is a set of proxy settings in nginx.conf. Count those in use, and those requested, which a quota may deny.
 	st.profiles.use(out.Profiles)
@@ -45,7 +45,7 @@ func (st *Stage) Use(unit core.Unit, out *Output) {
 }
 
 // Release undoes Use for the previous output of a unit. next is the output that has replaced it, or nil.
-func (st *Stage) Release(unit core.Unit, out, next *Output) {
+func (st *Stage) Release(unit core.Unit, previous, next *Output) {
 	if next == nil {
 		next = &Output{}
 	}
@@ -57,26 +57,26 @@ func (st *Stage) Release(unit core.Unit, out, next *Output) {
 			}
 		}
 	}
-	release(st.unitsOfService, out.services, next.services)
-	release(st.unitsOfSecret, out.Secrets, next.Secrets)
-	release(st.unitsOfConfigMap, out.configMaps, next.configMaps)
-	for _, ref := range out.upstreams {
+	release(st.unitsOfService, previous.services, next.services)
+	release(st.unitsOfSecret, previous.Secrets, next.Secrets)
+	release(st.unitsOfConfigMap, previous.configMaps, next.configMaps)
+	for _, ref := range previous.upstreams {
 		st.upstreams.Release(ref)
 	}
-	for _, key := range out.peerSecrets {
-		st.certs.PeerSecretUsers[key]--
-		if st.certs.PeerSecretUsers[key] == 0 {
-			delete(st.certs.PeerSecretUsers, key)
+	for _, key := range previous.peerSecrets {
+		st.certs.NamedSecretUsers[key]--
+		if st.certs.NamedSecretUsers[key] == 0 {
+			delete(st.certs.NamedSecretUsers, key)
 		}
 	}
-	st.upstreams.CountCallers(out.calledUpstreams, -1)
-	st.allIdentities.Release(out.identities)
-	st.allFastCGI.Release(out.fastcgis)
-	st.allClients.Release(out.clients)
-	st.sharedValues.Release(out.shared)
-	st.profiles.release(out.Profiles)
-	st.requests.release(out.requestedProfiles)
-	if id := out.Host.Certificate; id != "" {
+	st.upstreams.CountCallers(previous.calledUpstreams, -1)
+	st.allIdentities.Release(previous.identities)
+	st.allFastCGI.Release(previous.fastcgis)
+	st.allIPAllowLists.Release(previous.ipAllowLists)
+	st.sharedValues.Release(previous.shared)
+	st.profiles.release(previous.Profiles)
+	st.requests.release(previous.requestedProfiles)
+	if id := previous.Host.Certificate; id != "" {
 		st.certs.CountUsers(certs.KeyOf(id), -1)
 	}
 }

@@ -21,8 +21,8 @@ func (b *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 	}
 	settings := path.Path.Settings
 	env := b.Env(path, route) // looks up referenced objects, and reports problems on the Ingress
-	setting := path.Version.Object.Setting("fastcgi-params-configmap")
-	configMap, err := env.OptionalConfigMap(settings.FastCGIParams, setting)
+	annotation := path.Version.Object.Setting("fastcgi-params-configmap")
+	configMap, err := env.OptionalConfigMap(settings.FastCGIParams, annotation)
 	if err != nil {
 		return err.Error()
 	}
@@ -37,7 +37,7 @@ func (b *Builder) setFastCGI(path *ClaimedPath, route *model.Route) string {
 		param, err := model.ParseFastCGIParam(name, data[name])
 		if err != nil {
 			// This reports the full error, and returns the short reason "ConfigMap ... cannot be used".
-			reason := env.RefuseConfigMap(configMap.Key, setting, err.Error())
+			reason := env.RefuseConfigMap(configMap.Key, annotation, err.Error())
 			return reason.Error()
 		}
 		f.Params = append(f.Params, param)

@@ -64,8 +64,8 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 		return nil, w.env.Refuse(setting, problem.InvalidAnnotation, fmt.Sprintf(
 			"Secret %s is in another namespace; copy it into namespace %s and write its name", key, namespace))
 	}
-	w.SeenSecrets = append(w.SeenSecrets, key)       // Rebuild the path when the Secret changes.
-	w.PeerSecretKeys = append(w.PeerSecretKeys, key) // Have the daemon fetch the Secret by name.
+	w.SeenSecrets = append(w.SeenSecrets, key)             // Rebuild the path when the Secret changes.
+	w.BackendSecretKeys = append(w.BackendSecretKeys, key) // Have the daemon fetch the Secret by name.
 	switch secret := w.Inputs.Secrets[key]; {
 	case secret == nil || secret.Type == core.TLSSecretType: // A TLS Secret counts as missing: filters accept only Opaque Secrets.
 		why := fmt.Sprintf("there is no Secret %s of type Opaque; create it with %s", problem.SecretName(key), content)
@@ -77,9 +77,9 @@ func (w *filterWorld) Secret(ref claim.Ref, setting claim.Setting, content strin
 	}
 }
 
-// inUse reports whether this is the current version of a Secret, and some object references it.
-func (st *Stage) inUse(secret *snapshot.Secret) bool {
-	return st.Inputs.Secrets[secret.Key] == secret && st.certs.PeerSecretUsers[secret.Key] > 0
+// isSecretInUse reports whether this is the current version of a Secret, and some object references it.
+func (st *Stage) isSecretInUse(secret *snapshot.Secret) bool {
+	return st.Inputs.Secrets[secret.Key] == secret && st.certs.NamedSecretUsers[secret.Key] > 0
 }
 
 // ConfigMap returns a ConfigMap whose entries fit into claim.MaxConfigMapBytes. An error makes the path fail closed.
@@ -133,7 +133,7 @@ func (w *filterWorld) OptionalConfigMap(ref claim.Ref, setting claim.Setting) (*
 	if _, why, allowed := w.findConfigMap(key); !allowed {
 		message := fmt.Sprintf("%s: ConfigMap %s cannot be used: %s", setting.Title, key, why)
 		warning := w.claimedPath.Version.Warning(setting.Field, problem.InvalidConfigMap, message)
-		w.Report(warning.Until(problem.ServedWithout)) // Until adds to the message what happens until the problem is fixed.
+		w.Report(warning.WithOutcome(problem.ServedWithout)) // Until adds to the message what happens until the problem is fixed.
 		return nil, nil
 	}
 	return w.ConfigMap(ref, setting)
@@ -168,15 +168,15 @@ func encodedSize(data map[string]string) int {
 }
 
 // Backend returns the upstream for a Service that a filter calls, such as a mirror.
-func (w *filterWorld) Backend(to claim.Callee) (model.UpstreamID, error) {
+func (w *filterWorld) Backend(callee claim.Callee) (model.UpstreamID, error) {
 	// Resolve the Service as if it were the backend of a copy of the path.
-	other := *w.claimedPath
-	other.Path = &claim.Path{Position: w.claimedPath.Path.Position, Backend: to.Backend, Settings: to.Settings}
-	ref, _, why := w.resolveBackend(&other)
+	calleePath := *w.claimedPath
+	calleePath.Path = &claim.Path{Position: w.claimedPath.Path.Position, Backend: callee.Backend, Settings: callee.Settings}
+	ref, _, why := w.resolveBackend(&calleePath)
 	if why != "" {
 		return "", errors.New(why)
 	}
-	w.remoteUpstreams = append(w.remoteUpstreams, ref)
+	w.calledUpstreams = append(w.calledUpstreams, ref)
 	return ref.ID(), nil
 }
 
@@ -189,8 +189,8 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 	}
 	w.UsedUpstreams = append(w.UsedUpstreams, ref)
 	ownService := snapshot.Key{Namespace: w.claimedPath.Version.Meta.Namespace, Name: w.claimedPath.Path.Backend.Service}
-	ownBackends := w.servicesBehind(ownService)
-	for _, service := range w.servicesBehind(key) {
+	ownBackends := w.externalNameChain(ownService)
+	for _, service := range w.externalNameChain(key) {
 		hasProtectedRoute := w.Inputs.ProtectedServices[service] > 0
 		if hasProtectedRoute || slices.Contains(ownBackends, service) || len(w.policiesOfService(service)) > 0 {
 			return ref.ID(), true
@@ -202,11 +202,11 @@ func (w *filterWorld) FirstPort(key snapshot.Key, setting claim.Setting) (id mod
 // Remote resolves a URL that a filter calls, such as an auth-url.
 func (w *filterWorld) Remote(url *claim.URL, setting claim.Setting) (model.Remote, []problem.Problem, error) {
 	resolver := &urlResolver{Builder: w.Builder, version: w.claimedPath.Version, field: setting.Field, url: url}
-	to, why := resolver.resolveURL()
+	remote, why := resolver.resolveURL()
 	if why != "" {
-		return to, resolver.problems, errors.New(why)
+		return remote, resolver.problems, errors.New(why)
 	}
-	return to, resolver.problems, nil
+	return remote, resolver.problems, nil
 }
 
 // Share registers a value that is sent to the proxy once for all routes. value is called only if the name is new.
@@ -228,7 +228,7 @@ func (w *filterWorld) ShareClients(c *model.IPAllowList) string {
 // filter. The plugin can then be installed, and add or remove its body hook, without an nginx reload.
 func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	ingressProfile := w.DefaultProfile
-	ingressProfile.Steps = true // Enables the Lua phases that run filters.
+	ingressProfile.RunsFilters = true // Enables the Lua phases that run filters.
 
 	ingressWithBodyFilter := ingressProfile
 	ingressWithBodyFilter.BodyFilter = true
@@ -237,7 +237,7 @@ func (w *filterWorld) Plugin(name string) *snapshot.Plugin {
 	httpRouteWithBodyFilter.BodyFilter = true
 
 	w.preloaded = []model.Profile{ingressProfile, ingressWithBodyFilter, httpRouteWithBodyFilter}
-	return w.Inputs.Last.Plugin(name) // Last is the newest snapshot of all objects.
+	return w.Inputs.LastSnapshot.Plugin(name) // Last is the newest snapshot of all objects.
 }
 
 // Provider returns the fetched state of an identity provider, or nil. The dependency is tracked like a Service, under a special key.
@@ -310,18 +310,18 @@ func (r *urlResolver) localAddressOf(listener model.Listener) (_ netip.Addr, fou
 	if !bound.IsUnspecified() {
 		return bound, true
 	}
-	for _, own := range r.Options.OwnAddresses {
+	for _, hostAddress := range r.Options.OwnAddresses {
 		// Skip virtual IPs, which can move to another host. The list of denied backend addresses identifies them by the reason VIP.
-		isVirtualIP := r.Denied.Refuse(own) == reach.VIP
-		if own.IsGlobalUnicast() && own.Is4() == bound.Is4() && !isVirtualIP {
-			return own, true
+		isVirtualIP := r.DeniedAddresses.Refuse(hostAddress) == reach.VIP
+		if hostAddress.IsGlobalUnicast() && hostAddress.Is4() == bound.Is4() && !isVirtualIP {
+			return hostAddress, true
 		}
 	}
 	return netip.Addr{}, false
 }
 
-// servicesBehind lists a Service and the chain of Services that its ExternalName may refer to, regardless of DNS.
-func (b *Builder) servicesBehind(key snapshot.Key) []snapshot.Key {
+// externalNameChain lists a Service and the chain of Services that its ExternalName may refer to, regardless of DNS.
+func (b *Builder) externalNameChain(key snapshot.Key) []snapshot.Key {
 	keys := []snapshot.Key{key}
 	for range snapshot.MaxAliases {
 		s := b.Inputs.Services[key]

@@ -47,12 +47,12 @@ func (b *Builder) addFilters(claimed *ClaimedPath, route *model.Route) string {
 		return why
 	}
 	// A Service in another namespace may trust a header such as X-User. Strip such headers, so that this route cannot forge them.
-	if why := b.withholdIdentity(claimed, route); why != "" {
+	if why := b.stripIdentityHeaders(claimed, route); why != "" {
 		return why
 	}
-	b.addDelivery(claimed, route)                // Gateway API deadlines, retries and backend TLS
-	why := b.dialect.Finish(claimed, route)      // the steps specific to Ingresses or to Gateway API
-	route.Profile.Steps = len(route.Filters) > 0 // Enable the nginx phases that run filters.
+	b.applyDeliverySettings(claimed, route)            // Gateway API deadlines, retries and backend TLS
+	why := b.dialect.Finish(claimed, route)            // the steps specific to Ingresses or to Gateway API
+	route.Profile.RunsFilters = len(route.Filters) > 0 // Enable the nginx phases that run filters.
 	return why
 }
 
@@ -62,8 +62,8 @@ func (b *Builder) UseAllowList(c *model.IPAllowList) model.IPAllowListID {
 	if c == nil {
 		return ""
 	}
-	if b.clients[c.ID] == nil {
-		collection.Store(&b.clients, c.ID, c)
+	if b.ipAllowLists[c.ID] == nil {
+		collection.Store(&b.ipAllowLists, c.ID, c)
 	}
 	return c.ID
 }
@@ -80,8 +80,8 @@ func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 	if attached == nil {
 		return "" // The path has no policies.
 	}
-	if attached.Closed != "" {
-		return attached.Closed // the reason why one of the policies cannot be applied
+	if attached.ClosedReason != "" {
+		return attached.ClosedReason // the reason why one of the policies cannot be applied
 	}
 	route.Filters = slices.Concat(route.Filters, attached.Filters)
 	// A Fitter adapts its filter to this route, or returns nil to remove it.
@@ -110,8 +110,8 @@ func (b *Builder) addPolicies(claimed *ClaimedPath, route *model.Route) string {
 		for name, value := range values {
 			collection.Store(&b.shared, name, value)
 		}
-		for _, clients := range lists {
-			b.UseAllowList(clients)
+		for _, allowList := range lists {
+			b.UseAllowList(allowList)
 		}
 	}
 	return ""

@@ -29,13 +29,13 @@ func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 		claim.RequestHost: string(name), claim.RouteNamespace: route.Source.Namespace, claim.RouteName: route.Source.Name,
 		claim.RouteService: route.Source.Service, claim.RoutePort: route.Source.Port,
 	}
-	value := func(f claim.PeerHostField) string { return variables[f] }
+	lookUpVariable := func(f claim.PeerHostField) string { return variables[f] }
 	// On a wildcard or catch-all host, $host is known only when a request arrives.
 	isWildcard := name == model.AnyHost || name.Wildcard()
 	if isWildcard {
 		variables[claim.RequestHost] = "host" // A sample value, so that the rest can be validated.
 	}
-	host, err := claimed.Path.Settings.PeerHost.Resolve(value) // expands the variables and validates the result
+	host, err := claimed.Path.Settings.PeerHost.Resolve(lookUpVariable) // expands the variables and validates the result
 	if err != nil {
 		setting := claimed.Version.Object.Setting("upstream-vhost")
 		b.Problems = append(b.Problems, claimed.Version.Problem(setting.Field, problem.InvalidAnnotation, fmt.Sprintf(
@@ -43,8 +43,8 @@ func (b *Builder) setBackendHost(claimed *ClaimedPath, route *model.Route) strin
 		return "the Host for its backend is invalid"
 	}
 	if isWildcard {
-		variables[claim.RequestHost] = model.HostOfRequest  // The proxy replaces this placeholder for each request.
-		host = claimed.Path.Settings.PeerHost.Expand(value) // expands the variables again, without validation
+		variables[claim.RequestHost] = model.HostOfRequest           // The proxy replaces this placeholder for each request.
+		host = claimed.Path.Settings.PeerHost.Expand(lookUpVariable) // expands the variables again, without validation
 	}
 	route.PeerHost = host
 	route.Profile.PeerHost = true // Use an nginx location that sends route.PeerHost instead of the client's Host header.

@@ -34,7 +34,7 @@ func (b *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string
 	// There are three sources of such requests: the auth-url annotation, Gateway API's ExternalAuth filter, and EdgePolicies.
 	b.withholdFromAuthURL(r)
 
-	why := b.withholdFromExternalAuth(c, r)
+	failClosedReason := b.withholdFromExternalAuth(c, r)
 	policies, _ := model.FilterOf[authenticate.Filter](r.Filters)
 	for _, policy := range policies.List {
 		for _, method := range policy.Methods {
@@ -42,11 +42,11 @@ func (b *Builder) withholdFromAuthServers(c *ClaimedPath, r *model.Route) string
 				continue
 			}
 			if service, isService := b.serviceOfServer(method.External.Server); isService {
-				why = cmp.Or(why, b.withholdFromServer(c, r, service))
+				failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(c, r, service))
 			}
 		}
 	}
-	return why
+	return failClosedReason
 }
 
 // serviceOfServer returns the Service that the URL of an authentication server names. server may be nil.
@@ -71,7 +71,7 @@ func (b *Builder) withholdFromAuthURL(r *model.Route) {
 	}
 
 	// Remove the headers that the target trusts, and the identity headers that the route sets itself.
-	trusted := b.trustedNames(forgeable.target)
+	trusted := b.trustedHeaderNames(forgeable.target)
 	namesToRemove := slices.Concat(trusted, forgeable.fromRoute)
 	// Also check the {name, value} pairs that the route adds to the authentication request.
 	for _, header := range auth.External.Headers {
@@ -92,7 +92,7 @@ func (b *Builder) withholdFromAuthURL(r *model.Route) {
 		}
 	}
 	auth.External = &server
-	r.Filters = withReplaced(r.Filters, auth)
+	r.Filters = withFilterReplaced(r.Filters, auth)
 }
 
 // isCredentialHeader reports whether a header carries the credentials that an authentication server needs. name must be in lower case.
@@ -105,16 +105,16 @@ func (b *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 	if !has {
 		return ""
 	}
-	why := ""
+	failClosedReason := ""
 	auth.Checks = slices.Clone(auth.Checks)
 	for i, check := range auth.Checks {
 		service := c.Version.ServiceOf(check.Callee.Backend) // the Service of the authentication server
 		if len(check.Headers) == 0 {                         // the server gets all headers
-			why = cmp.Or(why, b.withholdFromServer(c, r, service))
+			failClosedReason = cmp.Or(failClosedReason, b.withholdFromServer(c, r, service))
 			continue
 		}
 		forgeable := b.FindForgeableHeaders(r, service)
-		trusted := b.trustedNames(forgeable.target)
+		trusted := b.trustedHeaderNames(forgeable.target)
 		// Drop the headers that the target trusts, and the identity headers that the route sets, but keep the credentials.
 		allowed := slices.DeleteFunc(slices.Clone(check.Headers), func(name string) bool {
 			if isCredentialHeader(name) {
@@ -127,12 +127,12 @@ func (b *Builder) withholdFromExternalAuth(c *ClaimedPath, r *model.Route) strin
 		}
 		auth.Checks[i].Headers = allowed
 	}
-	r.Filters = withReplaced(r.Filters, auth)
-	return why
+	r.Filters = withFilterReplaced(r.Filters, auth)
+	return failClosedReason
 }
 
-// withReplaced returns a copy of a list of filters, with f in place of the filter of its kind.
-func withReplaced(filters []model.Filter, f model.Filter) []model.Filter {
+// withFilterReplaced returns a copy of a list of filters, with f in place of the filter of its kind.
+func withFilterReplaced(filters []model.Filter, f model.Filter) []model.Filter {
 	filters = slices.Clone(filters)
 	i := slices.IndexFunc(filters, func(other model.Filter) bool { return other.Kind() == f.Kind() })
 	filters[i] = f
@@ -159,11 +159,11 @@ func (b *Builder) withholdFromServer(c *ClaimedPath, r *model.Route, service sna
 			return why
 		}
 	}
-	return b.Withhold(c, r, forgeable)
+	return b.StripForgeableHeaders(c, r, forgeable)
 }
 
-// trustedNames lists the identity headers that the routes of a Service fill in.
-func (b *Builder) trustedNames(service snapshot.Key) []string {
+// trustedHeaderNames lists the identity headers that the routes of a Service fill in.
+func (b *Builder) trustedHeaderNames(service snapshot.Key) []string {
 	var names []string
 	for header := range b.Inputs.TrustedHeaders[service] {
 		names = append(names, header.Name)

@@ -86,7 +86,7 @@ func (b *Builder) FindForgeableHeaders(r *model.Route, backend snapshot.Key) for
 	// that header from that source. isTrusted has only the header names.
 	trustedBySource := b.Inputs.TrustedHeaders[target]
 	isTrusted := map[string]bool{}
-	for _, name := range b.trustedNames(target) {
+	for _, name := range b.trustedHeaderNames(target) {
 		isTrusted[name] = true
 	}
 
@@ -124,8 +124,8 @@ func normalizeHeaderName(name string) string {
 // headerRulesOf lists the request headers that the author of a route sets. The result has the value only for a header from an nginx
 // snippet annotation, and just the name for one from a RequestHeaderModifier.
 func headerRulesOf(r *model.Route) []model.HeaderRule {
-	program, _ := model.FilterOf[snippet.Filter](r.Filters)
-	rules := slices.Clone(program.RequestHeaders)
+	snippetFilter, _ := model.FilterOf[snippet.Filter](r.Filters)
+	rules := slices.Clone(snippetFilter.RequestHeaders)
 	modifier, _ := model.FilterOf[headers.Request](r.Filters)
 	for _, edit := range modifier.List {
 		operation, name := edit[0], edit[1]
@@ -136,15 +136,15 @@ func headerRulesOf(r *model.Route) []model.HeaderRule {
 	return rules
 }
 
-// withholdIdentity removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
+// stripIdentityHeaders removes forgeable identity headers for every Service that a route sends requests to. It returns a reason if the
 // route must fail closed, and otherwise "".
-func (b *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
+func (b *Builder) stripIdentityHeaders(c *ClaimedPath, r *model.Route) string {
 	why := b.withholdFromAuthServers(c, r)
 	if r.RespondsItself() { // The route only redirects.
 		return why
 	}
 	backend := c.Version.ServiceOf(c.Path.Backend)
-	backendReason := b.Withhold(c, r, b.FindForgeableHeaders(r, backend))
+	backendReason := b.StripForgeableHeaders(c, r, b.FindForgeableHeaders(r, backend))
 	why = cmp.Or(why, backendReason)
 
 	pages, _ := model.FilterOf[errorpages.Filter](c.Path.Filters.List)
@@ -153,7 +153,7 @@ func (b *Builder) withholdIdentity(c *ClaimedPath, r *model.Route) string {
 		// backend. If the real backend is missing (usesErrorBackend), the Service of the error pages gets all requests.
 		forgeable := b.FindForgeableHeaders(r, c.Version.ServiceOf(claim.Backend{Service: pages.Service}))
 		if c.usesErrorBackend || len(b.Inputs.TrustedHeaders[forgeable.target]) > 0 {
-			why = cmp.Or(why, b.Withhold(c, r, forgeable))
+			why = cmp.Or(why, b.StripForgeableHeaders(c, r, forgeable))
 		}
 	}
 	b.withholdFromMirrors(c, r)
@@ -170,7 +170,7 @@ func (b *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 			b.warnOfForgeries(c, forgeable, "requests are not mirrored to it")
 			return false
 		}
-		why := b.Withhold(c, r, forgeable)
+		why := b.StripForgeableHeaders(c, r, forgeable)
 		return why == ""
 	}
 	mirrors, _ := model.FilterOf[mirror.Filter](r.Filters)
@@ -200,9 +200,9 @@ func (b *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 	}
 }
 
-// Withhold makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a reason if the
+// StripForgeableHeaders makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a reason if the
 // route must fail closed instead, and otherwise "".
-func (b *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
+func (b *Builder) StripForgeableHeaders(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
 	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.fromRoute), strings.Compare)
 	if len(names) == 0 {
 		return ""
@@ -220,7 +220,7 @@ func (b *Builder) Withhold(c *ClaimedPath, r *model.Route, forgeable forgeableHe
 	if len(forgeable.fromClient) > 0 {
 		origin := filter.Origin{Policy: "Service " + forgeable.target.String()}
 		removal := forward.Removing(origin, forgeable.fromClient)
-		onArrival := removal.Behind(r.Filters) // the route's existing forward filter, followed by the removal
+		onArrival := removal.MergeAfter(r.Filters) // the route's existing forward filter, followed by the removal
 		r.Filters = append(withoutKind(r.Filters, onArrival.Kind()), onArrival)
 	}
 	// Second removal: append to the route's final header edits.

@@ -80,7 +80,7 @@ func (p *profileRequests) release(all []profileRequest) {
 // if it differs from the default only in a common body size limit or in running filters, because there are few such profiles.
 func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 	normalized := p
-	normalized.Steps = false // Steps says whether the profile runs filters.
+	normalized.RunsFilters = false // Steps says whether the profile runs filters.
 	// BodyClass is the body size limit that nginx enforces. It is Shared if it is one of the few sizes to which limits are rounded up.
 	if p.BodyClass.Shared() || b.isDefaultBodyLimit(p.BodyClass.Bytes()) {
 		normalized.BodyClass = b.DefaultProfile.BodyClass
@@ -107,7 +107,7 @@ func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 			"(at most %d, and fewer "+
 			"where many namespaces ask for many): those of the oldest %[3]s are served, and this path returns 503; write the values that other "+
 			"%[3]s of the namespace have",
-		namespace, b.NamespaceProfiles, c.Version.Object.Plural())))
+		namespace, b.MaxProfilesPerNamespace, c.Version.Object.Plural())))
 	return "its namespace asks for too many different settings"
 }
 
@@ -120,7 +120,7 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 	}
 	if quota := st.profileQuota(servers); quota != st.requests.quota {
 		st.requests.quota = quota
-		st.ReviewProfiles()
+		st.MarkAllProfileQuotasChanged()
 	}
 	for namespace := range st.requests.changed {
 		_, wasOverQuota := st.requests.overQuota[namespace]
@@ -135,8 +135,8 @@ func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output],
 	clear(st.requests.changed)
 }
 
-// ReviewProfiles makes the next LimitProfiles look at every namespace.
-func (st *Stage) ReviewProfiles() {
+// MarkAllProfileQuotasChanged makes the next LimitProfiles look at every namespace.
+func (st *Stage) MarkAllProfileQuotasChanged() {
 	for namespace := range st.requests.hostCounts {
 		st.requests.changed[namespace] = struct{}{}
 	}
@@ -146,12 +146,12 @@ func (st *Stage) ReviewProfiles() {
 func (st *Stage) profileQuota(servers int) int {
 	demands := make([]int64, 0, len(st.requests.hostCounts))
 	for _, profiles := range st.requests.hostCounts {
-		demands = append(demands, int64(min(len(profiles), st.NamespaceProfiles)))
+		demands = append(demands, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
 	}
 	// Three limits apply: the fixed limit per namespace, the size of nginx.conf, and a fair share of the total.
 	// ShareLimit returns the highest limit per namespace that fits a capacity: for the demands 90, 1 and 2 and the capacity 10, it is 7.
-	quota := min(st.NamespaceProfiles, profileQuotaForServers(st.requests.hostCounts, servers))
-	return int(min(int64(quota), fairshare.ShareLimit(demands, st.TotalProfiles)))
+	quota := min(st.MaxProfilesPerNamespace, profileQuotaForServers(st.requests.hostCounts, servers))
+	return int(min(int64(quota), fairshare.ShareLimit(demands, st.MaxTotalProfiles)))
 }
 
 // oldestRequests lists the profiles of a namespace, ordered by the oldest object that requests each.
@@ -217,10 +217,10 @@ func profileQuotaForServers(requests map[string]map[model.Profile]int, servers i
 	if servers == 0 {
 		return core.MaxProfiles
 	}
-	users := map[model.Profile]int64{}
+	namespaceCountByProfile := map[model.Profile]int64{}
 	for _, profiles := range requests {
 		for p := range profiles {
-			users[p]++
+			namespaceCountByProfile[p]++
 		}
 	}
 	const profileCost = 1 << 20 // large, so that integer division loses little
@@ -228,7 +228,7 @@ func profileQuotaForServers(requests map[string]map[model.Profile]int, servers i
 	for _, profiles := range requests {
 		var cost int64
 		for p := range profiles {
-			cost += profileCost / users[p]
+			cost += profileCost / namespaceCountByProfile[p]
 		}
 		demands = append(demands, cost)
 	}

@@ -23,8 +23,8 @@ type profileCounts struct {
 }
 
 type profileUsers struct {
-	name  string
-	hosts int
+	name      string
+	hostCount int
 }
 
 func newProfileCounts() profileCounts { return profileCounts{users: map[model.Profile]*profileUsers{}} }
@@ -35,14 +35,14 @@ func (c *profileCounts) use(profiles []model.Profile) {
 			c.users[p] = &profileUsers{name: p.Name()}
 			c.list = nil
 		}
-		c.users[p].hosts++
+		c.users[p].hostCount++
 	}
 }
 
 func (c *profileCounts) release(profiles []model.Profile) {
 	for _, p := range profiles {
-		c.users[p].hosts--
-		if c.users[p].hosts == 0 {
+		c.users[p].hostCount--
+		if c.users[p].hostCount == 0 {
 			delete(c.users, p)
 			c.list = nil
 		}
@@ -63,10 +63,10 @@ const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
-	p.Steps = true          // the Lua phases that run filters
-	p.Filters = true        // the nginx directives that Gateway API filters need
-	p.Tuning.Headers = true // the nginx directives that header edits need
-	if p.Streams() {        // The request body is not buffered.
+	p.RunsFilters = true        // the Lua phases that run filters
+	p.Filters = true            // the nginx directives that Gateway API filters need
+	p.Tuning.Headers = true     // the nginx directives that header edits need
+	if p.StreamsRequestBody() { // The request body is not buffered.
 		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
 	return p

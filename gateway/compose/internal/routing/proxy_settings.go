@@ -16,7 +16,7 @@ func (b *Builder) applySettings(r *model.Route, settings *claim.Settings) {
 		b.applyProxySettings(r, settings.Proxying)
 	}
 	// If the object has explicitly asked for request buffering, the proxy must not fall back to streaming.
-	r.MustBuffer = settings.OwnBuffering && !r.Profile.Streams()
+	r.MustBuffer = settings.OwnBuffering && !r.Profile.StreamsRequestBody()
 }
 
 // applyProxySettings applies timeouts, retries, body limits and buffering to a route. Some of them go into the route's profile, which
@@ -46,7 +46,7 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
 	// BodyMinutes is the idle timeout for reading the request body. A streamed body may pause for as long as the backend's timeouts allow.
 	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
-	if r.Profile.Streams() {
+	if r.Profile.StreamsRequestBody() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
 	}
 }
@@ -64,7 +64,7 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	}
 	// nginx must enforce the exact limit in two cases. A streamed body would reach the backend before Lua could check it. And in a
 	// Supervised profile, where Lua handles the retries, a rejection would be retried like a failed try.
-	if r.Profile.Streams() || r.Profile.Supervised {
+	if r.Profile.StreamsRequestBody() || r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)

@@ -66,11 +66,11 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	// Unless FixedTimeout is set, the proxy extends the read timeout of a Gateway API route for streamed responses.
 	route.FixedTimeout = isGatewayAPI && b.hasCustomReadTimeout()
 	// If the administrator has asked for request buffering on all Ingresses, the proxy must not fall back to streaming.
-	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.Streams() {
+	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.StreamsRequestBody() {
 		route.MustBuffer = true
 	}
 	// The route must fail if its whole object is blocked, or if it has a regex that the proxy has not compiled successfully.
-	closedReason := cmp.Or(claimed.Entry.Closed, b.WhyUnmatchable(claimed.Path))
+	closedReason := cmp.Or(claimed.Entry.ClosedReason, b.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
 		route.Unavailable = closedReason
 		route.Profile = b.DefaultProfile // The route redirects or responds by itself, so it needs no backend.
@@ -79,7 +79,7 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	}
 	// Find the backend, or else the Service from the default-backend annotation. If there is neither, an nginx snippet such as
 	// "return 301" may still be able to respond.
-	ref, hasStickyCookie, backendError := b.resolveOrStandby(claimed)
+	ref, hasStickyCookie, backendError := b.resolveBackendOrFallback(claimed)
 	if backendError != "" && closedReason == "" {
 		finished := b.respondWithoutBackend(claimed, route)
 		if finished {
@@ -121,7 +121,7 @@ func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 		route.Unavailable = b.requestProfile(claimed, route.Profile)
 	}
 	if route.Unavailable == "" {
-		route.Unavailable = b.profileRejected(claimed, route.Profile)
+		route.Unavailable = b.whyProfileRejected(claimed, route.Profile)
 	}
 	if route.Unavailable != "" {
 		// The route only returns an error, so keep its profile out of nginx.conf.
@@ -130,7 +130,7 @@ func (b *Builder) finishRoute(claimed *ClaimedPath, route *model.Route) bool {
 		route.Filters = nil
 		return false
 	}
-	route.Clients = b.UseAllowList(claimed.Entry.Clients)
+	route.Clients = b.UseAllowList(claimed.Entry.AllowedClients)
 	return true
 }
 
@@ -184,8 +184,8 @@ func (b *Builder) resolveBackend(claimed *ClaimedPath) (upstream.Ref, bool, stri
 	return upstream.Ref{Service: key, Port: port, Variant: choice.Variant}, choice.Cookie, ""
 }
 
-// profileRejected records a problem and returns a reason if nginx has rejected the route's profile. Otherwise it returns "".
-func (b *Builder) profileRejected(claimed *ClaimedPath, p model.Profile) string {
+// whyProfileRejected records a problem and returns a reason if nginx has rejected the route's profile. Otherwise it returns "".
+func (b *Builder) whyProfileRejected(claimed *ClaimedPath, p model.Profile) string {
 	if len(b.Rejected) == 0 {
 		return ""
 	}
@@ -216,7 +216,7 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 	// EdgePolicy. The second result lists these policies, but an earlier stage of the build has already attached them.
 	findings, _ := mapper.Replace(foreign.OfService(service), foreign.TargetAliases{})
 	// An annotation on the Ingress or on the Service can accept the risk of serving without that access control.
-	if claimed.Entry.Parsed.IgnoresForeign || snapshot.IgnoresForeign(service.Annotations) {
+	if claimed.Entry.Parsed.IgnoresForeignPolicies || snapshot.IgnoresForeign(service.Annotations) {
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {

@@ -35,7 +35,7 @@ func (st *Stage) RuleDefaults(p *claim.Path) *claim.Settings {
 		}
 	}
 	// Turn off request buffering, unless the protocol always streams (gRPC) or the rule needs the whole body.
-	alwaysStreams := model.Profile{Protocol: proxying.Protocol}.Streams()
+	alwaysStreams := model.Profile{Protocol: proxying.Protocol}.StreamsRequestBody()
 	if !alwaysStreams && !needsWholeBody(p) {
 		proxying.RequestBuffering = new(false)
 	}
@@ -58,11 +58,11 @@ func needsWholeBody(p *claim.Path) bool {
 	if d := p.Settings.Delivery; d != nil && d.Retries != nil && d.Retries.Attempts > 0 {
 		return true
 	}
-	reads := func(f model.Filter) bool {
-		reader, is := f.(filter.BodyReader)
-		return is && reader.ReadsBody()
+	readsBody := func(f model.Filter) bool {
+		reader, isBodyReader := f.(filter.BodyReader)
+		return isBodyReader && reader.ReadsBody()
 	}
-	return slices.ContainsFunc(p.Filters.List, reads) || slices.ContainsFunc(p.Filters.AttachedPolicies().Filters, reads)
+	return slices.ContainsFunc(p.Filters.List, readsBody) || slices.ContainsFunc(p.Filters.AttachedPolicies().Filters, readsBody)
 }
 
 // plainProfile returns the profile, which is the set of nginx proxy directives, of a rule without filters or settings. It finds the

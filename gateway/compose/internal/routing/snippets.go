@@ -9,48 +9,48 @@ import (
 
 // replaceSnippet replaces the snippet filter of one route, without changing the list that the routes of an Ingress share. That filter
 // implements ingress-nginx's snippet annotations, such as configuration-snippet.
-func replaceSnippet(r *model.Route, f snippet.Filter) {
-	r.Filters = append(withoutKind(r.Filters, f.Kind()), f)
+func replaceSnippet(route *model.Route, f snippet.Filter) {
+	route.Filters = append(withoutKind(route.Filters, f.Kind()), f)
 }
 
 // respondWithoutBackend serves a path whose Service is missing, if its snippet can respond by itself, for example with "return 301".
 // That is common for an Ingress that only redirects. It reports whether the path has such a snippet. A ClaimedPath is the path as the
 // Ingress declares it, and the route is what the proxy gets for it. A route's profile is its set of nginx proxy settings.
-func (b *Builder) respondWithoutBackend(c *ClaimedPath, r *model.Route) bool {
-	f, _ := model.FilterOf[snippet.Filter](r.Filters) // Without a snippet, f is the zero value, and fails the next check.
+func (b *Builder) respondWithoutBackend(claimed *ClaimedPath, route *model.Route) bool {
+	f, _ := model.FilterOf[snippet.Filter](route.Filters) // Without a snippet, f is the zero value, and fails the next check.
 	// The snippet must be one that responds or rewrites the path. A malformed backend, unlike a missing one, is never tolerated.
-	if !f.AffectsRouting || c.Path.Backend.Invalid != "" {
+	if !f.AffectsRouting || claimed.Path.Backend.Invalid != "" {
 		return false
 	}
 	f.NoBackend = true
-	r.Profile = b.DefaultProfile
-	replaceSnippet(r, f)
-	b.finishRoute(c, r)
+	route.Profile = b.DefaultProfile
+	replaceSnippet(route, f)
+	b.finishRoute(claimed, route)
 	return true
 }
 
 // completeSnippet gives the snippet filter its route's path, and copies its nginx settings into the route's profile. It must run after
 // the error pages are resolved, because it adds to their status codes.
-func (b *Builder) completeSnippet(c *ClaimedPath, r *model.Route) {
-	f, found := model.FilterOf[snippet.Filter](r.Filters)
+func (b *Builder) completeSnippet(claimed *ClaimedPath, route *model.Route) {
+	f, found := model.FilterOf[snippet.Filter](route.Filters)
 	if !found {
 		return
 	}
 	// The proxy compares this path with the location blocks of a server-snippet, to find the better match for a request.
-	f.Path = urlmatch.WithoutSlash(c.Path.Value)
-	f.PathType = r.Match.Path.Type
+	f.Path = urlmatch.TrimTrailingSlashes(claimed.Path.Value)
+	f.PathType = route.Match.Path.Type
 	if f.PathType == model.PathRegex {
-		f.Path = urlmatch.WithoutSlash(urlmatch.LiteralPrefix(c.Path.Value))
+		f.Path = urlmatch.TrimTrailingSlashes(urlmatch.LiteralPrefix(claimed.Path.Value))
 	}
-	replaceSnippet(r, f)
-	profile := &r.Profile
+	replaceSnippet(route, f)
+	profile := &route.Profile
 	profile.Tuning = f.Tuning
 	profile.ErrorPages = model.NewStatuses(append(profile.ErrorPages.List(), f.Statuses...))
 	if f.Intercept != 0 { // 0 means that the snippet does not set proxy_intercept_errors.
 		hasErrorPages := profile.ErrorPages != "" // The set of statuses is stored as a string, such as "404,500".
 		profile.InterceptErrors = f.Intercept == model.ToggleOn && hasErrorPages
 	}
-	if _, has := model.FilterOf[errorpages.Filter](r.Filters); !has && profile.InterceptErrors {
-		r.Filters = append(r.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.
+	if _, has := model.FilterOf[errorpages.Filter](route.Filters); !has && profile.InterceptErrors {
+		route.Filters = append(route.Filters, errorpages.Filter{}) // This filter distinguishes a timeout from a 502.
 	}
 }

@@ -29,15 +29,15 @@ type Stage struct {
 	unitsOfService   collection.Index[snapshot.Key, core.Unit]
 	unitsOfConfigMap collection.Index[snapshot.Key, core.Unit]
 	unitsOfSecret    collection.Index[snapshot.Key, core.Unit]
-	// unlistedSecrets are referenced by hosts, but are missing or not of type kubernetes.io/tls. They must be fetched by name.
-	unlistedSecrets map[snapshot.Key]struct{}
+	// secretsToFetchByName are referenced by hosts, but are missing or not of type kubernetes.io/tls. They must be fetched by name.
+	secretsToFetchByName map[snapshot.Key]struct{}
 
 	// A Catalog is a reference-counted set of values that several routes share.
-	allIdentities collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
-	allFastCGI    collection.Catalog[model.FastCGIID, model.FastCGI]
-	allClients    collection.Catalog[model.IPAllowListID, model.IPAllowList] // IP allow-lists
-	sharedValues  collection.Catalog[string, model.Shared]
-	memo          filter.Memo // data that filters have parsed from Secrets
+	allIdentities   collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
+	allFastCGI      collection.Catalog[model.FastCGIID, model.FastCGI]
+	allIPAllowLists collection.Catalog[model.IPAllowListID, model.IPAllowList] // IP allow-lists
+	sharedValues    collection.Catalog[string, model.Shared]
+	memo            filter.Memo // data that filters have parsed from Secrets
 
 	// A profile is a combination of proxy settings with its own location in nginx.conf.
 	profiles profileCounts   // the profiles in use
@@ -49,21 +49,21 @@ type Stage struct {
 // New returns the stage as it is before the first build.
 func New(state *core.State, certificates *certs.Stage, upstreams *upstream.Stage) *Stage {
 	return &Stage{
-		State:            state,
-		certs:            certificates,
-		upstreams:        upstreams,
-		unitsOfService:   collection.Index[snapshot.Key, core.Unit]{},
-		unitsOfConfigMap: collection.Index[snapshot.Key, core.Unit]{},
-		unitsOfSecret:    collection.Index[snapshot.Key, core.Unit]{},
-		unlistedSecrets:  map[snapshot.Key]struct{}{},
-		allIdentities:    collection.NewCatalog[model.IdentityID, model.Identity](),
-		allFastCGI:       collection.NewCatalog[model.FastCGIID, model.FastCGI](),
-		allClients:       collection.NewCatalog[model.IPAllowListID, model.IPAllowList](),
-		sharedValues:     collection.NewCatalog[string, model.Shared](),
-		memo:             filter.Memo{},
-		profiles:         newProfileCounts(),
-		requests:         newProfileRequests(),
-		Rejected:         map[string]string{},
+		State:                state,
+		certs:                certificates,
+		upstreams:            upstreams,
+		unitsOfService:       collection.Index[snapshot.Key, core.Unit]{},
+		unitsOfConfigMap:     collection.Index[snapshot.Key, core.Unit]{},
+		unitsOfSecret:        collection.Index[snapshot.Key, core.Unit]{},
+		secretsToFetchByName: map[snapshot.Key]struct{}{},
+		allIdentities:        collection.NewCatalog[model.IdentityID, model.Identity](),
+		allFastCGI:           collection.NewCatalog[model.FastCGIID, model.FastCGI](),
+		allIPAllowLists:      collection.NewCatalog[model.IPAllowListID, model.IPAllowList](),
+		sharedValues:         collection.NewCatalog[string, model.Shared](),
+		memo:                 filter.Memo{},
+		profiles:             newProfileCounts(),
+		requests:             newProfileRequests(),
+		Rejected:             map[string]string{},
 	}
 }
 
@@ -76,23 +76,23 @@ func (st *Stage) Inherit(from *Stage) {
 func (st *Stage) AddTo(m *model.Model) {
 	m.Identities = st.allIdentities.Sorted()
 	m.FastCGI = st.allFastCGI.Sorted()
-	m.Clients = st.allClients.Sorted()
+	m.Clients = st.allIPAllowLists.Sorted()
 	m.Shared = st.sharedValues.Sorted()
 	m.Profiles = st.modelProfiles(m.Gateways)
 }
 
 // ForgetUnused drops what filters have parsed from objects that no route uses any more.
-func (st *Stage) ForgetUnused() { st.memo.Prune(st.inUse) }
+func (st *Stage) ForgetUnused() { st.memo.Prune(st.isSecretInUse) }
 
 // ConfigMaps returns the ConfigMaps that routes and policies reference, sorted.
 func (st *Stage) ConfigMaps() []snapshot.Key {
 	return slices.SortedFunc(maps.Keys(st.unitsOfConfigMap), snapshot.Key.Compare)
 }
 
-// RejectProfileOfChanges records that nginx has rejected a profile. It marks nothing for rebuilding, so only the hosts that are
+// RejectProfileWithoutRebuild records that nginx has rejected a profile. It marks nothing for rebuilding, so only the hosts that are
 // rebuilt for another reason are affected. The call is ignored for the default profile, whose name is "", and if the options have no
 // function that gives profiles their names.
-func (st *Stage) RejectProfileOfChanges(profileName, why string) {
+func (st *Stage) RejectProfileWithoutRebuild(profileName, why string) {
 	if profileName != "" && st.Options.ProfileName != nil {
 		st.Rejected[profileName] = why
 	}
@@ -102,8 +102,8 @@ func (st *Stage) RejectProfileOfChanges(profileName, why string) {
 // fetched for backend TLS or authentication. Secrets of type kubernetes.io/tls need no fetching, because headgate always watches them.
 func (st *Stage) CertificateSecrets() []snapshot.Key {
 	// Forget the Secrets that no unit references any more, and then add the default certificates.
-	maps.DeleteFunc(st.unlistedSecrets, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
-	keys := slices.Collect(maps.Keys(st.unlistedSecrets))
+	maps.DeleteFunc(st.secretsToFetchByName, func(key snapshot.Key, _ struct{}) bool { return st.unitsOfSecret[key] == nil })
+	keys := slices.Collect(maps.Keys(st.secretsToFetchByName))
 	defaults := []model.CertificateID{st.Options.Settings.DefaultCertificate}
 	for _, class := range st.Options.Settings.Classes {
 		defaults = append(defaults, class.DefaultCertificate)
@@ -113,7 +113,7 @@ func (st *Stage) CertificateSecrets() []snapshot.Key {
 			keys = append(keys, certs.KeyOf(id))
 		}
 	}
-	alreadyFetched := func(key snapshot.Key) bool { return st.certs.PeerSecretUsers[key] > 0 }
+	alreadyFetched := func(key snapshot.Key) bool { return st.certs.NamedSecretUsers[key] > 0 }
 	keys = slices.DeleteFunc(keys, alreadyFetched)
 	return collection.SortedUnique(keys, snapshot.Key.Compare)
 }

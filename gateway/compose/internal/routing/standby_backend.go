@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// resolveOrStandby finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
+// resolveBackendOrFallback finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
 // the Service from the default-backend annotation. why is set if there is no upstream at all.
-func (b *Builder) resolveOrStandby(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
+func (b *Builder) resolveBackendOrFallback(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
 	problemIndex := len(b.Problems) // resolveBackend appends one problem if the Service or port is missing.
 	ref, usesAffinityCookie, why = b.resolveBackend(c)
 	// There is no fallback if the backend was found, or if the reference is malformed.
@@ -58,14 +58,14 @@ func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 	message := fmt.Sprintf("%s: there is no Service %s with a TCP port; create it", setting.Title, key)
 	p := c.Version.Warning(setting.Field, problem.BackendNotFound, message)
 	// WaitsFor records which object is missing, and Until tells the user what happens until the problem is fixed.
-	b.Problems = append(b.Problems, p.WaitsFor("Service", key).Until(problem.ServedWithout))
+	b.Problems = append(b.Problems, p.WaitsFor("Service", key).WithOutcome(problem.ServedWithout))
 	return upstream.Ref{}, false
 }
 
 // policiesOfService lists the policies that the configuration attaches to a Service.
 func (b *Builder) policiesOfService(key snapshot.Key) []claim.PolicyRef {
 	service := claim.Key{Kind: "Service", Key: key}
-	return edgepolicy.Targeting(b.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
+	return edgepolicy.RefsForTarget(b.Options.Mappings.Entries, func(t claim.Target) bool { return t.Object == service })
 }
 
 // bypassesPolicy returns true, and records a warning, if the configuration protects a Service with a policy that the path lacks. The
@@ -81,7 +81,7 @@ func (b *Builder) bypassesPolicy(c *ClaimedPath, key snapshot.Key, setting claim
 		}
 		if why != "" {
 			p := c.Version.Warning(setting.Field, problem.ClosedForProtection, setting.Title+": "+why)
-			b.Problems = append(b.Problems, p.Until(problem.SettingIgnored))
+			b.Problems = append(b.Problems, p.WithOutcome(problem.SettingIgnored))
 			return true
 		}
 	}

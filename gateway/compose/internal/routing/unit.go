@@ -31,11 +31,11 @@ type Output struct {
 
 // needs holds the shared values that the routes of a unit reference, besides upstreams. Most of the fields are usually nil.
 type needs struct {
-	identities map[model.IdentityID]*model.Identity // TLS settings for backends
-	fastcgis   map[model.FastCGIID]*model.FastCGI
-	overlays   map[string]*claim.Balancing // balancing overrides, by upstream variant
-	clients    map[model.IPAllowListID]*model.IPAllowList
-	shared     map[string]*model.Shared // values that filters reference by name, such as API keys
+	identities         map[model.IdentityID]*model.Identity // TLS settings for backends
+	fastcgis           map[model.FastCGIID]*model.FastCGI
+	overridesByVariant map[string]*claim.Balancing // balancing overrides, by upstream variant
+	ipAllowLists       map[model.IPAllowListID]*model.IPAllowList
+	shared             map[string]*model.Shared // values that filters reference by name, such as API keys
 	// requestedProfiles lists the profiles that the routes ask for, even if a quota denies them. Each appears once per namespace.
 	requestedProfiles []profileRequest
 }
@@ -67,11 +67,11 @@ type Builder struct {
 	SeenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key
 	SeenSecrets    []snapshot.Key
-	// remoteUpstreams are the upstreams that filters call. They stay even if the path fails closed, so that DNS keeps resolving their names.
-	remoteUpstreams []upstream.Ref
-	// PeerSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
-	PeerSecretKeys []snapshot.Key
-	choices        map[choiceKey]balancingChoice // caches the results of ChooseBalancing
+	// calledUpstreams are the upstreams that filters call. They stay even if the path fails closed, so that DNS keeps resolving their names.
+	calledUpstreams []upstream.Ref
+	// BackendSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
+	BackendSecretKeys []snapshot.Key
+	choices           map[choiceKey]balancingChoice // caches the results of ChooseBalancing
 	needs
 	requestIndexes map[profileKey]int // indexes into requestedProfiles
 }
@@ -90,9 +90,9 @@ func (b *Builder) Done(host *model.Host) Output {
 		services:        collection.SortedUnique(b.SeenServices, snapshot.Key.Compare),
 		configMaps:      collection.SortedUnique(b.seenConfigMaps, snapshot.Key.Compare),
 		Secrets:         collection.SortedUnique(b.SeenSecrets, snapshot.Key.Compare),
-		peerSecrets:     collection.SortedUnique(b.PeerSecretKeys, snapshot.Key.Compare),
-		upstreams:       collection.SortedUnique(append(b.UsedUpstreams, b.remoteUpstreams...), upstream.CompareRefs),
-		calledUpstreams: collection.SortedUnique(b.remoteUpstreams, upstream.CompareRefs),
+		peerSecrets:     collection.SortedUnique(b.BackendSecretKeys, snapshot.Key.Compare),
+		upstreams:       collection.SortedUnique(append(b.UsedUpstreams, b.calledUpstreams...), upstream.CompareRefs),
+		calledUpstreams: collection.SortedUnique(b.calledUpstreams, upstream.CompareRefs),
 		Profiles:        profiles,
 		needs:           b.needs,
 	}
@@ -109,7 +109,7 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 			continue
 		}
 		last = r.Profile
-		if _, twice := seen[last]; twice {
+		if _, alreadyListed := seen[last]; alreadyListed {
 			continue
 		}
 		if seen == nil {
@@ -129,8 +129,8 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 // are sent to the proxy only while a route uses the policy.
 func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	values := b.shared
-	clients := b.clients
+	ipAllowLists := b.ipAllowLists
 	b.shared = nil
-	b.clients = nil
-	return values, clients
+	b.ipAllowLists = nil
+	return values, ipAllowLists
 }

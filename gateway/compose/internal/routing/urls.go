@@ -78,7 +78,7 @@ func (r *urlResolver) fail(reason problem.Reason, why, advice string) string {
 }
 
 func (r *urlResolver) useUpstream(ref upstream.Ref) model.UpstreamID {
-	r.remoteUpstreams = append(r.remoteUpstreams, ref)
+	r.calledUpstreams = append(r.calledUpstreams, ref)
 	return ref.ID()
 }
 
@@ -130,13 +130,13 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	// only some are.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
-		if r.atGatewayPort() && r.Denied.IsEdge(a) { // The address is this gateway's.
+		if r.atGatewayPort() && r.DeniedAddresses.IsEdge(a) { // The address is this gateway's.
 			if classes := r.Options.Settings.Classes; len(classes) > 0 {
 				r.class = new(classes.ReachedBy(a))
 			}
 			return "", ""
 		}
-		if why := r.Denied.RefuseAt(netip.AddrPortFrom(a, r.url.Port)); why != reach.Allowed {
+		if why := r.DeniedAddresses.RefuseAt(netip.AddrPortFrom(a, r.url.Port)); why != reach.Allowed {
 			refused[a] = why
 		}
 	}

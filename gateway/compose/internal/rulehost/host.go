@@ -46,7 +46,7 @@ type Host struct {
 
 // buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
 func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCache, toMerge map[model.HostKey]struct{}) {
-	build := &ruleBuild{stage: st}
+	build := &ruleBuilder{stage: st}
 	const noHostname = "" // buildObject sets the hostname for each part.
 	// The Builder is shared with Ingresses. It calls back into build for the steps that are specific to Gateway API.
 	build.Builder = st.routing.NewBuilder(build, noHostname, backends)
@@ -83,9 +83,9 @@ func (st *Stage) buildParts(name versions.ObjectName, backends routing.BackendCa
 }
 
 // buildObject builds the parts of one object. Hosts with the same rules share their routes, unless a route depends on the hostname.
-func (b *ruleBuild) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
+func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry) ([]*Part, *routing.Output) {
 	// This temporary host only collects the routes, so that Done can list the sets of nginx directives (profiles) that they need.
-	all := &model.Host{}
+	temporaryHost := &model.Host{}
 	parts := make([]*Part, 0, len(entry.Served.Hosts))
 	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
 	for _, list := range versions.RuleLists(entry.Served.Hosts) {
@@ -99,27 +99,27 @@ func (b *ruleBuild) buildObject(object versions.ObjectName, entry *core.Entry) (
 			b.dependsOnHost = false // Building a route sets this if it reads the hostname.
 			part := b.buildPart(object, host, entry, list.Paths)
 			for k := range part.routes {
-				all.Routes = append(all.Routes, part.routes[k].route)
+				temporaryHost.Routes = append(temporaryHost.Routes, part.routes[k].route)
 			}
 			parts = append(parts, part)
 		}
 	}
-	out := b.Done(all)
-	all.Routes = nil
+	out := b.Done(temporaryHost)
+	temporaryHost.Routes = nil
 	return parts, &out
 }
 
 // buildPart builds an object's routes for one host. paths has one element, called a variant, for each pair of match and backend. For
 // example, a rule that splits /cart between two Services has two consecutive variants.
-func (b *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path) *Part {
+func (b *ruleBuilder) buildPart(object versions.ObjectName, host model.HostKey, entry *core.Entry, paths []claim.Path) *Part {
 	part := &Part{object: object, host: host, Version: entry.Served, routes: make([]rankedRoute, 0, len(paths))}
 	for len(paths) > 0 {
 		// Count the variants of the next match, and build them together.
-		variants := 1
-		for variants < len(paths) && paths[variants].Variant.Follows() {
-			variants++
+		variantCount := 1
+		for variantCount < len(paths) && paths[variantCount].Variant.ContinuesRule() {
+			variantCount++
 		}
-		routes, filterBytes := b.buildMatchRoutes(entry, paths[:variants])
+		routes, filterBytes := b.buildMatchRoutes(entry, paths[:variantCount])
 		for _, r := range routes {
 			r.Rule = uint16(paths[0].Rule + 1)          // counted from 1
 			r.Checks = b.ChecksOfPath(entry, &paths[0]) // a fingerprint of the route's access control
@@ -135,18 +135,18 @@ func (b *ruleBuild) buildPart(object versions.ObjectName, host model.HostKey, en
 			part.routes = append(part.routes, ranked)
 		}
 		part.cost += ruleCost(routes, filterBytes)
-		paths = paths[variants:]
+		paths = paths[variantCount:]
 	}
-	if last := b.stage.Hosts[host]; last != nil && last.Parts[object] != nil {
-		part.keepUnchanged(last.Parts[object])
+	if previous := b.stage.Hosts[host]; previous != nil && previous.Parts[object] != nil {
+		part.reuseUnchangedRoutes(previous.Parts[object])
 	}
 	return part
 }
 
-// keepUnchanged reuses the pointers of unchanged routes, so that they are not encoded again.
-func (p *Part) keepUnchanged(last *Part) {
-	for i := range min(len(last.routes), len(p.routes)) {
-		if before := last.routes[i].route; reflect.DeepEqual(before, p.routes[i].route) {
+// reuseUnchangedRoutes reuses the pointers of unchanged routes, so that they are not encoded again.
+func (p *Part) reuseUnchangedRoutes(previous *Part) {
+	for i := range min(len(previous.routes), len(p.routes)) {
+		if before := previous.routes[i].route; reflect.DeepEqual(before, p.routes[i].route) {
 			p.routes[i].route = before
 		}
 	}

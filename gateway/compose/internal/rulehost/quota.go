@@ -31,7 +31,7 @@ func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	cost := len(variants) + size/bytesPerCost
 	if m.Path.Type == model.PathRegex {
 		// A regex is run separately if the match has further conditions, or if its syntax prevents combining it.
-		canCombine := m.When == nil && model.Joins(m.Path.Value)
+		canCombine := m.When == nil && model.CanCombineRegex(m.Path.Value)
 		if !canCombine {
 			cost += slowRegexCost
 		}

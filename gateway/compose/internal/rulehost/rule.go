@@ -20,14 +20,14 @@ import (
 // maxRuleBytes limits the filters of all backends of a rule. Together with the match, they must fit into one record of the proxy's state.
 const maxRuleBytes = luastate.MaxValueBytes / 2
 
-// ruleBuild builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time. Its input has one claim.Path, called a variant,
+// ruleBuilder builds the routes of one HTTPRoute or GRPCRoute, one hostname at a time. Its input has one claim.Path, called a variant,
 // for each pair of match and backend. For example, a rule that splits /cart between two Services has two variants, and gets two
 // routes.
 //
 // The embedded Builder does the work that Ingresses need as well, such as looking up the backend. While doing so, it calls back
 // ServedName, HasName and Finish, which implement routing.Dialect. In the methods below, entry is the state of the Kubernetes object,
 // and entry.Served is the version in use: the current version, or the last valid one if an edit has broken the object.
-type ruleBuild struct {
+type ruleBuilder struct {
 	routing.Builder
 	stage         *Stage
 	hosts         []claim.Host // all hosts of the object, sorted
@@ -35,14 +35,14 @@ type ruleBuild struct {
 }
 
 // ServedName returns the hostname that is being built, and notes that the routes depend on it.
-func (b *ruleBuild) ServedName() model.HostName {
+func (b *ruleBuilder) ServedName() model.HostName {
 	b.dependsOnHost = true
 	return b.Name
 }
 
 // HasName reports whether name is the hostname being built. It calls ServedName only if the object has that hostname at all, so that
 // in the common case all hosts can still share their routes.
-func (b *ruleBuild) HasName(name model.HostName) bool {
+func (b *ruleBuilder) HasName(name model.HostName) bool {
 	// Find the first host with this name on any listener, by searching for a key that sorts before all of them.
 	at, _ := claim.FindHost(b.hosts, name.BeforeListeners())
 	if at >= len(b.hosts) || b.hosts[at].Name != name {
@@ -53,7 +53,7 @@ func (b *ruleBuild) HasName(name model.HostName) bool {
 
 // Finish chooses the profile (the set of nginx directives) of a route with filters. It prefers a profile that is always in nginx.conf,
 // so that the route needs no reload. The result is the reason for a failure, which is always "" here.
-func (b *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
+func (b *ruleBuilder) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	if len(r.Filters) > 0 {
 		r.Profile = routing.ForFilters(r.Profile)
 		hashesPasswords := slices.ContainsFunc(r.Filters, func(f model.Filter) bool {
@@ -68,7 +68,7 @@ func (b *ruleBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 
 // buildMatchRoutes builds the routes of one match: one for each backend (variant), or a single failing route if the match is unusable.
 // It also returns the size of their filters.
-func (b *ruleBuild) buildMatchRoutes(entry *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
+func (b *ruleBuilder) buildMatchRoutes(entry *core.Entry, variants []claim.Path) (routes []*model.Route, filterBytes int) {
 	path := &variants[0]
 	b.warnOfDroppedHeaders(entry.Served, path)
 	match, why := b.buildMatch(entry.Served, path)
@@ -99,9 +99,9 @@ func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match
 }
 
 // buildVariantRoute builds the route for one backend of a match.
-func (b *ruleBuild) buildVariantRoute(entry *core.Entry, p claim.Path, match model.Match) *model.Route {
+func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, p claim.Path, match model.Match) *model.Route {
 	// Fail closed if the rule, a filter, a policy or the global access control cannot be applied. Each field holds a reason, or "".
-	if why := cmp.Or(p.UnservableReason, p.Filters.Invalid, p.Filters.AttachedPolicies().Closed, b.Restrictions.Withheld); why != "" {
+	if why := cmp.Or(p.UnservableReason, p.Filters.Invalid, p.Filters.AttachedPolicies().ClosedReason, b.Restrictions.FailClosedReason); why != "" {
 		return b.stage.failingRoute(entry.Served, &p, match, why)
 	}
 	p.Filters = b.stage.withGlobalChecks(p.Filters)
@@ -112,7 +112,7 @@ func (b *ruleBuild) buildVariantRoute(entry *core.Entry, p claim.Path, match mod
 		r.Source.Service = namespace + "/" + r.Source.Service
 	}
 	if r.Unavailable == "" { // The route works. Otherwise Unavailable holds the reason why its requests fail.
-		r.Clients = b.UseAllowList(b.Restrictions.Clients) // the global IP allow-list
+		r.Clients = b.UseAllowList(b.Restrictions.IPAllowList) // the global IP allow-list
 	} else {
 		// Gateway API demands 500 instead of 503 for an invalid backend, except with gRPC.
 		isInvalid := r.Invalid || p.Backend.Invalid != ""
@@ -123,7 +123,7 @@ func (b *ruleBuild) buildVariantRoute(entry *core.Entry, p claim.Path, match mod
 
 // buildMatch converts the match of a path. If part of it cannot be run, such as an invalid regex, it returns the reason, and a broader
 // placeholder match without that part, so that the affected requests can be rejected.
-func (b *ruleBuild) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
+func (b *ruleBuilder) buildMatch(version *versions.Version, path *claim.Path) (m model.Match, why string) {
 	m = model.Match{Path: model.PathMatch{Type: model.PathPrefix, Value: path.Value}, When: path.When}
 	why = path.Unreadable // not empty if the match is already known to be invalid
 	// isUnusable validates a regex, and also keeps the first failure in why.
@@ -154,7 +154,7 @@ func (b *ruleBuild) buildMatch(version *versions.Version, path *claim.Path) (m m
 }
 
 // warnOfDroppedHeaders reports matches on headers that nginx drops before any rule sees them.
-func (b *ruleBuild) warnOfDroppedHeaders(version *versions.Version, path *claim.Path) {
+func (b *ruleBuilder) warnOfDroppedHeaders(version *versions.Version, path *claim.Path) {
 	settings := b.Options.Settings.HTTP
 	passesAllHeaders := settings != nil && settings.InvalidHeaders
 	if path.When == nil || passesAllHeaders {
@@ -194,7 +194,7 @@ func relaxUnusableRegexes(values []model.ValueMatch, isUnusable func(pattern str
 }
 
 // validateRegex explains why a pattern cannot be run, or returns "". It records a problem if the proxy has rejected the pattern.
-func (b *ruleBuild) validateRegex(version *versions.Version, path *claim.Path, pattern string) string {
+func (b *ruleBuilder) validateRegex(version *versions.Version, path *claim.Path, pattern string) string {
 	why, known := b.RegexVerdict(pattern)
 	if known && why != "" {
 		b.Problems = append(b.Problems, version.Problem(version.Object.PathFields(path.Position).Match, problem.InvalidRegex,
@@ -204,11 +204,11 @@ func (b *ruleBuild) validateRegex(version *versions.Version, path *claim.Path, p
 }
 
 // withGlobalChecks adds the administrator's access control to the filters of a rule.
-func (st *Stage) withGlobalChecks(own *claim.Filters) *claim.Filters {
+func (st *Stage) withGlobalChecks(ruleFilters *claim.Filters) *claim.Filters {
 	if len(st.Restrictions.Checks) == 0 {
-		return own
+		return ruleFilters
 	}
-	f := *own
-	f.List = slices.Concat(st.Restrictions.Checks, own.List)
+	f := *ruleFilters
+	f.List = slices.Concat(st.Restrictions.Checks, ruleFilters.List)
 	return &f
 }

@@ -19,7 +19,7 @@ type balancing struct {
 	upstream model.Upstream // without ID and Peers
 	// useClusterIP sends traffic to the Service's cluster IP instead of its pods.
 	useClusterIP bool
-	mode         model.ReachMode    // how pods are reached, for example directly or through a NodePort
+	reachMode    model.ReachMode    // how pods are reached, for example directly or through a NodePort
 	clusters     claim.ClusterScope // whether other clusters may contribute endpoints
 }
 
@@ -30,7 +30,7 @@ func (st *Stage) balancingOf(service *snapshot.Service, overrides ...*claim.Bala
 	merged := balancing{
 		upstream:     model.Upstream{Algorithm: defaults.Algorithm, Ejection: defaults.Ejection, Budget: defaults.Budget},
 		useClusterIP: defaults.ServiceUpstream || st.Options.Reach == model.ReachService,
-		mode:         st.Options.Reach,
+		reachMode:    st.Options.Reach,
 	}
 	if service != nil {
 		merged.upstream.ClientIP = service.ClientIPAffinity // the timeout of sessionAffinity: ClientIP, or 0 if that is off
@@ -87,7 +87,7 @@ func (b *balancing) apply(override *claim.Balancing) {
 	if len(override.Hash) > 0 {
 		u.Algorithm = model.ConsistentHash
 		u.Hash = override.Hash
-		u.Subset = override.Subset()
+		u.Subset = override.SubsetSize()
 		u.ClientIP = 0 // Affinity by client IP would take precedence over the hash.
 	}
 	if override.Affinity { // sticky sessions by cookie
@@ -95,7 +95,7 @@ func (b *balancing) apply(override *claim.Balancing) {
 		u.Cookie = &cookie
 	}
 	if override.Reach != "" {
-		b.mode = override.Reach
+		b.reachMode = override.Reach
 		b.useClusterIP = override.Reach == model.ReachService
 	}
 	b.clusters = cmp.Or(override.Clusters, b.clusters)

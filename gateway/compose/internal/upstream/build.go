@@ -26,7 +26,7 @@ import (
 type upstreamOutput struct {
 	ref              Ref              // names the Service and its port
 	overrides        *claim.Balancing // the route's own balancing settings, if they differ from the Service's
-	users            int              // the number of hosts that send requests to it
+	referenceCount   int              // the number of hosts that send requests to it
 	upstream         *model.Upstream
 	backends         []*reach.Backend // the endpoints of each cluster, for planning how to reach them
 	dnsNames         []string         // DNS names to resolve
@@ -55,7 +55,7 @@ func (st *Stage) rebuildDirty() {
 				st.upstreamsOfService.Remove(key, id)
 			}
 		}
-		if out.users == 0 {
+		if out.referenceCount == 0 {
 			st.peerQuota.setDemand(out, 0) // Its peers no longer count against the limit on the number of peers.
 			delete(st.upstreams, id)
 			st.upstreamsOfService.Remove(out.ref.Service, id)
@@ -82,8 +82,8 @@ func (st *Stage) buildUpstream(id model.UpstreamID, out *upstreamOutput) {
 	next := u.balancing.upstream // The new upstream starts as a copy of a template that has the balancing settings.
 	next.ID = id
 	next.Peers = u.sortedPeers()
-	next.Pods = u.pods
-	next.NodePorts = u.nodePorts
+	next.Pods = u.onlyPodByNodePort
+	next.NodePorts = u.nodePortByUDPPod
 	next.Reserve = u.viaClusterIP // The endpoints are kept in reserve, in case the cluster IP fails.
 	next.Outside = u.hasExternalPeers
 	st.peerQuota.setDemand(out, len(next.Peers))
@@ -143,9 +143,9 @@ type upstreamBuild struct {
 	aliasSettings    []*claim.Balancing // annotations of the ExternalName Services that led here, in reverse order
 	problems         []problem.Problem
 	// unreachable is set if the probes of all peers fail.
-	unreachable bool
-	pods        map[netip.AddrPort]netip.AddrPort // NodePort peer -> the only pod behind it, for sticky sessions
-	nodePorts   map[netip.AddrPort]netip.AddrPort // directly reached UDP pod -> the NodePort on its node
+	unreachable       bool
+	onlyPodByNodePort map[netip.AddrPort]netip.AddrPort // NodePort peer -> the only pod behind it, for sticky sessions
+	nodePortByUDPPod  map[netip.AddrPort]netip.AddrPort // directly reached UDP pod -> the NodePort on its node
 }
 
 func (u *upstreamBuild) collectPeers() {
@@ -171,7 +171,7 @@ func (u *upstreamBuild) addHomePeers() {
 	// Avoid the cluster IP if another cluster has the same pod network as the home cluster. It probably has the same cluster IPs too, and
 	// might get the traffic. Ways is the table of how this host reaches pods, and Overlaps names that other cluster.
 	const homeCluster = ""
-	if u.usesClusterIP() && u.Ways.PodNetworks[homeCluster].Overlaps == "" {
+	if u.usesClusterIP() && u.Reachability.PodNetworks[homeCluster].Overlaps == "" {
 		u.addClusterIP()
 	}
 	u.addEndpointSlices()
@@ -180,7 +180,7 @@ func (u *upstreamBuild) addHomePeers() {
 // usesClusterIP reports whether traffic goes to the cluster IP. Two settings ask for that: service-upstream, and the reach mode
 // "service". service-upstream applies only to HTTP, so a TCP or UDP stream needs the reach mode.
 func (u *upstreamBuild) usesClusterIP() bool {
-	if u.ref.isStream() && u.balancing.mode != model.ReachService {
+	if u.ref.isStream() && u.balancing.reachMode != model.ReachService {
 		return false
 	}
 	return u.balancing.useClusterIP
@@ -190,7 +190,7 @@ func (u *upstreamBuild) usesClusterIP() bool {
 // or if it does not respond, which is common on a host that is not a node.
 func (u *upstreamBuild) addClusterIP() {
 	setting := "service-upstream"
-	if u.balancing.mode == model.ReachService {
+	if u.balancing.reachMode == model.ReachService {
 		setting = "the mode service"
 	}
 	at := slices.IndexFunc(u.service.ClusterIPs, u.ref.acceptsFamily)
@@ -205,7 +205,7 @@ func (u *upstreamBuild) addClusterIP() {
 	refused := Refusals{}
 	address := u.service.ClusterIPs[at] // the others are the same Service in another family (KEP-563)
 	// Denied is the deny-list of addresses that must not get traffic, such as the API server's. RefuseAt returns the reason, or Allowed.
-	if why := u.Denied.RefuseAt(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
+	if why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(address, u.ref.Port)); why != reach.Allowed {
 		refused[address] = why
 		u.problems = append(u.problems, problem.Problem{
 			Object: problem.ObjectOf("Service", &u.service.Meta), Field: "spec.clusterIP", Reason: problem.AddressRefused, Warning: true,
@@ -256,7 +256,7 @@ func (u *upstreamBuild) addEndpointSlices() {
 // endpointSlices returns the slices of the Service. If the administrator has created a load balancer and its slices with `headgate
 // apply`, slices from the cluster are ignored, so that tenants cannot add endpoints to it.
 func (u *upstreamBuild) endpointSlices() []*snapshot.EndpointSlice {
-	all := u.cluster.slices[u.ref.Service]
+	all := u.cluster.slicesByService[u.ref.Service]
 	if !u.ref.isAppliedService() { // "Applied" means created with `headgate apply`.
 		return all
 	}
@@ -280,7 +280,7 @@ func (u *upstreamBuild) addEndpoint(slice *snapshot.EndpointSlice, e *snapshot.E
 		return
 	}
 	address := e.Addresses[0]
-	why := u.Denied.RefuseAt(netip.AddrPortFrom(address, port))
+	why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(address, port))
 	// Only the administrator may forward to the API server, by creating both the Service and the slice with `headgate apply`.
 	if why == reach.APIServer && u.ref.isAppliedService() && slice.Applied() {
 		why = reach.Allowed

@@ -12,14 +12,14 @@ import (
 // clusterIndex holds the Services and EndpointSlices of one cluster. With several clusters, the "home" cluster defines the routes, and
 // the others only contribute endpoints.
 type clusterIndex struct {
-	qualifier string // the cluster's name, or "" for the home cluster
-	objects   *snapshot.Snapshot
-	services  map[snapshot.Key]*snapshot.Service
-	slices    map[snapshot.Key][]*snapshot.EndpointSlice // by Service
+	qualifier       string // the cluster's name, or "" for the home cluster
+	objects         *snapshot.Snapshot
+	services        map[snapshot.Key]*snapshot.Service
+	slicesByService map[snapshot.Key][]*snapshot.EndpointSlice // by Service
 }
 
 func (st *Stage) homeIndex() clusterIndex {
-	return clusterIndex{services: st.Inputs.Services, slices: st.Inputs.EndpointSlices}
+	return clusterIndex{services: st.Inputs.Services, slicesByService: st.Inputs.EndpointSlices}
 }
 
 // UpdateClusters indexes the clusters other than the home, and marks the upstreams that their changes affect.
@@ -27,7 +27,7 @@ func (st *Stage) homeIndex() clusterIndex {
 // The Stage rebuilds only marked upstreams. st.dirtyUpstreams marks a single upstream, and st.Inputs.DirtyEndpoints marks all upstreams
 // of a Service. For example, a new pod of shop/web in a second cluster puts shop/web into DirtyEndpoints.
 func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
-	previous := st.Inputs.Last
+	previous := st.Inputs.LastSnapshot
 	// A change to the list of clusters, their traffic shares or their test clients can affect every upstream.
 	// Test clients are the client IPs that may select a cluster with a request header.
 	sameClusters := slices.EqualFunc(previous.Clusters, current.Clusters, sameSettings)
@@ -47,7 +47,7 @@ func (st *Stage) UpdateClusters(current *snapshot.Snapshot) {
 		if !known {
 			index = clusterIndex{
 				qualifier: c.Name, objects: &snapshot.Snapshot{},
-				services: map[snapshot.Key]*snapshot.Service{}, slices: map[snapshot.Key][]*snapshot.EndpointSlice{},
+				services: map[snapshot.Key]*snapshot.Service{}, slicesByService: map[snapshot.Key][]*snapshot.EndpointSlice{},
 			}
 		}
 		st.updateIndex(&index, c.Objects)
@@ -73,7 +73,7 @@ func (st *Stage) updateIndex(index *clusterIndex, next *snapshot.Snapshot) {
 		st.MarkOriginals(old, service)
 	})
 	for old, s := range index.objects.EndpointSlices.Changes(next.EndpointSlices) {
-		st.Inputs.ReplaceEndpointSlice(index.slices, old, s)
+		st.Inputs.ReplaceEndpointSlice(index.slicesByService, old, s)
 	}
 	index.objects = next
 }
@@ -96,11 +96,11 @@ func (st *Stage) CountCallers(refs []Ref, delta int) {
 		if ref.Variant == core.ByURL { // The filter calls a URL, not a Service.
 			continue
 		}
-		before := st.callers[ref.Service]
+		before := st.callerCountByService[ref.Service]
 		after := before + delta
-		st.callers[ref.Service] = after
+		st.callerCountByService[ref.Service] = after
 		if after == 0 {
-			delete(st.callers, ref.Service)
+			delete(st.callerCountByService, ref.Service)
 		}
 		if before == 0 || after == 0 {
 			st.Inputs.DirtyEndpoints[ref.Service] = struct{}{}

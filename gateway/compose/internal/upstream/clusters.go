@@ -22,7 +22,7 @@ const clustersAnnotation = snapshot.ServicePrefix + "clusters"
 // coveringClusters returns the clusters that may serve the Service's namespace, sorted by name.
 func (u *upstreamBuild) coveringClusters() []*snapshot.Cluster {
 	var covering []*snapshot.Cluster
-	for _, c := range u.Inputs.Last.Clusters {
+	for _, c := range u.Inputs.LastSnapshot.Clusters {
 		if c.Covers(u.service.Namespace) {
 			covering = append(covering, c)
 		}
@@ -44,7 +44,7 @@ func (u *upstreamBuild) whyHomeOnly() string {
 		return ""
 	// Find out whether a filter, such as external authentication, calls the Service. Check both the Service that has the endpoints and
 	// the one that routes name. They differ if the latter is an ExternalName.
-	case u.callers[u.service.Key] > 0 || u.callers[u.upstreams[u.id].ref.Service] > 0:
+	case u.callerCountByService[u.service.Key] > 0 || u.callerCountByService[u.upstreams[u.id].ref.Service] > 0:
 		return "the gateway itself calls it, for example to authenticate clients"
 	case u.usesClusterIP():
 		return "it is reached through its ClusterIP"
@@ -58,7 +58,7 @@ func (u *upstreamBuild) addPeersOfClusters(covering []*snapshot.Cluster) {
 		u.addHomePeersOnly(covering, why)
 		return
 	}
-	objects := u.Inputs.Last
+	objects := u.Inputs.LastSnapshot
 	// Sticky sessions from before there were several clusters belong to the first one. Clients in TestNetworks may pick a cluster by header.
 	clusters := &model.Clusters{First: objects.Clusters[0].Name, TestNetworks: objects.ClusterTestNetworks}
 	parts := make([]*upstreamBuild, len(covering))
@@ -123,11 +123,11 @@ func (u *upstreamBuild) buildPart(c *snapshot.Cluster) *upstreamBuild {
 func (u *upstreamBuild) joinPart(part *upstreamBuild, index uint8, share snapshot.Share) {
 	u.backends = append(u.backends, part.backends...)
 	// Merge the tables that map NodePorts to pods and back.
-	for nodePort, pod := range part.pods {
-		collection.Store(&u.pods, nodePort, pod)
+	for nodePort, pod := range part.onlyPodByNodePort {
+		collection.Store(&u.onlyPodByNodePort, nodePort, pod)
 	}
-	for pod, nodePort := range part.nodePorts {
-		collection.Store(&u.nodePorts, pod, nodePort)
+	for pod, nodePort := range part.nodePortByUDPPod {
+		collection.Store(&u.nodePortByUDPPod, pod, nodePort)
 	}
 	u.hasExternalPeers = u.hasExternalPeers || part.hasExternalPeers
 	for _, p := range part.peers {

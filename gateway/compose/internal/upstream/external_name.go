@@ -120,7 +120,7 @@ func (u *upstreamBuild) addExternalNamePeers() {
 	port := u.externalPort()
 	name := strings.TrimSuffix(u.service.ExternalName, ".")
 	if a, err := netip.ParseAddr(name); err == nil {
-		u.addExternal([]netip.Addr{a}, port)
+		u.addAllowedAddresses([]netip.Addr{a}, port)
 		return
 	}
 	host, err := model.ParseHostName(name)
@@ -156,11 +156,11 @@ func (u *upstreamBuild) addExternalNamePeers() {
 			*added = added.AsWarning().WithEffect(problem.LastGood)
 		}
 	}
-	u.addExternal(resolution.Addresses, port)
+	u.addAllowedAddresses(resolution.Addresses, port)
 }
 
-// addExternal adds the addresses as peers. It leaves out and reports the addresses on the deny-list (u.Denied), such as loopback.
-func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
+// addAllowedAddresses adds the addresses as peers. It leaves out and reports the addresses on the deny-list (u.Denied), such as loopback.
+func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
 	for _, a := range addresses {
 		if !u.ref.acceptsFamily(a) {
@@ -170,9 +170,9 @@ func (u *upstreamBuild) addExternal(addresses []netip.Addr, port uint16) {
 		// is an IP address, that is the address of a listener, which may be loopback.
 		isOwnGateway := false
 		if u.ref.Own {
-			isOwnGateway = u.Denied.IsEdge(a) || u.ref.Service.Name == a.String()
+			isOwnGateway = u.DeniedAddresses.IsEdge(a) || u.ref.Service.Name == a.String()
 		}
-		why := u.Denied.RefuseAt(netip.AddrPortFrom(a, port))
+		why := u.DeniedAddresses.RefuseAt(netip.AddrPortFrom(a, port))
 		if why != reach.Allowed && !isOwnGateway {
 			refused[a] = why
 			continue

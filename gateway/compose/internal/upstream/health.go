@@ -38,7 +38,7 @@ func (st *Stage) updateCheckList() {
 // The marked upstreams are then rebuilt. Each verdict says whether one endpoint of one upstream is down.
 func (st *Stage) UpdateHealth(verdicts []snapshot.Verdict) {
 	inputs := &st.Inputs
-	if sorted.SameSlice(inputs.Last.Verdicts, verdicts) { // The previous build had the very same slice, so nothing has changed.
+	if sorted.SameSlice(inputs.LastSnapshot.Verdicts, verdicts) { // The previous build had the very same slice, so nothing has changed.
 		return
 	}
 	unhealthy := map[model.UpstreamID][]netip.AddrPort{}
@@ -114,7 +114,7 @@ func (u *upstreamBuild) checkOverTCP(check model.HealthCheck, peers []reach.Peer
 	}
 	// The Service's EndpointSlices say which port of the pods belongs to that TCP port.
 	var podPort uint16
-	for _, slice := range u.cluster.slices[u.ref.Service] {
+	for _, slice := range u.cluster.slicesByService[u.ref.Service] {
 		if number, ok := slicePort(slice, port); ok {
 			podPort = number
 		}

@@ -21,16 +21,16 @@ const (
 
 // peerQuota tracks the total number of peers, and the limits for namespaces that exceed their fair share.
 type peerQuota struct {
-	sum            int64
+	totalDemand    int64
 	maxPerUpstream map[string]int64 // by namespace; no entry means no limit
-	sumChanged     bool
+	demandChanged  bool
 }
 
 // setDemand sets the number of peers that an upstream asks for, and updates the total.
 func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 	if change := int64(peers - out.requestedPeers); change != 0 {
-		p.sum += change
-		p.sumChanged = true
+		p.totalDemand += change
+		p.demandChanged = true
 		out.requestedPeers = peers
 	}
 }
@@ -42,14 +42,14 @@ func (p *peerQuota) setDemand(out *upstreamOutput, peers int) {
 // For example, the demands 90, 1 and 2 with a capacity of 10 give a limit of 7, which affects only the first.
 func (st *Stage) enforcePeerQuota() {
 	quota := &st.peerQuota
-	if !quota.sumChanged {
+	if !quota.demandChanged {
 		return
 	}
 	// There is nothing to do if the total fits into the share of one namespace, and no earlier limit must be lifted.
-	if quota.sum <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
+	if quota.totalDemand <= fairshare.MaxPerOwner(st.TotalPeers) && len(quota.maxPerUpstream) == 0 {
 		return
 	}
-	quota.sumChanged = false
+	quota.demandChanged = false
 	peerCounts := map[string][]int64{} // for each namespace, the number of peers in each of its upstreams
 	namespaceTotals := map[string]int64{}
 	for _, out := range st.upstreams {
@@ -84,7 +84,7 @@ func (u *upstreamBuild) limitPeers(next *model.Upstream) {
 		return
 	}
 	slices.SortStableFunc(next.Peers, func(a, b model.Peer) int { return cmp.Compare(drainingLast(a), drainingLast(b)) })
-	limit = min(limit, countFitting(next))
+	limit = min(limit, countPeersFittingRecord(next))
 	next.Peers = next.Peers[:limit:limit]
 	// Restore the order by address, in which the peers arrived.
 	slices.SortFunc(next.Peers, func(a, b model.Peer) int { return a.Address.Compare(b.Address) })
@@ -106,9 +106,9 @@ func drainingLast(p model.Peer) int {
 	return 0
 }
 
-// countFitting returns how many peers fit into one record. With a health check, each may appear a second time, in the list of failed
+// countPeersFittingRecord returns how many peers fit into one record. With a health check, each may appear a second time, in the list of failed
 // peers.
-func countFitting(next *model.Upstream) int {
+func countPeersFittingRecord(next *model.Upstream) int {
 	bytesLeft := luastate.MaxValueBytes - settingsBytes
 	entriesPerPeer := 1
 	if next.Check != nil {

@@ -13,9 +13,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// UseWays sets the table that says in which way this host reaches the pods of each node, for example over an IP route
+// SetReachability sets the table that says in which way this host reaches the pods of each node, for example over an IP route
 // or through a NodePort. It marks the affected upstreams for rebuilding, and reports whether the next build may have another result.
-func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool {
+func (st *Stage) SetReachability(table *reach.Table, nodeProblems []reach.Problem) bool {
 	var problems []problem.Problem
 	for _, p := range nodeProblems {
 		reason := problem.NodeUnreachable
@@ -27,16 +27,16 @@ func (st *Stage) UseWays(table *reach.Table, nodeProblems []reach.Problem) bool 
 		})
 	}
 	st.AllProblems.Set("nodes", "", problems) // replaces the earlier problems of all nodes
-	if table == st.Ways {
+	if table == st.Reachability {
 		return st.AllProblems.Changed()
 	}
-	isAffectedByChange := table.Affects(st.Ways)
+	isAffectedByChange := table.Affects(st.Reachability)
 	for backend := range st.backendList.All() {
 		if isAffectedByChange(backend) {
 			st.dirtyUpstreams[backend.Upstream] = struct{}{}
 		}
 	}
-	st.Ways = table
+	st.Reachability = table
 	return true
 }
 
@@ -52,28 +52,28 @@ func (u *upstreamBuild) choosePeers(port *snapshot.ServicePort) {
 	// A companion is a NodePort Service that headgate creates for pods that it cannot reach. It is not needed if the mode "service" sends
 	// the traffic to the cluster IP.
 	wantsClusterIP := u.viaClusterIP && backend.Mode == model.ReachService
-	backend.NeedsCompanion = u.Ways.NeedsCompanion(backend) && !wantsClusterIP
+	backend.NeedsCompanion = u.Reachability.NeedsCompanion(backend) && !wantsClusterIP
 	u.backends = append(u.backends, backend)
-	choice := u.Ways.Choose(backend)
+	choice := u.Reachability.Choose(backend)
 	u.unreachable = choice.AllDown
 	u.peers = slices.Grow(u.peers, len(choice.Peers))
 	nodePortCount := 0
 	probed := false // set if a peer is reached in a way that headgate must probe, such as an IP route through its node
 	for _, p := range choice.Peers {
 		if p.Way == reach.WayNodePort {
-			if u.Denied.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
+			if u.DeniedAddresses.RefuseAt(p.Address) == reach.Gateway { // The NodePort would lead back into this gateway.
 				continue
 			}
 			nodePortCount++
 		}
 		// Record the only pod behind a NodePort, so that sticky sessions can be bound to the pod.
 		if p.OnlyPod.IsValid() {
-			collection.Store(&u.pods, p.Address, p.OnlyPod)
+			collection.Store(&u.onlyPodByNodePort, p.Address, p.OnlyPod)
 		}
 		// For a UDP pod that is reached directly, record the NodePort that would lead to its node.
 		if backend.UDP {
-			if nodePort, found := u.Ways.BypassedNodePort(backend, p); found {
-				collection.Store(&u.nodePorts, p.Address, nodePort)
+			if nodePort, found := u.Reachability.BypassedNodePort(backend, p); found {
+				collection.Store(&u.nodePortByUDPPod, p.Address, nodePort)
 			}
 		}
 		probed = probed || p.Way != reach.WayDirect
@@ -111,7 +111,7 @@ func (u *upstreamBuild) backendSettingsOf(port *snapshot.ServicePort) reach.Back
 	service := u.service
 	settings := reach.BackendSettings{
 		Upstream: u.id, Cluster: u.cluster.qualifier, Service: service.Key, Port: port.Number, UDP: u.ref.isUDP(),
-		Mode: u.balancing.mode, NodePort: port.NodePort, Local: service.LocalTraffic,
+		Mode: u.balancing.reachMode, NodePort: port.NodePort, Local: service.LocalTraffic,
 		PreferIPv6: len(service.Families) > 0 && service.Families[0] == snapshot.IPv6,
 	}
 	companion := u.cluster.services[snapshot.CompanionKey(service.Key)]
@@ -167,7 +167,7 @@ func (u *upstreamBuild) unreachedMessage(backend *reach.Backend, choice reach.Ch
 		podAdvice = "annotate the Service with headgate.io/reach: auto"
 	}
 	advice := "either " + podAdvice + ", or " + u.nodePortAdvice(backend)
-	if other := u.Ways.PodNetworks[backend.Cluster].Overlaps; other != "" {
+	if other := u.Reachability.PodNetworks[backend.Cluster].Overlaps; other != "" {
 		advice = "the pod network overlaps that of cluster " + other + ", so " + u.nodePortAdvice(backend)
 	}
 	if backend.NeedsCompanion && !backend.Companion {

@@ -29,10 +29,10 @@ type Stage struct {
 	peerQuota          peerQuota // limits the number of peers
 	// otherClusters holds the clusters besides the home (primary) cluster, by name.
 	otherClusters map[string]clusterIndex
-	// callers counts, for each Service, the hosts whose filters call it, for example to authenticate clients.
-	callers map[snapshot.Key]int
-	// Ways says how the pods of each node are reached.
-	Ways *reach.Table
+	// callerCountByService counts, for each Service, the hosts whose filters call it, for example to authenticate clients.
+	callerCountByService map[snapshot.Key]int
+	// Reachability says how the pods of each node are reached.
+	Reachability *reach.Table
 
 	serviceReader *annotations.Reader
 	// ServiceAnnotations holds the annotations in effect for each Service. lastGoodAnnotations holds their last good versions.
@@ -50,18 +50,18 @@ type Stage struct {
 // New returns the stage as it is before the first build.
 func New(state *core.State) *Stage {
 	return &Stage{
-		State:               state,
-		upstreams:           map[model.UpstreamID]*upstreamOutput{},
-		upstreamsOfService:  collection.Index[snapshot.Key, model.UpstreamID]{},
-		upstreamsOfName:     collection.Index[string, model.UpstreamID]{},
-		dirtyUpstreams:      map[model.UpstreamID]struct{}{},
-		callers:             map[snapshot.Key]int{},
-		Ways:                &reach.Table{},
-		serviceReader:       annotations.NewServiceReader(),
-		ServiceAnnotations:  map[snapshot.Key]*claim.Balancing{},
-		lastGoodAnnotations: map[snapshot.Key]*lastGoodAnnotations{},
-		changedUpstreams:    map[sorted.Key]*model.Upstream{},
-		changedBackends:     map[sorted.Key]*reach.Backend{},
+		State:                state,
+		upstreams:            map[model.UpstreamID]*upstreamOutput{},
+		upstreamsOfService:   collection.Index[snapshot.Key, model.UpstreamID]{},
+		upstreamsOfName:      collection.Index[string, model.UpstreamID]{},
+		dirtyUpstreams:       map[model.UpstreamID]struct{}{},
+		callerCountByService: map[snapshot.Key]int{},
+		Reachability:         &reach.Table{},
+		serviceReader:        annotations.NewServiceReader(),
+		ServiceAnnotations:   map[snapshot.Key]*claim.Balancing{},
+		lastGoodAnnotations:  map[snapshot.Key]*lastGoodAnnotations{},
+		changedUpstreams:     map[sorted.Key]*model.Upstream{},
+		changedBackends:      map[sorted.Key]*reach.Backend{},
 	}
 }
 
@@ -106,20 +106,20 @@ func (st *Stage) Use(ref Ref, overrides *claim.Balancing) {
 		st.upstreamsOfService.Add(ref.Service, id)
 		st.dirtyUpstreams[id] = struct{}{}
 	}
-	up.users++
+	up.referenceCount++
 }
 
 // Release decrements the reference count. The next Build drops an unreferenced upstream.
 func (st *Stage) Release(ref Ref) {
 	up := st.upstreams[ref.ID()]
-	up.users--
-	if up.users == 0 {
+	up.referenceCount--
+	if up.referenceCount == 0 {
 		st.dirtyUpstreams[ref.ID()] = struct{}{}
 	}
 }
 
-// MarkAll marks all upstreams for rebuilding, and also the routes that call a URL, such as that of an authentication server.
-func (st *Stage) MarkAll() {
+// MarkAllDirty marks all upstreams for rebuilding, and also the routes that call a URL, such as that of an authentication server.
+func (st *Stage) MarkAllDirty() {
 	for id, out := range st.upstreams {
 		if out.ref.Variant == core.ByURL {
 			// This upstream has the URL's hostname in place of a Service name. Routes record their dependency on it as if it were a

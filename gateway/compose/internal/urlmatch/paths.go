@@ -7,8 +7,8 @@ import (
 	"headgate/gateway/model"
 )
 
-// WithoutSlash removes trailing slashes, which Kubernetes ignores in a Prefix path. "/" stays as it is.
-func WithoutSlash(p string) string {
+// TrimTrailingSlashes removes trailing slashes, which Kubernetes ignores in a Prefix path. "/" stays as it is.
+func TrimTrailingSlashes(p string) string {
 	if cut := strings.TrimRight(p, "/"); cut != "" {
 		return cut
 	}

@@ -21,13 +21,13 @@ import (
 // A claim.Claim lists the hosts and paths of one version. Every field named Guards is a fingerprint of access checks, such as a login,
 // and is "" if there are none. IP allow-lists are not part of these fingerprints.
 
-// StandsInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
+// CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
 // version would reject. It looks only at settings of the whole object. The caller intersects the IP allow-lists of both versions.
-func (v *Version) StandsInFor(newer *Version) bool {
+func (v *Version) CanStandInFor(newer *Version) bool {
 	switch {
 	case v.ListedClass != newer.ListedClass: // The Ingress class differs; the old one may be public, or lack a policy.
 		return false
-	case newer.Withheld != "": // The newer version has access control that cannot be enforced.
+	case newer.FailClosedReason != "": // The newer version has access control that cannot be enforced.
 		return false
 	case newer.Redirects && !v.Redirects: // The newer version redirects requests that v would pass to the backend.
 		return false
@@ -39,7 +39,7 @@ func (v *Version) StandsInFor(newer *Version) bool {
 	}
 	// The checks differ, which is safe only if the newer version is public. Even an IP allow-list alone is unsafe, because with
 	// "satisfy: any", a client could bypass it by passing the old login.
-	hasIPAllowList := newer.Clients != nil
+	hasIPAllowList := newer.IPAllowList != nil
 	return newer.ChecksFingerprint() == "" && !hasIPAllowList
 }
 
@@ -136,7 +136,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 	newByMatch := m.newest.ByMatch(newPaths)
 	// oldLacksCheck reports whether the newest version protects its path p in a way that the old version does not.
 	oldLacksCheck := func(p *claim.Path) bool {
-		old := oldByMatch[m.newest.KeyOf(p)]
+		old := oldByMatch[m.newest.MatchKeyOf(p)]
 		if !m.newest.Protects(p) {
 			return false
 		}
@@ -147,19 +147,19 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 		hasNewUnenforceableCheck := p.Filters.UnenforceableReason != "" && old.Filters.UnenforceableReason == ""
 		oldPolicies := old.Filters.AttachedPolicies()
 		newPolicies := p.Filters.AttachedPolicies()
-		hasNewPolicy := !protection.Includes(oldPolicies.Guards, newPolicies.Guards)
+		hasNewPolicy := !protection.Includes(oldPolicies.AccessFingerprint, newPolicies.AccessFingerprint)
 		return hasOtherChecks || hasNewUnenforceableCheck || hasNewPolicy
 	}
 	var closed []claim.Path
 	for i := range newPaths {
 		p := &newPaths[i]
-		isFirstWithMatch := newByMatch[m.newest.KeyOf(p)] == p
+		isFirstWithMatch := newByMatch[m.newest.MatchKeyOf(p)] == p
 		if isFirstWithMatch && oldLacksCheck(p) {
 			closed = append(closed, closedPath(*p, UnservedVersion))
 		}
 	}
 	for _, p := range oldPaths {
-		next := newByMatch[m.newest.KeyOf(&p)] // the same path in the newest version
+		next := newByMatch[m.newest.MatchKeyOf(&p)] // the same path in the newest version
 		switch {
 		case next == nil, p.Regex && !next.Regex: // The path was removed, or is no longer a regex.
 			p.Withdrawn = true
@@ -183,7 +183,7 @@ func (m *versionMerger) mergePaths(oldPaths, newPaths []claim.Path) (merged []cl
 func closedPath(p claim.Path, why string) claim.Path {
 	filters := &claim.Filters{UnenforceableReason: p.Filters.UnenforceableReason}
 	if attached := p.Filters.Attached; attached != nil {
-		filters.Attached = &claim.Attached{Names: attached.Names, Guards: attached.Guards, Closed: why}
+		filters.Attached = &claim.Attached{Names: attached.Names, AccessFingerprint: attached.AccessFingerprint, ClosedReason: why}
 	}
 	return claim.Path{
 		Position: p.Position, Match: p.Match, AccessFingerprint: p.AccessFingerprint, Filters: filters, Settings: &claim.Settings{},
@@ -196,7 +196,7 @@ func closedPath(p claim.Path, why string) claim.Path {
 // WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that wanted selects. It is used if
 // v may be incomplete, because some of its protected paths could not be read. For example, if the earlier version had /admin, requests
 // for /admin then fail, instead of falling through to a public route for /.
-func (v *Version) WithClosedPathsOf(earlier *Version, wanted func(*claim.Path) bool) *Version {
+func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Path) bool) *Version {
 	if earlier.Canary != nil {
 		return v
 	}
@@ -215,7 +215,7 @@ func (v *Version) WithClosedPathsOf(earlier *Version, wanted func(*claim.Path) b
 		present := v.ByMatch(host.Paths)
 		host.Paths = slices.Clone(host.Paths)
 		for _, p := range oldHost.Paths {
-			if wanted(&p) && present[v.KeyOf(&p)] == nil {
+			if shouldClose(&p) && present[v.MatchKeyOf(&p)] == nil {
 				host.Paths = append(host.Paths, closedPath(p, EarlierPath))
 			}
 		}

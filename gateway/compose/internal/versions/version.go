@@ -59,9 +59,9 @@ func (v *Version) ServiceOf(b claim.Backend) snapshot.Key {
 	return snapshot.Key{Namespace: cmp.Or(b.Namespace, v.Meta.Namespace), Name: b.Service}
 }
 
-// HasRules reports whether the object is an HTTPRoute or GRPCRoute with hosts. Only their hosts name a listener; those of Ingresses do
+// IsHTTPOrGRPCRoute reports whether the object is an HTTPRoute or GRPCRoute with hosts. Only their hosts name a listener; those of Ingresses do
 // not.
-func (v *Version) HasRules() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
+func (v *Version) IsHTTPOrGRPCRoute() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
 
 // HasStreams reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
 func (v *Version) HasStreams() bool {
@@ -75,11 +75,11 @@ func (v *Version) HasStreams() bool {
 func (v *Version) AsWritten() *Version { return cmp.Or(v.Written, v) }
 
 // HasGuards reports whether an Ingress has access control that inspects requests, such as a login, either its own or from a policy.
-func (v *Version) HasGuards() bool { return v.Guards != "" || v.PolicyGuards != "" }
+func (v *Version) HasGuards() bool { return v.AccessFingerprint != "" || v.PolicyGuards != "" }
 
 // ChecksFingerprint returns a string that identifies the object's own access checks and the policies that it references.
 func (v *Version) ChecksFingerprint() string {
-	guards := v.Guards // the fingerprint of the object's own checks, to which one entry for each policy is appended
+	guards := v.AccessFingerprint // the fingerprint of the object's own checks, to which one entry for each policy is appended
 	for _, ref := range v.Policies {
 		// The policies have not been looked up, so assume the strictest kind of check (Selects), which admits only selected clients.
 		// ref.Invalid is the error of a malformed reference, and otherwise "".
@@ -125,15 +125,15 @@ func New(c *claim.Claim) *Version {
 		}
 		return v
 	}
-	for _, pattern := range c.Patterns { // regexes in annotations
+	for _, pattern := range c.SnippetPatterns { // regexes in annotations
 		v.Regexes = append(v.Regexes, pattern.Text)
 	}
 	// These patterns come from route matches, and the proxy has not validated them yet. RegexForms returns a pattern as written
 	// and wrapped in a group. Both forms must compile: "a)(b", for example, compiles only when it is wrapped.
-	for _, pattern := range c.Unchecked {
+	for _, pattern := range c.UnvalidatedRegexes {
 		v.Regexes = append(v.Regexes, urlmatch.RegexForms(pattern)...)
 	}
-	if v.HasRules() {
+	if v.IsHTTPOrGRPCRoute() {
 		for _, list := range RuleLists(c.Hosts) {
 			v.Regexes = append(v.Regexes, rulePatterns(list.Paths)...)
 		}

@@ -79,7 +79,7 @@ func MayBeKeys(value []byte) bool {
 // If any line is invalid, it appends nothing. Otherwise the base64 lines of a public certificate in the Secret would become valid keys.
 func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyRecord, hasShortKey, valid bool) {
 	text, _ := textfile.Decode(value) // binary data is rejected below
-	before := len(records)
+	originalCount := len(records)
 	for line := range bytes.Lines(text) {
 		line = bytes.TrimSpace(line)
 		if len(line) == 0 {
@@ -91,16 +91,16 @@ func appendKeys(records []keyRecord, consumer string, value []byte) (_ []keyReco
 		if isDigest {
 			digits := line[prefixLength:]
 			if len(digits) != hex.EncodedLen(sha256.Size) {
-				return records[:before], false, false
+				return records[:originalCount], false, false
 			}
 			if _, err := hex.Decode(r.digest[:], digits); err != nil {
-				return records[:before], false, false
+				return records[:originalCount], false, false
 			}
 		} else {
 			// A plain key must be printable ASCII without spaces.
 			isForbidden := func(c byte) bool { return c <= ' ' || c > '~' }
 			if len(line) > maxKeyBytes || slices.ContainsFunc(line, isForbidden) {
-				return records[:before], false, false
+				return records[:originalCount], false, false
 			}
 			r.digest = sha256.Sum256(line)
 			hasShortKey = hasShortKey || len(line) < minSafeKeyBytes

@@ -45,7 +45,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 		return nil, err
 	}
 	format := htpasswd.Detect(secret.Data)
-	c.Map = format.Map
+	c.OneUserPerEntry = format.Map
 	c.Key = format.Key
 	password, err := c.Password.Resolve(env)
 	if err != nil {

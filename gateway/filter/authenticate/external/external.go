@@ -80,7 +80,7 @@ func Read(b *filter.Block, spec *Spec) *Conf {
 
 // Resolve looks up the server's upstream and CAs. Unlike with the annotation auth-url, the server's certificate is verified.
 func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
-	ca, err := call.Authorities(env, c.CA, c.CASetting)
+	ca, err := call.ReadCABundle(env, c.CA, c.CASetting)
 	if err != nil {
 		return nil, err
 	}
@@ -89,7 +89,7 @@ func (c Conf) Resolve(env *filter.Env) (*Conf, error) {
 	}
 	// A server without an upstream is a route of this gateway itself.
 	if c.Server.TLS && c.Server.Upstream != "" {
-		c.Verified = new(call.Verified(env, c.Server.Upstream, c.Server.URL.Host, ca))
+		c.Verified = new(call.VerifiedTLSTarget(env, c.Server.Upstream, c.Server.URL.Host, ca))
 	}
 	return &c, nil
 }

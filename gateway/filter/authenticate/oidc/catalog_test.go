@@ -166,7 +166,7 @@ func TestEachProviderIsRecognizedAndGetsItsDefaults(t *testing.T) {
 			}
 			// The recipe also suggests a condition on the user's claims, which must be valid in a policy's allow block.
 			if rule := blocktest.Read(t, allow.Kind(), "[{claims: {"+entry.Recipe.Rule+"}}]"); len(rule.Problems) > 0 {
-				t.Errorf("the rule of the recipe has problems: %s", blocktest.Texts(rule.Problems))
+				t.Errorf("the rule of the recipe has problems: %s", blocktest.FormatProblems(rule.Problems))
 			}
 		})
 	}
@@ -278,7 +278,7 @@ func TestAPublicProviderWithoutAllowGetsAWarning(t *testing.T) {
 		if _, err := resolveRecipe(t, c.provider, "").Fit(env); err != nil {
 			t.Fatal(err)
 		}
-		if got := blocktest.Texts(w.Problems); strings.Contains(got, "EdgePolicy shop/p admits everyone") != c.warns {
+		if got := blocktest.FormatProblems(w.Problems); strings.Contains(got, "EdgePolicy shop/p admits everyone") != c.warns {
 			t.Errorf("%+v: the problems are %q", c, got)
 		}
 	}

@@ -253,9 +253,9 @@ func (o overrides) logout(fromCatalog *catalog.Logout, endpoints snapshot.Provid
 func formatSeconds(n int64) string { return units.FormatDuration(time.Duration(n) * time.Second) }
 
 // describe lists the settings for display to users. Add takes a name, a value and the default value. Derived adds a value that follows
-// from other settings. filter.Either(condition, a, b) returns a if the condition is true, and b otherwise.
+// from other settings. filter.IfElse(condition, a, b) returns a if the condition is true, and b otherwise.
 func (f Flow) describe() filter.Settings {
-	logout := filter.Or(f.Logout, Logout{})
+	logout := filter.ValueOr(f.Logout, Logout{})
 	return filter.Settings{}.
 		Add("recognized provider", f.ProviderName, catalog.Generic().Name).
 		Add("scopes", f.Scopes, "").
@@ -263,13 +263,13 @@ func (f Flow) describe() filter.Settings {
 		Add("parameters", f.Parameters, "").
 		Derived("parameters of a recheck", f.RecheckParameters).
 		Derived("claim for login_hint", f.LoginHint).
-		Add("session check", filter.Either(f.ExpectsRefresh, "by refresh token", "by redirect"), "").
+		Add("session check", filter.IfElse(f.ExpectsRefresh, "by refresh token", "by redirect"), "").
 		Add("recheckAfter", formatSeconds(f.RecheckAfterSeconds), units.FormatDuration(catalog.DefaultRecheckAfter)).
 		Add("recheckDeadline", formatSeconds(f.RecheckDeadlineSeconds), formatSeconds(0)).
 		Derived("claims from the access token", strings.Join(f.AccessTokenClaims, ", ")).
 		Add("revocation at logout", filter.OnOff(!f.SkipRevocation), "on").
 		Add("logoutURL", logout.URL, "").
-		Derived("logout parameter", logout.ReturnParameter+filter.Either(logout.NeedsReturn, " (required)", ""))
+		Derived("logout parameter", logout.ReturnParameter+filter.IfElse(logout.NeedsReturn, " (required)", ""))
 }
 
 // SessionCheck says how a login finds out that the provider has deleted or blocked a user, and how long that can take.

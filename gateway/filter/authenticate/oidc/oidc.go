@@ -197,8 +197,8 @@ func (c Conf) Describe() filter.Settings {
 		Add("clientID", c.ClientID, "").
 		Add("trustEmail", filter.OnOff(c.TrustEmail), "off").
 		Add("cookieDomain", c.CookieDomain, "").
-		Add("forwardTokens.accessToken", filter.Or(c.ForwardTokens, TokenHeaders{}).AccessToken, "").
-		Add("forwardTokens.idToken", filter.Or(c.ForwardTokens, TokenHeaders{}).IDToken, "").
+		Add("forwardTokens.accessToken", filter.ValueOr(c.ForwardTokens, TokenHeaders{}).AccessToken, "").
+		Add("forwardTokens.idToken", filter.ValueOr(c.ForwardTokens, TokenHeaders{}).IDToken, "").
 		Add("lifetime", units.FormatDuration(time.Duration(c.LifetimeSeconds)*time.Second), units.FormatDuration(defaultLifetime)).
 		Add("afterLogout", c.AfterLogout, "").
 		Derived("cookie", "headgate-session-"+c.ID).

@@ -24,7 +24,7 @@ func resolveWithSecret(t *testing.T, fields string, secret map[string]string) (*
 	w := &blocktest.World{Secrets: map[string]map[string]string{"sso": secret}}
 	filters, err := w.Resolve(t, authenticate.Kind(), oidcBlock(fields))
 	if err != nil {
-		return nil, blocktest.Texts(w.Problems)
+		return nil, blocktest.FormatProblems(w.Problems)
 	}
 	onlyBlock := filters[0].(authenticate.Filter).List[0]
 	return onlyBlock.Methods[0].OIDC, ""

@@ -88,7 +88,7 @@ func Pending(providers []*model.Shared) bool {
 // share pushes the provider to the proxy, and returns the name by which routes refer to it.
 func (p Provider) share(env *filter.Env) string {
 	// Fetch and Pending are not part of the JSON, but a change to them must also give a new name.
-	fetch := filter.Or(p.Fetch, Fetch{}) // the zero value if p.Fetch is nil
+	fetch := filter.ValueOr(p.Fetch, Fetch{}) // the zero value if p.Fetch is nil
 	content := fmt.Append(filter.Encode(p), fetch, p.Pending)
 	name := prefix + filter.Hash(content)
 	env.Share(name, func() any { return p })

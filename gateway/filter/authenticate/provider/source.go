@@ -91,7 +91,7 @@ func (s Source) Resolve(env *filter.Env) (string, error) {
 
 // Endpoints returns the endpoints from the provider's discovery document. They are empty until the first fetch has succeeded.
 func (s Source) Endpoints(env *filter.Env) snapshot.ProviderEndpoints {
-	fetched := filter.Or(env.Provider(s.id()), snapshot.Provider{}) // Or dereferences the pointer, or returns the default for nil.
+	fetched := filter.ValueOr(env.Provider(s.id()), snapshot.Provider{}) // Or dereferences the pointer, or returns the default for nil.
 	return fetched.Endpoints
 }
 
@@ -108,7 +108,7 @@ func (s Source) id() string {
 // fillFromFetch fills p with the keys and endpoints that the daemon has fetched so far, and with the Fetch that keeps them current.
 func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	// Read the CA certificates from the ConfigMap. ca is nil if the policy names none, and the system's CAs then apply.
-	ca, err := call.Authorities(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.caField)
+	ca, err := call.ReadCABundle(env, claim.Ref{Namespace: s.namespace, Name: s.spec.CA}, s.caField)
 	if err != nil {
 		return err
 	}
@@ -116,7 +116,7 @@ func (s Source) fillFromFetch(env *filter.Env, p *Provider) error {
 	p.Fetch = &Fetch{ID: id, Issuer: s.spec.Issuer, KeysURL: s.spec.KeysURL, Login: s.spec.Login, CA: ca, Servers: map[string]Server{}}
 	p.Fetch.InternalURL = s.spec.InternalURL
 	// Get the result of the daemon's last fetch, which is empty before the first one.
-	fetched := filter.Or(env.Provider(id), snapshot.Provider{})
+	fetched := filter.ValueOr(env.Provider(id), snapshot.Provider{})
 	r := resolver{env: env, fetch: p.Fetch, setting: s.keysField}
 
 	// Resolve the server of the first request. Its problems are only warnings as long as earlier keys are available.
@@ -206,7 +206,7 @@ func (r resolver) resolveEndpoint(text string) *Endpoint {
 	}
 	to := call.Target{Upstream: id}
 	if server := r.fetch.ServerOf(u); server.TLS {
-		to = call.Verified(r.env, id, server.Host, r.fetch.CA) // connects with TLS, and verifies the server's certificate
+		to = call.VerifiedTLSTarget(r.env, id, server.Host, r.fetch.CA) // connects with TLS, and verifies the server's certificate
 	}
 	return &Endpoint{To: to, Host: u.Authority, Target: u.Target, Internal: r.fetch.IsInternal(u)}
 }

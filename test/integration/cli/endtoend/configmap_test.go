@@ -26,7 +26,7 @@ func TestIngressNginxConfigMapIsReadFromCluster(t *testing.T) {
 	// awaitCommandOutput runs headgate with args until its output contains text.
 	awaitCommandOutput := func(text string, args ...string) {
 		t.Helper()
-		product.Mentions(t, text, func() string { return g.Output(args...) })
+		product.AwaitText(t, text, func() string { return g.Output(args...) })
 	}
 	// First grant the roles without the rule for the ConfigMap, and then with it.
 	cluster.Apply(t, g.Output("rbac", "--service-account", "shop/edge", "--set", "compat.ingressNginx.configMap="))
@@ -101,8 +101,8 @@ spec:
 	cluster.Apply(t, g.Output("rbac", "--service-account", "default/edge"))
 	check := func() string { return g.Output("check") }
 	// The error about the garbled first line proves that the command has read the Secret. After the repair, no path fails closed.
-	product.Mentions(t, "Secret default/users: line 1", check)
+	product.AwaitText(t, "Secret default/users: line 1", check)
 	cluster.Apply(t, passwordSecret("ann:{PLAIN}example"))
-	product.Mentions(t, "no path is closed", check)
+	product.AwaitText(t, "no path is closed", check)
 	g.awaitStatusCode("http://app.test/", http.StatusUnauthorized)
 }

@@ -96,7 +96,7 @@ func runMigrate(outDir string, args ...string) (report ingressnginx.Report, _ er
 }
 
 // The configuration that migrate writes must serve the cluster's Ingresses. The cluster must also accept the kubectl commands that the
-// report suggests for the cutover (Plan) and for the rollback (WayBack).
+// report suggests for the cutover (Plan) and for the rollback (Rollback).
 func TestMigrateFromACluster(t *testing.T) {
 	t.Parallel()
 	cluster := apiserver.Start(t)
@@ -140,7 +140,7 @@ func TestMigrateFromACluster(t *testing.T) {
 	}
 	// The cutover scales ingress-nginx to 0 replicas, stops its status updates, and gives up its load balancer. The rollback undoes that.
 	runSteps(report.Plan, "0 --update-status=false ClusterIP")
-	runSteps(report.WayBack, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
+	runSteps(report.Rollback, "2 --update-status=true LoadBalancer 192.0.2.50 example.com/metal Local [0.0.0.0/0]")
 
 	// With a restricted account, the report names the resources that migrate could not read.
 	cluster.Apply(t, product.Read(t, "../../../../packaging/rbac.yaml"))
