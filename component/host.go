@@ -72,7 +72,7 @@ type Host struct {
 	// ProxyProcess returns the supervisor that starts and reloads nginx.
 	ProxyProcess func() *nginxproc.Proxy
 	// ForwardingStats returns the kernel's counters of the TCP and UDP services. It asks the VIP process (headgate-vip), which manages the
-	// virtual IP addresses and the kernel's forwarding rules. Do not call it if Private is set.
+	// virtual IP addresses and the kernel's forwarding rules. Do not call it if IsTemporary is set.
 	ForwardingStats func(context.Context) (map[forward.Key]forward.Stats, error)
 	// Validator asks nginx whether it would accept a regular expression or a setting.
 	Validator admission.Proxy

@@ -29,7 +29,9 @@ func NewSet(log *slog.Logger, components ...Component) *Set {
 	s := &Set{components: components}
 	for _, c := range components {
 		for _, task := range c.Tasks {
-			s.supervisors = append(s.supervisors, &supervisor{task: task, component: c.Name, stage: c.ShutdownStage, log: log.With("component", c.Name)})
+			s.supervisors = append(s.supervisors, &supervisor{
+				task: task, component: c.Name, stage: c.ShutdownStage, log: log.With("component", c.Name),
+			})
 		}
 	}
 	return s

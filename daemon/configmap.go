@@ -84,7 +84,7 @@ func (sy *syncer) followConfigMap(active *activeConfig, builder *loopBuilder) re
 		// Nothing has changed, neither the ConfigMaps nor the errors from reading them.
 		if last.inputs != nil && slices.Equal(inputs.ConfigMaps, last.inputs.ConfigMaps) && slices.Equal(inputs.Faults, last.inputs.Faults) {
 			sy.env.active.Store(active) // The loop may have reverted to this configuration after a failed reload.
-			// If a ConfigMap of TCP or UDP services is unreadable, Complete puts its last good version into the snapshot.
+			// If a ConfigMap of TCP or UDP services is unreadable, ReplaceUnreadablePorts puts its last good version into the snapshot.
 			return last.Kept.ReplaceUnreadablePorts(s), nil
 		}
 		result := sy.translator.applyConfigMap(ctx, active, inputs)

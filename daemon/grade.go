@@ -41,7 +41,8 @@ func newGrading() grading {
 	return grading{faulty: make(chan struct{}, 1), stopped: make(chan struct{})}
 }
 
-// assessGrade computes the grade from the daemon's status. It ignores nginx, because the VIP process checks nginx itself, and much more often.
+// assessGrade computes the grade from the daemon's status.
+// It ignores nginx, because the VIP process checks nginx itself, and much more often.
 func assessGrade(s admin.Status, loop reconcile.Status) grade.Assessment {
 	if loop.LastPass.IsZero() { // The reconcile loop has not completed a pass yet.
 		return s.Assess().With(grade.Starting, "")

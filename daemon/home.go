@@ -40,7 +40,7 @@ func (sy *syncer) homeBaseline(ctx context.Context) (home.Baseline, error) {
 		return home.Baseline{}, err
 	}
 	compare := func(ctx context.Context, objects *snapshot.Snapshot, reachability *reach.Table) (diffreport.Report, *compose.Result, error) {
-		// applied.Answer holds the inputs of the current build, which Compare repeats with the new home's objects.
+		// applied.Summary holds the inputs of the current build, which Compare repeats with the new home's objects.
 		// Use the new home's table of how pods are reached.
 		applied.Summary.PodReachability = reachability
 		// Replace the previous objects too. Otherwise a broken route in the new home would fall back to the rules of the route with the

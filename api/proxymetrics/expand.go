@@ -23,7 +23,8 @@ type RouteLabels struct {
 // Labels returns the labels that the route has in headgate's own metrics.
 func (k RouteKey) Labels() RouteLabels {
 	return RouteLabels{
-		BeforeMethod: `host="` + escapeLabelValue(k.Host) + `",ingress="` + escapeLabelValue(k.Ingress) + `",kind="` + escapeLabelValue(k.Kind) + `"`,
+		BeforeMethod: `host="` + escapeLabelValue(k.Host) + `",ingress="` + escapeLabelValue(k.Ingress) +
+			`",kind="` + escapeLabelValue(k.Kind) + `"`,
 		BeforeReason: Label(",port", k.Port),
 		BeforeStatus: Label(",service", k.Service),
 	}

@@ -220,7 +220,7 @@ func (t *testbed) churnCluster(ctx context.Context, results *measurements) error
 }
 
 // runBusyPhase measures headgate while the API server handles writes that change no endpoint.
-// generator.Cut returns the statistics of the requests since its previous call.
+// generator.TakeSegment returns the statistics of the requests since its previous call.
 func (t *testbed) runBusyPhase(ctx context.Context, generator *load.Generator, results *measurements) error {
 	if err := stage.Wait(ctx, cooldown); err != nil {
 		return err
@@ -247,7 +247,8 @@ func (t *testbed) runQuietAndChurnPhases(
 	return err
 }
 
-// applyChangesOnSchedule calls apply at a fixed interval for one phase. It fails if it falls behind, because slower changes would flatter the result.
+// applyChangesOnSchedule calls apply at a fixed interval for one phase.
+// It fails if it falls behind, because slower changes would flatter the result.
 func (t *testbed) applyChangesOnSchedule(ctx context.Context, apply func(context.Context, change) error) error {
 	start := time.Now()
 	for n := 0; ; n++ {

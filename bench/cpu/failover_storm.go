@@ -44,7 +44,9 @@ func failoverStorm(ctx context.Context, opts options, results *scenarioResults) 
 		return err
 	}
 	r := row{
-		site: site{hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: sharedCertificate, certificatesPerHost: chains},
+		site: site{
+			hosts: stormHosts, upstreams: stormHosts, endpoints: 2, workers: opts.workers, tls: sharedCertificate, certificatesPerHost: chains,
+		},
 		base: func(ctx context.Context, target side) (worker, error) {
 			return startHAProxyWith(ctx, target, haproxyTLSTuning, "haproxy")
 		},
@@ -91,7 +93,8 @@ func stormRound(ctx context.Context, results *scenarioResults, baseline, ours si
 	results.addComparison("p99", "time until the response, p99", "haproxy", standbyCost.p99, haproxyCost.p99)
 	results.add("busy_workers", "workers that shared the storm", float64(standbyCost.busyWorkers))
 	results.add("preload_cpu_ms", "CPU time of a worker before the storm, ms", figure.Milliseconds(preloadCPU)/float64(ours.site.workers))
-	results.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer", float64(afterReloadCost.cpu)/float64(haproxyCost.cpu))
+	results.add("reload_cpu_haproxy", "a storm right after a reload: CPU time / the peer",
+		float64(afterReloadCost.cpu)/float64(haproxyCost.cpu))
 	return nil
 }
 

@@ -90,7 +90,8 @@ func browserHeaders(destination, accept string) []string {
 		"Sec-Fetch-Site: same-origin",
 		"Priority: u=1",
 		"Referer: https://h0.test/shop/outdoor/jackets/alpine-shell-jacket",
-		"Cookie: consent=necessary%2Cstatistics; currency=EUR; visitor=1.2." + serialPlaceholder + "; cart=7c1e9a52-03bd-4f6e-8a47-d2b95c60e1f3; session=" +
+		"Cookie: consent=necessary%2Cstatistics; currency=EUR; visitor=1.2." + serialPlaceholder +
+			"; cart=7c1e9a52-03bd-4f6e-8a47-d2b95c60e1f3; session=" +
 			strings.Repeat("c2Vzc2lvbi1vZi1hLXZpc2l0b3I", 8),
 	}
 }

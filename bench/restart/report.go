@@ -50,7 +50,8 @@ func report(ctx context.Context, out io.Writer, opts options, all []*eventResult
 		}
 		number := func(v float64) string { return fmt.Sprintf("%.1f", v) }
 		ms := func(d time.Duration) string { return number(figure.Milliseconds(d)) }
-		table.Row(event.title, fmt.Sprint(total.Requests), fmt.Sprint(total.Failed), number(spread.Min), number(spread.Median), number(spread.Max),
+		table.Row(event.title, fmt.Sprint(total.Requests), fmt.Sprint(total.Failed),
+			number(spread.Min), number(spread.Median), number(spread.Max),
 			ms(total.Latency(0.99)), ms(total.Latency(1)), total.FirstFailure)
 	}
 	if err := table.Write(out); err != nil {

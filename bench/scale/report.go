@@ -31,8 +31,8 @@ func mib(bytes int64) float64 { return figure.Round(float64(bytes)/(1<<20), 1) }
 func ms(d time.Duration) float64 { return figure.Round(figure.Milliseconds(d), 1) }
 
 // costRows returns the metrics that grow with the number of routes, with the budgets for the part "usual" (50,000 routes).
-// Each row is {title, JSON key, value, budget}. Of a worker's memory, only the worker uses Own. Zones is nginx's shared memory, and Common
-// is the libraries and the pages inherited from the master.
+// Each row is {title, JSON key, value, budget}. Of a worker's memory, only the worker uses PrivateBytes. Zones is nginx's shared memory,
+// and Common is the libraries and the pages inherited from the master.
 func costRows() []row {
 	return []row{
 		{"daemon, MiB", "daemon_rss_mib", func(f measurements) float64 { return mib(f.daemonRSS) }, noBudget},

@@ -43,7 +43,9 @@ func MemoryOf(pid int) (Memory, error) {
 func parseSmaps(smaps string) (Memory, error) {
 	m := Memory{}
 	// These maps say to which total each line is added, in a private mapping and in a shared mapping.
-	private := map[string]*int64{"Private_Clean:": &m.PrivateBytes, "Private_Dirty:": &m.PrivateBytes, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common}
+	private := map[string]*int64{
+		"Private_Clean:": &m.PrivateBytes, "Private_Dirty:": &m.PrivateBytes, "Shared_Clean:": &m.Common, "Shared_Dirty:": &m.Common,
+	}
 	zone := map[string]*int64{"Private_Clean:": &m.Zones, "Private_Dirty:": &m.Zones, "Shared_Clean:": &m.Zones, "Shared_Dirty:": &m.Zones}
 	totals := private
 	for line := range strings.Lines(smaps) {

@@ -174,7 +174,8 @@ func (b *bench) measureUnderStress(t testing.TB) {
 	}
 	began := time.Now()
 	pause(t, b.opts.load.duration)
-	b.results.falseFailovers += addressWatcher.Ownership(t, viplab.Web4(), began).Changes + addressWatcher.Ownership(t, viplab.Web6(), began).Changes
+	b.results.falseFailovers += addressWatcher.Ownership(t, viplab.Web4(), began).Changes +
+		addressWatcher.Ownership(t, viplab.Web6(), began).Changes
 	for _, h := range lab.Hosts {
 		if b.results.falseFailovers > 0 {
 			t.Logf("%s, whose VIP moved under load:\n%s", h.Name, h.Tail())

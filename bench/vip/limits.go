@@ -69,7 +69,7 @@ func (b *bench) measureGroupLimits(t testing.TB) {
 func startLimitedGroup(t testing.TB, size int) *limitedGroup {
 	t.Helper()
 	lab := hosts.New(t)
-	// The backend responds to everything with 200. It listens on this process's own lab address (Ours), on any free port.
+	// The backend responds to everything with 200. It listens on this process's own lab address (TestProcessIP), on any free port.
 	pod := lab.Listen(hosts.TestProcessIP, 0)
 	go func() { _ = http.Serve(pod, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})) }()
 	// The hosts trust X-Forwarded-For, so that one HTTP client can act as several client IPs.

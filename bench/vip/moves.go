@@ -113,7 +113,9 @@ func (m *moveResults) moveVIP(t testing.TB, lab *viplab.Lab, addressWatcher *vip
 	offset := 1 + randomBelow(len(lab.Hosts)-1) // never leads back to the owner
 	next := lab.Hosts[(ownerIndex+offset)%len(lab.Hosts)]
 	owner.SendCommand(t, "move", vipclient.Order{VIP: "web", Host: next.Name})
-	waitUntil(t, "the VIP moves to "+next.Name, func() bool { return slices.Equal(addressWatcher.Holders(viplab.Web4()), []string{next.Name}) })
+	waitUntil(t, "the VIP moves to "+next.Name, func() bool {
+		return slices.Equal(addressWatcher.Holders(viplab.Web4()), []string{next.Name})
+	})
 	return next
 }
 

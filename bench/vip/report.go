@@ -89,7 +89,8 @@ func report(ctx context.Context, out io.Writer, opts options, measured *measurem
 			default:
 				nested[o.key] = outages
 			}
-			table.Row(o.key, s.name, fmt.Sprint(outages.Failed), formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)),
+			table.Row(o.key, s.name, fmt.Sprint(outages.Failed),
+				formatOutages(o.ipv4), formatOutages(o.ipv6), formatSpread(milliseconds(o.splitBrain)),
 				fmt.Sprint(o.unfinished))
 		}
 	}

@@ -86,7 +86,8 @@ func (b *bench) measureStaleHostOnce(t testing.TB) {
 	}
 	last := slices.MaxFunc(failures, func(a, b requests.Response) int { return a.Sent.Compare(b.Sent) })
 	outage := last.Sent.Sub(began)
-	t.Logf("stale_host: %d requests failed, the last one after %s (on a new connection: %t): %s", len(failures), outage, last.UsedNewConnection, last)
+	t.Logf("stale_host: %d requests failed, the last one after %s (on a new connection: %t): %s",
+		len(failures), outage, last.UsedNewConnection, last)
 	b.results.stale.outages = append(b.results.stale.outages, figure.Milliseconds(outage))
 	b.results.stale.failed += len(failures)
 }

@@ -136,8 +136,8 @@ func (m *Manager) loadRecords(context.Context) error {
 	return nil
 }
 
-// requestServedCertificates keeps the served certificates renewed until the first build. That build can be weeks away if the host has restarted while
-// its API server is unreachable. A stored certificate that the proxy does not serve is left to expire.
+// requestServedCertificates keeps the served certificates renewed until the first build. That build can be weeks away if the host has
+// restarted while its API server is unreachable. A stored certificate that the proxy does not serve is left to expire.
 func (m *Manager) requestServedCertificates() {
 	if m.cfg.Served == nil {
 		return

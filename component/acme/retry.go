@@ -21,8 +21,8 @@ import (
 // name's first failure, or from the daemon's start.
 const (
 	maxEarlyRetries = 10
-	// maxSpeculativeRetries limits the retries after DNS has changed to addresses that are not this gateway's. Such addresses may reach the gateway
-	// through NAT, but they may also belong to a CDN that changes them all the time.
+	// maxSpeculativeRetries limits the retries after DNS has changed to addresses that are not this gateway's. Such addresses may reach the
+	// gateway through NAT, but they may also belong to a CDN that changes them all the time.
 	maxSpeculativeRetries = 3
 )
 

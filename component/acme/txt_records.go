@@ -10,8 +10,8 @@ import (
 	"headgate/component/acme/dns01"
 )
 
-// nameSharingTXTRecord returns the other name that the DNS-01 challenge validates with the same TXT record: *.example.com for example.com, and the
-// other way round.
+// nameSharingTXTRecord returns the other name that the DNS-01 challenge validates with the same TXT record: *.example.com for
+// example.com, and the other way round.
 func nameSharingTXTRecord(name string) string {
 	if domain, isWildcard := strings.CutPrefix(name, "*."); isWildcard {
 		return domain

@@ -16,8 +16,8 @@ import (
 	"headgate/sync/nginx/luapush"
 )
 
-// localDrainStatus counts this gateway host's remaining connections to the named Kubernetes cluster. It shows whether the cluster has drained
-// after its traffic was shifted to other clusters.
+// localDrainStatus counts this gateway host's remaining connections to the named Kubernetes cluster. It shows whether the cluster has
+// drained after its traffic was shifted to other clusters.
 func (m *Manager) localDrainStatus(ctx context.Context, name string) HostDrain {
 	status := HostDrain{Name: m.host.Name}
 	applied, cluster := m.servedCluster(name) // applied is the configuration that the proxy runs, and the objects that it was built from

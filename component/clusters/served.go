@@ -29,7 +29,9 @@ func (m *Manager) SecondariesInUse() (secondaries []SecondaryCluster) {
 	for _, c := range applied.Objects.Clusters {
 		if watcher := m.state.Load().members[c.Name]; watcher != nil && !c.Home && c.InUse() {
 			holding := !watcher.lossGuard.Condition().Since.IsZero() // Since is when the guard began to hold deletions back
-			secondaries = append(secondaries, SecondaryCluster{Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding})
+			secondaries = append(secondaries, SecondaryCluster{
+				Name: c.Name, Watch: watcher.source, Failing: watcher.health().Failing(), Holding: holding,
+			})
 		}
 	}
 	slices.SortFunc(secondaries, func(a, b SecondaryCluster) int { return strings.Compare(a.Name, b.Name) })

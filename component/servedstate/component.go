@@ -59,7 +59,7 @@ type Monitor struct {
 
 // Component returns the tasks and hooks that the daemon runs for this package, and their Monitor. They run even on a host without
 // partners, because a reload can add the host to a group. The exception is a temporary gateway that a CLI command starts for its own
-// use (h.Private): it gets no tasks, and a nil Monitor.
+// use (h.IsTemporary): it gets no tasks, and a nil Monitor.
 func Component(h *component.Host, d Daemon, manager *clusters.Manager) (component.Component, *Monitor) {
 	c := component.Component{Name: "served-state"}
 	if h.IsTemporary {

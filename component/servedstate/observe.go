@@ -30,7 +30,8 @@ type observer struct {
 	digest          digest          // computes checksums of the served objects
 	lastDigestedRun *component.Sync // the last run that digest has processed
 	state           served.State
-	// listingsByCluster describes, for each cluster, the last full listing that has reached the proxy. The key is the cluster's name, or homeKey.
+	// listingsByCluster describes, for each cluster, the last full listing that has reached the proxy.
+	// The key is the cluster's name, or homeKey.
 	listingsByCluster map[string]kubewatch.Reading
 	beats             uint64 // the last seen value of the reconcile loop's heartbeat counter
 	lastBeatAt        time.Time
@@ -38,7 +39,9 @@ type observer struct {
 
 // observe updates the tracker after each run and at least once a second, until ctx ends.
 func (monitor *Monitor) observe(ctx context.Context) error {
-	o := observer{Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, listingsByCluster: map[string]kubewatch.Reading{}}
+	o := observer{
+		Monitor: monitor, digest: digest{fromManifests: monitor.daemon.Watch == nil}, listingsByCluster: map[string]kubewatch.Reading{},
+	}
 	if o.digest.fromManifests { // the routes come from manifest files, which count as listed from the start
 		o.listingsByCluster[homeKey] = kubewatch.Reading{Began: time.Now()}
 	}

@@ -69,7 +69,8 @@ func Apply(file config.Config, s *snapshot.Snapshot, last Kept, verify Verify) R
 func (r *applier) apply(configMap string, verify Verify) {
 	name, named := config.ParseKey(configMap)
 	if r.lastGood.ConfigMap != name.String() { // the last good values belong to a different ConfigMap
-		r.lastGood = Kept{servedWithoutConfigMap: r.lastGood.servedWithoutConfigMap} // keep only whether the host has served traffic without a ConfigMap
+		// Keep only whether the host has served traffic without a ConfigMap.
+		r.lastGood = Kept{servedWithoutConfigMap: r.lastGood.servedWithoutConfigMap}
 	}
 	r.lastGood.Classes = nil // applyClasses handles the values of the classes
 	r.Config = r.fileConfig

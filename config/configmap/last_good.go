@@ -69,8 +69,8 @@ func (k Kept) ReplaceUnreadablePorts(s *snapshot.Snapshot) *snapshot.Snapshot {
 	return s
 }
 
-// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from last and
-// reports a problem.
+// recordPortConfigMaps records the current ConfigMaps of TCP and UDP ports in r.Kept. If one is unreadable, it keeps the version from
+// last and reports a problem.
 func (r *applier) recordPortConfigMaps(last []*snapshot.ConfigMap) {
 	completed := Kept{Ports: last}.ReplaceUnreadablePorts(r.snapshot)
 	r.Kept.Ports = nil

@@ -23,7 +23,7 @@ type daemonPhase struct {
 // A host's grade is its health level in the election of VIP owners. The grade must stay Current during a quick restart of the daemon,
 // and be Stale if the daemon stays down or cannot sync with Kubernetes.
 // The daemon may be unreachable for 8 s, and may then take one minute for its first sync. The durations below lie on either side of these
-// limits. The fact Starting means that the first sync is pending, and Source means that the daemon cannot read Kubernetes.
+// limits. The fact Starting means that the first sync is pending, and SourceUnreadable means that the daemon cannot read Kubernetes.
 func TestGradeFollowsTheDaemon(t *testing.T) {
 	starting := []grade.Fact{grade.Starting}
 	current := daemonPhase{duration: 2 * time.Second, want: grade.Current}

@@ -66,7 +66,8 @@ const metadataInterval = 10 * time.Second
 
 // publishMetadata publishes this host's metadata if it has changed.
 func (m *members) publishMetadata() {
-	text := metadataPrefix + strconv.Itoa(int(m.heartbeatPort)) + " " + gossip.KnowsPolicies // the flag "policies": this release enforces EdgePolicies
+	// The flag "policies" says that this release enforces EdgePolicies.
+	text := metadataPrefix + strconv.Itoa(int(m.heartbeatPort)) + " " + gossip.KnowsPolicies
 	if m.dsrManager != nil {
 		text = strings.TrimSpace(text + " " + m.dsrManager.Metadata())
 	}

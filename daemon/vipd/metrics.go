@@ -38,7 +38,9 @@ func (p *Process) prepareMetrics() {
 			return socket.Serve(ctx, listener, mux)
 		},
 	}
-	p.metrics = component.NewSet(p.log, component.Component{Name: "metrics", Tasks: []component.Task{port.Task()}, ShutdownStage: component.StopLast})
+	p.metrics = component.NewSet(p.log, component.Component{
+		Name: "metrics", Tasks: []component.Task{port.Task()}, ShutdownStage: component.StopLast,
+	})
 }
 
 // serveMetrics runs the Prometheus endpoint, if one is configured, and blocks until ctx ends.

@@ -268,7 +268,8 @@ func (h hostNetwork) returnPaths(snatMode string) (list []nat.ReplyPath) {
 	return list
 }
 
-// validateService validates a service, and removes endpoints to which the kernel must not forward. It returns nil if the whole service is invalid.
+// validateService validates a service, and removes endpoints to which the kernel must not forward.
+// It returns nil if the whole service is invalid.
 // The error explains what was left out.
 func (p *placement) validateService(s *forward.Service) (*forward.Service, error) {
 	if err := errors.Join(p.refused[s.Address.Addr()], s.Validate()); err != nil {
@@ -293,7 +294,8 @@ func (p *placement) validateService(s *forward.Service) (*forward.Service, error
 			s.Peers[at].Address)
 }
 
-// vipsOfWildcardListeners returns the VIPs on which wildcard listeners (0.0.0.0 and ::) are reachable: all except the VIP of the Kubernetes API.
+// vipsOfWildcardListeners returns the VIPs on which wildcard listeners (0.0.0.0 and ::) are reachable: all
+// except the VIP of the Kubernetes API.
 func (p *placement) vipsOfWildcardListeners() []netip.Addr {
 	return slices.DeleteFunc(slices.Clone(p.network.VIPs), func(a netip.Addr) bool { return a == p.controlPlane })
 }

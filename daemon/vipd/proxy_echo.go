@@ -17,8 +17,9 @@ import (
 const (
 	// echoInterval equals the interval of the heartbeats to the other hosts, so that one wake-up sends both.
 	echoInterval = 50 * time.Millisecond
-	// overdueEchoDeduction is deducted from the next poll's timeout if an echo is overdue. That poll starts two echo intervals (100 ms) after the
-	// last reply: one until the next echo is sent, and one until it is overdue. With polling alone, it would have started after 30 ms.
+	// overdueEchoDeduction is deducted from the next poll's timeout if an echo is overdue. That poll starts two echo intervals (100 ms)
+	// after the last reply: one until the next echo is sent, and one until it is overdue.
+	// With polling alone, it would have started after 30 ms.
 	// Deducting the difference detects a hung nginx equally fast in both cases.
 	overdueEchoDeduction = 2*echoInterval - statePollInterval
 	// maxStatePollInterval is how often the state is polled while echoes succeed. A poll costs as much as twenty echoes.

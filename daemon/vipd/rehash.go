@@ -236,7 +236,7 @@ func (r *rehash) problems() (list []string) {
 // p.modes says how each address is announced, and p.network is the input for the NAT rules.
 //
 // autoSNAT is set if the setting vip.snat has its default value. Pods behind the uplink, the interface towards the routers, are then
-// assumed to be able to reply to a BGP address, so that it can be the source address after NAT. p.network.Returns lists the interfaces
+// assumed to be able to reply to a BGP address, so that it can be the source address after NAT. p.network.ReplyPaths lists the interfaces
 // for which that holds.
 func (p *placement) addBGPAddresses(host hostNetwork, autoSNAT bool) { //nolint:revive // flag-parameter: a setting
 	for _, a := range slices.SortedFunc(maps.Keys(p.modes), netip.Addr.Compare) {

@@ -38,8 +38,8 @@ func (p *Process) openRoutes() error {
 	return nil
 }
 
-// newProxyUserCheck returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this process's
-// user if the daemon starts nginx itself.
+// newProxyUserCheck returns a function that reports whether nginx may be running under a user ID: the package's proxy user, or this
+// process's user if the daemon starts nginx itself.
 // If this process is root, any ID is possible, because nginx then chooses its own user.
 func newProxyUserCheck() func(uid int) bool {
 	self := os.Geteuid()

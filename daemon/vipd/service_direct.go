@@ -137,8 +137,8 @@ func (s *services) whyDSRIsImpossible(state *serviceState, service *forward.Serv
 // Verdicts implements forwarding.Kernel. It reports for each port whether all hosts can use DSR.
 func (s *services) Verdicts() map[forward.Key]forward.Verdict { return s.dsrManager.Verdicts() }
 
-// countDSRConnections adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the kernel
-// still has entries for them.
+// countDSRConnections adds the open DSR connections to the statistics. It skips addresses that have moved to another host, although the
+// kernel still has entries for them.
 func (s *services) countDSRConnections(state *serviceState, statsByService map[forward.Key]forward.Stats) error {
 	for key, service := range state.services {
 		if service.Direct == nil {

@@ -324,7 +324,8 @@ func (s *services) setSpeakerGroups(ctx context.Context, groups []speaker.VIP, r
 	if s.process.speaker == nil { // the host has no speaker, or the speaker will be started with these groups
 		return nil
 	}
-	s.process.putBGPAddressesOnLoopback(slices.Concat(s.speakerPlacement.groups, groups)) // accept both old and new addresses during the change
+	// Accept both old and new addresses during the change.
+	s.process.putBGPAddressesOnLoopback(slices.Concat(s.speakerPlacement.groups, groups))
 	if err := s.process.speaker.SetGroups(ctx, groups); err != nil {
 		return err
 	}

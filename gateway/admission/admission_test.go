@@ -22,7 +22,7 @@ import (
 // fakeProxy stands in for nginx. It rejects patterns that contain "(?<", and TLS servers with the cipher list BOGUS.
 type fakeProxy struct {
 	down        bool
-	configTests int // number of calls of Refused, which stands for `nginx -t`
+	configTests int // number of calls of TestSettings, which stands for `nginx -t`
 }
 
 // CheckRegexes maps each pattern to its compile error, or to "" if it is valid.

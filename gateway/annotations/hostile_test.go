@@ -118,7 +118,7 @@ func grammars() map[string]string {
 // Ranges are tested in values_test.go, and the annotations of filters are tested in each filter's package.
 func TestHostileValues(t *testing.T) {
 	grammarsByName := grammars()
-	// RoutingAnnotations lists the Ingress annotations that belong to no filter, and OfService lists the Service annotations.
+	// RoutingAnnotations lists the Ingress annotations that belong to no filter, and ServiceAnnotations lists the Service annotations.
 	for prefix, list := range map[string][]annotations.Annotation{
 		"": annotations.RoutingAnnotations(), annotations.ServicePrefix + "/": annotations.ServiceAnnotations(),
 	} {

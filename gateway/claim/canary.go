@@ -9,7 +9,8 @@ type Canary struct {
 	IgnoreSessions bool
 	// HasAccessControl is set if the canary configures access control. Only the access control of the main path takes effect.
 	HasAccessControl bool
-	// SnippetRestrictsAccess is set if an nginx snippet of the canary restricts access. The canary then gets no requests from a public main path.
+	// SnippetRestrictsAccess is set if an nginx snippet of the canary restricts access.
+	// The canary then gets no requests from a public main path.
 	SnippetRestrictsAccess bool
 }
 

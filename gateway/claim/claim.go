@@ -64,12 +64,12 @@ type Claim struct {
 	LosesClientIP bool
 	// StringPrefixes is set if the object's access control was written for a gateway in which the prefix /admin also matches /admin.php.
 	StringPrefixes bool
-	// OnlyDenyList is set if Clients comes from a deny-list, without an allow-list.
+	// OnlyDenyList is set if IPAllowList comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
 	// DenyRulesFingerprint is a fingerprint of the access rules that only reject some paths, methods or user agents, and so are no substitute
 	// for a login. Guards includes these rules too.
 	DenyRulesFingerprint string
-	// AccessFingerprint is a fingerprint of all access control other than Clients, or "" if there is none.
+	// AccessFingerprint is a fingerprint of all access control other than IPAllowList, or "" if there is none.
 	// A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
 	AccessFingerprint string
 	// Policies are the EdgePolicies that the object references for all its paths.

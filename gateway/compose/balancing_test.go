@@ -169,7 +169,8 @@ func TestUpstreamKeepsItsName(t *testing.T) {
 		t.Errorf("different balancing settings share an upstream: %q", first)
 	}
 	for _, other := range [][]model.UpstreamID{
-		buildUpstreamIDs(map[string]string{"headgate.io/load-balance": "p2c"}, Defaults{}), buildUpstreamIDs(nil, Defaults{Algorithm: model.Random}),
+		buildUpstreamIDs(map[string]string{"headgate.io/load-balance": "p2c"}, Defaults{}),
+		buildUpstreamIDs(nil, Defaults{Algorithm: model.Random}),
 	} {
 		if !slices.Equal(first, other) {
 			t.Errorf("names %q, and %q after a change of the Service or the defaults", first, other)

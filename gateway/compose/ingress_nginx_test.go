@@ -329,8 +329,8 @@ func TestRouteForUnmatchedPathsRequiresClientCertificates(t *testing.T) {
 	expectFilters("another Ingress of the host requires certificates", "rules client_certificate")
 }
 
-// Custom error pages must not let rejected clients reach a protected Service. The filter is marked as Guarded if the pages come from
-// such a Service, even when an ExternalName hides that.
+// Custom error pages must not let rejected clients reach a protected Service. The filter is marked as UpstreamIsProtected if the pages
+// come from such a Service, even when an ExternalName hides that.
 func TestErrorPagesBehindAnExternalName(t *testing.T) {
 	w := newCompatWorld(t)
 	w.putService("u/pages", "clusterIP: None", "10.244.0.2")

@@ -62,7 +62,7 @@ type Block struct {
 func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 	p := &Policy{EdgePolicy: object}
 	// A filter.Block, unlike this package's Block, collects the problems of one part of the policy. Its method Refuse reports an error for
-	// a field such as ".except", or for the whole part (""). Its flag Unknown says that the mistake may hide an intended check.
+	// a field such as ".except", or for the whole part (""). Its flag MayHideAccessCheck says that the mistake may hide an intended check.
 	specBlock := filter.NewBlock(&object.Meta, "spec")
 	parsed, _ := filter.ParseJSON(object.Spec) // Invalid JSON leaves spec nil, and is reported below as an empty policy.
 	spec, _ := parsed.(map[string]any)
@@ -104,7 +104,8 @@ func Read(object *snapshot.EdgePolicy, kinds []filter.Kind) *Policy {
 		specBlock.MayHideAccessCheck = true
 		specBlock.Refuse("", "the policy is empty; write a mapping with a block such as authenticate or cache, indented below spec")
 	case len(p.Except) > 0 && !p.HasChecks() && !specBlock.Invalid:
-		specBlock.Warn(".except", "the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
+		specBlock.Warn(".except",
+			"the policy has no check, and except lifts only those of its own policy; move it to the policy that has the check")
 	}
 	p.recordOutcome(specBlock.Outcome)
 	p.checkObject()

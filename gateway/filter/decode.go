@@ -53,7 +53,7 @@ func SpecFields(t reflect.Type) (fields []SpecField) {
 //
 // A Block is a position in an EdgePolicy, such as spec.cache. b.At(".ttl") moves to spec.cache.ttl, and b.Refuse reports a mistake at
 // or below the position: its first argument is a relative field such as ".ttl", or "" for the position itself.
-// b.Unknown records that some input was not understood, and so might have been meant as an access check.
+// b.MayHideAccessCheck records that some input was not understood, and so might have been meant as an access check.
 func (b *Block) Decode(field string, input, into any) bool {
 	b.At("%s", field).decode(input, reflect.ValueOf(into).Elem())
 	return !b.Invalid

@@ -79,7 +79,7 @@ func (e Edits) FailClosedRefs(object *claim.Claim) []claim.PolicyRef {
 			continue
 		}
 		if slices.ContainsFunc(object.Hosts, check.appliesToHost) {
-			// A reference with Unfollowed names no policy. It only carries the reason for failing closed.
+			// A reference with UnappliedEdit names no policy. It only carries the reason for failing closed.
 			return []claim.PolicyRef{{UnappliedEdit: check.why}}
 		}
 	}

@@ -27,8 +27,8 @@ type Mappings struct {
 // It only decides whether a mapping exists. gateway/compose later calls Objects.Verify to check that the foreign object has not changed.
 //
 // A Finding has one of two forms:
-//   - An annotation: On is the annotated object, such as an Ingress, and Annotation and Value are set.
-//   - A foreign policy or filter: Object identifies it, and On is the object that it applies to. Policy is the "Kind/name" of a policy.
+//   - An annotation: Target is the annotated object, such as an Ingress, and Annotation and Value are set.
+//   - A foreign policy or filter: Object identifies it, and Target is the object that it applies to. Policy is the "Kind/name" of a policy.
 //
 // Section limits a finding to one listener or rule. A claim.Key is the kind, namespace and name of an object. A claim.Replaced is one
 // item under "replaces" in an entry: a foreign object or annotation, with the hash (fingerprint) that the administrator has confirmed.

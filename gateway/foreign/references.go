@@ -42,7 +42,7 @@ func ReferredKind(annotation string) string {
 }
 
 // referencedObjects resolves the comma-separated references in a finding's annotation, and keeps their order. A finding is an access
-// control annotation of another gateway product, and f.On is the object that has it.
+// control annotation of another gateway product, and f.Target is the object that has it.
 func (m Mapper) referencedObjects(f *Finding) []claim.Key {
 	var objects []claim.Key
 	kind := ReferredKind(f.Annotation)

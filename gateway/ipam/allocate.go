@@ -105,7 +105,8 @@ type allocator struct {
 // An object keeps its addresses until it requests different addresses that are available.
 func Allocate(in Input) ([]Lease, []problem.Problem) {
 	a := &allocator{
-		Input: in, holdersByAddress: map[netip.Addr][]*request{}, addressesBySharingKey: map[string][]netip.Addr{}, foreignOwners: map[netip.Addr]string{},
+		Input: in, holdersByAddress: map[netip.Addr][]*request{}, addressesBySharingKey: map[string][]netip.Addr{},
+		foreignOwners:   map[netip.Addr]string{},
 		namespaceLabels: map[string]map[string]string{}, holdersByNamespace: map[string]map[*request]struct{}{}, ports: map[port]*request{},
 	}
 	a.Pools = slices.SortedStableFunc(slices.Values(in.Pools), comparePools)

@@ -49,7 +49,8 @@ func describeUpstream(upstream fields) []Part {
 	}
 	settings = settings.Add("headgate.io/retry-budget", budgetText, strconv.Itoa(defaultRetryBudgetPercent)+"%")
 	settings = settings.Add("retries a second that are always allowed",
-		strconv.FormatInt(readOr[int64](budget, fieldMinRetriesPerSecond, defaultMinRetriesPerSecond), 10), strconv.Itoa(defaultMinRetriesPerSecond))
+		strconv.FormatInt(readOr[int64](budget, fieldMinRetriesPerSecond, defaultMinRetriesPerSecond), 10),
+		strconv.Itoa(defaultMinRetriesPerSecond))
 	settings = settings.Add("headgate.io/slow-start", filter.Milliseconds(read[int64](upstream, fieldSlowStartMs)), "0s")
 	// Derived marks values that headgate computes and users do not set. They are reported only when they change.
 	settings = settings.Derived("reach.connectTimeout", filter.Milliseconds(read[int64](upstream, fieldReconnectMs)))

@@ -49,7 +49,9 @@ type ruleEncoding struct {
 }
 
 func newRuleEncoding(paged pagedHosts, names *profileNames) ruleEncoding {
-	return ruleEncoding{pagesByHost: paged, names: names, unpagedByFirstRoute: map[*model.Route]*page{}, pagesByFirstRoute: map[*model.Route]*page{}}
+	return ruleEncoding{
+		pagesByHost: paged, names: names, unpagedByFirstRoute: map[*model.Route]*page{}, pagesByFirstRoute: map[*model.Route]*page{},
+	}
 }
 
 // encodeHost encodes a small host with all its rules, and a large host as {"routes": [], "pages": [hash]}.

@@ -59,8 +59,8 @@ func LiteralStart(pattern string) (text string, length int) {
 	return Lower(b.String()), length + len(pattern) - len(rest) // the length includes caseSensitivePrefix
 }
 
-// CanCombineRegex reports whether a pattern can safely be joined with others by "|". Joining lets the proxy rule out dozens of patterns in one
-// match. The pattern must have no named groups or back references, whose meaning would change, and no group with a {n} count, which
+// CanCombineRegex reports whether a pattern can safely be joined with others by "|". Joining lets the proxy rule out dozens of patterns
+// in one match. The pattern must have no named groups or back references, whose meaning would change, and no group with a {n} count, which
 // compiles to a large size.
 func CanCombineRegex(pattern string) bool {
 	rest, _ := strings.CutPrefix(pattern, caseSensitivePrefix)

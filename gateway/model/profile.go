@@ -59,7 +59,7 @@ type Profile struct {
 	// Filters marks a profile for routes with Gateway API filters. Unlike basic authentication, those filters never hash passwords, so
 	// they need no thread pool.
 	Filters bool `json:"Filters,omitzero"`
-	// BodyFilter, with Steps, adds the phase in which filters see the body of a response.
+	// BodyFilter, with RunsFilters, adds the phase in which filters see the body of a response.
 	BodyFilter bool `json:"BodyFilter,omitzero"`
 	// Cache lets the cache filter store responses. It needs Buffering, and ProtocolHTTP or ProtocolHTTPS.
 	Cache bool `json:"Cache,omitzero"`

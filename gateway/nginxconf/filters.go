@@ -7,7 +7,7 @@ import "slices"
 const runFilters = literal("rewrite_by_lua_block { headgate.run_steps() }")
 
 // writeFilterPhases writes the Lua phases of a profile's location. A profile is a set of proxy settings that routes share,
-// and p.Steps says whether those routes have filters.
+// and p.RunsFilters says whether those routes have filters.
 func (c conf) writeFilterPhases(w *writer, p profile) {
 	// A buffered response may need a Lua call that reserves disk space, in nginx's header_filter phase. For routes without filters,
 	// writeBufferingPhase writes that call alone. For the other routes, the call is appended to the Lua code of the same phase below.

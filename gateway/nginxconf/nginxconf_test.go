@@ -589,7 +589,7 @@ func TestListenersOfOlderProxies(t *testing.T) {
 	}
 }
 
-// A profile with Steps runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
+// A profile with RunsFilters runs Lua filters, which may hash passwords in a thread pool. nginx may have been built without threads.
 func TestThreadPoolOnlyWithThreadsAndSteps(t *testing.T) {
 	for _, c := range []struct{ threads, steps bool }{{threads: true, steps: true}, {threads: true}, {steps: true}} {
 		l := testLayout()

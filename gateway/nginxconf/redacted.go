@@ -6,8 +6,8 @@ import (
 	"headgate/gateway/redact"
 )
 
-// quotedValueLine matches lines such as `proxy_set_header X-Key "secret";`. Apart from the log format, only such headers and FastCGI parameters
-// put free text into nginx.conf.
+// quotedValueLine matches lines such as `proxy_set_header X-Key "secret";`. Apart from the log format, only such headers and FastCGI
+// parameters put free text into nginx.conf.
 var quotedValueLine = regexp.MustCompile(`(?m)^` +
 	`(\s*(\w+) \$?([^\s"$=]+) ")` + // 1: everything before the value, including 2: the directive, and 3: the name without any "$"
 	`((?:[^"\\\n]|\\.)*)` + // 4: the value, which may contain backslash escapes

@@ -95,7 +95,7 @@ func (o Outcome) describe(kind string) (Effect, string) {
 // For example, PathsClosed appends "; until then the paths return 503".
 func (p Problem) WithOutcome(o Outcome) Problem { return p.UntilThen(o.describe(p.Object.Kind)) }
 
-// UntilThen is like Until, for an outcome that needs its own wording.
+// UntilThen is like WithOutcome, for an outcome that needs its own wording.
 func (p Problem) UntilThen(effect Effect, wording string) Problem {
 	p.Effect = effect
 	p.Consequence = "; until then " + wording

@@ -99,7 +99,8 @@ type Planner struct {
 
 	home           *cluster     // the main cluster, whose Ingresses and Gateways are served
 	homeBackendIPs []netip.Addr // the home cluster's backends that are not pods, sorted
-	// isNodeOfOtherCluster is true for the node addresses of clusters other than the home. It remembers a deleted node while a route leads to it.
+	// isNodeOfOtherCluster is true for the node addresses of clusters other than the home.
+	// It remembers a deleted node while a route leads to it.
 	isNodeOfOtherCluster map[netip.Addr]bool
 
 	installedRoutesKnown bool                       // the routes from before the daemon's start are known
@@ -284,7 +285,8 @@ func (n *node) hasPendingWork() bool {
 		}
 	}
 	awaitsRoute := func(d destination) bool { return d.routePending && len(d.endpoints) > 0 }
-	return slices.ContainsFunc(n.managedPath(ipv4).destinations, awaitsRoute) || slices.ContainsFunc(n.managedPath(ipv6).destinations, awaitsRoute)
+	return slices.ContainsFunc(n.managedPath(ipv4).destinations, awaitsRoute) ||
+		slices.ContainsFunc(n.managedPath(ipv6).destinations, awaitsRoute)
 }
 
 func (p *Planner) problems() []Problem {

@@ -109,7 +109,9 @@ func (s SNAT) Source(host Host, vip, hostAddress netip.Addr) (Source, bool) {
 	}
 	// By default, the VIP is the source only if the traffic to the pods leaves through the VIP's own interface.
 	vipInterface := host.Networks[networkIndex].Interface
-	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool { return n.Interface == vipInterface && n.Prefix.Contains(hostAddress) })
+	leadsToPods := slices.ContainsFunc(host.Networks, func(n Network) bool {
+		return n.Interface == vipInterface && n.Prefix.Contains(hostAddress)
+	})
 	if leadsToPods || s.AlwaysVIP {
 		return Source{Address: vip, Interface: vipInterface}, true
 	}

@@ -233,7 +233,9 @@ func (p *Planner) tunnelTo(object *snapshot.Node, f family, allowed []netip.Addr
 		return Route{}, remote + ", and flannel names no usable tunnel end"
 	}
 	mac := strings.ReplaceAll(fmt.Sprintf("% x", tunnelEnd.MAC), " ", ":") // such as "a2:00:00:00:00:01"
-	return Route{Via: tunnelEnd.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{tunnelEnd.VNI, p.input.Options.VXLANPort, mac}}, ""
+	return Route{
+		Via: tunnelEnd.PublicIP, Interface: h.Interface, Source: h.Source, Tunnel: Tunnel{tunnelEnd.VNI, p.input.Options.VXLANPort, mac},
+	}, ""
 }
 
 // connectedPodNetworks matters if this host is itself a node. It returns the connected networks that contain one of the host's own

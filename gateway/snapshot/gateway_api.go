@@ -123,9 +123,9 @@ func (k Kind) HasGatewayStatus() bool { return k.Group == GatewayGroup && k.Name
 // HasStatus reports whether headgate writes conditions to the objects of the kind.
 func (k Kind) HasStatus() bool { return k.HasGatewayStatus() || k.Name == KindEdgePolicy }
 
-// gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry, Older
-// lists the fallback API versions, Why becomes a comment in the generated RBAC role, and List pairs the conversion function with the
-// field of Snapshot that stores the results.
+// gatewayKinds describes the kinds of Gateway API, followed by the policies that other products attach to them. In each entry,
+// OlderVersions lists the fallback API versions, Why becomes a comment in the generated RBAC role, and List pairs the conversion function
+// with the field of Snapshot that stores the results.
 func gatewayKinds() []Kind {
 	policies := func(s *Snapshot) *[]*BackendTLSPolicy { return &s.BackendTLSPolicies }
 	kinds := []Kind{{

@@ -94,7 +94,8 @@ func ingressControllers() []Product {
 		Name: "Skipper", AnnotationPrefixes: words("zalando.org/"), Annotations: words("skipper-filter skipper-predicate"),
 	}, {
 		Name: "Kubernetes", AnnotationPrefixes: words("service.beta.kubernetes.io/"), Annotations: words("load-balancer-source-ranges"),
-		WarningAnnotations: words("aws-load-balancer-internal aws-load-balancer-scheme azure-load-balancer-internal openstack-internal-load-balancer"),
+		WarningAnnotations: words(
+			"aws-load-balancer-internal aws-load-balancer-scheme azure-load-balancer-internal openstack-internal-load-balancer"),
 	}, {
 		Name: "Higress", AnnotationPrefixes: words("higress.io/"),
 		Annotations: words("whitelist-source-range blacklist-source-range auth-type auth-secret auth-tls-secret"),
@@ -116,7 +117,8 @@ func gatewayControllers() []Product {
 	}
 	alwaysRestricts := func(map[string]any) bool { return true }
 	neverRestricts := func(map[string]any) bool { return false }
-	mentionsEnvoyAccessFilter := mentions("rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
+	mentionsEnvoyAccessFilter := mentions(
+		"rbac ext_authz ext_proc _auth jwt oauth lua wasm golang dynamic_module client_certificate direct_response")
 	mentionsGlooAccessOption := mentions("extauth extproc jwt rbac waf")
 	return []Product{{
 		Name: "Envoy Gateway", Policies: []PolicyKind{

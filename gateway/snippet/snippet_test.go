@@ -8,7 +8,7 @@ import (
 )
 
 // translate converts the nginx snippets in an Ingress's annotations to headgate's rules. The result has a Finding for each directive
-// that it could not translate. A Finding with Remark set is only a warning about a directive that was translated.
+// that it could not translate. A Finding with IsWarning set is only a warning about a directive that was translated.
 func translate(in Ingress) *Result { return new(Translator).Translate(in) }
 
 // outcome classifies a translation. "whole" means fully translated, "reported" means served without some directives, and "closed"

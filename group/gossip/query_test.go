@@ -8,7 +8,8 @@ import (
 )
 
 // A query is a request from one edge host to another, and its topic names the kind of request. Host a sends queries to host b, whose
-// handler supports the topic Holder but not the topic Connect. The real meaning of these two topics does not matter here.
+// handler supports the topic TopicVIPHolder but not the topic TopicConnectivityTest.
+// The real meaning of these two topics does not matter here.
 // The first query must return b's response. The second must fail with a hint that b runs an older release.
 func TestQueries(t *testing.T) {
 	secret := NewSecret()

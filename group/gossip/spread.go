@@ -9,8 +9,8 @@ import (
 // spreadInterval is the pause before each ping of spread.
 const spreadInterval = 25 * time.Millisecond
 
-// broadcastQuickly speeds up a broadcast about this host. broadcast is a memberlist method, such as Leave or UpdateNode, that queues a message
-// and blocks until the message has been sent.
+// broadcastQuickly speeds up a broadcast about this host. broadcast is a memberlist method, such as Leave or UpdateNode, that queues a
+// message and blocks until the message has been sent.
 //
 // memberlist's regular gossip rounds are a second apart, so that an idle host rarely wakes up. However, every ping also carries the
 // queued messages. broadcastQuickly therefore keeps pinging all other members until broadcast returns.

@@ -14,7 +14,8 @@ import (
 	"headgate/group"
 )
 
-// directChannel is a fake group.Channel, the transport between gateway hosts. It passes each call directly to the Coordinator of one other host.
+// directChannel is a fake group.Channel, the transport between gateway hosts.
+// It passes each call directly to the Coordinator of one other host.
 type directChannel struct{ *Coordinator }
 
 func (directChannel) Members(context.Context) ([]string, error) { return []string{"partner"}, nil }

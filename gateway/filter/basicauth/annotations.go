@@ -25,9 +25,9 @@ type satisfyAny bool
 // SatisfiesAny reports whether a request only needs to pass one of the Ingress's access checks (`satisfy: any`).
 func SatisfiesAny(v *annotations.Values) bool { return bool(annotations.Get[satisfyAny](v)) }
 
-// fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.Guards,
+// fromIngress adds the filter if the annotations enable password authentication or auth-url. It also extends in.AccessFingerprint,
 // a fingerprint that must change whenever the set of admitted clients does. The fingerprint is a plain string: for example,
-// `satisfy: any` with an IP allow-list (in.Clients) appends " any of <ID of the list>".
+// `satisfy: any` with an IP allow-list (in.IPAllowList) appends " any of <ID of the list>".
 func fromIngress(in *filter.Ingress) {
 	f := Filter{
 		Any:      SatisfiesAny(in.Values),
@@ -50,7 +50,7 @@ func fromIngress(in *filter.Ingress) {
 		}
 		if hasAllowList {
 			f.ByAddress = true // admit the clients on the allow-list without authentication
-			listID := "all"    // in.Clients is nil if the list covers every address
+			listID := "all"    // in.IPAllowList is nil if the list covers every address
 			if in.IPAllowList != nil {
 				listID = string(in.IPAllowList.ID)
 			}

@@ -95,7 +95,7 @@ func VerifiedTLSTarget(env *filter.Env, id model.UpstreamID, host string, ca []b
 	return Target{Upstream: id, Profile: VerifiedProfile().Name(), TLS: delivery.ShareTLS(env, model.NewBackendTLS(tls))}
 }
 
-// ReadCABundle reads the CA certificates for Verified from a ConfigMap's key ca.crt. It returns nil if ref is empty.
+// ReadCABundle reads the CA certificates for VerifiedTLSTarget from a ConfigMap's key ca.crt. It returns nil if ref is empty.
 // setting is the field that holds ref, for error messages.
 func ReadCABundle(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte, error) {
 	const key = "ca.crt"
@@ -114,7 +114,7 @@ func ReadCABundle(env *filter.Env, ref claim.Ref, setting claim.Setting) ([]byte
 	return bundle, nil
 }
 
-// VerifiedProfile returns the profile that the targets from Verified use.
+// VerifiedProfile returns the profile that the targets from VerifiedTLSTarget use.
 func VerifiedProfile() model.Profile { return profile(model.ProtocolHTTPS) }
 
 // Profiles returns the profiles through which nginx forwards calls that need HTTP/2 or TLS.

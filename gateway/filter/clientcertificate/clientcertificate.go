@@ -23,7 +23,9 @@ func Kind() filter.Kind {
 		Annotations: declareAnnotations(), Ingress: fromIngress,
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
-			{Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.SecretMustBeInOwnNamespace + " " + filter.EmptyValueFailsClosed},
+			{
+				Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.SecretMustBeInOwnNamespace + " " + filter.EmptyValueFailsClosed,
+			},
 			{Names: "*", Test: "TestClientCertificates"}, // all other annotations of this filter
 		},
 	}

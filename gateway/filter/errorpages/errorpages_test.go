@@ -12,7 +12,8 @@ import (
 // backend does not exist, and "guarded" that the Service has access control.
 func TestPushedJSON(t *testing.T) {
 	f := Filter{Statuses: "404", Upstream: "shop/web/80", IsFallbackBackend: true}
-	filtertest.ExpectPushedJSON(t, filter.Encode(f), `{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
+	filtertest.ExpectPushedJSON(t, filter.Encode(f),
+		`{"statuses":"404","upstream":"shop/web/80","standby":true,"missing":false,"guarded":false}`)
 }
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.

@@ -25,9 +25,11 @@ func TestPushedPages(t *testing.T) {
 	// w.Shared has a single entry. Its name contains a hash, so the loop also serves to find that name.
 	var name string
 	for name = range w.Shared {
-		filtertest.ExpectPushedJSON(t, filter.Encode(w.Shared[name]), `{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
+		filtertest.ExpectPushedJSON(t, filter.Encode(w.Shared[name]),
+			`{"pages":[{"name":"404.html","text":"gone"},{"name":"5xx.json","text":"{"}]}`)
 	}
-	filtertest.ExpectPushedJSON(t, pushed, `{"policy":"shop/p","pages":"`+name+`","statuses":"404,500,501,502,503,504,505,506,507,508,510,511"}`)
+	filtertest.ExpectPushedJSON(t, pushed,
+		`{"policy":"shop/p","pages":"`+name+`","statuses":"404,500,501,502,503,504,505,506,507,508,510,511"}`)
 	if got := blocktest.FormatProblems(w.Problems); !strings.Contains(got, `"5xx.json" of ConfigMap shop/pages is not valid JSON`) ||
 		!strings.Contains(got, `"499.html" of ConfigMap shop/pages is not used`) {
 		t.Errorf("the warnings are\n%s", got)

@@ -25,7 +25,7 @@ func TestPushedJSON(t *testing.T) {
 
 // Each annotation's parser gets injection attempts, and may accept only values that match the annotation's regular expression.
 func TestHostileValues(t *testing.T) {
-	// Space and Spaced allow white space around a value. [!-~] is any printable ASCII character except the space.
+	// Space and AllowSurroundingSpace allow white space around a value. [!-~] is any printable ASCII character except the space.
 	grammars := map[string]string{
 		"app-root":                filtertest.Space + `/[!-~]+` + filtertest.Space,
 		"permanent-redirect":      filtertest.AllowSurroundingSpace(`(https?://|\$scheme://|/)[!-~]*`),

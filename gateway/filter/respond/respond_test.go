@@ -10,9 +10,11 @@ import (
 // TestPushedJSON checks the JSON that the proxy receives for a respond block in the policy shop/p.
 // The block is the YAML below spec.respond in an EdgePolicy. It makes the gateway send a fixed response.
 func TestPushedJSON(t *testing.T) {
-	// w is an empty fake cluster. w.Pushed translates a block into JSON, and filtertest.ExpectPushedJSON compares that JSON with the expected text.
+	// w is an empty fake cluster. w.Pushed translates a block into JSON, and filtertest.ExpectPushedJSON compares
+	// that JSON with the expected text.
 	var w blocktest.World
-	filtertest.ExpectPushedJSON(t, w.Pushed(t, Kind(), `{body: ok}`), `{"policy":"shop/p","status":200,"body":"ok","contentType":"text/plain"}`)
+	filtertest.ExpectPushedJSON(t, w.Pushed(t, Kind(), `{body: ok}`),
+		`{"policy":"shop/p","status":200,"body":"ok","contentType":"text/plain"}`)
 }
 
 // Each case is an invalid block in YAML, with a part of the expected error.

@@ -111,7 +111,7 @@ func (f *fallback) mergeProblems(served, newest []problem.Problem) []problem.Pro
 }
 
 // validateRegexes returns a fault for each regular expression that the proxy has not yet accepted, and a problem for each that it has
-// rejected. It adds patterns that the proxy has not seen yet to c.Unchecked, which requests their validation.
+// rejected. It adds patterns that the proxy has not seen yet to c.UnvalidatedRegexes, which requests their validation.
 func (r *reader) validateRegexes(rt *route, c *claim.Claim, paths []claim.Path) (faults []*fault, rejected []problem.Problem) {
 	for i := range paths {
 		for _, pattern := range paths[i].Regexes() {

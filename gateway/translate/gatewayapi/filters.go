@@ -131,7 +131,7 @@ func (c *routeContext) readExtension(r *filter.Rule, ref *gatewayv1.LocalObjectR
 		r.Filters.Policies = []claim.PolicyRef{edgepolicy.ParseRef(c.claim.Key(), r.Field, string(ref.Name))}
 		return
 	}
-	// The filter names an object of another product, such as a Traefik Middleware. A foreign.Finding records that this route (On) uses
+	// The filter names an object of another product, such as a Traefik Middleware. A foreign.Finding records that this route (Target) uses
 	// that object. headgate.yaml can map it to EdgePolicies for the whole route, or for the current rule, whose name and index are in
 	// c.sections. replaceForeign returns the findings without a mapping, and the policies that replace the others.
 	object := keyOf(string(ref.Kind), snapshot.Key{Namespace: c.meta.Namespace, Name: string(ref.Name)})

@@ -149,7 +149,8 @@ func (g *gateway) readForeign(l *lookup) {
 		memberFindings := gatewayFindings
 		if p != g.parent {
 			marks := marksOf(find(l.index.latestSnapshot.ListenerSets, p.key().Key))
-			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, marks, findInAnnotations(p.key(), marks.Annotations))
+			memberFindings, p.replacementPolicies = l.collectForeignFindings(p.key(), claim.Key{}, marks,
+				findInAnnotations(p.key(), marks.Annotations))
 		}
 		for _, lis := range p.listeners {
 			onListener := foreign.FirstFailClosed(memberFindings, string(lis.spec.Name))

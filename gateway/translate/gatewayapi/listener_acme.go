@@ -28,7 +28,7 @@ import (
 //
 // preference says whether the Gateway's annotation asks for ACME (ACMEWanted), opts out (ACMERefused), or is absent (ACMEUnset).
 // The results go into these fields of l.translated:
-//   - Order: the name to order a certificate for, or "".
+//   - ACMEOrderName: the name to order a certificate for, or "".
 //   - OrdersForRoutes: each route's host name gets its own certificate.
 //   - OrdersOnlyListedNames: those orders are limited to the domains and namespaces that the administrator has listed.
 //   - Stored: the certificates that were already issued for the listener's own name.

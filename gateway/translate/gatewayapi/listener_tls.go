@@ -14,7 +14,8 @@ import (
 )
 
 // This file translates the TLS settings of a Gateway listener, from l.spec into l.translated. There, Certificates lists the usable
-// Secrets, Stored lists the certificates that headgate has obtained through ACME, and Order is set if it orders one for the listener.
+// Secrets, Stored lists the certificates that headgate has obtained through ACME, and ACMEOrderName is set if it
+// orders one for the listener.
 //
 // A fault is an error for the listener's status: l.refused makes the condition Accepted false, and l.unresolved makes ResolvedRefs
 // false. Assignments such as "l.refused = cmp.Or(l.refused, ...)" keep the first fault.
@@ -105,7 +106,8 @@ func (g *gateway) allowsInsecureFallback() bool {
 	allowsFallback := func(c gatewayv1.TLSConfig) bool {
 		return c.Validation != nil && c.Validation.Mode == gatewayv1.AllowInsecureFallback
 	}
-	return allowsFallback(frontend.Default) || slices.ContainsFunc(frontend.PerPort, func(p gatewayv1.TLSPortConfig) bool { return allowsFallback(p.TLS) })
+	return allowsFallback(frontend.Default) ||
+		slices.ContainsFunc(frontend.PerPort, func(p gatewayv1.TLSPortConfig) bool { return allowsFallback(p.TLS) })
 }
 
 // applyClientValidation applies the Gateway's spec.tls.frontend to a listener of the Gateway or of a ListenerSet.

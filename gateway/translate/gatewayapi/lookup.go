@@ -64,7 +64,9 @@ func (l *lookup) backendTLSPolicies(service snapshot.Key) []*snapshot.BackendTLS
 // isKindUnreadable reports whether headgate failed to read a kind of object, so that the snapshot may be incomplete.
 func (l *lookup) isKindUnreadable(kind string) bool {
 	l.dependOn(queryUnreadKinds, snapshot.Key{})
-	return slices.ContainsFunc(l.index.latestSnapshot.Unread, func(u snapshot.Unread) bool { return u.Kind == kind && u.Cause != snapshot.NotInstalled })
+	return slices.ContainsFunc(l.index.latestSnapshot.Unread, func(u snapshot.Unread) bool {
+		return u.Kind == kind && u.Cause != snapshot.NotInstalled
+	})
 }
 
 // permitted reports whether a reference to a core object is allowed. Across namespaces, that requires a ReferenceGrant.

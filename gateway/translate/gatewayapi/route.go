@@ -31,7 +31,8 @@ type route struct {
 	common    *gatewayv1.CommonRouteSpec
 	hostnames []gatewayv1.Hostname
 	ruleCount int
-	// translatePaths is set for HTTPRoutes and GRPCRoutes. For TLS, TCP and UDP routes it is nil, and backends holds the backends of each rule.
+	// translatePaths is set for HTTPRoutes and GRPCRoutes.
+	// For TLS, TCP and UDP routes it is nil, and backends holds the backends of each rule.
 	translatePaths pathReader
 	backends       [][]gatewayv1.BackendRef
 

@@ -127,7 +127,8 @@ func (r *settingsReader) session(in *gatewayv1.SessionPersistence) *model.Sessio
 	switch kind := valueOr(in.Type, gatewayv1.CookieBasedSessionPersistence); kind {
 	case gatewayv1.CookieBasedSessionPersistence:
 		if !sessionCookie.MatchString(out.Name) {
-			r.reportInvalid(fieldPrefix+"sessionName", model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
+			r.reportInvalid(fieldPrefix+"sessionName",
+				model.QuoteWord(out.Name)+` is not a cookie name; write up to 128 letters, digits, "-" and "_"`)
 		}
 	case gatewayv1.HeaderBasedSessionPersistence:
 		out.Header = true

@@ -55,7 +55,8 @@ func (o *gatewayOutcome) evaluateListener(l *listener) listenerVerdict {
 			faultIfMessage(l.field, gatewayv1.ListenerReasonInvalidCertificateRef, placementErrors.Certificate),
 			faultIfMessage("", gatewayv1.ListenerReasonInvalidCACertificateRef, placementErrors.Authority)),
 	}
-	verdict.refused = cmp.Or(verdict.conflict, l.refused, faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
+	verdict.refused = cmp.Or(verdict.conflict, l.refused,
+		faultIfMessage(l.field, gatewayv1.ListenerReasonPortUnavailable, placementErrors.Port))
 	if placementErrors.NoAuthority {
 		verdict.refused = cmp.Or(verdict.refused, newFault("", gatewayv1.ListenerReasonNoValidCACertificate, placementErrors.Authority))
 	}

@@ -10,7 +10,7 @@ import (
 )
 
 // readForeign handles "foreign" annotations, which were written for other ingress controllers such as Kong or Traefik.
-// If one of them restricts access, the Ingress fails closed (Withheld is set), because headgate cannot enforce it.
+// If one of them restricts access, the Ingress fails closed (FailClosedReason is set), because headgate cannot enforce it.
 // The function also attaches the policies that headgate.yaml defines for the Ingress, which may replace such annotations.
 //
 // The results go into in.Claim, the parsed form of the Ingress. A "finding" describes one foreign annotation, and mapper.Entries holds

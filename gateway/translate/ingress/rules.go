@@ -58,8 +58,8 @@ func (in *parser) readRules() {
 	slices.SortFunc(in.Hosts, func(a, b claim.Host) int { return a.Compare(b.HostKey) })
 }
 
-// restrictsAccess reports whether the Ingress already fails closed (Withheld), limits client IPs (Clients), has other access
-// checks (Guards), or references an EdgePolicy.
+// restrictsAccess reports whether the Ingress already fails closed (FailClosedReason), limits client IPs (IPAllowList), has other access
+// checks (AccessFingerprint), or references an EdgePolicy.
 func (in *parser) restrictsAccess() bool {
 	return in.FailClosedReason != "" || in.IPAllowList != nil || in.AccessFingerprint != "" || len(in.Policies) > 0
 }

@@ -126,7 +126,8 @@ func (in *parser) annotationName(source string) string {
 	return in.reader.annotations.Prefix() + source
 }
 
-// reportSnippetFinding reports a finding of the snippet translator as a problem or a warning. If f.Closes is set, the Ingress fails closed.
+// reportSnippetFinding reports a finding of the snippet translator as a problem or a warning.
+// If f.FailsClosed is set, the Ingress fails closed.
 func (in *parser) reportSnippetFinding(f snippet.Finding) {
 	field := annotations.Field(in.annotationName(f.Source))
 	message := "annotation " + in.annotationName(f.Source) + ": " + f.Message

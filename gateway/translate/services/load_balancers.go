@@ -183,7 +183,7 @@ func findAddressAnnotation(s *snapshot.Service, name string) (string, string) {
 	return "", ""
 }
 
-// readSourceRanges sets the IP allow-list c.Clients. The field in the spec takes precedence over the annotation.
+// readSourceRanges sets the IP allow-list c.IPAllowList. The field in the spec takes precedence over the annotation.
 func readSourceRanges(c *claim.Claim, lb *snapshot.LoadBalancer) {
 	field := "spec.loadBalancerSourceRanges"
 	texts := lb.SourceRanges

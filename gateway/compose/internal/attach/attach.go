@@ -203,7 +203,7 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 		// Mentions has one entry per reference, whereas Policies and Names have one per policy.
 		out.Mentions = append(out.Mentions, ref.String())
 		firstReference := !slices.Contains(out.Policies, ref.Key)
-		// Add each policy that restricts access to out.Guards, the fingerprint by which the protection of two paths is compared.
+		// Add each policy that restricts access to out.AccessFingerprint, the fingerprint by which the protection of two paths is compared.
 		// An unusable (nil) policy might restrict access too, and strength rates it as the strictest.
 		mayRestrictAccess := policy == nil || policy.status.Served.HasChecks()
 		if firstReference && mayRestrictAccess {

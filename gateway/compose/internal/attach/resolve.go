@@ -25,8 +25,8 @@ import (
 //
 // The proxy's configuration is built incrementally from snapshots of the Kubernetes objects, and Stage is the build step for policies.
 // The Mark methods add changed policies to st.Inputs.DirtyPolicies. Resolve processes those policies, and adds the affected Ingresses
-// and routes (one core.Entry each) to st.Inputs.DirtyEntries for the later steps. st.Inputs.LastSnapshot is still the previous snapshot while
-// changes are being detected, and is the new snapshot when Resolve runs.
+// and routes (one core.Entry each) to st.Inputs.DirtyEntries for the later steps. st.Inputs.LastSnapshot is still the previous snapshot
+// while changes are being detected, and is the new snapshot when Resolve runs.
 //
 // Most maps here start as nil. collection.Store(&m, key, value) creates the map m if necessary, and then sets the key.
 

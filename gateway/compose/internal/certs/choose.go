@@ -39,7 +39,8 @@ type Choice struct {
 	Rank Rank
 	// Certificate is nil if Rank is Absent or Unknown.
 	Certificate *Certificate
-	// SawACMECertificate is set if Choose has seen a matching certificate that headgate's ACME client has stored, even if it chose another one.
+	// SawACMECertificate is set if Choose has seen a matching certificate that headgate's ACME client has stored,
+	// even if it chose another one.
 	SawACMECertificate bool
 	// Seen are the candidates that Choose has read. The caller must choose again when one of them changes.
 	Seen []snapshot.Key

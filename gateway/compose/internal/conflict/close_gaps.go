@@ -247,7 +247,8 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	}
 	if conflict.WonByLastGoodVersion {
 		hidden.Why = protection.ByWithdrawnHost
-	} else if conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Winner.Listener { // The winner requires client certificates.
+	} else if conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Winner.Listener {
+		// The winner requires client certificates.
 		hidden.Why = protection.ByRightfulWinner
 	}
 	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
@@ -257,9 +258,11 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 			hidden.Rules[i].Checks += "client certificate"
 		}
 	}
-	// If By is set, only the rules of that one object have lost.
+	// If LosingObject is set, only the rules of that one object have lost.
 	if conflict.LosingObject.Kind != "" {
-		hidden.Rules = slices.DeleteFunc(hidden.Rules, func(s protection.Rule) bool { return versions.KeyOfSource(s.Source) != conflict.LosingObject })
+		hidden.Rules = slices.DeleteFunc(hidden.Rules, func(s protection.Rule) bool {
+			return versions.KeyOfSource(s.Source) != conflict.LosingObject
+		})
 	}
 	// A wider host gets only the requests that the winner's own rules do not match.
 	if winner := st.builtHost(conflict.Winner); winner != host && winner != nil {

@@ -219,7 +219,8 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		// The Ingress wins.
 		c.warnRoutes(port, listener, ingress)
 		conflict := core.HostConflict{
-			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(listener), Port: port.Address.Port(), MutualTLSListener: c.listenerIfMutualTLS(listener),
+			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(listener),
+			Port: port.Address.Port(), MutualTLSListener: c.listenerIfMutualTLS(listener),
 		}
 		if ingressHostName != c.name { // The Ingress is a wildcard, so limit the conflict to this hostname.
 			conflict.Name = c.name
@@ -229,7 +230,9 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 		return
 	case ingress != nil && ingressHostName == c.name:
 		// The route wins against an Ingress that names exactly this hostname.
-		conflict := core.HostConflict{Winner: c.name.On(listener), Loser: model.HostKey{Name: ingressHostName}, MutualTLSListener: c.listenerIfMutualTLS(listener)}
+		conflict := core.HostConflict{
+			Winner: c.name.On(listener), Loser: model.HostKey{Name: ingressHostName}, MutualTLSListener: c.listenerIfMutualTLS(listener),
+		}
 		conflict.WonByLastGoodVersion = denialReason == "" && c.winsByLastGoodVersion(route, conflict)
 		c.conflicts = append(c.conflicts, conflict)
 		ingressProblem := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))

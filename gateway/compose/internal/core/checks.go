@@ -21,7 +21,7 @@ import (
 //   - Clients: its IP allow-list or deny-list, or nil
 //   - Guards: the joined fingerprints of all its other checks
 //   - DenyRulesFingerprint: the part of Guards that only rejects some paths, methods or user agents
-//   - Withheld: why its access control cannot be enforced, or ""
+//   - FailClosedReason: why its access control cannot be enforced, or ""
 //
 // The "common" checks are the global ones from the configuration, which can differ between ingress classes.
 

@@ -27,7 +27,8 @@ func commonAccessOf(sources []claim.Source, class model.ClassName) commonAccess 
 			r = restricter.Restrictions(class)
 		}
 	}
-	// The fingerprint covers the access checks (Guards), any reason why they cannot be enforced (Withheld), and the IP allow-list.
+	// The fingerprint covers the access checks (ChecksFingerprint), any reason why they cannot be enforced
+	// (FailClosedReason), and the IP allow-list.
 	return commonAccess{restrictions: r, checks: fingerprintChecks(r.ChecksFingerprint, r.FailClosedReason, r.IPAllowList)}
 }
 

@@ -39,7 +39,7 @@ func GrantAdvice(from snapshot.Referrer, service snapshot.Key) string {
 }
 
 // MarkChangedGrants marks the hosts, policies and upstreams that depend on a changed ReferenceGrant, so that they are rebuilt.
-// It compares grants with the grants of the previous snapshot, in.Last.
+// It compares grants with the grants of the previous snapshot, in.LastSnapshot.
 func (in *Inputs) MarkChangedGrants(grants []*snapshot.ReferenceGrant) {
 	keyOf := func(g *snapshot.ReferenceGrant) snapshot.Key { return g.Key }
 	snapshot.EachChange(in.LastSnapshot.ReferenceGrants, grants, keyOf, func(key snapshot.Key, _, _ *snapshot.ReferenceGrant) {

@@ -45,8 +45,8 @@ type HostConflict struct {
 	LosingObject claim.Key
 	// MutualTLSListener is the winner's or the loser's listener if that listener requires client certificates, and otherwise "".
 	MutualTLSListener model.ListenerID
-	// WonByLastGoodVersion is set if the winner keeps the hostname only through the last good version of an object, whose newest version no longer
-	// has that hostname.
+	// WonByLastGoodVersion is set if the winner keeps the hostname only through the last good version of an object, whose newest version no
+	// longer has that hostname.
 	WonByLastGoodVersion bool
 }
 

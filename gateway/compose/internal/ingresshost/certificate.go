@@ -71,8 +71,8 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	return ib.certificateOf(winner), true
 }
 
-// mustKeepDefaultCertificate reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c would
-// replace that certificate from another namespace.
+// mustKeepDefaultCertificate reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c
+// would replace that certificate from another namespace.
 func (ib *ingressBuild) mustKeepDefaultCertificate(oldest *core.Entry, c tlsCandidate) bool {
 	id := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
 	// There is nothing to protect if there is no default certificate, if c names that same Secret, or if both are in one namespace.

@@ -273,8 +273,8 @@ func (c *candidate) matchesItselfOnly() bool {
 	return c.Path.Exact && strings.HasSuffix(c.pattern, `\z`)
 }
 
-// sortStandInsAfterOlderPaths keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block /shop/, so
-// its sort key is shortened to make it sort after the older /shop.
+// sortStandInsAfterOlderPaths keeps an invalid regex from blocking an older path of another namespace. For example, "/shop/(" would block
+// /shop/, so its sort key is shortened to make it sort after the older /shop.
 func sortStandInsAfterOlderPaths(candidates []candidate) {
 	if !slices.ContainsFunc(candidates, func(c candidate) bool { return c.matching == byLiteralPrefix }) {
 		return

@@ -22,7 +22,7 @@ import (
 func (ib *ingressBuild) routeForUnmatched(host *model.Host, candidates []candidate) *model.Route {
 	oldest := ib.entries[0]
 	matchesAll := func(c candidate) bool { return c.Value == "/" && !c.Path.Exact }
-	// Served is the version of the Ingress that is in effect, and Served.Rest holds its filters for unmatched requests.
+	// Served is the version of the Ingress that is in effect, and Served.UnmatchedFilters holds its filters for unmatched requests.
 	// The route is not needed for the catch-all host, without such filters, or if a Prefix "/" leaves no request unmatched.
 	if ib.Name == model.AnyHost || oldest.Served.UnmatchedFilters == nil || slices.ContainsFunc(candidates, matchesAll) {
 		return nil

@@ -23,7 +23,7 @@ import (
 // For example, an edit adds an invalid timeout to an Ingress. Parsed is then the edited Ingress, and Served stays the last good
 // version. If the edit also adds a login, the last good version would bypass it, so the Ingress fails closed: its paths return 503.
 //
-// A version's Claim is its content: the hosts and paths that it asks for. entry.Closed says why the object fails closed, or is "".
+// A version's Claim is its content: the hosts and paths that it asks for. entry.ClosedReason says why the object fails closed, or is "".
 // After the choice, policies.Attach applies the object's EdgePolicies, and enforceNewestProtection makes the paths fail closed that
 // the Newest version protects and the Served version does not.
 

@@ -11,8 +11,8 @@ import (
 // Read compares a snapshot of the cluster with the previous snapshot, object by object, and marks the changed objects as dirty. The
 // later stages of the build then redo only the work that depends on those objects.
 //
-// st.Inputs indexes the current objects, and keeps the previous snapshot in Last. st.upstreams, st.certs, st.routing and st.policies
-// are other stages. EachChange passes the old and the new version of each changed object; the new one is nil after a deletion.
+// st.Inputs indexes the current objects, and keeps the previous snapshot in LastSnapshot. st.upstreams, st.certs, st.routing and
+// st.policies are other stages. EachChange passes the old and the new version of each changed object; the new one is nil after a deletion.
 func (st *Stage) Read(s *snapshot.Snapshot) {
 	inputs := &st.Inputs
 	for kind, reader := range st.readers {
@@ -36,16 +36,18 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 		inputs.DirtySecrets[key] = struct{}{}
 	})
 	st.certs.ForgetDeletedCertificates()
-	snapshot.EachChange(inputs.LastSnapshot.ConfigMaps, s.ConfigMaps, keyOfConfigMap, func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
-		collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
-		st.routing.MarkConfigMap(key)
-	})
+	snapshot.EachChange(inputs.LastSnapshot.ConfigMaps, s.ConfigMaps, keyOfConfigMap,
+		func(key snapshot.Key, _, configMap *snapshot.ConfigMap) {
+			collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
+			st.routing.MarkConfigMap(key)
+		})
 	// Resolutions are DNS results. Routes with a URL, such as an auth-url, watch its hostname like a Service, under a special key.
-	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution, func(key snapshot.Key, _, resolution *snapshot.Resolution) {
-		collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
-		inputs.DirtyDNSNames[key.Name] = struct{}{}
-		inputs.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
-	})
+	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution,
+		func(key snapshot.Key, _, resolution *snapshot.Resolution) {
+			collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
+			inputs.DirtyDNSNames[key.Name] = struct{}{}
+			inputs.DirtyServices[core.KeyOfName(key.Name)] = struct{}{}
+		})
 	inputs.UpdateProviders(s.Providers) // identity providers
 	inputs.MarkChangedGrants(s.ReferenceGrants)
 	st.upstreams.UpdateClusters(s)        // endpoints in additional clusters

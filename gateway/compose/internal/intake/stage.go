@@ -25,7 +25,8 @@ type Stage struct {
 	readers map[string]claim.Reader // by kind
 	// lastGood has the newest version of each object that could be served.
 	lastGood map[versions.ID]*versions.Version
-	// lastVersionWithValidRegexes has the newest version of each object whose regexes were all valid, even if that version returned 503 for another reason.
+	// lastVersionWithValidRegexes has the newest version of each object whose regexes were all valid, even if that
+	// version returned 503 for another reason.
 	lastVersionWithValidRegexes map[versions.ID]*versions.Version
 }
 

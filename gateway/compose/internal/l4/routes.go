@@ -18,7 +18,7 @@ import (
 // For example, a TCPRoute on a listener with an IPv4 and an IPv6 address gives two streams.
 //
 // The streamBuild s collects the streams and problems of one build. In its methods:
-//   - entry is the build state of the route. entry.Served is the version in effect, and entry.Closed says why it must fail closed.
+//   - entry is the build state of the route. entry.Served is the version in effect, and entry.ClosedReason says why it must fail closed.
 //   - requested is what the route asks for on one listener: its server names and its backends.
 //   - listener is that Gateway listener, with the addresses that it has been given.
 //

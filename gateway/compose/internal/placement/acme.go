@@ -17,8 +17,8 @@ import (
 // routes. For example, a listener without a hostname orders a certificate for shop.example.com when an HTTPRoute attaches with that name.
 //
 // A "stored" certificate was obtained through ACME earlier, and its key is the name that it was issued for. l.offered lists the
-// listener's own certificate Secrets. l.Served is the listener as the proxy gets it, and has the list of "entries" that map hostnames
-// to certificates. A versions.Version is the served version of a route object.
+// listener's own certificate Secrets. l.ModelListener is the listener as the proxy gets it, and has the list of "entries" that map
+// hostnames to certificates. A versions.Version is the served version of a route object.
 
 // maxOrderedBytes limits the list of ACME certificates for a listener's routes. Together with the listener's certificateRefs, the list
 // must fit into one record of the proxy's state.

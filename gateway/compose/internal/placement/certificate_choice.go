@@ -11,7 +11,8 @@ import (
 )
 
 // A Gateway listener gets certificates from two sources. l.Certificates lists the Secrets in its certificateRefs. l.Stored lists the
-// "stored" certificates, which headgate has obtained through ACME. l.Order is set if the listener currently orders such a certificate.
+// "stored" certificates, which headgate has obtained through ACME.
+// l.ACMEOrderName is set if the listener currently orders such a certificate.
 //
 // Candidates are compared by certs.Rank. Valid is the best rank, and Expiring (valid, but in its last minutes) is the lowest that
 // clients accept. A preference only breaks ties: a valid Secret wins over a preferred ACME certificate that has expired.

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file loads the server certificates and the client CAs of Gateway listeners. Each listener has two results: l.Served is what the
-// proxy gets, and faults holds the messages for the listener's Kubernetes status. A "closed" listener serves nothing.
+// This file loads the server certificates and the client CAs of Gateway listeners. Each listener has two results: l.ModelListener is what
+// the proxy gets, and faults holds the messages for the listener's Kubernetes status. A "closed" listener serves nothing.
 // g is the build in progress, and g.Gateways is the result of the previous build.
 
 // maxAuthorityBytes limits the client CAs of a listener, so that they fit into one record of the proxy's state.

@@ -11,7 +11,8 @@ import (
 // maxIdleTimeout is about the longest timeout that nginx's timers support.
 const maxIdleTimeout = 24 * 24 * time.Hour
 
-// applyDeliverySettings applies a model.Delivery to a route: the Gateway API settings for deadlines, retries, session persistence and backend TLS.
+// applyDeliverySettings applies a model.Delivery to a route: the Gateway API settings for deadlines, retries,
+// session persistence and backend TLS.
 func (b *Builder) applyDeliverySettings(c *ClaimedPath, r *model.Route) {
 	settings := c.Path.Settings
 	deliverySettings := settings.Delivery

@@ -200,8 +200,8 @@ func (b *Builder) withholdFromMirrors(c *ClaimedPath, r *model.Route) {
 	}
 }
 
-// StripForgeableHeaders makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a reason if the
-// route must fail closed instead, and otherwise "".
+// StripForgeableHeaders makes a route remove the headers twice: when the request arrives, and after all other filters. It returns a
+// reason if the route must fail closed instead, and otherwise "".
 func (b *Builder) StripForgeableHeaders(c *ClaimedPath, r *model.Route, forgeable forgeableHeaders) string {
 	names := collection.SortedUnique(slices.Concat(forgeable.fromClient, forgeable.fromRoute), strings.Compare)
 	if len(names) == 0 {

@@ -13,8 +13,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// resolveBackendOrFallback finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend, which is
-// the Service from the default-backend annotation. why is set if there is no upstream at all.
+// resolveBackendOrFallback finds the upstream of a path. If its Service or port does not exist, it falls back to the standby backend,
+// which is the Service from the default-backend annotation. why is set if there is no upstream at all.
 func (b *Builder) resolveBackendOrFallback(c *ClaimedPath) (ref upstream.Ref, usesAffinityCookie bool, why string) {
 	problemIndex := len(b.Problems) // resolveBackend appends one problem if the Service or port is missing.
 	ref, usesAffinityCookie, why = b.resolveBackend(c)
@@ -57,7 +57,7 @@ func (b *Builder) firstPort(c *ClaimedPath, key snapshot.Key, setting claim.Sett
 	}
 	message := fmt.Sprintf("%s: there is no Service %s with a TCP port; create it", setting.Title, key)
 	p := c.Version.Warning(setting.Field, problem.BackendNotFound, message)
-	// WaitsFor records which object is missing, and Until tells the user what happens until the problem is fixed.
+	// WaitsFor records which object is missing, and WithOutcome tells the user what happens until the problem is fixed.
 	b.Problems = append(b.Problems, p.WaitsFor("Service", key).WithOutcome(problem.ServedWithout))
 	return upstream.Ref{}, false
 }

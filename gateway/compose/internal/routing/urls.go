@@ -126,8 +126,8 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 		}
 	}
 	addresses := r.addressesOf(name)
-	// r.Denied knows the addresses that the proxy must not call. The URL fails if all its addresses are refused, and gets a warning if
-	// only some are.
+	// r.DeniedAddresses knows the addresses that the proxy must not call. The URL fails if all its addresses are refused, and gets a warning
+	// if only some are.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
 		if r.atGatewayPort() && r.DeniedAddresses.IsEdge(a) { // The address is this gateway's.

@@ -101,7 +101,8 @@ func (st *Stage) failingRoute(version *versions.Version, path *claim.Path, match
 // buildVariantRoute builds the route for one backend of a match.
 func (b *ruleBuilder) buildVariantRoute(entry *core.Entry, p claim.Path, match model.Match) *model.Route {
 	// Fail closed if the rule, a filter, a policy or the global access control cannot be applied. Each field holds a reason, or "".
-	if why := cmp.Or(p.UnservableReason, p.Filters.Invalid, p.Filters.AttachedPolicies().ClosedReason, b.Restrictions.FailClosedReason); why != "" {
+	if why := cmp.Or(p.UnservableReason, p.Filters.Invalid, p.Filters.AttachedPolicies().ClosedReason,
+		b.Restrictions.FailClosedReason); why != "" {
 		return b.stage.failingRoute(entry.Served, &p, match, why)
 	}
 	p.Filters = b.stage.withGlobalChecks(p.Filters)

@@ -159,7 +159,8 @@ func (u *upstreamBuild) addExternalNamePeers() {
 	u.addAllowedAddresses(resolution.Addresses, port)
 }
 
-// addAllowedAddresses adds the addresses as peers. It leaves out and reports the addresses on the deny-list (u.Denied), such as loopback.
+// addAllowedAddresses adds the addresses as peers.
+// It leaves out and reports the addresses on the deny-list (u.DeniedAddresses), such as loopback.
 func (u *upstreamBuild) addAllowedAddresses(addresses []netip.Addr, port uint16) {
 	refused := Refusals{}
 	for _, a := range addresses {

@@ -106,8 +106,8 @@ func drainingLast(p model.Peer) int {
 	return 0
 }
 
-// countPeersFittingRecord returns how many peers fit into one record. With a health check, each may appear a second time, in the list of failed
-// peers.
+// countPeersFittingRecord returns how many peers fit into one record. With a health check, each may appear a second time, in the list of
+// failed peers.
 func countPeersFittingRecord(next *model.Upstream) int {
 	bytesLeft := luastate.MaxValueBytes - settingsBytes
 	entriesPerPeer := 1

@@ -18,8 +18,8 @@ import (
 //
 // The mark lets a later stage check that the removed path does not capture requests that are meant for a protected path.
 //
-// A claim.Claim lists the hosts and paths of one version. Every field named Guards is a fingerprint of access checks, such as a login,
-// and is "" if there are none. IP allow-lists are not part of these fingerprints.
+// A claim.Claim lists the hosts and paths of one version. Every field named AccessFingerprint is a fingerprint of access checks, such as
+// a login, and is "" if there are none. IP allow-lists are not part of these fingerprints.
 
 // CanStandInFor reports whether v can safely be served in place of a newer, invalid version: v must admit no request that the newer
 // version would reject. It looks only at settings of the whole object. The caller intersects the IP allow-lists of both versions.
@@ -193,7 +193,7 @@ func closedPath(p claim.Path, why string) claim.Path {
 	}
 }
 
-// WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that wanted selects. It is used if
+// WithClosedPathsOf returns v plus a closed copy of each path that only an earlier version has, and that shouldClose selects. It is used if
 // v may be incomplete, because some of its protected paths could not be read. For example, if the earlier version had /admin, requests
 // for /admin then fail, instead of falling through to a public route for /.
 func (v *Version) WithClosedPathsOf(earlier *Version, shouldClose func(*claim.Path) bool) *Version {

@@ -59,8 +59,8 @@ func (v *Version) ServiceOf(b claim.Backend) snapshot.Key {
 	return snapshot.Key{Namespace: cmp.Or(b.Namespace, v.Meta.Namespace), Name: b.Service}
 }
 
-// IsHTTPOrGRPCRoute reports whether the object is an HTTPRoute or GRPCRoute with hosts. Only their hosts name a listener; those of Ingresses do
-// not.
+// IsHTTPOrGRPCRoute reports whether the object is an HTTPRoute or GRPCRoute with hosts. Only their hosts name a listener; those of
+// Ingresses do not.
 func (v *Version) IsHTTPOrGRPCRoute() bool { return len(v.Hosts) > 0 && v.Hosts[0].Listener != "" }
 
 // HasStreams reports whether the version, which may be nil, asks for TCP or UDP ports, or for addresses.
