@@ -24,7 +24,8 @@ func Kind() filter.Kind {
 		// For the manual: the test that shows each annotation's compatibility with ingress-nginx, and any difference.
 		Proofs: []filter.Proof{
 			{
-				Names: secretAnnotation, Test: "TestClientCertificates", Difference: filter.SecretMustBeInOwnNamespace + " " + filter.EmptyValueFailsClosed,
+				Names: secretAnnotation, Test: "TestClientCertificates",
+				Difference: filter.SecretMustBeInOwnNamespace + " " + filter.EmptyValueFailsClosed,
 			},
 			{Names: "*", Test: "TestClientCertificates"}, // all other annotations of this filter
 		},
