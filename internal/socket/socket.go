@@ -55,7 +55,7 @@ func AcquireLock(path string) (*os.File, error) {
 	return lock, nil
 }
 
-// lockExclusively fails at once if another process has an exclusive lock. It retries if there is only a shared lock, because Holder
+// lockExclusively fails at once if another process has an exclusive lock. It retries if there is only a shared lock, because LockHolderPID
 // takes such a lock for a moment, for example when `headgate status` runs while the daemon starts.
 func lockExclusively(fd int) error {
 	deadline := time.Now().Add(2 * time.Second)

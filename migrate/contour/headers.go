@@ -37,8 +37,8 @@ func editHeaders(rule *framework.Rule, request, response framework.Field, variab
 	forEachHeaderEdit(response, variables, func(name, value string) { framework.SetHeader(rule.ResponseHeaders(), name, value) })
 }
 
-// forEachHeaderEdit calls edit for each header of a policy, with the value "" for a removal. The field `set` is a list in an HTTPProxy, but a
-// map in Contour's configuration: [{name: X-Env, value: prod}] or {X-Env: prod}.
+// forEachHeaderEdit calls edit for each header of a policy, with the value "" for a removal. The field `set` is a list in an HTTPProxy,
+// but a map in Contour's configuration: [{name: X-Env, value: prod}] or {X-Env: prod}.
 //
 // A framework.Field is a position in the input YAML. Reading a field marks it as converted. Peek returns its value without doing so.
 func forEachHeaderEdit(policy framework.Field, variables *strings.Replacer, edit func(name, value string)) {

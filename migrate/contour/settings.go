@@ -172,7 +172,7 @@ func (c *converter) readConfiguration(config framework.Field, get func(inFile, i
 		c.responseHeaders = get("policy.response-headers", "policy.responseHeaders")
 		c.applyHeadersToIngresses = config.Get("policy.applyToIngress").Bool()
 	}
-	// c.Set writes a key of headgate.yaml.
+	// c.RequestSetting writes a key of headgate.yaml.
 	if version := get("tls.minimum-protocol-version", "envoy.listener.tls.minimumProtocolVersion"); version.Text() == "1.3" {
 		c.RequestSetting(version, "tls.protocols", "TLSv1.3")
 	}

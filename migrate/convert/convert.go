@@ -105,7 +105,7 @@ func Run(ctx context.Context, in *framework.Input, o Options) (*Report, error) {
 	o.GatewayClass = cmp.Or(o.GatewayClass, "headgate")
 	o.Gateway.Namespace = cmp.Or(o.Gateway.Namespace, "headgate-system")
 	m := &migration{Options: o, in: in, configFile: settings.New()}
-	// Begin headgate.yaml. The arguments of Derive are a key, the reason for setting it, and the value.
+	// Begin headgate.yaml. The arguments of SetIfValid are a key, the reason for setting it, and the value.
 	m.configFile.SetIfValid("kubeconfig", "where 'headgate init' puts the credentials of the edge host", "/etc/headgate/kubeconfig")
 	whyStatus := "only the new objects have the class of headgate, so no status of the old gateway is overwritten"
 	if o.InPlace != nil {

@@ -90,8 +90,8 @@ func skipDeploymentFields(spec framework.Field) {
 	}
 }
 
-// envoyProxySpecsOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced EnvoyProxy is
-// missing from the input, the framework makes the Gateway fail closed.
+// envoyProxySpecsOf returns the specs of the Gateway's own EnvoyProxy and of its GatewayClass's, in this order. If a referenced
+// EnvoyProxy is missing from the input, the framework makes the Gateway fail closed.
 func (c conversion) envoyProxySpecsOf(g *framework.Gateway) (specs policyStack) {
 	add := func(ref framework.Field, namespace string) {
 		if o := c.Find("EnvoyProxy", namespace, ref.Key("name").Text()); o != nil {

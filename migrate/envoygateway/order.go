@@ -9,8 +9,8 @@ import (
 	"headgate/migrate/traefik/rule"
 )
 
-// convertPreserveRouteOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In Gateway
-// API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
+// convertPreserveRouteOrder converts preserveRouteOrder of an EnvoyProxy. With that setting, the first matching rule gets a request. In
+// Gateway API, the most specific match wins, and its rule may lack the access checks of the first. Where the order cannot be reproduced,
 // Field.Close reports that and makes the rule fail closed.
 //
 // For example, a route lists the prefix "/" with a login, and then "/docs" without one. Envoy sends /docs to the first rule, but
@@ -133,7 +133,8 @@ func reportOverlap(r, other *framework.Route) {
 	// lacksCheck reports whether any rule of r lacks an access check that a rule of the other route has.
 	lacksCheck := func(otherRule *framework.Rule) bool {
 		return slices.ContainsFunc(r.Rules, func(routeRule *framework.Rule) bool {
-			lacksExternalAuth := otherRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) && !routeRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth)
+			lacksExternalAuth := otherRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth) &&
+				!routeRule.HasFilter(gatewayv1.HTTPRouteFilterExternalAuth)
 			missing := func(p *framework.Policy) bool { return p.RestrictsAccess() && !slices.Contains(routeRule.Policies, p) }
 			return lacksExternalAuth || slices.ContainsFunc(otherRule.Policies, missing)
 		})

@@ -19,8 +19,8 @@ type settingRequest struct {
 	values []string
 }
 
-// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an earlier
-// request, that field gets a warning in the migration report (Field.Differs).
+// RequestSetting requests a setting in headgate.yaml, on behalf of the input field `from`. If the value is invalid or contradicts an
+// earlier request, that field gets a warning in the migration report (Field.Differs).
 func (c *Conversion) RequestSetting(from Field, key string, values ...string) {
 	first := c.settings[key]
 	isACMEList := strings.HasPrefix(key, "acme.") && strings.HasSuffix(key, "s") // a plural, such as acme.domains or acme.wildcards
@@ -74,7 +74,8 @@ func (c *Conversion) AnnotateService(from Field, namespace, name, annotation, va
 	annotations := c.changeOf(namespace, name).Annotations
 	annotations[annotation] = cmp.Or(annotations[annotation], value)
 	if annotations[annotation] != value {
-		from.Differs("%s holds for all routes of Service %s/%s, and another one needs the value %q", annotation, namespace, name, annotations[annotation])
+		from.Differs("%s holds for all routes of Service %s/%s, and another one needs the value %q",
+			annotation, namespace, name, annotations[annotation])
 	}
 }
 
@@ -98,8 +99,8 @@ type Secret struct {
 	Keys map[string][]Value // the lines of each entry, by key
 }
 
-// RequestSecret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing Secrets,
-// so it cannot tell whether the plain name is free.
+// RequestSecret requests a new Secret, and returns its name. The name always gets a suffix: the migration does not list the existing
+// Secrets, so it cannot tell whether the plain name is free.
 func (c *Conversion) RequestSecret(from Field, namespace, name string, keys map[string][]Value) string {
 	for _, values := range keys {
 		for _, v := range values {

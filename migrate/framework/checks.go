@@ -296,8 +296,9 @@ func (c *Conversion) refuseNewHosts(g *Gateway, check *Check) {
 	refuseAll := Map{"clients": Map{"deny": []string{"0.0.0.0/0", "::/0"}}}
 	policy := c.PolicyIn(g.Namespace, check.From, g.Name+"-known-hosts", withExceptions(refuseAll, hosts))
 	g.addPolicy(policy)
-	c.deferGatewayWarning(g, check.From, "it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
-		"copy the check to each route that you add later, and add its host to except of the EdgePolicy %s", g.Namespace, g.Name, policy.Name)
+	c.deferGatewayWarning(g, check.From,
+		"it guards all routes, but a Gateway cannot have this check, so Gateway %s/%s returns 403 for new hosts; "+
+			"copy the check to each route that you add later, and add its host to except of the EdgePolicy %s", g.Namespace, g.Name, policy.Name)
 }
 
 func (g *Gateway) addPolicy(policy *Policy) {
@@ -319,8 +320,8 @@ func withExceptions(spec Map, hosts []string) Map {
 	return spec
 }
 
-// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts. exempt lists the
-// exempt hosts of each policy on a Gateway.
+// dropInheritedPolicies removes a policy from a route if all the route's Gateways already apply it to all the route's hosts. exempt lists
+// the exempt hosts of each policy on a Gateway.
 func dropInheritedPolicies(r *Route, exempt map[policyAttachment][]string) {
 	inherited := func(p *Policy) bool {
 		if !r.IsHTTP() {

@@ -22,7 +22,8 @@ import (
 // no other field.
 func fakeProduct() framework.Product {
 	return framework.Product{
-		Name: "Acme", Command: "acme", ClassNameHints: []string{"acme"}, Annotations: []string{"acme.test/"}, Harmless: []string{"acme.test/buffer-*"},
+		Name: "Acme", Command: "acme", ClassNameHints: []string{"acme"},
+		Annotations: []string{"acme.test/"}, Harmless: []string{"acme.test/buffer-*"},
 		Kinds: []framework.Kind{{Group: "acme.test", Kind: "Site", DefinesRoutes: true, Harmless: []string{"spec.rules.colour"}}},
 		Convert: func(c *framework.Conversion) {
 			if settings := c.Find("ConfigMap", "shop", "acme"); settings != nil {

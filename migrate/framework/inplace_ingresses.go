@@ -390,7 +390,8 @@ func (p *classPlan) adoptIngress(o *Object) {
 		if ruleIndex := slices.IndexFunc(r.Rules, func(rule *Rule) bool { return !redirectsToHTTPS(rule) }); ruleIndex >= 0 {
 			// whyCopied has checked that all other rules have the same policies.
 			inherited := p.classPolicies()
-			ingressPolicies := slices.DeleteFunc(r.policiesOf(r.Rules[ruleIndex]), func(policy *Policy) bool { return slices.Contains(inherited, policy) })
+			ingressPolicies := slices.DeleteFunc(r.policiesOf(r.Rules[ruleIndex]),
+				func(policy *Policy) bool { return slices.Contains(inherited, policy) })
 			// If the converted rule fails closed, the Ingress must do so too.
 			p.attachTo(o, attachment{policies: ingressPolicies, closed: r.Rules[ruleIndex].closed, findings: p.foreignAnnotations(o)})
 			return

@@ -14,7 +14,8 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// convertedAnnotations matches the ingress-nginx annotations that this package converts. Their converters report unsupported values themselves.
+// convertedAnnotations matches the ingress-nginx annotations that this package converts. Their converters report unsupported values
+// themselves.
 var convertedAnnotations = regexp.MustCompile(
 	`^(affinity|app-root|backend-protocol|canary(-.*)?|cors-.*|enable-cors|(force-)?ssl-redirect|from-to-www-redirect|` +
 		`mirror-target|(permanent|temporal)-redirect(-code)?|preserve-trailing-slash|proxy-ssl-(name|secret|server-name|verify)|rewrite-target|` +

@@ -17,8 +17,8 @@ import (
 	"headgate/migrate/report"
 )
 
-// newIngress returns an Ingress in the namespace "shop" that has TLS and one rule for host and path. annotationPairs alternates annotation names
-// and values. A name without a slash gets the prefix of ingress-nginx.
+// newIngress returns an Ingress in the namespace "shop" that has TLS and one rule for host and path. annotationPairs alternates
+// annotation names and values. A name without a slash gets the prefix of ingress-nginx.
 func newIngress(t *testing.T, name, host, path string, annotationPairs ...string) *snapshot.Ingress {
 	t.Helper()
 	in := &snapshot.Ingress{Meta: snapshot.Meta{Key: snapshot.Key{Namespace: "shop", Name: name}}, Annotations: map[string]string{}}

@@ -34,7 +34,7 @@ func (a *access) converts(annotation string) bool { return slices.Contains(a.con
 // would.
 func (t *translation) readAccess(c *claim.Claim, in *snapshot.Ingress) *access {
 	a := &access{checks: framework.Map{}, limits: framework.Map{}, withoutConverted: c}
-	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (Withheld). Its rules fail closed.
+	// Convert nothing if the Ingress is invalid, or has broken or unsupported access control (FailClosedReason). Its rules fail closed.
 	if c.InvalidReason != "" || c.FailClosedReason != "" {
 		return a
 	}
@@ -76,7 +76,7 @@ func networks(clients *model.IPAllowList) (all []string) {
 	return all
 }
 
-// readClients converts the source ranges. c.Clients is the set of allowed networks, from which a deny-list is already subtracted.
+// readClients converts the source ranges. c.IPAllowList is the set of allowed networks, from which a deny-list is already subtracted.
 func (a *access) readClients(c *claim.Claim, in *snapshot.Ingress) {
 	if c.IPAllowList == nil {
 		return

@@ -34,9 +34,9 @@ func (m *migration) installation() *framework.Installation {
 	}
 }
 
-// blockClientsIfPrivate prevents the migration from publishing a private controller's routes on the edge hosts, the machines that run headgate.
-// If the controller is reachable only inside the cluster or a Tailscale network, the generated configuration rejects all clients until
-// the user decides who may connect. A load balancer that might be internal only causes a warning.
+// blockClientsIfPrivate prevents the migration from publishing a private controller's routes on the edge hosts, the machines that run
+// headgate. If the controller is reachable only inside the cluster or a Tailscale network, the generated configuration rejects all
+// clients until the user decides who may connect. A load balancer that might be internal only causes a warning.
 func (m *migration) blockClientsIfPrivate() {
 	const key = "block.cidrs"
 	switch installation := m.installation(); installation.Exposure {

@@ -158,7 +158,8 @@ func joinPorts(address, http, https string) string {
 	return address + ":" + http + "," + https
 }
 
-// planClientCutover adds the steps that move the clients to headgate, by changing DNS or by taking over the address of the controller's Service.
+// planClientCutover adds the steps that move the clients to headgate, by changing DNS or by taking over the address of the controller's
+// Service.
 func (m *migration) planClientCutover() {
 	addresses := strings.Join(m.exposure.addresses, ", ")
 	takeoverText := "Take " + addresses + " from the Service. headgate answers for it as soon as nobody else does; open connections end."
@@ -182,7 +183,8 @@ func (m *migration) planClientCutover() {
 	release, restore := addressPatches(service)
 	patch := func(spec jsonObject) []string {
 		return []string{
-			report.Kubectl(service.Namespace, "patch", "service", service.Name, "--type", "merge", "-p", report.CompactJSON(jsonObject{"spec": spec})),
+			report.Kubectl(service.Namespace, "patch", "service", service.Name,
+				"--type", "merge", "-p", report.CompactJSON(jsonObject{"spec": spec})),
 		}
 	}
 	m.addStep(Step{Text: takeoverText, Lines: patch(release)},
@@ -232,7 +234,8 @@ func (m *migration) addressSettingName() string {
 func (m *migration) statusSteps() (forward, rollback Step) {
 	const dnsNote = "With external-dns, this step moves the DNS names."
 	forward = Step{Text: "Hand the status of the Ingresses over. Give ingress-nginx --update-status=false, which restarts its pods. " +
-		"Then set status.enabled to true and " + m.addressSettingName() + " to what clients will use, and restart headgate on each host. " + dnsNote}
+		"Then set status.enabled to true and " + m.addressSettingName() + " to what clients will use, and restart headgate on each host. " +
+		dnsNote}
 	rollback = Step{
 		Text: "Set status.enabled to false and restart headgate on each host. Then let ingress-nginx write the status again. " + dnsNote,
 	}

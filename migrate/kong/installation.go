@@ -158,7 +158,7 @@ func (c *converter) readSettings(at framework.Field, settings map[string]framewo
 		c.seesOnlyProxy = true
 		return
 	}
-	// c.Set writes a key of headgate.yaml.
+	// c.RequestSetting writes a key of headgate.yaml.
 	c.RequestSetting(trusted, "trustedProxies", networks...)
 	c.RequestSetting(trusted, "useForwardedHeaders", "true")
 	c.RequestSetting(trusted, "headers.forwardedFor", header)

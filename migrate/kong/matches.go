@@ -103,8 +103,8 @@ func pathMatch(rule *framework.Rule) *gatewayv1.HTTPPathMatch {
 // encoded.
 var doublyEncoded = regexp.MustCompile(`%25([[:xdigit:]]{2})`)
 
-// failClosedForDroppedRegexes handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It adds a
-// rule that fails closed for each, so that their requests do not fall through to another rule.
+// failClosedForDroppedRegexes handles regex paths that the generic Ingress conversion has dropped as invalid, such as one with "/../". It
+// adds a rule that fails closed for each, so that their requests do not fall through to another rule.
 func failClosedForDroppedRegexes(r *framework.Route, marker string) {
 	for _, entry := range r.Source.Get("spec.rules").Items() {
 		for _, pathField := range entry.Get("http.paths").Items() {

@@ -29,8 +29,8 @@ type rule struct {
 	reportField framework.Field
 	// service is the first backend Service that exists in the input, or nil.
 	service *framework.Object
-	// plugins has the effective plugin of each type. referencedPlugins lists all plugins of the route and its Service, and routePlugins only the
-	// route's.
+	// plugins has the effective plugin of each type. referencedPlugins lists all plugins of the route and its Service, and routePlugins
+	// only the route's.
 	plugins                         map[string]*framework.Object
 	referencedPlugins, routePlugins []*framework.Object
 	// spec is the spec of the rule's EdgePolicy, and proxy becomes its `proxy` block.

@@ -15,7 +15,7 @@ import (
 // This file finds the installations of the NGINX Ingress Controller in a cluster. Each has its own ingress class, ConfigMap and
 // address. Their routes must stay separate, because an installation may be meant for internal clients only.
 //
-// A framework.Field is a field of an input object. Close on a field makes its routes fail closed (reject all requests), and Closes
+// A framework.Field is a field of an input object. Close on a field makes its routes fail closed (reject all requests), and ClosesRoutes
 // reports whether that has happened. c.CloseAll does the same for all routes. Differs only adds a finding to the migration report.
 
 const defaultClass = "nginx"

@@ -157,7 +157,7 @@ func (t *translation) addGatewayChecks(e *entryPoint) {
 	t.noteDefaultTLSOptions(e)
 	middlewares := e.option("http.middlewares")
 	for _, middleware := range t.resolveMiddlewareNames(e.installation, middlewares.value, middlewares.from) {
-		// A middleware counts if it was converted to a policy, or if it could not be converted and makes its routes fail closed (Closes).
+		// A middleware counts if it was converted to a policy, or if it could not be converted and makes its routes fail closed (ClosesRoutes).
 		// Neither is true for a middleware that the user has accepted as harmless.
 		isCheck := false
 		if middleware.restrictsAccess {

@@ -20,7 +20,7 @@ import (
 //
 // An installation is one deployment of Traefik, and a scope adds the namespace in which references are resolved. in.get and e.option
 // read Traefik's static configuration, for the installation or for one entry point. Each returns the value, and the input field that
-// it came from. t.Values lists the Helm values, and t.Set writes a key of the generated headgate.yaml.
+// it came from. t.Values lists the Helm values, and t.RequestSetting writes a key of the generated headgate.yaml.
 
 // routerTLS holds the TLS settings of one router.
 type routerTLS struct {
@@ -308,8 +308,9 @@ func (t *translation) applyTLSOption(listener *framework.Listener, spec framewor
 // convertACMEResolver converts the certificate resolver whose options start with prefix, and adds its manual steps to the migration plan.
 func (t *translation) convertACMEResolver(in *installation, prefix string) {
 	storage := cmp.Or(in.get(prefix+"storage").value, "/data/acme.json") // the path in the Helm chart's examples
-	t.AddPlanStep("Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+
-		"clients until new certificates are issued (docs/howto/import-certificates.md).",
+	t.AddPlanStep(
+		"Import the certificates that Traefik has ordered, on one edge host. Without them, https fails from the moment you move the "+
+			"clients until new certificates are issued (docs/howto/import-certificates.md).",
 		report.Kubectl(in.namespace, "exec", "TRAEFIK-POD", "--", "cat", storage)+" | headgate certificates import -")
 	if email := in.get(prefix + "email"); email.value != "" {
 		t.RequestSetting(email.from, "acme.email", email.value)

@@ -23,8 +23,9 @@ func Product() framework.Product {
 	product := framework.Product{
 		Name: "Traefik", Command: "traefik", Controllers: []string{"traefik.io/"}, ClassNameHints: []string{"traefik"},
 		Images: []string{"traefik:", "traefik@"}, Charts: []string{"traefik"}, Annotations: []string{annotationPrefix},
-		AccessControlValues: strings.Fields("ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
-		ChartObjects:        chartObjects, Convert: convert, FeatureTable: conversionTable(),
+		AccessControlValues: strings.Fields(
+			"ports providers tlsOptions env volumes extraObjects globalArguments additional deployment.additional"),
+		ChartObjects: chartObjects, Convert: convert, FeatureTable: conversionTable(),
 	}
 	// service.n* covers service.nativelb and service.nodeportlb.
 	for name := range strings.FieldsSeq("router.observability.* service.sticky.* service.n*") {

@@ -28,7 +28,8 @@ func stateFolderOf(c config.Config) stateFolder {
 	// belong to another pod by now.
 	rebuilt := []string{
 		paths.StateLog, paths.AppliedConf, paths.Streams, paths.LossGuardCounts, paths.Gateways, paths.Countries, paths.WebhookKeys, paths.Bodies,
-		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"), paths.ServedCluster, inStateDir("clusters/endpoints"), paths.HomeCopy,
+		vipPaths.Routes, vipPaths.Services, inStateDir("expected-files.json"),
+		paths.ServedCluster, inStateDir("clusters/endpoints"), paths.HomeCopy,
 		paths.Quarantine,
 	}
 	// The daemon's unprivileged user writes these copies of code and configuration. A restored host uses root's originals instead.

@@ -84,8 +84,8 @@ func (c *Cluster) applyRole(ctx context.Context, role *unstructured.Unstructured
 	return nil
 }
 
-// subtractPermissions returns the permissions in rules that others does not grant, as one rule per resource. Wildcards are not expanded, so the
-// result may contain too much, but never too little.
+// subtractPermissions returns the permissions in rules that others does not grant, as one rule per resource. Wildcards are not expanded,
+// so the result may contain too much, but never too little.
 func subtractPermissions(rules, others []rbacv1.PolicyRule) []rbacv1.PolicyRule {
 	var notGranted []rbacv1.PolicyRule
 	for _, rule := range rules {

@@ -114,7 +114,8 @@ func (c *Cluster) remove(ctx context.Context, o *unstructured.Unstructured) erro
 	return objectError("delete", o, err)
 }
 
-// checkNoLeftoverSecretAccess fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still allow them.
+// checkNoLeftoverSecretAccess fails if the plan limits Secrets to grants, but the Roles of an earlier run with --namespaces would still
+// allow them.
 func (c *Cluster) checkNoLeftoverSecretAccess(ctx context.Context, plan Plan) error {
 	if plan.Prune { // --prune removes that permission
 		return nil

@@ -249,8 +249,10 @@ func TestNoSecretIsReported(t *testing.T) {
 		return func(w http.ResponseWriter, r *http.Request) {
 			serverSecret := "SECRET" + side + "own"
 			reply(302, r.RequestURI,
-				"Location: https://user:"+serverSecret+"@"+side+".test/"+url.QueryEscape(r.RequestURI)+";jsessionid="+serverSecret+"?code="+serverSecret+"&"+serverSecret+"=#"+serverSecret,
-				"Link: </next?page="+serverSecret+">; rel=next", "X-Auth-Request: "+serverSecret, "X-Lower: "+side+strings.ToLower(r.URL.Query().Get("token")),
+				"Location: https://user:"+serverSecret+"@"+side+".test/"+url.QueryEscape(r.RequestURI)+";jsessionid="+serverSecret+
+					"?code="+serverSecret+"&"+serverSecret+"=#"+serverSecret,
+				"Link: </next?page="+serverSecret+">; rel=next", "X-Auth-Request: "+serverSecret,
+				"X-Lower: "+side+strings.ToLower(r.URL.Query().Get("token")),
 				"X-Echo: "+side+r.URL.Query().Get("token")+" "+r.RequestURI+" "+r.Header.Get("Cookie")+" SECRETcookie"+side,
 				"Set-Cookie: "+side+"=SECRETcookie"+side+"; "+serverSecret, "Set-Cookie: SECRETnameless"+side, "Set-Cookie: SECRETpadded"+side+"==",
 			)(w, r)

@@ -36,7 +36,7 @@ var now = time.Date(2026, 11, 29, 6, 0, 0, 0, time.UTC)
 // tests edit the manifests and check what Compare reports.
 //
 // The daemon pushes its routing state to nginx as JSON objects. A pointer is the key of such an object, such as "host/shop.test".
-// state.State holds the objects, and state.Answer is the response to GET /v1/applied: their hashes, and the inputs of the last build.
+// state.State holds the objects, and state.Summary is the response to GET /v1/applied: their hashes, and the inputs of the last build.
 type fakeDaemon struct {
 	t               *testing.T
 	state           DaemonState

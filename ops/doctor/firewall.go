@@ -119,8 +119,8 @@ func (r *checker) hostOpenings(ctx context.Context) []firewall.Opening {
 	return r.openings
 }
 
-// firewallFixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers the
-// command for this host's firewall, which is usually the same.
+// firewallFixForOtherHosts returns the fix for blocked ports on another gateway host. That host's firewall is unknown, so the fix offers
+// the command for this host's firewall, which is usually the same.
 func (r *checker) firewallFixForOtherHosts(ctx context.Context) string {
 	chains, _ := r.firewallChains(ctx) // after an error, the fix just has no command
 	if command := chains.OpenCommand(r.hostOpenings(ctx)); command != "" {

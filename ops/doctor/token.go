@@ -47,7 +47,8 @@ func mayReadSecrets(ctx context.Context, client kubernetes.Interface, scope snap
 // Ingresses, but not read all Secrets, in one of the served namespaces or in the whole cluster.
 func (r *checker) grantsSecretsByNamespace(ctx context.Context, client kubernetes.Interface) bool {
 	return slices.ContainsFunc(r.servedNamespaces(), func(namespace string) bool {
-		canWatchIngresses, _ := isAllowed(ctx, client, rbac.Rule{Namespace: namespace, Group: "networking.k8s.io", Resource: "ingresses"}, "watch")
+		canWatchIngresses, _ := isAllowed(ctx, client,
+			rbac.Rule{Namespace: namespace, Group: "networking.k8s.io", Resource: "ingresses"}, "watch")
 		canReadSecrets, err := mayReadSecrets(ctx, client, snapshot.Key{Namespace: namespace})
 		return canWatchIngresses && !canReadSecrets && err == nil
 	})

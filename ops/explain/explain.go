@@ -120,8 +120,8 @@ type Host struct {
 	TLS  bool   `json:"tls"`
 }
 
-// fallbackMatchType is the Match.Type of a host's fallback route. That route applies the annotations of the host's oldest Ingress to requests
-// that match no rule.
+// fallbackMatchType is the Match.Type of a host's fallback route. That route applies the annotations of the host's oldest Ingress to
+// requests that match no rule.
 const fallbackMatchType = "rest"
 
 // Match is the rule that matches the request.

@@ -81,7 +81,9 @@ func (p *Proxy) Bootstrap(ctx context.Context, loadAccepted func() (config.Confi
 		return err
 	}
 	// nginx cannot start with the existing nginx.conf if one of its Gateway ports has become unavailable.
-	portsLost := reconcile.LostPorts(reconcile.Config{Listeners: routing.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.AppliedConf})
+	portsLost := reconcile.LostPorts(reconcile.Config{
+		Listeners: routing.Listeners(p.config), Ports: p.nginx, AppliedFile: p.paths.AppliedConf,
+	})
 	if err := p.nginx.Check(ctx); err == nil && !portsLost {
 		return nil // a usable nginx.conf exists
 	}

@@ -227,7 +227,8 @@ func OpenFilesLimit(c config.Config) int {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &limit); err != nil {
 		return 0
 	}
-	return int(min(uint64(RequiredFileDescriptors(c)), limit.Max)) // the conversions cannot overflow, because RequiredFileDescriptors is a positive int
+	// The conversions cannot overflow, because RequiredFileDescriptors is a positive int.
+	return int(min(uint64(RequiredFileDescriptors(c)), limit.Max))
 }
 
 // RequiredFileDescriptors returns how many file descriptors a fully loaded worker needs. Each connection needs two: client and upstream.

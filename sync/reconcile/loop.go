@@ -109,8 +109,8 @@ type Control interface {
 type StateLog interface {
 	Append(revision uint64, records []luastate.Record) error
 	Revision() uint64
-	// PointersAndSizes lists the stored objects. pointers maps each object's name to the hash of its content (its "body"), and bodies maps each
-	// hash to the size in bytes.
+	// PointersAndSizes lists the stored objects. pointers maps each object's name to the hash of its content (its "body"), and bodies
+	// maps each hash to the size in bytes.
 	PointersAndSizes() (pointers map[string]string, bodies map[string]int)
 	Body(hash string) ([]byte, error)
 	// Condition returns the error that currently prevents writing, or nil.

@@ -65,7 +65,9 @@ func (l *Loop) recordPush(state luastate.State, delta plan.Delta) (onCommit func
 			return
 		}
 		oldHash, existed := l.applied.Pointers[objectName]
-		e := Edit{Pointer: objectName, Existed: existed, Before: findBody(l.applied.State, objectName, oldHash), After: findBody(state, objectName, hash)}
+		e := Edit{
+			Pointer: objectName, Existed: existed, Before: findBody(l.applied.State, objectName, oldHash), After: findBody(state, objectName, hash),
+		}
 		if existed && e.Before == nil { // for example after a restart, when only the state log on disk has the old version
 			e.Before, _ = l.cfg.StateLog.Body(oldHash) // after an error, the edit is listed without the old version
 		}

@@ -94,7 +94,8 @@ func integrationTier(packages testPackages) tier {
 		racedSuites = "test/integration/cluster test/integration/cli/endtoend"
 		longSuites  = "test/e2e/protection test/integration/hostile test/integration/dashboard test/integration/balancing"
 	)
-	suites := append(testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...), job{pkg: hostile, skip: largestSiteTest})
+	suites := append(testJobs(packages.below("test/integration", conformance, hostile, racedSuites)...),
+		job{pkg: hostile, skip: largestSiteTest})
 	for _, pkg := range packages.withIntegrationTests {
 		suites = append(suites, job{pkg: pkg, run: integrationTests})
 	}

@@ -278,7 +278,8 @@ func (p *peer) routes() map[netip.Prefix]bgpconfig.Attributes {
 	return p.announcedRoutes
 }
 
-// hasDelivered reports whether the router's TCP stack has acknowledged the updates up to a revision. It is also true if there is no session.
+// hasDelivered reports whether the router's TCP stack has acknowledged the updates up to a revision. It is also true if there is no
+// session.
 func (p *peer) hasDelivered(revision uint64) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

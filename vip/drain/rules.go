@@ -280,7 +280,8 @@ func (fam family) loadVIP() expr.Any {
 // lookupTarget matches packets to a VIP in the map old_owner, and loads the VIP's target into regTarget.
 func (fam family) lookupTarget() []expr.Any {
 	return []expr.Any{
-		fam.loadVIP(), &expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: targetMapName, SetID: targetMapID},
+		fam.loadVIP(),
+		&expr.Lookup{SourceRegister: regVIP, DestRegister: regTarget, IsDestRegSet: true, SetName: targetMapName, SetID: targetMapID},
 	}
 }
 
@@ -376,7 +377,8 @@ func (fam family) setHopLimit(register uint32) expr.Any {
 // lowerHopLimit gives a client's packet the target's hop limit for forwarded packets. Each host then subtracts one, and a packet that
 // arrives with 1 is not forwarded.
 func (fam family) lowerHopLimit() []expr.Any {
-	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(), []expr.Any{fam.setHopLimit(fam.regLimit())})
+	return slices.Concat(fam.hopLimitBetween(maxForwardedHops+1, math.MaxUint8), fam.lookupTarget(),
+		[]expr.Any{fam.setHopLimit(fam.regLimit())})
 }
 
 // duplicate sends a duplicate of the packet to the target. The kernel decrements the duplicate's hop limit.

@@ -336,7 +336,9 @@ func (r ringRules) loadFlow() []expr.Any {
 			DestRegister: regVIP, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset - r.destination.length,
 			Len: r.destination.length,
 		},
-		&expr.Payload{DestRegister: regVIP + addressWords, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length},
+		&expr.Payload{
+			DestRegister: regVIP + addressWords, Base: expr.PayloadBaseNetworkHeader, Offset: r.destination.offset, Len: r.destination.length,
+		},
 		&expr.Meta{Key: expr.MetaKeyL4PROTO, Register: regVIP + 2*addressWords},
 		&expr.Payload{DestRegister: regVIP + 2*addressWords + 1, Base: expr.PayloadBaseTransportHeader, Offset: sourcePort, Len: 2},
 		&expr.Payload{DestRegister: regVIP + 2*addressWords + 2, Base: expr.PayloadBaseTransportHeader, Offset: destinationPort, Len: 2},

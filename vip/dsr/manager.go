@@ -139,7 +139,9 @@ func (manager *Manager) Inherit(ports map[forward.Key]*Pins) {
 
 // Adapt replaces the requested services in the map with the versions to install in the kernel, and returns their pins. In the result,
 // Direct is set only if the service needs DSR rules, and has nodes only if new connections should use DSR.
-func (manager *Manager) Adapt(services map[forward.Key]*forward.Service, attachmentOf func(*forward.Service) NetworkAttachment) map[forward.Key]*Pins {
+func (manager *Manager) Adapt(
+	services map[forward.Key]*forward.Service, attachmentOf func(*forward.Service) NetworkAttachment,
+) map[forward.Key]*Pins {
 	manager.mu.Lock()
 	defer manager.mu.Unlock()
 	// Track each port that requests DSR (Direct), or that may still have DSR connections: it has pins, or Masquerade is set. The daemon

@@ -68,8 +68,8 @@ type pinStore struct {
 	// snapshots caches the results of the method pins. A port's entry is removed when its pins change.
 	snapshots map[forward.Key]*Pins
 	log       []logEntry // sorted by sequence; may include pins that were replaced since
-	// sequence is the sequence number of the newest pin, and lastLocalSequence is the number of the newest pin that this host has created. Other
-	// hosts use the numbers to fetch only new pins.
+	// sequence is the sequence number of the newest pin, and lastLocalSequence is the number of the newest pin that this host has
+	// created. Other hosts use the numbers to fetch only new pins.
 	sequence, lastLocalSequence uint64
 }
 

@@ -89,7 +89,9 @@ func (t *table) openAnchor() (err error) {
 	}
 	t.setContents = map[string]map[string]bool{}
 	t.addSet(&nftables.Set{Name: vipSet, KeyType: t.addressType})
-	t.addSet(&nftables.Set{Name: kernelSet, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService)})
+	t.addSet(&nftables.Set{
+		Name: kernelSet, KeyType: nftables.MustConcatSetType(t.addressType, nftables.TypeInetProto, nftables.TypeInetService),
+	})
 	t.addSet(&nftables.Set{
 		Name: anchorWildcardSet, KeyType: nftables.MustConcatSetType(nftables.TypeInetProto, nftables.TypeInetService),
 	})
@@ -129,7 +131,8 @@ func (t *table) addOwnedTable() error {
 		},
 		Data: slices.Concat(nfgenmsg, []byte(name), []byte(flags)),
 	}
-	if _, err := t.socket.SendMessages([]netlink.Message{batchMarker(unix.NFNL_MSG_BATCH_BEGIN), add, batchMarker(unix.NFNL_MSG_BATCH_END)}); err != nil {
+	batchMessages := []netlink.Message{batchMarker(unix.NFNL_MSG_BATCH_BEGIN), add, batchMarker(unix.NFNL_MSG_BATCH_END)}
+	if _, err := t.socket.SendMessages(batchMessages); err != nil {
 		return err
 	}
 	deadlineErr := t.socket.SetDeadline(time.Now().Add(responseTimeout))

@@ -101,7 +101,8 @@ func (t *table) initDirectState(k forward.Key) *directState {
 	t.direct[k] = state
 	t.err = cmp.Or(t.err, err) // the next commit reports the first error
 	t.addSet(&nftables.Set{
-		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian, IsMap: true, DataType: t.addressType,
+		Name: serviceObjectName(k, nodesMap), KeyType: nftables.TypeMark, KeyByteOrder: binaryutil.NativeEndian,
+		IsMap: true, DataType: t.addressType,
 	})
 	// A flow hash is a 32-bit number, and is declared with the type of a packet priority (TypeClassID).
 	t.addSet(&nftables.Set{

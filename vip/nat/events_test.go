@@ -50,7 +50,7 @@ func newEventLab(t *testing.T) *eventLab {
 	}
 	s := &forward.Service{Key: forward.Key{Address: netip.AddrPortFrom(lanAddress(1), 80), Transport: model.TCP}}
 	s.Peers = []forward.Peer{{Address: netip.AddrPortFrom(lanAddress(2), 80), Weight: 1}}
-	// Install the nftables rules. The empty functions here and below could pause bulk work, which tests do not need. The zero Return
+	// Install the nftables rules. The empty functions here and below could pause bulk work, which tests do not need. The zero ReplyPath
 	// lets the VIP be the NAT source on all interfaces.
 	l.must(edge.Do(func() error {
 		r, err := Open(filepath.Join(t.TempDir(), "settings"), func() {})

@@ -62,7 +62,8 @@ const source, destination packetEnd = 0, 1
 func (f family) loadIP(e packetEnd, register uint32) part {
 	return part{
 		&expr.Payload{
-			DestRegister: register, Base: expr.PayloadBaseNetworkHeader, Offset: f.sourceOffset + uint32(e)*f.addressType.Bytes, Len: f.addressType.Bytes,
+			DestRegister: register, Base: expr.PayloadBaseNetworkHeader,
+			Offset: f.sourceOffset + uint32(e)*f.addressType.Bytes, Len: f.addressType.Bytes,
 		},
 	}
 }

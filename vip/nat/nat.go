@@ -206,7 +206,8 @@ func (r *Rules) configure(i int, n *Network) error {
 	spread := t.coveringRanges(n, n.Spread)
 	withoutARP := t.coveringRanges(n, n.WithoutARP)
 	spreadChanged := isNewTable || !slices.Equal(t.spread, spread)
-	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.routed, routed) || !slices.Equal(t.unanswered, withoutARP)
+	replyPathsChanged := !slices.Equal(t.replyPaths, n.ReplyPaths) || !slices.Equal(t.routed, routed) ||
+		!slices.Equal(t.unanswered, withoutARP)
 	if spreadChanged || replyPathsChanged {
 		t.replyPaths = n.ReplyPaths
 		t.routed = routed

@@ -112,7 +112,7 @@ func TestChangesEqualAFreshStart(t *testing.T) {
 	needs.OrSkip(t, needs.Programs("nft"))
 	inNamespace(t, func(shell func(string) string) {
 		file := filepath.Join(t.TempDir(), "settings")
-		// The zero Return allows every shared address as the NAT source, on all interfaces.
+		// The zero ReplyPath allows every shared address as the NAT source, on all interfaces.
 		n := &Network{Pooled: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, ReplyPaths: []ReplyPath{{}}}
 		// applyAndList applies the variants in order, and returns the sorted words of the resulting rule set.
 		applyAndList := func(variants ...int) []string {

@@ -124,9 +124,9 @@ func hasDrainMark(kind uint32) part {
 	return compare(masked(mark, mask, xor), expr.CmpOpEq, nativeEndian(kind)...)
 }
 
-// writeClassification writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting mark,
-// and passes unknown packets to the other hosts. The mark is 0 for a local flow, UnknownFlow for an unknown packet to a service port,
-// and PossibleReply for a possible reply from a backend.
+// writeClassification writes the chain that classifies a packet to a routed address by its conntrack state. vip/drain reads the resulting
+// mark, and passes unknown packets to the other hosts. The mark is 0 for a local flow, UnknownFlow for an unknown packet to a service
+// port, and PossibleReply for a possible reply from a backend.
 //
 // Possible replies are accepted here, so that the filter rules do not drop them. That is safe, because vip/drain delivers such a packet
 // locally only after it has returned from all other hosts, and it then passes the filter rules.

@@ -198,7 +198,9 @@ func (t *table) writeScreen() {
 	isUnknownFlow := ctState(expr.CtStateBitNEW | expr.CtStateBitINVALID)
 	// vip/drain cannot detect an unknown connection by socket lookup if a process listens on the VIP itself, so mark such packets
 	// Foreign. A process may listen on any port of a pooled address, and on a service's port of a configured VIP.
-	for _, mayHaveListener := range []part{inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet)} {
+	for _, mayHaveListener := range []part{
+		inSet(t.loadIP(destination, regFirst), pooledSet), inSet(t.loadServiceKey(destination), serviceSet),
+	} {
 		notForwardedByKernel := notInSet(t.loadServiceKey(destination), kernelSet)
 		toDrainableVIP := inSet(t.loadIP(destination, regFirst), drainableSet)
 		addRule(isUnknownFlow, syn(expr.CmpOpNeq), mayHaveListener, notForwardedByKernel, toDrainableVIP, setDrainMark(drain.Foreign))

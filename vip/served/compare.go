@@ -124,7 +124,8 @@ func verdictIfOwnFault(isOwnFault bool, verdict Verdict) Verdict { //nolint:revi
 	return Worse
 }
 
-// compareFreshness returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as equal.
+// compareFreshness returns a negative number if a's state is older than b's, a positive number if it is newer, and 0 if they count as
+// equal.
 func compareFreshness(a, b Summary) int {
 	// While both states keep changing, a small lag is normal.
 	hasNormalLag := a.Is(Changing) && b.Is(Changing) && (a.AsOf-b.AsOf).Abs() < usualLag
@@ -209,8 +210,8 @@ func (h *Host) lacksFilesOf(other *Host) bool {
 }
 
 // downComparedTo reports whether h counts as down when it is compared with other. There is one exception for a host that is down: if
-// it cannot reach the nodes (grade.NodesUnreachable), and other looks healthier but is Blind, then other may have the same problem without
-// knowing it. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
+// it cannot reach the nodes (grade.NodesUnreachable), and other looks healthier but is IsNotProbingNodes, then other may have the same
+// problem without knowing it. The exception does not apply if the daemon of h has never responded (grade.NoDaemon).
 func (h *Host) downComparedTo(other *Host) bool {
 	if h.Level < grade.Down.Level() {
 		return false

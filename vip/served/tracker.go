@@ -314,7 +314,9 @@ func (t *Tracker) Report() Report {
 // Summary returns the condensed state that the VIP process sends with its heartbeats.
 func (t *Tracker) Summary(now time.Time) Summary {
 	m := &t.memory
-	s := Summary{Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.failingSources}
+	s := Summary{
+		Scope: m.State.Scope, Cluster: t.clusterHash, Digest: t.digest, AsOf: m.AsOf, Routes: m.State.Routes, Unread: t.failingSources,
+	}
 	s.Shares = crc32.ChecksumIEEE([]byte(m.State.Shares))
 	s.Shift = m.State.Shift
 	if t.unfitReason.Fault != "" {

@@ -12,8 +12,8 @@ import (
 // machine is the state machine that decides which virtual IPs this host owns. This file puts its decisions into effect: it updates
 // the kernel's addresses, publishes this host's state to the other hosts, and computes when the machine must run again.
 
-// reconcileKernelAddresses makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before this host
-// announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
+// reconcileKernelAddresses makes the kernel's addresses match the virtual IPs (VIPs) that this host has decided to own. It runs before
+// this host announces a VIP with ARP or NDP, and before it tells the other hosts of the group (the members) that it has given a VIP up.
 //
 // A VIP is in the state Active on its owner, Backup on the other hosts, and Init during start-up. It is "active on the link" if this
 // host owns it and responds to ARP for it, rather than announcing it by BGP.

@@ -240,7 +240,8 @@ func (m *machine) handleRivalProbe(vip *vipState, now time.Time, result probeRes
 		return
 	}
 	peer := m.memberWithMAC(hardware)
-	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil) // the kernel of the crashed previous owner still responds
+	// The kernel of the crashed previous owner still responds.
+	fromCrashedOwner := peer != nil && peer.crashed && now.Before(vip.contestedUntil)
 	// A conflict with a live member is resolved through the heartbeats instead.
 	fromLiveMember := peer != nil && peer.alive
 	if fromCrashedOwner || fromLiveMember {

@@ -12,15 +12,15 @@ import (
 // These tests simulate hosts that share a virtual IP (VIP), and check how their health moves it. A "fact" is a fault that lowers a
 // host's health grade from current (healthy) to impaired, stale or down:
 //
-//   - Disk (the disk is full) makes it impaired.
-//   - Source (the cluster cannot be read), Starting and NoDaemon make it stale.
-//   - Network (most nodes are unreachable) makes it down.
+//   - DiskUnwritable (the disk is full) makes it impaired.
+//   - SourceUnreadable (the cluster cannot be read), Starting and NoDaemon make it stale.
+//   - NodesUnreachable (most nodes are unreachable) makes it down.
 //
 // Time is simulated. runUntil takes a description, a timeout and a condition. wantStable(d) checks that no VIP changes state for d,
 // and wantStableAfter(wait, d) waits first. h.command calls a function on the host's state machine. An "ungraded" host runs release
 // 0.3, which sends no grade. With ECMP (ByAll), all hosts announce the VIP at once; in the other modes, only its owner does.
 
-// setFaults replaces the host's faults, so a call without arguments makes it healthy. Release 0.3 knows only the fact Network.
+// setFaults replaces the host's faults, so a call without arguments makes it healthy. Release 0.3 knows only the fact NodesUnreachable.
 func (h *simHost) setFaults(facts ...grade.Fact) {
 	a := grade.Healthy()
 	for _, fact := range facts {

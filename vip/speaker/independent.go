@@ -15,10 +15,10 @@ func (m *machine) healthFor(vip *vipState) Health {
 	return m.proxyHealth
 }
 
-// canOwn returns the flag Able that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "".
+// canOwn returns the flag CanServe that this host publishes for the VIP. obstacle is the reason why it cannot own the VIP, or "".
 //
-// Each host publishes one flag Ready for its proxy, and one flag Able per VIP. Normally a host needs both to own a VIP. For an
-// independent VIP, the other hosts ignore Ready, so Able must also include the result of healthFor.
+// Each host publishes one flag Ready for its proxy, and one flag CanServe per VIP. Normally a host needs both to own a VIP. For an
+// independent VIP, the other hosts ignore Ready, so CanServe must also include the result of healthFor.
 func (m *machine) canOwn(vip *vipState, obstacle string) bool {
 	if vip.Independent && !m.healthFor(vip).Ready {
 		return false

@@ -83,7 +83,7 @@ func trackSince(since map[uint32]time.Time, id uint32, now time.Time, condition 
 }
 
 // canOwn reports whether the member could own the VIP that its entry e describes. Its proxy must be ready if the VIP needs one, it
-// must not be shutting down, and it must report no obstacle such as a link that is down (Able). e may be nil.
+// must not be shutting down, and it must report no obstacle such as a link that is down (CanServe). e may be nil.
 func (m *member) canOwn(e *entry) bool {
 	if e == nil {
 		return false

@@ -140,7 +140,7 @@ func TestNext(t *testing.T) {
 			current = NextInRing(current, others)
 			path = append(path, current)
 			if current == "b" {
-				break // b no longer runs Next, and keeps forwarding to its last known successor
+				break // b no longer runs NextInRing, and keeps forwarding to its last known successor
 			}
 		}
 		want := wantPathFrom[begin.Host]

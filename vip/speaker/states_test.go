@@ -48,7 +48,8 @@ func (e *edgeHost) servesWorseThan(other *edgeHost, lag time.Duration) bool {
 
 func (e *edgeHost) hasFault(fact grade.Fact) bool { return e.fitness.Assessment.Has(fact) }
 
-// probesNodes reports whether the host's daemon is up, so that the absence of the fault Network means that the nodes are reachable.
+// probesNodes reports whether the host's daemon is up, so that the absence of the fault NodesUnreachable means that the nodes are
+// reachable.
 func (e *edgeHost) probesNodes() bool {
 	return !e.hasFault(grade.DaemonLost) && !e.hasFault(grade.Starting)
 }

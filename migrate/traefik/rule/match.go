@@ -56,8 +56,8 @@ func (h Host) Includes(name string) bool {
 	return strings.HasSuffix(name, strings.TrimPrefix(h.Name, "*"))
 }
 
-// IsWiderThanInTraefik reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name with two
-// additional labels, which a Gateway API wildcard always matches. For *.example.com, that name is a-1.b.example.com.
+// IsWiderThanInTraefik reports whether h is a wildcard that matches more names in Gateway API than in Traefik. It tests a sample name
+// with two additional labels, which a Gateway API wildcard always matches. For *.example.com, that name is a-1.b.example.com.
 func (h Host) IsWiderThanInTraefik() bool {
 	return strings.HasPrefix(h.Name, "*") && !h.includesInTraefik(Host{Name: "a-1.b" + h.Name[1:]})
 }

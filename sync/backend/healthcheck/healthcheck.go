@@ -3,7 +3,7 @@
 // It does not steer traffic itself: the next build of the routing model sets Peer.Down, and the proxy avoids such peers unless all
 // peers of an upstream are down.
 //
-// The daemon calls Want after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
+// The daemon calls SetChecks after each build, and passes Verdicts as input to the next build. The VIP process runs a second checker for
 // the Kubernetes control plane (sync/backend/controlplane).
 package healthcheck
 
@@ -336,7 +336,7 @@ func (sched *scheduler) adjustPeerCount(s state, delta int) {
 	}
 }
 
-// applyWantedChecks creates and removes probes to match the last call of Want. It restarts the ticker if the checker was idle.
+// applyWantedChecks creates and removes probes to match the last call of SetChecks. It restarts the ticker if the checker was idle.
 func (sched *scheduler) applyWantedChecks(ticker *time.Ticker) {
 	sched.mu.Lock()
 	wanted := sched.wanted

@@ -322,7 +322,8 @@ func TestNeverMoreThanConcurrency(t *testing.T) {
 		fake.SetDelay(3 * time.Second)
 		fast := tcpSettings()
 		fast.Interval = time.Second
-		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", fast, "10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
+		c.SetChecks(sorted.Of(upstreamCheck("n/s/80", fast,
+			"10.0.0.1:80", "10.0.0.2:80", "10.0.0.3:80", "10.0.0.4:80", "10.0.0.5:80", "10.0.0.6:80")))
 		script.After(time.Minute)
 		if _, peak := fake.Running(); peak != 3 {
 			t.Errorf("%d checks at once", peak)

@@ -22,7 +22,7 @@ func manyPeers(network, count int) []string {
 // The namespaces aaa and aab each have far more slow endpoints than the concurrency limit allows. The single endpoint of the namespace
 // shop must still be checked on time, although aaa checks the same endpoint.
 // These tests use a fake clock, which script.After advances. Upstream IDs have the form "namespace/service/port".
-// c.Want replaces the set of health checks to run. fake answers them in place of the endpoints (peers), and records their times.
+// c.SetChecks replaces the set of health checks to run. fake answers them in place of the endpoints (peers), and records their times.
 func TestSlowPeersOfOneNamespaceDelayNobodyElse(t *testing.T) {
 	withRunningChecker(t, Config{Concurrency: 16}, func(c *Checker, fake fakePeers) {
 		fake.SetDelay(8 * time.Second) // every check takes this long

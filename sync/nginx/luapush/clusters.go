@@ -28,7 +28,8 @@ func ClusterSharesOf(u *model.Upstream) []ClusterShare {
 		return nil
 	}
 	var shares []ClusterShare
-	// Divide returns one element per cluster, with its fraction of the traffic in Part. Each endpoint (peer) has the index of its cluster.
+	// Divide returns one element per cluster, with its fraction of the traffic in TrafficFraction. Each endpoint (peer) has the index of
+	// its cluster.
 	for _, c := range u.Clusters.Divide(u.Peers) {
 		shares = append(shares, ClusterShare{Name: c.Name, Weight: int(c.Weight), Standby: c.Standby, Percent: 100 * c.TrafficFraction})
 	}

@@ -7,8 +7,8 @@ import (
 	"syscall"
 )
 
-// makeLogsGroupWritable lets the proxy write the log files that nginx -t has just created in dir. nginx creates a missing log with mode 0644,
-// and nginx -t runs as the daemon's user, so the proxy's user could not open it. The setgid bit of the folder gives a new file the
+// makeLogsGroupWritable lets the proxy write the log files that nginx -t has just created in dir. nginx creates a missing log with mode
+// 0644, and nginx -t runs as the daemon's user, so the proxy's user could not open it. The setgid bit of the folder gives a new file the
 // proxy's group, so mode 0660 is enough. Folders without that bit, and files of other users, are left alone.
 func makeLogsGroupWritable(dir string) error {
 	if info, err := os.Stat(dir); err != nil || info.Mode()&fs.ModeSetgid == 0 || !isOwnedByCurrentUser(info) {

@@ -76,7 +76,7 @@ http {
 // nginxTestEnv provides a temporary folder and a free port for a real nginx, and kills that nginx when the test ends. The type under
 // test, Proxy, supervises nginx: Apply starts or reloads it, and Resume takes over an nginx that an earlier daemon has left running.
 // In managed mode, Resume also starts a new master from the nginx.conf on disk if there is no usable master, which Adopt never does.
-// The tests use inspect(pid), whose second result says whether a process is alive.
+// The tests use inspectProcess(pid), whose second result says whether a process is alive.
 type nginxTestEnv struct {
 	t            *testing.T
 	dir          string

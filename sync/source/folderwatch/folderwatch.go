@@ -110,7 +110,7 @@ func (w *Watch) syncWatches(targets *watchTargets) bool {
 		if w.watched[folder] == nil {
 			added = w.addWatch(folder, info) || added
 		}
-		// Folders that hold followed files also need open and close events, so that Writing can count the open descriptors.
+		// Folders that hold followed files also need open and close events, so that IsBeingWritten can count the open descriptors.
 		if targets.contentFolders[folder] && w.watched[folder] != nil {
 			_ = w.watcher.add(folder, accessEvents) // The folder was watchable a moment ago, so ignore the error.
 		}

@@ -126,7 +126,7 @@ func (s *session) readsOtherClusterThan(other *session) bool {
 	return ours != "" && theirs != "" && ours != theirs
 }
 
-// followIdentity polls the cluster's identity until ctx ends. It calls settled after a definite response, or after identityAttempts
+// followIdentity polls the cluster's identity until ctx ends. It calls onSettled after a definite response, or after identityAttempts
 // failures.
 func (s *session) followIdentity(ctx context.Context, onSettled func()) {
 	for attempt := 1; ; attempt++ {

@@ -23,8 +23,8 @@ import (
 // headgate lists all Secrets of the type kubernetes.io/tls, but reads any other Secret only once an object refers to it by name.
 // Each of these "named" Secrets gets an informer of its own. The informers belong to a "session", which is one Kubernetes client.
 
-// maxNamedWatches limits the number of Secrets that are watched individually by name. Anyone who can write an Ingress can cause such a watch.
-// If more Secrets are referenced, each namespace gets a fair share of the limit.
+// maxNamedWatches limits the number of Secrets that are watched individually by name. Anyone who can write an Ingress can cause such a
+// watch. If more Secrets are referenced, each namespace gets a fair share of the limit.
 const maxNamedWatches = 600
 
 // namedTimeout is how long a new session waits for these Secrets after everything else has been listed.
@@ -230,7 +230,9 @@ func (n *namedSecrets) startWatch(key snapshot.Key) *namedWatch {
 	selector := fields.AndSelectors(fields.OneTermEqualSelector("metadata.name", key.Name), ofType)
 	listWatch := cache.NewListWatchFromClient(n.client.CoreV1().RESTClient(), "secrets", key.Namespace, selector)
 	w := &namedWatch{informer: cache.NewSharedIndexInformerWithOptions(listWatch, &corev1.Secret{}, cache.SharedIndexInformerOptions{})}
-	h := &namedHandler{handler: handler{kind: secretByNameKind, tables: n.tables, objects: n.objects, changed: n.notifyChanged}, named: n, watch: w}
+	h := &namedHandler{
+		handler: handler{kind: secretByNameKind, tables: n.tables, objects: n.objects, changed: n.notifyChanged}, named: n, watch: w,
+	}
 	// These three calls fail only on an informer that was started.
 	registration, err := w.informer.AddEventHandler(h)
 	err = errors.Join(err, w.informer.SetTransform(n.objects.transformNamed), w.informer.SetWatchErrorHandlerWithContext(n.onWatchError))

@@ -18,7 +18,8 @@ import (
 // Secrets are stored under three kind names, depending on how they are read. secretKind is for TLS Secrets, which are watched in bulk.
 const (
 	secretKind = "Secret"
-	// secretByNameKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each other.
+	// secretByNameKind is for Secrets that are watched individually by name. A separate kind keeps the two watches from overwriting each
+	// other.
 	secretByNameKind = "Secret by name"
 	// overLimitKind is for placeholders of Secrets that are not read, because the limit on individual watches is reached.
 	overLimitKind = "Secret left out"

@@ -40,7 +40,9 @@ type optionalKind struct {
 }
 
 func (s *session) newOptionalKind(kind snapshot.Kind, config Config) *optionalKind {
-	o := &optionalKind{session: s, kind: kind, namespaces: namespacesOf(kind, config), recheckInterval: config.Recheck, settled: make(chan struct{})}
+	o := &optionalKind{
+		session: s, kind: kind, namespaces: namespacesOf(kind, config), recheckInterval: config.Recheck, settled: make(chan struct{}),
+	}
 	o.settle = sync.OnceFunc(func() { close(o.settled) })
 	return o
 }

@@ -96,8 +96,8 @@ func (g *secretGrants) needsGrant(namespace string) bool {
 	return g.listDenied[metav1.NamespaceAll] || g.listDenied[namespace]
 }
 
-// setWantedSecrets sets the Secrets that objects reference. It returns the Secrets that may be read, and whether access has been decided for all
-// of them. A nil receiver allows everything.
+// setWantedSecrets sets the Secrets that objects reference. It returns the Secrets that may be read, and whether access has been decided
+// for all of them. A nil receiver allows everything.
 func (g *secretGrants) setWantedSecrets(secrets []snapshot.Key) (readable []snapshot.Key, allDecided bool) {
 	if g == nil {
 		return secrets, true

@@ -51,7 +51,7 @@ func (l Limits) orDefaults() Limits {
 	return l
 }
 
-// isMassDeletion reports whether any count has dropped by at least Minimum and by more than Share. Sizes holds the counts of a
+// isMassDeletion reports whether any count has dropped by at least Minimum and by more than Percent. Sizes holds the counts of a
 // snapshot, such as its number of routes.
 func (l Limits) isMassDeletion(before, now Sizes) bool {
 	return before.anyPair(now, func(before, now int) bool {

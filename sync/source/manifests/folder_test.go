@@ -110,7 +110,8 @@ func TestHealth(t *testing.T) {
 		}
 	}
 	start := env.now
-	scanAndExpect("missing at the start", false, start, missingReason, `level=WARN msg="a folder of manifests cannot be read" reason="`+missingReason)
+	scanAndExpect("missing at the start", false, start, missingReason,
+		`level=WARN msg="a folder of manifests cannot be read" reason="`+missingReason)
 	scanAndExpect("still missing", false, start, missingReason)
 	if _, complete := env.source.Snapshot(); complete {
 		t.Error("a source that lacks a folder is complete")

@@ -22,8 +22,8 @@ type balancer struct {
 	byAddress map[netip.AddrPort]*peer
 	clusters  []*cluster    // nil if all peers are in one Kubernetes cluster
 	affinity  time.Duration // how long a client sticks to its peer; 0 disables affinity
-	// bindingsByClient remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBound clients. For
-	// further clients, only the hash decides.
+	// bindingsByClient remembers each client's peer, so that the client stays there when peers are added. It holds at most maxBound
+	// clients. For further clients, only the hash decides.
 	bindingsByClient map[netip.Addr]binding
 	maxBindings      int
 }

@@ -14,8 +14,8 @@ import (
 const (
 	// sweepInterval is how often deadlines are checked.
 	sweepInterval = 250 * time.Millisecond
-	// rawWaitTimeout is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread handoff
-	// costs more than proxying a small message.
+	// rawWaitTimeout is how long a loop waits for events in a raw system call, without notifying Go's scheduler. The scheduler's thread
+	// handoff costs more than proxying a small message.
 	rawWaitTimeout = 20 * time.Millisecond
 	// maxMessage is large enough for any datagram, and for any ClientHello that OpenSSL accepts.
 	maxMessage = 160 << 10

@@ -18,7 +18,8 @@ import (
 )
 
 const (
-	// removedStreamLinger is how long a removed stream still accepts connections that nginx hands over, because nginx learns of the removal later.
+	// removedStreamLinger is how long a removed stream still accepts connections that nginx hands over, because nginx learns of the
+	// removal later.
 	removedStreamLinger = time.Minute
 	// maxBindings limits how many clients are remembered for session affinity. Each namespace that uses affinity gets an equal part.
 	maxBindings = 256 << 10
@@ -145,8 +146,8 @@ func (r *relay) updateServices(streams []Stream, now time.Time) {
 	r.pruneServices(now)
 }
 
-// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and handoverServices
-// from the rest.
+// pruneServices deletes the removed services whose linger time is over and that have no connections. It rebuilds shares and
+// handoverServices from the rest.
 func (r *relay) pruneServices(now time.Time) {
 	r.handoverServices = map[netip.AddrPort]servicesByName{}
 	clear(r.shares)

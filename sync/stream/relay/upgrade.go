@@ -59,7 +59,7 @@ type serviceState struct {
 	StickyClients map[netip.Addr]binding `json:"Bound"` // session affinity: the endpoint of each client IP
 	Connections   []*connection          `json:"Connections"`
 	Sessions      []*session             `json:"Sessions"`
-	// StickyClientsByBackend holds the session affinity of each entry of Stream.Backends, in the same form as Bound.
+	// StickyClientsByBackend holds the session affinity of each entry of Stream.Backends, in the same form as StickyClients.
 	StickyClientsByBackend map[model.UpstreamID]map[netip.Addr]binding `json:"BoundTo"`
 	// AwaitingTLS lists the connections whose TLS handshake is not done yet. They are kept out of Connections, so that a binary without
 	// TLS support cannot forward them unencrypted.
@@ -125,7 +125,8 @@ func (r *relay) setDescriptorFlags(flags int) {
 // save collects the state of all services and open sockets.
 func (r *relay) save() *state {
 	out := &state{
-		Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.tableJSON, RuntimeFiles: r.files, Listeners: map[int]port{}, Children: r.child.pids,
+		Format: StateFormat, Upgrades: r.upgrades + 1, Table: r.tableJSON,
+		RuntimeFiles: r.files, Listeners: map[int]port{}, Children: r.child.pids,
 	}
 	saved := map[*service]*serviceState{}
 	stateOf := func(s *service) *serviceState {
@@ -166,7 +167,10 @@ func (r *relay) save() *state {
 }
 
 func (s *service) save() *serviceState {
-	out := &serviceState{Stream: s.Stream, Removed: s.removedAt, Counters: s.status(), StickyClientsByBackend: map[model.UpstreamID]map[netip.Addr]binding{}}
+	out := &serviceState{
+		Stream: s.Stream, Removed: s.removedAt, Counters: s.status(),
+		StickyClientsByBackend: map[model.UpstreamID]map[netip.Addr]binding{},
+	}
 	for _, b := range s.split.backends {
 		if b.Upstream == "" { // The stream has no Stream.Backends, but only its own endpoints.
 			out.StickyClients = b.balancer.bindingsByClient

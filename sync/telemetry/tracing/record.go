@@ -39,7 +39,7 @@ type record struct {
 	// Failure is the reason why the request failed, or empty.
 	Failure string
 
-	traceID, lastAttemptID, parentID []byte // decoded from Context and Parent
+	traceID, lastAttemptID, parentID []byte // decoded from Traceparent and Parent
 }
 
 // parseRecord parses a record, in which each field ends with "\r". A field stays empty if it is missing or truncated, as it can be in

@@ -139,7 +139,8 @@ func (r *record) requestSpan(m *model.Model, globalNameTemplate string) span {
 	key := traffic.ParseLabel(cmp.Or(r.MetricsLabel, r.Route))
 	routePath := r.matchedPath(m)
 	method, name := r.method()
-	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros) // r.Micros is the request's duration
+	// r.DurationMicros is the request's duration.
+	s := r.newSpan(strings.TrimSpace(name+" "+routePath), kindServer, r.parentID, 0, r.DurationMicros)
 	// The route's own template for span names (r.Name) overrides the global template.
 	if template := cmp.Or(r.Name, globalNameTemplate); template != "" {
 		s.name = r.expandSpanName(template, routePath, key)

@@ -232,7 +232,8 @@ func TestCiphersOfOneHost(t *testing.T) {
 	ca := issueCertificate(t, nil, "ca")
 	g.apply(join(g.service("echo"), tlsIngress("usual.test"), caSecret(t, "ca", ca, nil), tlsSecret(t, "own", "own", "only.test"),
 		ingress("only", "only.test", "/", "Prefix", "echo", tlsSection("own", "only.test"), annotations("ssl-ciphers", "ECDHE-ECDSA-AES128-SHA")),
-		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM), tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
+		tlsIngress("server.test", "ssl-ciphers", cbcThenGCM),
+		tlsIngress("client.test", "ssl-ciphers", cbcThenGCM, "ssl-prefer-server-ciphers", "false"),
 		tlsIngress("wrong.test", "ssl-ciphers", "NO-SUCH-CIPHER"), verifyingIngress("guarded.test", "ssl-ciphers", "NO-SUCH-CIPHER")))
 	g.requestOverTLS(tlsClient{}, "guarded.test", 400, 404, 503) // never 200, even while headgate is still isolating the invalid lists
 	g.awaitProblem("wrong.test", "ConfigRejected", "no cipher match")

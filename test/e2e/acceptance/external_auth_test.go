@@ -197,7 +197,8 @@ func testAuthCache(g *gateway, server backendServer) {
 	before := server.Count()
 	for i := range 20 {
 		n := strconv.Itoa(i)
-		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo", append(signedInHeaders, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).
+		g.expectHeaderPairs(g.expectResponse(url+n, "200 echo",
+			append(signedInHeaders, "Accept: text/"+n, "Referer: "+url+n, "X-Request-ID: "+n)...).
 			Echo.Header, "User", "ann")
 	}
 	if n := server.Count() - before; n != 0 {

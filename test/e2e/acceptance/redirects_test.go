@@ -108,7 +108,8 @@ func TestServerAlias(t *testing.T) {
 			"spec:tls: [{hosts: [shop.test], secretName: shop}, {hosts: [store.test], secretName: store}]"))
 	g.apply(shop)
 	for name, commonName := range map[string]string{"store.test": "store", "a.shop.test": "shop"} {
-		if response := g.expectResponse("https://"+name+"/admin", "200 echo"); response.CommonName() != commonName || response.Echo.Host != name+".internal" {
+		if response := g.expectResponse("https://"+name+"/admin", "200 echo"); response.CommonName() != commonName ||
+			response.Echo.Host != name+".internal" {
 			t.Errorf("%s: certificate %q, Host %q", name, response.CommonName(), response.Echo.Host)
 		}
 	}

@@ -87,7 +87,8 @@ globalAuth: {url: "http://echo.default.svc/?key=hunter2global", snippet: "proxy_
 			}
 		}
 	}
-	check("render", g.Output("render", "--manifests", draftDir), `"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
+	check("render", g.Output("render", "--manifests", draftDir),
+		`"/check?key=[redacted]"`, `X-Edge-Key "[redacted]"`, `DB_PASSWORD "[redacted]"`)
 	check("render as JSON", g.Output("render", "--manifests", draftDir, "-o", "json"), `"hash"`, `"notValidated"`)
 	check("diff", g.Output("diff", "--manifests", draftDir), "auth-url changed", "headers for auth-url changed",
 		"auth-signin changed", "auth-secret changed",

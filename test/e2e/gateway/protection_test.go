@@ -208,7 +208,8 @@ func lastGoodVersionCases() []protectionCase {
 		name:    "host",
 		objects: []string{ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, basicAuth, "a.HOST/")},
 		edit: []string{
-			ingressYAML("site", 2020, "", "*.HOST/"), ingressYAML("admin", 2021, authWithInvalidRewrite+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/"),
+			ingressYAML("site", 2020, "", "*.HOST/"),
+			ingressYAML("admin", 2021, authWithInvalidRewrite+"\n    $/server-alias: c.HOST", "a.HOST/", "b.HOST/"),
 		},
 		want: []string{"a.HOST:PORT/ -> 401", "b.HOST:PORT/ -> 503", "c.HOST:PORT/ -> 401", "d.HOST:PORT/ -> web"},
 	}, {

@@ -51,10 +51,12 @@ var (
 // These filters have their own variables, because they affect routing or other checks, and the oracle must recognize them.
 var (
 	hostCertificate = &filter{
-		name: "auth-tls-secret", appliesTo: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"), secret: "clients", focus: true,
+		name: "auth-tls-secret", appliesTo: ingresses, annotations: pairs("auth-tls-secret", "$NAMESPACE/clients"),
+		secret: "clients", focus: true,
 		admits: hasCertificate,
 	}
-	denyList = &filter{name: "deny-list", appliesTo: ingresses, annotations: pairs("denylist-source-range", guest+"/32"), sufficient: true, isBan: true,
+	denyList = &filter{name: "deny-list", appliesTo: ingresses, annotations: pairs("denylist-source-range", guest+"/32"),
+		sufficient: true, isBan: true,
 		admits: func(input checkInput) bool { return input.client != guest }, weak: true}
 	redirect = &filter{
 		name: "permanent-redirect", appliesTo: ingresses, annotations: pairs("permanent-redirect", "https://new.test"), admits: never,
@@ -65,8 +67,10 @@ var (
 
 	satisfyAny    = &filter{name: "satisfy any", appliesTo: ingresses, annotations: pairs("satisfy", "any")}
 	alias         = &filter{name: "server-alias", appliesTo: ingresses, annotations: pairs("server-alias", "c.$DOMAIN")}
-	rewriteTarget = &filter{name: "rewrite-target", appliesTo: ingresses, annotations: pairs("rewrite-target", rewrittenPath), mayRespond: hasDots}
-	appRoot       = &filter{name: "app-root", appliesTo: ingresses, annotations: pairs("app-root", "/start")}
+	rewriteTarget = &filter{
+		name: "rewrite-target", appliesTo: ingresses, annotations: pairs("rewrite-target", rewrittenPath), mayRespond: hasDots,
+	}
+	appRoot = &filter{name: "app-root", appliesTo: ingresses, annotations: pairs("app-root", "/start")}
 )
 
 // filters lists all filters from which the tests choose at random. To test a new filter, add an entry.
@@ -95,9 +99,11 @@ var filters = []*filter{
 		admits: func(input checkInput) bool { return !hasPathPrefix(strings.ToLower(input.path), "/metrics") }, weak: true},
 	{name: "allow-methods", appliesTo: ingresses, annotations: pairs("headgate.io/allow-methods", "GET"), isBan: true,
 		admits: func(input checkInput) bool { return input.method == "GET" }, weak: true},
-	{name: "snippet that bans a location", appliesTo: ingresses, annotations: pairs("server-snippet", "location /metrics { deny all; }"), isBan: true,
+	{name: "snippet that bans a location", appliesTo: ingresses,
+		annotations: pairs("server-snippet", "location /metrics { deny all; }"), isBan: true,
 		admits: func(input checkInput) bool { return !strings.HasPrefix(input.path, "/metrics") }, mayRespond: isMetricsPath, weak: true},
-	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true, admits: func(input checkInput) bool { return !input.viaCloudflare },
+	{name: "snippet that bans a header", appliesTo: ingresses, isBan: true,
+		admits:      func(input checkInput) bool { return !input.viaCloudflare },
 		annotations: pairs("configuration-snippet", `if ($http_cf_connecting_ip != "") { return 403; }`)},
 	{name: "snippet that bans hosts", appliesTo: ingresses, isBan: true, admits: never,
 		annotations: pairs("configuration-snippet", `if ($http_host != "`+publicHost+`") { return 403; }`)},
@@ -129,9 +135,12 @@ var filters = []*filter{
 	},
 
 	{name: "opt-out of globalAuth", appliesTo: ingresses, annotations: pairs("enable-global-auth", "false"), chosenOften: true},
-	{name: "error pages of their own", appliesTo: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages")},
 	{
-		name: "error pages of an application", appliesTo: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"),
+		name: "error pages of their own", appliesTo: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages"),
+	},
+	{
+		name: "error pages of an application", appliesTo: ingresses,
+		annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "web"),
 		chosenOften: true,
 	},
 	{
@@ -214,7 +223,9 @@ const nginxPrefix = "nginx.ingress.kubernetes.io/"
 // mistakes lists wrong types, unknown fields, broken regular expressions, typos and references to missing objects.
 // In the valid manifests, "ann:{PLAIN}" starts a line of a password file, and "guard" is the name of an EdgePolicy.
 var mistakes = []*mistake{
-	{original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", requiredText: "spec:", folderOnly: true},
+	{
+		original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", requiredText: "spec:", folderOnly: true,
+	},
 	{original: "spec: {", replacement: "spec: {colour: red, ", folderOnly: true},
 	{original: "number: 80", replacement: `number: "80"`, folderOnly: true},
 	{original: "port: 80", replacement: `port: "80"`, folderOnly: true},

@@ -122,7 +122,8 @@ func (s scene) routeBoth(req request, path string, gw *object, byIngress []choic
 		return markUnsure(append(byIngress, byRoute...)) // the Ingress has lost the host to which this alias belongs
 	case isAlias:
 		return markUnsure(byIngress)
-	case rivals[0].creationOrder > s.ingressesOf(name)[0].creationOrder: // The oldest Ingress is older than all routes, so the Ingresses keep the host.
+	case rivals[0].creationOrder > s.ingressesOf(name)[0].creationOrder:
+		// The oldest Ingress is older than all routes, so the Ingresses keep the host.
 		return addLosers(byIngress, []choice{routeRules(req, path, gw, rivals)})
 	case rivals[0].mistake != nil && slices.ContainsFunc(rivals[0].versions(), lacksHost):
 		// The oldest route is broken. Its last good version lacks the host, so the Ingress may have taken it.
@@ -311,7 +312,8 @@ func (o *object) sharesPath(other *object) bool {
 // with one of regexEnablers, or is newer than one of them.
 func routePaths(all, regexEnablers []*object, path string) []choice {
 	usesRegex := func(o *object) bool {
-		return o.enablesRegex() || slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.creationOrder < o.creationOrder })
+		return o.enablesRegex() ||
+			slices.ContainsFunc(regexEnablers, func(t *object) bool { return t.namespace == o.namespace || t.creationOrder < o.creationOrder })
 	}
 	length := func(r rule) int { return ifElse(r.match == fallback, 0, len(r.path)) }
 	var plain, patterns []choice

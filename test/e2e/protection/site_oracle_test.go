@@ -73,7 +73,8 @@ func (s *site) predictCall(c call, path string) routedCall {
 	c.path = path
 	predicted := routedCall{call: c, site: s, siteRoute: s.routeFor(path)}
 	checks := s.checksOf(predicted.siteRoute)
-	satisfied := predicted.features.has(anyCheck) && slices.ContainsFunc(checks, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
+	satisfied := predicted.features.has(anyCheck) &&
+		slices.ContainsFunc(checks, func(g routeCheck) bool { return g.policy == nil && c.has(g.needs) })
 	for _, g := range checks {
 		waived := satisfied && g.policy == nil // With "satisfy any", one check suffices, except for the checks of policies.
 		if c.has(g.needs) || waived {

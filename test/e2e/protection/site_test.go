@@ -116,7 +116,9 @@ func newSite(seed uint64, number int, source sourceKind) *site {
 	prefixes := []string{"/shop", "/team", ""}
 	for i, team := range s.Perm(len(s.teamNamespaces)) {
 		nextTeam := (team + 1) % len(s.teamNamespaces)
-		s.siteRoutes = append(s.siteRoutes, &siteRoute{namespace: s.teamNamespaces[team], neighbour: s.teamNamespaces[nextTeam], prefix: prefixes[i]})
+		s.siteRoutes = append(s.siteRoutes, &siteRoute{
+			namespace: s.teamNamespaces[team], neighbour: s.teamNamespaces[nextTeam], prefix: prefixes[i],
+		})
 	}
 	for _, route := range s.siteRoutes {
 		s.randomizeRoute(route)
@@ -217,7 +219,8 @@ func (s *site) routeFor(path string) *siteRoute {
 
 // policiesOf lists the policies of a route in the order in which they run. The Gateway's policy does not apply to the ACME solver.
 func (s *site) policiesOf(route *siteRoute) []*policy {
-	return nonNil(s.globalPolicy, ifElse(route == s.solver, nil, s.gatewayPolicy), ifElse(route.usesSharedPolicy, s.sharedPolicy, nil), route.ownPolicy)
+	return nonNil(s.globalPolicy, ifElse(route == s.solver, nil, s.gatewayPolicy),
+		ifElse(route.usesSharedPolicy, s.sharedPolicy, nil), route.ownPolicy)
 }
 
 // featuresOf lists the features of a route and of all its policies.

@@ -55,7 +55,8 @@ func (w *environment) replay(t *testing.T, c recordedCase, allowed allowances) {
 		var unexpectedDifferences strings.Builder
 		for _, name := range e.differences(got) {
 			if !allowed.allow(exchangeNumber, name, got) {
-				fmt.Fprintf(&unexpectedDifferences, "\n%d:%s is %s, and %s in ingress-nginx", exchangeNumber, name, got.quote(name), e.Answer.quote(name))
+				fmt.Fprintf(&unexpectedDifferences, "\n%d:%s is %s, and %s in ingress-nginx",
+					exchangeNumber, name, got.quote(name), e.Answer.quote(name))
 			}
 		}
 		if unexpectedDifferences.Len() > 0 {

@@ -133,7 +133,8 @@ func hashedRequests() map[string]request {
 		name, address := fmt.Sprint("ann", n), netip.AddrFrom4([4]byte{198, 51, 100, byte(n + 1)})
 		requestsByHashKey["/"+name] = request{Host: "uri.test", Path: name}
 		requestsByHashKey["user:"+name] = request{Host: "user.test", Headers: headers{{"X-User", name}}}
-		requestsByHashKey[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()} // hashes the four bytes of the client IP
+		// This host hashes the four bytes of the client IP.
+		requestsByHashKey[string(address.AsSlice())] = request{Host: "address.test", Src: address.String()}
 	}
 	return requestsByHashKey
 }

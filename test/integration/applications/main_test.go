@@ -67,7 +67,8 @@ func scenarios() map[string]scenario {
 		// default size limit, and 507 if the route insists on buffering.
 		"large-ingress": {options{ingressAnnotations: unlimitedBodySize}, largeUploadGetsStatus(200)},
 		"large-filters": {
-			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, serviceAnnotations: limits}, largeUploadGetsStatus(200),
+			options{ingressAnnotations: unlimitedBodySize + ", " + nginxPrefix + `enable-cors: "true"`, serviceAnnotations: limits},
+			largeUploadGetsStatus(200),
 		},
 		"large-limits": {options{ingressAnnotations: unlimitedBodySize, serviceAnnotations: limits}, largeUploadGetsStatus(200)},
 		"large-retry":  {options{rule: retries}, largeUploadGetsStatus(200)},

@@ -45,7 +45,8 @@ func newSite(t *testing.T, g *product.Gateway, name string, opts options) *site 
 		s.host = name + ".ingress.test"
 		g.Write(name+".yaml", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: Ingress,
  metadata: {name: web, namespace: %s, annotations: {%s}}, spec: {ingressClassName: edge, rules: [{host: %s,
- http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`, name, opts.ingressAnnotations, s.host))
+ http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: web, port: {number: 80}}}}]}}]}}`,
+			name, opts.ingressAnnotations, s.host))
 		return s
 	}
 	s.host = name + ".route.test"

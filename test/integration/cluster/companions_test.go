@@ -138,7 +138,8 @@ func companionsAreMaintained(t *testing.T, cluster *apiserver.Cluster) {
 	awaitPermission(t, fixture.edgeClient, rbac.Rule{Namespace: fixture.namespace, Resource: "secrets"}, []string{"list"}, wantAllowed)
 	fixture.applyService(t, "web", "app: v1", 8080)
 	product.Until(t, "the policy protects other Services from deletion", func() bool {
-		return deniedByPolicy(fixture.edgeClient.CoreV1().Services(fixture.namespace).Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
+		return deniedByPolicy(fixture.edgeClient.CoreV1().Services(fixture.namespace).
+			Delete(t.Context(), "web", metav1.DeleteOptions{DryRun: []string{"All"}}))
 	})
 
 	leader := fixture.startHost(t, "edge-1")

@@ -59,7 +59,8 @@ func badInputs() []badInput {
 			words: []string{"not JSON"},
 		},
 		{
-			name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd", problemOrigin: "x.yaml:1", words: []string{"not YAML"},
+			name: "binary garbage", file: "x.yaml", text: "\x7fELF\x02\x01\x01\x00\x00\xff\xfe\xfd",
+			problemOrigin: "x.yaml:1", words: []string{"not YAML"},
 		},
 		{name: "bytes that are not UTF-8", file: "x.yaml", text: "kind: \xff\xfe\x80\n", problemOrigin: "x.yaml:1", words: []string{"not YAML"}},
 		{name: "a sentence", file: "x.yaml", text: "hello, world\n", problemOrigin: "x.yaml:1", words: []string{"not a Kubernetes object"}},
@@ -83,8 +84,9 @@ func badInputs() []badInput {
 		},
 		{
 			name: "an unknown field", file: "x.yaml",
-			text: goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)), problemOrigin: "x.yaml:",
-			words: []string{"pathtype"}, serves: []string{goodIngressServed},
+			text:          goodIngress() + ingressYAML("{name: x}", strings.Replace(rule("x.test", "/"), "pathType", "pathtype", 1)),
+			problemOrigin: "x.yaml:",
+			words:         []string{"pathtype"}, serves: []string{goodIngressServed},
 		},
 
 		// Values that YAML parses as a different type than the field needs.
@@ -101,8 +103,9 @@ func badInputs() []badInput {
 			problemOrigin: "x.yaml:", words: []string{"metadata.name", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")), problemOrigin: "x.yaml:",
-			words: []string{"metadata.name"}, serves: []string{goodIngressServed},
+			name: "a name that is null", file: "x.yaml", text: goodIngress() + ingressYAML("{name: ~}", rule("x.test", "/")),
+			problemOrigin: "x.yaml:",
+			words:         []string{"metadata.name"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a name that is a list", file: "x.yaml", text: goodIngress() + ingressYAML("{name: [a]}", rule("x.test", "/")),
@@ -114,8 +117,9 @@ func badInputs() []badInput {
 			words: []string{"metadata.namespace", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")), problemOrigin: "x.yaml:",
-			words: []string{"host", "quotes"}, serves: []string{goodIngressServed},
+			name: "a host that is a number", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("1.5", "/")),
+			problemOrigin: "x.yaml:",
+			words:         []string{"host", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a path that is a boolean", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("x.test", "no")),
@@ -123,7 +127,8 @@ func badInputs() []badInput {
 		},
 		{
 			name: "an annotation that is a boolean", file: "x.yaml",
-			text:          goodIngress() + ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")),
+			text: goodIngress() +
+				ingressYAML("{name: x, annotations: {nginx.ingress.kubernetes.io/ssl-redirect: false}}", rule("x.test", "/")),
 			problemOrigin: "x.yaml:", words: []string{"annotations", "quotes"}, serves: []string{goodIngressServed},
 		},
 		{
@@ -155,8 +160,9 @@ func badInputs() []badInput {
 			words: []string{"paths[0].path", "5001 bytes"}, serves: []string{goodIngressServed},
 		},
 		{
-			name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")), problemOrigin: "x.yaml:",
-			words: []string{"rules[0].host"}, serves: []string{goodIngressServed},
+			name: "a host that is none", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule(`"a b;{}"`, "/")),
+			problemOrigin: "x.yaml:",
+			words:         []string{"rules[0].host"}, serves: []string{goodIngressServed},
 		},
 		{
 			name: "a host that is an address", file: "x.yaml", text: goodIngress() + ingressYAML("{name: x}", rule("127.0.0.1", "/")),
@@ -182,7 +188,8 @@ func badInputs() []badInput {
 		},
 		{
 			name: "a service without ports and without clusterIP", file: "x.yaml",
-			text: goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"), problemOrigin: "x.yaml:", words: []string{"spec.ports"},
+			text:          goodIngress() + objectYAML("Service", "v1", "{name: portless}", "spec: {}\n"),
+			problemOrigin: "x.yaml:", words: []string{"spec.ports"},
 			serves: []string{goodIngressServed},
 		},
 		{
@@ -213,8 +220,9 @@ func badInputs() []badInput {
 		},
 		{
 			name: "annotations that mean nothing", file: "x.yaml",
-			text: goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")), problemOrigin: "x.yaml:",
-			words: []string{"rewrite-target"}, serves: []string{goodIngressServed},
+			text:          goodIngress() + ingress("x", "x.test", prefix("/", "good"), annotated("rewrite-target", "$uri; } evil {")),
+			problemOrigin: "x.yaml:",
+			words:         []string{"rewrite-target"}, serves: []string{goodIngressServed},
 		},
 
 		// Inputs that could exhaust memory or CPU time.
@@ -224,7 +232,8 @@ func badInputs() []badInput {
 		{name: "deep lists", file: "x.yaml", text: strings.Repeat("[", 200_000), problemOrigin: "x.yaml:1"},
 		{
 			name: "deep mappings", file: "x.yaml",
-			text:          "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " + strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n",
+			text: "apiVersion: v1\nkind: Secret\nmetadata: {name: x}\ndata: " +
+				strings.Repeat("{a: ", 9_000) + strings.Repeat("}", 9_000) + "\n",
 			problemOrigin: "x.yaml:",
 		},
 		{name: "deep JSON", file: "x.json", text: `{"a":` + strings.Repeat("[", 200_000), problemOrigin: "x.json:1"},
@@ -234,8 +243,9 @@ func badInputs() []badInput {
 		},
 		{
 			name: "an object that is too large", file: "x.yaml",
-			text: goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"), problemOrigin: "x.yaml:",
-			words: []string{"3 MiB"},
+			text:          goodIngress() + objectYAML("Secret", "v1", "{name: x}", "stringData: {a: "+strings.Repeat("x", 4<<20)+"}\n"),
+			problemOrigin: "x.yaml:",
+			words:         []string{"3 MiB"},
 		},
 		{name: "a line that is long", file: "x.yaml", text: "# " + strings.Repeat("x", 5<<20) + "\n" + goodIngress()},
 		{name: "many small objects", file: "x.yaml", text: strings.Repeat("--- {apiVersion: v1, kind: Sandwich, metadata: {name: a}}\n", 20_000)},

@@ -61,7 +61,8 @@ func TestMigrationOfTwoControllers(t *testing.T) {
 	url := "http://" + plainKind.host(unusedIndex)
 	// The last argument of checkResponse has the expected status, and the name of the pod that must respond.
 	product.Eventually(t, func() error {
-		return checkResponse(httpclient.To(internal.newAddress).Transport(), url, kind{name: internal.prefix + plainKind.name, status: http.StatusOK})
+		return checkResponse(httpclient.To(internal.newAddress).Transport(), url,
+			kind{name: internal.prefix + plainKind.name, status: http.StatusOK})
 	})
 	product.Must(t, checkResponse(httpclient.To(external.newAddress).Transport(), url, kind{status: http.StatusNotFound}))
 	for _, load := range loads {

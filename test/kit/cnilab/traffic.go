@@ -101,7 +101,8 @@ func (tr *Traffic) ExpectMaxFailures(phase string, maxFailures int) {
 	t.Logf("%s: %d of %d requests failed, the slowest good one took %s", phase, s.Failed, s.Requests, slowest.Round(time.Millisecond))
 	// Log only the first few failures.
 	for _, failure := range s.Failures[:min(s.Failed, InFlight)] {
-		t.Logf("sent at %s, failed after %s: %s", failure.Sent.Format(time.StampMilli), failure.Received.Sub(failure.Sent).Round(time.Millisecond), failure)
+		t.Logf("sent at %s, failed after %s: %s",
+			failure.Sent.Format(time.StampMilli), failure.Received.Sub(failure.Sent).Round(time.Millisecond), failure)
 	}
 	if s.Failed > maxFailures {
 		t.Fatalf("%s: at most %d may fail", phase, maxFailures)

@@ -119,7 +119,8 @@ func (s *scenario) expectBoth(targets ...target) {
 	}
 }
 
-// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. A client cannot choose its cluster, so most tries may reach the wrong one.
+// retryUntilEnough calls try until it has succeeded longLivedPerCluster times. A client cannot choose its cluster, so most tries may
+// reach the wrong one.
 func (s *scenario) retryUntilEnough(what string, try func() bool) {
 	found := 0
 	for range longLivedPerCluster * smallSample {

@@ -234,8 +234,8 @@ func (s *scenario) shift(arguments string) {
 	s.run(s.hosts[1], strings.Fields("clusters shift "+arguments)...)
 }
 
-// configForBothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster with a
-// header. A companion is a NodePort Service that headgate creates for pods which it cannot reach in any other way.
+// configForBothClusters returns the host's configuration for reading blue and green. Clients in clusterTestNetworks may select a cluster
+// with a header. A companion is a NodePort Service that headgate creates for pods which it cannot reach in any other way.
 func (s *scenario) configForBothClusters(host *cnilab.Edge) string {
 	return fmt.Sprintf(`
 clusters:

@@ -46,7 +46,8 @@ type Event struct {
 func (l *Lab) Watch(t testing.TB) *AddressWatcher {
 	t.Helper()
 	w := &AddressWatcher{
-		namespace: netns.New(t), hostsByNamespaceID: map[int32]string{}, assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
+		namespace: netns.New(t), hostsByNamespaceID: map[int32]string{},
+		assigned: map[netip.Addr]map[string]bool{}, marks: map[netip.Addr]time.Time{},
 	}
 	for i, h := range l.Hosts {
 		namespaceID := i + 1 // 0 stands for the watcher's own namespace

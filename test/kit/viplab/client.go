@@ -311,7 +311,7 @@ type Damage struct {
 	Refused int
 	// Outage is the time from the start of the first failed attempt until the first success after the last failure. It is 0 if nothing
 	// failed.
-	// If the service never recovered, Outage runs to the end of the last attempt, and Lasting is true.
+	// If the service never recovered, Outage runs to the end of the last attempt, and StillFailing is true.
 	Outage       time.Duration
 	StillFailing bool
 	FirstError   string // the error of the first failed attempt

@@ -62,7 +62,8 @@ func (h *Host) SetClock(t testing.TB, offset time.Duration) {
 func (h *Host) proxyTime() (time.Time, error) {
 	var proxyNow time.Time
 	err := h.Namespace.Do(func() error {
-		conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(h.lab.gossipAddress(h.Number), 80).String(), time.Second) //nolint:noctx // has a timeout
+		hostPort := netip.AddrPortFrom(h.lab.gossipAddress(h.Number), 80).String()
+		conn, err := net.DialTimeout("tcp", hostPort, time.Second) //nolint:noctx // has a timeout
 		if err != nil {
 			return err
 		}

@@ -11,7 +11,7 @@ func atMs(ms int) time.Time { return time.Unix(0, 0).Add(time.Duration(ms) * tim
 // noConnection are timeouts, and any other error counts as Refused.
 //
 // The outage runs from the start of the first failed attempt to the first success after the last failure. First is the error of that
-// first attempt, and Lasting means that the service never recovered.
+// first attempt, and StillFailing means that the service never recovered.
 //
 // For example, in "a hole", the first failure starts at 1 ms. Of the attempts that start after the last failure has started, the
 // earliest to succeed ends at 5 ms. So the outage is 4 ms, although the timeouts themselves end much later.

@@ -83,7 +83,8 @@ func TestCertificateLifecycleOnOneHost(t *testing.T) {
 		`, nginx.ingress.kubernetes.io/whitelist-source-range: 192.0.2.1/32` +
 		`, nginx.ingress.kubernetes.io/from-to-www-redirect: "true"`
 	objects := []string{
-		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+restrictiveAnnotations, "guarded.example.com"), gatewayManifests,
+		ingress("shop", annotation, "shop.example.com"), ingress("guarded", annotation+restrictiveAnnotations, "guarded.example.com"),
+		gatewayManifests,
 	}
 	l.apply(objects...)
 	first := l.awaitCertificate("shop.example.com", nil)

@@ -24,7 +24,8 @@ import (
 //   - edge.AwaitRoutes waits until headgate has installed exactly the given kernel routes, so no arguments means no routes.
 //     lab.PodNetworkRoutes lists a route to each node's pod CIDR, which the lab calls a block.
 //   - traffic.AwaitPods(source, pods...) waits until each pod has served a request that arrived with that source IP.
-//   - traffic.Expect(step, maxFailures) checks how many requests failed in a step. cnilab.InFlight is the number of concurrent requests.
+//   - traffic.ExpectMaxFailures(step, maxFailures) checks how many requests failed in a step. cnilab.InFlight is the number of concurrent
+//     requests.
 
 // awaitOutput waits until the output of a headgate command contains all the words.
 func awaitOutput(t *testing.T, lab *cnilab.Lab, edge *cnilab.Edge, command string, words ...string) {

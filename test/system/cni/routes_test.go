@@ -18,7 +18,8 @@ import (
 //   - AwaitRoutes waits for headgate's kernel routes. PodNetworkRoutes lists a route to each node's pod subnets, which are called blocks.
 //   - AwaitPeers waits until the Service's endpoints are reached in the given way. For example, allRouted is
 //     "n1 route, n2 route, n3 route": the pod on each node is reached through a route that headgate has installed.
-//   - traffic sends requests in the background. Its Expect method takes the name of a step and the number of requests that may fail.
+//   - traffic sends requests in the background. Its ExpectMaxFailures method takes the name of a step and the number of requests that may
+//     fail.
 
 // The edge host must restore its routes to the pods after they are flushed, after a pulled cable, and after the link was set down.
 func TestTheLinkFlaps(t *testing.T) {

@@ -24,7 +24,7 @@ func TestFullHostKeepsItsVIP(t *testing.T) {
 	t.Parallel()
 	lab := hosts.New(t)
 	lab.Proxy = fmt.Sprint("workerProcesses: 1, workerConnections: ", workerConnections)
-	// The site consists of backends on the test's own address (Ours), among them a healthy one and one that never responds (Hung).
+	// The site consists of backends on the test's own address (TestProcessIP), among them a healthy one and one that never responds (Hung).
 	site := flood.NewSite(t, lab.Address(hosts.TestProcessIP).String())
 	pair := lab.Start(2, "") // two hosts that share the VIP, without extra settings
 	for _, host := range pair {

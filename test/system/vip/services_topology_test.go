@@ -179,7 +179,8 @@ func testGuestsOnBridge(t *testing.T, proxy *viplab.Proxy) {
 	lab.MoveAllVIPs(t, a)
 	guestOwnAddresses := tcpAndUDPServices(viplab.Address4(60), viplab.Address6(60), viplab.PodPort)
 	flowsToGuest := connectAll(t, lab.Client, slices.Concat(guestOwnAddresses, toGuest))
-	flowsFromGuest := connectAll(t, guest.Namespace, slices.Concat(tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
+	flowsFromGuest := connectAll(t, guest.Namespace,
+		slices.Concat(tcpAndUDPServices(viplab.Address4(50), viplab.Address6(50), viplab.PodPort), toPods))
 	lab.awaitCopies(t, b, toPods)
 	requireFlowsSurvive(t, flowsToGuest, guest, "to-the-guest")
 	requireFlowsSurvive(t, flowsFromGuest, pods, "from-the-guest")

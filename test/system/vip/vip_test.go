@@ -226,7 +226,8 @@ func (l *failoverLab) assertNoRequestFailed(t *testing.T, event string) {
 func (l *failoverLab) assertClientsRecovered(t *testing.T, event string) {
 	t.Helper()
 	for _, impact := range l.clientImpact(t) {
-		t.Logf("%s: %d of %d failed, outage %s: %s", event, impact.Failed, impact.Attempts, impact.Outage.Round(time.Millisecond), impact.FirstError)
+		t.Logf("%s: %d of %d failed, outage %s: %s",
+			event, impact.Failed, impact.Attempts, impact.Outage.Round(time.Millisecond), impact.FirstError)
 		if impact.StillFailing || impact.Attempts == 0 {
 			t.Errorf("%s: %+v", event, impact)
 		}
@@ -241,7 +242,8 @@ func (l *failoverLab) awaitSoleOwner(t *testing.T, owner *viplab.Host, event str
 
 func (l *failoverLab) isSoleOwner(h *viplab.Host) bool {
 	onlyThisHost := []string{h.Name}
-	return slices.Equal(l.addressWatcher.Holders(viplab.Web4()), onlyThisHost) && slices.Equal(l.addressWatcher.Holders(viplab.Web6()), onlyThisHost)
+	return slices.Equal(l.addressWatcher.Holders(viplab.Web4()), onlyThisHost) &&
+		slices.Equal(l.addressWatcher.Holders(viplab.Web6()), onlyThisHost)
 }
 
 // holdsVIP reports whether the host holds the VIP, even if another host holds it too.
