@@ -136,7 +136,8 @@ var filters = []*filter{
 
 	{name: "opt-out of globalAuth", appliesTo: ingresses, annotations: pairs("enable-global-auth", "false"), chosenOften: true},
 	{
-		name: "error pages of their own", appliesTo: ingresses, annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages"),
+		name: "error pages of their own", appliesTo: ingresses,
+		annotations: pairs("custom-http-errors", "401,403,503", "default-backend", "pages"),
 	},
 	{
 		name: "error pages of an application", appliesTo: ingresses,
@@ -224,7 +225,8 @@ const nginxPrefix = "nginx.ingress.kubernetes.io/"
 // In the valid manifests, "ann:{PLAIN}" starts a line of a password file, and "guard" is the name of an EdgePolicy.
 var mistakes = []*mistake{
 	{
-		original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ", requiredText: "spec:", folderOnly: true,
+		original: "annotations: {", replacement: "annotations: {" + nginxPrefix + "ssl-redirect: false, ",
+		requiredText: "spec:", folderOnly: true,
 	},
 	{original: "spec: {", replacement: "spec: {colour: red, ", folderOnly: true},
 	{original: "number: 80", replacement: `number: "80"`, folderOnly: true},
