@@ -64,7 +64,8 @@ type Result struct {
 	// Checks lists the active health checks to run, sorted by upstream. The daemon puts the results in Snapshot.Verdicts.
 	Checks sorted.List[*Check]
 	// Backends is the input of the planner in gateway/reach, sorted by upstream. The planner decides how pods are reached, for example
-	// directly or through a NodePort, and the daemon passes its table to Builder.UseWays. Ways is the table that this build used.
+	// directly or through a NodePort, and the daemon passes its table to Builder.SetReachability.
+	// Ways is the table that this build used.
 	Backends sorted.List[*reach.Backend]
 	Ways     *reach.Table
 	// FailingServices holds the results of failed connectivity probes, as passed to WithServiceVerdicts.

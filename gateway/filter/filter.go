@@ -73,7 +73,7 @@ const (
 	// Restricts marks a check. If one of its annotations is invalid and has no fallback to its default, the paths fail closed.
 	Restricts Access = iota
 	// MayRestrict marks a check whose annotations restrict access only with certain values. For such values,
-	// Kind.Ingress must itself add to Claim.Guards, the fingerprint of the object's access control.
+	// Kind.Ingress must itself add to Claim.AccessFingerprint, the fingerprint of the object's access control.
 	MayRestrict
 	// Open marks a filter that is not a check.
 	Open

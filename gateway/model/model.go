@@ -221,7 +221,7 @@ type Route struct {
 	// Content-Length may be silent for an hour.
 	FixedTimeout bool     `json:",omitzero"`
 	Inline       []Inline // a redirect to HTTPS or a rewrite, which the router applies itself
-	// Filters only run if the route's profile has the Lua phases for them (Profile.Steps).
+	// Filters only run if the route's profile has the Lua phases for them (Profile.RunsFilters).
 	Filters []Filter
 	// Backends share the requests by weight. Empty means Unavailable: 503, unless a filter redirects every client.
 	Backends []Backend

@@ -100,7 +100,7 @@ func (b block) returnDirective(d directive) (err error) {
 const singlePageAppAdvice = "proxy_intercept_errors on; error_page 404 =200 /index.html;"
 
 // tryFiles validates a try_files directive. As in ingress-nginx, no file ever exists, so only the last argument matters.
-// block.location adds the resulting response.
+// block.translateLocation adds the resulting response.
 func (b block) tryFiles(d directive) error {
 	if b.level != inLocation || statusWithoutFiles(d) == 0 {
 		return errors.New(`the gateway has no files; for a single-page application write "` + singlePageAppAdvice + `"`)

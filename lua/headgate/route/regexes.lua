@@ -2,7 +2,8 @@
 -- match blocks the worker for a microsecond or more. The index avoids most matches in two ways:
 --
 -- - Most regexes begin with literal text, such as "/api/" (model.LiteralStart in Go). They are skipped if the path begins differently.
--- - Regexes with the same literal prefix are joined with "|" into groups (model.Joins), so that one failed match skips a whole group.
+-- - Regexes with the same literal prefix are joined with "|" into groups (model.CanCombineRegex), so that one failed match
+--   skips a whole group.
 local find, gsub, lower, sub = string.find, string.gsub, string.lower, string.sub
 local concat, sort = table.concat, table.sort
 local ipairs, pairs = ipairs, pairs

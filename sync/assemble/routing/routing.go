@@ -20,7 +20,7 @@ import (
 
 // BuildOptions returns the options for building the routing model from Kubernetes objects.
 // Upstreams must not point to this host or to the API server. Those addresses change at run time, so the caller passes them separately
-// to Builder.RefuseAddresses.
+// to Builder.ForbidBackendAddresses.
 func BuildOptions(c config.Config) compose.Options {
 	acme := claim.ACME{On: c.ACME.Enabled(), Domains: c.ACME.Domains, Namespaces: c.ACME.Namespaces, Wildcards: c.ACME.Wildcards}
 	whyNoCountryLookup := ""

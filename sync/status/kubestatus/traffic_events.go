@@ -41,7 +41,7 @@ type writtenEvent struct {
 	at        time.Time
 }
 
-// trafficBudget holds the TrafficEvents of the last trafficPeriod.
+// trafficBudget holds the traffic Events of the last trafficPeriod.
 type trafficBudget map[eventKey]writtenEvent
 
 func (b trafficBudget) expire(now time.Time) {

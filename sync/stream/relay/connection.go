@@ -43,7 +43,7 @@ type connState struct {
 	Tried []netip.AddrPort `json:"Tried"`
 }
 
-// admit assigns the connection to a service and counts it. It returns outcomeOK if the source ranges and the connection limit allow it
+// admit assigns the connection to a service and counts it. It returns outcomeServed if the source ranges and the connection limit allow it
 // to proceed. Any other outcome ends the connection, and appears in the access log.
 func (c *connState) admit(s *service, sender netip.Addr) outcome {
 	c.service = s
@@ -73,7 +73,7 @@ func (c *connState) mayRetry() bool {
 }
 
 // dialNext starts a non-blocking connect to the first peer, or to the next one after a failure. It returns the socket and
-// outcomeOK, or else the reason why no peer is left.
+// outcomeServed, or else the reason why no peer is left.
 func (c *connState) dialNext(socketType int, now time.Time) (int, outcome) {
 	for {
 		if len(c.Tried) > 0 {

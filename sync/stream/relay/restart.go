@@ -6,9 +6,9 @@ import (
 	"slices"
 )
 
-// The relay can be restarted without losing connections. On exit, it passes its sockets and its state to Config.Keep, for example to
-// systemd's file descriptor store. The next process gets them back under the same keys, but with new descriptor numbers.
-// In the saved state, RuntimeFiles holds the descriptors of the files in the runtime directory: the lock file and two Unix sockets.
+// The relay can be restarted without losing connections. On exit, it passes its sockets and its state to Config.StoreSockets, for example
+// to systemd's file descriptor store. The next process gets them back under the same keys, but with new descriptor numbers. In the saved
+// state, RuntimeFiles holds the descriptors of the files in the runtime directory: the lock file and two Unix sockets.
 
 // stateKey is the key of the state file. The key of each socket is its descriptor number in the old process, so stateKey must
 // differ from all such numbers, and from noFD, which stands for "no descriptor".
