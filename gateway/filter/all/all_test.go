@@ -70,8 +70,8 @@ func TestEachKindFollowsTheConventions(t *testing.T) {
 		}
 		seen[kind.Name()] = true
 		tests, _ := os.ReadFile(filepath.Join("..", folder, folder+"_test.go"))
-		if hasLua && !bytes.Contains(tests, []byte("filtertest.Pushes(")) {
-			t.Errorf("%s_test.go must call filtertest.Pushes, to check the JSON that the proxy gets", folder)
+		if hasLua && !bytes.Contains(tests, []byte("filtertest.ExpectPushedJSON(")) {
+			t.Errorf("%s_test.go must call filtertest.ExpectPushedJSON, to check the JSON that the proxy gets", folder)
 		}
 		if kind.Annotations != nil && !bytes.Contains(tests, []byte("filtertest.Hostile(")) {
 			t.Errorf("%s_test.go must call filtertest.Hostile, to try malicious annotation values", folder)
