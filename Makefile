@@ -225,6 +225,14 @@ package: ## build dist/headgate_<version>_{amd64,arm64}.{deb,rpm}; the same byte
 web: web-deps ## build web/dist, the files of the dashboard that the binary embeds
 	cd web && NODE_ENV=production npm run --silent build
 
+.PHONY: docs
+docs: ## build the manual as a site with navigation and search, in build/docs; it works offline
+	@scripts/install-deps.sh docs
+	@scripts/web-deps.sh
+	@rm -rf build/docs
+	@cd web && npm run --silent manual -- --output=../build/docs
+	@echo "Open file://$(CURDIR)/build/docs/index.html in your browser."
+
 web-deps:
 	@scripts/web-deps.sh
 

@@ -9,6 +9,7 @@
 #   scripts/install-deps.sh integration   for `make test-integration`
 #   scripts/install-deps.sh proxy         for `make test-proxy`
 #   scripts/install-deps.sh system        for `make test-system`
+#   scripts/install-deps.sh docs          for `make docs`
 #   scripts/install-deps.sh bench         for the benchmarks
 #   scripts/install-deps.sh all
 set -euo pipefail
@@ -127,9 +128,14 @@ case "${1:-}" in
   integration) packages+=("${test_packages[@]}" "${integration_packages[@]}") ;;
   proxy) packages+=("${test_packages[@]}" "${proxy_packages[@]}") ;;
   system) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${system_packages[@]}") ;;
+  docs)
+    packages=(ca-certificates)
+    command -v node >/dev/null || packages+=(nodejs)
+    command -v npm >/dev/null || packages+=(npm)
+    ;;
   bench) packages+=("${test_packages[@]}" "${bench_packages[@]}") ;;
   all) packages+=("${test_packages[@]}" "${integration_packages[@]}" "${proxy_packages[@]}" "${system_packages[@]}" "${bench_packages[@]}") ;;
-  *) die "name what to install for: run, recording, test, check, integration, proxy, system, bench or all" ;;
+  *) die "name what to install for: run, recording, test, check, integration, proxy, system, docs, bench or all" ;;
 esac
 
 # Only make needs Go. When root installs on behalf of a user, Go is often not on its PATH.

@@ -10,6 +10,7 @@ export default defineConfig({
   outputDir: "../test-artifacts/playwright",
   projects: [
     { name: "tests", testMatch: "*.spec.ts" },
+    { name: "manual", testMatch: "manual.browser.ts" },
     { name: "bench", testMatch: "*.bench.ts" },
     {
       name: "login",
