@@ -3,7 +3,7 @@ import { cpSync, writeFileSync } from "node:fs";
 import path from "node:path";
 import MiniSearch from "minisearch";
 import { build } from "vite";
-import { buildNavigation, containsPage } from "./navigation.js";
+import { buildNavigation, capitalizeLabel, containsPage } from "./navigation.js";
 import { indexPage, readManual, renderPage, siteURL } from "./pages.js";
 import { indexOptions } from "./search.js";
 import { splitIntoSections } from "./sections.js";
@@ -30,6 +30,7 @@ export default function configure(eleventy) {
   }));
   eleventy.addGlobalData("articles", articles);
   eleventy.addGlobalData("navigation", buildNavigation(pages));
+  eleventy.addFilter("capitalizeLabel", capitalizeLabel);
   eleventy.addFilter("containsPage", containsPage);
 
   eleventy.on("eleventy.after", async ({ directories }) => {

@@ -41,6 +41,15 @@ export function buildNavigation(pages) {
 }
 
 /**
+ * Capitalizes the first word of a label, unless it is a name such as nginx, gRPC or cert-manager.
+ * @param {string} label
+ */
+export function capitalizeLabel(label) {
+  const startsWithName = /^(headgate|nginx|ingress-nginx|cert-manager|[a-z]+[A-Z])/.test(label);
+  return startsWithName ? label : label.charAt(0).toUpperCase() + label.slice(1);
+}
+
+/**
  * Reports whether an item is the page at the URL, or a group that contains it.
  * @param {Item} item
  * @param {string} url

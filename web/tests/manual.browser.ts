@@ -63,7 +63,7 @@ test("the search finds incomplete and misspelled words, and opens a table row wi
   await page.keyboard.press("ArrowDown");
   await page.keyboard.press("Enter");
   await expect(page).toHaveURL(`${site}reference/annotations.html#row-proxy-buffer-size`);
-  await expect(page.locator("tr:target")).toBeInViewport();
+  await expect(page.locator("tr:target")).toBeInViewport({ ratio: 0.99 });
   await saveScreenshot("table");
 });
 
