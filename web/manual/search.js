@@ -10,7 +10,9 @@ import { stemmer } from "stemmer";
  * @property {boolean} isRow Whether this is one row of a long table.
  */
 
-const stopWords = new Set("a an and are as at be by can do does for get how i in is it my not of on or the to what why with".split(" "));
+const stopWords = new Set(
+  "a an and are as at be by can do does for get how i in is it my not of on or the to what when why with".split(" "),
+);
 
 // Common alternatives to the terms that the manual uses.
 const synonyms = new Map(

@@ -63,7 +63,7 @@ export const questions = [
   {
     query: "upstream sent too big header",
     source: "https://github.com/kubernetes/ingress-nginx/pull/7946",
-    answers: ["operations/troubleshooting.html#(400|502)", "reference/annotations.html#row-proxy-buffer-size"],
+    answers: ["operations/troubleshooting.html#502", "reference/annotations.html#row-proxy-buffer-size"],
   },
   {
     query: "expose tcp port mysql",
@@ -87,7 +87,7 @@ export const questions = [
   {
     query: "external ip not reachable from outside",
     source: "https://github.com/metallb/metallb/issues/2109",
-    answers: ["operations/troubleshooting.html#.*(load-balancer|external-ip)"],
+    answers: ["operations/troubleshooting.html#the-external-ip"],
   },
   {
     query: "assign static ip to service",
