@@ -83,6 +83,13 @@ func (s *scrubber) hash(secret string) string {
 	return "[secret " + hex.EncodeToString(mac.Sum(nil))[:12] + "]"
 }
 
+// placeholderPattern matches a secret that is already hidden, such as "[secret 0a1b2c3d4e5f]" or "[redacted]". A pattern that ends at
+// whitespace needs this alternative. Otherwise it would stop inside a placeholder, and leave the rest of the value visible.
+const placeholderPattern = `\[(?:secret [0-9a-f]{12}|redacted(?: [0-9a-f]+)?)\]`
+
+// onlyPlaceholder matches a value that consists of one placeholder and nothing else.
+var onlyPlaceholder = regexp.MustCompile(`^` + placeholderPattern + `$`)
+
 // These patterns match text that looks like a secret: PEM private keys (also inside JSON), JSON Web Tokens (RFC 7519), HTTP
 // credentials (RFC 9110 section 11.4), credentials in URLs, cookies, and assignments such as "password=...". If a pattern has capture
 // groups, the second one is the secret.
@@ -94,11 +101,12 @@ var (
 	userInURL        = regexp.MustCompile(`(://)([^/@\s:"'\[]+)(@)`)                                   // https://SECRET@host
 	cookie           = regexp.MustCompile(`(?i)\b((?:set-)?cookie"?: *"?)([^"\r\n]{4,})`)              // Cookie: SECRET
 	secretAssignment = regexp.MustCompile(
-		`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)([^\s"',;&}]{3,})`)
+		`(?i)\b((?:pass(?:word|wd|phrase)?|api[_-]?key|client[_-]?secret|access[_-]?token|auth[_-]?token)["']?\s*[:=]\s*["']?)` +
+			`((?:[^\s"',;&}]*` + placeholderPattern + `)+[^\s"',;&}]*|[^\s"',;&}]{3,})`) // a value with placeholders, or one without
 	joinToken = regexp.MustCompile(`headgate-join-[0-9]+\.[A-Za-z0-9_-]+\.[0-9a-f]*`) // the token for `headgate join`
 	// userList matches the ID of a basic-auth user list, which is a hash of its passwords.
 	userList = regexp.MustCompile(`\busers-[0-9a-f]{16,}`)
-	query    = regexp.MustCompile(`(\?)([^\s"'<>]+)`) // /path?SECRET
+	query    = regexp.MustCompile(`(\?)((?:` + placeholderPattern + `|[^\s"'<>])+)`) // /path?SECRET
 )
 
 // scrubText replaces all known and suspected secrets in a file.
@@ -131,7 +139,7 @@ func (s *scrubber) hashSecondGroup(pattern *regexp.Regexp, text string) string {
 		start, end := indexes[4], indexes[5] // the bounds of the second group
 		out.WriteString(text[last:start])
 		value := text[start:end]
-		if strings.HasPrefix(value, "[secret ") || strings.HasPrefix(value, "[redacted") {
+		if onlyPlaceholder.MatchString(value) {
 			out.WriteString(value)
 		} else {
 			out.WriteString(s.hash(value))

@@ -16,9 +16,11 @@ import (
 	"k8s.io/client-go/tools/clientcmd/api"
 
 	"headgate/api/vipclient"
+	"headgate/component/acme/dns01"
 	"headgate/config"
 	"headgate/group/gossip"
 	"headgate/internal/account"
+	"headgate/internal/textfile"
 	"headgate/sync/assemble"
 	"headgate/sync/source/kubewatch"
 )
@@ -48,6 +50,45 @@ func learnSecrets(s *scrubber, c config.Config) {
 	}
 	for _, kubeconfig := range c.Kubeconfigs() {
 		learnKubeconfig(s, kubeconfig)
+	}
+	for _, peer := range c.BGP.Peers {
+		learnFile(s, peer.PasswordFile)
+	}
+	learnACMECredentials(s, c.ACME)
+}
+
+// learnACMECredentials registers the external account binding (EAB) key and the credentials of the DNS provider.
+func learnACMECredentials(s *scrubber, settings config.ACME) {
+	for _, path := range []string{settings.EAB.KeyFile, settings.DNS.RFC2136.KeyFile, settings.DNS.CloudflareTokenFile} {
+		text, err := readFile(path)
+		if err != nil {
+			continue
+		}
+		// Decode the file as the ACME client does, so that a byte order mark does not become part of the secret.
+		if decoded, err := textfile.Decode(text); err == nil {
+			s.learn(string(decoded))
+		}
+	}
+	learnAcmeShVariables(s, settings.DNS.AcmeSh.CredentialsFile)
+}
+
+// learnAcmeShVariables registers every value in the credentials file of acme.sh, because each provider names its secrets differently.
+// If a value is the path of a file, as in NSUPDATE_KEY=/etc/headgate/update.key, the content of that file is the secret.
+func learnAcmeShVariables(s *scrubber, path string) {
+	text, err := readFile(path)
+	if err != nil {
+		return
+	}
+	variables, err := dns01.ParseVariables(text)
+	if err != nil {
+		return
+	}
+	for _, variable := range variables {
+		if file := variable.File("/"); file != "" {
+			learnFile(s, file)
+		} else {
+			s.learn(variable.Value)
+		}
 	}
 }
 

@@ -1,0 +1,57 @@
+package bundle
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"headgate/config"
+)
+
+func TestBGPAndACMECredentialsAreScrubbed(t *testing.T) {
+	writeFile := func(content string) string {
+		path := filepath.Join(t.TempDir(), "credential")
+		if err := os.WriteFile(path, []byte(content+"\n"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		return path
+	}
+	c := config.Config{StateDir: t.TempDir(), RuntimeDir: t.TempDir()}
+	c.BGP.Peers = []config.BGPPeer{{}, {PasswordFile: writeFile("for-bgp")}}
+	c.ACME.EAB.KeyFile = writeFile("for-account")
+	c.ACME.DNS.RFC2136.KeyFile = writeFile("for-tsig")
+	c.ACME.DNS.CloudflareTokenFile = writeFile("\ufefffor-cloudflare") // Some editors write a byte order mark.
+	c.ACME.DNS.AcmeSh.CredentialsFile = writeFile("export TOKEN='for-acme-sh'\nKEY_FILE=" + writeFile("in-key-file"))
+	s := newScrubber()
+	learnSecrets(s, c)
+	for _, secret := range []string{"for-bgp", "for-account", "for-tsig", "for-cloudflare", "for-acme-sh", "in-key-file"} {
+		if got := string(s.scrubText([]byte("rejected " + secret))); strings.Contains(got, secret) {
+			t.Errorf("the scrubbed text %q still contains the secret", got)
+		}
+	}
+}
+
+func TestPlaceholdersStayWholeAndRevealNothing(t *testing.T) {
+	s := newScrubber()
+	s.learn("hunter2")
+	anyHash := regexp.MustCompile(`\[secret [0-9a-f]{12}\]`)
+	// KNOWN stands for the placeholder of "hunter2", and OTHER for any other placeholder.
+	for input, want := range map[string]string{
+		"password=hunter2 end":             "password=KNOWN end",
+		"password=hunter2-suffix end":      "password=OTHER end",
+		"password=[redacted] end":          "password=[redacted] end",
+		"password=[redacted 0a1b2c3d] end": "password=[redacted 0a1b2c3d] end",
+		"/?hunter2 end":                    "/?KNOWN end",
+		"/?hunter2&session=private end":    "/?OTHER end",
+		"/?password=abc&code=private end":  "/?OTHER end",
+		"/?[redacted]&session=private end": "/?OTHER end",
+		"Cookie: hunter2; session=private": "Cookie: OTHER",
+	} {
+		got := strings.ReplaceAll(string(s.scrubLog([]byte(input))), s.hash("hunter2"), "KNOWN")
+		if got = anyHash.ReplaceAllString(got, "OTHER"); got != want {
+			t.Errorf("%q became %q, want %q", input, got, want)
+		}
+	}
+}
