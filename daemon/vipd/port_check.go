@@ -83,8 +83,10 @@ func pendingAttempts(all []vipclient.Attempt) (list []*vipclient.Attempt) {
 		order := []vipclient.Use{
 			vipclient.BetweenHosts,
 			vipclient.OwnListener, // a listener on a host's own address
-			vipclient.InProcess,   // a port of a virtual IP that a process serves
-			vipclient.InKernel,    // a port that the kernel forwards
+			vipclient.Webhook,
+			vipclient.RemoteMetrics,
+			vipclient.InProcess, // a port of a virtual IP that a process serves
+			vipclient.InKernel,  // a port that the kernel forwards
 		}
 		return cmp.Compare(slices.Index(order, a.Use), slices.Index(order, b.Use))
 	})
