@@ -1,6 +1,7 @@
 package nginxproc
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -148,10 +149,11 @@ func parseTestOutput(output, path string) *ConfError {
 	}
 	// The message usually ends with " in PATH:LINE".
 	before, line, found := cutLast(confErr.Message, " in "+path+":")
-	if n, err := strconv.Atoi(line); found && err == nil {
+	if n, err := strconv.Atoi(line); found && err == nil && n >= 0 {
 		confErr.Message = before
 		confErr.Line = n
 	}
+	confErr.Message = cmp.Or(confErr.Message, "no reason given")
 	return confErr
 }
 

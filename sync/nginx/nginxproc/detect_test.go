@@ -308,10 +308,12 @@ func TestParseTestOutput(t *testing.T) {
 func FuzzParseTest(f *testing.F) {
 	f.Add("nginx: [emerg] unknown directive \"foo\" in /c:12\n")
 	f.Add("nginx: [emerg]  in /c:\n")
+	f.Add("nginx: [emerg]  in /c:5\n")
+	f.Add("nginx: [emerg] invalid value in /c:-1\n")
 	f.Add("")
 	f.Fuzz(func(t *testing.T, output string) {
-		if e := parseTestOutput(output, "/c"); e.Line < 0 && e.Message == "" {
-			t.Error("the error has no message")
+		if e := parseTestOutput(output, "/c"); e.Line < 0 || e.Message == "" {
+			t.Errorf("got message %q and line %d, want a message and a line that is not negative", e.Message, e.Line)
 		}
 	})
 }
