@@ -2,6 +2,7 @@ package gossip
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"io"
@@ -251,12 +252,23 @@ func TestStepsOfARotation(t *testing.T) {
 }
 
 func TestStatusJSONContainsNoSecret(t *testing.T) {
-	s := NewSecret()
-	b, err := json.Marshal(Status{Keys: secretIDs([]Secret{s}), Members: []Member{{Name: "a"}}})
+	// The key is printable, so that JSON escaping cannot disguise a leak of its raw bytes.
+	secret := Secret{strings.Repeat("k", secretBytes)}
+	host := startHost(t, hostSpec{name: "a", secret: secret})
+	status, err := json.Marshal(host.Status())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if strings.Contains(string(b), s.Reveal()) {
-		t.Error("the status holds the secret")
+	if !strings.Contains(string(status), secret.ID()) {
+		t.Errorf("the status lacks the key ID %s: %s", secret.ID(), status)
+	}
+	for encoding, text := range map[string]string{
+		"raw":    secret.raw,
+		"base64": strings.TrimRight(secret.Reveal(), "="),
+		"hex":    hex.EncodeToString([]byte(secret.raw)),
+	} {
+		if strings.Contains(string(status), text) {
+			t.Errorf("the status contains the secret (%s): %s", encoding, status)
+		}
 	}
 }

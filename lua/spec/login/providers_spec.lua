@@ -125,8 +125,8 @@ describe("a login", function()
             r.status = status
             return true
         end
-        function r.respond(_, status, body)
-            r.status, r.body = status, body
+        function r.respond(_, status, reason, body)
+            r.status, r.reason, r.body = status, reason, body
             return true
         end
         function r.redirect(_, url, status)
@@ -375,7 +375,9 @@ describe("a login", function()
         local third = callback(second,
             { error = "invalid_request", error_description = "invalid_scope" })
         assert.equal("openid", query_of(third.location).scope)
-        assert.equal(502, callback(third, { error = "invalid_scope" }).status)
+        local response = callback(third, { error = "invalid_scope" })
+        assert.equal(502, response.status)
+        assert.matches("<title>", response.body, 1, true)
 
         local retried = callback(request(PAGE), { error = "invalid_scope" })
         local accepted = callback(retried)

@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"headgate/gateway/plan"
 	"headgate/test/kit/product"
 )
 
@@ -491,7 +492,7 @@ func TestLargeObjects(t *testing.T) {
 	})
 	g.t = t
 	g.assertStillHealthy(t, "good.test", "200 good")
-	if n := g.Status(g.t).Reloads["state-memory"]; n > 1 {
+	if n := g.Status(g.t).Reloads[string(plan.Resize)]; n > 1 {
 		t.Errorf("%d reloads for more memory", n)
 	}
 }
