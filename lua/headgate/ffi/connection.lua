@@ -115,7 +115,7 @@ end
 -- callback also accepts every client, but leaves signature errors in OpenSSL's error queue, and nginx logs them as an alert.
 function _M.tolerate()
     -- Our replacement callback accepts every certificate and clears the error queue.
-    C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().tolerate)
+    C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().accept_any_certificate)
 end
 
 --- Build a function that returns read(session) for the TLS session of the current request, or nil if there is no session.

@@ -1,22 +1,23 @@
 --- Reads an nginx worker's connection table, so that overload protection knows which Services and clients use the connections.
 --
--- When overload protection lets a request in ("admits" it), it assigns the request to an account, which is a number that stands for a
--- Service. The number is stored in the log structure of the request's connection. nginx shares that structure with every connection
--- that it opens for the request, so those belong to the same account, and nothing has to be cleaned up when the request ends. See
--- docs/design/overload.md.
+-- The table is a C array with one "slot" per connection. This module attributes a slot to a Service as follows:
+--   1. Overload protection gives each Service an account number, such as 7.
+--   2. When it admits a request to that Service, it sets log.account = -7 in the log structure of the client's connection.
+--      The number is negated because the field is really a timestamp of nginx, in which a negative value is harmless.
+--   3. nginx shares that log structure with each backend connection that it opens for the request.
+--   4. census() scans the table, and counts every connection whose log holds -7 towards account 7.
+-- Nothing has to be cleaned up when the request ends. See docs/design/overload.md.
 --
--- Account 7 is stored as log.account = -7. That field is really a timestamp of nginx, in which a negative value is harmless.
---
--- This function is also copied to the Lua state of reclaim.lua, so it has no upvalues and no ngx.
+-- reclaim.lua, which closes connections, runs a copy of this function in a separate Lua state. So it can use neither upvalues nor ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
---   connection_bytes  the size of one entry ("slot") of the table
+--   connection_bytes  the size of one slot
 --   socket_offset     the offset in bytes of the second part of a connection's fields (headgate_socket). We declare
 --                     ngx_connection_t as two structs, because the offset of its later fields depends on the nginx build.
 --   reusable_flag     the bit that marks an idle client, which nginx may close at any time
 --   cycle_shift       by how many bytes the fields of ngx_cycle are shifted from our declaration
 --   capacity          how many connections the worker has file descriptors for
--- @tparam string trusted the CIDRs of the trusted proxies, separated by spaces
-return function(shape, trusted)
+-- @tparam string trusted_cidrs the networks of the trusted proxies, such as "10.0.0.0/8 fd00::/8"
+return function(shape, trusted_cidrs)
     local bit = require "bit"
     local ffi = require "ffi"
     local C, band, cast = ffi.C, bit.band, ffi.cast
@@ -31,17 +32,19 @@ return function(shape, trusted)
     local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
     -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous one.
-    local REUSABLE = shape.reusable_flag
-    local IDLE = REUSABLE / 2
-    local SHARED = REUSABLE * 4
+    local REUSABLE = shape.reusable_flag -- an idle keep-alive client
+    local IDLE = REUSABLE / 2 -- on a backend connection: it waits in the keep-alive pool
+    local SHARED = REUSABLE * 4 -- the connection has no socket of its own, as with HTTP/3
     -- A client that has received no more than this is still waiting for its response.
-    local INTERIM_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
+    local CONTINUE_RESPONSE_BYTES = #"HTTP/1.1 100 Continue\r\n\r\n"
 
+    -- The cycle is the structure with nginx's global state, including the connection table.
     local cycle = cast("headgate_cycle *", cast(BYTES, C.ngx_cycle) + shape.cycle_shift)
     local slot_count = tonumber(cycle.connection_n)
     local limit = shape.capacity
-    -- A client IP with more slow connections than this has them closed first when the worker is overloaded.
-    local slow_per_client = limit / 16
+    -- A connection is slow if its request has not fully arrived and it uses no backend, as in a Slowloris attack.
+    -- If a client IP has more slow connections than this, an overloaded worker closes that client's connections first.
+    local max_slow_per_client = limit / 16
 
     local _M = { limit = limit, slots = slot_count }
 
@@ -53,7 +56,7 @@ return function(shape, trusted)
 
     --- @return the connection that nginx will use next, or NULL
     function _M.next_free()
-        local c = cast(CONNECTION, cycle.free_connections)
+        local c = cast(CONNECTION, cycle.free_connections) -- the variable avoids a tail call, which LuaJIT cannot compile
         return c
     end
 
@@ -92,14 +95,14 @@ return function(shape, trusted)
         if #address ~= #network or address:sub(1, whole_bytes) ~= network:sub(1, whole_bytes) then
             return false
         end
-        -- Compare the remaining high bits of the next byte.
+        -- Compare the remaining high bits of the next byte. For a /20, these are the first 4 bits of the third byte.
         local difference = bit.bxor(address:byte(whole_bytes + 1) or 0, network:byte(whole_bytes + 1) or 0)
         return bit.rshift(difference, 8 - bits % 8) == 0
     end
 
     function _M.is_trusted(client_ip)
         local address = parse_address(client_ip)
-        for network, bits in trusted:gmatch("(%S+)/(%d+)") do
+        for network, bits in trusted_cidrs:gmatch("(%S+)/(%d+)") do
             if in_network(address, parse_address(network), tonumber(bits)) then
                 return true
             end
@@ -130,8 +133,9 @@ return function(shape, trusted)
     -- @treturn string|nil one of these; nil for a free slot, an idle client or an internal socket:
     --   "pooled"      to a backend, and kept for a later request
     --   "backend"     to a backend, and in use
-    --   "incomplete"  from a client that has no admitted request, as during the TLS handshake
-    --   "receiving"   from a client that may still owe a part of a request: a body, or HTTP/2
+    --   "incomplete"  from a client without an admitted request: it is still in the TLS handshake or sending headers, for example
+    --   "receiving"   from a client with an admitted request whose body is still arriving. An HTTP/2 connection with an account always
+    --                 has this kind, because the state of its streams is not visible here.
     --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
@@ -150,9 +154,11 @@ return function(shape, trusted)
         end
         local request = cast(REQUEST, c.log.context.request)
         if request == nil then
-            return "receiving" -- HTTP/2, where each stream has a log of its own
+            return "receiving" -- HTTP/2: only the logs of the streams point to requests
         elseif request.write_event_handler == nil then
-            return "incomplete" -- the headers of a further request on a keep-alive connection
+            -- The account is left over from an earlier request on this keep-alive connection. nginx is still reading the headers
+            -- of the next request, and sets the handler only afterwards.
+            return "incomplete"
         end
         -- A running read timer means that nginx is waiting for more of the request.
         return band(c.read.flags, C.HEADGATE_TIMER_SET) ~= 0 and "receiving" or "client"
@@ -172,25 +178,26 @@ return function(shape, trusted)
             account = { total = 0, waiting = 0, clients = {} } -- `waiting` counts connections without a response yet
             accounts[number] = account
         end
-        -- For HTTP/2, this is the fake connection that nginx creates for the request's stream.
+        -- The log points to the client's connection, even if this slot holds a backend connection.
+        -- With HTTP/2, it points to the fake connection that nginx creates for the request's stream.
         local client = cast(CONNECTION, log.context.connection)
         local ip = ip_of(client)
         account.total = account.total + 1
         account.clients[ip] = (account.clients[ip] or 0) + 1
-        if client.sent <= INTERIM_BYTES then
+        if client.sent <= CONTINUE_RESPONSE_BYTES then
             account.waiting = account.waiting + 1
         end
     end
 
-    --- Add the slow connections of one client IP to the census. A connection is slow if its request has not fully arrived and it uses
-    -- no backend.
+    --- Add the slow connections of one client IP to the census. If the client has too many, all of them are listed as excess and
+    -- none counts towards a Service. A trusted proxy may have any number, because it carries the requests of many clients.
     local function add_slow_client(census, ip, slots)
-        local excessive = #slots > slow_per_client and not _M.is_trusted(ip)
-        if excessive then
+        local has_too_many = #slots > max_slow_per_client and not _M.is_trusted(ip)
+        if has_too_many then
             census.slow_clients[ip] = #slots
         end
         for _, slot in ipairs(slots) do
-            if excessive then
+            if has_too_many then
                 table.insert(census.excess, slot)
             elseif kind_of(slot) == "incomplete" then
                 table.insert(census.incomplete, slot)
@@ -202,8 +209,8 @@ return function(shape, trusted)
 
     --- Count and classify all connections of the worker. This is too slow to do for each request.
     -- @treturn table with these fields:
-    --   accounts      by number: total connections, those that are waiting for a response, and
-    --                 clients, which is the total by client IP
+    --   accounts      the usage by account number. For example, { total = 4, waiting = 2, clients = { ["192.0.2.1"] = 4 } } means
+    --                 4 connections, all used for one client IP, of which 2 are still waiting for a response.
     --   slow_clients  the number of slow connections of each client IP that has too many
     --   excess        the slots of those connections
     --   incomplete    the slots of other clients that have no admitted request
@@ -216,7 +223,7 @@ return function(shape, trusted)
         }
         -- First pass: classify every slot, and set aside the connections whose request has not fully arrived.
         local has_backend = {} -- the key is log.connection, the serial number of the client's connection
-        local maybe_slow = {}
+        local unfinished_slots = {}
         for slot = 0, slot_count - 1 do
             local kind = kind_of(slot)
             if kind == "backend" then
@@ -230,22 +237,22 @@ return function(shape, trusted)
             elseif kind == "idle stream" then
                 census.idle_streams = census.idle_streams + 1
             elseif kind then -- "incomplete" or "receiving"
-                table.insert(maybe_slow, slot)
+                table.insert(unfinished_slots, slot)
             end
         end
         -- Second pass: if such a connection already has a backend, it counts towards its Service. Group the others by client IP.
-        local by_ip = {}
-        for _, slot in ipairs(maybe_slow) do
+        local slow_slots_by_ip = {}
+        for _, slot in ipairs(unfinished_slots) do
             local c = connection_at(slot)
             if has_backend[tonumber(c.log.connection)] then
                 add_to_account(census.accounts, slot)
             else
                 local ip = ip_of(c)
-                by_ip[ip] = by_ip[ip] or {}
-                table.insert(by_ip[ip], slot)
+                slow_slots_by_ip[ip] = slow_slots_by_ip[ip] or {}
+                table.insert(slow_slots_by_ip[ip], slot)
             end
         end
-        for ip, slots in pairs(by_ip) do
+        for ip, slots in pairs(slow_slots_by_ip) do
             add_slow_client(census, ip, slots)
         end
         return census

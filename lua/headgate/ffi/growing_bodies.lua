@@ -2,7 +2,7 @@
 -- exceeds the allowed disk space. nginx has no hook for that, so a timer polls the requests and replaces the temporary file of such
 -- a body with /dev/full. This frees the space at once, and nginx ends the request at its next write, as it does on a full disk.
 local ffi = require "ffi"
-local fits = require("headgate.ffi.layout").fits
+local layout_matches = require("headgate.ffi.layout").fits
 local new_array = require "headgate.ffi.array"
 local variable = require "headgate.ffi.variable"
 
@@ -21,9 +21,10 @@ intptr_t headgate_readlink(const char *path, char *into, size_t size) __asm__("r
 ]])
 
 local POLL_SECONDS = 0.1
-local WRITE_ONLY, PATH_MAX = 1, 4096
+local O_WRONLY, PATH_MAX = 1, 4096
 
---- Find the descriptor of a temporary file, which nginx has already unlinked. The name of the file is a unique number.
+--- Find the descriptor of a temporary file by reading the links in /proc/self/fd. nginx names the file with a unique number and unlinks
+-- it at once, so the link for ".../0000000042" ends with "/0000000042 (deleted)".
 local function find_descriptor(path)
     local suffix = path:match("/%d+$") .. " (deleted)"
     local link = new_array("char[?]", PATH_MAX)
@@ -38,7 +39,7 @@ end
 --- Make every further write to fd fail. /dev/full is opened write-only, because reading it yields zeros,
 -- which nginx must never send to the backend as part of the body.
 local function redirect_to_dev_full(fd)
-    local full = C.headgate_open("/dev/full", WRITE_ONLY)
+    local full = C.headgate_open("/dev/full", O_WRONLY)
     if full >= 0 then
         C.headgate_dup2(full, fd)
         C.headgate_close(full)
@@ -50,15 +51,19 @@ end
 --   ngx          the ngx API
 --   get_request  returns the current request; from resty.core.base
 --   later        later(seconds, callback) starts a timer; see shared/timers.lua
--- @treturn function watch(has_room) starts to watch the current request. Whenever the body has grown, the watcher
---   calls has_room(bytes, complete), and stops the upload if the result is false.
+-- @treturn function watch(has_room) starts to watch the body of the current request. Whenever the body has grown on disk, the watcher
+--   calls has_room(bytes, is_complete) with the size of the request so far, and stops the body if the result is false.
 function _M.new(deps)
-    -- `watched` has one entry per upload. Its key is a C integer, `ended_at`, that becomes non-zero when the request ends.
-    local watched = {}
+    -- The bodies that are being watched. Each is a table with these fields:
+    --   request, has_room  the nginx request, and the callback that was passed to watch()
+    --   bytes              the size of the request at the last poll
+    --   stopped            true once has_room has returned false
+    -- The key is a pointer to a C integer, `ended_at`, which stays 0 until the request ends.
+    local watched_bodies = {}
     local is_polling = false
     local ngx = deps.ngx
 
-    -- Stop the upload if it has grown beyond the allowed space. variable.of() reads an nginx variable of any request.
+    -- Stop the body if it has grown beyond the allowed space. variable.of() reads an nginx variable of any request.
     local function check_body(body)
         local r = body.request
         local bytes = tonumber(variable.of(r, "request_length"))
@@ -83,11 +88,11 @@ function _M.new(deps)
 
     -- This loop sleeps instead of setting new timers, because an old worker cannot set timers after a reload.
     local function poll_bodies()
-        while next(watched) do
+        while next(watched_bodies) do
             ngx.sleep(POLL_SECONDS)
-            for ended_at, body in pairs(watched) do
+            for ended_at, body in pairs(watched_bodies) do
                 if ended_at[0] ~= 0 then
-                    watched[ended_at] = nil
+                    watched_bodies[ended_at] = nil
                 elseif not body.stopped then
                     check_body(body)
                 end
@@ -98,18 +103,19 @@ function _M.new(deps)
 
     return function(has_room)
         local request = deps.get_request()
-        -- The flags in `fits` say whether our C declarations match the running nginx. If they do not, the body is not watched.
-        if not fits.cleanup or not fits.variable then
+        -- The body can only be watched if our C declarations of cleanup handlers and variables match the running nginx.
+        if not layout_matches.cleanup or not layout_matches.variable then
             return
         end
         local cleanup = C.ngx_http_cleanup_add(request, 0) -- 0: nginx need not allocate data for the handler
         if cleanup == nil then
             return
         end
-        -- The timer must not touch a freed request. We register C's time() as a cleanup handler, so nginx writes a non-zero
-        -- timestamp into `ended_at` before it frees the request, no matter how the request ends.
+        -- The timer must not touch a freed request, so it has to learn when the request ends. nginx calls cleanup.handler(cleanup.data)
+        -- before it frees a request, but a Lua function is not safe as a C callback here. So the handler is libc's time():
+        -- the call time(ended_at) overwrites the 0 with the current time, which poll_bodies() notices.
         local ended_at = ffi.new("int64_t[1]")
-        watched[ended_at] = { request = request, has_room = has_room }
+        watched_bodies[ended_at] = { request = request, has_room = has_room }
         cleanup.handler = ffi.cast("void *", C.headgate_store_time)
         cleanup.data = ended_at
         if not is_polling then

@@ -1,7 +1,11 @@
 --- Serves HTTP/2 without TLS (h2c) on an HTTP/1.1 port, which nginx 1.20 to 1.24 cannot do by itself.
 --
--- nginx has already read the first bytes of the connection as HTTP/1.1. So this module creates a second nginx connection, as
--- ngx_event_accept would, and replays those bytes to it through a socket pair. Then it gives the client's socket to the new connection.
+-- By the time Lua sees such a client, nginx has read its first bytes and parsed them as HTTP/1.1. They cannot be put back into the
+-- socket, so restart() proceeds as follows:
+--   1. It creates a socket pair, and writes the consumed bytes into one end (lua_end).
+--   2. It creates a new nginx connection for HTTP/2 on the other end (nginx_end), as if nginx had accepted a client there.
+--   3. nginx reads the replayed bytes and responds with its first frames, which Lua forwards to the client.
+--   4. It replaces nginx_end with the client's socket. From then on, the new connection talks to the client directly.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 local layout = require "headgate.ffi.layout"
@@ -17,7 +21,7 @@ local _M = {}
 -- headgate_connection, headgate_event and headgate_log mirror nginx's ngx_connection_t, ngx_event_t and ngx_log_t.
 ffi.cdef [[
 typedef struct {
-    void *of_events[4]; /* four callbacks that we do not use */
+    void *unused_callbacks[4];
     intptr_t (*add_conn)(headgate_connection *c);
     intptr_t (*del_conn)(headgate_connection *c, uintptr_t flags);
 } h2c_actions;
@@ -49,27 +53,28 @@ local EAGAIN = 11
 local SOL_SOCKET = 1
 local SO_SNDBUF = 7
 
--- With this send buffer the socket pair holds at most 12 KiB, so a single write can pass all of it to the client's TCP socket.
-local PAIR_BUFFER = ffi.new("int[1]", 4096)
-local EARLY_OUTPUT_BYTES = 16384 -- the buffer for that write
+-- forward_output() cannot resume a partial write to the client. So the socket pair gets a small SO_SNDBUF, with which the kernel
+-- queues at most 12 KiB, including its own allowance. That much fits into our buffer, and into one write to the client's socket.
+local PAIR_SEND_BUFFER_SIZE = ffi.new("int[1]", 4096)
+local FORWARD_BUFFER_BYTES = 16384
 -- The memory pool is large enough for everything that clone_connection() copies, so those allocations cannot fail.
 local POOL_BYTES = 1024
-local MANY_CONNECTIONS = 2 ^ 30
+local PRETENDED_FREE_CONNECTIONS = 2 ^ 30 -- see allocate_connection()
 
 -- Looking up a C symbol raises an error if nginx was built without it, here without HTTP/2.
-local supported, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_http_v2_init) end)
+local has_http2, HTTP2_INIT_HANDLER = pcall(function() return ffi.cast("void *", C.h2c_http_v2_init) end)
 local has_active_counter = pcall(function() return C.h2c_stat_active end) -- only with stub_status
 
 --- Report whether c is a plain TCP connection at its first request, in a worker that uses epoll.
 local function can_restart(c)
     -- layout.socket() returns the fields of a connection whose offset depends on the nginx build.
-    local socket = layout.socket(c)
+    local fields = layout.socket(c)
     local has_tls = c.ssl[0] ~= nil or c.ssl[1] ~= nil -- depending on the nginx build, either of these slots holds the TLS state
-    if socket.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
+    if fields.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
     end
     -- clone_connection() copies both addresses with one length, and copies only one log.
-    local same_address_length = socket.local_socklen == c.socklen
+    local same_address_length = fields.local_socklen == c.socklen
     local has_one_log = c.pool.log == c.log and c.read.log == c.log
     local uses_epoll = C.ngx_cycle.files == nil -- nginx allocates `files` only for other event methods
     return same_address_length and has_one_log and uses_epoll
@@ -91,14 +96,15 @@ end
 -- which is forbidden inside an FFI call. So we pretend that many are free, and leave the closing to nginx's next accept.
 local function allocate_connection(fd, log)
     local cycle = C.ngx_cycle
-    cycle.free_connection_n = cycle.free_connection_n + MANY_CONNECTIONS
+    cycle.free_connection_n = cycle.free_connection_n + PRETENDED_FREE_CONNECTIONS
     local c = C.h2c_get_connection(fd, log)
-    cycle.free_connection_n = cycle.free_connection_n - MANY_CONNECTIONS
+    cycle.free_connection_n = cycle.free_connection_n - PRETENDED_FREE_CONNECTIONS
     return c
 end
 
---- Increment nginx's shared counter of active connections. Lua has no atomic addition, so we briefly point nginx's counter of
--- temporary files at that counter, and call the nginx function that increments it atomically.
+--- Count the new connection in nginx's statistic of active connections, because nginx will decrement it when the connection closes.
+-- All workers share that counter, so the increment must be atomic, which Lua cannot do. We borrow ngx_next_temp_number() for it.
+-- That function normally numbers temporary files, and atomically increments whichever counter ngx_temp_number points to.
 local function count_as_active()
     local temp_file_counter = C.h2c_temp_number
     C.h2c_temp_number = C.h2c_stat_active
@@ -106,13 +112,13 @@ local function count_as_active()
     C.h2c_temp_number = temp_file_counter
 end
 
---- Create an HTTP/2 connection with the same addresses as the connection `old`. The new connection owns fd.
-local function clone_connection(old, fd)
+--- Create an HTTP/2 connection with the same addresses as the connection `old`. The new connection uses and owns nginx_end.
+local function clone_connection(old, nginx_end)
     local pool = C.headgate_create_pool(POOL_BYTES, old.log)
     if pool == nil then
         return nil
     end
-    local c = allocate_connection(old.fd, old.log)
+    local c = allocate_connection(old.fd, old.log) -- starts with the client's socket, for TCP_NODELAY below
     if c == nil then
         C.headgate_destroy_pool(pool)
         return nil
@@ -133,17 +139,17 @@ local function clone_connection(old, fd)
     local address = old.addr_text
     c.addr_text.data = copy(address.data, address.len)
     c.addr_text.len = address.len
-    local new_socket, old_socket = layout.socket(c), layout.socket(old)
-    new_socket.number = old_socket.number
-    new_socket.start_time = old_socket.start_time
-    new_socket.local_sockaddr = copy(old_socket.local_sockaddr, old.socklen)
-    new_socket.local_socklen = old.socklen
+    local new_fields, old_fields = layout.socket(c), layout.socket(old)
+    new_fields.number = old_fields.number -- the connection's serial number in logs
+    new_fields.start_time = old_fields.start_time
+    new_fields.local_sockaddr = copy(old_fields.local_sockaddr, old.socklen)
+    new_fields.local_socklen = old.socklen
     -- Set TCP_NODELAY while c still has the client's socket. nginx remembers that, and does not try it on the socket pair.
     C.h2c_no_delay(c)
-    c.fd = fd
-    -- The connection must be able to write from the start. If the HEADERS frame of an empty
-    -- response has to wait, nginx ends the stream a second time with a DATA frame.
-    C.h2c_setsockopt(fd, SOL_SOCKET, SO_SNDBUF, PAIR_BUFFER, ffi.sizeof(PAIR_BUFFER))
+    c.fd = nginx_end
+    C.h2c_setsockopt(nginx_end, SOL_SOCKET, SO_SNDBUF, PAIR_SEND_BUFFER_SIZE, ffi.sizeof(PAIR_SEND_BUFFER_SIZE))
+    -- Mark the connection as writable at once. Otherwise nginx would have to queue the HEADERS frame of its first response. If that
+    -- response has no body, nginx would then end the stream twice: with the HEADERS frame, and again with a DATA frame.
     c.write.flags = bor(c.write.flags, C.HEADGATE_READY)
     if has_active_counter then
         count_as_active()
@@ -153,34 +159,35 @@ local function clone_connection(old, fd)
     return c
 end
 
-local early_output = new_array("char[?]", EARLY_OUTPUT_BYTES)
+local forward_buffer = new_array("char[?]", FORWARD_BUFFER_BYTES)
 
 --- Send the client what nginx has written into the socket pair so far.
 -- @treturn boolean false if nginx has closed its end, or if the client's socket has failed
-local function forward_output(lua_end, client)
+local function forward_output(lua_end, client_fd)
     while true do
-        local length = C.h2c_read(lua_end, early_output, EARLY_OUTPUT_BYTES)
+        local length = C.h2c_read(lua_end, forward_buffer, FORWARD_BUFFER_BYTES)
         if length <= 0 then
             return length < 0 and ffi.errno() == EAGAIN -- everything has been forwarded for now
-        elseif C.h2c_write(client, early_output, length) ~= length then
+        elseif C.h2c_write(client_fd, forward_buffer, length) ~= length then
             return false
         end
     end
 end
 
 --- Restart the connection of the current request as HTTP/2. The caller must then end the request without a response.
--- @tparam string prefix bytes that the new connection reads before the replayed bytes
+-- @tparam string proxy_header the PROXY protocol header that the new connection must read first; "" if the listener expects none
 -- @tparam function sleep ngx.sleep
 -- @treturn string|nil an error message
-function _M.restart(prefix, sleep)
+function _M.restart(proxy_header, sleep)
     local old = ffi.cast("headgate_request *", get_request()).connection
     -- layout.fits.h2c is true if our C declarations match the running nginx.
-    if not supported or not layout.fits.h2c or not can_restart(old) then
+    if not has_http2 or not layout.fits.h2c or not can_restart(old) then
         return "this build of nginx is not supported; install nginx 1.25.1 or newer"
     end
     local bytes = consumed_bytes(old)
     if not bytes then
-        return nil -- the client filled the first buffer with empty lines before the request line
+        -- The client has filled the first buffer with empty lines. There is nothing to replay, and no fault of ours to report.
+        return nil
     end
     local pair = ffi.new("int[2]")
     if C.h2c_socketpair(AF_UNIX, SOCK_STREAM + SOCK_NONBLOCK, 0, pair) ~= 0 then
@@ -188,7 +195,7 @@ function _M.restart(prefix, sleep)
     end
     local nginx_end, lua_end = pair[0], pair[1]
     -- Write the consumed bytes into one end of the socket pair, and create the new connection on the other end.
-    bytes = prefix .. bytes
+    bytes = proxy_header .. bytes
     local written = C.h2c_write(lua_end, bytes, #bytes)
     local new
     if written == #bytes then
@@ -199,7 +206,7 @@ function _M.restart(prefix, sleep)
         C.h2c_close(lua_end)
         return "the worker has no room for another connection"
     end
-    -- Relay nginx's first frames to the client until the replay is over.
+    -- Forward nginx's first frames to the client until the replay is over.
     while forward_output(lua_end, old.fd) do
         if new.read.handler ~= HTTP2_INIT_HANDLER then -- nginx replaces the handler when it reads the replayed bytes
             -- Take both connections out of epoll, move the client's socket to the new connection's descriptor, and register it again.

@@ -1,10 +1,10 @@
 --- Gives the ssl_client_hello_by_lua phase access to the client's socket, the raw ClientHello and the PROXY protocol header.
 -- TLS passthrough needs them to hand a connection over to another process.
--- The C types headgate_request and headgate_connection mirror nginx's structs for a request and a connection. layout.lua checks such
--- declarations against the running nginx, and sets fits.connection if they match. Each parameter `ssl` is a result of current().
+-- The C types headgate_request and headgate_connection mirror nginx's structs for a request and a connection.
+-- Call current() first. It returns OpenSSL's SSL object, which all other functions take as their parameter `ssl`.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
-local fits = require("headgate.ffi.layout").fits
+local layout_matches = require("headgate.ffi.layout").fits -- says for each struct whether our declaration matches the running nginx
 
 local C, ffi_string = ffi.C, ffi.string
 
@@ -29,24 +29,27 @@ size_t SSL_client_hello_get0_ciphers(void *ssl, const unsigned char **out);
 
 local SSL_CTRL_SET_READ_AHEAD = 41
 local CLIENT_HELLO = 1 -- the type of the handshake message, in its first byte
--- The sizes of the first fields of a ClientHello (RFC 8446 sections 4 and 4.1.2).
+-- The sizes of the first fields of a ClientHello (RFC 8446 sections 4 and 4.1.2), which come in this order:
+--   header | version | random | length of session ID | session ID | length of cipher list | cipher list | ...
 local HEADER_BYTES, VERSION_BYTES, RANDOM_BYTES = 4, 2, 32
-local MAX_ADDRESS_TEXT = 128
+local SESSION_ID_LENGTH_BYTES, CIPHER_LIST_LENGTH_BYTES = 1, 2
+local MAX_ADDRESS_TEXT = 128 -- no client address is longer than this
 
 -- A reusable output argument for OpenSSL's getters.
 local out = ffi.new("const unsigned char *[1]")
 -- Looking up a C symbol raises an error if this nginx or its TLS library lacks the symbol.
-local supported = pcall(function()
+local has_required_symbols = pcall(function()
     return C.ngx_ssl_connection_index, C.SSL_client_hello_get0_ciphers, C.BIO_s_null,
         C.SSL_get_fd, C.SSL_get_SSL_CTX, C.SSL_CTX_ctrl, C.SSL_set_read_ahead
 end)
 
 --- @return the SSL object of the current handshake; nil if our C declarations do not match the running nginx
 function _M.current()
-    if not supported or not fits.connection then
+    if not has_required_symbols or not layout_matches.connection then
         return nil
     end
-    -- The Lua module runs this phase on a fake connection, in which only a few fields are set. Check that they look as expected.
+    -- nginx's Lua module runs this phase on a fake connection. It has no socket, binary address or PROXY header, but it has a memory
+    -- pool and the client's address as text. Other values would mean that we read the wrong offsets, and must not follow c.ssl.
     local c = ffi.cast("headgate_request *", get_request()).connection
     if c.fd ~= -1 or c.sockaddr ~= nil or c.proxy_protocol ~= nil then
         return nil
@@ -71,12 +74,14 @@ function _M.socket(ssl)
     return fd >= 0 and fd or nil
 end
 
---- Delay OpenSSL's read-ahead until after the ClientHello. With read-ahead, OpenSSL could consume the data that follows the ClientHello,
--- and the other process would never see that data. So turn read-ahead off in the listener's context, from which future connections
--- inherit it. Then turn it on for the current connection, whose ClientHello has been read, because nginx expects read-ahead.
+--- Make future connections of this listener read no further than their ClientHello.
+-- nginx enables OpenSSL's read-ahead, which takes all available bytes from the socket. If a client sends data right after its
+-- ClientHello, that data ends up in OpenSSL's buffer, and is lost when TLS passthrough hands the socket to another process.
 function _M.defer_read_ahead(ssl)
     if _M.socket(ssl) then
+        -- Turn read-ahead off in the listener's context, from which new connections inherit the setting.
         C.SSL_CTX_ctrl(C.SSL_get_SSL_CTX(ssl), SSL_CTRL_SET_READ_AHEAD, 0, nil)
+        -- This connection is past its ClientHello, so it gets the read-ahead that nginx expects.
         C.SSL_set_read_ahead(ssl, 1)
     end
 end
@@ -88,7 +93,8 @@ function _M.client_hello(ssl)
     if C.SSL_has_pending(ssl) ~= 0 then
         return nil, "nginx has read data that follows the ClientHello"
     end
-    -- OpenSSL has no getter for the whole message. Save the random bytes, to verify below that we have found its start.
+    -- OpenSSL has no getter for the whole message, but its pointer to the cipher list points into the message. So we step back from
+    -- there to the start. To verify the result, we compare the message's `random` field with the value that OpenSSL reports.
     C.SSL_client_hello_get0_random(ssl, out)
     local random = ffi_string(out[0], RANDOM_BYTES)
     local session_id_length = tonumber(C.SSL_client_hello_get0_session_id(ssl, out))
@@ -96,9 +102,9 @@ function _M.client_hello(ssl)
     if C.SSL_client_hello_isv2(ssl) ~= 0 or cipher_bytes == 0 then
         return nil, "the ClientHello is invalid"
     end
-    -- OpenSSL's cipher list points into the message, so step back over the preceding fields to find its start.
-    -- The 1 and the 2 are the length prefixes of the session ID and of the cipher list.
-    local message = out[0] - (HEADER_BYTES + VERSION_BYTES + RANDOM_BYTES + 1 + session_id_length + 2)
+    local session_id_offset = HEADER_BYTES + VERSION_BYTES + RANDOM_BYTES + SESSION_ID_LENGTH_BYTES
+    local cipher_list_offset = session_id_offset + session_id_length + CIPHER_LIST_LENGTH_BYTES
+    local message = out[0] - cipher_list_offset
     if message[0] ~= CLIENT_HELLO or ffi_string(message + HEADER_BYTES + VERSION_BYTES, RANDOM_BYTES) ~= random then
         return nil, "this TLS library does not keep the ClientHello"
     end
@@ -120,7 +126,7 @@ function _M.proxy_addresses(ssl)
 end
 
 --- Discard everything that OpenSSL writes from now on, so that the client gets no TLS alert when nginx aborts its handshake.
-function _M.mute(ssl)
+function _M.discard_output(ssl)
     local null_bio = C.BIO_new(C.BIO_s_null())
     assert(null_bio ~= nil, "out of memory")
     C.SSL_set0_wbio(ssl, null_bio)

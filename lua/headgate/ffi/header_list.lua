@@ -1,20 +1,21 @@
 --- Reads the headers of the current request without allocating Lua strings or tables, in a way that LuaJIT can compile.
 --
--- nginx fills a C array with one entry per header, and each entry begins with the length of the header's name. To find a header,
--- we treat the array as a list of ints ("words") and let C's wmemchr search for that length. A Lua loop would split the JIT trace.
--- For example, to find "cookie", wmemchr looks for the int 6. A hit counts only if it is at the start of an entry, because the length
--- of a value may be 6 too.
+-- nginx fills a C array with one entry per header. An entry is { key = { len, data }, value = { len, data } }, where key is the name.
+--
+-- A Lua loop over the entries would split the JIT trace of the request. So we treat the array as plain ints, and search it with
+-- C's wmemchr, which is memchr for ints. For example, to find "cookie", wmemchr looks for the length 6. A hit is the length of a name
+-- only if it is the first int of an entry. Elsewhere it is a coincidence, such as a value of 6 bytes.
 local ffi = require "ffi"
 
 local new_array = require "headgate.ffi.array"
 
 local cast, floor = ffi.cast, math.floor
-local WORDS = ffi.typeof("const int *")
-local BYTES = ffi.typeof("unsigned char *") -- not const, because a span (a pointer with a length) cannot hold that
+local INTS = ffi.typeof("const int *")
+local BYTES = ffi.typeof("unsigned char *") -- not const, because the make_value callback of find() may store it in a non-const field
 
 local _M = {}
 
-pcall(ffi.cdef, "const int *wmemchr(const void *words, int wanted, size_t count);")
+pcall(ffi.cdef, "const int *wmemchr(const void *ints, int wanted, size_t count);")
 pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 
 --- Create a header reader.
@@ -22,75 +23,77 @@ pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 --   get_request  returns the current request; from resty.core.base
 --   nginx        the C functions of nginx, as resty.core.request declares them
 -- @treturn table with these functions:
---   list(raw)       returns a C array of the headers, which is valid until the next call, and its length.
---                   Header names are in lower case unless raw is true.
---   may_have(name)  returns false only if the header is certainly absent
---   find(name)      returns the first value of a header or nil, and how often the header was sent
+--   list(keep_case)         returns a C array of the headers, which is valid until the next call, and its length.
+--                           Header names are in lower case unless keep_case is true.
+--   may_have(name)          returns false only if the header is certainly absent
+--   find(name, make_value)  returns the first value of a header or nil, and how often the header was sent. The name is in lower case.
 function _M.new(deps)
     local get_request, C = deps.get_request, deps.nginx
     local truncated = ffi.new("int[1]") -- nginx requires this output argument, but we ignore it
     -- All requests reuse the array `headers`, which grows on demand.
     local capacity = 64
     local headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
-    local words_per_header = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
+    local ints_per_header = ffi.sizeof("ngx_http_lua_ffi_table_elt_t") / ffi.sizeof("int")
 
-    local function list(raw)
+    local function list(keep_case)
         local request = get_request()
         local header_count = C.ngx_http_lua_ffi_req_get_headers_count(request, 0, truncated) -- 0: no limit on the number of headers
         if header_count > capacity then
             capacity = 2 * header_count
             headers = new_array("ngx_http_lua_ffi_table_elt_t[?]", capacity)
         end
-        raw = raw and 1 or 0 -- the C function takes an int, and returns 0 on success
-        if header_count <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, header_count, raw) ~= 0 then
+        local keep_case_flag = keep_case and 1 or 0 -- the C function takes an int, and returns 0 on success
+        if header_count <= 0 or C.ngx_http_lua_ffi_req_get_headers(request, headers, header_count, keep_case_flag) ~= 0 then
             header_count = 0
         end
         return headers, header_count
     end
 
-    -- Compares only the length of the name. That costs a quarter as much as reading an absent $http_ variable.
+    -- Report whether some header may have a name as long as `name`. The text is not compared, so "accept" passes for "cookie".
+    -- In return, this costs a quarter as much as reading the $http_ variable of an absent header.
     local function may_have(name)
         local entries, header_count = list()
-        local first = cast(WORDS, entries)
-        local found = C.wmemchr(first, #name, header_count * words_per_header)
-        -- A match that is not the first word of an entry is something else, such as the length of a value, so search on.
-        -- One more search is enough, because this function is allowed to return true for an absent header.
-        if found ~= nil and (found - first) % words_per_header ~= 0 then
-            local words_left = header_count * words_per_header - (found + 1 - first)
-            found = C.wmemchr(found + 1, #name, words_left)
+        local start = cast(INTS, entries)
+        local hit = C.wmemchr(start, #name, header_count * ints_per_header)
+        -- If the hit is not the first int of an entry, search the rest of the array. A second hit is accepted wherever it is,
+        -- because this function is allowed to return true for an absent header.
+        if hit ~= nil and (hit - start) % ints_per_header ~= 0 then
+            local ints_left = header_count * ints_per_header - (hit + 1 - start)
+            hit = C.wmemchr(hit + 1, #name, ints_left)
         end
-        return found ~= nil
+        return hit ~= nil
     end
 
-    --- Search the headers from index `from` on. Returns the index of the first match and the number of matches.
-    -- It calls itself in place of a loop. The arguments `first` and `count` carry the results so far, and start as nil and 0.
-    local function search(name, header_count, from, first, count)
-        local start = cast(WORDS, headers)
-        local found = C.wmemchr(start + from * words_per_header, #name, (header_count - from) * words_per_header)
-        if found == nil then
-            return first, count
+    --- Search the headers from from_index on. Returns the index of the first header with this name, and the number of such headers.
+    -- The function calls itself in place of a loop. first_match and match_count carry the results so far, and start as nil and 0.
+    local function search(name, header_count, from_index, first_match, match_count)
+        local start = cast(INTS, headers)
+        local hit = C.wmemchr(start + from_index * ints_per_header, #name, (header_count - from_index) * ints_per_header)
+        if hit == nil then
+            return first_match, match_count
         end
-        local word = tonumber(found - start)
-        local i = floor(word / words_per_header)
-        -- The match counts only if it is the first word of entry i, which is the length of the name, and if the name is equal too.
-        if word == i * words_per_header and C.memcmp(headers[i].key.data, name, #name) == 0 then
-            first = first or i
-            count = count + 1
+        local hit_offset = tonumber(hit - start)
+        local index = floor(hit_offset / ints_per_header)
+        -- If the hit is the first int of its entry, the name has the right length, so compare the text.
+        if hit_offset == index * ints_per_header and C.memcmp(headers[index].key.data, name, #name) == 0 then
+            first_match = first_match or index
+            match_count = match_count + 1
         end
-        return search(name, header_count, i + 1, first, count)
+        return search(name, header_count, index + 1, first_match, match_count)
     end
 
-    -- The $http_ variables are no substitute: they hide that a header was sent twice, and do not distinguish "_" from "-".
-    -- make_value(pointer, length) builds the result. The default is ffi.string; pass span.of to avoid creating a Lua string.
+    -- Look up a header. Unlike nginx's $http_ variables, this reveals a repeated header, and distinguishes "x_id" from "x-id".
+    -- The optional make_value(pointer, length) builds the returned value. The default, ffi.string, copies it into a Lua string.
+    -- To avoid that allocation, pass span.of, which only keeps the pointer and the length.
     local function find(name, make_value)
         local _, header_count = list()
-        local first, count = search(name, header_count, 0, nil, 0)
-        if not first then
-            return nil, count
+        local first_match, match_count = search(name, header_count, 0, nil, 0)
+        if not first_match then
+            return nil, match_count
         end
-        local value = headers[first].value
+        local value = headers[first_match].value
         make_value = make_value or ffi.string
-        return make_value(cast(BYTES, value.data), value.len), count
+        return make_value(cast(BYTES, value.data), value.len), match_count
     end
 
     return { list = list, may_have = may_have, find = find }

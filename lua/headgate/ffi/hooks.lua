@@ -2,6 +2,10 @@
 -- things that no nginx phase offers: a deadline, a check of the status before the response is forwarded, and per-request TLS
 -- settings for a new connection. See docs/design/route-backends.md.
 --
+-- The callbacks that other modules use are at the end of the file; start with begin_try. For example, to retry on status 503,
+-- begin_try wraps nginx's parser for response headers. When a 503 arrives, the wrapper "drops" the response: it reports an invalid
+-- header, so nginx treats the try as failed and forwards nothing of it to the client.
+--
 -- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
 -- `interface` holds the shared C declarations. `exports` points to the headgate_hooks struct that receives the callbacks.
 return function(interface, exports)
@@ -10,20 +14,20 @@ return function(interface, exports)
     local C, cast = ffi.C, ffi.cast
     jit.off() -- LuaJIT forbids compiled code to call a C function that calls back into Lua
 
-    -- The "protocol" struct below describes a run of fields in the middle of ngx_http_upstream_t.
+    -- upstream_fields mirrors some consecutive fields in the middle of ngx_http_upstream_t, nginx's state for proxying a request.
     ffi.cdef(interface .. [[
     typedef headgate_request request;
     typedef headgate_event event;
     typedef headgate_connection connection;
     typedef headgate_peer peer;
     typedef intptr_t (*handler)(request *);
-    typedef headgate_try try_state;
+    typedef headgate_try try_record;
     typedef struct {
         handler reinit_request, process_header;
         void *others[4];
         uintptr_t start_time;
-        try_state *state;
-    } protocol;
+        try_record *current_try;
+    } upstream_fields;
     typedef struct { int type; void *value; } general_name;
 
     extern volatile uintptr_t ngx_current_msec;
@@ -65,23 +69,23 @@ return function(interface, exports)
     local NAME_MISMATCH = 62 -- X509_V_ERR_HOSTNAME_MISMATCH
 
     local SERVER_ERRORS = { [500] = true, [502] = true, [503] = true, [504] = true }
-    -- The range of word offsets in ngx_http_upstream_t at which the "protocol" struct may begin.
+    -- The range of offsets in ngx_http_upstream_t at which upstream_fields may begin. A word is the size of a pointer.
     local FIRST_WORD, LAST_WORD = 80, 160
     local ADDRESS = ffi.typeof("uintptr_t")
     local WORDS = ffi.typeof("void **")
-    local PROTOCOL = ffi.typeof("protocol *")
+    local UPSTREAM_FIELDS = ffi.typeof("upstream_fields *")
     local EVENT_SIZE = ffi.sizeof("event")
     local timers = C.ngx_event_timer_rbtree
 
-    -- A watch is our state for one request. The key is the request's address. A watch has these fields:
-    --   event                           the nginx event of the deadline timer
-    --   codes                           the statuses for which a response is dropped, such as " 500 503 "
-    --   drop_server_errors              true if the SERVER_ERRORS are dropped too
-    --   dropped                         the status of the response that the current try has dropped
-    --   context, server_name, names     the TLS settings; see begin_try
-    --   protocol                        the request's "protocol" struct
-    --   reinit_request, process_header  nginx's original handlers, which our wrappers call
-    local watches = {}
+    -- Our state for each request, by the address of the request. An entry has these fields:
+    --   deadline_event                        the nginx timer that ends the current try
+    --   statuses_to_drop                      a list with a space around each status, such as " 500 503 "
+    --   drop_server_errors                    true if the SERVER_ERRORS are dropped too
+    --   dropped_status                        set once the current try has dropped its response
+    --   ssl_ctx, server_name, allowed_names   the TLS settings; see begin_try
+    --   upstream_fields                       a pointer into the request's ngx_http_upstream_t
+    --   reinit_request, process_header        nginx's original handlers, which our wrappers call
+    local states_by_request = {}
 
     local function address_of(r) return tonumber(cast(ADDRESS, r)) end
     local function string_or_nil(pointer) return pointer ~= nil and ffi.string(pointer) or nil end
@@ -119,12 +123,12 @@ return function(interface, exports)
 
     local on_request_end = callback("void (*)(event *)", nil, function(event)
         cancel_timer(event)
-        watches[address_of(event.data)] = nil
+        states_by_request[address_of(event.data)] = nil
     end)
 
-    -- Create the watch of a request. The timer event is allocated as the data of a cleanup handler, so nginx passes it to
+    -- Create our state for a request. The timer event is allocated as the data of a cleanup handler, so nginx passes it to
     -- on_request_end before it frees the request.
-    local function new_watch(r)
+    local function new_state(r)
         local cleanup = C.ngx_http_cleanup_add(r, EVENT_SIZE)
         assert(cleanup ~= nil, "out of memory")
         local event = cast("event *", cleanup.data)
@@ -133,130 +137,134 @@ return function(interface, exports)
         event.handler = on_deadline
         event.log = r.connection.log
         cleanup.handler = on_request_end
-        watches[address_of(r)] = { event = event, codes = "" }
-        return watches[address_of(r)]
+        states_by_request[address_of(r)] = { deadline_event = event, statuses_to_drop = "" }
+        return states_by_request[address_of(r)]
     end
 
     local wrappers = {}
 
-    --- Replace nginx's handler `name` with our wrapper, and save the original in the watch. This must be repeated, because
+    --- Replace nginx's handler `name` with our wrapper, and save the original in the state. This must be repeated, because
     -- nginx's proxy module replaces its header parser after the status line and before each retry.
-    local function intercept(watch, name)
-        local original = watch.protocol[name]
+    local function intercept(state, name)
+        local original = state.upstream_fields[name]
         if original ~= wrappers[name] then
-            watch[name] = original
-            watch.protocol[name] = wrappers[name]
+            state[name] = original
+            state.upstream_fields[name] = wrappers[name]
         end
     end
 
     -- nginx calls reinit_request before each retry.
     wrappers.reinit_request = callback("handler", ERROR, function(r)
-        local watch = watches[address_of(r)]
-        local result = watch.reinit_request(r)
-        intercept(watch, "process_header")
+        local state = states_by_request[address_of(r)]
+        local result = state.reinit_request(r)
+        intercept(state, "process_header")
         return result
     end)
 
-    -- Let nginx parse the response header, and then drop the response if its status is unwanted.
+    -- Let nginx parse the response header, and then drop the response if its status is one to drop.
     wrappers.process_header = callback("handler", ERROR, function(r)
-        local watch = watches[address_of(r)]
-        local result = watch.process_header(r)
-        local protocol = watch.protocol
-        intercept(watch, "process_header")
+        local state = states_by_request[address_of(r)]
+        local result = state.process_header(r)
+        local upstream_fields = state.upstream_fields
+        intercept(state, "process_header")
         if result == EARLY_HINTS then
-            protocol.state.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
+            upstream_fields.current_try.status = 0 -- otherwise nginx would keep the interim status 103 as the status of the try
         end
-        local status = tonumber(protocol.state.status)
-        local is_unwanted_error = watch.drop_server_errors and SERVER_ERRORS[status]
-        local unwanted = is_unwanted_error or watch.codes:find(" " .. status .. " ", 1, true)
-        -- If the peer has no address, the try is over and nginx is parsing a stale response from the cache.
-        if result ~= OK or not unwanted or r.upstream.peer.address[0] == 0 then
+        local status = tonumber(upstream_fields.current_try.status)
+        local is_error_to_drop = state.drop_server_errors and SERVER_ERRORS[status]
+        local should_drop = is_error_to_drop or state.statuses_to_drop:find(" " .. status .. " ", 1, true)
+        if result ~= OK or not should_drop then
+            return result
+        end
+        -- After the last try has failed, nginx may serve a stale response from its cache, and parses it with this same handler.
+        -- That response must not be dropped. We recognize it because nginx has cleared the peer's sockaddr (address[0]) by then.
+        if r.upstream.peer.address[0] == 0 then
             return result
         end
         -- Pretend that the header is invalid, so that nginx treats the try as failed. Record the header's arrival time for the log.
-        watch.dropped = status
-        protocol.state.header_time = C.ngx_current_msec - protocol.start_time
+        state.dropped_status = status
+        upstream_fields.current_try.header_time = C.ngx_current_msec - upstream_fields.start_time
         return INVALID_HEADER
     end)
 
-    local protocol_word -- caches the offset that find_protocol() has found
+    local known_word_offset -- the offset of upstream_fields, once it has been found
 
-    --- Find the "protocol" struct, whose offset differs between nginx versions. We recognize it by its last two fields,
-    -- which hold the start time and the state of the current try.
-    local function find_protocol(r)
-        -- r.states is an array with one state per try. Its last element belongs to the current try.
-        local states = r.states
-        local state = address_of(states.first + (states.count - 1) * states.size)
-        -- Search the whole range the first time. Afterwards, check only the cached offset.
-        for word = protocol_word or FIRST_WORD, protocol_word or LAST_WORD do
-            local protocol = cast(PROTOCOL, cast(WORDS, r.upstream) + word)
-            if address_of(protocol.state) == state and protocol.start_time <= C.ngx_current_msec
-                and protocol.start_time >= r.upstream.peer.start_time then
-                protocol_word = word
-                return protocol
+    --- Find upstream_fields, whose offset differs between nginx versions. At the right offset, the field current_try points to
+    -- nginx's record of the current try, and start_time lies between the start of the first try and now.
+    local function find_upstream_fields(r)
+        local tries = r.states -- nginx's array with one record per try; the last one is the current try
+        local current_try_address = address_of(tries.first + (tries.count - 1) * tries.size)
+        -- Search the whole range the first time. Afterwards, check only the known offset.
+        for word_offset = known_word_offset or FIRST_WORD, known_word_offset or LAST_WORD do
+            local candidate = cast(UPSTREAM_FIELDS, cast(WORDS, r.upstream) + word_offset)
+            if address_of(candidate.current_try) == current_try_address and candidate.start_time <= C.ngx_current_msec
+                and candidate.start_time >= r.upstream.peer.start_time then
+                known_word_offset = word_offset
+                return candidate
             end
         end
     end
 
-    -- Install the wrappers that inspect the status of each response. Return false if the "protocol" struct cannot be found.
-    local function intercept_statuses(r, watch)
-        watch.protocol = find_protocol(r)
-        if watch.protocol then
-            intercept(watch, "reinit_request")
-            intercept(watch, "process_header")
+    -- Install the wrappers that inspect the status of each response. Return false if upstream_fields cannot be found.
+    local function intercept_statuses(r, state)
+        state.upstream_fields = find_upstream_fields(r)
+        if state.upstream_fields then
+            intercept(state, "reinit_request")
+            intercept(state, "process_header")
         end
-        return watch.protocol ~= nil
+        return state.upstream_fields ~= nil
     end
 
-    --- nginx calls the peer's set_session hook between SSL_new and the handshake. We use the hook to apply the request's
-    -- TLS settings, and do not resume a session.
+    --- Apply the request's TLS settings to a new backend connection. This replaces the peer's set_session hook, because nginx calls
+    -- that hook at the right moment: after SSL_new and before the handshake. The hook's usual job, resuming a session, is skipped.
     local apply_tls_settings = callback("intptr_t (*)(peer *, void *)", ERROR, function(peer)
         local c = peer.connection
-        local watch = watches[address_of(c.data)] -- c.data is the request
+        local state = states_by_request[address_of(c.data)] -- c.data is the request
         -- nginx's TLS state is in ssl[0], or in ssl[1] in a build with QUIC, and begins with the SSL object.
         local tls_state = c.ssl[0] ~= nil and c.ssl[0] or c.ssl[1]
         local ssl = tls_state[0]
-        if C.SSL_set_SSL_CTX(ssl, watch.context) == nil then
+        if C.SSL_set_SSL_CTX(ssl, state.ssl_ctx) == nil then
             return ERROR
         end
-        if watch.server_name and C.SSL_ctrl(ssl, SET_SERVER_NAME, 0, watch.server_name) ~= 1 then
+        if state.server_name and C.SSL_ctrl(ssl, SET_SERVER_NAME, 0, state.server_name) ~= 1 then
             return ERROR
         end
-        C.SSL_set_verify(ssl, watch.names and VERIFY_PEER or VERIFY_NONE, nil)
+        C.SSL_set_verify(ssl, state.allowed_names and VERIFY_PEER or VERIFY_NONE, nil)
         return OK
     end)
 
-    --- Match a DNS name from the certificate against a name from the policy. A wildcard in the certificate covers one label
-    -- (RFC 9525 section 6.3). A wildcard in the policy covers any number of labels.
-    local function same_host(presented, wanted)
-        if wanted:sub(1, 2) == "*." then
-            local suffix = wanted:sub(2) -- such as ".example.com"
+    --- Report whether a DNS name that the certificate presents matches an allowed name. Either may be a wildcard:
+    --   - A presented "*.example.com" covers one label, so it matches "a.example.com" but not "a.b.example.com" (RFC 9525 section 6.3).
+    --   - An allowed "*.example.com" covers any number of labels, so it matches both.
+    local function dns_name_matches(presented, allowed)
+        if allowed:sub(1, 2) == "*." then
+            local suffix = allowed:sub(2) -- such as ".example.com"
             return #presented > #suffix and presented:sub(-#suffix) == suffix
         end
-        if presented == wanted then
+        if presented == allowed then
             return true
         end
-        local after_first_label = wanted:match("^[^.]+(%..+)$") or wanted
+        local after_first_label = allowed:match("^[^.]+(%..+)$") or allowed
         return presented == "*" .. after_first_label
     end
 
     local function hex(character) return ("%02x"):format(character:byte()) end
 
-    -- Report whether a subject alternative name is in the list `names`, such as "DNS:a.example IP:c0000201". IPs are in hexadecimal.
-    local function is_wanted(name, names)
+    -- Report whether a subject alternative name is in allowed_names, such as "DNS:a.example IP:c0000201". IPs are in hexadecimal.
+    local function is_allowed_name(name, allowed_names)
         if name.type ~= DNS and name.type ~= URI and name.type ~= IP then
             return false
         end
         local value = name.value
         local presented = ffi.string(C.ASN1_STRING_get0_data(value), C.ASN1_STRING_length(value))
-        for kind, wanted in names:gmatch("(%u+):(%S+)") do
+        for kind, allowed in allowed_names:gmatch("(%u+):(%S+)") do
             local matches = false
             if kind == "URI" and name.type == URI then
-                matches = presented == wanted
+                matches = presented == allowed
             elseif kind == "IP" and name.type == IP then
-                matches = presented:gsub(".", hex) == wanted
+                matches = presented:gsub(".", hex) == allowed
             elseif kind == "DNS" and name.type == DNS then
-                matches = same_host(presented:lower(), wanted)
+                matches = dns_name_matches(presented:lower(), allowed)
             end
             if matches then
                 return true
@@ -265,11 +273,11 @@ return function(interface, exports)
         return false
     end
 
-    local function has_name(certificate, names)
+    local function has_allowed_name(certificate, allowed_names)
         local alt_names = C.X509_get_ext_d2i(certificate, SUBJECT_ALT_NAME, nil, nil)
         local found = false
         for i = 0, C.OPENSSL_sk_num(alt_names) - 1 do
-            found = found or is_wanted(C.OPENSSL_sk_value(alt_names, i), names)
+            found = found or is_allowed_name(C.OPENSSL_sk_value(alt_names, i), allowed_names)
         end
         C.GENERAL_NAMES_free(alt_names)
         return found
@@ -282,13 +290,13 @@ return function(interface, exports)
     exports.verify = callback("int (*)(void *, void *)", 0, function(store_context)
         local ssl = C.X509_STORE_CTX_get_ex_data(store_context, C.SSL_get_ex_data_X509_STORE_CTX_idx())
         local c = C.SSL_get_ex_data(ssl, C.ngx_ssl_connection_index)
-        local names = watches[address_of(c.data)].names
+        local allowed_names = states_by_request[address_of(c.data)].allowed_names
         local reason
         if C.X509_verify_cert(store_context) ~= 1 then
             reason = string_or_nil(C.X509_verify_cert_error_string(C.X509_STORE_CTX_get_error(store_context)))
-        elseif not has_name(C.X509_STORE_CTX_get0_cert(store_context), names) then
+        elseif not has_allowed_name(C.X509_STORE_CTX_get0_cert(store_context), allowed_names) then
             C.X509_STORE_CTX_set_error(store_context, NAME_MISMATCH)
-            reason = "it has none of the names " .. names
+            reason = "it has none of the names " .. allowed_names
         else
             return 1
         end
@@ -296,22 +304,23 @@ return function(interface, exports)
         return 0
     end)
 
-    --- Accept any certificate. This is a callback for SSL_set_verify. The session still records the verification result.
-    exports.tolerate = callback("int (*)(int, void *)", 0, function()
+    --- Accept any client certificate, for listeners that also serve clients without a valid one. Unlike the other callbacks, this one
+    -- does not concern backends. It is a callback for SSL_set_verify. The TLS session still records the verification result.
+    exports.accept_any_certificate = callback("int (*)(int, void *)", 0, function()
         C.ERR_clear_error()
         return 1
     end)
 
     --- Configure the next try. Call this in the balancer phase. The last four arguments may be NULL.
-    --   ms           the deadline in milliseconds, or 0 for none
-    --   codes        the statuses for which the response is dropped, such as " 500 503 "
-    --   context      the SSL_CTX for the connection to the backend
-    --   server_name  the name to send as SNI
-    --   names        the backend's certificate must have one of these names, such as "DNS:a URI:b"
+    --   timeout_ms        the time until the deadline, or 0 for no deadline
+    --   statuses_to_drop  such as " 500 503 "
+    --   ssl_ctx           OpenSSL's context for the connection to the backend
+    --   server_name       the name to send as SNI
+    --   allowed_names     the backend's certificate must have one of these, such as "DNS:a URI:b"; NULL turns verification off
     -- Returns false if our C declarations do not match the running nginx.
     exports.begin_try = callback(
         "bool (*)(request *, double, const char *, void *, const char *, const char *)", false,
-        function(r, ms, codes, context, server_name, names)
+        function(r, timeout_ms, statuses_to_drop, ssl_ctx, server_name, allowed_names)
             local log = r.connection.log
             local upstream = r.upstream
             if upstream == nil then
@@ -323,48 +332,52 @@ return function(interface, exports)
             if not peer_has_log or r.connection.read.log ~= log then
                 return false
             end
-            local watch = watches[address_of(r)] or new_watch(r)
-            local event = watch.event
+            local state = states_by_request[address_of(r)] or new_state(r)
+            local event = state.deadline_event
             cancel_timer(event)
-            if ms > 0 then -- Start the timer by hand, because ngx_add_timer is a macro that the FFI cannot call.
+            if timeout_ms > 0 then -- Start the timer by hand, because ngx_add_timer is a macro that the FFI cannot call.
                 event.flags = TIMER_SET
-                event.timer.key = C.ngx_current_msec + ms
+                event.timer.key = C.ngx_current_msec + timeout_ms
                 C.ngx_rbtree_insert(timers, event.timer)
             end
-            if context ~= nil then
-                watch.context = context
-                watch.server_name = string_or_nil(server_name)
-                watch.names = string_or_nil(names)
+            if ssl_ctx ~= nil then
+                state.ssl_ctx = ssl_ctx
+                state.server_name = string_or_nil(server_name)
+                state.allowed_names = string_or_nil(allowed_names)
                 upstream.peer.set_session = apply_tls_settings
             end
-            watch.codes = string_or_nil(codes) or ""
-            watch.dropped = nil
-            return codes == nil or intercept_statuses(r, watch)
+            state.statuses_to_drop = string_or_nil(statuses_to_drop) or ""
+            state.dropped_status = nil
+            if statuses_to_drop == nil then
+                return true
+            end
+            local is_intercepted = intercept_statuses(r, state)
+            return is_intercepted
         end)
 
     --- Treat a server error as a broken connection, so that nginx serves a stale response from its cache.
     -- Call this in the balancer phase. Returns false if our C declarations do not match the running nginx.
     exports.drop_errors = callback("bool (*)(request *)", false, function(r)
-        local watch = watches[address_of(r)] or new_watch(r)
-        watch.drop_server_errors = true
-        return intercept_statuses(r, watch)
+        local state = states_by_request[address_of(r)] or new_state(r)
+        state.drop_server_errors = true
+        return intercept_statuses(r, state)
     end)
 
     -- Cancel the deadline of the current try.
     exports.lift_deadline = callback("void (*)(request *)", nil, function(r)
-        local watch = watches[address_of(r)]
-        if watch then
-            cancel_timer(watch.event)
+        local state = states_by_request[address_of(r)]
+        if state then
+            cancel_timer(state.deadline_event)
         end
     end)
 
     --- Return the status of the dropped response, or 0 if none was dropped. This also restores that status in $upstream_status.
     exports.dropped = callback("int (*)(request *)", 0, function(r)
-        local watch = watches[address_of(r)]
-        if not watch or not watch.dropped then
+        local state = states_by_request[address_of(r)]
+        if not state or not state.dropped_status then
             return 0
         end
-        watch.protocol.state.status = watch.dropped
-        return watch.dropped
+        state.upstream_fields.current_try.status = state.dropped_status
+        return state.dropped_status
     end)
 end

@@ -22,7 +22,7 @@ typedef struct {
     bool (*drop_errors)(void *request);
     void (*lift_deadline)(void *request);
     int (*dropped)(void *request);
-    void *verify, *tolerate;
+    void *verify, *accept_any_certificate;
 } headgate_hooks;
 typedef struct { void (*set)(const char *keys, int bytes); void *choose; } headgate_tickets;
 typedef struct {

@@ -49,7 +49,7 @@ local function new_connection_sender(deps)
             return nil -- QUIC: the client falls back to TCP
         end
         if recipient == LISTENER_PREFIX then -- no listener ID: close the connection without a TLS alert
-            return handshake.mute(ssl)
+            return handshake.discard_output(ssl)
         end
         local hello, err = handshake.client_hello(ssl)
         if not hello then
@@ -59,7 +59,7 @@ local function new_connection_sender(deps)
         -- " <source IP> <destination IP> <source port> <destination port>".
         local message = recipient .. handshake.proxy_addresses(ssl) .. "\n" .. to_tls_records(hello)
         -- Discard OpenSSL's output, so that the client gets no TLS alert when nginx aborts its handshake.
-        handshake.mute(ssl)
+        handshake.discard_output(ssl)
         return descriptor.give(deps.socket, fd, message) -- sends the client's file descriptor along with the message
     end
 
