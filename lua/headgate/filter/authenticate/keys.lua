@@ -1,5 +1,7 @@
 --- Converts JSON Web Keys (JWKs, RFC 7517) to OpenSSL keys, and verifies signatures with them (RFC 7518). To prevent algorithm
 -- confusion, the key determines the allowed algorithms, and a token's header can only select one of them.
+--
+-- OpenSSL cannot read JWKs. So this module encodes the numbers of a public JWK in DER, the binary form of ASN.1, and OpenSSL loads that.
 local base64url = require "headgate.filter.authenticate.base64url"
 local crypto = require "headgate.pdk.crypto"
 local ffi = require "ffi"
@@ -33,11 +35,17 @@ local SET_PADDING, PSS = 0x1001, 6
 local SET_SALT_LENGTH, DIGEST_LENGTH = 0x1002, -1
 -- ASN.1 tags.
 local SEQUENCE, INTEGER, BIT_STRING, OBJECT_ID = 0x30, 2, 3, 6
+local DER_NULL = "\5\0"
+local NO_PARAMETERS = ""
+local UNCOMPRESSED_POINT = "\4" -- the first byte of a curve point that has both coordinates
 
 -- Maps each supported `alg` to the key type (kty), curve (crv) and digest that it requires.
 local ALGORITHMS = {
-    EdDSA = { kty = "OKP", crv = "Ed25519" }, Ed25519 = { kty = "OKP", crv = "Ed25519" },
+    -- Ed25519 signatures have two names. OKP ("octet key pair") is their key type.
+    EdDSA = { kty = "OKP", crv = "Ed25519" },
+    Ed25519 = { kty = "OKP", crv = "Ed25519" },
 }
+-- The other algorithms each come in three sizes, such as RS256, RS384 and RS512. ES512 really uses the curve P-521.
 for bits, curve in pairs({ [256] = "P-256", [384] = "P-384", [512] = "P-521" }) do
     local digest = "sha" .. bits
     ALGORITHMS["RS" .. bits] = { kty = "RSA", digest = digest }
@@ -46,14 +54,14 @@ for bits, curve in pairs({ [256] = "P-256", [384] = "P-384", [512] = "P-521" }) 
     ALGORITHMS["HS" .. bits] = { kty = "oct", digest = digest }
 end
 
--- The DER-encoded object identifiers of the key types. Each curve below has its coordinate size and its object identifier.
-local RSA_ID = "\42\134\72\134\247\13\1\1\1" -- 1.2.840.113549.1.1.1
-local EC_ID = "\42\134\72\206\61\2\1" -- 1.2.840.10045.2.1
-local ED25519_ID = "\43\101\112" -- 1.3.101.112
+-- The DER-encoded object identifiers (OIDs) of the key types and curves.
+local RSA_OID = "\42\134\72\134\247\13\1\1\1" -- 1.2.840.113549.1.1.1
+local EC_OID = "\42\134\72\206\61\2\1" -- 1.2.840.10045.2.1
+local ED25519_OID = "\43\101\112" -- 1.3.101.112
 local CURVES = {
-    ["P-256"] = { bytes = 32, id = "\42\134\72\206\61\3\1\7" },
-    ["P-384"] = { bytes = 48, id = "\43\129\4\0\34" },
-    ["P-521"] = { bytes = 66, id = "\43\129\4\0\35" },
+    ["P-256"] = { coordinate_bytes = 32, oid = "\42\134\72\206\61\3\1\7" },
+    ["P-384"] = { coordinate_bytes = 48, oid = "\43\129\4\0\34" },
+    ["P-521"] = { coordinate_bytes = 66, oid = "\43\129\4\0\35" },
 }
 
 -- Encode one DER element: tag, length and content.
@@ -86,8 +94,8 @@ local function der_integer(bytes)
 end
 
 --- Encode a SubjectPublicKeyInfo (RFC 5280 section 4.1).
-local function public_key(id, parameters, bytes)
-    local algorithm = der_element(SEQUENCE, der_element(OBJECT_ID, id) .. parameters)
+local function der_public_key(oid, parameters, bytes)
+    local algorithm = der_element(SEQUENCE, der_element(OBJECT_ID, oid) .. parameters)
     local key_bits = der_element(BIT_STRING, "\0" .. bytes) -- "\0" says that no bits are unused
     return der_element(SEQUENCE, algorithm .. key_bits)
 end
@@ -108,23 +116,23 @@ function ENCODERS.RSA(jwk)
     local exponent_valid = #exponent <= 4 and exponent ~= "" and exponent ~= "\1"
     if modulus_valid and exponent_valid then
         local numbers = der_element(SEQUENCE, der_integer(modulus) .. der_integer(exponent))
-        -- "\5\0" is the ASN.1 NULL.
-        return public_key(RSA_ID, "\5\0", numbers), #modulus
+        return der_public_key(RSA_OID, DER_NULL, numbers), #modulus
     end
 end
 
 function ENCODERS.EC(jwk)
     local curve, x, y = CURVES[jwk.crv], decode_field(jwk.x), decode_field(jwk.y)
-    if curve and #x == curve.bytes and #y == curve.bytes then
-        -- "\4" marks an uncompressed point.
-        return public_key(EC_ID, der_element(OBJECT_ID, curve.id), "\4" .. x .. y), 2 * curve.bytes
+    if curve and #x == curve.coordinate_bytes and #y == curve.coordinate_bytes then
+        local point = UNCOMPRESSED_POINT .. x .. y
+        local signature_bytes = 2 * curve.coordinate_bytes
+        return der_public_key(EC_OID, der_element(OBJECT_ID, curve.oid), point), signature_bytes
     end
 end
 
 function ENCODERS.OKP(jwk)
     local x = decode_field(jwk.x)
     if jwk.crv == "Ed25519" and #x == ED25519_KEY_BYTES then
-        return public_key(ED25519_ID, "", x), ED25519_SIGNATURE_BYTES
+        return der_public_key(ED25519_OID, NO_PARAMETERS, x), ED25519_SIGNATURE_BYTES
     end
 end
 
@@ -141,16 +149,21 @@ end
 
 -- Parse one JWK, or return nil if it is unusable. The type "oct" is an HMAC secret, which must have at least 32 bytes.
 -- The result has the JWK's fields kty, alg, kid and crv, and either `secret` (HMAC), or `der` and `signature_bytes` (a public key).
-local function read_key(jwk)
+local function parse_key(jwk)
     if type(jwk) ~= "table" or not is_signature_key(jwk) then
         return nil
     end
-    local key = { kty = jwk.kty, alg = jwk.alg, kid = jwk.kid ~= "" and jwk.kid or nil }
+    local key = { kty = jwk.kty, alg = jwk.alg }
+    if jwk.kid and jwk.kid ~= "" then -- an empty key ID counts as none
+        key.kid = jwk.kid
+    end
     if key.kty == "oct" then
         key.secret = decode_field(jwk.k)
     elseif ENCODERS[key.kty] then
         key.der, key.signature_bytes = ENCODERS[key.kty](jwk)
-        key.crv = key.kty ~= "RSA" and jwk.crv or nil
+        if jwk.crv and key.kty ~= "RSA" then -- an RSA key has no curve
+            key.crv = jwk.crv
+        end
     end
     local has_usable_secret = key.secret and #key.secret >= MIN_HMAC_SECRET_BYTES
     if key.der or has_usable_secret then
@@ -160,10 +173,13 @@ local function read_key(jwk)
 end
 
 -- Parse a list of JWKs, and return up to MAX_KEYS usable keys for which accept(key) is true.
-local function read_all(jwks, accept)
+local function parse_keys(jwks, accept)
     local keys = {}
     for _, jwk in ipairs(type(jwks) == "table" and jwks or {}) do
-        local key = #keys < MAX_KEYS and read_key(jwk)
+        if #keys == MAX_KEYS then
+            break
+        end
+        local key = parse_key(jwk)
         if key and accept(key) then
             keys[#keys + 1] = key
         end
@@ -173,12 +189,12 @@ end
 
 --- Parse the JWKs that the headgate daemon has pushed to nginx. Keys that cannot verify a signature are skipped.
 function _M.parse_pushed(jwks)
-    return read_all(jwks, function() return true end)
+    return parse_keys(jwks, function() return true end)
 end
 
 --- Parse the JWKs that an identity provider publishes. HMAC secrets are skipped too, because anybody could sign with a public secret.
 function _M.parse_published(jwks)
-    return read_all(jwks, function(key) return not key.secret end)
+    return parse_keys(jwks, function(key) return not key.secret end)
 end
 
 --- Report whether a signature algorithm is supported. The algorithm "none" is not supported.
@@ -196,25 +212,30 @@ function _M.fits(key, header)
     return type_matches and algorithm_matches and id_matches
 end
 
--- Reusable storage for OpenSSL's pointer-to-pointer arguments. EVP_DigestVerifyInit fills key_context, and set_rsa_option reads it.
-local der_pointer, key_context = ffi.new("const unsigned char *[1]"), ffi.new("void *[1]")
+-- Two OpenSSL functions take a pointer to a pointer. These arrays of one element serve as those arguments, and are reused.
+local der_pointer = ffi.new("const unsigned char *[1]")
+local key_context = ffi.new("void *[1]")
 
 --- Load a key into OpenSSL at its first use. Loading is deferred because it costs as much as verifying six signatures.
 local function load_key(key)
-    if key.loaded == nil then
+    if key.openssl_key == nil then
         der_pointer[0] = key.der
         local pkey = C.d2i_PUBKEY(nil, der_pointer, #key.der)
-        -- Store false if OpenSSL rejects the key, so that loading is not tried again.
-        key.loaded = pkey ~= nil and ffi.gc(pkey, C.EVP_PKEY_free)
+        if pkey == nil then
+            key.openssl_key = false -- OpenSSL rejects the key, so do not try again
+        else
+            key.openssl_key = ffi.gc(pkey, C.EVP_PKEY_free)
+        end
     end
-    return key.loaded
+    return key.openssl_key
 end
 
+-- Set an option on the context that the last call of EVP_DigestVerifyInit has stored in key_context. Return whether that worked.
 local function set_rsa_option(command, number)
     return C.RSA_pkey_ctx_ctrl(key_context[0], ANY_OPERATION, command, number, nil) > 0
 end
 
-local function verify_public(key, algorithm, text, signature)
+local function verify_with_public_key(key, algorithm, text, signature)
     if key.kty == "EC" then
         -- A JWT has the two ECDSA numbers side by side, but OpenSSL expects a DER sequence.
         local half = #signature / 2
@@ -224,19 +245,19 @@ local function verify_public(key, algorithm, text, signature)
     local digest = algorithm.digest and crypto.digest_by_name(algorithm.digest) -- OpenSSL's EVP_MD; nil for Ed25519, whose hash is built in
     local context = C.EVP_MD_CTX_new()
     -- Each step must succeed: load the key, initialize the context, select PSS padding if needed, and verify.
-    local valid = context ~= nil and load_key(key)
-    if valid then
-        valid = C.EVP_DigestVerifyInit(context, key_context, digest, nil, key.loaded) == 1
+    local ok = context ~= nil and load_key(key)
+    if ok then
+        ok = C.EVP_DigestVerifyInit(context, key_context, digest, nil, key.openssl_key) == 1
     end
-    if valid and algorithm.pss then
-        valid = set_rsa_option(SET_PADDING, PSS) and set_rsa_option(SET_SALT_LENGTH, DIGEST_LENGTH)
+    if ok and algorithm.pss then
+        ok = set_rsa_option(SET_PADDING, PSS) and set_rsa_option(SET_SALT_LENGTH, DIGEST_LENGTH)
     end
-    if valid then
-        valid = C.EVP_DigestVerify(context, signature, #signature, text, #text) == 1
+    if ok then
+        ok = C.EVP_DigestVerify(context, signature, #signature, text, #text) == 1
     end
     C.EVP_MD_CTX_free(context)
     C.ERR_clear_error() -- otherwise nginx reports the error for the client's TLS connection
-    return valid
+    return ok
 end
 
 --- Verify the signature of a text. The caller must have checked the key with _M.fits.
@@ -246,7 +267,7 @@ function _M.verify(key, alg, text, signature)
     if key.secret then
         return crypto.equal(crypto.hmac(algorithm.digest, key.secret, text), signature)
     end
-    return #signature == key.signature_bytes and verify_public(key, algorithm, text, signature)
+    return #signature == key.signature_bytes and verify_with_public_key(key, algorithm, text, signature)
 end
 
 return _M

@@ -1,22 +1,24 @@
---- The JSON Web Token authentication method (jwt.Conf in Go). Error responses follow RFC 6750. docs/internals/pdk.md describes the
--- hooks and the request object `r`.
+--- Authenticates a request by its JSON Web Token (JWT). Error responses follow RFC 6750.
+--
+-- The authenticate filter calls hooks.build once for each route, hooks.identify for each request `r`, and hooks.refuse if no
+-- authentication method of the policy accepts the request. `conf` holds the policy's JWT settings (jwt.Conf in Go).
 local credentials = require "headgate.pdk.credentials"
 local crypto = require "headgate.pdk.crypto"
-local in_place = require("headgate.pdk.text").in_place
 local memory = require "headgate.pdk.memory"
-local provider = require "headgate.filter.authenticate.provider"
+local provider_registry = require "headgate.filter.authenticate.provider"
+local without_copy = require("headgate.pdk.text").in_place
 local OTHER_ISSUER = require("headgate.filter.authenticate.token").OTHER_ISSUER
 
 local _M = { title = "a JSON Web Token" }
 
 -- Each worker caches verified tokens. The TTL limits how long a token is still accepted after the worker has learned that its signing
 -- key was withdrawn. The cache holds about 4,000 tokens of 800 bytes.
-local CACHE_TTL = 60
+local CACHE_TTL_SECONDS = 60
 local CACHE_BYTES = 8 * 1024 * 1024
--- The cache key uses only the last 24 characters of the token, which belong to its signature. On a hit, the whole token is compared.
-local SUFFIX_START = -24 -- for sub(), which counts a negative index from the end
--- The cache normally drops its entries when the configuration version changes. Passing a constant version turns that off. This is safe
--- because the cache key already includes the version of the signing keys.
+-- The cache key uses only the end of the token, which belongs to its signature. On a hit, the whole token is compared.
+local LAST_24_CHARACTERS = -24 -- as a start index for sub()
+-- The cache takes a version with each entry, and ignores entries of other versions. This module always passes the same version, because
+-- its cache keys already change with the settings and the signing keys.
 local FIXED_VERSION = 0
 local CHALLENGE = 'Bearer realm="headgate"'
 local RETRY_AFTER = { [429] = 1, [503] = 5 } -- seconds, by HTTP status
@@ -35,105 +37,117 @@ local function find_cookie(header, name)
     return first, count
 end
 
---- @return the value of the header or cookie with the token, and how often it was sent. To avoid a copy, a long value may be a
--- string-like view of nginx's memory (span.lua).
-local function read_token(conf, r)
-    if conf.bearer then -- nginx itself rejects a second Authorization header
-        return r.get("http_authorization", in_place), 1
+--- Read the header (conf.header) or the cookie (conf.cookie) in which the policy expects the token.
+-- @return its value, such as "Bearer eyJ...", or nil. A long value may be a view of nginx's memory that behaves like a string.
+-- @treturn number a count that is above 1 if the client has sent the header or cookie more than once
+local function read_credential(conf, r)
+    if conf.uses_authorization_header then -- nginx itself rejects a second Authorization header
+        return r.get("http_authorization", without_copy), 1
     elseif conf.cookie then
         return find_cookie(r.get("http_cookie"), conf.cookie)
     end
     return r:header(conf.header)
 end
 
+--- Hash all settings that affect verification, so that a token that was accepted under other settings is not found in the cache.
+-- The hash also covers the signing keys that the daemon has pushed, because conf.provider is a name that changes with them.
+local function hash_settings(conf)
+    local parts = {
+        conf.provider,
+        conf.header or "",
+        table.concat(conf.optionalClaims or {}),
+        conf.trustEmail and "trustEmail" or "",
+        unpack(conf.audiences or {}),
+    }
+    -- Prefix each part with its length, so that different settings cannot produce the same string.
+    for i, part in ipairs(parts) do
+        parts[i] = #part .. ":" .. part
+    end
+    return crypto.digest("sha256", table.concat(parts))
+end
+
 function _M.new(pdk)
     local ngx = ngx
-    local providers = provider.new(pdk)
+    local providers = provider_registry.new(pdk)
     local cache = memory.new(pdk.now, CACHE_BYTES)
     local hooks = {
         -- The router may run this method itself, which saves the internal redirect to the nginx location that runs filters.
         early = function() return true end,
-        -- Requests with the same token get the very same claims table.
+        -- Requests with the same token get the same claims table, so the filter may cache values that it derives from that table.
         remembers = true,
     }
 
-    -- Prepare the configuration once. conf.header or conf.cookie names the place of the token, and entry.policy names the EdgePolicy.
+    -- Add derived fields to conf. entry.policy is the name of the EdgePolicy.
     function hooks.build(conf, route, entry)
-        -- All workers count invalid tokens in this store, to rate-limit the clients that send them.
+        -- providers.verify reads these two fields. All workers count invalid tokens in `failures`, to rate-limit their senders.
+        -- `optional` is the set of claims that a token may lack.
         conf.failures = pdk.store("rates", entry.policy)
+        conf.optional = {}
+        for _, claim in ipairs(conf.optionalClaims or {}) do
+            conf.optional[claim] = true
+        end
         if conf.header then -- The backend receives the token, so tell the response cache that this header is a credential.
             route.credentials = route.credentials or {}
             route.credentials[conf.header] = true
         end
-        conf.bearer = conf.header == "authorization"
-        local optional = conf.optionalClaims or {}
-        conf.optional = {}
-        for _, claim in ipairs(optional) do
-            conf.optional[claim] = true
-        end
-        -- Hash all settings that affect verification. The hash is the first part of each cache key.
-        local parts = {
-            conf.provider, conf.header or "", table.concat(optional),
-            conf.trustEmail and "trustEmail" or "", unpack(conf.audiences or {}),
-        }
-        -- Prefix each part with its length, so that different settings cannot produce the same string.
-        for i, part in ipairs(parts) do
-            parts[i] = #part .. ":" .. part
-        end
-        conf.version = crypto.digest("sha256", table.concat(parts))
+        conf.uses_authorization_header = conf.header == "authorization"
+        conf.settings_hash = hash_settings(conf)
     end
 
     -- Verify a token that is not cached, and cache it if it is valid. Return the claims; nil if Authorization has another scheme than
     -- Bearer; or nil and a failure with `status` and `why`.
-    local function verify(conf, text, cache_key, r)
-        local _, scheme_end = text:find("^[Bb][Ee][Aa][Rr][Ee][Rr] +")
-        if conf.bearer and not scheme_end then
+    local function verify_and_cache(conf, credential, cache_key, r)
+        local _, scheme_end = credential:find("^[Bb][Ee][Aa][Rr][Ee][Rr] +")
+        if conf.uses_authorization_header and not scheme_end then
             return nil
         end
         -- Look up the identity provider and its keys. It is missing if the headgate daemon has not pushed it to nginx.
-        local issuer = providers.get(conf.provider, r)
-        if not issuer then
+        local provider = providers.get(conf.provider, r)
+        if not provider then
             return nil, { status = 503 }
         end
-        local token = text:sub((scheme_end or 0) + 1)
-        local claims, why, status = providers.verify(issuer, token, conf.audiences, r, conf)
+        local token = credential:sub((scheme_end or 0) + 1)
+        local claims, why, status = providers.verify(provider, token, conf.audiences, r, conf)
         if claims then
             if conf.trustEmail then -- the policy treats every email address from this provider as verified
                 claims.email_verified = true
             end
             local expires = claims.exp or math.huge
-            -- The last argument estimates the entry's size in bytes: the token, and as much again for its claims.
-            cache:set(cache_key, FIXED_VERSION, { text = text, claims = claims, expires = expires },
-                CACHE_TTL, 2 * #text)
+            local estimated_bytes = 2 * #credential -- the token, and as much again for its claims
+            local cached = { credential = credential, claims = claims, expires = expires }
+            cache:set(cache_key, FIXED_VERSION, cached, CACHE_TTL_SECONDS, estimated_bytes)
             return claims
         end
-        -- A policy may have several JWT methods. Record whether any of them has a more specific error than a wrong issuer.
+        -- Suppose that a policy has JWT methods for the issuers A and B, and the client sends an expired token of A. Both methods
+        -- reject it, but only A's message "expired" helps the client. This flag makes hooks.refuse omit B's message "another issuer".
         r.jwt_has_specific_error = r.jwt_has_specific_error or why ~= OTHER_ISSUER
         return nil, { status = status, why = why }
     end
 
     -- Return the token's claims; nil if the request has no token; or nil and a failure.
     function hooks.identify(conf, r)
-        local text, count = read_token(conf, r)
-        if not text and conf.header then -- another check may have removed and saved the header
-            text, count = credentials.withheld(r, conf.header)
+        local credential, count = read_credential(conf, r)
+        -- Another method, such as an API key, may use the same header. That header is then withheld from the backend: it has already
+        -- been removed from the request, and only a saved copy is left.
+        if not credential and conf.header then
+            credential, count = credentials.withheld(r, conf.header)
         end
         if count > 1 then
             return nil, SENT_TWICE
-        elseif not text or #text == 0 then
+        elseif not credential or #credential == 0 then
             return nil
         end
-        local cache_key = conf.version .. text:sub(SUFFIX_START)
+        local cache_key = conf.settings_hash .. credential:sub(LAST_24_CHARACTERS)
         local cached = cache:get(cache_key, FIXED_VERSION)
-        if cached and text == cached.text and ngx.now() < cached.expires then
+        if cached and credential == cached.credential and ngx.now() < cached.expires then
             return cached.claims
         end
-        return verify(conf, tostring(text), cache_key, r)
+        return verify_and_cache(conf, tostring(credential), cache_key, r)
     end
 
     -- Return the status, the WWW-Authenticate challenge and the Retry-After value for a rejected request.
     function hooks.refuse(_, r, failure)
-        if not failure then
+        if not failure then -- the request has no token
             return 401, CHALLENGE
         elseif failure.status ~= 401 then
             return failure.status, nil, RETRY_AFTER[failure.status]

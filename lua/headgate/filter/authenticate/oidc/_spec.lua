@@ -2,15 +2,16 @@
 -- real provider.
 require "spec.support.openssl"
 local cjson = require "cjson.safe"
-local clients = require "headgate.filter.authenticate.oidc.client"
+local oauth_client = require "headgate.filter.authenticate.oidc.client"
 local fixture = require "spec.support.fixture"
 local parser = require "headgate.pdk.cookies"
-local refreshes = require "headgate.filter.authenticate.oidc.refresh"
+local session_refresher = require "headgate.filter.authenticate.oidc.refresh"
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
-local text_of = require("headgate.pdk.claims").text
+local claim_to_string = require("headgate.pdk.claims").text
 
 local KEY = ("k"):rep(32)
+local MAX_COOKIE_VALUES = 4 -- the parser ignores further cookies of the same name
 local SEED = tonumber(os.getenv("HEADGATE_TEST_SEED")) or 1
 
 local function pick(list)
@@ -25,13 +26,13 @@ describe("the cookies of a login", function()
         "__Secure-", "; ", " ", "\t", "=", ",", '"', "%", "a", "b=c", "\0", "\255", "(", "-",
     }
 
-    --- A simple parser to compare with. It returns the first four values of the cookie NAME, and the header without any session cookies.
+    --- A simple parser to compare with. It returns the values of the cookie NAME, and the header without any session cookies.
     local function reference_parse(header)
         local values, others = {}, {}
         for part in (header .. ";"):gmatch("([^;]*);") do
             local cookie = part:match("^[ \t]*(.-)[ \t]*$")
             local name, value = cookie:match("^([^=]*)=(.*)$")
-            if name == NAME and #values < 4 then
+            if name == NAME and #values < MAX_COOKIE_VALUES then
                 values[#values + 1] = value
             end
             local is_session_cookie = cookie:find("^headgate%-session%-")
@@ -56,10 +57,10 @@ describe("the cookies of a login", function()
                 parts[i] = pick(PIECES)
             end
             local header = table.concat(parts)
-            local values, others = reference_parse(header)
+            local values, remaining_header = reference_parse(header)
             local got = parser.values(header, NAME)
-            if #got ~= #values or table.concat(got, ";") ~= table.concat(values, ";")
-                or parser.without_sessions(header) ~= others then
+            local same_values = #got == #values and table.concat(got, ";") == table.concat(values, ";")
+            if not same_values or parser.without_sessions(header) ~= remaining_header then
                 error(("seed %d: %q"):format(SEED, header))
             end
             found = found + #values
@@ -79,10 +80,10 @@ describe("the cookies of a login", function()
         math.randomseed(SEED)
         for _ = 1, 5000 do
             local sealed = seal.encrypt(KEY, "use", { ("x"):rep(math.random(0, 40)) })
-            local from = math.random(#sealed + 1)
-            local new = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
-            -- Insert `new`, or let it replace one character or the whole rest.
-            local changed = sealed:sub(1, from - 1) .. new .. sealed:sub(from + pick({ 0, 1, 999 }))
+            local position = math.random(#sealed + 1)
+            local inserted = pick({ "", "A", "=", "AAAA", "_", string.char(math.random(0, 255)) })
+            local deleted_bytes = pick({ 0, 1, 999 }) -- 999 deletes everything from `position` on
+            local changed = sealed:sub(1, position - 1) .. inserted .. sealed:sub(position + deleted_bytes)
             local decrypts = seal.decrypt(KEY, "use", changed) ~= nil
             local is_unchanged = changed == sealed
             if decrypts ~= is_unchanged then
@@ -100,33 +101,34 @@ describe("a session", function()
     local MAX_HEADER_BYTES = 8192
     sessions.prepare(CONF, MAX_HEADER_BYTES)
     -- A session is the content of the encrypted login cookie. session.claims describes the user, and session.token is the refresh token.
-    -- The proxy (gateway host) that created a session refreshes it first. All other proxies wait until the time session.late.
-    local now, provider, real_ngx
+    local now -- the fake clock, in seconds
+    local provider -- the identity provider's endpoints; each is just a name, which is its key in the next two tables
+    local real_ngx
     local responses -- the fake provider's response for each endpoint, or nil for a timeout
-    local sent -- the last request to each endpoint
-    local id_token -- the claims of the ID token
+    local last_requests -- the last request to each endpoint
+    local id_token_claims -- the claims of the ID token
     local r -- the client's request
 
     local function noop() end
     local function unchanged(text) return text end
 
-    -- Simulate a gateway host with the given name. Returns its OAuth client and its session refresher.
+    -- Simulate the proxy (nginx) of one gateway host, with a shared dict of its creator. Returns its OAuth client and its session refresher.
     local function new_proxy(name)
         local deps = { proxy = name, sign = unchanged, dict = fixture.dict() }
         deps.dict.add, deps.dict.set = deps.dict.safe_add, deps.dict.safe_set
         deps.providers = {
             get = function() return provider end,
-            verify = function() return id_token end,
+            verify = function() return id_token_claims end, -- every token is valid, and has these claims
             call = function(endpoint, _, request)
-                sent[endpoint] = request
+                last_requests[endpoint] = request
                 local response = responses[endpoint]
                 local encoded = response and { status = response.status, body = cjson.encode(response.body) }
                 return encoded, "timeout" -- the error matters only if there is no response
             end,
         }
-        deps.client = clients.new(deps)
-        deps.defer = function(cleanup) return cleanup end
-        return deps.client, refreshes.new(deps)
+        deps.client = oauth_client.new(deps)
+        deps.defer = function(cleanup) return cleanup end -- the real one also runs the cleanup if the request is aborted
+        return deps.client, session_refresher.new(deps)
     end
 
     local function new_refresher(proxy_name)
@@ -142,23 +144,24 @@ describe("a session", function()
 
     before_each(function()
         now = 1000
-        sent = {}
+        last_requests = {}
         real_ngx = _G.ngx
         _G.ngx = {
             now = function() return now end, log = noop, escape_uri = unchanged, encode_base64 = unchanged,
         }
         provider = { authorizationURL = "u", token = "token", jwks = "jwks", userinfo = "userinfo" }
-        id_token = { sub = "ann", iss = "i", nonce = "n", exp = 1, role = "admin" }
+        id_token_claims = { sub = "ann", iss = "i", nonce = "n", exp = 1, role = "admin" }
         responses = {
             jwks = { status = 200, body = { keys = {} } },
             userinfo = { status = 200, body = { sub = "ann", groups = { "g" }, role = "x" } },
             token = { status = 200, body = { access_token = "a", id_token = "t", refresh_token = "r1" } },
         }
-        r = {
-            get = unchanged, scheme = function() return "https" end, after_filters = noop,
+            get = unchanged, -- each nginx variable has its own name as its value
+            scheme = function() return "https" end,
+            after_filters = noop,
+            -- The host's routes that have a login. The first needs the claim "groups" from the policy under test, a/b. The second
+            -- needs "team", but from another policy. So "groups" is the only required claim in these tests.
             routes_with_paths = function()
-                -- Each route lists the claims that it uses, and the policies that supply them. A login with the policy under test, a/b,
-                -- therefore requires the claim "groups", but not "team".
                 return {
                     { named_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
                     { named_claims = { team = true }, claims_from = { ["c/d"] = "c/d" } },
@@ -175,16 +178,16 @@ describe("a session", function()
 
     it("keeps all digits of a long number", function()
         -- cjson writes only 14 digits of a number, so the session stores longer numbers as strings.
-        id_token.id = 1234567890123456
-        id_token.org = { ids = { 7, -123456789012345 } }
+        id_token_claims.id = 1234567890123456
+        id_token_claims.org = { ids = { 7, -123456789012345 } }
         local sealed = sessions.seal(CONF, r, login())
         local claims = seal.decrypt(KEY, sessions.associated_data(CONF, r, "session"), sealed).claims
-        assert.equal("1234567890123456", text_of(claims.id))
+        assert.equal("1234567890123456", claim_to_string(claims.id))
         assert.same({ 7, "-123456789012345" }, claims.org.ids)
     end)
 
     it("ignores userinfo for another user, and email_verified for another address", function()
-        id_token.email = "boss@a.test"
+        id_token_claims.email = "boss@a.test"
         responses.userinfo.body = { sub = "ann", email = "ann@a.test", email_verified = true }
         assert.is_nil(login().claims.email_verified)
         responses.userinfo.body = { sub = "bob", groups = { "g" } }
@@ -193,11 +196,13 @@ describe("a session", function()
 
     -- The claim azp (authorized party) names the OAuth client to which the token was issued.
     for name, claims in pairs({
-        ["no nonce"] = { sub = "ann" }, ["another nonce"] = { sub = "ann", nonce = "m" },
-        ["another client"] = { sub = "ann", nonce = "n", azp = "x" }, ["no user"] = { nonce = "n" },
+        ["no nonce"] = { sub = "ann" },
+        ["another nonce"] = { sub = "ann", nonce = "m" },
+        ["another client"] = { sub = "ann", nonce = "n", azp = "x" },
+        ["no user"] = { nonce = "n" },
     }) do
         it("does not begin with an ID token that has " .. name, function()
-            id_token = claims
+            id_token_claims = claims
             assert.is_nil((login()))
         end)
     end
@@ -206,34 +211,36 @@ describe("a session", function()
         responses.userinfo = nil
         local _, failure = login()
         assert.is_true(failure.temporary)
-        id_token.groups = { "g" }
+        id_token_claims.groups = { "g" }
         assert.is_table((login()))
     end)
 
     it("is refreshed first by the proxy that made it, and never without a token", function()
         local session = login()
-        local own, other = new_refresher("one"), new_refresher("two")
-        -- The login is at time 1000. Its own proxy refreshes after 75% of the 300 s interval.
-        assert.same({ 1225, 1300 }, { own.due(session), other.due(session) })
+        local creator, other = new_refresher("one"), new_refresher("two")
+        -- The login is at time 1000, and the refresh interval is 300 s. The proxy "one" has created the session, so it refreshes after
+        -- 75% of the interval. The other proxy waits for the whole interval.
+        assert.same({ 1225, 1300 }, { creator.due(session), other.due(session) })
         session.token = nil
-        assert.equal(math.huge, own.due(session))
+        assert.equal(math.huge, creator.due(session))
     end)
 
-    -- Advance the clock until the session is due on every proxy, and refresh it.
-    local function renew(session, refresh)
+    -- Advance the clock to session.late, when the refresh is due on every proxy. Return the refreshed session, or nil if it has ended.
+    -- Without the second argument, this uses a new proxy, which has no stored result of an earlier refresh.
+    local function renew(session, refresher)
         now = session.late
-        refresh = refresh or new_refresher("one")
-        return refresh.renew(CONF, r, session)
+        refresher = refresher or new_refresher("one")
+        return refresher.renew(CONF, r, session)
     end
 
     it("is refreshed once for all requests with its cookie", function()
         local session = login()
-        local refresh = new_refresher("one")
+        local refresher = new_refresher("one")
         responses.token.body.refresh_token = "r2"
-        assert.equal("r2", renew(session, refresh).token)
-        sent = {}
-        assert.equal("r2", renew(session, refresh).token)
-        assert.same({}, sent)
+        assert.equal("r2", renew(session, refresher).token)
+        last_requests = {}
+        assert.equal("r2", renew(session, refresher).token)
+        assert.same({}, last_requests)
     end)
 
     it("loses the claims that userinfo has dropped, also without a new ID token", function()
@@ -247,7 +254,7 @@ describe("a session", function()
 
     it("ends if the provider refuses it, or names another user", function()
         local session = login()
-        id_token.sub = "bob"
+        id_token_claims.sub = "bob"
         assert.is_nil(renew(session))
         responses.token = { status = 400, body = { error = "invalid_grant" } }
         assert.is_nil(renew(session))
@@ -255,19 +262,21 @@ describe("a session", function()
 
     it("survives a provider outage, and keeps an already rotated refresh token", function()
         local session = login()
+        -- The provider replaces the refresh token r1 by r2, and then userinfo fails. The session must keep r2, because r1 is used up.
         responses.token.body.refresh_token = "r2"
         responses.userinfo = { status = 502, body = {} }
         assert.equal("r2", renew(session).token)
+        -- Now the token endpoint is down too, and the session keeps its old claims.
         responses.token = { status = 503, body = {} }
         assert.same({ "g" }, renew(session).claims.groups)
     end)
 
     it("sends the secret in the body only if the provider does not support Basic auth", function()
         renew(login())
-        assert.equal("Basic edge:s", sent.token.headers.authorization)
+        assert.equal("Basic edge:s", last_requests.token.headers.authorization) -- the fake encode_base64 does not encode
         provider.authMethods = { "client_secret_post" }
         renew(login())
-        assert.is_nil(sent.token.headers.authorization)
-        assert.matches("&client_id=edge&client_secret=s$", sent.token.body)
+        assert.is_nil(last_requests.token.headers.authorization)
+        assert.matches("&client_id=edge&client_secret=s$", last_requests.token.body)
     end)
 end)

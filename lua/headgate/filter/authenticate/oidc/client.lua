@@ -1,17 +1,13 @@
 --- The OAuth 2.0 client of the OIDC login. It exchanges authorization codes and refresh tokens at the identity provider, builds
 -- sessions from the tokens, and revokes refresh tokens.
 --
--- The provider must confirm a session regularly. A "refresh" does that with the refresh token. A session without one needs a
--- "recheck", which redirects the browser to the provider and back. A "proxy" is the nginx of one gateway host. The session is stored
--- in a cookie, so several proxies may see the same session.
---
 -- Errors are returned as a "failure" table:
 --   why                a message for the operator
 --   temporary          true if the provider could not respond, so a later attempt may succeed
 --   code, description  the provider's error (RFC 6749 section 5.2)
 --
 -- `conf` is a policy's OIDC configuration, and `r` is the request. `provider` holds the endpoints from the provider's discovery
--- document, such as `token`, `jwks` and `revocation`.
+-- document: provider.token is the token endpoint, provider.jwks serves the signing keys, and provider.revocation revokes tokens.
 local forwarded_tokens = require "headgate.filter.authenticate.oidc.tokens"
 local identities = require "headgate.filter.authenticate.oidc.identity"
 local json = require "headgate.filter.authenticate.json"
@@ -21,16 +17,15 @@ local _M = {}
 
 local EMPTY = {}
 local CALL_TIMEOUT, PROBE_TIMEOUT = 10, 5 -- seconds
--- How long a successful and a failed health probe of the provider are cached.
-local UP_SECONDS, DOWN_SECONDS = 2, 5
+local PROBE_INTERVAL_WHILE_UP, PROBE_INTERVAL_WHILE_DOWN = 2, 5 -- seconds
 -- A session is refreshed at least this often, so a user whom the provider blocks soon loses access.
 local MAX_REFRESH_SECONDS = 300
--- The proxy that created a session refreshes it after this fraction of the refresh interval. Other proxies wait for the full interval.
-local EARLY_REFRESH = 0.75
--- If claims are missing because the userinfo endpoint has failed, the session is renewed this soon.
-local RETRY_SECONDS = 10
--- A session without a refresh token is rechecked by redirecting the browser to the provider. A shorter interval than this could
--- redirect the browser again before its page has loaded.
+-- The proxy that created a session refreshes it after this fraction of the refresh interval.
+local EARLY_REFRESH_FRACTION = 0.75
+-- If the userinfo endpoint has failed, the provider is asked again this soon.
+local USERINFO_RETRY_SECONDS = 10
+-- A session without a refresh token is "rechecked" instead: the browser is redirected to the provider and back. A shorter interval than
+-- this could redirect the browser again before its page has loaded.
 local MIN_RECHECK_SECONDS = 5
 -- The two ways to send the client's credentials: in the Authorization header, or in the request body.
 local AUTH_IN_HEADER, AUTH_IN_BODY = "client_secret_basic", "client_secret_post"
@@ -66,7 +61,7 @@ function _M.sanitize_error_code(text)
 end
 
 local function contains(list, wanted)
-    for _, value in ipairs(list or EMPTY) do
+    for _, value in ipairs(list) do
         if value == wanted then
             return true
         end
@@ -83,7 +78,7 @@ end
 
 --- Build a POST request that is authenticated as the client (RFC 6749 section 2.3.1).
 -- @tparam string auth_method AUTH_IN_HEADER or AUTH_IN_BODY
-local function client_request(conf, auth_method, fields)
+local function build_authenticated_request(conf, auth_method, fields)
     local headers = { ["content-type"] = "application/x-www-form-urlencoded" }
     local body = _M.encode_form(fields)
     if auth_method == AUTH_IN_HEADER then
@@ -99,22 +94,24 @@ end
 --- @treturn string the client authentication method to try first: AUTH_IN_HEADER or AUTH_IN_BODY
 -- @treturn string|nil the fallback method, if the provider may accept it as well
 local function auth_methods(conf, provider)
-    local supported = provider.authMethods -- nil if discovery does not list the methods
     if not conf.clientSecret then
-        return AUTH_IN_BODY -- a public client sends only its client_id
+        return AUTH_IN_BODY, nil -- a public client sends only its client_id
     end
-    local supports_body = contains(supported, AUTH_IN_BODY)
-    if supports_body and not contains(supported, AUTH_IN_HEADER) then
-        return AUTH_IN_BODY
-    end
-    if supports_body or not supported then
+    local supported = provider.authMethods
+    if not supported then -- the discovery document does not list the methods
         return AUTH_IN_HEADER, AUTH_IN_BODY
     end
-    return AUTH_IN_HEADER, nil
+    if not contains(supported, AUTH_IN_BODY) then
+        return AUTH_IN_HEADER, nil
+    end
+    if not contains(supported, AUTH_IN_HEADER) then
+        return AUTH_IN_BODY, nil
+    end
+    return AUTH_IN_HEADER, AUTH_IN_BODY
 end
 
---- Has the provider refused the client's credentials?
-local function refuses_client(response)
+--- Report whether a response says that the client's ID or secret is wrong.
+local function rejects_client_credentials(response)
     if not response or response.status == 200 then
         return false
     end
@@ -122,29 +119,31 @@ local function refuses_client(response)
     return response.status == 401 or code == "invalid_client" or code == "unauthorized_client"
 end
 
---- Return how long a new or refreshed session is valid before the provider is asked again. session.token is the refresh token.
-local function seconds_until_check(conf, session, tokens)
+--- Return after how many seconds the provider must confirm a session again, by a refresh or a recheck.
+local function seconds_until_confirmation(conf, refresh_token, tokens)
     local expires_in = tonumber(tokens.expires_in)
     if not expires_in or expires_in < 1 then
         expires_in = math.huge
     end
-    if session.token then
+    if refresh_token then
         return math.min(expires_in, MAX_REFRESH_SECONDS)
     end
-    return math.max(MIN_RECHECK_SECONDS, math.min(expires_in, conf.recheckAfter or MAX_REFRESH_SECONDS))
+    local recheck_seconds = math.min(expires_in, conf.recheckAfter or MAX_REFRESH_SECONDS)
+    return math.max(MIN_RECHECK_SECONDS, recheck_seconds)
 end
 
 --- @tparam table deps
 --   providers: looks up identity providers and calls their endpoints (provider.lua)
 --   dict: a dict that all workers share
---   proxy: a name that identifies this proxy
+--   proxy: a name that identifies this proxy, which is the nginx of one gateway host
 function _M.new(deps)
     local providers, dict = deps.providers, deps.dict
     local identity = identities.new(providers)
     local self = {}
 
-    --- Return the provider if it is reachable, or else nil. This function probes the JWKS endpoint, because the daemon would notice an
-    -- outage only minutes later. Errors of other endpoints do not count as an outage, because a visitor can provoke them.
+    --- Return the provider if it is reachable, or else nil. The headgate daemon would notice an outage only minutes later, so this
+    -- function probes the JWKS endpoint itself. Errors of the other endpoints do not mark the provider as down: those calls contain
+    -- input from a visitor, such as an authorization code, so a visitor could provoke the errors.
     -- @treturn table|nil
     function self.reach(conf, r)
         local provider = providers.get(conf.provider, r)
@@ -152,17 +151,19 @@ function _M.new(deps)
         if not (provider and provider.authorizationURL) then
             return nil
         end
-        local probed_key, down_key = "oidc probed " .. conf.provider, "oidc down " .. conf.provider
-        -- dict:add succeeds only after the last probe has expired. So one request probes, and all others use the stored result.
+        local probed_key = "oidc probed " .. conf.provider
+        local down_key = "oidc down " .. conf.provider
+        -- probed_key exists during a probe, and then until the next probe is due. dict:add fails while the key exists. So only one
+        -- request probes, and all others read the last result from down_key.
         if dict:add(probed_key, true, PROBE_TIMEOUT) then
             local response, err = providers.call(provider.jwks, r,
                 { method = "GET", timeout = PROBE_TIMEOUT })
             local failure = outage.of_key_set(response, err) -- nil if the provider is up
-            if failure and not dict:get(down_key) then
+            if failure and not dict:get(down_key) then -- log only the start of an outage
                 ngx.log(ngx.ERR, "policy ", conf.policy, ": ", failure.why)
             end
             dict:set(down_key, failure ~= nil)
-            dict:set(probed_key, true, failure and DOWN_SECONDS or UP_SECONDS)
+            dict:set(probed_key, true, failure and PROBE_INTERVAL_WHILE_DOWN or PROBE_INTERVAL_WHILE_UP)
         end
         if dict:get(down_key) then
             return nil
@@ -174,16 +175,16 @@ function _M.new(deps)
     -- not say which is registered for this client. So if the provider rejects the credentials, try the other method, and remember it
     -- if it works.
     local function call_as_client(conf, provider, r, endpoint, fields)
-        local key = "oidc auth method " .. conf.id
+        local working_method_key = "oidc auth method " .. conf.id
         local first, second = auth_methods(conf, provider)
-        if second and dict:get(key) == second then
+        if second and dict:get(working_method_key) == second then
             first, second = second, first
         end
-        local response, err = providers.call(endpoint, r, client_request(conf, first, fields))
-        if second and refuses_client(response) then
-            response, err = providers.call(endpoint, r, client_request(conf, second, fields))
+        local response, err = providers.call(endpoint, r, build_authenticated_request(conf, first, fields))
+        if second and rejects_client_credentials(response) then
+            response, err = providers.call(endpoint, r, build_authenticated_request(conf, second, fields))
             if response and response.status == 200 then
-                dict:set(key, second)
+                dict:set(working_method_key, second)
             end
         end
         return response, err
@@ -215,18 +216,23 @@ function _M.new(deps)
         }
     end
 
-    --- Schedule the next refresh of a session. This proxy refreshes it at `due`, and other proxies at `late`.
+    --- Schedule the next refresh of a session, and return the session.
+    --
+    -- The browser may send its session cookie to several proxies, but a refresh token may be valid only once. So this proxy goes first.
+    -- With seconds = 300, it refreshes after 225 s (session.due), and other proxies only after 300 s (session.late).
     function self.schedule(session, seconds)
         local now = ngx.now()
         session.proxy = deps.proxy
-        session.due = now + seconds * EARLY_REFRESH
+        session.due = now + seconds * EARLY_REFRESH_FRACTION
         session.late = now + seconds
         return session
     end
 
     --- Build a session from the response of the token endpoint.
-    -- @tparam table previous for a refresh, the old session; for a recheck, the old session plus `nonce`; for a new login, only `id`,
-    -- `began` (the start time) and `nonce`
+    -- @tparam table previous depends on where the tokens come from:
+    --   a refresh     the old session
+    --   a recheck     the old session, plus the `nonce` of the redirect
+    --   a new login   only `id`, `began` (the time of the login) and `nonce`
     -- @return the session; or nil and a failure
     function self.session(conf, provider, r, tokens, previous)
         -- Verify the tokens, and collect the user's claims from them and from the userinfo endpoint.
@@ -234,19 +240,21 @@ function _M.new(deps)
         if not user then
             return nil, failure
         end
+        local refresh_token = non_empty_string(tokens.refresh_token) or previous.token
+        -- The field names are part of the session cookie's format.
         local session = {
             id = previous.id,
             began = previous.began,
             checked = math.floor(ngx.now()), -- when the provider last confirmed the user
             claims = user.claims,
-            info = user.info, -- the names of the claims that did not come from the ID token
-            doubted = user.doubted, -- since when the userinfo endpoint has been rejecting the calls, or nil
-            token = non_empty_string(tokens.refresh_token) or previous.token,
+            info = user.extra_claim_names, -- the claims that did not come from the ID token
+            doubted = user.userinfo_rejected_since,
+            token = refresh_token,
             domain = previous.domain, -- the cookie's domain, or nil if it is for one host
         }
-        local seconds = seconds_until_check(conf, session, tokens)
-        if user.retry then -- the userinfo call has failed
-            seconds = math.min(seconds, RETRY_SECONDS)
+        local seconds = seconds_until_confirmation(conf, refresh_token, tokens)
+        if user.should_retry_userinfo then
+            seconds = math.min(seconds, USERINFO_RETRY_SECONDS)
         end
         self.schedule(session, seconds)
         -- Add the tokens that the policy forwards to the backend, and return the session.

@@ -8,23 +8,25 @@ local parser = require "headgate.pdk.cookies"
 local _M = {}
 
 -- Browsers drop a cookie whose name and value have more than 4,096 bytes together.
-local MAX_COOKIE, MAX_PART = 4096, 4000
+local MAX_COOKIE_BYTES = 4096
+local MAX_PART_BYTES = 4000
 local MAX_PARTS = 4
 -- MAX_PARTS cookies can hold this many bytes, even with the longest cookie name.
-local MAX_VALUE = 15000
+local MAX_VALUE_BYTES = 15000
 -- All cookies of a request share one header line. This many bytes of it are reserved for the application's cookies.
 local RESERVED_BYTES = 2048
 -- How many unfinished logins a browser can have on one host.
-local ATTEMPT_SLOTS = 32
+local MAX_OPEN_ATTEMPTS = 32
 -- Clients are hashed onto this many counters, which hand out the attempt IDs.
 local ATTEMPT_COUNTERS = 1024
 -- The Max-Age with which a cookie is deleted.
 local EXPIRE_NOW = 0
 
 --- @tparam number max_header_bytes the longest header line that nginx accepts
--- @treturn number the length of the longest value that a login may store
+-- @treturn number the length of the longest value that a login may store; at least one full cookie
 function _M.capacity(max_header_bytes)
-    return math.max(MAX_PART, math.min(max_header_bytes - RESERVED_BYTES, MAX_VALUE))
+    local available_bytes = math.min(max_header_bytes - RESERVED_BYTES, MAX_VALUE_BYTES)
+    return math.max(MAX_PART_BYTES, available_bytes)
 end
 
 --- Return the full cookie name. Browsers accept the prefixes __Host- and __Secure- only over TLS. __Host- also keeps other hosts from
@@ -39,7 +41,8 @@ function _M.name(spec, r)
     return "__Secure-" .. spec.name
 end
 
--- Return the client's Cookie header. r.sent_cookies holds the original if session cookies were already removed from the request.
+-- Return the Cookie header as the client sent it. The proxy removes session cookies from a request to hide them from the backend. It
+-- then keeps the original header in r.sent_cookies, as a string or as a view of nginx's memory.
 local function cookie_header(r)
     return r.sent_cookies and tostring(r.sent_cookies) or r.get("http_cookie")
 end
@@ -56,7 +59,7 @@ local function join_parts(header, name, first)
     return value
 end
 
---- @treturn table all values that the client sent for the cookie
+--- @treturn table all values that the client sent for the cookie. A browser can hold several cookies with the same name.
 function _M.sent(spec, r)
     local header, name = cookie_header(r), _M.name(spec, r)
     local values = {}
@@ -66,9 +69,10 @@ function _M.sent(spec, r)
     return values
 end
 
-local function split(name, value)
-    -- Leave room for the name, the "=", and two more characters: the count prefix, such as "3.", or the name's suffix, such as "-2".
-    local size = math.min(MAX_PART, MAX_COOKIE - #name - #"=2.")
+local function split_into_parts(name, value)
+    -- A cookie also holds the name, the "=", and two bytes for numbering: "3." in "NAME=3.first", or "-2" in "NAME-2=second".
+    local overhead_bytes = #name + #"=" + 2
+    local size = math.min(MAX_PART_BYTES, MAX_COOKIE_BYTES - overhead_bytes)
     if #value <= size then
         return { value }
     end
@@ -94,7 +98,7 @@ end
 -- @tparam number max_age in seconds; 0 deletes the cookie
 function _M.set(spec, r, value, max_age)
     local name = _M.name(spec, r)
-    local parts = split(name, value)
+    local parts = split_into_parts(name, value)
     add_set_cookie(spec, r, name, parts[1], max_age)
     for number = 2, MAX_PARTS do
         local part_name = name .. "-" .. number
@@ -106,18 +110,20 @@ function _M.set(spec, r, value, max_age)
     end
 end
 
---- Choose the ID of a login attempt, which is part of the name of its cookie. There are only a few
--- IDs, so the cookies of abandoned attempts get overwritten before they make the header too long.
--- A client gets the IDs in turn, so tabs that open at the same time get different ones.
+--- Choose the ID of a login attempt, from "0" to "31".
+--
+-- While the browser is at the provider, a cookie holds the state of the attempt, and this ID is part of the cookie's name. Each client
+-- gets the IDs round-robin. So two tabs that log in at the same time use different cookies. And the 33rd attempt overwrites the cookie
+-- of the first, so abandoned attempts cannot make the Cookie header grow forever.
 -- @tparam table dict shared by the workers
 -- @treturn string
 function _M.next_attempt_id(dict, r)
     local client = r.get("binary_remote_addr") .. r.get("host") .. (r.get("http_user_agent") or "")
-    local counter = "oidc attempts " .. ngx.crc32_long(client) % ATTEMPT_COUNTERS
+    local counter_index = ngx.crc32_long(client) % ATTEMPT_COUNTERS
     -- Start a new counter at a value derived from the clock, so that two gateway hosts rarely hand out the same ID.
-    local start = math.floor(ngx.now() * 1000) % ATTEMPT_SLOTS
-    local count = dict:incr(counter, 1, start) or start
-    return tostring(count % ATTEMPT_SLOTS)
+    local initial_count = math.floor(ngx.now() * 1000) % MAX_OPEN_ATTEMPTS
+    local count = dict:incr("oidc attempts " .. counter_index, 1, initial_count) or initial_count -- incr fails if the dict is full
+    return tostring(count % MAX_OPEN_ATTEMPTS)
 end
 
 return _M

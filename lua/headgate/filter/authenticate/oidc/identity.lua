@@ -1,13 +1,13 @@
 --- Collects a user's claims from the OIDC provider's tokens and userinfo endpoint. If several sources have the same claim, the ID token
 -- wins, then the access token, then userinfo. The result is a `user` table:
 --
---   claims   the merged claims
---   info     the set of claim names that did not come from the ID token
---   doubted  the time since which userinfo has been rejecting the calls, or nil
---   retry    true if userinfo has failed and should be called again soon
+--   claims                   the merged claims
+--   extra_claim_names        the set of claims that did not come from the ID token
+--   userinfo_rejected_since  the time since which userinfo has been rejecting the calls, or nil
+--   should_retry_userinfo    true if userinfo has failed and should be called again soon
 --
--- A session has the first three fields too. A `failure` is a table with the message `why` and the flag `temporary`.
--- `conf` is a policy's OIDC configuration, and `r` is the request. conf.failures is the store that rate-limits invalid tokens.
+-- Errors are returned as a `failure` table. It has the message `why`, and `temporary` is true if a later attempt may succeed.
+-- `conf` is a policy's OIDC configuration, and `r` is the request.
 local find_claim = require("headgate.pdk.claims").find
 local json = require "headgate.filter.authenticate.json"
 local outage = require "headgate.filter.authenticate.oidc.outage"
@@ -16,7 +16,8 @@ local UNKNOWN_KEY = require("headgate.filter.authenticate.provider").UNKNOWN_KEY
 
 local _M = {}
 
-local CALL_TIMEOUT = 10
+local NO_USERINFO_PREFIX = "the userinfo endpoint gives no claims of the user: "
+local CALL_TIMEOUT = 10 -- seconds
 -- How long a session keeps its old userinfo claims while that endpoint rejects the calls.
 local USERINFO_GRACE_SECONDS = 300
 -- These claims describe the token rather than the user, so sessions do not store them.
@@ -27,6 +28,8 @@ local TOKEN_METADATA = {
 -- The claims that may be missing from a signed userinfo response (OpenID Connect Core, section 5.3.2), and from an access token.
 local OPTIONAL_IN_USERINFO = { aud = true, exp = true }
 local OPTIONAL_IN_ACCESS_TOKEN = { sub = true }
+-- providers.verify skips its audience check if it gets no list of audiences.
+local ANY_AUDIENCE = nil
 
 --- Report whether every claim that the policies use is present.
 local function has_required_claims(conf, claims, r)
@@ -40,24 +43,27 @@ end
 
 --- Split the claims of a session by their origin.
 -- @treturn table the claims from the ID token, which only a new ID token can update
--- @treturn table the claims from the access token and from userinfo
+-- @treturn table the extra claims, from the access token and from userinfo
 local function split_claims(session)
+    local extra_claim_names = session.info
     local from_id_token = { sub = session.claims.sub, iss = session.claims.iss }
-    local others = {}
+    local extra_claims = {}
     for name, value in pairs(session.claims) do
-        if session.info[name] then
-            others[name] = value
+        if extra_claim_names[name] then
+            extra_claims[name] = value
         else
             from_id_token[name] = value
         end
     end
-    return from_id_token, others
+    return from_id_token, extra_claims
 end
 
---- Add claims to a user, without overwriting existing ones. email_verified is ignored if it refers to another address than the user's.
+--- Add claims to a user, without overwriting existing ones.
 -- @tparam string|nil email the address to which claims.email_verified refers
 -- @treturn boolean whether any claim was added
-local function add_claims(user, claims, email)
+local function add_extra_claims(user, claims, email)
+    -- Suppose that the ID token names boss@a.test, and userinfo says that ann@a.test is verified. The ID token's address wins, so
+    -- copying email_verified would mark the wrong address as verified.
     if user.claims.email ~= nil and user.claims.email ~= email then
         claims.email_verified = nil
     end
@@ -65,27 +71,29 @@ local function add_claims(user, claims, email)
     for name, value in pairs(claims) do
         if not TOKEN_METADATA[name] and find_claim(user.claims, name) == nil then
             user.claims[name] = value
-            user.info[name] = 1 -- 1 is shorter than true in the session cookie
+            user.extra_claim_names[name] = 1 -- 1 is shorter than true in the session cookie
             added = true
         end
     end
     return added
 end
 
---- Reuse the previous session's userinfo claims after the userinfo call has failed. During an outage, the claims are kept until it
--- ends. If the endpoint rejects the call, they are kept for USERINFO_GRACE_SECONDS.
-local function keep_earlier_claims(user, previous, failure)
-    local rejected_since = previous.doubted
-    if not failure.temporary then
+--- Reuse the previous session's extra claims after the userinfo call has failed. During an outage (such as a timeout or a 503), the
+-- claims are kept until it ends. If the endpoint rejects the call (such as with a 401), they are kept for USERINFO_GRACE_SECONDS.
+local function keep_previous_claims(user, previous, failure)
+    local rejected_since = previous.doubted -- the session cookie stores userinfo_rejected_since under this name
+    local is_rejection = not failure.temporary
+    if is_rejection then
         rejected_since = rejected_since or math.floor(ngx.now())
         if ngx.now() >= rejected_since + USERINFO_GRACE_SECONDS then
             return
         end
     end
-    local _, earlier = split_claims(previous)
-    if add_claims(user, earlier, previous.claims.email) then
-        user.doubted = rejected_since
-        user.retry = true
+    local _, previous_extra_claims = split_claims(previous)
+    local reused_any = add_extra_claims(user, previous_extra_claims, previous.claims.email)
+    if reused_any then
+        user.userinfo_rejected_since = rejected_since
+        user.should_retry_userinfo = true
     end
 end
 
@@ -99,18 +107,16 @@ function _M.new(providers)
     --   nonce   the nonce of the browser redirect; nil if a refresh token was used
     --   claims  the claims of the existing session; nil for a new login
     -- @return the claims about the user; or nil and a failure
-    local function read_id_token(conf, provider, r, token, expected)
+    local function verify_id_token(conf, provider, r, token, expected)
         if type(token) ~= "string" or token == "" then
             return nil, { why = "the ID token is missing" }
         end
         local token_claims, why, status = providers.verify(provider, token, { conf.clientID }, r, conf)
         if not token_claims then
-            return nil, {
-                why = "the ID token is refused: " .. why,
-                -- Only a 401 says that the token itself is bad. Even then an unknown key may be temporary, because key fetches are
-                -- rate-limited.
-                temporary = status ~= 401 or why == UNKNOWN_KEY,
-            }
+            -- The status is 401 for a bad token, and 429 or 503 if the token could not be checked. An unknown signing key also gives
+            -- 401, but the provider may have just added that key, and a later fetch of its keys would find it.
+            local temporary = status ~= 401 or why == UNKNOWN_KEY
+            return nil, { why = "the ID token is refused: " .. why, temporary = temporary }
         elseif expected.nonce and token_claims.nonce ~= expected.nonce then
             return nil, { why = "the ID token has the nonce of another login" }
         elseif token_claims.azp and token_claims.azp ~= conf.clientID then -- azp is the "authorized party"
@@ -130,11 +136,11 @@ function _M.new(providers)
     end
 
     --- Add the claims that the provider puts only into its access token, such as Keycloak's roles.
-    -- The audience of that token is some API, so azp must show that it was issued to this client.
+    -- That token is addressed to some API and not to this client, so its audience is not checked. Its azp and sub must match, if present.
     local function add_access_token_claims(conf, provider, r, token, user)
-        -- The nil stands for the list of accepted audiences, and turns that check off.
-        local token_claims = providers.verify(provider, token, nil, r,
-            { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN })
+        -- conf.failures is the store in which providers.verify counts invalid tokens, to rate-limit them.
+        local options = { failures = conf.failures, optional = OPTIONAL_IN_ACCESS_TOKEN }
+        local token_claims = providers.verify(provider, token, ANY_AUDIENCE, r, options)
         if not token_claims then -- the token is not a valid JWT
             return
         end
@@ -147,12 +153,12 @@ function _M.new(providers)
         for _, name in ipairs(conf.accessTokenClaims) do
             wanted[name] = token_claims[name]
         end
-        add_claims(user, wanted)
+        add_extra_claims(user, wanted)
     end
 
     --- Call the userinfo endpoint, which responds with JSON or with a signed JWT.
     -- @return the claims; or nil and a failure
-    local function read_userinfo(conf, provider, r, token, sub)
+    local function fetch_userinfo(conf, provider, r, token, sub)
         local response, err = providers.call(provider.userinfo, r, {
             method = "GET", headers = { authorization = "Bearer " .. token },
             timeout = CALL_TIMEOUT,
@@ -161,42 +167,44 @@ function _M.new(providers)
         if failure then
             return nil, failure
         end
-        local claims, why = nil, "status " .. response.status
-        if response.status == 200 then
-            claims = json.object(response.body)
+        if response.status ~= 200 then
+            return nil, { why = NO_USERINFO_PREFIX .. "status " .. response.status }
+        end
+        local claims = json.object(response.body)
+        if not claims then
+            -- The body is not JSON, so verify it as a JWT, without any trailing whitespace.
+            local jwt = response.body:match("^%S*")
+            local options = { failures = conf.failures, optional = OPTIONAL_IN_USERINFO }
+            local why
+            claims, why = providers.verify(provider, jwt, { conf.clientID }, r, options)
             if not claims then
-                -- The body is not JSON, so verify it as a JWT, without any trailing whitespace.
-                claims, why = providers.verify(provider, response.body:match("^%S*"),
-                    { conf.clientID }, r,
-                    { failures = conf.failures, optional = OPTIONAL_IN_USERINFO })
+                return nil, { why = NO_USERINFO_PREFIX .. why }
             end
         end
-        if claims and claims.sub == sub then
-            return claims
+        if claims.sub ~= sub then
+            return nil, { why = NO_USERINFO_PREFIX .. "it names another user" }
         end
-        return nil, {
-            why = "the userinfo endpoint gives no claims of the user: "
-                .. (claims and "it names another user" or why),
-        }
+        return claims
     end
 
     --- Add the claims from the userinfo endpoint to a user.
     -- @treturn table|nil a failure, if a login cannot go on without userinfo
     local function add_userinfo(conf, provider, r, token, user, previous)
-        local claims, failure = read_userinfo(conf, provider, r, token, user.claims.sub)
+        local claims, failure = fetch_userinfo(conf, provider, r, token, user.claims.sub)
         if claims then
-            add_claims(user, claims, claims.email)
+            add_extra_claims(user, claims, claims.email)
             return nil
-        elseif previous.claims then
+        end
+        if previous.claims then
             -- The call has failed for an existing session.
-            keep_earlier_claims(user, previous, failure)
+            keep_previous_claims(user, previous, failure)
         elseif not has_required_claims(conf, user.claims, r) then
             -- The call has failed for a new login that lacks needed claims. An outage fails the login. After a rejection, the user
             -- logs in without these claims, and the call is retried soon.
             if failure.temporary then
                 return failure
             end
-            user.retry = true
+            user.should_retry_userinfo = true
         end
         ngx.log(ngx.WARN, "policy ", conf.policy, ": ", failure.why)
         return nil
@@ -204,15 +212,17 @@ function _M.new(providers)
 
     --- Collect the user's claims. This function yields.
     -- @tparam table tokens the response of the token endpoint
-    -- @tparam table previous the old session, if any, plus `nonce` if the tokens came from a browser redirect
+    -- @tparam table previous the state before these tokens. For an existing session, it has the session's fields, such as `claims`.
+    --   If the tokens come from a browser redirect, as in a new login, it has the `nonce` of that redirect.
     -- @return the user; or nil and a failure
     function self.read(conf, provider, r, tokens, previous)
-        local user = { info = {} }
+        local user = { extra_claim_names = {} }
         local failure
-        if not previous.nonce and not tokens.id_token then -- a refresh response may omit the ID token
+        local is_refresh = not previous.nonce
+        if is_refresh and not tokens.id_token then -- a refresh response may omit the ID token
             user.claims = split_claims(previous) -- keep the claims of the old ID token
         else
-            user.claims, failure = read_id_token(conf, provider, r, tokens.id_token, previous)
+            user.claims, failure = verify_id_token(conf, provider, r, tokens.id_token, previous)
         end
         if failure then
             return nil, failure
