@@ -20,13 +20,18 @@ local function parse_provider(provider)
     return provider
 end
 
---- Build an HTTP request for an endpoint of a provider. self.call describes the options.
+--- Build an HTTP request for an endpoint of a provider.
+-- @tparam table endpoint
+--   host, target: the Host header, and the path with its query
+--   to: the server to connect to
+--   internal: true if the policy's internalURL applies
+-- @tparam table options method, and optionally body, timeout (in seconds) and headers (with lower-case names)
 -- @return the upstream and the request for pdk.call, or nil and an error
 local function build_request(endpoint, r, options)
     if not endpoint then
         return nil, "the provider has no such endpoint that may be used"
     end
-    -- endpoint.to names the server to connect to. Its upstream, the list of its addresses, is nil if there are none.
+    -- Look up the server's addresses.
     local upstream = r:upstream(endpoint.to.upstream)
     if not upstream then
         return nil, endpoint.host .. " has no address that may be used"
@@ -36,8 +41,9 @@ local function build_request(endpoint, r, options)
         headers[name] = value
     end
     headers.host = endpoint.host
-    -- An internal endpoint is reached through internalURL, which bypasses the provider's public proxy. Send the header that this proxy
-    -- would add, because many providers build their issuer URL from it and from Host.
+    -- With internalURL, the request goes directly to the provider, and not through the reverse proxy that terminates its public TLS.
+    -- Many providers build their issuer URL from Host and X-Forwarded-Proto. Without this header they would issue tokens for
+    -- "http://login.example" instead of "https://login.example".
     if endpoint.internal then
         headers["x-forwarded-proto"] = "https"
     end
@@ -68,58 +74,61 @@ function _M.new(pdk)
         return (providers:get(name, r.stamp)) -- r.stamp identifies the version of the configuration
     end
 
-    --- Count one failed verification against a client's rate limit.
-    -- @treturn boolean whether the client is still within the limit
-    local function count_failure(store, client)
-        return rate.take(store, client, FAILURE_LIMIT, pdk.now())
+    --- Take one slot of a client's rate limit for failed verifications. `store` is the shared memory with the counters.
+    -- @treturn boolean false if no slot was free
+    local function take_failure_slot(store, rate_key)
+        return rate.take(store, rate_key, FAILURE_LIMIT, pdk.now())
     end
 
-    --- @treturn boolean whether one of the keys has signed the token
-    -- @treturn number how many matching keys failed to verify it
-    local function verify_with_keys(parsed, key_list)
-        local tried = 0
+    --- Verify the signature of a parsed JWT with each key that fits its key ID and algorithm.
+    -- @treturn boolean whether one of the keys has signed the token
+    -- @treturn number how many keys were tried in vain
+    local function verify_with_keys(jwt, key_list)
+        local failed_attempts = 0
         for _, key in ipairs(key_list) do
-            if keys.fits(key, parsed.header) then
-                if keys.verify(key, parsed.header.alg, parsed.signed, parsed.signature) then
-                    return true, tried
+            if keys.fits(key, jwt.header) then
+                if keys.verify(key, jwt.header.alg, jwt.signed, jwt.signature) then
+                    return true, failed_attempts
                 end
-                tried = tried + 1
+                failed_attempts = failed_attempts + 1
             end
         end
-        return false, tried
+        return false, failed_attempts
     end
 
     --- @return nothing if the signature is valid; otherwise the reason and an HTTP status
-    local function check_signature(provider, parsed, r, store)
+    local function signature_error(provider, jwt, r, store)
         -- The rate limit applies to each namespace, key set and client IP. Use only the first 8 bytes of the IP, because an IPv6
         -- client controls a whole /64.
-        local client = "jwt " .. store.namespace .. " " .. provider.keysID
-            .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
-        -- Test the limit by counting a failure and then taking it back. Real failures are counted below.
-        local within_limit = count_failure(store, client)
-        if not within_limit then
+        local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
+        local rate_key = "jwt " .. store.namespace .. " " .. provider.keysID .. client_ip_prefix
+        -- Only failures may use up the limit. So take a slot just to see whether one is free, and give it back at once.
+        if not take_failure_slot(store, rate_key) then
             return "too many invalid tokens came from this address", 429
         end
-        rate.give_back(store, client, FAILURE_LIMIT)
-        local key_list = key_cache.current(provider, r)
-        local valid, tried = verify_with_keys(parsed, key_list)
-        if valid then
+        rate.give_back(store, rate_key, FAILURE_LIMIT)
+
+        local known_keys = key_cache.current(provider, r)
+        local is_valid, failed_attempts = verify_with_keys(jwt, known_keys)
+        if is_valid then
             return
         end
-        -- Count one failure for each key that was tried, because each attempt costs CPU time.
-        for _ = 1, tried do
-            count_failure(store, client)
+        -- Take one slot for each key that was tried, because each attempt costs CPU time.
+        for _ = 1, failed_attempts do
+            take_failure_slot(store, rate_key)
         end
-        -- If no known key matches the token, or the token has no key ID, the provider may have rotated its keys. Fetch them and try
-        -- again. `renewed` is the same table as key_list if nothing new was fetched.
-        if tried == 0 or not parsed.header.kid then
-            local renewed = key_cache.renewed(provider, r)
-            if renewed ~= key_list and verify_with_keys(parsed, renewed) then
+
+        -- If no known key fits the token, or the token has no key ID, the provider may have rotated its keys. Fetch them and try again.
+        local no_known_key_fits = failed_attempts == 0
+        if no_known_key_fits or not jwt.header.kid then
+            local newest_keys = key_cache.renewed(provider, r)
+            local has_new_keys = newest_keys ~= known_keys
+            if has_new_keys and verify_with_keys(jwt, newest_keys) then
                 return
-            elseif not renewed[1] then -- the list is empty
+            elseif #newest_keys == 0 then
                 return "the keys of the issuer are not known yet", 503
-            elseif tried == 0 then
-                count_failure(store, client)
+            elseif no_known_key_fits then
+                take_failure_slot(store, rate_key)
                 return _M.UNKNOWN_KEY, 401
             end
         end
@@ -134,22 +143,23 @@ function _M.new(pdk)
     --   optional: the set of claims that the token may lack, or nil
     -- @return the claims; or nil, a constant error message, and a status: 401, 429 or 503
     function self.verify(provider, text, audiences, r, conf)
-        local parsed, reason = token.parse(text)
-        reason = reason
-            or token.claims_error(parsed.claims, provider.issuer, audiences, ngx.now(), conf.optional)
-        if reason then
-            return nil, reason, 401
+        local jwt, parse_error = token.parse(text)
+        if parse_error then
+            return nil, parse_error, 401
         end
-        local status
-        reason, status = check_signature(provider, parsed, r, conf.failures)
+        local claims_error = token.claims_error(jwt.claims, provider.issuer, audiences, ngx.now(), conf.optional)
+        if claims_error then
+            return nil, claims_error, 401
+        end
+        local reason, status = signature_error(provider, jwt, r, conf.failures)
         if reason then
             return nil, reason, status
         end
-        return parsed.claims
+        return jwt.claims
     end
 
     --- Send a request to an endpoint of a provider. This function yields.
-    -- @tparam table options method, and optionally body, timeout (in seconds) and headers (with lower-case names)
+    -- build_request describes `endpoint` and `options`.
     -- @return the response with status, headers and body; or nil and an error
     function self.call(endpoint, r, options)
         local upstream, request_or_error = build_request(endpoint, r, options)

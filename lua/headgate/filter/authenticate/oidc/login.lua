@@ -1,20 +1,21 @@
---- The authorization code flow (OpenID Connect Core, section 3.1) with PKCE (RFC 7636).
+--- Logs a user in with the authorization code flow (OpenID Connect Core, section 3.1) and PKCE (RFC 7636).
 --
--- The proxy stores nothing about a login attempt. The attempt is encrypted ("sealed") into the `state` parameter, and a small cookie
--- for each attempt ties it to the browser. So any gateway host can finish a login, and browser tabs do not interfere with each other.
+-- For example, a browser without a session requests /cart:
+--   1. `begin` creates a login attempt, and redirects the browser to the identity provider.
+--   2. The user signs in, and the provider redirects the browser to /.headgate/callback (page.CALLBACK) with an authorization code.
+--   3. `finish` exchanges the code for tokens, sets the session cookie, and redirects the browser to /cart.
 --
--- A "recheck" is the same flow with prompt=none. It confirms an existing session that has no refresh token.
+-- The proxy stores nothing about an attempt. The attempt travels encrypted in the `state` parameter, and a small cookie for each
+-- attempt ties it to the browser. So any gateway host can finish a login, and browser tabs do not interfere with each other.
 --
--- `conf` is a policy's OIDC configuration, and `r` is the request. A `failure` has a message (`why`), and optionally the flag
--- `temporary`, an HTTP `status`, and the provider's error `code` and `description`.
+-- `recheck` starts the same flow with prompt=none, to confirm an existing session that has no refresh token.
 --
--- The module `clients` has plain helper functions, while `client` (in _M.new) is the object that sends requests to the provider.
--- page.origin(r) is the request's origin, such as "https://shop.example", and page.CALLBACK is the path of the redirect URI.
+-- In all functions, `conf` is a policy's OIDC configuration, and `r` is the request.
 local base64url = require "headgate.filter.authenticate.base64url"
 local claims = require "headgate.pdk.claims"
-local clients = require "headgate.filter.authenticate.oidc.client"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local crypto = require "headgate.pdk.crypto"
+local oauth = require "headgate.filter.authenticate.oidc.client"
 local page = require "headgate.filter.authenticate.oidc.page"
 local rate = require "headgate.pdk.rate"
 local seal = require "headgate.filter.authenticate.oidc.seal"
@@ -25,8 +26,8 @@ local _M = {}
 
 local ATTEMPT_SECONDS = 900
 -- The longest path to return to after the login. It is sent inside `state`, and providers limit the length of their URLs.
-local MAX_TARGET = 1800
-local RETRY_AFTER = 10
+local MAX_TARGET_BYTES = 1800
+local RETRY_AFTER_SECONDS = 10
 -- If the provider is unavailable during a recheck, the recheck is repeated after this time.
 local POSTPONE_SECONDS = 60
 -- Each warning about the provider's setup is logged at most this often for a policy.
@@ -62,10 +63,10 @@ local function return_target(r)
         return ("%%%02X"):format(c:byte())
     end)
     -- If the target is too long, drop its query. If it is still too long, return to "/".
-    if #target > MAX_TARGET then
+    if #target > MAX_TARGET_BYTES then
         target = target:match("^[^?]*")
     end
-    if #target > MAX_TARGET or target:sub(1, 1) ~= "/" then
+    if #target > MAX_TARGET_BYTES or target:sub(1, 1) ~= "/" then
         return "/"
     end
     return target
@@ -82,8 +83,8 @@ local function quote_for_log(description)
     return ' (the provider says "' .. sanitized .. '")'
 end
 
---- Return the scopes that an attempt requests, separated by spaces. conf.fallbackScopes lists alternatives that are tried in turn if the
--- provider rejects the normal scopes, and attempt.fallback is the index of the current alternative.
+--- Return the scopes that an attempt requests, separated by spaces. The first attempt requests conf.scopes. If the provider rejects
+-- them, the second attempt has fallback = 1 and requests conf.fallbackScopes[1], and so on.
 local function scopes_of(conf, provider, attempt)
     local scopes = conf.scopes
     if attempt.fallback and conf.fallbackScopes then
@@ -105,9 +106,10 @@ local function scopes_of(conf, provider, attempt)
     return scopes
 end
 
---- @treturn number|nil the entry of conf.fallbackScopes to try after a callback, if the provider
---   has refused the scopes. Cognito puts invalid_scope into the description.
-local function next_fallback(conf, attempt, args)
+--- If the provider has rejected the scopes of an attempt, return the index of the next entry of conf.fallbackScopes. Return nil if the
+-- provider has not rejected them, or if no entry is left. `args` are the query arguments of the callback.
+local function next_fallback_index(conf, attempt, args)
+    -- Amazon Cognito puts the error code into the description.
     local refused = args.error == "invalid_scope" or args.error_description == "invalid_scope"
     local index = (attempt.fallback or 0) + 1
     if refused and conf.fallbackScopes and conf.fallbackScopes[index] then
@@ -151,7 +153,7 @@ function _M.new(deps)
         end
         local provider = client.reach(conf, r) -- nil if the provider is down
         if not provider then
-            return r:answer(503, "auth-unavailable", RETRY_AFTER)
+            return r:answer(503, "auth-unavailable", RETRY_AFTER_SECONDS)
         end
         local attempt = {
             id = cookies.next_attempt_id(deps.dict, r),
@@ -163,25 +165,28 @@ function _M.new(deps)
             recheck = options.session and options.session.id, -- the ID of the session to recheck
             fallback = options.fallback,
         }
-        -- `parameters` are extra query parameters for the provider. conf.loginHint names the claim that identifies the user's account.
-        local parameters = conf.parameters
+        local extra_query = conf.parameters -- more parameters for the provider, already URL-encoded
         local prompt, login_hint
         if options.session then
             prompt = "none"
+            -- conf.loginHint names the claim that identifies the user's account.
             login_hint = conf.loginHint and claims.text(options.session.claims[conf.loginHint])
-            parameters = conf.recheckParameters
+            extra_query = conf.recheckParameters
         end
         cookies.set(attempt_cookie(attempt), r, attempt.browser, ATTEMPT_SECONDS)
-        return page.redirect(r, clients.url(provider.authorizationURL, {
-            { "response_type", "code" }, { "client_id", conf.clientID },
+        return page.redirect(r, oauth.url(provider.authorizationURL, {
+            { "response_type", "code" },
+            { "client_id", conf.clientID },
             { "redirect_uri", origin .. page.CALLBACK },
             { "scope", scopes_of(conf, provider, attempt) },
             -- Encrypt the attempt. The second argument binds it to this policy and host.
             { "state", seal.encrypt(conf.secret, sessions.associated_data(conf, r, "state"), attempt) },
-            { "nonce", attempt.nonce }, { "code_challenge_method", "S256" },
+            { "nonce", attempt.nonce },
+            { "code_challenge_method", "S256" },
             { "code_challenge", base64url.encode(crypto.digest("sha256", attempt.verifier)) },
-            { "prompt", prompt }, { "login_hint", login_hint },
-        }, parameters))
+            { "prompt", prompt },
+            { "login_hint", login_hint },
+        }, extra_query))
     end
 
     --- Begin a login that returns to the URL of the request.
@@ -191,7 +196,8 @@ function _M.new(deps)
 
     --- Ask the provider, without showing a page, whether the user of a session is still signed in.
     function self.recheck(conf, r, session)
-        -- Record when the recheck began, so that the session can be suspended if the browser never comes back.
+        -- session.asked is the time at which the first unfinished recheck began. Some providers never send a deleted user back, so
+        -- the session is suspended if a recheck stays unfinished for too long.
         if not session.asked then
             session.asked = ngx.time()
             update_cookie(conf, r, session)
@@ -200,19 +206,25 @@ function _M.new(deps)
     end
 
     --- Show and log why a login has failed. This never redirects, to avoid a redirect loop.
+    -- @tparam table failure
+    --   why: the message; all other fields are optional
+    --   temporary: true if the provider has an outage
+    --   status: the HTTP status to respond with, if the browser or the user has caused the failure
+    --   code, description: the provider's OAuth error
     local function show_failure(conf, r, attempt, failure)
         local why, origin = failure.why, page.origin(r)
         if failure.code then
-            -- Append the advice, with its {placeholders} filled in.
-            why = why .. "; " .. (ADVICE[failure.code] or DEFAULT_ADVICE):gsub("{(%l+)}", {
+            local advice_template = ADVICE[failure.code] or DEFAULT_ADVICE
+            local advice = advice_template:gsub("{(%l+)}", {
                 client = "the client " .. conf.clientID, callback = origin .. page.CALLBACK,
                 scopes = scopes_of(conf, deps.providers.get(conf.provider, r) or {}, attempt),
             })
+            why = why .. "; " .. advice
         end
         deps.count_login(conf, "failed")
-        -- Only failures that the client has caused carry a status. All others are the operator's concern, and are logged as errors.
-        ngx.log(failure.status and ngx.INFO or ngx.ERR, "policy ", conf.policy,
-            ": a login has failed: ", why, quote_for_log(failure.description))
+        local is_caused_by_user = failure.status ~= nil
+        local log_level = is_caused_by_user and ngx.INFO or ngx.ERR
+        ngx.log(log_level, "policy ", conf.policy, ": a login has failed: ", why, quote_for_log(failure.description))
         local default_status = failure.temporary and 503 or 502
         local sentence = why:gsub("^%l", string.upper) .. "."
         local link = { "Try again", origin .. attempt.target }
@@ -222,23 +234,26 @@ function _M.new(deps)
     --- Validate the callback's query arguments, and exchange the authorization code for tokens.
     -- @return the response of the token endpoint; or nil and a failure
     local function exchange_code(conf, provider, r, attempt, args)
-        if not (provider and provider.token) then
+        local token_endpoint = provider and provider.token
+        if not token_endpoint then
             return nil, { why = "the endpoints of the provider are not known yet", temporary = true }
         elseif args.iss and args.iss ~= provider.issuer then -- RFC 9207
             return nil, { why = "the answer comes from another provider", status = 400 }
         elseif type(args.code) ~= "string" then
-            local code = clients.sanitize_error_code(args.error)
+            local error_code = oauth.sanitize_error_code(args.error)
             return nil, {
-                why = "the provider answers " .. code, code = code,
+                why = "the provider answers " .. error_code,
+                code = error_code,
                 description = args.error_description,
-                status = code == "access_denied" and 403 or nil, temporary = OUTAGE_CODES[code],
+                status = error_code == "access_denied" and 403 or nil,
+                temporary = OUTAGE_CODES[error_code],
             }
         end
-        -- conf.failures holds the counters of the rate limit. Only failed exchanges count, so test the limit by taking a slot and
-        -- giving it back, and take the slot for good after a failure.
-        -- The limit applies per client IP. Only the first 8 bytes count, because an IPv6 client controls a whole /64.
-        local rate_key = "oidc " .. conf.policy .. " " .. conf.id
-            .. unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
+        -- The rate limit applies per client IP. Only the first 8 bytes count, because an IPv6 client controls a whole /64.
+        local client_ip_prefix = unmap_ipv4(r.get("binary_remote_addr")):sub(1, 8)
+        local rate_key = "oidc " .. conf.policy .. " " .. conf.id .. client_ip_prefix
+        -- Only failed exchanges may use up the limit. So take a slot just to see whether one is free, and give it back at once.
+        -- conf.failures is the shared store that holds the counters.
         if not rate.take(conf.failures, rate_key, BAD_CODE_LIMIT, deps.now()) then
             return nil, { why = "too many logins from this address have failed", status = 429 }
         end
@@ -288,13 +303,13 @@ function _M.new(deps)
     --- Handle the callback of a recheck that did not confirm the user. If the provider has an outage, the session continues. Otherwise
     -- the session ends, and a normal login starts.
     -- @tparam table|nil session nil if it has ended in the meantime
-    local function recheck_failed(conf, r, attempt, session, failure)
+    local function handle_failed_recheck(conf, r, attempt, session, failure)
         ngx.log(failure.temporary and ngx.WARN or ngx.INFO, "policy ", conf.policy,
             ": a session is not confirmed: ", failure.why, quote_for_log(failure.description))
         if session and failure.temporary then
             session.asked = nil -- no recheck is in progress any more
-            local postponed = client.schedule(session, POSTPONE_SECONDS) -- the session, with a new time for its next check
-            local cookie_updated = update_cookie(conf, r, postponed)
+            client.schedule(session, POSTPONE_SECONDS) -- sets the time of the session's next recheck
+            local cookie_updated = update_cookie(conf, r, session)
             if cookie_updated then
                 return page.redirect(r, page.origin(r) .. attempt.target)
             end
@@ -306,8 +321,9 @@ function _M.new(deps)
 
     --- @treturn table|nil the session that an attempt rechecks, unless it has ended
     local function rechecked_session(conf, r, attempt)
-        local session = attempt.recheck and sessions.read(conf, r)
-        if session and session.id == attempt.recheck and not deps.logout.is_logged_out(conf, session) then
+        local session_id = attempt.recheck -- nil for a new login
+        local session = session_id and sessions.read(conf, r)
+        if session and session.id == session_id and not deps.logout.is_logged_out(conf, session) then
             return session
         end
         return nil
@@ -317,7 +333,7 @@ function _M.new(deps)
     local function complete_attempt(conf, r, attempt, args)
         local rechecked = rechecked_session(conf, r, attempt)
         -- If the provider has refused the scopes, start again with the next set of scopes.
-        local fallback = next_fallback(conf, attempt, args)
+        local fallback = next_fallback_index(conf, attempt, args)
         if fallback then
             return redirect_to_provider(conf, r,
                 { target = attempt.target, session = rechecked, fallback = fallback })
@@ -327,38 +343,39 @@ function _M.new(deps)
         local session
         if tokens then
             -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
-            local previous = rechecked or { id = seal.random(12), began = ngx.time() }
-            -- The last argument is `previous` plus the expected nonce. The metatable adds the nonce without changing `previous`.
-            session, failure = client.session(conf, provider, r, tokens,
-                setmetatable({ nonce = attempt.nonce }, { __index = previous }))
+            local base_session = rechecked or { id = seal.random(12), began = ngx.time() }
+            -- client.session verifies the tokens and builds the new session. It reads the expected nonce from the base session, so
+            -- pass a view that adds this field.
+            local base_with_nonce = setmetatable({ nonce = attempt.nonce }, { __index = base_session })
+            session, failure = client.session(conf, provider, r, tokens, base_with_nonce)
         end
         if not session and attempt.recheck then
-            return recheck_failed(conf, r, attempt, rechecked, failure)
+            return handle_failed_recheck(conf, r, attempt, rechecked, failure)
         elseif not session then
             return show_failure(conf, r, attempt, failure)
         end
         warn_about_setup(conf, r, session)
         -- Encrypt the session for its cookie. This fails if the result is too large.
-        local value, length = sessions.seal_new(conf, r, session)
-        if not value then
+        local cookie_value, length = sessions.seal_new(conf, r, session)
+        if not cookie_value then
             return show_failure(conf, r, attempt, { why = ("the session takes %d bytes, and the limit is "
                 .. "%d; forward fewer claims or tokens, have the provider send fewer groups, or "
-                .. "raise http.largeHeaderBufferSize"):format(length, conf.capacity) })
+                .. "raise http.largeHeaderBufferSize"):format(length, conf.max_cookie_bytes) })
         end
         if not rechecked then
             count_success(conf, session)
         end
-        sessions.send(conf, r, session, value)
+        sessions.send(conf, r, session, cookie_value)
         -- A standard OIDC logout needs the ID token as id_token_hint, so store it in a cookie.
-        -- If conf.logout is set, the provider has a logout of its own kind, which does not need it.
-        if provider.endSessionURL and not conf.logout then
-            sessions.send_hint(conf, r, session, value, tokens.id_token)
+        local custom_logout = conf.logout -- set for providers with a non-standard logout
+        if provider.endSessionURL and not custom_logout then
+            sessions.send_id_token(conf, r, session, cookie_value, tokens.id_token)
         end
         return page.redirect(r, page.origin(r) .. attempt.target)
     end
 
     --- Handle the callback of an attempt, after checking that it comes from the browser that started the attempt.
-    local function resume_attempt(conf, r, attempt, args)
+    local function handle_callback(conf, r, attempt, args)
         local cookie = attempt_cookie(attempt)
         local same_browser = false
         for _, value in ipairs(cookies.sent(cookie, r)) do
@@ -367,7 +384,9 @@ function _M.new(deps)
         if same_browser and ngx.time() < attempt.ends then
             cookies.set(cookie, r, "", 0) -- delete the attempt's cookie
             return complete_attempt(conf, r, attempt, args)
-        elseif sessions.read(conf, r) then -- the Back button, or a tab that was left open
+        end
+        -- The attempt is not valid, but the user may be logged in anyway, for example after pressing the Back button.
+        if sessions.read(conf, r) then
             return page.redirect(r, page.origin(r) .. attempt.target)
         end
         return show_failure(conf, r, attempt, {
@@ -384,7 +403,7 @@ function _M.new(deps)
             for _, conf in ipairs(confs) do
                 local attempt = seal.decrypt(conf.secret, sessions.associated_data(conf, r, "state"), args.state)
                 if attempt then
-                    return resume_attempt(conf, r, attempt, args)
+                    return handle_callback(conf, r, attempt, args)
                 end
             end
         end

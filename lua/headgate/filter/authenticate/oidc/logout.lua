@@ -2,7 +2,7 @@
 --
 -- Sessions live only in cookies, so a logout also puts the session ID on a revocation list, conf.logouts. The gateway hosts that form
 -- a high-availability group send each other these entries. `conf` is a policy's OIDC configuration, and `r` is the request.
-local clients = require "headgate.filter.authenticate.oidc.client"
+local oauth = require "headgate.filter.authenticate.oidc.client"
 local page = require "headgate.filter.authenticate.oidc.page"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
@@ -10,18 +10,20 @@ local _M = {}
 
 local LOGGED_OUT_TITLE = "Logged out"
 local KEY_PREFIX = "oidc ended "
+-- The type of the messages in which gateway hosts send each other logouts.
+local MESSAGE_TYPE = "LOGIN"
 
 --- Report whether a key belongs to the revocation list. Other hosts send logouts and refreshed sessions in the same kind of message.
 function _M.is_revocation_key(key)
     return key:sub(1, #KEY_PREFIX) == KEY_PREFIX
 end
 
---- The revocation list has a quota for each Kubernetes namespace. Release 0.3 did not record the namespace, so its logouts are stored
--- under this name. Keys are unique across namespaces, so every policy still finds them.
+--- Each entry of the revocation list counts against the quota of a Kubernetes namespace. Release 0.3 did not record the namespace of a
+-- logout, so its logouts count against this placeholder. The namespace is not part of the key, so every policy still finds them.
 _M.UNKNOWN_NAMESPACE = "release-0.3"
 
---- After an upgrade, copy the logouts of release 0.3 from its shared dict to the revocation list. In that dict, the logins of any
--- namespace could evict them.
+--- After an upgrade, copy the logouts of release 0.3 to the revocation list. Release 0.3 kept them in `dict`, together with other login
+-- data. They are not safe there: if many logins fill the dict, it evicts old entries, and a session that was logged out is valid again.
 -- @tparam table stores opens the shared-memory stores (shared/store.lua)
 function _M.import_old_logouts(dict, stores)
     for _, key in ipairs(dict:get_keys(0)) do -- 0 means all keys
@@ -59,7 +61,7 @@ local function provider_logout_url(conf, provider, r, id_token)
         -- defaults to the root of this host.
         local origin = custom.needsReturn and page.origin(r)
         local root_url = origin and origin .. "/"
-        return clients.url(custom.url, {
+        return oauth.url(custom.url, {
             { "client_id", conf.clientID },
             { custom.returnParameter, conf.afterLogout or root_url },
         })
@@ -68,7 +70,7 @@ local function provider_logout_url(conf, provider, r, id_token)
     elseif not provider.endSessionURL then
         return conf.afterLogout
     end
-    return clients.url(provider.endSessionURL, {
+    return oauth.url(provider.endSessionURL, {
         { "client_id", conf.clientID }, { "id_token_hint", id_token },
         { "post_logout_redirect_uri", conf.afterLogout },
     })
@@ -104,29 +106,31 @@ function _M.new(deps)
             conf.logouts:set(key, true, conf.lifetime)
             deps.dict:set(key, true, conf.lifetime) -- where release 0.3 looks after a downgrade
             if deps.group then
-                -- Send the entry to the other hosts. "LOGIN" is the message type, and the value is the namespace whose quota it uses.
-                deps.group:copy("LOGIN", key, conf.logouts.namespace, conf.lifetime)
+                -- Send the entry to the other hosts. Its value tells them which namespace's quota it counts against.
+                deps.group:copy(MESSAGE_TYPE, key, conf.logouts.namespace, conf.lifetime)
             end
         end
     end
 
     --- Log out from one OIDC configuration.
-    -- @treturn string|false|nil the URL to redirect to; false if the provider is down; nil if there is no redirect
+    -- @treturn string|nil the URL to redirect to, if there is one
+    -- @treturn boolean|nil true if the provider is down, so that the user stays logged in there
     local function log_out(conf, r)
         local session = sessions.read(conf, r)
-        -- The provider's logout needs the ID token, which is stored in a second cookie, the "hint".
-        local id_token = sessions.read_hint(conf, r, session)
+        -- The provider's logout needs the ID token as id_token_hint. A second cookie stores it for this purpose.
+        local id_token = sessions.read_id_token(conf, r, session)
         if not session and not id_token then
             return nil
         end
         self.end_session(conf, r, session)
         local provider = deps.client.reach(conf, r)
-        if not provider then -- the provider is unreachable
-            return false -- keep the "hint" cookie with the ID token, so the user can retry
+        if not provider then
+            return nil, true -- keep the cookie with the ID token, so the user can retry
         end
-        sessions.delete(conf, r, "hint")
-        if session and session.token then -- session.token is the refresh token
-            deps.client.revoke(conf, provider, r, session.token)
+        sessions.delete(conf, r, "hint") -- the cookie with the ID token
+        local refresh_token = session and session.token
+        if refresh_token then
+            deps.client.revoke(conf, provider, r, refresh_token)
         end
         return provider_logout_url(conf, provider, r, id_token)
     end
@@ -139,18 +143,16 @@ function _M.new(deps)
                 { "Log out", page.LOGOUT }) -- the text and URL of a link
         end
         -- Log out from every configuration. The browser can follow only one redirect, so use the first URL.
-        local url, provider_down
+        local redirect_url, is_any_provider_down
         for _, conf in ipairs(confs) do
-            local next_url = log_out(conf, r)
-            url = url or next_url
-            if next_url == false then
-                provider_down = true
-            end
+            local url, is_provider_down = log_out(conf, r)
+            redirect_url = redirect_url or url
+            is_any_provider_down = is_any_provider_down or is_provider_down
         end
-        -- A script cannot follow a redirect to the provider.
-        if url and not page.is_subresource(r) then
-            return page.redirect(r, url)
-        elseif provider_down then
+        -- A request that a script has sent cannot follow a redirect to the provider.
+        if redirect_url and not page.is_subresource(r) then
+            return page.redirect(r, redirect_url)
+        elseif is_any_provider_down then
             return page.show(r, 200, LOGGED_OUT_TITLE, "You are logged out of this site. The provider does not "
                 .. "answer, so you may still be logged in there.", { "Try again", page.LOGOUT }) -- the text and URL of a link
         end

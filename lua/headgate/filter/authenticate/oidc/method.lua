@@ -1,28 +1,27 @@
 --- The OIDC authentication method. It accepts browsers that have a session cookie, and redirects other browsers to the identity
 -- provider. `conf` is a policy's OIDC configuration, and `r` is the request.
 --
--- A session is confirmed periodically: with its refresh token, or else by a "recheck", a silent redirect to the provider.
--- session.late is the deadline for the next confirmation, and session.began is the time of the login.
+-- A request passes through these functions:
+--   1. withhold_sessions removes the session cookie, so that the backend does not see it. It saves the Cookie header in r.sent_cookies.
+--   2. identify returns the user's claims, from the worker's cache or by decrypting the cookie. From time to time the provider must
+--      confirm the session: through its refresh token, or else through a "recheck", a silent redirect to the provider and back.
+--   3. Without a valid session, sign_in redirects a page load to the provider, and refuse supplies the 401 for any other request.
 --
--- Each worker caches decrypted sessions. r.stamp is the version of the proxy's configuration; a new version invalidates the cache.
---
--- For each request, withhold_sessions first hides the session cookie from the backend. identify then returns the user's claims.
--- Without a valid session, sign_in redirects a page load to the provider, and refuse supplies the 401 for any other request.
 -- docs/design/login.md explains the design, and docs/internals/pdk.md describes the hooks.
 local base64url = require "headgate.filter.authenticate.base64url"
-local clients = require "headgate.filter.authenticate.oidc.client"
+local oauth = require "headgate.filter.authenticate.oidc.client"
 local cookies = require "headgate.pdk.cookies"
 local credentials = require "headgate.pdk.credentials"
 local forbidden = require "headgate.filter.authenticate.oidc.forbidden"
-local logins = require "headgate.filter.authenticate.oidc.login"
-local logouts = require "headgate.filter.authenticate.oidc.logout"
+local login_flow = require "headgate.filter.authenticate.oidc.login"
+local logout_flow = require "headgate.filter.authenticate.oidc.logout"
 local memory = require "headgate.pdk.memory"
 local page = require "headgate.filter.authenticate.oidc.page"
 local providers = require "headgate.filter.authenticate.provider"
 local recheck = require "headgate.filter.authenticate.oidc.recheck"
-local refreshes = require "headgate.filter.authenticate.oidc.refresh"
+local refresh_flow = require "headgate.filter.authenticate.oidc.refresh"
 local sessions = require "headgate.filter.authenticate.oidc.session"
-local tokens = require "headgate.filter.authenticate.oidc.tokens"
+local forwarded_tokens = require "headgate.filter.authenticate.oidc.tokens"
 
 local max, min = math.max, math.min
 
@@ -34,7 +33,7 @@ local CACHE_TTL = 5
 -- The shorter cache time for a session whose refresh is overdue.
 local OVERDUE_CACHE_TTL = 1
 -- An encrypted cookie begins with a random nonce, so its first characters serve as the cache key.
-local KEY_LENGTH = 16
+local CACHE_KEY_LENGTH = 16
 
 -- Add the derived fields to a configuration. entry.policy is the policy's name, and conf.key is the encryption key of the cookies.
 local function prepare_conf(pdk, conf, entry)
@@ -43,15 +42,15 @@ local function prepare_conf(pdk, conf, entry)
     conf.policy = entry.policy
     conf.secret = assert(base64url.decode(conf.key))
     sessions.prepare(conf, pdk.max_header_bytes)
-    conf.scope = conf.key .. conf.id .. conf.policy -- identifies this configuration in the cache
-    -- The end of the cookie's name. A short string is faster to search for, and open_session checks the full name.
-    conf.marker = conf.id:sub(-6) .. "="
+    conf.identity = conf.key .. conf.id .. conf.policy -- identifies this configuration in the cache
+    -- The end of the cookie's name. A short string is faster to search for, and sessions.read checks the full name.
+    conf.cookie_name_suffix = conf.id:sub(-6) .. "="
 end
 
 --- Return the cache key for a Cookie header, or nil if the header has no session cookie for this configuration.
 local function cache_key(conf, header)
-    local _, last = header:find(conf.marker, 1, true)
-    return last and header:sub(last + 1, last + KEY_LENGTH)
+    local _, equals_sign_at = header:find(conf.cookie_name_suffix, 1, true)
+    return equals_sign_at and header:sub(equals_sign_at + 1, equals_sign_at + CACHE_KEY_LENGTH)
 end
 
 --- Return the claims for a request. trustEmail is applied here and is not stored in the cookie, so removing it from a policy also
@@ -70,8 +69,8 @@ local function explain(conf)
         conf.expectsRefresh and "by refresh token" or "by a redirect at page loads")
 end
 
--- The router's fast path ("early") cannot add request headers, so it is unavailable if tokens are forwarded.
-local function is_early(conf)
+-- Report whether the router may run this method itself, which is faster. It cannot add the request headers for forwarded tokens.
+local function supports_fast_path(conf)
     return not conf.forwardTokens
 end
 
@@ -84,8 +83,10 @@ end
 function _M.new(pdk)
     -- The dependencies that the login, logout and refresh modules share. deps.client sends the requests to the identity provider.
     local deps = {
-        providers = providers.new(pdk), dict = ngx.shared.headgate_logins,
-        now = pdk.now, group = pdk.group,
+        providers = providers.new(pdk),
+        dict = ngx.shared.headgate_logins,
+        now = pdk.now,
+        group = pdk.group, -- sends data to the other gateway hosts
         defer = pdk.defer,
         proxy = base64url.encode(pdk.sign("oidc proxy"):sub(1, 6)), -- a short name of this proxy, the same in all its workers
     }
@@ -95,19 +96,21 @@ function _M.new(pdk)
     function deps.count_missing_refresh_token(conf)
         pdk.counter("missing_refresh_tokens_total", conf.policy)()
     end
-    deps.client = clients.new(deps)
-    deps.logout = logouts.new(deps)
-    local login = logins.new(deps)
+    deps.client = oauth.new(deps)
+    deps.logout = logout_flow.new(deps)
+    local login = login_flow.new(deps)
     local logout = deps.logout
-    local refresh = refreshes.new(deps)
+    local refresh = refresh_flow.new(deps)
+    -- This worker's decrypted sessions. Each entry is tied to r.stamp, the version of the proxy's configuration, so a configuration
+    -- change invalidates the cache.
     local cache = memory.new(pdk.now)
-    -- The last cache hit of withhold_sessions, which identify reuses. It is not stored in the request, because one more field would
-    -- enlarge every request table.
-    local last_request, last_cached
+    -- withhold_sessions and identify look up the same session, one after the other. To save the second lookup, withhold_sessions leaves
+    -- its cache hit here. A field in the request would also work, but it would enlarge every request table.
+    local last_hit_request, last_hit_entry
 
     --- Decrypt the request's session, refresh or recheck it if that is due, and cache the result.
     -- @return the claims; true if a response was sent; nil if the request has no valid session
-    local function open_session(conf, r, key)
+    local function load_session(conf, r, key)
         local session = sessions.read(conf, r)
         if not session or logout.is_logged_out(conf, session) then
             return nil
@@ -119,22 +122,26 @@ function _M.new(pdk)
         elseif verdict == recheck.REFUSE then
             return nil
         end
-        -- A session with a refresh token is renewed when it is due. `current` becomes nil if the provider has ended it.
-        local current = session
-        local old_deadline = session.late
+        local old_deadline = session.late -- the latest time for the next refresh, which every refresh moves forward
+        local newest_session = session
         if ngx.now() >= refresh.due(session) then
-            current = refresh.renew(conf, r, session)
+            newest_session = refresh.renew(conf, r, session)
+        end
+        if not newest_session then -- the provider has ended the session
+            return nil
         end
         -- Prepare the tokens that are forwarded to the backend. If the session lacks one of them, the user must log in again.
-        local tokens_ready = current and tokens.offer(conf, current)
-        if not tokens_ready then
+        local has_all_tokens = forwarded_tokens.offer(conf, newest_session)
+        if not has_all_tokens then
             return nil
-        elseif current.late ~= old_deadline then
-            -- The session was refreshed. Do not cache it, so that every request with the old cookie gets the new one.
-            return claims_of(conf, current)
+        end
+        local was_refreshed = newest_session.late ~= old_deadline
+        if was_refreshed then
+            -- Do not cache the session. Other requests with the old cookie must also reach refresh.renew, which sends the new cookie.
+            return claims_of(conf, newest_session)
         end
         local header = tostring(r.sent_cookies)
-        local claims = claims_of(conf, current)
+        local claims = claims_of(conf, newest_session)
         local now = ngx.now()
         -- The cache entry must expire before the session ends or needs its next refresh.
         local until_end = session.began + conf.lifetime - now
@@ -145,8 +152,12 @@ function _M.new(pdk)
         local seconds = min(CACHE_TTL, until_end, until_refresh)
         local estimated_bytes = 2 * #header
         cache:set(key, r.stamp, {
-            header = header, other_cookies = cookies.without_sessions(header), claims = claims,
-            scope = conf.scope, host = r.get("host"), scheme = r:scheme(),
+            header = header,
+            other_cookies = cookies.without_sessions(header), -- the Cookie header for the backend
+            claims = claims,
+            conf_identity = conf.identity,
+            host = r.get("host"),
+            scheme = r:scheme(),
             recheck_due = recheck.is_due(session),
         }, max(0, seconds), estimated_bytes)
         return claims
@@ -155,17 +166,17 @@ function _M.new(pdk)
     --- Report whether a cached session is valid for this request. The configuration, host and scheme must be the same, and a page load
     -- must not skip a recheck that is due.
     local function cache_entry_applies(cached, conf, r)
-        if cached.scope ~= conf.scope or cached.host ~= r.get("host") or cached.scheme ~= r:scheme() then
+        if cached.conf_identity ~= conf.identity or cached.host ~= r.get("host") or cached.scheme ~= r:scheme() then
             return false
         end
         local must_recheck = cached.recheck_due and recheck.is_page_load(r)
         return not must_recheck
     end
 
-    -- Return the same results as open_session, but try the cache first. withhold_sessions has already run for this request.
+    -- Return the same results as load_session, but try the cache first. withhold_sessions has already run for this request.
     local function identify(conf, r)
-        if r == last_request and cache_entry_applies(last_cached, conf, r) then
-            return last_cached.claims
+        if r == last_hit_request and cache_entry_applies(last_hit_entry, conf, r) then
+            return last_hit_entry.claims
         end
         local header = r.sent_cookies
         local key = header and cache_key(conf, header)
@@ -177,7 +188,7 @@ function _M.new(pdk)
         if cached and header == cached.header and cache_entry_applies(cached, conf, r) then
             return cached.claims
         end
-        return open_session(conf, r, key)
+        return load_session(conf, r, key)
     end
 
     --- Remove the session cookies from the request so that the backend does not see them, and save the original header in
@@ -189,10 +200,11 @@ function _M.new(pdk)
         if cached and header == cached.header then
             ngx.req.set_header("Cookie", cached.other_cookies)
             r.sent_cookies = header
-            last_request = r
-            last_cached = cached
+            last_hit_request = r
+            last_hit_entry = cached
         elseif header then
-            -- If a rewrite has routed the request again, the cookies were already removed, so keep the saved header.
+            -- remove_sessions returns the original header if it has removed something. After a rewrite, the request is routed a second
+            -- time and there is nothing left to remove. The header that the first pass has saved must then stay.
             r.sent_cookies = credentials.remove_sessions(r.find_header) or r.sent_cookies
         end
     end
@@ -200,7 +212,7 @@ function _M.new(pdk)
     -- Prepare a route that uses this method. This runs once, before the route's first request.
     local function build(conf, route, entry)
         prepare_conf(pdk, conf, entry)
-        tokens.declare(conf, route)
+        forwarded_tokens.declare(conf, route)
         -- The router calls this function before any filter runs.
         route.withhold_sessions = function(r) withhold_sessions(conf, r) end
     end
@@ -215,8 +227,8 @@ function _M.new(pdk)
     local function serve(route_confs, r)
         local confs, seen = {}, {}
         for _, conf in ipairs(route_confs) do
-            if not seen[conf.scope] then
-                seen[conf.scope] = true
+            if not seen[conf.identity] then
+                seen[conf.identity] = true
                 confs[#confs + 1] = conf
             end
         end
@@ -234,8 +246,14 @@ function _M.new(pdk)
 
     return {
         remembers = true, -- identify returns the same claims table for many requests
-        build = build, early = is_early, identify = identify, sign_in = sign_in, refuse = refuse,
-        serve = serve, forbidden = forbidden, explain = explain,
+        build = build,
+        early = supports_fast_path,
+        identify = identify,
+        sign_in = sign_in,
+        refuse = refuse,
+        serve = serve,
+        forbidden = forbidden,
+        explain = explain,
     }
 end
 

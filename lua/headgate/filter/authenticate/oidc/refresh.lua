@@ -1,27 +1,32 @@
---- Renews OIDC sessions with their refresh token (session.token).
+--- Refreshes OIDC sessions with their refresh token (session.token).
 --
 -- A provider that rotates refresh tokens ends the login if a token is used twice, but a browser sends many parallel requests with the
 -- same cookie. So only one request calls the provider. The other requests read its result from a shared dict, and the other gateway
 -- hosts receive a copy.
 --
--- `conf` is a policy's OIDC configuration, and `r` is the request. To "seal" a value means to encrypt and authenticate it:
--- Each refresh produces a new "version" of the session, with the same session.id.
+-- Each refresh produces a new version of the session, with the same session.id. For example, a page loads ten images with version 1 of
+-- the cookie. The first request gets version 2 from the provider, and stores it in the dict under a key for version 1. The other nine
+-- requests do not call the provider.
+--
+-- `conf` is a policy's OIDC configuration, and `r` is the request.
 local seal = require "headgate.filter.authenticate.oidc.seal"
 local sessions = require "headgate.filter.authenticate.oidc.session"
 
 local _M = {}
 
--- For each version of a session, the dict holds the encrypted next version or one of these states: a refresh is running, the session
--- has ended, or the refresh has failed temporarily.
-local BUSY, ENDED, POSTPONED = 1, 2, 3
+-- For each version of a session, the dict holds the encrypted next version, or one of these states.
+local IN_PROGRESS = 1 -- a request is calling the provider; this entry is the lock
+local ENDED = 2 -- the user must log in again
+local POSTPONED = 3 -- there is no next version yet, so the old version stays in use
 -- The lock lasts longer than all HTTP calls of one refresh can take.
 local LOCK_SECONDS = 60
 local POLL_SECONDS = 0.02
 -- How long the result is kept. The response with the new cookie may be slow or lost, so the browser may keep sending the old cookie.
 local RESULT_SECONDS = 120
+-- How long to wait after a temporary failure before calling the provider again.
 local RETRY_SECONDS = 10
 -- A request with an outdated cookie follows at most this many refreshes to reach the current version.
-local MAX_STEPS = 8
+local MAX_VERSIONS_BEHIND = 8
 
 --- @tparam table deps
 --   client: the OAuth client (client.lua)
@@ -34,29 +39,31 @@ function _M.new(deps)
     local client, dict = deps.client, deps.dict
     local self = {}
 
-    --- Return the time at which this proxy refreshes a session. There is no lock between hosts, so the proxy that created this version
-    -- goes first, at the time session.due. All other proxies wait until session.late, when the version stops being valid.
+    --- Return the time at which this proxy refreshes a session. The lock covers only one gateway host, so the hosts take turns by time.
+    -- For example, with a refresh interval of 300 seconds, the proxy that created this version refreshes it after 225 seconds
+    -- (session.due). All other proxies wait for the full 300 seconds (session.late).
     function self.due(session)
         if not session.token then
             return math.huge
         end
-        return session.proxy == deps.proxy and session.due or session.late
+        local is_created_here = session.proxy == deps.proxy
+        return is_created_here and session.due or session.late
     end
 
     --- @return the next version of the session, ENDED or POSTPONED
     local function refresh_at_provider(conf, provider, r, session)
         local tokens, failure = client.redeem(conf, provider, r,
             { { "grant_type", "refresh_token" }, { "refresh_token", session.token } })
-        local renewed
+        local refreshed
         if tokens then
-            renewed, failure = client.session(conf, provider, r, tokens, session)
+            refreshed, failure = client.session(conf, provider, r, tokens, session) -- verifies the tokens and builds the next version
         end
-        if renewed then
-            local fits_into_cookie = sessions.seal(conf, r, renewed)
-            if not fits_into_cookie then
+        if refreshed then
+            local cookie_value = sessions.seal(conf, r, refreshed)
+            if not cookie_value then -- the session has become too large for its cookie
                 return ENDED
             end
-            return renewed
+            return refreshed
         end
         -- invalid_grant is routine: the refresh token has expired or was revoked.
         ngx.log(failure.code == "invalid_grant" and ngx.INFO or ngx.ERR, "policy ", conf.policy,
@@ -69,36 +76,45 @@ function _M.new(deps)
         return failure.temporary and POSTPONED or ENDED
     end
 
+    --- Refresh a session while this request holds the lock, and share the result with other requests and other gateway hosts.
+    -- @return the next version of the session, ENDED or POSTPONED
+    local function refresh_and_share(conf, provider, r, session, key, associated_data)
+        local unlock = deps.defer(function()
+            if dict:get(key) == IN_PROGRESS then -- the request has ended without a result
+                dict:delete(key)
+            end
+        end)
+        local result = refresh_at_provider(conf, provider, r, session)
+        local is_session = type(result) == "table"
+        local encrypted_session = is_session and seal.encrypt(conf.secret, associated_data, result)
+        local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
+        dict:set(key, encrypted_session or result, ttl)
+        unlock()
+        if encrypted_session and deps.group then
+            deps.group:copy("LOGIN", key, encrypted_session, RESULT_SECONDS) -- "LOGIN" is the message type
+        end
+        return result
+    end
+
     --- Refresh a session, or use the result of another request that has started first.
     -- @return the next version of the session, ENDED or POSTPONED
     local function next_version(conf, r, session)
-        -- The result can only be decrypted with the old refresh token, so the dict exposes no credentials.
+        -- The stored result is encrypted with the old refresh token as associated data. So only a request that has the old cookie can
+        -- decrypt it, and the dict exposes no credentials.
         local associated_data = sessions.associated_data(conf, r, "after " .. session.token, session.domain)
         -- session.late changes with each refresh, so it identifies the version.
         local key = "oidc next " .. session.id .. " " .. session.late
-        local stored = dict:get(key)
-        -- If nobody has started this refresh and the provider is up, take the lock and refresh. dict:add succeeds for only one request.
-        local provider = not stored and client.reach(conf, r) -- reach returns the provider, or nil if it is down
-        local has_lock = provider and dict:add(key, BUSY, LOCK_SECONDS)
-        if has_lock then
-            local unlock = deps.defer(function()
-                if dict:get(key) == BUSY then -- the request has ended without a result
-                    dict:delete(key)
-                end
-            end)
-            local result = refresh_at_provider(conf, provider, r, session)
-            local sealed = type(result) == "table" and seal.encrypt(conf.secret, associated_data, result)
-            local ttl = result == POSTPONED and RETRY_SECONDS or RESULT_SECONDS
-            dict:set(key, sealed or result, ttl)
-            unlock()
-            if sealed and deps.group then
-                deps.group:copy("LOGIN", key, sealed, RESULT_SECONDS) -- "LOGIN" is the message type
+        local has_started = dict:get(key) ~= nil
+        if not has_started then
+            local provider = client.reach(conf, r) -- nil if the provider is down
+            local has_lock = provider and dict:add(key, IN_PROGRESS, LOCK_SECONDS) -- dict:add succeeds for only one request
+            if has_lock then
+                return refresh_and_share(conf, provider, r, session, key, associated_data)
             end
-            return result
         end
-        -- Otherwise use the result of the request that holds the lock.
-        stored = dict:get(key)
-        while stored == BUSY do
+        -- Use the result of the request that holds the lock.
+        local stored = dict:get(key)
+        while stored == IN_PROGRESS do
             if ngx.now() < session.late then
                 return POSTPONED -- the current version is still valid, so do not wait
             end
@@ -116,7 +132,7 @@ function _M.new(deps)
     function self.renew(conf, r, session)
         local changed = false
         -- The next version may itself be due, so continue until one is current.
-        for _ = 1, MAX_STEPS do
+        for _ = 1, MAX_VERSIONS_BEHIND do
             local result = next_version(conf, r, session)
             if result == ENDED then
                 return nil

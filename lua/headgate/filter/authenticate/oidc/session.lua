@@ -1,20 +1,18 @@
 --- Stores a user's OIDC session in a sealed (encrypted and authenticated) cookie. There is no server-side copy. `conf` is a policy's
 -- OIDC configuration, and `r` is the request.
 --
--- A session has these fields. All times are Unix seconds.
---   id       a random ID that stays the same across refreshes
---   began    when the user logged in
+-- A second cookie, the "hint", stores the ID token. The logout passes it to the provider as id_token_hint.
+--
+-- Both cookies are normally valid on one host. If the policy has a cookieDomain such as "example.com", they are valid on all hosts of
+-- that domain, so one login serves both shop.example.com and wiki.example.com.
+--
+-- A session is stored as JSON. This file uses the following fields:
+--   began    when the user logged in, in Unix seconds
 --   claims   the user's claims from the provider
---   checked  when the provider last confirmed the user; missing in sessions of release 0.3
---   asked    when an unfinished recheck (a silent redirect to the provider) began
---   info     the set of claim names that did not come from the ID token, usually from userinfo
---   doubted  the time since which the userinfo endpoint has been rejecting the calls
---   token    the refresh token, if there is one
---   proxy    the name of the proxy that created this version of the session
---   due      when that proxy refreshes the session
---   late     when any other proxy refreshes it; without a refresh token, when a recheck is due
---   domain   the policy's cookieDomain, if the session is valid on all hosts of that domain
---   tokens   the tokens that are forwarded to the backend (tokens.lua)
+--   info     the set of claim names that did not come from the ID token, but usually from the userinfo endpoint
+--   domain   the policy's cookieDomain, or nil if the session is valid on one host
+--   tokens   the tokens that are forwarded to the backend, or nil
+-- client.lua builds the sessions, and adds the fields for refreshing them.
 local claims = require "headgate.pdk.claims"
 local cookies = require "headgate.filter.authenticate.oidc.cookies"
 local page = require "headgate.filter.authenticate.oidc.page"
@@ -27,25 +25,26 @@ local _M = {}
 local TRIM_ABOVE_BYTES = 2048
 -- cjson writes only 14 digits, so it would round numbers of this size or more.
 local PRECISION_LIMIT = 1e14
--- The "hint" cookie holds the ID token for id_token_hint. It is sent only to the logout path, so it may use this much of the header
--- space that is reserved for the application's cookies.
+-- conf.max_cookie_bytes leaves part of the Cookie header free for the application's cookies. The browser sends the hint only to the logout
+-- path, so the session and the hint together may exceed conf.max_cookie_bytes by this many bytes.
 local HINT_EXTRA_BYTES = 1024
 local EMPTY = {}
 
---- Add the cookie names and attributes to conf. A "jar" describes the two cookies of one session: the session itself and the logout
--- hint. There is one jar for a single host, and one for cookieDomain.
+--- Add the names and attributes of the cookies to conf: one pair of cookies (session and hint) for a single host, and another pair
+-- for cookieDomain.
 -- @tparam number max_header_bytes the longest header line that nginx accepts
 function _M.prepare(conf, max_header_bytes)
-    conf.capacity = cookies.capacity(max_header_bytes) -- the longest value that the cookies can hold
-    conf.host_jar = {
+    conf.max_cookie_bytes = cookies.capacity(max_header_bytes) -- the longest value that the cookies can hold
+    conf.host_cookies = {
         session = { name = SESSION_PREFIX .. conf.id, path = "/" },
         hint = { name = "headgate-logout-" .. conf.id, path = page.LOGOUT },
     }
     local domain = conf.cookieDomain
     if domain then
-        -- Both names begin with SESSION_PREFIX, so the proxy also hides both cookies from backends on hosts without this login.
+        -- The browser also sends these cookies to hosts of the domain that have no login. The proxy hides cookies whose names begin
+        -- with SESSION_PREFIX from the backends of those hosts, so here the hint needs that prefix too.
         local prefix = SESSION_PREFIX .. domain .. "-"
-        conf.domain_jar = {
+        conf.domain_cookies = {
             domain = domain,
             session = { name = prefix .. conf.id, path = "/", domain = domain },
             hint = { name = prefix .. "logout-" .. conf.id, path = page.LOGOUT, domain = domain },
@@ -53,22 +52,22 @@ function _M.prepare(conf, max_header_bytes)
     end
 end
 
---- Return the jars that are valid on the request's host, in order of preference.
-local function jars_for_host(conf, r)
+--- Return the cookie pairs that are valid on the request's host, in order of preference.
+local function cookie_pairs_for_host(conf, r)
     local domain = conf.cookieDomain
     if domain then
         -- The host must be the domain itself or one of its subdomains.
         local dotted_host = "." .. (r.get("host") or "")
         local suffix = "." .. domain
         if dotted_host:sub(-#suffix) == suffix then
-            return { conf.domain_jar, conf.host_jar }
+            return { conf.domain_cookies, conf.host_cookies }
         end
     end
-    return { conf.host_jar }
+    return { conf.host_cookies }
 end
 
-local function jar_for_session(conf, session)
-    return session.domain and conf.domain_jar or conf.host_jar
+local function cookie_pair_for_session(conf, session)
+    return session.domain and conf.domain_cookies or conf.host_cookies
 end
 
 --- Return the associated data for the encryption. It binds a sealed value to one purpose, policy, provider, OAuth client, scheme and host.
@@ -85,13 +84,13 @@ end
 
 --- Decrypt and return the request's first valid cookie for a purpose.
 -- @tparam string purpose "session" or "hint"
--- @tparam function is_current takes the decrypted value and conf, and reports whether the value is unexpired
-local function open_first(conf, r, purpose, is_current)
-    for _, jar in ipairs(jars_for_host(conf, r)) do
-        for _, value in ipairs(cookies.sent(jar[purpose], r)) do
-            local opened = seal.decrypt(conf.secret, _M.associated_data(conf, r, purpose, jar.domain), value)
-            if opened and is_current(opened, conf) then
-                return opened
+-- @tparam function is_unexpired takes the decrypted value and conf, and reports whether the value is unexpired
+local function decrypt_first_valid(conf, r, purpose, is_unexpired)
+    for _, cookie_pair in ipairs(cookie_pairs_for_host(conf, r)) do
+        for _, value in ipairs(cookies.sent(cookie_pair[purpose], r)) do
+            local decrypted = seal.decrypt(conf.secret, _M.associated_data(conf, r, purpose, cookie_pair.domain), value)
+            if decrypted and is_unexpired(decrypted, conf) then
+                return decrypted
             end
         end
     end
@@ -104,7 +103,7 @@ end
 
 --- @treturn table|nil the session of the request, unless its lifetime has ended
 function _M.read(conf, r)
-    return open_first(conf, r, "session", is_within_lifetime)
+    return decrypt_first_valid(conf, r, "session", is_within_lifetime)
 end
 
 --- Return the claims that policies use, merged over all routes of the host that share this session. The result maps a claim name to
@@ -142,75 +141,75 @@ end
 
 --- Encrypt a session. A large session first drops the claims that no policy of the host uses. A session for a whole domain keeps all
 -- claims, because policies on other hosts may need them.
--- @treturn[1] string the value of the cookie
--- @treturn[2] nil
--- @treturn[2] number its length, which is more than conf.capacity
+-- @return the value of the cookie; or nil and the value's length, if the length exceeds conf.max_cookie_bytes
 function _M.seal(conf, r, session)
     local associated_data = _M.associated_data(conf, r, "session", session.domain)
     stringify_large_numbers(session.claims)
     local value = seal.encrypt(conf.secret, associated_data, session)
     if #value > TRIM_ABOVE_BYTES and not session.domain then
         local used_claims = _M.used_claims(conf, r)
-        local kept = claims.reduce(session.claims, used_claims)
-        -- Rebuild session.info for the remaining claims. A nested claim "a.b" came from userinfo if its outer object "a" did.
-        local info = {}
-        for name in pairs(kept) do
-            info[name] = session.info[claims.outermost(session.claims, name)]
+        local kept_claims = claims.reduce(session.claims, used_claims)
+        -- session.info must list only the remaining claims. If a policy uses only the nested claim "address.country", that name
+        -- replaces "address". It came from userinfo if "address" did.
+        local from_userinfo = {}
+        for name in pairs(kept_claims) do
+            local top_level_name = claims.outermost(session.claims, name)
+            from_userinfo[name] = session.info[top_level_name]
         end
-        session.claims, session.info = kept, info
+        session.claims, session.info = kept_claims, from_userinfo
         value = seal.encrypt(conf.secret, associated_data, session)
     end
-    if #value > conf.capacity then
+    if #value > conf.max_cookie_bytes then
         return nil, #value
     end
     return value
 end
 
---- Seal the session of a new login. It is for the whole cookieDomain, unless it is too large with
--- all its claims. The user then gets a session for each host, as without cookieDomain.
--- @return as seal()
+--- Encrypt the session of a new login, and decide where it is valid. The first choice is the whole cookieDomain. If the session is too
+-- large for that, it becomes a session for this host only, because such a session can drop its unused claims.
+-- @return the same results as _M.seal
 function _M.seal_new(conf, r, session)
-    local preferred_jar = jars_for_host(conf, r)[1]
-    session.domain = preferred_jar.domain -- nil for the jar of a single host
+    local preferred_pair = cookie_pairs_for_host(conf, r)[1]
+    session.domain = preferred_pair.domain -- nil if the host is not in a cookieDomain
     local value, length = _M.seal(conf, r, session)
     if value or not session.domain then
         return value, length
     end
     ngx.log(ngx.WARN, "policy ", conf.policy, ": a session takes ", length, " bytes with all its ",
-        "claims, and the limit is ", conf.capacity, ", so it is valid only on one host; have the ",
+        "claims, and the limit is ", conf.max_cookie_bytes, ", so it is valid only on one host; have the ",
         "provider send fewer groups, or raise http.largeHeaderBufferSize")
     session.domain = nil
     return _M.seal(conf, r, session)
 end
 
---- Delete a cookie from the jars in which the browser has it.
+--- Delete the session cookie or the hint cookie, both for the host and for the domain, if the browser has sent it.
 -- @tparam string purpose "session" or "hint"
--- @tparam table|nil except_jar a jar to leave alone
-function _M.delete(conf, r, purpose, except_jar)
-    for _, jar in ipairs(jars_for_host(conf, r)) do
-        if jar ~= except_jar and cookies.sent(jar[purpose], r)[1] then
-            cookies.set(jar[purpose], r, "", 0) -- a Max-Age of 0 deletes the cookie
+-- @tparam table|nil except_pair a cookie pair to leave alone
+function _M.delete(conf, r, purpose, except_pair)
+    for _, cookie_pair in ipairs(cookie_pairs_for_host(conf, r)) do
+        if cookie_pair ~= except_pair and cookies.sent(cookie_pair[purpose], r)[1] then
+            cookies.set(cookie_pair[purpose], r, "", 0) -- a Max-Age of 0 deletes the cookie
         end
     end
 end
 
 --- Give the browser a sealed session.
 function _M.send(conf, r, session, value)
-    local jar = jar_for_session(conf, session)
+    local cookie_pair = cookie_pair_for_session(conf, session)
     local remaining_seconds = math.max(0, session.began + conf.lifetime - ngx.now())
-    cookies.set(jar.session, r, value, remaining_seconds)
-    _M.delete(conf, r, "session", jar) -- an older session may be in the other jar
+    cookies.set(cookie_pair.session, r, value, remaining_seconds)
+    -- If this session is for the domain, delete an older session for the host, and the other way around.
+    _M.delete(conf, r, "session", cookie_pair)
 end
 
 --- Give the browser the ID token for its logout, if that fits beside the session.
--- @tparam string value the sealed session
-function _M.send_hint(conf, r, session, value, id_token)
-    local cookie = jar_for_session(conf, session).hint
+function _M.send_id_token(conf, r, session, sealed_session, id_token)
+    local cookie = cookie_pair_for_session(conf, session).hint
     local hint = seal.encrypt(conf.secret, _M.associated_data(conf, r, "hint", session.domain), { id_token })
-    local in_session = (session.tokens or EMPTY).idToken
+    local id_token_in_session = (session.tokens or EMPTY).idToken
     -- Send no hint if the session already contains the ID token, or if both cookies together would make the Cookie header too long.
-    local room_beside_session = conf.capacity + HINT_EXTRA_BYTES - #value
-    if in_session or #hint > conf.capacity or #hint > room_beside_session then
+    local room_beside_session = conf.max_cookie_bytes + HINT_EXTRA_BYTES - #sealed_session
+    if id_token_in_session or #hint > conf.max_cookie_bytes or #hint > room_beside_session then
         return cookies.set(cookie, r, "", 0) -- delete any hint from an earlier login
     end
     cookies.set(cookie, r, hint, conf.lifetime)
@@ -218,8 +217,8 @@ end
 
 --- @tparam table|nil session
 -- @treturn string|nil the ID token for the logout
-function _M.read_hint(conf, r, session)
-    local hint = open_first(conf, r, "hint", function() return true end) -- a hint has no expiry to check
+function _M.read_id_token(conf, r, session)
+    local hint = decrypt_first_valid(conf, r, "hint", function() return true end) -- a hint has no expiry to check
     -- Prefer the session's own copy. The hint is a list whose only element is the token.
     if session and session.tokens and session.tokens.idToken then
         return session.tokens.idToken
