@@ -2,7 +2,7 @@
 --
 -- Some features read nginx's internal structures through the FFI, but the layout of these depends on nginx's version and build options.
 -- So a check lets nginx store known values, such as the port 333, and tests whether they appear in the declared fields. If a check
--- fails, only the features that need it are lost (see GROUPS at the end). A "word" is the size of a pointer.
+-- fails, only the features that need it are lost (see GROUPS at the end). As in nginx's source, `r` is a request and `c` a connection.
 --
 -- The checks inspect the fake request that the Lua module creates for the init_worker phase, and objects that they let nginx create.
 -- They change nothing that is in use. To avoid a crash, a check follows a pointer only after it has verified the neighbouring fields.
@@ -30,22 +30,26 @@ intptr_t ngx_http_file_cache_set_header(void *request, void *buffer);
 ]])
 
 local REQUEST, EVENT = ffi.typeof("headgate_request *"), ffi.typeof("headgate_event *")
-local WORDS, SOCKET = ffi.typeof("void **"), ffi.typeof("headgate_socket *")
--- nginx marks every request with the bytes "HTTP", and initializes the index of an event to NGX_INVALID_INDEX.
-local SIGNATURE, INVALID_INDEX = 0x50545448, 0xd0d0d0d0
--- headgate_socket declares the later fields of a connection, such as its request count and flags. These are their possible offsets
--- within the connection, in words, depending on how nginx was built.
-local WITHOUT_QUIC, WITH_QUIC = 20, 21
+local CACHE_ENTRY, CACHE_FILE_HEADER = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_cache_head *")
+local WORDS = ffi.typeof("void **") -- views memory as an array of pointer-sized words
+local WORD_BYTES = ffi.sizeof(WORDS)
+local REQUEST_SIGNATURE = 0x50545448 -- the bytes "HTTP", with which nginx marks every request
+local INVALID_INDEX = 0xd0d0d0d0 -- NGX_INVALID_INDEX, which is the initial index of every event
+
+-- An nginx with QUIC has an extra field in the middle of ngx_connection_t. So we declare the tail of that structure, with the request
+-- count and the flags, as a type of its own. The tail begins at one of these two offsets, in words.
+local CONNECTION_TAIL = ffi.typeof("headgate_socket *")
+local TAIL_OFFSET_WITHOUT_QUIC, TAIL_OFFSET_WITH_QUIC = 20, 21
+
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
-local ENTRY, HEAD = ffi.typeof("headgate_cache_entry *"), ffi.typeof("headgate_cache_head *")
--- The headgate_cache_entry fields begin within this many words of r.cache. We recognize them by their two cache keys,
--- which are both the MD5 of the empty string in our check.
+-- r.cache begins with fields that depend on the build. The fields of CACHE_ENTRY follow after at most this many words.
 local MAX_ENTRY_OFFSET = 48
-local EMPTY_KEYS = ("\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"):rep(2)
--- By how many bytes ngx_log_t may be longer than it is declared.
-local LOG_PADDINGS = { 0, 5 * ffi.sizeof(WORDS) }
+local MD5_OF_EMPTY_STRING = "\xd4\x1d\x8c\xd9\x8f\x00\xb2\x04\xe9\x80\x09\x98\xec\xf8\x42\x7e"
+-- nginx's cycle, which holds its global state, embeds a log structure. In some builds that log is five words longer than we
+-- declare it, which shifts all later fields of the cycle. These are the possible shifts, in bytes.
+local CYCLE_SHIFTS = { 0, 5 * WORD_BYTES }
 -- From version 1.25.1 on, nginx itself serves HTTP/2 without TLS (h2c) on the same port as HTTP/1.1.
-local NATIVE_H2C = 1025001
+local NATIVE_H2C_VERSION = 1025001
 
 --- For each group of structures, whether our declarations match nginx. All values are false until check() has run.
 _M.fits = {
@@ -56,22 +60,22 @@ _M.fits = {
 --- The measured sizes and offsets of nginx's connection table. They are valid if fits.overload is true.
 _M.table_shape = ffi.new("headgate_table_shape")
 
--- The two offsets are in words. They are false until the checks have found them.
-local socket_offset, entry_offset = false, false
+-- The offset of the tail within a connection, and of the cache entry within r.cache, in words. Each is false until a check finds it.
+local tail_offset, entry_offset = false, false
 local fits = _M.fits
 
 --- @return the headgate_cache_entry fields of a request's entry in the response cache; false if it has no entry
 function _M.cache_entry(r)
-    return entry_offset and r.cache ~= nil and cast(ENTRY, r.cache + entry_offset)
+    return entry_offset and r.cache ~= nil and cast(CACHE_ENTRY, r.cache + entry_offset)
 end
 
---- @return the headgate_socket fields of a connection; false unless fits.connection is true
+--- @return the tail of a connection; false unless fits.connection is true
 function _M.socket(connection)
-    return socket_offset and cast(SOCKET, cast(WORDS, connection) + socket_offset)
+    return tail_offset and cast(CONNECTION_TAIL, cast(WORDS, connection) + tail_offset)
 end
 
 -- Let nginx parse PROXY_HEADER, and check that the address lengths and the ports appear in the declared fields.
-local function reads_proxy_header(c)
+local function proxy_header_fits(c)
     local from = cast("const char *", PROXY_HEADER)
     if c.proxy_protocol ~= nil then
         return false
@@ -85,9 +89,9 @@ local function reads_proxy_header(c)
     return addresses_fit and parsed.src_port == 333 and parsed.dst_port == 4444
 end
 
--- Check the request and connection structures, and find socket_offset.
+-- Check the request and connection structures, and find tail_offset.
 local function check_connection(r)
-    if r.signature ~= SIGNATURE then
+    if r.signature ~= REQUEST_SIGNATURE then
         return false
     end
     -- The fake connection must point back to the request, and have no socket.
@@ -95,17 +99,18 @@ local function check_connection(r)
     if c == nil or c.data ~= r or c.fd ~= -1 then
         return false
     end
-    -- It must share the request's memory pool. In an nginx without the cache, that pool comes one field earlier, where we
-    -- declare `states` (the list of the request's tries at backends).
-    local shares_pool = c.pool == r.pool or c.pool == r.states
+    -- It must share the request's memory pool. An nginx that is built without the cache lacks the field r.cache, so all later fields
+    -- move up by one word. The pool is then found in the field that we declare just before it.
+    local pool_if_built_without_cache = r.states
+    local shares_pool = c.pool == r.pool or c.pool == pool_if_built_without_cache
     if c.pool == nil or not shares_pool then
         return false
     end
-    for _, offset in ipairs({ WITHOUT_QUIC, WITH_QUIC }) do
-        local socket = cast(SOCKET, cast(WORDS, c) + offset)
+    for _, offset in ipairs({ TAIL_OFFSET_WITHOUT_QUIC, TAIL_OFFSET_WITH_QUIC }) do
+        local tail = cast(CONNECTION_TAIL, cast(WORDS, c) + offset)
         -- At the right offset, the connection has one request, and its serial number equals the copy in its log.
-        if socket.requests == 1 and socket.number == c.log.connection and reads_proxy_header(c) then
-            socket_offset = offset
+        if tail.requests == 1 and tail.number == c.log.connection and proxy_header_fits(c) then
+            tail_offset = offset
             return true
         end
     end
@@ -153,7 +158,7 @@ local function peer_fits(r)
     return rest[0] == r.connection.log or rest[1] == r.connection.log
 end
 
--- Check the structures that are used for proxying. The fake request has contacted no backend, so it must have no `states`.
+-- Check the structures that are used for proxying. r.states lists the attempts to reach a backend, and the fake request has made none.
 local function check_upstream(r)
     if not fits.connection or not fits.cleanup then
         return false
@@ -164,10 +169,37 @@ local function check_upstream(r)
     return events_fit(r.connection) and peer_fits(r)
 end
 
---- Let nginx create a cache entry, fill it with marker values, and check that they appear in the header of the cache file.
--- Nothing else uses this entry, so it is safe to write to it once the fields around the timestamps are verified.
+-- Report whether the memory holds the cache entry of the fake request, whose cache key is the empty string. An entry stores the MD5 of
+-- its key twice in a row. header_start is the size of the cache file's header plus that of the line with the key.
+local function is_entry_of_empty_key(entry)
+    local both_hashes = MD5_OF_EMPTY_STRING:rep(2)
+    return ffi.string(entry.key, #both_hashes) == both_hashes
+        and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n"
+end
+
+-- Fill the cache entry with marker values, let nginx build the header of a cache file from it, and look for the markers there.
+local function cache_entry_fits(r, entry)
+    local file_buffer = ffi.new("uint64_t[512]") -- 4 KiB
+    local header = cast(CACHE_FILE_HEADER, file_buffer)
+    local function write_header() return C.ngx_http_file_cache_set_header(r, file_buffer) == 0 end
+
+    entry.valid_sec, entry.updating_sec, entry.error_sec, entry.date = 1, 2, 3, 4
+    if not write_header() then
+        return false
+    end
+    if header.valid_sec ~= 1 or header.updating_sec ~= 2 or header.error_sec ~= 3 or header.date ~= 4 then
+        return false
+    end
+
+    -- The strings come second, because nginx follows their pointers. That is safe only now that their neighbours are verified.
+    entry.etag.data, entry.etag.len = "tag", 3
+    entry.vary.data, entry.vary.len = "name", 4
+    return write_header() and ffi.string(header.etag) == "tag" and ffi.string(header.vary) == "name"
+end
+
+-- Let nginx create a cache entry for the fake request, find entry_offset, and check the entry's fields.
 local function check_cache(r)
-    -- The cache also needs nginx's handlers of response headers, which find_handlers() locates.
+    -- The cache also relies on unbuffered.lua, which turns off the buffering of a response by calling nginx's own header handlers.
     if not fits.upstream or not unbuffered.find_handlers(C.ngx_cycle.conf) or r.cache ~= nil then
         return false
     end
@@ -177,41 +209,29 @@ local function check_cache(r)
     end
     C.ngx_http_file_cache_create_key(r)
     for offset = 0, MAX_ENTRY_OFFSET do
-        local entry = cast(ENTRY, r.cache + offset)
-        local file = ffi.new("uint64_t[512]") -- a buffer of 4 KiB, into which nginx writes the header of the cache file
-        -- At the right offset, we see both keys, and header_start is the size of a file header with an empty key line.
-        if ffi.string(entry.key, #EMPTY_KEYS) == EMPTY_KEYS
-            and entry.header_start == ffi.sizeof("headgate_cache_head") + #"\nKEY: \n" then
-            local head = cast(HEAD, file)
-            local function write_header() return C.ngx_http_file_cache_set_header(r, file) == 0 end
-            entry.valid_sec, entry.updating_sec, entry.error_sec, entry.date = 1, 2, 3, 4
-            local written = write_header()
-            local lifetimes_fit = head.valid_sec == 1 and head.updating_sec == 2 and head.error_sec == 3
-            if not written or not lifetimes_fit or head.date ~= 4 then
+        local entry = cast(CACHE_ENTRY, r.cache + offset)
+        if is_entry_of_empty_key(entry) then
+            if not cache_entry_fits(r, entry) then
                 return false
             end
-            -- The timestamps fit. Accept the offset if the two text fields also reach the file header.
-            entry.etag.data, entry.etag.len = "tag", 3
-            entry.vary.data, entry.vary.len = "name", 4
-            written = write_header()
-            local texts_fit = written and ffi.string(head.etag) == "tag" and ffi.string(head.vary) == "name"
-            entry_offset = texts_fit and offset
-            return texts_fit
+            entry_offset = offset
+            return true
         end
     end
     return false
 end
 
---- Find the table of connections in nginx's cycle, the structure that holds its global state.
--- @return the cycle, shifted so that the fields after its log line up with our declaration; nil if the table was not found
--- @treturn number the slot of the connection c
-local function find_table(c)
-    for _, padding in ipairs(LOG_PADDINGS) do
-        local cycle = cast("headgate_cycle *", cast("char *", C.ngx_cycle) + padding)
+--- Find out by how much the later fields of the cycle are shifted. They include the table of all connections. Store the shift and
+-- the size of that table in _M.table_shape.
+-- @return a pointer through which those fields can be read; nil if no shift fits
+-- @treturn number the slot (index) of the connection c in the table
+local function measure_cycle(c)
+    for _, shift in ipairs(CYCLE_SHIFTS) do
+        local cycle = cast("headgate_cycle *", cast("char *", C.ngx_cycle) + shift)
         -- The arrays of read events and write events run parallel to the table, so c must have the same index in both.
         local slot = c.read - cycle.read_events
         if slot > 0 and slot < cycle.connection_n and cycle.write_events + slot == c.write then
-            _M.table_shape.cycle_shift = padding
+            _M.table_shape.cycle_shift = shift
             _M.table_shape.capacity = cycle.connection_n
             return cycle, slot
         end
@@ -223,11 +243,15 @@ end
 -- Then let nginx create a pool and an empty buffer, and check their fields.
 local function check_h2c(r)
     local cycle = C.ngx_cycle
-    if not fits.variable or socket_offset ~= WITHOUT_QUIC or not events_fit(r.connection) then
+    if not fits.variable or tail_offset ~= TAIL_OFFSET_WITHOUT_QUIC or not events_fit(r.connection) then
         return false
     end
     -- nginx points cycle.log at new_log, which is embedded in the cycle.
-    if cycle.log ~= cycle.new_log or find_table(r.connection) ~= cycle then
+    if cycle.log ~= cycle.new_log then
+        return false
+    end
+    local shifted_cycle = measure_cycle(r.connection)
+    if shifted_cycle ~= cycle then -- the shift is not 0
         return false
     end
     local pool = C.headgate_create_pool(1024, cycle.log)
@@ -242,72 +266,87 @@ local function check_h2c(r)
     return pool_fits and buffer_fits
 end
 
---- Measure the connection table. The position of the fake connection in the table gives the size of a slot. Then nginx
--- briefly marks the connection as reusable, which reveals the "reusable" flag and verifies the counter of reusable connections.
+-- Find the bit with which nginx marks a connection as "reusable", which means that it is idle and may be closed to free its slot.
+-- We let nginx set the mark for a moment, and see which bit changes.
+-- @treturn number the mask of that bit
+-- @treturn boolean whether the cycle's count of reusable connections went up by one, as it should
+local function measure_reusable_flag(c, cycle)
+    local tail = _M.socket(c)
+    local flags_before = tail.flags
+    local count_before = cycle.reusable_connections_n
+    C.ngx_reusable_connection(c, 1)
+    local changed_bit = bit.bxor(tail.flags, flags_before)
+    local counter_fits = cycle.reusable_connections_n == count_before + 1
+    C.ngx_reusable_connection(c, 0)
+    return changed_bit, counter_fits
+end
+
+-- Check the structures that overload protection needs to walk the table of connections, and complete _M.table_shape.
 local function check_overload(r)
     if not fits.upstream then
         return false
     end
     local c = r.connection
-    local cycle, slot = find_table(c)
-    -- Overload protection stores a number in the log's field `account`, so that field must be unused. It also needs the function
-    -- ngx_event_accept. If nginx lacks that symbol, reading it raises an error, which _M.check() catches.
-    if not cycle or c.log.account ~= 0 or C.ngx_event_accept == nil then
+    local cycle, slot = measure_cycle(c)
+    -- Overload protection will note in log.account which Service a connection belongs to, so nginx must have left that field at 0.
+    if not cycle or c.log.account ~= 0 then
         return false
     end
-    local socket = _M.socket(c)
-    local flags_before = socket.flags
-    local count_before = cycle.reusable_connections_n
-    C.ngx_reusable_connection(c, 1)
-    local flag = bit.bxor(socket.flags, flags_before) -- the bit that the call has changed
-    local counted = cycle.reusable_connections_n == count_before + 1
-    C.ngx_reusable_connection(c, 0)
+    -- It also wraps nginx's accept handler. If nginx lacks that symbol, reading it raises an error, which _M.check() catches.
+    if C.ngx_event_accept == nil then
+        return false
+    end
+    -- The Lua module sets the error flag on all its fake connections, so we must see it at the bit where we expect it.
+    local error_flag_fits = band(_M.socket(c).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
+    local reusable_flag, counter_fits = measure_reusable_flag(c, cycle)
 
+    -- For example, if slot 3 lies 720 bytes into the table, a connection takes 240 bytes.
     local connection_bytes = (cast("char *", c) - cycle.connections) / slot
     _M.table_shape.connection_bytes = connection_bytes
-    _M.table_shape.socket_offset = socket_offset * ffi.sizeof(WORDS)
-    _M.table_shape.reusable_flag = flag
-    -- The Lua module marks its fake connections as broken.
-    local has_error_flag = band(flags_before, C.HEADGATE_SOCKET_ERROR) ~= 0
-    local found_flag = counted and flag ~= 0
-    local is_aligned = connection_bytes % ffi.sizeof(WORDS) == 0
-    return found_flag and has_error_flag and is_aligned
+    _M.table_shape.socket_offset = tail_offset * WORD_BYTES
+    _M.table_shape.reusable_flag = reusable_flag
+    local is_aligned = connection_bytes % WORD_BYTES == 0
+    return counter_fits and reusable_flag ~= 0 and error_flag_fits and is_aligned
 end
 
--- The checks run in this order, because later groups depend on earlier groups. `without` tells the user the consequence of
--- a failed check. `before` limits a check to nginx versions below that number.
+-- Check the structures that are needed to send several WWW-Authenticate headers (challenges) in one response.
+local function check_challenges(r)
+    local verified_request = fits.connection and r -- false if the request's fields are not safe to read
+    return challenges.check(verified_request)
+end
+
+-- The checks run in this order, because later groups depend on earlier groups. The user is told the consequence of a failed check.
 local GROUPS = {
     {
         name = "variable", check = variable.fits,
-        without = "requests cost more, and bodies of unknown length are not counted as they grow",
+        consequence = "requests cost more, and bodies of unknown length are not counted as they grow",
     },
     {
         name = "connection", check = check_connection,
-        without = "TLS passthrough and Gateways' client certificates refuse connections, "
+        consequence = "TLS passthrough and Gateways' client certificates refuse connections, "
             .. "and a reload may cut a kept connection",
     },
     {
         name = "cleanup", check = check_cleanup,
-        without = "bodies of unknown length are not counted as they grow",
+        consequence = "bodies of unknown length are not counted as they grow",
     },
     {
         name = "upstream", check = check_upstream,
-        without = "routes with timeouts, retry or a BackendTLSPolicy answer 500, "
+        consequence = "routes with timeouts, retry or a BackendTLSPolicy answer 500, "
             .. "and hung endpoints are detected only when clients give up",
     },
-    { name = "cache", check = check_cache, without = "no answer is cached" },
+    { name = "cache", check = check_cache, consequence = "no answer is cached" },
     {
         name = "overload", check = check_overload,
-        without = "one hung Service or slow client can use up all connections",
+        consequence = "one hung Service or slow client can use up all connections",
     },
     {
-        -- This check gets false in place of the request if the request's fields could not be verified.
-        name = "challenges", check = function(r) return challenges.check(fits.connection and r) end,
-        without = "a response gets only its last WWW-Authenticate line",
+        name = "challenges", check = check_challenges,
+        consequence = "a response gets only its last WWW-Authenticate line",
     },
     {
-        name = "h2c", check = check_h2c, before = NATIVE_H2C,
-        without = "HTTP/2 without TLS is refused",
+        name = "h2c", check = check_h2c, only_before_version = NATIVE_H2C_VERSION,
+        consequence = "HTTP/2 without TLS is refused",
     },
 }
 
@@ -319,12 +358,12 @@ function _M.check(request, version)
     local r = cast(REQUEST, request)
     local mismatches = {}
     for _, group in ipairs(GROUPS) do
-        if version < (group.before or math.huge) then
+        if version < (group.only_before_version or math.huge) then
             local ok, result = pcall(group.check, r) -- it fails where nginx lacks a symbol
             fits[group.name] = ok and result == true
             if not fits[group.name] then
                 mismatches[group.name] = "this build of nginx has other structures than headgate "
-                    .. "knows, so " .. group.without .. ": upgrade headgate, or install an nginx "
+                    .. "knows, so " .. group.consequence .. ": upgrade headgate, or install an nginx "
                     .. "that it supports" .. (ok and "" or " (" .. tostring(result) .. ")")
             end
         end

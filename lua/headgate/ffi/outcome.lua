@@ -5,30 +5,23 @@
 -- known values. This module only reads. If a field is not found, the functions report nothing unusual, and the request is logged
 -- with a less specific reason. A "try" is one attempt to send the request to a backend endpoint.
 --
--- fits.upstream is true if our C declarations match the running nginx. In a request, `states` is an array with one entry per try.
---
--- `r` is nginx's ngx_http_request_t, and r.upstream its ngx_http_upstream_t, which we read as an array of pointer-sized words. We look
--- for these fields in it, listed in their order in memory:
---   log     the log of the client's connection; the search for `pipe` starts here
---   pipe    points to the structure through which nginx copies a buffered response
---   writer  sends the request to the endpoint, and so points to that connection
---   buffer  the read buffer, an ngx_buf_t; our declaration calls its field `end` "limit"
---   length  the number of response bytes that are still missing
---   state   points to the current try's entry in r.states; the search for `length` starts here
+-- The fields are in r.upstream, nginx's ngx_http_upstream_t, which we read as an array of pointer-sized words. All offsets in this
+-- file are indexes into such arrays. This is the order of the fields that matter here:
+--   ... log ... pipe ... writer ... buffer, length ... state ...
 local bit = require "bit"
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
 
 local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
-local fits = require("headgate.ffi.layout").fits
+local fits = require("headgate.ffi.layout").fits -- fits.upstream is true if our C declarations match the running nginx
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
 
 local _M = {}
 
 pcall(ffi.cdef, [[
-/* ngx_chain_writer_ctx_t, preceded by the last field of ngx_output_chain_ctx_t */
-typedef struct { void *self, *out, *last; headgate_connection *connection; void *pool; }
+/* nginx's chain writer (ngx_chain_writer_ctx_t), which begins at "out". The word before it always points to it. */
+typedef struct { void *pointer_to_writer, *out, *last; headgate_connection *connection; void *pool; }
     headgate_writer;
 /* ngx_event_pipe_t, from its flags on; "before" and "after" skip the fields that we do not read */
 typedef struct { int flags; intptr_t before[6], length, after[5]; void *pool; } headgate_pipe;
@@ -42,12 +35,12 @@ local PIPE = ffi.typeof("headgate_pipe *")
 local POINTERS = ffi.typeof("void **")
 local NUMBERS = ffi.typeof("intptr_t *")
 
--- All offsets are in pointer-sized words. We search these ranges of ngx_http_upstream_t for its log, writer and state fields.
-local FIRST_LOG, LAST_LOG = 16, 17
-local FIRST_WRITER, LAST_WRITER = 24, 64
-local FIRST_STATE, LAST_STATE = 80, 170
--- The distance from the `length` field to the `state` field. It is one word more since nginx 1.29.
-local LENGTH_BEFORE_STATE = 16
+-- The lowest and highest offsets that the fields log, writer and state can have.
+local MIN_LOG_OFFSET, MAX_LOG_OFFSET = 16, 17
+local MIN_WRITER_OFFSET, MAX_WRITER_OFFSET = 24, 64
+local MIN_STATE_OFFSET, MAX_STATE_OFFSET = 80, 170
+-- The distance from the field `length` to the field `state`: 16 words before nginx 1.29, and 17 since.
+local MIN_LENGTH_TO_STATE, MAX_LENGTH_TO_STATE = 16, 17
 local BUFFER_WORDS = 10 -- the size of ngx_buf_t
 -- The offset of the flags in ngx_event_pipe_t, which depends on whether nginx is built with thread support.
 local PIPE_FLAGS_WITH_THREADS, PIPE_FLAGS_WITHOUT_THREADS = 16, 13
@@ -57,78 +50,84 @@ local SMALLEST_POINTER = 0x10000 -- a smaller value cannot be an address
 -- The length of a response that ends when the endpoint closes the connection.
 local UNTIL_CLOSED = -1
 
-local has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end) -- fails in an nginx without TLS
+local nginx_has_tls, ssl_recv = pcall(function() return cast("void *", C.headgate_ssl_recv) end) -- fails in an nginx without TLS
 
 -- The cached offsets. Each is nil until it has been found.
-local length_word, writer_word, pipe_word
+local length_offset, writer_offset, pipe_offset
 
---- @return the current request, if nginx has tried to send it to an endpoint
+--- @return the current request (nginx's ngx_http_request_t); false unless nginx has tried to send it to an endpoint
 local function proxied_request()
     local r = cast(REQUEST, get_request())
     if not fits.upstream or r.upstream == nil then
         return false
     end
-    if r.states == nil or r.states.count == 0 then
+    if r.states == nil or r.states.count == 0 then -- r.states is an array with one entry per try
         return false
     end
     return r
 end
 
--- Report whether the memory looks like an in-memory ngx_buf_t: its four pointers are in order, and its file position is 0.
+-- Report whether the memory looks like an in-memory ngx_buf_t. Such a buffer spans start to limit, its unread data spans pos to last,
+-- and its position in a file is 0.
 local function is_read_buffer(buffer)
     local is_ordered = buffer.start <= buffer.pos and buffer.pos <= buffer.last and buffer.last <= buffer.limit
     return buffer.start ~= nil and is_ordered and buffer.file[0] == 0
 end
 
---- Locate the count of the bytes that the endpoint has yet to send. It follows the read buffer.
-local function find_length(r)
+--- Locate the field `length`, which counts the response bytes that the endpoint has yet to send. A plain number cannot be recognized,
+-- so we first find the field `state`, which points to the entry of the last try. From there we step back by both possible distances.
+-- The right one is the distance at which the read buffer comes directly before the field.
+local function find_length_offset(r)
     local words = cast(POINTERS, r.upstream)
-    -- First find the `state` field, which points to the last entry of r.states. Then test both possible distances back from there.
-    local state = r.states.first + (r.states.count - 1) * r.states.size
-    for word = FIRST_STATE, LAST_STATE do
-        if words[word] == state then
-            for candidate = word - LENGTH_BEFORE_STATE - 1, word - LENGTH_BEFORE_STATE do
+    local last_try = r.states.first + (r.states.count - 1) * r.states.size
+    for state_offset = MIN_STATE_OFFSET, MAX_STATE_OFFSET do
+        if words[state_offset] == last_try then
+            for candidate = state_offset - MAX_LENGTH_TO_STATE, state_offset - MIN_LENGTH_TO_STATE do
                 if is_read_buffer(cast(BUFFER, words + candidate - BUFFER_WORDS)) then
-                    length_word = candidate
+                    length_offset = candidate
                 end
             end
             break
         end
     end
-    return length_word
+    return length_offset
 end
 
---- Locate the chain writer, which keeps pointing to the connection of the last try even after nginx has closed it.
-local function find_writer(r)
+--- Locate the chain writer, which sends the request to the endpoint. We need it because it keeps pointing to the connection of the
+-- last try even after nginx has closed that connection.
+local function find_writer_offset(r)
     local words = cast(POINTERS, r.upstream)
-    for word = FIRST_WRITER, LAST_WRITER do
-        -- The word just before the writer points to the writer, and the writer uses the request's pool.
-        if words[word] == words + word + 1 and cast(WRITER, words + word).pool == r.pool then
-            writer_word = word
+    for offset = MIN_WRITER_OFFSET, MAX_WRITER_OFFSET do
+        -- We recognize pointer_to_writer because it points to the very next word. The writer must also use the request's pool.
+        local points_to_next_word = words[offset] == words + offset + 1
+        if points_to_next_word and cast(WRITER, words + offset).pool == r.pool then
+            writer_offset = offset
             break
         end
     end
-    return writer_word
+    return writer_offset
 end
 
---- Locate the "pipe", which is the structure through which nginx copies a buffered response. It is the first pointer after the log field.
-local function find_pipe(r)
+--- Locate the pointer to the pipe, which is the structure through which nginx copies a buffered response. It is the first pointer after
+-- the field `log`, which we recognize because it points to the log of the client's connection.
+local function find_pipe_offset(r)
     local words = cast(POINTERS, r.upstream)
-    -- The log field is at one of two offsets. The words between it and the pipe hold no pointers.
-    local log = words[FIRST_LOG] == r.connection.log and FIRST_LOG or LAST_LOG
-    for word = log + 1, FIRST_WRITER do
-        if cast(NUMBERS, words)[word] >= SMALLEST_POINTER then
-            -- The second word of a real pipe is the client's connection.
-            pipe_word = cast(POINTERS, words[word])[1] == r.connection and word or nil
+    local log_offset = words[MIN_LOG_OFFSET] == r.connection.log and MIN_LOG_OFFSET or MAX_LOG_OFFSET
+    for offset = log_offset + 1, MIN_WRITER_OFFSET do -- the pipe comes before the writer
+        if cast(NUMBERS, words)[offset] >= SMALLEST_POINTER then
+            local pipe_words = cast(POINTERS, words[offset])
+            if pipe_words[1] == r.connection then -- the second word of a real pipe is the client's connection
+                pipe_offset = offset
+            end
             break
         end
     end
-    return pipe_word
+    return pipe_offset
 end
 
 local function writer_of(r)
-    local word = writer_word or find_writer(r)
-    local writer = word and cast(WRITER, cast(POINTERS, r.upstream) + word)
+    local offset = writer_offset or find_writer_offset(r)
+    local writer = offset and cast(WRITER, cast(POINTERS, r.upstream) + offset)
     return writer
 end
 
@@ -158,15 +157,19 @@ end
 
 --- @treturn boolean|nil whether a buffered response is incomplete; nil if it was not buffered
 local function pipe_is_incomplete(r)
-    local word = pipe_word or find_pipe(r)
-    local words = word and cast(POINTERS, cast(POINTERS, r.upstream)[word])
-    if words == nil or words[1] ~= r.connection then
+    local offset = pipe_offset or find_pipe_offset(r)
+    if not offset then
         return nil
     end
-    -- Try both offsets. At the right one, the pipe's pool is the request's pool.
-    local pipe = cast(PIPE, words + PIPE_FLAGS_WITH_THREADS)
+    local pipe_words = cast(POINTERS, cast(POINTERS, r.upstream)[offset])
+    -- nginx stores the client's connection in the pipe's second word only when it uses the pipe.
+    if pipe_words == nil or pipe_words[1] ~= r.connection then
+        return nil
+    end
+    -- Try both offsets of the flags. At the right one, the pipe's pool is the request's pool.
+    local pipe = cast(PIPE, pipe_words + PIPE_FLAGS_WITH_THREADS)
     if pipe.pool ~= r.pool then
-        pipe = cast(PIPE, words + PIPE_FLAGS_WITHOUT_THREADS)
+        pipe = cast(PIPE, pipe_words + PIPE_FLAGS_WITHOUT_THREADS)
     end
     if pipe.pool ~= r.pool then
         return false -- neither offset is right
@@ -180,7 +183,7 @@ end
 
 --- The quick test that every request runs. If it returns false, is_incomplete() has to decide.
 function _M.is_surely_complete()
-    if not length_word then
+    if not length_offset then
         return false
     end
     local r = cast(REQUEST, get_request())
@@ -188,30 +191,32 @@ function _M.is_surely_complete()
     if upstream == nil then
         return true -- no endpoint was involved
     end
-    local missing_bytes = upstream[length_word]
+    local missing_bytes = upstream[length_offset]
     return missing_bytes == 0 and band(r.connection.write.flags, TIMED_OUT) == 0
 end
 
 --- Has the response ended early?
 function _M.is_incomplete()
     local r = proxied_request()
-    local word = r and (length_word or find_length(r))
-    if not word then
+    local offset = r and (length_offset or find_length_offset(r))
+    if not offset then
         return false
-    elseif band(r.connection.write.flags, TIMED_OUT) ~= 0 then
-        return true
     end
-    local missing_bytes = tonumber(cast(NUMBERS, r.upstream)[word])
+    if band(r.connection.write.flags, TIMED_OUT) ~= 0 then
+        return true -- the client stopped reading, and nginx gave up sending
+    end
+    local missing_bytes = tonumber(cast(NUMBERS, r.upstream)[offset])
     if missing_bytes == 0 then
         return false
     end
-    -- For a buffered response, the pipe has the up-to-date count. An unbuffered response is incomplete if it has a known
-    -- length, or if it has ended with a timeout instead of a close.
-    local incomplete = pipe_is_incomplete(r)
-    if incomplete == nil then
-        incomplete = missing_bytes ~= UNTIL_CLOSED or _M.endpoint_timed_out()
+    -- For a buffered response, nginx counts down in the pipe instead, so missing_bytes is out of date.
+    local buffered_is_incomplete = pipe_is_incomplete(r)
+    if buffered_is_incomplete ~= nil then
+        return buffered_is_incomplete
     end
-    return incomplete
+    -- The response is unbuffered. If its length is known, bytes are really missing. If not, only a timeout shows that it broke off.
+    local has_known_length = missing_bytes ~= UNTIL_CLOSED
+    return has_known_length or _M.endpoint_timed_out()
 end
 
 --- Did connect() fail at once, as it does when this host has no route to the endpoint?
@@ -224,8 +229,8 @@ function _M.never_connected()
     return writer.connection == nil
 end
 
---- Report whether a try that sent nothing reached the TLS handshake. If the handshake fails, nginx sets the eof flag.
--- If it succeeds and nginx then rejects the certificate, the connection's read function is already ngx_ssl_recv.
+--- Report whether the last try got as far as the TLS handshake. The result is meaningful only if that try failed before it sent
+-- the request.
 function _M.began_tls()
     local r = proxied_request()
     local connection = r and closed_connection(r)
@@ -233,19 +238,21 @@ function _M.began_tls()
         return false
     end
     if band(connection.read.flags, C.HEADGATE_EOF) ~= 0 then
-        return true
+        return true -- nginx sets this flag when the handshake fails
     end
-    return has_tls and connection.io.recv == ssl_recv
+    -- The handshake may also have succeeded, after which nginx rejected the certificate. By then, nginx has switched the connection
+    -- to its read function for TLS.
+    return nginx_has_tls and connection.io.recv == ssl_recv
 end
 
 --- Have the response headers filled the whole read buffer?
 function _M.response_buffer_is_full()
     local r = proxied_request()
-    local word = r and (length_word or find_length(r))
-    if not word then
+    local offset = r and (length_offset or find_length_offset(r))
+    if not offset then
         return false
     end
-    local buffer = cast(BUFFER, cast(POINTERS, r.upstream) + word - BUFFER_WORDS)
+    local buffer = cast(BUFFER, cast(POINTERS, r.upstream) + offset - BUFFER_WORDS) -- it comes directly before the field `length`
     return buffer.start ~= nil and buffer.last == buffer.limit
 end
 

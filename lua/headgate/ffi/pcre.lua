@@ -14,20 +14,21 @@ ffi.cdef [[
 typedef int (*headgate_callout)(void);
 extern headgate_callout pcre_callout;
 
-void *pcre2_match_context_create_8(void *memory);
+void *pcre2_match_context_create_8(void *allocator);
 int pcre2_set_callout_8(void *context, headgate_callout callout, void *data);
-void *pcre2_jit_stack_create_8(size_t least, size_t most, void *memory);
+void *pcre2_jit_stack_create_8(size_t min_bytes, size_t max_bytes, void *allocator);
 void pcre2_jit_stack_assign_8(void *context, void *callback, void *stack);
-void *pcre2_match_data_create_8(uint32_t pairs, void *memory);
-void pcre2_match_data_free_8(void *found);
-intptr_t *pcre2_get_ovector_pointer_8(void *found);
+void *pcre2_match_data_create_8(uint32_t pairs, void *allocator);
+void pcre2_match_data_free_8(void *match_data);
+intptr_t *pcre2_get_ovector_pointer_8(void *match_data);
 int pcre2_match_8(void *regex, const unsigned char *subject, size_t length, size_t start,
-    uint32_t options, void *found, void *context);
+    uint32_t options, void *match_data, void *context);
 ]]
 
 _M.NO_MATCH = -1
--- The error codes for "match limit exceeded" in PCRE and in PCRE2. Without UTF mode, neither library returns the other's code.
-_M.MATCH_LIMIT, _M.MATCH_LIMIT_2 = -8, -47
+-- The error codes for "match limit exceeded". A caller can test for both without knowing the library: in the other library, each
+-- number stands for an error that does not occur here, because we never use UTF mode.
+_M.PCRE_MATCH_LIMIT, _M.PCRE2_MATCH_LIMIT = -8, -47
 -- A callout returns this value to abort the match. PCRE then returns the same value as the result of the match.
 local STOPPED = -1000
 _M.STOPPED = STOPPED
@@ -39,30 +40,31 @@ local JIT = 4 -- the Lua module's flag for JIT compilation
 local ERROR_BYTES = 256
 -- Arguments of the match functions: no special options, and the offset in the subject at which the match starts.
 local NO_FLAGS, START_OFFSET = 0, 0
--- Map the option letters of ngx.re to PCRE's flags. Our extra letter "C" inserts a callout before each item of the pattern.
+-- Map the option letters of ngx.re to PCRE's flags: anchored, ignore case, multi-line, and single-line (a dot matches a newline).
+-- Our extra letter "C" inserts a callout before each item of the pattern.
 local PCRE_OPTIONS = { a = 0x10, i = 0x1, m = 0x2, s = 0x4, C = 0x4000 }
 local PCRE2_OPTIONS = { a = 0x80000000, i = 0x8, m = 0x400, s = 0x20, C = 0x4 }
 
 --- PCRE has one global callout, so we set it only for the duration of the match. Other matches must not trigger it.
 local function new_pcre_matcher(C, callout)
-    return function(regex, data, length)
+    return function(regex, subject, length)
         C.pcre_callout = callout
-        local count = C.ngx_http_lua_ffi_exec_regex(regex, NO_FLAGS, data, length, START_OFFSET)
+        local count = C.ngx_http_lua_ffi_exec_regex(regex, NO_FLAGS, subject, length, START_OFFSET)
         C.pcre_callout = nil
         return count
     end
 end
 
 --- PCRE2 takes the callout from a match context. The Lua module does not expose its context, so we create our own.
--- Passing nil for `memory` selects the default allocator.
+-- In the *_create_8 calls, the last argument nil selects the default allocator.
 local function new_pcre2_matcher(C, callout)
     local context = C.pcre2_match_context_create_8(nil)
     C.pcre2_set_callout_8(context, callout, nil)
     local stack = C.pcre2_jit_stack_create_8(_M.STACK_BYTES, _M.STACK_BYTES, nil)
     C.pcre2_jit_stack_assign_8(context, nil, stack)
-    return function(regex, data, length)
+    return function(regex, subject, length)
         local match_data = C.pcre2_match_data_create_8(regex.ncaptures + 1, nil) -- the groups, plus the whole match
-        local count = C.pcre2_match_8(regex.regex, data, length, START_OFFSET, NO_FLAGS, match_data, context)
+        local count = C.pcre2_match_8(regex.regex, subject, length, START_OFFSET, NO_FLAGS, match_data, context)
         -- Copy the start and end offset of each group to the place where the Lua module's own matcher stores them.
         for i = 0, 2 * count - 1 do
             regex.captures[i] = C.pcre2_get_ovector_pointer_8(match_data)[i]
@@ -72,42 +74,50 @@ local function new_pcre2_matcher(C, callout)
     end
 end
 
+-- Translate option letters, such as "is", into PCRE's compile flags. Letters that are not in flag_by_letter are ignored.
+local function compile_flags(options, flag_by_letter)
+    local flags = 0
+    for letter, flag in pairs(flag_by_letter) do
+        if find(options, letter, 1, true) then
+            flags = bor(flags, flag)
+        end
+    end
+    return flags
+end
+
 --- Create a regex engine.
 -- @tparam table deps
 --   nginx            the C functions of nginx (ffi.C)
---   should_continue  is called at each callout of watch(), and returns false to abort the match. It must not raise an error.
+--   should_continue  is called at each callout, and returns false to abort the match. It must not raise an error.
 -- @treturn table with these functions:
---   compile(pattern, options)   returns a regex, or nil and an error
---   run(regex, data, length)    fills regex.captures, and returns the number of offset pairs in it, or a negative code such as NO_MATCH
---   watch(regex, data, length)  is like run, but should_continue can abort it
+--   compile(pattern, options)  returns a regex, or nil and an error
+--   run(regex, subject, length)  stores the start and end offsets of the match and of its groups in regex.captures. It returns the
+--     number of these pairs, or a negative code such as NO_MATCH.
+--   run_interruptible(regex, subject, length)  is like run, but should_continue can abort it
 function _M.new(deps)
     local C, should_continue = deps.nginx, deps.should_continue
     local version = ffi.string(C.ngx_http_lua_ffi_pcre_version())
     local is_pcre2 = tonumber(version:match("^%d+")) >= 10 -- PCRE2's versions start at 10
     local callout = ffi.cast("headgate_callout", function() return should_continue() and 0 or STOPPED end)
-    local message = new_array("unsigned char[?]", ERROR_BYTES)
+    local error_buffer = new_array("unsigned char[?]", ERROR_BYTES)
     local new_matcher = is_pcre2 and new_pcre2_matcher or new_pcre_matcher
-    local self = { watch = new_matcher(C, callout) }
-    jit.off(self.watch) -- C may not call back into Lua from compiled code
+    local self = { run_interruptible = new_matcher(C, callout) }
+    jit.off(self.run_interruptible) -- C may not call back into Lua from compiled code
 
     function self.compile(pattern, options)
-        local bits = 0
-        for letter, value in pairs(is_pcre2 and PCRE2_OPTIONS or PCRE_OPTIONS) do
-            if find(options, letter, 1, true) then
-                bits = bor(bits, value)
-            end
-        end
+        local pcre_flags = compile_flags(options, is_pcre2 and PCRE2_OPTIONS or PCRE_OPTIONS)
+        -- The letter "j" asks for PCRE's JIT. The Lua module handles that itself, so it takes the flag in an argument of its own.
         local module_flags = find(options, "j", 1, true) and JIT or 0
-        local regex = C.ngx_http_lua_ffi_compile_regex(pattern, #pattern, module_flags, bits, message, ERROR_BYTES)
+        local regex = C.ngx_http_lua_ffi_compile_regex(pattern, #pattern, module_flags, pcre_flags, error_buffer, ERROR_BYTES)
         if regex == nil then
-            return nil, ffi.string(message)
+            return nil, ffi.string(error_buffer)
         end
         return ffi.gc(regex, C.ngx_http_lua_ffi_destroy_regex)
     end
 
-    function self.run(regex, data, length)
+    function self.run(regex, subject, length)
         -- The variable avoids a tail call to C, which LuaJIT cannot compile.
-        local count = C.ngx_http_lua_ffi_exec_regex(regex, NO_FLAGS, data, length, START_OFFSET)
+        local count = C.ngx_http_lua_ffi_exec_regex(regex, NO_FLAGS, subject, length, START_OFFSET)
         return count
     end
 

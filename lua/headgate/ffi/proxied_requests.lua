@@ -1,17 +1,8 @@
 --- Lets a timer find and inspect this worker's connections to backends (peers), and the requests that use them.
 -- nginx may free a request as soon as the caller yields, so the caller must not use any result of this module after yielding.
 --
--- The module reads nginx's C structs through the FFI. The flags in `fits` say which of our C declarations match the running nginx:
---   fits.upstream   the state of a proxied request
---   fits.variable   nginx variables
---   fits.overload   the table of connections, and the flags of a connection
---
--- The code relies on these fields of nginx:
---   connection.io.listening   the listener that accepted the connection; NULL if nginx opened it to a peer
---   connection.ssl            two pointers that are both NULL without TLS
---   layout.socket(connection) further fields: the serial `number`, the count of `requests`, and `flags`
---   event.timer.key           the deadline of a read or write event, in milliseconds
---   request.states            an array with one entry for each attempt ("try") to reach a peer
+-- The module reads nginx's C structs through the FFI. It finds the connections in nginx's tree of timers, which is sorted by deadline:
+-- a connection that waits for a peer has a timer for its timeout, and so does an idle keepalive connection.
 --
 -- Several functions return their result through a local variable, to avoid a tail call that LuaJIT cannot compile.
 local bit = require "bit"
@@ -21,14 +12,14 @@ local new_array = require "headgate.ffi.array"
 require "headgate.ffi.variable" -- declares ngx_http_get_variable
 
 local C, band, cast, tonumber = ffi.C, bit.band, ffi.cast, tonumber
-local fits = layout.fits
+local fits = layout.fits -- tells for each group of C declarations, such as "upstream", whether it matches the running nginx
 
 local _M = {}
 
 -- pcall ignores the error about a repeated declaration if the module is loaded twice. __asm__ gives the real name of a C symbol.
 pcall(ffi.cdef, [[
 typedef struct headgate_timer_node {
-    uintptr_t key;
+    uintptr_t key; /* the timer's deadline, in milliseconds of nginx's clock */
     struct headgate_timer_node *left, *right;
 } headgate_timer_node;
 extern struct { headgate_timer_node *root, *sentinel; } headgate_timer_tree
@@ -53,12 +44,12 @@ local SMALLEST_POINTER = 4096 -- the first page of memory is not mapped, so a sm
 local SWITCHING_PROTOCOLS = 101
 local SOCKADDR_BYTES = 128
 local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
--- Bits of ngx_http_variable_value_t.
-local VALUE_LENGTH, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
+-- nginx packs the length and the flags of a variable's value into one integer.
+local VALUE_LENGTH_MASK, VALUE_NOT_FOUND = 0x0fffffff, 0x40000000
 
---- The request at an address that list() has returned.
-function _M.at(address)
-    local request = cast(REQUEST, address)
+--- Convert a request key, which is the request's memory address as a Lua number, to a pointer. The key must come from list_waiting().
+function _M.request_at(request_key)
+    local request = cast(REQUEST, request_key)
     return request
 end
 
@@ -81,16 +72,17 @@ end
 -- ancestors. It is a C array, because a Lua table would allocate an object per pointer. No red-black tree is 128 levels deep.
 local stack = ffi.new("headgate_timer_node *[128]")
 
---- Call describe(connection, argument) for each timer of a connection, and list the results.
--- @tparam number|nil from skip the timers with an earlier deadline
+--- Walk the timers in the order of their deadlines. For each timer that belongs to a connection, call describe(connection, argument),
+-- and list the results that are not nil. A long walk can be split into batches, between which the caller may yield.
+-- @tparam number|nil from_deadline skip the timers with an earlier deadline
 -- @tparam number|nil limit stop after about this many timers
 -- @treturn table
--- @treturn number|nil the value of `from` that continues the list; nil if it is complete
-local function collect(describe, argument, from, limit)
-    from = from or 0
+-- @treturn number|nil from_deadline for the next batch; nil if the walk is complete
+local function collect_from_timers(describe, argument, from_deadline, limit)
+    from_deadline = from_deadline or 0
     local remaining = limit or math.huge
     local found = {}
-    local sentinel = C.headgate_timer_tree.sentinel
+    local sentinel = C.headgate_timer_tree.sentinel -- nginx uses this node in place of NULL for a missing child
     local previous_deadline = 0
     local depth = 0
     stack[0] = C.headgate_timer_tree.root
@@ -99,7 +91,7 @@ local function collect(describe, argument, from, limit)
             -- The left subtree is done, so visit the node above it, and continue with that node's right subtree.
             depth = depth - 1
             local deadline = tonumber(stack[depth].key)
-            -- Stop only between different deadlines, because the next call resumes by deadline.
+            -- Never stop between two timers with the same deadline. The next batch starts at that deadline, and would repeat the first.
             if remaining <= 0 and deadline > previous_deadline then
                 return found, deadline
             end
@@ -111,7 +103,7 @@ local function collect(describe, argument, from, limit)
                 found[#found + 1] = description
             end
             stack[depth] = stack[depth].right
-        elseif tonumber(stack[depth].key) < from then -- this node and its left subtree are too early
+        elseif tonumber(stack[depth].key) < from_deadline then -- this node and its left subtree are too early
             stack[depth] = stack[depth].right
         else
             stack[depth + 1] = stack[depth].left
@@ -127,50 +119,57 @@ local function move_deadline(event, deadline)
     C.ngx_rbtree_insert(C.headgate_timer_tree, event.timer)
 end
 
---- @treturn number|nil the address of the request, if this is its connection to a peer
-local function owner_of(connection, wanted)
+--- @treturn number|nil the key of the request that uses this connection to a peer; nil unless that key is in wanted_keys
+local function request_key_of(connection, wanted_keys)
     local request = connection.data
-    local address = tonumber(cast(INTEGER, request))
-    if not wanted[address] or request.signature ~= REQUEST_SIGNATURE then
+    local request_key = tonumber(cast(INTEGER, request))
+    if not wanted_keys[request_key] or request.signature ~= REQUEST_SIGNATURE then
         return nil
     end
     if request.upstream == nil or request.upstream.peer.connection ~= connection then
-        return nil
+        return nil -- for example, the connection from the request's client
     end
-    return address
+    return request_key
 end
 
---- List the requests that are waiting for a backend. Every such wait has a timeout, so we find them in nginx's timer tree.
--- We never dereference an address just because it is in `wanted`, since that request may have been freed.
--- @tparam table wanted has the addresses of the requests of interest as its keys
--- @tparam number|nil from where to continue; the caller may have yielded since it got this value
+--- List the requests that are waiting for a peer. The caller knows the keys of the requests that it wants to inspect, but nginx may
+-- have freed some of those requests. The keys in the result are safe to use, because an open connection still points to each of them.
+-- @tparam table wanted_keys a set of request keys
+-- @tparam number|nil from_deadline the second result of the previous batch; nil for the first batch
 -- @tparam number|nil limit about how many timers to look at; nil for all
--- @treturn table the addresses of the requests; a request that waits both to read and to write is listed twice
--- @treturn number|nil the next value of `from`, if the limit has cut the list short
-function _M.list(wanted, from, limit)
-    if not fits.upstream or not fits.variable or next(wanted) == nil then
+-- @treturn table request keys; a request that waits both to read and to write is listed twice
+-- @treturn number|nil from_deadline for the next batch, if the limit has cut the list short
+function _M.list_waiting(wanted_keys, from_deadline, limit)
+    if not fits.upstream or not fits.variable or next(wanted_keys) == nil then
         return {}
     end
-    return collect(owner_of, wanted, from, limit)
+    return collect_from_timers(request_key_of, wanted_keys, from_deadline, limit)
 end
 
--- Return the entry of list_idle() for a connection, or nil to skip it. idle_flag is the mask of the bit "idle" in socket.flags.
+-- Return the mask of a connection's flag "idle". layout has measured the flag "reusable", and "idle" is the next lower bit.
+local function idle_flag_mask()
+    return layout.table_shape.reusable_flag / 2
+end
+
+-- Return the entry of list_idle() for a connection, or nil to skip it.
 local function describe_idle(connection, idle_flag)
-    local socket = layout.socket(connection)
-    if connection.io.listening ~= nil or band(socket.flags, idle_flag) == 0 then
-        return nil -- a client, or a connection in use
+    local tail = layout.socket(connection) -- the last fields of the connection, whose offset depends on the nginx build
+    local is_client = connection.io.listening ~= nil -- a listener has accepted it
+    if is_client or band(tail.flags, idle_flag) == 0 then
+        return nil
     end
-    if socket.requests == 0 then
-        return nil -- a pooled socket of Lua code (a cosocket)
+    if tail.requests == 0 then
+        return nil -- nginx has proxied no request over it, so it is an idle socket of Lua code (a cosocket)
     end
     if connection.ssl[0] ~= nil or connection.ssl[1] ~= nil then
-        return nil -- a TLS connection
+        return nil -- a TLS connection; the nginx build decides which of the two words holds the TLS state
     end
     if band(connection.read.flags, C.HEADGATE_TIMER_SET) == 0 or connection.read.timer.key <= C.ngx_current_msec then
         return nil -- the idle timeout is not running, or has already passed
     end
     return {
-        connection = connection, id = tonumber(socket.number) .. "/" .. tonumber(socket.requests),
+        connection = connection,
+        id = tonumber(tail.number) .. "/" .. tonumber(tail.requests), -- the serial number and the request count, such as "812/5"
         ms_left = tonumber(connection.read.timer.key - C.ngx_current_msec),
     }
 end
@@ -178,14 +177,12 @@ end
 --- List the idle keepalive connections to peers, except those with TLS, which are costly to reopen.
 -- @treturn table each entry has connection; ms_left until its timeout; and id, which is unique on
 --   the host and changes whenever a request uses the connection
--- @treturn number|nil the next value of `from`; `from` and `limit` work as in list()
-function _M.list_idle(from, limit)
-    if not fits.overload then
+-- @treturn number|nil from_deadline for the next batch; batches work as in list_waiting()
+function _M.list_idle(from_deadline, limit)
+    if not fits.overload then -- this group includes the flags of a connection
         return {}
     end
-    -- layout has measured the mask of the connection flag "reusable". The flag "idle" is the next lower bit, so its mask is half of that.
-    local idle_flag = layout.table_shape.reusable_flag / 2
-    return collect(describe_idle, idle_flag, from, limit)
+    return collect_from_timers(describe_idle, idle_flag_mask(), from_deadline, limit)
 end
 
 --- @treturn string the raw bytes of the peer's sockaddr, which holds its IP address and port; "" if getpeername fails
@@ -201,9 +198,10 @@ local function port_of(sockaddr)
     return sockaddr[2] * 256 + sockaddr[3]
 end
 
--- Return the entry of list_pooled() for a connection, or nil unless it is an idle IP connection to a peer.
-local function describe_pooled(connection, idle_flag)
-    if connection.io.listening ~= nil or band(layout.socket(connection).flags, idle_flag) == 0 then
+-- Return the entry of list_idle_addresses() for a connection, or nil unless it is an idle IP connection to a peer.
+local function describe_addresses(connection, idle_flag)
+    local is_client = connection.io.listening ~= nil
+    if is_client or band(layout.socket(connection).flags, idle_flag) == 0 then
         return nil
     end
     local local_address = new_array("uint8_t[?]", SOCKADDR_BYTES)
@@ -226,11 +224,14 @@ local function describe_pooled(connection, idle_flag)
     return ("%d/%s/%d"):format(port_of(local_address), hex_ip, port_of(cast("const uint8_t *", remote)))
 end
 
---- List all idle connections to peers, including TLS connections and Lua cosockets.
+--- List the addresses of all idle connections to peers. Unlike list_idle(), this includes TLS connections and cosockets.
 -- @treturn table of "local port/remote IP in hexadecimal/remote port", such as "41000/0a000001/80"
-function _M.list_pooled()
-    -- Half of the bit "reusable" is the bit "idle", as in list_idle().
-    return fits.overload and collect(describe_pooled, layout.table_shape.reusable_flag / 2) or {}
+function _M.list_idle_addresses()
+    if not fits.overload then
+        return {}
+    end
+    local addresses = collect_from_timers(describe_addresses, idle_flag_mask())
+    return addresses
 end
 
 --- Let an idle connection time out now. If a request takes it first, nginx cancels the timeout.
@@ -238,7 +239,8 @@ function _M.close_idle(connection)
     move_deadline(connection.read, C.ngx_current_msec)
 end
 
--- Return the last entry of request.states. `first` points to the bytes of that array, and `size` is the size of one entry.
+-- Return nginx's record of the current attempt ("try") to reach a peer, which is the last entry of the array request.states.
+-- `first` points to the bytes of that array, and `size` is the size of one entry.
 local function current_try(request)
     local tries = request.states
     local current = cast(TRY, tries.first + (tries.count - 1) * tries.size)
@@ -255,6 +257,7 @@ function _M.client_has_left(client)
     if band(client.read.flags, C.HEADGATE_PENDING_EOF) ~= 0 then
         return true
     end
+    -- The flags of the connection itself can be read only if fits.overload is true.
     if fits.overload and band(layout.socket(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
         return true
     end
@@ -268,8 +271,8 @@ function _M.is_abandoned(request)
         return false
     end
     local entry = layout.cache_entry(request)
-    local is_stored = entry and entry.valid_sec > 0 -- only a response that is being cached has an expiry time
-    return not is_stored and current_try(request).status ~= SWITCHING_PROTOCOLS
+    local is_being_cached = entry and entry.valid_sec > 0 -- only a response that is being cached has an expiry time
+    return not is_being_cached and current_try(request).status ~= SWITCHING_PROTOCOLS
 end
 
 --- Milliseconds since the first try began.
@@ -293,7 +296,7 @@ function _M.variable(request, name)
     if value == nil or band(value.bits, VALUE_NOT_FOUND) ~= 0 then
         return nil
     end
-    local text = ffi.string(value.data, band(value.bits, VALUE_LENGTH))
+    local text = ffi.string(value.data, band(value.bits, VALUE_LENGTH_MASK))
     return text
 end
 

@@ -1,7 +1,10 @@
 --- Makes room in a worker that is nearly full, by closing connections that do no useful work.
 --
 -- A client that never completes its request reaches no Lua phase, so this code runs just before nginx accepts a connection.
--- It closes slow clients, incomplete requests and idle ("pooled") backend connections, oldest first.
+-- It scans the worker's connections for candidates, and closes them oldest first. There are three groups of candidates:
+--   1. the slow connections (whose request has not fully arrived) of client IPs that have too many of them
+--   2. idle backend connections in the keepalive pool
+--   3. the connections of other clients that have not completed their TLS handshake or request headers
 --
 -- native.lua copies this function to a separate Lua state, so it can use neither upvalues nor ngx.
 -- @tparam string interface the shared C declarations
@@ -30,40 +33,39 @@ return function(interface, exports, open_table, open_reserve)
     local NGINX_CLOSES_SHARE = 15 / 16
     local EARLIEST_SHARE = 3 / 4
     local BURST = 32
-    local FLOOD = 2 * BURST -- up to this many incomplete requests may be a normal burst
-    local SPARED_SHARE = 1 / 32 -- never close the newest incomplete requests, which are probably still arriving
+    local FLOOD_SIZE = 2 * BURST -- more slow connections than this are a flood; fewer may be a normal burst
+    local SPARED_SHARE = 1 / 32 -- never close the newest slow connections, whose requests are probably still arriving
+    local MIN_IDLE_CLIENTS_SHARE = 1 / 32 -- this many idle keep-alive clients may always stay
     local MAX_CLOSED_AT_ONCE = 32
-    local CANDIDATES_LIFETIME_MS = 10000
-    -- A candidate that is receiving a request expires sooner, because close() cannot detect that an HTTP/2 upload has since finished.
-    local RECEIVING_LIFETIME_MS = 1000
-    local RESCAN_SHARE = 1 / 256 -- after a scan without candidates, wait for this many calls of make_room() before scanning again
+    local SCAN_LIFETIME_MS = 10000 -- after this time, the candidates are out of date
+    -- A connection of the kind "receiving" waits for a request body, or uses HTTP/2. An HTTP/2 connection looks the same after its
+    -- upload has finished, so an old scan could make us close a healthy client. For this kind, a scan is out of date sooner.
+    local RECEIVING_SCAN_LIFETIME_MS = 1000
+    local RESCAN_SHARE = 1 / 256 -- see should_scan()
     local SAMPLE_SIZE = 128
     local USUAL_HEADER_TIMEOUT_MS = 60000
     local SHUT_RDWR = 2
-    -- A slow client that reconnects whenever it is closed would keep the worker busy with TLS
-    -- handshakes. In each period, it may replace only this share of the worker's connections.
-    local REPLACED_TLS_SHARE = 1 / 256
+    -- A flooding client that reconnects whenever we close it would keep the worker busy with TLS handshakes. For example, with a limit
+    -- of 4096, we close more than 16 of its TLS connections within one period. For the rest of that period, we then close its
+    -- new connections before their handshake.
+    local TLS_RECONNECTS_SHARE = 1 / 256
     local PERIOD_MS = 1000
 
     local reserve = open_reserve()
-    -- The view of nginx's connection table, which install() creates. This file uses:
-    --   slots, limit   the size of the table, and the number of connections for which the worker has file descriptors
-    --   busy()         the number of connections in use, without idle keep-alive clients
-    --   at(slot)       the connection, and its further fields: serial `number`, count of `requests`, and `start_time`
-    --   kind_of(slot)  a class such as "pooled", "incomplete" or "receiving" (waiting for a body, or HTTP/2)
-    --   census()       scans the table, and lists the slots that are `pooled`, `incomplete` or `excess`.
-    --                  Excess slots are the slow connections of the client IPs that have too many.
+    -- The view of nginx's connection table, which install() creates. A slot is an index into the table. connections.slots is the size
+    -- of the table, and connections.limit is the number of connections for which the worker has file descriptors, which may be lower.
     local connections
-    -- Closing starts above start_at busy connections, or above flood_start_at during a flood of slow connections.
-    local start_at, flood_start_at
+    -- Closing starts above normal_threshold busy connections, or above threshold_in_flood during a flood of slow connections.
+    -- Every open connection counts as busy, except for idle keep-alive clients.
+    local normal_threshold, threshold_in_flood
     local flooded = false
     -- The connections to close, in order. A scan is expensive, so its result serves many calls.
     local candidates = {}
     local next_candidate = 1
-    local listed_at = 0
-    local calls_since_listing = 0
-    local slow_clients = {} -- the number of slow connections of each client IP that had too many at the last listing
-    local closed_tls = {} -- by client IP, the number of TLS connections that were closed in this period
+    local scanned_at = 0
+    local calls_since_scan = 0
+    local slow_count_by_ip = {} -- has only the client IPs that had too many slow connections at the last scan
+    local closed_tls_by_ip = {} -- counts the TLS connections that were closed in this period
     local period_end = 0
 
     local function has_timer(event)
@@ -72,12 +74,12 @@ return function(interface, exports, open_table, open_reserve)
 
     --- Milliseconds until nginx would give up on a connection; an estimate for HTTP/2.
     local function time_left(slot)
-        local c, socket = connections.at(slot)
-        local deadline = socket.start_time + USUAL_HEADER_TIMEOUT_MS
+        local c, tail = connections.at(slot) -- nginx's connection is declared as two structs, and `tail` has its later fields
+        local deadline = tail.start_time + USUAL_HEADER_TIMEOUT_MS
         if has_timer(c.read) then
             deadline = c.read.timer.key
         end
-        return tonumber(deadline) - listed_at
+        return tonumber(deadline) - scanned_at
     end
 
     --- Return about `count` of the smallest numbers, in order. Sorting all of them would stall
@@ -89,8 +91,11 @@ return function(interface, exports, open_table, open_reserve)
             table.insert(sample, numbers[i])
         end
         table.sort(sample)
-        -- Each sampled number stands for `step` numbers. If the sample has no such index, as for a count of 0, nothing is selected.
-        local largest = sample[math.ceil(count / step)] or -math.huge
+        -- Each sampled number stands for `step` numbers. For example, with a step of 10, about 50 numbers are no larger than sample[5].
+        local largest = sample[math.ceil(count / step)]
+        if not largest then
+            return {} -- the count is 0 or negative
+        end
         local result = {}
         for _, number in ipairs(numbers) do
             if number <= largest then
@@ -101,37 +106,40 @@ return function(interface, exports, open_table, open_reserve)
         return result
     end
 
-    --- Append the oldest of some slots to the candidates, and leave out the newest `spared`.
+    --- Append the connections in `slots` to the candidates, oldest first. The oldest is the one that is closest to its timeout.
+    -- @tparam number spared how many of the newest connections to leave out
     local function add_candidates(slots, spared)
-        local keys = {}
+        local sort_keys = {}
         for i, slot in ipairs(slots) do
             -- Pack the remaining time and the slot into one number, because numbers sort much faster than tables.
             -- With 1000 slots, 25 ms left in slot 7 gives 25007. The modulo below recovers the slot.
-            keys[i] = time_left(slot) * connections.slots + slot
+            sort_keys[i] = time_left(slot) * connections.slots + slot
         end
-        local count = math.min(#keys - spared, connections.limit - start_at)
-        local oldest = smallest(keys, count)
+        local max_needed = connections.limit - normal_threshold -- closing this many brings a full worker back to the threshold
+        local count = math.min(#sort_keys - spared, max_needed)
+        local oldest = smallest(sort_keys, count)
         for i = 1, math.min(#oldest, count) do
             local slot = oldest[i] % connections.slots
-            local _, socket = connections.at(slot)
+            local _, tail = connections.at(slot)
             table.insert(candidates, {
                 slot = slot, kind = connections.kind_of(slot),
-                number = tonumber(socket.number), requests = tonumber(socket.requests),
+                serial_number = tonumber(tail.number), requests = tonumber(tail.requests),
             })
         end
     end
 
-    -- Scan the table and rebuild the candidates. Other connections are listed only if no excess slow connection can be closed.
-    local function list_candidates()
+    -- Scan the table and rebuild the candidates. The census lists the slots of the three groups, as `excess`, `pooled` and `incomplete`.
+    -- The last two groups are used only if the first one yields no candidate.
+    local function scan()
         local census = connections.census()
         local spared = math.ceil(connections.limit * SPARED_SHARE)
         candidates = {}
         next_candidate = 1
-        listed_at = tonumber(C.ngx_current_msec)
-        calls_since_listing = 0
-        slow_clients = census.slow_clients
-        flooded = #census.excess > FLOOD
-        if not flooded and connections.busy() <= start_at then
+        scanned_at = tonumber(C.ngx_current_msec)
+        calls_since_scan = 0
+        slow_count_by_ip = census.slow_clients
+        flooded = #census.excess > FLOOD_SIZE
+        if not flooded and connections.busy() <= normal_threshold then
             return
         end
         add_candidates(census.excess, spared)
@@ -156,16 +164,16 @@ return function(interface, exports, open_table, open_reserve)
     local function count_closed(c)
         exports.closed = exports.closed + 1
         local ip = connections.ip_of(c)
-        if (slow_clients[ip] or 0) > FLOOD and has_tls(c) then
+        if (slow_count_by_ip[ip] or 0) > FLOOD_SIZE and has_tls(c) then
             if C.ngx_current_msec >= period_end then
                 period_end = tonumber(C.ngx_current_msec) + PERIOD_MS
-                closed_tls = {}
+                closed_tls_by_ip = {}
             end
-            closed_tls[ip] = (closed_tls[ip] or 0) + 1
+            closed_tls_by_ip[ip] = (closed_tls_by_ip[ip] or 0) + 1
         end
     end
 
-    --- Close a connection that was just accepted, if its client IP has replaced too many already.
+    --- Close a connection that was just accepted, if its client IP has used up its TLS reconnects for this period.
     local function limit_reconnects(c)
         if c == nil or c.fd == -1 then
             return -- nginx has accepted nothing
@@ -173,20 +181,21 @@ return function(interface, exports, open_table, open_reserve)
         if has_tls(c) or not has_timer(c.read) then
             return -- nginx is already working on the connection
         end
-        if (closed_tls[connections.ip_of(c)] or 0) > connections.limit * REPLACED_TLS_SHARE then
+        if (closed_tls_by_ip[connections.ip_of(c)] or 0) > connections.limit * TLS_RECONNECTS_SHARE then
             count_closed(c)
             time_out(c)
         end
     end
 
-    --- Close a candidate, unless it has made progress since it was listed.
+    --- Close a candidate, unless it has made progress since the scan.
     -- @treturn boolean whether it was closed
     local function close(candidate)
-        local c, socket = connections.at(candidate.slot)
-        -- A different serial number means that the slot now holds another connection.
-        if connections.kind_of(candidate.slot) ~= candidate.kind
-            or socket.number ~= candidate.number or socket.requests ~= candidate.requests then
+        local c, tail = connections.at(candidate.slot)
+        if connections.kind_of(candidate.slot) ~= candidate.kind or tail.requests ~= candidate.requests then
             return false
+        end
+        if tail.number ~= candidate.serial_number then
+            return false -- the slot now holds another connection
         end
         if candidate.kind == "pooled" then
             time_out(c) -- at once, so that no request can take it from the pool any more
@@ -205,7 +214,7 @@ return function(interface, exports, open_table, open_reserve)
         for _ = 1, MAX_CLOSED_AT_ONCE do
             local count, oldest = connections.idle_clients()
             local remaining = connections.limit - connections.busy()
-            if count <= math.max(remaining / 2, connections.limit * SPARED_SHARE) then
+            if count <= math.max(remaining / 2, connections.limit * MIN_IDLE_CLIENTS_SHARE) then
                 return
             end
             time_out(oldest)
@@ -213,28 +222,41 @@ return function(interface, exports, open_table, open_reserve)
     end
     jit.off(close_idle_clients) -- closing may call back into Lua, which is forbidden from compiled code
 
+    --- Report whether the candidates are out of date or used up.
+    local function should_scan()
+        local candidate = candidates[next_candidate]
+        local lifetime = SCAN_LIFETIME_MS
+        if candidate and candidate.kind == "receiving" then
+            lifetime = RECEIVING_SCAN_LIFETIME_MS
+        end
+        if C.ngx_current_msec - scanned_at > lifetime then
+            return true
+        end
+        if candidate then
+            return false
+        end
+        if #candidates > 0 then
+            return true -- all are used up, and there may be more
+        end
+        -- The last scan found nothing, so the worker is full of useful work. Do not scan again for every new connection:
+        -- with a limit of 4096, let 16 calls of make_room() pass first.
+        return calls_since_scan > connections.limit * RESCAN_SHARE
+    end
+
     --- Close candidates until the number of busy connections is back at the threshold. Scan for new candidates when necessary.
     local function make_room()
         if connections.limit < connections.slots then
             close_idle_clients()
         end
-        if connections.busy() <= flood_start_at then
+        -- Compare with the lower of the two thresholds, because only a scan can tell whether there is a flood.
+        if connections.busy() <= threshold_in_flood then
             return
         end
-        -- If the last scan found nothing, the worker is full of useful work. Do not scan again for every new connection.
-        calls_since_listing = calls_since_listing + 1
-        local may_search = #candidates > 0 or calls_since_listing > connections.limit * RESCAN_SHARE
-        local first = candidates[next_candidate]
-        local lifetime = CANDIDATES_LIFETIME_MS
-        if first and first.kind == "receiving" then
-            lifetime = RECEIVING_LIFETIME_MS
+        calls_since_scan = calls_since_scan + 1
+        if should_scan() then
+            scan()
         end
-        local needs_more = may_search and not first
-        local list_has_expired = C.ngx_current_msec - listed_at > lifetime
-        if needs_more or list_has_expired then
-            list_candidates()
-        end
-        local target = flooded and flood_start_at or start_at
+        local target = flooded and threshold_in_flood or normal_threshold
         local needed = math.min(connections.busy() - target, MAX_CLOSED_AT_ONCE)
         while needed > 0 and candidates[next_candidate] do
             if close(candidates[next_candidate]) then
@@ -255,9 +277,9 @@ return function(interface, exports, open_table, open_reserve)
     -- Replaces nginx's accept handler on the listening sockets.
     local function on_accept(event)
         safely(make_room)
-        -- nginx does not say which connection it has accepted, so note the free slot that it will use next.
-        -- period_end is 0 until the first flood of TLS connections.
-        local next_free = period_end > 0 and connections.next_free()
+        -- limit_reconnects() needs the accepted connection, but nginx does not return it. So note the free one that nginx will use next.
+        local has_seen_tls_flood = period_end > 0
+        local next_free = has_seen_tls_flood and connections.next_free()
         C.ngx_event_accept(event)
         reserve.keep_listening() -- a failed accept pauses all sockets, but the control socket must stay open
         if next_free and C.ngx_current_msec < period_end then
@@ -297,10 +319,10 @@ return function(interface, exports, open_table, open_reserve)
     -- @param trusted a C string with the CIDRs of the trusted proxies, which may have any number of slow connections
     exports.install = function(shape, trusted)
         connections = open_table(shape, ffi.string(trusted))
-        start_at = math.floor(connections.limit * START_SHARE)
+        normal_threshold = math.floor(connections.limit * START_SHARE)
         local below_burst = connections.limit * NGINX_CLOSES_SHARE - BURST
         local earliest = connections.limit * EARLIEST_SHARE
-        flood_start_at = math.min(start_at, math.floor(math.max(below_burst, earliest)))
+        threshold_in_flood = math.min(normal_threshold, math.floor(math.max(below_burst, earliest)))
         local hook = cast("void (*)(headgate_event *)", on_accept)
         for slot = 0, connections.slots - 1 do
             local c = connections.at(slot)
@@ -310,6 +332,6 @@ return function(interface, exports, open_table, open_reserve)
                 c.read.handler = is_control_socket and on_control_accept or hook
             end
         end
-        return start_at
+        return normal_threshold
     end
 end

@@ -23,7 +23,7 @@ local TOO_MANY_STEPS = "a regular expression took too many steps for one request
     .. "anchor it, or write [^/]* in place of .*"
 local ERRORS = {
     [STOPPED] = TOO_SLOW,
-    [pcre.MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.MATCH_LIMIT_2] = TOO_MANY_STEPS, -- the codes of PCRE and of PCRE2
+    [pcre.PCRE_MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.PCRE2_MATCH_LIMIT] = TOO_MANY_STEPS,
 }
 
 -- The longest subject of an unwatched match.
@@ -143,7 +143,7 @@ function _M.new(deps)
             if not regex then
                 return nil, entry.err
             end
-            result = timed_run(engine.watch, regex, subject)
+            result = timed_run(engine.run_interruptible, regex, subject)
         end
         if result > 0 then
             return regex, result

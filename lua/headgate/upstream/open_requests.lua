@@ -76,7 +76,7 @@ function _M.new(deps)
     local function inspect(request_keys)
         local any_stream = false
         for _, request_key in ipairs(request_keys) do
-            local request = proxied.at(request_key)
+            local request = proxied.request_at(request_key)
             if proxied.has_response(request) then
                 if deps.limited and proxied.is_abandoned(request) then
                     download.of(request):abort() -- the "download" is the transfer of the response from the peer
@@ -94,7 +94,7 @@ function _M.new(deps)
 
     -- List a batch of the requests that wait for a peer, starting at the cursor `from`. Without arguments, list all of them.
     local function list(from, limit)
-        return proxied.list(upstreams, from, limit)
+        return proxied.list_waiting(upstreams, from, limit)
     end
 
     --- Look at all open requests. It may yield.

@@ -31,7 +31,7 @@ describe("regex_time", function()
                 fake.ran = regex
                 return fake.result
             end,
-            watch = function(regex)
+            run_interruptible = function(regex)
                 fake.watched = regex
                 for _ = 1, fake.callouts do
                     spend(0.25)

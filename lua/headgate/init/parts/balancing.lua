@@ -86,7 +86,7 @@ local close_surplus_connections = idle_connections.new({
 -- Records how much each Kubernetes cluster is used.
 local activity = cluster_activity.new({
     dict = ngx.shared.headgate_peers, now = monotonic_now, worker = ngx.worker,
-    idle_sockets = proxied_requests.list_pooled,
+    idle_sockets = proxied_requests.list_idle_addresses,
     count = function(cluster, amount)
         local add = filter_counters.new(ngx.shared.headgate_metrics, "cluster_requests_total", cluster)
         add(amount)
