@@ -31,11 +31,11 @@ local WATCH_SECONDS = 0.2
 --   free      function() returns how many bytes may still be written to the cache's disk
 --   later     starts a timer; see shared/timers.lua
 -- @treturn table Its functions take `lookup`, the cache filter's state for one request. The filter sets these fields:
---   only          true if the request may only be served from the cache, and must not reach a backend
---   conf.updated  function(lookup), the header filter of the request's background update
+--   cache_only    true if the request may only be served from the cache, and must not reach a backend
+--   conf.on_background_update  function(lookup), the header filter of the request's background update
 -- This module sets these fields:
---   id            the ID of the request's upstream
---   withheld      true while that ID is removed from `handover`
+--   upstream_id   the ID of the request's upstream
+--   upstream_is_hidden  true while that ID is removed from `handover`
 --   drops_errors  true if nginx discards a 5xx response of the backend, and serves a stale entry instead
 --   update_key    the request key of the background update, if there is one
 function _M.new(deps)
@@ -66,17 +66,17 @@ function _M.new(deps)
     function self.begin(lookup, zone, key)
         deps.set("hg_cache", zone)
         deps.set("hg_cache_key", key)
-        lookup.id = handover.upstream()
-        lookup.withheld = true
+        lookup.upstream_id = handover.upstream()
+        lookup.upstream_is_hidden = true
         lookups[request_key()] = lookup
         handover.set_upstream(nil)
     end
 
     --- Put the upstream back into `handover`, so that the later phases count the request for it.
     function self.resume(lookup)
-        if lookup.withheld and not lookup.only then
-            lookup.withheld = false
-            handover.set_upstream(lookup.id)
+        if lookup.upstream_is_hidden and not lookup.cache_only then
+            lookup.upstream_is_hidden = false
+            handover.set_upstream(lookup.upstream_id)
         end
     end
 
@@ -101,10 +101,10 @@ function _M.new(deps)
             lookup.update_key = current_key
             deps.tries.lend(parent_key, current_key)
         end
-        if lookup.only then
+        if lookup.cache_only then
             return nil
         end
-        return lookup.id or nil
+        return lookup.upstream_id or nil
     end
 
     --- If a server error was discarded in favour of a cached response, put its status back into $upstream_status.
@@ -119,7 +119,7 @@ function _M.new(deps)
     function self.header()
         local lookup = layout_matches.cache and lookups[entry.owner()]
         if lookup and lookup.update_key == request_key() then
-            lookup.conf.updated(lookup)
+            lookup.conf.on_background_update(lookup)
         end
     end
 
@@ -166,8 +166,8 @@ function _M.new(deps)
         end
         -- The upstream is still withheld if the client left while another request was filling the cache. The log phase then sees no
         -- upstream, so release the request's place in the concurrency limit here. $headgate_peer records that place.
-        if lookup.withheld and not lookup.only then
-            deps.peers:finished(lookup.id, 0, deps.get) -- the status is 0, because no backend has responded
+        if lookup.upstream_is_hidden and not lookup.cache_only then
+            deps.peers:finished(lookup.upstream_id, 0, deps.get) -- the status is 0, because no backend has responded
             ngx.var.headgate_peer = ""
         end
     end

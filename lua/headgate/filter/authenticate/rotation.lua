@@ -2,18 +2,7 @@
 -- can change between two pushes or while the daemon is down. One worker then fetches the keys and stores them in a shared dict for the
 -- other workers. The fetched keys replace the pushed keys until the daemon pushes different ones.
 --
--- Fields of a `provider`:
---   jwks        the HTTP endpoint that serves its keys; nil if it has none
---   keysID      identifies the keys that the daemon has pushed
---   usable      the parsed keys that this worker uses
---   fetched     when these keys were fetched; nil for pushed keys
---   first_used  when this worker first used the provider
---
--- Entries of the shared dict, where ID is the keysID:
---   "keys ID"          the fetched JWKS as JSON
---   "keys at ID"       when it was fetched
---   "keys asked ID"    exists for MIN_FETCH_INTERVAL after a fetch has started
---   "keys running ID"  exists while a fetch is in progress
+-- A `provider` is this worker's table for one identity provider. provider.jwks is the HTTP endpoint that serves its keys, if it has one.
 local json = require "headgate.filter.authenticate.json"
 local keys = require "headgate.filter.authenticate.keys"
 
@@ -26,12 +15,19 @@ local MAX_AGE = 600 -- keys of this age are refetched in the background, even if
 local POLL_INTERVAL = 0.02 -- how often a waiting request checks whether the fetch has ended
 local REQUEST = { method = "GET", timeout = TIMEOUT }
 
+-- The prefixes of a provider's entries in the shared dict. Each is followed by provider.keysID, which identifies the pushed keys. When
+-- the daemon pushes different keys, the ID changes, and the results of earlier fetches are no longer found.
+local JWKS_PREFIX = "keys "
+local FETCHED_AT_PREFIX = "keys at "
+local COOLDOWN_PREFIX = "keys asked "
+local IN_PROGRESS_PREFIX = "keys running "
+
 -- Return the usable public keys of a JWKS document, or nil if it has none.
 local function parse_jwks(body)
     local document = body and json.object(body) -- decodes a JSON object
-    local list = document and keys.parse_published(document.keys)
-    if list and #list > 0 then
-        return list
+    local signing_keys = document and keys.parse_published(document.keys)
+    if signing_keys and #signing_keys > 0 then
+        return signing_keys
     end
     return nil
 end
@@ -47,49 +43,48 @@ end
 function _M.new(deps)
     local ngx, dict, now = deps.ngx, deps.dict, deps.now
 
-    -- The timer callback. `exiting` is true if the worker is shutting down.
-    local function fetch(exiting, provider, upstream, request)
-        local response, err
-        if not exiting then
-            response, err = deps.call(upstream, request)
-        end
-        if response and response.status == 200 and parse_jwks(response.body) then
-            dict:set("keys " .. provider.keysID, response.body)
-            dict:set("keys at " .. provider.keysID, now())
-        elseif not exiting then
-            if not err then
-                err = response.status == 200 and "none is usable" or "status " .. response.status
+    -- Fetch the JWKS and store it in the shared dict. This is a timer callback, so nginx supplies the first argument.
+    local function fetch(worker_is_exiting, provider, upstream, request)
+        if not worker_is_exiting then
+            local response, err = deps.call(upstream, request)
+            if response and response.status == 200 and parse_jwks(response.body) then
+                dict:set(JWKS_PREFIX .. provider.keysID, response.body)
+                dict:set(FETCHED_AT_PREFIX .. provider.keysID, now())
+            else
+                if not err then
+                    err = response.status == 200 and "none is usable" or "status " .. response.status
+                end
+                ngx.log(ngx.WARN, "the keys of ", provider.issuer, " were not fetched: ", err)
             end
-            ngx.log(ngx.WARN, "the keys of ", provider.issuer, " were not fetched: ", err)
         end
-        dict:delete("keys running " .. provider.keysID)
+        dict:delete(IN_PROGRESS_PREFIX .. provider.keysID)
     end
 
     --- Start a fetch, unless some worker has started one recently. It runs in a timer, so it continues if the client's request ends.
     local function start_fetch(provider, r)
-        local running_key = "keys running " .. provider.keysID
+        local in_progress_entry = IN_PROGRESS_PREFIX .. provider.keysID
         local upstream, request = deps.prepare(provider.jwks, r, REQUEST)
         -- dict:add fails if the entry exists, so only one worker starts a fetch in each interval.
-        local may_fetch = upstream and dict:add("keys asked " .. provider.keysID, true, MIN_FETCH_INTERVAL)
+        local may_fetch = upstream and dict:add(COOLDOWN_PREFIX .. provider.keysID, true, MIN_FETCH_INTERVAL)
         if may_fetch then
-            dict:set(running_key, true, TIMEOUT)
+            dict:set(in_progress_entry, true, TIMEOUT)
             local timer_started = deps.later(0, fetch, provider, upstream, request)
             if not timer_started then
-                dict:delete(running_key)
+                dict:delete(in_progress_entry)
             end
         end
     end
 
-    -- Update this worker's keys (provider.usable) if the shared dict has the result of a newer fetch.
+    -- Replace this worker's signing keys if the shared dict has the result of a newer fetch.
     local function load_shared_keys(provider)
-        local fetched_at = dict:get("keys at " .. provider.keysID)
-        if not fetched_at or fetched_at == provider.fetched then
+        local fetched_at = dict:get(FETCHED_AT_PREFIX .. provider.keysID)
+        if not fetched_at or fetched_at == provider.fetched_at then
             return
         end
-        local list = parse_jwks(dict:get("keys " .. provider.keysID))
-        if list then
-            provider.usable = list
-            provider.fetched = fetched_at
+        local signing_keys = parse_jwks(dict:get(JWKS_PREFIX .. provider.keysID))
+        if signing_keys then
+            provider.usable = signing_keys
+            provider.fetched_at = fetched_at
         end
     end
 
@@ -99,8 +94,9 @@ function _M.new(deps)
     function self.current(provider, r)
         if provider.jwks then
             load_shared_keys(provider)
-            provider.first_used = provider.first_used or now()
-            local age = now() - (provider.fetched or provider.first_used)
+            -- Pushed keys have no fetch time, so their age counts from the moment when this worker first used them.
+            provider.first_used_at = provider.first_used_at or now()
+            local age = now() - (provider.fetched_at or provider.first_used_at)
             if age > MAX_AGE and not r.explaining then
                 start_fetch(provider, r)
             end
@@ -113,12 +109,12 @@ function _M.new(deps)
     function self.renewed(provider, r)
         if provider.jwks and not r.explaining then
             start_fetch(provider, r)
-            local running_key = "keys running " .. provider.keysID
+            local in_progress_entry = IN_PROGRESS_PREFIX .. provider.keysID
             local deadline = now() + TIMEOUT
-            -- Sleep before the first check: another worker may have started the fetch but not yet set running_key.
+            -- Sleep before the first check: another worker may have started the fetch but not yet set in_progress_entry.
             repeat
                 ngx.sleep(POLL_INTERVAL)
-            until not dict:get(running_key) or now() >= deadline
+            until not dict:get(in_progress_entry) or now() >= deadline
             r:refresh() -- pick up any configuration that was pushed during the wait
             load_shared_keys(provider)
         end

@@ -12,17 +12,22 @@ describe("the queue of password checks", function()
     before_each(function()
         checked = {}
         queue = hasher.new({
-            spawn = function(f) run_timer = f return true end,
+            -- The queue calls spawn to start a timer. The fake only saves the callback, so that a test decides when it runs.
+            spawn = function(callback)
+                run_timer = callback
+                return true
+            end,
             semaphore = {
                 new = function() return { wait = coroutine.yield, post = function() end } end,
             },
         })
     end)
 
-    --- Queue a check from a coroutine that stands for a request. The check with the key "broken" raises an error.
-    -- @treturn function|nil call it after run_timer() to get the result; nil if the queue is full
+    --- Queue a check from a coroutine that stands for a request. Checks with the same key are checks of the same password.
+    -- Every check succeeds, except that the key "broken" raises an error.
+    -- @treturn function|nil resumes the request; call it after run_timer() to get the result. It is nil if the queue is full.
     local function enqueue(namespace, client, key)
-        local request = coroutine.wrap(function()
+        local resume_request = coroutine.wrap(function()
             return queue:run({
                 namespace = namespace, client = client, key = key,
                 check = function()
@@ -35,21 +40,22 @@ describe("the queue of password checks", function()
             })
         end)
         -- A queued request waits on the fake semaphore, which yields a truthy value. A rejected request returns nil at once.
-        local is_waiting = request()
+        local is_waiting = resume_request()
         if not is_waiting then
             return nil
         end
-        return request
+        return resume_request
     end
 
     it("lets namespaces take turns, and checks the same password once", function()
         enqueue("a", "x", "a1")
         enqueue("a", "x", "a2")
-        local again, broken = enqueue("a", "y", "a1"), enqueue("b", "x", "broken")
+        local result_of_duplicate = enqueue("a", "y", "a1") -- another client sends the first password
+        local result_of_broken = enqueue("b", "x", "broken")
         run_timer()
-        assert.same({ "a1", "broken", "a2" }, checked)
-        assert.is_true(again())
-        assert.same({ nil, "no thread" }, { broken() })
+        assert.same({ "a1", "broken", "a2" }, checked) -- namespace a, then b, then a again
+        assert.is_true(result_of_duplicate())
+        assert.same({ nil, "no thread" }, { result_of_broken() })
     end)
 
     it("is bounded for a client and for a namespace", function()
@@ -63,84 +69,96 @@ describe("the queue of password checks", function()
     end)
 end)
 
--- basic.new returns a function check(settings, password hashes by user, request), whose first result is an HTTP status.
--- It calls the request's `append` function to copy the Authorization header into a buffer.
+-- basic.new returns a function authenticate(conf, hashes_by_user, request), whose first result is an HTTP status.
+local ROUTE_CONF = { quoted_realm = "", namespace = "n" }
+
+-- Return a fake request with a password for the user ann. The filter calls `append` to copy the Authorization header into a buffer.
+local function request_with(password, config_version)
+    return { stamp = config_version, append = function(buffer) buffer:put("Basic ann:", password) end }
+end
+
+-- Replaces the keyed hash with which the filter builds its cache keys, so that the keys stay readable.
+local sign_as_plain_text = tostring
+
 describe("an nginx without threads", function()
     it("hashes in the worker, and then sleeps for the time that the hash took", function()
-        local hash, now, slept = crypt.hash, 10, nil
-        finally(function() crypt.hash = hash end)
+        local now = 10
+        local slept_seconds
+        local original_hash = crypt.hash
+        finally(function() crypt.hash = original_hash end)
         crypt.hash = function(password)
             now = now + 2 -- hashing takes two seconds
             return "$" .. password
         end
-        local function unchanged(text) return text end
         local function noop() end
-        local check = basic.new({
-            ngx = {
-                decode_base64 = unchanged, update_time = noop, sleep = function(s) slept = s end,
-            },
-            now = function() return now end, get = noop,
-            sign = tostring, store = function() return { get = noop, set = noop } end,
-            hasher = { run = function(_, job) return job.check() end },
+        local authenticate = basic.new({
+            -- This fake has no run_worker_thread.
+            ngx = { decode_base64 = tostring, update_time = noop, sleep = function(seconds) slept_seconds = seconds end },
+            now = function() return now end,
+            get = noop, -- no nginx variable is set
+            sign = sign_as_plain_text,
+            store = function() return { get = noop, set = noop } end, -- the shared cache stays empty
+            hasher = { run = function(_, job) return job.check() end }, -- the queue runs each check at once
         })
-        local r = { append = function(out) out:put("Basic ann:secret") end }
-        assert.equal(200, check({ namespace = "n" }, { ann = "$secret" }, r))
-        assert.equal(401, (check({ quoted_realm = "", namespace = "n" }, { ann = "$other" }, r)))
-        assert.equal(2, slept)
+        local request = request_with("secret")
+        assert.equal(200, authenticate(ROUTE_CONF, { ann = "$secret" }, request))
+        assert.equal(401, (authenticate(ROUTE_CONF, { ann = "$other" }, request)))
+        assert.equal(2, slept_seconds)
     end)
 end)
 
+-- Each worker has its own cache of accepted headers. Only on a miss does it look into the cache that all workers share.
 describe("an accepted Authorization header", function()
     it("is cached only for the same users and configuration version", function()
-        local lookups, staff = 0, { ann = "right" }
-        local check = basic.new({
-            ngx = { decode_base64 = tostring }, now = function() return 0 end, sign = tostring,
+        local shared_lookups = 0
+        local staff = { ann = "stored-hash" }
+        local authenticate = basic.new({
+            ngx = { decode_base64 = tostring }, now = function() return 0 end, sign = sign_as_plain_text,
             store = function()
-                lookups = lookups + 1
-                -- The key is the namespace, the stored hash and the password.
-                return { get = function(_, key) return key == "n\0right\0right" end }
+                shared_lookups = shared_lookups + 1
+                -- The fake shared cache has a result for every key, and only this combination of namespace, hash and password is correct.
+                return { get = function(_, key) return key == "n\0stored-hash\0right" end }
             end,
         })
-        -- `stamp` is the configuration version. Returns "STATUS after N", where N counts the lookups in the shared store. A hit in the
-        -- worker's cache leaves N unchanged.
-        local function send_password(password, users, stamp)
-            local r = { stamp = stamp, append = function(out) out:put("Basic ann:", password) end }
-            return check({ quoted_realm = "", namespace = "n" }, users, r) .. " after " .. lookups
+        local function send_password(password, users, config_version)
+            local status = authenticate(ROUTE_CONF, users, request_with(password, config_version))
+            return { status = status, shared_lookups = shared_lookups }
         end
-        assert.equal("200 after 1", send_password("right", staff, 1))
-        assert.equal("200 after 1", send_password("right", staff, 1)) -- a cache hit
-        assert.equal("401 after 2", send_password("wrong", staff, 1))
-        assert.equal("401 after 3", send_password("wrong", staff, 1)) -- the worker does not cache a rejected header
-        assert.equal("401 after 4", send_password("right", { ann = "other" }, 1)) -- another user list
-        assert.equal("200 after 5", send_password("right", staff, 2)) -- a new configuration version
+        assert.same({ status = 200, shared_lookups = 1 }, send_password("right", staff, 1))
+        assert.same({ status = 200, shared_lookups = 1 }, send_password("right", staff, 1)) -- a hit in the worker's cache
+        assert.same({ status = 401, shared_lookups = 2 }, send_password("wrong", staff, 1))
+        assert.same({ status = 401, shared_lookups = 3 }, send_password("wrong", staff, 1)) -- the worker caches no rejected header
+        assert.same({ status = 401, shared_lookups = 4 }, send_password("right", { ann = "other" }, 1)) -- another user list
+        assert.same({ status = 200, shared_lookups = 5 }, send_password("right", staff, 2)) -- a new configuration version
     end)
 end)
 
 describe("a digest header", function()
     it("has tokens and quoted strings, each name once", function()
         assert.same({ a = 'x", y', b = "1" }, digest.parse('digest A="x\\", y",b = 1'))
-        for _, text in ipairs({ "a=1, A=2", 'a="x\\"', "a", "a=", "=1" }) do
-            assert.same({}, digest.parse("Digest " .. text))
+        for _, malformed in ipairs({ "a=1, A=2", 'a="x\\"', "a", "a=", "=1" }) do
+            assert.same({}, digest.parse("Digest " .. malformed))
         end
     end)
 end)
 
 describe("basicauth", function()
-    -- Send ann's password to a route with the named user list. In the result, `sent` holds the headers for the backend.
-    -- Only the list "staff" exists. The result's `backend` is "main" if the request was forwarded to the route's backend.
-    local function send_password(password, users)
-        local hash = crypt.hash
-        finally(function() crypt.hash = hash end)
+    -- Send ann's password through the real filter, on a route that refers to the named user list. Only the list "staff" exists.
+    local function send_password(password, user_list_name)
+        local original_hash = crypt.hash
+        finally(function() crypt.hash = original_hash end)
         crypt.hash = function(text) return "{PLAIN}" .. text end
-        return run_filter({ auth = { password = { users = users, realm = "r", namespace = "n" } } }, {
-            var = { http_authorization = "Basic ann:" .. password }, sent = { authorization = "x" },
+        return run_filter({ auth = { password = { users = user_list_name, realm = "r", namespace = "n" } } }, {
+            var = { http_authorization = "Basic ann:" .. password }, -- the nginx variable from which the filter reads the password
+            sent = { authorization = "x" }, -- the headers for the backend, which the filter may change
             objects = { staff = { ann = "{PLAIN}right" } },
         })
     end
 
     it("admits the right password, and keeps it from the backend", function()
         local result = send_password("right", "staff")
-        assert.same({ "main", {} }, { result.backend, result.sent })
+        assert.equal("main", result.backend) -- the request was forwarded to the route's backend
+        assert.same({}, result.sent) -- the Authorization header was removed
     end)
 
     it("challenges a wrong password", function()

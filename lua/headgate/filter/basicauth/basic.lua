@@ -1,8 +1,10 @@
 --- HTTP Basic authentication (RFC 7617). Password hashes such as bcrypt are slow, so results are cached at two levels:
 --
---   1. All workers share the result of each check. Its key is a keyed hash of the password and the stored hash,
---      so a change of the Kubernetes Secret takes effect at once.
---   2. Each worker caches the Authorization headers that it has accepted, also under a keyed hash.
+--   1. The worker cache holds the Authorization headers that this worker has accepted.
+--   2. The shared cache, which all workers use, holds whether a password matches a stored hash. The stored hash is part of the
+--      cache key, so a password change in the Kubernetes Secret takes effect at once.
+--
+-- Neither cache contains a password: the cache keys are message authentication codes (MACs), computed with a secret key.
 local buffer = require "string.buffer"
 local crypt = require "headgate.filter.basicauth.crypt"
 local memory = require "headgate.pdk.memory"
@@ -25,11 +27,10 @@ local MAX_HEADER_BYTES = 2048
 --   ngx: the nginx API
 --   get(name): reads an nginx variable
 --   store(kind, namespace): opens a key-value store that all workers share
---   sign(text): returns a keyed hash
+--   sign(text): returns the MAC of a text
 --   hasher: the queue for slow password checks (hasher.lua)
 --   now(): returns monotonic seconds
--- @treturn function takes the route's settings, the password hashes by user name, and the request. It returns 200, nil and the user;
--- or 401 and a challenge; or 500 or 503.
+-- @treturn function the function `authenticate` below
 function _M.new(deps)
     local ngx, get, sign = deps.ngx, deps.get, deps.sign
     local worker_cache = memory.new(deps.now)
@@ -48,11 +49,11 @@ function _M.new(deps)
         return match(text, "^([^:]*):(.*)$")
     end
 
-    --- Compare the hash of the client's password with the stored hash, and cache the result. Both are hashed again with a secret key,
-    -- so the time that the comparison takes reveals nothing.
-    local function compare_and_cache(store, key, hash, stored_hash)
+    --- Compare the hash of the client's password with the stored hash, and cache the result. Comparing their MACs instead of the
+    -- hashes themselves prevents a timing attack.
+    local function compare_and_cache(shared_cache, key, hash, stored_hash)
         local correct = sign(hash) == sign(stored_hash)
-        store:set(key, correct, correct and CORRECT_TTL or WRONG_TTL)
+        shared_cache:set(key, correct, correct and CORRECT_TTL or WRONG_TTL)
         return correct
     end
 
@@ -60,6 +61,7 @@ function _M.new(deps)
     -- other requests can run.
     local function slow_hash(password, stored_hash)
         if ngx.run_worker_thread then
+            -- This calls crypt.hash(password, stored_hash) in the thread. The stored hash supplies the algorithm and the salt.
             local _, hash = assert(ngx.run_worker_thread(THREAD_POOL,
                 "headgate.filter.basicauth.crypt", "hash", password, stored_hash))
             return hash
@@ -72,28 +74,28 @@ function _M.new(deps)
     end
 
     -- Return whether the password is correct; nil if the queue is full; or nil and an error.
-    local function verify(conf, password, stored_hash)
-        local store = deps.store("passwords", conf.namespace)
+    local function verify_password(conf, password, stored_hash)
+        local shared_cache = deps.store("passwords", conf.namespace)
         local key = sign(conf.namespace .. "\0" .. stored_hash .. "\0" .. password)
-        local correct = store:get(key)
+        local correct = shared_cache:get(key)
         if correct ~= nil then
             return correct
         end
         if sub(stored_hash, 1, 1) == "{" then -- the schemes {SHA}, {SSHA} and {PLAIN} take a microsecond, so they skip the queue
-            return compare_and_cache(store, key, crypt.hash(password, stored_hash), stored_hash)
+            return compare_and_cache(shared_cache, key, crypt.hash(password, stored_hash), stored_hash)
         end
         return deps.hasher:run({
             key = key, namespace = conf.namespace, client = get("binary_remote_addr"),
-            check = function() return compare_and_cache(store, key, slow_hash(password, stored_hash), stored_hash) end,
+            check = function() return compare_and_cache(shared_cache, key, slow_hash(password, stored_hash), stored_hash) end,
         })
     end
 
     -- Authenticate an Authorization header. Return the HTTP status, the WWW-Authenticate challenge for a 401, and the user for a 200.
-    local function check(conf, users, header)
+    local function check_header(conf, hashes_by_user, header)
         local user, password = parse_header(header)
-        local stored_hash = user and users[user]
+        local stored_hash = user and hashes_by_user[user]
         if stored_hash then
-            local correct, err = verify(conf, password, stored_hash)
+            local correct, err = verify_password(conf, password, stored_hash)
             if correct then
                 return 200, nil, user
             elseif err then
@@ -106,30 +108,34 @@ function _M.new(deps)
         return 401, "Basic realm=" .. conf.quoted_realm
     end
 
-    return function(conf, users, r)
-        -- The header may already have been removed from the request ("withheld") to hide it from the backend. withheld() returns
-        -- the removed value in that case.
-        local header = withheld(r, "authorization")
-        -- Copy the header into a reusable buffer. r.append reads an nginx variable without creating a Lua string.
+    -- Authenticate the request r with the route's settings, conf. The results are those of check_header.
+    local function authenticate(conf, hashes_by_user, r)
+        -- Copy the Authorization header into a reusable buffer. If it has already been removed from the request to hide it from the
+        -- backend, use the saved value.
+        local removed_header = withheld(r, "authorization")
         header_buffer:reset()
-        if not header then
-            r.append(header_buffer, "http_authorization", MAX_HEADER_BYTES)
-        elseif #header <= MAX_HEADER_BYTES then
-            header_buffer:put(header)
+        if not removed_header then
+            r.append(header_buffer, "http_authorization", MAX_HEADER_BYTES) -- reads the nginx variable without creating a Lua string
+        elseif #removed_header <= MAX_HEADER_BYTES then
+            header_buffer:put(removed_header)
         end
+
         local key = sign(header_buffer)
-        -- An entry is valid only for the same table of users, which means the same version of the same Secret. It also expires when
-        -- the configuration version, r.stamp, changes.
-        local cached = worker_cache:get(key, r.stamp)
-        if cached and cached.users == users then
+        local cached = worker_cache:get(key, r.stamp) -- misses if the configuration version, r.stamp, has changed
+        -- All routes use the same worker cache. A header that was accepted for one list of users must not open a route with another.
+        if cached and cached.hashes_by_user == hashes_by_user then
             return 200, nil, cached.user
         end
-        local status, challenge, user = check(conf, users, header_buffer:get())
+
+        local status, challenge, user = check_header(conf, hashes_by_user, header_buffer:get())
         if status == 200 then
-            worker_cache:set(key, r.stamp, { users = users, user = user }, WORKER_CACHE_TTL, #user) -- #user is the entry's size
+            local entry_bytes = #user
+            worker_cache:set(key, r.stamp, { hashes_by_user = hashes_by_user, user = user }, WORKER_CACHE_TTL, entry_bytes)
         end
         return status, challenge, user
     end
+
+    return authenticate
 end
 
 return _M

@@ -16,22 +16,24 @@ describe("breaker", function()
         hooks.build(conf)
     end)
 
-    -- Start a request. An open breaker overrides r.backend, and the request is then not forwarded.
+    -- Start a request. The breaker rejects a request by setting r.backend to an upstream that does not exist.
     local function start_request(backend)
         local r = { route = { backend = backend or "web" } }
-        -- In the proxy, this method translates the 502 that nginx reports when the load balancer gives up. The fake changes nothing.
+        -- The filter calls this method to get the status that the client sees. In these tests, that is the backend's status.
         function r.real_status(_, status) return status end
         hooks.choose(conf, r)
-        r.forwarded = r.backend == nil
+        local is_rejected = r.backend ~= nil
+        r.forwarded = not is_rejected
         return r
     end
 
-    --- Let the backend respond to a request. The fake $upstream_status includes a failed first try, which must not count.
+    --- Let the backend respond to a request, unless the breaker has rejected it.
     -- @tparam number|nil status the backend's status; nil if no endpoint was contacted, as for a cache hit
     -- @treturn number|string|nil the status, or "wait N" if the breaker rejected the request with Retry-After: N
     local function finish_request(r, status)
         local backend_responds = r.forwarded and status
         if backend_responds then
+            -- Pretend that nginx has retried after a 502. The breaker must only count the status of the last attempt.
             pdk.var.upstream_status = "502, " .. status
             _G.ngx.status = status
         else
@@ -44,7 +46,7 @@ describe("breaker", function()
         if backend_responds then
             return status
         elseif _G.ngx.header["Retry-After"] then
-            return "wait " .. r.breaker_wait
+            return "wait " .. r.breaker_retry_after
         end
         return nil
     end
@@ -67,6 +69,7 @@ describe("breaker", function()
     end)
 
     it("counts a client that gives up only if the endpoint hangs", function()
+        -- The hang detector probes an endpoint to find out whether it has stopped responding.
         local hangs = false
         pdk.builtin.hang_detector = { is_hung = function() return hangs end }
         local function abort_requests()
@@ -84,11 +87,11 @@ describe("breaker", function()
 
     it("forgets failures that are older than the window", function()
         send_requests(500, 500, 500)
-        -- The window consists of five complete buckets of 2 s plus the current bucket. So a failure counts for 10 to 12 s.
+        -- Failures are counted in buckets of 2 s, so they leave the window of 10 s after 12 s at the latest.
         pdk.time = pdk.time + 12
-        assert.same({ 500, 500, 500 }, send_requests(500, 500, 500))
-        pdk.time = pdk.time + 10 -- still within the window
-        assert.same({ 500, "wait 30" }, send_requests(500, 200))
+        assert.same({ 500, 500, 500 }, send_requests(500, 500, 500)) -- three requests are fewer than minRequests
+        pdk.time = pdk.time + 10 -- these three failures are still within the window
+        assert.same({ 500, "wait 30" }, send_requests(500, 200)) -- the fourth failure opens the breaker
     end)
 
     it("obeys a pause that is shortened while it is open", function()

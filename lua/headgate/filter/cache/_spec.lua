@@ -10,66 +10,67 @@ local zones = require "headgate.filter.cache.zones"
 
 describe("freshness", function()
     local NOW = 1000000
-    local POLICY = { ttl = 300, stale = 60, staleIfError = 600 }
+    local POLICY = { ttl = 300, stale = 60, staleIfError = 600 } -- the route's defaults in seconds
+    local NO_DEFAULTS = {}
 
-    --- Return { seconds of freshness left, stale-while-revalidate, stale-if-error }, or nil if the response is not stored.
-    -- response.control is Cache-Control, `coding` is Content-Encoding, and `accepted` is the request's Accept-Encoding. Pass {} as
-    -- conf for a policy without defaults. `validator` stands for an ETag, and `head` marks the response to a HEAD request.
-    local function lifetimes(response, conf)
+    --- Return the seconds { of freshness left, of stale-while-revalidate, of stale-if-error }, or nil if the response is not stored.
+    -- The fields of `response` are named after HTTP headers; `validator` is an ETag or Last-Modified.
+    local function lifetimes(response, policy)
         response.status = response.status or 200
         response.age = response.age or 0
-        local fresh_until, updating, failing = freshness.of(conf or POLICY, response, NOW)
-        return fresh_until and { fresh_until - NOW, updating, failing }
+        local fresh_until, stale_while_revalidate, stale_if_error = freshness.of(policy or POLICY, response, NOW)
+        return fresh_until and { fresh_until - NOW, stale_while_revalidate, stale_if_error }
     end
 
     it("uses the policy's defaults for a response without a lifetime", function()
         assert.same({ 300, 60, 600 }, lifetimes({}))
-        assert.same({ 300, 60, 600 }, lifetimes({ status = 404, control = "public", age = 900 }))
+        assert.same({ 300, 60, 600 }, lifetimes({ status = 404, cache_control = "public", age = 900 }))
         assert.is_nil(lifetimes({ status = 302 }))
         assert.is_nil(lifetimes({ status = 500 }))
-        assert.is_nil(lifetimes({ validator = "x" }, {}))
+        assert.is_nil(lifetimes({ validator = "x" }, NO_DEFAULTS))
     end)
 
     it("gives no ttl to the 404 of a HEAD request", function()
-        assert.is_nil(lifetimes({ status = 404, head = true }))
-        assert.same({ 10, 60, 600 }, lifetimes({ status = 404, head = true, control = "max-age=10" }))
-        assert.same({ 300, 60, 600 }, lifetimes({ head = true }))
+        assert.is_nil(lifetimes({ status = 404, is_head_request = true }))
+        assert.same({ 10, 60, 600 }, lifetimes({ status = 404, is_head_request = true, cache_control = "max-age=10" }))
+        assert.same({ 300, 60, 600 }, lifetimes({ is_head_request = true }))
     end)
 
     it("prefers the backend's lifetime, minus the response's age", function()
-        assert.same({ 10, 60, 600 }, lifetimes({ status = 302, control = "Max-Age=10" }))
-        assert.same({ 15, 60, 600 }, lifetimes({ control = 'max-age=10, s-maxage="20"', age = 5 }))
-        assert.same({ 10, 0, 0 }, lifetimes({ control = 'x="max-age=99", max-age=10' }, {}))
+        assert.same({ 10, 60, 600 }, lifetimes({ status = 302, cache_control = "Max-Age=10" }))
+        assert.same({ 15, 60, 600 }, lifetimes({ cache_control = 'max-age=10, s-maxage="20"', age = 5 }))
+        assert.same({ 10, 0, 0 }, lifetimes({ cache_control = 'x="max-age=99", max-age=10' }, NO_DEFAULTS))
         assert.same({ 10, 1, 2 },
-            lifetimes({ control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
-        assert.same({ 10, 0, 0 }, lifetimes({ control = "max-age=10, must-revalidate" }))
-        assert.same({ 20, 0, 0 }, lifetimes({ expires = NOW + 20, date = NOW - 50 }, {}))
+            lifetimes({ cache_control = "max-age=10,stale-while-revalidate=1, stale-if-error=2" }))
+        assert.same({ 10, 0, 0 }, lifetimes({ cache_control = "max-age=10, must-revalidate" }))
+        assert.same({ 20, 0, 0 }, lifetimes({ expires = NOW + 20, date = NOW - 50 }, NO_DEFAULTS))
         -- A revalidated response gets its whole lifetime again: the 70 seconds from Date to Expires.
         assert.same({ 70, 0, 0 },
-            lifetimes({ expires = NOW + 20, date = NOW - 50, revalidated = true }, {}))
+            lifetimes({ expires = NOW + 20, date = NOW - 50, revalidated = true }, NO_DEFAULTS))
     end)
 
     it("stores an already stale response only if it can be revalidated", function()
         for _, control in ipairs({ "no-cache", "max-age=0", "max-age=x", "no-cache,max-age=9" }) do
-            assert.is_nil(lifetimes({ control = control }))
-            assert.same({ -1, 0, 0 }, lifetimes({ control = control, validator = "x" })) -- -1: stale from the start
+            assert.is_nil(lifetimes({ cache_control = control }))
+            assert.same({ -1, 0, 0 }, lifetimes({ cache_control = control, validator = "x" })) -- -1: stale from the start
         end
         assert.is_nil(lifetimes({ expires = 0 }))
     end)
 
     it("stores nothing that is meant for one client", function()
         for _, response in ipairs({
-            { control = "max-age=9, Private" }, { control = 'x=", no-store, y="' },
-            { cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" },
+            { cache_control = "max-age=9, Private" }, { cache_control = 'x=", no-store, y="' },
+            { set_cookie = "a=b" }, { vary = "Accept, *" }, { vary = "X-Forwarded-For" },
             { vary = ("x"):rep(129) }, -- one byte more than nginx can store
-            { coding = "gzip", accepted = "br, gzip" }, -- compressed without Vary
+            { content_encoding = "gzip", accept_encoding = "br, gzip" }, -- compressed without Vary
         }) do
             assert.is_nil(lifetimes(response))
         end
-        assert.truthy(lifetimes({ coding = "gzip", accepted = "gzip", vary = "Accept-Encoding" }))
+        assert.truthy(lifetimes({ content_encoding = "gzip", accept_encoding = "gzip", vary = "Accept-Encoding" }))
     end)
 end)
 
+-- A query may carry a secret, in which case the response must not be shared. query.kind recognizes secrets by the parameter's name.
 describe("query", function()
     -- Classify a URL. The extra parameter after its end makes the tests fail if query.kind reads past the given length.
     local function kind(url)
@@ -103,12 +104,14 @@ describe("query", function()
     end)
 
     it("stays correct with more names than it remembers", function()
+        -- The module caches its verdict for a limited number of names. Each URL here has two new names, such as "a7" and "7key".
         for i = 1, 3000 do
             assert.equal(query.CREDENTIAL, kind("/?a" .. i .. "&" .. i .. "key"))
         end
     end)
 end)
 
+-- After a write such as a POST, the cache also invalidates the URL in the response's Location header, if it is on the same host.
 describe("location", function()
     -- Resolve the Location header of a response to a request for shop.test/a/b/c?d.
     local function resolve(reference, authority)
@@ -139,37 +142,42 @@ end)
 
 describe("store", function()
     local MIB, GIB = 2 ^ 20, 2 ^ 30
-    local RESERVE_IN_USE = -1
-    --- Report whether a cacheable response is stored. The cache normally leaves a part of the disk free, which is called the reserve.
-    -- @tparam number|nil length its Content-Length
-    -- @tparam number spare the free bytes beyond the disk's reserve; negative if the reserve is in use
-    -- @tparam number available all free bytes of the disk
-    local function is_stored(length, spare, available)
-        local kept = false
-        -- The store calls cache.keep to make nginx store the response.
+    -- The cache normally leaves a part of the disk free, the reserve. free_above_reserve is negative once the reserve is in use.
+    local DISK_WITH_ROOM = { free_above_reserve = 4 * MIB, free = GIB }
+    local DISK_IN_RESERVE = { free_above_reserve = -1, free = GIB }
+    local FULL_DISK = { free_above_reserve = -1, free = 0 }
+    local UNKNOWN_LENGTH = nil
+
+    -- Report whether a cacheable response is stored after a cache miss.
+    local function is_stored(content_length, disk)
+        local stored = false
+        local variables = { upstream_http_content_length = content_length }
         local response_store = store.new({
             ngx = { status = 200, header = {}, time = os.time }, now = os.time,
-            get = function(name) return ({ upstream_http_content_length = length })[name] end,
+            get = function(name) return variables[name] end,
             cache = {
-                space = 4 * GIB, free = function() return spare, available end,
-                watch = function() return true end, keep = function() kept = true end,
+                space = 4 * GIB,
+                free = function() return disk.free_above_reserve, disk.free end,
+                watch = function() return true end, -- would monitor the size of a download of unknown length
+                keep = function() stored = true end, -- would make nginx store the response
             },
         })
-        response_store.on_response({ variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }, "MISS")
-        return kept
+        local request_state = { variant = "a", conf = { ttl = 60, stale = 0, staleIfError = 0 } }
+        response_store.on_response(request_state, "MISS")
+        return stored
     end
 
     it("lets only small responses use the disk's reserve", function()
-        -- A response is small if it has at most 1 MiB.
-        assert.is_true(is_stored(2 * MIB, 4 * MIB, GIB))
-        assert.is_false(is_stored(2 * MIB, RESERVE_IN_USE, GIB))
-        assert.is_true(is_stored(10, RESERVE_IN_USE, GIB))
-        assert.is_true(is_stored(nil, RESERVE_IN_USE, GIB))
+        -- A response is small if it has at most 1 MiB. A response of unknown length counts as small until it has grown beyond that.
+        assert.is_true(is_stored(2 * MIB, DISK_WITH_ROOM))
+        assert.is_false(is_stored(2 * MIB, DISK_IN_RESERVE))
+        assert.is_true(is_stored(10, DISK_IN_RESERVE))
+        assert.is_true(is_stored(UNKNOWN_LENGTH, DISK_IN_RESERVE))
     end)
 
     it("stores nothing on a full disk", function()
-        assert.is_false(is_stored(10, RESERVE_IN_USE, 0))
-        assert.is_false(is_stored(nil, RESERVE_IN_USE, 0))
+        assert.is_false(is_stored(10, FULL_DISK))
+        assert.is_false(is_stored(UNKNOWN_LENGTH, FULL_DISK))
     end)
 end)
 
@@ -195,16 +203,16 @@ describe("zones", function()
 
     --- Map all test URLs to zones. Return the number of URLs in each zone, and the number of zones that the namespace uses.
     local function distribute_urls(zone_map, namespace)
-        local urls, count = {}, 0
+        local url_count_by_zone, count = {}, 0
         for url = 1, URLS do
             local zone = zone_map:of(namespace, url)
-            if not urls[zone] then
-                urls[zone] = 0
+            if not url_count_by_zone[zone] then
+                url_count_by_zone[zone] = 0
                 count = count + 1
             end
-            urls[zone] = urls[zone] + 1
+            url_count_by_zone[zone] = url_count_by_zone[zone] + 1
         end
-        return urls, count
+        return url_count_by_zone, count
     end
 
     -- Register the namespaces team1 to teamN through a new worker, and return that worker.
@@ -218,7 +226,7 @@ describe("zones", function()
 
     before_each(function()
         now = 5
-        dict = fixture.dict()
+        dict = fixture.dict() -- a fake of the dict that the workers share
         dict.set = dict.safe_set
     end)
 
@@ -226,15 +234,15 @@ describe("zones", function()
         for _, count in ipairs({ 1, 2, 5, 64 }) do
             local zone_map = add_namespaces(count)
             local other_worker = new_worker()
-            local owners = {}
+            local owner_by_zone = {}
             for i = 1, count do
-                local urls, zone_count = distribute_urls(zone_map, "team" .. i)
+                local url_count_by_zone, zone_count = distribute_urls(zone_map, "team" .. i)
                 assert.is_true(math.abs(zone_count - zones.COUNT / count) < 1)
-                assert.same(urls, (distribute_urls(other_worker, "team" .. i)))
-                for zone, n in pairs(urls) do
-                    assert.is_nil(owners[zone])
+                assert.same(url_count_by_zone, (distribute_urls(other_worker, "team" .. i)))
+                for zone, n in pairs(url_count_by_zone) do
+                    assert.is_nil(owner_by_zone[zone])
                     assert.is_true(n < 1.5 * URLS / zone_count) -- no zone gets 50% more URLs than the average
-                    owners[zone] = i
+                    owner_by_zone[zone] = i
                 end
             end
         end
@@ -246,17 +254,17 @@ describe("zones", function()
     end)
 
     it("does not move a URL if its namespace still owns the URL's zone", function()
-        local zone_map, before = add_namespaces(1), {}
+        local zone_map, old_zone_by_url = add_namespaces(1), {}
         for url = 1, URLS do
-            before[url] = zone_map:of("team1", url)
+            old_zone_by_url[url] = zone_map:of("team1", url)
         end
         add_namespaces(2)
         now = now + 1 -- a worker notices new namespaces after one second
-        local kept, count = distribute_urls(zone_map, "team1")
+        local owned_zones, count = distribute_urls(zone_map, "team1")
         assert.equal(zones.COUNT / 2, count)
         for url = 1, URLS do
-            local still_owns_zone = kept[before[url]] ~= nil
-            local url_stayed = zone_map:of("team1", url) == before[url]
+            local still_owns_zone = owned_zones[old_zone_by_url[url]] ~= nil
+            local url_stayed = zone_map:of("team1", url) == old_zone_by_url[url]
             assert.equal(still_owns_zone, url_stayed)
         end
     end)

@@ -1,6 +1,6 @@
 --- Decides whether the response cache may store a response, and for how long (RFC 9111 sections 3 and 4.2, and RFC 5861). The functions
 -- have no side effects. "The policy" is the route's cache configuration. `response` is the table that _M.of describes, for example
--- { status = 200, age = 10, control = "max-age=60" }, which stays fresh for 50 more seconds.
+-- { status = 200, age = 10, cache_control = "max-age=60" }, which stays fresh for 50 more seconds.
 local find, gmatch, gsub, lower = string.find, string.gmatch, string.gsub, string.lower
 local match, max, min = string.match, math.max, math.min
 
@@ -15,8 +15,8 @@ local NOT_FOUND = 404
 local MAX_SECONDS = 2 ^ 31
 -- nginx cannot store a longer Vary header. The limit for Cache-Control keeps the pattern matching below fast.
 local MAX_VARY_BYTES, MAX_CONTROL_BYTES = 128, 1024
--- A response that varies on one of these is not stored. nginx selects a variant by the client's header value, but the proxy sends the
--- backend a different value.
+-- A response that varies on one of these is not stored. "*" matches no request. The proxy overwrites the other headers, so the backend
+-- would choose the variant by the proxy's value, while nginx would store it under the value that the client sent.
 local UNSAFE_VARY = {
     ["*"] = true, ["x-real-ip"] = true, ["x-forwarded-for"] = true,
     ["x-original-forwarded-for"] = true, ["x-original-forwarded-host"] = true,
@@ -33,111 +33,118 @@ function _M.age(header)
 end
 
 --- Map each Cache-Control directive to its value in seconds, or to 0. If a directive is repeated, the first one counts.
-local function parse_cache_control(control)
-    local found = {}
+local function parse_cache_control(cache_control)
+    local directives = {}
     -- Unquote numbers, and drop all other quoted values, so that their content is not mistaken for directives.
-    control = gsub(control, '"(.-)"', function(quoted) return match(quoted, "^%d+$") or "" end)
-    for name, value in gmatch(control, "([^,;%s=]+)=?([^,;%s]*)") do -- "name" or "name=value"
-        found[name] = found[name] or parse_seconds(value) or 0
+    cache_control = gsub(cache_control, '"(.-)"', function(quoted) return match(quoted, "^%d+$") or "" end)
+    for name, value in gmatch(cache_control, "([^,;%s=]+)=?([^,;%s]*)") do -- "name" or "name=value"
+        directives[name] = directives[name] or parse_seconds(value) or 0
     end
-    return found
+    return directives
 end
 
---- Report whether nginx can tell the variants of a response apart. For example, a response that was compressed because of the client's
--- Accept-Encoding must list that header in Vary.
+--- Report whether the Vary header lets nginx serve the right variant of a response to each client.
 local function varies_safely(response)
     local vary = lower(response.vary or "")
     local varies_on_encoding = false
     for name in gmatch(vary, "[^, ]+") do
-        if UNSAFE_VARY[name] or find(name, "\t", 1, true) then -- nginx takes a tab for part of a name
+        -- nginx does not treat a tab as a separator, so it would look for a request header with a tab in its name.
+        if UNSAFE_VARY[name] or find(name, "\t", 1, true) then
             return false
         end
         varies_on_encoding = varies_on_encoding or name == "accept-encoding"
     end
-    -- The encoding counts as negotiated if the response's Content-Encoding appears in the request's Accept-Encoding.
-    local coding = response.coding and lower(response.coding)
-    local negotiated = coding and find(lower(response.accepted or ""), coding, 1, true)
-    return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not negotiated)
+    -- Suppose that the client accepts gzip, and the backend sends gzip without "Vary: Accept-Encoding". nginx would then also serve
+    -- the compressed response to clients that cannot decode it.
+    local encoding = response.content_encoding and lower(response.content_encoding)
+    local client_chose_encoding = encoding and find(lower(response.accept_encoding or ""), encoding, 1, true)
+    return #vary <= MAX_VARY_BYTES and (varies_on_encoding or not client_chose_encoding)
 end
 
 --- @treturn number|nil the freshness lifetime in seconds from s-maxage, max-age or Expires, before the age is subtracted
-local function explicit_lifetime(control, response, now)
-    local lifetime = control["s-maxage"] or control["max-age"]
+local function explicit_lifetime(directives, response, now)
+    local lifetime = directives["s-maxage"] or directives["max-age"]
     if lifetime or not response.expires then
         return lifetime
     end
-    -- Count Expires from the time at which the response was generated: its Date, or now minus its Age if that is later. A revalidated
-    -- response gets its whole original lifetime again.
     local date = response.date or now
     if response.revalidated then
-        return response.expires - date
+        return response.expires - date -- the response gets its whole original lifetime again
     end
-    return response.expires - max(date, now - response.age)
+    -- Both the Date and the Age header tell when the response was generated. The later time gives the shorter, safer lifetime.
+    local generated_at = max(date, now - response.age)
+    return response.expires - generated_at
 end
 
---- Report whether the policy's ttl applies. It does not apply to a 404 for HEAD, because that client is usually about to create the
--- resource, as in "docker push". The upload may go through another gateway host, which cannot invalidate this host's cache.
+--- Report whether the policy's ttl applies. A 404 for HEAD is an exception. For example, "docker push" asks for a layer with HEAD, gets
+-- 404, and uploads the layer. If the upload goes through another gateway host, nothing invalidates this host's cached 404.
 local function gets_default_ttl(response)
-    return CACHEABLE_BY_DEFAULT[response.status] and not (response.head and response.status == NOT_FOUND)
+    return CACHEABLE_BY_DEFAULT[response.status] and not (response.is_head_request and response.status == NOT_FOUND)
 end
 
 --- Compute how long a response may be cached.
--- @tparam table conf the policy's defaults in seconds: ttl, stale and staleIfError
+-- @tparam table policy the defaults in seconds: ttl, stale (for stale-while-revalidate) and staleIfError
 -- @tparam table response status and age, and optionally:
---   control, vary, coding, cookie: the headers Cache-Control, Vary, Content-Encoding and Set-Cookie
---   accepted: the request's Accept-Encoding
+--   cache_control, vary, content_encoding, set_cookie: the response headers of these names
+--   accept_encoding, is_head_request: taken from the request
 --   validator: ETag or Last-Modified
 --   expires, date: in Unix seconds; an invalid Expires is 0
 --   revalidated: true if the backend has just confirmed the cached response
---   head: true if the request method is HEAD
 -- @tparam number now Unix seconds
 -- @return[1] the time until which the response is fresh, and the seconds of stale-while-revalidate and of stale-if-error
 -- @return[2] nil if the response must not be stored
-function _M.of(conf, response, now)
-    local text = lower(response.control or "")
-    if response.cookie or #text > MAX_CONTROL_BYTES then
+function _M.of(policy, response, now)
+    local cache_control = lower(response.cache_control or "")
+    if response.set_cookie or #cache_control > MAX_CONTROL_BYTES then
         return nil
     end
     -- Search for "private" and "no-store" as plain text, so that they also count in a malformed header.
-    if find(text, "private", 1, true) or find(text, "no-store", 1, true) or not varies_safely(response) then
+    local forbids_storing = find(cache_control, "private", 1, true) or find(cache_control, "no-store", 1, true)
+    if forbids_storing or not varies_safely(response) then
         return nil
     end
-    -- With no-cache, the response may be stored, but must be revalidated before each use.
-    local reusable = not find(text, "no-cache", 1, true)
-    local control = parse_cache_control(text)
-    local lifetime = explicit_lifetime(control, response, now)
-    -- The Age header shortens only a lifetime that the backend has set, not the policy's ttl.
-    local age = lifetime and response.age or 0
-    if not reusable then
+
+    -- Find the freshness lifetime. With no-cache, the response may be stored, but must be revalidated before each use.
+    local has_no_cache = find(cache_control, "no-cache", 1, true)
+    local directives = parse_cache_control(cache_control)
+    local backend_lifetime = explicit_lifetime(directives, response, now)
+    local lifetime
+    if has_no_cache then
         lifetime = 0
-    elseif not lifetime then
-        lifetime = gets_default_ttl(response) and conf.ttl or 0
+    elseif backend_lifetime then
+        lifetime = backend_lifetime
+    else
+        lifetime = gets_default_ttl(response) and policy.ttl or 0
     end
-    -- Find out how long the response may be served stale. Its own directives win. The policy's defaults apply only if it has a lifetime.
-    local stale_updating, stale_on_error = 0, 0
-    if reusable and not control["must-revalidate"] and not control["proxy-revalidate"] then
+
+    -- Find how long the response may be served stale. A response that is never fresh does not get the policy's defaults.
+    local stale_while_revalidate, stale_if_error = 0, 0
+    local forbids_stale = has_no_cache or directives["must-revalidate"] or directives["proxy-revalidate"]
+    if not forbids_stale then
         if lifetime > 0 then
-            stale_updating = conf.stale or 0
-            stale_on_error = conf.staleIfError or 0
+            stale_while_revalidate = policy.stale or 0
+            stale_if_error = policy.staleIfError or 0
         end
-        stale_updating = control["stale-while-revalidate"] or stale_updating
-        stale_on_error = control["stale-if-error"] or stale_on_error
+        stale_while_revalidate = directives["stale-while-revalidate"] or stale_while_revalidate
+        stale_if_error = directives["stale-if-error"] or stale_if_error
     end
-    local remaining = lifetime - age
-    -- A response that is already too stale to serve is only worth storing if it can be revalidated: it must be a 200 with a validator
-    -- and with explicit caching headers.
-    local too_stale = remaining <= 0 and remaining + max(stale_updating, stale_on_error) <= 0
-    local has_caching_headers = response.control or response.expires
-    local can_revalidate = response.status == 200 and response.validator and has_caching_headers
-    if too_stale and not can_revalidate then
-        return nil
+
+    -- The Age header shortens only a lifetime that the backend has set, not the policy's ttl.
+    local age = backend_lifetime and response.age or 0
+    local fresh_seconds = lifetime - age
+    if fresh_seconds <= 0 then
+        -- The response is already stale. It is only worth storing if it may be served stale, or if it can be revalidated.
+        local may_serve_stale = fresh_seconds + max(stale_while_revalidate, stale_if_error) > 0
+        local has_caching_headers = response.cache_control or response.expires
+        local can_revalidate = response.status == 200 and response.validator and has_caching_headers
+        if not may_serve_stale and not can_revalidate then
+            return nil
+        end
+        -- nginx treats an entry as fresh up to and including the second fresh_until, so that second must be in the past.
+        fresh_seconds = fresh_seconds - 1
     end
-    -- nginx treats the last second as still fresh, so subtract one for a stale response.
-    if remaining <= 0 then
-        remaining = remaining - 1
-    end
-    local fresh_until = max(1, now + remaining) -- to nginx, the time 0 would mean "do not store"
-    return fresh_until, stale_updating, stale_on_error
+    local fresh_until = max(1, now + fresh_seconds) -- to nginx, the time 0 would mean "do not store"
+    return fresh_until, stale_while_revalidate, stale_if_error
 end
 
 return _M

@@ -6,14 +6,10 @@
 --   ready     after all filters: computes the key, and calls cache.begin to make nginx look it up
 --   received  with the response headers: decides whether to store the response, and adds Age and X-Cache-Status
 --   log       at the end: cleans up
--- cache.begin also takes the request's upstream away from the load balancer, which has to ask the cache for it if nginx needs the
--- backend. cache.resume puts the upstream back, so that the request is counted for it.
 --
--- These fields of the request object `r` are set elsewhere:
---   cache_only         true if no backend is available, so only the cache can respond
---   no_backend_reason  why there is no backend, for the logs
---   retry_after        the Retry-After value for that case
---   explaining         true for a dry run by `headgate explain`
+-- Without a cache, the load balancer is told a request's upstream in advance. A cached request may never need the backend, so
+-- cache.begin hides the upstream, and the balancer asks the cache for it on a miss. cache.resume makes the upstream visible again,
+-- so that the log phase attributes the request to it.
 local age_of = require("headgate.filter.cache.freshness").age
 local ffi = require "ffi"
 local headers = require "headgate.pdk.headers"
@@ -25,7 +21,7 @@ local zones = require "headgate.filter.cache.zones"
 local _M = {}
 
 local BAD_GATEWAY, UNAVAILABLE, FIRST_ERROR = 502, 503, 400
--- Maps each value of $upstream_cache_status to whether nginx serves the entry without a successful response from the backend.
+-- The values of $upstream_cache_status. True means that nginx serves a cached entry; false means that the backend has responded.
 local FROM_CACHE = {
     HIT = true, STALE = true, UPDATING = true,
     MISS = false, EXPIRED = false, REVALIDATED = false, BYPASS = false,
@@ -42,7 +38,7 @@ local function url_key(namespace, hash)
 end
 
 --- Return the request headers, including credentials that were removed to hide them from the backend. These may identify the user.
-local function sent_headers(r)
+local function client_headers(r)
     local all = headers.all(r)
     if r.withheld then
         for name, value in pairs(r.withheld) do
@@ -83,48 +79,43 @@ function _M.new(pdk)
     if not cache then -- the cache is disabled in nginx.conf, so no route can use this filter
         return {}
     end
-    local keys = key.new(pdk, cache.crc32) -- builds cache keys
+    local key_builder = key.new(pdk, cache.crc32)
     local zone_map = zones.new({ dict = dict, now = pdk.now, crc32 = cache.crc32 }) -- assigns nginx's cache zones to namespaces
-    -- `entries` decides which responses are stored, and tracks invalidated URLs.
-    local entries = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
-    local count = new_batched_counter(pdk.later)
+    -- `response_store` decides which responses are stored, and tracks invalidated URLs.
+    local response_store = store.new({ ngx = ngx, get = get, now = pdk.now, dict = dict, cache = cache })
+    local increment_batched = new_batched_counter(pdk.later)
     local hooks = {}
 
     -- Runs when nginx has refreshed a stale entry in the background. If the backend has responded, decide whether to store the result.
     local function on_background_update(lookup)
         local cache_status = get("upstream_cache_status")
         if FROM_CACHE[cache_status] == false then
-            entries.on_response(lookup, cache_status)
+            response_store.on_response(lookup, cache_status)
         end
     end
 
-    function hooks.build(pushed, route)
-        -- made_by[2] is the Kubernetes namespace of the route.
-        local conf = { namespace = route.made_by[2], count = {}, updated = on_background_update }
-        for name, value in pairs(pushed) do
+    function hooks.build(settings, route)
+        -- made_by is the { kind, namespace, name } of the route's Kubernetes object.
+        local conf = { namespace = route.made_by[2], counters_by_status = {}, on_background_update = on_background_update }
+        for name, value in pairs(settings) do
             conf[name] = value
         end
         for cache_status in pairs(FROM_CACHE) do
-            conf.count[cache_status] = pdk.counter("cache_requests_total", conf.policy, cache_status)
+            conf.counters_by_status[cache_status] = pdk.counter("cache_requests_total", conf.policy, cache_status)
         end
-        -- Record in conf what the key depends on. For example, conf.compares is set if a filter of the route may change headers.
+        -- Record in conf what the key depends on, for example conf.filters_may_change_request.
         key.prepare(conf, route, ngx.sha1_bin)
         return conf
     end
 
-    -- Create the request's cache state, which other functions call `lookup`:
-    --   before    the client's headers before any filter changed them, if the key needs them
-    --   replaced  the set of statuses that the route replaces with error pages
-    --   url       identifies the URL
-    --   variant   identifies this variant of the URL
-    --   only      true if no backend is available, so only the cache can respond
-    --   id        the ID of the upstream, set once nginx is told to look up the key
-    --   withheld  true while that upstream is hidden from the load balancer, from cache.begin until cache.resume
-    --   unsafe    added later; true for a method that may change the resource, such as POST
+    -- Create the request's cache state, the `lookup`. The false fields are placeholders, so that the table is never resized on a hit.
     function hooks.arrived(conf, r)
-        r.cache = { -- set every field now, so the table is never resized on a hit
-            conf = conf, before = conf.compares and sent_headers(r), replaced = false,
-            url = false, variant = false, only = false, id = false, withheld = false,
+        r.cache = {
+            conf = conf,
+            -- If filters may change the headers, save the original ones, because the changes become part of the key.
+            original_headers = conf.filters_may_change_request and client_headers(r),
+            url = false, variant = false, cache_only = false, error_page_statuses = false, -- set by start_lookup
+            upstream_id = false, upstream_is_hidden = false, -- set by cache.begin
         }
     end
 
@@ -132,37 +123,37 @@ function _M.new(pdk)
     local function start_lookup(conf, r, lookup)
         -- The key is built in three steps: locate adds the URL and returns its hash, complete adds the headers and the user, and
         -- finish adds the URL's generation, a number that changes with each invalidation.
-        local hash = keys.locate(r)
+        local hash = key_builder.locate(r)
         lookup.url = url_key(conf.namespace, hash)
-        lookup.only = r.cache_only
+        lookup.cache_only = r.cache_only -- true if no backend is available, for example because the circuit breaker is open
         local method = get("request_method")
         if method ~= "GET" and method ~= "HEAD" then
-            lookup.unsafe = not SAFE_METHODS[method]
+            lookup.is_write = not SAFE_METHODS[method]
             return false
         end
-        -- A request with a body bypasses the cache. So does a request that was rewritten to this route (r.restarted), because the
-        -- first route's changes are unknown.
+        -- A request with a body bypasses the cache. So does a request that another route has rewritten and passed to this route
+        -- (r.restarted), because the key would not reflect the changes made by that route's filters.
         if r.body_length() ~= 0 or r.restarted or not cache.works() then
             return false
         end
-        local variant = keys.complete(conf, r, cache.backend(), lookup.before)
+        local variant = key_builder.complete(conf, r, cache.backend(), lookup.original_headers)
         if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
         end
-        -- The variant is "" if the key depends on nothing but the URL and the route.
+        -- One URL can have several variants, for example one per user. If the request needs no special variant, the URL identifies it.
         lookup.variant = variant == "" and lookup.url or variant
-        lookup.replaced = r.intercepts
+        lookup.error_page_statuses = r.intercepts
         -- A URL bypasses the cache for a while after a response that could not be stored.
-        local use_cache, generation = entries.admits(lookup)
+        local use_cache, generation = response_store.admits(lookup)
         if use_cache then
-            cache.begin(lookup, zone_map:of(conf.namespace, hash), keys.finish(generation))
+            cache.begin(lookup, zone_map:of(conf.namespace, hash), key_builder.finish(generation))
         end
         return use_cache
     end
 
     -- Runs after all other filters have changed the request.
     function hooks.ready(conf, r)
-        if r.explaining then
+        if r.explaining then -- a dry run by `headgate explain`
             return r:note("answers to GET and HEAD may come from the cache (policy " .. conf.policy
                 .. "), unless the request has cookies, credentials or a signature that no "
                 .. "check has verified")
@@ -175,7 +166,7 @@ function _M.new(pdk)
         end
     end
 
-    -- Runs before an error page is sent. Restore the upstream, so that the request is still counted for it.
+    -- Runs before an error page is sent.
     function hooks.error(_, r)
         if r.cache then
             cache.resume(r.cache)
@@ -184,14 +175,14 @@ function _M.new(pdk)
 
     --- Invalidate the URL of a successful write, and the URLs that its response points to.
     local function invalidate_written(conf, r)
-        entries.invalidate(r.cache.url)
+        response_store.invalidate(r.cache.url)
         r:after_filters(function() -- another filter may still rewrite the headers
             for _, name in ipairs(LOCATION_HEADERS) do
                 local reference = ngx.header[name]
                 local target = type(reference) == "string"
                     and location.resolve(reference, get("headgate_host") or "", get("request_uri"))
                 if target then
-                    entries.invalidate(url_key(conf.namespace, keys.hash_of(r, target)))
+                    response_store.invalidate(url_key(conf.namespace, key_builder.hash_of(r, target)))
                 end
             end
         end)
@@ -202,12 +193,13 @@ function _M.new(pdk)
     local function handle_backend_response(conf, r, cache_status)
         local lookup = r.cache
         local stored = false
-        -- Examine the response if nginx has looked it up. Also examine it if a cacheable request has bypassed the cache (no
-        -- lookup.id), because a storable response ends that bypass.
-        local looked_up_or_bypassed = cache_status or not lookup.id
-        if lookup.variant and looked_up_or_bypassed then
-            stored = entries.on_response(lookup, cache_status)
-        elseif lookup.unsafe and ngx.status < FIRST_ERROR then
+        -- If nginx was told to look up the key but reports no cache status, there is nothing to store. A cacheable request that
+        -- bypassed the cache is examined, however: if its response could be stored, the next request for the URL uses the cache again.
+        local is_cacheable_request = lookup.variant
+        local bypassed_cache = not lookup.upstream_id
+        if is_cacheable_request and (cache_status or bypassed_cache) then
+            stored = response_store.on_response(lookup, cache_status)
+        elseif lookup.is_write and ngx.status < FIRST_ERROR then
             invalidate_written(conf, r)
         end
         -- Turn buffering off, unless the route asks for it (conf.buffered) or the response is written to or read from the cache.
@@ -220,15 +212,16 @@ function _M.new(pdk)
     -- Runs when the response headers are available, whether they come from the backend or from the cache.
     function hooks.received(conf, r)
         local lookup = r.cache
-        local cache_status = lookup.id and get("upstream_cache_status") or nil
+        local was_looked_up = lookup.upstream_id
+        local cache_status = was_looked_up and get("upstream_cache_status") or nil
         cache.resume(lookup)
         if FROM_CACHE[cache_status] then
             cache.restore_status(lookup) -- if a stale entry has replaced a 5xx, put that status back into $upstream_status
             local stored_for = math.max(0, ngx.time() - cache.stored_at())
             ngx.header["Age"] = stored_for + age_of(get("upstream_http_age"))
-        elseif lookup.only then
-            -- On a miss without a backend, nginx is sent to a stand-in server that responds with 503. If the route uses TLS to
-            -- its backend, the handshake with the stand-in can fail, which gives 502. Turn that into the intended 503.
+        elseif lookup.cache_only then
+            -- The cache has missed, and no backend is available. nginx still needs a server to connect to, so it gets a dummy
+            -- server that responds with 503. If the route expects TLS, the handshake with that server can fail, and nginx reports 502.
             if cache_status and ngx.status == BAD_GATEWAY then
                 ngx.status = UNAVAILABLE
                 r:set_reason(r.no_backend_reason)
@@ -239,14 +232,14 @@ function _M.new(pdk)
         end
         -- If nginx reports no status, count an attempted lookup as a miss, and any other request as a bypass.
         if not cache_status then
-            cache_status = lookup.id and "MISS" or "BYPASS"
+            cache_status = was_looked_up and "MISS" or "BYPASS"
         end
         ngx.header["X-Cache-Status"] = cache_status
-        count(conf.count[cache_status])
+        increment_batched(conf.counters_by_status[cache_status])
     end
 
     function hooks.log(_, r)
-        if r.cache and r.cache.id then
+        if r.cache and r.cache.upstream_id then
             cache.finish(r.cache)
         end
     end

@@ -131,9 +131,9 @@ function _M.prepare(conf, route, digest)
         end
     end
     for name in pairs(filters) do
-        conf.compares = conf.compares or not NEUTRAL_FILTERS[name]
+        conf.filters_may_change_request = conf.filters_may_change_request or not NEUTRAL_FILTERS[name]
     end
-    conf.rewrites = conf.compares or route.rewrite ~= nil
+    conf.rewrites = conf.filters_may_change_request or route.rewrite ~= nil
     local forward_auth = filters.auth and filters.auth.external
     conf.asks_server = filters.ext_authz or forward_auth
     conf.has_users = filters.auth and filters.auth.password
@@ -305,7 +305,7 @@ function _M.new(pdk, crc32)
     end
 
     --- Append everything besides the URL that the response may depend on.
-    -- @tparam table|nil before the headers as the client sent them, if conf.compares is set
+    -- @tparam table|nil before the headers as the client sent them, if conf.filters_may_change_request is set
     -- @return an ID for this variant of the URL, or "" for the plain variant; nil if the request must bypass the cache
     function self.complete(conf, r, backend, before)
         -- An external authentication server may identify the user by any header, or by the client IP.

@@ -49,8 +49,8 @@ end
 --   conf: the route's cache settings
 --   url: the URL's key in the dict
 --   variant: identifies this variant of the URL
---   only: true if no backend is available, so only the cache can respond
---   replaced: the set of statuses that the route replaces with error pages
+--   cache_only: true if no backend is available, so only the cache can respond
+--   error_page_statuses: the set of statuses that the route replaces with error pages
 function _M.new(deps)
     local ngx, get, dict, cache = deps.ngx, deps.get, deps.dict, deps.cache
     -- A response of known length may take a quarter of a zone. A download of unknown length is aborted at four times a zone's size.
@@ -77,7 +77,7 @@ function _M.new(deps)
         -- The end of a ban is stored in the flags of the dict entry.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
-        if lookup.only then -- without a backend, always try the cache
+        if lookup.cache_only then -- without a backend, always try the cache
             return true, generation
         end
         local use_cache = not banned and not bypassed:get(lookup.variant, NO_VERSION)
@@ -115,10 +115,10 @@ function _M.new(deps)
     local function describe_response(status, revalidated)
         local expires, date = get("upstream_http_expires"), get("upstream_http_date")
         return {
-            status = status, revalidated = revalidated, head = get("request_method") == "HEAD",
-            control = full_header("Cache-Control", "upstream_http_cache_control"),
-            vary = full_header("Vary", "upstream_http_vary"), cookie = get("upstream_http_set_cookie"),
-            coding = get("upstream_http_content_encoding"), accepted = get("http_accept_encoding"),
+            status = status, revalidated = revalidated, is_head_request = get("request_method") == "HEAD",
+            cache_control = full_header("Cache-Control", "upstream_http_cache_control"),
+            vary = full_header("Vary", "upstream_http_vary"), set_cookie = get("upstream_http_set_cookie"),
+            content_encoding = get("upstream_http_content_encoding"), accept_encoding = get("http_accept_encoding"),
             validator = get("upstream_http_etag") or get("upstream_http_last_modified"),
             expires = expires and (ngx.parse_http_time(expires) or 0),
             date = date and ngx.parse_http_time(date),
@@ -175,7 +175,7 @@ function _M.new(deps)
         local length = tonumber(get("upstream_http_content_length"))
         local fresh_until, stale_updating, stale_on_error = freshness.of(lookup.conf, response, ngx.time())
         -- A response is storable if its headers allow that, it fits, and no error page replaces it.
-        local gets_error_page = lookup.replaced and lookup.replaced[status]
+        local gets_error_page = lookup.error_page_statuses and lookup.error_page_statuses[status]
         if fresh_until and has_space_for(length) and not gets_error_page then
             if not cache_status then
                 bypass_for(lookup, 0) -- the response is cacheable again, so end the bypass
