@@ -1,5 +1,8 @@
 --- The HTTP API through which the daemon configures and inspects nginx (docs/internals/interfaces.md). It listens on a Unix socket.
 -- Request bodies contain private keys and certificates, so they are never logged or echoed.
+--
+-- The main call is PUT /v1/state, with which the daemon pushes a configuration update. Each update has a higher revision number than
+-- the previous one. The table `handlers` at the end of this file lists all calls.
 local acme = require "headgate.listener.acme"
 local echo = require "headgate.control.echo"
 local group = require "headgate.control.group"
@@ -10,7 +13,7 @@ local plugin_code = require "headgate.filter.plugins.code"
 local push = require "headgate.control.push"
 local stall = require "headgate.control.stall"
 local status_handlers = require "headgate.control.status"
-local upstreams = require "headgate.control.upstreams"
+local upstream_handlers = require "headgate.control.upstreams"
 local whole_number = require "headgate.control.whole_number"
 
 local _M = {}
@@ -18,32 +21,24 @@ local _M = {}
 local REGEXES_PER_YIELD = 100
 local MAX_PLUGIN_ERROR_BYTES = 500
 local MAX_STALL_MEASUREMENT_MS = 60000
--- The error code that tells the daemon that its request was malformed.
+-- The error code for a malformed request. It is named after the records of a configuration update, but all calls use it.
 local MALFORMED_REQUEST = "record"
 
 --- Create the content handler of the API.
--- @tparam table deps
+-- @tparam table deps is also passed to the handlers in other modules, which document the fields that they need. This file uses:
 --   ngx: the nginx API
 --   dict: the shared dict with the configuration that the daemon has pushed
 --   meta: the shared dict with metadata, such as the current revision
---   config: the settings from nginx.conf
 --   encode, decode: the JSON codec
---   state: this worker's view of the pushed configuration
---   upstreams, peers: this worker's upstreams, and the runtime state of their endpoints
---   master_pid: returns the PID of nginx's master process
---   nginx_version: the version to report
---   now: returns monotonic seconds
---   exposition: the sources of the metrics: dict, dicts, get and connections (telemetry/exposition.lua)
---   retired: returns true if this worker must no longer serve the API
---   siblings: returns a function(pid) that reports whether a worker is alive
---   traffic, failures, traces: queues that the daemon drains (telemetry/outbox.lua)
---   group: the state that is replicated between edge hosts (group.lua), or nil
---   resources: returns the resource usage report (resources.lua)
---   cluster_activity: reports the activity of each cluster (upstream/clusters/activity.lua)
+--   retired: returns true if this worker is exiting, or if a reload has replaced it
+--   traffic, failures, traces: shared dicts in which the workers queue telemetry for the daemon
+--   group: nil unless this host replicates state to other edge hosts; group.dict queues the changes for those hosts
+--   resources: returns a report on the usage of connections, file descriptors and memory
+--   cluster_activity: tracks how the backends of each Kubernetes cluster are used, such as the time of the last request
 --   yield: lets other requests run
 -- @treturn function
 function _M.new(deps)
-    local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
+    local ngx, config_dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
 
     -- Send a JSON response. The value is a table, or text that is already JSON.
     local function send_json(status, value)
@@ -54,11 +49,11 @@ function _M.new(deps)
         ngx.print(body)
     end
 
-    -- Send an error response, which includes the current revision. `reason` is a short error code for the daemon,
-    -- such as MALFORMED_REQUEST. `fields` holds optional further members of the JSON body.
-    local function send_error(status, reason, fields)
+    -- Send an error response, such as {"error": "unknown", "revision": 7, "message": "no such call"}.
+    -- `fields` is optional, and holds the members other than "error" and "revision".
+    local function send_error(status, error_code, fields)
         fields = fields or {}
-        fields.error = reason
+        fields.error = error_code
         fields.revision = meta:get("revision") or 0
         return send_json(status, fields)
     end
@@ -111,7 +106,7 @@ function _M.new(deps)
         return send_json(200, { verdict = verdict })
     end
 
-    --- Measure the stalls of this worker's event loop for ?ms=N milliseconds.
+    --- Watch this worker's event loop for ?ms=N milliseconds, and report how long it was blocked.
     local function get_stalls()
         local ms = whole_number(ngx.req.get_uri_args().ms)
         if not ms or ms < 1 or ms > MAX_STALL_MEASUREMENT_MS then
@@ -119,7 +114,7 @@ function _M.new(deps)
                 message = "write ?ms=N with N from 1 to " .. MAX_STALL_MEASUREMENT_MS,
             })
         end
-        local stalls = stall.measure(ms, ngx.sleep, stall.CLOCKS)
+        local stalls = stall.measure(ms, ngx.sleep, stall.CLOCKS) -- CLOCKS read the elapsed time and the CPU time
         stalls.pid = ngx.worker.pid()
         return send_json(200, stalls)
     end
@@ -134,22 +129,22 @@ function _M.new(deps)
     end
 
     -- The handlers in other modules get the same helpers for requests and responses.
-    local reply = { answer = send_json, refuse = send_error, body = read_body }
-    local get_state, get_keys = status_handlers.new(deps, reply)
-    local get_peers, get_metrics = upstreams.new(deps, reply)
+    local http = { send_json = send_json, send_error = send_error, read_body = read_body }
+    local get_state, get_keys = status_handlers.new(deps, http)
+    local get_peers, get_metrics = upstream_handlers.new(deps, http)
     local handlers = {
-        ["GET /v1/state"] = get_state,
-        ["PUT /v1/state"] = push.new(deps, reply),
-        ["GET /v1/keys"] = get_keys,
-        ["GET /v1/echo"] = echo.new(deps),
+        ["GET /v1/state"] = get_state, -- the status of nginx and its workers
+        ["PUT /v1/state"] = push.new(deps, http), -- applies a configuration update
+        ["GET /v1/keys"] = get_keys, -- the keys of the configuration dict
+        ["GET /v1/echo"] = echo.new(deps), -- a liveness probe
         ["POST /v1/regex"] = post_regex,
-        ["GET /v1/peers"] = get_peers,
+        ["GET /v1/peers"] = get_peers, -- the state of the upstreams and their endpoints
         ["GET /v1/metrics"] = get_metrics,
         ["POST /v1/plugin"] = post_plugin,
         ["GET /v1/stalls"] = get_stalls,
-        ["PUT /v1/challenges"] = acme.handler(deps, reply),
+        ["PUT /v1/challenges"] = acme.handler(deps, http), -- replaces the tokens of ACME challenges
         ["GET /v1/resources"] = function() return send_json(200, deps.resources()) end,
-        ["GET /v1/files"] = function() return send_json(200, loaded_files.report()) end,
+        ["GET /v1/files"] = function() return send_json(200, loaded_files.report()) end, -- the loaded programs and libraries
         ["GET /v1/cluster"] = get_cluster,
         -- Each of these calls returns the entries of a queue and removes them from it, which is why the method is POST.
         ["POST /v1/traffic"] = outbox.handler(ngx, deps.traffic),
@@ -157,14 +152,20 @@ function _M.new(deps)
         ["POST /v1/traces"] = outbox.handler(ngx, deps.traces),
     }
     if deps.group then
+        -- POST drains this host's recent changes, PUT delivers another host's changes, and GET serves a host that must catch up.
         handlers["POST /v1/group"] = outbox.handler(ngx, deps.group.dict)
-        handlers["PUT /v1/group"], handlers["GET /v1/group"] = group.new(deps, reply)
+        handlers["PUT /v1/group"], handlers["GET /v1/group"] = group.new(deps, http)
+    end
+
+    -- A reload can replace the configuration dict, for example with a larger one, while the old workers keep the old dict.
+    -- Each configuration dict stores its own random ID under the key "boot". `meta` stores the ID of the newest dict.
+    local function has_outdated_config_dict()
+        return config_dict:get("boot") ~= meta:get("boot")
     end
 
     return function()
-        -- During a reload, old workers accept connections for a moment, and may hold an old configuration dict.
-        -- Each new configuration dict gets a random ID under the key "boot", and `meta` has the ID of the current dict.
-        if deps.retired() or dict:get("boot") ~= meta:get("boot") then
+        -- During a reload, the old workers still accept connections for a moment. The daemon must retry until it reaches a new worker.
+        if deps.retired() or has_outdated_config_dict() then
             return send_error(503, "exiting", { message = "an old worker answered; ask again" })
         end
         local handler = handlers[ngx.req.get_method() .. " " .. ngx.var.uri]

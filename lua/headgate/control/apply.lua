@@ -1,8 +1,14 @@
---- Applies configuration updates to nginx's shared dicts. The updates come from the daemon (a "push") or from the state log on disk.
+--- Applies configuration updates to nginx's shared dicts. The updates come from the daemon, or from a log on disk when nginx starts.
 --
--- The state dict is content-addressed. A "body" is a serialized object, stored under "body/<hash>". A "pointer" maps a name,
--- such as "host/shop.example.com", to the hash of a body. The records of an update must come in this order:
--- new bodies, pointers, the commit of the revision number, deletes (of pointers), and drops (of bodies).
+-- The state dict stores each object in two entries: a body with the serialized object, and a pointer from the object's name to the
+-- hash of that body. An update is a sequence of records, in an order that never leaves a pointer without its body.
+-- For example, this update changes the host shop.test and removes the host old.test:
+--
+--   BODY      <new hash>      <object>     stores the object under "body/<new hash>"
+--   POINTER   host/shop.test  <new hash>   points the name to the new body
+--   REVISION                  8            commits the update as revision 8
+--   DELETE    host/old.test                removes a pointer
+--   DROP      <old hash>                   removes a body that is no longer used
 --
 -- The dict also has a checksum, by which the daemon can tell whether nginx holds what it expects. The checksum is the sum of one
 -- CRC-32 for each pointer and body, so each record adjusts it by adding or subtracting a single value.
@@ -24,14 +30,17 @@ local KIND_PREFIX_PATTERN = "^%l+/"
 local KINDS = { host = true, sni = true, upstream = true, cert = true, setting = true }
 _M.KINDS = KINDS
 local HASH_PATTERN = "^" .. ("%x"):rep(32) .. "$"
-local DIGITS = "^%d+$"
+local DIGITS_PATTERN = "^%d+$"
+
+-- The error codes, which the daemon receives.
+local INVALID_RECORD, OUT_OF_MEMORY, WRONG_SCHEMA = "record", "memory", "schema"
 
 --- Create an applier for one update.
 -- @tparam table deps
 --   dict: the state dict
 --   meta: the shared dict with metadata, such as the current revision
 --   revision: the revision that the commit record must contain, or nil to accept any
---   committed: true if an earlier part of the same push contained the commit
+--   committed: true if the update is split over several requests, and an earlier request contained the commit
 --   crc32: the checksum function
 --   on_replace: optional function(pointer, old_hash, new_hash), called before an object changes
 -- @treturn table
@@ -44,7 +53,7 @@ function _M.new(deps)
         crc32 = deps.crc32,
         on_replace = deps.on_replace,
         checksum_delta = 0, -- the amount to add to the dict's checksum
-        added = {}, -- the hashes of the bodies that this applier has stored
+        added_body_hashes = {}, -- for undo()
         has_set_pointer = false,
     }, mt)
 end
@@ -54,101 +63,105 @@ local function is_pointer(key)
     return slash ~= nil and KINDS[key:sub(1, slash - 1)] == true
 end
 
-local ADDED, REMOVED = 1, -1
-local NO_POINTER = ""
+local function has_body(self, hash)
+    -- ttl() returns nil for a missing key. Unlike get(), it does not copy the value.
+    return self.dict:ttl("body/" .. hash) ~= nil
+end
 
---- Update the checksum for one entry of the dict.
--- @tparam number sign ADDED or REMOVED
--- @tparam string pointer the pointer's key, or NO_POINTER for a body
--- @tparam string|nil hash nil if the entry does not exist
-local function adjust_checksum(self, sign, pointer, hash)
+-- The signs with which an entry changes the checksum.
+local ADDED, REMOVED = 1, -1
+
+local function adjust_checksum_for_body(self, sign, hash)
+    self.checksum_delta = self.checksum_delta + sign * self.crc32(hash)
+end
+
+-- `hash` is the pointer's value, or nil if the pointer does not exist.
+local function adjust_checksum_for_pointer(self, sign, key, hash)
     if hash then
-        self.checksum_delta = self.checksum_delta + sign * self.crc32(pointer .. hash)
+        self.checksum_delta = self.checksum_delta + sign * self.crc32(key .. hash)
     end
 end
 
 local function drop_body(self, hash)
-    -- ttl() serves as an existence check that does not copy the body. A missing body leaves the checksum unchanged.
-    if self.dict:ttl("body/" .. hash) then
-        adjust_checksum(self, REMOVED, NO_POINTER, hash)
+    if has_body(self, hash) then
+        adjust_checksum_for_body(self, REMOVED, hash)
     end
     self.dict:delete("body/" .. hash)
 end
 
---- Call work(self, records), which changes the dict, and then store the updated checksum.
-local function with_checksum(self, work, records)
+--- Call change_dict(self, records), store the updated checksum, and return the results of the call.
+local function with_checksum(self, change_dict, records)
     -- take() returns the stored checksum and deletes it, so that a crash cannot leave a wrong value. It returns nil if the
     -- checksum is unknown, and the checksum then stays unknown.
     local sum = checksum.take(self.dict, self.meta)
     self.checksum_delta = 0
-    local ok, kind, err = work(self, records)
+    local ok, error_code, err = change_dict(self, records)
     if sum then
         checksum.write(self.dict, self.meta, sum + self.checksum_delta)
     end
-    return ok, kind, err
+    return ok, error_code, err
 end
 
--- One handler for each type of record. A handler returns true, or nil with the kind of error and a message.
+-- One handler for each type of record. A handler returns true, or nil with the error code and a message.
 local operations = {}
 
 operations[record.BODY] = function(self, key, value)
     -- A record with this special key holds the version of the data format instead of a body.
     if key == record.SCHEMA_KEY then
         if value ~= tostring(schema.NUMBER) then
-            return nil, "schema", "schema " .. value .. " is not ours"
+            return nil, WRONG_SCHEMA, "schema " .. value .. " is not ours"
         end
         return true
     end
     if self.committed or not find(key, HASH_PATTERN) then
-        return nil, "record", "a body after the commit, or one whose key is not a hash"
+        return nil, INVALID_RECORD, "a body after the commit, or one whose key is not a hash"
     end
-    -- The value is a span (a C pointer and a length), and is copied into the dict without becoming a Lua string.
+    -- The value is a span: a reference to bytes within the records. They are copied into the dict without becoming a Lua string.
     local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data(value), #value)
     if ok then
-        self.added[#self.added + 1] = key
-        adjust_checksum(self, ADDED, NO_POINTER, key)
+        self.added_body_hashes[#self.added_body_hashes + 1] = key
+        adjust_checksum_for_body(self, ADDED, key)
         return true
     end
     if err == "exists" then -- the same hash means the same content
         return true
     end
-    return nil, "memory", err
+    return nil, OUT_OF_MEMORY, err
 end
 
-operations[record.POINTER] = function(self, key, value)
-    if self.committed or not is_pointer(key) or not find(value, HASH_PATTERN) then
-        return nil, "record", "a pointer after the commit, of an unknown kind, or to no hash"
+operations[record.POINTER] = function(self, key, hash)
+    if self.committed or not is_pointer(key) or not find(hash, HASH_PATTERN) then
+        return nil, INVALID_RECORD, "a pointer after the commit, of an unknown kind, or to no hash"
     end
-    -- ttl reports that the key is there without copying the body.
-    if not self.dict:ttl("body/" .. value) then
-        return nil, "record", "pointer " .. key .. " to a body that was not sent"
+    if not has_body(self, hash) then
+        return nil, INVALID_RECORD, "pointer " .. key .. " to a body that was not sent"
     end
-    local previous = self.dict:get(key)
-    if self.on_replace and previous and previous ~= value then
-        self.on_replace(key, previous, value)
+    local old_hash = self.dict:get(key)
+    if self.on_replace and old_hash and old_hash ~= hash then
+        self.on_replace(key, old_hash, hash)
     end
-    adjust_checksum(self, REMOVED, key, previous)
-    local ok, err = self.dict:safe_set(key, value)
+    adjust_checksum_for_pointer(self, REMOVED, key, old_hash)
+    local ok, err = self.dict:safe_set(key, hash)
     if not ok then
         -- The failed write may have kept or removed the old value, so add back the value that the dict has now.
-        adjust_checksum(self, ADDED, key, self.dict:get(key))
-        return nil, "memory", err
+        adjust_checksum_for_pointer(self, ADDED, key, self.dict:get(key))
+        return nil, OUT_OF_MEMORY, err
     end
-    adjust_checksum(self, ADDED, key, value)
+    adjust_checksum_for_pointer(self, ADDED, key, hash)
     preload_list.add(self.meta, key) -- maintains the list of certificates that workers load in advance
     self.has_set_pointer = true
     return true
 end
 
 operations[record.REVISION] = function(self, _, value)
-    local revision = find(value, DIGITS) and tonumber(value)
+    local revision = find(value, DIGITS_PATTERN) and tonumber(value)
     local is_other_revision = self.revision and revision ~= self.revision
     if not revision or self.committed or is_other_revision then
-        return nil, "record", "a commit of another revision, or a second one"
+        return nil, INVALID_RECORD, "a commit of another revision, or a second one"
     end
     local ok, err = self.meta:safe_set("revision", revision)
     if not ok then
-        return nil, "memory", err
+        return nil, OUT_OF_MEMORY, err
     end
     self.revision = revision
     self.committed = true
@@ -157,9 +170,9 @@ end
 
 operations[record.DELETE] = function(self, key)
     if not self.committed or not is_pointer(key) then
-        return nil, "record", "a delete before the commit, or of an unknown kind"
+        return nil, INVALID_RECORD, "a delete before the commit, or of an unknown kind"
     end
-    adjust_checksum(self, REMOVED, key, self.dict:get(key))
+    adjust_checksum_for_pointer(self, REMOVED, key, self.dict:get(key))
     self.dict:delete(key)
     preload_list.remove(self.meta, key)
     self.meta:incr("deletes", 1, 0) -- tells the workers to evict deleted objects from their caches (state.lua)
@@ -168,7 +181,7 @@ end
 
 operations[record.DROP] = function(self, key)
     if not self.committed or not find(key, HASH_PATTERN) then
-        return nil, "record", "a drop before the commit, or of no hash"
+        return nil, INVALID_RECORD, "a drop before the commit, or of no hash"
     end
     drop_body(self, key)
     return true
@@ -177,22 +190,22 @@ end
 --- Apply one record.
 -- @treturn[1] boolean true
 -- @treturn[2] nil
--- @treturn[2] string the kind of error: "record", "memory" or "schema"
+-- @treturn[2] string the error code
 -- @treturn[2] string the error message
-function _M:record(op, key, value)
+function _M:apply_record(op, key, value)
     return operations[op](self, key, value)
 end
 
-local function apply_all(self, records)
+local function parse_and_apply(self, records)
     local offset = 1
     while offset <= #records do
         local op, key, value, next_offset = record.parse(records, offset)
         if not op then
-            return nil, "record", key -- after a parse error, `key` holds the message
+            return nil, INVALID_RECORD, key -- after a parse error, `key` holds the message
         end
-        local ok, kind, err = self:record(op, key, value)
+        local ok, error_code, err = self:apply_record(op, key, value)
         if not ok then
-            return nil, kind, err
+            return nil, error_code, err
         end
         offset = next_offset
     end
@@ -203,23 +216,24 @@ end
 -- @tparam string records
 -- @treturn[1] boolean true
 -- @treturn[2] nil
--- @treturn[2] string the kind of error
+-- @treturn[2] string the error code
 -- @treturn[2] string the error message
-function _M:all(records)
-    return with_checksum(self, apply_all, records)
+function _M:apply_records(records)
+    return with_checksum(self, parse_and_apply, records)
 end
 
-local function drop_added(self)
-    for _, hash in ipairs(self.added) do
+local function drop_added_bodies(self)
+    for _, hash in ipairs(self.added_body_hashes) do
         drop_body(self, hash)
     end
-    self.added = {}
+    self.added_body_hashes = {}
 end
 
---- Remove the bodies that a failed push has added. This is only done if the push has set no pointer, so nothing refers to them.
+--- Free the bodies that a failed update has added. If the update has already set a pointer or committed, the bodies may be in use,
+-- so they stay.
 function _M:undo()
     if not self.has_set_pointer and not self.committed then
-        with_checksum(self, drop_added)
+        with_checksum(self, drop_added_bodies)
     end
 end
 

@@ -1,6 +1,9 @@
 --- Replicates state between the edge hosts of a high-availability group: rate limits, quotas, TLS ticket keys, logins and
 -- session affinity. With PUT /v1/group, the daemon delivers records from other hosts. With GET /v1/group, it reads this host's
 -- records for a host that has missed them. See docs/internals/interfaces.md.
+--
+-- For example, host A allows three requests of a rate-limited client and reports them in a RATE record. Host B adds them to its own
+-- bucket for that client, so that the limit applies to the whole group.
 local buffer = require "string.buffer"
 local client_address = require "headgate.upstream.affinity.client_address"
 local logout = require "headgate.filter.authenticate.oidc.logout"
@@ -14,55 +17,69 @@ local _M = {}
 -- Yield often, because merging one quota record takes about a dozen system calls.
 local RECORDS_PER_YIELD = 100
 local PAGE_BYTES = 28 * 1024
+local DEFAULT_HOST_COUNT = 2 -- the sender and this host
 
 --- Create the handlers of PUT and GET /v1/group.
 -- @tparam table deps
 --   ngx: the nginx API
 --   now: returns monotonic seconds
 --   yield: lets other requests run
---   group: the replication dict and the optional quota counters (group/sender.lua)
---   stores: key-value stores in which each namespace has its own share (shared/store.lua)
--- @tparam table reply helpers that read the request body and send JSON responses (api.lua)
-function _M.new(deps, reply)
+--   group.dict: the shared dict that holds the TLS ticket keys
+--   group.quotas: the quota counts of all hosts, which are stored in files, or nil
+--   stores: open(name, namespace) returns a key-value store, with a size limit for each Kubernetes namespace
+-- @tparam table http read_body(), send_json(status, value) and send_error(status, error code, details)
+function _M.new(deps, http)
     local ngx, dict, quotas = deps.ngx, deps.group.dict, deps.group.quotas
     local shared = ngx.shared
 
+    -- Add the requests that another host has allowed to this host's leaky bucket. A bucket measures requests as time.
+    -- At 10 requests per second, for example, three requests are a usage of 300,000 microseconds.
+    local function charge_rate_limit(key, namespace, usage_us, capacity_ms, host_count)
+        local store = deps.stores:open("rates", namespace)
+        local capacity_us = capacity_ms * 1000
+        rate.charge(store, key, { step = usage_us, depth = capacity_us }, deps.now(), host_count)
+    end
+
+    -- Revoke an OIDC session whose user has logged out on another host.
+    local function store_logout(key, namespace, ttl_seconds)
+        if namespace ~= "" then
+            deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)
+            return
+        end
+        -- A host that still runs release 0.3 sends no namespace, so all its logouts count toward one size limit.
+        -- A second copy in the dict of the logins keeps the session revoked in case that limit has been reached.
+        deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
+        shared.headgate_logins:set(key, "", ttl_seconds)
+    end
+
     local function put_records()
-        -- ?hosts= is the number of hosts that currently share the rate limits. There are at least the sender and this host.
-        local host_count = whole_number(ngx.req.get_uri_args().hosts) or 2
+        -- ?hosts= is the number of hosts that currently share the rate limits.
+        local host_count = whole_number(ngx.req.get_uri_args().hosts) or DEFAULT_HOST_COUNT
         local quota_file = ""
         local processed = 0
-        local failure
-        -- An "origin" is the random ID under which a host reports its quota counts. merge() ignores this host's own counts.
-        local own_origin = quotas and quotas:origin()
-        -- Each record has a key, a text and two numbers, whose meaning depends on its kind.
-        for kind, key, text, number1, number2 in records.each(reply.body() or "") do
-            if kind == records.RATE then -- usage to add to a rate limiter's bucket
-                -- A bucket measures requests as time. At 10 requests per second, for example, one request uses 100,000 microseconds.
-                -- rate.charge calls the usage `step` and the capacity `depth`, and takes both in microseconds.
+        local last_quota_error
+        -- Each host labels its quota counts with a random ID. With it, merge() can ignore our own counts when a host sends them back.
+        local own_host_id = quotas and quotas:origin()
+        -- All records have the same fields. Each branch names the text and the numbers according to the record's kind.
+        for kind, key, text, number1, number2 in records.each(http.read_body() or "") do
+            if kind == records.RATE then
                 local namespace, usage_us, capacity_ms = text, number1, number2
-                local store = deps.stores:open("rates", namespace)
-                rate.charge(store, key, { step = usage_us, depth = capacity_ms * 1000 }, deps.now(), host_count)
-            elseif kind == records.QUOTA and quotas then -- one host's count of a quota
-                local count, period_end = number1, number2
-                -- Quotas are counted in files. The text names the file, and an empty text means the file of the previous record.
-                if text ~= "" then
-                    quota_file = text
+                charge_rate_limit(key, namespace, usage_us, capacity_ms, host_count)
+            elseif kind == records.QUOTA and quotas then
+                local file_name, count, period_end = text, number1, number2
+                -- The name is empty if the count belongs to the same file as the previous count.
+                if file_name ~= "" then
+                    quota_file = file_name
                 end
-                local err = quotas:merge(own_origin, quota_file, key, count, period_end, ngx.now())
-                failure = err or failure
+                local err = quotas:merge(own_host_id, quota_file, key, count, period_end, ngx.now())
+                last_quota_error = err or last_quota_error
             elseif kind == records.TICKET_KEY then
                 local ticket_key, ttl_seconds = text, number1
                 tickets.store(dict, ticket_key, ttl_seconds)
-            elseif kind == records.LOGIN and logout.is_revocation_key(key) then -- a logout
+            elseif kind == records.LOGIN and logout.is_revocation_key(key) then -- logouts are LOGIN records with a special key
                 local namespace, ttl_seconds = text, number1
-                if namespace ~= "" then
-                    deps.stores:open("logouts", namespace):set(key, true, ttl_seconds)
-                else -- release 0.3 sends no namespace
-                    deps.stores:open("logouts", logout.UNKNOWN_NAMESPACE):set(key, true, ttl_seconds)
-                    shared.headgate_logins:set(key, "", ttl_seconds) -- a fallback in case the store's share is full
-                end
-            elseif kind == records.LOGIN then -- a refreshed session
+                store_logout(key, namespace, ttl_seconds)
+            elseif kind == records.LOGIN then -- another host has refreshed an OIDC session
                 local session, ttl_seconds = text, number1
                 shared.headgate_logins:set(key, session, ttl_seconds)
             elseif kind == records.BINDING then -- session affinity: binds a client IP to an endpoint
@@ -74,31 +91,37 @@ function _M.new(deps, reply)
                 deps.yield()
             end
         end
-        if failure then
-            return reply.refuse(507, "disk", { message = failure })
+        if last_quota_error then
+            return http.send_error(507, "disk", { message = last_quota_error })
         end
-        return reply.answer(200, "{}")
+        return http.send_json(200, "{}")
     end
 
-    -- Send one page of records. The first line is "<origin> <next cursor>". Only the first page contains the ticket keys.
-    local function get_records()
-        local args = ngx.req.get_uri_args()
-        local out = buffer.new()
-        -- ?cursor= is empty for the first page. ?skip= lists the origins whose quota counts the caller does not need.
-        local cursor, skip = tostring(args.cursor or ""), tostring(args.skip or "")
-        if cursor == "" then
-            for key, seconds in pairs(tickets.all(dict)) do
-                if #out < PAGE_BYTES / 2 then -- leave room for the quota counts
-                    records.put(out, records.TICKET_KEY, tickets.name_of(key), key, seconds, 0) -- the second number is unused
-                end
+    local function append_ticket_keys(page)
+        local unused_number = 0
+        for ticket_key, ttl_seconds in pairs(tickets.all(dict)) do
+            if #page < PAGE_BYTES / 2 then -- leave room for the quota counts
+                records.put(page, records.TICKET_KEY, tickets.name_of(ticket_key), ticket_key, ttl_seconds, unused_number)
             end
         end
-        local next_cursor, origin = "", ""
-        if quotas then
-            next_cursor = quotas:list(out, PAGE_BYTES, cursor, skip, ngx.now()) or ""
-            origin = quotas:origin() or ""
+    end
+
+    -- Send one page of the stored quota counts. The first page, for which ?cursor= is empty, also contains the ticket keys.
+    -- The response starts with the line "<this host's ID> <cursor of the next page>". On the last page, that cursor is empty.
+    local function get_records()
+        local args = ngx.req.get_uri_args()
+        local page = buffer.new()
+        local cursor = tostring(args.cursor or "")
+        local skipped_host_ids = tostring(args.skip or "") -- the caller does not need the counts of these hosts
+        if cursor == "" then
+            append_ticket_keys(page)
         end
-        local body = origin .. " " .. next_cursor .. "\n" .. out:get()
+        local next_cursor, own_host_id = "", ""
+        if quotas then
+            next_cursor = quotas:list(page, PAGE_BYTES, cursor, skipped_host_ids, ngx.now()) or "" -- appends the counts to `page`
+            own_host_id = quotas:origin() or ""
+        end
+        local body = own_host_id .. " " .. next_cursor .. "\n" .. page:get()
         ngx.header["Content-Type"] = "application/octet-stream"
         ngx.header["Content-Length"] = #body
         ngx.print(body)

@@ -1,6 +1,10 @@
 --- Handles PUT /v1/state, with which the daemon sends a configuration update (a "push"). A large push is split over several
 -- requests, called parts. Each push has a revision number. The body of a part is a sequence of records, each of which stores or deletes
 -- one entry of the shared dict, or commits the revision. See docs/internals/interfaces.md.
+--
+-- For example, nginx is at revision 7, and the daemon sends revision 8 with base 7 in three parts. Part 1/3 stores new objects.
+-- Part 2/3 ends with the commit, which makes revision 8 current. Part 3/3 deletes the objects that are no longer used.
+-- The first two parts get status 202, and the last part gets status 200.
 local apply = require "headgate.control.apply"
 local push_lock = require "headgate.control.push_lock"
 local schema = require "headgate.control.schema"
@@ -10,8 +14,14 @@ local match = string.match
 
 local _M = {}
 
--- The HTTP status for each error code: a malformed request, a full shared dict, or another version of the data format.
-local STATUS_BY_ERROR = { record = 400, memory = 507, schema = 409 }
+-- The error codes, which the daemon receives.
+local MALFORMED_REQUEST = "record"
+local OUT_OF_MEMORY = "memory"
+local WRONG_SCHEMA = "schema"
+local STALE_REVISION = "stale"
+local WRONG_BASE = "base"
+
+local STATUS_BY_APPLY_ERROR = { [MALFORMED_REQUEST] = 400, [OUT_OF_MEMORY] = 507, [WRONG_SCHEMA] = 409 }
 
 --- Parse the headers of a push.
 -- @tparam function header returns the value of a named header, or nil
@@ -23,7 +33,7 @@ local STATUS_BY_ERROR = { record = 400, memory = 507, schema = 409 }
 --   part, parts: the number of this part, and the total
 -- @treturn[2] nil
 -- @treturn[2] string the error message
-function _M.read_push(header)
+function _M.parse_headers(header)
     local part, parts = match(header("X-Headgate-Part") or "1/1", "^(%d+)/(%d+)$")
     local base = header("X-Headgate-Base")
     if base ~= "*" then
@@ -55,50 +65,51 @@ end
 --   now: returns monotonic seconds
 --   state: this worker's view of the configuration
 --   on_replace: an optional callback that runs before a stored object changes
--- @tparam table reply answer() sends a JSON response, refuse() sends an error, and body() reads the request body
+-- @tparam table http read_body(), send_json(status, value) and send_error(status, error code, details)
 -- @treturn function
-function _M.new(deps, reply)
+function _M.new(deps, http)
     local ngx, dict, meta = deps.ngx, deps.dict, deps.meta
-    local send_json, send_error = reply.answer, reply.refuse
+    local send_json, send_error = http.send_json, http.send_error
     local lock = push_lock.new(meta, deps.now)
 
     --- Check that the push is newer than the committed revision, and builds on it.
     local function check_revision(push)
         local revision = meta:get("revision") or 0
         if push.revision <= revision then
-            return nil, "stale"
+            return nil, STALE_REVISION
         end
         if push.base ~= "*" and push.base ~= revision then
-            return nil, "base"
+            return nil, WRONG_BASE
         end
         return true
     end
 
-    -- Write the records of one part to the dicts, and send the response. One record of each push is the "commit", which makes
-    -- the new revision current. Deletions follow the commit, so the commit need not be in the last part.
+    -- Write the records of one part to the dicts, and send the response.
     local function apply_part(push, body)
+        local is_last_part = push.part == push.parts
+        local committed_by_earlier_part = push.part > 1 and meta:get("revision") == push.revision
         local applier = apply.new({
             dict = dict, meta = meta, revision = push.revision, crc32 = ngx.crc32_long,
-            -- If the new revision is already current, an earlier part contained the commit.
-            committed = push.part > 1 and meta:get("revision") == push.revision,
+            committed = committed_by_earlier_part, -- the applier sets this field when it reaches the commit
             on_replace = deps.on_replace,
         })
-        local ok, kind, err = applier:all(body) -- applies all records; after a failure, `kind` is a key of STATUS_BY_ERROR
+        local ok, error_code, message = applier:apply_records(body)
+        -- Tell all workers about the change. A commit stays in effect even if a record after it has failed.
         if applier.committed then
-            deps.state:refresh() -- tells all workers about the change
+            deps.state:refresh()
         end
-        if ok and push.part == push.parts and not applier.committed then
-            ok, kind, err = nil, "record", "the push has no commit"
+        if ok and is_last_part and not applier.committed then
+            ok, error_code, message = nil, MALFORMED_REQUEST, "the push has no commit"
         end
         if not ok then
-            applier:undo()
+            applier:undo() -- frees the objects that this part has stored, unless they may already be in use
             lock:release()
-            return send_error(STATUS_BY_ERROR[kind], kind, { message = err })
+            return send_error(STATUS_BY_APPLY_ERROR[error_code], error_code, { message = message })
         end
         if applier.committed then
-            meta:safe_set("pusher", push.pusher)
+            meta:safe_set("pusher", push.pusher) -- the sender of the current revision
         end
-        if push.part == push.parts then
+        if is_last_part then
             lock:release()
             return send_json(200, { revision = push.revision })
         end
@@ -108,34 +119,35 @@ function _M.new(deps, reply)
 
     return function()
         local headers = ngx.req.get_headers()
-        local push, err = _M.read_push(function(name) return headers[name] end)
+        local push, err = _M.parse_headers(function(name) return headers[name] end)
         if not push then
-            return send_error(400, "record", { message = err })
+            return send_error(400, MALFORMED_REQUEST, { message = err })
         end
         if push.schema ~= schema.NUMBER then
-            return send_error(409, "schema", { message = "schema " .. schema.NUMBER .. " is ours" })
+            return send_error(409, WRONG_SCHEMA, { message = "schema " .. schema.NUMBER .. " is ours" })
         end
-        local body = reply.body()
+        local body = http.read_body()
         if not body then
-            return send_error(413, "record", {
+            return send_error(413, MALFORMED_REQUEST, {
                 message = "the part is larger than the buffer; send smaller parts",
             })
         end
         -- Only one push may be in progress. The sender keeps the lock from its first part to its last part.
-        local ok, reason, lock_holder = lock:take(push)
-        if not ok then
-            return send_error(reason == "memory" and 507 or 409, reason, { pusher = lock_holder })
+        -- take() fails if another sender holds the lock, if the previous part is missing, or if `meta` is full.
+        local locked, lock_error, lock_holder = lock:take(push)
+        if not locked then
+            local status = lock_error == OUT_OF_MEMORY and 507 or 409
+            return send_error(status, lock_error, { pusher = lock_holder })
         end
         if push.part == 1 then
-            ok, reason = check_revision(push)
+            local ok, revision_error = check_revision(push)
             if not ok then
                 lock:release()
-                return send_error(409, reason, { pusher = meta:get("pusher") })
+                return send_error(409, revision_error, { pusher = meta:get("pusher") })
             end
         end
         return apply_part(push, body)
     end
-
 end
 
 return _M

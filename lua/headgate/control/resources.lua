@@ -1,24 +1,25 @@
 --- Reports how full the proxy's finite resources are, for GET /v1/resources. The daemon turns the
 -- report into metrics and status lines; component/resources/kinds.go lists the kinds.
--- A typical entry is { used = 900, limit = 1024, refused = false, users = { ["shop/web"] = 700 } }.
+-- A typical entry is { used = 900, limit = 1024, refused = false, users = { ["shop/web"] = 700 } }. It says that 900 of 1024
+-- connections are in use, 700 of them for shop/web, and that the proxy has not recently refused work for lack of connections.
 local descriptors = require "headgate.ffi.descriptors"
 local filter_counters = require "headgate.telemetry.filter_counters"
 
 local _M = {}
 
--- A failure is reported for this long.
-local RECENT_SECONDS = 60
+-- How long the report mentions that nginx has run out of source ports.
+local SOURCE_PORT_ERROR_SECONDS = 60
 -- Open file descriptors are counted only on every fifth call of tick().
 local TICKS_PER_COUNT = 5
 local NEVER_EXPIRES = 0
--- The shared dicts to report, which reject new entries when they are full. The caches are left out, because being full is normal for
--- them. So is the dict with the routes, which the daemon enlarges by itself.
+-- The shared dicts to report, which reject new entries when they are full. The list omits the caches, because being full is normal for
+-- them. It also omits the dict with the routes, because the daemon enlarges that dict automatically.
 local DICTS = { "meta", "peers", "metrics", "traffic", "traces", "group" }
--- Keys in the shared dict `meta`. The worker's ID is appended to the first key.
-local OPEN_FILES_PREFIX, DROPPED_LINES_KEY = "open files/", "dropped log lines"
+-- Keys in the shared dict `meta`.
+local DESCRIPTORS_KEY_PREFIX = "open files/" -- followed by a worker's ID
+local DROPPED_LINES_KEY = "dropped log lines"
 
--- Convert a worker's connection counts to the report's format. `users` maps each consumer of a resource to the amount that it uses.
--- `refused` is true if load was recently shed because the resource ran out.
+-- Convert a worker's connection counts to an entry of the report, in which `users` is a map instead of a list.
 local function connection_usage(worker_usage)
     if not worker_usage then
         return nil
@@ -41,8 +42,9 @@ local function dict_usage(shared)
     return usage
 end
 
--- Each Kubernetes namespace has its own share of a store. For each kind of store, report the namespace closest to its limit.
-local function store_shares(stores)
+-- Request filters keep data in key-value stores, such as "rates" for the rate limits. Each Kubernetes namespace may fill only its own
+-- share of a store. For each store, report the namespace that is closest to its limit.
+local function store_usage(stores)
     local usage = {}
     for kind, share in pairs(stores:usage()) do
         usage[kind] = {
@@ -53,7 +55,8 @@ local function store_shares(stores)
     return usage
 end
 
---- @tparam table deps
+--- Create this worker's reporter.
+-- @tparam table deps
 --   ngx: the nginx API
 --   meta: the shared dict in which workers publish their counts
 --   stores: the filters' key-value stores (shared/store.lua)
@@ -73,36 +76,41 @@ function _M.new(deps)
         if due and ngx.worker.id() then -- helper processes have no ID
             local open, limit = descriptors.count(yield)
             -- The limit is stored in the entry's "user flags", which meta:get() returns as its second result.
-            meta:safe_set(OPEN_FILES_PREFIX .. ngx.worker.id(), open, NEVER_EXPIRES, limit)
+            meta:safe_set(DESCRIPTORS_KEY_PREFIX .. ngx.worker.id(), open, NEVER_EXPIRES, limit)
         end
     end
 
-    --- Count the lines that a log has lost.
-    function self.dropped_lines(log, lines)
-        local add_to_metric = filter_counters.new(ngx.shared.headgate_metrics, "log_lines_dropped_total", log)
+    --- Record that a log has lost lines, both in that log's Prometheus counter and in the total for the report.
+    function self.count_dropped_lines(log_name, lines)
+        local add_to_metric = filter_counters.new(ngx.shared.headgate_metrics, "log_lines_dropped_total", log_name)
         add_to_metric(lines)
         meta:safe_add(DROPPED_LINES_KEY, 0)
         meta:incr(DROPPED_LINES_KEY, lines)
     end
 
-    --- Break down a worker's file descriptors by consumer. Descriptors that belong to no counted connection get their own entry
-    -- if they take at least a quarter of the limit.
-    local function descriptor_users(id, usage)
-        local worker = connection_usage(deps.connections.of_worker(id))
-        if worker and usage.used - worker.used >= usage.limit / 4 then
-            worker.users["idle connections and temporary files"] = usage.used - worker.used
+    --- Return the `users` of a worker's file descriptors, or nil. Descriptors are not tracked by user, but each connection holds one,
+    -- so the users of the connections stand in for them. With 900 descriptors and 500 counted connections, 400 descriptors remain.
+    -- That remainder is listed as a further user if it is at least a quarter of the limit.
+    local function descriptor_users(worker_id, descriptor_count, descriptor_limit)
+        local connections = connection_usage(deps.connections.of_worker(worker_id))
+        if not connections then
+            return nil
         end
-        return worker and worker.users
+        local users = connections.users
+        local remainder = descriptor_count - connections.used
+        if remainder >= descriptor_limit / 4 then
+            users["idle connections and temporary files"] = remainder
+        end
+        return users
     end
 
     -- Return the usage of the worker that has the most open file descriptors.
-    local function open_files()
+    local function highest_descriptor_usage()
         local highest
-        for id = 0, ngx.worker.count() - 1 do
-            local open, limit = meta:get(OPEN_FILES_PREFIX .. id)
-            if open and (not highest or open > highest.used) then
-                highest = { used = open, limit = limit, refused = open >= limit }
-                highest.users = descriptor_users(id, highest)
+        for worker_id = 0, ngx.worker.count() - 1 do
+            local count, limit = meta:get(DESCRIPTORS_KEY_PREFIX .. worker_id)
+            if count and (not highest or count > highest.used) then
+                highest = { used = count, limit = limit, refused = count >= limit, users = descriptor_users(worker_id, count, limit) }
             end
         end
         return highest
@@ -110,8 +118,8 @@ function _M.new(deps)
 
     -- Return the upstream for which nginx recently ran out of source ports, or nil. The load balancer writes these two keys.
     local function upstream_without_ports()
-        local at = meta:get("source port error at")
-        if at and math.abs(ngx.time() - at) < RECENT_SECONDS then -- abs() allows for a clock that was set back
+        local failed_at = meta:get("source port error at")
+        if failed_at and math.abs(ngx.time() - failed_at) < SOURCE_PORT_ERROR_SECONDS then -- abs() allows for a clock that was set back
             return meta:get("source port error upstream")
         end
         return nil
@@ -120,12 +128,14 @@ function _M.new(deps)
     --- @treturn table the response body, which the daemon decodes into the Go type luapush.Resources
     function self.report()
         return {
+            -- The entries are grouped by the kind of resource and then by instance, as in usage["shared-dict"]["metrics"].
+            -- Of the resources that each worker has, only the instance of the fullest worker is reported.
             usage = {
                 connections = { ["fullest-worker"] = connection_usage(deps.connections.fullest()) },
-                ["file-descriptors"] = { ["fullest-worker"] = open_files() },
+                ["file-descriptors"] = { ["fullest-worker"] = highest_descriptor_usage() },
                 ["body-space"] = { bodySpace = deps.bodies and deps.bodies:usage() },
                 ["shared-dict"] = dict_usage(ngx.shared),
-                store = store_shares(deps.stores),
+                store = store_usage(deps.stores),
             },
             noSourcePort = upstream_without_ports(),
             diskFull = deps.bodies and deps.bodies:disk_is_full(),

@@ -1,8 +1,12 @@
 --- Loads the state log into the empty shared dicts when nginx starts. The state log is the file in which the daemon
 -- records its configuration updates ("pushes"), so that nginx can start without the daemon.
 --
--- The file starts with "HGSTATE1". Batches follow, each of the form "HGB1" flags:u32 revision:u64 length:u32 crc:u32 payload.
--- A push consists of one or more batches, and its last batch has flag 1. Only complete pushes are applied.
+-- The file starts with "HGSTATE1". Batches follow, each of which has a header of 24 bytes and then a payload:
+--
+--   bytes  1-4     5-8    9-16      17-20           21-24
+--          "HGB1"  flags  revision  payload length  CRC-32
+--
+-- A push consists of one or more batches. The lowest bit of the flags marks its last batch. Only complete pushes are applied.
 -- A payload is a sequence of records, each with an operation, a key and a value, such as "store this route" or "commit revision 7".
 -- Reading stops at the first damaged batch.
 local apply = require "headgate.control.apply"
@@ -17,15 +21,15 @@ local _M = { MAGIC = "HGSTATE1", BATCH_MAGIC = "HGB1" }
 local HEADER_BYTES = 24
 -- The 1-based positions of the fields in a batch header.
 local FLAGS_AT, LENGTH_AT, CRC_AT = 5, 17, 21
-local LAST_BATCH_FLAG = 1 -- the lowest bit of the flags
 local ENOENT = 2
--- One record of 1 MiB, its header and the longest key.
-local MAX_PAYLOAD_BYTES = 1048576 + 7 + 65535
+-- A payload is never longer than the largest possible record.
+local RECORD_HEADER_BYTES, MAX_KEY_BYTES, MAX_VALUE_BYTES = 7, 65535, 1024 * 1024
+local MAX_PAYLOAD_BYTES = RECORD_HEADER_BYTES + MAX_KEY_BYTES + MAX_VALUE_BYTES
 
 --- Read one batch.
--- @treturn[1] table the fields payload and last (true if the batch completes a push)
--- @treturn[2] nil at the end of the file
--- @treturn[2] string why reading stopped within a batch; nil at a clean end
+-- @treturn[1] table the fields payload and completes_push
+-- @treturn[2] nil at the end of the file, or if the batch is damaged
+-- @treturn[2] string a description of the damage, or nil at the end of the file
 local function read_batch(file, crc32)
     local header = file:read(HEADER_BYTES)
     if not header then
@@ -46,12 +50,14 @@ local function read_batch(file, crc32)
     if crc32(sub(header, FLAGS_AT, CRC_AT - 1) .. payload) ~= u32(header, CRC_AT) then
         return nil, "a checksum is wrong"
     end
-    return { payload = payload, last = u32(header, FLAGS_AT) % 2 == LAST_BATCH_FLAG }
+    local completes_push = u32(header, FLAGS_AT) % 2 == 1 -- tests the lowest bit
+    return { payload = payload, completes_push = completes_push }
 end
 
--- Check that the first record of a push states the format version ("schema") that this code reads.
-local function starts_with_schema(payload)
-    local op, key, value = record.parse(payload, 1) -- the record at byte 1; the operation BODY stores a value
+-- Check the schema, which is the version of the data format. It is the value of the first record of each push.
+-- That record has the operation BODY, which normally stores an object, and a reserved key.
+local function check_schema(payload)
+    local op, key, value = record.parse(payload, 1) -- the record at byte 1
     if op ~= record.BODY or key ~= record.SCHEMA_KEY then
         return nil, "a push does not start with its schema"
     end
@@ -62,17 +68,17 @@ local function starts_with_schema(payload)
 end
 
 -- Write the batches of one push to the dicts. The push must contain a commit record, which makes its revision current.
-local function apply_push(deps, batches)
-    local ok, err = starts_with_schema(batches[1])
+local function apply_push(deps, payloads)
+    local ok, err = check_schema(payloads[1])
     if not ok then
         return nil, err
     end
     local applier = apply.new({ dict = deps.dict, meta = deps.meta, crc32 = deps.crc32 })
-    for _, payload in ipairs(batches) do
-        local applied, error_kind, message = applier:all(payload) -- applies all records of the payload
+    for _, payload in ipairs(payloads) do
+        local applied, error_code, message = applier:apply_records(payload)
         if not applied then
-            applier:undo()
-            return nil, error_kind == "memory" and "no memory" or message
+            applier:undo() -- frees the objects that this push has stored, unless they may already be in use
+            return nil, error_code == "memory" and "no memory" or message
         end
     end
     if not applier.committed then
@@ -81,25 +87,29 @@ local function apply_push(deps, batches)
     return true
 end
 
--- Apply all complete pushes. Return their number, and an error if reading stopped early.
+-- Apply all complete pushes of the file. Return their number, and an error if reading stopped early.
 local function replay_pushes(file, deps)
-    local pushes, batches = 0, {}
+    if file:read(#_M.MAGIC) ~= _M.MAGIC then
+        return 0, "not a state log"
+    end
+    local push_count = 0
+    local payloads = {} -- of the push that is being read
     while true do
         local batch, err = read_batch(file, deps.crc32)
         if not batch then
-            if not err and #batches > 0 then
+            if not err and #payloads > 0 then
                 err = "the last push is not complete"
             end
-            return pushes, err
+            return push_count, err
         end
-        batches[#batches + 1] = batch.payload
-        if batch.last then
-            local ok, message = apply_push(deps, batches)
+        payloads[#payloads + 1] = batch.payload
+        if batch.completes_push then
+            local ok, message = apply_push(deps, payloads)
             if not ok then
-                return pushes, message
+                return push_count, message
             end
-            pushes = pushes + 1
-            batches = {}
+            push_count = push_count + 1
+            payloads = {}
         end
     end
 end
@@ -125,12 +135,9 @@ function _M.load(deps)
         end
         return { from = "empty", revision = 0, error = open_err }
     end
-    local pushes, err = 0, "not a state log"
-    if file:read(#_M.MAGIC) == _M.MAGIC then
-        pushes, err = replay_pushes(file, deps)
-    end
+    local push_count, err = replay_pushes(file, deps)
     file:close()
-    if pushes == 0 then
+    if push_count == 0 then
         -- The first push may have failed halfway. An empty state is better than a partial state.
         deps.dict:flush_all()
         -- flush_all() only marks the entries as expired. This call frees their memory.

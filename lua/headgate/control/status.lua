@@ -12,7 +12,9 @@ local concat, match, sub = table.concat, string.match, string.sub
 local _M = {}
 
 local KEYS_PER_WRITE = 1000
-local ALL_KEYS = 0 -- tells get_keys() not to limit the number of keys
+local ALL_KEYS = 0 -- tells a shared dict's get_keys() not to limit the number of keys
+-- Each worker regularly writes a JSON report on itself to the shared dict `meta`, under this prefix and its PID.
+local WORKER_KEY_PREFIX = "w/"
 
 --- Create the handlers.
 -- @tparam table deps
@@ -22,73 +24,87 @@ local ALL_KEYS = 0 -- tells get_keys() not to limit the number of keys
 --   state: this worker's view of the configuration; refresh() returns the current revision
 --   encode, decode: the JSON codec
 --   now: returns monotonic seconds
---   siblings: returns a function(pid) that reports whether a worker is alive, and whether that result is certain
+--   new_liveness_check: returns a function(pid) that reports whether a worker is alive, and whether /proc has confirmed that
 --   master_pid: returns the PID of nginx's master process
 --   nginx_version: the version to report
--- @tparam table reply its function answer(status, body) sends a JSON response
+-- @tparam table http provides send_json(status, value)
 -- @treturn function the handler of GET /v1/state
 -- @treturn function the handler of GET /v1/keys
-function _M.new(deps, reply)
+function _M.new(deps, http)
     local ngx, dict, meta, encode = deps.ngx, deps.dict, deps.meta, deps.encode
-    local send_json = reply.answer
 
-    --- Decide whether to list a worker. A worker that certainly exists and is not shutting down is listed even if its report is old,
-    -- so that the daemon can see that it hangs.
-    local function is_listed(worker, now, is_alive)
-        local alive, certain = is_alive(worker.pid)
+    --- Decide whether to delete a worker's report, which stays in `meta` after the worker has exited.
+    local function is_obsolete(worker, now, is_alive)
+        local alive, confirmed = is_alive(worker.pid)
         if not alive then
-            return false
-        end
-        -- `worker` is the worker's last report: `at` is the time when it was written, and `leaving` is true during shutdown.
-        if certain and not worker.leaving then
             return true
         end
-        return now - worker.at <= report.KEEP_SECONDS
+        local is_shutting_down = worker.leaving
+        if confirmed and not is_shutting_down then
+            return false -- keep even an old report, because its age shows the daemon that the worker hangs
+        end
+        -- The worker is shutting down, or is only assumed to be alive. It counts as gone once it stops reporting.
+        local report_age = now - worker.at
+        return report_age > report.KEEP_SECONDS
     end
 
-    -- Return the workers' reports, which are stored under "w/<pid>", as a JSON array. Delete obsolete reports.
-    local function encode_workers()
-        local list = {}
-        local now = deps.now()
-        local is_alive = deps.siblings()
+    -- Return the workers' reports, sorted by PID. Delete obsolete reports.
+    local function collect_workers(now)
+        local workers = {}
+        local is_alive = deps.new_liveness_check()
         for _, key in ipairs(meta:get_keys(ALL_KEYS)) do
-            local worker = sub(key, 1, 2) == "w/" and deps.decode(meta:get(key) or "")
-            if worker and is_listed(worker, now, is_alive) then
-                list[#list + 1] = worker
-            elseif worker then
+            local is_worker_key = sub(key, 1, #WORKER_KEY_PREFIX) == WORKER_KEY_PREFIX
+            local worker = is_worker_key and deps.decode(meta:get(key) or "")
+            if worker and is_obsolete(worker, now, is_alive) then
                 meta:delete(key)
+            elseif worker then
+                workers[#workers + 1] = worker
             end
         end
-        table.sort(list, function(a, b) return a.pid < b.pid end)
-        for i, worker in ipairs(list) do
-            local object = encode({
-                pid = worker.pid, generation = worker.generation, revision = worker.revision,
-                seenMs = math.max(0, math.floor((now - worker.at) * 1000)), leaving = worker.leaving,
-                failingTasks = worker.failing_tasks,
-            })
-            -- json.with() appends a member to an encoded object. The normal encoder would write an empty list as {}.
-            list[i] = json.with(object, "errors", json.list(worker.errors or {}, encode))
-        end
-        return json.list(list)
+        table.sort(workers, function(a, b) return a.pid < b.pid end)
+        return workers
+    end
+
+    local function encode_worker(worker, now)
+        local report_age_ms = math.max(0, math.floor((now - worker.at) * 1000))
+        local worker_json = encode({
+            pid = worker.pid,
+            generation = worker.generation, -- the version of nginx.conf with which the worker was started
+            revision = worker.revision,
+            seenMs = report_age_ms,
+            leaving = worker.leaving,
+            failingTasks = worker.failing_tasks, -- background tasks
+        })
+        -- encode() would write an empty list as {}, so the list is encoded separately. json.with() appends it to the JSON object.
+        return json.with(worker_json, "errors", json.list(worker.errors or {}, encode))
+    end
+
+    local function encode_workers()
+        local now = deps.now()
+        return json.list(collect_workers(now), function(worker) return encode_worker(worker, now) end)
     end
 
     local function get_state()
         local crash_count, last_crash_ms = crashes.read(meta, deps.now())
-        local object = encode({
-            -- `boot` is a random ID that changes when the configuration dict is recreated. `generation` is the version of nginx.conf.
-            boot = meta:get("boot"), schema = schema.NUMBER, luaBuild = deps.config.build,
-            generation = deps.config.generation, listeners = deps.config.listeners,
-            revision = deps.state:refresh(), checksum = checksum.read(dict, meta),
+        local status_json = encode({
+            boot = meta:get("boot"), -- a random ID that changes when the configuration dict is recreated
+            schema = schema.NUMBER, -- the version of the data format
+            luaBuild = deps.config.build, -- the version of the Lua files
+            generation = deps.config.generation, -- the version of nginx.conf
+            listeners = deps.config.listeners, -- the number of listeners
+            revision = deps.state:refresh(),
+            checksum = checksum.read(dict, meta), -- lets the daemon compare the stored configuration with its own copy
             nginxVersion = deps.nginx_version, masterPid = deps.master_pid(),
             dict = { capacity = dict:capacity(), free = dict:free_space() },
             pusher = meta:get("pusher") or "", -- the ID of the process that sent the last update
-            -- Tell the daemon that it may send large access checks as separate objects. Release 0.3 does not support that.
+            -- A capability flag, which release 0.3 lacks. It allows the daemon to send large access control settings once,
+            -- as an object to which routes refer, instead of repeating them in each route.
             storedChecks = true,
             workerCrashes = crash_count, lastCrashMs = last_crash_ms,
         })
         -- "loaded" is JSON that says whether nginx restored its configuration from disk when it started.
-        object = json.with(object, "loaded", meta:get("loaded") or "{}")
-        return send_json(200, json.with(object, "workers", encode_workers()))
+        status_json = json.with(status_json, "loaded", meta:get("loaded") or "{}")
+        return http.send_json(200, json.with(status_json, "workers", encode_workers()))
     end
 
     -- Format a line of GET /v1/keys. An object has two entries in the dict. Its content is under "body/<hash>", which is listed as it is.

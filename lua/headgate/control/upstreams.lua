@@ -1,75 +1,99 @@
---- Two endpoints of the proxy's control API. GET /v1/peers returns the state of upstreams and of their endpoints ("peers").
+--- Two handlers of the proxy's control API. GET /v1/peers returns the state of upstreams and of their peers (the backend addresses).
 -- GET /v1/metrics returns the Prometheus metrics.
+--
+-- A worker loads an upstream only when it needs it. A loaded upstream has a `runtime`, which holds its load balancing state,
+-- such as which peers are ejected. An ejected peer gets no requests for a while, because it has failed.
 local exposition = require "headgate.telemetry.exposition"
 local json = require "headgate.control.json"
 
 local _M = {}
 
 local UPSTREAMS_PER_YIELD = 32
+local DRAINING, NOT_DRAINING = true, false
 
 --- Create the handlers.
 -- @tparam table deps
 --   ngx: the nginx API
 --   meta: the shared dict that holds the current configuration revision
 --   encode: the JSON encoder
---   state: committed() returns the revision, and stamp() returns a number that grows with each configuration change
---   upstreams: get(id, stamp) loads an upstream into this worker's cache, while read(id) only returns its configuration
---   peers: the runtime state of the upstreams; runtimes[id] exists if this worker has loaded the upstream
+--   state: this worker's view of the configuration; committed() returns the current revision
+--   upstreams: this worker's cache of loaded upstreams
+--   peers: the registry of the runtimes, which also knows the state that the workers share
 --   exposition: the sources of the metrics; see get_metrics below
---   siblings: returns a function(pid) that reports whether a worker is alive
+--   new_liveness_check: returns a function(pid) that reports whether a worker is alive
 --   yield: lets other requests run
--- @tparam table reply answer() sends a JSON response, and refuse() sends an error
+-- @tparam table http send_json(status, value) and send_error(status, error code, details)
 -- @treturn function the handler of GET /v1/peers
 -- @treturn function the handler of GET /v1/metrics
-function _M.new(deps, reply)
+function _M.new(deps, http)
     local ngx, meta, encode = deps.ngx, deps.meta, deps.encode
-    local send_json, send_error = reply.answer, reply.refuse
+    local send_json, send_error = http.send_json, http.send_error
 
-    -- Respond with the details of one upstream and each of its endpoints.
+    -- Send `fields` as a JSON object with one more member, which is a list. The list is encoded separately,
+    -- because encode() would write an empty list as {}.
+    local function send_object_with_list(fields, list_name, list)
+        return send_json(200, json.with(encode(fields), list_name, json.list(list, encode)))
+    end
+
+    -- Return an upstream from this worker's cache, after loading it if it is missing or outdated.
+    local function load_upstream(id)
+        local config_version = deps.state:stamp()
+        return deps.upstreams:get(id, config_version)
+    end
+
+    local function describe_peers(runtime)
+        local descriptions = {}
+        for _, peer in ipairs(runtime.ready) do
+            descriptions[#descriptions + 1] = runtime:describe_peer(peer, NOT_DRAINING)
+        end
+        for _, peer in ipairs(runtime.draining) do
+            descriptions[#descriptions + 1] = runtime:describe_peer(peer, DRAINING)
+        end
+        return descriptions
+    end
+
+    -- Respond with the details of one upstream and each of its peers.
     local function send_upstream(id)
-        local upstream = type(id) == "string" and deps.upstreams:get(id, deps.state:stamp())
+        local upstream = type(id) == "string" and load_upstream(id)
         if not upstream then
             return send_error(404, "unknown", {
                 message = "no such upstream; write ?upstream=namespace/service/port",
             })
         end
-        local runtime, list = upstream.runtime, {}
+        local runtime = upstream.runtime
         local summary = runtime:describe()
-        -- The second argument of describe_peer() says whether the endpoint is draining.
-        for _, peer in ipairs(runtime.ready) do
-            list[#list + 1] = runtime:describe_peer(peer, false)
-        end
-        for _, peer in ipairs(runtime.draining) do
-            list[#list + 1] = runtime:describe_peer(peer, true)
-        end
-        -- `pool` names the keepalive pool. An endpoint is ejected (gets no requests for a while) after failures.
-        -- `panic` means that ejections are ignored, because too many endpoints are ejected.
-        local encoded_summary = encode({
-            upstream = id, revision = deps.state:committed(), pool = upstream.pool,
-            algorithm = upstream.kind, panic = summary.panic, queued = summary.queued,
-            clusters = runtime:describe_clusters(),
-        })
-        -- json.with() appends the member "peers" to the encoded object, so that an empty list is written as [].
-        return send_json(200, json.with(encoded_summary, "peers", json.list(list, encode)))
+        local peers = describe_peers(runtime)
+        local details = {
+            upstream = id,
+            revision = deps.state:committed(),
+            pool = upstream.pool, -- the keepalive pool
+            algorithm = upstream.kind,
+            panic = summary.panic, -- true if ejections are ignored, because too many peers are ejected
+            queued = summary.queued, -- the number of waiting requests
+            clusters = runtime:describe_clusters(), -- for an upstream with peers in several Kubernetes clusters
+        }
+        return send_object_with_list(details, "peers", peers)
     end
 
-    --- Describe an upstream without loading it into this worker, which may never serve it.
-    local function describe(id, has_ejection)
-        if deps.peers.runtimes[id] then
-            local upstream = deps.upstreams:get(id, deps.state:stamp())
+    --- Return the summary of an upstream, or nil if the upstream no longer exists.
+    local function describe_upstream(id, has_ejected_peer)
+        local is_loaded = deps.peers.runtimes[id] ~= nil
+        if is_loaded then
+            local upstream = load_upstream(id)
             return upstream and upstream.runtime:describe()
         end
+        -- This worker may never serve the upstream, so it only reads the configuration and caches nothing.
         local upstream_config = deps.upstreams:read(id)
-        return upstream_config and deps.peers:describe_unloaded(id, upstream_config, has_ejection)
+        return upstream_config and deps.peers:describe_unloaded(id, upstream_config, has_ejected_peer)
     end
 
-    --- Call visit with the description of each upstream that recently had requests, or has an endpoint that is ejected as unhealthy.
-    local function each_used(visit)
-        local ids, with_ejection = deps.peers:used(deps.yield)
+    --- Call visit with the summary of each upstream that recently had requests or has an ejected peer.
+    local function each_used_upstream(visit)
+        local ids, has_ejected_peer_by_id = deps.peers:used(deps.yield)
         for i, id in ipairs(ids) do
-            local description = describe(id, with_ejection[id])
-            if description then
-                visit(description)
+            local summary = describe_upstream(id, has_ejected_peer_by_id[id])
+            if summary then
+                visit(summary)
             end
             if i % UPSTREAMS_PER_YIELD == 0 then
                 deps.yield()
@@ -77,12 +101,11 @@ function _M.new(deps, reply)
         end
     end
 
-    local function send_all_upstreams()
-        local used = {}
-        each_used(function(description) used[#used + 1] = description end)
-        table.sort(used, function(a, b) return a.upstream < b.upstream end)
-        local list = json.list(used, encode)
-        return send_json(200, json.with(encode({ revision = deps.state:committed() }), "upstreams", list))
+    local function send_used_upstreams()
+        local summaries = {}
+        each_used_upstream(function(summary) summaries[#summaries + 1] = summary end)
+        table.sort(summaries, function(a, b) return a.upstream < b.upstream end)
+        return send_object_with_list({ revision = deps.state:committed() }, "upstreams", summaries)
     end
 
     local function get_peers()
@@ -90,7 +113,14 @@ function _M.new(deps, reply)
         if id then
             return send_upstream(id)
         end
-        return send_all_upstreams()
+        return send_used_upstreams()
+    end
+
+    local function send_chunk(chunk)
+        if chunk ~= "" then
+            ngx.print(chunk)
+            ngx.flush(true) -- wait until the chunk is sent
+        end
     end
 
     local function get_metrics()
@@ -99,16 +129,11 @@ function _M.new(deps, reply)
             dicts = deps.exposition.dicts, -- the shared dicts whose sizes are reported
             get = deps.exposition.get, -- reads an nginx variable
             counted = deps.exposition.connections(), -- the numbers of accepted and dropped connections
-            each_used = each_used, revision = meta:get("revision") or 0,
-            alive = deps.siblings(),
+            each_used = each_used_upstream, revision = meta:get("revision") or 0,
+            alive = deps.new_liveness_check(),
         }
         ngx.header["Content-Type"] = "text/plain; version=0.0.4; charset=utf-8"
-        exposition.write(sources, function(piece)
-            if piece ~= "" then
-                ngx.print(piece)
-                ngx.flush(true)
-            end
-        end, deps.yield)
+        exposition.write(sources, send_chunk, deps.yield)
         return ngx.exit(200)
     end
 

@@ -1,18 +1,18 @@
 --- Gives access to the parts of a client's connection that ngx.ssl lacks, mainly to verify client certificates (mutual TLS).
 --
--- "Authorities" are a set of trusted CA certificates. We store the ID of that set as OpenSSL's session ID context. OpenSSL
--- resumes a session only in the context that created it, and a request can read the ID to learn which CAs verified its client.
---
--- The flags in `fits` say which of our C declarations match the running nginx. handshake.current() returns OpenSSL's SSL object
--- for the handshake in progress, if there is one.
+-- A resumed TLS session skips the verification of the client certificate. So a client that was verified against the CA bundle of
+-- one listener must not resume its session on a listener that trusts other CAs. To prevent that, we bind each session to the ID of
+-- its CA bundle, by storing the ID as OpenSSL's session ID context. OpenSSL resumes a session only in the context that created it.
+-- A request can also read the ID to learn which CA bundle verified its client.
 local bit = require "bit"
 local ffi = require "ffi"
 local ssl = require "ngx.ssl"
 local get_request = require("resty.core.base").get_request
 
 local client_has_left = require("headgate.ffi.proxied_requests").client_has_left
-local fits = require("headgate.ffi.layout").fits
-local handshake = require "headgate.ffi.handshake"
+-- For each of nginx's structs, whether our C declaration matches the running nginx. If it does not, the struct must not be read.
+local layout_matches = require("headgate.ffi.layout").fits
+local handshake = require "headgate.ffi.handshake" -- current() returns OpenSSL's SSL object during a handshake, or nil
 local native = require "headgate.ffi.native"
 local new_array = require "headgate.ffi.array"
 
@@ -34,12 +34,12 @@ void *SSL_get_peer_cert_chain(const void *ssl);
 void *SSL_SESSION_get0_peer(void *session);
 int SSL_SESSION_set1_id_context(void *session, const char *context, unsigned int length);
 void *X509_STORE_CTX_new(void);
-int X509_STORE_CTX_init(void *check, void *store, void *certificate, void *intermediates);
-int X509_STORE_CTX_set_default(void *check, const char *purpose);
-void X509_STORE_CTX_set0_trusted_stack(void *check, void *authorities);
-void X509_STORE_CTX_set_flags(void *check, unsigned long flags);
-int X509_verify_cert(void *check);
-void X509_STORE_CTX_free(void *check);
+int X509_STORE_CTX_init(void *store_context, void *store, void *certificate, void *intermediates);
+int X509_STORE_CTX_set_default(void *store_context, const char *purpose);
+void X509_STORE_CTX_set0_trusted_stack(void *store_context, void *ca_bundle);
+void X509_STORE_CTX_set_flags(void *store_context, unsigned long flags);
+int X509_verify_cert(void *store_context);
+void X509_STORE_CTX_free(void *store_context);
 void ERR_clear_error(void);
 void headgate_set_verify(void *ssl, int mode, int (*callback)(int)) __asm__("SSL_set_verify");
 int abs(int n);
@@ -52,12 +52,12 @@ int headgate_poll(headgate_polled *sockets, unsigned long count, int ms) __asm__
 local FAMILIES = { inet = 2, inet6 = 10 }
 local SHUT_RDWR, POLLRDHUP = 2, 0x2000
 -- Constants of OpenSSL.
-local VERIFY_ALWAYS = 3 -- SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT: the client must send a certificate
-local VERIFY_PEER = 1 -- SSL_VERIFY_PEER: ask for a certificate, but accept a client without one
+local CERTIFICATE_REQUIRED = 3 -- SSL_VERIFY_PEER | SSL_VERIFY_FAIL_IF_NO_PEER_CERT: the client must send a certificate
+local CERTIFICATE_OPTIONAL = 1 -- SSL_VERIFY_PEER: ask for a certificate, but accept a client without one
 local X509_V_FLAG_PARTIAL_CHAIN = 0x80000 -- a chain may end at a trusted intermediate CA
 local ADDRESS_BYTES = 64
--- The length of the ID of a set of authorities. It tells our contexts from nginx's own, which are hashes of 20 bytes.
-local CONTEXT_BYTES = 32
+-- The length tells the ID of a CA bundle from nginx's own session ID contexts, which are hashes of 20 bytes.
+local CA_BUNDLE_ID_BYTES = 32
 
 -- Output buffers for C calls, which are reused to avoid allocations.
 local address_buffer = new_array("char[?]", ADDRESS_BYTES)
@@ -70,7 +70,8 @@ end
 --- During a TLS handshake, return the address and port to which the client has connected.
 -- @treturn string address
 -- @treturn number port
--- @treturn boolean|nil true on the Unix socket of `headgate explain`, where a PROXY header supplies the address and port
+-- @treturn boolean|nil true if the client is the diagnostic command `headgate explain`. That command connects through a Unix socket,
+--   and names the address and port that it asks about in a PROXY protocol header.
 function _M.destination()
     local bytes, kind = ssl.raw_server_addr()
     if FAMILIES[kind] then
@@ -84,20 +85,19 @@ function _M.destination()
     return address or "", tonumber(port) or 0, true
 end
 
---- Call this in the ClientHello phase when nginx terminates TLS itself, instead of passing the connection through.
--- It turns on OpenSSL's read-ahead for this connection, as nginx expects. Read-ahead is off for the listener's new connections,
--- because passthrough needs the bytes after the ClientHello to stay in the socket.
-function _M.keep()
+--- Call this in the ClientHello phase once it is clear that nginx terminates TLS itself.
+-- Connections start without OpenSSL's read-ahead, because TLS passthrough needs the bytes after the ClientHello to stay in the socket.
+-- nginx expects read-ahead, so defer_read_ahead() turns it on for this connection, and keeps it off for future connections.
+function _M.enable_read_ahead()
     local ssl_object = handshake.current()
     if ssl_object then
         handshake.defer_read_ahead(ssl_object)
     end
 end
 
---- Bind the handshake to a set of authorities. Call this in the ClientHello phase.
--- Every certificate of the set is a trust anchor, even an intermediate CA.
--- @tparam string id of the authorities
-function _M.enter(id)
+--- Bind the session to the CA bundle with the given ID. Call this in the ClientHello phase.
+-- It also makes every certificate of the bundle a trust anchor, even an intermediate CA.
+function _M.bind_to_ca_bundle(id)
     local ssl_object = handshake.current()
     if ssl_object then
         C.SSL_set_session_id_context(ssl_object, id, #id)
@@ -105,24 +105,26 @@ function _M.enter(id)
     end
 end
 
---- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client, whose callback accepts
--- every client. OpenSSL cannot remove a callback, so we replace it with C's abs(), which returns OpenSSL's verdict (0 or 1) unchanged.
+--- Fail the handshake unless the client has a valid certificate. Call this after ngx.ssl.verify_client.
 function _M.require_valid_certificate()
-    C.headgate_set_verify(assert(handshake.current()), VERIFY_ALWAYS, C.abs)
+    -- OpenSSL passes its verdict (0 or 1) to a callback, whose result decides. ngx.ssl.verify_client has installed a callback that
+    -- accepts every client, and a callback can only be replaced, not removed. C's abs() fits, because it returns 0 and 1 unchanged.
+    local keep_verdict = C.abs
+    C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_REQUIRED, keep_verdict)
 end
 
 --- Complete the handshake even if the client's certificate is invalid. Call this after ngx.ssl.verify_client. That function's
 -- callback also accepts every client, but leaves signature errors in OpenSSL's error queue, and nginx logs them as an alert.
-function _M.tolerate()
+function _M.allow_invalid_certificate()
     -- Our replacement callback accepts every certificate and clears the error queue.
-    C.headgate_set_verify(assert(handshake.current()), VERIFY_PEER, native.hooks().accept_any_certificate)
+    C.headgate_set_verify(assert(handshake.current()), CERTIFICATE_OPTIONAL, native.hooks().accept_any_certificate)
 end
 
 --- Build a function that returns read(session) for the TLS session of the current request, or nil if there is no session.
 -- The connection must use TLS.
 local function session_getter(read)
     return function()
-        if not fits.connection then
+        if not layout_matches.connection then
             return nil
         end
         local session = C.ngx_ssl_get_session(current_connection())
@@ -135,10 +137,10 @@ local function session_getter(read)
     end
 end
 
---- Return the ID of the authorities to which enter() bound the current session, or nil.
-_M.authorities = session_getter(function(session)
+--- Return the ID of the CA bundle to which the current session is bound, or nil.
+_M.ca_bundle_id = session_getter(function(session)
     local context = C.SSL_SESSION_get0_id_context(session, context_length)
-    return context_length[0] == CONTEXT_BYTES and ffi_string(context, CONTEXT_BYTES) or nil
+    return context_length[0] == CA_BUNDLE_ID_BYTES and ffi_string(context, CA_BUNDLE_ID_BYTES) or nil
 end)
 
 --- The server name of the handshake that began the session.
@@ -147,32 +149,35 @@ _M.session_name = session_getter(function(session)
     return name ~= nil and ffi_string(name) or nil
 end)
 
---- Verify the client's certificate again, because the authorities have changed since the handshake.
+--- Verify the client's certificate again, because the listener's CA bundle has changed since the handshake.
 -- This way, a CA rotation closes only the connections of clients that are no longer trusted.
--- @tparam string id of the authorities
--- @param authorities the CA certificates, as ngx.ssl parses them, or nil
+-- @tparam string id the ID of the new CA bundle
+-- @param ca_bundle the new CA certificates, as ngx.ssl parses them, or nil
 -- @treturn boolean true if the certificate is still valid
-function _M.verify_again(id, authorities)
-    -- Fail closed if there are no CAs now, or if the handshake was not bound to any CAs.
-    if not authorities or not _M.authorities() then
+function _M.verify_again(id, ca_bundle)
+    -- Fail closed if there is no CA bundle now, or if there was none at the handshake.
+    if not ca_bundle or not _M.ca_bundle_id() then
         return false
     end
     local connection = current_connection()
-    -- Find nginx's TLS state, whose first field is OpenSSL's SSL object. In an nginx that is built with QUIC, ssl[0] is the
-    -- QUIC stream (NULL except for HTTP/3) and ssl[1] is the TLS state. In other builds, ssl[0] is the TLS state.
+    -- Find nginx's TLS state, whose first field is OpenSSL's SSL object. Its position in the connection struct depends on how nginx
+    -- was built, so connection.ssl is declared as an array that covers both positions:
+    --   without QUIC:  ssl[0] is the TLS state, which is never NULL on a TLS connection
+    --   with QUIC:     ssl[0] is the QUIC stream, which is NULL except for HTTP/3, and ssl[1] is the TLS state
     local is_quic_build = connection.ssl[0] == nil or ngx.var.server_protocol == "HTTP/3.0"
     local tls_state = connection.ssl[is_quic_build and 1 or 0]
     local ssl_object = tls_state[0]
     local session = C.SSL_get_session(ssl_object)
     local store_context = C.X509_STORE_CTX_new()
-    local valid = false
+    local initialized = false
     if store_context ~= nil then
         local certificate = C.SSL_SESSION_get0_peer(session)
         local intermediates = C.SSL_get_peer_cert_chain(ssl_object)
-        valid = C.X509_STORE_CTX_init(store_context, nil, certificate, intermediates) == 1
+        initialized = C.X509_STORE_CTX_init(store_context, nil, certificate, intermediates) == 1
     end
-    if valid then
-        C.X509_STORE_CTX_set0_trusted_stack(store_context, authorities)
+    local valid = false
+    if initialized then
+        C.X509_STORE_CTX_set0_trusted_stack(store_context, ca_bundle)
         C.X509_STORE_CTX_set_flags(store_context, X509_V_FLAG_PARTIAL_CHAIN)
         valid = C.X509_STORE_CTX_set_default(store_context, "ssl_client") == 1
             and C.X509_verify_cert(store_context) == 1
@@ -186,10 +191,10 @@ end
 --- Report whether the client has closed its connection or its stream. lua_check_client_abort is not enough: it misses
 -- a close that arrives behind unread bytes, which happens with TLS.
 function _M.closed()
-    if not fits.connection then
+    if not layout_matches.connection then
         return false
-    elseif fits.upstream and client_has_left(current_connection()) then
-        return true
+    elseif layout_matches.upstream and client_has_left(current_connection()) then
+        return true -- nginx has already noticed the close
     end
     -- nginx has not noticed a close, so ask the kernel, without waiting.
     local socket = ffi.new("headgate_polled", current_connection().fd, POLLRDHUP)
@@ -200,7 +205,7 @@ end
 --- Close the client's connection without a response. With HTTP/2, status 444 would reset only the stream, and some clients
 -- then retry forever, so we also shut down the socket.
 function _M.hang_up()
-    if fits.connection and ngx.var.server_protocol == "HTTP/2.0" then
+    if layout_matches.connection and ngx.var.server_protocol == "HTTP/2.0" then
         C.shutdown(current_connection().fd, SHUT_RDWR)
     end
     return ngx.exit(444)

@@ -18,19 +18,18 @@ local ACME_PROTOCOL_LIST = "\0\11\10acme-tls/1"
 
 --- Create the handler of PUT /v1/challenges, with which the daemon replaces the tokens.
 -- @tparam table deps meta (the shared dict) and decode (the JSON decoder)
--- @tparam table reply helpers that read the request body and send JSON responses (control/api.lua): answer(status, json) for
---   a success, and refuse(status, error code, details) for an error
-function _M.handler(deps, reply)
+-- @tparam table http read_body(), send_json(status, value) and send_error(status, error code, details)
+function _M.handler(deps, http)
     return function()
-        local body = reply.body()
+        local body = http.read_body()
         if type(deps.decode(body or "")) ~= "table" then
-            return reply.refuse(400, "record", { message = "send a JSON object of tokens" })
+            return http.send_error(400, "record", { message = "send a JSON object of tokens" })
         end
         local stored, err = deps.meta:safe_set(TOKENS_KEY, body)
         if not stored then
-            return reply.refuse(507, "memory", { message = err })
+            return http.send_error(507, "memory", { message = err })
         end
-        return reply.answer(200, "{}")
+        return http.send_json(200, "{}")
     end
 end
 

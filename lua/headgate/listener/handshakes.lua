@@ -156,10 +156,10 @@ function _M.new(deps)
             end
             -- The ClientHello handler has labelled the TLS session with the listener's client CAs. If the configuration has changed since,
             -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it. A resumed session
-            -- skips the verification, so only the label says which CAs it has passed. connection.authorities() returns the label.
+            -- skips the verification, so only the label says which CAs it has passed. connection.ca_bundle_id() returns the label.
             local client_cas = has_certificate and listener.authorities or nil
             local must_check_label = client_cas or deps.sees_hellos
-            if must_check_label and connection.authorities() ~= client_cas then
+            if must_check_label and connection.ca_bundle_id() ~= client_cas then
                 return deps.reject("client-ca-unavailable")
             elseif not port or port.class then
                 return ingress_handler(port)
@@ -172,7 +172,7 @@ function _M.new(deps)
             if not requested then
                 return deps.reject("client-ca-unavailable")
             elseif listener.optional then
-                connection.tolerate() -- also accept clients without a valid certificate
+                connection.allow_invalid_certificate() -- also accept clients without a valid certificate
             else
                 connection.require_valid_certificate()
             end
@@ -195,9 +195,9 @@ function _M.new(deps)
             elseif not listener and port.stream then
                 return hand_over(CLOSE_CONNECTION)
             end
-            connection.keep() -- this connection stays in nginx
+            connection.enable_read_ahead() -- this connection stays in nginx
             if listener and listener.authorities then
-                connection.enter(listener.authorities) -- label the TLS session with the client CAs
+                connection.bind_to_ca_bundle(listener.authorities) -- label the TLS session with the client CAs
             end
         end
     end

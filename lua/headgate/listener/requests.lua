@@ -67,7 +67,7 @@ function _M.router(deps)
         if get("ssl_client_verify") ~= "SUCCESS" then
             return false
         end
-        local has_same_cas_as_handshake = connection.authorities() == listener.authorities
+        local has_same_cas_as_handshake = connection.ca_bundle_id() == listener.authorities
         return has_same_cas_as_handshake or connection.verify_again(listener.authorities, listeners:authorities_of(listener))
     end
 

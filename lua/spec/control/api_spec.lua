@@ -3,7 +3,7 @@
 local control = require "headgate.control.api"
 local fixture = require "spec.support.fixture"
 local push_lock = require "headgate.control.push_lock"
-local read_push = require("headgate.control.push").read_push
+local parse_headers = require("headgate.control.push").parse_headers
 local report = require "headgate.control.report"
 
 -- Return a header lookup function for a valid push, with the given overrides. By default, the request is part 1 of 2 of a push
@@ -22,8 +22,8 @@ end
 describe("push headers", function()
     it("are read", function()
         assert.same({ schema = 1, pusher = "p1", revision = 5, base = 4, part = 1, parts = 2 },
-            read_push(headers()))
-        assert.equal("*", read_push(headers({ ["X-Headgate-Base"] = "*" })).base)
+            parse_headers(headers()))
+        assert.equal("*", parse_headers(headers({ ["X-Headgate-Base"] = "*" })).base)
     end)
 
     local bad = {
@@ -36,7 +36,7 @@ describe("push headers", function()
     for _, case in ipairs(bad) do
         local name, value = case[1], case[2]
         it("refuse " .. name .. ": " .. value, function()
-            local push, err = read_push(headers({ [name] = value }))
+            local push, err = parse_headers(headers({ [name] = value }))
             assert.is_nil(push)
             assert.is_string(err)
         end)

@@ -2,7 +2,8 @@
 -- The operations are: B stores an object's body under its hash, P points a name at a hash, R commits the revision,
 -- D deletes a pointer, and X drops a body. For example, the dict stores a host as "host/a" = <hash> and "body/<hash>" = <content>,
 -- where "host" is the pointer's kind.
--- applier:record(op, key, value) applies one record, and applier:all(text) applies a string of encoded records. Both return true, or nil
+-- applier:apply_record(op, key, value) applies one record, and applier:apply_records(text) applies a string of encoded records.
+-- Both return true, or nil
 -- and the kind of error.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
@@ -20,7 +21,7 @@ describe("apply", function()
         local applier, dict, meta = new_applier()
         dict.values["host/old"] = HASH_2
         dict.values["body/" .. HASH_2] = "old"
-        assert.is_true(applier:all(fixture.record("B", HASH_1, "new") .. fixture.record("P", "host/a", HASH_1)
+        assert.is_true(applier:apply_records(fixture.record("B", HASH_1, "new") .. fixture.record("P", "host/a", HASH_1)
             .. fixture.record("R", "", "3") .. fixture.record("D", "host/old", "")
             .. fixture.record("X", HASH_2, "")))
         assert.same({ ["body/" .. HASH_1] = "new", ["host/a"] = HASH_1 }, dict.values)
@@ -30,7 +31,7 @@ describe("apply", function()
     it("does not overwrite an existing body", function()
         local applier, dict = new_applier()
         dict.values["body/" .. HASH_1] = "kept"
-        assert.is_true(applier:record("B", HASH_1, "other"))
+        assert.is_true(applier:apply_record("B", HASH_1, "other"))
         assert.equal("kept", dict:get("body/" .. HASH_1))
     end)
 
@@ -47,7 +48,7 @@ describe("apply", function()
     for name, fields in pairs(invalid_records) do
         it("refuses " .. name, function()
             local applier, dict = new_applier()
-            local ok, kind = applier:record(fields[1], fields[2], fields[3])
+            local ok, kind = applier:apply_record(fields[1], fields[2], fields[3])
             assert.is_nil(ok)
             assert.equal("record", kind)
             assert.same({}, dict.values)
@@ -56,23 +57,23 @@ describe("apply", function()
 
     it("refuses bodies and pointers after the commit", function()
         local applier = new_applier()
-        assert.is_true(applier:record("R", "", "3"))
-        assert.is_nil(applier:record("B", HASH_1, "x"))
-        assert.is_nil(applier:record("R", "", "3"))
+        assert.is_true(applier:apply_record("R", "", "3"))
+        assert.is_nil(applier:apply_record("B", HASH_1, "x"))
+        assert.is_nil(applier:apply_record("R", "", "3"))
     end)
 
     it("refuses another schema", function()
         local applier = new_applier()
         -- The special key "schema" carries the version of the data format instead of a body. The current version is 1.
-        assert.is_true(applier:record("B", "schema", "1"))
-        local _, kind = applier:record("B", "schema", "2")
+        assert.is_true(applier:apply_record("B", "schema", "1"))
+        local _, kind = applier:apply_record("B", "schema", "2")
         assert.equal("schema", kind)
     end)
 
     it("rolls back the added bodies when the dict runs out of memory", function()
         local applier, dict = new_applier(120) -- enough bytes for the first body, but not for the second
         dict.values["host/a"] = HASH_2
-        local ok, kind = applier:all(fixture.record("B", HASH_1, "x")
+        local ok, kind = applier:apply_records(fixture.record("B", HASH_1, "x")
             .. fixture.record("B", fixture.hash(3), ("y"):rep(99)))
         assert.is_nil(ok)
         assert.equal("memory", kind)

@@ -18,7 +18,7 @@ describe("the checksum", function()
     -- Apply the records, and return the resulting checksum.
     local function push(records)
         local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
-        if not applier:all(records) then
+        if not applier:apply_records(records) then
             applier:undo()
         end
         return checksum.read(dict, meta)

@@ -122,7 +122,7 @@ describe("hostile input", function()
             local dict, meta = fixture.dict(max_bytes), fixture.dict()
             local applier = apply.new({ dict = dict, meta = meta, crc32 = fixture.crc32 })
             local input = corrupt(random_records(random(8)))
-            local ok, error_kind = applier:all(input)
+            local ok, error_kind = applier:apply_records(input)
             if not ok then
                 assert.is_true(error_kind == "record" or error_kind == "memory" or error_kind == "schema")
                 applier:undo()

@@ -85,7 +85,7 @@ describe("a group", function()
                 req = { get_uri_args = function() return args end },
                 print = function(text) body = text end,
             },
-        }, { body = function() return body end, answer = function() end, refuse = error })
+        }, { read_body = function() return body end, send_json = function() end, send_error = error })
 
         --- Send a number of requests from one client address, and return how many were allowed.
         function host.admits(requests, address)

@@ -25,7 +25,7 @@ local function offered(listener, server_name)
         state = { stamp = function() return 1 end }, -- the version of the configuration, which never changes here
         connection = {
             destination = function() return "192.0.2.10", 443 end,
-            authorities = function() return "the old CAs" end,
+            ca_bundle_id = function() return "the old CAs" end,
         },
         parsed = function(id) return { chain = id } end, -- parses a certificate; here its ID stands for its chain
         reject = function(reason) rejected = reason end,

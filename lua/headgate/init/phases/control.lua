@@ -59,7 +59,7 @@ _M.control = control.new({
     -- Three queues of telemetry records, which the daemon drains.
     traffic = ngx.shared.headgate_traffic, traces = ngx.shared.headgate_traces,
     failures = ngx.shared.headgate_failures,
-    siblings = function() return siblings.new(io.open) end, -- tells which other workers are still alive
+    new_liveness_check = function() return siblings.new(io.open) end, -- tells which other workers are still alive
     resources = resources.report, -- reports the usage of resources, such as shared memory
     -- The sources of the Prometheus metrics, including the shared dicts whose memory usage is reported.
     exposition = {
