@@ -117,7 +117,7 @@ operations[record.BODY] = function(self, key, value)
         return nil, INVALID_RECORD, "a body after the commit, or one whose key is not a hash"
     end
     -- The value is a span: a reference to bytes within the records. They are copied into the dict without becoming a Lua string.
-    local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data(value), #value)
+    local ok, err = dict_bytes.safe_add(self.dict, "body/" .. key, span.data_of(value), #value)
     if ok then
         self.added_body_hashes[#self.added_body_hashes + 1] = key
         adjust_checksum_for_body(self, ADDED, key)

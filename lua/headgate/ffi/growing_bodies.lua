@@ -63,20 +63,20 @@ function _M.new(deps)
     local is_polling = false
     local ngx = deps.ngx
 
-    -- Stop the body if it has grown beyond the allowed space. variable.of() reads an nginx variable of any request.
+    -- Stop the body if it has grown beyond the allowed space.
     local function check_body(body)
         local r = body.request
-        local bytes = tonumber(variable.of(r, "request_length"))
+        local bytes = tonumber(variable.get_from_request(r, "request_length"))
         if bytes == body.bytes then
             return
         end
         body.bytes = bytes
-        local file = variable.of(r, "request_body_file")
+        local file = variable.get_from_request(r, "request_body_file")
         if not file then
             return
         end
         -- $upstream_addr is set once nginx contacts the backend, which means that the body is complete.
-        local is_complete = variable.of(r, "upstream_addr") ~= nil
+        local is_complete = variable.get_from_request(r, "upstream_addr") ~= nil
         if not body.has_room(bytes, is_complete) then
             local fd = find_descriptor(file)
             if fd then

@@ -3,9 +3,9 @@
 -- Long strings can be very slow: OpenResty's LuaJIT hashes only some bytes of a string of 128 bytes or more. Strings that differ
 -- only in other bytes share one hash chain until they are collected, and LuaJIT compares each new string with the whole chain.
 --
--- A "text" is either a Lua string or, from 128 bytes on, a span. Both support #, ==, tostring, and the methods byte, sub, lower and
--- find (without patterns). A span is never truncated, and the string.* functions reject it. A span does not own its memory,
--- and cannot be a table key; use look_up() instead.
+-- A "text" is a value of one of two types: a Lua string if it is shorter than 128 bytes, and otherwise a span. Callers rarely need to
+-- know which, because both support #, ==, tostring, and the methods byte, sub, lower and find (without patterns).
+-- Unlike a string, a span does not own its memory, cannot be passed to the string.* functions, and cannot be a table key (see look_up).
 --
 -- Some functions assign a result to a local variable only to return it. That avoids a tail call of a built-in function, which
 -- LuaJIT cannot compile.
@@ -26,7 +26,7 @@ pcall(ffi.cdef, "int memcmp(const void *a, const void *b, size_t length);")
 pcall(ffi.cdef, "void *memchr(const void *data, int wanted, size_t length);")
 pcall(ffi.cdef, "const uint8_t *memmem(const void *text, size_t n, const void *wanted, size_t m);")
 
-local BYTES = ffi.typeof("unsigned char *")
+local BYTE_POINTER = ffi.typeof("unsigned char *")
 local Span = ffi.typeof("struct { unsigned char *data; int length; }")
 local UPPER_A, UPPER_Z, TO_LOWER = byte("A"), byte("Z"), byte("a") - byte("A")
 
@@ -46,13 +46,13 @@ _M.of = from_bytes
 local function from_buffer(out)
     return from_bytes(out:ref())
 end
-_M.from = from_buffer
+_M.from_buffer = from_buffer
 
 --- Return a value that can be passed to a C function as the pointer to the text's bytes.
 local function data_of(text)
     return type(text) == "string" and text or text.data
 end
-_M.data = data_of
+_M.data_of = data_of
 
 --- Append a text to a string.buffer.
 local function put(out, text)
@@ -65,15 +65,15 @@ local function put(out, text)
 end
 _M.put = put
 
-local joined = buffer.new()
+local join_buffer = buffer.new()
 
 --- Concatenate two or three texts. The result lasts until the next call.
 function _M.join(a, b, c)
-    joined:reset()
-    put(joined, a)
-    put(joined, b)
-    put(joined, c or "")
-    return from_buffer(joined)
+    join_buffer:reset()
+    put(join_buffer, a)
+    put(join_buffer, b)
+    put(join_buffer, c or "")
+    return from_buffer(join_buffer)
 end
 
 -- The methods of a span take the same 1-based or negative positions as the string methods, and convert them to 0-based offsets.
@@ -108,30 +108,30 @@ function methods:find(wanted, init, plain)
     end
     local found = C.memchr(data + (init - 1), byte(wanted), length - init + 1)
     if found ~= nil and #wanted > 1 then -- memchr, which is much faster than memmem, found the first byte
-        local remaining_bytes = length - (cast(BYTES, found) - data)
+        local remaining_bytes = length - (cast(BYTE_POINTER, found) - data)
         found = C.memmem(found, remaining_bytes, wanted, #wanted)
     end
     if found == nil then
         return nil
     end
-    local offset = tonumber(cast(BYTES, found) - data)
+    local offset = tonumber(cast(BYTE_POINTER, found) - data)
     return offset + 1, offset + #wanted
 end
 
-local lowered = buffer.new()
+local lower_case_buffer = buffer.new()
 
 --- Return the text in lower case. The result is valid until the next call.
 function methods:lower()
     local data, length = self.data, self.length
-    local to = lowered:reset():reserve(length)
+    local output = lower_case_buffer:reset():reserve(length)
     for i = 0, length - 1 do
         local c = data[i]
         if c >= UPPER_A and c <= UPPER_Z then
             c = c + TO_LOWER
         end
-        to[i] = c
+        output[i] = c
     end
-    return from_bytes(to, length)
+    return from_bytes(output, length)
 end
 
 local function is_text(value)
@@ -159,75 +159,80 @@ function _M.make_strings(values)
     end
 end
 
--- Caches a trie of the long keys of each table that look_up() has searched for a span. The first level of the trie branches on
--- the key's length. Further levels branch on successive 127-byte pieces, which are cheap strings, until only one key is left.
--- For example, one key of 200 bytes and two keys of 300 bytes that differ in their first piece give:
+-- look_up() must find a table's entry for a span without converting the span to a long string. So it indexes the table's long keys
+-- in a trie, whose leaves are the keys. The root branches on the length of the key. If several keys have the same length, the next
+-- level branches on their first 127 bytes, the level below on the next 127 bytes, and so on. Pieces of that size are cheap strings.
+-- For example, key1 has 200 bytes, and key2 and key3 have 300 bytes each. If key2 and key3 differ in their first piece, the trie is:
 --   { [200] = key1, [300] = { [first piece of key2] = key2, [first piece of key3] = key3 } }
 local tries_by_table = setmetatable({}, { __mode = "k" })
 local PIECE_BYTES = LONG - 1
 local EMPTY_TRIE = {} -- the shared trie of all tables without long keys
 
-local function piece(text, position)
-    local part = text:sub(position, position + PIECE_BYTES - 1)
-    return part
+local function piece_at(text, position)
+    local piece = text:sub(position, position + PIECE_BYTES - 1)
+    return piece
 end
 
--- Add a key to the trie under node[branch]. A leaf is the whole key. If the branch already has a leaf, turn it into a node
--- that branches on the piece at `position`.
+-- Add a key to the trie at or below node[branch]. `position` is the start of the first piece on which no level has branched yet.
 local function insert(node, branch, key, position)
-    local other = node[branch]
-    if not other then
+    local child = node[branch]
+    if not child then
         node[branch] = key
         return
-    elseif type(other) == "string" then
-        node[branch] = { [piece(other, position)] = other }
     end
-    return insert(node[branch], piece(key, position), key, position + PIECE_BYTES)
+    if type(child) == "string" then
+        -- Another key occupies this branch. Move that key one level down, where the next piece may tell the two keys apart.
+        node[branch] = { [piece_at(child, position)] = child }
+    end
+    return insert(node[branch], piece_at(key, position), key, position + PIECE_BYTES)
 end
 
-local function build_trie(index)
+local function build_trie(map)
     local trie = {}
-    for key in pairs(index) do
+    for key in pairs(map) do
         if type(key) == "string" and #key >= LONG then
             insert(trie, #key, key, 1)
         end
     end
-    tries_by_table[index] = next(trie) and trie or EMPTY_TRIE
+    tries_by_table[map] = next(trie) and trie or EMPTY_TRIE
     return trie
 end
 
---- Return index[text], even if text is a span. The table's keys must not change after the first call, because they are cached.
-function _M.look_up(index, text)
+--- Return map[text], even if text is a span. The table's keys must not change after the first call, because they are cached.
+function _M.look_up(map, text)
     if type(text) == "string" then
-        return index[text]
+        return map[text]
     end
-    local trie = tries_by_table[index] or build_trie(index)
+    local trie = tries_by_table[map] or build_trie(map)
     local node = trie[text.length]
     local position = 1
     while type(node) == "table" do
-        node = node[piece(text, position)]
+        node = node[piece_at(text, position)]
         position = position + PIECE_BYTES
     end
-    -- The walk may have reached a leaf without seeing all pieces, so compare the whole key.
-    return node and text == node and index[node] or nil
+    -- Only this key can match. The walk may have reached it without seeing all pieces, so compare the whole key.
+    local key = node
+    return key and text == key and map[key] or nil
 end
 
---- Pass a text to a setter of the ngx API, which accepts only strings and copies them. For a span, we pass a filler string
--- of the same length, and then overwrite nginx's copy of the filler with the real bytes.
+--- Do the same as set(text), where `set` is a setter of the ngx API, which accepts only strings and copies them into nginx's memory.
+--
+-- For example, to set the URI to a span of 500 bytes, we first set it to a placeholder of 500 bytes, "xxx...x/". That string is cheap,
+-- because it is the same for all URIs of this length. We then read $uri to find nginx's copy, and overwrite it with the real bytes.
 -- @param text must contain no character that the setter would escape
 -- @tparam function set the setter, which takes one string
--- @tparam function get reads an nginx variable: get(name, convert) returns convert(pointer, length) for the variable's value
--- @tparam string variable the name of the nginx variable that points to the copy
-function _M.store(text, set, get, variable)
+-- @tparam function get_variable get_variable(name, convert) returns convert(pointer, length) for the value of an nginx variable
+-- @tparam string variable_name the nginx variable that the setter changes, such as "uri"
+function _M.pass_to_setter(text, set, get_variable, variable_name)
     if type(text) ~= "string" then
-        local filler = rep("x", text.length - 1) .. "/" -- the "/" stops nginx's search for a file extension
-        set(filler)
-        local stored = get(variable, from_bytes)
-        if type(stored) == "cdata" and stored == filler then
-            copy(stored.data, text.data, text.length)
+        local placeholder = rep("x", text.length - 1) .. "/" -- the "/" stops nginx's search for a file extension
+        set(placeholder)
+        local nginx_copy = get_variable(variable_name, from_bytes)
+        if type(nginx_copy) == "cdata" and nginx_copy == placeholder then
+            copy(nginx_copy.data, text.data, text.length)
             return
         end
-        -- The variable does not point to the filler, so fall back to creating the long string.
+        -- The variable does not point to the placeholder, so fall back to creating the long string.
         text = tostring(text)
     end
     set(text)

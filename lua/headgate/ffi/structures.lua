@@ -1,22 +1,24 @@
---- C declarations, for ffi.cdef, of nginx's private structures. Most declare only the leading fields, and arrays such as `rest` and
--- `before` skip fields that we do not need. They match nginx 1.20 to 1.31, with or without OpenResty's patches.
--- layout.lua verifies them against the running nginx. Use a structure only if the matching flag in layout.fits is true.
--- The comment above each structure names the nginx type that it mirrors. Only the offsets matter, so a field that headgate never reads
--- may have another name or type than in nginx. A "word" is the size of a pointer.
+--- C declarations of nginx's private structs, as one string for ffi.cdef. They match nginx 1.20 to 1.31, with or without OpenResty's
+-- patches. At startup, layout.lua verifies them against the running nginx, and sets a flag for each group of structs that matches.
+-- Check that flag, for example layout.fits.connection, before you use a struct.
+--
+-- The comment above each struct names the nginx type that it mirrors. Most declarations stop after the last field that headgate needs.
+-- Arrays named `skipped` are padding for fields that headgate does not need. A "word" is the size of a pointer.
 return [[
 typedef struct headgate_request headgate_request;
+/* ngx_str_t */
 typedef struct { size_t len; const char *data; } headgate_text;
 
 /* ngx_log_t, with all fields that exist before nginx 1.29.7. Since then, --with-compat adds five words at its end. */
 typedef struct {
     uintptr_t level, file, connection;
-    /* nginx's disk_full_time, which it only compares with the current time. A negative value is
-       therefore harmless, so connection_table.lua stores the negated number of the request's Service here.
-       That tells which Service a connection is counted against. */
+    /* headgate borrows this field to count the connections of each Kubernetes Service. Each Service has
+       an account number, and a connection that serves account 7 stores -7 here. In nginx, the field is
+       the timestamp disk_full_time. nginx only compares it with the current time, so -7 does no harm. */
     int64_t account;
     void *handler;
     struct { void *connection, *request; } *context; /* only in the log of an HTTP client */
-    void *rest[4];
+    void *skipped[4];
 } headgate_log;
 /* ngx_pool_t */
 typedef struct {
@@ -24,28 +26,34 @@ typedef struct {
     headgate_log *log;
 } headgate_pool;
 /* ngx_buf_t */
-typedef struct { unsigned char *pos, *last; int64_t file[2]; unsigned char *start, *limit; }
-    headgate_buffer;
-/* ngx_cycle_t. A longer ngx_log_t moves all fields behind new_log. To read those, add cycle_shift
-   of headgate_table_shape to the address of the cycle. */
+typedef struct {
+    unsigned char *pos, *last;    /* the bounds of the data that has not been processed yet */
+    int64_t file[2];              /* the same bounds as file offsets, if the data is in a file */
+    unsigned char *start, *limit; /* the bounds of the buffer's memory */
+} headgate_buffer;
+/* ngx_cycle_t, which holds the worker's array of connections. It embeds an ngx_log_t, new_log. In a
+   build whose ngx_log_t has the five extra words, all later fields are therefore 40 bytes further on.
+   To read them, first add headgate_table_shape.cycle_shift (below) to the address of the cycle. */
 typedef struct {
     void *conf, *pool;
     headgate_log *log, new_log[1];
     void *log_use_stderr, *files, *free_connections;
     uintptr_t free_connection_n;
     void *modules[3], *reusable_connections_queue[2];
-    uintptr_t reusable_connections_n, before_connection_n[38], connection_n, files_n;
+    uintptr_t reusable_connections_n, skipped[38], connection_n, files_n;
     char *connections;
     struct headgate_event *read_events, *write_events;
 } headgate_cycle;
 /* ngx_event_t, with all fields */
 typedef struct headgate_event {
-    headgate_request *data; /* in the read and write events of a connection, this points to the connection */
+    /* The object that the event belongs to. For the read and write events of a connection, that is
+       the connection and not a request, so cast the pointer. */
+    headgate_request *data;
     int flags, available;
     void (*handler)(struct headgate_event *);
     uintptr_t index;
     void *log;
-    struct { uintptr_t key, rest[4]; } timer;
+    struct { uintptr_t key, skipped[4]; } timer;
     void *queue[2];
 } headgate_event;
 /* Bits in the flags of an event */
@@ -55,7 +63,8 @@ enum { HEADGATE_EVENT_ERROR = 0x200, HEADGATE_EOF = 0x100, HEADGATE_PENDING_EOF 
 /* ngx_proxy_protocol_t */
 typedef struct { headgate_text src, dst; uint16_t src_port, dst_port; } headgate_proxy_header;
 
-/* ngx_connection_t up to the fields that depend on the build */
+/* The first part of ngx_connection_t. The fields in the middle of that struct depend on nginx's build
+   options, so the part after them is declared separately, as headgate_socket. */
 typedef struct {
     headgate_request *data;
     headgate_event *read, *write;
@@ -69,9 +78,11 @@ typedef struct {
     unsigned int socklen;
     headgate_text addr_text;
     headgate_proxy_header *proxy_protocol;
-    void **ssl[2]; /* quic and ssl where nginx has QUIC, otherwise ssl and udp */
+    /* In a build with QUIC, [0] is the QUIC stream and [1] is the TLS state.
+       In other builds, [0] is the TLS state and [1] is the UDP state. */
+    void **ssl[2];
 } headgate_connection;
-/* The fields of ngx_connection_t after the build-dependent fields. layout.socket() returns their address. */
+/* The second part of ngx_connection_t. layout.socket(connection) returns its address. */
 typedef struct {
     const char *local_sockaddr;
     unsigned int local_socklen;
@@ -80,40 +91,49 @@ typedef struct {
     uintptr_t number, start_time, requests;
     int flags;
 } headgate_socket;
-enum { HEADGATE_SOCKET_ERROR = 0x1000 };
-/* Sizes and offsets of the connection table. They depend on the nginx build, so layout.lua measures them. */
+enum { HEADGATE_SOCKET_ERROR = 0x1000 }; /* a bit in headgate_socket.flags */
+/* This struct is headgate's own. It holds the build-dependent numbers that are needed to walk the
+   worker's array of connections. They are measured at startup. */
 typedef struct {
-    int connection_bytes, socket_offset, reusable_flag, cycle_shift;
-    int capacity; /* how many connections the worker has file descriptors for */
+    int connection_bytes; /* the size of ngx_connection_t */
+    int socket_offset;    /* the offset of headgate_socket in ngx_connection_t, in bytes */
+    int reusable_flag;    /* the bit in headgate_socket.flags for an idle client that nginx may close */
+    int cycle_shift;      /* by how many bytes ngx_log_t is longer than headgate_log */
+    int capacity;         /* how many connections the worker has file descriptors for */
 } headgate_table_shape;
 /* ngx_quic_stream_t */
 typedef struct { void *node[5], *queue[2], *parent, *connection; } headgate_quic_stream;
 
-/* ngx_peer_connection_t */
+/* ngx_peer_connection_t: a request's connection to a backend */
 typedef struct {
     headgate_connection *connection;
-    uintptr_t address[3], tries, start_time; /* address covers nginx's sockaddr, socklen and name */
+    uintptr_t address[3]; /* [0] is sockaddr, [1] is socklen, and [2] points to the address as text */
+    uintptr_t tries, start_time;
     void *get, *free, *notify, *data, *set_session, *save_session, *local;
     int type, rcvbuf;
-    /* These words hold, in order: sndbuf (since nginx 1.31.3), log, hint and sid (both since 1.29.6), and the flags. */
+    /* The remaining words depend on the nginx version:
+         before 1.29.6   log, flags
+         since 1.29.6    log, hint, sid, flags
+         since 1.31.3    sndbuf, log, hint, sid, flags */
     void *rest[5];
 } headgate_peer;
 /* ngx_http_upstream_conf_t. response_buffering.lua verifies this declaration at each use. */
 typedef struct {
-    uintptr_t before[6];
+    uintptr_t skipped[6];
     intptr_t buffer_size, rate, busy_size, file_size, write_size;
     intptr_t configured_busy_size, configured_file_size, configured_write_size;
     struct { intptr_t count, size; } buffers;
 } headgate_upstream_settings;
-/* ngx_http_upstream_state_t */
+/* ngx_http_upstream_state_t: the outcome of one try to reach a backend */
 typedef struct { uintptr_t status, response_time, connect_time, header_time; } headgate_try;
 /* ngx_http_request_t */
 struct headgate_request {
     uint32_t signature;
     headgate_connection *connection;
-    void *before_handlers[4], *read_event_handler, *write_event_handler, **cache;
+    void *skipped[4], *read_event_handler, *write_event_handler, **cache;
     struct { void *handlers[2]; headgate_peer peer; } *upstream;
-    struct { char *first; uintptr_t count, size; } *states; /* one headgate_try for each attempt to reach a backend */
+    /* An ngx_array_t of `count` headgate_try elements, each of `size` bytes. */
+    struct { char *first; uintptr_t count, size; } *states;
     headgate_pool *pool;
     headgate_buffer *header_in;
 };
@@ -131,15 +151,17 @@ typedef struct {
 typedef struct {
     uintptr_t version;
     int64_t valid_sec, updating_sec, error_sec, last_modified, date;
-    uint16_t before_etag[5];
+    uint16_t skipped[5];
     char etag_len, etag[128], vary_len, vary[128], variant[16];
 } headgate_cache_head;
 /* ngx_http_cleanup_t, with all fields */
 typedef struct { void *handler, *data, *next; } headgate_cleanup;
 
+/* Variables and functions that the nginx binary exports */
 extern headgate_cycle *ngx_cycle;
 extern struct { char *root; } ngx_event_timer_rbtree;
 headgate_cleanup *ngx_http_cleanup_add(void *request, size_t size);
 void ngx_event_accept(headgate_event *listening);
+/* libc's inet_pton under a private name, which cannot conflict with another module's declaration */
 int headgate_inet_pton(int family, const char *text, void *address) __asm__("inet_pton");
 ]]

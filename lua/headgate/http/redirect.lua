@@ -63,7 +63,7 @@ function _M.sender(deps)
     end
     return function(location, status)
         -- This sets the header. For a long location, it writes the bytes directly into nginx's copy, to avoid a long Lua string.
-        span.store(location, set_location, get, "sent_http_location")
+        span.pass_to_setter(location, set_location, get, "sent_http_location")
         ngx.exit(status)
     end
 end

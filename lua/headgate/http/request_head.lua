@@ -30,7 +30,7 @@ end
 -- @treturn function write(no_special_headers, r). Pass nil for no_special_headers to have the function check the headers itself.
 --   r is the request object of the route's filters, or nil. r.connection is true if $headgate_connection was set explicitly.
 function _M.new(variables, list_headers)
-    local append, is_non_empty, set = variables.append, variables.filled, variables.set
+    local append, is_non_empty, set = variables.append, variables.is_non_empty, variables.set
     local out = buffer.new()
 
     -- Append the prefix, and then the value of an nginx variable, to `out`. out:put and out:reset return the buffer itself.

@@ -110,7 +110,7 @@ function _M.query(parts, captures, escape_argument)
         end
         query_out:put(list[i + 1])
     end
-    return span.from(query_out)
+    return span.from_buffer(query_out)
 end
 
 --- Return the rewritten path and query as Lua strings.

@@ -23,7 +23,7 @@ local UNIX_FIRST_BYTE = byte("u") -- $server_addr starts with "unix:" on a Unix 
 
 --- Return a function that looks up the port of the current request. On a Unix socket, the PROXY protocol header gives the destination.
 local function port_finder(deps)
-    local listeners, get, get_integer = deps.listeners, deps.get, deps.whole
+    local listeners, get, get_integer = deps.listeners, deps.get, deps.get_integer
     return function()
         local address = get("server_addr") or ""
         if byte(address) == UNIX_FIRST_BYTE then
@@ -35,7 +35,7 @@ local function port_finder(deps)
 end
 
 --- Return function(stamp), which returns the description of the current request's port (listeners.lua), or nil.
--- The stamp identifies the configuration version. deps needs listeners, get and whole, as for router().
+-- The stamp identifies the configuration version. deps needs listeners, get and get_integer, as for router().
 function _M.current_port(deps)
     local find_port = port_finder(deps)
     return function(stamp)
@@ -47,7 +47,7 @@ end
 --- @tparam table deps
 --   listeners: looks up ports and listeners (listeners.lua)
 --   router: the router to wrap
---   get, whole: read an nginx variable as a string and as an integer
+--   get, get_integer: read an nginx variable as a string and as an integer
 --   connection: low-level access to the client's TLS connection
 --   destination: returns the raw local address of the connection
 --   unverified: true to skip client certificate checks, for a router that only describes requests

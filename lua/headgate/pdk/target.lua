@@ -171,7 +171,7 @@ function _M.text(r, change, query)
         out:put("?")
         put(out, query)
     end
-    return span.from(out)
+    return span.from_buffer(out)
 end
 
 --- Like text(), but always returns a string.

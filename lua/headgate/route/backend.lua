@@ -52,7 +52,7 @@ function _M.new(context, deps)
     local ngx = context.ngx
     local var = ngx.var
     local get = context.variables.get
-    local body_length = context.variables.body
+    local body_length = context.variables.body_length
     local config = context.config
     local own_headers = config.own_headers -- the set of profiles in which Lua, not nginx.conf, clears the client's forwarding headers
     local state = context.state

@@ -20,7 +20,7 @@ function _M.new(context)
     local var = ngx.var
     local get = context.variables.get
     local set = context.variables.set
-    local body_length = context.variables.body
+    local body_length = context.variables.body_length
     local limited = context.limited -- see limited.lua; nil if no upstream has a concurrency limit
     local profiles = context.config.profiles
     local has_access_log = context.config.access_log

@@ -37,7 +37,7 @@ local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other ac
 function _M.new(context, deps)
     local ngx = context.ngx
     local get = context.variables.get
-    local body_length = context.variables.body
+    local body_length = context.variables.body_length
     local profiles = context.config.profiles
     local concurrency_limits = context.limited
     local uploads = context.uploads

@@ -214,7 +214,7 @@ function _M.new(context, deps)
         -- The module `span` is unrelated to tracing: it handles a long URL as a pointer and a length instead of as a Lua string.
         local may_need_resolving = not is_plain_path and host.listener and not host.single_route
         if may_need_resolving and has_dot_segments(get("request_uri", span.of), path) then
-            span.store(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
+            span.pass_to_setter(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
         end
         -- The search for other interpretations of the URL is expensive, so it runs in only two cases:
         --   1. A wildcard or catch-all host has matched an unusual hostname.

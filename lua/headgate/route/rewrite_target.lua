@@ -9,10 +9,10 @@ local spelling = require "headgate.http.spelling"
 
 local find = string.find
 -- A span points into nginx's memory, which avoids copying long texts into Lua strings.
--- store(text, setter, get, variable) has the effect of setter(text), but also accepts a span. It copies the span's bytes
+-- pass_to_setter(text, setter, get, variable) has the effect of setter(text), but also accepts a span. It copies the span's bytes
 -- directly into the nginx variable that the setter changes. get(name, as_span) reads a variable as a span.
 local as_span = span.of
-local store = span.store
+local pass_to_setter = span.pass_to_setter
 
 local _M = {}
 
@@ -37,9 +37,9 @@ function _M.new(deps)
         local query = rewrite.query(route.rewrite, captures, ngx.escape_uri)
         if query then -- the target has a query of its own, which goes before the client's
             query = rewrite.join_texts(query, get("args", as_span))
-            store(query, ngx.req.set_uri_args, get, "args")
+            pass_to_setter(query, ngx.req.set_uri_args, get, "args")
         end
-        store(rewrite.path(route.rewrite, captures), set_uri, get, "uri")
+        pass_to_setter(rewrite.path(route.rewrite, captures), set_uri, get, "uri")
         -- Only HTTP/1 backends accept an explicit target. route.pool names the pool of backend connections: it is unset for plain HTTP,
         -- and contains "https" for HTTP/1 over TLS.
         local pool = route.pool

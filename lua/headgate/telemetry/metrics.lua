@@ -151,8 +151,8 @@ end
 --   traffic: receives each second's counts (traffic.lua), or nil. A batch is begin(), calls of code() and route(), and send().
 function _M.new(deps)
     return setmetatable({
-        dict = deps.dict, get = deps.get, get_integer = deps.numbers.whole, get_seconds = deps.numbers.seconds,
-        is_set = deps.numbers.filled, handover = deps.handover, now = deps.now, age = deps.age,
+        dict = deps.dict, get = deps.get, get_integer = deps.numbers.get_integer, get_seconds = deps.numbers.get_seconds,
+        is_set = deps.numbers.is_non_empty, handover = deps.handover, now = deps.now, age = deps.age,
         bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
         yield = deps.yield, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
         entries = {}, -- the entries in use, by label

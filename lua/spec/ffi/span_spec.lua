@@ -71,7 +71,7 @@ describe("a span", function()
         assert.is_nil(span.look_up({}, fixture.text(base_path)))
     end)
 
-    -- span.store first sets a placeholder of the same length, and then overwrites nginx's copy in place.
+    -- span.pass_to_setter first sets a placeholder of the same length, and then overwrites nginx's copy in place.
     -- If the getter returns a string instead of a span of that copy, it has to set the real value.
     it("is stored in nginx without becoming a Lua string, if possible", function()
         local long = ("/a"):rep(100)
@@ -86,11 +86,11 @@ describe("a span", function()
         local function get_as_string() return ffi.string(memory) end
         local placeholder = ("x"):rep(#long - 1) .. "/"
 
-        span.store(fixture.text(long), set, get_as_span, "uri")
+        span.pass_to_setter(fixture.text(long), set, get_as_span, "uri")
         assert.equal(long, ffi.string(memory))
         assert.same({ placeholder }, set_calls)
 
-        span.store(fixture.text(long), set, get_as_string, "uri")
+        span.pass_to_setter(fixture.text(long), set, get_as_string, "uri")
         assert.equal(long, set_calls[3]) -- the second call has set the placeholder again
     end)
 end)

@@ -80,7 +80,7 @@ describe("variable", function()
                     ngx_http_get_flushed_variable = function(_, index) return value_array + index end,
                     ngx_atoi = function(data, n) return tonumber(ffi.string(data, n)) end,
                 },
-            }).body()
+            }).body_length()
         end
         assert.equal(120, length("120", #"120"))
         assert.equal(0, length("", NOT_FOUND)) -- there is no body
@@ -136,24 +136,24 @@ describe("variable", function()
 
     local VALUES = { host = "a.test", bytes_sent = "120", request_time = "0.012", empty = "" }
 
-    -- Check each getter: get returns text, whole an integer, seconds a decimal number, and filled whether the value is not empty.
+    -- Check each getter.
     local function assert_reads_values(read)
         for _ = 1, 3 do
             assert.equal("a.test", read.get("host"))
             assert.is_nil(read.get("none"))
-            for _, method in ipairs({ "get", "whole", "seconds" }) do
+            for _, method in ipairs({ "get", "get_integer", "get_seconds" }) do
                 -- must return nil, not nothing, because tonumber() requires an argument
                 assert.equal(1, select("#", read[method]("none")))
             end
             assert.equal("", read.get("empty"))
-            assert.equal(120, read.whole("bytes_sent"))
-            assert.is_nil(read.whole("none"))
-            assert.is_nil(read.whole("host"))
-            assert.equal(0.012, read.seconds("request_time"))
-            assert.is_nil(read.seconds("empty"))
-            assert.is_true(read.filled("host"))
-            assert.is_false(read.filled("empty"))
-            assert.is_false(read.filled("none"))
+            assert.equal(120, read.get_integer("bytes_sent"))
+            assert.is_nil(read.get_integer("none"))
+            assert.is_nil(read.get_integer("host"))
+            assert.equal(0.012, read.get_seconds("request_time"))
+            assert.is_nil(read.get_seconds("empty"))
+            assert.is_true(read.is_non_empty("host"))
+            assert.is_false(read.is_non_empty("empty"))
+            assert.is_false(read.is_non_empty("none"))
         end
     end
 

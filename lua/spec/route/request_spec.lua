@@ -64,7 +64,7 @@ local function run(options)
         variables = {
             get = get, set = function(name, value) options.var[name] = value end,
             path = function() return options.var.uri, true end,
-            body = function() return tonumber(options.var.content_length) or 0 end,
+            body_length = function() return tonumber(options.var.content_length) or 0 end,
         },
         config = {
             -- The profile "known" exists, streams request bodies, and has its own list of backend headers.

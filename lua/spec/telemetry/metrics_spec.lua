@@ -23,9 +23,9 @@ describe("metrics", function()
             -- `fields` normally reads nginx's request struct. These fakes return nothing, so the values come from `vars` instead.
             fields = { bytes_sent = function() end, response_time = function() end },
             numbers = {
-                whole = function(name) return tonumber(vars[name]) end,
-                seconds = function(name) return tonumber(vars[name]) end,
-                filled = function(name) return (vars[name] or "") ~= "" end,
+                get_integer = function(name) return tonumber(vars[name]) end,
+                get_seconds = function(name) return tonumber(vars[name]) end,
+                is_non_empty = function(name) return (vars[name] or "") ~= "" end,
             },
             handover = handover, now = function() return now end,
             age = function() return vars.age end,

@@ -19,7 +19,7 @@ describe("traffic", function()
         local collector = metrics.new({
             dict = dict, get = always("GET"), handover = handover, age = always(0.02),
             fields = { bytes_sent = always(100), response_time = always(0) },
-            numbers = { whole = always(100), seconds = always(0) },
+            numbers = { get_integer = always(100), get_seconds = always(0) },
             traffic = traffic.new({ dict = queue, now = always(1000.5) }),
         })
         local function count_requests(route, statuses)

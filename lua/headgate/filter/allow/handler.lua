@@ -1,11 +1,10 @@
 --- The authorization filter. It enforces the `allow` block of EdgePolicies (allow.Filter in Go), whose rules match on the client's
--- identity claims, the HTTP method and the client IP.
+-- HTTP method, IP address and claims. Claims are the facts about the user that the authentication filter has verified, such as groups.
 --
--- conf.list has one entry for each policy of the route. A request must pass every policy, and it passes a policy if it matches at
--- least one rule. An entry has the fields `policy` (the policy's name) and `rules`.
+-- A request must pass every policy of its route, and it passes a policy if it matches at least one rule. For example:
+--   conf = { list = { { policy = "shop/read-only", rules = { { methods = { "GET" } } } } } }
 --
--- `r` is the request object, which docs/internals/pdk.md describes together with the hooks. r:claims_of(entry) returns the client's
--- verified claims, and r:note adds a line to the output of the `headgate explain` command.
+-- docs/internals/pdk.md describes the hooks and the request object `r`.
 local claims = require "headgate.pdk.claims"
 local reasons = require "headgate.filter.allow.reasons"
 local request_match = require "headgate.filter.allow.request_match"
@@ -13,18 +12,19 @@ local user = require "headgate.pdk.user"
 
 local _M = {}
 
---- Return the name of the policy from which an entry inherits its claims, or "" if there is none. A policy without its own
--- `authenticate` block uses the claims of an outer policy, such as the Gateway's. The outer policy lists it under `heirs`.
-local function claims_source(entry, route)
+--- Return the name of the policy that authenticates clients on behalf of this policy, or "" if there is none.
+-- For example, the Gateway's policy "infra/login" has an `authenticate` block, and the route's policy "shop/admins" has only an `allow`
+-- block. Then "shop/admins" inherits the claims of "infra/login", which lists it under `heirs`.
+local function claims_source(policy_conf, route)
     -- route.steps holds the configuration of each filter of the route, by filter name.
     local authenticate = route.steps.authenticate
     if not authenticate then
         return ""
     end
-    for _, auth_entry in ipairs(authenticate.list or {}) do
-        for _, heir in ipairs(auth_entry.heirs or {}) do
-            if heir == entry.policy then
-                return auth_entry.policy
+    for _, authenticating in ipairs(authenticate.list or {}) do
+        for _, heir_name in ipairs(authenticating.heirs or {}) do
+            if heir_name == policy_conf.policy then
+                return authenticating.policy
             end
         end
     end
@@ -33,11 +33,10 @@ end
 
 --- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks. The fingerprint
 -- includes the source of the claims, because equal rules allow different clients if another policy authenticates them.
--- describe(entry) serializes an entry to a string.
-function _M.checks(conf, route, describe)
+function _M.checks(conf, route, serialize)
     local fingerprints = {}
-    for i, entry in ipairs(conf.list) do
-        fingerprints[i] = describe(entry) .. claims_source(entry, route)
+    for i, policy_conf in ipairs(conf.list) do
+        fingerprints[i] = serialize(policy_conf) .. claims_source(policy_conf, route)
     end
     return unpack(fingerprints)
 end
@@ -56,29 +55,33 @@ end
 
 --- Test a request against one rule.
 -- @treturn boolean|nil whether the rule matches; nil if its IP list or the GeoIP database is missing
-local function rule_matches(entry, rule, r)
+local function rule_matches(policy_conf, rule, r)
     -- Test the HTTP method and the client IP first, and then the claims.
     local matched = request_match.test(rule, r)
-    if not matched or not rule.claims_match then
-        return matched
-    elseif r.explaining then
-        -- This request is a dry run by `headgate explain`. It has no claims, so assume that they match.
-        r:note("EdgePolicy " .. entry.policy .. ": the client's claims must match an allow rule, "
+    if not matched then
+        return matched -- false or nil
+    end
+    if not rule.claims_match then
+        return true
+    end
+    if r.explaining then
+        -- This request is a dry run by `headgate explain`. It has no claims, so assume that they match, and say so in the output.
+        r:note("EdgePolicy " .. policy_conf.policy .. ": the client's claims must match an allow rule, "
             .. "or it gets 403; explain does not check claims")
         return true
     end
-    return rule.claims_match(r:claims_of(entry))
+    return rule.claims_match(r:claims_of(policy_conf))
 end
 
 --- Try the rules from index i on. This uses tail calls, because LuaJIT compiles short loops badly.
 -- @tparam number status the result if none of the remaining rules matches; the first call passes 403
 -- @treturn number|nil nil if a rule matches; otherwise 403, or 503 if a rule could not be evaluated
-local function rejection_status(entry, i, status, r)
-    local rule = entry.rules[i]
+local function rejection_status(policy_conf, i, status, r)
+    local rule = policy_conf.rules[i]
     if not rule then
         return status
     end
-    local matched = rule_matches(entry, rule, r)
+    local matched = rule_matches(policy_conf, rule, r)
     if matched then
         return nil
     end
@@ -86,53 +89,64 @@ local function rejection_status(entry, i, status, r)
     if matched == nil then
         status = 503
     end
-    return rejection_status(entry, i + 1, status, r)
+    return rejection_status(policy_conf, i + 1, status, r)
 end
 
 --- Record why no rule matches, and send the error response. A browser with an OIDC session gets a page that names the signed-in user,
 -- unless the route has its own error page for 403.
-local function reject(verdicts, entry, status, r)
-    r:note("EdgePolicy " .. entry.policy .. ": no rule of allow admits the request")
+local function reject(verdicts, policy_conf, status, r)
+    r:note("EdgePolicy " .. policy_conf.policy .. ": no rule of allow admits the request")
     local reason = status == 403 and "denied" or "unavailable"
-    -- `verdicts` records the rejection in the metrics and the logs. reasons.of explains in words why the rules do not match.
-    verdicts.refused(r, entry.policy, "allow", reason, reasons.of(entry, r),
-        user.name(r:claims_of(entry)))
+    -- Record the rejection in the metrics and the logs.
+    local detail = reasons.describe_mismatches(policy_conf, r) -- such as "rule 1: the claim groups is missing"
+    local user_name = user.name(r:claims_of(policy_conf))
+    verdicts.refused(r, policy_conf.policy, "allow", reason, detail, user_name)
     if status ~= 403 then
         return r:answer(status, "not-loaded") -- sends the standard error page, and logs this reason
     end
     local has_custom_error_page = r.intercepts and r.intercepts[403] -- the set of statuses that have custom pages
-    -- The authenticate filter sets route.show_forbidden, a function that returns true if it has sent its page.
-    local show_page = not has_custom_error_page and r.route.show_forbidden
-    local page_was_sent = show_page and show_page(r)
-    return page_was_sent or r:answer(403, "forbidden")
+    -- The authentication filter sets route.show_forbidden on routes with an OIDC login.
+    if not has_custom_error_page and r.route.show_forbidden then
+        local has_responded = r.route.show_forbidden(r)
+        if has_responded then
+            return has_responded
+        end
+    end
+    return r:answer(403, "forbidden")
 end
 
 -- Return a function that runs previous_checks and then checks one more policy. That function returns true if it has sent a response.
-local function append_policy_check(verdicts, previous_checks, entry)
+local function append_policy_check(verdicts, previous_checks, policy_conf)
     return function(r)
         if previous_checks and previous_checks(r) then
             return true
         end
-        -- A request is exempt if it matches the policy's `except` list. Other requests are tested from rule 1 on.
-        local status = not r:exempt(entry) and rejection_status(entry, 1, 403, r)
+        if r:exempt(policy_conf) then -- the request matches the policy's `except` list
+            return
+        end
+        local status = rejection_status(policy_conf, 1, 403, r) -- start at rule 1, with the default status 403
         if status then
-            return reject(verdicts, entry, status, r)
+            return reject(verdicts, policy_conf, status, r)
         end
     end
 end
 
 -- Create the filter's hooks: `build` compiles a route's configuration once, and `access` runs for each request.
 function _M.new(pdk)
-    -- `early` allows the router's fast path, which is open to filters that change neither headers nor responses.
-    local hooks = { early = function() return true end }
+    local hooks = {}
+
+    -- This filter changes neither headers nor responses, so the router may run it directly ("early"), which is faster.
+    function hooks.early()
+        return true
+    end
 
     function hooks.build(conf, route)
-        for _, entry in ipairs(conf.list) do
-            for _, rule in ipairs(entry.rules) do
+        for _, policy_conf in ipairs(conf.list) do
+            for _, rule in ipairs(policy_conf.rules) do
                 compile_rule(rule, route)
             end
             -- Chain the policies into one function, so that a request needs no loop. conf.check is nil for the first policy.
-            conf.check = append_policy_check(pdk.verdicts, conf.check, entry)
+            conf.check = append_policy_check(pdk.verdicts, conf.check, policy_conf)
         end
     end
 

@@ -41,7 +41,7 @@ end
 
 --- Describe why each rule of a policy rejects the request.
 -- @treturn string such as "rule 1: the claim groups is missing; rule 2: the method is not listed"
-function _M.of(entry, r)
+function _M.describe_mismatches(entry, r)
     local reasons = {}
     for i = 1, math.min(#entry.rules, MAX_REPORTED_RULES) do
         reasons[i] = "rule " .. i .. ": " .. (rule_mismatch(entry, entry.rules[i], r) or "not met")

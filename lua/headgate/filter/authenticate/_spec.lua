@@ -7,15 +7,14 @@ local run_filter = require "spec.support.filter"
 
 -- A route can have several authentication policies, and a request must pass all of them. Each policy has a name such as "a/p"
 -- (namespace/name) and a list of methods, of which one must succeed. A consumer is the named owner of an API key.
--- A policy's `heirs` are other policies that authenticate nobody themselves, and use the identity that this policy has established.
 
 local function big_endian_32(number)
     local swapped = ffi.new("int32_t[1]", bit.bswap(number))
     return ffi.string(swapped, 4)
 end
 
---- Build a page (one shard of the API key table) in which each consumer has the key "key-NAME". A record is the SHA-256 of the key,
--- followed by the big-endian offset of the consumer's name in a space-separated list.
+--- Build a page (one shard of the API key table) in which each consumer has the key "key-NAME". For { "ann", "bob" }, a page holds
+-- the names "ann bob " and two sorted records. Bob's record is the SHA-256 of "key-bob", followed by 4, the offset of his name.
 local function build_page(names)
     local records = {}
     local name_list = ""
@@ -34,31 +33,41 @@ local function api_key(header, page_name)
     return { apikey = { from = header, issuer = "a/" .. page_name, pages = { page_name } } }
 end
 
--- Send a request through the given policies. The page "staff" holds ann, and "guests" holds bob. The policy "a/heir" sets X-User to
--- the user of whichever policy lists it under `heirs`. The first result is the headers that the backend received, or the status if the
--- request was rejected. The second result is the whole outcome, in which `sent` holds the request headers after filtering.
--- Callers put the call in parentheses to keep only the first result.
+-- Send GET /a/b with the given headers through the given authentication policies. The page "staff" holds ann, and "guests" holds bob.
+--
+-- To make the authenticated user visible, the route has one more policy, "a/set-user", which writes the user's name to X-User.
+-- It authenticates nobody itself. It inherits the user from the authentication policy that lists it under `heirs`.
+-- @treturn table `status` is set if the request was rejected, and `backend` if it was proxied; `sent` holds the filtered request headers
 local function send_request(policies, headers)
-    local result = run_filter({
+    local filters = {
         authenticate = { list = policies },
-        forward = { list = { { policy = "a/heir", headers = { { "X-User", "sub" } } } } }, -- the claim "sub" is the user's name
-    }, { sent = headers, objects = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) } })
-    if result.backend then
-        return result.sent, result
-    end
-    return result.status, result
+        forward = { list = { { policy = "a/set-user", headers = { { "X-User", "sub" } } } } }, -- the claim "sub" is the user's name
+    }
+    local pages = { staff = build_page({ "ann" }), guests = build_page({ "bob" }) }
+    return run_filter(filters, { sent = headers, objects = pages })
+end
+
+local function assert_backend_receives(expected_headers, result)
+    assert.is_truthy(result.backend)
+    assert.same(expected_headers, result.sent)
+end
+
+local function assert_rejected(expected_status, result)
+    assert.is_nil(result.backend)
+    assert.equal(expected_status, result.status)
 end
 
 describe("consumers", function()
     it("are found in pages of any size", function()
+        -- In round n, the page holds the consumers c1 to cN. It must find all of them, and not the consumer that is added next.
         local names = {}
         for n = 0, 40 do
-            local built = build_page(names)
+            local page = build_page(names)
             for i = 1, n do
-                assert.equal(names[i], consumers.find(built, crypto.digest("sha256", "key-c" .. i)))
+                assert.equal(names[i], consumers.find(page, crypto.digest("sha256", "key-c" .. i)))
             end
             local next_name = "c" .. (n + 1)
-            assert.is_nil(consumers.find(built, crypto.digest("sha256", "key-" .. next_name)))
+            assert.is_nil(consumers.find(page, crypto.digest("sha256", "key-" .. next_name)))
             names[n + 1] = next_name
         end
     end)
@@ -68,28 +77,33 @@ describe("a digest", function()
     it("does not match another digest with the same prefix", function()
         local function digest(last) return ("a"):rep(31) .. last end
         _G.ngx = { decode_base64 = function(bytes) return bytes end }
-        local built = consumers.build({
-            digests = digest("1") .. big_endian_32(0) .. digest("3") .. big_endian_32(#"ann "), names = "ann bob ",
-        })
-        assert.equal("bob", consumers.find(built, digest("3")))
-        assert.is_nil(consumers.find(built, digest("2")))
+        local ann_record = digest("1") .. big_endian_32(0)
+        local bob_record = digest("3") .. big_endian_32(#"ann ")
+        local page = consumers.build({ digests = ann_record .. bob_record, names = "ann bob " })
+        assert.equal("bob", consumers.find(page, digest("3")))
+        assert.is_nil(consumers.find(page, digest("2")))
     end)
 end)
 
 describe("authenticate", function()
     local function policy_with_two_methods()
-        return { { policy = "a/p", heirs = { "a/heir" }, methods = {
+        return { { policy = "a/p", heirs = { "a/set-user" }, methods = {
             api_key("X-Key", "staff"), api_key("Authorization", "guests"),
         } } }
     end
 
     it("accepts any one method of a policy, and hides the key from the backend", function()
-        assert.same({ ["x-user"] = "ann", authorization = "Bearer other" },
-            (send_request(policy_with_two_methods(), { ["x-key"] = "key-ann", authorization = "Bearer other" })))
-        assert.same({ ["x-user"] = "bob" },
-            (send_request(policy_with_two_methods(), { ["x-key"] = "key-bob", authorization = "bearer  key-bob" })))
-        local status, result = send_request(policy_with_two_methods(), { ["x-key"] = "key-bob" })
-        assert.equal(401, status, "bob is a guest, so his key is not valid in X-Key")
+        -- The first method accepts ann. Authorization holds no known key, so it may be meant for the backend, and is passed on.
+        local result = send_request(policy_with_two_methods(), { ["x-key"] = "key-ann", authorization = "Bearer other" })
+        assert_backend_receives({ ["x-user"] = "ann", authorization = "Bearer other" }, result)
+
+        -- The second method accepts bob, despite the lower-case scheme and the extra space. Both headers are removed.
+        result = send_request(policy_with_two_methods(), { ["x-key"] = "key-bob", authorization = "bearer  key-bob" })
+        assert_backend_receives({ ["x-user"] = "bob" }, result)
+
+        -- Bob is a guest, so his key is not valid in X-Key. The header is removed all the same.
+        result = send_request(policy_with_two_methods(), { ["x-key"] = "key-bob" })
+        assert_rejected(401, result)
         assert.same({}, result.sent)
     end)
 
@@ -97,23 +111,24 @@ describe("authenticate", function()
         local function two_policies(except)
             return {
                 { policy = "a/outer", methods = { api_key("X-Guest", "guests") } },
-                { policy = "a/p", heirs = { "a/heir" }, except = except,
+                { policy = "a/p", heirs = { "a/set-user" }, except = except,
                     methods = { api_key("X-Key", "staff") } },
             }
         end
-        assert.equal(401, (send_request(two_policies(), { ["x-key"] = "key-ann" })))
-        assert.equal(401, (send_request(two_policies(), { ["x-guest"] = "key-bob" })))
-        assert.same({ ["x-user"] = "ann" },
-            (send_request(two_policies(), { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" })))
-        -- The request's path is /a/b, so it is exempt from the policy a/p, and X-User stays unset. It must not fall back to the user
-        -- of a/outer.
-        assert.same({}, (send_request(two_policies({ { path = "/a" } }), { ["x-guest"] = "key-bob" })))
+        assert_rejected(401, send_request(two_policies(), { ["x-key"] = "key-ann" }))
+        assert_rejected(401, send_request(two_policies(), { ["x-guest"] = "key-bob" }))
+        local both_keys = { ["x-guest"] = "key-bob", ["x-key"] = "key-ann" }
+        assert_backend_receives({ ["x-user"] = "ann" }, send_request(two_policies(), both_keys))
+
+        -- The path /a/b is now exempt from a/p, so that policy has no user. X-User must stay unset, although a/outer has accepted bob.
+        local exempt_paths = { { path = "/a" } }
+        assert_backend_receives({}, send_request(two_policies(exempt_paths), { ["x-guest"] = "key-bob" }))
     end)
 
     it("fails closed if the consumers are missing or the method is unknown", function()
-        assert.equal(503, (send_request({ { policy = "a/p", methods = {
-            api_key("X-Key", "missing"), api_key("X-Key", "staff"),
-        } } }, { ["x-key"] = "key-bob" })))
+        -- Bob's key is not in "staff", but it might be in the page that is missing. So the status is 503 and not 401.
+        local methods = { api_key("X-Key", "missing"), api_key("X-Key", "staff") }
+        assert_rejected(503, send_request({ { policy = "a/p", methods = methods } }, { ["x-key"] = "key-bob" }))
         assert.error_matches(function()
             send_request({ { policy = "a/p", methods = { { future_method = {} } } } }, {})
         end, "unknown method")

@@ -1,13 +1,12 @@
 --- The authentication filter. It enforces the `authenticate` block of EdgePolicies (authenticate.Filter in Go). A request must pass
 -- every policy of its route, and passes a policy if one of the policy's methods accepts it.
 --
--- Names in this file:
---   entry          the configuration of one policy, whose name is entry.policy; conf.list holds all entries of a route
---   authenticator  one configured method of an entry, such as an API key check; see new_authenticator
---   claims         the client's identity as JWT-style claims, such as iss (issuer) and sub (subject)
---   r              the request; r:exempt(entry) is true if it matches the policy's `except` list
+-- For example, this configuration requires a JWT or an API key:
+--   conf = { list = { { policy = "shop/login", methods = { { jwt = {...} }, { apikey = {...} } } } } }
+-- hooks.build turns each element of `methods` into an authenticator, which pairs the method's hooks with those settings.
+-- An authenticator that accepts a request returns the client's claims, as in a JWT: { iss = "idp", sub = "alice" }.
 --
--- docs/internals/pdk.md describes the hooks of a filter and of a method.
+-- docs/internals/pdk.md describes the request object `r`, and the hooks of a filter and of a method.
 local auth_reason = require "headgate.pdk.auth_reason"
 local text_of = require("headgate.pdk.claims").text
 local user = require "headgate.pdk.user"
@@ -16,7 +15,7 @@ local concat, ipairs, type = table.concat, ipairs, type
 
 local _M = {}
 
-local METHODS = {
+local METHOD_MODULES = {
     apikey = require "headgate.filter.authenticate.apikey.method",
     basic = require "headgate.filter.authenticate.basic.method",
     external = require "headgate.filter.authenticate.external.method",
@@ -27,19 +26,19 @@ local METHODS = {
 local EMPTY, WEAK_KEYS = {}, { __mode = "k" }
 
 --- Return one fingerprint for each policy, so that the router can tell whether two routes enforce the same checks.
--- describe(entry) turns a configuration into such a string. The unused second argument is the route.
-function _M.checks(conf, _, describe)
+-- The unused second argument is the route.
+function _M.checks(conf, _, serialize)
     local fingerprints = {}
-    for i, entry in ipairs(conf.list) do
-        fingerprints[i] = describe(entry)
+    for i, policy_conf in ipairs(conf.list) do
+        fingerprints[i] = serialize(policy_conf)
     end
     return unpack(fingerprints)
 end
 
 --- Append the configurations of a route's OIDC login methods to a list.
 local function append_oidc_configs(list, conf)
-    for _, entry in ipairs(conf.list) do
-        for _, method in ipairs(entry.methods) do
+    for _, policy_conf in ipairs(conf.list) do
+        for _, method in ipairs(policy_conf.methods) do
             if method.oidc then
                 list[#list + 1] = method.oidc
             end
@@ -55,7 +54,7 @@ function _M.paths(conf)
     if #oidc_configs == 0 then
         return nil
     end
-    return METHODS.oidc.paths
+    return METHOD_MODULES.oidc.paths
 end
 
 --- Combine two functions into one that stops at the first true result. This replaces a loop, because LuaJIT compiles short loops badly.
@@ -70,25 +69,25 @@ end
 -- so that a crafted subject cannot produce the key of another client. For example, the issuer "idp" and the subject "alice" give
 -- "shop/login jwt 3:idp5:alice" for the JWT method of the policy shop/login.
 -- @treturn string|nil nil if the claims have no subject
-local function identity_key(authenticator, claims)
+local function build_identity_key(authenticator, claims)
     local iss, sub = text_of(claims.iss) or "", text_of(claims.sub) or ""
     local key
     if sub ~= "" then
         key = authenticator.key_prefix .. #iss .. ":" .. iss .. #sub .. ":" .. sub
     end
-    if authenticator.key_cache then
-        authenticator.key_cache[claims] = key
+    if authenticator.keys_by_claims then
+        authenticator.keys_by_claims[claims] = key
     end
     return key
 end
 
 --- Put the user name into the access log. With several policies, the most specific policy's user is logged.
 local function log_user(authenticator, claims, r)
-    local name = authenticator.user_cache and authenticator.user_cache[claims]
+    local name = authenticator.user_names_by_claims and authenticator.user_names_by_claims[claims]
     if not name then
         name = user.name(claims)
-        if authenticator.user_cache then
-            authenticator.user_cache[claims] = name
+        if authenticator.user_names_by_claims then
+            authenticator.user_names_by_claims[claims] = name
         end
     end
     if name then
@@ -96,19 +95,20 @@ local function log_user(authenticator, claims, r)
     end
 end
 
---- Store the identity that one policy has established. It goes directly into the request table, which has spare slots, to avoid an
--- allocation. A client without a subject gets a unique identity that no other request shares.
-local function record_identity(entry, authenticator, claims, r)
-    local cached_key = authenticator.key_cache and authenticator.key_cache[claims]
-    local key = cached_key or identity_key(authenticator, claims)
+--- Store in the request the identity that one policy has established, for later filters such as the response cache.
+local function record_identity(policy_conf, authenticator, claims, r)
+    local cached_key = authenticator.keys_by_claims and authenticator.keys_by_claims[claims]
+    local key = cached_key or build_identity_key(authenticator, claims)
     if not key then
-        -- r.unnamed tells the response cache that it cannot store responses for this user.
+        -- The claims have no subject, so this client cannot be told apart from others. Give it a key that no other request shares,
+        -- and set r.unnamed, so that the response cache stores nothing for it.
         r.unnamed = true
         key = authenticator.key_prefix .. "\0" .. authenticator.unique_id()
     end
-    -- Later filters read the claims of one policy under its name, and the claims of the most specific policy in r.claims. r.identity
-    -- concatenates the keys of all policies.
-    r[entry.policy] = claims
+    -- Store the claims under the policy's name, as in r["shop/login"]. A separate table would cost an allocation for each request.
+    r[policy_conf.policy] = claims
+    -- Policies run from the Gateway's to the route's. So r.claims ends up with the claims of the most specific policy,
+    -- and r.identity with the concatenated keys of all policies.
     r.claims = claims
     r.identity = r.identity and r.identity .. key or key
     if authenticator.verdicts.has_access_log then
@@ -138,9 +138,9 @@ local function other_method_failed(failures, authenticator)
 end
 
 --- Name what the methods of a policy accept, such as "a login or an API key".
-local function describe_methods(entry)
+local function describe_methods(policy_conf)
     local titles = {}
-    for _, authenticator in ipairs(entry.authenticators) do
+    for _, authenticator in ipairs(policy_conf.authenticators) do
         append_unique(titles, authenticator.title)
     end
     return concat(titles, " or ")
@@ -148,43 +148,43 @@ end
 
 --- @treturn string the reason for the rejection, as a metric label
 -- @treturn string a human-readable description of the reason
-local function rejection_reason(entry, failures, status)
+local function rejection_reason(policy_conf, failures, status)
     if status >= 500 then
         return "unavailable", "the credentials cannot be checked now"
     end
-    for _, authenticator in ipairs(entry.authenticators) do
+    for _, authenticator in ipairs(policy_conf.authenticators) do
         local failure = failures[authenticator]
         if failure then
-            -- Each method has its own type of failure. Only a table can carry a message.
+            -- A failure can be any true value, such as the status 401. Some methods return a table with a message in `why`.
             local why = type(failure) == "table" and failure.why
             return "invalid-credentials",
                 authenticator.title .. " was rejected" .. (why and ": " .. why or "")
         end
     end
-    return "no-credentials", "the client needs " .. describe_methods(entry)
+    return "no-credentials", "the client needs " .. describe_methods(policy_conf)
 end
 
---- Respond to a request that no method of a policy accepts. The response has the highest status that any method asks for. A client that
--- sent wrong credentials gets an error, and is not redirected to a login page.
-local function reject(entry, failures, r)
+--- Respond to a request that no method of a policy accepts. `failures` maps authenticators to the failures that they have reported.
+local function reject(policy_conf, failures, r)
     -- Ask each method how it would reject the request. Keep the highest status, and the challenges of all methods with that status.
     local status, challenges, retry_after = 0, EMPTY, nil
-    for _, authenticator in ipairs(entry.authenticators) do
-        local method_status, challenge, wait = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
+    for _, authenticator in ipairs(policy_conf.authenticators) do
+        local method_status, challenge, method_retry_after = authenticator.hooks.refuse(authenticator.conf, r, failures[authenticator])
         if method_status > status then
             status = method_status
             challenges = {}
-            retry_after = wait
+            retry_after = method_retry_after
         end
         if method_status == status then
             append_unique(challenges, challenge)
         end
     end
     -- Record the rejection. All authenticators share the same `verdicts` object.
-    local reason, detail = rejection_reason(entry, failures, status)
-    entry.authenticators[1].verdicts.refused(r, entry.policy, "authenticate", reason, detail)
-    -- Let a method send the response itself, for example a redirect to its login page.
-    for _, authenticator in ipairs(entry.authenticators) do
+    local reason, detail = rejection_reason(policy_conf, failures, status)
+    policy_conf.authenticators[1].verdicts.refused(r, policy_conf.policy, "authenticate", reason, detail)
+    -- Let a method send the response itself, for example a redirect to its login page. Skip that if another method has failed:
+    -- a client that has sent a wrong API key needs an error, not a login page.
+    for _, authenticator in ipairs(policy_conf.authenticators) do
         if authenticator.hooks.sign_in and not other_method_failed(failures, authenticator) then
             local has_responded = authenticator.hooks.sign_in(authenticator.conf, r, failures[authenticator])
             if has_responded then
@@ -199,124 +199,134 @@ local function reject(entry, failures, r)
     return r:answer(status, auth_reason(status), retry_after)
 end
 
---- Try an authenticator and then its successors, until one accepts the request. `failures` maps authenticators to their errors.
+--- Try an authenticator and then its successors, until one accepts the request.
+-- @tparam table|nil failures the failures so far, by authenticator; nil until the first failure, to save an allocation
 -- @treturn boolean|nil true if a response was sent
-local function try_methods(entry, authenticator, failures, r)
-    -- `identify` returns the claims; or nil if the request has no credentials for this method; or nil and a failure if they are wrong;
-    -- or true if the method has sent a response itself.
+local function try_methods(policy_conf, authenticator, failures, r)
+    -- Both results are nil if the request has no credentials for this method.
     local claims, failure = authenticator.hooks.identify(authenticator.conf, r)
-    if claims == true then
+    if claims == true then -- instead of returning claims, the method has sent a response itself
         return true
     elseif claims then
-        return record_identity(entry, authenticator, claims, r)
-    elseif failure then
+        return record_identity(policy_conf, authenticator, claims, r)
+    elseif failure then -- the credentials are wrong, or cannot be checked
         failures = failures or {}
         failures[authenticator] = failure
     end
     if authenticator.next then
-        return try_methods(entry, authenticator.next, failures, r)
+        return try_methods(policy_conf, authenticator.next, failures, r)
     end
-    return reject(entry, failures or EMPTY, r)
+    return reject(policy_conf, failures or EMPTY, r)
 end
 
 -- Describe the required credentials in the output of `headgate explain`.
 local function explain(conf, r)
-    for _, entry in ipairs(conf.list) do
-        if not r:exempt(entry) then
-            r:note("EdgePolicy " .. entry.policy .. ": the client needs " .. describe_methods(entry)
+    for _, policy_conf in ipairs(conf.list) do
+        if not r:exempt(policy_conf) then -- an exempt request matches the policy's `except` list
+            r:note("EdgePolicy " .. policy_conf.policy .. ": the client needs " .. describe_methods(policy_conf)
                 .. "; explain does not check credentials")
-            for _, authenticator in ipairs(entry.authenticators) do
+            for _, authenticator in ipairs(policy_conf.authenticators) do
                 if authenticator.hooks.explain then
-                    r:note("EdgePolicy " .. entry.policy .. ": " .. authenticator.hooks.explain(authenticator.conf))
+                    r:note("EdgePolicy " .. policy_conf.policy .. ": " .. authenticator.hooks.explain(authenticator.conf))
                 end
             end
         end
     end
 end
 
---- Merge a method's optional hooks into the route's configuration. `header` runs when the response headers are sent.
--- `early` selects a fast path in which the router runs the filter itself; it stays true only if every method supports that.
+--- Merge a method's optional hooks, `early` and `header`, into the filter's configuration for one route.
 local function add_optional_hooks(conf, authenticator)
     local hooks, method_conf = authenticator.hooks, authenticator.conf
-    if conf.early then
-        local method_is_early = hooks.early and hooks.early(method_conf)
-        conf.early = method_is_early or false
+    -- The router has a fast path in which it runs filters directly. Every method must allow that by returning true from `early`.
+    if conf.allows_fast_path then
+        conf.allows_fast_path = hooks.early and hooks.early(method_conf) or false
     end
+    -- The `header` hooks of all methods run when the response headers are sent.
     if hooks.header then
         conf.header = chain(conf.header, function(r) hooks.header(method_conf, r) end)
     end
 end
 
 --- Let a method show its own 403 page if the allow filter rejects a client that the method has authenticated.
-local function offer_forbidden_page(route, entry, authenticator)
+local function offer_forbidden_page(route, policy_conf, authenticator)
     route.show_forbidden = chain(route.show_forbidden, function(r)
-        local claims = r[entry.policy]
-        -- The claims are in this authenticator's key cache only if this method, and no other one, has produced them.
-        return claims and authenticator.key_cache[claims] and authenticator.hooks.forbidden(authenticator.conf, r, claims)
+        local claims = r[policy_conf.policy]
+        -- Another method of the policy may have accepted the client. An authenticator caches a key only for claims that it has produced.
+        local accepted_by_this_method = claims and authenticator.keys_by_claims[claims]
+        return accepted_by_this_method and authenticator.hooks.forbidden(authenticator.conf, r, claims)
     end)
 end
 
 -- Create the filter's hooks. `pdk` (plugin development kit) holds the services that the proxy offers to filters.
 function _M.new(pdk)
-    local methods, hooks = {}, {}
-    local users = setmetatable({}, WEAK_KEYS) -- caches the user name for each claims table
-    for name, module in pairs(METHODS) do
-        methods[name] = module.new(pdk)
+    local hooks = {}
+    local user_names_by_claims = setmetatable({}, WEAK_KEYS)
+    local hooks_by_method = {}
+    for name, module in pairs(METHOD_MODULES) do
+        hooks_by_method[name] = module.new(pdk)
     end
 
     local function unique_id()
         return pdk.now() .. " " .. pdk.random() .. " " .. pdk.random()
     end
 
-    --- Build an authenticator from the daemon's { method name = settings }. An unknown method, for example from a newer release, raises
-    -- an error, so the route fails closed.
-    local function new_authenticator(pushed, route, entry, owner)
-        local name, method_conf = next(pushed)
-        local method = methods[name] or error("unknown method of authentication", 0)
-        if method.build then
-            method.build(method_conf, route, entry, owner)
+    --- Build an authenticator from a table with a single key, such as { jwt = {...} }. An unknown method, for example from a newer
+    -- release, raises an error, so the route fails closed.
+    local function new_authenticator(method, route, policy_conf, owner)
+        local name, method_conf = next(method)
+        local method_hooks = hooks_by_method[name] or error("unknown method of authentication", 0)
+        if method_hooks.build then
+            method_hooks.build(method_conf, route, policy_conf, owner)
         end
+        -- Some methods return the same claims table for many requests. Only then is it worth caching values by that table.
+        local reuses_claims = method_hooks.remembers
         return {
-            hooks = method,
+            hooks = method_hooks,
             conf = method_conf,
-            title = METHODS[name].title, -- for messages, such as "an API key"
+            title = METHOD_MODULES[name].title, -- for messages, such as "an API key"
             unique_id = unique_id,
-            key_prefix = entry.policy .. " " .. name .. " ",
-            -- A method with `remembers` reuses its claims tables, so identity keys and user names can be cached by table.
-            key_cache = method.remembers and setmetatable({}, WEAK_KEYS),
-            user_cache = method.remembers and users,
+            key_prefix = policy_conf.policy .. " " .. name .. " ",
+            keys_by_claims = reuses_claims and setmetatable({}, WEAK_KEYS),
+            user_names_by_claims = reuses_claims and user_names_by_claims,
             verdicts = pdk.verdicts, -- records accepted and rejected requests in the logs and metrics
         }
     end
 
-    -- Compile the configuration that the daemon has pushed into one function, conf.check. `owner` is the level at which the policies
-    -- are attached, such as the Gateway or the route.
-    function hooks.build(pushed, route, owner)
-        local conf = { list = pushed.list, early = true }
-        -- claims_from maps a policy's name to the name of the policy whose claims it uses.
+    -- Return the authenticators of one policy. Their field `next` links them in the order in which they are tried.
+    local function build_authenticators(conf, route, policy_conf, owner)
+        local authenticators = {}
+        for i, method in ipairs(policy_conf.methods) do
+            local authenticator = new_authenticator(method, route, policy_conf, owner)
+            authenticators[i] = authenticator
+            if i > 1 then
+                authenticators[i - 1].next = authenticator
+            end
+            add_optional_hooks(conf, authenticator)
+            if authenticator.hooks.forbidden then
+                offer_forbidden_page(route, policy_conf, authenticator)
+            end
+        end
+        return authenticators
+    end
+
+    -- Compile the configuration that the daemon has pushed into one function, conf.check, which returns true if it has sent a response.
+    -- `owner` is the level at which the policies are attached, such as the Gateway or the route.
+    function hooks.build(pushed_conf, route, owner)
+        local conf = { list = pushed_conf.list, allows_fast_path = true }
         route.claims_from = route.claims_from or {}
-        for _, entry in ipairs(conf.list) do
-            -- Link the policy's authenticators in the order in which they are tried.
-            local authenticators = {}
-            for i, method in ipairs(entry.methods) do
-                authenticators[i] = new_authenticator(method, route, entry, owner)
-                if i > 1 then
-                    authenticators[i - 1].next = authenticators[i]
-                end
-                add_optional_hooks(conf, authenticators[i])
-                if authenticators[i].hooks.forbidden then
-                    offer_forbidden_page(route, entry, authenticators[i])
-                end
+        for _, policy_conf in ipairs(conf.list) do
+            policy_conf.authenticators = build_authenticators(conf, route, policy_conf, owner)
+
+            -- Tell later filters whose claims each policy uses. This policy uses its own claims. Its `heirs` use them too: those are
+            -- policies without an `authenticate` block, such as a route's policy that only has `allow` rules.
+            route.claims_from[policy_conf.policy] = policy_conf.policy
+            for _, heir_name in ipairs(policy_conf.heirs or EMPTY) do
+                route.claims_from[heir_name] = policy_conf.policy
             end
-            entry.authenticators = authenticators
-            route.claims_from[entry.policy] = entry.policy
-            -- Heirs are policies without an `authenticate` block that use this policy's claims.
-            for _, heir in ipairs(entry.heirs or EMPTY) do
-                route.claims_from[heir] = entry.policy
-            end
-            local first = assert(authenticators[1])
+
+            local first_authenticator = assert(policy_conf.authenticators[1])
             conf.check = chain(conf.check, function(r)
-                return not r:exempt(entry) and try_methods(entry, first, nil, r)
+                return not r:exempt(policy_conf) and try_methods(policy_conf, first_authenticator, nil, r)
             end)
         end
         return conf
@@ -327,13 +337,13 @@ function _M.new(pdk)
         -- All routes of a host share these paths, so collect the logins of all of them.
         local oidc_configs = {}
         for _, route in ipairs(r:routes_with_paths("authenticate")) do
-            append_oidc_configs(oidc_configs, route.steps.authenticate)
+            append_oidc_configs(oidc_configs, route.steps.authenticate) -- this filter's configuration on that route
         end
-        return oidc_configs[1] and methods.oidc.serve(oidc_configs, r) -- nil if no route of this host has a login
+        return oidc_configs[1] and hooks_by_method.oidc.serve(oidc_configs, r) -- nil if no route of this host has a login
     end
 
     function hooks.early(conf)
-        return conf.early
+        return conf.allows_fast_path
     end
 
     function hooks.access(conf, r)

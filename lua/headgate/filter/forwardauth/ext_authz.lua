@@ -55,7 +55,7 @@ local function validate_edits(edits, used)
 end
 
 --- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
-function _M.relayed(response)
+function _M.rejection_header_edits(response)
     local all = over_http.result(nil, response).response -- `check` is nil, because result() does not read it for a rejection
     local edits = {}
     validate_edits(all, { edits = 0, bytes = 0 })

@@ -111,7 +111,7 @@ end
 
 --- Like ngx.crc32_long, but also accepts a span (a pointer and a length, see span.lua).
 local function crc32(text)
-    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data(text), #text) -- the variable avoids a tail call that LuaJIT cannot compile
+    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data_of(text), #text) -- the local avoids a tail call, which is not compiled
     return sum
 end
 

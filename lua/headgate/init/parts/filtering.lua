@@ -63,7 +63,7 @@ local pdk_deps = {
     settle_reason = telemetry.failures.settle, -- determines and records why the current request has failed
     get = get_variable,
     append = variables.append, -- appends the value of an nginx variable to a string buffer
-    body = variables.body, -- returns the length of the request body
+    body = variables.body_length, -- returns the length of the request body
     header_list = headers.list, find_header = headers.find, -- read the request headers
     odd_headers = config.odd_headers, -- true if nginx accepts header names such as X_User
     response = response_lines, -- edits the response headers

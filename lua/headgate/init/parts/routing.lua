@@ -50,7 +50,7 @@ ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
 -- All regexes of routes run through this timer, which limits the CPU time that they may take for one request.
 local regex_timer = regex_time.new({
     pcre = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
-    data = span.data, -- returns a pointer to the bytes of the text to match
+    data = span.data_of, -- returns a pointer to the bytes of the text to match
     place = handover.place, -- returns a key that identifies the current request
     clocks = stall.CLOCKS, -- wall time and CPU time
 })
@@ -83,7 +83,7 @@ local listener_table = listeners.new({
 -- `unverified` skips the check of client certificates. It is only for routers that describe requests instead of serving them.
 local function by_listener(inner_router, unverified)
     local listener_router = listener_requests.router({
-        listeners = listener_table, router = inner_router, get = get_variable, whole = variables.whole,
+        listeners = listener_table, router = inner_router, get = get_variable, get_integer = variables.get_integer,
         connection = connection, destination = client_socket.destination, unverified = unverified,
     })
     return reserved.router(listener_router, config.reserved, get_variable)
@@ -108,7 +108,7 @@ return {
     listeners = listener_table,
     by_listener = by_listener,
     current_port = listener_requests.current_port({
-        listeners = listener_table, get = get_variable, whole = variables.whole,
+        listeners = listener_table, get = get_variable, get_integer = variables.get_integer,
     }),
     whole_router = whole_router,
 }

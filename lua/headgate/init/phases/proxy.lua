@@ -126,7 +126,7 @@ end
 
 --- The header_filter_by_lua handler of routes whose responses may be buffered on disk. It limits the size of the temporary file.
 function _M.limit_buffering()
-    local is_supported = response_buffering.limit_file(reserve_response, core.variables.whole)
+    local is_supported = response_buffering.limit_file(reserve_response, core.variables.get_integer)
     if not is_supported then
         core.report:failed("nginx/buffering", "this build of nginx has other structures than "
             .. "headgate knows, so buffered responses can exceed proxy.bodySpace: upgrade headgate")
@@ -137,7 +137,7 @@ end
 function _M.log_steps()
     -- If no feature needs the full log handler, only run the cleanups. Filters record a failure in $headgate_reason.
     if config.log_phase then
-        local has_reason = core.variables.filled("headgate_reason")
+        local has_reason = core.variables.is_non_empty("headgate_reason")
         _M.log(has_reason)
     else
         cleanups.finish()

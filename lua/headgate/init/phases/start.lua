@@ -104,7 +104,7 @@ local function check_structures()
         ngx.log(ngx.ERR, message)
     end
     if not layout.fits.variable then
-        variables.distrust() -- read nginx variables through the normal Lua API instead
+        variables.disable_ffi() -- read nginx variables through the normal Lua API instead
     end
 end
 

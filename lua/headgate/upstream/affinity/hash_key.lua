@@ -66,7 +66,7 @@ function _M:read()
         end
         span.put(key_buffer, value)
     end
-    return has_key and span.from(key_buffer) or nil
+    return has_key and span.from_buffer(key_buffer) or nil
 end
 
 return _M

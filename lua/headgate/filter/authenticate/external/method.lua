@@ -1,20 +1,16 @@
 --- The external authentication method (external.Conf in Go). Like the auth-url annotation, it asks an authentication server about each
 -- request, and it turns the server's response headers into identity claims. A claim is a fact about the user, such as the email address.
 --
--- The authentication filter calls the hooks with `conf`, the settings of this method in one EdgePolicy, and the request object `r`.
--- It calls identify first. If no method admits the request, sign_in may respond, and otherwise refuse provides the error status.
---
--- A `result` describes the server's response:
---   status      200 if the request is allowed
---   copied      the values of the response headers that become claims
---   challenges  its WWW-Authenticate headers
---   cookies     its Set-Cookie headers
---   refusal     the whole response, if it is a rejection that must be passed on to the client
+-- The authentication filter calls the hooks with `conf`, the settings of this method in one EdgePolicy, and the request object `r`:
+--   1. identify asks the server.
+--   2. If no method of the policy accepts the request, refuse proposes an error status.
+--   3. sign_in may then send another response instead of that error, such as a redirect to the sign-in page.
+--   4. header runs when the response headers are sent to the client.
 local auth_reason = require "headgate.pdk.auth_reason"
 local auth_url = require "headgate.filter.forwardauth.auth_url"
 local credentials = require "headgate.pdk.credentials"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
-local relayed_headers = require("headgate.filter.forwardauth.ext_authz").relayed
+local rejection_header_edits = require("headgate.filter.forwardauth.ext_authz").rejection_header_edits
 
 local _M = { title = "the consent of an authentication server" }
 
@@ -30,17 +26,19 @@ local function split_commas(text)
     return list
 end
 
---- Build the claims. An email address counts as verified, unless the policy reads email_verified from the server.
--- @tparam table values the values of the response headers, in the order of conf.claims
-local function claims_of(conf, values)
+--- Build the claims from the server's response headers. conf.claims names one claim for each header value. For example, the names
+-- { "sub", "groups" } and the values { "ann", "dev, ops" } give sub = "ann" and groups = { "dev", "ops" }.
+local function claims_of(conf, header_values)
     local claims = { iss = conf.issuer }
     for i, name in ipairs(conf.claims) do
-        if values[i] ~= "" then
-            claims[name] = name == "groups" and split_commas(values[i]) or values[i]
+        local value = header_values[i]
+        if value ~= "" then
+            claims[name] = name == "groups" and split_commas(value) or value
         end
     end
-    if not conf.reads_email_verified then
-        claims.email_verified = claims.email and true -- stays nil without an email address
+    -- An email address counts as verified, unless the policy reads email_verified from a header of its own.
+    if claims.email and not conf.reads_email_verified then
+        claims.email_verified = true
     end
     return claims
 end
@@ -50,50 +48,56 @@ local AMBIGUOUS_PATH = { status = 400 }
 
 function _M.new(pdk)
     local ngx = ngx
-    local server = auth_url.new(pdk)
+    local auth_client = auth_url.new(pdk)
     local hooks = {}
 
-    -- Prepare conf when the route is built. entry.policy is the name of the EdgePolicy, such as "shop/login".
-    function hooks.build(conf, _, entry)
-        conf.policy = entry.policy
-        -- conf.verified describes the verified TLS connection to an https server, or is nil.
+    -- Prepare conf when the route is built. policy_conf.policy is the name of the EdgePolicy, such as "shop/login".
+    function hooks.build(conf, _, policy_conf)
+        conf.policy = policy_conf.policy
+        -- conf.verified is nil unless the server's TLS certificate must be verified. It then tells nginx how to connect.
         auth_url.build(conf.server, conf.verified)
         for _, name in ipairs(conf.claims) do
             conf.reads_email_verified = conf.reads_email_verified or name == "email_verified"
         end
     end
 
-    -- Ask the server, and save the result in r.external for the other hooks. Return the claims; or nil and whether the check failed. A
-    -- 401 is no failure: it means that the client has not signed in.
+    -- Ask the server. Return the claims if it allows the request. Otherwise return nil and has_failed, which is false if the client
+    -- has merely not signed in yet (401), and true for any other status.
     function hooks.identify(conf, r)
-        -- Keep X-Forwarded-Host from naming another host of this gateway, whose access rules may differ.
+        -- The server may choose its rules by X-Forwarded-Host. Keep a client from naming another host of this gateway in that header.
         r:pin_host()
-        -- `relays` means that the server's rejections are passed on to the client. Such a server expects a normalized path, and might
-        -- allow /public/../admin by its prefix. So reject paths with dot segments.
+        -- A server whose rejections are relayed to the client (`relays`) expects a normalized path. It might allow /public/../admin
+        -- because of the prefix /public, so reject such a path without asking.
         local result
         if conf.server.relays and has_dot_segments(r.get("request_uri"), r.get("uri")) then
             result = AMBIGUOUS_PATH
         else
-            -- Call server.check. During the call, with_disclosed restores the hidden credential headers that this server may see.
-            result = credentials.with_disclosed(r, conf.policy, server.check, conf.server)
+            -- Headers with credentials have been removed from the request. with_disclosed restores the headers that this server
+            -- may see, calls auth_client.check(conf.server, r), and removes them again.
+            result = credentials.with_disclosed(r, conf.policy, auth_client.check, conf.server)
         end
+        -- Save the result for the other hooks. It is keyed by conf, because a route can have several external methods.
         r.external = r.external or {}
         r.external[conf] = result
         if result.status == 200 then
-            return claims_of(conf, result.copied)
+            local header_values = result.copied
+            return claims_of(conf, header_values)
         end
-        return nil, result.status ~= 401
+        local has_failed = result.status ~= 401
+        return nil, has_failed
     end
 
-    -- Redirect the client to the sign-in page, or pass on the server's rejection. `failed` is the second result of identify.
-    function hooks.sign_in(conf, r, failed)
-        if conf.server.signIn and not failed then
+    -- Redirect the client to the sign-in page, or relay the server's rejection. has_failed comes from identify.
+    function hooks.sign_in(conf, r, has_failed)
+        if conf.server.signIn and not has_failed then
             return r:redirect(conf.server.fill_sign_in(r), 302) -- fill_sign_in expands the variables in the sign-in URL
         end
         local result = r.external[conf]
-        if result.refusal then
-            result.edits = relayed_headers(result.refusal) -- applied later by hooks.header
-            return r:respond(result.status, auth_reason(result.status), result.refusal.body or "")
+        local rejection = result.refusal -- the server's whole response; set only if it must be relayed
+        if rejection then
+            result.header_edits = rejection_header_edits(rejection) -- applied later by hooks.header
+            local logged_reason = auth_reason(result.status)
+            return r:respond(result.status, logged_reason, rejection.body or "")
         end
     end
 
@@ -107,8 +111,8 @@ function _M.new(pdk)
     -- Copy headers from the server's response to the client's: the headers of a rejection, or else the cookies.
     function hooks.header(conf, r)
         local result = r.external and r.external[conf]
-        if result and result.edits then
-            r.response.edit(result.edits)
+        if result and result.header_edits then
+            r.response.edit(result.header_edits)
         elseif result and result.cookies and ngx.status < 400 then
             r.response.add("Set-Cookie", result.cookies)
         end
