@@ -22,33 +22,37 @@ local _M = {}
 
 local TOO_MANY_REQUESTS = 429
 local IPV4_IN_IPV6 = ("\0"):rep(10) .. "\255\255" -- the first 12 bytes of an address such as ::ffff:192.0.2.1
+-- The first character of a client's key says what identifies the client, so that keys of different kinds cannot collide.
+local CLAIM_PREFIX, SUBJECT_PREFIX, CLIENT_IP_PREFIX = "c", "s", "a"
 
 --- Return the part of a binary IP address that identifies a client: all of an IPv4 address, or the first `bits` bits of an IPv6 address.
 local function client_network(address, bits)
     if #address == 4 or sub(address, 1, 12) == IPV4_IN_IPV6 then
         return sub(address, -4)
     end
-    -- Keep the whole bytes of the prefix, and zero the low bits of the next byte. The "6" marks the result as IPv6.
+    -- For example, a /60 consists of 7 whole bytes and the high 4 bits of the next byte. Rounding that byte down to a multiple of
+    -- 2 ^ 4 clears its other bits.
     local whole_bytes = math.floor(bits / 8)
-    local block_size = 2 ^ (8 - bits % 8) -- 16 for a /60, which drops 4 bits
-    local last = byte(address, whole_bytes + 1) or 0
-    return "6" .. sub(address, 1, whole_bytes) .. char(last - last % block_size)
+    local dropped_bits = 8 - bits % 8
+    local next_byte = byte(address, whole_bytes + 1) or 0
+    local partial_byte = next_byte - next_byte % (2 ^ dropped_bits)
+    return "6" .. sub(address, 1, whole_bytes) .. char(partial_byte) -- "6" marks the result as IPv6
 end
 
---- Choose the counter for a request: by the configured claim ("c"), else by the authenticated subject ("s"), else by the client IP
--- ("a"). Because of this fallback, a client cannot avoid a limit by omitting a claim.
+--- Identify the client of a request: by the configured claim, else by the authenticated subject, else by the client IP. Because of
+-- this fallback, a client cannot avoid a limit by omitting a claim.
 -- @treturn string identifies the client
 -- @treturn string the kind of counter: "addresses" or "identities"
 local function client_key(limit, r, client_claims)
     if client_claims and limit.by ~= "address" then
         local value = limit.read_claim and limit.read_claim(client_claims)
         if value then
-            return "c" .. value, "identities"
+            return CLAIM_PREFIX .. value, "identities"
         elseif client_claims.sub then
-            return "s" .. tostring(client_claims.iss) .. "\n" .. tostring(client_claims.sub), "identities"
+            return SUBJECT_PREFIX .. tostring(client_claims.iss) .. "\n" .. tostring(client_claims.sub), "identities"
         end
     end
-    return "a" .. client_network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
+    return CLIENT_IP_PREFIX .. client_network(r.get("binary_remote_addr"), limit.ipv6Prefix), "addresses"
 end
 
 -- Describe a limit in the output of `headgate explain`.
@@ -60,14 +64,14 @@ local function explain(limit, r)
 end
 
 --- Save the values for the RateLimit response headers, which describe the limit with the fewest remaining requests.
-local function save_header_values(r, limit, remaining, seconds)
-    local least = r.limits_left
+local function save_header_values(r, limit, remaining, reset_seconds)
+    local fewest_so_far = r.limits_remaining
     -- If two limits have equally many requests left, report the one that resets later.
-    local wins_tie = remaining == least and seconds > r.limits_reset
-    if not least or remaining < least or wins_tie then
+    local wins_tie = remaining == fewest_so_far and reset_seconds > r.limits_reset
+    if not fewest_so_far or remaining < fewest_so_far or wins_tie then
         r.limits_max = limit.requests
-        r.limits_left = remaining
-        r.limits_reset = seconds
+        r.limits_remaining = remaining
+        r.limits_reset = reset_seconds
     end
 end
 
@@ -75,8 +79,8 @@ function _M.new(pdk)
     local ngx = ngx
     local rates, quotas = rate.new(pdk), quota.new(pdk)
 
-    --- Count a request against limits[n] and all later limits. If any of them rejects it, all counts are undone: each level of
-    -- the recursion counts against one limit, and gives that count back if a deeper level rejects the request.
+    --- Count a request against limits[n] and all later limits. A rejected request must not use up any limit. For example, if the first
+    -- limit admits the request and the second rejects it, the call for the first limit gives its count back.
     -- @treturn number|nil the seconds for Retry-After if the request is rejected
     local function count_request(limits, n, r)
         local limit = limits[n]
@@ -89,25 +93,24 @@ function _M.new(pdk)
         elseif r.explaining then -- a dry run has no claims, and counts nothing
             explain(limit, r)
             return count_request(limits, n + 1, r)
-        elseif limit.claims_match and not limit.claims_match(client_claims) then
+        elseif limit.claims_match and not limit.claims_match(client_claims) then -- the limit is for other clients
             return count_request(limits, n + 1, r)
         end
-        local client, kind = client_key(limit, r, client_claims)
+        local client, counter_kind = client_key(limit, r, client_claims)
         local key = ngx.md5_bin(limit.counters .. client)
-        -- `remaining` is false if the request exceeds the limit. `seconds` is the time until the limit resets.
-        local remaining, seconds = limit.limiter.take(limit, key, kind)
-        if not remaining then
+        local remaining, reset_seconds = limit.limiter.take(limit, key, counter_kind)
+        if not remaining then -- the request exceeds the limit
             limit.count_rejection()
             r.limits_max = limit.requests
-            r.limits_left = 0
-            r.limits_reset = max(1, seconds)
+            r.limits_remaining = 0
+            r.limits_reset = max(1, reset_seconds)
             return r.limits_reset
         end
         local retry_after = count_request(limits, n + 1, r)
         if retry_after then
-            limit.limiter.give_back(limit, key, kind)
+            limit.limiter.give_back(limit, key, counter_kind)
         else
-            save_header_values(r, limit, remaining, seconds)
+            save_header_values(r, limit, remaining, reset_seconds)
         end
         return retry_after
     end
@@ -125,20 +128,21 @@ function _M.new(pdk)
     --   claims_match     tests a client's claims against limit.claims, if that is set
     --   read_claim       returns the value of the claim that limit.by names, unless that is "address" or "sub"
     function hooks.build(conf, route)
-        conf.by_address, conf.by_identity = {}, {}
+        conf.limits_before_auth, conf.limits_after_auth = {}, {}
         for _, limit in ipairs(conf.list) do
-            limit.limiter = rate.SECONDS[limit.per] and rates or quotas -- rate.SECONDS has only "second" and "minute"
+            local is_rate = rate.SECONDS[limit.per] ~= nil -- rate.SECONDS has only the keys "second" and "minute"
+            limit.limiter = is_rate and rates or quotas
             limit.namespace = limit.policy:match("^[^/]*")
-            limit.store = pdk.store("rates", limit.namespace)
+            limit.store = pdk.store("rates", limit.namespace) -- shared memory; a quota uses it only if its file fails
             limit.count_rejection = pdk.counter("limited_total", limit.by, limit.per, limit.policy)
             limit.claims_match = limit.claims and claims.matcher(limit.claims, route)
             if limit.by ~= "address" and limit.by ~= "sub" then
                 limit.read_claim = claims.reader(limit.by, route)
             end
             limit.needs_claims = limit.claims_match or limit.by ~= "address"
-            -- Check rates before quotas, so that a flood is rejected before it reaches the quota files.
-            local list = limit.needs_claims and conf.by_identity or conf.by_address
-            if limit.limiter == rates then
+            local list = limit.needs_claims and conf.limits_after_auth or conf.limits_before_auth
+            -- Put rates before quotas, so that a flood is rejected before it reaches the quota files.
+            if is_rate then
                 table.insert(list, 1, limit)
             else
                 table.insert(list, limit)
@@ -147,18 +151,18 @@ function _M.new(pdk)
     end
 
     function hooks.limit(conf, r)
-        return enforce(conf.by_address, r)
+        return enforce(conf.limits_before_auth, r)
     end
 
     function hooks.access(conf, r)
-        return enforce(conf.by_identity, r)
+        return enforce(conf.limits_after_auth, r)
     end
 
     function hooks.header(_, r)
-        if r.limits_left then
+        if r.limits_remaining then
             local header = ngx.header
             header["RateLimit-Limit"] = r.limits_max
-            header["RateLimit-Remaining"] = r.limits_left
+            header["RateLimit-Remaining"] = r.limits_remaining
             header["RateLimit-Reset"] = r.limits_reset
         end
     end

@@ -2,8 +2,7 @@
 -- survive a restart. With limit.group, the gateway hosts of a group exchange their counts and enforce the quota together.
 -- For example, with 1,000 requests per day, of which the other hosts have counted 700, this host admits a client until it has counted 300.
 --
--- In this file, `limit` is one limit of a policy, with the fields `requests` and `per`. `key` identifies a client's counter, and `quota`
--- is the result of current_period().
+-- In this file, `limit` is one limit of a policy, such as { requests = 1000, per = "day" }, and `key` identifies a client's counter.
 local ceil, floor = math.ceil, math.floor
 
 local _M = {}
@@ -26,83 +25,88 @@ end
 function _M.new(pdk)
     local ngx = ngx
     local files = pdk.builtin.quota_files -- nil if the proxy has no state directory
-    local group = files and pdk.group -- nil on a single host
+    local group = files and pdk.group -- exchanges counts with the other gateway hosts; nil on a single host
     local next_log_time = 0
     local self = {}
 
-    --- Return the state of a limit for the current period:
-    --   file         the name of the file with the counts
-    --   since, ends  when this state was computed, and when the period ends
-    --   evicted()    increments the metric of evicted counts
-    --   requests     how many requests this host may count for the current client; change_count() sets it
+    --- Return the description of a limit's current period, in the form that files:add takes.
     -- @tparam string kind "addresses" or "identities". They use separate files, because an attacker with many IP addresses must not
     -- evict the counts of authenticated clients.
     local function current_period(limit, kind, now)
-        -- The period is cached in the limit. Compute it again when it has ended, or when the clock was set back.
-        local quota = limit[kind]
-        if not quota or now >= quota.ends or now < quota.since then
-            local name = assert(limit.namespace:match("^[%w-]+$"), "not a namespace") -- it becomes a file name
-            quota = {
-                file = name .. "." .. kind, since = now, ends = _M.end_of(limit.per, now),
-                evicted = pdk.counter("quota_evictions_total", name),
+        -- The period is cached in limit.addresses or limit.identities. Compute it again when it has ended, or the clock was set back.
+        local period = limit[kind]
+        if not period or now >= period.ends or now < period.computed_at then
+            local namespace = assert(limit.namespace:match("^[%w-]+$"), "not a namespace") -- it becomes a file name
+            period = {
+                file = namespace .. "." .. kind,
+                computed_at = now,
+                ends = _M.end_of(limit.per, now),
+                increment_eviction_metric = pdk.counter("quota_evictions_total", namespace),
             }
-            limit[kind] = quota
+            limit[kind] = period
         end
-        return quota
+        return period
     end
 
-    local count_error = pdk.counter("quota_errors_total") -- a function that increments the metric
+    local increment_error_metric = pdk.counter("quota_errors_total")
 
-    --- While the file cannot be used, count in shared memory, on top of the `stored` count. Return the total before the change. If the
-    -- memory is full too, report the quota as used up.
-    local function add_in_memory(store, quota, key, change, stored, now)
-        key = key .. quota.ends -- each period has its own counter
-        local count = store:incr(key, change, 0, quota.ends - now + 1) -- a new counter starts at 0, and expires after the period
-        if not count then
-            return quota.requests
+    --- Take the place of files:add while the file cannot be used. For example, if the file had reached 40 when it became unwritable,
+    -- and 5 requests have come since, then the counter in shared memory is 5, and this host's count is 45.
+    -- @treturn number this host's count before the change
+    local function add_in_memory(store, period, key, change, count_in_file, now)
+        local max_count = period.requests
+        local memory_key = key .. period.ends -- each period has its own counter
+        local ttl = period.ends - now + 1
+        local count_in_memory = store:incr(memory_key, change, 0, ttl) -- a new counter starts at 0
+        if not count_in_memory then
+            return max_count -- the memory is full, so fail closed and report the quota as used up
         end
-        local exceeds_quota = change > 0 and stored + count > quota.requests
-        if count < 0 or exceeds_quota then
-            store:incr(key, -change) -- undo the change
+        local new_count = count_in_file + count_in_memory
+        local exceeds_quota = change > 0 and new_count > max_count
+        if count_in_memory < 0 or exceeds_quota then
+            store:incr(memory_key, -change) -- undo the change
         end
-        return stored + count - change
+        return new_count - change
     end
 
     -- Add `change` (1 or -1) to a client's count. Return the count of all hosts before the change, and the seconds until the period ends.
     local function change_count(limit, key, kind, change)
         local now = ngx.now()
-        local quota = current_period(limit, kind, now)
-        -- These initial values remain only if there are no files.
-        local count = 0
-        local err = "the proxy has no state directory"
-        local evicted = false
-        -- This host may use only the part of the quota that the other hosts have not used. files:add never counts past quota.requests.
-        local on_other_hosts = 0
-        local group_key = limit.group and group and group.quotas:key(key, quota.ends)
+        local period = current_period(limit, kind, now)
+
+        local other_hosts_count = 0
+        local group_key = limit.group and group and group.quotas:key(key, period.ends) -- the counter's name in messages between hosts
         if group_key then
-            on_other_hosts = group.quotas:others(quota.file, group_key, quota.ends, now) or 0
+            other_hosts_count = group.quotas:others(period.file, group_key, period.ends, now) or 0
         end
-        quota.requests = limit.requests - on_other_hosts
+        -- This host may use only the part of the quota that the other hosts have not used. files:add and add_in_memory read that
+        -- maximum from period.requests. It differs between clients, so it is set anew for each call.
+        period.requests = limit.requests - other_hosts_count
+
+        local previous_count, err, has_evicted
         if files then
-            count, err, evicted = files:add(quota, key, change, now)
+            previous_count, err, has_evicted = files:add(period, key, change, now)
+        else
+            previous_count, err = 0, "the proxy has no state directory"
         end
-        if evicted then -- the file was full, and another client's count was dropped
-            quota.evicted()
+        if has_evicted then -- the file was full, and another client's count was dropped
+            period.increment_eviction_metric()
         end
         if err then
-            count_error()
+            increment_error_metric()
             if pdk.now() >= next_log_time then
                 next_log_time = pdk.now() + LOG_SECONDS
                 ngx.log(ngx.ERR, "quotas are counted in memory, and a restart forgets that: ", err)
             end
-            count = add_in_memory(limit.store, quota, key, change, count, now)
+            previous_count = add_in_memory(limit.store, period, key, change, previous_count, now)
         end
-        -- Send this host's new count to the other hosts, unless the request was rejected and so changed nothing.
-        local count_changed = change < 0 or count < quota.requests
-        if group_key and count_changed then
-            group:quota(quota.file, group_key, count + change, quota.ends)
+
+        -- Send this host's new count to the other hosts. A rejected request has not changed the count.
+        local was_rejected = change > 0 and previous_count >= period.requests
+        if group_key and not was_rejected then
+            group:quota(period.file, group_key, previous_count + change, period.ends)
         end
-        return count + on_other_hosts, ceil(quota.ends - now)
+        return previous_count + other_hosts_count, ceil(period.ends - now)
     end
 
     -- Count a request. Return the remaining requests, or false if the quota is used up; and the seconds until the quota resets.

@@ -15,9 +15,11 @@ local stores = require "spec.support.stores"
 local tasks = require "headgate.filter.plugins.tasks"
 local view = require "headgate.filter.plugins.view"
 
--- Plugins are user-written Lua hooks that run in a sandbox. budget.run(false, f) calls f with a CPU budget, which a debug hook enforces.
--- The first argument of budget.run says whether f is free of loops, and therefore needs no budget.
--- load_plugin compiles a plugin under the file name p.lua. It returns the hooks, or nil and an error.
+-- Plugins are user-written Lua hooks that run in a sandbox. budget.run calls a hook with a CPU budget, which a debug hook enforces.
+-- These are the values for its first argument. Code without loops needs no budget.
+local MAY_LOOP, LOOP_FREE = false, true
+
+-- Compile a plugin under the file name p.lua. Return its hooks, or nil and an error.
 local function load_plugin(source, hooks)
     return code.load({ name = "p", source = source, hooks = hooks or { "access" } })
 end
@@ -25,7 +27,7 @@ end
 --- Run Lua code as a plugin's access hook, and return its error or nil. The code is on line 2 of p.lua.
 local function failure_of(text)
     local plugin = assert(load_plugin("return { access = function()\n" .. text .. "\nend }"))
-    local ok, why = budget.run(false, plugin.access)
+    local ok, why = budget.run(MAY_LOOP, plugin.access)
     assert.is_nil(debug.gethook())
     if ok then
         return nil
@@ -125,7 +127,7 @@ describe("plugins", function()
     it("remove the debug hook while they wait", function()
         local hook_meanwhile = "not run"
         local plugin = assert(load_plugin("return { access = function(wait) wait() while 1 do end end }"))
-        local _, why = budget.run(false, plugin.access, function()
+        local _, why = budget.run(MAY_LOOP, plugin.access, function()
             budget.wait({}, function() hook_meanwhile = debug.gethook() end)
         end)
         assert.is_nil(hook_meanwhile)
@@ -133,20 +135,26 @@ describe("plugins", function()
     end)
 
     describe("on a route", function()
-        -- Send a request for /a/b through a plugin whose access hook is `text`; nil means that its code is missing. The plugin may
-        -- call the URL named "url". In the result, `backend` is "main" if the request was forwarded, `sent` has its headers, and
-        -- `calls` has the plugin's HTTP calls. `entry` adds settings of the plugin's policy, such as { optional = true }.
-        local function send_request(text, entry, options)
+        -- Send a request for /a/b through a plugin. The plugin's configuration is { name = "X-A" }, and it may call one URL, whose name
+        -- is "url".
+        -- @tparam string|nil hook_source the body of the plugin's access hook; nil means that the plugin's code is missing
+        -- @tparam table|nil entry settings of the plugin in its policy, such as { optional = true }
+        -- @tparam table|nil options `var` sets nginx variables, and `requests` is the number of requests to send
+        -- @treturn table
+        --   backend: "main" if the request was forwarded
+        --   sent: the request headers for the backend
+        --   status: the status of the response
+        --   calls: the plugin's HTTP calls
+        local function send_request(hook_source, entry, options)
             entry, options = entry or {}, options or {}
             entry.policy = "n/p"
             entry.name = "p"
             entry.hooks = { "access" }
-            -- These are names in options.objects: the plugin's code, and its configuration.
+            -- The daemon pushes a plugin's code and its configuration as separate objects, and the entry refers to them by name.
             entry.code = "code"
             entry.use = "use"
             options.objects = {
-                code = text and assert(load_plugin("return { access = function(r, config) " .. text
-                    .. " end }")),
+                code = hook_source and assert(load_plugin("return { access = function(r, config) " .. hook_source .. " end }")),
                 use = { config = cjson.decode('{"name": "X-A"}'), endpoints = {
                     url = { to = { upstream = "up" }, host = "h", target = "/base/?k=1" },
                 } },
@@ -165,15 +173,26 @@ describe("plugins", function()
         end)
 
         it("fail the request, unless they are optional or it is exempt", function()
-            -- Each text raises an error or misuses the API, for example with a forbidden header, a misspelled field or an oversized value.
             for _, text in ipairs({
-                "error('x')", "r:set_header('Content-Length', 1)", "r:set_header('a b', 1)",
-                "r:set_header('X-A', {})", "r:set_status(200)", "r.header('a')", "r.path = '/'",
-                "local _ = r.paht", "r:set_path('/a/../admin')", "r:call('http://other.test')",
-                "r:call('url', { path = '/%2e%2e/admin' })", "r:call('url', { header = {} })",
-                "while true do pcall(r.call, r, 'url') end", "r:respond(99)",
-                "r:set_body({})", "r:set_shared('a', {}, 1)", "r:set_shared('a', 1)",
-                "r:set_shared('a', ('x'):rep(3901), 1)", "r:each_line('url', nil, type)",
+                "error('x')",
+                "r:set_header('Content-Length', 1)", -- only the gateway may set this header
+                "r:set_header('a b', 1)",
+                "r:set_header('X-A', {})",
+                "r:set_status(200)", -- there is no response yet
+                "r.header('a')", -- a dot instead of a colon
+                "r.path = '/'", -- fields are read-only
+                "local _ = r.paht",
+                "r:set_path('/a/../admin')",
+                "r:call('http://other.test')", -- not a configured URL
+                "r:call('url', { path = '/%2e%2e/admin' })",
+                "r:call('url', { header = {} })", -- the option is called `headers`
+                "while true do pcall(r.call, r, 'url') end",
+                "r:respond(99)",
+                "r:set_body({})",
+                "r:set_shared('a', {}, 1)",
+                "r:set_shared('a', 1)", -- the TTL is missing
+                "r:set_shared('a', ('x'):rep(3901), 1)", -- the value is too long
+                "r:each_line('url', nil, type)", -- only for background tasks
                 "net.contains('10.0.0.0/33', r.client)",
             }) do
                 local result = send_request(text)
@@ -186,14 +205,16 @@ describe("plugins", function()
         end)
 
         it("cannot read a request object that they saved from an earlier request", function()
+            -- The first request saves its object in the configuration. The second request reads that object, which must fail.
             local source = "if config.kept then r:set_header('X-A', config.kept.path) end "
                 .. "config.kept = r"
             assert.equal(500, send_request(source, nil, { requests = 2 }).status)
 
-            -- A request object works only while state.hook is set. So it must be cleared while the plugin waits and other requests run.
+            -- The same must hold if the first request is still waiting, for example for an HTTP call. A request object works only while
+            -- its state names a running hook, so budget.wait must clear that name during the wait.
             local state = { hook = "access" }
             local hook_while_waiting
-            budget.run(true, budget.wait, state, function() hook_while_waiting = state.hook end)
+            budget.run(LOOP_FREE, budget.wait, state, function() hook_while_waiting = state.hook end)
             assert.is_false(hook_while_waiting)
             assert.equal("access", state.hook)
         end)
@@ -247,6 +268,7 @@ describe("plugins", function()
                     path = "/" .. s, query = s, headers = { A = s } })]]):format(
                     table.concat(bytes)))
                 local head = table.concat(result.calls[1].head)
+                -- The random bytes must add no space to the request line, and no line to the headers.
                 assert.matches("^GET%S+ /base/%S+%?k=1&%S+ HTTP/1.1\r\nHost: h\r\na: [^\r\n]+\r\n$",
                     head)
             end
@@ -305,7 +327,7 @@ describe("lossless JSON of plugins", function()
 end)
 
 describe("the splitters of plugins", function()
-    --- Feed a text in pieces of one size.
+    --- A splitter cuts a streamed response into lines or JSON items. Feed a text to a new splitter, in pieces of `size` bytes.
     -- @return the items, or the error
     local function split(new_splitter, text, size)
         local items = {}
@@ -352,16 +374,23 @@ end)
 
 describe("networks of plugins", function()
     it("contain the addresses of their prefix and family", function()
-        -- Each case is { network or list, address, true if it matches }.
         for _, case in ipairs({
-            { "192.0.2.77/25", "192.0.2.127", true }, { "192.0.2.0/25", "192.0.2.128", false },
-            { "192.0.2.1", "::ffff:192.0.2.1", true }, { "::ffff:10.0.0.0/104", "10.9.9.9", true },
-            { "2001:db8::/33", "2001:DB8:7fff::", true }, { "2001:db8::/33", "2001:db8:8000::" },
-            { "0.0.0.0/0", "1.2.3.4", true }, { "0.0.0.0/0", "::1" }, { "::/0", "1.2.3.4" },
-            { { "10.0.0.0/8", "::1" }, "::1", true }, { {}, "::1" }, { "0.0.0.0/0", "1.2.3" },
-            { "0.0.0.0/0", "1.2.3.4\0" }, { "0.0.0.0/0", nil },
+            { network = "192.0.2.77/25", address = "192.0.2.127", matches = true },
+            { network = "192.0.2.0/25", address = "192.0.2.128", matches = false },
+            { network = "192.0.2.1", address = "::ffff:192.0.2.1", matches = true },
+            { network = "::ffff:10.0.0.0/104", address = "10.9.9.9", matches = true },
+            { network = "2001:db8::/33", address = "2001:DB8:7fff::", matches = true },
+            { network = "2001:db8::/33", address = "2001:db8:8000::", matches = false },
+            { network = "0.0.0.0/0", address = "1.2.3.4", matches = true },
+            { network = "0.0.0.0/0", address = "::1", matches = false },
+            { network = "::/0", address = "1.2.3.4", matches = false },
+            { network = { "10.0.0.0/8", "::1" }, address = "::1", matches = true },
+            { network = {}, address = "::1", matches = false },
+            { network = "0.0.0.0/0", address = "1.2.3", matches = false },
+            { network = "0.0.0.0/0", address = "1.2.3.4\0", matches = false },
+            { network = "0.0.0.0/0", address = nil, matches = false },
         }) do
-            assert.equal(case[3] or false, networks.contains(case[1], case[2]), case[2])
+            assert.equal(case.matches, networks.contains(case.network, case.address), case.address)
         end
         for _, text in ipairs({ "", "/8", "10.0.0.0/", "10.0.0.0/33", "10.0.0.0/8/8", "a.test" }) do
             assert.is_nil((networks.parse_network(text)), text)
@@ -375,7 +404,7 @@ describe("shared values of plugins", function()
     local now, all_stores
 
     --- Open the shared values of a policy, as a new worker would.
-    local function worker(policy)
+    local function open_shared(policy)
         local pdk = {
             sign = function(text) return crypto.digest("sha256", text) end,
             store = function(kind, owner) return all_stores:open(kind, owner) end,
@@ -383,30 +412,30 @@ describe("shared values of plugins", function()
         return shared.new(pdk, { policy = policy or "a/p", title = policy or "a/p" })
     end
 
-    local function match(reader, address)
+    local function find_ban(reader, address)
         return reader:match_network("bans", networks.parse_address(address))
     end
 
     before_each(function()
         now = 0
         all_stores = stores.new({ now = function() return now end, kinds = {
-            { name = "plugins", capacity = 1000, when_full = "evict" },
-            { name = "texts", capacity = 400, when_full = "refuse" },
+            { name = "plugins", capacity = 1000, when_full = "evict" }, -- for numbers, booleans and short texts
+            { name = "texts", capacity = 400, when_full = "refuse" }, -- for long texts
         } })
     end)
 
     it("reach the other workers of the same policy, until they expire", function()
         for _, value in ipairs({ false, 7, "short", ("long"):rep(99), "short again" }) do
-            assert.is_true(worker():set("key", value, 10))
-            assert.equal(value, worker():get("key"))
+            assert.is_true(open_shared():set("key", value, 10))
+            assert.equal(value, open_shared():get("key"))
         end
-        assert.is_nil(worker("a/other"):get("key"))
+        assert.is_nil(open_shared("a/other"):get("key"))
         now = 10
-        assert.is_nil(worker():get("key"))
+        assert.is_nil(open_shared():get("key"))
     end)
 
     it("count long texts against their own small capacity", function()
-        local writer = worker()
+        local writer = open_shared()
         local stored = 0
         local text = ("x"):rep(21) -- up to 20 bytes count as short
         -- Each key first gets a number, so the text must also move it to the other store.
@@ -414,39 +443,39 @@ describe("shared values of plugins", function()
             stored = stored + 1
         end
         assert.equal(320, stored) -- one namespace may use 80% of the capacity of 400
-        assert.is_true(worker("b/p"):set("key", text, 10))
+        assert.is_true(open_shared("b/p"):set("key", text, 10))
     end)
 
     it("match the smallest network, also one of a length that is new to the reader", function()
-        local writer, reader = worker(), worker()
-        assert.is_nil(match(reader, "10.1.2.3"))
+        local writer, reader = open_shared(), open_shared()
+        assert.is_nil(find_ban(reader, "10.1.2.3"))
         for _, network in ipairs({ "0.0.0.0/0", "10.0.0.0/9", "10.1.2.99/24", "10.1.2.3" }) do
             assert.is_true(writer:set_network("bans", network, network, 10))
-            assert.equal(network, match(reader, "10.1.2.3"))
+            assert.equal(network, find_ban(reader, "10.1.2.3"))
         end
-        assert.equal("10.0.0.0/9", match(reader, "10.127.0.0"))
-        assert.is_nil(match(reader, "::1"))
+        assert.equal("10.0.0.0/9", find_ban(reader, "10.127.0.0"))
+        assert.is_nil(find_ban(reader, "::1"))
         assert.is_nil(reader:match_network("other", networks.parse_address("10.1.2.3")))
         writer:set_network("bans", "10.1.2.3/32", nil)
-        assert.equal("10.1.2.99/24", match(reader, "10.1.2.3"))
+        assert.equal("10.1.2.99/24", find_ban(reader, "10.1.2.3"))
         assert.equal("10.1.2.99/24", reader:get_network("bans", "10.1.2.0/24"))
         assert.is_nil(reader:get_network("bans", "10.1.2.3"))
         now = 10
-        assert.is_nil(match(reader, "10.1.2.3"))
+        assert.is_nil(find_ban(reader, "10.1.2.3"))
     end)
 
     it("keep a long ban during a flood of short ones", function()
-        local writer = worker()
+        local writer = open_shared()
         writer:set_network("bans", "2001:db8::/32", "long", 3600)
         for i = 1, 3000 do
             writer:set_network("bans", ("::%x"):format(i), "short", 10)
         end
-        assert.equal("long", match(worker(), "2001:db8::1"))
+        assert.equal("long", find_ban(open_shared(), "2001:db8::1"))
     end)
 end)
 
 -- A task is a plugin hook that runs periodically in the background. It runs again after 60 s by default, and after 10 s if it has failed.
--- A running task holds a lease of 10 s, which its worker keeps renewing.
+-- While a task runs, its worker keeps renewing a lease of 10 s in shared memory, so that no other worker starts the same task.
 describe("tasks of plugins", function()
     local now, worker_id, exiting -- the clock in seconds, and the state of the fake worker
     local store -- shared by all workers
@@ -458,7 +487,8 @@ describe("tasks of plugins", function()
     -- Simulate a new worker, and return its scheduler function ("tick"). Each run of a task appends to `runs`.
     local function new_worker()
         local pdk = {
-            now = function() return now end, background = function() return {} end,
+            now = function() return now end,
+            background = function() return {} end,
             report_tasks = function(failures) reported = failures end,
             -- Like the real PDK, decode an object and build it once for each version of its JSON.
             setting = function(build)
@@ -473,6 +503,7 @@ describe("tasks of plugins", function()
         pdk.later = _G.ngx.timer.at
         return tasks.new(pdk, {
             prepare = function(entry) entry.title, entry.store = entry.policy, store end,
+            -- The scheduler expects the compiled plugin in entry.loaded, and its configuration in entry.used.
             load = function(entry)
                 entry.loaded = assert(load_plugin("return { task = function(t, config) "
                     .. "table.insert(config.runs, 1) " .. entry.code .. " end }", { "task" }))
@@ -499,15 +530,19 @@ describe("tasks of plugins", function()
         end
     end
 
-    --- Advance the clock, and call `tick` once a second.
-    -- @tparam function|nil each_second pass finish_timers to run the started tasks; otherwise they stay in `timers` and count as running
-    local function advance(seconds, tick, each_second)
+    --- Advance the clock, and call the scheduler once a second. The tasks that it starts stay in `timers`, so they count as running.
+    local function advance(seconds, tick)
         for _ = 1, seconds do
             tick()
             now = now + 1
-            if each_second then
-                each_second()
-            end
+        end
+    end
+
+    --- Like advance, but run each started task to its end one second later.
+    local function advance_and_run_tasks(seconds, tick)
+        for _ = 1, seconds do
+            advance(1, tick)
+            finish_timers()
         end
     end
 
@@ -532,13 +567,14 @@ describe("tasks of plugins", function()
     it("run in one worker, as often as they ask, also across a reload", function()
         set_tasks({ policy = "a/p", code = "return 20" }) -- a task returns the seconds until its next run
         worker_id = 1 -- only worker 0 runs tasks
-        advance(5, new_worker(), finish_timers)
+        advance_and_run_tasks(5, new_worker())
         assert.equal(0, #runs)
         worker_id = 0
-        advance(10, new_worker(), finish_timers)
-        advance(10, new_worker(), finish_timers)
+        -- Each new worker stands for a reload. The task runs once at the start, and must not run again until 20 s have passed.
+        advance_and_run_tasks(10, new_worker())
+        advance_and_run_tasks(10, new_worker())
         assert.equal(1, #runs)
-        advance(2, new_worker(), finish_timers)
+        advance_and_run_tasks(2, new_worker())
         assert.equal(2, #runs)
     end)
 
@@ -549,8 +585,8 @@ describe("tasks of plugins", function()
         }) do
             runs = {}
             set_tasks({ policy = "a/p", code = text })
-            advance(12, new_worker(), finish_timers)
-            assert.equal(2, #runs)
+            advance_and_run_tasks(12, new_worker())
+            assert.equal(2, #runs) -- the first run, and the retry after 10 s
             assert.matches("^a/p has failed: task: .*" .. why, logged[#logged])
         end
     end)
@@ -559,11 +595,11 @@ describe("tasks of plugins", function()
         local tick = new_worker()
         -- Only the second run succeeds. It comes 10 s after the first, and the third follows 5 s later.
         set_tasks({ policy = "a/p", code = "if #config.runs ~= 2 then error('down') end return 5" })
-        advance(2, tick, finish_timers)
+        advance_and_run_tasks(2, tick)
         assert.matches("down", reported["a/p"])
-        advance(12, tick, finish_timers)
+        advance_and_run_tasks(12, tick)
         assert.is_nil(reported)
-        advance(6, tick, finish_timers)
+        advance_and_run_tasks(6, tick)
         assert.matches("down", reported["a/p"])
         set_tasks()
         advance(1, tick)
@@ -576,10 +612,10 @@ describe("tasks of plugins", function()
         advance(100, tick)
         set_tasks({ policy = "a/p", code = "return 5" })
         advance(5, tick)
-        assert.equal(1, #timers)
+        assert.equal(1, #timers) -- the old version is still running
         finish_timers()
         advance(1, tick)
-        assert.equal(1, #timers)
+        assert.equal(1, #timers) -- this is the new version
     end)
 
     it("go on after their worker has died or retired", function()
@@ -588,7 +624,7 @@ describe("tasks of plugins", function()
         timers = {} -- the worker dies while its task runs
         local successor = new_worker()
         advance(5, successor)
-        assert.equal(0, #timers) -- the successor first waits for the dead worker
+        assert.equal(0, #timers) -- the dead worker's lease has not expired yet
         advance(5, successor)
         assert.equal(1, #timers)
         -- A worker that exits properly lets its successor start at once.

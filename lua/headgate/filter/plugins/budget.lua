@@ -16,13 +16,13 @@ local MAX_SECONDS = 0.1
 
 --- The chunk name of a plugin begins with this character, and the names of headgate's own files begin with "@". This identifies a
 -- plugin's stack frames.
-_M.MARK = "="
+_M.PLUGIN_CHUNK_PREFIX = "="
 
 local Stop = {} -- the metatable of errors that plugins cannot catch
 -- How often the debug hook has fired for the running plugin.
 local ticks = 0
 -- The CPU clock at the start of the time limit. It stays nil until the first tick, so that a short run never reads the clock.
-local began = nil
+local cpu_start = nil
 
 --- Abort the running plugin function. The plugin's pcall cannot catch this.
 -- @tparam string|nil why the error message, or nil for a normal stop
@@ -30,10 +30,10 @@ function _M.stop(why)
     error(setmetatable({ why = why }, Stop))
 end
 
---- Raise an error that points to the calling line of the plugin.
+--- Raise an error that points to the calling line of the plugin, which is the innermost stack frame with the plugin's code.
 function _M.blame(why)
     local level = 2
-    while getinfo(level, "S") and getinfo(level, "S").source:sub(1, 1) ~= _M.MARK do
+    while getinfo(level, "S") and getinfo(level, "S").source:sub(1, 1) ~= _M.PLUGIN_CHUNK_PREFIX do
         level = level + 1
     end
     error(why, level)
@@ -42,21 +42,22 @@ end
 -- The debug hook. It runs every TICK_INSTRUCTIONS instructions, and stops the plugin once the budget is used up.
 local function tick()
     ticks = ticks + 1
-    began = began or clock()
-    if ticks <= MAX_TICKS and clock() - began <= MAX_SECONDS then
+    cpu_start = cpu_start or clock()
+    if ticks <= MAX_TICKS and clock() - cpu_start <= MAX_SECONDS then
         return
     end
     local frame = getinfo(2, "Sl") -- the function that the hook has interrupted
-    if frame.source:sub(1, 1) == _M.MARK then
+    if frame.source:sub(1, 1) == _M.PLUGIN_CHUNK_PREFIX then
         _M.stop(("%s:%d: it runs too long; is this an endless loop?"):format(frame.short_src,
             frame.currentline))
     end
-    -- Do not abort headgate's own code halfway. Check after every instruction until the plugin's code runs again.
+    -- The budget is used up, but the plugin has called one of headgate's functions, such as r:set_header. Aborting that function could
+    -- leave its work half done. So run this hook after every instruction from now on, and stop as soon as the plugin's code runs again.
     sethook(tick, "", 1)
 end
 
---- Report whether a plugin must not catch an error. This includes stack overflows: on a full stack, tick() fails before it counts, so a
--- plugin that caught them could run forever.
+--- Report whether a plugin must not catch an error. This includes stack overflows. When the stack is full, Lua has no room to call
+-- tick(), so nothing is counted. A plugin that caught the overflow in a loop could therefore run forever.
 local function is_uncatchable(err)
     if getmetatable(err) == Stop then
         return true
@@ -80,6 +81,7 @@ end
 --- Report whether the plugin can yield. Lua cannot yield across a C function other than pcall, for example from a callback of
 -- string.gsub. This must be checked in advance, because nginx would try to resume the plugin even after the yield has failed.
 local function may_yield()
+    -- Inspect all stack frames between this function and _M.run, which has started the plugin.
     local level = 2
     local frame = getinfo(level, "fS")
     while frame and frame.func ~= _M.run do
@@ -92,18 +94,19 @@ local function may_yield()
     return true
 end
 
---- Call a function that may yield. The debug hook is removed meanwhile, because it applies to the whole worker and would abort other
--- requests.
--- @tparam table state the plugin's state for this request. state.hook, the name of the running plugin function, is cleared during the
--- wait, so that no other request can use this request's API object.
+--- Call a function that may yield, such as an HTTP call. The worker serves other requests during the wait, which has two consequences:
+--   - The debug hook applies to the whole worker, so it must be removed, or it would count the instructions of those requests.
+--   - The plugin may have saved this request's API object in a variable, and could use it from another request. The object works only
+--     while state.hook names the running plugin function, such as "access". So that name is cleared.
+-- @tparam table state the plugin's state for this request
 -- @return the first two results of f
 function _M.wait(state, f, ...)
     if not may_yield() then
         _M.blame("it cannot wait within a function of the library, such as string.gsub")
     end
-    -- Save the tick count, because other requests' plugins overwrite it during the wait. A plugin that cannot loop has no debug hook.
+    -- A plugin that cannot loop has no debug hook.
     local is_counting = gethook() == tick
-    local saved_ticks = ticks
+    local saved_ticks = ticks -- the plugins of other requests overwrite `ticks` during the wait
     if is_counting then
         sethook()
     end
@@ -113,7 +116,7 @@ function _M.wait(state, f, ...)
     state.hook = plugin_function_name
     if is_counting then
         ticks = saved_ticks
-        began = nil -- the time limit starts again
+        cpu_start = nil -- the time limit starts again
         sethook(tick, "", TICK_INSTRUCTIONS)
     end
     if not ok then
@@ -130,17 +133,17 @@ function _M.uncounted(f, argument)
         return f(argument)
     end
     sethook()
-    began = began or clock()
+    cpu_start = cpu_start or clock()
     local result, err = f(argument)
     sethook(tick, "", TICK_INSTRUCTIONS)
-    if clock() - began > MAX_SECONDS then
+    if clock() - cpu_start > MAX_SECONDS then
         _M.stop("it runs too long; is the JSON too large, or is this an endless loop?")
     end
     return result, err
 end
 
 local function call_with_budget(f, a, b, c, d)
-    ticks, began = 0, nil
+    ticks, cpu_start = 0, nil
     sethook(tick, "", TICK_INSTRUCTIONS)
     local ok, result = pcall(f, a, b, c, d)
     sethook()
@@ -158,12 +161,17 @@ function _M.run(is_loop_free, f, a, b, c, d)
     else
         ok, result = call_with_budget(f, a, b, c, d)
     end
-    if ok or type(result) == "string" then
-        return ok, result
-    elseif getmetatable(result) == Stop then
-        return not result.why, result.why -- a stop without a message is a success
+    if ok then
+        return true, result
     end
-    return false, "it has raised an error that is a " .. type(result)
+    local err = result
+    if type(err) == "string" then
+        return false, err
+    elseif getmetatable(err) == Stop then
+        local is_normal_stop = not err.why -- for example, after r:respond
+        return is_normal_stop, err.why
+    end
+    return false, "it has raised an error that is a " .. type(err)
 end
 
 return _M

@@ -15,8 +15,8 @@ local _M = {}
 -- @treturn[2] string the error, which begins with the file and line if they are known
 function _M.load(definition)
     local file = definition.name .. ".lua"
-    -- budget.MARK tags the plugin's stack frames, "t" forbids precompiled bytecode, and library.new() supplies the restricted globals.
-    local chunk, err = load(definition.source, budget.MARK .. file, "t", library.new())
+    -- The prefix tags the plugin's stack frames, "t" forbids precompiled bytecode, and library.new() supplies the restricted globals.
+    local chunk, err = load(definition.source, budget.PLUGIN_CHUNK_PREFIX .. file, "t", library.new())
     if not chunk then
         return nil, err
     end
