@@ -118,7 +118,7 @@ describe("a control call", function()
             state = { refresh = function() return meta.values.revision or 0 end },
             master_pid = function() return 1 end, nginx_version = "1.22.1",
             retired = function() return options.retired end,
-            siblings = function() return is_worker_alive end,
+            new_liveness_check = function() return is_worker_alive end,
             now = function() return options.now or 0 end,
             ngx = {
                 header = {}, now = function() return 0 end,

@@ -3,8 +3,7 @@
 -- D deletes a pointer, and X drops a body. For example, the dict stores a host as "host/a" = <hash> and "body/<hash>" = <content>,
 -- where "host" is the pointer's kind.
 -- applier:apply_record(op, key, value) applies one record, and applier:apply_records(text) applies a string of encoded records.
--- Both return true, or nil
--- and the kind of error.
+-- Both return true, or nil and an error code.
 local apply = require "headgate.control.apply"
 local fixture = require "spec.support.fixture"
 
