@@ -121,7 +121,7 @@ function _M.new(pdk)
 
     --- @treturn boolean true if nginx should look the request up; false if it bypasses the cache
     local function start_lookup(conf, r, lookup)
-        -- The key is built in three steps: locate adds the URL and returns its hash, complete adds the headers and the user, and
+        -- The key is built in three steps: the first adds the URL and returns its hash, the second adds the headers and the user, and
         -- finish adds the URL's generation, a number that changes with each invalidation.
         local hash = key_builder.locate(r)
         lookup.url = url_key(conf.namespace, hash)

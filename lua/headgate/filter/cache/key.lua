@@ -1,11 +1,11 @@
 --- Builds the response cache key for a request `r`, or decides that the request must bypass the cache. Two requests get the same key
 -- only if the backend would receive equivalent requests from the same user. docs/design/cache.md explains the design.
 --
--- A key has these parts, in this order:
---   the URL                 such as "https\nshop.example.com\n/cart?page=2\n" (locate)
---   the route               a digest of its cache settings and its backend (complete)
---   the variant, if any     headers such as Origin, and a keyed hash of everything that identifies the user (complete)
---   the generation, if any  a number that changes when the URL is invalidated (finish)
+-- A key is built in three steps:
+--   begin_with_url         adds the URL, such as "https\nshop.example.com\n/cart?page=2\n"
+--   add_route_and_variant  adds a digest of the route's cache settings and backend. Then it adds whatever distinguishes requests for
+--                          the same URL (the variant): headers such as Origin, and an HMAC of everything that identifies the user.
+--   finish                 adds the URL's generation, a number that changes when the URL is invalidated
 -- `conf` holds the cache settings of the route's policy, and the fields that prepare() adds.
 local buffer = require "string.buffer"
 local ffi = require "ffi"
@@ -34,29 +34,28 @@ local VOLATILE = set_of [[
     cache-control if-modified-since if-none-match if-range pragma priority range referer
     traceparent tracestate x-request-id
 ]]
--- Each request header has a class. The code compares classes by order.
---   ORDINARY          is not part of the key, unless the policy lists it in keyHeaders
---   KEYED             is part of the key
---   FORWARDED         comes from a trusted proxy, and is hashed into the key
---   CREDENTIAL        is hashed into the key if the user is authenticated, and otherwise bypasses the cache
---   COOKIE            normally bypasses the cache, unless the policy ignores all its cookies
---   RANGE, CONDITION  bypass the cache if both are present
---   FORBIDDEN         always bypasses the cache
---   CLUSTER           bypasses the cache if it selects a cluster for testing
-local ORDINARY, KEYED, FORWARDED, CREDENTIAL, COOKIE = 0, 1, 2, 3, 4
-local RANGE, CONDITION, FORBIDDEN, CLUSTER = 5, 6, 7, 8
+-- The class of a request header says how it affects the cache. A policy can also put an ordinary header, a credential or the cookies
+-- into the key, by listing the header in keyHeaders. The order of the numbers matters, because put_headers() compares them with > and >=.
+local ORDINARY = 0 -- is not part of the key
+local ALWAYS_IN_KEY = 1 -- is part of the key, in plain text
+local FORWARDED = 2 -- comes from a trusted proxy, and is hashed into the key
+local CREDENTIAL = 3 -- is hashed into the key if the user is authenticated, and otherwise bypasses the cache
+local COOKIE = 4 -- normally bypasses the cache, unless the policy ignores all its cookies
+local RANGE, CONDITION = 5, 6 -- bypass the cache if both are present
+local UNCACHEABLE = 7 -- always bypasses the cache
+local CLUSTER_SELECTOR = 8 -- bypasses the cache if a tester uses it to send the request to a particular Kubernetes cluster
 local CLASSES = {
-    origin = KEYED, cookie = COOKIE, range = RANGE, [":authority"] = ORDINARY,
+    origin = ALWAYS_IN_KEY, cookie = COOKIE, range = RANGE, [":authority"] = ORDINARY,
     ["if-none-match"] = CONDITION, ["if-modified-since"] = CONDITION,
-    ["headgate-cluster"] = CLUSTER,
+    ["headgate-cluster"] = CLUSTER_SELECTOR,
 }
 for name in pairs(set_of [[
     if-match if-unmodified-since upgrade x-http-method x-http-method-override x-method-override
     x-original-url x-rewrite-url
 ]]) do
-    CLASSES[name] = FORBIDDEN
+    CLASSES[name] = UNCACHEABLE
 end
--- The proxy overwrites these headers. Where the new value matters, such as the scheme, the key already contains it.
+-- The gateway overwrites these headers. Where the new value matters, such as the scheme, the key already contains it.
 for name in pairs(set_of [[
     content-length x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme
     x-request-id x-scheme
@@ -67,7 +66,7 @@ end
 -- patterns are the exception, because they only carry the client IP.
 local CLIENT_IP_PATTERNS = { "ip$", "%-ipv%d$", "%-for$", "%-for%-original$", "%-addr$", "%-address$" }
 -- A header whose name contains one of these words is treated as a credential.
-local SECRET_WORDS = {
+local CREDENTIAL_WORDS = {
     "auth", "token", "key", "secret", "session", "jwt", "assertion", "signature", "credential",
     "password", "client-cert", "ssl-client", "remote-user", "forwarded-user", "x-user",
 }
@@ -91,10 +90,10 @@ end
 --- Find and cache the class of a header.
 -- @tparam function reserved reports whether a header name is reserved for proxies, such as X-Forwarded-For
 local function classify(name, reserved)
-    -- Many backends treat "_" like "-". The first test that matches decides: a known name, a secret word, or a proxy's header.
+    -- Many backends treat "_" like "-". The first test that matches decides: a known name, a credential word, or a proxy's header.
     local dashed = gsub(name, "_", "-")
     local class = CLASSES[dashed]
-    for _, word in ipairs(SECRET_WORDS) do
+    for _, word in ipairs(CREDENTIAL_WORDS) do
         if not class and find(dashed, word, 1, true) then
             class = CREDENTIAL
         end
@@ -102,7 +101,7 @@ local function classify(name, reserved)
     if not class and reserved(dashed) and not is_client_ip_header(dashed) then
         class = FORWARDED
     end
-    -- Empty the cache after every MAX_CACHED_NAMES names.
+    -- The count wraps around from MAX_CACHED_NAMES to 1, and class_cache then starts afresh.
     class_count = class_count % MAX_CACHED_NAMES + 1
     if class_count == 1 then
         class_cache = {}
@@ -111,54 +110,52 @@ local function classify(name, reserved)
     return class_cache[name]
 end
 
---- Precompute a route's part of the key (conf.route), and these flags:
---   compares     a filter may change headers, so they are compared before and after the filters
---   rewrites     the path or query may be rewritten
---   asks_server  the route uses an external authentication server
---   has_users    the route uses password authentication
--- @tparam function digest ngx.sha1_bin
-function _M.prepare(conf, route, digest)
-    local filters = route.steps
-    conf.keyed = set_of(concat(conf.keyHeaders or EMPTY, " "))
-    conf.credentials = route.credentials or EMPTY -- the headers from which the route's authentication reads tokens
-    conf.ignored = {} -- the exact names in ignoreCookies
-    conf.prefixes = {} -- its patterns, such as "_ga*", without the "*"
+--- Add to `conf` all values that depend only on the route, so that requests need not compute them.
+-- @tparam function sha1 ngx.sha1_bin
+function _M.prepare(conf, route, sha1)
+    local filters = route.steps -- the settings of the route's filters, by filter name
+    conf.key_header_set = set_of(concat(conf.keyHeaders or EMPTY, " "))
+    conf.credential_headers = route.credentials or EMPTY -- the headers from which the route's authentication reads tokens
+    conf.ignored_cookies = {}
+    conf.ignored_cookie_prefixes = {} -- "_ga" for the entry "_ga*"
     for _, name in ipairs(conf.ignoreCookies or EMPTY) do
-        conf.ignored[name] = true
+        conf.ignored_cookies[name] = true
         local prefix = match(name, "^(.*)%*$")
         if prefix then
-            conf.prefixes[#conf.prefixes + 1] = prefix
+            conf.ignored_cookie_prefixes[#conf.ignored_cookie_prefixes + 1] = prefix
         end
     end
     for name in pairs(filters) do
         conf.filters_may_change_request = conf.filters_may_change_request or not NEUTRAL_FILTERS[name]
     end
-    conf.rewrites = conf.filters_may_change_request or route.rewrite ~= nil
+    conf.may_rewrite_url = conf.filters_may_change_request or route.rewrite ~= nil
     local forward_auth = filters.auth and filters.auth.external
-    conf.asks_server = filters.ext_authz or forward_auth
-    conf.has_users = filters.auth and filters.auth.password
-    conf.digest = digest
-    conf.digests = {} -- caches the results of route_digest by backend
-    -- A change to any of these values gives the route new keys. `match` is a hash of the route's match conditions, peerHost is the
-    -- Host header for the backend, and made_by is the kind, namespace and name of the route's object.
-    conf.route = concat({
+    conf.has_external_auth = filters.ext_authz or forward_auth
+    conf.has_password_auth = filters.auth and filters.auth.password
+    conf.sha1 = sha1
+    conf.digests_by_backend = {} -- caches the results of route_digest by backend
+    local match_conditions_hash = conf.match or ""
+    local backend_host_header = route.peerHost or ""
+    local kind_namespace_and_name = concat(route.made_by, "\n")
+    -- A change to any of these values gives the route new keys.
+    conf.route_settings = concat({
         conf.policy, conf.version or 0, conf.ttl or 0, conf.stale or 0, conf.staleIfError or 0,
         concat(conf.keyHeaders or EMPTY, " "), concat(conf.ignoreCookies or EMPTY, " "),
-        conf.match or "", route.peerHost or "", concat(route.made_by, "\n"),
+        match_conditions_hash, backend_host_header, kind_namespace_and_name,
     }, "\n")
 end
 
 --- Shorten the constant part of the key for a route and backend to a digest, because nginx hashes each key three times.
 local function route_digest(conf, backend)
-    conf.digests[backend] = conf.digest(conf.route .. "\n" .. backend):sub(1, DIGEST_BYTES)
-    return conf.digests[backend]
+    conf.digests_by_backend[backend] = conf.sha1(conf.route_settings .. "\n" .. backend):sub(1, DIGEST_BYTES)
+    return conf.digests_by_backend[backend]
 end
 
 -- Report whether the policy ignores every cookie in a Cookie header.
 local function ignores_cookies(conf, line)
     for name in line:gmatch("([^;=%s]+)[^;]*") do -- "a=1; b=2" gives "a" and "b"
-        local ignored = conf.ignored[name]
-        for _, prefix in ipairs(conf.prefixes) do
+        local ignored = conf.ignored_cookies[name]
+        for _, prefix in ipairs(conf.ignored_cookie_prefixes) do
             ignored = ignored or name:sub(1, #prefix) == prefix
         end
         if not ignored then
@@ -177,15 +174,15 @@ local function joined_value(name, values)
     return headers.joined(name, values) or ""
 end
 
---- Append the headers that filters have set or removed. With include_all, also append the client's unchanged headers.
--- `before` and `after` hold the headers by name, as the client sent them and as the filters have left them.
+--- Append the headers that filters have set or removed. With include_all, append all headers, each with its current and its original value.
+-- `sent` and `current` hold the headers by name, as the client sent them and as the filters have left them.
 -- @treturn table the set of the appended header names
-local function put_changes(out, before, after, include_all)
+local function put_changes(out, sent, current, include_all)
     local added, names = {}, {}
-    for _, side in ipairs({ before, after }) do
-        for name in pairs(side) do
+    for _, header_table in ipairs({ sent, current }) do
+        for name in pairs(header_table) do
             if not added[name] and not VOLATILE[name] then
-                if include_all or joined_value(name, before[name]) ~= joined_value(name, after[name]) then
+                if include_all or joined_value(name, sent[name]) ~= joined_value(name, current[name]) then
                     added[name] = true
                     names[#names + 1] = name
                 end
@@ -195,24 +192,23 @@ local function put_changes(out, before, after, include_all)
     table.sort(names)
     for _, name in ipairs(names) do
         put_field(out, name)
-        put_field(out, joined_value(name, after[name]))
-        put_field(out, include_all and joined_value(name, before[name]) or "")
+        put_field(out, joined_value(name, current[name]))
+        put_field(out, include_all and joined_value(name, sent[name]) or "")
     end
     return added
 end
 
---- @tparam table pdk the proxy's services for filters
+--- @tparam table pdk the gateway's services for filters. pdk.get reads an nginx variable, and pdk.sign computes an HMAC.
 -- @tparam function crc32 takes a string.buffer
--- @treturn table the key builder. For each request, call locate, complete and finish in this order. Do not yield in between, because
--- all requests share the buffers.
+-- @treturn table the key builder. Do not yield between the three steps of a key, because all requests share the buffers.
 function _M.new(pdk, crc32)
     local get = pdk.get
-    -- nginx writes the key to disk. Sensitive parts are collected in `secret`, and only their keyed hash is added to the key.
-    local key, secret = buffer.new(), buffer.new()
+    -- nginx writes the key to disk. So sensitive parts are collected in a second buffer, and only its HMAC is added to the key.
+    local key, sensitive = buffer.new(), buffer.new()
     local self = {}
 
     -- Start a new key with the scheme and host. r.append adds an nginx variable to a buffer without creating a Lua string.
-    local function put_origin(r)
+    local function begin_with_scheme_and_host(r)
         key:reset()
         key:put(r:scheme(), "\n")
         r.append(key, "headgate_host", ANY_LENGTH)
@@ -221,78 +217,80 @@ function _M.new(pdk, crc32)
 
     --- Begin the key with the URL. No part of it can hold a line feed.
     -- @treturn number a hash of the URL
-    function self.locate(r)
-        r.append(put_origin(r), "request_uri", ANY_LENGTH)
+    function self.begin_with_url(r)
+        r.append(begin_with_scheme_and_host(r), "request_uri", ANY_LENGTH)
         return crc32(key:put("\n"))
     end
 
-    --- @treturn number the hash that locate() would give for another path and query of this host
+    --- @treturn number the hash that begin_with_url() would give for another path and query of this host
     function self.hash_of(r, target)
-        return crc32(put_origin(r):put(target, "\n"))
+        return crc32(begin_with_scheme_and_host(r):put(target, "\n"))
     end
 
     --- Append the user's identity, and the changes that filters have made to the headers.
     -- @treturn table|nil the set of headers that are now in the key; nil if the request must bypass the cache
-    local function put_user(conf, r, before, external_auth)
-        put_field(secret, r.identity or "") -- identifies the user whom a policy has authenticated
-        local password = conf.has_users and joined_value("authorization", before.authorization) or ""
+    local function put_user(conf, r, sent, external_auth)
+        put_field(sensitive, r.identity or "") -- identifies the user whom a policy has authenticated
+        local password = conf.has_password_auth and joined_value("authorization", sent.authorization) or ""
         if find(password:lower(), "^digest") then -- the header of Digest authentication differs with each request
             return nil
         end
-        put_field(secret, password)
-        put_field(secret, external_auth and get("remote_addr") or "")
-        local after = headers.all(r)
-        -- Comparing headers misses a filter that sets the same value as the client, so also append all headers that filters wrote.
+        put_field(sensitive, password)
+        put_field(sensitive, external_auth and get("remote_addr") or "")
+        local current = headers.all(r)
+        -- Suppose that a filter sets "X-Tenant: a", and the client has sent the same header. put_changes() sees no difference then, but
+        -- the response still belongs to that tenant. So also append each header that a filter has recorded as written.
         for _, name in ipairs(r.cache.written or EMPTY) do
-            put_field(secret, VOLATILE[name] and "" or name .. ":" .. joined_value(name, after[name]))
+            put_field(sensitive, VOLATILE[name] and "" or name .. ":" .. joined_value(name, current[name]))
         end
-        return put_changes(secret, before, after, external_auth)
+        return put_changes(sensitive, sent, current, external_auth)
     end
 
-    --- Append the request headers according to their classes, except for the headers in `covered`.
+    --- Append the request headers according to their classes, except for the set already_in_key.
     -- @treturn boolean false if the request must bypass the cache
-    local function put_headers(conf, r, covered, authenticated, external_auth)
+    local function put_headers(conf, r, already_in_key, authenticated, external_auth)
         local list, n = r.header_list() -- a C array of nginx strings, indexed from 0
-        local ranged, conditional = false, false
+        local has_range, has_condition = false, false
         for i = 0, n - 1 do
             local value = list[i].value
             local name = ffi.string(list[i].key.data, math.min(list[i].key.len, MAX_NAME_BYTES))
-            local keyed = conf.keyed[name] -- listed in the policy's keyHeaders
+            local is_key_header = conf.key_header_set[name]
             local class = CREDENTIAL
-            if not conf.credentials[name] then
+            if not conf.credential_headers[name] then
                 class = class_cache[name] or classify(name, pdk.reserved)
             end
-            local belongs_in_key = keyed or class ~= ORDINARY
-            if class >= FORBIDDEN then -- FORBIDDEN or CLUSTER
+            local belongs_in_key = is_key_header or class ~= ORDINARY
+            if class >= UNCACHEABLE then -- UNCACHEABLE or CLUSTER_SELECTOR
                 -- Requests that test a specific cluster must not share responses with normal requests.
-                if class == FORBIDDEN or keyed or pdk.builtin.tests_cluster() then
+                if class == UNCACHEABLE or is_key_header or pdk.builtin.tests_cluster() then
                     return false
                 end
             elseif class == RANGE then
-                ranged = true
+                has_range = true
             elseif class == CONDITION then
-                conditional = true
-            elseif class == COOKIE and not keyed then
+                has_condition = true
+            elseif class == COOKIE and not is_key_header then
                 -- With external authentication, put_user has already added all cookies to the key.
                 if not external_auth and not ignores_cookies(conf, ffi.string(value.data, value.len)) then
                     return false
                 end
-            elseif belongs_in_key and not covered[name] then
-                if class == CREDENTIAL and not keyed and not authenticated then
+            elseif belongs_in_key and not already_in_key[name] then
+                if class == CREDENTIAL and not is_key_header and not authenticated then
                     return false
                 end
-                -- Proxy headers, credentials and cookies are sensitive, so they go into the hashed part.
-                local out = class > KEYED and secret or key
+                -- The higher classes that get here are FORWARDED, CREDENTIAL and COOKIE, which are all sensitive.
+                local out = class > ALWAYS_IN_KEY and sensitive or key
                 out:put(name, ":", value.len, " "):putcdata(value.data, value.len)
             end
         end
-        -- With both headers, nginx would forward the client's condition, and mistake the backend's 304 for a revalidation of its own
-        -- entry.
-        return not (ranged and conditional)
+        -- If a request has both Range and a condition such as If-None-Match, nginx forwards the condition to the backend. A 304 then
+        -- confirms the client's copy, but nginx would take it to confirm the cached entry, which may be outdated.
+        return not (has_range and has_condition)
     end
 
-    --- A signature in the query bypasses the cache. A credential in the query does too, unless the user is authenticated.
-    local function allows_query(conf, before, authenticated)
+    --- Report whether the query allows caching. A signed URL never does. A query with a credential, such as an access token, does only
+    -- if the user is authenticated, because the key is then specific to that user.
+    local function allows_query(conf, sent, authenticated)
         -- So far, the key is the URL and a line feed. query.kind takes a pointer to the URL and its length.
         local kind = query.kind(key:ref(), #key - 1)
         if kind ~= query.CREDENTIAL then
@@ -301,23 +299,23 @@ function _M.new(pdk, crc32)
         if authenticated then
             return true
         end
-        return conf.has_users and before.authorization -- the client has sent the route's password
+        return conf.has_password_auth and sent.authorization -- the client has sent the route's password
     end
 
     --- Append everything besides the URL that the response may depend on.
-    -- @tparam table|nil before the headers as the client sent them, if conf.filters_may_change_request is set
+    -- @tparam table|nil sent the headers as the client sent them, if conf.filters_may_change_request is set
     -- @return an ID for this variant of the URL, or "" for the plain variant; nil if the request must bypass the cache
-    function self.complete(conf, r, backend, before)
+    function self.add_route_and_variant(conf, r, backend, sent)
         -- An external authentication server may identify the user by any header, or by the client IP.
-        local external_auth = conf.asks_server or r.external
+        local external_auth = conf.has_external_auth or r.external
         local authenticated = external_auth or r.identity
-        if not allows_query(conf, before, authenticated) then
+        if not allows_query(conf, sent, authenticated) then
             return nil
         end
-        key:put(conf.digests[backend] or route_digest(conf, backend), r.host.id or "", "\n")
-        local common_length = #key
-        local covered = EMPTY -- the headers that put_user has already added
-        secret:reset()
+        key:put(conf.digests_by_backend[backend] or route_digest(conf, backend), r.host.id or "", "\n")
+        local length_without_variant = #key
+        local already_in_key = EMPTY -- the headers that put_user has already added
+        sensitive:reset()
         -- r.listener is "http" or "https", or "forwarded" if a trusted proxy may be in front.
         -- Behind a trusted proxy, the host and port that the backend is told may come from that proxy's headers.
         if r.listener == "forwarded" then
@@ -326,29 +324,31 @@ function _M.new(pdk, crc32)
         end
         -- A TLS connection may have a client certificate, which identifies the user.
         if r.listener ~= "http" then
-            r.append(secret, "ssl_client_fingerprint", ANY_LENGTH)
+            r.append(sensitive, "ssl_client_fingerprint", ANY_LENGTH)
         end
-        if conf.rewrites then
+        if conf.may_rewrite_url then
             put_field(key, get("uri"))
             put_field(key, get("args") or "")
             -- $hg_pool holds the name of the connection pool, followed by the rewritten path and query, if any.
             put_field(key, match(get("hg_pool"), "/.*") or "")
         end
-        if before then
-            -- A user without a subject (r.unnamed) cannot be recognized again, so the request bypasses the cache.
-            covered = not r.unnamed and put_user(conf, r, before, external_auth)
+        if sent then
+            if r.unnamed then -- the user is authenticated but has no subject, so the key cannot tell this user from others
+                return nil
+            end
+            already_in_key = put_user(conf, r, sent, external_auth)
+            if not already_in_key then
+                return nil
+            end
         end
-        if not covered then
-            return nil
-        end
-        local cacheable = put_headers(conf, r, covered, authenticated, external_auth)
+        local cacheable = put_headers(conf, r, already_in_key, authenticated, external_auth)
         if not cacheable then
             return nil
         end
-        if #secret > 0 then
-            key:put("\n", pdk.sign(secret))
+        if #sensitive > 0 then
+            key:put("\n", pdk.sign(sensitive))
         end
-        return #key > common_length and crc32(key) or ""
+        return #key > length_without_variant and crc32(key) or ""
     end
 
     --- @tparam number|nil generation a number that changes whenever the URL is invalidated
@@ -356,7 +356,7 @@ function _M.new(pdk, crc32)
     function self.finish(generation)
         key:put("\n", generation or "")
         -- Hash the whole key if it is too long, or if it is specific to a user, because the query may then contain a credential.
-        if #secret > 0 or #key > MAX_KEY_BYTES then
+        if #sensitive > 0 or #key > MAX_KEY_BYTES then
             return pdk.sign(key)
         end
         return key

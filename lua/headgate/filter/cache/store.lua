@@ -1,8 +1,10 @@
---- Decides whether nginx stores a backend's response in the cache. It also tracks the URLs that were invalidated, and the URLs that
--- bypass the cache because their responses cannot be stored.
+--- Decides whether nginx stores a backend's response in the cache. It also keeps track of three things:
+--   - Invalidation. Each URL can have a generation number, which is part of its cache keys. A new number makes its entries unreachable.
+--   - A short bypass. After an uncacheable response, this worker skips the cache for requests of the same kind (BYPASS_SECONDS).
+--   - A ban. After a download has outgrown the cache, all workers skip the cache for its URL (BAN_SECONDS).
 local freshness = require "headgate.filter.cache.freshness"
 local memory = require "headgate.pdk.memory"
-local ZONES = require("headgate.filter.cache.zones").COUNT
+local ZONE_COUNT = require("headgate.filter.cache.zones").COUNT
 
 local concat, find, floor, match = table.concat, string.find, math.floor, string.match
 
@@ -11,23 +13,24 @@ local _M = {}
 local OK, PARTIAL_CONTENT, NOT_MODIFIED, FIRST_ERROR = 200, 206, 304, 400
 -- These errors invalidate an expired entry. Other errors say nothing about the resource, so the entry is kept.
 local INVALIDATING_ERRORS = { [401] = true, [403] = true, [404] = true, [410] = true }
--- On a miss, concurrent requests wait for the first response, and nginx polls for it only twice a second. To avoid that delay, a key
--- with an uncacheable response bypasses the cache for this long ("hit-for-pass").
-local PASS_SECONDS = 60
--- If a download was aborted because it outgrew the cache, its URL bypasses the cache for this long.
+-- When ten requests miss the same entry, nginx sends one to the backend. The other nine wait for it, and check only twice a second.
+-- If the response is uncacheable, they have waited for nothing. So later requests bypass the cache for this long ("hit-for-pass").
+local BYPASS_SECONDS = 60
 local BAN_SECONDS = 86400
+local MIB = 1024 * 1024
 -- Part of the disk is kept in reserve. Responses up to this size may use that reserve.
-local SMALL_BYTES = 1024 * 1024
+local SMALL_RESPONSE_BYTES = MIB
 -- With less free disk space than this, nothing is stored, because nginx closes the client's connection if a write fails.
-local MIN_FREE_BYTES = 64 * SMALL_BYTES
+local MIN_FREE_BYTES = 64 * MIB
 -- A response without a length is a live stream if its Content-Type matches one of these patterns.
 local STREAM_TYPES = {
     "^text/event%-stream", "^multipart/x%-mixed", "ndjson", "jsonl", "json%-seq", "stream%+json",
     "json%-stream", "eventstream", ";%s*stream=", "^application/grpc", "^application/connect%+",
 }
 
--- A worker's memory cache takes the configuration version and the size of each value. The set of bypassed variants needs neither.
+-- Arguments for pdk.memory, a worker's table of expiring values. A bypass depends on no configuration version, and has no size to count.
 local NO_VERSION, NO_SIZE = 0, 0
+local NO_EXPIRY = 0 -- for the shared dict
 
 local function is_stream(content_type)
     for _, pattern in ipairs(STREAM_TYPES) do
@@ -43,26 +46,26 @@ end
 --   get(name): reads an nginx variable
 --   now(): returns monotonic seconds
 --   dict: a dict that all workers share
---   cache: access to nginx's cache. cache.space is its size, which is divided into ZONES equal zones. cache.free() returns
+--   cache: access to nginx's cache. cache.space is its size, which is divided into ZONE_COUNT equal zones. cache.free() returns
 --     the free disk space above the reserve, and the total free space
 -- @treturn table functions that take `lookup`, the cache state of a request:
 --   conf: the route's cache settings
 --   url: the URL's key in the dict
---   variant: identifies this variant of the URL
+--   variant: distinguishes requests for this URL that have different cache keys, for example because their Origin differs
 --   cache_only: true if no backend is available, so only the cache can respond
 --   error_page_statuses: the set of statuses that the route replaces with error pages
 function _M.new(deps)
     local ngx, get, dict, cache = deps.ngx, deps.get, deps.dict, deps.cache
     -- A response of known length may take a quarter of a zone. A download of unknown length is aborted at four times a zone's size.
-    local zone_bytes = cache.space / ZONES
+    local zone_bytes = cache.space / ZONE_COUNT
     local max_entry_bytes = zone_bytes / 4
     local max_download_bytes = zone_bytes * 4
-    -- The variants that this worker sends past the cache. Each entry expires by itself.
-    local bypassed = memory.new(deps.now)
+    -- The variants that bypass the cache in this worker. Each bypass expires by itself.
+    local bypassed_variants = memory.new(deps.now)
     local self = {}
 
     local function bypass_for(lookup, seconds)
-        bypassed:set(lookup.variant, NO_VERSION, true, seconds, NO_SIZE)
+        bypassed_variants:set(lookup.variant, NO_VERSION, true, seconds, NO_SIZE)
     end
 
     --- Invalidate a URL by incrementing its generation, a number that is part of its cache keys. The counter starts at the current
@@ -74,41 +77,43 @@ function _M.new(deps)
     --- @treturn boolean whether the request should use the cache
     -- @treturn number|nil the generation of its URL
     function self.admits(lookup)
-        -- The end of a ban is stored in the flags of the dict entry.
+        -- A shared dict stores a second number ("flags") with each value. We use it for the Unix time at which a ban ends.
         local generation, banned_until = dict:get(lookup.url)
         local banned = banned_until and banned_until > ngx.time()
         if lookup.cache_only then -- without a backend, always try the cache
             return true, generation
         end
-        local use_cache = not banned and not bypassed:get(lookup.variant, NO_VERSION)
+        local use_cache = not banned and not bypassed_variants:get(lookup.variant, NO_VERSION)
         return use_cache, generation
     end
 
     -- Called while a response of unknown length is downloaded. If it gets too large, ban its URL, and return false to abort it.
-    local function may_grow(lookup, bytes)
+    local function check_download_size(lookup, bytes)
         if bytes <= max_download_bytes then
-            if bytes <= SMALL_BYTES or cache.free() > 0 then
+            if bytes <= SMALL_RESPONSE_BYTES or cache.free() > 0 then
                 return true
             end
         end
-        -- Store a new generation that never expires (0), with the end of the ban as its flags.
-        dict:set(lookup.url, floor(ngx.now() * 1000), 0, ngx.time() + BAN_SECONDS)
+        local new_generation = floor(ngx.now() * 1000)
+        local banned_until = ngx.time() + BAN_SECONDS
+        dict:set(lookup.url, new_generation, NO_EXPIRY, banned_until)
         ngx.log(ngx.ERR, "an answer without a length has outgrown the cache of policy ",
             lookup.conf.policy, " and was aborted; its URL is not cached for a day; have the backend ",
             "send Content-Length or Cache-Control: no-store")
         return false
     end
 
-    --- Return all values of a response header, joined by commas. Two sources are merged: before nginx 1.23 the variable has only the
-    -- first value, and filters may have changed ngx.header.
+    --- Return all values of a response header, joined by commas. Neither of our two sources is complete: before nginx 1.23 the variable
+    -- has only the backend's first value, and a filter may have overwritten ngx.header. For example, if the backend has sent "private"
+    -- and a filter has replaced that with "max-age=60", the result is "private, max-age=60".
     local function full_header(name, variable)
-        local first, current = get(variable), ngx.header[name]
-        current = type(current) == "table" and concat(current, ", ") or current
-        -- One source is enough if the other is missing, or if ngx.header already starts with the variable's value.
-        if not first or not current or current:sub(1, #first) == first then
-            return current or first
+        local from_backend, outgoing = get(variable), ngx.header[name]
+        outgoing = type(outgoing) == "table" and concat(outgoing, ", ") or outgoing
+        -- One source is enough if the other is missing, or if the outgoing header already starts with the backend's value.
+        if not from_backend or not outgoing or outgoing:sub(1, #from_backend) == from_backend then
+            return outgoing or from_backend
         end
-        return first .. ", " .. current
+        return from_backend .. ", " .. outgoing
     end
 
     -- Collect the status and the headers from which freshness.of() computes how long the response may be cached.
@@ -120,7 +125,7 @@ function _M.new(deps)
             vary = full_header("Vary", "upstream_http_vary"), set_cookie = get("upstream_http_set_cookie"),
             content_encoding = get("upstream_http_content_encoding"), accept_encoding = get("http_accept_encoding"),
             validator = get("upstream_http_etag") or get("upstream_http_last_modified"),
-            expires = expires and (ngx.parse_http_time(expires) or 0),
+            expires = expires and (ngx.parse_http_time(expires) or 0), -- an invalid date counts as long past
             date = date and ngx.parse_http_time(date),
             age = revalidated and 0 or freshness.age(get("upstream_http_age")),
         }
@@ -132,7 +137,7 @@ function _M.new(deps)
         if free_bytes < MIN_FREE_BYTES then
             return false
         elseif length then
-            local disk_has_room = length <= SMALL_BYTES or above_reserve > length
+            local disk_has_room = length <= SMALL_RESPONSE_BYTES or above_reserve > length
             return length <= max_entry_bytes and disk_has_room
         end
         -- Without a length, store anything but a live stream, which might never end.
@@ -140,12 +145,14 @@ function _M.new(deps)
         if is_stream(content_type:lower()) then
             return false
         end
-        local buffering = get("upstream_http_x_accel_buffering") or ""
+        local buffering = get("upstream_http_x_accel_buffering") or "" -- a backend can also mark a stream with "X-Accel-Buffering: no"
         return buffering:lower() ~= "no"
     end
 
-    --- Return the response's status before nginx turned it into a 304 for a conditional request.
-    local function original_status(revalidated)
+    --- Return the status of the response that would be cached, which can differ from the status for the client. If the client has sent
+    -- If-None-Match, nginx may hold a full 200, from the backend or from a revalidated entry, and still respond with 304.
+    -- The result is then 200. It is 304 only if nginx merely passes on the backend's 304, and has no body to store.
+    local function status_for_cache(revalidated)
         local status = ngx.status
         if status ~= NOT_MODIFIED then
             return status
@@ -160,12 +167,12 @@ function _M.new(deps)
     -- @treturn boolean|nil true if nginx stores the response
     function self.on_response(lookup, cache_status)
         local revalidated = cache_status == "REVALIDATED"
-        local status = original_status(revalidated)
+        local status = status_for_cache(revalidated)
         if status == PARTIAL_CONTENT then
             -- A partial response is not stored. If the whole resource is too large for the cache, let further requests bypass it.
             local total_bytes = tonumber(match(get("upstream_http_content_range") or "", "/(%d+)$"))
             if total_bytes and total_bytes > max_entry_bytes then
-                bypass_for(lookup, PASS_SECONDS)
+                bypass_for(lookup, BYPASS_SECONDS)
             end
             return
         elseif status < OK or status == NOT_MODIFIED then
@@ -173,30 +180,35 @@ function _M.new(deps)
         end
         local response = describe_response(status, revalidated)
         local length = tonumber(get("upstream_http_content_length"))
-        local fresh_until, stale_updating, stale_on_error = freshness.of(lookup.conf, response, ngx.time())
+        local fresh_until, stale_while_revalidate, stale_if_error = freshness.of(lookup.conf, response, ngx.time())
         -- A response is storable if its headers allow that, it fits, and no error page replaces it.
         local gets_error_page = lookup.error_page_statuses and lookup.error_page_statuses[status]
-        if fresh_until and has_space_for(length) and not gets_error_page then
-            if not cache_status then
-                bypass_for(lookup, 0) -- the response is cacheable again, so end the bypass
-                return
+        local is_storable = fresh_until and has_space_for(length) and not gets_error_page
+        if not is_storable then
+            -- An error such as 500 says nothing about the resource. Any other response supersedes an expired entry,
+            -- which must then no longer be served stale.
+            if status < FIRST_ERROR or INVALIDATING_ERRORS[status] then
+                bypass_for(lookup, BYPASS_SECONDS)
+                if cache_status == "EXPIRED" then
+                    self.invalidate(lookup.url)
+                end
             end
-            local size_is_limited = length or revalidated
-            if not size_is_limited then
-                size_is_limited = cache.watch(lookup, may_grow) -- check the size periodically during the download
-            end
-            if size_is_limited then
-                -- Tell nginx to store the response.
-                cache.keep(fresh_until, stale_updating, stale_on_error, response.vary)
-                return true
-            end
-        elseif status < FIRST_ERROR or INVALIDATING_ERRORS[status] then
-            -- The response cannot be stored. It also supersedes any expired entry, which must no longer be served stale.
-            bypass_for(lookup, PASS_SECONDS)
-            if cache_status == "EXPIRED" then
-                self.invalidate(lookup.url)
+            return
+        end
+        if not cache_status then
+            -- This request has bypassed the cache, so nginx cannot store its response. End the bypass for the next request.
+            bypass_for(lookup, 0)
+            return
+        end
+        local size_is_known = length or revalidated
+        if not size_is_known then
+            local is_watched = cache.watch(lookup, check_download_size) -- check the size periodically during the download
+            if not is_watched then
+                return -- nothing would stop this response from filling the disk
             end
         end
+        cache.keep(fresh_until, stale_while_revalidate, stale_if_error, response.vary) -- tells nginx to store the response
+        return true
     end
 
     return self

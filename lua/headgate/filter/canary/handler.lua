@@ -7,8 +7,9 @@
 --   source          its Kubernetes object, as an array that begins with kind, namespace and name
 --   weight, total   its share of the traffic is weight / total
 --   header, cookie  the names of the header and the cookie with which a client can choose it
---   value, pattern  the exact value or the regex that the header must match; without them, OVERRIDES applies
---   session, mark   the name of its sticky cookie, and the marker that identifies the canary in that cookie's value
+--   value, pattern  the exact value or the regex that the header must match; without them, the header must be "always" or "never"
+--   session         the name of its sticky cookie
+--   mark            identifies the canary inside that cookie's value, because the main backend may use the same cookie
 local text = require "headgate.pdk.text"
 
 local format, max = string.format, math.max
@@ -17,22 +18,22 @@ local header_variable, in_place = text.header_variable, text.in_place
 local _M = {}
 
 -- The header or cookie values with which a client opts in or out.
-local OVERRIDES = { always = true, never = false }
+local CHOICES_BY_VALUE = { always = true, never = false }
 
--- Give each canary an interval [from, to) whose length is its share of the traffic. A random number below conf.range selects a canary,
--- or the main backend if it is in no interval.
+-- Prepare the draw by weight, once per configuration. Canaries with 10% and 20% get the intervals [0, 0.1) and [0.1, 0.3).
+-- Each request draws a random number below conf.draw_limit. If that is in no interval, as 0.5 is, the main backend gets the request.
 local function build(conf)
     local sum = 0
     for _, canary in ipairs(conf.list) do
-        canary.from = sum
+        canary.interval_start = sum
         sum = sum + canary.weight / canary.total
-        canary.to = sum
+        canary.interval_end = sum
         -- Precompute the names of the nginx variables, such as "http_x_canary".
         canary.header_variable = canary.header and header_variable(canary.header)
         canary.cookie_variable = canary.cookie and "cookie_" .. canary.cookie
         canary.session_variable = canary.session and "cookie_" .. canary.session
     end
-    conf.range = max(sum, 1) -- shares that add up to more than 100% are scaled down
+    conf.draw_limit = max(sum, 1) -- shares that add up to more than 100% are scaled down
     conf.session_variable = conf.session and "cookie_" .. conf.session
 end
 
@@ -40,7 +41,7 @@ end
 local function explain(conf, r, chosen, reason)
     for _, canary in ipairs(conf.list) do
         local namespace, name = canary.source[2], canary.source[3]
-        local percent = 100 * (canary.to - canary.from) / conf.range
+        local percent = 100 * (canary.interval_end - canary.interval_start) / conf.draw_limit
         local outcome = "does not get this request"
         if canary == chosen then
             outcome = "gets this request by " .. reason
@@ -60,7 +61,7 @@ end
 
 function _M.new(pdk)
     local read = pdk.get
-    -- cookie_mark(value) returns the canary marker in a sticky cookie, if it has one.
+    -- cookie_mark(value) returns the canary mark in a sticky cookie, if it has one.
     local cookie_mark = pdk.builtin.cookie_mark
     -- cookie_is_for(upstream, value) reports whether a sticky cookie from ingress-nginx contains the hash of that upstream.
     local cookie_is_for = pdk.builtin.cookie_is_for
@@ -83,38 +84,37 @@ function _M.new(pdk)
                 if canary.pattern and matches(r, header, canary.pattern) then
                     return true, "header"
                 end
-            elseif OVERRIDES[header] ~= nil then
-                return OVERRIDES[header], "header"
+            elseif CHOICES_BY_VALUE[header] ~= nil then
+                return CHOICES_BY_VALUE[header], "header"
             end
         end
         if canary.cookie_variable then
-            return OVERRIDES[get(canary.cookie_variable) or ""], "cookie"
+            return CHOICES_BY_VALUE[get(canary.cookie_variable) or ""], "cookie"
         end
         return nil
     end
 
-    --- Report whether a session cookie was issued for a canary. Such a cookie contains the canary's marker or, if ingress-nginx issued
-    -- it, a hash of the canary's backend.
-    local function session_began_on(canary, r, session)
+    --- Report whether a sticky cookie was issued for a canary. A cookie from this gateway then contains the canary's mark. After a
+    -- migration, clients may still have cookies from ingress-nginx, which end with "|" and a hash of the canary's backend instead.
+    local function session_began_on(canary, r, cookie_value)
         local upstream = r:upstream(canary.upstream)
         if not upstream then
             return false
         end
-        local has_marker = canary.mark and cookie_mark(session) == canary.mark
-        return has_marker or cookie_is_for(upstream, session)
+        local has_mark = canary.mark and cookie_mark(cookie_value) == canary.mark
+        return has_mark or cookie_is_for(upstream, cookie_value)
     end
 
     -- Report whether the client has a sticky session with the main backend, and that backend has endpoints.
     local function stays_on_main(conf, r)
-        local session = conf.session_variable and get(conf.session_variable) or ""
-        if session == "" or cookie_mark(session) then
+        local cookie_value = conf.session_variable and get(conf.session_variable) or ""
+        if cookie_value == "" or cookie_mark(cookie_value) then
             return false
         end
-        -- A cookie from ingress-nginx has no marker, but may still belong to a canary. Such a cookie separates the hash of
-        -- its backend with "|", so a cookie without that character needs no further check.
-        if session:find("|", 1, true) then
+        -- A cookie without a mark can still belong to a canary if ingress-nginx issued it. Only such cookies contain "|".
+        if cookie_value:find("|", 1, true) then
             for i = 1, #conf.list do
-                if session_began_on(conf.list[i], r, session) then
+                if session_began_on(conf.list[i], r, cookie_value) then
                     return false
                 end
             end
@@ -128,25 +128,27 @@ function _M.new(pdk)
             return nil
         end
         local list = conf.list
-        local random = pdk.random() * conf.range
-        -- `requested` is the first canary that the client asks for. `drawn` is the canary that the random number selects, unless the
-        -- client has opted out of it.
-        local requested, reason, drawn
+        local random = pdk.random() * conf.draw_limit
+        -- Look at all canaries before deciding, because a sticky session with a later canary beats the choice of an earlier one.
+        local opted_in_canary, opt_in_source, drawn_canary
         for i = 1, #list do
             local canary = list[i]
             if r:upstream(canary.upstream) then
                 if canary.mark and session_began_on(canary, r, get(canary.session_variable) or "") then
                     return canary, "its sticky session"
                 end
-                local wanted, decided_by = client_choice(canary, r)
-                if wanted and not requested then
-                    requested, reason = canary, decided_by
-                elseif wanted == nil and random >= canary.from and random < canary.to then
-                    drawn = canary
+                local choice, source = client_choice(canary, r) -- true: opted in; false: opted out; nil: no choice
+                if choice and not opted_in_canary then
+                    opted_in_canary, opt_in_source = canary, source
+                elseif choice == nil and random >= canary.interval_start and random < canary.interval_end then
+                    drawn_canary = canary
                 end
             end
         end
-        return requested or drawn, reason or "chance"
+        if opted_in_canary then
+            return opted_in_canary, opt_in_source
+        end
+        return drawn_canary, "chance"
     end
 
     -- The hook that runs before the backend is chosen. r.explaining is true for a simulated request of `headgate explain`.
@@ -162,7 +164,8 @@ function _M.new(pdk)
         end
     end
 
-    -- `early` lets the router run this filter on its fast path.
+    -- By returning true, `early` promises that this filter adds no header and has no hook for the response.
+    -- The router can then run the filter itself, which is faster.
     return { build = build, choose = choose, early = function() return true end }
 end
 

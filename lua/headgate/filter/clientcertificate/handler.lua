@@ -1,9 +1,12 @@
 --- Enforces mutual TLS for a route (clientcertificate.Filter in Go). nginx has already verified the client certificate during the
 -- handshake, against the CAs of the server block that the SNI selected. This filter trusts that result only if the SNI equals the
--- request's host, and if this worker's nginx.conf uses the route's CA bundle (conf.authority) for that host.
+-- request's host, and if this worker's nginx.conf uses the route's CA bundle for that host. Otherwise a client could present a valid
+-- certificate for a.example in the handshake, and then send "Host: b.example".
 --
--- Other fields of `conf`:
---   verify     as nginx's ssl_verify_client, such as "on" or "optional_no_ca"
+-- The fields of `conf`, the filter's settings for a route:
+--   authority  the ID of the CA bundle
+--   verify     as nginx's ssl_verify_client: "on" requires a valid certificate, "optional" also accepts a client without one, and
+--              "optional_no_ca" also accepts a certificate that no trusted CA has signed
 --   subjects   regexes that must all match the certificate's subject
 --   errorPage  a URL to which rejected clients are redirected
 --   pass       true if the backend also gets the certificate itself
@@ -27,8 +30,10 @@ local function is_same_host(server_name, host)
     return server_name == host or normalize_name(server_name) == host
 end
 
---- An auth-url subrequest has no client certificate. It may skip this filter if the client's own request has passed an identical check.
--- passed_conf holds the settings of that check.
+--- Report whether a subrequest for external authentication may skip this filter.
+-- Suppose that /app has an auth-url that points to /auth on this gateway, and both routes require client certificates. The gateway's
+-- subrequest to /auth has no certificate. It is still allowed if the client has passed an identical check on /app.
+-- In this example, `conf` belongs to /auth and passed_conf belongs to /app.
 function _M.skippable(conf, passed_conf)
     if not passed_conf or passed_conf.cleartext then
         return false
@@ -39,18 +44,19 @@ end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get -- get reads an nginx variable
-    -- The ID of the CA bundle that nginx.conf uses for each host. A key is a hostname, followed by a suffix if it has an ingress class.
-    local authorities = pdk.builtin.authorities
+    -- The CA bundles that this worker's nginx.conf uses. A key is a hostname such as "shop.example.com". If the host belongs to an
+    -- ingress class, the key has a suffix, as in "shop.example.com/@internal".
+    local ca_ids_by_host = pdk.builtin.authorities
 
     --- Return the ID of the CA bundle for a hostname and ingress class. Like nginx, try the exact name first, and then the wildcard.
-    local function authority_of(name, class)
+    local function loaded_ca_id(name, class)
         local suffix = class and pdk.builtin.class_suffix(class) or ""
-        local exact = authorities[name .. suffix]
+        local exact = ca_ids_by_host[name .. suffix]
         if exact then
             return exact
         end
         local parent = match(name, "^[^.]+(%..+)$") or "" -- ".example.com" for "shop.example.com"
-        return authorities["*" .. parent .. suffix]
+        return ca_ids_by_host["*" .. parent .. suffix]
     end
 
     -- `r` is the request. r:answer responds with a status and a reason, and r:note adds a line to the output of `headgate explain`.
@@ -90,24 +96,23 @@ function _M.new(pdk)
         end
         for i = 1, #conf.subjects do
             local subject = result ~= "NONE" and get("ssl_client_s_dn")
-            if not subject or not r.re.find(subject, conf.subjects[i], "jo") then
+            if not subject or not r.re.find(subject, conf.subjects[i], "jo") then -- j: use the PCRE JIT; o: compile once
                 r:note("the path requires a client certificate that matches auth-tls-match-cn")
                 return r:answer(403, "client-certificate")
             end
         end
-        r.client_certificate = result ~= "NONE"
+        r.client_certificate = result ~= "NONE" -- tells header templates and snippets that they may read the $ssl_client_* variables
         set_certificate_headers(conf, result)
     end
 
-    -- The hook `first` runs before the redirect to HTTPS.
-    local function first(conf, r)
+    local function check_https_request(conf, r)
         if get("https") ~= "on" then
-            -- Plain HTTP has no certificate. Only remove forged headers here; the hook `limit` decides about the request.
+            -- Plain HTTP has no certificate. Only remove forged headers here, because the request may yet be redirected to HTTPS.
             return set_certificate_headers(conf, nil)
         end
         local host, sni = get("host") or "", get("ssl_server_name") or ""
         -- Routes are updated before nginx has reloaded its CAs. Fail closed until both agree.
-        if authority_of(host, r.host.class) ~= conf.authority then
+        if loaded_ca_id(host, r.host.class) ~= conf.authority then
             r:note("nginx has not loaded the authorities of auth-tls-secret yet")
             return r:answer(503, "not-loaded")
         end
@@ -115,9 +120,9 @@ function _M.new(pdk)
         if sni == "" then
             return check_result(conf, r, "NONE")
         end
-        -- Newer nginx versions resume a TLS session on any server whose CAs have the same subjects. So also check the name under which
-        -- a resumed session began.
-        local resumed = get("ssl_session_reused") == "r"
+        -- A resumed TLS session keeps its verification result. Newer nginx versions let a session that began with a.example resume with
+        -- b.example if the CAs of both have the same subjects, even with different keys. So also check the SNI with which it began.
+        local resumed = get("ssl_session_reused") == "r" -- nginx's value for "reused"
         local names_match = is_same_host(sni, host)
         if names_match and resumed then
             names_match = is_same_host(pdk.builtin.session_name() or "", host)
@@ -129,21 +134,23 @@ function _M.new(pdk)
         return check_result(conf, r, get("ssl_client_verify") or "NONE")
     end
 
-    -- The hook `limit` runs after the redirect to HTTPS. It rejects plain HTTP requests that were not redirected.
-    local function limit(conf, r)
+    local function check_plain_http_request(conf, r)
         if get("https") ~= "on" and requires_certificate(conf) and not conf.cleartext then
             return reject(conf, r, NO_CERTIFICATE)
         end
     end
 
-    return { first = first, limit = limit }
+    return {
+        first = check_https_request, -- this hook runs before the redirect to HTTPS
+        limit = check_plain_http_request, -- this hook runs after it, so it sees only requests that were not redirected
+    }
 end
 
---- Make the handler for certificates that nginx refuses before the router runs, such as expired
+--- Make the handler for certificates that nginx rejects before the router runs, such as expired
 -- or revoked ones. It looks up the route only for its error page.
 -- @tparam function find_route function(host name, path)
 -- @treturn function
-function _M.refusal(find_route)
+function _M.new_rejection_handler(find_route)
     return function()
         local route = find_route(ngx.var.host or "", ngx.var.uri)
         local conf = route and route.steps and route.steps.client_certificate -- `steps` holds the route's filter settings

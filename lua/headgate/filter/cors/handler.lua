@@ -1,19 +1,23 @@
 --- Responds to CORS preflight requests, and adds CORS headers to responses (cors.Filter in Go). By default, the filter behaves like the
 -- cors annotations of ingress-nginx. With conf.strict, it follows the Gateway API's rules.
 --
--- To avoid copies, a long Origin is read as a view of nginx's memory (in_place). `join` and `look_up` work on both views and strings.
--- r.cors holds the allowed origin of the request `r`, and r:note adds a line to the output of `headgate explain`.
+-- hooks.first checks the Origin of the request `r`, and saves the value for Access-Control-Allow-Origin in r.cors, or nil if the origin
+-- is not allowed. hooks.header later adds the response headers. r:note adds a line to the output of `headgate explain`.
 local text = require "headgate.pdk.text"
 
 local concat, find, lower, match = table.concat, string.find, string.lower, string.match
-local in_place, join, look_up = text.in_place, text.join, text.look_up
+-- A long Origin is not copied into a Lua string. It is read as a "span": a pointer and a length, with the methods find, lower and sub.
+-- So each origin and each part of it below may be a string or a span, and tostring() turns either into a string.
+local without_copy = text.in_place -- makes pdk.get return a span for a long value
+local join = text.join -- like a .. b .. c, but also for spans
+local look_up = text.look_up -- like table[key], but also for spans
 
 local _M = {}
 
 local NO_CONTENT = 204
 local DEFAULT_PORTS = { ["http://"] = ":80", ["https://"] = ":443" }
--- Lua patterns need a real string. A substring of a view is a real string if it has at most this many bytes.
-local MAX_STRING = 127
+-- Lua patterns do not work on spans. But sub() returns a Lua string if its result has at most this many bytes, so we match such pieces.
+local MAX_STRING_BYTES = 127
 local PERMISSION_HEADERS = {
     "Access-Control-Allow-Origin", "Access-Control-Allow-Credentials",
     "Access-Control-Expose-Headers",
@@ -26,22 +30,22 @@ local function match_origin(conf, origin)
     if not origin or origin:find("*", 1, true) then
         return nil
     end
-    local name = origin:lower()
-    local found = look_up(conf.allowed, name)
+    local lower_origin = origin:lower()
+    local found = look_up(conf.allowed_origins, lower_origin)
     if not found then
         -- Replace the first label: "https://a.example.com" becomes "https://*.example.com". `dot` is the position of the first dot.
-        local scheme, dot = match(name:sub(1, MAX_STRING), "^([%w+.-]+://)[%w-]+()%.")
-        found = scheme and look_up(conf.allowed, join(scheme, "*", name:sub(dot)))
+        local scheme, dot = match(lower_origin:sub(1, MAX_STRING_BYTES), "^([%w+.-]+://)[%w-]+()%.")
+        found = scheme and look_up(conf.allowed_origins, join(scheme, "*", lower_origin:sub(dot)))
     end
     return found and tostring(origin) or nil
 end
 
--- Check the length and the characters of a hostname. It is tested in two halves, so that each half is a real string.
+-- Check the length and the characters of a hostname. Two pieces of MAX_STRING_BYTES cover the longest valid name.
 local function is_valid_host(host)
     if #host == 0 or #host > 253 then -- the limit of DNS
         return false
     end
-    return not find(host:sub(1, MAX_STRING), "[^%w._-]") and not find(host:sub(MAX_STRING + 1), "[^%w._-]")
+    return not find(host:sub(1, MAX_STRING_BYTES), "[^%w._-]") and not find(host:sub(MAX_STRING_BYTES + 1), "[^%w._-]")
 end
 
 --- Like match_origin, but for strict mode: "*" stands for any number of labels, and a default port is ignored.
@@ -51,27 +55,27 @@ local function match_origin_strict(conf, origin)
     elseif conf.allows_any_origin then
         return tostring(origin)
     end
-    local name = origin:lower()
-    local scheme = match(name:sub(1, MAX_STRING), "^https?://")
+    local lower_origin = origin:lower()
+    local scheme = match(lower_origin:sub(1, MAX_STRING_BYTES), "^https?://")
     if not scheme then
         return nil
     end
     -- Split "https://a.example:8443" into the host "a.example" and the port ":8443". Without a port, `port` is "".
-    local colon = name:find(":", #scheme, true) or #name + 1
-    local host, port = name:sub(#scheme + 1, colon - 1), name:sub(colon)
-    if not is_valid_host(host) or #port > MAX_STRING or not find(port, "^:?%d*$") then
+    local colon = lower_origin:find(":", #scheme, true) or #lower_origin + 1
+    local host, port = lower_origin:sub(#scheme + 1, colon - 1), lower_origin:sub(colon)
+    if not is_valid_host(host) or #port > MAX_STRING_BYTES or not find(port, "^:?%d*$") then
         return nil
     end
     if port == DEFAULT_PORTS[scheme] then
         port = ""
     end
     -- Try the exact origin, and then ever wider wildcards: "a.b.com", "*.b.com", "*.com" and "*".
-    local found = look_up(conf.allowed, join(scheme, host, port))
+    local found = look_up(conf.allowed_origins, join(scheme, host, port))
     local dot = 1
     while dot and not found do
         dot = host:find(".", dot + 1, true)
         local parent = dot and host:sub(dot) or ""
-        found = look_up(conf.allowed, join(scheme .. "*", parent, port))
+        found = look_up(conf.allowed_origins, join(scheme .. "*", parent, port))
     end
     return found and tostring(origin) or nil
 end
@@ -94,17 +98,17 @@ function _M.new(pdk)
     local hooks = {}
 
     function hooks.build(conf)
-        conf.allowed = {}
+        conf.allowed_origins = {}
         for _, origin in ipairs(conf.origins) do
-            conf.allowed[origin] = true
+            conf.allowed_origins[origin] = true
         end
-        conf.allows_any_origin = conf.allowed["*"]
+        conf.allows_any_origin = conf.allowed_origins["*"]
         -- Decide whether to send a literal "*". Browsers reject that with credentials, so strict mode then echoes the Origin.
         conf.sends_wildcard = conf.allows_any_origin and not (conf.strict and conf.credentials)
     end
 
-    --- Replace "*" by the value that the preflight asks for. Browsers do not treat "*" as a wildcard in requests with credentials, and
-    -- it never covers Authorization.
+    --- Return the configured methods or headers. If they are "*", echo what the preflight asks for, from the given nginx variable.
+    -- A literal "*" would not do: browsers ignore it for requests with credentials, and it never allows the header Authorization.
     local function expand_wildcard(value, variable)
         if value == "*" then
             return get(variable)
@@ -113,7 +117,7 @@ function _M.new(pdk)
     end
 
     local function handle_request_strict(conf, r)
-        local origin = get("http_origin", in_place)
+        local origin = get("http_origin", without_copy)
         r.cors = conf.sends_wildcard and "*" or match_origin_strict(conf, origin)
         r:note(r.cors and "CORS headers are added to the response"
             or "no CORS headers: the Origin is missing or not in allowOrigins")
@@ -163,7 +167,7 @@ function _M.new(pdk)
         if conf.strict then
             return handle_request_strict(conf, r)
         end
-        r.cors = conf.allows_any_origin and "*" or match_origin(conf, get("http_origin", in_place))
+        r.cors = conf.allows_any_origin and "*" or match_origin(conf, get("http_origin", without_copy))
         if not r.cors then
             r:note("no CORS headers: the Origin is missing or not in cors-allow-origin")
         elseif get("request_method") == "OPTIONS" then

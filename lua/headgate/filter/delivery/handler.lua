@@ -1,9 +1,9 @@
 --- Passes a route's backend policy (model.Delivery in Go) to the load balancer: timeouts, retries, session persistence and backend TLS.
--- `tries` is the part of the balancer that applies the policy to each attempt. docs/internals/pdk.md describes the hooks and the
--- request object `r`.
+-- A "try" is one attempt to send the request `r` to an endpoint. docs/internals/pdk.md describes `r` and the hooks.
 --
--- The hook `build` runs once per configuration (conf). For each request, `first` creates the policy, `send` hands it to the balancer,
--- `header` runs when the response headers are ready, and `log` cleans up.
+-- `conf` holds the route's settings, which are all optional. For example, { requestMs = 5000, tryMs = 1000, attempts = 2, codes = { 503 } }
+-- allows 5 s in total, 1 s per try, and 2 retries, also after status 503. Each request gets its own `policy` table with these values,
+-- because the balancer changes it, for example to count down the retries.
 local concat, match = table.concat, string.match
 
 local _M = {}
@@ -11,6 +11,10 @@ local _M = {}
 local SWITCHING_PROTOCOLS, GATEWAY_TIMEOUT = 101, 504
 -- Even on a route that streams request bodies, a body with a known length up to this size is buffered, so that it can be retried.
 local MAX_BUFFERED_BODY = 64 * 1024
+-- Two connection pools (upstream blocks) of nginx.conf. On a route with backend TLS, the first is the default pool if, and only if,
+-- the backend speaks HTTP/2. The second reuses no connections.
+local DEFAULT_HTTP2_TLS_POOL = "headgate_grpcs_unkept"
+local TLS_POOL_WITHOUT_KEEPALIVE = "limited_https"
 
 local function seconds(ms)
     return ms and ms / 1000
@@ -18,7 +22,9 @@ end
 
 function _M.new(pdk)
     local ngx, builtin = ngx, pdk.builtin
-    local tries, sessions, backend_tls = builtin.tries, builtin.sessions, builtin.backend_tls
+    local tries = builtin.tries -- the part of the balancer that applies a policy to each try
+    local sessions = builtin.sessions -- reads and issues the tokens of sticky sessions
+    local backend_tls = builtin.backend_tls -- looks up TLS settings by their name (conf.tls) and the configuration's version (r.stamp)
     local hooks = {}
 
     -- Describe the policy in the output of `headgate explain`, which runs a request without sending it.
@@ -58,20 +64,21 @@ function _M.new(pdk)
         return false
     end
 
+    -- Runs once per configuration.
     function hooks.build(conf)
-        -- The statuses whose responses are discarded and retried, such as " 500 503 ". Each has a space on both sides.
-        conf.dropped = conf.codes and " " .. concat(conf.codes, " ") .. " "
+        -- The balancer expects a string such as " 500 503 ", in which it searches for a status with a space on both sides.
+        conf.retry_statuses = conf.codes and " " .. concat(conf.codes, " ") .. " "
     end
 
+    -- Runs at the start of a request, and creates its policy. The TLS settings are looked up now, because a later filter may wait,
+    -- for example for an authentication server, and a configuration update could replace them in the meantime.
     function hooks.first(conf, r)
-        -- Create the request's policy. Look up the TLS settings now, because a configuration update may replace them while another
-        -- filter waits. r.stamp is the version of the configuration.
         r.delivery = {
             began = pdk.now(),
             tls = conf.tls and backend_tls:get(conf.tls, r.stamp),
-            try = seconds(conf.tryMs), -- the timeout of one attempt
+            try = seconds(conf.tryMs), -- the timeout of one try
             retries = conf.attempts,
-            codes = conf.dropped,
+            codes = conf.retry_statuses,
             backoff = seconds(conf.backoffMs or 0), -- the pause before a retry
             session = conf.session,
             bound_name = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
@@ -85,30 +92,30 @@ function _M.new(pdk)
             return explain(conf, r)
         end
         local policy = r.delivery
-        -- `total` is the part of the request timeout that the other filters have left.
+        -- The time that the other filters took counts towards the request timeout. `total` is the time that remains for all tries.
         policy.total = conf.requestMs and seconds(conf.requestMs) - (pdk.now() - policy.began)
         if policy.total and policy.total <= 0 then
             return tries.fail(GATEWAY_TIMEOUT, policy)
         end
-        policy.streamed = conf.attempts and buffer_or_stream_body(r)
+        policy.streamed = conf.attempts and buffer_or_stream_body(r) -- only a retry needs the body a second time
         if not conf.tls then
             return tries.begin(policy)
         end
-        -- A route's default connection pool is the pool for gRPC over TLS if, and only if, its backend speaks HTTP/2.
-        local http2 = r.route.pool == "headgate_grpcs_unkept"
-        -- tries.secure is tries.begin with TLS. It returns the connection pool for these TLS settings, or nil if they are unusable.
+        local http2 = r.route.pool == DEFAULT_HTTP2_TLS_POOL
+        -- A connection that was verified with one route's TLS settings must not be reused for a route with other settings.
+        -- So tries.secure, which includes tries.begin, returns a separate pool for these settings, or nil if they are unusable.
         local pool = tries.secure(conf.tls, builtin.upstream(), http2, policy)
         if not pool then
             return r:answer(503, "route-closed") -- fail closed; the second argument is the failure reason for logs and metrics
         end
-        -- $hg_pool holds the name of the nginx upstream (connection pool), optionally followed by the request's path and query.
-        -- Replace only the name.
+        -- nginx proxies to $hg_pool, which is "POOL" or "POOL/path?query". Replace only the pool.
         local current_pool, path_and_query = match(pdk.get("hg_pool"), "^([%w_]*)(.*)$")
-        if current_pool ~= "limited_https" then -- That pool reuses no connections, so it is safe with any TLS settings.
+        if current_pool ~= TLS_POOL_WITHOUT_KEEPALIVE then -- without reuse, a pool is safe with any TLS settings
             ngx.var.hg_pool = pool .. path_and_query
         end
     end
 
+    -- Runs when the response headers are ready.
     function hooks.header(conf, r)
         local policy = r.delivery
         if not policy then -- the request ended before the hook `first` ran
@@ -125,7 +132,7 @@ function _M.new(pdk)
         end
     end
 
-    hooks.log = tries.finish
+    hooks.log = tries.finish -- releases the policy at the end of the request
 
     return hooks
 end

@@ -75,7 +75,7 @@ _M.pass_through = on_client_hello
 _M.choose_certificate = handshakes.certificate(certificates.of_host)
 
 --- The content_by_lua handler for clients whose certificate nginx has rejected. The callback finds the request's route.
-_M.refuse_certificate = client_certificate.refusal(function(name, path)
+_M.refuse_certificate = client_certificate.new_rejection_handler(function(name, path)
     reasons.set(ngx, "client-certificate")
     local stamp = state:stamp()
     local port = routing.current_port(stamp)
