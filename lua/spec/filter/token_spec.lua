@@ -143,8 +143,8 @@ describe("the signing keys of an identity provider", function()
             end,
         })
         local client_request = {}
-        -- `usable` holds the keys that the daemon has pushed to nginx. They apply until a fetch succeeds.
-        local provider = { keysID = "a", jwks = {}, usable = { { kid = "pushed" } } }
+        -- `signing_keys` holds the keys that the daemon has pushed to nginx. They apply until a fetch succeeds.
+        local provider = { keysID = "a", jwks = {}, signing_keys = { { kid = "pushed" } } }
         -- Advance the clock, and return "<ID of the current key> <number of fetches so far>". The initial key is called "pushed".
         local function after(seconds)
             clock = clock + seconds

@@ -14,9 +14,9 @@ local _M = { UNKNOWN_KEY = "the key of the token is unknown" }
 local FAILURES_PER_PERIOD, PERIOD_SECONDS, FAILURE_BURST = 10, 1, 50
 local FAILURE_LIMIT = rate.bucket(FAILURES_PER_PERIOD, PERIOD_SECONDS, FAILURE_BURST)
 
--- Add the field `usable` to a provider: the list of its parsed signing keys.
+-- Add the field `signing_keys` to a provider: the list of its parsed signing keys.
 local function parse_provider(provider)
-    provider.usable = keys.parse_pushed(provider.keys)
+    provider.signing_keys = keys.parse_pushed(provider.keys)
     return provider
 end
 

@@ -83,7 +83,7 @@ function _M.new(deps)
         end
         local signing_keys = parse_jwks(dict:get(JWKS_PREFIX .. provider.keysID))
         if signing_keys then
-            provider.usable = signing_keys
+            provider.signing_keys = signing_keys
             provider.fetched_at = fetched_at
         end
     end
@@ -101,7 +101,7 @@ function _M.new(deps)
                 start_fetch(provider, r)
             end
         end
-        return provider.usable
+        return provider.signing_keys
     end
 
     --- Refetch the keys, unless that was tried recently, wait for any running fetch, and return the keys.
@@ -118,7 +118,7 @@ function _M.new(deps)
             r:refresh() -- pick up any configuration that was pushed during the wait
             load_shared_keys(provider)
         end
-        return provider.usable
+        return provider.signing_keys
     end
 
     return self

@@ -246,7 +246,7 @@ describe("plugins", function()
             local function sends_accepted(policy)
                 local use = { endpoints = { url = { to = {}, host = "h", target = "/" } } }
                 local n = 0
-                while send({ r = r, use = use, entry = { policy = policy } }, "url") do
+                while send({ r = r, settings = use, entry = { policy = policy } }, "url") do
                     n = n + 1
                 end
                 return n
@@ -503,12 +503,12 @@ describe("tasks of plugins", function()
         pdk.later = _G.ngx.timer.at
         return tasks.new(pdk, {
             prepare = function(entry) entry.title, entry.store = entry.policy, store end,
-            -- The scheduler expects the compiled plugin in entry.loaded, and its configuration in entry.used.
+            -- The scheduler expects the compiled plugin in entry.loaded_code, and its configuration in entry.settings.
             load = function(entry)
-                entry.loaded = assert(load_plugin("return { task = function(t, config) "
+                entry.loaded_code = assert(load_plugin("return { task = function(t, config) "
                     .. "table.insert(config.runs, 1) " .. entry.code .. " end }", { "task" }))
-                entry.used = { config = { runs = runs } }
-                return entry.used
+                entry.settings = { config = { runs = runs } }
+                return entry.settings
             end,
         })
     end

@@ -1,14 +1,8 @@
 --- The HTTP client of Lua plugins. A plugin may call only the URLs in its configuration, which the daemon has resolved and validated
 -- (plugins.Endpoint in Go).
 --
--- The module `budget` limits a plugin's CPU time. budget.run calls plugin code under that limit, and returns results like pcall.
--- budget.blame raises an error at the plugin's line, budget.stop aborts the plugin, and budget.wait calls a function that may yield.
---
--- `state` is the plugin's state for one request, or for one run of its periodic background task:
---   r              the request object
---   hook           the name of the running plugin function, such as "access" or "task"; false while none runs
---   use.endpoints  the allowed servers, by URL. Each has the URL's `host` and `target` (path and query); `to` says how to connect.
---   entry          has the name of the plugin's `policy`, and a `title` for logs
+-- The functions take `state`, the plugin's state for one client request, or for one run of its periodic background task.
+-- Plugin code runs under a CPU limit, which the module `budget` enforces.
 local budget = require "headgate.filter.plugins.budget"
 local decode_json = require("headgate.filter.plugins.library").decode_json
 local headers = require "headgate.pdk.headers"
@@ -20,8 +14,7 @@ local _M = {}
 -- The most calls that a plugin may make during one request, or one run of its task.
 local MAX_CALLS = 16
 local DEFAULT_TIMEOUT, MAX_TIMEOUT = 5, 60
--- The most background requests (r:send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too. A
--- namespace gets another slot only while it holds fewer than are free. So its slow servers can occupy at most half of the slots.
+-- The most background requests (r:send) in flight per worker. Each uses one of nginx's 256 timers, which other features need too.
 local MAX_IN_FLIGHT = 64
 -- While a task reads a long response, it pauses after each time slice, so that the worker can serve requests.
 local SLICE_SECONDS, PAUSE_SECONDS = 0.002, 0.001
@@ -81,12 +74,11 @@ local function task_must_stop(state)
     return state.hook == "task" and ngx.worker.exiting()
 end
 
---- Wrap the plugin's callback `f` for the items of a streamed response. Each item gets a fresh CPU budget.
--- @treturn function the callback for a splitter (splitters.lua). It returns an error message to stop reading, and saves an error of
--- the plugin in state.item_error.
-local function item_runner(pdk, state, f)
+--- Wrap the plugin's callback for the items of a streamed response, so that each item gets a fresh CPU budget.
+-- @treturn function returns an error message if reading must stop
+local function wrap_item_callback(pdk, state, callback)
     local slice_began = pdk.now()
-    return function(item, name)
+    return function(item, list_name)
         ngx.update_time()
         if pdk.now() - slice_began >= SLICE_SECONDS then
             ngx.sleep(PAUSE_SECONDS)
@@ -95,35 +87,38 @@ local function item_runner(pdk, state, f)
         if ngx.worker.exiting() then
             return "the worker is shutting down"
         end
-        -- This callback runs inside budget.wait, which has cleared state.hook. Set it again while the plugin's own code runs.
+        -- The plugin API only works while state.hook names a running plugin function. The task is waiting for the response, so
+        -- state.hook is false. Set it for the duration of the callback.
         state.hook = "task"
-        local ok, why = budget.run(false, f, item, name) -- false: always enforce the budget
+        local skip_cpu_limit = false
+        local ok, err = budget.run(skip_cpu_limit, callback, item, list_name) -- returns like pcall
         state.hook = false
         if ok then
-            state.item_error = nil
+            state.callback_error = nil
         else
-            state.item_error = why
+            state.callback_error = err -- raised again once the HTTP client has returned
         end
-        return state.item_error
+        return state.callback_error
     end
 end
 
 --- @treturn table
 --   call(state, url, options): sends a request, and returns the response
 --   send(state, url, options): sends a request in the background
---   each_item, each_line(state, url, options, f): call f for each JSON item or line of the response
+--   each_item, each_line(state, url, options, callback): call callback for each JSON item or line of the response
 function _M.new(pdk)
     local ngx = ngx
-    local in_flight = 0 -- the number of running background requests
-    local by_namespace = {} -- the same number for each namespace
+    -- The numbers of running background requests.
+    local in_flight = 0
+    local in_flight_by_namespace = {}
     local self = {}
 
     --- @return the upstream and the request, or nil and an error
     local function build_request(state, url, options)
-        local r = state.r
-        local endpoint = state.use.endpoints[url]
+        local r = state.r -- the client's request
+        local endpoint = state.settings.endpoints[url]
         if not endpoint then
-            budget.blame("the URL is not a value of type url in the configuration")
+            budget.blame("the URL is not a value of type url in the configuration") -- raises an error at the plugin's line
         end
         options = options or {}
         local problem = validate_options(options)
@@ -135,23 +130,25 @@ function _M.new(pdk)
             budget.stop("it makes more than " .. MAX_CALLS .. " calls for one request")
         end
         r:refresh() -- pick up any newer configuration
-        local upstream = r:upstream(endpoint.to.upstream)
-        -- The value for the CDN-Loop header. It is empty if the request is already in a loop.
+        local connection_settings = endpoint.to
+        local upstream = r:upstream(connection_settings.upstream)
+        -- A server outside the cluster could send the call back to this gateway. The CDN-Loop header (RFC 8586) reveals such a loop.
+        -- $hg_loop has the value to send, or is empty if the client's request has already looped. A task has no client request.
         local cdn_loop = state.hook == "task" and "headgate" or r.get("hg_loop")
         if not upstream then
             return nil, "it has no endpoints"
         elseif cdn_loop == "" then
             return nil, "it leads back to the gateway"
         end
-        local fields = {}
+        local header_values = {}
         for name, value in pairs(options.headers or {}) do
-            fields[name:lower()] = value
+            header_values[name:lower()] = value
         end
-        fields.host = endpoint.host
-        fields["cdn-loop"] = upstream.outside and cdn_loop or nil -- only for a server outside the cluster
+        header_values.host = endpoint.host
+        header_values["cdn-loop"] = upstream.outside and cdn_loop or nil -- only for a server outside the cluster
         local default_method = options.body and "POST" or "GET"
         local method = options.method or default_method
-        local request = http.request(endpoint.to, method, target_of(endpoint, options), fields)
+        local request = http.request(connection_settings, method, target_of(endpoint, options), header_values)
         request.body = options.body
         request.timeout = options.timeout or DEFAULT_TIMEOUT
         r:permit(request, "own_request") -- pdk.call sends only requests with a declared purpose
@@ -159,18 +156,20 @@ function _M.new(pdk)
     end
 
     local function send_and_wait(state, upstream, request)
+        -- budget.wait calls the given function, and suspends the CPU limit while that function waits for the network.
         local response, err = budget.wait(state, pdk.call, upstream, request)
         if task_must_stop(state) then
-            budget.stop()
+            budget.stop() -- aborts the plugin without an error
         end
         return response, err
     end
 
     function self.call(state, url, options)
-        local upstream, request = build_request(state, url, options)
+        local upstream, request_or_error = build_request(state, url, options)
         if not upstream then
-            return nil, request -- `request` holds the error message in this case
+            return nil, request_or_error
         end
+        local request = request_or_error
         local response, err = send_and_wait(state, upstream, request)
         if not response then
             return nil, err
@@ -178,49 +177,53 @@ function _M.new(pdk)
         if not response.body and not has_no_body(request, response) then
             return nil, "the body of the answer is incomplete, or larger than 256 KiB"
         end
-        local fields = {}
+        local header_values = {}
         for name, values in pairs(response.headers) do
-            fields[name] = headers.joined(name, values)
+            header_values[name] = headers.joined(name, values)
         end
-        return { status = response.status, headers = fields, body = response.body or "" }
+        return { status = response.status, headers = header_values, body = response.body or "" }
     end
 
     --- Make a method that reads a response of any length, and calls a function for each item.
     -- @tparam function new_splitter creates the parser that splits the body into items
     local function streaming_method(new_splitter)
-        return function(state, url, options, f)
-            if type(f) ~= "function" then
+        return function(state, url, options, callback)
+            if type(callback) ~= "function" then
                 budget.blame("the third argument is not a function")
             end
-            local upstream, request = build_request(state, url, options)
+            local upstream, request_or_error = build_request(state, url, options)
             if not upstream then
-                return nil, request -- the error message
+                return nil, request_or_error
             end
-            local splitter = new_splitter(item_runner(pdk, state, f), decode_json)
-            local failure
-            request.max_answer = math.huge -- the timeout ends an endless response
-            -- The sink receives the body in chunks, and returns whether to continue. splitter.feed returns an error message or nil.
+            local request = request_or_error
+            local splitter = new_splitter(wrap_item_callback(pdk, state, callback), decode_json)
+            local splitter_error
+            request.max_answer = math.huge -- no limit on the size of the response; the timeout ends an endless one
+            -- The sink receives the body in chunks, and returns whether to continue.
             function request.sink(chunk, response)
                 if response.status >= 300 then
                     return false
                 end
-                failure = splitter.feed(chunk)
-                return not failure
+                splitter_error = splitter.feed(chunk)
+                return not splitter_error
             end
             local response, err = send_and_wait(state, upstream, request)
-            if not response or failure then
-                failure = failure or err
+            local received_whole_body = response and response.body -- only a signal, because the data went to the sink
+            local failure
+            if splitter_error then
+                failure = splitter_error
+            elseif not response then
+                failure = err
             elseif response.status >= 300 then
                 failure = "the response has the status " .. response.status
-            elseif response.body then
-                -- The sink has received the data, so response.body only signals that the body is complete. Parse what the splitter
-                -- still holds, which may run the callback and yield.
+            elseif received_whole_body then
+                -- The splitter may still hold a last item. Its callback may sleep, so this needs budget.wait too.
                 failure = budget.wait(state, splitter.finish)
             elseif not has_no_body(request, response) then
                 failure = "the response has broken off, or has taken longer than the timeout"
             end
-            if state.item_error then
-                budget.stop(state.item_error)
+            if state.callback_error then
+                budget.stop(state.callback_error)
             end
             if failure then
                 return nil, failure
@@ -232,11 +235,11 @@ function _M.new(pdk)
     self.each_item = streaming_method(splitters.json_items)
     self.each_line = streaming_method(splitters.lines)
 
-    -- The timer callback that sends a background request, and then frees its slot.
-    local function deliver(_, namespace, title, upstream, request)
+    -- The timer callback that sends a background request. `title` names the plugin and its policy in the log.
+    local function send_in_timer(_, namespace, title, upstream, request)
         local ok, response, err = pcall(pdk.call, upstream, request)
-        local held = by_namespace[namespace] - 1
-        by_namespace[namespace] = held > 0 and held or nil
+        local remaining = in_flight_by_namespace[namespace] - 1
+        in_flight_by_namespace[namespace] = remaining > 0 and remaining or nil
         in_flight = in_flight - 1
         if not ok then
             err = response -- the error that pcall has caught
@@ -247,20 +250,25 @@ function _M.new(pdk)
     end
 
     function self.send(state, url, options)
-        local namespace = state.entry.policy:match("^[^/]*")
-        local held = by_namespace[namespace] or 0
-        local upstream, request = build_request(state, url, options)
+        local namespace = state.entry.policy:match("^[^/]*") -- the policy's name is "namespace/name"
+        local in_flight_for_namespace = in_flight_by_namespace[namespace] or 0
+        local upstream, request_or_error = build_request(state, url, options)
         if not upstream then
-            return nil, request -- the error message
-        elseif held >= MAX_IN_FLIGHT - in_flight then
+            return nil, request_or_error
+        end
+        -- A namespace may use only as many slots as are still free. So one namespace with a slow server stops at 32 of the 64 slots,
+        -- a second one at 16, and some slots remain for the others.
+        local free_slots = MAX_IN_FLIGHT - in_flight
+        if in_flight_for_namespace >= free_slots then
             return nil, "too many requests are under way"
         end
-        local ok, err = pdk.later(0, deliver, namespace, state.entry.title, upstream, request)
+        local request = request_or_error
+        local ok, err = pdk.later(0, send_in_timer, namespace, state.entry.title, upstream, request)
         if not ok then
             return nil, err
         end
         in_flight = in_flight + 1
-        by_namespace[namespace] = held + 1
+        in_flight_by_namespace[namespace] = in_flight_for_namespace + 1
         return true
     end
 

@@ -18,7 +18,7 @@ local LITERALS = { ["true"] = true, ["false"] = false, null = cjson.null }
 local EMPTY = {}
 
 -- Maps each decoded table to its shape, which may have:
---   array      true for an array
+--   is_array   true for an array
 --   keys       the keys of an object in their original order
 --   spellings  by key, the original text of numbers that would be formatted differently, such as "1.50"
 local shapes = setmetatable({}, { __mode = "k" })
@@ -30,8 +30,8 @@ local big_number_mt = {
     __eq = function(a, b) return big_numbers[a] == big_numbers[b] end,
 }
 
---- The shortest text that is read back as the same double.
-local function number_text(number)
+--- Format a number with as few digits as are needed to read it back as the same double. 17 digits are always enough.
+local function format_number(number)
     if number % 1 == 0 and math.abs(number) < SAFE_INTEGER then
         return format("%.0f", number)
     end
@@ -44,9 +44,11 @@ local function number_text(number)
     return format("%.17g", number)
 end
 
---- @return a Lua number, or a big number if that would lose digits; nil if the text is no number
--- @treturn string|nil the text, if number_text() would spell the Lua number differently
-local function to_number(text)
+--- Parse a JSON number. Return nil if the text is not one. Otherwise there are three cases:
+--   "1.5"               returns 1.5
+--   "1.50"              returns 1.5 and the spelling "1.50", because the encoder would otherwise write "1.5"
+--   "9007199254740993"  returns a placeholder for a big number, because a double would lose the last digit
+local function parse_number(text)
     local whole, fraction, exponent = text:match("^%-?(%d+)(%.?%d*)(.*)$") -- "-1.50e3" gives "1", ".50" and "e3"
     -- JSON forbids leading zeros ("01"), a dot without digits ("1."), and any suffix but an exponent.
     if not whole or find(whole, "^0.") or fraction == "." then
@@ -56,13 +58,13 @@ local function to_number(text)
         return nil
     end
     local number = tonumber(text)
-    if number and number_text(number) == text then
+    if number and format_number(number) == text then
         return number
     end
-    -- With an exponent such as "e-400", the number could silently become 0, so the exponent must be short too.
-    local is_short = #whole + #fraction <= SAFE_DIGITS and #exponent <= #"e-99"
-    if is_short and number and math.abs(number) < math.huge then
-        -- The number is short enough for a double, and only its spelling differs, as in "1.50" or "1e3".
+    -- A double holds the number if it has few digits, and does not underflow to 0 (as 1e-400 does) or overflow to infinity.
+    local has_few_digits = #whole + #fraction <= SAFE_DIGITS
+    local has_short_exponent = #exponent <= #"e-99"
+    if has_few_digits and has_short_exponent and number and math.abs(number) < math.huge then
         return number, text
     end
     local big = setmetatable({}, big_number_mt)
@@ -77,7 +79,7 @@ local function fail_expecting(what, pos)
 end
 
 --- @return the first byte that is not white space, and its position
-local function next_token(text, pos)
+local function skip_whitespace(text, pos)
     local c = byte(text, pos)
     if c and c <= SPACE then
         pos = find(text, "[^ \t\r\n]", pos) or #text + 1
@@ -107,12 +109,12 @@ local function read_string(text, pos)
     return decoded, stop + 1
 end
 
---- Read true, false, null or a number. The third result is the number's spelling, as in to_number().
+--- Read true, false, null or a number. The third result is the number's spelling, as in parse_number().
 local function read_literal(text, pos)
     local word = text:match("^[%w.+-]*", pos)
     local value, spelling = LITERALS[word], nil
     if value == nil then
-        value, spelling = to_number(word)
+        value, spelling = parse_number(word)
     end
     if value == nil then
         fail_expecting("a value", pos)
@@ -120,15 +122,15 @@ local function read_literal(text, pos)
     return value, pos + #word, spelling
 end
 
-local read_value
+local read_value -- defined below, because it and read_members call each other
 
 local function read_key(text, pos)
-    local c, start = next_token(text, pos)
+    local c, start = skip_whitespace(text, pos)
     if c ~= QUOTE then
         fail_expecting("a key", start)
     end
     local key, after = read_string(text, start)
-    c, after = next_token(text, after)
+    c, after = skip_whitespace(text, after)
     if c ~= COLON then
         fail_expecting("a colon", after)
     end
@@ -136,21 +138,21 @@ local function read_key(text, pos)
 end
 
 --- Read an array or an object, starting at its opening bracket.
--- @tparam table shape the shape to fill in: { keys = {} } for an object, or { array = true } for an array
+-- @tparam table shape the shape to fill in: { keys = {} } for an object, or { is_array = true } for an array
 -- @tparam number closing the byte of the closing bracket
 local function read_members(text, pos, depth, shape, closing)
     local members = {}
     local count = 0
-    local c -- the byte after the latest member
+    local delimiter -- the comma or closing bracket after the latest member
     shapes[members] = shape
     if depth > MAX_DEPTH then
         fail_expecting("less nesting", pos)
     end
-    local first, first_pos = next_token(text, pos + 1)
+    local first, first_pos = skip_whitespace(text, pos + 1)
     if first == closing then
         return members, first_pos + 1
     end
-    while c ~= closing do
+    while delimiter ~= closing do
         count = count + 1
         pos = pos + 1 -- step over the opening bracket or the comma
         local key = count -- an array's key is the index
@@ -164,8 +166,8 @@ local function read_members(text, pos, depth, shape, closing)
             shape.spellings = shape.spellings or {}
             shape.spellings[key] = spelling
         end
-        c, pos = next_token(text, pos)
-        if c ~= COMMA and c ~= closing then
+        delimiter, pos = skip_whitespace(text, pos)
+        if delimiter ~= COMMA and delimiter ~= closing then
             fail_expecting("a comma or " .. string.char(closing), pos)
         end
     end
@@ -173,22 +175,22 @@ local function read_members(text, pos, depth, shape, closing)
 end
 
 function read_value(text, from, depth)
-    local c, pos = next_token(text, from)
+    local c, pos = skip_whitespace(text, from)
     if c == QUOTE then
         return read_string(text, pos)
     elseif c == OPEN_OBJECT then
         return read_members(text, pos, depth, { keys = {} }, CLOSE_OBJECT)
     elseif c == OPEN_ARRAY then
-        return read_members(text, pos, depth, { array = true }, CLOSE_ARRAY)
+        return read_members(text, pos, depth, { is_array = true }, CLOSE_ARRAY)
     end
     return read_literal(text, pos)
 end
 
 local function read_document(text)
     local value, pos = read_value(text, 1, 1)
-    local more, more_pos = next_token(text, pos)
-    if more then
-        fail_expecting("the end", more_pos)
+    local trailing_byte, trailing_pos = skip_whitespace(text, pos)
+    if trailing_byte then
+        fail_expecting("the end", trailing_pos)
     end
     return value
 end
@@ -206,8 +208,9 @@ end
 
 --- Return the keys of an object: first the decoded keys in their original order, and then new keys in sorted order.
 local function keys_of(object, shape)
-    local keys, listed, added = {}, {}, {}
+    local keys, listed, new_keys = {}, {}, {}
     for _, key in ipairs(shape.keys or EMPTY) do
+        -- Skip a key that the document had twice, or that the plugin has deleted.
         if not listed[key] and rawget(object, key) ~= nil then
             listed[key] = true
             keys[#keys + 1] = key
@@ -217,11 +220,11 @@ local function keys_of(object, shape)
         if type(key) ~= "string" then
             error("the keys of a table must be either all strings, or 1 to n without a gap", 0)
         elseif not listed[key] then
-            added[#added + 1] = key
+            new_keys[#new_keys + 1] = key
         end
     end
-    table.sort(added)
-    return table.move(added, 1, #added, #keys + 1, keys) -- append `added` to `keys`
+    table.sort(new_keys)
+    return table.move(new_keys, 1, #new_keys, #keys + 1, keys) -- append `new_keys` to `keys`
 end
 
 --- @treturn number|nil the length of a table that is an array
@@ -236,7 +239,7 @@ local function array_length(members, shape)
         end
     end
     -- An empty table is an object, unless it was decoded or marked as an array.
-    if count == 0 and not shape.array then
+    if count == 0 and not shape.is_array then
         return nil
     end
     return count
@@ -270,14 +273,15 @@ end
 
 function write_value(out, value, depth, spelling)
     local kind = type(value)
+    local is_finite_number = kind == "number" and value - value == 0 -- for NaN and infinity, the difference is NaN
     if kind == "string" then
         out:put(quoted(value))
-    elseif kind == "number" and value - value == 0 then -- finite numbers only: for NaN and infinity, the difference is NaN
+    elseif is_finite_number then
         -- Reuse the original spelling only if the plugin has not changed the number.
         if spelling and tonumber(spelling) == value then
             out:put(spelling)
         else
-            out:put(number_text(value))
+            out:put(format_number(value))
         end
     elseif kind == "boolean" then
         out:put(tostring(value))
@@ -325,14 +329,14 @@ function _M.array(list)
     if type(list) ~= "table" then
         error("json.lossless.array takes a table", 2)
     end
-    shapes[list] = { array = true }
+    shapes[list] = { is_array = true }
     return list
 end
 
 --- Create a JSON number from a string, such as "9007199254740993".
 -- @return the same value as decode() would return, or nil and an error
 function _M.number(text)
-    local number = type(text) == "string" and to_number(text)
+    local number = type(text) == "string" and parse_number(text)
     if not number then
         return nil, "expected the digits of a number as a string"
     end

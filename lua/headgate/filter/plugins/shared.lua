@@ -1,10 +1,11 @@
 --- The key-value data and the sets of IP networks (such as ban lists) that a Lua plugin shares between the workers of a host. They live
 -- in shared memory, and count against the quota of the policy's Kubernetes namespace.
 --
--- Each network is one entry, keyed by its prefix. To match an address, a worker tries each prefix length that the set uses, longest
--- first. A "marker" entry records each length in use. A new marker increments the set's version, which tells the workers to reread the
--- markers. For example, a set with 192.0.2.7/32 and 10.0.0.0/8 has markers for /32 and /8. For the client 10.1.2.3, a worker looks up
--- 10.1.2.3/32, and then 10.0.0.0/8.
+-- Each network of a set is one entry. To match an address, a worker tries each prefix length that the set uses, longest first.
+-- For example, if a set has 192.0.2.7/32 and 10.0.0.0/8, a worker looks up the client 10.1.2.3 as 10.1.2.3/32, and then as 10.0.0.0/8.
+--
+-- To know which lengths to try, the set has a "marker" entry for each length in use, here /32 and /8. Workers cache the list of
+-- markers. Adding a marker increments the set's version, which tells the workers to read the list again.
 local networks = require "headgate.filter.plugins.networks"
 
 local char = string.char
@@ -35,30 +36,30 @@ function _M.new(pdk, entry)
     local self = setmetatable({
         sign = pdk.sign, -- a keyed hash
         title = entry.title,
-        sets = {}, set_count = 0, -- the cache of network_set, and its size
-        -- Both stores keep their entries in the same shared dict. So a value is written through the store for its size, but
-        -- `small` can read and delete every key.
-        small = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings
-        texts = pdk.store("texts", entry.policy), -- longer strings, markers and versions
+        sets = {}, set_count = 0, -- this worker's cache of sets by name, and its size
+        -- The two stores have separate quotas, but keep their entries in the same shared dict. So a write must go through the store
+        -- for the value's size, whereas small_store can read and delete the entries of both.
+        small_store = pdk.store("plugins", entry.policy), -- numbers, booleans and short strings; evicts entries when it is full
+        large_store = pdk.store("texts", entry.policy), -- longer strings, markers and versions; rejects new entries when it is full
     }, mt)
-    self.prefix = key_prefix(self, "values")
+    self.value_key_prefix = key_prefix(self, "values")
     return self
 end
 
 local function store_for(self, value)
     if type(value) == "string" and #value > MAX_SMALL_STRING_BYTES then
-        return self.texts
+        return self.large_store
     end
-    return self.small
+    return self.small_store
 end
 
 --- Store a value, or delete it if it is nil. If its size moves it to the other store, delete the old entry first.
 -- @return true, or nil and an error
 local function put(self, key, value, seconds)
-    local old = self.small:get(key)
+    local old = self.small_store:get(key)
     if old ~= nil then
         if value == nil or store_for(self, old) ~= store_for(self, value) then
-            self.small:delete(key)
+            self.small_store:delete(key)
         end
     end
     if value == nil then
@@ -69,60 +70,60 @@ local function put(self, key, value, seconds)
 end
 
 function _M:get(key)
-    return self.small:get(self.prefix .. key)
+    return self.small_store:get(self.value_key_prefix .. key)
 end
 
 --- @param value nil deletes the entry
 -- @return true, or nil and an error
 function _M:set(key, value, seconds)
-    return put(self, self.prefix .. key, value, seconds)
+    return put(self, self.value_key_prefix .. key, value, seconds)
 end
 
---- Return this worker's cached state for a set:
---   key      the key of the set's version, and the prefix of its other keys
---   version  the version that this worker last read
---   lengths  the prefix lengths in use, by address size (4 or 16 bytes)
+--- Return this worker's cached state for a set. All keys of the set begin with set.key_prefix, and the entry whose key is just that
+-- prefix holds the set's version.
 local function network_set(self, name)
     if not self.sets[name] then
         if self.set_count == MAX_CACHED_SETS then
             self.sets, self.set_count = {}, 0
         end
         self.set_count = self.set_count + 1
-        self.sets[name] = { key = key_prefix(self, "set " .. name) }
+        self.sets[name] = { key_prefix = key_prefix(self, "set " .. name) }
     end
     return self.sets[name]
 end
 
---- Return the key of a marker: the set's key, one byte for the address size, and one byte for the prefix length `bits`.
+--- Return the key of a marker: the set's key prefix, one byte for the address size, and one byte for the prefix length `bits`.
 local function marker_key(set, size, bits)
-    return set.key .. char(size, bits)
+    return set.key_prefix .. char(size, bits)
 end
 
 --- Return the key of a network: the key of its marker, a slash, and the first `bits` bits of the binary address.
 local function network_key(set, address, bits)
-    return set.key .. char(#address, bits) .. "/" .. networks.prefix(address, bits)
+    return set.key_prefix .. char(#address, bits) .. "/" .. networks.prefix(address, bits)
 end
 
---- Record that a set uses a prefix length. Markers go into the store "texts" because it never evicts entries. Losing a marker would
--- lift all bans of that length.
-local function mark_length(self, set, size, bits)
-    local texts, marker = self.texts, marker_key(set, size, bits)
+--- Record that a set uses a prefix length. Markers go into large_store because it never evicts entries. If a marker were lost, no
+-- network of that length would match any more.
+local function add_marker(self, set, size, bits)
+    local store = self.large_store
+    local marker = marker_key(set, size, bits)
+    local version_key = set.key_prefix
     -- Adding 0 creates the version if it is missing. It starts at a random number, so that a set that has expired and is recreated
-    -- does not repeat an old version.
+    -- does not repeat a version that a worker has cached.
     local initial_version = math.random(2 ^ 30)
-    local version, err = texts:incr(set.key, 0, initial_version, MARKER_SECONDS)
+    local version, version_err = store:incr(version_key, 0, initial_version, MARKER_SECONDS)
     if not version then
-        return nil, err
+        return nil, version_err
     end
-    local added, why = texts:add(marker, true, MARKER_SECONDS)
-    if added then
-        texts:incr(set.key, 1)
-    elseif why ~= "exists" then
-        return nil, why
+    local is_new_marker, marker_err = store:add(marker, true, MARKER_SECONDS)
+    if is_new_marker then
+        store:incr(version_key, 1)
+    elseif marker_err ~= "exists" then
+        return nil, marker_err
     end
     -- Renew both entries, so that they outlive the network that is being added.
-    texts:expire(marker, MARKER_SECONDS)
-    texts:expire(set.key, MARKER_SECONDS)
+    store:expire(marker, MARKER_SECONDS)
+    store:expire(version_key, MARKER_SECONDS)
     return true
 end
 
@@ -132,7 +133,7 @@ local function read_lengths(self, set)
     for _, size in ipairs(ADDRESS_SIZES) do
         lengths[size] = {}
         for bits = size * 8, 0, -1 do
-            if self.texts:get(marker_key(set, size, bits)) then
+            if self.large_store:get(marker_key(set, size, bits)) then
                 table.insert(lengths[size], bits)
             end
         end
@@ -149,7 +150,7 @@ function _M:set_network(name, network, value, seconds)
         return nil, "it is not an IP address or a network"
     end
     if value ~= nil then
-        local marked, err = mark_length(self, set, #address, bits)
+        local marked, err = add_marker(self, set, #address, bits)
         if not marked then
             return nil, err
         end
@@ -164,7 +165,7 @@ function _M:get_network(name, network)
         return nil
     end
     local set = network_set(self, name)
-    local value = self.small:get(network_key(set, address, bits))
+    local value = self.small_store:get(network_key(set, address, bits))
     return value
 end
 
@@ -172,19 +173,19 @@ end
 -- @return the value of the smallest network that contains the address, or nil
 function _M:match_network(name, address)
     local set = network_set(self, name)
-    local version = self.texts:get(set.key)
+    local version = self.large_store:get(set.key_prefix)
     if not version or not address then
         return nil
-    elseif version ~= set.version then
-        set.lengths = read_lengths(self, set)
-        set.version = version
+    elseif version ~= set.cached_version then
+        set.lengths_by_address_size = read_lengths(self, set)
+        set.cached_version = version
     end
-    local lengths = set.lengths[#address]
+    local lengths = set.lengths_by_address_size[#address]
     if not lengths then
         return nil
     end
     for i = 1, #lengths do
-        local value = self.small:get(network_key(set, address, lengths[i]))
+        local value = self.small_store:get(network_key(set, address, lengths[i]))
         if value ~= nil then
             return value
         end

@@ -69,8 +69,11 @@ local function next_punctuation(scan, chunk, from)
     end
 end
 
---- Split a JSON document into the items of its lists. A list is the document itself if that is an
--- array, or else each member that is an array: {"new": [1, 2]} gives (1, "new") and (2, "new").
+--- Split a JSON document into the items of its lists. If the document is an array, it is the only list, and has no name. If it is an
+-- object, each member that is an array is a list: {"new": [1, 2], "total": 2} emits (1, "new") and (2, "new").
+--
+-- The splitter only follows brackets and commas, and leaves the parsing to `decode`. For example, after the chunk `[10, 20, 3`, it
+-- decodes and emits everything up to the last comma. The ` 3` stays pending, because the next chunk may continue it.
 -- @tparam function decode decodes JSON, and returns nil if it is invalid
 function _M.json_items(emit, decode)
     local self = {}
@@ -78,20 +81,21 @@ function _M.json_items(emit, decode)
     local depth = 0 -- the current nesting of brackets
     local list_depth -- the depth of the list that is being split, or nil outside of a list
     local list_name
-    local ended = false -- true after the document's last bracket
+    local document_has_ended = false
     -- The text that has not been handled yet. It ends with the current chunk.
     local pending = buffer.new()
 
     --- Consume and return the pending text before position `pos` of the current chunk. The punctuation at `pos` is discarded.
-    local function consume(chunk, pos)
-        local bytes_after = #chunk - pos
-        local text = pending:get(#pending - bytes_after - 1)
+    local function take_text_before(chunk, pos)
+        -- `pending` and the chunk end at the same byte, so count from the end.
+        local bytes_from_punctuation = #chunk - pos + 1
+        local text = pending:get(#pending - bytes_from_punctuation)
         pending:skip(1)
         return text
     end
 
     --- Decode and emit comma-separated items. Decoding them in one batch is cheaper than creating a string for each.
-    local function emit_all(text)
+    local function emit_items(text)
         local items = decode("[" .. text .. "]")
         if not items then
             return INVALID
@@ -111,14 +115,14 @@ function _M.json_items(emit, decode)
         if depth == 1 then
             -- The document begins. Only whitespace may come before it, and there may be only one document.
             list_depth = is_array and 1 or nil
-            if ended then
+            if document_has_ended then
                 return INVALID
             end
-            local before = consume(chunk, pos)
+            local before = take_text_before(chunk, pos)
             return find(before, "%S") and INVALID or nil
         elseif depth == 2 and is_array and not list_depth then
-            -- A member of the top-level object is a list. The pending text is its key, as in `"new":`.
-            local quoted_key = consume(chunk, pos):match("^(.*):%s*$")
+            -- A list begins as a member of the top-level object. The pending text is its key, as in `"new":`.
+            local quoted_key = take_text_before(chunk, pos):match("^(.*):%s*$")
             list_name = decode(quoted_key or "")
             list_depth = 2
             return type(list_name) ~= "string" and INVALID or nil
@@ -126,17 +130,18 @@ function _M.json_items(emit, decode)
     end
 
     local function close_bracket(chunk, pos)
+        local closes_list = depth == list_depth
         depth = depth - 1
-        ended = depth == 0
-        local closes_list = depth + 1 == list_depth
+        document_has_ended = depth == 0
         if closes_list then
-            -- The list ends, so emit its remaining items.
             list_depth = nil
-            return emit_all(consume(chunk, pos))
-        elseif ended then
-            consume(chunk, pos)
+            return emit_items(take_text_before(chunk, pos)) -- the remaining items of the list
+        elseif document_has_ended then
+            take_text_before(chunk, pos) -- discard the rest of the top-level object
+        elseif depth < 0 then -- this bracket was never opened
+            return INVALID
         end
-        return depth < 0 and INVALID or nil
+        return nil
     end
 
     function self.feed(chunk)
@@ -156,13 +161,13 @@ function _M.json_items(emit, decode)
             elseif depth == list_depth then -- a comma between two items of the list
                 last_comma = pos
             elseif depth == 1 then
-                consume(chunk, pos) -- a comma between members of the top-level object; discard the text before it
+                take_text_before(chunk, pos) -- a comma between members of the top-level object; discard the text before it
             end
             pos = next_punctuation(scan, chunk, pos + 1)
         end
         -- Emit the complete items. The unfinished item stays pending until the next chunk.
         if last_comma and not err then
-            err = emit_all(consume(chunk, last_comma))
+            err = emit_items(take_text_before(chunk, last_comma))
         end
         if not err and #pending > MAX_ITEM_BYTES then
             return TOO_LONG
@@ -170,9 +175,10 @@ function _M.json_items(emit, decode)
         return err
     end
 
-    --- A bare null is accepted too, because Go programs encode an empty list that way.
+    --- Check that the document is complete, and that only whitespace follows it. A response without any bracket is only accepted if it
+    -- is "null", because Go programs encode an empty list that way.
     function self.finish()
-        local allowed_rest = ended and "^%s*$" or "^%s*null%s*$"
+        local allowed_rest = document_has_ended and "^%s*$" or "^%s*null%s*$"
         if depth ~= 0 or not find(pending:tostring(), allowed_rest) then
             return INVALID
         end

@@ -10,27 +10,27 @@ local _M = {}
 local TASK_LIST = "plugin-tasks"
 -- The delay until the next run: the default if the task returns none, the delay after a failure, and the longest allowed delay.
 local DEFAULT_SECONDS, RETRY_SECONDS, MAX_SECONDS = 60, 10, 86400
--- While a task runs, its next run is kept this far in the future. If its worker dies, the task soon becomes due again.
+-- While a task runs, the scheduler keeps moving its next run to this many seconds from now. If the worker dies, that stops, and the
+-- task soon becomes due in the new worker.
 local LEASE_SECONDS = 10
--- Each running task uses one of the worker's 256 timers. A namespace may start another task only while it holds fewer of these slots
--- than are free. So one namespace alone gets at most 16, and leaves room for others.
+-- The most tasks that run at the same time. Each uses one of the worker's 256 timers.
 local MAX_RUNNING = 32
 -- Failures are reported to `headgate status` through a small shared dict, so their number and length are limited.
 local MAX_REPORTED, MAX_ERROR_BYTES = 10, 200
 
 --- @tparam table pdk the proxy's services for filters
 -- @tparam table deps
---   load(entry, r): loads the plugin's code into entry.loaded, and its configuration into entry.used
+--   load(entry, r): sets entry.loaded_code and entry.settings
 --   prepare(entry): sets entry.title (names the plugin and the policy) and entry.store (the policy's keys in shared memory)
 --   view_mt: the metatable of the API object that a plugin receives
 -- @treturn function the scheduler, which must be called once a second
 function _M.new(pdk, deps)
     local ngx = ngx
-    -- pdk.setting looks up data that the daemon has pushed, by name and configuration version (r.stamp). Its argument prepares that
-    -- data once. `lists` gives the names of all tasks, and `entries` gives each task.
-    local lists = pdk.setting(function(list) return list.names end)
-    local entries = pdk.setting(function(entry, name)
-        entry.due_key = "due " .. name
+    -- pdk.setting(prepare) returns a cache for data that the daemon has pushed. cache:get(name, r.stamp) returns the result of
+    -- prepare(data, name), where r.stamp is the configuration version.
+    local task_names_cache = pdk.setting(function(list) return list.names end)
+    local entry_cache = pdk.setting(function(entry, name)
+        entry.next_run_key = "due " .. name
         entry.namespace = entry.policy:match("^[^/]*") -- entry.policy is "namespace/name"
         deps.prepare(entry)
         return entry
@@ -39,17 +39,17 @@ function _M.new(pdk, deps)
     local running = {}
 
     local function schedule_in(entry, seconds)
-        local ttl = seconds + LEASE_SECONDS
-        entry.store:set(entry.due_key, pdk.now() + seconds, ttl)
+        local ttl = seconds + LEASE_SECONDS -- the key may expire once the time has passed, because a task without it is due too
+        entry.store:set(entry.next_run_key, pdk.now() + seconds, ttl)
     end
 
     --- @return the seconds until the next run, or nil and an error
     local function call_hook(entry)
         -- A task has no request, so pdk.background() stands in for it. The methods of the API object find `state` at index 1.
-        local state = { r = pdk.background(), entry = entry, use = entry.used, hook = "task" }
+        local state = { r = pdk.background(), entry = entry, settings = entry.settings, hook = "task" }
         local api = setmetatable({ state }, deps.view_mt)
         -- budget.run works like pcall, with a CPU limit. It skips the limit if the plugin's code cannot loop (`finite`).
-        local ok, result = budget.run(entry.loaded.finite, entry.loaded.task, api, entry.used.config)
+        local ok, result = budget.run(entry.loaded_code.finite, entry.loaded_code.task, api, entry.settings.config)
         state.hook = false -- the API object is invalid from now on
         if not ok then
             return nil, result
@@ -69,19 +69,21 @@ function _M.new(pdk, deps)
         end
         running[entry.title] = nil
         if premature or ngx.worker.exiting() then -- a reload: the new worker takes over at once
-            return entry.store:delete(entry.due_key)
+            return entry.store:delete(entry.next_run_key)
         end
         schedule_in(entry, seconds or RETRY_SECONDS)
         if err then
             ngx.log(ngx.ERR, entry.title, " has failed: task: ", (err:gsub("%c", " ")))
-        elseif not entry.succeeds then -- log only the first success in a row; `headgate plugin test` waits for it
+        elseif not entry.last_run_succeeded then -- log only the first success in a row; `headgate plugin test` waits for it
             ngx.log(ngx.NOTICE, entry.title, ": the task has succeeded")
         end
-        entry.succeeds = not err
+        entry.last_run_succeeded = not err
         entry.last_error = err and err:sub(1, MAX_ERROR_BYTES)
     end
 
-    local function has_room(namespace)
+    -- Report whether a namespace may start another task. It may use only as many slots as are still free. So one busy namespace stops
+    -- at 16 of the 32 slots, a second one at 8, and some slots remain for the others.
+    local function has_free_slot(namespace)
         local total, in_namespace = 0, 0
         for _, entry in pairs(running) do
             total = total + 1
@@ -89,18 +91,19 @@ function _M.new(pdk, deps)
                 in_namespace = in_namespace + 1
             end
         end
-        return in_namespace < MAX_RUNNING - total
+        local free_slots = MAX_RUNNING - total
+        return in_namespace < free_slots
     end
 
     local function start_if_due(entry, r)
         if running[entry.title] then
             return
         end
-        local due_at = entry.store:get(entry.due_key) or 0
-        if due_at > pdk.now() or not has_room(entry.namespace) then
+        local due_at = entry.store:get(entry.next_run_key) or 0
+        if due_at > pdk.now() or not has_free_slot(entry.namespace) then
             return
         end
-        local is_loaded = entry.used or deps.load(entry, r)
+        local is_loaded = entry.settings or deps.load(entry, r)
         if not is_loaded then
             return -- the scheduler tries again in a second
         end
@@ -114,10 +117,10 @@ function _M.new(pdk, deps)
         if ngx.worker.id() ~= 0 then
             return
         end
-        local r = pdk.background()
+        local r = pdk.background() -- a stand-in for a request, with the current configuration version
         local failures, failure_count = {}, 0
-        for _, name in ipairs(lists:get(TASK_LIST, r.stamp) or {}) do
-            local entry = entries:get(name, r.stamp)
+        for _, name in ipairs(task_names_cache:get(TASK_LIST, r.stamp) or {}) do
+            local entry = entry_cache:get(name, r.stamp)
             if entry then
                 start_if_due(entry, r)
                 if entry.last_error and failure_count < MAX_REPORTED then

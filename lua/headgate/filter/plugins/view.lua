@@ -122,7 +122,7 @@ end
 -- so the plugin gets a copy, which is cached per plugin configuration.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
-    local copies = state.use.claims
+    local copies = state.settings.claims
     if claims and not copies[claims] then
         copies[claims] = deep_copy(claims)
     end
