@@ -123,7 +123,7 @@ function _M.new(pdk)
     local function start_lookup(conf, r, lookup)
         -- The key is built in three steps: the first adds the URL and returns its hash, the second adds the headers and the user, and
         -- finish adds the URL's generation, a number that changes with each invalidation.
-        local hash = key_builder.locate(r)
+        local hash = key_builder.begin_with_url(r)
         lookup.url = url_key(conf.namespace, hash)
         lookup.cache_only = r.cache_only -- true if no backend is available, for example because the circuit breaker is open
         local method = get("request_method")
@@ -136,7 +136,7 @@ function _M.new(pdk)
         if r.body_length() ~= 0 or r.restarted or not cache.works() then
             return false
         end
-        local variant = key_builder.complete(conf, r, cache.backend(), lookup.original_headers)
+        local variant = key_builder.add_route_and_variant(conf, r, cache.backend(), lookup.original_headers)
         if not variant then -- the request is not cacheable, for example because it has unverified credentials
             return false
         end

@@ -304,9 +304,12 @@ function _M.new(pdk, crc32)
 
     --- Append everything besides the URL that the response may depend on.
     -- @tparam table|nil sent the headers as the client sent them, if conf.filters_may_change_request is set
-    -- @return an ID for this variant of the URL, or "" for the plain variant; nil if the request must bypass the cache
+    -- @return[1] a hash of the key so far, which identifies this variant of the URL
+    -- @return[2] "" if the key depends only on the URL and the route
+    -- @return[3] nil if the request must bypass the cache
     function self.add_route_and_variant(conf, r, backend, sent)
-        -- An external authentication server may identify the user by any header, or by the client IP.
+        -- An external authentication server may identify the user by any header, or by the client IP, so all of them go into the key.
+        -- r.external is set if an authentication policy has asked such a server about this request.
         local external_auth = conf.has_external_auth or r.external
         local authenticated = external_auth or r.identity
         if not allows_query(conf, sent, authenticated) then

@@ -188,7 +188,7 @@ function _M.new(pdk)
             return
         end
         header["Access-Control-Allow-Origin"] = r.cors
-        if not conf.strict then
+        if not conf.strict then -- ingress-nginx sends these with every response; strict mode sends them only for a preflight
             header["Access-Control-Allow-Methods"] = conf.methods
             header["Access-Control-Allow-Headers"] = conf.headers
             header["Access-Control-Max-Age"] = conf.maxAge
