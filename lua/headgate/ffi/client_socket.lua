@@ -1,7 +1,7 @@
 --- Reads and writes fields of the client's ngx_connection_t. The Lua API offers these fields only as formatted text, or not at all.
 local ffi = require "ffi"
 local get_request = require("resty.core.base").get_request
-local socket_of = require("headgate.ffi.layout").socket
+local tail_of = require("headgate.ffi.layout").connection_tail
 
 local C, cast, ffi_string = ffi.C, ffi.cast, ffi.string
 
@@ -14,21 +14,21 @@ local SOCKADDR_IN_BYTES, SOCKADDR_IN6_BYTES = 16, 28
 -- This duration is longer than any keepalive_time.
 local VERY_LONG_MS = 2 ^ 40
 
--- Return the socket fields of the current request's connection (false if this nginx build is unsupported), and the connection.
-local function current_socket()
+-- Return the later fields (tail) of the current request's connection (false if this nginx build is unsupported), and the connection.
+local function current_tail()
     local connection = cast(REQUEST, get_request()).connection
-    return socket_of(connection), connection
+    return tail_of(connection), connection
 end
 
 --- Return the address and port to which the client has connected, as the raw bytes of a sockaddr.
 -- Two requests get equal bytes only if their $server_addr and $server_port are equal.
 -- @treturn string|nil nil if the address is unknown, or on a Unix socket
 function _M.destination()
-    local socket, connection = current_socket()
-    if not socket then
+    local tail, connection = current_tail()
+    if not tail then
         return nil
     end
-    if socket.local_socklen ~= SOCKADDR_IN_BYTES and socket.local_socklen ~= SOCKADDR_IN6_BYTES then
+    if tail.local_socklen ~= SOCKADDR_IN_BYTES and tail.local_socklen ~= SOCKADDR_IN6_BYTES then
         return nil -- neither IPv4 nor IPv6
     end
     -- On a wildcard listener, this call makes nginx look up the actual local address. nil and 0 mean that it need not format it as text.
@@ -36,16 +36,16 @@ function _M.destination()
     if status ~= 0 then
         return nil
     end
-    local bytes = ffi_string(socket.local_sockaddr, socket.local_socklen) -- the variable avoids a tail call, for the sake of the JIT
+    local bytes = ffi_string(tail.local_sockaddr, tail.local_socklen) -- the variable avoids a tail call, for the sake of the JIT
     return bytes
 end
 
 --- Make nginx close the connection after the current request. This backdates the connection, so that it exceeds
 -- keepalive_time. nginx checks the age of the connection when the request enters a location.
 function _M.end_keepalive()
-    local socket = current_socket()
-    if socket then
-        socket.start_time = socket.start_time - VERY_LONG_MS
+    local tail = current_tail()
+    if tail then
+        tail.start_time = tail.start_time - VERY_LONG_MS
     end
 end
 

@@ -11,7 +11,7 @@
 -- reclaim.lua, which closes connections, runs a copy of this function in a separate Lua state. So it can use neither upvalues nor ngx.
 -- @param shape the layout of the table in this nginx build, which is measured when the worker starts:
 --   connection_bytes  the size of one slot
---   socket_offset     the offset in bytes of the second part of a connection's fields (headgate_socket). We declare
+--   tail_offset       the offset in bytes of a connection's later fields (headgate_connection_tail). We declare
 --                     ngx_connection_t as two structs, because the offset of its later fields depends on the nginx build.
 --   reusable_flag     the bit that marks an idle client, which nginx may close at any time
 --   cycle_shift       by how many bytes the fields of ngx_cycle are shifted from our declaration
@@ -23,12 +23,12 @@ return function(shape, trusted_cidrs)
     local C, band, cast = ffi.C, bit.band, ffi.cast
 
     local CONNECTION = ffi.typeof("headgate_connection *")
-    local SOCKET = ffi.typeof("headgate_socket *")
+    local CONNECTION_TAIL = ffi.typeof("headgate_connection_tail *")
     local REQUEST = ffi.typeof("headgate_request *")
     local BYTES = ffi.typeof("char *")
     local FAMILY = ffi.typeof("uint16_t *")
     local QUIC_STREAM = ffi.typeof("headgate_quic_stream *")
-    local QUEUE_OFFSET = ffi.offsetof("headgate_socket", "queue")
+    local QUEUE_OFFSET = ffi.offsetof("headgate_connection_tail", "queue")
     local SOCK_STREAM = 1
     local AF_UNIX, AF_INET, AF_INET6 = 1, 2, 10
     -- nginx declares the flags idle, reusable, close and shared as adjacent bits in this order, so each mask is twice the previous one.
@@ -65,15 +65,15 @@ return function(shape, trusted_cidrs)
     function _M.idle_clients()
         -- nginx embeds the queue's links in the connections. Take the last link, and subtract its offset to get the connection.
         local link = cast(BYTES, cycle.reusable_connections_queue[0]) -- [0] is the `prev` pointer of the circular list's head
-        local oldest = cast(CONNECTION, link - QUEUE_OFFSET - shape.socket_offset)
+        local oldest = cast(CONNECTION, link - QUEUE_OFFSET - shape.tail_offset)
         return tonumber(cycle.reusable_connections_n), oldest
     end
 
     --- @return the connection in a slot of the table
-    -- @return the second part of its fields (headgate_socket), whose offset depends on the nginx build
+    -- @return its tail (its later fields), whose offset depends on the nginx build
     local function connection_at(slot)
         local start = cast(BYTES, cycle.connections) + slot * shape.connection_bytes
-        return cast(CONNECTION, start), cast(SOCKET, start + shape.socket_offset)
+        return cast(CONNECTION, start), cast(CONNECTION_TAIL, start + shape.tail_offset)
     end
     _M.at = connection_at
 
@@ -125,7 +125,7 @@ return function(shape, trusted_cidrs)
         if c.type ~= SOCK_STREAM or stream == nil or stream.connection ~= c then
             return false
         end
-        local client = cast(SOCKET, cast(BYTES, stream.parent) + shape.socket_offset)
+        local client = cast(CONNECTION_TAIL, cast(BYTES, stream.parent) + shape.tail_offset)
         return band(client.flags, REUSABLE) ~= 0
     end
 
@@ -139,14 +139,14 @@ return function(shape, trusted_cidrs)
     --   "idle stream" a control stream of an idle HTTP/3 client
     --   "client"      from any other client
     local function kind_of(slot)
-        local c, socket = connection_at(slot)
-        if c.fd == -1 or band(socket.flags, REUSABLE) ~= 0 then -- a free slot or an idle client
+        local c, tail = connection_at(slot)
+        if c.fd == -1 or band(tail.flags, REUSABLE) ~= 0 then -- a free slot or an idle client
             return nil
         elseif c.io.listening == nil then -- no listener accepted it, so nginx opened it to a backend
-            return band(socket.flags, IDLE) ~= 0 and "pooled" or "backend"
+            return band(tail.flags, IDLE) ~= 0 and "pooled" or "backend"
         elseif c.sockaddr == nil or cast(FAMILY, c.sockaddr)[0] == AF_UNIX then -- an internal socket
             return nil
-        elseif band(socket.flags, SHARED) ~= 0 then
+        elseif band(tail.flags, SHARED) ~= 0 then
             -- This is HTTP/3, whose socket belongs to all of its clients.
             return is_stream_of_idle_client(c) and "idle stream" or "client"
         elseif c.log.account >= 0 then -- account numbers are stored negated, so this connection has no account

@@ -67,8 +67,8 @@ local has_active_counter = pcall(function() return C.h2c_stat_active end) -- onl
 
 --- Report whether c is a plain TCP connection at its first request, in a worker that uses epoll.
 local function can_restart(c)
-    -- layout.socket() returns the fields of a connection whose offset depends on the nginx build.
-    local fields = layout.socket(c)
+    -- layout.connection_tail() returns the fields of a connection whose offset depends on the nginx build.
+    local fields = layout.connection_tail(c)
     local has_tls = c.ssl[0] ~= nil or c.ssl[1] ~= nil -- depending on the nginx build, either of these slots holds the TLS state
     if fields.requests ~= 1 or c.type ~= SOCK_STREAM or has_tls then
         return false
@@ -86,7 +86,7 @@ local function consumed_bytes(c)
     local name = ffi.new("headgate_name", #"request", "request")
     local hash = C.ngx_hash_key(name.text, name.length)
     local line = C.ngx_http_get_variable(get_request(), name, hash).data
-    local buffer = layout.socket(c).buffer
+    local buffer = layout.connection_tail(c).buffer
     if line >= buffer.start and line < buffer.last then
         return ffi.string(line, buffer.last - line)
     end
@@ -139,7 +139,7 @@ local function clone_connection(old, nginx_end)
     local address = old.addr_text
     c.addr_text.data = copy(address.data, address.len)
     c.addr_text.len = address.len
-    local new_fields, old_fields = layout.socket(c), layout.socket(old)
+    local new_fields, old_fields = layout.connection_tail(c), layout.connection_tail(old)
     new_fields.number = old_fields.number -- the connection's serial number in logs
     new_fields.start_time = old_fields.start_time
     new_fields.local_sockaddr = copy(old_fields.local_sockaddr, old.socklen)

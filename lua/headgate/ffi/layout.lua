@@ -38,7 +38,7 @@ local INVALID_INDEX = 0xd0d0d0d0 -- NGX_INVALID_INDEX, which is the initial inde
 
 -- An nginx with QUIC has an extra field in the middle of ngx_connection_t. So we declare the tail of that structure, with the request
 -- count and the flags, as a type of its own. The tail begins at one of these two offsets, in words.
-local CONNECTION_TAIL = ffi.typeof("headgate_socket *")
+local CONNECTION_TAIL = ffi.typeof("headgate_connection_tail *")
 local TAIL_OFFSET_WITHOUT_QUIC, TAIL_OFFSET_WITH_QUIC = 20, 21
 
 local PROXY_HEADER = "PROXY TCP4 192.0.2.1 192.0.2.22 333 4444\r\n"
@@ -70,7 +70,7 @@ function _M.cache_entry(r)
 end
 
 --- @return the tail of a connection; false unless fits.connection is true
-function _M.socket(connection)
+function _M.connection_tail(connection)
     return tail_offset and cast(CONNECTION_TAIL, cast(WORDS, connection) + tail_offset)
 end
 
@@ -271,7 +271,7 @@ end
 -- @treturn number the mask of that bit
 -- @treturn boolean whether the cycle's count of reusable connections went up by one, as it should
 local function measure_reusable_flag(c, cycle)
-    local tail = _M.socket(c)
+    local tail = _M.connection_tail(c)
     local flags_before = tail.flags
     local count_before = cycle.reusable_connections_n
     C.ngx_reusable_connection(c, 1)
@@ -297,13 +297,13 @@ local function check_overload(r)
         return false
     end
     -- The Lua module sets the error flag on all its fake connections, so we must see it at the bit where we expect it.
-    local error_flag_fits = band(_M.socket(c).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
+    local error_flag_fits = band(_M.connection_tail(c).flags, C.HEADGATE_SOCKET_ERROR) ~= 0
     local reusable_flag, counter_fits = measure_reusable_flag(c, cycle)
 
     -- For example, if slot 3 lies 720 bytes into the table, a connection takes 240 bytes.
     local connection_bytes = (cast("char *", c) - cycle.connections) / slot
     _M.table_shape.connection_bytes = connection_bytes
-    _M.table_shape.socket_offset = tail_offset * WORD_BYTES
+    _M.table_shape.tail_offset = tail_offset * WORD_BYTES
     _M.table_shape.reusable_flag = reusable_flag
     local is_aligned = connection_bytes % WORD_BYTES == 0
     return counter_fits and reusable_flag ~= 0 and error_flag_fits and is_aligned

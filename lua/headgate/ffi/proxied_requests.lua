@@ -153,7 +153,7 @@ end
 
 -- Return the entry of list_idle() for a connection, or nil to skip it.
 local function describe_idle(connection, idle_flag)
-    local tail = layout.socket(connection) -- the last fields of the connection, whose offset depends on the nginx build
+    local tail = layout.connection_tail(connection) -- the last fields of the connection, whose offset depends on the nginx build
     local is_client = connection.io.listening ~= nil -- a listener has accepted it
     if is_client or band(tail.flags, idle_flag) == 0 then
         return nil
@@ -201,7 +201,7 @@ end
 -- Return the entry of list_idle_addresses() for a connection, or nil unless it is an idle IP connection to a peer.
 local function describe_addresses(connection, idle_flag)
     local is_client = connection.io.listening ~= nil
-    if is_client or band(layout.socket(connection).flags, idle_flag) == 0 then
+    if is_client or band(layout.connection_tail(connection).flags, idle_flag) == 0 then
         return nil
     end
     local local_address = new_array("uint8_t[?]", SOCKADDR_BYTES)
@@ -258,7 +258,7 @@ function _M.client_has_left(client)
         return true
     end
     -- The flags of the connection itself can be read only if fits.overload is true.
-    if fits.overload and band(layout.socket(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
+    if fits.overload and band(layout.connection_tail(client).flags, C.HEADGATE_SOCKET_ERROR) ~= 0 then
         return true
     end
     return band(client.write.flags, C.HEADGATE_EVENT_ERROR) ~= 0

@@ -64,7 +64,7 @@ enum { HEADGATE_EVENT_ERROR = 0x200, HEADGATE_EOF = 0x100, HEADGATE_PENDING_EOF 
 typedef struct { headgate_text src, dst; uint16_t src_port, dst_port; } headgate_proxy_header;
 
 /* The first part of ngx_connection_t. The fields in the middle of that struct depend on nginx's build
-   options, so the part after them is declared separately, as headgate_socket. */
+   options, so the part after them is declared separately, as headgate_connection_tail. */
 typedef struct {
     headgate_request *data;
     headgate_event *read, *write;
@@ -82,7 +82,7 @@ typedef struct {
        In other builds, [0] is the TLS state and [1] is the UDP state. */
     void **ssl[2];
 } headgate_connection;
-/* The second part of ngx_connection_t. layout.socket(connection) returns its address. */
+/* The second part of ngx_connection_t. layout.connection_tail(connection) returns its address. */
 typedef struct {
     const char *local_sockaddr;
     unsigned int local_socklen;
@@ -90,14 +90,14 @@ typedef struct {
     void *queue[2];
     uintptr_t number, start_time, requests;
     int flags;
-} headgate_socket;
-enum { HEADGATE_SOCKET_ERROR = 0x1000 }; /* a bit in headgate_socket.flags */
+} headgate_connection_tail;
+enum { HEADGATE_SOCKET_ERROR = 0x1000 }; /* a bit in headgate_connection_tail.flags */
 /* This struct is headgate's own. It holds the build-dependent numbers that are needed to walk the
    worker's array of connections. They are measured at startup. */
 typedef struct {
     int connection_bytes; /* the size of ngx_connection_t */
-    int socket_offset;    /* the offset of headgate_socket in ngx_connection_t, in bytes */
-    int reusable_flag;    /* the bit in headgate_socket.flags for an idle client that nginx may close */
+    int tail_offset;    /* the offset of headgate_connection_tail in ngx_connection_t, in bytes */
+    int reusable_flag;    /* the bit in headgate_connection_tail.flags for an idle client that nginx may close */
     int cycle_shift;      /* by how many bytes ngx_log_t is longer than headgate_log */
     int capacity;         /* how many connections the worker has file descriptors for */
 } headgate_table_shape;
