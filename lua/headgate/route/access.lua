@@ -29,12 +29,12 @@ local function check_address_list(_, r)
     end
 end
 
---- Wrap a filter's "limit" hook to handle requests that an error_page directive has restarted (r.is_page). As in nginx, such a request
+--- Wrap a filter's "limit" hook to handle requests that an error_page directive has restarted. As in nginx, such a request
 -- skips rate limits from annotations. It skips the rate limits of a policy only if it passed them before the restart.
 local function limit_once(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
-        if r.is_page then
+        if r.fetches_error_page then
             -- r.earlier_step is the step that the request had reached before the restart.
             local passed_before = r.earlier_step and r.earlier_step.position > position
             if passed_before or not filter.of_policy then

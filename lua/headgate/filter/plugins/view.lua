@@ -3,13 +3,10 @@
 --
 -- A plugin's hooks are access (before the request is forwarded), header and body (for the response), log, and task (in the background).
 -- Plugins call their view `r`. For example, r:header("Accept") runs the function that is registered as "header" below.
--- `pdk` is the API that headgate offers to all filters. budget.blame(why) raises an error that points to the plugin's line.
+-- `pdk` is the API that headgate offers to all filters.
 --
--- A view is the table { state }, and the state has these fields:
---   r      the internal request; in a background task, a stand-in from pdk.background()
---   entry  the plugin's entry in the route's configuration; entry.title is, for example, "plugin geo of policy shop/web"
---   use    the configuration that the policy gives to the plugin
---   hook   the name of the running hook, or false between hooks
+-- Behind each view is a `state`, which belongs to one plugin in one request. state.r is the internal request (a stand-in in a task),
+-- and state.hook is the name of the running hook, or false between hooks. state.entry is the plugin's entry in the route's configuration.
 local budget = require "headgate.filter.plugins.budget"
 local calls = require "headgate.filter.plugins.calls"
 local cookies = require "headgate.pdk.cookies"
@@ -42,8 +39,8 @@ local TASK_FIELDS = set_of "policy ctx" -- the only fields that a task may read,
 
 -- Plugins may not set the following headers, because the gateway controls them.
 local FRAMING = "connection content-length keep-alive te trailer transfer-encoding upgrade "
-local FIXED_IN_RESPONSE = set_of(FRAMING)
-local FIXED_IN_REQUEST = set_of(FRAMING .. [[host expect proxy cdn-loop x-request-id x-real-ip
+local FORBIDDEN_IN_RESPONSE = set_of(FRAMING)
+local FORBIDDEN_IN_REQUEST = set_of(FRAMING .. [[host expect proxy cdn-loop x-request-id x-real-ip
     x-forwarded-for x-forwarded-host x-forwarded-port x-forwarded-proto x-forwarded-scheme x-scheme
     x-original-forwarded-for x-original-forwarded-host]])
 
@@ -54,27 +51,27 @@ local function must(condition, why)
     end
 end
 
--- Caches the header names that were validated, because LuaJIT compiles neither patterns nor short loops well.
-local names, name_count = {}, 0
+-- The header names that have passed validation, each with its `lowercase` form. We cache them because LuaJIT cannot compile the
+-- pattern match of the validation.
+local known_headers, known_header_count = {}, 0
 
---- Validate a header name.
--- @treturn string the name in lower case
-local function header_key(name)
-    if not names[name] then
+--- Validate a header name, and return it in lower case.
+local function checked_name(name)
+    if not known_headers[name] then
         must(type(name) == "string" and #name <= 256 and name:find("^[%w!#$%%&'*+.^_`|~-]+$"),
             "the name of the header is not valid")
-        if name_count == MAX_CACHED_NAMES then
-            names, name_count = {}, 0
+        if known_header_count == MAX_CACHED_NAMES then
+            known_headers, known_header_count = {}, 0
         end
-        names[name] = { key = name:lower() }
-        name_count = name_count + 1
+        known_headers[name] = { lowercase = name:lower() }
+        known_header_count = known_header_count + 1
     end
-    return names[name].key
+    return known_headers[name].lowercase
 end
 
---- Validate a header that a plugin sets, and return its value as a string or nil. `fixed` is the set of forbidden names.
-local function checked_value(name, value, fixed)
-    if fixed[header_key(name)] then
+--- Validate a header that a plugin sets, and return its value as a string or nil.
+local function checked_value(name, value, forbidden_names)
+    if forbidden_names[checked_name(name)] then
         budget.blame("the gateway writes " .. name .. " itself")
     end
     must(value == nil or type(value) == "string" or type(value) == "number",
@@ -118,8 +115,8 @@ function FIELDS.ctx(state)
     return state.ctx
 end
 
---- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and checks share that table,
--- so the plugin gets a copy, which is cached per plugin configuration.
+--- r.claims holds the identity of the authenticated client, such as the claims of its JWT. Other requests and access checks share that
+-- table, so the plugin gets a copy. The copies are cached together with the settings that the policy gives to the plugin.
 function FIELDS.claims(state)
     local claims = state.r:claims_of(state.entry)
     local copies = state.settings.claims
@@ -131,9 +128,9 @@ end
 
 --- Add a header that the plugin reads to the response cache's key. The plugin may authenticate the user by this header, so the response
 -- may depend on it.
-local function add_to_cache_key(state, key)
+local function add_to_cache_key(state, lower_name)
     if state.hook == "access" then
-        headers.add_to_key(state.r, key)
+        headers.add_to_key(state.r, lower_name)
     end
 end
 
@@ -153,38 +150,37 @@ local function read_body(state)
     return state.body
 end
 
--- The add_ functions register the API. In register_method(name, hooks, f), `hooks` lists where the method is allowed.
-local function add_request_getters(register_method)
+-- In register_method(name, hooks, f), `hooks` lists the hooks in which a plugin may call the method.
+local function register_request_getters(register_method)
     register_method("header", REQUEST_HOOKS, function(state, name)
-        local key = header_key(name)
-        local value, count = state.r:header(key)
+        local lower_name = checked_name(name)
+        local value, line_count = state.r:header(lower_name)
         if not value then
-            -- r.withheld holds the credentials that were removed from the request. A plugin sees such a credential only if it is for a
-            -- more specific policy. A Gateway's plugin may read a route's API key, but a route's plugin may not read the Gateway's.
-            local disclosed = state.hook == "access" and state.r.withheld
-                and credentials.may_disclose(state.r, key)
-            return disclosed and headers.joined(key, state.r.withheld[key]) or nil
+            -- The header may be a credential, such as an API key, that headgate has moved from the request to r.withheld. A Gateway's
+            -- plugin may still read the API key of a route, but a route's plugin may not read that of the Gateway.
+            local may_read = state.hook == "access" and state.r.withheld and credentials.may_disclose(state.r, lower_name)
+            return may_read and headers.joined(lower_name, state.r.withheld[lower_name]) or nil
         end
-        add_to_cache_key(state, key)
-        if count > 1 then
-            return headers.joined(key, ngx.req.get_headers(NO_LIMIT)[key])
+        add_to_cache_key(state, lower_name)
+        if line_count > 1 then
+            return headers.joined(lower_name, ngx.req.get_headers(NO_LIMIT)[lower_name])
         end
         return value
     end)
 
     register_method("headers", REQUEST_HOOKS, function(state)
-        local all, keys = {}, {}
-        for key, values in pairs((ngx.req.get_headers(NO_LIMIT))) do
-            all[key] = headers.joined(key, values)
+        local value_by_name, names_for_cache_key = {}, {}
+        for lower_name, values in pairs((ngx.req.get_headers(NO_LIMIT))) do
+            value_by_name[lower_name] = headers.joined(lower_name, values)
             if state.r.cache then -- the route has a response cache
-                keys[#keys + 1] = key
+                names_for_cache_key[#names_for_cache_key + 1] = lower_name
             end
         end
-        table.sort(keys) -- so that the cache key is stable
-        for _, key in ipairs(keys) do
-            add_to_cache_key(state, key)
+        table.sort(names_for_cache_key) -- so that the cache key is stable
+        for _, lower_name in ipairs(names_for_cache_key) do
+            add_to_cache_key(state, lower_name)
         end
-        return all
+        return value_by_name
     end)
 
     register_method("arg", REQUEST_HOOKS, function(_, name)
@@ -206,14 +202,14 @@ local function add_request_getters(register_method)
     register_method("body", "access", read_body)
 end
 
-local function add_request_setters(register_method, pdk)
+local function register_request_setters(register_method, pdk)
     register_method("set_header", "access", function(state, name, value)
-        headers.set(state.r, name, checked_value(name, value, FIXED_IN_REQUEST))
-        -- Some names are reserved for proxies. The router's fast path would drop such a header, so needs_profile sends the request
-        -- through the route's own nginx location (its profile) instead. checked_value has just put the name into the cache `names`.
-        local header = names[name]
+        headers.set(state.r, name, checked_value(name, value, FORBIDDEN_IN_REQUEST))
+        -- Most requests are proxied straight from the router's nginx location. That location drops the headers whose names are reserved
+        -- for proxies. If the plugin sets such a header, the request must go through the route's own location, its "profile".
+        local header = known_headers[name] -- checked_value has just created this entry
         if header.reserved == nil then
-            header.reserved = pdk.reserved(header.key) or false
+            header.reserved = pdk.reserved(header.lowercase) or false
         end
         if header.reserved then
             state.r.needs_profile = true
@@ -238,25 +234,27 @@ local function add_request_setters(register_method, pdk)
     -- set_body raises errors instead of returning them, so that the backend never gets the old body without the plugin noticing.
     register_method("set_body", "access", function(state, body)
         must(type(body) == "string", "the body is not a string")
-        must(read_body(state))
-        if not state.replaces_body then -- nginx replaces only a body that it has read, even if empty
+        local old_body, err = read_body(state)
+        must(old_body, err)
+        -- nginx replaces only a body that it has read. read_body() skips an empty body, so have nginx read before the first replacement.
+        if not state.has_replaced_body then
             budget.wait(state, ngx.req.read_body)
         end
         ngx.req.set_body_data(body)
         state.body = body
-        state.replaces_body = true
-        state.r.needs_profile = true -- leave the router's fast path
+        state.has_replaced_body = true
+        state.r.needs_profile = true -- a new body, too, works only in the route's own location
     end)
 
-    register_method("respond", "access", function(state, status, body, fields)
+    register_method("respond", "access", function(state, status, body, response_headers)
         check_status(status)
         must(body == nil or type(body) == "string", "the body is not a string")
-        must(fields == nil or type(fields) == "table", "the headers are not a table")
+        must(response_headers == nil or type(response_headers) == "table", "the headers are not a table")
         -- The array part of `response` lists the header edits, and `typed` says whether they include Content-Type.
         local response = { status = status, body = body }
-        for name, value in pairs(fields or {}) do
-            response[#response + 1] = { "set", name, checked_value(name, value, FIXED_IN_RESPONSE) }
-            response.typed = response.typed or header_key(name) == "content-type"
+        for name, value in pairs(response_headers or {}) do
+            response[#response + 1] = { "set", name, checked_value(name, value, FORBIDDEN_IN_RESPONSE) }
+            response.typed = response.typed or checked_name(name) == "content-type"
         end
         -- Leave the response for the filter to send, and end the plugin's hook without an error.
         state.answer = response
@@ -264,22 +262,22 @@ local function add_request_setters(register_method, pdk)
     end)
 end
 
-local function add_response_methods(register_method)
+local function register_response_methods(register_method)
     register_method("response_header", "header body log", function(_, name)
-        local key = header_key(name)
-        return headers.joined(key, ngx.header[key])
+        local lower_name = checked_name(name)
+        return headers.joined(lower_name, ngx.header[lower_name])
     end)
 
     register_method("set_response_header", "header", function(state, name, value)
-        state.r.response.set(name, checked_value(name, value, FIXED_IN_RESPONSE))
-        if header_key(name) == "strict-transport-security" then
+        state.r.response.set(name, checked_value(name, value, FORBIDDEN_IN_RESPONSE))
+        if checked_name(name) == "strict-transport-security" then
             state.r:replace_hsts() -- keeps nginx from adding its own HSTS header too
         end
     end)
 
     register_method("add_response_header", "header", function(state, name, value)
         must(value ~= nil, "the value is missing")
-        state.r.response.add(name, checked_value(name, value, FIXED_IN_RESPONSE))
+        state.r.response.add(name, checked_value(name, value, FORBIDDEN_IN_RESPONSE))
     end)
 
     register_method("set_status", "header", function(_, status)
@@ -309,44 +307,44 @@ local function check_shared_value(value, seconds)
     end
 end
 
-local function add_shared(register_method, pdk)
-    -- Return the plugin's shared-memory storage. `name` is only validated.
-    local function shared_of(state, name)
-        must(type(name) == "string", "the key, or the name of the set, is not a string")
+local function register_storage_methods(register_method, pdk)
+    -- Check the type of the key or set name that the plugin has passed. Then return the plugin's storage in shared memory.
+    local function checked_storage(state, key_or_set_name)
+        must(type(key_or_set_name) == "string", "the key, or the name of the set, is not a string")
         state.entry.shared = state.entry.shared or shared.new(pdk, state.entry)
         return state.entry.shared
     end
 
     register_method("get_shared", ALL_HOOKS, function(state, key)
-        return shared_of(state, key):get(key)
+        return checked_storage(state, key):get(key)
     end)
 
     register_method("set_shared", ALL_HOOKS, function(state, key, value, seconds)
         check_shared_value(value, seconds)
-        return shared_of(state, key):set(key, value, seconds)
+        return checked_storage(state, key):set(key, value, seconds)
     end)
 
-    -- A `set` is the name of a collection that maps IP networks, such as "192.0.2.0/24", to values.
-    register_method("get_network", ALL_HOOKS, function(state, set, network)
-        return shared_of(state, set):get_network(set, network)
+    -- A plugin can keep named sets of IP networks, each network with a value. For example, the set "blocked" may hold 192.0.2.0/24.
+    register_method("get_network", ALL_HOOKS, function(state, set_name, network)
+        return checked_storage(state, set_name):get_network(set_name, network)
     end)
 
-    register_method("set_network", ALL_HOOKS, function(state, set, network, value, seconds)
+    register_method("set_network", ALL_HOOKS, function(state, set_name, network, value, seconds)
         check_shared_value(value, seconds)
-        return shared_of(state, set):set_network(set, network, value, seconds)
+        return checked_storage(state, set_name):set_network(set_name, network, value, seconds)
     end)
 
-    register_method("match_network", ALL_HOOKS, function(state, set, address)
+    register_method("match_network", ALL_HOOKS, function(state, set_name, address)
         if address ~= nil then
-            return shared_of(state, set):match_network(set, networks.parse_address(address))
+            return checked_storage(state, set_name):match_network(set_name, networks.parse_address(address))
         end
         -- Without an address, match the client IP.
         must(state.hook ~= "task", "a task has no client; write the address")
-        return shared_of(state, set):match_network(set, unmap_ipv4(state.r.get("binary_remote_addr") or ""))
+        return checked_storage(state, set_name):match_network(set_name, unmap_ipv4(state.r.get("binary_remote_addr") or ""))
     end)
 end
 
-local function add_services(register_method, pdk)
+local function register_utility_methods(register_method, pdk)
     local http = calls.new(pdk)
 
     register_method("call", "access task", http.call)
@@ -357,7 +355,8 @@ local function add_services(register_method, pdk)
     -- Add an amount to a counter, and return its new value. Without an amount, only read it. A new counter starts at 0.
     register_method("count", ALL_HOOKS, function(state, key, amount, seconds)
         must(type(key) == "string", "the key is not a string")
-        -- The prefix separates the counters of different plugins and policies. Long keys are hashed.
+        -- The title, such as "plugin geo of policy shop/web", separates the counters of different plugins and policies.
+        -- pdk.sign hashes a long key.
         if #key > MAX_KEY_BYTES then
             key = state.entry.title .. "#" .. pdk.sign(key)
         else
@@ -384,7 +383,7 @@ end
 --- Wrap f(state, ...) as a method of the view.
 -- @tparam table hooks the set of hooks in which the method may be called
 local function wrap_method(name, hooks, f)
-    return function(view, a, b, c, d)
+    return function(view, arg1, arg2, arg3, arg4) -- no method has more arguments
         local state = type(view) == "table" and view[1] -- a view is { state }
         if type(state) ~= "table" then
             error(("write r:%s with a colon"):format(name), 2)
@@ -392,8 +391,9 @@ local function wrap_method(name, hooks, f)
             error(("r:%s cannot be used in %s"):format(name,
                 state.hook and "the hook " .. state.hook or "another request"), 2)
         end
-        local result, err = f(state, a, b, c, d)
-        if err == nil then -- a second result would become an argument in table.insert(t, r:body())
+        local result, err = f(state, arg1, arg2, arg3, arg4)
+        -- Return exactly one value on success. With an extra nil, table.insert(t, r:body()) would take the body for a position.
+        if err == nil then
             return result
         end
         return result, err
@@ -409,23 +409,25 @@ function _M.metatable(pdk)
     local function register_method(name, hooks, f)
         methods[name] = wrap_method(name, set_of(hooks), f)
     end
-    add_request_getters(register_method)
-    add_request_setters(register_method, pdk)
-    add_response_methods(register_method)
-    add_shared(register_method, pdk)
-    add_services(register_method, pdk)
+    register_request_getters(register_method)
+    register_request_setters(register_method, pdk)
+    register_response_methods(register_method)
+    register_storage_methods(register_method, pdk)
+    register_utility_methods(register_method, pdk)
     return {
         __index = function(view, name)
             if methods[name] then
                 return methods[name]
             elseif not FIELDS[name] then
                 error(("there is no r.%s; see docs/reference/plugins.md"):format(tostring(name)), 2)
-            elseif not view[1].hook then -- the plugin has kept a view past its hook; nginx may have reused that request's memory
+            end
+            local state = view[1]
+            if not state.hook then -- the plugin has kept a view past its hook; nginx may have reused that request's memory
                 error(("r.%s cannot be used in another request"):format(name), 2)
-            elseif view[1].hook == "task" and not TASK_FIELDS[name] then
+            elseif state.hook == "task" and not TASK_FIELDS[name] then
                 error(("r.%s cannot be used in the hook task"):format(name), 2)
             end
-            local value = FIELDS[name](view[1])
+            local value = FIELDS[name](state)
             return value
         end,
         __newindex = function(_, name)

@@ -54,13 +54,13 @@ describe("a dry run", function()
         scopes.prepare(conf.program)
         local route = { steps = { rules = conf }, made_by = { "Ingress", "n", "i" } } -- kind, namespace and name
         _G.ngx = nil -- any use of nginx now raises an error
-        -- r is a throwaway request with the alternative path /b, and r.served is the real request. In this fake, every nginx variable
+        -- r is a throwaway request with the alternative path /b. In this fake, every nginx variable
         -- has the value "/a", and every regex matches.
-        local r = setmetatable({ route = route, path = "/b", served = { route = route } },
+        local r = setmetatable({ route = route, path = "/b", real_request = { route = route } },
             request.metatable({
                 get = function() return "/a" end, re = { match = function() return {} end },
             }))
-        return dry_run.refuses(flow.route, conf, r) -- flow.route is the interpreter
+        return dry_run.refuses(flow.run_program, conf, r)
     end
 
     it("reports whether the snippet responds, and does not change the request", function()

@@ -1,15 +1,8 @@
 --- Enforces allow, deny, limit_except, limit_req and limit_conn from nginx configuration snippets. The daemon compiles a route's
 -- snippets into a program (model.Program in Go), which Lua interprets.
 --
--- A `scope` is a block of that program. program.paths is the scope for the Ingress's own paths, and r.snippet.scope is the scope that
--- the request `r` has ended up in. A scope has these optional fields:
---   access        its allow/deny list
---   methods       the set of methods that limit_except names
---   otherMethods  the allow/deny list for all other methods
---   rates         its limit_req rules. Each allows `requests` requests every `seconds` seconds, plus a `burst`, of which the first
---                 `undelayed` requests are served at once.
---   inFlight      its limit_conn rules. Each allows `requests` concurrent requests.
--- Both kinds of rule also have the name of their `zone`, and a function key(r) that returns the value to count by, such as the client IP.
+-- A `scope` is a block of that program, such as a location or an `if`. program.paths is the block that holds the directives for the
+-- Ingress's own paths. r.snippet is the interpreter's state for the request `r`, and r.snippet.scope is the block that it ended up in.
 local match_client_ip = require("headgate.filter.snippet.variables").by_address
 local original_headers = require "headgate.filter.snippet.claims"
 local rate = require "headgate.pdk.rate"
@@ -25,7 +18,8 @@ local FORBIDDEN, UNAVAILABLE = 403, 503
 local MAX_CONN_LIMITS = 8
 local MAX_DELAY_SECONDS = 60
 
---- Return the allow/deny list of the scope's limit_except block, if it applies to the request's method.
+--- Return the allow/deny list of the scope's limit_except block, if it applies to the request's method. For example,
+-- "limit_except GET { deny all; }" puts GET into the set scope.methods, and "deny all" into the list scope.otherMethods.
 function _M.list_for_method(r, scope)
     if scope.methods and not scope.methods[r.get("request_method")] then
         return scope.otherMethods
@@ -42,10 +36,10 @@ function _M.reject_if_denied(r, list)
     end
 end
 
---- The filter's `access` hook. With "satisfy any", the list of program.paths rejects nobody; it only decides who may skip authentication.
+--- The filter's `access` hook, which checks the client IP against all allow/deny lists that apply.
 function _M.check(conf, r)
     -- First check the lists of the location and `if` blocks that the request has entered.
-    for _, list in ipairs(r.snippet.lists) do
+    for _, list in ipairs(r.snippet.pending_access_lists) do
         if _M.reject_if_denied(r, list) then
             return true
         end
@@ -53,7 +47,9 @@ function _M.check(conf, r)
     local paths = conf.program.paths
     local auth = r.route.steps.auth
     local list = _M.list_for_method(r, paths) or paths.access
-    if list and auth and auth.any then -- the route's authentication has "satisfy: any"
+    -- With the annotation "satisfy: any", a client needs either an allowed IP or valid credentials. So this list rejects nobody.
+    -- It only tells the authentication filter, which runs later, whether the client may skip it.
+    if list and auth and auth.any then
         r.address_allowed = match_client_ip(r, list) == "allow"
         return false
     end
@@ -66,30 +62,37 @@ end
 -- @treturn function the filter's `log` hook, which releases the limit_conn slots
 function _M.limits(pdk)
     local ngx = ngx
-    -- Each counter object can hold one slot for a request, so the n-th limit_conn rule of a request uses the n-th object.
-    local counters = {}
+    -- A tracker counts a request as in flight from enter() to leave(). It remembers only one key per request, so each limit_conn rule
+    -- of a request needs a tracker of its own: the first rule uses trackers[1], the second trackers[2], and so on.
+    local trackers = {}
     for i = 1, MAX_CONN_LIMITS do
-        counters[i] = pdk.in_flight("in flight by rule " .. i)
+        trackers[i] = pdk.in_flight("in flight by rule " .. i)
     end
 
-    --- Return the counter key for a limit. Return false if the limit's key is empty, or if the request was already counted in its zone.
-    local function key_of(r, limit, seen_zones)
+    --- Return the key under which a limit_req or limit_conn rule counts this request. Return false if the rule does not count it,
+    -- because its value is empty, or because another rule has already counted the request in the same zone.
+    local function counter_key(r, limit, seen_zones)
         if seen_zones[limit.zone] then
             return false
         end
-        local value = limit.key(r) or ""
-        -- The key may refer to a header that the proxy has removed. If so, r.snippet.claimed has the client's values, so try again
-        -- with them.
-        if value == "" and r.snippet.claimed then
+        local value = limit.key(r) or "" -- the value to count by, such as the client IP
+        -- A rule may count by $http_x_api_key although the proxy has removed that header. Then use the header that the client sent.
+        if value == "" and r.snippet.original then
             value = original_headers.call(r, limit.key)
         end
         seen_zones[limit.zone] = true
-        -- The rate is part of the key, so that rules with different rates do not share a counter.
+        if value == "" then
+            return false
+        end
+        -- The rate is part of the key, so that rules with different rates do not share a counter. A limit_conn rule has no rate.
         local per_second = limit.seconds and limit.requests / limit.seconds or 0
-        return value ~= "" and ngx.md5(concat({ r.route.made_by[NAMESPACE], limit.zone, per_second, value }, " "))
+        local key = ngx.md5(concat({ r.route.made_by[NAMESPACE], limit.zone, per_second, value }, " "))
+        return key
     end
 
-    --- Count a request against a limit_req rule. The burst is capped, so that no request is delayed by more than MAX_DELAY_SECONDS.
+    --- Count a request against a limit_req rule. For example, "rate=30r/m burst=10 delay=4" arrives here as
+    -- { requests = 30, seconds = 60, burst = 10, undelayed = 4 }. Of a burst, 4 extra requests pass at once, and the next 6 are delayed
+    -- by 2, 4, 6 seconds and so on. We cap the burst, so that no request is delayed by more than MAX_DELAY_SECONDS.
     -- @treturn number|nil the seconds to delay the request; nil if it exceeds the limit
     local function count_against_rate(r, key, limit)
         local max_burst = limit.undelayed + MAX_DELAY_SECONDS * limit.requests / limit.seconds
@@ -110,7 +113,7 @@ function _M.limits(pdk)
         local wait = 0
         -- limit_req: reject the request, or delay it by the longest time that any rule demands.
         for _, limit in ipairs(scope.rates or EMPTY) do
-            local key = key_of(r, limit, seen_zones)
+            local key = counter_key(r, limit, seen_zones)
             if key then
                 local seconds = count_against_rate(r, key, limit)
                 if not seconds then
@@ -123,12 +126,12 @@ function _M.limits(pdk)
             ngx.sleep(wait)
             r:refresh() -- pick up any configuration that was pushed during the wait
         end
-        -- limit_conn: take one slot for each rule. state.counted tells the log hook how many counters to release.
+        -- limit_conn: each rule allows limit.requests requests in flight at the same time.
         for _, limit in ipairs(scope.inFlight or EMPTY) do
-            local key = key_of(r, limit, seen_zones)
-            state.counted = (state.counted or 0) + 1
+            local key = counter_key(r, limit, seen_zones)
+            state.trackers_in_use = (state.trackers_in_use or 0) + 1
             limit.store = limit.store or pdk.store("requests", r.route.made_by[NAMESPACE])
-            local admitted = not key or counters[state.counted]:enter(limit.store, key, limit.requests)
+            local admitted = not key or trackers[state.trackers_in_use]:enter(limit.store, key, limit.requests)
             if not admitted then
                 return r:answer(scope.inFlightStatus or UNAVAILABLE, "connection-limited")
             end
@@ -137,7 +140,8 @@ function _M.limits(pdk)
 
     local function limit_hook(conf, r)
         local scope = r.snippet.scope
-        -- A location's own limits apply in addition to the limits of program.paths. `headgate explain` (r.explaining) counts nothing.
+        -- A location's own limits apply in addition to those of program.paths. A block without limits inherits them, so one test is
+        -- enough here. A test request from `headgate explain` is never counted.
         local has_limits = scope.rates or scope.inFlight
         if has_limits and not r.explaining then
             local seen_zones = {}
@@ -146,9 +150,9 @@ function _M.limits(pdk)
     end
 
     local function log_hook(_, r)
-        local used_counters = r.snippet and r.snippet.counted or 0
-        for i = 1, used_counters do
-            counters[i]:leave()
+        local trackers_in_use = r.snippet and r.snippet.trackers_in_use or 0
+        for i = 1, trackers_in_use do
+            trackers[i]:leave()
         end
     end
 

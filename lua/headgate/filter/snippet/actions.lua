@@ -1,22 +1,13 @@
 --- Interprets the directives set, if, return, break and rewrite of nginx configuration snippets, like nginx's rewrite module. Each
--- directive is an `action` (model.Action in Go), and a `scope` is a block of actions.
+-- directive is an `action` (model.Action in Go), and a `scope` is a block of actions. The arguments of an action are functions that
+-- expand nginx variables for the request `r`. For "set $a $host", action.verb is "set", and action.value(r) returns the hostname.
 --
--- r.snippet is the state of the request `r`: its variables (values), regex captures (groups), current scope, and the allow/deny lists
--- to check later (lists). If the proxy has removed headers that the snippet reads, r.snippet.claimed has a second set of variables
--- with the values that the client sent. original_headers.call(r, f, action) runs f with that second set. For example, if a policy
--- hides X-Api-Key, $http_x_api_key is empty in the first set, but has the key in the second, so a rule can still block a revoked key.
+-- r.snippet is the interpreter's state, with the variables in `values` and the last regex captures in `groups`.
 --
--- An action has a `verb`, and some of these fields:
---   value(r)           expands its main argument
---   pattern, equals    the regex or the other operand of a condition; `negated` inverts the result
---   scope              the block of an `if`; scope.own_access is the allow/deny list written in that block
---   status             the status of a return, or of a rewrite that redirects
---   query, dropQuery   a rewrite's new query, and whether it discards the old query
---   stop               a rewrite's flag: "last" or "break"
---   name, escape       the variable that a `set` assigns, and whether the value is percent-encoded first
---
--- r:answer(status, reason) ends the request with the route's error page, and r:respond() ends it with a given body. Both return
--- true. r:note(text) adds a line to the output of `headgate explain`.
+-- The proxy removes credentials and forged headers before the snippet runs, but blocking rules must still see them. For example,
+-- "if ($http_x_api_key = revoked) { return 403; }" must work although a policy hides X-Api-Key. Such a request has two sets of variables:
+--   * The sanitized variables are the normal ones. Here $http_x_api_key is empty, so it cannot leak to a backend.
+--   * The original variables, in r.snippet.original, hold what the client sent. original_headers.call(r, f, action) runs f with them.
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
 local url = require "headgate.pdk.url"
@@ -36,17 +27,17 @@ local CONTENT_TYPES = {
 }
 
 --- Matches the bytes that must be percent-encoded in a URL.
-_M.UNSAFE = "[^!-~]"
+_M.UNSAFE_IN_URL = "[^!-~]"
 
 --- Send a redirect.
 -- @treturn true
 function _M.redirect(r, target, status)
     local program = r.route.steps.rules.program -- the route's translated snippet
     local relative = program.relative -- if set, a path is not turned into an absolute URL
-    return r:redirect(url.location(r, encode(target, _M.UNSAFE), relative), status)
+    return r:redirect(url.location(r, encode(target, _M.UNSAFE_IN_URL), relative), status)
 end
 
--- Evaluate the condition of an `if` for a value: a regex match, a comparison, or nginx's test for a true value.
+-- Evaluate the condition of an `if` for the value of its left side: `$a ~ pattern`, `$a = other`, or just `$a`.
 local function evaluate(r, action, value)
     local result
     if action.pattern then
@@ -55,9 +46,9 @@ local function evaluate(r, action, value)
     elseif action.equals then
         local other = action.equals(r)
         result = value == other
-        -- r.alike exists only in dry runs. It compares paths without regard to letter case and a trailing slash.
-        if not result and r.alike then
-            result = r.alike(value, other) or false
+        -- A dry run (dry_run.lua) may ask how the rule would behave for a backend that treats /Admin/ like /admin.
+        if not result and r.paths_equal_loosely then
+            result = r.paths_equal_loosely(value, other) or false
         end
     else
         result = value ~= "" and value ~= "0"
@@ -70,7 +61,7 @@ end
 
 -- Evaluate a condition on the raw URL again with the normalized path, so that an encoding such as /%61dmin cannot evade it.
 local function evaluate_normalized(r, action, raw)
-    local path = r.snippet.asked -- the normalized path before any rewrite
+    local path = r.snippet.requested_path -- the normalized path before any rewrite
     local query = match(raw, "%?.*") or ""
     if evaluate(r, action, path .. query) then
         return true
@@ -79,7 +70,8 @@ local function evaluate_normalized(r, action, raw)
     return action.pattern and not action.negated and evaluate(r, action, path)
 end
 
--- The handlers by action type. They return the same results as _M.run.
+-- The handlers by action.verb. They return the same results as _M.run. The methods of `r` that send a response return true:
+-- r:answer() sends the route's error page, and r:respond() a given body. r:note() adds a line to the output of `headgate explain`.
 local handlers = {}
 
 local function test_condition(r, action)
@@ -87,8 +79,8 @@ local function test_condition(r, action)
     if evaluate(r, action, value) then
         return true
     end
-    -- Conditions that block requests get a second test, so that another spelling cannot evade them: with the normalized path
-    -- (action.normalized), or with the hostname without its port (action.bans_host).
+    -- A condition that blocks requests gets a second test, so that another spelling cannot evade it. A ban of /admin is also
+    -- tested with the normalized path, and a ban of example.com also with the hostname of "Host: example.com:80".
     if action.normalized and evaluate_normalized(r, action, value) then
         return true
     end
@@ -103,79 +95,87 @@ local function assign(r, action)
     r.snippet.values[action.name] = action.escape and ngx.escape_uri(value) or value
 end
 
--- Run the block of an `if`, and queue its allow/deny list for the later access check.
+-- Run the block of an `if`. If the block itself has allow or deny directives (own_access), queue them for the later access check.
 local function enter_scope(r, scope)
     local state = r.snippet
     state.scope = scope
     if scope.own_access then
-        state.lists[#state.lists + 1] = scope.own_access
+        state.pending_access_lists[#state.pending_access_lists + 1] = scope.own_access
     end
     return _M.run(r, scope)
 end
 
---- @treturn string|nil "answers" if a block always sends a response, "reroutes" if it may reroute the request, or nil if it only sets
--- variables
+-- What a block does to a request.
+local RESPONDS, MAY_REROUTE, ONLY_SETS_VARIABLES = "responds", "may reroute", "only sets variables"
+
+-- Classify a block by its first action that is not a `set`.
 local function effect_of(scope)
     for _, action in ipairs(scope.actions or EMPTY) do
         if action.verb ~= "set" then
-            -- The first action that is not a `set` decides. A rewrite may not match the path, unless its pattern is "^".
-            local always_applies = action.verb ~= "rewrite" or action.pattern == "^"
-            if action.status and always_applies then
-                return "answers"
+            local sends_response = action.status -- a `return`, or a rewrite that redirects
+            local applies_to_every_path = action.verb ~= "rewrite" or action.pattern == "^"
+            if sends_response and applies_to_every_path then
+                return RESPONDS
             end
-            return "reroutes"
+            return MAY_REROUTE
         end
     end
+    return ONLY_SETS_VARIABLES
 end
 
---- Handle an `if` whose result depends on whether the removed headers are visible. matches_original is the result with those headers,
--- and the result without them is the opposite.
--- claimed.doubted means that one of them may be forged, and claimed.secret that one is a credential. Neither kind may influence
--- routing, so such a request is rejected.
+--- Handle an `if` whose condition is true for only one of the two sets of variables.
+-- @tparam boolean matches_original true if that is the original set, and false if it is the sanitized set
 local function run_ambiguous_if(r, scope, matches_original)
-    local state, claimed = r.snippet, r.snippet.claimed
-    local block_effect = effect_of(scope)
-    if block_effect == "reroutes" and claimed.doubted then
+    local state, original = r.snippet, r.snippet.original
+    local effect = effect_of(scope)
+
+    -- A forged header must not choose the route, and a rewritten path must not reveal anything about a credential. Fail closed.
+    if effect == MAY_REROUTE and original.may_be_forged then
         r:note("a rule depends on a header that only trusted proxies may send")
         return r:answer(FORBIDDEN, "forbidden")
-    elseif block_effect == "reroutes" and claimed.secret then
+    end
+    if effect == MAY_REROUTE and original.has_credential then
         r:note("a rewrite depends on a credential that a policy withholds")
         return r:answer(FORBIDDEN, "forbidden")
-    elseif block_effect then
-        -- Follow the headers that the client really sent. If they may be forged, run the block if either result asks for it.
-        if matches_original or claimed.doubted then
+    end
+
+    -- For a block such as { return 403; }, the original headers decide. But a forged header must not get a client past
+    -- "if ($http_x_user != admin) { return 403; }". So if it may be forged, the block runs whichever set has matched.
+    if effect ~= ONLY_SETS_VARIABLES then
+        if matches_original or original.may_be_forged then
             return enter_scope(r, scope)
         end
         return nil
-    elseif not matches_original then
-        -- The block only sets variables, and applies only without the removed headers. Leave the second set of variables unchanged.
-        state.claimed = nil
-        enter_scope(r, scope)
-        state.claimed = claimed
-        -- enter_scope has added the block's allow/deny list. Drop it again, because the client's trustworthy headers do not match.
-        if scope.own_access and not claimed.doubted then
-            state.lists[#state.lists] = nil
+    end
+
+    -- A block such as { set $blocked 1; } changes only the set of variables for which the condition is true.
+    if matches_original then
+        if scope.own_access then
+            state.pending_access_lists[#state.pending_access_lists + 1] = scope.own_access
+        end
+        for _, action in ipairs(scope.actions or EMPTY) do
+            if action.name ~= "args" then -- $args would leak the value into the real query
+                original_headers.call(r, assign, action)
+            end
         end
         return nil
     end
-    -- The block only sets variables, and applies only with the removed headers. Change only the second set of variables.
-    if scope.own_access then
-        state.lists[#state.lists + 1] = scope.own_access
-    end
-    for _, action in ipairs(scope.actions or EMPTY) do
-        if action.name ~= "args" then -- $args would leak the value into the real query
-            original_headers.call(r, assign, action)
-        end
+    state.original = nil -- hide the original variables, or handlers.set would change them too
+    enter_scope(r, scope)
+    state.original = original
+    -- enter_scope has also queued the block's allow/deny list. As for a `return`, the original headers decide about that list
+    -- unless they may be forged. They did not match, so take it off the queue.
+    if scope.own_access and not original.may_be_forged then
+        state.pending_access_lists[#state.pending_access_lists] = nil
     end
 end
 
 handlers["if"] = function(r, action)
-    -- If there is a second set of variables, test the condition with both sets.
-    local matches_original = r.snippet.claimed and original_headers.call(r, test_condition, action)
-    local result = test_condition(r, action)
-    if r.snippet.claimed and matches_original ~= result then
+    local matches_original = r.snippet.original and original_headers.call(r, test_condition, action)
+    local matches_sanitized = test_condition(r, action)
+    if r.snippet.original and matches_original ~= matches_sanitized then
         return run_ambiguous_if(r, action.scope, matches_original)
-    elseif result then
+    elseif matches_sanitized then
         return enter_scope(r, action.scope)
     end
 end
@@ -187,10 +187,10 @@ function handlers.set(r, action)
     assign(r, action)
     if action.name == "args" then
         -- Setting $args changes the request's query. Later reads must come from the request, so keep no copy.
-        r:set_query(encode(state.values.args, _M.UNSAFE))
+        r:set_query(encode(state.values.args, _M.UNSAFE_IN_URL))
         state.values.args = nil
-    elseif state.claimed then
-        original_headers.call(r, assign, action) -- keep the second set of variables in step
+    elseif state.original then
+        original_headers.call(r, assign, action) -- keep the original variables in step
     end
 end
 
@@ -215,8 +215,8 @@ function handlers.answer(r, action)
     end
     local extension = match(r.path, "%.(%w+)$") or ""
     local content_type = CONTENT_TYPES[lower(extension)] or state.scope.contentType or "text/html"
-    -- If this response is an error page, state.status and r.reason hold the status and the failure reason to report.
-    return r:respond(state.status or status, r.reason or "fixed-response", body, content_type)
+    -- If this `return` produces an error page, the error_page rule has chosen the status, and r.reason says why the request failed.
+    return r:respond(state.error_page_status or status, r.reason or "fixed-response", body, content_type)
 end
 
 function handlers.rewrite(r, action)
@@ -226,17 +226,17 @@ function handlers.rewrite(r, action)
         return nil
     end
     local path = action.value(r)
-    local new_query = action.query and encode(action.query(r), _M.UNSAFE) or ""
+    local new_query = action.query and encode(action.query(r), _M.UNSAFE_IN_URL) or ""
     local old_query = not action.dropQuery and r.get("args")
     local query = join_query(new_query, old_query)
-    if action.status then
+    if action.status then -- the rewrite is a redirect
         return _M.redirect(r, query == "" and path or path .. "?" .. query, action.status)
     end
-    state.moved = true -- requests a new route lookup
-    state.internal = true -- permits locations that are marked as internal
+    state.needs_route_lookup = true
+    state.is_internal_request = true -- as in nginx, a rewritten request may enter locations that are marked `internal`
     r:set_path(sub(path, 1, 1) == "/" and path or "/" .. path)
     r:set_query(query)
-    return action.stop
+    return action.stop -- the rewrite's flag: "last", "break" or nil
 end
 
 --- Run the actions of a scope.

@@ -2,11 +2,11 @@
 -- ($http_x_api_key = revoked) { return 403; }` must still work if a policy hides that header.
 --
 -- The proxy removes forged headers (r.removed) and credentials (r.withheld), and they must not leak to backends, authentication
--- servers or responses. So the request gets a second set of snippet variables, r.snippet.claimed:
+-- servers or responses. So the request gets a second set of snippet variables, r.snippet.original:
 --
---   values   the variables, with the header values that the client sent
---   doubted  true if a value may be forged, so it may cause a rejection but must never grant access
---   secret   true if a value is a credential, so no rewrite may reveal anything about it
+--   values          the variables, with the header values that the client sent
+--   may_be_forged   true if a value may be forged, so it may cause a rejection but must never grant access
+--   has_credential  true if a value is a credential, so no rewrite may reveal anything about it
 local credentials = require "headgate.pdk.credentials"
 local header_variable = require("headgate.pdk.text").header_variable
 
@@ -18,7 +18,7 @@ local EMPTY = {}
 -- @tparam table program the compiled snippet; program.kept is the set of header variables that it reads
 -- @tparam boolean has_trusted_proxies if true, only those proxies may send headers that describe the client
 function _M.begin(r, program, has_trusted_proxies)
-    local claimed = { values = {} }
+    local original = { values = {} }
 
     local function add(header, value, is_credential)
         local name = header_variable(header) -- "x-api-key" becomes "http_x_api_key"
@@ -28,13 +28,13 @@ function _M.begin(r, program, has_trusted_proxies)
         if not program.kept[name] or replaced then
             return
         end
-        claimed.values[name] = value
-        claimed.secret = claimed.secret or is_credential
+        original.values[name] = value
+        original.has_credential = original.has_credential or is_credential
         -- A value may be forged if only the gateway may set the header (it has an identity_setter), or if only trusted proxies may.
         local only_for_proxies = has_trusted_proxies and not is_credential
-        if not claimed.doubted then
+        if not original.may_be_forged then
             local only_for_gateway = credentials.identity_setter(r.route, header) ~= nil
-            claimed.doubted = only_for_gateway or only_for_proxies
+            original.may_be_forged = only_for_gateway or only_for_proxies
         end
     end
 
@@ -45,27 +45,27 @@ function _M.begin(r, program, has_trusted_proxies)
         local value = credentials.withheld(r, header)
         add(header, value, true) -- a credential
     end
-    if next(claimed.values) then
+    if next(original.values) then
         -- Copy the ordinary variables too, so that the second set is complete.
         for name, value in pairs(r.snippet.values) do
-            claimed.values[name] = claimed.values[name] or value
+            original.values[name] = original.values[name] or value
         end
-        r.snippet.claimed = claimed
+        r.snippet.original = original
     end
 end
 
 --- Call f(r, argument) with the second set of variables and its regex captures (groups) swapped in.
 function _M.call(r, f, argument)
-    local state, claimed = r.snippet, r.snippet.claimed
+    local state, original = r.snippet, r.snippet.original
     local values, groups = state.values, state.groups
-    state.values = claimed.values
-    state.groups = claimed.groups or groups
+    state.values = original.values
+    state.groups = original.groups or groups
     local result = f(r, argument)
     -- Keep separate captures only if they differ from the ordinary ones.
     if state.groups == groups then
-        claimed.groups = nil
+        original.groups = nil
     else
-        claimed.groups = state.groups
+        original.groups = state.groups
     end
     state.values, state.groups = values, groups
     return result

@@ -2,7 +2,8 @@
 -- differently than nginx does, for example /admin;x as /admin. This module runs the compiled snippet (model.Program in Go) on such an
 -- alternative path, to see whether it would be rejected. The dry run does not change the real request, and sends and counts nothing.
 --
--- r.snippet is the interpreter's state for a request `r`, and r.route.steps holds the settings of the route's filters.
+-- The dry run works on `trial`, a throwaway request with the alternative path. `real` is the client's request. In both, the field
+-- `snippet` is the interpreter's state, and route.steps holds the settings of the route's filters.
 local access = require "headgate.filter.snippet.access"
 local original_headers = require "headgate.filter.snippet.claims"
 local text = require "headgate.pdk.text"
@@ -12,23 +13,25 @@ local ipairs, lower, match, toggle_slash = ipairs, string.lower, string.match, t
 local _M = {}
 
 local EMPTY = {}
+local NAMESPACE = 2 -- the index of the namespace in route.made_by, which names the route's Kubernetes object
 
 local function noop() end
 local function return_true() return true end
-local function set_path(r, path) r.path = path end
+local function set_path(trial, path) trial.path = path end
 
-local function refuse(r)
-    r.refused = true
+local function mark_refused(trial)
+    trial.refused = true
     return true
 end
 
---- Make conditions on the path ignore letter case and a trailing slash, as some backends do.
--- @tparam table path_values the set of strings that stand for the path; other values are still compared exactly
-local function match_paths_loosely(r, path_values)
+--- Make conditions on the path ignore letter case and a trailing slash, as some backends do. A condition gets only a string, and does
+-- not know which variable it came from. So we recognize the path by its value, and compare all other strings exactly.
+-- @tparam table is_path the set of the values of $uri and $request_uri, such as "/Admin/" and "/Admin/?x=1"
+local function match_paths_loosely(trial, is_path)
     -- Wrap the request's regex engine: match a path case-insensitively, and then again with its trailing slash added or removed.
-    local re = r.re
-    r.re = { match = function(subject, pattern, options)
-        if not path_values[subject] then
+    local re = trial.re
+    trial.re = { match = function(subject, pattern, options)
+        if not is_path[subject] then
             return re.match(subject, pattern, options)
         end
         local groups, err = re.match(subject, pattern, options .. "i")
@@ -38,29 +41,29 @@ local function match_paths_loosely(r, path_values)
         local path, query = match(subject, "^([^?]*)(.*)")
         return re.match(toggle_slash(path) .. query, pattern, options .. "i")
     end }
-    -- The interpreter calls r.alike, if it exists, when two strings are not exactly equal.
-    function r.alike(value, other)
-        if not path_values[value] then
+    -- For a condition such as "if ($uri = /admin)", the interpreter calls this function when the two sides are not exactly equal.
+    function trial.paths_equal_loosely(value, other)
+        if not is_path[value] then
             return false
         end
         return lower(value) == lower(other) or lower(toggle_slash(value)) == lower(other)
     end
 end
 
---- Replace the methods of the request `r` that have side effects. Methods that would send a response set r.refused instead.
-local function disable_side_effects(r)
-    local get = r.get
-    local query = match(get("request_uri"), "%?.*") or ""
-    local target = text.encode(r.path, "[^!-~]") .. query -- percent-encode all but visible ASCII
-    -- Make nginx's path variables show the alternative path.
-    local overrides = { uri = r.path, document_uri = r.path, request_uri = target }
-    r.answer, r.respond, r.redirect, r.fail = refuse, refuse, refuse, refuse
-    r.restart = return_true -- routing the request again ends the snippet, but is not a rejection
-    r.set_path = set_path
-    r.set_query = noop
-    r.get = function(name) return overrides[name] or get(name) end
-    if r.loose then -- set if letter case and a trailing slash are to be ignored
-        match_paths_loosely(r, { [r.path] = true, [target] = true })
+--- Replace the trial's methods, so that it has no side effects, and so that nginx's path variables show the alternative path.
+local function replace_methods(trial)
+    trial.answer, trial.respond, trial.redirect, trial.fail = mark_refused, mark_refused, mark_refused, mark_refused
+    trial.restart = return_true -- routing the request again ends the snippet, but is not a refusal
+    trial.set_path = set_path
+    trial.set_query = noop
+
+    local get_variable = trial.get
+    local query = match(get_variable("request_uri"), "%?.*") or ""
+    local request_uri = text.encode(trial.path, "[^!-~]") .. query -- percent-encode all but visible ASCII
+    local overrides = { uri = trial.path, document_uri = trial.path, request_uri = request_uri }
+    trial.get = function(name) return overrides[name] or get_variable(name) end
+    if trial.loose then -- set if letter case and a trailing slash are to be ignored
+        match_paths_loosely(trial, { [trial.path] = true, [request_uri] = true })
     end
 end
 
@@ -71,74 +74,72 @@ local function limit_zones(r)
     for _, scope in ipairs({ r.snippet.scope, r.route.steps.rules.program.paths }) do
         for _, list in ipairs({ scope.rates or EMPTY, scope.inFlight or EMPTY }) do
             for _, limit in ipairs(list) do
-                set[r.route.made_by[2] .. " " .. limit.zone] = true -- made_by[2] is the namespace
+                set[r.route.made_by[NAMESPACE] .. " " .. limit.zone] = true
             end
         end
     end
     return set
 end
 
---- Report whether the real request escapes a rule that applies to an alternative path: a rewrite, for example to a login page, or a limit.
--- For example, /login;x escapes a limit_req that counts only /login. Here `r` is the real request, on which _M.refuses has noted the
--- results of the dry runs.
-local function evades(r)
-    local real_was_rewritten = r.snippet and r.snippet.internal
-    if r.alternative_is_rewritten and not real_was_rewritten then
+--- Report whether the real request evades a rewrite or a limit that applied in one of its dry runs. For example, a client asks for
+-- /login;x. A limit_req that counts only /login misses that request, but it would have counted the alternative path /login.
+local function evades(real)
+    local real_was_rewritten = real.snippet and real.snippet.is_internal_request
+    if real.alternative_is_rewritten and not real_was_rewritten then
         return true
     end
-    -- Look for a zone that would count an alternative path, but does not count the real request.
-    local counted = r.snippet and limit_zones(r) or EMPTY
-    for zone in pairs(r.alternative_zones or EMPTY) do
-        if not counted[zone] then
+    local real_zones = real.snippet and limit_zones(real) or EMPTY
+    for zone in pairs(real.alternative_zones or EMPTY) do
+        if not real_zones[zone] then
             return true
         end
     end
     return false
 end
 
---- Run the snippet on an alternative path. Also record on the real request whether that path would be rewritten and which
--- limits would count it. The ambiguous-path check (route/protection/ambiguity.lua) later evaluates that by calling real:evades().
--- @tparam function run_program the interpreter, flow.route
--- @tparam table r a throwaway request with the alternative path; r.served is the real request
+--- Run the snippet on one alternative path.
+-- @tparam function run_program the interpreter from flow.lua
 -- @tparam boolean has_trusted_proxies whether the gateway trusts any proxy's forwarding headers
 -- @treturn boolean true if the snippet would respond itself instead of passing the request on
-function _M.refuses(run_program, conf, r, has_trusted_proxies)
-    local real = r.served
-    local path_before_run = r.path
-    disable_side_effects(r)
-    -- Give the dry run the real request's context.
-    r.carried = real.carried -- the snippet's state from before a rewrite to this route
-    r.removed = real.removed -- forged headers that the proxy has removed
-    r.withheld = real.withheld -- credentials that the proxy has removed
+function _M.refuses(run_program, conf, trial, has_trusted_proxies)
+    local real = trial.real_request
+    local path_before_run = trial.path
+    replace_methods(trial)
+    -- Give the trial the real request's context.
+    trial.carried = real.carried -- if a rewrite on another route has led here, the interpreter's state from that route
+    trial.removed = real.removed -- forged headers that the proxy has removed
+    trial.withheld = real.withheld -- credentials that the proxy has removed
     local asks_for_certificate = real.route.steps and real.route.steps.client_certificate
     -- Note whether the client has sent a TLS certificate. nginx reports "NONE" if it has not.
-    r.client_certificate = asks_for_certificate and (r.get("ssl_client_verify") or "NONE") ~= "NONE"
+    trial.client_certificate = asks_for_certificate and (trial.get("ssl_client_verify") or "NONE") ~= "NONE"
 
     -- Start with a fresh interpreter state.
-    r.snippet = {
+    trial.snippet = {
         scope = conf.program.paths, -- the current block; at first, the block for the Ingress's own paths
         values = {}, -- the variables
-        lists = {}, -- the allow/deny lists to check
-        copied = 0, -- the bytes read so far
-        asked = r.path, -- the requested path
-        internal = real.carried ~= nil, -- whether the request has been rewritten
+        pending_access_lists = {},
+        copied = 0, -- the total size of the variables that were read, which is limited
+        requested_path = trial.path,
+        is_internal_request = real.carried ~= nil, -- nginx's term for a request that has been rewritten
     }
     local carried_values = real.carried and real.carried.values
     for name, value in pairs(carried_values or EMPTY) do
-        r.snippet.values[name] = value
+        trial.snippet.values[name] = value
     end
-    original_headers.begin(r, conf.program, has_trusted_proxies) -- lets rules see the removed headers
-    -- Run the actions and the allow/deny lists. If the alternative path passes both, note the limits that it would then meet.
-    local stopped = run_program(conf, r) or access.check(conf, r)
+    original_headers.begin(trial, conf.program, has_trusted_proxies) -- lets rules see the removed headers
+    local stopped = run_program(conf, trial) or access.check(conf, trial)
+
+    -- A limit or a rewrite is no refusal. It matters only if the real request does not meet it too. So collect these results on the
+    -- real request. After all dry runs, our caller (route/protection/ambiguity.lua) compares them by calling real:evades().
     if not stopped then
         real.alternative_zones = real.alternative_zones or {}
-        for zone in pairs(limit_zones(r)) do
+        for zone in pairs(limit_zones(trial)) do
             real.alternative_zones[zone] = true
         end
     end
-    real.alternative_is_rewritten = real.alternative_is_rewritten or r.path ~= path_before_run
+    real.alternative_is_rewritten = real.alternative_is_rewritten or trial.path ~= path_before_run
     real.evades = evades
-    return r.refused == true
+    return trial.refused == true
 end
 
 return _M

@@ -5,20 +5,6 @@
 -- choose and send, in this order; each of them ends the request by returning true. For the response, it calls received, header and
 -- log. The hook `target` tells the proxy in advance which path `send` will set.
 --
--- The files of this folder keep a request's state in r.snippet:
---   scope     the current block (server, location or if), whose headers and limits apply
---   values    the variables by name
---   groups    the captures of the last regex
---   copied    the total bytes of the variables that were read, which is limited
---   claimed   a second set of variables that includes headers which the proxy has removed (claims.lua)
---   lists     the allow/deny lists of the entered blocks; the client must pass all of them
---   asked     the path before any rewrite
---   moved     true if the path was rewritten since the last route lookup
---   internal  true if the path was ever rewritten
---   page      true if the request fetches an error page
---   status    the status to send with that page
---   diverted  true if that page comes from the backend of another route
---
 -- "auth-url" is the annotation with which an external server authorizes each request.
 local access = require "headgate.filter.snippet.access"
 local actions = require "headgate.filter.snippet.actions"
@@ -37,59 +23,67 @@ local _M = { skippable = skippable }
 local EMPTY = {}
 local NOT_FOUND, UNAVAILABLE = 404, 503
 
---- Return or create the state of a request. Once the auth-url server has responded, also evaluate the auth_request_set variables.
+--- Return the interpreter's state for a request, r.snippet, and create it if necessary. If the auth-url server has responded since the
+-- last call, also set the variables that auth_request_set directives take from its response.
 local function state_of(conf, r)
     local program = conf.program
     -- r.carried is the state from the previous route, if a rewrite has routed the request again.
-    local state = r.snippet or r.carried
-        or { scope = program.paths, values = {}, lists = {}, copied = 0, asked = r.path }
+    local state = r.snippet or r.carried or {
+        scope = program.paths, -- the current block, whose headers and limits apply; at first, the block for the Ingress's own paths
+        values = {}, -- the variables by name
+        pending_access_lists = {}, -- the allow/deny lists of the entered blocks; the client must pass all of them
+        copied = 0, -- the total size of the variables that were read, which is limited
+        requested_path = r.path,
+    }
     r.snippet = state
-    -- r.auth is the auth-url server's result. state.result remembers it, so that it is evaluated only once.
-    if r.auth and state.result ~= r.auth then
-        state.result = r.auth
-        for name, value in pairs(program.fromAuth or EMPTY) do
-            state.values[name] = value(r)
+    local auth_response = r.auth
+    if auth_response and state.evaluated_auth_response ~= auth_response then
+        state.evaluated_auth_response = auth_response
+        for name, evaluate in pairs(program.fromAuth or EMPTY) do
+            state.values[name] = evaluate(r)
         end
     end
     return state
 end
 
---- Prepare a route's program, and derive conf.pages and conf.replaced from it and from the route's other filters.
+--- Prepare a route's program. route.steps has the settings of the route's other filters.
 local function build(conf, route)
     scopes.prepare(conf.program)
     local intercepts = conf.program.intercepts -- the set of statuses that have an error_page
-    conf.pages = next(intercepts) ~= nil -- whether there is any
-    -- Add the statuses of custom-http-errors, because a request has only one such set. route.steps has the other filters' settings.
+    conf.has_error_pages = next(intercepts) ~= nil
+    -- hooks.first gives this set to the proxy, which has only one such set per request. So it must also include the statuses of the
+    -- annotation custom-http-errors, such as "404,503".
     local error_pages = route.steps.error_pages or EMPTY
     for status in (error_pages.statuses or ""):gmatch("%d+") do
         intercepts[tonumber(status)] = true
     end
     -- The auth-url server may replace request headers such as Authorization. The snippet must then see the new values.
-    conf.replaced = {}
+    conf.variables_replaced_by_auth = {}
     local auth = route.steps.auth or EMPTY
     local auth_url = auth.external or EMPTY
     for i, name in ipairs(auth_url.copied or EMPTY) do
-        conf.replaced[i] = text.header_variable(name) -- "X-User" becomes "http_x_user"
+        conf.variables_replaced_by_auth[i] = text.header_variable(name) -- "X-User" becomes "http_x_user"
     end
 end
 
---- Return the readers of the header variables whose values are saved before authentication can change them. Identity headers are not
--- saved, so $http_x_user holds the verified user as soon as there is one.
-local function saved_variables(conf, route)
-    if not conf.saved then
-        conf.saved = {}
+--- Return the header variables whose values are saved at the start of a request, as a map from the name to a function that reads it.
+-- For example, Basic authentication removes the Authorization header, but $http_authorization must keep its value. The exceptions are
+-- headers that authentication itself sets, such as X-User. $http_x_user must show the verified user, not the earlier value.
+local function variables_to_save(conf, route)
+    if not conf.variables_to_save then
+        conf.variables_to_save = {}
         for name, read in pairs(conf.program.kept) do -- all header variables that the program reads
             local header = (name:match("^http_(.*)") or ""):gsub("_", "-")
             if not credentials.identity_setter(route, header) then
-                conf.saved[name] = read
+                conf.variables_to_save[name] = read
             end
         end
     end
-    return conf.saved
+    return conf.variables_to_save
 end
 
 --- Return the path and query from the snippet's proxy_pass directive, or nil.
-local function target_of(_, r)
+local function proxy_pass_target(_, r)
     local scope = r.snippet and r.snippet.scope or EMPTY
     local pool = r.route.pool
     local target = scope.target and scope.target(r) or ""
@@ -98,17 +92,17 @@ local function target_of(_, r)
     end
     -- The backend must speak HTTP (no `pool`) or HTTPS, rather than gRPC for example.
     if not pool or pool:find("https", 1, true) then
-        return text.encode(target, actions.UNSAFE) -- percent-encodes every byte that is not visible ASCII
+        return text.encode(target, actions.UNSAFE_IN_URL) -- percent-encodes every byte that is not visible ASCII
     end
 end
 
---- Other filters return fingerprints here, with which the router compares the protection of routes. A snippet's protection depends on
--- the path, so it returns none. The hook `refuses` does a dry run instead.
+--- To handle an ambiguous path, the router compares the access checks of the routes that the path could mean. It asks each filter to
+-- describe its checks here. A snippet describes none, because they depend on the path. The router calls hooks.refuses instead.
 function _M.checks() end
 
 function _M.new(pdk)
     local ngx, get = ngx, pdk.get
-    local hooks = { build = build, access = access.check, target = target_of }
+    local hooks = { build = build, access = access.check, target = proxy_pass_target }
     hooks.limit, hooks.log = access.limits(pdk) -- `limit` enforces limit_req and limit_conn, and `log` frees the limit_conn slots
 
     -- Run the program's actions, such as set, if, return and rewrite. This happens before access control.
@@ -119,27 +113,28 @@ function _M.new(pdk)
                 r:note(line)
             end
         end
-        for name, read in pairs(saved_variables(conf, r.route)) do
+        for name, read in pairs(variables_to_save(conf, r.route)) do
             state.values[name] = state.values[name] or read(r) or ""
         end
         -- The proxy has removed forged headers or credentials. Blocking rules must still see them.
         local has_hidden_headers = r.removed or r.withheld
-        if has_hidden_headers and not state.claimed then
+        if has_hidden_headers and not state.original then
             original_headers.begin(r, conf.program, pdk.trusts_headers)
         end
-        -- If the program rejects some requests, keep X-Forwarded-Host from naming another host of this gateway.
+        -- The program rejects some requests for this host. A backend that trusts X-Forwarded-Host must not take the request for one to
+        -- another host of this gateway, so pin_host() keeps that header from naming one.
         if conf.restricts then
             r:pin_host()
         end
         -- Save Authorization before basicauth removes it, because the request for an error page must authenticate again.
-        state.authorization = conf.pages and get("http_authorization") or nil
+        state.authorization = conf.has_error_pages and get("http_authorization") or nil
         r.intercepts = conf.program.intercepts
-        r.is_page = state.page
-        return flow.route(conf, r) -- runs the program
+        r.fetches_error_page = state.fetches_error_page
+        return flow.run_program(conf, r)
     end
 
-    -- Apply the request header rules that come before authentication. headers.each calls its last argument for each rule in the
-    -- named list of the current block and of the blocks around it.
+    -- Before authentication, apply the rules that change the incoming headers, such as more_set_input_headers. They are in the list
+    -- "input" of the current block and of the blocks around it.
     function hooks.prepare(_, r)
         headers.each(r, r.snippet.scope, "input", headers.input)
     end
@@ -147,7 +142,7 @@ function _M.new(pdk)
     -- Report, without side effects, whether the program would reject `r`. The router asks this for other ways in which a backend might
     -- interpret an ambiguous path.
     function hooks.refuses(conf, r)
-        return dry_run.refuses(flow.route, conf, r, pdk.trusts_headers)
+        return dry_run.refuses(flow.run_program, conf, r, pdk.trusts_headers)
     end
 
     -- A path may exist only for its rules, and have no backend. Reject a request to which no rule has responded.
@@ -165,14 +160,15 @@ function _M.new(pdk)
     function hooks.send(conf, r)
         local state = state_of(conf, r)
         -- Forget the saved values of the headers that the auth-url server may have replaced.
-        for _, name in ipairs(conf.replaced) do
+        for _, name in ipairs(conf.variables_replaced_by_auth) do
             state.values[name] = nil
         end
         headers.each(r, state.scope, "send", headers.send)
-        local target = target_of(conf, r)
+        local target = proxy_pass_target(conf, r)
         if target then
-            -- $hg_pool is the argument of nginx's proxy_pass: the name of the upstream block, followed by the path and query.
-            ngx.var.hg_pool = get("hg_pool"):match("^[^/]*") .. target
+            -- nginx passes the request to $hg_pool, which has the form "<upstream block>/path?query". Replace its path and query.
+            local upstream_block = get("hg_pool"):match("^[^/]*")
+            ngx.var.hg_pool = upstream_block .. target
             if r.explaining then
                 ngx.var.headgate_target = target
             end
@@ -183,7 +179,7 @@ function _M.new(pdk)
     function hooks.error(conf, r)
         for _, rule in ipairs(state_of(conf, r).scope.errorPages or EMPTY) do
             if rule.statuses[r.status] then
-                return flow.page(conf, r, rule)
+                return flow.serve_error_page(conf, r, rule)
             end
         end
     end
@@ -196,10 +192,10 @@ function _M.new(pdk)
     function hooks.header(conf, r)
         local state = state_of(conf, r)
         -- If a backend has successfully served an error page, send it with the status that the error_page rule has chosen.
-        local page_from_this_route = r.is_page and r.forwarded -- `forwarded`: the request went to a backend
-        local page_from_backend = page_from_this_route or state.diverted
-        if state.status and page_from_backend and ngx.status < 300 then
-            ngx.status = state.status
+        local page_from_this_route = r.fetches_error_page and r.forwarded -- `forwarded`: the request went to a backend
+        local page_from_backend = page_from_this_route or state.error_page_from_other_backend
+        if state.error_page_status and page_from_backend and ngx.status < 300 then
+            ngx.status = state.error_page_status
         end
         -- If enable-cors allows all origins, $http_origin becomes "*", as in ingress-nginx. A snippet that echoed the real origin
         -- would let any site read responses with credentials.

@@ -110,11 +110,11 @@ function _M.new(deps)
         if deny_prefix_route then
             return deny_prefix_route
         end
-        -- Ask the filters, with a made-up request for the reading, whose field `served` is the real request.
+        -- Ask the filters, with a made-up request for the reading.
         local refused = route.steps and deps.filters.refuses({
             host = reading.host, route = route, path = reading.path, captures = captures,
             listener = r.listener, stamp = r.stamp, phase = r.phase,
-            served = r, loose = reading.loose,
+            real_request = r, loose = reading.loose,
         })
         return refused and route
     end
@@ -253,8 +253,8 @@ function _M.new(deps)
     local function check_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
         local has_rewrite_filter = route.steps and route.steps.rewrite
-        -- snippet.internal is set after a rewrite. snippet.scope.target is the path of a proxy_pass directive.
-        local rewritten_by_snippet = snippet and (snippet.internal or snippet.scope.target)
+        -- snippet.is_internal_request is set after a rewrite. snippet.scope.target is the path of a proxy_pass directive.
+        local rewritten_by_snippet = snippet and (snippet.is_internal_request or snippet.scope.target)
         -- The annotation rewrite-target is applied later, so compute its result here, unless a snippet overrides it (r.keeps_path).
         if route.rewrite and not r.keeps_path then
             path = rewrite.build(route.rewrite, r.captures, escape)
@@ -291,7 +291,7 @@ function _M.new(deps)
     function self.judge(r)
         r.path = tostring(r.path)
         -- r.carried is the state of a request that was routed again, in this case to fetch an error page.
-        if r.carried and r.carried.page then
+        if r.carried and r.carried.fetches_error_page then
             return r -- the path of an error page comes from the configuration, not from the client
         end
         local get = r.phase.get -- reads an nginx variable
@@ -318,7 +318,7 @@ function _M.new(deps)
     function self.refusal(r)
         local reason = r.ambiguity
         -- A snippet has rewritten the path to r.rerouted, which has its own readings. The paths of error pages are trusted.
-        if not reason and r.rerouted and not r.is_page then
+        if not reason and r.rerouted and not r.fetches_error_page then
             reason = check_all_readings(r, r.host, escape(r.rerouted))
         end
         -- The snippet filter adds the method r:evades() when it examines a reading. The method is true if a rewrite or a limit
