@@ -4,22 +4,24 @@ local crypt = require "headgate.filter.basicauth.crypt"
 local fixture = require "spec.support.fixture"
 local run_filter = require "spec.support.filter"
 
--- Forward authentication asks an external server whether a request may pass. There are two variants: auth-url and ext_authz.
+-- Forward authentication asks an external server whether a request may pass. There are two variants: the annotation auth-url, and
+-- Envoy's ext_authz protocol.
 --
 -- run_filter(filters, options) sends GET http://a.test/a/b through the real filters, on a route whose backend is named "main".
---   options.var: nginx variables
---   options.sent: the client's request headers
---   options.objects: the upstreams and user lists that the filters refer to by name; `count` is an upstream's number of endpoints
---   options.answer: the response of the external server
--- In the result, `backend` is set if the request passed, and `status` and `body` describe a rejection. `sent` has the request headers
--- after the filters, and `calls` lists the requests to the external server.
+--   options.var      nginx variables
+--   options.sent     the client's request headers
+--   options.objects  the upstreams and user lists that the filters refer to by name; `count` is an upstream's number of endpoints
+--   options.answer   the response of the external server
+--   result.backend   "main" if the request has passed; otherwise result.status and result.body describe the rejection
+--   result.sent      the request headers that the backend gets
+--   result.calls     the requests to the external server
 
 describe("a cached response of an authentication server", function()
     it("lives as long as both the configuration and the server allow", function()
         -- Return the seconds to cache a response with this status and Cache-Control. The configuration allows 60 s for 200, and 5 s
         -- for others.
-        local function lifetime(status, control)
-            local response = { status = status, headers = { ["cache-control"] = { control } } }
+        local function lifetime(status, cache_control)
+            local response = { status = status, headers = { ["cache-control"] = { cache_control } } }
             local any_status = 0
             return cache.lifetime({ { 200, 60000 }, { any_status, 5000 } }, response)
         end
@@ -32,7 +34,8 @@ describe("a cached response of an authentication server", function()
 
     it("is reused by a worker for a second, but never beyond its shared TTL", function()
         -- The cache has two levels: a dict that all workers share, and a short-lived copy in each worker. All times are in seconds.
-        for shared_ttl, worker_ttl in pairs({ [60] = 1, [0.25] = 0.25 }) do
+        for _, case in ipairs({ { shared_ttl = 60, worker_ttl = 1 }, { shared_ttl = 0.25, worker_ttl = 0.25 } }) do
+            local shared_ttl, worker_ttl = case.shared_ttl, case.worker_ttl
             local now = 0
             local shared_entry = '{"status":200}'
             local shared_dict = {
@@ -55,20 +58,22 @@ describe("a cached response of an authentication server", function()
     end)
 
     it("has a key that depends on all credentials, but not on the order of names", function()
-        -- A key begins with the fixed text `scope` and the auth-url, which this test leaves out. It also covers the variables of the
-        -- template `key`, and the request headers.
+        -- The configured key template has two cookies. A cache key also covers the request headers, a fixed prefix (`scope`), and the
+        -- URL of the authentication server, which is empty in this test.
         local function write_no_url() end
         local write_key = cache.key_writer({ key = "${cookie_a}${cookie_b}", scope = "s" }, write_no_url)
         -- Return the cache key for some nginx variables and { name, value } headers, or false if the request must not be cached.
         local function key(variables, ...)
-            local out, sent = buffer.new(), { ... }
+            local headers = { ... }
+            local key_buffer = buffer.new()
             local request = {
-                append = function(_, name) out:put(variables[name] or "") end,
-                scheme = function() return "http" end, authority = function() return "a.test" end,
-                header_list = function() return fixture.header_list(sent) end,
+                append = function(_, name) key_buffer:put(variables[name] or "") end, -- appends the value of a variable
+                scheme = function() return "http" end,
+                authority = function() return "a.test" end,
+                header_list = function() return fixture.header_list(headers) end,
             }
-            local is_cacheable = write_key(out, request)
-            return is_cacheable and out:get()
+            local is_cacheable = write_key(key_buffer, request)
+            return is_cacheable and key_buffer:get()
         end
         local variables = { cookie_a = "12" }
         local x1, x2, y1 = { "x", "1" }, { "x", "2" }, { "y", "1" } -- request headers
@@ -76,15 +81,21 @@ describe("a cached response of an authentication server", function()
         assert.is_false(key({ args = "1" }, x1))
         -- The key ignores the order of different headers, and headers such as Accept that cannot identify a user.
         assert.equal(key(variables, x1, x2, y1), key(variables, y1, x1, { "accept", "*" }, x2))
-        -- All these requests must get different keys. The last one tries to imitate the encoding of two headers.
-        local seen = {}
-        for i, text in ipairs({
+
+        local distinct_keys = {
+            -- The same characters, divided differently between the two cookies.
             key(variables), key({ cookie_a = "1", cookie_b = "2" }), key({ cookie_b = "12" }),
-            key(variables, x1), key(variables, y1), key(variables, x1, x2), key(variables, x2, x1), key(variables, x2, x2),
-            key(variables, x1, x1), key(variables, x1, y1), key(variables, { "x", "1:1y:11" }),
-        }) do
-            assert.is_nil(seen[text])
-            seen[text] = i
+            -- The same value in different headers.
+            key(variables, x1), key(variables, y1),
+            -- The values of a repeated header count, and so does their order.
+            key(variables, x1, x2), key(variables, x2, x1), key(variables, x2, x2), key(variables, x1, x1),
+            -- A key has ":LENGTH" after each name and value. The second request puts that encoding of the header y into the value of x.
+            key(variables, x1, y1), key(variables, { "x", "1:1y:11" }),
+        }
+        local index_by_key = {}
+        for i, cache_key in ipairs(distinct_keys) do
+            assert.is_nil(index_by_key[cache_key])
+            index_by_key[cache_key] = i
         end
     end)
 end)
@@ -112,18 +123,21 @@ describe("auth-url", function()
         })
     end
 
-    -- Return, for example, "main after 1": the backend that got the request (or the rejection status), and the number of calls to the
-    -- server.
+    -- Take the arguments of send_request, and return the backend that got the request or else the rejection status, and the number of
+    -- calls to the authentication server.
     local function outcome(...)
         local result = send_request(...)
-        return (result.backend or result.status) .. " after " .. #result.calls
+        if result.backend then
+            return { backend = result.backend, calls = #result.calls }
+        end
+        return { status = result.status, calls = #result.calls }
     end
 
     it("admits only with 2xx, and then replaces the copied headers", function()
         assert.same({ ["x-user"] = "ann" }, send_request(204, "right").sent)
-        assert.equal("main after 1", outcome(200))
-        assert.equal("403 after 1", outcome(403))
-        assert.equal("500 after 1", outcome(302))
+        assert.same({ backend = "main", calls = 1 }, outcome(200))
+        assert.same({ status = 403, calls = 1 }, outcome(403))
+        assert.same({ status = 500, calls = 1 }, outcome(302))
     end)
 
     it("escapes client-controlled values in the URL and in headers", function()
@@ -134,15 +148,15 @@ describe("auth-url", function()
     end)
 
     it("needs the password too", function()
-        assert.equal("main after 1", outcome(200, "right"))
-        assert.equal("401 after 0", outcome(200, "wrong"))
-        assert.equal("403 after 1", outcome(403, "right"))
+        assert.same({ backend = "main", calls = 1 }, outcome(200, "right"))
+        assert.same({ status = 401, calls = 0 }, outcome(200, "wrong"))
+        assert.same({ status = 403, calls = 1 }, outcome(403, "right"))
     end)
 
     it("needs only the password or the server with satisfy any", function()
-        assert.equal("main after 0", outcome(403, "right", { any = true }))
-        assert.equal("main after 1", outcome(200, "wrong", { any = true }))
-        assert.equal("401 after 1", outcome(403, "wrong", { any = true }))
+        assert.same({ backend = "main", calls = 0 }, outcome(403, "right", { any = true }))
+        assert.same({ backend = "main", calls = 1 }, outcome(200, "wrong", { any = true }))
+        assert.same({ status = 401, calls = 1 }, outcome(403, "wrong", { any = true }))
     end)
 
     it("removes the client's headers if the client IP alone allows the request", function()
@@ -157,9 +171,12 @@ end)
 describe("ext_authz", function()
     -- Send a request. The authorization server has `endpoint_count` endpoints, and responds with `status`.
     local function send_request(status, endpoint_count)
-        -- `after` is the number of the route's header edits that precede the call. An empty list `copied` copies all of the server's
-        -- response headers to the backend request.
-        local check = { to = { upstream = "server" }, after = 0, headers = {}, copied = {} }
+        local check = {
+            to = { upstream = "server" },
+            after = 0, -- none of the route's own header edits are applied before the call
+            headers = {}, -- an empty list sends all request headers to the server
+            copied = {}, -- an empty list copies all of the server's response headers to the backend request
+        }
         return run_filter({ ext_authz = { checks = { check } } }, {
             objects = { server = { count = endpoint_count } },
             answer = { status = status, headers = { ["x-user"] = { "ann" } }, body = "no" },

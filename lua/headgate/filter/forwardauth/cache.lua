@@ -9,12 +9,13 @@ local template = require "headgate.pdk.template"
 local find, gmatch, lower, match = string.find, string.gmatch, string.lower, string.match
 local concat, min, sort = table.concat, math.min, table.sort
 
---- READS is the set of response headers that _M.lifetime needs.
-local _M = { READS = { ["cache-control"] = true, ["set-cookie"] = true, vary = true } }
+--- NEEDED_HEADERS is the set of response headers that _M.lifetime reads.
+local _M = { NEEDED_HEADERS = { ["cache-control"] = true, ["set-cookie"] = true, vary = true } }
 local mt = { __index = _M }
 
 local EMPTY = {}
-local MAX_BYTES = 16 * 1024
+local MAX_RESULT_BYTES = 16 * 1024
+local ANY_STATUS = 0
 -- How long a worker reuses a result without reading the shared dict again.
 local WORKER_CACHE_TTL = 1 -- seconds
 
@@ -22,7 +23,7 @@ local WORKER_CACHE_TTL = 1 -- seconds
 -- may hold a credential.
 local IGNORED_HEADERS = {}
 for name in gmatch([[
-    accept accept-encoding accept-language cache-control pragma priority purpose referer
+    accept accept-encoding accept-language cache-cache_control pragma priority purpose referer
     upgrade-insecure-requests x-requested-with service-worker last-event-id early-data
     sec-fetch-dest sec-fetch-mode sec-fetch-site sec-fetch-user sec-fetch-storage-access sec-purpose
     sec-websocket-extensions sec-websocket-key sec-websocket-version
@@ -41,9 +42,9 @@ end
 -- scheme and the host give "https:5shop.example:12".
 
 --- Append the length of the last part, so that "ab", "c" and "a", "bc" give different keys.
--- @tparam number from the length of the key before the part
-local function append_part_length(out, from)
-    out:put(":", #out - from)
+-- @tparam number part_start the length of the key before the part
+local function append_part_length(out, part_start)
+    out:put(":", #out - part_start)
 end
 
 local function write_text(out, text)
@@ -52,9 +53,9 @@ end
 
 -- Append the value of an nginx variable, whatever its length.
 local function write_variable(out, r, name)
-    local from = #out
+    local part_start = #out
     r.append(out, name, math.huge)
-    append_part_length(out, from)
+    append_part_length(out, part_start)
 end
 
 local client_cert_status = template.reader("ssl_client_verify")
@@ -72,31 +73,34 @@ local function write_fixed_parts(out, r)
     write_text(out, client_cert_fingerprint(r))
 end
 
--- Scratch tables for write_headers. last_position maps a header name to the position of its last occurrence, and previous_position
--- leads from one occurrence to the one before it. For example, the headers a, b, a give last_position.a = 3 and previous_position[3] = 1.
-local names, last_position, previous_position = {}, {}, {}
+-- Scratch tables for write_headers, which are reused to avoid allocations. For each header name, they form a linked list of the indexes
+-- at which it occurs, from the last to the first. For example, the headers a, b, a have the indexes 0, 1, 2 and give:
+--   names = { "a", "b", "a" }
+--   last_index = { a = 2, b = 1 }
+--   previous_index[2] = 0, and previous_index[0] = END_OF_LIST
+local names, last_index, previous_index = {}, {}, {}
+local END_OF_LIST = -1
 
---- Write the headers sorted by name, because some clients shuffle them. `headers` is a C array of n entries that is indexed from 0,
--- while the positions in the scratch tables count from 1.
-local function write_headers(out, headers, n)
+--- Write the headers sorted by name, because some clients shuffle them. `headers` is a C array of `count` entries.
+local function write_headers(out, headers, count)
     clear(names)
-    clear(last_position)
-    for i = 0, n - 1 do
-        local name = ffi.string(headers[i].key.data, headers[i].key.len)
+    clear(last_index)
+    for index = 0, count - 1 do
+        local name = ffi.string(headers[index].key.data, headers[index].key.len)
         if not IGNORED_HEADERS[name] then
             names[#names + 1] = name
-            previous_position[i + 1] = last_position[name] or 0
-            last_position[name] = i + 1
+            previous_index[index] = last_index[name] or END_OF_LIST
+            last_index[name] = index
         end
     end
     sort(names)
-    -- A repeated header is in `names` several times. Each visit writes one value, going from the last to the first.
+    -- A repeated header is in `names` several times. Each visit writes one value, and moves on to the value before it.
     for _, name in ipairs(names) do
-        local position = last_position[name]
-        local value = headers[position - 1].value
+        local index = last_index[name]
+        local value = headers[index].value
         write_text(out, name)
         out:putcdata(value.data, value.len):put(":", value.len)
-        last_position[name] = previous_position[position]
+        last_index[name] = previous_index[index]
     end
 end
 
@@ -116,7 +120,7 @@ end
 --   "${remote_addr}"               one result for each URL, because the template has no credential
 -- @tparam table settings
 --   key: the template, such as "${http_authorization}"
---   scope: a hash with which every key starts. It covers the template's literal text, so only the variables are written here.
+--   scope: a hash of the settings, with which every key starts. The template's literal text is part of it, and is not written again.
 -- @tparam function write_target writes the path and query of the auth-url
 -- @treturn function function(buffer, r). It returns false if the request must not be cached: it has none of the template's
 -- credentials, or it selects a cluster for testing with the Headgate-Cluster header.
@@ -130,29 +134,30 @@ function _M.key_writer(settings, write_target)
         end
     end
     -- If the template has no credential, every request is cacheable, but only for its own URL.
-    local anonymous = next(is_credential) == nil
-    if anonymous then
+    local template_lacks_credential = next(is_credential) == nil
+    if template_lacks_credential then
         part_writers[#part_writers + 1] = template.writer("${request_uri}")
     end
     return function(out, r)
-        local cacheable = anonymous
+        local cacheable = template_lacks_credential
         out:put(settings.scope, " ")
-        local from = #out
+        local part_start = #out
         write_target(out, r)
-        append_part_length(out, from)
+        append_part_length(out, part_start)
         write_fixed_parts(out, r)
         for i = 1, #part_writers do
-            from = #out
+            part_start = #out
             part_writers[i](out, r)
             -- One credential that is not empty makes the request cacheable.
-            if is_credential[i] and #out > from then
+            if is_credential[i] and #out > part_start then
                 cacheable = true
             end
-            append_part_length(out, from)
+            append_part_length(out, part_start)
         end
         write_headers(out, r.header_list())
-        -- write_headers has left an entry in last_position for each header that it wrote.
-        return cacheable and not last_position["headgate-cluster"]
+        -- write_headers has left an entry in last_index for each header that it wrote.
+        local selects_cluster = last_index["headgate-cluster"] ~= nil
+        return cacheable and not selects_cluster
     end
 end
 
@@ -162,11 +167,11 @@ end
 -- @treturn number seconds; 0 if the response must not be cached
 function _M.lifetime(lifetimes_by_status, response)
     local headers = response.headers
-    local control = lower(concat(headers["cache-control"] or EMPTY, ","))
+    local cache_control = lower(concat(headers["cache-control"] or EMPTY, ","))
     if headers["set-cookie"] then
         return 0
     end
-    if find(control, "no%-cache") or find(control, "no%-store") or find(control, "private") then
+    if find(cache_control, "no%-cache") or find(cache_control, "no%-store") or find(cache_control, "private") then
         return 0
     end
     -- The cache stores no variants, so it tolerates only these two names in Vary.
@@ -175,10 +180,10 @@ function _M.lifetime(lifetimes_by_status, response)
             return 0
         end
     end
-    local max_age = match(control, "s%-maxage=(%d+)") or match(control, "max%-age=(%d+)")
-    for _, time in ipairs(lifetimes_by_status) do
-        local status, milliseconds = time[1], time[2]
-        if status == response.status or status == 0 then
+    local max_age = match(cache_control, "s%-maxage=(%d+)") or match(cache_control, "max%-age=(%d+)")
+    for _, pair in ipairs(lifetimes_by_status) do
+        local status, milliseconds = pair[1], pair[2]
+        if status == response.status or status == ANY_STATUS then
             return min(milliseconds / 1000, tonumber(max_age) or math.huge)
         end
     end
@@ -188,13 +193,13 @@ end
 --- @tparam table dict a dict that all workers share
 -- @tparam function now returns monotonic seconds
 function _M.new(dict, now)
-    return setmetatable({ dict = dict, recent = memory.new(now) }, mt) -- `recent` is this worker's own cache
+    return setmetatable({ dict = dict, worker_cache = memory.new(now) }, mt)
 end
 
---- @param stamp the configuration version; the worker's copies expire when it changes
+--- @param config_version the worker's copies expire when it changes
 -- @treturn table|nil the cached result. Requests share it, so it must not be changed.
-function _M:get(key, stamp)
-    local result = self.recent:get(key, stamp)
+function _M:get(key, config_version)
+    local result = self.worker_cache:get(key, config_version)
     if result then
         return result
     end
@@ -203,7 +208,7 @@ function _M:get(key, stamp)
     local text = seconds and self.dict:get(key)
     result = text and cjson.decode(text)
     if result then
-        self.recent:set(key, stamp, result, min(seconds, WORKER_CACHE_TTL), #text)
+        self.worker_cache:set(key, config_version, result, min(seconds, WORKER_CACHE_TTL), #text)
     end
     return result
 end
@@ -211,7 +216,7 @@ end
 --- Cache a result, unless it is too large.
 function _M:set(key, result, seconds)
     local text = seconds > 0 and cjson.encode(result)
-    if text and #text <= MAX_BYTES then
+    if text and #text <= MAX_RESULT_BYTES then
         self.dict:set(key, text, seconds)
     end
 end

@@ -1,12 +1,12 @@
 --- A client for Envoy's external authorization protocol over gRPC (envoy.service.auth.v3.Authorization). ext_authz.lua calls it.
---
--- Messages are encoded without a schema. field(n, value) encodes field number n. read(bytes) returns two tables by field number: the
--- last value, and the list of all values. The comments give the field names from Envoy's .proto files, each followed by its number.
--- A nested message is a field whose value is encoded bytes. field() omits a value that is nil or false, and read(nil) returns empty tables.
-local joined = require("headgate.pdk.headers").joined
+local join_header_values = require("headgate.pdk.headers").joined
 local protobuf = require "headgate.filter.forwardauth.protobuf"
 
-local field, read = protobuf.field, protobuf.read
+-- field(number, value) encodes one field, and omits it if the value is nil or false. A message is the concatenation of its fields, and
+-- a nested message is a field whose value is such a string.
+local field = protobuf.field
+-- decode(message) returns two tables by field number: the last value, and the list of all values. Both are empty for a nil message.
+local decode = protobuf.read
 local char, concat, floor = string.char, table.concat, math.floor
 
 local _M = {}
@@ -14,8 +14,28 @@ local _M = {}
 local EMPTY = {}
 local METHOD = "/envoy.service.auth.v3.Authorization/Check"
 
--- The field numbers of the two largest messages: AttributeContext.HttpRequest and OkHttpResponse.
+local GRPC_PREFIX_BYTES = 5
+local GRPC_OK = 0
+
+-- The field numbers of the messages, from Envoy's .proto files. These messages make up the request:
+local CHECK_REQUEST = { attributes = 1 }
+local ATTRIBUTES = { source = 1, destination = 2, request = 4 }
+local PEER = { address = 1 }
+local ADDRESS = { socket_address = 1 }
+local SOCKET_ADDRESS = { address = 2, port_value = 3 }
+local REQUEST = { time = 1, http = 2 }
+local TIMESTAMP = { seconds = 1, nanos = 2 }
 local HTTP_REQUEST = { id = 1, method = 2, headers = 3, path = 4, host = 5, scheme = 6, size = 9, protocol = 10, body = 11, raw_body = 12 }
+local MAP_ENTRY = { key = 1, value = 2 }
+-- These messages make up the response:
+local CHECK_RESPONSE = { status = 1, denied_response = 2, ok_response = 3 }
+local RPC_STATUS = { code = 1 }
+local HTTP_STATUS = { code = 1 }
+local HEADER_OPTION = { header = 1, append = 2 }
+local HEADER = { key = 1, value = 2, raw_value = 3 }
+local BOOL_VALUE = { value = 1 }
+local QUERY_PARAMETER = { key = 1, value = 2 }
+local DENIED_RESPONSE = { status = 1, headers = 2, body = 3 }
 local OK_RESPONSE = {
     headers = 2, headers_to_remove = 5, response_headers_to_add = 6, query_parameters_to_set = 7, query_parameters_to_remove = 8,
 }
@@ -27,15 +47,16 @@ local function frame(message)
         .. message
 end
 
--- The regex option "u" makes PCRE fail on invalid UTF-8.
 local function is_utf8(text)
-    return not text:find("[\128-\255]") or ngx.re.find(text, "^", "ou") ~= nil
+    local is_ascii = not text:find("[\128-\255]")
+    -- The regex "^" matches any text, but with the option "u", PCRE fails on invalid UTF-8. The option "o" caches the compiled regex.
+    return is_ascii or ngx.re.find(text, "^", "ou") ~= nil
 end
 
---- Encode an AttributeContext.Peer. Its address (1) contains a socket_address (1), which has address (2) and port_value (3).
+--- Encode one end of the client's connection.
 local function encode_peer(address, port)
-    local socket_address = field(2, address) .. field(3, tonumber(port or ""))
-    return field(1, field(1, socket_address))
+    local socket_address = field(SOCKET_ADDRESS.address, address) .. field(SOCKET_ADDRESS.port_value, tonumber(port or ""))
+    return field(PEER.address, field(ADDRESS.socket_address, socket_address))
 end
 
 --- Encode an AttributeContext.HttpRequest for the request `r`. `original` has the client's method, target, headers and body.
@@ -67,103 +88,109 @@ local function encode_http_request(r, original)
         field(HTTP_REQUEST.body, body and is_utf8(body) and body), -- omitted unless the body is valid UTF-8
         field(HTTP_REQUEST.raw_body, body),
     }
-    -- Each map entry has key (1) and value (2).
     for name, values in pairs(headers) do
-        parts[#parts + 1] = field(HTTP_REQUEST.headers, text_field(1, name) .. text_field(2, joined(name, values)))
+        local entry = text_field(MAP_ENTRY.key, name) .. text_field(MAP_ENTRY.value, join_header_values(name, values))
+        parts[#parts + 1] = field(HTTP_REQUEST.headers, entry)
     end
     return concat(parts)
 end
 
--- Build the CheckRequest for the client's request, whose method, target, headers and body are in `original`. Its attributes (1) have
--- source (1), destination (2) and request (4). `check` holds the filter's settings, in which check.to is the authorization server.
-function _M.request(check, r, original)
+-- Build the gRPC call with the CheckRequest. `check` holds the filter's settings, in which check.to is the authorization server.
+function _M.build_request(check, r, original)
     local get = r.get -- reads an nginx variable
-    local began = ngx.req.start_time()
-    local milliseconds = floor(began % 1 * 1000)
-    -- A Timestamp has seconds (1) and nanos (2). The Request message has time (1) and http (2).
-    local time = field(1, floor(began)) .. field(2, milliseconds * 1e6)
-    local attributes = field(1, encode_peer(get("remote_addr"), get("remote_port")))
-        .. field(2, encode_peer(get("server_addr"), get("server_port")))
-        .. field(4, field(1, time) .. field(2, encode_http_request(r, original)))
+    local start_time = ngx.req.start_time() -- in seconds, with a fraction
+    local milliseconds = floor(start_time % 1 * 1000)
+    local timestamp = field(TIMESTAMP.seconds, floor(start_time)) .. field(TIMESTAMP.nanos, milliseconds * 1e6)
+    local source = encode_peer(get("remote_addr"), get("remote_port"))
+    local destination = encode_peer(get("server_addr"), get("server_port"))
+    local request = field(REQUEST.time, timestamp) .. field(REQUEST.http, encode_http_request(r, original))
+    local attributes = field(ATTRIBUTES.source, source) .. field(ATTRIBUTES.destination, destination) .. field(ATTRIBUTES.request, request)
     local namespace, service = check.to.upstream:match("^([^/]*)/([^/]*)") -- the server's ID is "namespace/service/port"
     return {
-        method = "POST", target = METHOD, body = frame(field(1, attributes)),
+        method = "POST", target = METHOD, body = frame(field(CHECK_REQUEST.attributes, attributes)),
         headers = {
             host = service .. "." .. namespace .. ".svc", ["content-type"] = "application/grpc",
         },
     }
 end
 
---- Convert HeaderValueOptions into header edits of the form { action, name, value }. An option has header (1) and append (2). A header
--- has key (1), value (2) and raw_value (3).
-local function edits_of(options)
+--- Convert encoded HeaderValueOptions into header edits, such as { "set", "X-User", "ann" }.
+local function decode_header_edits(options)
     local edits = {}
-    for i, text in ipairs(options or EMPTY) do
-        local option = read(text)
-        local header = read(option[1])
-        local name = header[1]
-        local value = header[2] or header[3] or ""
-        local append = read(option[2])[1] == 1 -- a BoolValue, whose field 1 holds the value
-        -- Cookies are always added, so that they replace no other cookie.
-        local adds = append or name:lower() == "set-cookie"
-        edits[i] = { adds and "add" or "set", name, value }
+    for i, encoded_option in ipairs(options or EMPTY) do
+        local option = decode(encoded_option)
+        local header = decode(option[HEADER_OPTION.header])
+        local name = header[HEADER.key]
+        local value = header[HEADER.value] or header[HEADER.raw_value] or ""
+        local append = decode(option[HEADER_OPTION.append])
+        -- Protobuf encodes true as 1. Cookies are always added, so that they replace no other cookie.
+        local should_add = append[BOOL_VALUE.value] == 1 or name:lower() == "set-cookie"
+        edits[i] = { should_add and "add" or "set", name, value }
     end
     return edits
 end
 
 --- Decode an OkHttpResponse into the edits for the request's headers, the response's headers and the query.
 local function decode_ok_response(text)
-    local _, lists = read(text)
+    local _, repeated_fields = decode(text)
     local result = {
-        admitted = true,
-        request = edits_of(lists[OK_RESPONSE.headers]),
-        response = edits_of(lists[OK_RESPONSE.response_headers_to_add]),
+        allowed = true,
+        request_edits = decode_header_edits(repeated_fields[OK_RESPONSE.headers]),
+        response_edits = decode_header_edits(repeated_fields[OK_RESPONSE.response_headers_to_add]),
     }
-    for _, name in ipairs(lists[OK_RESPONSE.headers_to_remove] or EMPTY) do
-        table.insert(result.request, { "remove", name, "" })
+    for _, name in ipairs(repeated_fields[OK_RESPONSE.headers_to_remove] or EMPTY) do
+        table.insert(result.request_edits, { "remove", name, "" })
     end
-    -- result.query maps a parameter's name to its new value, or to false to remove it. A QueryParameter has key (1) and value (2).
-    local parameters_to_set = lists[OK_RESPONSE.query_parameters_to_set]
-    local parameters_to_remove = lists[OK_RESPONSE.query_parameters_to_remove]
+    -- result.query_changes maps a parameter's name to its new value, or to false to remove it.
+    local parameters_to_set = repeated_fields[OK_RESPONSE.query_parameters_to_set]
+    local parameters_to_remove = repeated_fields[OK_RESPONSE.query_parameters_to_remove]
     if parameters_to_set or parameters_to_remove then
-        result.query = {}
+        result.query_changes = {}
     end
     for _, pair in ipairs(parameters_to_set or EMPTY) do
-        local parameter = read(pair)
-        result.query[parameter[1]] = parameter[2] or ""
+        local parameter = decode(pair)
+        result.query_changes[parameter[QUERY_PARAMETER.key]] = parameter[QUERY_PARAMETER.value] or ""
     end
     for _, name in ipairs(parameters_to_remove or EMPTY) do
-        result.query[name] = false
+        result.query_changes[name] = false
     end
     return result
 end
 
--- Decode a CheckResponse: status (1), denied_response (2) and ok_response (3). A DeniedHttpResponse has status (1), headers (2) and
--- body (3).
-function _M.result(_, reply)
+-- Decode the server's CheckResponse. Return the result of decode_ok_response if the request is allowed, or else the status, header
+-- edits and body of the rejection. Raise an error if the call has failed.
+function _M.parse_response(_, response)
     -- grpc-status is a trailer, or a header if the response has no body.
-    local code = (reply.trailers or EMPTY)["grpc-status"]
-        or (reply.headers["grpc-status"] or EMPTY)[1]
-    -- Strip the 5-byte prefix. Framing the message again must give the same bytes, which proves that the body is exactly one complete,
+    local grpc_status = (response.trailers or EMPTY)["grpc-status"]
+        or (response.headers["grpc-status"] or EMPTY)[1]
+    -- Strip the prefix. Framing the message again must give the same bytes, which proves that the body is exactly one complete,
     -- uncompressed message.
-    local message = reply.body and reply.body:sub(6)
-    local call_succeeded = reply.status == 200 and code == "0"
-    if not call_succeeded or not message or frame(message) ~= reply.body then
-        error("no CheckResponse: HTTP " .. reply.status .. ", grpc-status " .. (code or "none"), 0)
+    local message = response.body and response.body:sub(GRPC_PREFIX_BYTES + 1)
+    local call_succeeded = response.status == 200 and grpc_status == "0"
+    if not call_succeeded or not message or frame(message) ~= response.body then
+        error("no CheckResponse: HTTP " .. response.status .. ", grpc-status " .. (grpc_status or "none"), 0)
     end
-    local response = read(message)
-    local denied_response, ok_response = response[2], response[3]
-    local result_code = read(response[1])[1] or 0 -- the code (1) of the status; 0 means OK, and may be omitted
-    if result_code == 0 and not denied_response then
-        return decode_ok_response(ok_response)
+
+    -- The call itself has worked. The status inside the message is the server's decision. Protobuf omits a code of 0.
+    local check_response = decode(message)
+    local decision = decode(check_response[CHECK_RESPONSE.status])
+    local decision_code = decision[RPC_STATUS.code] or GRPC_OK
+    local denied_response = check_response[CHECK_RESPONSE.denied_response]
+    if decision_code == GRPC_OK and not denied_response then
+        return decode_ok_response(check_response[CHECK_RESPONSE.ok_response])
     end
-    local denied, lists = read(denied_response)
-    local status = read(denied[1])[1] or 0 -- the code (1) of the HttpStatus
-    if status < 200 or status >= 600 then
+
+    local denied, repeated_fields = decode(denied_response)
+    local http_status = decode(denied[DENIED_RESPONSE.status])
+    local status = http_status[HTTP_STATUS.code]
+    if not status or status < 200 or status >= 600 then
         status = 403
     end
-    local header_options, body = lists[2], denied[3]
-    return { status = status, response = edits_of(header_options), body = body }
+    return {
+        status = status,
+        response_edits = decode_header_edits(repeated_fields[DENIED_RESPONSE.headers]),
+        body = denied[DENIED_RESPONSE.body],
+    }
 end
 
 return _M

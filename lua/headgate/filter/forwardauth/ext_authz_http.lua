@@ -13,7 +13,7 @@ local NOT_COPIED = {
 }
 
 -- Turn a copy of the client's request into the request for the server. With the prefix "/auth", the target /cart becomes /auth/cart.
-function _M.request(check, _, request)
+function _M.build_request(check, _, request)
     request.target = (check.prefix or "") .. request.target
     request.body = request.body or ""
     return request
@@ -39,13 +39,12 @@ local function allowed_result(check, headers)
     for name in to_remove:gmatch("[^%s,]+") do
         edits[#edits + 1] = { "remove", name, "" }
     end
-    -- `request` holds the edits for the backend request, and `response` the edits for the client's response.
-    return { admitted = true, request = edits, response = {} }
+    return { allowed = true, request_edits = edits, response_edits = {} }
 end
 
 -- Interpret the server's response. A 5xx raises an error. Any other rejection is passed on to the client, but a 2xx other than 200
 -- becomes 403.
-function _M.result(check, response)
+function _M.parse_response(check, response)
     local status = response.status
     local edits = {}
     if status == 200 then
@@ -61,7 +60,7 @@ function _M.result(check, response)
             edits[#edits + 1] = { action, name, value }
         end
     end
-    return { status = status < 300 and 403 or status, response = edits, body = response.body }
+    return { status = status < 300 and 403 or status, response_edits = edits, body = response.body }
 end
 
 return _M

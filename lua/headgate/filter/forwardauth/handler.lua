@@ -21,13 +21,13 @@ local CHECK_ID = "auth-url"
 -- The server may replace these headers. But clients send them legitimately, so they are not removed as forged identity headers.
 local CLIENT_HEADERS = { authorization = true, cookie = true }
 
---- Return a fingerprint of the check, so that the router can compare the protection of two routes. If the settings contain a variable
--- such as ${namespace}, the fingerprint also depends on the route's Kubernetes object. `describe` serializes a table as a string.
-function _M.checks(external, route, describe)
-    local fingerprint = describe(external)
+--- Return a fingerprint of the check. The router compares fingerprints to tell whether two routes have the same protection. Equal
+-- settings that contain a variable such as ${namespace} can expand differently, so the route's Kubernetes object is then included.
+function _M.checks(external, route, serialize)
+    local fingerprint = serialize(external)
     for _, variable in ipairs({ "${namespace}", "${ingress_name}", "${service_" }) do
         if fingerprint:find(variable, 1, true) then
-            return fingerprint .. describe(route.source)
+            return fingerprint .. serialize(route.source)
         end
     end
     return fingerprint
@@ -53,24 +53,29 @@ local function explain(conf, r, server)
     end
 end
 
---- Call the server, unless the password result already decides, and combine both results.
+--- Call the server, unless the password check already decides, and combine both results. Store the server's result in r.auth.
 -- @treturn number the HTTP status
 -- @treturn table|nil the WWW-Authenticate challenges
 local function authenticate(conf, r, server)
-    -- Without a password result, assume 500, so that a missing result never counts as a success.
-    local status = r.password_status or 500
-    -- The server matters only after a wrong password with "satisfy: any", or after a correct password with "satisfy: all".
-    local undecided_status = conf.any and 401 or 200
-    if conf.password and status ~= undecided_status then
-        return status, { r.password_challenge }
+    local password_status = r.password_status or 500 -- a missing result must never count as a success
+    if conf.password then
+        local needs_server
+        if conf.any then
+            needs_server = password_status == 401 -- the password has failed, but the server may still allow the request
+        else
+            needs_server = password_status == 200 -- the password is right, and the server must agree
+        end
+        if not needs_server then
+            return password_status, { r.password_challenge }
+        end
     end
-    -- The proxy hides each credential header from all checks except the one that declared it (see hooks.build). with_disclosed
-    -- restores the headers of this check while it calls server.check, which sends the request to the authentication server.
+    -- Call server.check(conf.external, r), which sends the subrequest. For the duration of that call, with_disclosed restores the
+    -- client's headers that the proxy has removed as credentials of this check (see hooks.build).
     local result = credentials.with_disclosed(r, CHECK_ID, server.check, conf.external)
     r.auth = result
-    -- Both checks have rejected the client. Respond with 401 and all challenges, so that the browser asks for a password.
     local server_rejected = result.status == 401 or result.status == 403
-    if status == 401 and server_rejected then
+    if password_status == 401 and server_rejected then
+        -- Both checks have rejected the client. Respond with 401 and all challenges, so that the browser asks for a password.
         return 401, { r.password_challenge, unpack(result.challenges or EMPTY) }
     end
     return result.status, result.challenges
@@ -81,17 +86,18 @@ function _M.new(pdk)
     local server = auth_url.new(pdk)
     local hooks = {}
 
+    -- `owner` is the level at which the filter is attached, such as the Gateway or the route.
     function hooks.build(conf, route, owner)
         -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy to leave the
         -- allow-list to hooks.access, instead of rejecting such a client.
         conf.judges_clients = conf.any
         auth_url.build(conf.external)
-        -- `dashed` has the lower-case names of the response headers that are copied to the backend.
-        for _, name in ipairs(conf.external.dashed) do
+        -- Protect the headers that are copied from the server's response to the backend request, such as x-user.
+        for _, name in ipairs(conf.external.normalized_copied_names) do
             if not CLIENT_HEADERS[name] then
                 -- The backend trusts this header, so the proxy removes any value that the client sent.
                 credentials.declare_identity(route, name, "server")
-                -- The server still gets the client's value, which may be a token that it replaces.
+                -- Only the authentication server still gets the client's value. It may be a token that the server exchanges for another.
                 credentials.declare_credential(route, name, { id = CHECK_ID, owner = owner })
             end
         end
@@ -99,17 +105,16 @@ function _M.new(pdk)
 
     --- Copy the configured headers from the server's response to the backend request, and remove any earlier values.
     local function set_backend_headers(conf, r)
-        if conf.password then
+        if conf.password then -- the backend must not see the password
             ngx.req.clear_header("Authorization")
         end
-        -- Three lists share the index i: the values from the server, the lower-case header names (external.dashed), and the names
-        -- as they were configured (external.copied).
-        local values = r.auth and r.auth.copied or EMPTY
-        for i, name in ipairs(conf.external.dashed) do
+        local values = r.auth and r.auth.copied or EMPTY -- one for each copied header; empty if the server was not called
+        for i, name in ipairs(conf.external.normalized_copied_names) do
             if not credentials.holds_identity(r, name) then -- keep an identity that an EdgePolicy has set
                 ngx.req.clear_header(name)
                 if values[i] and values[i] ~= "" then
-                    ngx.req.set_header(conf.external.copied[i], values[i])
+                    local configured_spelling = conf.external.copied[i]
+                    ngx.req.set_header(configured_spelling, values[i])
                 end
             end
         end

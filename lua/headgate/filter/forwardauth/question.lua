@@ -11,49 +11,53 @@ local huge, lower = math.huge, string.lower
 
 local _M = {}
 
--- The client's values of these headers are dropped. http.DESCRIBING lists more headers that describe the original request.
-local REPLACED = {}
+-- These headers and those in http.DESCRIBING describe the original request or steer the gateway, so the client's values are dropped.
+local GATEWAY_HEADERS = {}
 for name in ([[
     x-request-id x-sent-from x-original-url x-original-uri x-original-method x-auth-request-redirect
     x-scheme x-real-ip x-forwarded-for x-forwarded-host cdn-loop
     x-forwarded-proto x-forwarded-scheme x-forwarded-port x-headgate-call
 ]]):gmatch("%S+") do
-    REPLACED[name] = true
+    GATEWAY_HEADERS[name] = true
 end
 for _, name in ipairs(http.DESCRIBING) do
-    REPLACED[name] = true
+    GATEWAY_HEADERS[name] = true
 end
 -- Conditional headers refer to the backend's resource. They are dropped, because the server could respond with 304, 412 or 416.
-local CONDITIONS = {
+local CONDITIONAL_HEADERS = {
     ["if-match"] = true, ["if-none-match"] = true, ["if-modified-since"] = true,
     ["if-unmodified-since"] = true, ["if-range"] = true, range = true,
 }
--- DROPPED is the union of these sets. NOT_PASSED has the headers that are never forwarded.
-local DROPPED = head.names(head.NOT_PASSED, REPLACED, CONDITIONS)
+-- head.names returns the union of sets. head.NOT_PASSED has the hop-by-hop headers, which are never forwarded.
+local DROPPED = head.names(head.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS)
 
 -- All requests share these buffers, which is safe because no function here yields.
 local uri_buffer, value_buffer = buffer.new(), buffer.new()
 
 --- Compile the custom headers of a route.
 -- @tparam table headers pairs of a name and a value template. The last pair for a name wins, and an empty value removes the header.
--- @tparam boolean to_backend whether the server is a backend of this gateway
--- @treturn table the argument `prepared` of _M.head. If there is a custom Host header, its function host(r) returns the value.
-function _M.prepare(headers, to_backend)
+-- @tparam boolean server_is_backend whether the authentication server is itself a backend of this gateway
+-- @treturn table the argument `prepared` of _M.head
+function _M.prepare(headers, server_is_backend)
     local custom = {}
     for _, pair in ipairs(headers) do
-        custom[lower(pair[1])] = pair
-    end
-    local prepared = { custom = custom, to_backend = to_backend, dropped = DROPPED }
-    if #headers > 0 then -- a custom header also replaces the client's
-        prepared.dropped = head.names(head.NOT_PASSED, REPLACED, CONDITIONS, custom)
-    end
-    -- The array part of `prepared` lists the custom headers other than Host, each with a function that writes its value to a buffer.
-    for key, pair in pairs(custom) do
         local name, value = pair[1], pair[2]
-        if value ~= "" and key == "host" then
-            prepared.host = template.compile(value)
-        elseif value ~= "" then
-            prepared[#prepared + 1] = { name = name, write = template.writer(value) }
+        custom[lower(name)] = { name = name, value = value }
+    end
+    local prepared = {
+        server_is_backend = server_is_backend,
+        custom_by_name = custom,
+        custom_writers = {}, -- the custom headers other than Host; write(buffer, r) expands the value
+        dropped = DROPPED, -- the client's headers that are not copied
+    }
+    if #headers > 0 then -- a custom header also replaces the client's
+        prepared.dropped = head.names(head.NOT_PASSED, GATEWAY_HEADERS, CONDITIONAL_HEADERS, custom)
+    end
+    for lower_name, header in pairs(custom) do
+        if header.value ~= "" and lower_name == "host" then
+            prepared.host = template.compile(header.value) -- the caller uses host(r) to fill in request.host
+        elseif header.value ~= "" then
+            table.insert(prepared.custom_writers, { name = header.name, write = template.writer(header.value) })
         end
     end
     return prepared
@@ -72,12 +76,12 @@ local function read_variable(r, name, into)
     return into
 end
 
---- Add the headers that describe the client's request. A loop over templates would take twice as long, because LuaJIT compiles a
--- separate trace for each kind of template.
+--- Add the headers that describe the client's request. They are written out one by one for speed: a loop over a table of templates
+-- takes twice as long.
 local function add_default_headers(prepared, r)
-    local custom = prepared.custom
+    local custom = prepared.custom_by_name
     local scheme, host = r:scheme(), r:authority()
-    local client = r.get("remote_addr")
+    local client_ip = r.get("remote_addr")
     read_variable(r, "request_uri", uri_buffer)
     add_default(custom, "X-Sent-From", "nginx-ingress-controller") -- the value that ingress-nginx sends
     add_default(custom, "X-Original-URL", value_buffer:reset():put(scheme, "://", host, uri_buffer))
@@ -85,26 +89,29 @@ local function add_default_headers(prepared, r)
     add_default(custom, "X-Auth-Request-Redirect", uri_buffer)
     add_default(custom, "X-Original-Method", read_variable(r, "request_method", value_buffer))
     add_default(custom, "X-Scheme", scheme)
-    add_default(custom, "X-Real-IP", client)
-    add_default(custom, "X-Forwarded-For", client)
+    add_default(custom, "X-Real-IP", client_ip)
+    add_default(custom, "X-Forwarded-For", client_ip)
     add_default(custom, "X-Forwarded-Host", host)
-    -- Send X-Forwarded-Proto only if the server is also a backend of this gateway, because all its other requests have that header.
-    add_default(custom, "X-Forwarded-Proto", prepared.to_backend and scheme or "")
+    -- A server that is a backend of this gateway gets X-Forwarded-Proto with its ordinary requests, so it gets the header here too.
+    add_default(custom, "X-Forwarded-Proto", prepared.server_is_backend and scheme or "")
     add_default(custom, "CDN-Loop", read_variable(r, "hg_loop", value_buffer)) -- lets headgate detect request loops (RFC 8586)
     add_default(custom, "X-Request-ID", read_variable(r, "headgate_request_id", value_buffer))
 end
 
---- @tparam table prepared the result of _M.prepare
--- @tparam table request method, target and host; and `through` if the call is proxied through nginx (upstream/calls.lua)
+--- Write the head of the subrequest.
+-- @tparam table prepared the result of _M.prepare
+-- @tparam table request method, target and host. If the subrequest goes through nginx's internal proxy, `through` is its destination.
 -- @treturn table the pieces of the request line and headers, for pdk.call
 function _M.head(prepared, request, r)
     head.begin(request.method, request.target, request.host)
     head.pass_on(prepared.dropped, r.header_list(true)) -- copy the client's other headers, with their original spelling
     add_default_headers(prepared, r)
-    for i = 1, #prepared do
-        prepared[i].write(value_buffer:reset(), r)
+    local custom_writers = prepared.custom_writers
+    for i = 1, #custom_writers do
+        local header = custom_writers[i]
+        header.write(value_buffer:reset(), r)
         if #value_buffer > 0 then
-            head.add(prepared[i].name, value_buffer)
+            head.add(header.name, value_buffer)
         end
     end
     if request.through then

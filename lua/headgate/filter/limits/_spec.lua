@@ -1,5 +1,5 @@
 local new_fake_pdk = require "spec.support.clocked"
-local end_of = require("headgate.filter.limits.quota").end_of
+local end_of_period = require("headgate.filter.limits.quota").end_of
 local handler = require "headgate.filter.limits.handler"
 local quota_files = require "headgate.shared.quota_files"
 
@@ -15,10 +15,21 @@ describe("limits", function()
     end)
     after_each(function() os.execute("rm -rf " .. folder) end)
 
+    -- The expected results of send(). RateLimit-Remaining is the number of further requests that are allowed, and RateLimit-Reset and
+    -- Retry-After are in seconds.
+    local function passed(remaining, reset_seconds)
+        return { status = 200, remaining = tostring(remaining), reset = tostring(reset_seconds) }
+    end
+    local function rejected(wait_seconds)
+        return { status = 429, remaining = "0", reset = tostring(wait_seconds), retry_after = tostring(wait_seconds) }
+    end
+
+    local function optional_string(value)
+        return value and tostring(value) or nil
+    end
+
     --- Build a route with the given limits.
-    -- @treturn function send(binary client IP, claims), which returns "STATUS REMAINING RESET RETRY-AFTER". The last three are the
-    -- values of RateLimit-Remaining, RateLimit-Reset and Retry-After, or "-" if a header is missing. For example, "200 2 20 -" means
-    -- that the request passed, that two more are allowed, and that the limit resets in 20 s.
+    -- @treturn function send(binary client IP, claims), which returns the response's status and rate-limit headers
     local function new_route(...)
         local hooks, conf = handler.new(pdk), { list = { ... } }
         for i, limit in ipairs(conf.list) do
@@ -29,97 +40,108 @@ describe("limits", function()
         end
         hooks.build(conf, {})
         return function(address, claims)
-            local status, retry_after = 200, "-"
+            local status = 200
+            local retry_after
             pdk.var.binary_remote_addr = address or "abcd" -- any four bytes are an IPv4 address
             _G.ngx.header = {}
-            -- The fake request is exempt from each limit that has `except`. The filter calls `answer` to reject it.
             local r = {
-                get = pdk.get, claims_of = function() return claims end,
-                exempt = function(_, limit) return limit.except end,
-                answer = function(_, code, _, seconds)
+                get = pdk.get,
+                claims_of = function() return claims end,
+                exempt = function(_, limit) return limit.except end, -- the client is exempt from each limit that has `except`
+                answer = function(_, code, _, seconds) -- the filter calls this to reject the request
                     status, retry_after = code, seconds
                     return true
                 end,
             }
             -- The hook `limit` enforces the limits by client IP, and the hook `access` enforces the limits that need claims.
-            local rejected = hooks.limit(conf, r)
-            if not rejected then
+            local has_responded = hooks.limit(conf, r)
+            if not has_responded then
                 hooks.access(conf, r)
             end
             hooks.header(conf, r)
-            return table.concat({ status, _G.ngx.header["RateLimit-Remaining"] or "-",
-                _G.ngx.header["RateLimit-Reset"] or "-", retry_after }, " ")
+            return {
+                status = status,
+                remaining = optional_string(_G.ngx.header["RateLimit-Remaining"]),
+                reset = optional_string(_G.ngx.header["RateLimit-Reset"]),
+                retry_after = optional_string(retry_after),
+            }
         end
     end
 
     it("allows a burst of one minute's requests, and then refills evenly", function()
         local send = new_route({ requests = 3, per = "minute" })
-        assert.same({ "200 2 20 -", "200 1 40 -", "200 0 60 -", "429 0 20 20" },
+        -- One request is refilled every 20 s. So each request adds 20 s to the time until the limit is full again, and a rejected
+        -- client must wait 20 s.
+        assert.same({ passed(2, 20), passed(1, 40), passed(0, 60), rejected(20) },
             { send(), send(), send(), send() })
         pdk.time = pdk.time + 20
-        assert.same({ "200 0 60 -", "429 0 20 20" }, { send(), send() })
+        assert.same({ passed(0, 60), rejected(20) }, { send(), send() })
         assert.equal(2, pdk.counts.limited_total)
     end)
 
     it("resets a quota at the end of the calendar period", function()
         local send = new_route({ requests = 1, per = "hour" })
-        assert.same({ "200 0 3600 -", "429 0 3600 3600" }, { send(), send() })
+        assert.same({ passed(0, 3600), rejected(3600) }, { send(), send() })
         pdk.time = pdk.time + 3600
-        assert.equal("200 0 3600 -", send())
+        assert.same(passed(0, 3600), send())
         -- These are Unix times in 2028, which is a leap year.
         local january_1, february_1, march_1 = 1830297600, 1832976000, 1835481600
-        assert.equal(march_1, end_of("month", february_1))
-        assert.equal(january_1, end_of("month", january_1 - 1))
+        assert.equal(march_1, end_of_period("month", february_1))
+        assert.equal(january_1, end_of_period("month", january_1 - 1))
     end)
 
     it("counts a refused request in none of the limits, and names the tightest", function()
-        -- The hourly limit rejects three requests. If they counted, the daily limit would still reject the request an hour later.
+        -- The hourly limit is the tightest, so the headers report it. It rejects three of the first four requests. If those three
+        -- counted, they would use up the daily limit, and the last request would fail. The client is exempt from the monthly limit.
         local send = new_route({ requests = 3, per = "day" }, { requests = 1, per = "hour" },
             { requests = 2, per = "second" }, { requests = 1, per = "month", except = true })
-        assert.same({ "200 0 3600 -", "429 0 3600 3600", "429 0 3600 3600", "429 0 3600 3600" },
+        assert.same({ passed(0, 3600), rejected(3600), rejected(3600), rejected(3600) },
             { send(), send(), send(), send() })
         pdk.time = pdk.time + 3600
-        assert.equal("200 0 3600 -", send())
+        assert.same(passed(0, 3600), send())
     end)
 
     it("counts IPv6 by prefix, and an IPv4-mapped address as IPv4", function()
         local send = new_route({ requests = 1, per = "minute", ipv6Prefix = 60 })
         -- The addresses are raw bytes. A /60 covers seven bytes and the high half of the eighth, so only the first two share a prefix.
-        assert.matches("^200", send("1234567\x10" .. "abcdefgh"))
-        assert.matches("^429", send("1234567\x1f" .. "ABCDEFGH"))
-        assert.matches("^200", send("1234567\x20" .. "abcdefgh"))
+        assert.equal(200, send("1234567\x10" .. "abcdefgh").status)
+        assert.equal(429, send("1234567\x1f" .. "ABCDEFGH").status)
+        assert.equal(200, send("1234567\x20" .. "abcdefgh").status)
 
         local mapped_prefix = ("\0"):rep(10) .. "\255\255" -- ::ffff:0:0/96
-        assert.matches("^200", send(mapped_prefix .. "abcd"))
-        assert.matches("^200", send(mapped_prefix .. "abce"))
-        assert.matches("^429", send("abcd")) -- already counted in its mapped form
+        assert.equal(200, send(mapped_prefix .. "abcd").status)
+        assert.equal(200, send(mapped_prefix .. "abce").status)
+        assert.equal(429, send("abcd").status) -- already counted in its mapped form
     end)
 
     it("counts by a claim, else by issuer and subject, else by address", function()
         local send = new_route({ requests = 1, per = "day", by = "org" })
         -- Two subjects of the same org share a counter.
-        assert.matches("^200", send(nil, { sub = "a", org = "x" }))
-        assert.matches("^429", send(nil, { sub = "b", org = "x" }))
+        assert.equal(200, send(nil, { sub = "a", org = "x" }).status)
+        assert.equal(429, send(nil, { sub = "b", org = "x" }).status)
         -- Without an org, each pair of issuer and subject has a counter.
-        assert.matches("^200", send(nil, { sub = "x", iss = "1" }))
-        assert.matches("^200", send(nil, { sub = "x", iss = "2" }))
-        assert.matches("^429", send(nil, { sub = "x", iss = "1" }))
+        assert.equal(200, send(nil, { sub = "x", iss = "1" }).status)
+        assert.equal(200, send(nil, { sub = "x", iss = "2" }).status)
+        assert.equal(429, send(nil, { sub = "x", iss = "1" }).status)
         -- With missing or empty claims, the client IP has a counter.
-        assert.matches("^200", send())
-        assert.matches("^429", send(nil, {}))
+        assert.equal(200, send().status)
+        assert.equal(429, send(nil, {}).status)
     end)
 
     it("does not limit a client whose claims do not match the condition", function()
         local send = new_route({ requests = 1, per = "day", claims = { { "plan", "free" } } })
-        assert.same({ "200 - - -", "200 - - -" }, { send(), send(nil, { plan = "pro" }) })
-        assert.matches("^200 0", send(nil, { plan = "free" }))
-        assert.matches("^429", send(nil, { plan = "free" }))
+        local not_limited = { status = 200 } -- without any rate-limit header
+        assert.same({ not_limited, not_limited }, { send(), send(nil, { plan = "pro" }) })
+        local first_free = send(nil, { plan = "free" })
+        assert.equal(200, first_free.status)
+        assert.equal("0", first_free.remaining)
+        assert.equal(429, send(nil, { plan = "free" }).status)
     end)
 
     it("enforces a quota in memory while its file cannot be used", function()
         pdk.builtin.quota_files = quota_files.new(folder .. "/a/b") -- the parent folders do not exist
         local send = new_route({ requests = 2, per = "hour" })
-        assert.same({ "200 1 3600 -", "200 0 3600 -", "429 0 3600 3600" }, { send(), send(), send() })
+        assert.same({ passed(1, 3600), passed(0, 3600), rejected(3600) }, { send(), send(), send() })
         assert.equal(3, pdk.counts.quota_errors_total)
         assert.matches("/a/b/shop.addresses: No such file", pdk.logged)
     end)

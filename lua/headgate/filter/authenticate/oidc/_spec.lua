@@ -112,7 +112,7 @@ describe("a session", function()
     local function noop() end
     local function unchanged(text) return text end
 
-    -- Simulate the proxy (nginx) of one gateway host, with a shared dict of its creator. Returns its OAuth client and its session refresher.
+    -- Simulate the proxy (nginx) of one gateway host, with a shared dict of its own. Returns its OAuth client and its session refresher.
     local function new_proxy(name)
         local deps = { proxy = name, sign = unchanged, dict = fixture.dict() }
         deps.dict.add, deps.dict.set = deps.dict.safe_add, deps.dict.safe_set
@@ -156,6 +156,7 @@ describe("a session", function()
             userinfo = { status = 200, body = { sub = "ann", groups = { "g" }, role = "x" } },
             token = { status = 200, body = { access_token = "a", id_token = "t", refresh_token = "r1" } },
         }
+        r = {
             get = unchanged, -- each nginx variable has its own name as its value
             scheme = function() return "https" end,
             after_filters = noop,
