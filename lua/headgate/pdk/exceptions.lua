@@ -139,7 +139,7 @@ local function is_exempt_path(entry, r, path)
     end
     return false
 end
-_M.lists_path = is_exempt_path
+_M.is_exempt_path = is_exempt_path
 
 --- Report whether a target is protected: some request path that is not exempt may lead to the same target on the same upstream. For
 -- example, if the exempt /public/admin is rewritten to /admin, it reaches the same target as the protected /admin.

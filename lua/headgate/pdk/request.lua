@@ -218,7 +218,7 @@ local function add_modify_methods(request, deps)
     function request:reserve_body(length)
         local route = self.route
         return not deps.bodies
-            or deps.bodies:enter(self.host.name, length, route.maxBody, route.profile, route)
+            or deps.bodies:reserve(self.host.name, length, route.maxBody, route.profile, route)
     end
 
     -- Count the request under another backend in the metrics, for example a canary.

@@ -1,10 +1,12 @@
 --- Rewrites the request target (path and query) that the backend receives. The part of the path that is kept retains the client's
 -- percent-encoding, and contains no ".." segment that could escape from the new prefix.
 --
--- `raw` is the path as the client sent it, and `path` is the decoded and normalized path ($uri). To avoid copying,
--- long values may be spans: string-like views of nginx's memory (span.lua). `r` is the request object.
---
 -- For example, replacing the prefix /old with /new turns the target /old/a%2Fb?x=1 into /new/a%2Fb?x=1.
+--
+-- nginx proxies to the value of $hg_pool. That is the name of an upstream block, optionally followed by a target, as in "pool/new?x=1".
+-- Without such a target, the backend receives the normalized path, $uri.
+--
+-- To avoid copying, long values may be spans: string-like views of nginx's memory (span.lua). `r` is the request object.
 local buffer = require "string.buffer"
 
 local decode_at = require("headgate.http.text").decode_at
@@ -52,8 +54,7 @@ end
 
 --- Return the decoded path that nginx is about to send to the backend, whichever filter has set it.
 function _M.final_path(r)
-    -- Look where send() stores an explicit target: in $headgate_target for `headgate explain`, and otherwise in $hg_pool, after the
-    -- name of the upstream block. Without an explicit target, nginx sends $uri.
+    -- Read the target that send() has stored, if any.
     local target = r.explaining and r.get("headgate_target") or ""
     if target == "" then
         target = match(r.get("hg_pool") or "", "/.*")
@@ -64,21 +65,22 @@ function _M.final_path(r)
     return (gsub(r.get("uri"), "//+", "/"))
 end
 
---- Report whether nginx has resolved "." or ".." segments, by comparing the raw path with the normalized path.
--- @param target $request_uri, or its path
--- @param path $uri
+--- Report whether the client's path has "." or ".." segments. nginx removes those, so compare the path with its normalized form.
+-- @param target the target as the client sent it ($request_uri), with or without the query
+-- @param path the decoded and normalized path ($uri)
 function _M.has_dot_segments(target, path)
     if target == path or target:byte(#path + 1) == QUESTION_MARK then
         return false -- both paths have the same length, so no segment was removed
     end
     -- Decode the raw path byte by byte. Any difference from the normalized path means that a segment was removed.
-    local raw = path_of(target)
+    local raw_path = path_of(target)
     local position = 1
     local decoded_length = 0
     local previous_byte = 0
-    while position <= #raw do
-        local decoded_byte, next_position = decode_at(raw, position)
-        if decoded_byte ~= SLASH or previous_byte ~= SLASH then -- nginx merges slashes
+    while position <= #raw_path do
+        local decoded_byte, next_position = decode_at(raw_path, position)
+        local is_repeated_slash = decoded_byte == SLASH and previous_byte == SLASH
+        if not is_repeated_slash then -- nginx merges slashes
             decoded_length = decoded_length + 1
             if path:byte(decoded_length) ~= decoded_byte then
                 return true
@@ -92,22 +94,23 @@ end
 
 --- Return the rest of the raw path after a number of decoded bytes and any slashes that follow them.
 -- For example, skipping the 4 bytes of "/old" in "/%6Fld//a%20b" gives "a%20b". Repeated slashes count as one byte.
-local function skip_decoded_bytes(raw, bytes_to_skip)
+local function skip_decoded_bytes(raw_path, bytes_to_skip)
     local position = 1
     local previous_byte = 0
-    while position <= #raw do
-        local decoded_byte, next_position = decode_at(raw, position)
+    while position <= #raw_path do
+        local decoded_byte, next_position = decode_at(raw_path, position)
         if bytes_to_skip <= 0 and decoded_byte ~= SLASH then
             break
         end
-        if decoded_byte ~= SLASH or previous_byte ~= SLASH then
+        local is_repeated_slash = decoded_byte == SLASH and previous_byte == SLASH
+        if not is_repeated_slash then
             bytes_to_skip = bytes_to_skip - 1
         end
         position = next_position
         previous_byte = decoded_byte
     end
     -- The local variable avoids a tail call, which hinders LuaJIT's compiler.
-    local rest = raw:sub(position)
+    local rest = raw_path:sub(position)
     return rest
 end
 
@@ -124,32 +127,31 @@ local function append_escaped(out, text)
     put(out, text:sub(from))
 end
 
---- Append the part of the path after its first n bytes, which are the prefix to replace.
--- That part is either empty or begins with one slash.
-local function append_remainder(out, raw, path, n)
-    if n >= #path then
+--- Append the part of the path that follows the replaced prefix. That part is either empty or begins with one slash.
+-- raw_path is the path as the client sent it, and prefix_length counts bytes of the normalized `path`.
+local function append_remainder(out, raw_path, path, prefix_length)
+    if prefix_length >= #path then
         return
     end
-    -- If the raw path has dot segments, it cannot be kept, so encode the normalized path instead. The same goes for "/..;", which
-    -- Java servlet containers treat as "/..". Its semicolon is escaped.
+    -- A raw path with dot segments could escape from the new prefix: /old/../old/a would become /new/../old/a. So use the normalized
+    -- path instead. Java servlet containers also treat "/..;" as "/..", which nginx does not, so escape that semicolon.
     local has_servlet_traversal = path:find(";", 1, true) and path:find("/..;", 1, true) -- the first search is a cheap filter
-    if has_servlet_traversal or _M.has_dot_segments(raw, path) then
-        local encoded = escape(tostring(path:sub(n + 1)))
+    if has_servlet_traversal or _M.has_dot_segments(raw_path, path) then
+        local encoded = escape(tostring(path:sub(prefix_length + 1)))
         encoded = gsub(encoded, "/%.%.;", "/..%%3B")
         out:put(encoded)
         return
     end
     -- Keep the client's encoding.
     out:put("/")
-    if raw == path then -- nothing was encoded, so the rest starts right after the prefix and its slash
-        append_escaped(out, raw:sub(n + 2))
+    if raw_path == path then -- nothing was encoded, so the rest starts right after the prefix and its slash
+        append_escaped(out, raw_path:sub(prefix_length + 2))
     else
-        append_escaped(out, skip_decoded_bytes(raw, n))
+        append_escaped(out, skip_decoded_bytes(raw_path, prefix_length))
     end
 end
 
--- All calls of text() reuse this buffer.
-local out = buffer.new()
+local target_buffer = buffer.new()
 
 --- Build the new target: the encoded path and the query.
 -- @tparam table|nil change {to = "/new"} replaces the whole path, {to = "/new", prefix = "/old"} replaces a prefix,
@@ -159,19 +161,20 @@ local out = buffer.new()
 function _M.text(r, change, query)
     local get = r.get -- reads an nginx variable; with span.of, a long value is returned as a span
     change = change or KEEP_WHOLE_PATH
-    out:reset():put(change.to)
+    target_buffer:reset():put(change.to)
     if change.prefix then
-        append_remainder(out, path_of(get("request_uri", span.of)), r.path, #change.prefix)
+        local raw_path = path_of(get("request_uri", span.of))
+        append_remainder(target_buffer, raw_path, r.path, #change.prefix)
     end
-    if #out == 0 then
-        out:put("/")
+    if #target_buffer == 0 then
+        target_buffer:put("/")
     end
     query = query or get("args", span.of)
     if query and #query > 0 then
-        out:put("?")
-        put(out, query)
+        target_buffer:put("?")
+        put(target_buffer, query)
     end
-    return span.from_buffer(out)
+    return span.from_buffer(target_buffer)
 end
 
 --- Like text(), but always returns a string.
@@ -180,24 +183,24 @@ function _M.of(r, change)
     return target
 end
 
-local send_buffer = buffer.new()
+local pool_buffer = buffer.new()
 
---- Make nginx request the given target from the backend. The target is appended to the name of the upstream block in $hg_pool,
--- so that variable must already be set.
+--- Make nginx request the given target from the backend. $hg_pool must already name the upstream block.
 function _M.send(r, target)
-    if find(r.route.pool or "", "grpc", 1, true) then -- grpc_pass takes no target
+    if find(r.route.pool or "", "grpc", 1, true) then
+        -- grpc_pass takes no target, so change $uri instead, which holds a decoded path. nginx encodes it again for the backend, but
+        -- leaves semicolons as they are. So the semicolon of "/..;" must not stay decoded.
         local encoded_path = match(tostring(target), "^[^?]*")
-        -- Keep the ";" of "/..;" escaped, because nginx would not encode it again.
         local path = gsub(decode(encoded_path), "/%.%.;", "/..%%3B")
         ngx.req.set_uri(path, false, true) -- no jump to another location; allow any byte in the path
     elseif r.explaining then
         ngx.var.headgate_target = tostring(target) -- `headgate explain` has a fake backend, and only records the target
     else
         local pool = text_before(r.get("hg_pool", span.of), "/")
-        send_buffer:reset()
-        put(send_buffer, pool)
-        put(send_buffer, target)
-        r.phase.set("hg_pool", send_buffer) -- sets the nginx variable from the buffer
+        pool_buffer:reset()
+        put(pool_buffer, pool)
+        put(pool_buffer, target)
+        r.phase.set("hg_pool", pool_buffer) -- sets the nginx variable from the buffer
     end
 end
 

@@ -1,7 +1,7 @@
 --- Expands templates such as "https://${host}${request_uri}" with the values of a request `r` (model.Template in Go).
 -- The variables have the same names and meanings as in ingress-nginx.
 -- r.get(name) reads an nginx variable, and r.phase.ngx is the usual `ngx` API.
-local withheld = require("headgate.pdk.credentials").withheld
+local removed_header = require("headgate.pdk.credentials").withheld
 
 local concat, gmatch, huge = table.concat, string.gmatch, math.huge
 
@@ -19,7 +19,7 @@ local function nginx_variable_reader(name)
 end
 
 -- Template variables that are nginx variables under another name.
-local RENAMED = {
+local NGINX_NAME_BY_ALIAS = {
     req_id = "headgate_request_id", request_id = "headgate_request_id", server_name = "host",
 }
 -- Template variables that Lua computes, because our nginx lacks them or gives them another meaning than ingress-nginx does.
@@ -32,10 +32,10 @@ local COMPUTED = {
     end,
 }
 
---- A policy may have removed the Authorization header to hide the password. The user name is not secret, so read it from the copy
--- of the removed header, which withheld() returns.
+--- nginx takes $remote_user from the Authorization header. But a policy may have removed that header to hide the password from the
+-- backend. In that case, take the user name from the saved copy of the header.
 function COMPUTED.remote_user(r)
-    local authorization = withheld(r, "authorization") or ""
+    local authorization = removed_header(r, "authorization") or ""
     local encoded = authorization:match("^[Bb][Aa][Ss][Ii][Cc] +(%S+)")
     local user_and_password = encoded and r.phase.ngx.decode_base64(encoded)
     local user = user_and_password and user_and_password:match("^([^:]*):")
@@ -57,7 +57,7 @@ end
 
 --- Return function(r), which returns the value of the named variable or nil.
 function _M.reader(name)
-    return COMPUTED[name] or nginx_variable_reader(RENAMED[name] or name)
+    return COMPUTED[name] or nginx_variable_reader(NGINX_NAME_BY_ALIAS[name] or name)
 end
 
 --- Iterate over a template as pairs of a literal text and the name of the variable that follows it. For example, "a${host}b" yields
@@ -76,17 +76,18 @@ local function variable_writer(name, escape)
             out:put(escape and escape(value, name) or value)
         end
     end
-    name = RENAMED[name] or name
+    name = NGINX_NAME_BY_ALIAS[name] or name
     -- r.append copies an nginx variable straight into the buffer. The last argument is the length limit.
     return function(out, r) r.append(out, name, huge) end
 end
 
---- Compile a template into a function that appends the expanded text to a string.buffer. Unlike with compile(), nginx's variables do
--- not become Lua strings. Use it for long values such as cookies: similar long strings collide in LuaJIT's string table.
+--- Compile a template into a function that appends the expanded text to a string.buffer, without creating Lua strings for nginx's
+-- variables. Prefer this to compile() for long values such as cookies. LuaJIT keeps all strings in one hash table, and long strings
+-- that differ in only a few bytes collide there, which is slow.
 -- @tparam function|nil escape function(value, name), applied to the value of each variable
--- @tparam table|nil verbatim the set of variables that escape is not applied to
+-- @tparam table|nil unescaped_variables the set of variables that escape is not applied to
 -- @treturn function function(buffer, r)
-function _M.writer(text, escape, verbatim)
+function _M.writer(text, escape, unescaped_variables)
     local writers = {}
     for literal, name in parts_of(text) do
         if literal ~= "" then
@@ -94,7 +95,7 @@ function _M.writer(text, escape, verbatim)
         end
         if name ~= "" then
             local escape_value = escape
-            if verbatim and verbatim[name] then
+            if unescaped_variables and unescaped_variables[name] then
                 escape_value = nil
             end
             writers[#writers + 1] = variable_writer(name, escape_value)
@@ -110,12 +111,13 @@ function _M.writer(text, escape, verbatim)
     end
 end
 
---- Compile a template.
+--- Compile a template into a function that returns a string.
 -- @tparam string text
 -- @tparam table|nil extra_variables maps additional variable names to a function(r)
 -- @tparam function|nil escape function(value, name), applied to the value of each variable
 -- @treturn function function(r), which returns the expanded text
 function _M.compile(text, extra_variables, escape)
+    -- Literals and variables alternate in `parts`. For example, "a${host}b" gives { "a", "", "b" }, and names is { "host" }.
     local parts, names, readers = {}, {}, {}
     for literal, name in parts_of(text) do
         parts[#parts + 1] = literal

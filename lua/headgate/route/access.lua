@@ -1,14 +1,11 @@
 --- Runs the access checks of a route, such as rate limits, IP allow-lists and authentication.
 --
--- Each check has an owner, which is the place where it was configured. The owners run in this order: the host's configuration,
--- the Gateway, the ListenerSet, the route. All checks of one owner finish before the checks of the next owner begin.
+-- Each check has an owner, which is the place where it was configured. The owners run in this order: headgate.yaml, the Gateway,
+-- the ListenerSet, the route. All checks of one owner finish before the checks of the next owner begin.
 --
--- The checks form a linked list of steps. This module records its progress in the request object r, so that exit.lua can
--- verify it before the request is forwarded:
---
---   r.step         nil or false before the checks, then the step that is running or has rejected the request, and finally PASSED
---   r.exemptions   maps a policy to the entry of its `except` list that exempts this request; nil if there is none
---   r.exempt_path  the backend path for which these exemptions were granted
+-- The checks are grouped into a linked list of steps, for example:
+--   the Gateway's rate limits -> the Gateway's login -> the route's IP allow-list -> PASSED
+-- r.step records how far the request r has come, so that exit.lua can verify that it has reached PASSED before it is forwarded.
 local chain = require "headgate.route.chain"
 local exceptions = require "headgate.pdk.exceptions"
 
@@ -19,7 +16,7 @@ local _M = { CONFIGURATION = 1, ROUTE = 4 }
 local PASSED = { owner = math.huge, position = math.huge }
 _M.PASSED = PASSED
 
-local function check_address_list(_, r)
+local function check_ip_allow_list(_, r)
     -- r:admitted() looks up the client IP in the route's allow-list. It returns nil if the list has not been loaded.
     local admitted = r:admitted()
     if admitted == nil then
@@ -29,15 +26,17 @@ local function check_address_list(_, r)
     end
 end
 
---- Wrap a filter's "limit" hook to handle requests that an error_page directive has restarted. As in nginx, such a request
--- skips rate limits from annotations. It skips the rate limits of a policy only if it passed them before the restart.
-local function limit_once(filter, position)
+--- Wrap a filter's "limit" hook, so that fetching an error page does not count as a second request.
+--
+-- Suppose that the backend responds with 404, and a snippet has "error_page 404 /missing". The request then restarts with the path
+-- /missing, and meets the checks again. It skips the rate limits from annotations, as it would in nginx. It skips the rate limits of
+-- a policy only if it had passed them before the restart.
+local function skip_limit_for_error_page(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
-        if r.fetches_error_page then
-            -- r.earlier_step is the step that the request had reached before the restart.
-            local passed_before = r.earlier_step and r.earlier_step.position > position
-            if passed_before or not filter.of_policy then
+        if r.is_error_page then
+            local passed_before = r.step_before_restart and r.step_before_restart.position > position
+            if passed_before or not filter.is_from_policy then
                 return false
             end
         end
@@ -51,7 +50,7 @@ local function add_hooks(step, filters, name)
         local hook = filter.owner == step.owner and filter.hooks[name]
         if hook then
             if name == "limit" then
-                hook = limit_once(filter, step.position)
+                hook = skip_limit_for_error_page(filter, step.position)
             end
             -- chain returns a function that calls the earlier hooks and then this hook, until a hook responds.
             step.run = chain(step.run, hook, filter.conf)
@@ -61,9 +60,9 @@ end
 
 --- Make the steps of a route. Each owner has two: its limits, and then its other checks.
 -- @tparam table filters the route's filters, each with owner, hooks and conf; see plan.lua
--- @tparam number|nil list_owner the owner of the route's address list, if that is to be checked
+-- @tparam number|nil allow_list_owner the owner of the route's IP allow-list, if that is to be checked
 -- @treturn table the first step
-function _M.build(filters, list_owner)
+function _M.build(filters, allow_list_owner)
     local first = PASSED
     -- Build the list from its end, by putting each step in front. Steps without hooks are left out.
     for owner = _M.ROUTE, _M.CONFIGURATION, -1 do
@@ -73,8 +72,8 @@ function _M.build(filters, list_owner)
         add_hooks(limits, filters, "limit")
 
         local checks = { owner = owner, position = 2 * owner + 1 }
-        if owner == list_owner then
-            checks.run = chain(nil, check_address_list)
+        if owner == allow_list_owner then
+            checks.run = chain(nil, check_ip_allow_list)
         end
         add_hooks(checks, filters, "access")
 
@@ -91,12 +90,13 @@ end
 --- Decide whether the `except` list of a policy exempts the request. This runs once, before the first check, so that all checks
 -- of the policy agree even if a filter changes the request later. r.explaining is true for a dry run by `headgate explain`.
 function _M.decide_exemption(entry, r)
-    -- entry holds a policy's name and its `except` list. lost_by_rewrite is true if only the route's rewrite prevents a match.
+    -- entry holds a policy's name and its `except` list. Suppose that the list has /public, but the route rewrites /public/admin to
+    -- the protected /admin. Then no exception is found, and lost_by_rewrite is true.
     local exception, lost_by_rewrite = exceptions.find(entry, r)
     if exception then
         r.exemptions = r.exemptions or {}
         r.exemptions[entry.policy] = exception
-        -- For an exemption by path, record the path that the backend will receive. The first such exemption sets it.
+        -- Record the path that the backend is going to receive, so that exit.lua notices if a filter changes it later.
         if exception.path and not r.exempt_path then
             r.exempt_path = exceptions.planned_target(r)
         end

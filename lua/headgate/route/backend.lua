@@ -1,17 +1,9 @@
 --- Sends a request that has passed its access checks to a backend of its route. This module picks the upstream (a Service port),
 -- applies the limits on bodies and on concurrent requests, and prepares the headers. upstream/balancer.lua later picks the endpoint.
 --
--- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters. Other tables and their fields:
---   route.profile             the named nginx location that serves the route, or nil for "location /"
---   route.policy              the route's settings for the balancer, such as timeouts, encoded as a string
---   route.backends, .bounds   the upstream IDs of a traffic split, and their cumulative weights
---   host.listener             set only for the hosts of a Gateway API listener
---   upstream.count            the number of endpoints (peers)
---   upstream.outside          true if the backend is outside the cluster
---   upstream.runtime.bounded  true if the upstream has any concurrency limit
---   handover                  passes values to later nginx phases; upstream() is nil until the request has been dispatched
---
--- The variable $headgate_peer is ADMITTED while a request holds a concurrency slot but has no endpoint yet.
+-- Throughout, `r` is the request object of the route's filters, or nil if the route has no filters.
+
+-- The value of $headgate_peer while a request holds a slot of the upstream's concurrency limit, but has no endpoint yet.
 local ADMITTED = require("headgate.upstream.peers").ADMITTED
 local TUNNEL_POLICY_PREFIX = require("headgate.upstream.balancer").TUNNEL_POLICY_PREFIX
 local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
@@ -54,19 +46,20 @@ function _M.new(context, deps)
     local get = context.variables.get
     local body_length = context.variables.body_length
     local config = context.config
-    local own_headers = config.own_headers -- the set of profiles in which Lua, not nginx.conf, clears the client's forwarding headers
+    -- A "profile" is a named nginx location with its own proxy settings. A route without a profile is served from "location /".
+    local profiles_keeping_client_headers = config.own_headers
     local state = context.state
-    local handover = context.handover
+    local handover = context.handover -- passes values to later nginx phases; handover.upstream() is nil until the request is dispatched
     local metrics = context.metrics
-    local respond = context.responses.send_error -- function(status, reason, Retry-After value or nil, r)
+    local send_error = context.responses.send_error -- function(status, reason, Retry-After value or nil, r)
     -- reject_unavailable responds with 503 and returns true. On a route with a cache, it sets r.cache_only and returns false
     -- instead, so that a cached response can still be served.
     local reject_unavailable = context.responses.reject_unavailable
     local remove_forged = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local write_head = context.headers.write -- function(has_plain_headers) builds the headers for the backend, such as X-Real-IP
-    -- has_room(upstream_id) reports whether load shedding lets the request through. has_room is nil if load shedding is off.
-    local has_room = context.shedding and context.shedding.admit_to_backend
+    -- passes_load_shedding(upstream_id) is nil if load shedding is off.
+    local passes_load_shedding = context.shedding and context.shedding.admit_to_backend
     local upstreams = deps.upstreams
     local rewrite_target = deps.rewrite_target
     local peers = deps.peers
@@ -77,7 +70,7 @@ function _M.new(context, deps)
 
     --- Add a hop to the CDN-Loop header. A backend outside the cluster might send the request back to this gateway.
     -- @treturn boolean false if the request has already looped too often
-    local function count_hop()
+    local function add_cdn_loop_hop()
         -- $hg_loop is the next value of the header. nginx.conf makes it empty after five passes through headgate.
         local loop_header = get("hg_loop")
         if loop_header == "" then
@@ -96,7 +89,8 @@ function _M.new(context, deps)
             peers:finished(handover.upstream() or "", NO_STATUS, get)
             var.headgate_peer = ""
         end
-        if not upstream.runtime.bounded then
+        local has_concurrency_limit = upstream.runtime.bounded
+        if not has_concurrency_limit then
             return true
         end
         local ok, retry_after = upstream.runtime.admission:enter()
@@ -117,8 +111,8 @@ function _M.new(context, deps)
         end)
     end
 
-    --- Send "Connection: close", for a connection that will not be kept (limited.lua).
-    -- The peer then closes first, and TIME_WAIT blocks no source port of this host.
+    --- Send "Connection: close" to the backend, for a connection that will not be reused.
+    -- The backend then closes first, so the socket does not stay in TIME_WAIT here, where it would block a source port.
     -- @treturn boolean true if the header was set
     local function announce_close(r)
         -- Keep a Connection header that has already been chosen, for example for a WebSocket upgrade.
@@ -134,25 +128,25 @@ function _M.new(context, deps)
 
     --- Forward a request to a backend of its route. `stamp` identifies the version of the pushed state in which the route was matched.
     -- `captures` holds the groups that the route's regular expression has matched in `path`.
-    -- A request with filters is already in the right nginx location.
     function self.forward(host, route, captures, path, scheme, stamp, r)
-        local length = body_length() -- -1 if unknown
-        -- Bodies up to route.inline bytes can be served from "location /". Larger bodies need the route's own location.
-        if length ~= 0 and route.inline then
-            if length < 0 or length > route.inline then
-                route = for_large_body(route)
+        local body_bytes = body_length() -- -1 if unknown
+        -- To save the jump to a named location, a route may serve bodies of up to route.inline bytes from "location /".
+        if body_bytes ~= 0 and route.inline then
+            if body_bytes < 0 or body_bytes > route.inline then
+                route = for_large_body(route) -- the same route, but served from its named location
             end
         end
-        if route.maxBody and length > route.maxBody then
+        if route.maxBody and body_bytes > route.maxBody then
             -- Reject it as nginx does: do not ask for the body, and close the connection after the response.
             return reasons.exit(ngx, 413, "body-too-large")
         end
 
-        -- Find the upstream: a filter's choice, the route's only backend, or a weighted random choice among several backends.
+        -- Find the upstream: a filter's choice, the route's only backend, or a random choice by the cumulative weights in route.bounds.
         local filter_choice = r and r.backend
         local upstream_id = filter_choice or route.backend or split.pick(route.backends, route.bounds, deps.random)
         local upstream = upstreams:get(upstream_id, stamp)
-        -- Since the route was matched, the daemon may have given it another upstream and deleted the old upstream.
+        -- The upstream can be missing because of a race: the request matches a route to the Service v1, and then the daemon pushes a
+        -- configuration that points the route to v2 and deletes v1.
         if not upstream and r then
             -- The filters have already run, so use the deleted upstream's last state, except in a dry run by `headgate explain`.
             upstream = not r.explaining and upstreams:last(upstream_id)
@@ -165,7 +159,7 @@ function _M.new(context, deps)
             end
         end
         if not upstream then
-            return respond(503, r and r.no_backend_reason or "route-closed", nil, r)
+            return send_error(503, r and r.no_backend_reason or "route-closed", nil, r)
         elseif upstream.count == 0 then
             local rejected = reject_unavailable(r, "no-endpoints")
             if rejected then
@@ -174,33 +168,33 @@ function _M.new(context, deps)
         end
 
         -- Apply the limits of the gateway and of the upstream.
-        if has_room and not has_room(upstream_id) then
+        if passes_load_shedding and not passes_load_shedding(upstream_id) then
             local rejected = reject_unavailable(r, "overloaded", OVERLOAD_RETRY)
             if rejected then
                 return
             end
         end
-        local is_looping = upstream.outside and not count_hop()
+        local is_looping = upstream.outside and not add_cdn_loop_hop()
         if is_looping then
-            return respond(508, "loop-detected", nil, r)
+            return send_error(508, "loop-detected", nil, r)
         end
-        -- uploads.lua may choose a copy of the route's nginx location that streams the body instead of buffering it.
-        local location_copy = r and r.location_copy
-        if length ~= 0 then
+        -- A location that buffers bodies may have a twin that streams them. For a request with filters, that choice was made earlier.
+        local streaming_location = r and r.location_copy
+        if body_bytes ~= 0 then
             if uploads and not r then
-                location_copy = uploads.choose_copy(host, route, length)
+                streaming_location = uploads.choose_copy(host, route, body_bytes)
             end
             -- A streamed body counts towards the limit on concurrent uploads. A buffered body needs disk space.
-            local streamed = location_copy or config.streaming[route.profile or ""]
+            local streamed = streaming_location or config.streaming[route.profile or ""]
             if streamed then
-                local admitted = not uploads or uploads.admit_streamed(route, length)
+                local admitted = not uploads or uploads.admit_streamed(route, body_bytes)
                 if not admitted then
-                    return respond(503, "overloaded", OVERLOAD_RETRY, r)
+                    return send_error(503, "overloaded", OVERLOAD_RETRY, r)
                 end
             elseif bodies then
-                local reserved = bodies:enter(host.name, length, route.maxBody, route.profile, route)
+                local reserved = bodies:reserve(host.name, body_bytes, route.maxBody, route.profile, route)
                 if not reserved then
-                    return respond(507, "no-body-space", BODY_RETRY_AFTER, r)
+                    return send_error(507, "no-body-space", BODY_RETRY_AFTER, r)
                 end
             end
         end
@@ -223,25 +217,27 @@ function _M.new(context, deps)
         local single_use = is_single_use(upstream.runtime)
         local sends_connection_close = single_use and announce_close(r)
         -- The headers are "plain" if none of them needs special handling. For example, an Upgrade header makes this false.
-        local has_plain_headers = r and r.usual
+        local has_plain_headers = r and r.has_plain_headers
         if not r then
             -- Remove forwarding headers that the client may have forged. nginx.conf already clears the well-known headers, except
-            -- behind a trusted proxy (scheme "forwarded") and in the profiles in own_headers.
-            local cleared_by_nginx = scheme ~= "forwarded" and not own_headers[route.profile or ""]
+            -- behind a trusted proxy and in some profiles.
+            local may_be_behind_proxy = scheme == "forwarded"
+            local cleared_by_nginx = not may_be_behind_proxy and not profiles_keeping_client_headers[route.profile or ""]
             has_plain_headers = remove_forged(cleared_by_nginx)
             set_request_id()
             write_head(not sends_connection_close and has_plain_headers)
         end
-        -- Count a protocol upgrade, such as a WebSocket, but only when the request is dispatched for the first time.
+        -- metrics:opened() counts a protocol upgrade, such as a WebSocket. Skip it if a restarted request has been dispatched before.
         if metrics and not has_plain_headers and not handover.upstream() then
             metrics:opened()
         end
-        if length < 0 and route.maxBody then
+        if body_bytes < 0 and route.maxBody then
             route = for_unknown_length(route)
         end
-        local policy = route.policy
+        local policy = route.policy -- the settings for the balancer, such as timeouts, encoded as a string
         -- Gateway API has no setting for the idle timeout of WebSockets and streams, so its routes get longer timeouts automatically.
-        if host.listener then
+        local is_gateway_api_route = host.listener
+        if is_gateway_api_route then
             -- If the user has set a timeout, only event streams are extended. Otherwise, all responses without a Content-Length are.
             handover.allow_long_stream(route.fixedTimeout and "events" or "unsized")
             local is_upgrade = not has_plain_headers and (get("headgate_upgrade") or "") ~= ""
@@ -249,7 +245,7 @@ function _M.new(context, deps)
                 policy = TUNNEL_POLICY_PREFIX .. (policy or "")
             end
         end
-        return dispatch(route, upstream, upstream_id, target, r, policy, single_use, location_copy)
+        return dispatch(route, upstream, upstream_id, target, r, policy, single_use, streaming_location)
     end
 
     --- Send a request that failed with r.status to another upstream, for example to fetch an error page.
@@ -259,7 +255,7 @@ function _M.new(context, deps)
         if not upstream or upstream.count == 0 then
             return false
         end
-        local is_looping = upstream.outside and not count_hop()
+        local is_looping = upstream.outside and not add_cdn_loop_hop()
         if is_looping then
             return false
         end

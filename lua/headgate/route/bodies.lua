@@ -24,7 +24,7 @@ local KIB = 1024
 --- Smaller bodies reserve no space. The limit on temporary files bounds their number.
 _M.SMALL = 64 * KIB
 -- A body up to this size is assumed to fit into the memory buffer, and to need no file.
-local IN_MEMORY = KIB
+local IN_MEMORY_BYTES = KIB
 -- Temporary files get half of a worker's file descriptors, and connections the other half. One host
 -- may use most of the files that the other hosts leave free.
 local FILES_SHARE = 1 / 2
@@ -36,7 +36,7 @@ local UNKNOWN_LENGTH_BYTES = KIB * KIB
 -- less, so that they leave room for those that cannot.
 local HOST_SHARE = 4 / 5
 local STREAMABLE_SHARE = 1 / 2
--- The share of all hosts of a namespace together. Without it, four hosts could take 99.8 %.
+-- The share of all hosts of a namespace together. Without it, a namespace with four hosts could take 80 + 16 + 3.2 + 0.6 = 99.8 %.
 local NAMESPACE_SHARE = 9 / 10
 local DISK_RESERVE_DIVISOR = 20 -- 1/20 of the disk always stays free
 -- Keys of the shared counters. "bodies" counts all uploads and responses, and "responses" only the responses. Uploads are also counted
@@ -63,29 +63,29 @@ function _M.free(folder)
 end
 
 --- @tparam table deps
---   space       the total bytes for all bodies
---   most        the default limit for one body, in bytes; 0 means unlimited
---   counters    counters that are shared between workers; see shared/counters.lua
---   free        returns the bytes that may still be written to the disk
---   place       returns a key that identifies the current request
---   ends        true if leave() will be called for every request; otherwise nothing is reserved
---   watch       reports the growth of a body of unknown length; see growing_bodies.lua
---   meta        a shared dict for status information
---   file_limit  returns the worker's limit of open files
+--   space              the total bytes for all bodies
+--   default_max_bytes  the default limit for one body; 0 means unlimited
+--   counters           counters that are shared between workers; see shared/counters.lua
+--   free               returns the bytes that may still be written to the disk
+--   place              returns a key that identifies the current request
+--   can_release        true if release() will be called for every request; otherwise nothing is reserved
+--   watch              reports the growth of a body of unknown length; see growing_bodies.lua
+--   meta               a shared dict for status information
+--   file_limit         returns the worker's limit of open files
 function _M.new(deps)
     return setmetatable({
-        space = deps.space / KIB, -- in KiB, like the counters
-        default_max_bytes = deps.most, counters = deps.counters, free = deps.free, request_key = deps.place,
-        can_release = deps.ends, watch = deps.watch, meta = deps.meta,
-        -- By request key: the reserved KiB, the three counters that include them, and whether the body outgrew its space.
-        -- `count` is the number of open reservations of all kinds.
-        reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, count = 0, outgrown = {},
-        -- The reservations of responses, by request key.
-        responses = {},
-        -- This worker's contribution to each counter, in KiB.
+        space_kib = deps.space / KIB,
+        default_max_bytes = deps.default_max_bytes, counters = deps.counters, free_disk_bytes = deps.free, request_key = deps.place,
+        can_release = deps.can_release, watch = deps.watch, meta = deps.meta,
+        reservation_count = 0, -- of uploads, responses and files together
+        -- The reservations of uploads, by request key: the size, the three counters that include it, and whether the body has outgrown
+        -- the available space. Parallel tables avoid allocating a table for each request.
+        reserved_kib = {}, total_counters = {}, host_counters = {}, namespace_counters = {}, outgrown = {},
+        response_reservations = {}, -- by request key
+        -- This worker's contribution to each counter.
         worker_kib = {},
-        -- This worker's bodies that may need a temporary file: their total, their number per host, and the host per request key.
-        files = 0, files_of_host = {}, file_owners = {}, file_limit = deps.file_limit,
+        -- This worker's bodies that may need a temporary file.
+        file_count = 0, file_count_by_host = {}, file_host_by_request = {}, file_limit = deps.file_limit,
     }, mt)
 end
 
@@ -121,7 +121,7 @@ local function exceeds_share(self, total_counter, own_counter, share)
     self.counters:fence() -- a memory barrier, so that two workers that reserve at the same time see each other
     local used = sum(self, own_counter)
     local others = sum(self, total_counter) - used
-    return used > (self.space - others) * share
+    return used > (self.space_kib - others) * share
 end
 
 --- Count the bytes received so far of a body of unknown length.
@@ -133,7 +133,7 @@ local function grow(self, request_key, bytes, complete)
         return true -- the initial reservation still covers it
     end
     -- A body that has arrived completely is always accepted.
-    local fits = complete or self.free() > 0
+    local fits = complete or self.free_disk_bytes() > 0
     if previous_kib then -- the request has a reservation, which must grow with the body
         local total_counter = self.total_counters[request_key]
         local host_counter = self.host_counters[request_key]
@@ -145,7 +145,7 @@ local function grow(self, request_key, bytes, complete)
             fits = not exceeds_share(self, total_counter, host_counter, HOST_SHARE)
                 and not exceeds_share(self, total_counter, namespace_counter, NAMESPACE_SHARE)
         end
-        if not fits then -- its file is freed at once, so it must not count against others
+        if not fits then -- the upload is aborted and its file is freed at once, so release the whole reservation now
             add(self, total_counter, -kib)
             add(self, namespace_counter, -kib)
             add(self, host_counter, -kib)
@@ -172,29 +172,29 @@ end
 local function reserve_file(self, host)
     local request_key = self.request_key()
     -- Reserve nothing if it would never be released, or if the request already has a file.
-    if not self.can_release or self.file_owners[request_key] then
+    if not self.can_release or self.file_host_by_request[request_key] then
         return true
     end
     self.max_files = self.max_files or self.file_limit() * FILES_SHARE
-    local host_files = self.files_of_host[host] or 0
-    local others = self.files - host_files
+    local host_files = self.file_count_by_host[host] or 0
+    local others = self.file_count - host_files
     if host_files >= (self.max_files - others) * HOST_FILES_SHARE then
         return false
     end
-    self.file_owners[request_key] = host
-    self.files_of_host[host] = host_files + 1
-    self.files = self.files + 1
-    self.count = self.count + 1
+    self.file_host_by_request[request_key] = host
+    self.file_count_by_host[host] = host_files + 1
+    self.file_count = self.file_count + 1
+    self.reservation_count = self.reservation_count + 1
     return true
 end
 
 local function release_file(self, request_key)
-    local host = self.file_owners[request_key]
+    local host = self.file_host_by_request[request_key]
     if host then
-        self.file_owners[request_key] = nil
-        self.files_of_host[host] = self.files_of_host[host] - 1
-        self.files = self.files - 1
-        self.count = self.count - 1
+        self.file_host_by_request[request_key] = nil
+        self.file_count_by_host[host] = self.file_count_by_host[host] - 1
+        self.file_count = self.file_count - 1
+        self.reservation_count = self.reservation_count - 1
     end
 end
 
@@ -202,15 +202,15 @@ end
 local function reserve_space(self, host, length, share, route)
     local request_key = self.request_key()
     if self.reserved_kib[request_key] then
-        return true -- already reserved by fits()
-    elseif length > self.free() * share then
+        return true -- already reserved by reserve_streamable()
+    elseif length > self.free_disk_bytes() * share then
         self.meta:safe_set(DISK_FULL, true, DISK_FULL_SECONDS)
         return false
     end
     local kib = ceil(length / KIB)
     if not self.can_release then
         -- The reservation would never be released, so only check that this one body fits.
-        return kib <= self.space * share
+        return kib <= self.space_kib * share
     end
     local total_counter = self.counters:find(ALL)
     local host_counter = self.counters:find(ALL .. "/" .. host)
@@ -230,7 +230,7 @@ local function reserve_space(self, host, length, share, route)
     self.total_counters[request_key] = total_counter
     self.host_counters[request_key] = host_counter
     self.namespace_counters[request_key] = namespace_counter
-    self.count = self.count + 1
+    self.reservation_count = self.reservation_count + 1
     update_largest_user(self, ALL .. "/" .. host, host_counter)
     return true
 end
@@ -253,7 +253,7 @@ end
 -- @tparam string|nil profile names the route's set of nginx buffer settings; nil is the default set, which has the default limit
 -- @tparam table|nil route the body counts towards the namespace of its backend
 -- @treturn boolean false if there is no space
-function _M:enter(host, length, max_bytes, profile, route)
+function _M:reserve(host, length, max_bytes, profile, route)
     max_bytes = size_limit(self, max_bytes, profile)
     if max_bytes and length > max_bytes then
         return true -- nginx responds with 413 without reading the body
@@ -265,7 +265,7 @@ function _M:enter(host, length, max_bytes, profile, route)
         end
         length = min(max_bytes or UNKNOWN_LENGTH_BYTES, UNKNOWN_LENGTH_BYTES)
     end
-    if length > IN_MEMORY then
+    if length > IN_MEMORY_BYTES then
         local has_file = reserve_file(self, host)
         if not has_file then
             return false
@@ -274,23 +274,24 @@ function _M:enter(host, length, max_bytes, profile, route)
     return length <= _M.SMALL or reserve_space(self, host, length, HOST_SHARE, route)
 end
 
---- Reserve space for a body of known length that could be streamed instead.
--- If the body fits, the caller must then call enter() with the same arguments.
--- @treturn boolean false if the body should be streamed
-function _M:fits(host, length, max_bytes, profile, route)
+--- Try to reserve space for a body of known length that could be streamed instead.
+-- @treturn boolean false if the body should be streamed. If it is true, the caller goes on to reserve(), as for any buffered body.
+function _M:reserve_streamable(host, length, max_bytes, profile, route)
     local limit = size_limit(self, max_bytes, profile)
-    local too_large = limit and length > limit -- it will get 413
-    return too_large or reserve_space(self, host, length, STREAMABLE_SHARE, route)
+    if limit and length > limit then
+        return true -- nginx responds with 413 without reading the body, so there is nothing to stream
+    end
+    return reserve_space(self, host, length, STREAMABLE_SHARE, route)
 end
 
 local function release_response(self, request_key)
-    local reservation = self.responses[request_key]
+    local reservation = self.response_reservations[request_key]
     if reservation then
         for _, counter in ipairs(reservation.counters) do
-            add(self, counter, -reservation.size)
+            add(self, counter, -reservation.kib)
         end
-        self.responses[request_key] = nil
-        self.count = self.count - 1
+        self.response_reservations[request_key] = nil
+        self.reservation_count = self.reservation_count - 1
     end
 end
 
@@ -304,36 +305,41 @@ function _M:reserve_response(namespace, max_bytes, length)
     local request_key = self.request_key()
     local key = RESPONSES .. "/" .. namespace
     local total_counter = self.counters:find(ALL)
-    local responses = self.counters:find(RESPONSES)
-    local own_counter = self.counters:find(key)
+    local responses_counter = self.counters:find(RESPONSES)
+    local namespace_counter = self.counters:find(key)
     -- Give no space if it could not be counted and released, or if the response already has a reservation.
-    local has_counters = total_counter and responses and own_counter
-    if not self.can_release or not has_counters or self.responses[request_key] then
+    local has_counters = total_counter and responses_counter and namespace_counter
+    if not self.can_release or not has_counters or self.response_reservations[request_key] then
         return 0
     end
-    local budget = min(self.space, self.free() / KIB) / 2
-    -- The namespace may grow to half of the budget that other namespaces leave free. So it may add (budget - others) / 2 - own, which
-    -- equals (budget - responses - own) / 2. For example, with a budget of 100, others at 20 and its own usage at 10, it may add 30.
-    local free_for_namespace = budget - sum(self, responses) - sum(self, own_counter)
-    local free_in_total = self.space - sum(self, total_counter)
-    local available = min(free_for_namespace, free_in_total) / 2
+
+    -- These sizes are in KiB. A namespace may use half of the budget that the other namespaces leave free. For example, if the budget
+    -- is 100 and the others use 20, its limit is 40. If it already uses 10, it may add 30.
+    local response_budget = min(self.space_kib, self.free_disk_bytes() / KIB) / 2
+    local used_by_responses = sum(self, responses_counter)
+    local used_by_namespace = sum(self, namespace_counter)
+    local used_by_others = used_by_responses - used_by_namespace
+    local namespace_limit = (response_budget - used_by_others) / 2
+    local free_in_total = self.space_kib - sum(self, total_counter) -- takes uploads into account too
+    local available = min(namespace_limit - used_by_namespace, free_in_total / 2)
     local wanted = length and ceil(length / KIB) or available * UNKNOWN_RESPONSE_SHARE
-    local size = floor(min(wanted, available, max_bytes / KIB))
-    if size * KIB < _M.SMALL then
+    local kib = floor(min(wanted, available, max_bytes / KIB))
+    if kib * KIB < _M.SMALL then
         return 0
     end
-    self.responses[request_key] = { size = size, counters = { total_counter, responses, own_counter } }
-    self.count = self.count + 1
-    for _, counter in ipairs(self.responses[request_key].counters) do
-        add(self, counter, size)
+
+    self.response_reservations[request_key] = { kib = kib, counters = { total_counter, responses_counter, namespace_counter } }
+    self.reservation_count = self.reservation_count + 1
+    for _, counter in ipairs(self.response_reservations[request_key].counters) do
+        add(self, counter, kib)
     end
     self.counters:fence()
-    if sum(self, responses) > budget then -- other workers have reserved at the same moment
+    if sum(self, responses_counter) > response_budget then -- other workers have reserved at the same moment
         release_response(self, request_key)
         return 0
     end
-    update_largest_user(self, key, own_counter)
-    return size * KIB
+    update_largest_user(self, key, namespace_counter)
+    return kib * KIB
 end
 
 --- @treturn table used, limit and users, in bytes, for control/resources.lua
@@ -346,17 +352,17 @@ function _M:usage()
         users[label .. name] = size * KIB
     end
     local used = key and sum(self, self.counters:find(ALL)) or 0
-    return { used = used * KIB, limit = self.space * KIB, users = users }
+    return { used = used * KIB, limit = self.space_kib * KIB, users = users }
 end
 
 --- Did an upload find no room on the disk recently, and is the disk still full?
 function _M:disk_is_full()
-    return self.meta:get(DISK_FULL) ~= nil and self.free() < UNKNOWN_LENGTH_BYTES
+    return self.meta:get(DISK_FULL) ~= nil and self.free_disk_bytes() < UNKNOWN_LENGTH_BYTES
 end
 
 --- Release all reservations of the current request. Call this in the log phase.
-function _M:leave()
-    if self.count == 0 then
+function _M:release()
+    if self.reservation_count == 0 then
         return
     end
     local request_key = self.request_key()
@@ -372,7 +378,7 @@ function _M:leave()
         self.total_counters[request_key] = nil
         self.host_counters[request_key] = nil
         self.outgrown[request_key] = nil
-        self.count = self.count - 1
+        self.reservation_count = self.reservation_count - 1
     end
 end
 

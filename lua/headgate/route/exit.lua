@@ -4,12 +4,8 @@
 -- A "check" is a filter that can reject a request, such as a login. A policy may exempt requests from its checks with an `except`
 -- list. For example, a request for /public skips the login. If a filter then changes the path to /admin, permits() stops it.
 --
--- These fields of the request object `r` describe its checks:
---   r.step                  the step of the checks that the request has reached: nil before them, and access.PASSED after all
---   r.step.owner            where that step was configured, as a number; the lowest is headgate.yaml, and the route is access.ROUTE
---   r.exemptions            for each policy that the request is exempt from, the matching entry of its `except` list
---   r.exempt_path           the backend path for which an exemption by path was granted
---   r.route.plan.excepting  for each policy, its whole `except` list
+-- The checks run as a list of steps (access.lua). r.step is the step that the request r has reached: nil before the first check,
+-- and access.PASSED after the last. r.exemptions maps each policy that has exempted the request to the matching entry of its list.
 --
 -- Design page 0031 in docs/design gives the reasons.
 local access = require "headgate.route.access"
@@ -22,46 +18,49 @@ local _M = {}
 
 local NONE = {}
 
--- The outer checks are configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. They run first, so a
--- request that has reached the route's own checks has passed them.
+-- The outer checks are configured above the route: in headgate.yaml, on the Gateway or on the ListenerSet. step.owner numbers these
+-- places in running order, and the route comes last. So a request that has reached a step of the route has passed the outer checks.
 local function passed_outer_checks(r)
     return r.step and r.step.owner >= access.ROUTE
 end
 
 --- Report whether the request's exemptions still apply after the filters have changed it, for example by rewriting its path.
-local function exemptions_hold(r)
+local function exemptions_still_apply(r)
     local path = targets.final_path(r)
-    -- A plugin is trusted to choose any path.
-    local as_planned = path == r.exempt_path or r.path_set_by_plugin
+    -- r.exempt_path is the backend path for which the exemptions were granted. A plugin is trusted to choose any other path.
+    local path_is_approved = path == r.exempt_path or r.path_set_by_plugin
     for policy, exception in pairs(r.exemptions) do
         -- Either the original entry still matches, or the policy must exempt the new path too.
-        local path_still_matches = as_planned or not exception.path
-        local holds = exceptions.applies(exception, r) and path_still_matches
-        if not holds and not exceptions.lists_path(r.route.plan.excepting[policy], r, path) then
+        local path_still_matches = path_is_approved or not exception.path
+        local other_conditions_match = exceptions.applies(exception, r) -- method, hostname and client IP
+        local still_matches = other_conditions_match and path_still_matches
+        if not still_matches and not exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path) then
             return false
         end
     end
     return true
 end
 
---- Report whether the checks that the client has passed would also let it request this path of a protected Service directly.
-local function could_request(r, upstream, path)
+--- Report whether the client would also be allowed to request this path of a protected Service directly. For example, a public
+-- route must not serve /admin as its error page if the route for /admin requires a login.
+local function could_request_directly(r, upstream_id, path)
+    -- The client has skipped the checks of these policies, so each of them must exempt the other path too.
     for policy in pairs(r.exemptions or NONE) do
-        if not exceptions.lists_path(r.route.plan.excepting[policy], r, path) then
+        if not exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path) then
             return false
         end
     end
-    local route = r:find_route(path)
-    if not route then
+    local direct_route = r:find_route(path)
+    if not direct_route then
         return true
     end
-    -- The checks of that path's route matter only if it leads to the same Service. An unavailable route might, so it counts too.
-    local may_lead_there = route.unavailable == true
-    if not may_lead_there and route.backend then
-        may_lead_there = service_of(route.backend) == service_of(upstream)
+    -- The checks of that route matter only if it leads to the same Service. If the route is unavailable, fail closed and assume so.
+    local may_have_same_service = direct_route.unavailable == true
+    if not may_have_same_service and direct_route.backend then
+        may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
     end
     -- cover() is true if the first set of checks includes the second.
-    return not may_lead_there or checks.cover(checks.of(r.route), checks.of(route))
+    return not may_have_same_service or checks.cover(checks.of(r.route), checks.of(direct_route))
 end
 
 -- For each purpose, function(r, destination) says whether the request may be sent.
@@ -72,7 +71,7 @@ function RULES.backend(r)
     if r.step ~= access.PASSED then
         return false
     end
-    return not r.exemptions or exemptions_hold(r)
+    return not r.exemptions or exemptions_still_apply(r)
 end
 
 --- A copy of the request goes to a mirror.
@@ -88,7 +87,7 @@ function RULES.copy(r, destination)
         return true
     end
     for policy in pairs(r.exemptions or NONE) do
-        local policy_exceptions = r.route.plan.excepting[policy]
+        local policy_exceptions = r.route.plan.exceptions_by_policy[policy]
         if exceptions.is_checked_target(policy_exceptions, r, destination.id, path) then
             return false
         end
@@ -96,19 +95,19 @@ function RULES.copy(r, destination)
     return true
 end
 
---- The gateway fetches an error page from a Service, and sends it to the client. A client that an outer check has rejected
--- must not reach a Service that the route's author has chosen.
+--- The gateway fetches an error page from a Service, and sends it to the client.
 function RULES.error_page(r, destination)
     if destination.protected then
         -- The page comes from a protected Service. Allow it only if the request has reached its backend (r.forwarded),
         -- and the client could have requested the page directly.
         return r.forwarded and r.step == access.PASSED
-            and could_request(r, destination.id, targets.decoded_path(destination.target))
+            and could_request_directly(r, destination.id, targets.decoded_path(destination.target))
     end
+    -- A client that an outer check has rejected must not reach a Service that the route's author has chosen.
     return destination.of_administrator or passed_outer_checks(r)
 end
 
---- The request is routed again, and will meet all checks of its new route.
+--- The request is routed again, and will meet all checks of its new route. A restart must not undo the rejection by an outer check.
 function RULES.restart(r)
     return not r.step or passed_outer_checks(r)
 end

@@ -2,9 +2,7 @@
 -- real request handler runs with wrappers around the router and the upstreams. The wrappers forward each call and record its result.
 -- So no routing decision is implemented twice, and the handler that serves clients has no code for explain.
 --
--- The recorded results form the "report", which the command receives as JSON. The wrappers pass `stamp`, the version of the
--- configuration, through unchanged. A deny prefix is a path prefix that one rule protects with an access check: requests under it are
--- rejected if they match another rule that lacks the check.
+-- The recorded results form the "report", which the command receives as JSON.
 local find, pairs, ipairs = string.find, pairs, ipairs
 
 local _M = {}
@@ -14,13 +12,14 @@ local _M = {}
 -- @treturn string|nil the type: "exact", "prefix", "regex", or "rest" for the fallback route
 -- @treturn string|nil the rule's path; a prefix has no trailing slash
 local function find_rule(host, route)
-    if route.rule then -- Gateway API routes and deny prefixes carry their own description
+    if route.rule then -- some routes, such as those of Gateway API, carry their own description
         return route.rule.type, route.rule.path
     elseif route.rest then
         return "rest", ""
     end
-    -- paths.elder, which may be nil, has the same form as paths. It holds the paths that one of the host's regexes may outrank.
-    for _, paths in ipairs({ host.paths, host.paths.elder }) do
+    -- The router keeps the paths over which a regex may take precedence in a second, optional table of the same form.
+    local paths_competing_with_regexes = host.paths.elder
+    for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_key in pairs(paths[kind] or {}) do
                 if host[route_key] == route then
@@ -39,11 +38,13 @@ end
 _M.rule = find_rule
 
 --- Describe a route for the report.
--- @tparam string|nil request_path is needed if route.own is set. That route stands for all paths that a filter serves itself, such as
--- the callback URL of a login, so it has no rule from which to take the path.
 local function describe(host, route, request_path)
-    local kind, path = "exact", request_path
-    if not route.own then
+    local kind, path
+    local is_served_by_filter = route.own
+    if is_served_by_filter then
+        -- No rule leads to such a path, for example to the callback URL of a login. So report the requested path.
+        kind, path = "exact", request_path
+    else
         kind, path = find_rule(host, route)
     end
     return {
@@ -73,21 +74,23 @@ function _M.watch(deps)
     local router, upstreams, clients = {}, {}, {}
 
     -- The request handler calls this function first, so it starts a new report.
-    function router.host(_, name, stamp)
-        -- broken is true if the host could not be loaded. The last result is the Gateway listener, or a text that says why there is none.
-        local host, broken, reject_status, listener_or_reason = deps.router:host(name, stamp)
-        report = { revision = deps.revision(), name = name, host = host and host.name, broken = broken }
+    function router.host(_, name, config_version)
+        -- The last result is the Gateway listener, or a text that says why there is none.
+        local host, load_failed, reject_status, listener_or_reason = deps.router:host(name, config_version)
+        report = { revision = deps.revision(), name = name, host = host and host.name, broken = load_failed }
         report.closed = reject_status == 444 or nil -- 444 makes nginx close the connection without a response
         if type(listener_or_reason) == "table" then
-            report.listener = listener_or_reason.id
-            if listener_or_reason.authorities and not listener_or_reason.optional then
+            local listener = listener_or_reason
+            report.listener = listener.id
+            local requires_client_certificate = listener.authorities and not listener.optional
+            if requires_client_certificate then
                 report.notes = { "the listener requires a valid client certificate" }
             end
         else
             report.refusal = listener_or_reason
         end
         deps.publish(report)
-        return host, broken, reject_status, listener_or_reason
+        return host, load_failed, reject_status, listener_or_reason
     end
 
     function router.match(_, host, path)
@@ -109,31 +112,32 @@ function _M.watch(deps)
         return route
     end
 
-    -- Return a rejecting route if the path is under a deny prefix, which means that another rule protects it.
+    -- Suppose that one rule protects /admin with a login, but a request under /admin has matched another rule without it.
+    -- The router then returns a route that rejects the request.
     function router.closing(_, route, path)
-        local closed = deps.router:closing(route, path)
-        if closed then
-            report.route = describe(nil, closed) -- no host is needed, because this route carries its own description
+        local rejecting_route = deps.router:closing(route, path)
+        if rejecting_route then
+            report.route = describe(nil, rejecting_route) -- no host is needed, because this route carries its own description
             deps.publish(report)
         end
-        return closed
+        return rejecting_route
     end
 
-    function upstreams.get(_, id, stamp)
-        local upstream, broken = deps.upstreams:get(id, stamp)
+    function upstreams.get(_, id, config_version)
+        local upstream, load_failed = deps.upstreams:get(id, config_version)
         report.upstream = {
             id = id, count = upstream and upstream.count or 0, known = upstream ~= nil,
             algorithm = upstream and upstream.kind,
         }
         deps.publish(report)
-        return upstream, broken
+        return upstream, load_failed
     end
 
     -- The request handler fetches an IP allow-list only for a restricted route. Only then does the client IP matter for the report.
-    function clients.get(_, name, stamp)
+    function clients.get(_, name, config_version)
         report.client = deps.address()
         deps.publish(report)
-        return deps.clients:get(name, stamp)
+        return deps.clients:get(name, config_version)
     end
 
     -- Record what a filter did.

@@ -95,7 +95,7 @@ local function resume(r, earlier)
     r.removed = earlier.removed -- forged headers that were removed
     r.withheld = earlier.withheld -- credential headers that were hidden
     r.sent_cookies = earlier.sent_cookies -- the Cookie header before session cookies were removed
-    r.earlier_step = earlier.step -- how far the access checks had got
+    r.step_before_restart = earlier.step -- how far the access checks had got
 end
 
 --- Read a body of unknown length now, so that the router can reject it if it is too large. If the balancer rejected it later,
@@ -296,7 +296,7 @@ function _M.new(deps)
             return false
         end
         requests[request_key()] = nil
-        local has_plain_headers = r.usual
+        local has_plain_headers = r.has_plain_headers
         run(r, has_plain_headers)
         -- A plugin sets r.needs_profile for changes that only work in the route's location, such as a new body.
         -- The filters do not run again there, because the request was unregistered above.
@@ -352,7 +352,7 @@ function _M.new(deps)
         restarting[request_key()] = {
             state = state, removed = r.removed, withheld = r.withheld,
             sent_cookies = r.sent_cookies and tostring(r.sent_cookies),
-            step = r.step or r.earlier_step, request_id = r.get("hg_id"),
+            step = r.step or r.step_before_restart, request_id = r.get("hg_id"),
         }
         return true
     end

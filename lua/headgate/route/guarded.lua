@@ -105,7 +105,7 @@ function _M.new(context, deps)
         -- Remove forged forwarding headers. Passing r saves their values for the ambiguity check and for snippets.
         -- The result is true if no header needs special handling, such as Upgrade.
         local needs_original_values = maybe_ambiguous or route.steps.rules
-        r.usual = remove_forged(false, needs_original_values and r) -- false: nginx.conf does not clear them here
+        r.has_plain_headers = remove_forged(false, needs_original_values and r) -- false: nginx.conf does not clear them here
         filters.enter(r)
         if r.host.has_login and not r.sent_cookies then
             -- Save the original Cookie header, because a snippet may rewrite the request to a path that needs the login.

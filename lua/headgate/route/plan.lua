@@ -29,8 +29,8 @@ end
 
 --- Split the settings of a filter by their owners. The daemon sends the checks of all EdgePolicies in one list, conf.list, sorted by
 -- owner. The filter is built once for each owner's part of that list. For example, one check from a Gateway's policy and two from the
--- route's policies make two parts. of_policy is true for a part that comes from policies.
--- @treturn table list of { owner, conf, of_policy }
+-- route's policies make two parts. is_from_policy is true for a part that comes from policies.
+-- @treturn table list of { owner, conf, is_from_policy }
 local function split_by_owner(name, conf, route)
     -- Settings that do not come from policies have a single owner.
     local from_policies = conf.list and conf.list[1] and conf.list[1].policy
@@ -43,7 +43,7 @@ local function split_by_owner(name, conf, route)
         local owner = check.owner or access.ROUTE
         assert(owner >= access.CONFIGURATION and owner <= access.ROUTE, "unknown owner of a check")
         if #parts == 0 or parts[#parts].owner ~= owner then
-            parts[#parts + 1] = { owner = owner, conf = { list = {} }, of_policy = true }
+            parts[#parts + 1] = { owner = owner, conf = { list = {} }, is_from_policy = true }
         end
         table.insert(parts[#parts].conf.list, check)
     end
@@ -51,7 +51,7 @@ local function split_by_owner(name, conf, route)
 end
 
 --- List the filters of a route. An unknown filter raises an error (fail closed), because it may be an access check.
--- @treturn table list of { hooks, owner, conf, of_policy }
+-- @treturn table list of { hooks, owner, conf, is_from_policy }
 local function filters_of(kinds, route)
     local filters = {}
     local known = {}
@@ -78,11 +78,11 @@ end
 -- Every check of a policy carries the same list, so we keep only the first check.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
-        if check.except and not plan.excepting then
-            plan.excepting = {}
+        if check.except and not plan.exceptions_by_policy then
+            plan.exceptions_by_policy = {}
         end
-        if check.except and not plan.excepting[check.policy] then
-            plan.excepting[check.policy] = check
+        if check.except and not plan.exceptions_by_policy[check.policy] then
+            plan.exceptions_by_policy[check.policy] = check
             -- Append the call access.decide_exemption(check, r) to the calls that plan.decide_exemptions(r) already makes.
             plan.decide_exemptions = chain(plan.decide_exemptions, access.decide_exemption, check)
         end
@@ -110,7 +110,7 @@ end
 --   enter              removes sensitive headers; see entry.lua
 --   first_step         the first step of the access checks; see access.lua
 --   decide_exemptions  evaluates the `except` lists of the route's policies
---   excepting          maps each policy with an `except` list to one of its checks
+--   exceptions_by_policy  maps each policy with an `except` list to one of its checks
 --   early              true if the router can run all filters itself, a fast path that skips the hooks after "send"
 function _M.build(kinds, route, allows_nonstandard_headers)
     local plan = { early = true }
@@ -119,7 +119,7 @@ function _M.build(kinds, route, allows_nonstandard_headers)
     local allow_list_owner = route.clients and owner_of_annotations(route)
     for _, filter in ipairs(filters) do
         local hooks = filter.hooks
-        if filter.of_policy then
+        if filter.is_from_policy then
             add_exceptions(plan, filter.conf.list)
         end
         if hooks.build then

@@ -75,7 +75,7 @@ function _M.new(deps)
         -- Buffer the body as usual if it is small or of unknown length, if the user has asked for buffering, if the location has no
         -- streaming copy, or if the body fits on the disk.
         local may_stream = length > SMALL_BODY_BYTES and not route.mustBuffer and config.streamed_copies[profile]
-        if not may_stream or bodies:fits(host.name, length, route.maxBody, route.profile, route) then
+        if not may_stream or bodies:reserve_streamable(host.name, length, route.maxBody, route.profile, route) then
             return nil
         end
         local reserved = reserve_wide_window(route, profile, length)

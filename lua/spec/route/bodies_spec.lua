@@ -5,7 +5,7 @@ local peers_fixture = require "spec.support.peers_fixture"
 local MIB = 1024 * 1024
 
 -- nginx buffers large request and response bodies in temporary files. bodies.lua shares that disk space (100 MiB here) fairly
--- between hostnames and namespaces. enter() reserves space for the current request, and leave() releases it.
+-- between hostnames and namespaces. reserve() reserves space for the current request, and release() releases it.
 -- The tests switch between requests by setting request_id.
 --
 -- The expected numbers follow from these shares:
@@ -13,7 +13,7 @@ local MIB = 1024 * 1024
 --   - Temporary files get half of the 1000 file descriptors. A host may use 4/5 of those that the others leave free.
 --   - All responses together get half of the space, and one namespace gets half of that (25 MiB).
 --
--- The arguments of enter() are: host, length, the route's size limit, the route's nginx buffer profile, and the route.
+-- The arguments of reserve() are: host, length, the route's size limit, the route's nginx buffer profile, and the route.
 describe("the disk space for bodies", function()
     local request_id, free_disk_bytes, space
 
@@ -28,11 +28,11 @@ describe("the disk space for bodies", function()
         assert.is_true(shared:claim(1, function() return true end)) -- register worker 1; all workers are alive
         space = bodies.new({
             space = 100 * MIB,
-            most = 0, -- no default size limit for a body
+            default_max_bytes = 0, -- no default size limit for a body
             counters = shared,
             free = function() return free_disk_bytes end,
             place = function() return request_id end, -- identifies the current request
-            ends = true, -- leave() is called for every request
+            can_release = true, -- release() is called for every request
             meta = peers_fixture.dict(clock),
             file_limit = function() return 1000 end,
         })
@@ -44,9 +44,9 @@ describe("the disk space for bodies", function()
     local function start_upload(host, size_mib, max_body_bytes)
         request_id = request_id + 1
         if size_mib == UNKNOWN_LENGTH then
-            return space:enter(host, UNKNOWN_LENGTH, max_body_bytes)
+            return space:reserve(host, UNKNOWN_LENGTH, max_body_bytes)
         end
-        return space:enter(host, size_mib * MIB, max_body_bytes)
+        return space:reserve(host, size_mib * MIB, max_body_bytes)
     end
 
     --- Start a new response, of unknown length if size_mib is nil. Return how many MiB of it may be buffered, at most 20.
@@ -67,7 +67,7 @@ describe("the disk space for bodies", function()
         assert.equal(80, fill("b")) -- 4/5 of the remaining 100
         for request = 1, request_id do
             request_id = request
-            space:leave()
+            space:release()
         end
         assert.equal(400, fill("b"))
     end)
@@ -81,7 +81,7 @@ describe("the disk space for bodies", function()
         assert.same({ ["uploads to c.test"] = 50 * MIB }, space:usage().users)
         for ended = 1, request_id do
             request_id = ended
-            space:leave()
+            space:release()
         end
         assert.same({ used = 0, limit = 100 * MIB, users = {} }, space:usage())
         assert.near(0.8, start_response("a", nil), 0.1) -- an unknown length gets 1/32 of the namespace's 25 MiB
@@ -101,21 +101,21 @@ describe("the disk space for bodies", function()
         assert.is_true(start_upload("a", 60))
         assert.is_false(start_upload("b", 60))
         assert.is_true(start_upload("b", 0.01))
-        space:leave()
+        space:release()
         request_id = 1 -- switch back to the first upload, and end it
-        space:leave()
-        space:leave() -- a second call is harmless
+        space:release()
+        space:release() -- a second call is harmless
         assert.is_true(start_upload("b", 60))
     end)
 
     it("gives streamable bodies at most half of the space, and keeps the rest for the others", function()
-        -- fits() reserves space for a body that could be streamed to the backend instead of being buffered.
-        assert.is_false(space:fits("a", 51 * MIB))
-        assert.is_true(space:fits("a", 50 * MIB))
-        assert.is_true(space:enter("a", 50 * MIB)) -- the same request, so the space is not reserved twice
+        -- reserve_streamable() reserves space for a body that could be streamed to the backend instead of being buffered.
+        assert.is_false(space:reserve_streamable("a", 51 * MIB))
+        assert.is_true(space:reserve_streamable("a", 50 * MIB))
+        assert.is_true(space:reserve("a", 50 * MIB)) -- the same request, so the space is not reserved twice
         assert.equal(50 * MIB, space:usage().used)
         request_id = request_id + 1
-        assert.is_false(space:fits("a", MIB))
+        assert.is_false(space:reserve_streamable("a", MIB))
         assert.is_true(start_upload("a", 20))
         assert.is_true(start_upload("b", 20))
     end)
@@ -132,12 +132,12 @@ describe("the disk space for bodies", function()
     it("leaves room to other namespaces, however many hosts a namespace has", function()
         --- Begin uploads of 1 MiB to ten hosts of a namespace, and count those that fit.
         local function fill(namespace)
-            local route = { backend = namespace .. "/web/80" } -- enter() takes the namespace from this ID
+            local route = { backend = namespace .. "/web/80" } -- reserve() takes the namespace from this ID
             local admitted = 0
             for i = 1, 200 do
                 request_id = request_id + 1
                 local host = namespace .. (i % 10)
-                if space:enter(host, MIB, nil, nil, route) then
+                if space:reserve(host, MIB, nil, nil, route) then
                     admitted = admitted + 1
                 end
             end
@@ -147,7 +147,7 @@ describe("the disk space for bodies", function()
         assert.equal(9, fill("b")) -- 9/10 of the remaining 10 MiB
         for request = 1, request_id do
             request_id = request
-            space:leave()
+            space:release()
         end
         assert.equal(90, fill("a"))
     end)
@@ -168,7 +168,7 @@ describe("the disk space for bodies", function()
         assert.is_true(start_upload("a", 101, 50 * MIB))
         space.default_max_bytes = MIB
         assert.is_true(start_upload("a", 101))
-        assert.is_false(space:enter("a", 101 * MIB, nil, "large")) -- the default limit does not apply to another profile
+        assert.is_false(space:reserve("a", 101 * MIB, nil, "large")) -- the default limit does not apply to another profile
     end)
 
     it("rejects a body that exceeds the free disk space", function()

@@ -277,7 +277,7 @@ describe("request", function()
             var = { host = "h", http_host = "h", content_length = "9" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", maxBody = 10 },
         }
-        options.bodies = { enter = function(_, host, length, max_bytes)
+        options.bodies = { reserve = function(_, host, length, max_bytes)
             assert.same({ "h", 9, 10 }, { host, length, max_bytes })
             return options.room
         end }

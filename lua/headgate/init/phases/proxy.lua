@@ -78,7 +78,7 @@ function _M.log(has_reason)
         metrics:count(status, reason)
     end
     if body_space then
-        body_space:leave() -- release the disk space that the request has reserved
+        body_space:release() -- release the disk space that the request has reserved
     end
     if tracer then
         tracer.finish(status)
