@@ -1,11 +1,8 @@
---- Chooses the certificate of a TLS handshake by SNI. It looks for the host that serves the name: first the exact name, then a
--- one-label wildcard, then the catch-all host. If that gives no certificate, it uses the configured default certificate,
--- and finally the certificate in nginx.conf, which is also the fallback after any error.
+--- Chooses the certificate of a TLS handshake by its server name (SNI).
 --
--- A host without a certificate gets the default certificate, never a wildcard host's, which may belong to another tenant.
---
--- In this file, `stamp` identifies the current configuration version for cache lookups. `suffix` is appended to a hostname
--- to look it up in an Ingress class that has its own addresses. It is "/@internal" for the class "internal", and "" without a class.
+-- For the name "shop.example.com", the first of these hosts that exists serves the connection: "shop.example.com", "*.example.com",
+-- and the catch-all host. If that host has no certificate, the search does not go on, because the next host may belong to another
+-- tenant. The configured default certificate is used instead. The last resort is the certificate in nginx.conf.
 local class_suffix = require("headgate.route.class").suffix
 local normalize_name = require("headgate.http.text").server_name
 
@@ -17,8 +14,9 @@ local MAX_NAME_BYTES = 253
 
 local last_version = 0
 
---- Convert a certificate from the daemon to the value that a worker caches. That value is only a unique version number,
--- because the PEM text of 5,000 certificates takes 6 MiB. The PEM is read from shared memory again when it is parsed.
+--- Convert a certificate from the daemon to the value in deps.certificates. To save memory, the worker does not keep the PEM text, which
+-- takes 6 MiB for 5,000 certificates. It keeps only a version number, which is new each time that the certificate changes. When a
+-- handshake finds a version that it has not parsed yet, it reads the PEM text from shared memory.
 function _M.build_certificate(decoded)
     if type(decoded.chain) ~= "string" or type(decoded.key) ~= "string" then
         return nil, "a certificate without chain or key"
@@ -38,21 +36,23 @@ end
 --- Create the ssl_certificate_by_lua handler.
 -- @tparam table deps
 --   ssl: ngx.ssl
---   state: this worker's view of the configuration
---   sni, certificates, settings: this worker's caches of those objects
+--   state: this worker's view of the configuration; stamp() returns its version
+--   sni: looks up the ID of a host's certificate
+--   certificates: get() returns the version number of a certificate, and read() its PEM text
+--   settings: looks up the global settings
 --   report: records errors for the worker's status
 --   has_host: function(name, suffix), reports whether exactly that hostname is served
 --   cache: an LRU cache of parsed certificates {version, chain, key}; chain and key are nil if parsing never succeeded
 --   reject: function(reason), fails the handshake
 --   log: writes to the error log
--- @treturn function function(port), the handler; port describes the port of an Ingress class (listeners.lua), or is nil
--- @treturn function function(id, stamp), which returns a parsed certificate or nil
+-- @treturn function the handler, set_certificate
+-- @treturn function get_parsed
 function _M.new(deps)
     local ssl, cache = deps.ssl, deps.cache
 
     --- Return a parsed certificate. Each version is parsed only once. If parsing fails, the previous version stays in use.
-    local function get_parsed(id, stamp)
-        local version = deps.certificates:get(id, stamp)
+    local function get_parsed(id, config_version)
+        local version = deps.certificates:get(id, config_version)
         if not version then
             return nil
         end
@@ -66,7 +66,7 @@ function _M.new(deps)
         end
         local pem = deps.certificates:read(id)
         if not pem then
-            -- It was deleted just now.
+            -- The daemon has deleted the certificate since its version was read.
             return last_good
         end
         local chain, chain_err = ssl.parse_pem_cert(pem.chain)
@@ -82,57 +82,61 @@ function _M.new(deps)
             cache:set(id, cached)
             return last_good
         end
-        cached = { version = version, chain = chain, key = key }
-        cache:set(id, cached)
-        return cached
+        local parsed = { version = version, chain = chain, key = key }
+        cache:set(id, parsed)
+        return parsed
     end
 
     --- @treturn table|nil the host's own certificate
     -- @return a true value if the host exists, which ends the search
-    local function lookup_host(name, suffix, stamp)
-        local id = deps.sni:get(name .. suffix, stamp)
-        local found = id and get_parsed(id, stamp)
-        return found, found or deps.has_host(name, suffix)
+    local function lookup_host(name, suffix, config_version)
+        local id = deps.sni:get(name .. suffix, config_version)
+        local certificate = id and get_parsed(id, config_version)
+        local host_exists = certificate or deps.has_host(name, suffix)
+        return certificate, host_exists
     end
 
-    local function find_host_certificate(name, suffix, stamp)
+    --- Return the certificate of the host that serves a name, or nil.
+    -- @tparam string suffix selects an Ingress class that has its own addresses. For example, the suffix of the class "internal" is
+    -- "/@internal", and its host shop.test is stored as "shop.test/@internal". Without a class, the suffix is "".
+    local function find_host_certificate(name, suffix, config_version)
         -- Ignore names that could match internal keys: a leading "*" would match a wildcard host, and a slash could select another class.
         local has_valid_length = name and name ~= "" and #name <= MAX_NAME_BYTES
         if has_valid_length and not find(name, "^%*") and not find(name, "/", 1, true) then
             name = normalize_name(name)
-            local found, host_exists = lookup_host(name, suffix, stamp)
+            local certificate, host_exists = lookup_host(name, suffix, config_version)
             if host_exists then
-                return found
+                return certificate
             end
             local dot = find(name, ".", 1, true)
             if dot and dot > 1 then
-                found, host_exists = lookup_host("*" .. sub(name, dot), suffix, stamp)
+                certificate, host_exists = lookup_host("*" .. sub(name, dot), suffix, config_version)
                 if host_exists then
-                    return found
+                    return certificate
                 end
             end
         end
         -- The catch-all host has the empty name.
-        return (lookup_host("", suffix, stamp))
+        return (lookup_host("", suffix, config_version))
     end
 
     -- Return the host's certificate, or else the default certificate.
-    local function choose(name, port, stamp)
-        local found = find_host_certificate(name, class_suffix(port and port.class), stamp)
-        if found then
-            return found
-        elseif port then
+    local function choose_certificate(name, class_port, config_version)
+        local certificate = find_host_certificate(name, class_suffix(class_port and class_port.class), config_version)
+        if certificate then
+            return certificate
+        elseif class_port then
             -- The address belongs to an Ingress class, which has its own default certificate.
-            return port.certificate and get_parsed(port.certificate, stamp)
+            return class_port.certificate and get_parsed(class_port.certificate, config_version)
         end
-        local settings = deps.settings:get("global", stamp)
+        local settings = deps.settings:get("global", config_version)
         local id = settings and settings.defaultCertificate
-        return id and get_parsed(id, stamp)
+        return id and get_parsed(id, config_version)
     end
 
     -- Report whether an exact or wildcard host serves the name. The catch-all host does not count.
-    local function is_known(name, port)
-        local suffix = class_suffix(port and port.class)
+    local function is_known_hostname(name, class_port)
+        local suffix = class_suffix(class_port and class_port.class)
         name = normalize_name(name)
         if name == "" then
             return false
@@ -144,22 +148,25 @@ function _M.new(deps)
         return (deps.has_host(wildcard, suffix))
     end
 
-    local function set_certificate(port)
-        local stamp = deps.state:stamp()
-        local settings = deps.settings:get("global", stamp)
-        if settings and settings.rejectUnknown and not is_known(ssl.server_name(), port) then
+    --- Set the certificate of the current handshake.
+    -- @tparam table|nil class_port if the client has connected to an address of an Ingress class, the name of that class (`class`) and the ID
+    -- of its default certificate (`certificate`)
+    local function set_certificate(class_port)
+        local config_version = deps.state:stamp()
+        local settings = deps.settings:get("global", config_version)
+        if settings and settings.rejectUnknown and not is_known_hostname(ssl.server_name(), class_port) then
             return deps.reject("unknown-server-name")
         end
-        local found = choose(ssl.server_name(), port, stamp)
-        if not found then
+        local certificate = choose_certificate(ssl.server_name(), class_port, config_version)
+        if not certificate then
             return -- nginx keeps the certificate from nginx.conf
         end
         local ok, err = ssl.clear_certs()
         if ok then
-            ok, err = ssl.set_cert(found.chain)
+            ok, err = ssl.set_cert(certificate.chain)
         end
         if ok then
-            ok, err = ssl.set_priv_key(found.key)
+            ok, err = ssl.set_priv_key(certificate.key)
         end
         if not ok then
             deps.log("certificate for ", ssl.server_name(), ": ", err)

@@ -7,14 +7,8 @@
 --   tls     true if its listeners expect TLS
 --   stream  true if it has stream listeners
 --
--- A `listener` has these fields:
---   certificates  a list of tables with `certificate` (its ID), `names`, `algorithm` (the key type) and `only`, which is set if the daemon
---                 has assigned the certificate to just those names
---   authorities   the ID of the CAs that verify client certificates, or nil
---   optional      true if clients without a valid certificate are accepted too
---   closed        true if the listener is invalid; it serves nothing, but still reserves its hostname
---   stream        true if the stream process serves its connections
---   waiting       the hostnames that wait for their first ACME certificate
+-- A `listener` is a listener of a Gateway, as the daemon has sent it. An invalid listener is marked `closed`: it serves nothing, but
+-- still reserves its hostname.
 local normalize_name = require("headgate.http.text").server_name
 
 local gsub = string.gsub
@@ -32,51 +26,58 @@ local function wildcard_of(name)
 end
 
 --- Select the certificates to offer for a server name. The first rule that matches applies:
---   1. The one certificate that the daemon has assigned to the name, or else to its wildcard. It is marked `only`.
---   2. The listener's own certificates that cover the name.
---   3. All of the listener's own certificates.
+--   1. The exclusive certificate for the name, or else for its wildcard. Such a certificate has the flag `only`: its names get no other
+--      certificate, and other names never get this one.
+--   2. The ordinary certificates that cover the name.
+--   3. All ordinary certificates.
 local function select_certificates(certificates, name)
-    local covering, listener_certificates = {}, {}
+    local covering, ordinary = {}, {}
     local wildcard = wildcard_of(name)
-    local assigned_to_wildcard
+    local exclusive_for_wildcard
     for _, candidate in ipairs(certificates) do
+        local is_exclusive = candidate.only
         for _, covered_name in ipairs(candidate.names) do
-            if candidate.only and covered_name == name then
+            if is_exclusive and covered_name == name then
                 return { candidate }
-            elseif candidate.only and covered_name == wildcard then
-                assigned_to_wildcard = candidate
+            elseif is_exclusive and covered_name == wildcard then
+                exclusive_for_wildcard = candidate
             elseif covered_name == name or covered_name == wildcard then
                 covering[#covering + 1] = candidate
             end
         end
-        if not candidate.only then
-            listener_certificates[#listener_certificates + 1] = candidate
+        if not is_exclusive then
+            ordinary[#ordinary + 1] = candidate
         end
     end
-    if assigned_to_wildcard then
-        return { assigned_to_wildcard }
+    if exclusive_for_wildcard then
+        return { exclusive_for_wildcard }
     elseif #covering > 0 then
         return covering
     end
-    return listener_certificates
+    return ordinary
 end
 
---- Report whether a name waits for its first certificate from ACME. Its handshake then goes on with
--- the generated certificate of nginx.conf, so that a CDN can fetch the CA's token over HTTPS.
+--- Report whether a name is in listener.waiting, the hostnames that wait for their first certificate from ACME. Such a handshake must not
+-- fail: if a CDN is in front of the gateway, it forwards the CA's challenge request over HTTPS. So the handshake continues with the
+-- placeholder certificate in nginx.conf.
 local function awaits_acme_certificate(listener, name)
     if not listener.waiting then
         return false
     end
     local wildcard = wildcard_of(name)
-    for _, waiting in ipairs(listener.waiting) do
-        if waiting == name or waiting == wildcard then
+    for _, hostname in ipairs(listener.waiting) do
+        if hostname == name or hostname == wildcard then
             return true
         end
     end
     return false
 end
 
---- Create the handlers for the two TLS phases: hello runs on the ClientHello, and certificate runs after it.
+--- Create the handlers for the two TLS phases: the ClientHello phase, and then the certificate phase.
+--
+-- Both phases take part in checking client certificates. A resumed TLS session skips that check, so each session must record which CAs
+-- have verified it. The ClientHello handler binds the session to the listener's CA bundle (listener.authorities is the bundle's ID).
+-- The certificate handler then has the client verified against the same bundle.
 -- @tparam table deps
 --   ssl: ngx.ssl
 --   listeners: looks up ports and listeners (listeners.lua)
@@ -84,7 +85,7 @@ end
 --   connection: low-level access to the client connection (ffi/connection.lua)
 --   reject: function(reason), fails the handshake
 --   parsed: function(id, stamp), returns a parsed certificate
---   sees_hellos: true if nginx.conf has a ClientHello handler
+--   has_hello_handler: true if nginx.conf has a ClientHello handler
 -- @treturn table the functions certificate and hello. Each wraps the handler that Ingresses use in that TLS phase. The wrapped
 --   handler receives the port of an Ingress class that has its own addresses, or nil on the shared addresses.
 function _M.new(deps)
@@ -100,8 +101,8 @@ function _M.new(deps)
         if not listeners:in_use(deps.state:stamp()) then
             return nil
         end
-        local address, number, explaining = connection.destination()
-        local port = listeners:port(address, number)
+        local address, port_number, explaining = connection.destination()
+        local port = listeners:port(address, port_number)
         local name = normalize_name(read_server_name())
         if not port then
             return nil
@@ -110,8 +111,7 @@ function _M.new(deps)
         end
         local listener = port.tls and listeners:choose(port, name)
         -- On a shared port, leave the handshake to the Ingresses if no listener has the name, or if the client sent no SNI.
-        local names_listener = listener and name ~= ""
-        if port.shared and not names_listener then
+        if port.shared and (not listener or name == "") then
             return nil
         end
         return port, listener, name, explaining
@@ -120,30 +120,31 @@ function _M.new(deps)
     --- Set one certificate for each key type, such as RSA and ECDSA. OpenSSL picks a type that the client supports.
     -- @treturn boolean whether any certificate was set
     local function set_certificates(listener, name)
-        local set_by_algorithm = {}
+        local is_set_by_key_type = {}
         for _, candidate in ipairs(select_certificates(listener.certificates, name)) do
-            local found = not set_by_algorithm[candidate.algorithm] and deps.parsed(candidate.certificate, deps.state:stamp())
-            if found then
+            local certificate_id, key_type = candidate.certificate, candidate.algorithm
+            local parsed = not is_set_by_key_type[key_type] and deps.parsed(certificate_id, deps.state:stamp())
+            if parsed then
                 local ok = true
-                local is_first = next(set_by_algorithm) == nil
+                local is_first = next(is_set_by_key_type) == nil
                 if is_first then
                     ok = ssl.clear_certs() -- removes the certificate of nginx.conf
                 end
                 if ok then
-                    set_by_algorithm[candidate.algorithm] = ssl.set_cert(found.chain) and ssl.set_priv_key(found.key)
+                    is_set_by_key_type[key_type] = ssl.set_cert(parsed.chain) and ssl.set_priv_key(parsed.key)
                 end
             end
         end
-        return next(set_by_algorithm) ~= nil
+        return next(is_set_by_key_type) ~= nil
     end
 
     local function request_client_certificate(listener)
-        local authorities = listeners:authorities_of(listener)
-        return authorities and ssl.verify_client(authorities, VERIFY_DEPTH)
+        local ca_bundle = listeners:authorities_of(listener)
+        return ca_bundle and ssl.verify_client(ca_bundle, VERIFY_DEPTH)
     end
 
     --- Return the handler of the certificate phase. It sets the server certificate, and asks for a client certificate if needed.
-    local function certificate(ingress_handler)
+    local function new_certificate_handler(ingress_handler)
         return function()
             local port, listener, name, explaining = find_listener(ssl.server_name)
             local has_certificate = false
@@ -154,18 +155,22 @@ function _M.new(deps)
             if explaining then
                 return
             end
-            -- The ClientHello handler has labelled the TLS session with the listener's client CAs. If the configuration has changed since,
-            -- reject the handshake: a session must never be labelled with other CAs than the ones that verified it. A resumed session
-            -- skips the verification, so only the label says which CAs it has passed. connection.ca_bundle_id() returns the label.
-            local client_cas = has_certificate and listener.authorities or nil
-            local must_check_label = client_cas or deps.sees_hellos
-            if must_check_label and connection.ca_bundle_id() ~= client_cas then
+
+            -- The configuration can change between the two phases. For example, the session was bound to CA bundle A, but the listener
+            -- now has bundle B or none. The session would later count as verified by A, so reject the handshake.
+            local ca_bundle_id = has_certificate and listener.authorities or nil -- nil if no client certificate is needed
+            local must_check_binding = ca_bundle_id or deps.has_hello_handler
+            if must_check_binding and connection.ca_bundle_id() ~= ca_bundle_id then
                 return deps.reject("client-ca-unavailable")
-            elseif not port or port.class then
+            end
+
+            if not port or port.class then -- the handshake is not for a Gateway
                 return ingress_handler(port)
-            elseif not has_certificate then
+            end
+            if not has_certificate then
                 return deps.reject(listener and "no-certificate" or "no-tls-listener")
-            elseif not client_cas then
+            end
+            if not ca_bundle_id then
                 return
             end
             local requested = request_client_certificate(listener)
@@ -181,28 +186,31 @@ function _M.new(deps)
 
     --- Return the handler of the ClientHello phase. It decides whether nginx or the stream process serves the connection.
     -- @tparam function hand_over function(listener ID), passes the connection to the stream process
-    local function hello(ingress_handler, hand_over)
+    local function new_hello_handler(ingress_handler, hand_over)
         local server_name = require("ngx.ssl.clienthello").get_client_hello_server_name
         return function()
             local port, listener = find_listener(server_name)
-            if not port or port.class then
+            if not port or port.class then -- the handshake is not for a Gateway
                 return ingress_handler(port)
-            elseif listener and listener.stream then
+            end
+            if listener and listener.stream then -- the stream process serves this listener
                 if listener.closed then
                     return hand_over(CLOSE_CONNECTION)
                 end
                 return hand_over(listener.id or CLOSE_CONNECTION)
-            elseif not listener and port.stream then
+            end
+            if not listener and port.stream then
                 return hand_over(CLOSE_CONNECTION)
             end
-            connection.enable_read_ahead() -- this connection stays in nginx
+            -- The connection stays in nginx, so OpenSSL may now read bytes beyond the ClientHello.
+            connection.enable_read_ahead()
             if listener and listener.authorities then
-                connection.bind_to_ca_bundle(listener.authorities) -- label the TLS session with the client CAs
+                connection.bind_to_ca_bundle(listener.authorities)
             end
         end
     end
 
-    return { certificate = certificate, hello = hello }
+    return { certificate = new_certificate_handler, hello = new_hello_handler }
 end
 
 return _M

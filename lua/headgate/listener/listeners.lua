@@ -1,14 +1,14 @@
 --- Finds the Gateway API listener for a local address, port and hostname (model.Gateways in Go). It also finds the Ingress class
 -- for which a local address is reserved (model.Classes). docs/design/gateway-listeners.md has the rules.
 --
--- A "port" is a table that describes one address and port number. Its main fields are:
---   listeners  listener IDs by hostname; the key "" stands for the listener without a hostname
---   shared     true if Ingresses are served there too
---   kept       listener IDs by hostname, for hostnames that several objects ask for; the listener of the oldest route keeps the hostname
---   class      the Ingress class, if the address is reserved for one
---   only       set if a single listener gets every request, whatever its hostname
+-- A lookup has three steps: in_use() loads the current configuration, port() finds the port for an address such as 10.0.0.1:443, and
+-- choose() finds the port's listener for a hostname such as "shop.test".
 --
--- A `stamp` identifies the current configuration version. Cached results are dropped when it changes.
+-- A port is a table with these fields:
+--   listeners  listener IDs by hostname; the key "" stands for the catch-all listener, which has no hostname
+--   shared     true if Ingresses are served there too
+--   kept       listener IDs by reserved hostname, or nil; find_reserving_listener explains it
+--   class      the Ingress class, if the address belongs to one
 local class_suffix = require("headgate.route.class").suffix
 
 local byte, find, gsub = string.byte, string.find, string.gsub
@@ -23,9 +23,9 @@ local STAR = byte("*")
 -- The maximum number of lookup results that a worker caches.
 local MAX_CACHED_RESULTS = 32768
 
---- Stands for a port that is reserved for Gateways, but has no listener.
-local CLOSED = { listeners = {} }
-_M.CLOSED = CLOSED
+--- The port that is returned where nothing may be served, such as on a Gateway's address with a port number that has no listener.
+local PORT_WITHOUT_LISTENER = { listeners = {} }
+_M.PORT_WITHOUT_LISTENER = PORT_WITHOUT_LISTENER
 
 local function build_listener(decoded, name)
     decoded.id = match(name, "^listener/(.*)$")
@@ -37,23 +37,23 @@ local function build_port(decoded)
     -- Fast path: if the port's only listener has no hostname, every request goes to that listener.
     local has_only_catch_all = next(listeners) == "" and next(listeners, "") == nil -- "" is both the first and the last key
     if has_only_catch_all and not decoded.shared then
-        decoded.only = listeners[""]
+        decoded.sole_listener_id = listeners[""]
     end
     return decoded
 end
 
---- Add ports such as "10.0.0.1:443" or "[::1]:443" to an index, so that into[number][address] is the name of the port's object.
-local function index_ports(into, ports)
+--- Add ports such as "10.0.0.1:443" or "[::1]:443" to port_keys. For example, port_keys[443]["10.0.0.1"] becomes "port/10.0.0.1:443",
+-- the key under which the daemon stores that port.
+local function add_port_keys(port_keys, ports)
     for _, text in ipairs(ports) do
         local address, number = match(text, "^%[?(.-)%]?:(%d+)$")
         number = tonumber(number)
-        into[number] = into[number] or {}
-        into[number][address] = "port/" .. text
+        port_keys[number] = port_keys[number] or {}
+        port_keys[number][address] = "port/" .. text
     end
-    return into
 end
 
---- Make one port for each class. It stands for all configured ports on the addresses of the class.
+--- Make one port for each Ingress class. All addresses of the class share it, whatever the port number.
 -- @treturn table|nil the ports by address; nil without classes
 local function index_classes(classes)
     if not classes then
@@ -80,42 +80,50 @@ end
 --   parse: ngx.ssl.parse_pem_cert
 function _M.new(deps)
     local ports_in_nginx_conf = deps.config.gateway_ports
-    -- An index has these fields:
-    --   own          the set of addresses that are reserved for Gateways
-    --   numbers      numbers[port number][address] is the name of a port's object
-    --   classes      the Ingress classes with their own addresses
-    --   class_ports  the ports of those classes, by address
+    -- Build the index of all addresses and ports from the daemon's list, and from the ports that nginx.conf opens for Gateways.
     local function build_index(decoded)
         local gateway_addresses = {}
         for _, address in ipairs(decoded.addresses) do
             gateway_addresses[address] = true
         end
-        local numbers = index_ports({}, ports_in_nginx_conf)
-        index_ports(numbers, decoded.ports)
+        local port_keys = {}
+        add_port_keys(port_keys, ports_in_nginx_conf)
+        add_port_keys(port_keys, decoded.ports)
         return {
-            own = gateway_addresses, numbers = numbers,
-            classes = decoded.classes, class_ports = index_classes(decoded.classes),
+            gateway_addresses = gateway_addresses, -- the set of addresses that only Gateways use
+            port_keys = port_keys,
+            classes = decoded.classes, -- the Ingress classes that have their own addresses
+            class_ports = index_classes(decoded.classes),
         }
     end
     return setmetatable({
-        has_host = deps.has_host, mtls_hosts = deps.config.authorities,
-        -- Each kind() is a cache of objects from the daemon. Its get(name, stamp) converts an object with the given function.
-        indexes = deps.state:kind("setting", build_index), ports = deps.state:kind("setting", build_port),
+        has_host = deps.has_host,
+        mtls_hosts = deps.config.authorities,
+
+        -- These four tables read objects from the daemon. Their get(key, config_version) converts an object with the given function.
+        indexes = deps.state:kind("setting", build_index),
+        ports = deps.state:kind("setting", build_port),
         listeners = deps.state:kind("setting", build_listener),
-        authorities = deps.state:kind("setting", function(decoded) return deps.parse(decoded.pem) end),
-        -- The fallback index for the ports that nginx.conf opens, as long as the daemon has sent no Gateways.
-        fallback_index = #ports_in_nginx_conf > 0 and build_index({ addresses = {}, ports = {} }),
+        ca_bundles = deps.state:kind("setting", function(decoded) return deps.parse(decoded.pem) end),
+
+        -- An index of only the ports in nginx.conf. It is the fallback as long as the daemon has sent no Gateways.
+        nginx_conf_index = #ports_in_nginx_conf > 0 and build_index({ addresses = {}, ports = {} }),
+
+        -- in_use() replaces the following fields whenever the configuration changes.
+        config_version = -1,
+        index = false,
         -- The cache holds two kinds of results: cache[socket address] is a port, and cache[port][hostname] is a listener.
-        stamp = -1, index = false, cache = {}, cache_size = 0,
+        cache = {},
+        cache_size = 0,
     }, mt)
 end
 
 --- Report whether there are Gateways, or Ingress classes with their own addresses. This also refreshes the index.
--- Call the methods that take no stamp only after this has returned a true value.
-function _M:in_use(stamp)
-    if self.stamp ~= stamp then
-        local index = self.indexes:get("ports", stamp) or self.fallback_index
-        self.stamp = stamp
+-- Call the methods that take no config_version only after this has returned a true value.
+function _M:in_use(config_version)
+    if self.config_version ~= config_version then
+        local index = self.indexes:get("ports", config_version) or self.nginx_conf_index
+        self.config_version = config_version
         self.index = index
         self.cache, self.cache_size = {}, 0
     end
@@ -128,31 +136,32 @@ end
 
 --- Report whether nginx listens on this port on all addresses only because a Gateway needs it.
 local function opened_for_gateways(self, address, number)
-    local addresses = self.fallback_index and self.fallback_index.numbers[number]
-    return addresses and addresses[wildcard_address(address)]
+    local keys_by_address = self.nginx_conf_index and self.nginx_conf_index.port_keys[number]
+    return keys_by_address and keys_by_address[wildcard_address(address)]
 end
 
 --- Look up a local address and port number.
--- @treturn table|nil the port, CLOSED, or nil if only ordinary Ingresses are served there
+-- @treturn table|nil the port, PORT_WITHOUT_LISTENER, or nil if only ordinary Ingresses are served there
 function _M:port(address, number)
     local class_port = self.index.class_ports and self.index.class_ports[address]
     if class_port then
-        -- A Gateway's port on 0.0.0.0 also accepts connections for the class's address, but nothing may be served on them.
-        return opened_for_gateways(self, address, number) and CLOSED or class_port
+        -- If nginx listens on 0.0.0.0:8080 for a Gateway, it also accepts connections to port 8080 of the class's address. Neither the
+        -- Gateway nor the class may be served there.
+        return opened_for_gateways(self, address, number) and PORT_WITHOUT_LISTENER or class_port
     end
-    local addresses = self.index.numbers[number]
-    local name = addresses and addresses[address]
-    if not name then
+    local keys_by_address = self.index.port_keys[number]
+    local port_key = keys_by_address and keys_by_address[address]
+    if not port_key then
         -- A Gateway's own address never falls back to the listeners on the wildcard address.
-        if self.index.own[address] then
-            return CLOSED
+        if self.index.gateway_addresses[address] then
+            return PORT_WITHOUT_LISTENER
         end
-        name = addresses and addresses[wildcard_address(address)]
+        port_key = keys_by_address and keys_by_address[wildcard_address(address)]
     end
-    if not name then
+    if not port_key then
         return nil
     end
-    return self.ports:get(name, self.stamp) or CLOSED
+    return self.ports:get(port_key, self.config_version) or PORT_WITHOUT_LISTENER
 end
 
 -- Count a new cache entry. A full cache is emptied, because clients can send any number of different hostnames.
@@ -199,10 +208,14 @@ local function is_ingress_host(self, name)
         or self.mtls_hosts[name] or self.mtls_hosts[wildcard]
 end
 
---- Return the ID of the listener whose older route has won the hostname, unless another object has a more specific hostname.
-local function find_conflict_winner(self, port, name)
+--- Return the ID of the listener for which a hostname is reserved, or nil. For example, an HTTPRoute serves shop.test, and an Ingress for
+-- the same name is created later. The Ingress would normally win, so the daemon reserves the name for the route's listener in port.kept.
+--
+-- A more specific hostname beats a reservation: a reserved "*.shop.test" does not take "a.shop.test" from an Ingress with that name.
+-- So find the most specific matching hostname that is in use at all, and then see whether it is reserved.
+local function find_reserving_listener(self, port, name)
     local wildcard = gsub(name, "^[^.]+%.", "*.")
-    local nearest = most_specific(name, function(candidate)
+    local best_match = most_specific(name, function(candidate)
         -- The wildcard of an Ingress covers only one label, whereas the wildcard of a listener covers any number.
         local could_be_ingress_host = candidate == name or candidate == wildcard
         local has_ingress = port.shared and could_be_ingress_host and self.has_host(candidate)
@@ -211,15 +224,18 @@ local function find_conflict_winner(self, port, name)
         end
         return nil
     end)
-    return port.kept[nearest or ""]
+    return port.kept[best_match or ""]
 end
 
--- Return the ID of the listener for a hostname, or nil or false if there is none. The precedence is: the winner of a conflict,
--- an Ingress with the hostname, the listener with the most specific hostname, and the listener without a hostname.
+-- Return the ID of the listener for a hostname, or nil or false if there is none. The precedence is:
+--   1. the listener for which the hostname is reserved
+--   2. an Ingress with the hostname, which means no listener
+--   3. the listener with the most specific hostname
+--   4. the catch-all listener
 local function find_listener_id(self, port, name)
-    local winner = port.kept and find_conflict_winner(self, port, name)
-    if winner then
-        return winner
+    local reserving_id = port.kept and find_reserving_listener(self, port, name)
+    if reserving_id then
+        return reserving_id
     end
     local has_name = name ~= ""
     if has_name and port.shared and is_ingress_host(self, name) then
@@ -229,14 +245,14 @@ local function find_listener_id(self, port, name)
     if id then
         return id
     end
-    local catch_all = port.listeners[""]
-    local competes_with_ingress = catch_all and port.shared and self.has_host("")
+    local catch_all_id = port.listeners[""]
+    local competes_with_ingress = catch_all_id and port.shared and self.has_host("")
     if not competes_with_ingress then
-        return catch_all
+        return catch_all_id
     end
     -- Both an Ingress and a listener are catch-alls. The listener gets only the hostnames for which it has a route.
-    local has_route = has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all) end)
-    return has_route and catch_all
+    local has_route = has_name and most_specific(name, function(candidate) return self.has_host(candidate .. "/" .. catch_all_id) end)
+    return has_route and catch_all_id
 end
 
 local function find_and_cache_listener(self, port, name)
@@ -250,7 +266,7 @@ local function find_and_cache_listener(self, port, name)
     local listener = false
     if id then
         -- If the listener's object is missing, fail closed: a listener that is marked `closed` rejects all traffic.
-        listener = self.listeners:get("listener/" .. id, self.stamp) or { id = id, closed = true }
+        listener = self.listeners:get("listener/" .. id, self.config_version) or { id = id, closed = true }
     end
     local listeners_by_name = self.cache[port] or {}
     listeners_by_name[name] = listener
@@ -264,7 +280,7 @@ end
 -- @treturn table|false the listener; false if there is none, or the name belongs to an Ingress
 function _M:choose(port, name)
     -- Share one cache entry if the name makes no difference, or is too long to be a hostname.
-    if port.only or #name > MAX_NAME_BYTES then
+    if port.sole_listener_id or #name > MAX_NAME_BYTES then
         name = ""
     end
     local listeners_by_name = self.cache[port]
@@ -278,17 +294,17 @@ end
 --- Find the listeners, on any port, that can have routes for a host name. For "a.shop.test", these
 -- are the listeners for "a.shop.test", "*.shop.test" and "*.test", and those without a host name.
 -- @treturn table the set of their IDs
-function _M:covering(name, stamp)
-    if not self:in_use(stamp) then
+function _M:covering(name, config_version)
+    if not self:in_use(config_version) then
         return NONE
     end
     local names = { "" }
     -- The callback returns nothing, so it is called for every candidate.
     most_specific(name, function(candidate) names[#names + 1] = candidate end)
     local ids = {}
-    for _, addresses in pairs(self.index.numbers) do
-        for _, port_name in pairs(addresses) do
-            local port = self.ports:get(port_name, stamp) or CLOSED
+    for _, keys_by_address in pairs(self.index.port_keys) do
+        for _, port_key in pairs(keys_by_address) do
+            local port = self.ports:get(port_key, config_version) or PORT_WITHOUT_LISTENER
             if port.kept and port.kept[name] then
                 ids[port.kept[name]] = true
             end
@@ -304,21 +320,21 @@ function _M:covering(name, stamp)
 end
 
 --- @treturn table the classes with addresses of their own, each with its name
-function _M:classes(stamp)
-    return self:in_use(stamp) and self.index.classes or NONE
+function _M:classes(config_version)
+    return self:in_use(config_version) and self.index.classes or NONE
 end
 
---- Report whether Ingress classes forbid serving a hostname on a port. That is the case if the port belongs to a class that
--- does not have the hostname, or if a class has the hostname and nothing on this port does. For example, a hostname that exists only
--- in the class "internal" is withheld on the public addresses. class_suffix turns "shop.test" into the host ID "shop.test/@internal".
+--- Report whether Ingress classes forbid serving a hostname on a port. For example, with a class "internal" that has its own addresses:
+--   - On those addresses, every hostname that the class does not have is withheld.
+--   - On all other addresses, a hostname of the class is withheld, unless an ordinary Ingress or a listener serves it there too.
+-- The host shop.test of that class is stored as "shop.test/@internal", and class_suffix returns the "/@internal".
 -- @tparam table|nil port the result of port()
-function _M:withholds(port, name, stamp)
+function _M:withholds(port, name, config_version)
     if port and port.class then
         return not self.has_host(name .. class_suffix(port.class))
     end
-    for _, class in ipairs(self:classes(stamp)) do
+    for _, class in ipairs(self:classes(config_version)) do
         if self.has_host(name .. class_suffix(class.name)) then
-            -- The name is also served here if an ordinary Ingress has it, or if a listener of this port covers it.
             local serves_ingresses = not port or port.shared
             if serves_ingresses and self.has_host(name) then
                 return false
@@ -332,7 +348,7 @@ end
 
 --- Return the parsed CA certificates that verify the clients of a listener, or nil.
 function _M:authorities_of(listener)
-    return (self.authorities:get("listener-ca/" .. listener.authorities, self.stamp))
+    return (self.ca_bundles:get("listener-ca/" .. listener.authorities, self.config_version))
 end
 
 return _M

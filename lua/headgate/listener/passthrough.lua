@@ -1,5 +1,9 @@
 --- Implements TLS passthrough. When a ClientHello names a passthrough host, nginx passes the client's socket and the ClientHello to
 -- headgate's stream process (a TCP relay), before it has sent anything to the client.
+--
+-- OpenSSL normally reads ahead: it takes more bytes from the socket than it needs at the moment. The stream process would never see
+-- bytes that follow the ClientHello. handshake.defer_read_ahead prevents that, but it takes effect only for later connections.
+--
 -- See docs/design/stream-process.md, and sync/stream/relay/passthrough.go for the message format.
 local normalize_name = require("headgate.http.text").server_name
 local may_pass_through = require("headgate.route.protection.reserved").passes
@@ -13,8 +17,11 @@ local HANDSHAKE_RECORD = "\22\3\1"
 local MAX_RECORD = 16384
 -- The recipient of a connection is either a hostname, or this prefix followed by the ID of a Gateway listener.
 local LISTENER_PREFIX = "@"
+-- A recipient with an empty listener ID means that the connection must be closed.
+local NO_RECIPIENT = LISTENER_PREFIX
 
---- Wrap a handshake message in TLS records again. The record boundaries may differ from the client's, because TLS does not verify them.
+--- Wrap a handshake message in TLS records. OpenSSL has removed the client's records from the ClientHello, but the backend expects
+-- them. The new record boundaries may differ from the client's, because TLS does not verify them.
 local function to_tls_records(message)
     local records = ""
     for offset = 1, #message, MAX_RECORD do
@@ -25,8 +32,9 @@ local function to_tls_records(message)
     return records
 end
 
---- Report whether a request for a passthrough host arrived on a TLS connection for another name. Browsers reuse a connection
--- if its certificate covers the host, and open a new connection after a 421 response.
+--- Report whether a request for a passthrough host arrived on a TLS connection for another name. For example, a browser is connected to
+-- nginx for www.example.com, with a certificate for *.example.com. It reuses that connection for the passthrough host db.example.com.
+-- A 421 response makes it open a new connection, which can be passed through.
 -- @tparam function get reads variables of nginx
 -- @tparam string name the host of the request
 function _M.misdirected(get, name)
@@ -42,14 +50,13 @@ local function new_connection_sender(deps)
 
     --- @treturn string|nil the error message
     local function hand_over(ssl, recipient)
-        -- Stop OpenSSL from reading past the ClientHello on future connections. The stream process would miss those bytes.
         handshake.defer_read_ahead(ssl)
         local fd = handshake.socket(ssl)
         if not fd then
-            return nil -- QUIC: the client falls back to TCP
+            return nil -- a QUIC connection cannot be handed over; the handshake is aborted, and the client falls back to TCP
         end
-        if recipient == LISTENER_PREFIX then -- no listener ID: close the connection without a TLS alert
-            return handshake.discard_output(ssl)
+        if recipient == NO_RECIPIENT then
+            return handshake.discard_output(ssl) -- so that the connection is closed without a TLS alert
         end
         local hello, err = handshake.client_hello(ssl)
         if not hello then
@@ -65,9 +72,11 @@ local function new_connection_sender(deps)
 
     return function(recipient)
         local ssl = handshake.current() -- OpenSSL's SSL object for this connection, or nil if it is not accessible
-        local err = "this build of nginx or its TLS library is not supported"
+        local err
         if ssl then
             err = hand_over(ssl, recipient)
+        else
+            err = "this build of nginx or its TLS library is not supported"
         end
         -- Log at most once a second.
         if err and last_logged_at ~= ngx.time() then
@@ -81,8 +90,8 @@ end
 -- Exported for ACME, which passes TLS-ALPN-01 connections to the daemon in the same way.
 _M.new_connection_sender = new_connection_sender
 
---- Make the function that hands a connection to a TLS listener of a Gateway, given its ID. With
--- "" it closes the connection without an alert. It runs in ssl_client_hello_by_lua.
+--- Return function(listener ID), which hands the current connection to the stream process for a TLS listener of a Gateway. If the ID
+-- is "", the function closes the connection instead. It must be called in ssl_client_hello_by_lua.
 -- @tparam table deps ngx, and socket (the path of the stream process's Unix socket)
 -- @treturn function
 function _M.to_listener(deps)
@@ -108,11 +117,12 @@ function _M.new(deps)
     return function(port)
         local ssl = handshake.current()
         if ssl then
-            -- This affects future connections, so do it even if this connection stays in nginx.
+            -- The next connection may be for a passthrough host, so do this even if the current connection stays in nginx.
             handshake.defer_read_ahead(ssl)
         end
         local name = normalize_name(server_name())
-        if name:find("/", 1, true) then -- with a slash, the name could match the internal key of another class's host
+        -- The hosts of Ingress classes have keys such as "shop.test/@internal". A client must not select a class by sending such a name.
+        if name:find("/", 1, true) then
             name = ""
         end
         local router = deps.router:in_class(port and port.class)

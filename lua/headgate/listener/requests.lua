@@ -9,7 +9,7 @@
 --   listener.optional     true if clients without a valid certificate are accepted too
 --   listener.stream       true if the listener serves TLSRoutes instead of HTTP
 --   listener.closed       true if the listener is invalid and serves nothing
-local PORT_WITHOUT_LISTENER = require("headgate.listener.listeners").CLOSED
+local PORT_WITHOUT_LISTENER = require("headgate.listener.listeners").PORT_WITHOUT_LISTENER
 local normalize_name = require("headgate.http.text").server_name
 
 local byte = string.byte
@@ -34,13 +34,13 @@ local function port_finder(deps)
     end
 end
 
---- Return function(stamp), which returns the description of the current request's port (listeners.lua), or nil.
--- The stamp identifies the configuration version. deps needs listeners, get and get_integer, as for router().
+--- Return function(config_version), which returns the description of the current request's port (listeners.lua), or nil.
+-- deps needs listeners, get and get_integer, as for router().
 function _M.current_port(deps)
     local find_port = port_finder(deps)
-    return function(stamp)
+    return function(config_version)
         -- in_use is false if there are no Gateways and no Ingress classes with their own addresses.
-        return deps.listeners:in_use(stamp) and find_port() or nil
+        return deps.listeners:in_use(config_version) and find_port() or nil
     end
 end
 
@@ -51,14 +51,14 @@ end
 --   connection: low-level access to the client's TLS connection
 --   destination: returns the raw local address of the connection
 --   unverified: true to skip client certificate checks, for a router that only describes requests
--- @treturn table a router whose host() returns two extra values on a Gateway's port: the status with which to reject the request
---   (or nil), and the listener or the reason for the rejection, which `headgate explain` shows
+-- @treturn table a router whose method host() is find_host below
 function _M.router(deps)
     local listeners, router, get, connection = deps.listeners, deps.router, deps.get, deps.connection
     local destination = deps.destination
     local find_port = port_finder(deps)
 
-    -- If the listener requires a client certificate, it must be valid for the listener's current CAs, which may have changed.
+    -- Report whether the client's certificate is acceptable for a listener. The listener's CAs may have changed since the handshake of a
+    -- long-lived connection. The certificate is then verified again, with the new CAs.
     local function client_certificate_ok(listener)
         local is_required = listener and listener.authorities and not listener.optional
         if not is_required or deps.unverified then
@@ -71,44 +71,51 @@ function _M.router(deps)
         return has_same_cas_as_handshake or connection.verify_again(listener.authorities, listeners:authorities_of(listener))
     end
 
-    --- Check that the TLS handshake matches the listener that the Host header selects. If not, return a status and a reason.
-    local function check_handshake(port, listener, name)
+    --- Check that the TLS handshake was made for host_listener, the listener that the Host header selects. If not, return a status and a
+    -- reason. Otherwise a client could connect with the SNI of a public listener, and then send the Host of a listener that requires a
+    -- client certificate.
+    local function check_handshake(port, host_listener, name)
         local sni = get("ssl_server_name")
         if not sni and get("https") ~= "on" then
             return CLOSE_WITHOUT_RESPONSE, "the listeners of this port expect TLS"
         end
-        local sni_listener = listener
+        local sni_listener = host_listener
         if sni ~= name then
             sni_listener = listeners:choose(port, normalize_name(sni))
         end
         if not client_certificate_ok(sni_listener) then
             return CLOSE_WITHOUT_RESPONSE
-        elseif listener and listener.stream then
-            return MISDIRECTED, "listener " .. listener.id .. " gives connections to TLSRoutes"
-        elseif listener and listener ~= sni_listener then
-            return MISDIRECTED, "the server name of TLS does not lead to listener " .. listener.id
+        elseif host_listener and host_listener.stream then
+            return MISDIRECTED, "listener " .. host_listener.id .. " gives connections to TLSRoutes"
+        elseif host_listener and host_listener ~= sni_listener then
+            return MISDIRECTED, "the server name of TLS does not lead to listener " .. host_listener.id
         end
     end
 
-    --- Find the host for a hostname. A rejection has no host and no load failure, so it reads `return nil, nil, status, reason`.
+    --- Find the host (a hostname with its routes) for the current request. The first two results are those of the wrapped router, and
+    -- the other two are set only on a Gateway's port.
     -- @treturn table|nil the host
     -- @treturn boolean|nil true if the host exists but could not be loaded
     -- @treturn number|nil the status with which to reject the request
-    -- @treturn table|string|nil the listener, or the reason why there is no host
-    local function host(_, name, stamp)
+    -- @treturn table|string|nil for `headgate explain`: the listener, or the reason why there is no host
+    local function find_host(_, name, config_version)
         -- port_at caches the result of find_port by the connection's local address.
-        local port = listeners:in_use(stamp) and listeners:port_at(destination(), find_port)
+        local port = listeners:in_use(config_version) and listeners:port_at(destination(), find_port)
         if not port then -- only ordinary Ingresses are served here
-            return router:host(name, stamp)
+            return router:host(name, config_version)
         elseif port.class then
-            return router:in_class(port.class):host(name, stamp)
+            return router:in_class(port.class):host(name, config_version)
         end
         local listener = listeners:choose(port, name)
-        if port.shared and not listener then
-            return router:host(name, stamp)
-        elseif port == PORT_WITHOUT_LISTENER then
+        if port.shared and not listener then -- the hostname is left to the Ingresses
+            return router:host(name, config_version)
+        end
+
+        -- From here on, only a Gateway can serve the request.
+        if port == PORT_WITHOUT_LISTENER then
             return nil, nil, CLOSE_WITHOUT_RESPONSE, "no Gateway has a listener on this address and port"
-        elseif port.tls then
+        end
+        if port.tls then
             local status, reason = check_handshake(port, listener, name)
             if status then
                 return nil, nil, status, reason
@@ -119,12 +126,12 @@ function _M.router(deps)
         elseif listener.closed then
             return nil, nil, CLOSE_WITHOUT_RESPONSE, "listener " .. listener.id .. " is not programmed"
         end
-        local found, load_failed = router:host_on(listener.id, name, stamp)
-        return found, load_failed, nil, listener
+        local host, load_failed = router:host_on(listener.id, name, config_version)
+        return host, load_failed, nil, listener
     end
 
     -- Only host() is replaced. All other fields are read from and written to the wrapped router.
-    return setmetatable({ host = host, match = router.match }, {
+    return setmetatable({ host = find_host, match = router.match }, {
         __index = router, __newindex = router,
     })
 end

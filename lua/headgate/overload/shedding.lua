@@ -1,14 +1,14 @@
 --- Load shedding: decides which requests a nearly full worker refuses, so that one Service cannot
 -- take the connections that the others need. docs/operations/overload.md describes the behaviour.
 --
--- Each Service has a numbered "account", to which the connections of its requests are assigned. While less than 75 % of the
--- worker's connections are busy, every request is admitted. Above that, the decision is based on a "census": a scan of all
--- connections (connection_table.lua). It has these fields:
---   accounts      the usage of each account: its `total` connections, those `waiting` for a response, and `clients`, the count per IP
---   excess        the slow connections of clients that have too many
---   incomplete    the other client connections without an admitted request
---   pooled        the idle connections to backends
---   idle_streams  the number of connection slots that idle HTTP/3 clients take
+-- While less than 75 % of the worker's connections are busy, every request is admitted. Above that, each Service gets an allowance of
+-- connections, which shrinks as the worker fills up. So the Service with the most connections is refused first.
+--
+-- Each admitted request assigns its connection to the numbered account of its Service. The accounts have no running totals. Their usage
+-- is found by a census, a scan of all connections. census.accounts[account ID] then has these fields:
+--   total    the account's connections
+--   waiting  how many of them wait for a response
+--   clients  the number of connections by client IP
 local max, min = math.max, math.min
 
 local _M = {}
@@ -23,9 +23,15 @@ local LIMIT_TOTAL_FROM = 0.80
 local CEILING = 0.90 -- from here on, only Services without any connection are admitted
 local REFUSE_ALL_FROM = 0.96 -- the rest is for the control socket, timers and the 503s themselves
 
+-- These shares of the worker's connections decide when the cached census is replaced.
+local MAX_CENSUS_DRIFT = 1 / 32 -- the census is outdated if the number of busy connections has changed by more than this
+local LARGE_ACCOUNT = 1 / 16
+local MANY_ADMITTED = 1 / 256
+-- How old the cached census may be, in seconds: normally, and when it is about to cause a refusal.
+local CENSUS_MAX_AGE = 1
+local RECOUNT_MAX_AGE = 0.05
+
 local CONNECTIONS_PER_REQUEST = 2 -- one to the client and one to the backend
-local CENSUS_SECONDS = 1
-local MIN_CENSUS_SECONDS = 0.05
 local MIN_FREE_CONNECTIONS = 4
 local NO_USAGE = { total = 0, waiting = 0 }
 
@@ -39,27 +45,30 @@ local function dominant_client(usage, is_trusted)
     return nil
 end
 
---- Return a function(namespace) that gives the reference usage from which a Service's allowance is calculated.
--- Services of the largest namespace are compared with the largest single Service. All other Services are compared with the
--- total of the largest namespace. So a namespace gains nothing by spreading its load over many Services.
+--- Return a function(namespace) that gives the starting allowance for each Service of a namespace. For the namespace with the most
+-- connections, it is the usage of the largest single Service. For all other namespaces, it is the usage of that whole namespace.
+--
+-- For example, namespace A has ten Services with 60 connections each, and namespace B has one Service with 150. The Services of A start
+-- at 150, and the Service of B starts at 600. As the allowances shrink, A is refused first, although B has the largest Service.
+-- So a namespace gains nothing by spreading its load over many Services.
 -- @tparam string measure "waiting" or "total"
-local function new_reference_usage(census, accounts, measure)
+local function new_starting_allowance(census, accounts, measure)
     local largest_service = 0
-    local namespaces = {}
+    local usage_by_namespace = {}
     for account_id, usage in pairs(census.accounts) do
         local namespace = accounts[account_id].namespace
-        namespaces[namespace] = (namespaces[namespace] or 0) + usage[measure]
+        usage_by_namespace[namespace] = (usage_by_namespace[namespace] or 0) + usage[measure]
         largest_service = max(largest_service, usage[measure])
     end
     local largest_namespace
-    for namespace, used in pairs(namespaces) do
-        if not largest_namespace or used > namespaces[largest_namespace] then
+    for namespace, used in pairs(usage_by_namespace) do
+        if not largest_namespace or used > usage_by_namespace[largest_namespace] then
             largest_namespace = namespace
         end
     end
     return function(namespace)
         if largest_namespace and namespace ~= largest_namespace then
-            return namespaces[largest_namespace]
+            return usage_by_namespace[largest_namespace]
         end
         return largest_service
     end
@@ -74,29 +83,30 @@ end
 function _M.new(deps)
     local self = {}
     -- Set by start(): the worker's connection table, its size, and the number of busy connections from which requests may be refused.
-    local connections, limit, pressure_from
+    local connections, capacity, pressure_from
     local accounts = {} -- by number: service ("shop/web") and namespace
     local census
 
-    --- Return the cached census. Take a new one if it is too old, or if the number of busy connections has changed
-    -- by more than 1/32 of the limit.
+    --- Return the cached census, or take a new census if the cached one is outdated.
     local function recent_census(max_age_seconds)
         local busy = connections.busy()
         if census and deps.now() - census.time < max_age_seconds
-            and math.abs(busy - census.busy) <= limit / 32 then
+            and math.abs(busy - census.busy) <= capacity * MAX_CENSUS_DRIFT then
             return census
         end
         census = connections.census()
         census.time = deps.now()
         census.busy = busy
         -- These connections can be closed to make room, so they do not count as load.
-        census.reclaimable = #census.excess + #census.incomplete + #census.pooled
-            + census.idle_streams
-        census.largest_waiting = new_reference_usage(census, accounts, "waiting")
-        census.largest_total = new_reference_usage(census, accounts, "total")
+        census.reclaimable = #census.excess -- the slow connections of clients that have too many
+            + #census.incomplete -- other client connections without an admitted request
+            + #census.pooled -- idle connections to backends
+            + census.idle_streams -- the connection slots of idle HTTP/3 clients
+        census.starting_waiting_allowance = new_starting_allowance(census, accounts, "waiting")
+        census.starting_total_allowance = new_starting_allowance(census, accounts, "total")
         -- The connections of requests that are admitted after the census, in all and by account.
-        census.added = 0
-        census.added_to = {}
+        census.new_in_worker = 0
+        census.new_by_account = {}
         for account_id, usage in pairs(census.accounts) do
             usage.service = accounts[account_id].service
             usage.dominant_client = dominant_client(usage, connections.is_trusted)
@@ -105,59 +115,60 @@ function _M.new(deps)
     end
     self.census = recent_census
 
-    --- Return how many connections one Service may hold. There is no limit until the load reaches `threshold` (a share, such as 0.75).
-    -- At the threshold, the allowance equals the usage of the largest user, so only that user is refused.
-    -- It then falls quadratically, to a single connection at CEILING. For example, with a limit of 1000 and a largest user of 400,
-    -- the allowance for waiting requests is 400 at a load of 750, 100 at 825, and 1 at 900.
-    local function allowance(load, threshold, largest)
-        if load < threshold * limit then
+    --- Return how many connections one Service may hold. The number is unlimited until the load reaches `threshold` (a share, such as
+    -- 0.75). From there it falls quadratically, from the starting allowance to a single connection at CEILING. For example, in a worker
+    -- with 1000 connections and a starting allowance of 400, it is 400 at a load of 750, 100 at 825, and 1 at 900.
+    local function allowance(load, threshold, starting_allowance)
+        if load < threshold * capacity then
             return math.huge
         end
-        local reserve = CEILING * limit - threshold * limit
-        local share_left = max(0, CEILING * limit - load) / reserve
-        return max(1, max(largest, reserve) * share_left ^ 2)
+        local headroom = CEILING * capacity - threshold * capacity -- 150 in the example
+        local share_left = max(0, CEILING * capacity - load) / headroom
+        -- Start with at least the headroom, so that nothing is refused at the threshold if all Services are small.
+        return max(1, max(starting_allowance, headroom) * share_left ^ 2)
     end
 
-    --- Report whether the account is below its allowances. `added` and `added_to_account` are the connections that are assumed
-    -- to have been opened since the census, in the whole worker and in this account.
-    local function fits(account_id, added, added_to_account)
+    --- Report whether the account is below its allowances. new_in_worker and new_in_account are the numbers of connections that are
+    -- assumed to have been opened since the census.
+    local function is_below_allowances(account_id, new_in_worker, new_in_account)
         local usage = census.accounts[account_id] or NO_USAGE
         local namespace = accounts[account_id].namespace
-        -- Assume that each added connection has replaced a reclaimable connection.
-        local load = connections.busy() - max(0, census.reclaimable - added)
-        local adjustment = added_to_account
+        -- Each new connection may have caused a reclaimable connection to be closed, so fewer of those may be left.
+        local still_reclaimable = max(0, census.reclaimable - new_in_worker)
+        local load = connections.busy() - still_reclaimable
         -- One client must not lock all others out of a Service. So its connections do not count against the other clients.
+        local ignored = 0
         if usage.dominant_client and usage.dominant_client ~= deps.client_ip() then
-            adjustment = adjustment - usage.clients[usage.dominant_client]
+            ignored = usage.clients[usage.dominant_client]
         end
-        local max_waiting = allowance(load, LIMIT_WAITING_FROM, census.largest_waiting(namespace))
-        local max_total = allowance(load, LIMIT_TOTAL_FROM, census.largest_total(namespace))
-        return usage.waiting + adjustment < max_waiting and usage.total + adjustment < max_total
+        local max_waiting = allowance(load, LIMIT_WAITING_FROM, census.starting_waiting_allowance(namespace))
+        local max_total = allowance(load, LIMIT_TOTAL_FROM, census.starting_total_allowance(namespace))
+        return usage.waiting + new_in_account - ignored < max_waiting and usage.total + new_in_account - ignored < max_total
     end
 
-    --- Decide whether to admit a request. A census is expensive, so first use the cached one, and assume that all requests admitted
-    -- since then are still open. Count again only if that estimate would refuse the request.
+    --- Decide whether to admit a request. A census is expensive, so a new one is taken only if the cached one leaves a doubt.
     local function has_room_for(account_id)
-        if connections.busy() >= min(REFUSE_ALL_FROM * limit, limit - MIN_FREE_CONNECTIONS) then
+        if connections.busy() >= min(REFUSE_ALL_FROM * capacity, capacity - MIN_FREE_CONNECTIONS) then
             return false
         end
-        recent_census(CENSUS_SECONDS)
-        if fits(account_id, census.added, census.added_to[account_id] or 0) then
+        recent_census(CENSUS_MAX_AGE)
+        -- In the worst case, all requests that were admitted since the census are still open. In the best case, all have ended.
+        local fits_in_worst_case = is_below_allowances(account_id, census.new_in_worker, census.new_by_account[account_id] or 0)
+        if fits_in_worst_case then
             return true
-        elseif not fits(account_id, 0, 0) then -- as if all those requests had ended
-            -- The account was already over its allowance at the census. Refuse a large user at once. A small user (up to 1/16 of the
-            -- limit) may only have had a short peak, so count again.
-            if (census.accounts[account_id] or NO_USAGE).total > limit / 16 then
-                return false
-            end
-            recent_census(MIN_CENSUS_SECONDS)
-        else
-            -- The request only fits if the requests that were admitted since the census have ended, so count again.
-            -- If there were many (over 1/256 of the limit), do not accept a cached census of any age.
-            local many_were_admitted = census.added > limit / 256
-            recent_census(many_were_admitted and 0 or MIN_CENSUS_SECONDS)
         end
-        return fits(account_id, census.added, census.added_to[account_id] or 0)
+        local fits_in_best_case = is_below_allowances(account_id, 0, 0)
+        local usage = census.accounts[account_id] or NO_USAGE
+        -- A large account over its allowance is refused at once. A small account may only have had a short peak, so it is counted again.
+        if not fits_in_best_case and usage.total > capacity * LARGE_ACCOUNT then
+            return false
+        end
+        local max_age = RECOUNT_MAX_AGE
+        if fits_in_best_case and census.new_in_worker > capacity * MANY_ADMITTED then
+            max_age = 0 -- the two cases are far apart, so only a new census can decide
+        end
+        recent_census(max_age)
+        return is_below_allowances(account_id, census.new_in_worker, census.new_by_account[account_id] or 0)
     end
 
     local function admit_under_pressure(account_id)
@@ -168,34 +179,34 @@ function _M.new(deps)
             deps.count_refusal(accounts[account_id].service)
             return false
         end
-        census.added = census.added + CONNECTIONS_PER_REQUEST
-        census.added_to[account_id] = (census.added_to[account_id] or 0) + CONNECTIONS_PER_REQUEST
+        census.new_in_worker = census.new_in_worker + CONNECTIONS_PER_REQUEST
+        census.new_by_account[account_id] = (census.new_by_account[account_id] or 0) + CONNECTIONS_PER_REQUEST
         connections.assign(account_id)
         return true
     end
 
     --- Make a function(upstream ID) that admits the current request or returns false. Each such
     -- function has its own account for each Service.
-    local function new_gate()
-        local by_upstream = {}
-        local by_service = {}
+    local function new_admission_check()
+        local account_id_by_upstream = {}
+        local account_id_by_service = {}
 
-        local function open_account(id)
+        local function open_account(upstream_id)
             -- An upstream ID such as "shop/web/80" belongs to the Service "shop/web" in the namespace "shop".
-            local service = id:match("^[^/]*/[^/]*") or id
-            if not by_service[service] then
-                table.insert(accounts, { service = service, namespace = id:match("^[^/]*") })
-                by_service[service] = #accounts
+            local service = upstream_id:match("^[^/]*/[^/]*") or upstream_id
+            if not account_id_by_service[service] then
+                table.insert(accounts, { service = service, namespace = upstream_id:match("^[^/]*") })
+                account_id_by_service[service] = #accounts
             end
-            by_upstream[id] = by_service[service]
-            return by_upstream[id]
+            account_id_by_upstream[upstream_id] = account_id_by_service[service]
+            return account_id_by_upstream[upstream_id]
         end
 
-        return function(id)
+        return function(upstream_id)
             if not connections then
                 return true
             end
-            local account_id = by_upstream[id] or open_account(id)
+            local account_id = account_id_by_upstream[upstream_id] or open_account(upstream_id)
             if connections.busy() >= pressure_from then
                 return admit_under_pressure(account_id)
             end
@@ -204,16 +215,17 @@ function _M.new(deps)
         end
     end
 
-    -- Filters can wait too, for example for a hung authentication server. They have separate
-    -- accounts, so that a cache can still respond while its backend hangs.
-    self.admit_to_filters = new_gate()
-    self.admit_to_backend = new_gate()
+    -- A request is admitted twice: before its filters run, and before it goes to the backend. Filters need protection too, because they
+    -- can wait, for example for a hung authentication server. The two steps have separate accounts, so that requests still reach the
+    -- cache filter while the Service's backend hangs.
+    self.admit_to_filters = new_admission_check()
+    self.admit_to_backend = new_admission_check()
 
     --- @tparam table worker_connections see ffi/worker_connections.lua
     function self.start(worker_connections)
         connections = worker_connections
-        limit = connections.limit
-        pressure_from = LIMIT_WAITING_FROM * limit
+        capacity = connections.limit
+        pressure_from = LIMIT_WAITING_FROM * capacity
     end
 
     return self

@@ -3,22 +3,22 @@
 local _M = {}
 
 local KEY_PREFIX = "connections/"
--- A census (a scan of all connections) is expensive, so the largest users are only listed for a worker that is at least this full.
-local NAME_USERS_FROM = 0.5
--- With HTTP/3, a census is taken from this lower share of the limit on. Each stream counts as a connection, and only a census can tell
--- which streams are idle.
-local COUNT_STREAMS_FROM = 0.02
-local CENSUS_SECONDS = 5 -- how old a cached census may be
+-- A census (a scan of all connections) is expensive, so a worker lists the largest users only when this share of its connections is busy.
+local LIST_USERS_THRESHOLD = 0.5
+-- With HTTP/3, the census is needed much earlier. nginx counts the streams of idle clients as busy connections, and only a census can
+-- find and subtract them.
+local HTTP3_CENSUS_THRESHOLD = 0.02
+local CENSUS_MAX_AGE = 5 -- seconds
 local MAX_USERS = 3
 local REMEMBER_SHEDDING_SECONDS = 60
 
 -- List the Services and clients that hold the most connections, largest first. Users below 5 % are left out.
 local function largest_users(census)
-    local used_by = {}
+    local connections_by_user = {}
     local function add(name, used)
-        used_by[name] = (used_by[name] or 0) + used
+        connections_by_user[name] = (connections_by_user[name] or 0) + used
     end
-    -- An account holds the connections of one Service. Its dominant client, if any, is the IP that has more than half of them.
+    -- census.accounts has the usage of each Service. Its dominant client, if any, is the IP that has more than half of its connections.
     for _, usage in pairs(census.accounts) do
         add("Service " .. usage.service, usage.total)
         if usage.dominant_client then
@@ -33,8 +33,9 @@ local function largest_users(census)
     add("incomplete requests", #census.incomplete)
 
     local users = {}
-    for name, used in pairs(used_by) do
-        if used >= census.busy / 20 then
+    local five_percent = census.busy / 20
+    for name, used in pairs(connections_by_user) do
+        if used >= five_percent then
             table.insert(users, { name = name, used = used })
         end
     end
@@ -58,7 +59,7 @@ end
 --   http3           whether any listener has HTTP/3
 function _M.new(deps)
     local self = {}
-    local census_from = deps.http3 and COUNT_STREAMS_FROM or NAME_USERS_FROM
+    local census_threshold = deps.http3 and HTTP3_CENSUS_THRESHOLD or LIST_USERS_THRESHOLD
     local last_closed_at = -math.huge
 
     --- Publish the figures of this worker. Call this once a second.
@@ -69,19 +70,20 @@ function _M.new(deps)
             last_closed_at = deps.now()
             deps.count_closed(closed)
         end
+        -- A worker sheds load by closing connections or by refusing requests. The field `refused` reports both.
         local last_shed_at = math.max(last_closed_at, deps.shedding.refused_at or -math.huge)
         local report = {
             used = connections.busy(), limit = connections.limit, users = {},
             refused = deps.now() - last_shed_at < REMEMBER_SHEDDING_SECONDS,
         }
-        if report.used >= census_from * report.limit then
-            local census = deps.shedding.census(CENSUS_SECONDS)
-            report.used = report.used - census.idle_streams
-            if report.used >= NAME_USERS_FROM * report.limit then
+        if report.used >= census_threshold * report.limit then
+            local census = deps.shedding.census(CENSUS_MAX_AGE)
+            local busy_without_idle_streams = report.used - census.idle_streams
+            if busy_without_idle_streams >= LIST_USERS_THRESHOLD * report.limit then
                 report.users = largest_users(census)
             end
-            -- Idle keepalive connections to backends do not count, because they are closed when room is needed.
-            report.used = math.max(0, report.used - #census.pooled)
+            -- Idle keepalive connections to backends are not reported as used, because they are closed when room is needed.
+            report.used = math.max(0, busy_without_idle_streams - #census.pooled)
         end
         deps.meta:safe_set(KEY_PREFIX .. deps.worker.id(), deps.encode(report))
     end

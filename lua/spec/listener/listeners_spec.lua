@@ -38,7 +38,7 @@ describe("the addresses of Ingress classes", function()
 
     it("serve nothing on a port that was opened for a Gateway", function()
         local lookup = new_lookup({}, { "0.0.0.0:8080" })
-        assert.equal(listeners.CLOSED, lookup:port("10.0.0.10", 8080))
+        assert.equal(listeners.PORT_WITHOUT_LISTENER, lookup:port("10.0.0.10", 8080))
         assert.equal("internal", lookup:port("10.0.0.10", 80).class)
     end)
 

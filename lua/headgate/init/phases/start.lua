@@ -21,8 +21,8 @@ local siblings = require "headgate.control.siblings"
 local telemetry = require "headgate.init.parts.telemetry"
 
 local ngx = ngx
-local dict = core.dict -- the shared dict that holds the configuration
-local meta = core.meta -- the shared dict for bookkeeping
+local config_dict = core.dict -- shared memory with the configuration that the daemon has pushed
+local meta_dict = core.meta -- shared memory for bookkeeping
 local monotonic_now = core.now
 local yield = core.yield -- lets requests run during a long job
 local worker_report = core.report -- the status that this worker publishes for the daemon
@@ -31,7 +31,7 @@ local state = core.state -- this worker's view of the configuration that the dae
 local variables = core.variables -- fast access to nginx variables through the FFI
 local peer_registry = balancing.peers -- the runtime state of the backend endpoints
 local upstreams = balancing.upstreams
-local retry_detector = balancing.spare_try
+local retry_detector = balancing.spare_try -- finds out whether nginx retries by itself after a dropped keepalive connection
 local request_ids = telemetry.request_ids
 local metrics = telemetry.metrics
 local trace_ids = telemetry.trace_ids
@@ -39,16 +39,18 @@ local trace_ids = telemetry.trace_ids
 local _M = {}
 
 local peers_dict = ngx.shared.headgate_peers
+-- A number that grows with each reload of nginx. Workers publish it, so that older workers can tell that they have been replaced.
+local reload_number = config.load
 
 -- Tunes the garbage collector. `built` returns how many configuration objects this worker has decoded so far.
 local gc_tuner = heap.new({
     collect = collectgarbage, built = function() return state:decoded() end,
 })
 
---- Report whether an upstream is still configured. If it is not, evict it from the cache: the caller deletes its runtime state,
--- so the upstream must be rebuilt if it is added again.
-local function upstream_exists(id)
-    if dict:get("upstream/" .. id) then
+--- Report whether an upstream is still configured. The peer registry asks this, and deletes the runtime state of a removed upstream.
+-- The cached upstream depends on that state, so it is evicted too. If the upstream is added again later, it is built from scratch.
+local function keep_or_evict_upstream(id)
+    if config_dict:get("upstream/" .. id) then
         return true
     end
     upstreams:forget(id)
@@ -58,7 +60,8 @@ end
 --- Clean up the counters of dead workers and the shared stores, unless another worker has done so within the last second.
 -- It is harmless if two workers run this at the same time.
 local function clean_shared_memory()
-    -- The key holds a monotonic time instead of a TTL, because TTLs follow the wall clock.
+    -- The entry "reaped" holds the monotonic time of the last cleanup. An entry that expires after a second would be simpler, but
+    -- expiry follows the wall clock, which can be set back.
     local now = monotonic_now()
     local last_cleanup = peers_dict:get("reaped")
     if last_cleanup and now - last_cleanup < 1 then
@@ -68,7 +71,8 @@ local function clean_shared_memory()
     if not recorded then
         return
     end
-    counters:reap(worker_report.pid, siblings.new(io.open)) -- the second argument tells which workers are alive
+    local is_worker_alive = siblings.new(io.open)
+    counters:reap(worker_report.pid, is_worker_alive)
     core.stores:sweep()
     -- After an upgrade, import the OpenID Connect logouts that release 0.3 has recorded.
     local is_first_time = ngx.shared.headgate_store_index:safe_add("logouts are inherited", true)
@@ -88,12 +92,31 @@ local function tick()
             certificates.preloader.tick() -- parses certificates before any client asks for them
         end
     end
-    -- config.load grows with each reload. Publish it, so that older workers can tell that they have been replaced.
-    load_number.make_current(meta, config.load)
-    -- Drop deleted objects from this worker's caches. If nothing was deleted, nil spares the registry its search for deleted upstreams.
+    load_number.make_current(meta_dict, reload_number)
+    -- Drop deleted objects from this worker's caches. The peer registry looks for removed upstreams only if it gets a function to ask,
+    -- and that search is needed only after a deletion.
     local saw_deletion = state:sweep()
-    peer_registry:sweep(saw_deletion and upstream_exists or nil, state.yield)
+    local check_upstream = saw_deletion and keep_or_evict_upstream or nil
+    peer_registry:sweep(check_upstream, state.yield)
     clean_shared_memory()
+end
+
+--- The callback of the worker's timer. nginx calls it once a second, and one last time when the worker begins to exit.
+local function on_timer(is_exiting)
+    core.timers.recover() -- restarts background jobs that are overdue
+    if not is_exiting then
+        tick()
+    elseif config.http3 then
+        quic.leave() -- leaves the UDP listeners to the new workers
+    end
+    worker_report:write()
+    -- Flush failure reports before the metrics, because the daemon fetches the reports only after it sees new counts.
+    if telemetry.failure_reports then
+        telemetry.failure_reports.flush()
+    end
+    metrics:tick(is_exiting)
+    core.stores:flush()
+    retry_detector.tick()
 end
 
 --- Verify that nginx's private C structs have the layout that our FFI code expects. A feature that depends on a mismatched
@@ -103,7 +126,7 @@ local function check_structures()
         worker_report:failed("nginx/" .. name, message)
         ngx.log(ngx.ERR, message)
     end
-    if not layout.fits.variable then
+    if not layout.fits.variable then -- the structs of nginx variables do not match
         variables.disable_ffi() -- read nginx variables through the normal Lua API instead
     end
 end
@@ -114,41 +137,24 @@ function _M.start()
     worker_report.pid = ngx.worker.pid()
     worker_report.generation = config.generation
     if ngx.worker.id() then -- nginx's cache manager and cache loader have no ID
-        worker_report.on_leave = crashes.register(meta, ngx.worker.id(), config.load, monotonic_now())
+        worker_report.on_leave = crashes.register(meta_dict, ngx.worker.id(), reload_number, monotonic_now())
     end
     metrics.pid = worker_report.pid
     -- Seed the generators, so that each worker produces different values.
     math.randomseed(ngx.now() * 1000 + ngx.worker.pid())
     request_ids.seed(random.bytes(16))
     trace_ids.seed(random.bytes(24))
-    -- Publish the number of this reload, and take a slot in the counters that all workers share.
-    -- siblings.new returns a function that tells which workers are alive, so that the slots of dead workers are freed.
-    load_number.make_current(meta, config.load)
-    counters:set_load(config.load)
-    local has_slot = counters:claim(worker_report.pid, siblings.new(io.open))
+    load_number.make_current(meta_dict, reload_number)
+    -- Each worker needs a slot in the shared counters. The slots of dead workers can be reused.
+    counters:set_load(reload_number)
+    local is_worker_alive = siblings.new(io.open)
+    local has_slot = counters:claim(worker_report.pid, is_worker_alive)
     if not has_slot then
         ngx.log(ngx.WARN, "there are too many workers: this one counts its requests for itself")
     end
     gc_tuner:start()
-    -- Detect whether this nginx build retries by itself after a dropped keepalive connection.
-    core.timers.later(0, retry_detector.tick)
-    -- nginx calls the timer one last time, with premature = true, when the worker begins to exit.
-    local ok, err = ngx.timer.every(1, function(premature)
-        core.timers.recover() -- restarts background jobs that are overdue
-        if not premature then
-            tick()
-        elseif config.http3 then
-            quic.leave() -- leaves the UDP listeners to the new workers
-        end
-        worker_report:write()
-        -- Flush failure reports before the metrics, because the daemon fetches the reports only after it sees new counts.
-        if telemetry.failure_reports then
-            telemetry.failure_reports.flush()
-        end
-        metrics:tick(premature)
-        core.stores:flush()
-        retry_detector.tick()
-    end)
+    core.timers.later(0, retry_detector.tick) -- do not wait a second for its first run
+    local ok, err = ngx.timer.every(1, on_timer)
     if not ok then
         ngx.log(ngx.ERR, "the timer of the worker: ", err)
     end

@@ -30,7 +30,7 @@ local handshakes = listener_handshakes.new({
     ssl = ssl, listeners = listeners, state = state, connection = connection,
     reject = certificates.reject, -- fails the handshake
     parsed = certificates.parsed, -- returns a parsed certificate by its ID
-    sees_hellos = config.passthrough ~= nil, -- whether the ClientHello handler below runs before the certificate is chosen
+    has_hello_handler = config.passthrough ~= nil, -- whether the ClientHello handler below runs before the certificate is chosen
 })
 
 -- The ClientHello handler is built from up to three layers: passthrough, ACME and session tickets. The layer added last runs first.
