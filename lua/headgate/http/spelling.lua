@@ -1,7 +1,9 @@
 --- Preserves the client's percent-encoding when a path is rewritten. nginx matches and rewrites the decoded path, so it would send
 -- "%2F" as "/" and "%3B" as ";". For many backends, that names a different resource (RFC 3986 section 2.2).
 -- For example, rewriting "/api/(.*)" to "/$1" must turn "/api/a%2Fb" into "/a%2Fb", not into "/a/b".
--- The "spelling" of a byte is the text that the client sent for it, such as "%2F" or "/".
+--
+-- To do that, we decode the path ourselves, and remember the "spelling" of each decoded byte: the text that the client sent for it,
+-- such as "%2F" or "/". We then run the route's regex on the decoded path, and assemble each capture group from the spellings.
 local decode_at = require("headgate.http.text").decode_at
 local encode = require("headgate.http.text").encode
 local rewrite = require "headgate.http.rewrite"
@@ -12,8 +14,7 @@ local concat, ipairs, tonumber, tostring, type = table.concat, ipairs, tonumber,
 
 local _M = {}
 
--- Characters whose meaning changes when they are encoded. nginx encodes "#", "%" and "?" again by
--- itself.
+-- Characters whose meaning changes when they are encoded. "#", "%" and "?" are left out, because nginx encodes them again by itself.
 local RESERVED = "[!$&'()*+,/:;=@%[%]]"
 -- Stands for an encoded "/" while a regex runs. nginx refuses paths with this byte.
 local ENCODED_SLASH = "\0"
@@ -29,95 +30,99 @@ for code = 0, 255 do
     IS_RESERVED[code] = find(char(code), RESERVED) ~= nil
 end
 
---- Has the client encoded a reserved character in the path of a target?
-local function encodes_reserved(target)
-    local at = target:find("%", 1, true)
-    if not at then
+--- Report whether the path in $request_uri contains a percent-encoded reserved character. The query is ignored.
+local function encodes_reserved(request_uri)
+    local percent_at = request_uri:find("%", 1, true)
+    if not percent_at then
         return false
     end
-    local path_end = target:find("?", 1, true) or #target
-    while at and at < path_end do
-        local decoded_byte = decode_at(target, at) -- for example, 47 for "%2F"
+    local path_end = request_uri:find("?", 1, true) or #request_uri
+    while percent_at and percent_at < path_end do
+        local decoded_byte = decode_at(request_uri, percent_at) -- for example, 47 for "%2F"
         if IS_RESERVED[decoded_byte] then
             return true
         end
-        at = target:find("%", at + 1, true)
+        percent_at = request_uri:find("%", percent_at + 1, true)
     end
     return false
 end
 
---- Record how the client spelled each byte of the path. For "/a%2Fb", the result is { "/", "a", "%2F", "b", text = "/a\0b" }.
--- @tparam string target $request_uri
--- @tparam string path $uri, the path as nginx has decoded it
--- @treturn table|nil nil if decoding loses nothing, or if nginx has changed more than we do here, for example by resolving ".."
-local function read_spellings(target, path)
-    local raw = match(target, "^/[^?#]*")
-    if not raw then
+--- Decode the path of $request_uri, and record how the client spelled each byte.
+-- For "/a%2Fb", the results are "/a\0b" and { "/", "a", "%2F", "b" }.
+-- @tparam string nginx_path $uri, the path as nginx has decoded it
+-- @treturn string|nil the decoded path; nil if no reserved character is encoded, or if our result differs from nginx_path
+-- @treturn table the spelling of each byte of the decoded path
+local function decode_with_spellings(request_uri, nginx_path)
+    local raw_path = match(request_uri, "^/[^?#]*")
+    if not raw_path then
         return nil
     end
-    -- Decode the path byte by byte. is_lossy becomes true once a reserved character turns out to be encoded.
-    local bytes, spellings = {}, {}
-    local is_lossy = false
-    local i = 1 -- the position in raw
-    local n = 0 -- the number of decoded bytes
-    while i <= #raw do
-        local c = sub(raw, i, i)
-        local spelling = escape(c)
-        if c == "%" then
-            local code = tonumber(sub(raw, i + 1, i + 2), 16)
+    local decoded_chars, spellings = {}, {}
+    local count = 0 -- the length of both lists
+    local has_encoded_reserved = false
+    local position = 1
+    while position <= #raw_path do
+        local character = sub(raw_path, position, position)
+        local spelling = escape(character)
+        if character == "%" then
+            local code = tonumber(sub(raw_path, position + 1, position + 2), 16)
             if not code then
                 return nil
             end
-            c = char(code)
-            spelling = sub(raw, i, i + 2)
-            i = i + 2
-            is_lossy = is_lossy or find(c, RESERVED) ~= nil
-            if c == "/" then
-                c = ENCODED_SLASH
+            character = char(code)
+            spelling = sub(raw_path, position, position + 2)
+            position = position + 2
+            has_encoded_reserved = has_encoded_reserved or find(character, RESERVED) ~= nil
+            if character == "/" then
+                character = ENCODED_SLASH
             end
         end
-        i = i + 1
-        if c ~= "/" or bytes[n] ~= "/" then -- nginx merges slashes
-            n = n + 1
-            bytes[n], spellings[n] = c, spelling
+        position = position + 1
+        local is_repeated_slash = character == "/" and decoded_chars[count] == "/"
+        if not is_repeated_slash then -- like nginx, merge "//" into "/"
+            count = count + 1
+            decoded_chars[count] = character
+            spellings[count] = spelling
         end
     end
-    spellings.text = concat(bytes)
-    -- Use the result only if it equals nginx's path after restoring the encoded slashes ("%z" matches ENCODED_SLASH).
-    local plain = gsub(spellings.text, "%z", "/")
-    if is_lossy and gsub(plain, "//+", "/") == path then
-        return spellings
+    local decoded_path = concat(decoded_chars)
+    -- nginx may have changed more, for example "/a/../b" to "/b". Our spellings would then not describe the path that was routed.
+    -- To compare the two paths, treat the encoded slashes as nginx does: decode them ("%z" matches ENCODED_SLASH), and merge them.
+    local with_plain_slashes = gsub(decoded_path, "%z", "/")
+    if has_encoded_reserved and gsub(with_plain_slashes, "//+", "/") == nginx_path then
+        return decoded_path, spellings
     end
 end
 
 --- Return the regex groups that the rewrite uses, in the client's original encoding.
--- @treturn table|nil nil if the regex matches only when "%2F" is treated as a slash
-local function encoded_groups(parts, pattern, spellings, re_find)
-    if not re_find(spellings.text, pattern, rewrite.REGEX_OPTIONS) then
+-- @tparam table parts the rewrite as literals and group numbers; "/api/$1" is { "/api/", 1 }
+-- @treturn table|nil nil if the regex matches only when "%2F" is treated as a slash, as "/a/b" does for "/a%2Fb"
+local function encoded_groups(parts, pattern, decoded_path, spellings, re_find)
+    if not re_find(decoded_path, pattern, rewrite.REGEX_OPTIONS) then
         return nil
     end
     local groups = {}
     for _, part in ipairs(parts) do
         if type(part) == "number" and not groups[part] then
             -- The last argument makes ngx.re.find return the position of that group, instead of the whole match.
-            local from, to = re_find(spellings.text, pattern, rewrite.REGEX_OPTIONS, nil, part)
-            -- Positions in the decoded text are also indexes into the list of spellings.
+            local from, to = re_find(decoded_path, pattern, rewrite.REGEX_OPTIONS, nil, part)
+            -- Positions in the decoded path are also indexes into the list of spellings.
             groups[part] = from and concat(spellings, "", from, to) or ""
         end
     end
     return groups
 end
 
---- Put a path together from literals and groups; a "?" in a literal ends it.
-local function join(parts, groups)
+--- Build the path of a rewrite from its literals and the encoded groups. The query of a rewrite such as "/$1?v=2" is left out.
+local function build_path(parts, groups)
     local path = {}
     for i, part in ipairs(parts) do
         if type(part) == "number" then
             path[i] = groups[part] or ""
         else
-            local literal = match(part, "^[^?]*")
-            path[i] = escape(literal)
-            if literal ~= part then
+            local before_query = match(part, "^[^?]*")
+            path[i] = escape(before_query)
+            if before_query ~= part then -- the query begins in this literal
                 break
             end
         end
@@ -129,25 +134,27 @@ end
 --- Return the rewritten path in the client's original encoding.
 -- @tparam table parts the rewrite as literals and group numbers, such as { "/api/", 1 }
 -- @tparam table captures the groups that the route's regex has captured, and the regex itself under the key rewrite.PATTERN
--- @param target $request_uri, as a string or a span (a pointer and a length with string methods, which avoids a copy)
+-- @param request_uri $request_uri, as a string or a span (a pointer and a length with string methods, which avoids a copy)
 -- @param path $uri, as a string or a span
 -- @tparam function re_find ngx.re.find
 -- @treturn string|nil nil if the encoding can be left to nginx
-function _M.rewrite_keeping_encoding(parts, captures, target, path, re_find)
-    if not encodes_reserved(target) then
+function _M.rewrite_keeping_encoding(parts, captures, request_uri, path, re_find)
+    if not encodes_reserved(request_uri) then
         return nil
     end
-    local spellings = read_spellings(tostring(target), tostring(path))
-    local groups = spellings
-        and encoded_groups(parts, captures[rewrite.PATTERN], spellings, re_find)
-    return groups and join(parts, groups)
+    local decoded_path, spellings = decode_with_spellings(tostring(request_uri), tostring(path))
+    if not decoded_path then
+        return nil
+    end
+    local groups = encoded_groups(parts, captures[rewrite.PATTERN], decoded_path, spellings, re_find)
+    return groups and build_path(parts, groups)
 end
 
 --- Like rewrite_keeping_encoding(), but always returns an encoded path. This is for a Location header, which nginx does not encode.
-function _M.rewrite_for_redirect(parts, captures, target, path, re_find)
-    local kept = _M.rewrite_keeping_encoding(parts, captures, target, path, re_find)
-    if kept then
-        return kept
+function _M.rewrite_for_redirect(parts, captures, request_uri, path, re_find)
+    local encoded_path = _M.rewrite_keeping_encoding(parts, captures, request_uri, path, re_find)
+    if encoded_path then
+        return encoded_path
     end
     local groups = {}
     for _, part in ipairs(parts) do
@@ -155,7 +162,7 @@ function _M.rewrite_for_redirect(parts, captures, target, path, re_find)
             groups[part] = escape(tostring(captures[part] or ""))
         end
     end
-    return join(parts, groups)
+    return build_path(parts, groups)
 end
 
 return _M

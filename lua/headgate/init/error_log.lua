@@ -2,8 +2,11 @@
 -- about a request, and has no setting to turn that off. So nginx logs to a queue (an in-memory file) instead,
 -- and a timer copies the messages to the real log without their query strings.
 --
--- After copying, the timer punches a hole into the file (see fallocate(2)). That frees the memory, and the next reader
--- starts after the hole, even after a crash.
+-- nginx only appends to the queue, so the copied messages must be removed from its start. The timer does that by punching a hole
+-- (see fallocate(2)), which frees the memory without changing the file's size. The hole also records the read position: the next
+-- reader seeks to the first data after it, even if the previous reader has crashed.
+--
+-- Access logs use the same kind of queue, so that a slow reader cannot block nginx. Their lines are copied unchanged.
 local bit = require "bit"
 local ffi = require "ffi"
 
@@ -25,8 +28,8 @@ int fallocate(int fd, int mode, int64_t offset, int64_t length);
 int ftruncate(int fd, int64_t length);
 ]])
 
---- The interval between two polls.
-_M.SECONDS = 0.5
+--- How often the owner of a queue should call drain().
+_M.DRAIN_INTERVAL_SECONDS = 0.5
 
 -- Constants from the Linux headers fcntl.h, unistd.h, sys/file.h and linux/falloc.h.
 local READ_WRITE, CLOSE_ON_EXEC = 2, 0x80000
@@ -34,16 +37,17 @@ local SEEK_END, SEEK_DATA = 2, 3
 local LOCK_EXCLUSIVE_NONBLOCKING = bit.bor(2, 4) -- LOCK_EX | LOCK_NB
 local PUNCH_KEEPING_SIZE = bit.bor(1, 2) -- FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
 local CHUNK_BYTES = 64 * 1024
-local CHUNKS_PER_POLL = 160
+local MAX_CHUNKS_PER_DRAIN = 160
 
-local HOST_FIELD = '", host: "'
--- The labels in nginx's messages about requests, in their order (ngx_http_log_error_handler).
+local HOST_LABEL = '", host: "'
+-- The labels in nginx's messages about requests, in their order (ngx_http_log_error_handler). A typical message ends with:
+--   , request: "GET /a?x HTTP/1.1", upstream: "http://10.0.0.1/a?x", host: "shop.test"
 -- Each label but the first begins with the closing quote of the previous value.
-local FIELDS = {
-    ', request: "', '", subrequest: "', '", upstream: "', HOST_FIELD, '", referrer: "',
+local LABELS = {
+    ', request: "', '", subrequest: "', '", upstream: "', HOST_LABEL, '", referrer: "',
 }
 -- nginx logs this for each upload that does not fit into memory. Nobody can act on it.
-local NOISE = " is buffered to a temporary file "
+local BUFFERED_UPLOAD_WARNING = " is buffered to a temporary file "
 
 --- Remove the query and the fragment from a URL or a request line.
 local function without_query(text)
@@ -56,8 +60,9 @@ local function without_query(text)
 end
 
 local function clean_value(label, value)
-    if label == HOST_FIELD then
-        -- A valid hostname contains no quote, so any text after a quote was forged by the client.
+    if label == HOST_LABEL then
+        -- A client can put the text of this label into its query. The rest of that query then looks like the host's value.
+        -- A real hostname contains neither a quote nor "?", so cut the value at the first of them.
         return match(value, '^[^"?]*')
     end
     return without_query(value)
@@ -67,22 +72,22 @@ end
 -- @tparam string line
 -- @treturn string|nil nil if the message is dropped
 function _M.clean(line)
-    if find(line, NOISE, 1, true) then
+    if find(line, BUFFERED_UPLOAD_WARNING, 1, true) then
         return nil
     end
-    local label = FIELDS[1]
+    local label = LABELS[1]
     local _, label_end = find(line, label, 1, true)
     if not label_end then
         return line
     end
     local parts = { sub(line, 1, label_end) }
     -- Each iteration looks for the next label, and cleans the value before it.
-    for i = 2, #FIELDS do
-        local next_start, next_end = find(line, FIELDS[i], label_end + 1, true)
+    for i = 2, #LABELS do
+        local next_start, next_end = find(line, LABELS[i], label_end + 1, true)
         if next_start then
             local value = sub(line, label_end + 1, next_start - 1)
-            parts[#parts + 1] = clean_value(label, value) .. FIELDS[i]
-            label = FIELDS[i]
+            parts[#parts + 1] = clean_value(label, value) .. LABELS[i]
+            label = LABELS[i]
             label_end = next_end
         end
     end
@@ -105,47 +110,48 @@ function _M.new(deps)
     return setmetatable({
         path = deps.path, write = deps.write, yield = deps.yield, buffer = new_array("char[?]", CHUNK_BYTES),
         verbatim = deps.verbatim,
-        drained_size = -1, -- the file's size when the queue was last emptied, or -1; an equal size means no new messages
+        size_when_drained = -1, -- as long as the file has this size, there are no new messages; -1 if unknown
     }, mt)
 end
 
---- Copy the complete lines of a chunk. A line that fills the whole chunk is copied too. Leading NUL bytes, left by a hole, are skipped.
+--- Copy the complete lines of a chunk to the real log.
 -- @treturn number the number of bytes consumed
-local function copy_lines(self, text, backlog)
+local function copy_lines(self, chunk, backlog_bytes)
     -- The empty capture () yields the position of the last line feed.
-    local consumed = match(text, "^.*()\n")
+    local consumed = match(chunk, "^.*()\n")
     if not consumed then
-        if #text < CHUNK_BYTES then
-            return 0
+        if #chunk < CHUNK_BYTES then
+            return 0 -- wait for the rest of the line
         end
-        consumed = CHUNK_BYTES
+        consumed = CHUNK_BYTES -- the line is longer than a chunk, so copy it in parts
     end
-    local complete_lines = gsub(sub(text, 1, consumed), "^%z+", "") -- %z matches a NUL byte
+    -- A hole consists of whole pages. In a page that was only partly copied, the copied bytes now read as NUL ("%z"), so skip them.
+    local complete_lines = gsub(sub(chunk, 1, consumed), "^%z+", "")
     local lines, n = {}, 0
     for line in string.gmatch(complete_lines, "[^\n]+") do
-        local clean = self.verbatim and line or _M.clean(line)
-        if clean then
+        local output = self.verbatim and line or _M.clean(line)
+        if output then
             n = n + 1
-            lines[n] = clean .. "\n"
+            lines[n] = output .. "\n"
         end
     end
     if n > 0 then
-        self.write(concat(lines), backlog)
+        self.write(concat(lines), backlog_bytes)
     end
     return consumed
 end
 
---- Copy up to CHUNKS_PER_POLL chunks. Return true if no complete line is left in the queue.
+--- Copy up to MAX_CHUNKS_PER_DRAIN chunks. Return true if no complete line is left in the queue.
 local function copy_chunks(self, fd)
-    for _ = 1, CHUNKS_PER_POLL do
+    for _ = 1, MAX_CHUNKS_PER_DRAIN do
         local offset = C.lseek(fd, 0, SEEK_DATA) -- skips the hole, and fails if no data follows
         if offset < 0 then
             return true
         end
-        local n = tonumber(C.pread(fd, self.buffer, CHUNK_BYTES, offset))
-        local text = n > 0 and ffi.string(self.buffer, n) or ""
-        local backlog = tonumber(C.lseek(fd, 0, SEEK_END) - offset)
-        local consumed = copy_lines(self, text, backlog)
+        local bytes_read = tonumber(C.pread(fd, self.buffer, CHUNK_BYTES, offset))
+        local chunk = bytes_read > 0 and ffi.string(self.buffer, bytes_read) or ""
+        local backlog_bytes = tonumber(C.lseek(fd, 0, SEEK_END) - offset)
+        local consumed = copy_lines(self, chunk, backlog_bytes)
         if consumed == 0 then
             return true
         end
@@ -164,12 +170,12 @@ function _M:drain()
         return
     end
     local size = tonumber(C.lseek(fd, 0, SEEK_END))
-    if size ~= self.drained_size then
+    if size ~= self.size_when_drained then
         -- During a reload, another worker may hold the lock.
         local has_lock = C.flock(fd, LOCK_EXCLUSIVE_NONBLOCKING) == 0
         if has_lock then
             local is_empty = copy_chunks(self, fd)
-            self.drained_size = is_empty and size or -1
+            self.size_when_drained = is_empty and size or -1
         end
     end
     C.close(fd) -- also releases the lock

@@ -3,7 +3,7 @@
 -- in-memory queues instead (error_log.lua). Timers forward the lines to the real log. If its reader is too slow,
 -- lines are dropped and counted.
 --
--- A queue is a file in memory. queue:drain() passes its new lines to the queue's `write` function, and is called every queues.SECONDS.
+-- A queue is a file in memory. queue:drain() passes the file's new lines to the queue's `write` function.
 local descriptors = require "headgate.ffi.descriptors"
 local queues = require "headgate.init.error_log"
 
@@ -14,7 +14,7 @@ local STDERR = 2
 local ATOMIC_BYTES = 4096
 -- A reader that accepts no data for about one second is considered stalled.
 local RETRY_SECONDS = 0.01
-local RETRIES = 100
+local MAX_RETRIES = 100
 -- If a queue holds more than this, lines are dropped without waiting for the reader. That limits the queue's memory.
 local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 
@@ -22,26 +22,29 @@ local MAX_BACKLOG_BYTES = 4 * 1024 * 1024
 -- @tparam table deps
 --   write: function(text), a non-blocking write; returns the number of bytes written, or nil after an error
 --   sleep: function(seconds)
---   dropped: function(lines), counts lost lines
--- @treturn function function(text, backlog), which takes complete lines and the number of bytes that are still queued
+--   count_dropped: function(lines), counts lost lines
+-- @treturn function function(text, backlog_bytes), which takes complete lines and the number of bytes that are still queued
 function _M.writer(deps)
     -- The count persists across calls. Once the reader has stalled, lines are dropped at once until a write succeeds again.
     local retries = 0
-    return function(text, backlog)
+    return function(text, backlog_bytes)
         local from = 1
         while from <= #text do
             local piece = text:sub(from, from + ATOMIC_BYTES - 1)
-            -- End the piece at its last complete line, if it has one.
-            local written = deps.write(piece:match("^.*\n") or piece)
+            local whole_lines = piece:match("^.*\n") -- nil if a single line is longer than the piece
+            local written = deps.write(whole_lines or piece)
             if written and written > 0 then
                 from = from + written
                 retries = 0
-            elseif written and retries < RETRIES and backlog <= MAX_BACKLOG_BYTES then -- the pipe is full, so wait
+            else
+                local is_worth_waiting = retries < MAX_RETRIES and backlog_bytes <= MAX_BACKLOG_BYTES
+                if not written or not is_worth_waiting then
+                    local _, remaining_lines = text:sub(from):gsub("\n", "") -- gsub also returns the number of matches
+                    return deps.count_dropped(remaining_lines)
+                end
+                -- The pipe is full. Give the reader some time.
                 retries = retries + 1
                 deps.sleep(RETRY_SECONDS)
-            else
-                local _, lines = text:sub(from):gsub("\n", "") -- counts the remaining lines
-                return deps.dropped(lines)
             end
         end
     end
@@ -51,50 +54,54 @@ end
 local function writer_for(deps, fd, log_name)
     return _M.writer({
         write = function(text) return descriptors.write(fd, text) end, sleep = deps.ngx.sleep,
-        dropped = function(lines) deps.dropped(log_name, lines) end,
+        count_dropped = function(lines) deps.count_dropped(log_name, lines) end,
     })
 end
 
---- Put a queue in front of every log file that is a pipe.
--- @tparam table handled_fds the set of file descriptors to skip, because this module has opened them or is about to divert them
-local function queue_pipes(deps, handled_fds)
+--- Put a queue in front of every log file that is a pipe. Suppose that nginx writes its access log to descriptor 5, a pipe:
+--   1. descriptors.divert(5) duplicates the pipe, say as descriptor 20, and makes descriptor 5 refer to a new queue file.
+--   2. nginx keeps writing to descriptor 5, which now never blocks. A timer copies the lines from the queue to descriptor 20.
+--   3. The timer ends when the worker exits, or when nginx reopens its logs and thereby closes descriptor 5.
+-- @tparam table skipped_fds the set of pipes that must not get another queue: our own duplicates, and pipes whose timer is scheduled
+local function divert_log_pipes(deps, skipped_fds)
     local ngx = deps.ngx
 
-    -- Redirect fd to an in-memory file, and keep copying that file to the original pipe. Runs in a timer.
-    local function forward(_, fd)
-        -- divert() returns new descriptors for the original pipe and for the in-memory file.
-        local pipe, file = descriptors.divert(fd)
-        handled_fds[fd] = nil -- If nginx reopens its logs, this number may be a new pipe, which must then be handled again.
-        if not pipe then
+    -- The timer for one log. Its first argument is nginx's `premature` flag.
+    local function forward_log(_, log_fd)
+        local pipe_fd, queue_fd = descriptors.divert(log_fd)
+        skipped_fds[log_fd] = nil -- nginx may later reuse this number for a reopened log
+        if not pipe_fd then
             return
         end
-        handled_fds[pipe] = true
+        skipped_fds[pipe_fd] = true
         local queue = queues.new({
-            path = "/proc/self/fd/" .. file,
-            verbatim = true, -- Copy the lines unchanged. Only the lines of the error log are cleaned up.
+            path = "/proc/self/fd/" .. queue_fd,
+            verbatim = true, -- query strings are removed only from the error log
             yield = deps.yield,
-            write = writer_for(deps, pipe, "access"),
+            write = writer_for(deps, pipe_fd, "access"),
         })
+        -- The loop must end at shutdown, or it would keep the worker alive.
         repeat
-            ngx.sleep(queues.SECONDS)
+            ngx.sleep(queues.DRAIN_INTERVAL_SECONDS)
             queue:drain()
-        until ngx.worker.exiting() or not descriptors.is_diverted(fd)
-        -- The loop must end at shutdown, or it would keep the worker alive. From here on, nginx writes directly to the pipe again.
-        descriptors.restore(fd, pipe)
+        until ngx.worker.exiting() or not descriptors.is_diverted(log_fd)
+
+        -- Let an exiting worker write its last lines directly to the pipe.
+        descriptors.restore(log_fd, pipe_fd)
         if not ngx.worker.exiting() then
-            queue_pipes(deps, handled_fds) -- nginx has reopened its logs
+            divert_log_pipes(deps, skipped_fds) -- nginx has reopened its logs, so the new descriptors need queues
         end
-        queue:drain()
-        handled_fds[pipe] = nil
-        descriptors.close(pipe)
-        descriptors.close(file)
+        queue:drain() -- copy the lines that have arrived in the meantime
+        skipped_fds[pipe_fd] = nil
+        descriptors.close(pipe_fd)
+        descriptors.close(queue_fd)
     end
 
-    for _, fd in ipairs(descriptors.log_pipes()) do
-        if not handled_fds[fd] then
-            handled_fds[fd] = true
-            descriptors.set_nonblocking(fd)
-            deps.later(0, forward, fd)
+    for _, log_fd in ipairs(descriptors.log_pipes()) do
+        if not skipped_fds[log_fd] then
+            skipped_fds[log_fd] = true
+            descriptors.set_nonblocking(log_fd)
+            deps.later(0, forward_log, log_fd)
         end
     end
 end
@@ -104,18 +111,18 @@ end
 --   ngx: the nginx API
 --   yield: lets other requests run
 --   error_queue: the path of the error log's queue, or nil
---   dropped: function(log, lines), counts the lost lines of the log "error" or "access"
+--   count_dropped: function(log, lines), counts the lost lines of the log "error" or "access"
 --   later: function(delay, callback, ...), starts a timer (shared/timers.lua)
 function _M.start(deps)
     -- The master and the other workers share the non-blocking flag of stderr, so their messages cannot block either.
     descriptors.set_nonblocking(STDERR)
-    queue_pipes(deps, {})
+    divert_log_pipes(deps, {})
     -- All workers share the error log's queue, so only worker 0 drains it. After a reload, the new worker 0 continues at the same position.
     if deps.error_queue and deps.ngx.worker.id() == 0 then
         local queue = queues.new({
             path = deps.error_queue, write = writer_for(deps, STDERR, "error"), yield = deps.yield,
         })
-        deps.ngx.timer.every(queues.SECONDS, function() queue:drain() end)
+        deps.ngx.timer.every(queues.DRAIN_INTERVAL_SECONDS, function() queue:drain() end)
     end
 end
 

@@ -41,7 +41,7 @@ end
 --   get: reads an nginx variable
 --   meta: the shared dict with the tokens
 --   decode: the JSON decoder
---   withheld: function(name), true if the hostname belongs to a different Ingress class than the address the client connected to
+--   is_in_other_class: function(name), true if the hostname belongs to a different Ingress class than the address the client connected to
 -- @treturn function
 function _M.around(route, deps)
     local ngx, get = deps.ngx, deps.get
@@ -55,7 +55,7 @@ function _M.around(route, deps)
         local name = get("host") or ""
         -- The substring starts at the last slash of the prefix, so the key is "<hostname>/<token>".
         local key_authorization = tokens[name .. tostring(path:sub(#PREFIX))]
-        if not key_authorization or deps.withheld(name) then
+        if not key_authorization or deps.is_in_other_class(name) then
             return nil
         end
         return key_authorization

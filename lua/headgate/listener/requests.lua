@@ -50,7 +50,7 @@ end
 --   get, get_integer: read an nginx variable as a string and as an integer
 --   connection: low-level access to the client's TLS connection
 --   destination: returns the raw local address of the connection
---   unverified: true to skip client certificate checks, for a router that only describes requests
+--   skip_client_certificates: true to skip client certificate checks, for a router that only describes requests
 -- @treturn table a router whose method host() is find_host below
 function _M.router(deps)
     local listeners, router, get, connection = deps.listeners, deps.router, deps.get, deps.connection
@@ -61,7 +61,7 @@ function _M.router(deps)
     -- long-lived connection. The certificate is then verified again, with the new CAs.
     local function client_certificate_ok(listener)
         local is_required = listener and listener.authorities and not listener.optional
-        if not is_required or deps.unverified then
+        if not is_required or deps.skip_client_certificates then
             return true
         end
         if get("ssl_client_verify") ~= "SUCCESS" then

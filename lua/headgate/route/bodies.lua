@@ -63,20 +63,20 @@ function _M.free(folder)
 end
 
 --- @tparam table deps
---   space              the total bytes for all bodies
+--   total_bytes        the total bytes for all bodies
 --   default_max_bytes  the default limit for one body; 0 means unlimited
 --   counters           counters that are shared between workers; see shared/counters.lua
---   free               returns the bytes that may still be written to the disk
+--   free_disk_bytes    returns the bytes that may still be written to the disk
 --   place              returns a key that identifies the current request
 --   can_release        true if release() will be called for every request; otherwise nothing is reserved
---   watch              reports the growth of a body of unknown length; see growing_bodies.lua
+--   watch_growth       reports the growth of a body of unknown length; see growing_bodies.lua
 --   meta               a shared dict for status information
 --   file_limit         returns the worker's limit of open files
 function _M.new(deps)
     return setmetatable({
-        space_kib = deps.space / KIB,
-        default_max_bytes = deps.default_max_bytes, counters = deps.counters, free_disk_bytes = deps.free, request_key = deps.place,
-        can_release = deps.can_release, watch = deps.watch, meta = deps.meta,
+        space_kib = deps.total_bytes / KIB,
+        default_max_bytes = deps.default_max_bytes, counters = deps.counters, free_disk_bytes = deps.free_disk_bytes, request_key = deps.place,
+        can_release = deps.can_release, watch = deps.watch_growth, meta = deps.meta,
         reservation_count = 0, -- of uploads, responses and files together
         -- The reservations of uploads, by request key: the size, the three counters that include it, and whether the body has outgrown
         -- the available space. Parallel tables avoid allocating a table for each request.

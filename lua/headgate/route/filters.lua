@@ -115,14 +115,14 @@ end
 
 --- Create the filter runner of a worker.
 -- @tparam table deps
---   kinds        all filters, as returned by load()
---   place        returns a key that identifies the current request
---   state        the pushed configuration; its stamp() identifies the current version
---   report       reports routes whose filters cannot be built
---   exit         ngx.exit
---   metatable    gives request objects their methods; see pdk/request.lua
---   unknown      an optional header filter for requests that have no filters
---   odd_headers  true if nginx accepts header names such as X_User
+--   kinds                   all filters, as returned by load()
+--   place                   returns a key that identifies the current request
+--   state                   the pushed configuration; its stamp() identifies the current version
+--   report                  reports routes whose filters cannot be built
+--   exit                    ngx.exit
+--   metatable               gives request objects their methods; see pdk/request.lua
+--   fallback_header_filter  an optional header filter for requests that have no filters
+--   odd_headers             true if nginx accepts header names such as X_User
 -- @treturn table The router calls begin(r), enter(r) and run_early(r). nginx's phases call run(), error(status), header(),
 --   body() and log().
 function _M.new(deps)
@@ -307,7 +307,7 @@ function _M.new(deps)
     function self.header()
         local r = requests[request_key()]
         if not r then
-            return deps.unknown and deps.unknown()
+            return deps.fallback_header_filter and deps.fallback_header_filter()
         elseif r.forwarded and r.route.plan.received then
             -- The "received" hooks see a backend's response before any "header" hook changes it.
             r.route.plan.received(r)

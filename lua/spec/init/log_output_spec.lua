@@ -21,7 +21,7 @@ describe("the writer of a log", function()
                 return #text
             end,
             sleep = function() sleeps = sleeps + 1 end,
-            dropped = function(lines) dropped = dropped + lines end,
+            count_dropped = function(lines) dropped = dropped + lines end,
         })
     end)
 

@@ -27,10 +27,10 @@ describe("the disk space for bodies", function()
         }))
         assert.is_true(shared:claim(1, function() return true end)) -- register worker 1; all workers are alive
         space = bodies.new({
-            space = 100 * MIB,
+            total_bytes = 100 * MIB,
             default_max_bytes = 0, -- no default size limit for a body
             counters = shared,
-            free = function() return free_disk_bytes end,
+            free_disk_bytes = function() return free_disk_bytes end,
             place = function() return request_id end, -- identifies the current request
             can_release = true, -- release() is called for every request
             meta = peers_fixture.dict(clock),

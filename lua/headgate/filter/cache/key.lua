@@ -262,7 +262,7 @@ function _M.new(pdk, crc32)
             local belongs_in_key = is_key_header or class ~= ORDINARY
             if class >= UNCACHEABLE then -- UNCACHEABLE or CLUSTER_SELECTOR
                 -- Requests that test a specific cluster must not share responses with normal requests.
-                if class == UNCACHEABLE or is_key_header or pdk.builtin.tests_cluster() then
+                if class == UNCACHEABLE or is_key_header or pdk.builtin.selects_test_cluster() then
                     return false
                 end
             elseif class == RANGE then

@@ -1,12 +1,7 @@
---- Creates the objects that send a request to a backend: upstreams and the runtime state of their
--- endpoints, sticky sessions, retries and the response cache.
+--- Creates the objects that send a request to a backend: upstreams, sticky sessions, retries and the response cache.
+-- As in nginx, an upstream is a group of peers, and a peer is one backend address, usually a pod of a Service.
 --
--- This file only wires modules together. Each constructor takes a table of dependencies, in which these keys recur:
---   get    reads an nginx variable of the current request
---   now    the monotonic clock
---   dict   the shared dict in which the module keeps its state
---   later  runs a function from a timer
---   peers  the registry of backend endpoints
+-- This file only wires modules together. It runs once when nginx loads, and passes each constructor a table of its dependencies.
 local cjson = require "cjson.safe"
 local ffi = require "ffi"
 local ngx_balancer = require "ngx.balancer"
@@ -15,10 +10,10 @@ local ssl = require "ngx.ssl"
 local base = require "resty.core.base"
 require "resty.core.hash" -- for crc32()
 
-local backend_context = require "headgate.upstream.policy.tls"
+local tls_settings = require "headgate.upstream.policy.tls"
 local balancer = require "headgate.upstream.balancer"
 local bodies = require "headgate.route.bodies"
-local cached = require "headgate.upstream.cached"
+local cache = require "headgate.upstream.cache"
 local cluster_activity = require "headgate.upstream.clusters.activity"
 local config = require "headgate.init.config"
 local connection = require "headgate.ffi.connection"
@@ -44,46 +39,54 @@ local counters = core.counters -- counters in shared memory
 local state = core.state -- the configuration that the daemon has pushed
 local variables = core.variables
 local get_variable = core.get
-local handover = core.handover -- carries the routing result to later phases; place() returns a key for the current request
-local group = core.group -- replicates state to the other edge hosts, or nil
+local handover = core.handover -- carries the routing result to later phases
+local current_request_key = handover.place
+local start_timer = core.timers.later
+local group_sender = core.group -- replicates state to the other edge hosts, or nil
+
+local function log_notice(...)
+    ngx.log(ngx.NOTICE, ...)
+end
 
 --- Count a connection to the upstream `id` that found no free source port, for the metrics and for `headgate status`.
 local function report_port_error(id)
     local increment = filter_counters.new(ngx.shared.headgate_metrics, "source_port_errors_total", id)
     increment()
-    tally(core.meta, "source port errors") -- adds 1; core.meta is a shared dict that never evicts entries
+    -- core.meta is a shared dict that never evicts entries. tally adds 1 to a counter in it.
+    tally(core.meta, "source port errors")
     core.meta:safe_set("source port error at", ngx.time())
     core.meta:safe_set("source port error upstream", id)
 end
 
--- The registry holds the runtime state of all endpoints ("peers"). The hang detector ejects endpoints that accept connections
+-- The registry holds the load and the health of all peers. The hang detector ejects peers that accept connections
 -- but no longer respond. The two need each other, so the detector is declared first.
 local detector
 local peer_registry = peers.new({
     dict = ngx.shared.headgate_peers, counters = counters, now = monotonic_now, random = math.random,
-    semaphore = semaphore, log = function(...) ngx.log(ngx.NOTICE, ...) end,
+    semaphore = semaphore, log = log_notice,
     workers = ngx.worker.count, get = get_variable, client_closed = connection.closed,
-    defer = core.cleanups.defer,
+    defer = core.cleanups.defer, -- registers a cleanup for the end of the request
+    -- After a failed connect, this function tells whether the cause is that this host has run out of source ports.
     lacks_ports = source_ports.new({ now = monotonic_now, report = report_port_error }),
-    -- A client has left before the endpoint responded, so the endpoint may hang. `runtime` is the state of its upstream.
-    on_abandoned = function(runtime, peer, read_variable) detector:suspect(runtime, peer, read_variable) end,
+    -- A client has disconnected before the peer responded, which suggests that the peer hangs.
+    on_abandoned = function(upstream_state, peer, read_variable) detector:suspect(upstream_state, peer, read_variable) end,
 })
 detector = hang_detector.new({
-    peers = peer_registry, ngx = ngx, semaphore = semaphore, later = core.timers.later,
+    peers = peer_registry, ngx = ngx, semaphore = semaphore, later = start_timer,
     send = function(address, target) return probe.send(ngx.socket.tcp, address, target) end,
 })
--- Scans the requests in flight once a second.
-local requests = open_requests.new({
+-- No Lua code runs for a request while it waits for its peer. This scanner therefore inspects the requests in flight once a second.
+local request_scanner = open_requests.new({
     handover = handover, peers = peer_registry, hang_detector = detector,
-    limited = config.limited, -- whether nginx.conf has locations for upstreams with concurrency limits
+    limited = config.limited, -- whether any upstream has a concurrency limit
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
--- Closes idle keepalive connections that several workers hold to the same endpoint.
+-- If several workers hold idle keepalive connections to the same peer, they agree on one to keep, and close the others.
 local close_surplus_connections = idle_connections.new({
     dict = ngx.shared.headgate_peers, worker = ngx.worker, connections = proxied_requests,
     sleep = function(seconds) ngx.sleep(seconds) end,
 })
--- Records how much each Kubernetes cluster is used.
+-- An upstream can have peers in several Kubernetes clusters. This object records how much each cluster is used.
 local activity = cluster_activity.new({
     dict = ngx.shared.headgate_peers, now = monotonic_now, worker = ngx.worker,
     idle_sockets = proxied_requests.list_idle_addresses,
@@ -93,14 +96,15 @@ local activity = cluster_activity.new({
     end,
 })
 
---- Start the timer for long requests and idle connections. Call it when a worker starts.
+--- Start the timer that runs the objects above once a second. Call this when a worker starts.
 local function start()
-    local ok, err = ngx.timer.every(1, function(exiting)
+    local ok, err = ngx.timer.every(1, function(is_worker_exiting)
         activity:tick()
-        if exiting then
-            return requests.drain() -- the timer will not fire again, so keep scanning until the last stream ends
+        if is_worker_exiting then
+            -- The timer will not fire again, but long requests such as WebSockets may stay open. drain() scans until they have ended.
+            return request_scanner.drain()
         end
-        requests.tick()
+        request_scanner.tick()
         detector:tick()
         close_surplus_connections()
     end)
@@ -111,43 +115,46 @@ end
 
 --- Like ngx.crc32_long, but also accepts a span (a pointer and a length, see span.lua).
 local function crc32(text)
-    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data_of(text), #text) -- the local avoids a tail call, which is not compiled
+    -- The local variable avoids a tail call, which LuaJIT cannot compile.
+    local sum = ffi.C.ngx_http_lua_ffi_crc32_long(span.data_of(text), #text)
     return sum
 end
 
 -- state:kind(kind, build) returns a per-worker cache of the daemon's objects of that kind, each converted by build.
 local upstreams = state:kind("upstream", balancer.builder({
     crc32 = crc32, get = get_variable, random = math.random, now = monotonic_now, peers = peer_registry, ngx = ngx,
-    dict = ngx.shared.headgate_clients, group = group, activity = activity,
+    dict = ngx.shared.headgate_clients, group = group_sender, activity = activity,
 }))
 
 -- Session persistence for Gateway API routes.
 local sessions = route_sessions.new({ ngx = ngx, get = get_variable, state = state, upstreams = upstreams })
-local backend_tls = state:kind("setting", backend_context.builder(ssl, config.ca_paths))
--- Applies a route's timeouts, retries and TLS settings to each attempt ("try") to reach a backend.
-local retries = tries.new({
-    ngx = ngx, get = get_variable, get_request = base.get_request, place = handover.place, state = state,
+-- The TLS settings for connections to backends, such as CA certificates. The daemon pushes them as objects of the kind "setting".
+local backend_tls = state:kind("setting", tls_settings.builder(ssl, config.ca_paths))
+-- Applies a route's backend policy (timeouts, retries and TLS) to each try to reach a peer.
+local policy_tries = tries.new({
+    ngx = ngx, get = get_variable, get_request = base.get_request, place = current_request_key, state = state,
     tls = backend_tls, sessions = sessions, now = monotonic_now, random = math.random,
     closed = connection.closed,
 })
 
-local response_cache = config.cache_folder and cached.new({
+local response_cache = config.cache_folder and cache.new({
     ngx = ngx, get = get_variable, set = variables.set, handover = handover, peers = peer_registry,
-    tries = retries, space = config.cache_space, later = core.timers.later,
+    tries = policy_tries, space = config.cache_space, later = start_timer,
     free = function() return bodies.free(config.cache_folder) end, -- the free disk space in bytes
 })
 
--- Detects whether this nginx build grants an extra try when a backend drops a keepalive connection.
-local spare_retry = spare_try.new({
+-- A backend may close a keepalive connection just as a request is sent. Most nginx builds then grant a spare try, but some do not,
+-- and the balancer must ask for it. This object finds out by sending a test request to an internal server at config.retry_socket.
+local spare_try_detector = spare_try.new({
     path = config.retry_socket, api = ngx_balancer, tcp = ngx.socket.tcp, now = monotonic_now,
-    exiting = ngx.worker.exiting, log = function(...) ngx.log(ngx.NOTICE, ...) end,
+    exiting = ngx.worker.exiting, log = log_notice,
 })
 
 return {
     start = start,
     cluster_activity = activity,
     hang_detector = detector,
-    -- Runs before a configuration update replaces an object, so that slow start can notice new endpoints.
+    -- Runs before a configuration update replaces an object, so that slow start can notice new peers.
     on_replace = slow_start.push_observer({
         state = core.dict, dict = ngx.shared.headgate_peers, decode = cjson.decode, now = monotonic_now,
     }),
@@ -155,7 +162,7 @@ return {
     upstreams = upstreams,
     sessions = sessions,
     backend_tls = backend_tls,
-    tries = retries,
+    tries = policy_tries,
     cache = response_cache,
-    spare_try = spare_retry,
+    spare_try = spare_try_detector,
 }

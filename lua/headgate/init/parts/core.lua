@@ -6,7 +6,7 @@ local base = require "resty.core.base"
 require "resty.core.request" -- declares the C functions that header_list.lua and query.lua call
 
 local cleanups = require "headgate.shared.cleanups"
-local clients = require "headgate.http.address_list"
+local address_list = require "headgate.http.address_list"
 local config = require "headgate.init.config"
 local group_quotas = require "headgate.group.quotas"
 local group_sender = require "headgate.group.sender"
@@ -24,8 +24,8 @@ local variable = require "headgate.ffi.variable"
 
 local ngx = ngx
 
-local dict = ngx.shared.headgate_state -- the pushed configuration
-local meta = ngx.shared.headgate_meta -- its metadata, such as the revision, and the workers' reports
+local config_dict = ngx.shared.headgate_state -- the pushed configuration
+local meta_dict = ngx.shared.headgate_meta -- its revision, the workers' reports, and other entries that must never be evicted
 
 -- pcall ignores the error in case another module has declared this symbol already.
 pcall(ffi.cdef, "extern volatile uintptr_t ngx_current_msec;")
@@ -43,29 +43,32 @@ end
 local worker_timers = timers.new({ at = ngx.timer.at, now = monotonic_now })
 -- The status that this worker publishes for the daemon, including objects that it could not load.
 local worker_report = report.new({
-    meta = meta, now = monotonic_now, encode = cjson.encode,
+    meta = meta_dict, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- The counters that all workers share. Their position in shared memory is recorded in `lossless_dict`, which must never lose entries.
+-- The counters that all workers share, for example of requests in flight. Their memory is allocated in `dict`. Its location is
+-- recorded in `lossless_dict`, so that the workers find the same counters after a reload.
 local counters = assert(shared_counters.open({
-    dict = ngx.shared.headgate_peers, lossless_dict = meta, now = monotonic_now, random = math.random,
+    dict = ngx.shared.headgate_peers, lossless_dict = meta_dict, now = monotonic_now, random = math.random,
 }))
+-- This worker's view of the configuration. It decodes the objects in config_dict when they are needed.
 local pushed_state = state.new({
-    dict = dict, meta = meta, counters = counters, decode = cjson.decode, report = worker_report,
+    dict = config_dict, meta = meta_dict, counters = counters, decode = cjson.decode, report = worker_report,
     yield = yield,
 })
--- kind() returns a per-worker cache of the pushed objects of one kind, each converted by the given function.
+-- kind() returns a per-worker cache of the pushed objects of one kind, each converted by the given function. A "setting" is any object
+-- that routes refer to by name. The first cache returns such objects unchanged, and the second compiles them into IP allow-lists.
 local settings = pushed_state:kind("setting", function(decoded) return decoded end)
-local client_lists = pushed_state:kind("setting", clients.build) -- IP allow-lists
+local client_lists = pushed_state:kind("setting", address_list.build)
 
 local function has_host(name)
-    return dict:get("host/" .. name) ~= nil
+    return config_dict:get("host/" .. name) ~= nil
 end
 
---- Report whether this worker is exiting, or has been replaced by a reload. Each load of nginx.conf gets a higher number, and
--- config.load is the number of the load that has started this worker.
-local function retired()
-    return ngx.worker.exiting() or load_number.is_superseded(meta, config.load)
+--- Report whether this worker is exiting, or has been replaced by a reload. Each load of nginx.conf gets the next number. A worker
+-- with config.load = 3 is superseded as soon as meta_dict shows load 4, which may be before nginx tells it to exit.
+local function is_worker_retired()
+    return ngx.worker.exiting() or load_number.is_superseded(meta_dict, config.load)
 end
 
 -- Fast access to nginx variables, in place of ngx.var.
@@ -78,7 +81,7 @@ local get_variable = variables.get
 local request_handover = handover.new({ get_request = base.get_request })
 local headers = header_list.new({ get_request = base.get_request, nginx = ffi.C })
 
---- Return ngx.status through a direct FFI call. The local variable avoids a tail call, for the sake of the JIT compiler (variable.lua).
+--- Return ngx.status through a direct FFI call. The local variable avoids a tail call, which LuaJIT cannot compile.
 local function response_status()
     local status = ffi.C.ngx_http_lua_ffi_get_resp_status(base.get_request())
     return status
@@ -86,15 +89,16 @@ end
 
 -- The files that hold the counters of request quotas, so that the counts survive a restart.
 local quotas = config.quota_folder and quota_files.new(config.quota_folder)
--- `group` replicates state, such as quota counts, to the other edge hosts. It is nil if there is nothing to replicate.
+-- The edge hosts that serve the same addresses form a group. This object replicates state, such as quota counts, to the other hosts.
+-- It is nil if there is nothing to replicate.
 local group = ngx.shared.headgate_group and group_sender.new({
     dict = ngx.shared.headgate_group, later = worker_timers.later, now = ngx.now,
     quotas = quotas and group_quotas.new(quotas, ngx.md5_bin),
 })
 
 return {
-    dict = dict,
-    meta = meta,
+    dict = config_dict,
+    meta = meta_dict,
     now = monotonic_now,
     yield = yield,
     timers = worker_timers,
@@ -111,7 +115,7 @@ return {
     handover = request_handover,
     headers = headers,
     status = response_status,
-    retired = retired,
+    retired = is_worker_retired,
     has_host = has_host,
     group = group,
     quota_files = quotas,

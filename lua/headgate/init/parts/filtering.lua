@@ -30,15 +30,13 @@ local state = core.state -- the configuration that the daemon has pushed
 local client_lists = core.client_lists -- IP allow-lists
 local variables = core.variables -- fast access to nginx variables, in place of ngx.var
 local get_variable = core.get
-local handover = core.handover -- carries the routing result to later phases; place() returns a key for the current request
+local handover = core.handover -- carries the routing result to later phases
+local current_request_key = handover.place
 local headers = core.headers
-local later = core.timers.later -- starts a timer
+local start_timer = core.timers.later
 local group = core.group -- replicates state to the other edge hosts, or nil
 local quota_files = core.quota_files -- keep the counts of request quotas across restarts
 local upstreams = balancing.upstreams
-local sessions = balancing.sessions -- sticky sessions
-local backend_tls = balancing.backend_tls
-local retries = balancing.tries
 local response_cache = balancing.cache
 local re = routing.re -- the regex engine
 local router = routing.router
@@ -50,7 +48,7 @@ if config.body_space then
         default_max_bytes = config.body_most, -- the default limit for one body
         can_release = config.log_phase, -- whether Lua runs at the end of every request, which is needed to release the space
         -- Stops a body of unknown length, such as a chunked upload, when it outgrows the allowed space.
-        watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = later }),
+        watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = start_timer }),
         free = function() return bodies.free(config.body_folder) end, -- the free space of the disk
         meta = core.meta, -- the shared dict for status information
         file_limit = descriptors.limit, -- returns the worker's limit of open files
@@ -63,7 +61,7 @@ local pdk_deps = {
     settle_reason = telemetry.failures.settle, -- determines and records why the current request has failed
     get = get_variable,
     append = variables.append, -- appends the value of an nginx variable to a string buffer
-    body = variables.body_length, -- returns the length of the request body
+    body = variables.body_length,
     header_list = headers.list, find_header = headers.find, -- read the request headers
     odd_headers = config.odd_headers, -- true if nginx accepts header names such as X_User
     response = response_lines, -- edits the response headers
@@ -72,22 +70,33 @@ local pdk_deps = {
     stores = core.stores, -- the filters' key-value stores
 
     -- The runtime.
-    ngx = ngx, re = re, now = monotonic_now, random = math.random, later = later,
+    ngx = ngx, re = re, now = monotonic_now, random = math.random, later = start_timer,
     -- The configuration and routing.
     config = config, state = state, router = router, handover = handover, upstreams = upstreams, clients = client_lists,
     -- The state that is shared with other workers, other edge hosts and the daemon.
     counters = counters, bodies = body_space, group = group, report = worker_report,
 }
+
+-- Return the upstream that the router has chosen for the current request.
+local function current_upstream()
+    return upstreams:get(handover.upstream(), state:stamp()) -- the stamp is the current version of the configuration
+end
+
+-- An upstream can span several Kubernetes clusters, and a tester can pick one of them with the header Headgate-Cluster.
+-- Report whether the current request does so. The response cache leaves such requests alone.
+local function selects_test_cluster()
+    local upstream = current_upstream()
+    return upstream and upstream.clusters and upstream.clusters:requested_test_cluster() ~= nil
+end
+
 -- Internals that only headgate's built-in filters use.
 pdk_deps.builtin = {
-    tries = retries, sessions = sessions, backend_tls = backend_tls,
-    -- Return the upstream of the current request. The stamp identifies the current version of the configuration.
-    upstream = function() return upstreams:get(handover.upstream(), state:stamp()) end,
-    -- Report whether the request selects a Kubernetes cluster with the header Headgate-Cluster.
-    tests_cluster = function()
-        local upstream = pdk_deps.builtin.upstream()
-        return upstream and upstream.clusters and upstream.clusters:requested_test_cluster() ~= nil
-    end,
+    tries = balancing.tries, -- applies a route's timeouts and retries
+    sessions = balancing.sessions, -- sticky sessions
+    backend_tls = balancing.backend_tls,
+    cache = response_cache,
+    upstream = current_upstream,
+    selects_test_cluster = selects_test_cluster,
     -- Find the route for a filter's subrequest whose URL points back at this gateway.
     own_route = function(hostname, subrequest, client_request, ingress_class)
         return own_route.find(pdk_deps, hostname, subrequest, client_request, ingress_class)
@@ -99,16 +108,18 @@ pdk_deps.builtin = {
     hang_detector = balancing.hang_detector, -- ejects endpoints that accept connections but no longer respond
     quota_files = quota_files,
     -- The two cookie functions tell to which canary or upstream a sticky cookie belongs.
-    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for, cache = response_cache,
+    cookie_mark = cookie.mark_of, cookie_is_for = cookie.is_for,
 }
 -- The list of all filter types, each with its name and its hooks.
 local filter_kinds = filters.load(pdk.new(pdk_deps))
 
 -- Runs the filters of each request's route.
 local filter_runner = filters.new({
-    place = handover.place, state = state, report = worker_report, exit = ngx.exit,
-    kinds = filter_kinds, metatable = filter_request.metatable(pdk_deps), odd_headers = config.odd_headers,
-    unknown = response_cache and response_cache.header, -- handles the response headers of requests that have no filters
+    place = current_request_key, state = state, report = worker_report, exit = ngx.exit,
+    kinds = filter_kinds, odd_headers = config.odd_headers,
+    metatable = filter_request.metatable(pdk_deps), -- the methods of the request object that filters receive
+    -- A background update of the cache is a subrequest without filters of its own, but the cache must see its response headers.
+    fallback_header_filter = response_cache and response_cache.header,
 })
 
 return {

@@ -23,7 +23,7 @@ local regex = require "headgate.ffi.regex"
 local regex_time = require "headgate.route.regex_time"
 local reserved = require "headgate.route.protection.reserved"
 local router = require "headgate.route.router"
-local rule_hosts = require "headgate.route.matching.hosts"
+local gateway_hosts = require "headgate.route.matching.hosts"
 local span = require "headgate.ffi.span"
 local stall = require "headgate.control.stall"
 
@@ -33,32 +33,34 @@ local state = core.state -- the configuration that the daemon has pushed
 local variables = core.variables
 local get_variable = core.get
 local handover = core.handover -- passes values between the phases of a request
-local retired = core.retired -- returns true once a reload has replaced this worker
+local is_worker_retired = core.retired -- returns true once a reload has replaced this worker
 local has_host = core.has_host
 local sessions = balancing.sessions -- picks the backend of a sticky session
 
--- rule_hosts builds the hosts of Gateway API routes itself, and leaves those of Ingresses to build_ingress_host.
-local build_host = rule_hosts.builder({
+-- A virtual host comes either from Gateway API routes or from Ingresses. This builder handles the first kind itself,
+-- and calls build_ingress_host for the second.
+local build_host = gateway_hosts.builder({
     build_ingress_host = router.build_host, route = router.build_route, dict = dict, decode = cjson.decode,
 })
--- state:kind returns this worker's cache of one kind of pushed object. A retired worker also keeps each host's previous version,
--- because the new version may need an nginx location that this worker lacks.
-local hosts = state:kind("host", previous_load.with_previous_version(build_host, retired))
+-- state:kind returns this worker's cache of one kind of pushed object.
+-- After a reload, an old worker still serves its open connections with the old nginx.conf. An updated host may need a location that
+-- only the new nginx.conf has. So a retired worker also keeps each host's previous version, and falls back to it.
+local hosts = state:kind("host", previous_load.with_previous_version(build_host, is_worker_retired))
 
 local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C })
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
--- All regexes of routes run through this timer, which limits the CPU time that they may take for one request.
-local regex_timer = regex_time.new({
+-- All regexes of routes run through this object, which limits the CPU time that they may take for one request.
+local regex_budget = regex_time.new({
     pcre = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
     data = span.data_of, -- returns a pointer to the bytes of the text to match
     place = handover.place, -- returns a key that identifies the current request
     clocks = stall.CLOCKS, -- wall time and CPU time
 })
-local re = regex.new(regex_timer.run)
+local re = regex.new(regex_budget.run) -- has find and match, like ngx.re
 
 --- Like re.find, but responds with 503 if the regex engine fails. Rewrites use it, because without
 -- the capture groups the backend would receive the wrong path.
-local function find_or_refuse(subject, pattern, options, _, capture_group)
+local function find_or_respond_503(subject, pattern, options, _, capture_group)
     local from, to, err = re.find(subject, pattern, options, nil, capture_group)
     if err then
         return reasons.exit(ngx, ngx.HTTP_SERVICE_UNAVAILABLE, "regex-failed")
@@ -75,40 +77,40 @@ end
 
 local default_router = new_router(hosts)
 
+-- The listeners of all Gateways, with their ports, hostnames and CAs for client certificates.
 local listener_table = listeners.new({
     state = state, has_host = has_host, config = config, parse = ssl.parse_pem_cert,
 })
 
 -- Wrap a router so that it takes the request's Gateway listener and the dashboard's reserved hostname into account.
--- `unverified` skips the check of client certificates. It is only for routers that describe requests instead of serving them.
-local function by_listener(inner_router, unverified)
+local function make_listener_aware(inner_router, skip_client_certificates)
     local listener_router = listener_requests.router({
         listeners = listener_table, router = inner_router, get = get_variable, get_integer = variables.get_integer,
-        connection = connection, destination = client_socket.destination, unverified = unverified,
+        connection = connection, destination = client_socket.destination, skip_client_certificates = skip_client_certificates,
     })
     return reserved.router(listener_router, config.reserved, get_variable)
 end
 
--- The default router drops the fields of a route that requests do not need. The "whole" router keeps all of them, for callers such as
--- `headgate explain`.
-local build_whole_host = rule_hosts.builder({
+-- To save memory, the default router drops the fields of a route that requests do not need. The detailed router keeps all of them,
+-- for callers such as `headgate explain`. It only describes requests and never admits one, so it need not check client certificates.
+local build_detailed_host = gateway_hosts.builder({
     build_ingress_host = router.build_whole_host, route = router.build_whole_route, for_explain = true,
     dict = dict, decode = cjson.decode,
 })
-local whole_hosts = state:kind("host", build_whole_host)
+local detailed_hosts = state:kind("host", build_detailed_host)
 local skip_client_certificates = true
-local whole_router = by_listener(new_router(whole_hosts), skip_client_certificates)
+local detailed_router = make_listener_aware(new_router(detailed_hosts), skip_client_certificates)
 
 return {
     hosts = hosts,
-    regex_time = regex_timer,
+    regex_time = regex_budget,
     re = re,
-    find_or_refuse = find_or_refuse,
+    find_or_respond_503 = find_or_respond_503,
     router = default_router,
     listeners = listener_table,
-    by_listener = by_listener,
+    make_listener_aware = make_listener_aware,
     current_port = listener_requests.current_port({
         listeners = listener_table, get = get_variable, get_integer = variables.get_integer,
     }),
-    whole_router = whole_router,
+    detailed_router = detailed_router,
 }

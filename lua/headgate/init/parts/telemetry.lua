@@ -16,13 +16,13 @@ local outcome = require "headgate.ffi.outcome"
 local request_fields = require "headgate.ffi.request_fields"
 local request_id = require "headgate.telemetry.request_id"
 local routing = require "headgate.init.parts.routing"
-local rule_hosts = require "headgate.route.matching.hosts"
+local gateway_hosts = require "headgate.route.matching.hosts"
 local traceparent = require "headgate.telemetry.traceparent"
 local tracing = require "headgate.telemetry.tracing"
 local traffic = require "headgate.telemetry.traffic"
 
 local ngx = ngx
-local dict = core.dict -- the shared dict that holds the configuration
+local config_dict = core.dict -- the shared dict that holds the configuration
 local monotonic_now = core.now
 local yield = core.yield
 local state = core.state -- this worker's view of the configuration; stamp() identifies its version
@@ -35,9 +35,10 @@ local hosts = routing.hosts -- hosts:peek(name, stamp) returns a host with its r
 
 local request_ids = request_id.new({ set = variables.set, nginx = ffi.C })
 
---- Return the wall-clock seconds since the current request began. This calls the C functions behind ngx.now and ngx.req.start_time
--- directly, because their Lua wrappers end in tail calls that hinder the JIT compiler. For the same reason, this function and the next
--- return a local variable.
+-- The next two functions call the C functions behind ngx.now and ngx.req.start_time directly. The Lua wrappers end in tail calls,
+-- which LuaJIT cannot compile. Returning a local variable avoids such a tail call here.
+
+--- Return the wall-clock seconds since the current request began.
 local function request_age()
     local seconds = ffi.C.ngx_http_lua_ffi_now()
         - ffi.C.ngx_http_lua_ffi_req_start_time(base.get_request())
@@ -50,19 +51,20 @@ local function request_start()
     return seconds
 end
 
--- Metrics are stored by "label", a string that identifies a route or an upstream. The next three functions tell the metrics module
--- whether a label is still in use, so that it can drop the metrics of deleted routes.
+-- The metrics of each route and of each upstream are stored under one string, its label. The next three functions tell the metrics
+-- module whether a label is still in use, so that it can drop the metrics of deleted routes and upstreams.
 
---- exists_on_listener(hostname, label) reports whether a route with this metrics label exists on a Gateway API listener.
-local exists_on_listener = rule_hosts.label_finder({
+--- has_gateway_route(hostname, label) reports whether a route with this label exists on any listener of a Gateway.
+local has_gateway_route = gateway_hosts.label_finder({
     state = state, hosts = hosts, listeners = routing.listeners,
 })
 
---- Report whether a route with this metrics label exists for the hostname in an Ingress class that has its own addresses.
-local function exists_in_class(name, label)
+--- Report whether a route with this label exists in an Ingress class that listens on its own IP addresses. Such a class has separate
+-- virtual hosts. For example, shop.test in the class "internal" is stored as "shop.test/@internal".
+local function has_ingress_class_route(hostname, label)
     local stamp = state:stamp()
     for _, class in ipairs(routing.listeners:classes(stamp)) do
-        local host = hosts:peek(name .. class_suffix(class.name), stamp)
+        local host = hosts:peek(hostname .. class_suffix(class.name), stamp)
         if host and metrics.has_label(host, label) then
             return true
         end
@@ -72,9 +74,9 @@ end
 
 --- Report whether the route or upstream that a metrics label refers to still exists.
 local function is_label_in_use(label)
-    local id = metrics.upstream_of(label)
-    if id then
-        return dict:get("upstream/" .. id) ~= nil
+    local upstream_id = metrics.upstream_of(label) -- nil for the label of a route
+    if upstream_id then
+        return config_dict:get("upstream/" .. upstream_id) ~= nil
     end
     -- The route may belong to an ordinary Ingress, to an Ingress class with its own addresses, or to a Gateway.
     local hostname = metrics.host_of(label)
@@ -82,7 +84,7 @@ local function is_label_in_use(label)
     if host ~= nil and metrics.has_label(host, label) then
         return true
     end
-    return exists_in_class(hostname, label) or exists_on_listener(hostname, label)
+    return has_ingress_class_route(hostname, label) or has_gateway_route(hostname, label)
 end
 
 local request_metrics = metrics.new({
@@ -90,15 +92,16 @@ local request_metrics = metrics.new({
     numbers = variables, -- reads nginx variables as numbers
     fields = request_fields, -- reads values directly from nginx's request struct
     handover = handover, age = request_age, peers = peer_registry, exists = is_label_in_use,
+    -- Receives the request counts of each second.
     traffic = config.metrics and traffic.new({ dict = ngx.shared.headgate_traffic, now = ngx.now }),
     yield = yield,
 })
 
---- Report whether nginx has recently run out of source ports for an endpoint (upstream/source_ports.lua).
+--- Report whether this host has recently run out of source ports for connections to a peer (backend address) of the current request.
 local function lacks_source_port(address)
-    -- Find the balancer's state for the current request's upstream, and in it the state of the endpoint (peer).
-    local runtime = peer_registry.runtimes[handover.upstream() or ""]
-    local peer = runtime and peers_by_address(runtime)[address]
+    local upstream_state = peer_registry.runtimes[handover.upstream() or ""]
+    local peer = upstream_state and peers_by_address(upstream_state)[address]
+    -- When a connect finds no free port, no_ports_until is set to a time in the near future.
     return peer and monotonic_now() < (peer.no_ports_until or 0)
 end
 
@@ -108,7 +111,8 @@ local failure_reports = config.metrics and failure_report.new({
     now = ngx.now, exiting = ngx.worker.exiting,
 })
 local failure_tracker = failures.new({
-    ngx = ngx, get = get_variable, outcome = outcome, lacks_source_port = lacks_source_port,
+    ngx = ngx, get = get_variable, lacks_source_port = lacks_source_port,
+    outcome = outcome, -- reads the state of the client and backend connections from nginx's structs
     report = failure_reports and failure_reports.add,
 })
 

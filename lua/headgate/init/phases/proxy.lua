@@ -25,7 +25,7 @@ local cleanups = core.cleanups -- callbacks that must run when a request ends
 local response_status = core.status
 local peer_registry = balancing.peers -- tracks the state of each backend endpoint (peer)
 local upstreams = balancing.upstreams
-local retries = balancing.tries
+local policy_tries = balancing.tries -- applies a route's backend policy (timeouts, retries and TLS) to each try
 local response_cache = balancing.cache
 local spare_try = balancing.spare_try
 local metrics = telemetry.metrics
@@ -36,11 +36,11 @@ local filters = filtering.filters
 
 local _M = {}
 
---- The rewrite_by_lua handler that runs after a failed attempt on a route with a backend policy.
-_M.retry = retries.retry
+--- The rewrite_by_lua handler that runs after a failed try on a route with a backend policy.
+_M.retry = policy_tries.retry
 
---- The balancer_by_lua handler of an internal upstream block. upstream/spare_try.lua uses it to detect whether this nginx build
--- retries a request by itself after a keepalive connection was dropped.
+--- The balancer_by_lua handler of a self-test, which serves no client traffic. When a backend drops a keepalive connection, most nginx
+-- builds grant the request a spare try. The test finds out whether this build does, or whether the balancer must ask for that try.
 _M.balance_retry = spare_try.balance
 
 -- Gateway API routes are not retried after a read timeout, unless the administrator has configured the retries.
@@ -52,17 +52,18 @@ end
 --- The balancer_by_lua handler, which picks an endpoint.
 _M.balance = balancer.new({
     ngx = ngx, api = ngx_balancer, get = get_variable, handover = handover, state = state,
-    upstreams = upstreams, spare = spare_try, policy_tries = retries, used_keepalive = was_connection_reused,
-    claim = response_cache and response_cache.claim, -- returns the upstream of a request that goes through the cache
+    upstreams = upstreams, spare = spare_try, policy_tries = policy_tries, used_keepalive = was_connection_reused,
+    -- For a route with a cache, the upstream is not in `handover`. On a cache miss, the balancer gets it from this function.
+    claim = response_cache and response_cache.claim,
     timeout_is_final = timeout_is_final,
 })
 if tracer then
-    _M.balance = tracer.timed(_M.balance)
+    _M.balance = tracer.timed(_M.balance) -- also records the timing for the request's trace
 end
 
 --- The log_by_lua handler. It records the result of a request and releases its resources.
--- @tparam boolean|nil has_reason true if a filter has recorded a failure, whatever the status is
-function _M.log(has_reason)
+-- @tparam boolean|nil has_filter_failure true if a filter has recorded a failure, whatever the status is
+function _M.log(has_filter_failure)
     local upstream_id = handover.upstream()
     local status = response_status()
     if upstream_id then
@@ -71,8 +72,8 @@ function _M.log(has_reason)
     local reason
     -- Look for a failure reason only if the request may have failed. Even a 200 has failed if its response was cut short.
     local is_error_status = status >= 400 or status < 200
-    if is_error_status or has_reason or not is_surely_complete() then
-        reason = failures.finish(status, has_reason)
+    if is_error_status or has_filter_failure or not is_surely_complete() then
+        reason = failures.finish(status, has_filter_failure)
     end
     if config.metrics then
         metrics:count(status, reason)
@@ -89,11 +90,27 @@ function _M.log(has_reason)
     handover.forget()
 end
 
---- These handlers run a route's filters (called "steps" in nginx.conf): run_steps in rewrite_by_lua and filter_steps in
--- header_filter_by_lua. end_steps is the log_by_lua handler for the test requests of `headgate explain`.
+-- In the names of the following handlers, "steps" are the filters of a route, such as authentication or CORS.
+
+--- The rewrite_by_lua handler that runs the filters on the request.
 _M.run_steps = filters.run
+
+--- The header_filter_by_lua handler that runs the filters on the response headers.
 _M.filter_steps = filters.header
+
+--- The log_by_lua handler for the dry runs of `headgate explain`. It only ends the filters, and counts nothing.
 _M.end_steps = filters.log
+
+--- The log_by_lua handler for client requests on routes with filters.
+function _M.log_steps()
+    if config.log_phase then -- a feature such as metrics needs the full log handler
+        local has_filter_failure = core.variables.is_non_empty("headgate_reason") -- filters record their failures in this variable
+        _M.log(has_filter_failure)
+    else
+        cleanups.finish()
+    end
+    filters.log()
+end
 
 --- The body_filter_by_lua handler of routes whose filters process the response body.
 function _M.filter_body()
@@ -101,16 +118,19 @@ function _M.filter_body()
     return must_abort and ngx.ERROR or nil
 end
 
---- The server_rewrite_by_lua and log_by_lua handlers of the internal server that forwards the proxy's own HTTP requests.
+--- Filters make HTTP calls of their own, for example to an authentication server. A call that needs HTTP/2 or verified TLS goes
+-- through an internal nginx server. These are the server_rewrite_by_lua and log_by_lua handlers of that server.
 _M.call, _M.end_call = calls.server({
     ngx = ngx, get = get_variable, state = state, upstreams = upstreams, peers = peer_registry,
-    handover = handover, profiles = config.profiles, policy_tries = retries,
+    handover = handover, policy_tries = policy_tries,
+    profiles = config.profiles, -- the names of the nginx locations that can proxy a call
 })
 
 --- The rewrite_by_lua handler of error pages. It takes the status code.
 _M.error_page = filters.error
 
 --- The rewrite_by_lua handler for a 500 that nginx generated. It responds with 507 if the request body ran out of disk space.
+-- reasons.exit sends a status, and records a failure reason for the logs and metrics.
 function _M.failed()
     if body_space:lacked_room() then
         return reasons.exit(ngx, 507, "no-body-space")
@@ -118,7 +138,7 @@ function _M.failed()
     return reasons.exit(ngx, 500, failures.settle(500)) -- settle() determines and records the reason
 end
 
--- Reserve disk space for the response. It counts towards the backend's namespace, such as "shop" in "shop/web/80".
+-- Reserve disk space for the response. Space is accounted by Kubernetes namespace, such as "shop" for the upstream ID "shop/web/80".
 local function reserve_response(max_bytes, length)
     local namespace = (handover.upstream() or ""):match("^[^/]*")
     return body_space:reserve_response(namespace, max_bytes, length)
@@ -131,18 +151,6 @@ function _M.limit_buffering()
         core.report:failed("nginx/buffering", "this build of nginx has other structures than "
             .. "headgate knows, so buffered responses can exceed proxy.bodySpace: upgrade headgate")
     end
-end
-
---- The log_by_lua handler of routes with filters.
-function _M.log_steps()
-    -- If no feature needs the full log handler, only run the cleanups. Filters record a failure in $headgate_reason.
-    if config.log_phase then
-        local has_reason = core.variables.is_non_empty("headgate_reason")
-        _M.log(has_reason)
-    else
-        cleanups.finish()
-    end
-    filters.log()
 end
 
 --- The optional header_filter_by_lua handler that rejects backend responses whose end a client could not detect, such as HTTP/0.9.

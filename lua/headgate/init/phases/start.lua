@@ -166,7 +166,7 @@ function _M.start()
     -- Send the logs through in-memory queues, so that a stalled log reader cannot block the worker.
     log_output.start({
         ngx = ngx, yield = yield, error_queue = config.error_queue,
-        dropped = resources.count_dropped_lines, later = core.timers.later,
+        count_dropped = resources.count_dropped_lines, later = core.timers.later,
     })
 end
 
