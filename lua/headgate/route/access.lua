@@ -34,7 +34,7 @@ end
 local function skip_limit_for_error_page(filter, position)
     local limit = filter.hooks.limit
     return function(conf, r)
-        if r.is_error_page then
+        if r.fetches_error_page then
             local passed_before = r.step_before_restart and r.step_before_restart.position > position
             if passed_before or not filter.is_from_policy then
                 return false

@@ -80,7 +80,7 @@ function _M.new(context, deps)
             host = host, route = route, captures = captures, path = path, listener = scheme,
             stamp = stamp, phase = phase, explaining = explain and true,
             -- These two are set later. Reserving them now also makes the table large enough for the fields that filters add.
-            usual = false, -- true if no request header needs special handling
+            has_plain_headers = false, -- true if no request header needs special handling
             runner = false, -- the object that runs the filters
         }
     end
