@@ -59,7 +59,7 @@ function _M.new(deps, http)
         local processed = 0
         local last_quota_error
         -- Each host labels its quota counts with a random ID. With it, merge() can ignore our own counts when a host sends them back.
-        local own_host_id = quotas and quotas:origin()
+        local own_host_id = quotas and quotas:host_id()
         -- All records have the same fields. Each branch names the text and the numbers according to the record's kind.
         for kind, key, text, number1, number2 in records.each(http.read_body() or "") do
             if kind == records.RATE then
@@ -119,7 +119,7 @@ function _M.new(deps, http)
         local next_cursor, own_host_id = "", ""
         if quotas then
             next_cursor = quotas:list(page, PAGE_BYTES, cursor, skipped_host_ids, ngx.now()) or "" -- appends the counts to `page`
-            own_host_id = quotas:origin() or ""
+            own_host_id = quotas:host_id() or ""
         end
         local body = own_host_id .. " " .. next_cursor .. "\n" .. page:get()
         ngx.header["Content-Type"] = "application/octet-stream"

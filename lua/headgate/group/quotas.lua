@@ -1,11 +1,14 @@
 --- Shares request quotas between the edge hosts of a group. The counts are stored in the same folder and format as
 -- this host's own quota files (shared/quota_files.lua). For a quota file NAME, there are two more kinds of files:
 --
---   NAME.ORIGIN  for each key, the highest count that one host has reported. A duplicate report therefore changes nothing.
---   NAME.others  for each key, the sum of the counts of all other hosts.
+--   NAME.HOST_ID  for each key, the highest count that one host has reported
+--   NAME.others   for each key, the sum of the counts of all other hosts
 --
--- An "origin" is a random ID that identifies a host's quota folder. It is used instead of the hostname for two reasons. A host that
--- has lost its disk gets a new origin, and so receives its old counts from the other hosts. And a renamed host is not counted twice.
+-- For example, host B has reported 5 requests of a client, and now reports 8. We raise the count in B's file to 8, and add the
+-- difference of 3 to NAME.others. If the report arrives a second time, the difference is 0, so nothing is counted twice.
+--
+-- A host ID is random, and is stored in the host's quota folder. It is used instead of the hostname for two reasons. A host that
+-- has lost its disk gets a new ID, and so receives its old counts from the other hosts. And a renamed host is not counted twice.
 local ffi = require "ffi"
 local new_array = require "headgate.ffi.array"
 local random = require "headgate.ffi.random"
@@ -16,21 +19,21 @@ local C, sub = ffi.C, string.sub
 local _M = {}
 local mt = { __index = _M }
 
--- headgate_found is libc's glob_t. Only its first two fields are read; `rest` reserves room for the others.
+-- headgate_glob_result is libc's glob_t. Only its first two fields are read; `rest` reserves room for the others.
 pcall(ffi.cdef, [[
-typedef struct { size_t count; const char **paths; void *rest[14]; } headgate_found;
-int headgate_glob(const char *pattern, int flags, void *on_error, headgate_found *) asm("glob");
-void headgate_globfree(headgate_found *) asm("globfree");
+typedef struct { size_t count; const char **paths; void *rest[14]; } headgate_glob_result;
+int headgate_glob(const char *pattern, int flags, void *on_error, headgate_glob_result *) asm("glob");
+void headgate_globfree(headgate_glob_result *) asm("globfree");
 int headgate_symlink(const char *target, const char *path) asm("symlink");
 long headgate_readlink(const char *path, char *to, size_t n) asm("readlink");
 ]])
 
-local ORIGIN_DIGITS, KEY_BYTES = 16, 8
--- Splits a file name of the form NAME.ORIGIN, such as "shop.addresses.0123456789abcdef", into these two parts.
-local ORIGIN_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(ORIGIN_DIGITS) .. ")$"
+local HOST_ID_DIGITS, KEY_BYTES = 16, 8
+-- Splits a file name of the form NAME.HOST_ID, such as "shop.addresses.0123456789abcdef", into these two parts.
+local HOST_FILE_PATTERN = "^([%w-]+%.%l+)%.(" .. ("%x"):rep(HOST_ID_DIGITS) .. ")$"
 
---- Expand an 8-byte key to the 16 bytes that quota_files.lua expects. A file stores only the first 8 bytes of a key,
--- so another host must be able to rebuild the full key from them.
+--- Pad an 8-byte key to the 16 bytes that the counter files expect. A file stores only the first 8 bytes of a key.
+-- Repeating them means that a key which list() has read from a file can be expanded to the same 16 bytes again.
 local function expand_key(key)
     return key .. key
 end
@@ -54,102 +57,104 @@ function _M:others(name, key, period_end, now)
     return (self.files:add({ file = name .. ".others", ends = period_end }, expand_key(key), 0, now))
 end
 
---- Read this host's origin, which is stored as the target of the symlink "origin".
--- @treturn string|nil nil until ensure_origin() has created the origin
-function _M:origin()
-    local text = new_array("char[?]", ORIGIN_DIGITS)
-    local length = C.headgate_readlink(self.files.folder .. "/origin", text, ORIGIN_DIGITS)
-    return length == ORIGIN_DIGITS and ffi.string(text, ORIGIN_DIGITS) or nil
+--- Read this host's ID, which is stored as the target of the symlink "origin".
+-- @treturn string|nil nil until ensure_host_id() has created the ID
+function _M:host_id()
+    local text = new_array("char[?]", HOST_ID_DIGITS)
+    local length = C.headgate_readlink(self.files.folder .. "/origin", text, HOST_ID_DIGITS)
+    return length == HOST_ID_DIGITS and ffi.string(text, HOST_ID_DIGITS) or nil
 end
 
---- Return this host's origin, and create it if necessary. Creating a symlink is atomic, so only one worker's ID is stored.
-function _M:ensure_origin()
-    local origin = self:origin()
-    if not origin then
+--- Return this host's ID, and create it if necessary. Creating a symlink is atomic, so only one worker's ID is stored.
+function _M:ensure_host_id()
+    local host_id = self:host_id()
+    if not host_id then
         -- Write each random byte as two hex digits.
-        local new_origin = random.bytes(ORIGIN_DIGITS / 2):gsub(".", function(c)
+        local new_host_id = random.bytes(HOST_ID_DIGITS / 2):gsub(".", function(c)
             return ("%02x"):format(c:byte())
         end)
-        C.headgate_symlink(new_origin, self.files.folder .. "/origin")
+        C.headgate_symlink(new_host_id, self.files.folder .. "/origin")
     end
-    return origin or self:origin()
+    return host_id or self:host_id()
 end
 
---- Store a count in the file of an origin, unless the stored count is already as high.
+--- Store a count in a NAME.HOST_ID file, unless the stored count is already as high.
 -- @treturn number how much the stored count has increased
 -- @treturn string|nil an error message
 function _M:store(file, key, count, period_end, now)
-    local before, err, full = self.files:raise({ file = file, ends = period_end }, expand_key(key), count, now)
-    if err or count <= before then
+    local previous_count, err, file_is_full = self.files:raise({ file = file, ends = period_end }, expand_key(key), count, now)
+    if err or count <= previous_count then
         return 0, err
     end
-    if full then
-        -- A full file may have evicted this key earlier, so `before` is 0 although NAME.others already includes the key's old count.
-        -- Report an increase of only 1, so that those requests are not counted twice.
+    if file_is_full then
+        -- A full file evicts keys, so the previous count is unknown. Suppose that a host reported 500, the key was evicted, and the
+        -- host now reports 501. previous_count is 0, but NAME.others already includes the 500. So assume the smallest increase.
         return 1
     end
-    return count - before
+    return count - previous_count
 end
 
 --- Merge a count that another host has sent, and add the increase to NAME.others. Invalid and expired counts are ignored.
--- @tparam string|nil own_origin this host's origin. Its counts are ignored when other hosts send them back.
+-- @tparam string|nil own_host_id this host's ID. Its counts are ignored when other hosts send them back.
 -- @treturn string|nil an error message
-function _M:merge(own_origin, file, key, count, period_end, now)
-    local name, origin = file:match(ORIGIN_FILE_PATTERN)
+function _M:merge(own_host_id, file, key, count, period_end, now)
+    local name, host_id = file:match(HOST_FILE_PATTERN)
     local is_valid = name and #key == KEY_BYTES
-    if not is_valid or origin == own_origin or period_end <= now then
+    if not is_valid or host_id == own_host_id or period_end <= now then
         return nil
     end
     local increase, err = self:store(file, key, count, period_end, now)
     if increase == 0 then
         return err
     end
-    local sum = { file = name .. ".others", ends = period_end, requests = math.huge }
-    local _, add_err = self.files:add(sum, expand_key(key), increase, now)
+    local unlimited_quota = { file = name .. ".others", ends = period_end, requests = math.huge }
+    local _, add_err = self.files:add(unlimited_quota, expand_key(key), increase, now)
     return add_err
 end
 
---- Return the alphabetically first NAME.ORIGIN file whose name is not less than `from` and whose origin is not excluded.
-local function first_file(self, from, excluded_origins)
-    local found = ffi.new("headgate_found")
+--- Return the alphabetically first NAME.HOST_ID file whose name is at least min_name and whose host is not excluded.
+local function first_file(self, min_name, excluded_host_ids)
+    local matches = ffi.new("headgate_glob_result")
     local first
-    if C.headgate_glob(self.files.folder .. "/*.*.*", 0, nil, found) == 0 then
-        for i = 0, tonumber(found.count) - 1 do
-            local file = ffi.string(found.paths[i]):match("[^/]*$")
-            local _, origin = file:match(ORIGIN_FILE_PATTERN)
-            local qualifies = origin and file >= from and not excluded_origins:find(origin, 1, true)
+    local no_flags, plain_text = 0, true
+    if C.headgate_glob(self.files.folder .. "/*.*.*", no_flags, nil, matches) == 0 then
+        for i = 0, tonumber(matches.count) - 1 do
+            local file = ffi.string(matches.paths[i]):match("[^/]*$") -- without the folder
+            local _, host_id = file:match(HOST_FILE_PATTERN)
+            local qualifies = host_id and file >= min_name and not excluded_host_ids:find(host_id, 1, plain_text)
             local is_earlier = not first or file < first
             if qualifies and is_earlier then
                 first = file
             end
         end
     end
-    C.headgate_globfree(found)
+    C.headgate_globfree(matches)
     return first
 end
 
---- Append one page of the stored counts to the string.buffer `out`, until the buffer's size reaches about `bytes`.
+--- Append one page of the stored counts to the string.buffer `page`, for a host that has missed them. A page has the counts of only
+-- one file, and ends when the buffer has about max_bytes. The files are listed in alphabetical order.
 -- @tparam string cursor "" for the first page, and then the result of the previous call ("FILE:OFFSET")
--- @tparam string excluded_origins a string that contains the origins to skip
+-- @tparam string excluded_host_ids a string that contains the IDs of the hosts to skip
 -- @treturn string the cursor of the next page, or "" after the last page
-function _M:list(out, bytes, cursor, excluded_origins, now)
-    local from, offset = cursor:match("^(.*):(%d+)$")
-    local file = first_file(self, from or "", excluded_origins)
+function _M:list(page, max_bytes, cursor, excluded_host_ids, now)
+    local cursor_file, cursor_offset = cursor:match("^(.*):(%d+)$")
+    local file = first_file(self, cursor_file or "", excluded_host_ids)
     if not file then
         return ""
     end
     local record_file_name = file
-    local start = file == from and tonumber(offset) or 0
-    local next_offset = self.files:scan(file, start, now,
-        function(key, count, period_end)
-            records.put(out, records.QUOTA, key, record_file_name, count, period_end)
-            record_file_name = "" -- only the first record carries the file name
-            return #out < bytes -- Continue the scan while the page has room.
-        end)
+    local function append_count(key, count, period_end)
+        records.put(page, records.QUOTA, key, record_file_name, count, period_end)
+        record_file_name = "" -- only the first record carries the file name
+        return #page < max_bytes -- the scan continues while the page has room
+    end
+    local start_offset = file == cursor_file and tonumber(cursor_offset) or 0
+    local next_offset = self.files:scan(file, start_offset, now, append_count)
     if next_offset then
         return file .. ":" .. next_offset
     end
-    -- The suffix "~" makes the cursor sort after a finished file, so that the next call continues with the next file.
+    -- This file is finished. No file is called "FILE~", but that name sorts directly after FILE, so the next call finds the next file.
     return file .. "~:0"
 end
 

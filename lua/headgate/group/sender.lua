@@ -1,8 +1,8 @@
 --- Queues updates of rate limits, quotas and sessions for the other edge hosts. The daemon fetches the queue and sends it to them.
 -- Each worker batches its counts for 50 ms, so that a request only costs one table update.
 --
--- records.put(buffer, kind, key, text, a, b) appends a binary record; the meaning of the text and of the numbers a and b depends on the
--- kind. The module `outbox` implements the queue in a shared dict.
+-- An update takes three steps. It is added to the worker's batch. flush() encodes the batch as binary records. The records are then
+-- appended to the queue, which the module `outbox` keeps in a shared dict. Sessions and TLS ticket keys skip the batch.
 local buffer = require "string.buffer"
 local outbox = require "headgate.telemetry.outbox"
 local records = require "headgate.group.records"
@@ -18,6 +18,7 @@ local MAX_BATCH_KEYS = 512
 local RESERVED_BYTES = 1024 * 1024
 -- A record must fit into one message between hosts.
 local MAX_VALUE_BYTES = 16 * 1024
+local UNUSED_NUMBER = 0
 
 --- If the shared dict is new, queue a START record to tell the daemon that nginx has started with empty counters.
 -- Call this in nginx's master process.
@@ -25,8 +26,8 @@ function _M.prepare(dict)
     local is_new = dict:safe_add("started", true)
     if is_new then
         outbox.prepare(dict)
-        -- A START record needs only its kind.
-        local start_record = records.put(buffer.new(), records.START, "", "", 0, 0)
+        -- Every record has a kind, a key, a text and two numbers. A START record needs only its kind.
+        local start_record = records.put(buffer.new(), records.START, "", "", UNUSED_NUMBER, UNUSED_NUMBER)
         outbox.put(dict, start_record:get())
     end
 end
@@ -39,8 +40,9 @@ end
 --   now     function() returns Unix seconds
 function _M.new(deps)
     local self = setmetatable({
-        dict = deps.dict, quotas = deps.quotas, later = deps.later, now = deps.now, out = buffer.new(),
-        rates = {}, counts = {}, -- the current batch: the changes of rate limits and the counts of quotas, by key
+        dict = deps.dict, quotas = deps.quotas, later = deps.later, now = deps.now,
+        record_buffer = buffer.new(),
+        pending_rates = {}, pending_quotas = {}, -- the current batch, by the key of the rate limit or quota
         batch_size = 0, -- the number of keys in both tables
     }, mt)
     function self.on_timer() self:flush() end
@@ -49,11 +51,11 @@ end
 
 -- Move the encoded records to the queue. If the dict is nearly full, discard them and count the loss.
 local function enqueue_buffer(self)
-    local item = self.out:get()
-    if item == "" then
+    local encoded_records = self.record_buffer:get()
+    if encoded_records == "" then
         return
     elseif self.dict:free_space() > RESERVED_BYTES then
-        outbox.put(self.dict, item)
+        outbox.put(self.dict, encoded_records)
     else
         outbox.drop(self.dict)
     end
@@ -64,24 +66,24 @@ function _M:flush()
     if self.batch_size == 0 then
         return
     end
-    local rates, counts, out = self.rates, self.counts, self.out
-    self.rates, self.counts = {}, {}
+    local pending_rates, pending_quotas, record_buffer = self.pending_rates, self.pending_quotas, self.record_buffer
+    self.pending_rates, self.pending_quotas = {}, {}
     self.batch_size = 0
-    for key, rate in pairs(rates) do
-        if rate.cost > 0 then
-            -- The record carries the cost in microseconds, but the depth in milliseconds. See _M:rate.
-            records.put(out, records.RATE, key, rate.namespace, ceil(rate.cost),
-                ceil(rate.depth / 1000))
+    for key, rate in pairs(pending_rates) do
+        if rate.usage_us > 0 then -- refunds may have cancelled out the usage
+            local capacity_ms = ceil(rate.capacity_us / 1000)
+            records.put(record_buffer, records.RATE, key, rate.namespace, ceil(rate.usage_us), capacity_ms)
         end
     end
-    -- The "origin" is the random ID under which this host reports its counts. If it cannot be created, they are not sent.
-    local origin = next(counts) and self.quotas:ensure_origin()
-    for key, quota in pairs(counts) do
-        if origin and quota.count > 0 then
-            local file = quota.name .. "." .. origin
+    -- Quota counts are labelled with this host's ID, which is stored on disk. If the ID cannot be created, the counts are not sent.
+    local has_pending_quotas = next(pending_quotas) ~= nil
+    local host_id = has_pending_quotas and self.quotas:ensure_host_id()
+    for key, quota in pairs(pending_quotas) do
+        if host_id and quota.count > 0 then
+            local file = quota.name .. "." .. host_id
             -- Keep a copy on disk, from which a host that missed the record can fetch it later.
-            self.quotas:store(file, key, quota.count, quota.ends, self.now())
-            records.put(out, records.QUOTA, key, file, quota.count, quota.ends)
+            self.quotas:store(file, key, quota.count, quota.period_end, self.now())
+            records.put(record_buffer, records.QUOTA, key, file, quota.count, quota.period_end)
         end
     end
     enqueue_buffer(self)
@@ -89,8 +91,8 @@ end
 
 --- Add a key to the batch. The first key starts the flush timer. The batch is flushed immediately if it is full,
 -- or if the timer cannot be started, as in a worker that is shutting down.
-local function add_to_batch(self, batch, key, entry)
-    batch[key] = entry
+local function add_to_batch(self, pending, key, entry)
+    pending[key] = entry
     self.batch_size = self.batch_size + 1
     if self.batch_size >= MAX_BATCH_KEYS then
         self:flush()
@@ -102,36 +104,36 @@ local function add_to_batch(self, batch, key, entry)
     end
 end
 
---- Record that the level of a rate limit's leaky bucket has changed by `cost`, which may be negative. `depth` is the bucket's capacity.
--- Both are measured in microseconds of draining time: at 10 requests per second, one request costs 100,000.
-function _M:rate(key, cost, depth, namespace)
-    local rate = self.rates[key]
+--- Report usage of a rate limit to the other hosts. Negative usage is a refund. A rate limit is a leaky bucket, whose usage and capacity
+-- are measured in microseconds of draining time: at 10 requests per second, one request uses 100,000 microseconds.
+function _M:add_rate_usage(key, usage_us, capacity_us, namespace)
+    local rate = self.pending_rates[key]
     if rate then
-        rate.cost = rate.cost + cost
+        rate.usage_us = rate.usage_us + usage_us
     else
-        add_to_batch(self, self.rates, key, { cost = cost, depth = depth, namespace = namespace })
+        add_to_batch(self, self.pending_rates, key, { usage_us = usage_us, capacity_us = capacity_us, namespace = namespace })
     end
 end
 
---- Record this host's current count for a quota.
+--- Report this host's total count for a quota to the other hosts.
 -- @tparam string name the name of the quota file
 -- @tparam string key the counter's key, which is the same on all hosts
 -- @tparam number period_end the end of the quota period, in Unix seconds
-function _M:quota(name, key, count, period_end)
-    local quota = self.counts[key]
+function _M:set_quota_count(name, key, count, period_end)
+    local quota = self.pending_quotas[key]
     if quota then
         quota.count = count
     else
-        add_to_batch(self, self.counts, key, { name = name, count = count, ends = period_end })
+        add_to_batch(self, self.pending_quotas, key, { name = name, count = count, period_end = period_end })
     end
 end
 
---- Replicate an entry of a shared dict to the other hosts, with a TTL in seconds. Delivery is not guaranteed.
--- @tparam string kind "TICKET_KEY", "LOGIN" or "BINDING"
+--- Copy an entry of a shared dict to the other hosts. Delivery is not guaranteed, and a value that is too large is not sent.
+-- @tparam string kind "TICKET_KEY" for a TLS ticket key, "LOGIN" for an OIDC session or logout, or "BINDING" for session affinity
 -- @tparam string value
-function _M:copy(kind, key, value, seconds)
+function _M:copy(kind, key, value, ttl_seconds)
     if #value <= MAX_VALUE_BYTES then
-        records.put(self.out, records[kind], key, value, ceil(seconds), 0)
+        records.put(self.record_buffer, records[kind], key, value, ceil(ttl_seconds), UNUSED_NUMBER)
         enqueue_buffer(self)
     end
 end

@@ -1,8 +1,14 @@
 --- Looks up the country of a client IP in a table file that the daemon generates from the GeoIP database.
 -- The file is memory-mapped, so all workers share it. The daemon replaces it by renaming, and workers check for that once a second.
 --
--- The file has a header, the sorted start addresses of the IPv4 and then the IPv6 ranges, and a two-letter country code for each
--- range. An IPv6 address is stored as four 32-bit words. The Go package geoip describes the format in full.
+-- The file has these sections, in which a word is a 32-bit number. The Go package geoip describes the format in full.
+--
+--   header        the magic, the number of IPv4 ranges, the number of IPv6 ranges, and a hash of the content
+--   IPv4 starts   the first address of each range, sorted, with one word for each address
+--   IPv6 starts   the same, with four words for each address
+--   codes         a two-letter country code for each IPv4 range, and then for each IPv6 range
+--
+-- A range ends where the next range starts. A range without a country has two zero bytes as its code.
 local ffi = require "ffi"
 
 local plain_ipv4 = require("headgate.http.address_list").unmapped
@@ -12,7 +18,9 @@ local byte, floor, C = string.byte, math.floor, ffi.C
 local _M = {}
 
 local MAGIC = "HGC1"
-local HEADER_BYTES, CODE_BYTES = 32, 2
+local HEADER_BYTES, CODE_BYTES, WORD_BYTES = 32, 2, 4
+local IPV4_BYTES, IPV6_BYTES = 4, 16
+local IPV4_WORDS, IPV6_WORDS = 1, 4
 local PROT_READ, MAP_SHARED = 1, 1
 local REFRESH_SECONDS = 1
 
@@ -26,19 +34,16 @@ int headgate_descriptor(void *) asm("fileno");
 local WORD_POINTER, BYTE_POINTER = ffi.typeof("const uint32_t *"), ffi.typeof("const uint8_t *")
 
 --- Map the file into memory.
--- @treturn table|nil nil if the file is invalid. The entries [4] and [16] describe the families with addresses of that many bytes:
---   count   the number of ranges
---   words   the number of 32-bit words in one address
---   starts  a C array with the first address of each range
---   codes   a C array with the country code of each range
+-- @treturn table|nil nil if the file is invalid. Indexing the result with the length of a binary address gives the ranges of that
+--   address family.
 local function map_table(file, header)
     local size = file:seek("end")
     if #header < HEADER_BYTES or header:sub(1, #MAGIC) ~= MAGIC then
         return nil
     end
-    local numbers = ffi.cast(WORD_POINTER, header)
-    local ipv4_count, ipv6_count = numbers[1], numbers[2] -- numbers[0] is the magic
-    local expected_size = HEADER_BYTES + 4 * ipv4_count + 16 * ipv6_count + CODE_BYTES * (ipv4_count + ipv6_count)
+    local header_words = ffi.cast(WORD_POINTER, header)
+    local ipv4_count, ipv6_count = header_words[1], header_words[2] -- word 0 is the magic
+    local expected_size = HEADER_BYTES + ipv4_count * (IPV4_BYTES + CODE_BYTES) + ipv6_count * (IPV6_BYTES + CODE_BYTES)
     if ipv4_count == 0 or ipv6_count == 0 or size ~= expected_size then
         return nil
     end
@@ -46,13 +51,16 @@ local function map_table(file, header)
     if ffi.cast("intptr_t", memory) == -1 then -- MAP_FAILED
         return nil
     end
-    -- Adding to a word pointer counts in words of 4 bytes.
-    local starts = ffi.cast(WORD_POINTER, memory) + HEADER_BYTES / 4
-    local codes = ffi.cast(BYTE_POINTER, starts + ipv4_count + 4 * ipv6_count)
+    -- Each section begins where the previous one ends. As in C, adding to a pointer counts in elements: words for the start
+    -- addresses, and bytes for the codes.
+    local ipv4_starts = ffi.cast(WORD_POINTER, memory) + HEADER_BYTES / WORD_BYTES
+    local ipv6_starts = ipv4_starts + ipv4_count * IPV4_WORDS
+    local ipv4_codes = ffi.cast(BYTE_POINTER, ipv6_starts + ipv6_count * IPV6_WORDS)
+    local ipv6_codes = ipv4_codes + ipv4_count * CODE_BYTES
     return {
         header = header, memory = memory, size = size,
-        [4] = { count = ipv4_count, words = 1, starts = starts, codes = codes },
-        [16] = { count = ipv6_count, words = 4, starts = starts + ipv4_count, codes = codes + CODE_BYTES * ipv4_count },
+        [IPV4_BYTES] = { range_count = ipv4_count, words_per_address = IPV4_WORDS, starts = ipv4_starts, codes = ipv4_codes },
+        [IPV6_BYTES] = { range_count = ipv6_count, words_per_address = IPV6_WORDS, starts = ipv6_starts, codes = ipv6_codes },
     }
 end
 
@@ -65,19 +73,19 @@ end
 --- Report whether a range starts after the address. `range` is the range's index, counting from 0. The words are compared until
 -- one differs. Usually the first word decides, so the caller computes it once and passes it as first_word.
 local function starts_after(family, range, first_word, address)
-    local at = range * family.words
+    local offset = range * family.words_per_address -- the index of the first word of the range's start address
     local i = 0
     local address_word = first_word
-    while family.starts[at + i] == address_word and i < family.words - 1 do
+    while family.starts[offset + i] == address_word and i < family.words_per_address - 1 do
         i = i + 1
         address_word = word_at(address, i)
     end
-    return family.starts[at + i] > address_word
+    return family.starts[offset + i] > address_word
 end
 
--- Find the last range that starts at or before the address. Return its country code, or false if the code is zero bytes.
-local function search(family, address)
-    local low, high = 0, family.count - 1
+-- Find the last range that starts at or before the address, by binary search. Return its country code, or false if it has none.
+local function find_country(family, address)
+    local low, high = 0, family.range_count - 1
     local first_word = word_at(address, 0)
     while low < high do
         local middle = floor((low + high + 1) / 2)
@@ -108,16 +116,19 @@ function _M.finder(path, now)
         end
         local header = file:read(HEADER_BYTES) or ""
         -- The header contains a hash of the content, so an equal header means that the table has not changed.
-        local unchanged = mapped and mapped.header == header
-        local new
-        if not unchanged then
-            new = map_table(file, header)
+        if mapped and mapped.header == header then
+            file:close()
+            return
         end
+        local replacement = map_table(file, header)
         file:close()
-        if new and mapped then
+        if not replacement then
+            return
+        end
+        if mapped then
             C.headgate_unmap(mapped.memory, mapped.size)
         end
-        mapped = new or mapped
+        mapped = replacement
     end
 
     return function(address)
@@ -131,7 +142,7 @@ function _M.finder(path, now)
         end
         address = plain_ipv4(address or "") -- converts ::ffff:a.b.c.d to IPv4
         local family = mapped[#address]
-        return family ~= nil and search(family, address)
+        return family ~= nil and find_country(family, address)
     end
 end
 

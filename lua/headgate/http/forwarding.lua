@@ -1,8 +1,12 @@
 --- Removes headers such as X-Forwarded-User, with which proxies describe a client, unless a trusted proxy sent them.
 -- Backends trust these headers, so clients must not be able to forge them.
 --
--- A header is removed if it is in the configured list of names, or starts with one of PREFIXES. nginx.conf removes the listed names
--- by itself, unless a location sets its own headers or there are trusted proxies. It cannot remove headers by prefix.
+-- This module removes three kinds of headers:
+--   1. Headers whose name is in a configured list. nginx.conf can remove these without Lua, but only if no proxy is trusted and the
+--      location does not set its own headers.
+--   2. Headers that start with one of PREFIXES. nginx.conf cannot match a prefix, so these always need Lua.
+--   3. Look-alikes, such as X_Real_IP, which a CGI backend cannot tell from X-Real-IP.
+-- _M.new handles the first two kinds, and _M.clear_lookalikes handles the third kind.
 local ffi = require "ffi"
 local needs_special_handling = require("headgate.http.request_head").needs_special_handling
 
@@ -24,8 +28,8 @@ local HANDLED_BY_NGINX = {
 local LETTER_X, LETTER_S = byte("x"), byte("s")
 local BYTE_VALUES = 256
 
---- Rule out the usual headers of browsers without making a Lua string of their names. `key` is a lower-case header name
--- as a C pointer (data) and a length (len). Test for the "x" of "x-" or the second "s" of "ssl-".
+--- A cheap test that rules out the usual headers of browsers without creating a Lua string. `key` is a lower-case header name,
+-- given as a 0-based C array (data) and a length (len). For "ssl-", the second letter is tested, because "sec-fetch-*" also starts with s.
 local function may_have_prefix(key)
     if key.len <= SHORTEST_PREFIX then
         return false
@@ -50,9 +54,8 @@ _M.dashed = normalize_name
 
 --- Build a predicate for reserved headers, which are the headers that backends trust.
 -- @tparam table names the configured header names, in lower case
--- @treturn function is_reserved(name, spelling) takes the normalized name and, optionally, the name as the client sent it.
---   For example, is_reserved("x-real-ip", "x_real_ip") is true. The result is false if that exact spelling is configured: with
---   names = { "api_key" }, the header api_key is the real one, and must not be removed as a look-alike of api-key.
+-- @treturn function is_reserved(normalized_name, sent_name), where sent_name is optional. For example,
+--   is_reserved("x-real-ip", "x_real_ip") is true.
 function _M.reserved(names)
     local reserved_names = {
         ["x-real-ip"] = true, ["x-scheme"] = true, ["x-request-id"] = true,
@@ -64,11 +67,12 @@ function _M.reserved(names)
         reserved_names[normalize_name(name)] = true
         listed[name] = true
     end
-    return function(name, spelling)
-        if listed[spelling] then
+    return function(normalized_name, sent_name)
+        -- If the configured name is "api_key", then api_key is the real header. It must not be removed as a look-alike of api-key.
+        if listed[sent_name] then
             return false
         end
-        return reserved_names[name] or HANDLED_BY_NGINX[name] or is_removed_by_prefix(name)
+        return reserved_names[normalized_name] or HANDLED_BY_NGINX[normalized_name] or is_removed_by_prefix(normalized_name)
     end
 end
 
@@ -84,7 +88,7 @@ function _M.clear_lookalikes(req, is_reserved)
     end
 end
 
---- Save the first non-empty value of a removed header in r.removed.
+--- Save the first non-empty value of a removed header in r.removed, so that a deny rule can still match on it.
 local function save_removed_value(r, name, value)
     if value.len > 0 then
         r.removed = r.removed or {}
@@ -99,36 +103,38 @@ end
 --   clear   ngx.req.clear_header
 --   list    returns the request headers as a C array, and their number; see header_list.lua
 --   trusts  true if any trusted proxy is configured
--- @treturn function remove(prefixes_only, r). Set prefixes_only if no proxy is trusted and nginx.conf removes the listed names.
---   If the request object r is given, r.removed receives the removed values by lower-case name. Because remove visits every
---   header anyway, it also looks for the "special" headers Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host. It returns
---   true if the request certainly has none of them, so that nginx need not search for their values.
+-- @treturn function remove(prefixes_only, r)
+--   prefixes_only  true if nginx.conf removes the listed names, which implies that no proxy is trusted
+--   r              the request object that receives the removed values, or nil
+-- The result of remove() is not about the removal. It is a by-product of visiting every header: true means that the request has none
+-- of Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host, so nginx need not search for them. False means that it may have one.
 function _M.new(deps)
     local get_variable, clear_header, list_headers = deps.get, deps.clear, deps.list
     -- A fingerprint combines the length and the first letter of a name. It rules out most headers without creating a Lua string.
-    local listed, fingerprints = {}, {}
+    local listed, listed_fingerprints = {}, {}
     for _, name in ipairs(deps.names) do
         listed[name] = true
-        fingerprints[#name * BYTE_VALUES + byte(name)] = true
+        listed_fingerprints[#name * BYTE_VALUES + byte(name)] = true
     end
 
     return function(prefixes_only, r)
         -- Keep all headers if the request comes from a trusted proxy.
         if deps.trusts and not prefixes_only and get_variable("headgate_trusted") == "1" then
-            return false
+            return false -- the headers have not been inspected
         end
         local headers, n = list_headers()
-        local no_special_headers = true
+        local no_special_headers = true -- none of Upgrade, X-Request-ID, X-Forwarded-For and X-Forwarded-Host so far
         for i = 0, n - 1 do
             local key = headers[i].key
             no_special_headers = no_special_headers and not needs_special_handling(key)
             local maybe_prefixed = may_have_prefix(key)
             -- Create a Lua string only if a cheap test says that the name may have a prefix, or may be listed.
-            local needs_string = maybe_prefixed
+            local maybe_forged = maybe_prefixed
             if not maybe_prefixed and not prefixes_only then
-                needs_string = fingerprints[key.len * BYTE_VALUES + key.data[0]]
+                local fingerprint = key.len * BYTE_VALUES + key.data[0]
+                maybe_forged = listed_fingerprints[fingerprint]
             end
-            if needs_string then
+            if maybe_forged then
                 local name = ffi_string(key.data, key.len)
                 if listed[name] or (maybe_prefixed and is_removed_by_prefix(name)) then
                     if r then

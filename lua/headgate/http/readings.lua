@@ -20,17 +20,17 @@ local MAX_READINGS = 256
 local MAX_TOTAL_BYTES = 128 * 1024
 local MAX_NAME_LENGTH = 253
 
---- Return a function that percent-decodes only the characters that match a Lua character class. Control characters stay encoded.
--- A backend treats them as part of a segment, but "." and "$" in a route's regex would treat a line feed as the end of the path.
+--- Return a function that percent-decodes only the characters that match a Lua character class.
+-- Control characters (below 32) always stay encoded. To a backend, "/a%0Ab" is one ordinary segment. But if we decoded the line feed,
+-- a route's regex such as "/a.*b" would no longer match the path, because "." does not match a line feed.
 local function percent_decoder(class)
     local decoded = {} -- maps two hex digits to their character, such as "2F" to "/"; gsub leaves all other escapes unchanged
     for code = 32, 255 do
         if find(char(code), class) then
             local high, low = match(format("%02X", code), "(.)(.)")
             -- Accept every combination of upper and lower case in the two digits.
-            for _, digits in ipairs({ high .. low, lower(high) .. low, high .. lower(low) }) do
+            for _, digits in ipairs({ high .. low, lower(high) .. low, high .. lower(low), lower(high .. low) }) do
                 decoded[digits] = char(code)
-                decoded[lower(digits)] = char(code)
             end
         end
     end
@@ -47,7 +47,7 @@ local function truncate_at(pattern)
 end
 
 --- Return a function that resolves "." and ".." as RFC 3986 section 5.2.4 does.
--- @tparam string ending is appended if the last segment was "." or ".."; either "/" or ""
+-- @tparam string ending is appended if the last segment was "." or "..". With "/", the path /a/b/.. becomes /a/. With "", it becomes /a.
 local function dot_segment_resolver(ending)
     return function(path)
         local kept = {}
@@ -68,48 +68,47 @@ end
 local decode = percent_decoder(".") -- the class "." matches every character
 -- Decodes the harmless escapes: characters that clients normally encode and that cannot change a path's structure, such as the space.
 -- The class excludes the unreserved characters (letters, digits and ._~-) and the delimiters / \ ; ? # %.
-local decode_text = percent_decoder("[^%w._~/\\;?#%%-]")
+local decode_harmless_escapes = percent_decoder("[^%w._~/\\;?#%%-]")
 
--- Each step is { trigger, normalization }. The normalization runs only if the path contains the trigger.
+-- Each step is one normalization. To save time, it runs only on a path that contains the text `trigger`.
 -- The comments name software that behaves this way.
 local STEPS = {
-    { "%", decode }, -- nginx, WSGI, PHP
-    { "%", percent_decoder("[^/]") }, -- Go's ServeMux, Spring
-    { "%", percent_decoder("[%w._~-]") }, -- RFC 3986 section 6.2.2.2
-    { "%2", percent_decoder("%.") }, -- the URL standard
-    { "\\", replacer("\\", "/") }, -- the URL standard, IIS
-    { ";", replacer(";[^/]*", "") }, -- servlet containers
-    { "//", replacer("//+", "/") },
-    { "//", replacer("^//+[^/]*/?", "/") }, -- URL parsers read //name as a host
-    { "/.", dot_segment_resolver("/") },
-    { "/.", dot_segment_resolver("") }, -- Go's path.Clean
-    { ";", truncate_at(";") }, -- Fastify
-    { "#", truncate_at("#") },
-    { "?", truncate_at("?") }, -- after a proxy that decodes
-    { "%00", truncate_at("%%00") }, -- C strings end at a zero byte
-    { "%0", truncate_at("%%0[aA]") }, -- a regex whose "$" or "(.*)" stops at a line feed
-    { "%0", truncate_at("%%0[dD]") }, -- the same for a carriage return
+    { trigger = "%", normalize = decode }, -- nginx, WSGI, PHP
+    { trigger = "%", normalize = percent_decoder("[^/]") }, -- Go's ServeMux, Spring
+    { trigger = "%", normalize = percent_decoder("[%w._~-]") }, -- RFC 3986 section 6.2.2.2
+    { trigger = "%2", normalize = percent_decoder("%.") }, -- the URL standard
+    { trigger = "\\", normalize = replacer("\\", "/") }, -- the URL standard, IIS
+    { trigger = ";", normalize = replacer(";[^/]*", "") }, -- servlet containers
+    { trigger = "//", normalize = replacer("//+", "/") },
+    { trigger = "//", normalize = replacer("^//+[^/]*/?", "/") }, -- URL parsers read //name as a host
+    { trigger = "/.", normalize = dot_segment_resolver("/") },
+    { trigger = "/.", normalize = dot_segment_resolver("") }, -- Go's path.Clean
+    { trigger = ";", normalize = truncate_at(";") }, -- Fastify
+    { trigger = "#", normalize = truncate_at("#") },
+    { trigger = "?", normalize = truncate_at("?") }, -- after a proxy that decodes
+    { trigger = "%00", normalize = truncate_at("%%00") }, -- C strings end at a zero byte
+    { trigger = "%0", normalize = truncate_at("%%0[aA]") }, -- a regex whose "$" or "(.*)" stops at a line feed
+    { trigger = "%0", normalize = truncate_at("%%0[dD]") }, -- the same for a carriage return
 }
 
 --- List the readings of a request target.
 -- @tparam string target as the backend gets it
--- @tparam boolean|nil raw if true, do not first decode harmless escapes such as "%20"
+-- @tparam boolean|nil keep_harmless_escapes if true, the list also has readings in which an escape such as "%20" stays encoded
 -- @treturn table|nil paths, to be given to the router; nil if there are too many
-function _M.of_path(target, raw)
+function _M.of_path(target, keep_harmless_escapes)
     local sent_path = match(target, "^/[^?]*") or "/"
-    local first = raw and sent_path or decode_text(sent_path)
+    local first = keep_harmless_escapes and sent_path or decode_harmless_escapes(sent_path)
     local readings = { first }
     local seen = { [first] = true }
     local bytes = #first
     -- The list grows while we iterate, so each new reading is normalized further.
     for _, path in ipairs(readings) do
         for _, step in ipairs(STEPS) do
-            local trigger, normalize = step[1], step[2]
-            local other = find(path, trigger, 1, true) and normalize(path)
-            if other and not seen[other] then
-                readings[#readings + 1] = other
-                seen[other] = true
-                bytes = bytes + #other
+            local reading = find(path, step.trigger, 1, true) and step.normalize(path) -- true: a plain text search
+            if reading and not seen[reading] then
+                readings[#readings + 1] = reading
+                seen[reading] = true
+                bytes = bytes + #reading
             end
         end
         if #readings > MAX_READINGS or bytes > MAX_TOTAL_BYTES then
@@ -119,9 +118,9 @@ function _M.of_path(target, raw)
     return readings
 end
 
---- Report whether a path has a harmless escape such as "%20", so that the argument `raw` of of_path() makes a difference.
-function _M.has_text_escapes(path)
-    return decode_text(path) ~= path
+--- Report whether a path has a harmless escape such as "%20".
+function _M.has_harmless_escapes(path)
+    return decode_harmless_escapes(path) ~= path
 end
 
 --- Report whether some reading of a decoded path has the segment "..". The path is decoded twice more, as further proxies or the
@@ -142,7 +141,8 @@ end
 --- List the other readings of a hostname. nginx accepts names that are invalid in a URL, such as "a@b.example".
 -- @tparam string name $host
 -- @treturn table|nil names; nil if the hostname is too long
--- @treturn string|nil the part from the first "\", "?" or "#". A backend that joins Host and target reads it as part of the target.
+-- @treturn string|nil the part from the first "\", "?" or "#". A backend that builds a URL from the Host "a.test\admin" and the target
+--   "/users" may read the path as /admin/users. For that hostname, this result is "\admin".
 function _M.of_name(name)
     local names = {}
     local seen = { [name] = true, [""] = true }
@@ -151,13 +151,15 @@ function _M.of_name(name)
     end
     local decoded = lower(decode(name))
     local authority = match(decoded, "^[^\\?#]*")
-    -- A backend may read the name from its start, after the user info of a URL ("a@b"), or as the last item of a list ("a,b").
-    for _, text in ipairs({ decoded, match(authority, "[^@]*$"), match(decoded, "[^@,]*$") }) do
-        local valid_start = match(text, "^[%w._-]*")
-        local other = match(valid_start, "^(.-)%.*$") -- without trailing dots
-        if not seen[other] then
-            names[#names + 1] = other
-            seen[other] = true
+    -- A backend may read the name from its start, or from one of two later positions.
+    local after_user_info = match(authority, "[^@]*$") -- "b" in "a@b"
+    local last_list_item = match(decoded, "[^@,]*$") -- "b" in "a,b"
+    for _, candidate in ipairs({ decoded, after_user_info, last_list_item }) do
+        local valid_prefix = match(candidate, "^[%w._-]*") -- up to the first character that a hostname cannot have
+        local reading = match(valid_prefix, "^(.-)%.*$") -- without trailing dots
+        if not seen[reading] then
+            names[#names + 1] = reading
+            seen[reading] = true
         end
     end
     return names, match(name, "[\\?#].*")

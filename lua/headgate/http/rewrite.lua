@@ -2,7 +2,9 @@
 --
 -- A rewrite is a list of parts, which are literals and numbers of regex groups: "/api/$1?v=2" is { "/api/", 1, "?v=2" }. The first "?"
 -- in a literal starts the query, but a "?" in a captured group is data. A group that did not match is "" or false.
--- A "text" is a Lua string or a span (span.lua), which points to long text without copying it.
+--
+-- Long Lua strings are expensive to create. So a value of span.LONG bytes or more is passed around as a span, which is a pointer and
+-- a length. A span refers to a buffer that is reused, so it is only valid until the function that returned it is called again.
 local buffer = require "string.buffer"
 
 local encode = require("headgate.http.text").encode
@@ -19,75 +21,76 @@ _M.REGEX_OPTIONS = "aijo"
 _M.PATTERN = "(regex)"
 
 local SLASH = byte("/")
--- Captures are escaped in pieces of this size. Even if every byte becomes the three bytes %XX, the result stays below span.LONG, the
--- length from which Lua strings are avoided because they are expensive to create.
+-- Captures are escaped in pieces of this size. Even if every byte becomes the three bytes %XX, the result is shorter than span.LONG.
 local PIECE_BYTES = math.floor((span.LONG - 1) / 3)
 
-local function add_literal(list, text)
-    list[#list] = list[#list] .. text
+local function extend_last_literal(template, text)
+    template[#template] = template[#template] .. text
 end
 
---- Split the parts into a list for the path and a list for the query. In each list, literals and group numbers alternate,
--- and the first and last entries are literals. For example, { "/api/", 1, "?v=2" } gives { path = { "/api/", 1, "" }, query = { "v=2" } }.
-local function split_parts(parts)
-    local lists = { path = { "" } }
+--- Split the parts into a template for the path and a template for the query. A template has literals at its odd indexes and group
+-- numbers at its even indexes, and ends with a literal.
+-- For example, { "/api/", 1, "?v=2" } gives { path = { "/api/", 1, "" }, query = { "v=2" } }.
+local function split_into_templates(parts)
+    local templates = { path = { "" } }
     for _, part in ipairs(parts) do
-        local list = lists.query or lists.path
+        local current = templates.query or templates.path -- once the query has begun, all further parts belong to it
         local question_mark = type(part) == "string" and find(part, "?", 1, true)
         if type(part) == "number" then
-            list[#list + 1] = part
-            list[#list + 1] = "" -- the literal that follows the group
-        elseif question_mark and not lists.query then
-            add_literal(list, sub(part, 1, question_mark - 1))
-            lists.query = { sub(part, question_mark + 1) }
+            current[#current + 1] = part
+            current[#current + 1] = "" -- the literal that follows the group
+        elseif question_mark and not templates.query then
+            extend_last_literal(templates.path, sub(part, 1, question_mark - 1))
+            templates.query = { sub(part, question_mark + 1) }
         else
-            add_literal(list, part)
+            extend_last_literal(current, part)
         end
     end
-    -- Percent-encode control characters and spaces in the query's literals, which are the odd entries.
-    if lists.query then
-        for i = 1, #lists.query, 2 do
-            lists.query[i] = encode(lists.query[i], "[%c ]")
+    -- Percent-encode control characters and spaces in the query's literals.
+    if templates.query then
+        for i = 1, #templates.query, 2 do
+            templates.query[i] = encode(templates.query[i], "[%c ]")
         end
     end
-    return lists
+    return templates
 end
 
-local split_cache = setmetatable({}, { __mode = "k" })
+-- The keys are weak, so an entry disappears together with its route.
+local templates_by_parts = setmetatable({}, { __mode = "k" })
 
-local function cached_split(parts)
-    local lists = split_cache[parts]
-    if not lists then
-        lists = split_parts(parts)
-        split_cache[parts] = lists
+local function templates_of(parts)
+    local templates = templates_by_parts[parts]
+    if not templates then
+        templates = split_into_templates(parts)
+        templates_by_parts[parts] = templates
     end
-    return lists
+    return templates
 end
 
--- The results are built in these buffers, which every call reuses.
-local path_out, query_out = buffer.new(), buffer.new()
+local path_buffer, query_buffer = buffer.new(), buffer.new()
 
--- Append the captured group whose number is list[i], and the literal after it.
-local function put_group(list, i, captures)
-    local group = captures and captures[list[i]] or ""
-    put(path_out, group):put(list[i + 1]) -- span.put appends a string or a span, and returns the buffer
+-- Append the captured group whose number is template[i], and the literal after it.
+local function append_group_to_path(template, i, captures)
+    local group = captures and captures[template[i]] or ""
+    put(path_buffer, group):put(template[i + 1]) -- span.put appends a string or a span, and returns the buffer
 end
 
 --- The path of a rewrite.
 -- @tparam table|nil captures the groups that the route's regex has captured
--- @return the decoded path, which always starts with "/", as a text that is valid until the next call
+-- @return the decoded path, which always starts with "/", as a string or a span
 function _M.path(parts, captures)
-    local list = cached_split(parts).path
-    path_out:reset():put("/", list[1])
-    -- The first group is handled outside the loop. A rewrite with one group then runs no loop, which LuaJIT would compile badly.
-    if list[2] then
-        put_group(list, 2, captures)
+    local template = templates_of(parts).path
+    path_buffer:reset():put("/", template[1]) -- start with a slash, because a rewrite such as "$1" may not produce one
+    -- The groups are at the indexes 2, 4, 6 and so on. LuaJIT compiles short loops badly, so the first group is handled outside the
+    -- loop. A rewrite with one group then runs no loop.
+    if template[2] then
+        append_group_to_path(template, 2, captures)
     end
-    for i = 4, #list, 2 do
-        put_group(list, i, captures)
+    for i = 4, #template, 2 do
+        append_group_to_path(template, i, captures)
     end
-    local data, length = path_out:ref()
-    -- If the rewrite has its own leading slash (data is 0-based), skip the slash that we put in front.
+    local data, length = path_buffer:ref()
+    -- If the buffer now holds "//api", the rewrite had its own leading slash, so skip ours. data[1] is the second byte.
     if length > 1 and data[1] == SLASH then
         return span.of(data + 1, length - 1)
     end
@@ -96,21 +99,21 @@ end
 
 --- The query of a rewrite.
 -- @tparam function escape_argument escapes a capture for use in a query
--- @return the escaped query, as a text that is valid until the next call; nil if the rewrite has no query
+-- @return the escaped query, as a string or a span; nil if the rewrite has no query
 function _M.query(parts, captures, escape_argument)
-    local list = cached_split(parts).query
-    if not list then
+    local template = templates_of(parts).query
+    if not template then
         return nil
     end
-    query_out:reset():put(list[1])
-    for i = 2, #list, 2 do
-        local value = captures and captures[list[i]] or ""
+    query_buffer:reset():put(template[1])
+    for i = 2, #template, 2 do
+        local value = captures and captures[template[i]] or ""
         for at = 1, #value, PIECE_BYTES do
-            query_out:put(escape_argument(value:sub(at, at + PIECE_BYTES - 1)))
+            query_buffer:put(escape_argument(value:sub(at, at + PIECE_BYTES - 1)))
         end
-        query_out:put(list[i + 1])
+        query_buffer:put(template[i + 1])
     end
-    return span.from_buffer(query_out)
+    return span.from_buffer(query_buffer)
 end
 
 --- Return the rewritten path and query as Lua strings.
@@ -120,8 +123,8 @@ function _M.build(parts, captures, escape_argument)
 end
 
 --- Append the request's query (args) to the rewrite's query, as nginx's rewrite directive does.
--- @return a text that is valid until the next call of span.join()
-function _M.join_texts(query, args)
+-- @return a string, or a span that is valid until the next call of span.join()
+function _M.join_query_spans(query, args)
     if not args or #args == 0 then
         return query
     end
@@ -131,9 +134,9 @@ function _M.join_texts(query, args)
     return span.join(query, "&", args)
 end
 
---- Like join_texts, but returns a Lua string.
+--- Like join_query_spans, but returns a Lua string.
 function _M.join_query(query, args)
-    local joined = tostring(_M.join_texts(query, args)) -- the variable avoids a tail call, which hinders the JIT compiler
+    local joined = tostring(_M.join_query_spans(query, args)) -- the variable avoids a tail call, which hinders the JIT compiler
     return joined
 end
 

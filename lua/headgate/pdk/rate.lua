@@ -38,7 +38,7 @@ end
 function _M.give_back(store, key, bucket)
     store:incr(key, -bucket.step)
     if bucket.group then
-        bucket.group:rate(key, -bucket.step, bucket.depth, store.namespace) -- tells the other hosts
+        bucket.group:add_rate_usage(key, -bucket.step, bucket.depth, store.namespace) -- tells the other hosts
     end
 end
 
@@ -126,7 +126,7 @@ function _M.take(store, key, bucket, seconds)
             store:incr(key, -bucket.step)
             return false
         end
-        bucket.group:rate(key, bucket.step, bucket.depth, store.namespace) -- tells the other hosts
+        bucket.group:add_rate_usage(key, bucket.step, bucket.depth, store.namespace) -- tells the other hosts
     end
     return fits, requests_ahead
 end

@@ -36,7 +36,7 @@ function _M.new(deps)
     return function(route, captures, path)
         local query = rewrite.query(route.rewrite, captures, ngx.escape_uri)
         if query then -- the target has a query of its own, which goes before the client's
-            query = rewrite.join_texts(query, get("args", as_span))
+            query = rewrite.join_query_spans(query, get("args", as_span))
             pass_to_setter(query, ngx.req.set_uri_args, get, "args")
         end
         pass_to_setter(rewrite.path(route.rewrite, captures), set_uri, get, "uri")

@@ -104,7 +104,7 @@ function _M.new(pdk)
         -- Send this host's new count to the other hosts. A rejected request has not changed the count.
         local was_rejected = change > 0 and previous_count >= period.requests
         if group_key and not was_rejected then
-            group:quota(period.file, group_key, previous_count + change, period.ends)
+            group:set_quota_count(period.file, group_key, previous_count + change, period.ends)
         end
         return previous_count + other_hosts_count, ceil(period.ends - now)
     end

@@ -3,7 +3,7 @@
 --
 -- A `scope` is a block of that program, such as a location or an `if`. program.paths is the block that holds the directives for the
 -- Ingress's own paths. r.snippet is the interpreter's state for the request `r`, and r.snippet.scope is the block that it ended up in.
-local match_client_ip = require("headgate.filter.snippet.variables").by_address
+local match_client_ip = require("headgate.filter.snippet.variables").match_client_ip
 local original_headers = require "headgate.filter.snippet.claims"
 local rate = require "headgate.pdk.rate"
 

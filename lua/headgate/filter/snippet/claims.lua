@@ -15,7 +15,7 @@ local _M = {}
 local EMPTY = {}
 
 --- Create the second set of variables, if the snippet reads a header that was removed.
--- @tparam table program the compiled snippet; program.kept is the set of header variables that it reads
+-- @tparam table program the compiled snippet; program.header_readers is the set of header variables that it reads
 -- @tparam boolean has_trusted_proxies if true, only those proxies may send headers that describe the client
 function _M.begin(r, program, has_trusted_proxies)
     local original = { values = {} }
@@ -25,7 +25,7 @@ function _M.begin(r, program, has_trusted_proxies)
         -- The client certificate filter sets the ssl-client-* headers itself, so ignore the client's values. route.steps holds the
         -- route's filters by name.
         local replaced = r.route.steps.client_certificate and name:find("^http_ssl_client_")
-        if not program.kept[name] or replaced then
+        if not program.header_readers[name] or replaced then
             return
         end
         original.values[name] = value

@@ -229,7 +229,7 @@ function _M.serve_error_page(conf, r, rule)
     if sub(target, 1, 1) == "@" then
         state.is_internal_request = true
         -- A named location either responds itself, or rewrites the path to a page.
-        local outcome = enter_scope(r, conf.program.named[target] or EMPTY)
+        local outcome = enter_scope(r, conf.program.named_locations[target] or EMPTY)
         if outcome == true then
             return true
         end

@@ -72,7 +72,7 @@ end
 local function variables_to_save(conf, route)
     if not conf.variables_to_save then
         conf.variables_to_save = {}
-        for name, read in pairs(conf.program.kept) do -- all header variables that the program reads
+        for name, read in pairs(conf.program.header_readers) do -- all header variables that the program reads
             local header = (name:match("^http_(.*)") or ""):gsub("_", "-")
             if not credentials.identity_setter(route, header) then
                 conf.variables_to_save[name] = read
@@ -136,7 +136,7 @@ function _M.new(pdk)
     -- Before authentication, apply the rules that change the incoming headers, such as more_set_input_headers. They are in the list
     -- "input" of the current block and of the blocks around it.
     function hooks.prepare(_, r)
-        headers.each(r, r.snippet.scope, "input", headers.input)
+        headers.for_each_rule(r, r.snippet.scope, "input", headers.set_input_header)
     end
 
     -- Report, without side effects, whether the program would reject `r`. The router asks this for other ways in which a backend might
@@ -163,7 +163,7 @@ function _M.new(pdk)
         for _, name in ipairs(conf.variables_replaced_by_auth) do
             state.values[name] = nil
         end
-        headers.each(r, state.scope, "send", headers.send)
+        headers.for_each_rule(r, state.scope, "send", headers.set_proxy_header)
         local target = proxy_pass_target(conf, r)
         if target then
             -- nginx passes the request to $hg_pool, which has the form "<upstream block>/path?query". Replace its path and query.

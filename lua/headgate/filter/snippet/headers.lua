@@ -1,9 +1,11 @@
 --- Applies the header directives of nginx configuration snippets, such as proxy_set_header and more_set_headers. Each directive is a
 -- `rule` (model.HeaderRule in Go): rule.name is the header, rule.key is its name in lower case, and rule.value(r) computes the value
 -- for the request `r`. r.get(name) reads an nginx variable.
+--
+-- For example, `more_set_headers -s 404 "X-Host: $host"` is a rule with the name "X-Host" and statuses = { [404] = true }.
 local normalize_to_dashes = require("headgate.pdk.headers").dashed
 local identity_setter = require("headgate.pdk.credentials").identity_setter
-local set_header = require("headgate.pdk.headers").set
+local set_request_header = require("headgate.pdk.headers").set
 local text = require "headgate.pdk.text"
 
 local percent_encode = text.encode
@@ -15,8 +17,8 @@ local _M = {}
 local EMPTY = {}
 local ALSO_LOOKALIKES = true -- see matching_names
 local CONTROL_CHARS = "[%z\1-\8\10-\31\127]" -- all but the tab
--- A wildcard rule never removes these headers.
-local FRAMING = {
+-- A wildcard rule never touches these headers, because the proxy needs them to frame and route messages and to detect loops.
+local EXEMPT_FROM_WILDCARDS = {
     ["cdn-loop"] = true, connection = true, ["content-length"] = true, host = true,
     ["transfer-encoding"] = true, upgrade = true,
 }
@@ -34,9 +36,9 @@ function _M.media_type(content_type)
 end
 
 --- Call apply(r, rule) for each rule in scope[field]. A scope is a block of the snippet, and the rules of enclosing blocks run first.
-function _M.each(r, scope, field, apply)
+function _M.for_each_rule(r, scope, field, apply)
     if scope then
-        _M.each(r, scope.outer, field, apply)
+        _M.for_each_rule(r, scope.outer, field, apply)
         for _, rule in ipairs(scope[field] or EMPTY) do
             apply(r, rule)
         end
@@ -44,7 +46,7 @@ function _M.each(r, scope, field, apply)
 end
 
 --- Return the header names that a rule applies to. A name such as "X-Debug-*" matches all present headers with that prefix. With
--- also_lookalikes, it also matches spellings such as X_Debug_A.
+-- also_lookalikes, it also matches spellings such as X_Debug_A, which CGI backends cannot tell from X-Debug-A.
 local function matching_names(rule, get_headers, also_lookalikes)
     if sub(rule.key, -1) ~= "*" then
         return { rule.name }
@@ -57,7 +59,7 @@ local function matching_names(rule, get_headers, also_lookalikes)
         if not matches and also_lookalikes then
             matches = normalize_to_dashes(start) == prefix
         end
-        if matches and not FRAMING[name] then
+        if matches and not EXEMPT_FROM_WILDCARDS[name] then
             found[#found + 1] = name
         end
     end
@@ -66,7 +68,7 @@ end
 
 -- Test the optional conditions of a request header rule: the header must already exist (ifPresent), and the request's media type must
 -- be in the set rule.types.
-local function applies(r, rule)
+local function meets_request_conditions(r, rule)
     local get = r.get
     if rule.ifPresent and not get(header_variable(rule.key)) then
         return false
@@ -74,51 +76,57 @@ local function applies(r, rule)
     return not rule.types or rule.types[_M.media_type(get("content_type"))]
 end
 
---- Apply more_set_input_headers: change a header as if the client had sent that value. Like a client, the rule cannot set identity
--- headers that a policy forwards to the backend, such as the name of the authenticated user.
-function _M.input(r, rule)
+--- Apply more_set_input_headers: change a request header as if the client had sent that value.
+function _M.set_input_header(r, rule)
     local value = value_of(r, rule)
-    if not applies(r, rule) then
+    if not meets_request_conditions(r, rule) then
         return
     end
     for _, name in ipairs(matching_names(rule, ngx.req.get_headers, ALSO_LOOKALIKES)) do
-        if identity_setter(r.route, lower(name)) ~= "policy" then
-            set_header(r, name, value)
-            -- Update the snippet's saved copy of $http_NAME too.
+        -- An authentication policy may pass the user's identity to the backend in a header, such as X-User.
+        -- A client must not forge that header, and neither must a snippet.
+        local is_set_by_policy = identity_setter(r.route, lower(name)) == "policy"
+        if not is_set_by_policy then
+            set_request_header(r, name, value)
+            -- The snippet reads variables such as $http_x_debug from copies that it saved earlier, so update the copy too.
             r.snippet.values[header_variable(name)] = value or ""
         end
     end
 end
 
---- Apply proxy_set_header: change a header of the request to the backend. nginx.conf sets some headers from a variable (rule.variable).
--- That would override a changed header, so the rule changes the variable instead.
-function _M.send(r, rule)
+--- Apply proxy_set_header: change a header of the request to the backend.
+function _M.set_proxy_header(r, rule)
     local value = value_of(r, rule)
     if not rule.variable then
-        set_header(r, rule.name, value)
-    elseif r.get(rule.variable) and applies(r, rule) then -- the variable may not exist until nginx has reloaded
+        set_request_header(r, rule.name, value)
+        return
+    end
+    -- nginx.conf has its own `proxy_set_header NAME $variable` for this header, which would overwrite our value.
+    -- So the rule changes that variable instead. For a new snippet, the variable may not exist until nginx has reloaded.
+    local variable_exists = r.get(rule.variable)
+    if variable_exists and meets_request_conditions(r, rule) then
         ngx.var[rule.variable] = value or ""
     end
 end
 
---- Keep nginx from adding its own Strict-Transport-Security.
-local function replace_hsts(r, rule)
+--- If the rule is for Strict-Transport-Security, keep nginx from adding its default value of that header as well.
+local function override_default_hsts(r, rule)
     if rule.key == "strict-transport-security" then
         r:replace_hsts()
     end
 end
 
 --- Add a response header, and keep existing headers of the same name.
-function _M.add(r, rule)
+function _M.add_response_header(r, rule)
     local value = value_of(r, rule)
     if value then
         r.response.add(rule.name, value)
-        replace_hsts(r, rule)
+        override_default_hsts(r, rule)
     end
 end
 
---- Replace or remove a header of the response.
-function _M.set(r, rule)
+--- Apply more_set_headers or more_clear_headers: replace, append or remove a header of the response.
+function _M.set_response_header(r, rule)
     -- A rule may be limited to a set of statuses and to a set of media types.
     if rule.statuses and not rule.statuses[ngx.status] then
         return
@@ -127,12 +135,12 @@ function _M.set(r, rule)
         return
     end
     if rule.append then
-        return _M.add(r, rule)
+        return _M.add_response_header(r, rule)
     end
     for _, name in ipairs(matching_names(rule, ngx.resp.get_headers)) do
         r.response.set(name, value_of(r, rule))
     end
-    replace_hsts(r, rule)
+    override_default_hsts(r, rule)
 end
 
 return _M

@@ -1,5 +1,6 @@
 --- Applies the response directives of an nginx configuration snippet, in the same order as nginx's own filters. `scope` is the
--- snippet's block (such as a location) that applies to the request `r`.
+-- snippet's block (such as a location) that applies to the request `r`. An argument that may contain variables has been compiled into
+-- a function of the request. For example, with `expires $lifetime`, scope.expires(r) returns the value of $lifetime.
 local headers = require "headgate.filter.snippet.headers"
 
 local find, gmatch, gsub = string.find, string.gmatch, string.gsub
@@ -20,26 +21,28 @@ local UNIT_SECONDS = {
 }
 -- The values of Expires and Cache-Control for "expires epoch" and "expires max".
 local FIXED_EXPIRES = {
-    epoch = { "Thu, 01 Jan 1970 00:00:01 GMT", "no-cache" },
-    max = { "Thu, 31 Dec 2037 23:55:55 GMT", "max-age=315360000" },
+    epoch = { expires = "Thu, 01 Jan 1970 00:00:01 GMT", cache_control = "no-cache" },
+    max = { expires = "Thu, 31 Dec 2037 23:55:55 GMT", cache_control = "max-age=315360000" },
 }
 -- The search text of sub_filter is limited, because nginx compares it at every byte of the body.
 local MAX_SEARCH_BYTES = 255
+-- Matches one attribute of a cookie, such as "; Secure" or "; SameSite=Lax", and captures its name.
+local COOKIE_ATTRIBUTE_PATTERN = ";%s*([^;=%s]*)[^;]*"
 
---- Apply the first proxy_cookie_flags rule that matches the cookie's name.
+--- Apply the first proxy_cookie_flags rule that matches the cookie's name. For example, a rule with remove = { "samesite" } and
+-- append = "; SameSite=Strict" turns "id=1; SameSite=Lax" into "id=1; SameSite=Strict".
 -- @treturn string|nil the new cookie. After a regex error, nil drops the cookie, because it might have needed Secure or HttpOnly.
-local function with_flags(re, cookie, rules)
+local function apply_cookie_flags(re, cookie, rules)
     for _, rule in ipairs(rules) do
         local cookie_name = match(cookie, "^%s*([^=%s]*)")
         local found, _, err = re.find(cookie_name, rule.pattern, "jo") -- the options: use the JIT, and compile only once
         if err then
             return nil
         elseif found then
-            -- Remove the listed attributes, and then append the new ones, such as "; Secure". The pattern matches one attribute,
-            -- either "; Name" or "; Name=value". gsub keeps the attribute if the callback returns nothing.
-            for _, flag in ipairs(rule.remove) do
-                cookie = gsub(cookie, ";%s*([^;=%s]*)[^;]*", function(name)
-                    if lower(name) == flag then
+            for _, unwanted_name in ipairs(rule.remove) do
+                -- gsub keeps an attribute if the callback returns nothing.
+                cookie = gsub(cookie, COOKIE_ATTRIBUTE_PATTERN, function(name)
+                    if lower(name) == unwanted_name then
                         return ""
                     end
                 end)
@@ -55,39 +58,43 @@ function _M.edit_backend_headers(r, scope)
     for _, name in ipairs(scope.hide or EMPTY) do
         ngx.header[name] = nil
     end
-    local cookies = scope.cookies and ngx.header["Set-Cookie"]
-    if cookies then
-        local flagged = {}
-        if type(cookies) ~= "table" then -- nginx returns a single header as a string
-            cookies = { cookies }
-        end
-        for _, cookie in ipairs(cookies) do
-            local flagged_cookie = with_flags(r.re, cookie, scope.cookies)
-            if flagged_cookie then
-                flagged[#flagged + 1] = flagged_cookie
-            end
-        end
-        ngx.header["Set-Cookie"] = flagged
+    local cookie_rules = scope.cookies
+    local cookies = cookie_rules and ngx.header["Set-Cookie"]
+    if not cookies then
+        return
     end
+    if type(cookies) ~= "table" then -- nginx returns a single header as a string
+        cookies = { cookies }
+    end
+    local new_cookies = {}
+    for _, cookie in ipairs(cookies) do
+        local new_cookie = apply_cookie_flags(r.re, cookie, cookie_rules)
+        if new_cookie then
+            new_cookies[#new_cookies + 1] = new_cookie
+        end
+    end
+    ngx.header["Set-Cookie"] = new_cookies
 end
 
--- Apply the directive expires, with a value such as "1h30m", "-1" or "max".
-local function set_expires(time)
-    local values = FIXED_EXPIRES[time]
-    if find(time, "^[+-]?%d") then
-        local is_negative = find(time, "^%-")
+-- Apply the directive `expires`. Its argument is "epoch", "max" or a duration such as "1h30m" or "-1". Other values, such as "off",
+-- change nothing.
+local function set_expires(argument)
+    local values = FIXED_EXPIRES[argument]
+    local is_duration = find(argument, "^[+-]?%d")
+    if is_duration then
+        local is_negative = find(argument, "^%-")
         local seconds = 0
-        for number, unit in gmatch(time, "(%d+)(%a*)") do
+        for number, unit in gmatch(argument, "(%d+)(%a*)") do
             seconds = math.min(seconds + number * (UNIT_SECONDS[unit] or 0), MAX_EXPIRES_SECONDS)
         end
         if is_negative then
-            values = { ngx.http_time(ngx.time() - seconds), "no-cache" }
+            values = { expires = ngx.http_time(ngx.time() - seconds), cache_control = "no-cache" }
         else
-            values = { ngx.http_time(ngx.time() + seconds), "max-age=" .. floor(seconds) }
+            values = { expires = ngx.http_time(ngx.time() + seconds), cache_control = "max-age=" .. floor(seconds) }
         end
     end
     if values then
-        ngx.header["Expires"], ngx.header["Cache-Control"] = values[1], values[2]
+        ngx.header["Expires"], ngx.header["Cache-Control"] = values.expires, values.cache_control
     end
 end
 
@@ -101,13 +108,12 @@ local function set_sub_filters(r, scope)
     if not type_matches or ngx.header["Content-Encoding"] or not r.get("headgate_find_1") then
         return
     end
-    -- Each pair has two templates: the search text and its replacement.
-    for i, pair in ipairs(scope.replace) do
-        local search, replacement = pair[1], pair[2]
-        local text = search(r)
-        if #text <= MAX_SEARCH_BYTES then
-            ngx.var["headgate_put_" .. i] = replacement(r)
-            ngx.var["headgate_find_" .. i] = text
+    for i, sub_filter in ipairs(scope.replace) do
+        local get_search_text, get_replacement = sub_filter[1], sub_filter[2]
+        local search_text = get_search_text(r)
+        if #search_text <= MAX_SEARCH_BYTES then
+            ngx.var["headgate_put_" .. i] = get_replacement(r)
+            ngx.var["headgate_find_" .. i] = search_text
         end
     end
 end
@@ -115,14 +121,14 @@ end
 --- Apply the directives that affect every response, whether it comes from the backend or from the gateway.
 function _M.filter(r, scope)
     local is_success = SUCCESS_STATUSES[ngx.status]
-    -- more_set_headers and more_clear_headers: call headers.set for each rule in scope.set, including those of the enclosing blocks.
-    headers.each(r, scope, "set", headers.set)
+    -- scope.set has the rules of more_set_headers and more_clear_headers. The rules of the enclosing blocks apply too.
+    headers.for_each_rule(r, scope, "set", headers.set_response_header)
     if is_success and scope.expires then
         set_expires(scope.expires(r))
     end
     for _, rule in ipairs(scope.add or EMPTY) do -- add_header
         if is_success or rule.always then
-            headers.add(r, rule)
+            headers.add_response_header(r, rule)
         end
     end
     if scope.replace then

@@ -1,8 +1,11 @@
---- Prepares a compiled nginx configuration snippet (model.Program in Go) for the interpreter, and matches paths against its location
--- blocks.
+--- Prepares an nginx configuration snippet for the interpreter, and matches paths against its location blocks. The daemon has parsed
+-- the snippet into a `program` (model.Program in Go), which is a tree of blocks, called scopes. They nest as in nginx:
 --
--- A `scope` is a block of directives. The scopes nest as in nginx: program.http, program.server, and then program.paths, the block for
--- the Ingress's own paths. Each location and each `if` is a scope too.
+--   program.http
+--     program.server    its `locations` compete with the path of the Ingress rule
+--       program.paths   stands for the location of the Ingress rule itself, so its `locations` are nested in that path
+--
+-- Each location and each `if` is a scope too.
 local encode = require("headgate.pdk.text").encode
 local variables = require "headgate.filter.snippet.variables"
 
@@ -11,7 +14,11 @@ local find, lower, sub = string.find, string.lower, string.sub
 local _M = {}
 
 local EMPTY = {}
-local HOST_HEADER = { ["${http_host}"] = true, ["${best_http_host}"] = true }
+-- The values of location.match, which are nginx's location modifiers.
+local EXACT, PREFIX, PREFERRED_PREFIX, REGEX, NAMED = "=", "", "^~", "~", "@"
+-- Two special values of min_prefix_length in choose_location.
+local ANY_LENGTH, EXACT_ONLY = 0, math.huge
+local HOST_HEADER_VARIABLES = { ["${http_host}"] = true, ["${best_http_host}"] = true }
 -- A scope that does not set one of these fields inherits it from the enclosing scope.
 local INHERITED = {
     "access", -- allow and deny
@@ -50,10 +57,10 @@ local function set_of(list)
     return set
 end
 
---- Report whether an action is an `if` that blocks a certain Host header. Such a condition is also tested without the port, so that a
--- client cannot evade it by sending "example.com:80".
+--- Report whether an action blocks a certain Host header, as in `if ($http_host = example.com) { return 403; }`. The interpreter also
+-- tests such a condition without the port, so that a client cannot evade it by sending "example.com:80".
 local function bans_host(action)
-    if action.verb ~= "if" or action.negated or not HOST_HEADER[action.value] then
+    if action.verb ~= "if" or action.negated or not HOST_HEADER_VARIABLES[action.value] then
         return false
     end
     -- The block must return an error status (the verb "answer" is nginx's `return`), or have an allow/deny list.
@@ -101,18 +108,16 @@ local function compile_templates(scope, compile)
     end
     scope.expires = scope.expires and compile(scope.expires)
     scope.target = scope.target and compile(scope.target) -- the path of proxy_pass
-    scope.methods, scope.replaceTypes = set_of(scope.methods), set_of(scope.replaceTypes)
+    scope.methods = set_of(scope.methods) -- limit_except
+    scope.replaceTypes = set_of(scope.replaceTypes) -- sub_filter_types
 end
 
---- Prepare a program in place: compile its templates into functions, and resolve inheritance. This adds three fields:
---   named       the named locations, such as "@fallback"
---   intercepts  the set of statuses that have an error_page
---   kept        the readers of the header variables that the program uses
+--- Prepare a program in place: compile its templates into functions, and resolve inheritance.
 function _M.prepare(program)
-    local compile, kept = variables.compiler(program)
-    program.kept = kept
-    program.named = {}
-    program.intercepts = {}
+    local compile, header_readers = variables.compiler(program)
+    program.header_readers = header_readers -- compile() adds a function(r) for each header variable that it meets, such as $http_origin
+    program.named_locations = {} -- by name, such as "@fallback"
+    program.intercepts = {} -- the set of statuses that have an error_page
 
     local function prepare_scope(scope, outer)
         compile_templates(scope, compile)
@@ -142,14 +147,15 @@ function _M.prepare(program)
             local goes_to_backend = location.proxies and scope == program.server
             prepare_scope(location, goes_to_backend and program.paths or scope)
             prepare_locations(location)
-            if location.match == "@" then
-                program.named["@" .. location.path] = location
+            if location.match == NAMED then
+                program.named_locations["@" .. location.path] = location
             end
         end
     end
 
     local paths = program.paths
-    -- ownAdd and ownErrorPages forbid inheriting add_header and error_page from the server. An empty list achieves that.
+    -- An Ingress with auth-url must not inherit the server's add_header directives, and an Ingress with custom error pages must not
+    -- inherit its error_page directives. The daemon sets these two flags for them. Any list, even an empty one, prevents inheritance.
     if program.ownAdd then
         paths.add = paths.add or EMPTY
     end
@@ -163,50 +169,54 @@ function _M.prepare(program)
     prepare_locations(paths)
 end
 
---- Choose a location of a scope by nginx's rules: an exact match, else the first matching regex, else the longest prefix. A prefix with
--- "^~" beats the regexes.
--- @tparam table query
+--- Choose a location of a scope by nginx's rules: an exact match, else the first matching regex, else the longest prefix.
+-- If the longest prefix is a preferred prefix ("^~"), the regexes are not tried.
+-- @tparam table search
 --   path: the request's path
 --   skipped: the set of locations to ignore
---   match(path, pattern): runs a regex
+--   run_regex(path, pattern): reports whether a regex matches
 --   normalize_prefix(prefix), normalize_path(path): prepare a prefix and a whole path for comparison, for example by lowercasing
--- @tparam number min_length shorter prefixes are ignored, because the route's own path is a better match. For example, the route
---   /api/v1 beats `location /api`. It is math.huge for a route with an exact path, which only an exact location beats.
-local function choose_location(scope, query, min_length)
-    local path = query.normalize_path(query.path)
-    local longest
-    -- First look for an exact match and the longest prefix. candidate.match is nginx's modifier: "=", "" or "^~" for a prefix, or "~".
+-- @tparam number min_prefix_length shorter prefixes are ignored. EXACT_ONLY rules out all prefixes and regexes.
+local function choose_location(scope, search, min_prefix_length)
+    local path = search.normalize_path(search.path)
+    local longest_prefix
+    local required_length = min_prefix_length
+    -- First look for an exact match and the longest prefix.
     for _, candidate in ipairs(scope.locations or EMPTY) do
-        if not query.skipped[candidate] then
-            if candidate.match == "=" and query.normalize_path(candidate.path) == path then
+        if not search.skipped[candidate] then
+            if candidate.match == EXACT and search.normalize_path(candidate.path) == path then
                 return candidate
             end
-            local is_prefix = candidate.match == "" or candidate.match == "^~"
+            local is_prefix = candidate.match == PREFIX or candidate.match == PREFERRED_PREFIX
             local length = #candidate.path
-            if is_prefix and length >= min_length and sub(path, 1, length) == query.normalize_prefix(candidate.path) then
-                longest = candidate
-                min_length = length + 1 -- only a longer prefix can replace this one
+            if is_prefix and length >= required_length and sub(path, 1, length) == search.normalize_prefix(candidate.path) then
+                longest_prefix = candidate
+                required_length = length + 1 -- only a longer prefix can replace this one
             end
         end
     end
-    -- Search the locations that are nested in the longest prefix.
-    local inner = longest and choose_location(longest, query, 0)
-    -- Then try the regexes, unless something beats them.
-    local route_is_exact = min_length == math.huge
-    local prefix_wins = longest and longest.match == "^~"
-    local nested_wins = inner and (inner.match == "=" or inner.match == "~")
-    if route_is_exact or prefix_wins or nested_wins then
-        return inner or longest
+    if min_prefix_length == EXACT_ONLY then
+        return nil
     end
+    -- Then look inside the longest prefix. An exact or regex match there is final.
+    local nested = longest_prefix and choose_location(longest_prefix, search, ANY_LENGTH)
+    if nested and (nested.match == EXACT or nested.match == REGEX) then
+        return nested
+    end
+    local best_prefix = nested or longest_prefix
+    if longest_prefix and longest_prefix.match == PREFERRED_PREFIX then
+        return best_prefix
+    end
+    -- Finally, try the regexes, which beat an ordinary prefix.
     for _, candidate in ipairs(scope.locations or EMPTY) do
-        if candidate.match == "~" and not query.skipped[candidate] then
-            if query.match(query.path, candidate.path) then
-                return choose_location(candidate, query, 0) or candidate
+        if candidate.match == REGEX and not search.skipped[candidate] then
+            if search.run_regex(search.path, candidate.path) then
+                return choose_location(candidate, search, ANY_LENGTH) or candidate
             end
-            query.skipped[candidate] = true -- do not run a failed regex again for this path
+            search.skipped[candidate] = true -- do not run a failed regex again for this path
         end
     end
-    return inner or longest
+    return best_prefix
 end
 
 local function lower_with_slash(path)
@@ -215,24 +225,26 @@ end
 
 --- Return an iterator over the locations that match a path, in nginx's order of preference. The program need not be prepared.
 -- @tparam table conf the filter's settings: program, and the route's path and pathType
--- @tparam function match function(path, pattern) runs a regex
+-- @tparam function run_regex function(path, pattern)
 -- @tparam boolean|nil loose ignore letter case and a trailing slash
-function _M.locations(conf, path, match, loose)
+function _M.locations(conf, path, run_regex, loose)
     local program = conf.program
     -- A route with a regex path ignores case, and so do its locations.
     local ignores_case = loose or conf.pathType == "regex"
     local fold_case = ignores_case and lower or tostring -- tostring returns a string unchanged
-    local query = {
-        path = path, match = match, skipped = {},
+    local search = {
+        path = path, run_regex = run_regex, skipped = {},
         normalize_prefix = fold_case,
         normalize_path = loose and lower_with_slash or fold_case,
     }
-    local min_length = conf.pathType == "exact" and math.huge or #conf.path
+    -- A server-level location must match at least as well as the route's own path. For example, `location /api` loses to the route
+    -- /api/v1. If the route has an exact path, only an exact location can win.
+    local min_prefix_length = conf.pathType == "exact" and EXACT_ONLY or #conf.path
     -- Each call returns the best location that has not been returned yet.
     return function()
-        local location = choose_location(program.server, query, min_length) or choose_location(program.paths, query, 0)
+        local location = choose_location(program.server, search, min_prefix_length) or choose_location(program.paths, search, ANY_LENGTH)
         if location then
-            query.skipped[location] = true
+            search.skipped[location] = true
         end
         return location
     end

@@ -1,6 +1,8 @@
---- Implements the variables of nginx configuration snippets (model.Program in Go), including map, geo and auth_request_set. A "reader"
--- is a function that returns a variable's value for the request `r`. Values that were set during a request are in r.snippet.values,
--- and the captures of the last regex in r.snippet.groups. r.auth describes the response of the auth-url server, if one was called.
+--- Implements the variables of nginx configuration snippets (model.Program in Go), including map, geo and auth_request_set.
+--
+-- Each variable gets a reader, which is a function that returns its value for the request `r`. For example, the reader of $tier first
+-- looks in r.snippet.values, where `set $tier gold` would have stored a value. Next, it evaluates the snippet's `map ... $tier`,
+-- if there is one. If the snippet does not define the variable at all, the reader returns the standard variable of that name.
 local template = require "headgate.pdk.template"
 local unmap_ipv4 = require("headgate.pdk.text").unmapped
 
@@ -14,17 +16,20 @@ local FAMILY_BY_LENGTH = { [4] = "4", [16] = "6" }
 -- The total size of the variable values that one request may read. Without a limit, repeating "set $a $a$a" would exhaust the memory.
 local MAX_COPIED_BYTES = 1024 * 1024
 
+-- Positions in route.made_by, a list that describes the route's origin: { kind, namespace, name, Service, port }.
+local NAMESPACE_INDEX, SERVICE_INDEX, PORT_INDEX = 2, 4, 5
+
 local function hex(c) return format("%02x", byte(c)) end
 
 --- Run a regex, and store its named captures as variables. A regex error fails the request, because the regex may belong to a deny rule.
 -- @treturn table|nil the captures
 function _M.match(r, subject, pattern)
-    local groups, err = r.re.match(subject, pattern, "jo")
+    local groups, err = r.re.match(subject, pattern, "jo") -- use the JIT, and compile only once
     if err then
         r:fail("regex-failed", "a regular expression of a snippet cannot be run: " .. err)
     end
     for name, value in pairs(groups or EMPTY) do
-        if type(name) == "string" then
+        if type(name) == "string" then -- the table also has the numbered captures
             r.snippet.values[lower(name)] = value or ""
         end
     end
@@ -33,8 +38,8 @@ end
 
 --- Return the value of the first IP range (model.AddressRule) that contains the client IP, or nil. Addresses are compared as strings:
 -- "4" or "6", followed by hex digits. For example, 192.0.2.1 is "4c0000201".
-function _M.by_address(r, list)
-    local address = r.snippet.address
+function _M.match_client_ip(r, ranges)
+    local address = r.snippet.address -- computed once per request
     if not address then
         local raw = unmap_ipv4(r.get("binary_remote_addr") or "")
         -- A client without an IP address, as on a Unix socket, gets "x", which is in no range.
@@ -42,9 +47,9 @@ function _M.by_address(r, list)
         address = family .. gsub(raw, ".", hex)
         r.snippet.address = address
     end
-    for _, rule in ipairs(list) do
-        if rule.first <= address and address <= rule.last then
-            return rule.value
+    for _, range in ipairs(ranges) do
+        if range.first <= address and address <= range.last then
+            return range.value
         end
     end
 end
@@ -58,50 +63,58 @@ local function port(r)
     return r:scheme() == "https" and "443" or "80"
 end
 
--- Readers for the variables that ingress-nginx defines, and for the regex captures $1 to $9.
+-- Readers for the variables that ingress-nginx defines. template.reader(name) returns the reader of a standard nginx variable.
 local BUILT_IN = {
     pass_port = port, pass_server_port = port,
     the_real_ip = template.reader("remote_addr"),
     connection_upgrade = template.reader("headgate_connection"),
     location_path = function(r) return r.route.steps.rules.path end, -- the path of the Ingress rule
     proxy_upstream_name = function(r)
-        local source = r.route.made_by -- { kind, namespace, name, Service, port }
-        return source[2] .. "-" .. source[4] .. "-" .. source[5]
+        local origin = r.route.made_by
+        return origin[NAMESPACE_INDEX] .. "-" .. origin[SERVICE_INDEX] .. "-" .. origin[PORT_INDEX]
     end,
+    -- r.auth is the response of the external authentication server (auth-url), if one was called.
     auth_cookie = function(r) return r.auth and (r.auth.cookies or EMPTY)[1] end,
     ssl_client_escaped_cert = function(r)
         -- The flag is set only if the route's client certificate filter has accepted a certificate.
         return r.client_certificate and r.get("ssl_client_escaped_cert")
     end,
 }
+-- $1 to $9 are the capture groups of the last regex.
 for group = 1, 9 do
     BUILT_IN[tostring(group)] = function(r) return (r.snippet.groups or EMPTY)[group] end
 end
 
 --- Return the reader of an $upstream_* variable in auth_request_set, where it refers to the auth-url response. Return nil for other names.
 local function auth_response_reader(name)
-    local header, cookie = match(name, "^upstream_http_(.+)"), match(name, "^upstream_cookie_(.+)")
-    if header then
-        return function(r) return (r.auth.kept or EMPTY)[header] end -- `kept` holds the saved response headers
-    elseif name == "upstream_status" then
+    if name == "upstream_status" then
         return function(r) return tostring(r.auth.status) end
-    elseif not cookie then
-        return nil
     end
-    return function(r)
-        for _, line in ipairs(r.auth.cookies or EMPTY) do
-            if lower(sub(line, 1, #cookie + 1)) == cookie .. "=" then
-                return match(line, "=([^;]*)")
+    local header_name = match(name, "^upstream_http_(.+)")
+    if header_name then
+        return function(r)
+            local response_headers = r.auth.kept or EMPTY
+            return response_headers[header_name]
+        end
+    end
+    local cookie_name = match(name, "^upstream_cookie_(.+)")
+    if cookie_name then
+        return function(r)
+            for _, set_cookie in ipairs(r.auth.cookies or EMPTY) do -- such as "session=abc; Secure"
+                if lower(sub(set_cookie, 1, #cookie_name + 1)) == cookie_name .. "=" then
+                    return match(set_cookie, "=([^;]*)")
+                end
             end
         end
     end
+    return nil
 end
 
 -- Evaluate a geo block (by client IP) or a map block (by exact key, then by regex).
 -- compile_map has already turned the block's key, default and values into functions of the request.
 local function evaluate_map(r, map)
     if map.networks then
-        return _M.by_address(r, map.networks) or map.default(r)
+        return _M.match_client_ip(r, map.networks) or map.default(r)
     end
     local key = map.key(r)
     local state = r.snippet
@@ -139,30 +152,29 @@ local function compile_map(name, map, compile)
     end
 end
 
--- The reader of a variable that the snippet declares, but has not set yet.
-local function unset() end
+local function read_nothing() end
 
---- Compile the variables of a program in place.
--- @treturn function compile(text, escape, special) turns a template such as "${host}/a" into a function of the request. special(name)
--- may return a reader that overrides the normal one.
--- @treturn table the readers of header variables, whose values must be saved before a filter changes the headers
+--- Compile the variable definitions of a program in place, and return the compiler for its other templates.
+-- @treturn function compile(text, escape); see below
+-- @treturn table the readers of the variables that come from request headers, by name. The table grows as compile() meets such
+--   variables. With it, the snippet can save the values that the client sent, before another filter changes the headers.
 function _M.compiler(program)
-    -- custom_readers is for the variables that the snippet itself defines. It is filled below and consulted at run time, so maps can
-    -- refer to each other in any order.
-    local custom_readers, header_readers = {}, {}
+    local maps = program.tables or EMPTY -- the map and geo blocks, by the name of the variable that they define
+    local header_readers = {}
+    -- The readers of the variables that the snippet itself defines. They are looked up during the request, and not while compiling,
+    -- so a map can use the variable of another map that is compiled later.
+    local custom_readers = {}
 
-    local function reader(name)
-        local read = BUILT_IN[name] or template.reader(name)
+    local function new_reader(name)
+        local read_standard = BUILT_IN[name] or template.reader(name)
         local is_from_header = find(name, "^http_") or find(name, "^cookie_") or name == "remote_user"
-        local is_redefined = program.tables and program.tables[name] -- by a map or geo block
-        if is_from_header and not is_redefined then
-            header_readers[name] = read
+        if is_from_header and not maps[name] then
+            header_readers[name] = read_standard
         end
         return function(r)
             local state = r.snippet
-            -- A value that was set or saved wins, then the snippet's definition, and then the standard variable.
-            local read_unsaved = custom_readers[name] or read
-            local value = state.values[name] or read_unsaved(r) or ""
+            local read = custom_readers[name] or read_standard
+            local value = state.values[name] or read(r) or ""
             state.copied = state.copied + #value
             if state.copied > MAX_COPIED_BYTES then
                 r:fail("internal-error", "the variables of a snippet are too large")
@@ -172,22 +184,27 @@ function _M.compiler(program)
         end
     end
 
-    local function compile(text, escape, special)
+    -- Turn a template such as "${host}/a" into a function of the request. The last two arguments are optional:
+    -- escape(value, name) is applied to each variable's value, and find_override(name) may return a reader that replaces the normal one.
+    local function compile(text, escape, find_override)
         local readers = {}
         for name in gmatch(text, "%${([%w_]+)}") do
-            readers[name] = special and special(name) or reader(name)
+            local override = find_override and find_override(name)
+            readers[name] = override or new_reader(name)
         end
         return template.compile(text, readers, escape)
     end
 
+    -- A variable that the snippet assigns, for example with `set`, is empty until the assignment has run.
     for _, name in ipairs(program.variables or EMPTY) do
-        custom_readers[name] = unset
+        custom_readers[name] = read_nothing
     end
-    for name, map in pairs(program.tables or EMPTY) do
+    for name, map in pairs(maps) do
         custom_readers[name] = compile_map(name, map, compile)
     end
     for name, text in pairs(program.fromAuth or EMPTY) do -- auth_request_set
-        program.fromAuth[name] = compile(text, nil, auth_response_reader)
+        local no_escape = nil
+        program.fromAuth[name] = compile(text, no_escape, auth_response_reader)
     end
     return compile, header_readers
 end

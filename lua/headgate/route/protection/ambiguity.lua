@@ -181,7 +181,7 @@ function _M.new(deps)
             return UNDECIDED
         end
         for _, path in ipairs(paths) do
-            if readings.has_text_escapes(path) then
+            if readings.has_harmless_escapes(path) then
                 local rule, err = router:rule(host, path)
                 -- Match again with each "%" replaced by a byte that no rule contains. A different result means that the rule has the
                 -- escape.
@@ -218,7 +218,7 @@ function _M.new(deps)
             end
         end
         local without_query = target:match("^[^?]*")
-        if not readings.has_text_escapes(without_query) then
+        if not readings.has_harmless_escapes(without_query) then
             return nil
         end
         return check_raw_readings(r, host, target, name) or nil
