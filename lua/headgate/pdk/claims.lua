@@ -1,5 +1,7 @@
---- Reads and matches the claims of an authenticated client, such as the claims of a JWT. Creating a reader or a matcher also
--- records on the route which claims are needed, so that a login session stores only those claims.
+--- Reads and matches the claims of an authenticated client, such as the claims of a JWT.
+--
+-- The module also keeps login sessions small. reader() and matcher() record on the route which claims they need, and reduce() later
+-- drops the others. For example, if a user is in 200 groups and the route only checks for "admin", the session stores only that group.
 local user = require "headgate.pdk.user"
 
 local concat, find, format = table.concat, string.find, string.format
@@ -9,6 +11,8 @@ local ipairs, pairs, type = ipairs, pairs, type
 local _M = {}
 
 local NONE = {}
+-- In route.needed_claims, a claim has either the set of values that the route checks for, or this constant.
+local WHOLE_CLAIM = true
 -- These claims are space-separated lists (RFC 8693 section 4.2).
 local SPACE_SEPARATED = { scope = true, scp = true }
 -- Larger numbers lose precision, so one user's numeric ID could be rounded to another user's ID.
@@ -20,21 +24,23 @@ local function text_of(value)
     if kind == "string" then
         return value
     elseif kind == "number" and value > -MAX_EXACT_NUMBER and value < MAX_EXACT_NUMBER then
-        return format(value % 1 == 0 and "%.0f" or "%.14g", value)
+        return format(value % 1 == 0 and "%.0f" or "%.14g", value) -- an integer keeps all its digits, and gets no exponent
     elseif kind == "boolean" then
         return value and "true" or "false"
     end
 end
 _M.text = text_of
 
---- Find a claim. A name with dots reaches into objects, unless a claim has that very name. The
--- keys of those objects may contain dots themselves: "kubernetes.io.namespace" finds the key
--- "namespace" of the claim "kubernetes.io". The shortest outer key that leads to a value wins.
+--- Find a claim, which may be nested in objects. A dot in the name can separate two keys, or be part of a key.
+-- So for "kubernetes.io.namespace", these places are tried in order, and the first value wins:
+--   1. the claim "kubernetes.io.namespace"
+--   2. "io.namespace" inside the claim "kubernetes", by the same rules
+--   3. "namespace" inside the claim "kubernetes.io"
 -- @return the value, or nil
 -- @treturn string|nil the name of the outer claim, if the value was found inside one
 local function find_claim(claims, name)
     local value = claims[name]
-    local dot = value == nil and find(name, ".", 1, true)
+    local dot = value == nil and find(name, ".", 1, true) -- the loop is skipped if a claim has exactly this name
     while dot do
         local outer = sub(name, 1, dot - 1)
         if type(claims[outer]) == "table" then
@@ -49,7 +55,7 @@ local function find_claim(claims, name)
 end
 _M.find = find_claim
 
---- @treturn string the top-level claim that holds the value of a name
+--- Return the name of the top-level claim that holds a value, such as "realm_access" for "realm_access.roles".
 function _M.outermost(claims, name)
     local _, outer = find_claim(claims, name)
     return outer or name
@@ -59,28 +65,28 @@ end
 local is_email_verified = user.email_verified
 _M.verified = is_email_verified
 
--- All routes of a large policy share its lists of values (route/stored_checks.lua). These caches
--- let them share the sets that are made of those lists, too.
+-- A policy may list thousands of values and apply to many routes. Those routes receive the same Lua table for each condition, so these
+-- caches use that table as the key, and build each set only once. Weak keys let an entry go when its configuration is gone.
 local WEAK_KEYS = { __mode = "k" }
-local sets = setmetatable({}, WEAK_KEYS)
+local sets_by_condition = setmetatable({}, WEAK_KEYS)
 local unions = setmetatable({}, WEAK_KEYS)
 
 --- Return the values of a condition as a set. Email addresses are converted to lower case.
--- @tparam table list the name of a claim, followed by its values, such as { "groups", "admin", "ops" }
-local function set_of(list)
-    if not sets[list] then
-        local claim_name = list[1]
+-- @tparam table condition the name of a claim, followed by its values, such as { "groups", "admin", "ops" }
+local function wanted_values(condition)
+    if not sets_by_condition[condition] then
+        local claim_name = condition[1]
         local set = {}
-        for i = 2, #list do
-            local value = list[i]
+        for i = 2, #condition do
+            local value = condition[i]
             if claim_name == "email" then
                 value = lower(value)
             end
             set[value] = true
         end
-        sets[list] = set
+        sets_by_condition[condition] = set
     end
-    return sets[list]
+    return sets_by_condition[condition]
 end
 
 --- Return the union of two sets. The result is cached in unions[a][b].
@@ -99,13 +105,12 @@ local function union(a, b)
 end
 
 --- Record that a route needs a claim.
--- @tparam table|nil values the set of values that the route checks for, or nil if it needs the whole claim
+-- @param values the set of values that the route checks for, or WHOLE_CLAIM
 local function record_needed_claim(route, name, values)
-    -- route.named_claims maps each claim to a set of values, or to true if the whole claim is needed.
     local needed = route.named_claims or {}
     route.named_claims = needed
-    if not values or needed[name] == true then
-        needed[name] = true
+    if values == WHOLE_CLAIM or needed[name] == WHOLE_CLAIM then
+        needed[name] = WHOLE_CLAIM
         return
     end
     if not needed[name] then
@@ -115,7 +120,7 @@ local function record_needed_claim(route, name, values)
     needed[name] = union(needed[name], values)
 end
 
-local function escape(character)
+local function percent_encode(character)
     return format("%%%02X", character:byte())
 end
 
@@ -129,9 +134,9 @@ local function format_claim(value)
     for _, element in ipairs(value) do
         local text = text_of(element)
         if text then
-            text = gsub(text, ",", escape)
-            text = gsub(text, "^ ", escape)
-            text = gsub(text, " $", escape)
+            text = gsub(text, ",", percent_encode)
+            text = gsub(text, "^ ", percent_encode)
+            text = gsub(text, " $", percent_encode)
             texts[#texts + 1] = text
         end
     end
@@ -141,7 +146,7 @@ end
 --- Return function(claims), which returns the named claim as a string, or nil.
 -- It never returns an email address that the identity provider marks as unverified.
 function _M.reader(name, route)
-    record_needed_claim(route, name)
+    record_needed_claim(route, name, WHOLE_CLAIM)
     return function(claims)
         if not claims then
             return nil
@@ -169,11 +174,9 @@ local function email_matches(wanted, claims)
     return wanted[address] or wanted["*" .. domain] or false
 end
 
---- An object can stand for the list of its keys. Zitadel sends roles that way, each with an object
--- as its value. A key with any other value than an object, a list or true does not count, so that
--- {"admin": false} or {"admin": "no"} grants nothing.
--- @treturn table the keys that count, as a list
-local function keys_of(object)
+--- Convert an object to a list of keys. Some identity providers, such as Zitadel, send roles as {"admin": {...}} instead of ["admin"].
+-- A key is listed only if its value is an object, a list or true, so that {"admin": false} and {"admin": "no"} grant nothing.
+local function granted_keys(object)
     local keys = {}
     for key, value in pairs(object) do
         if value == true or type(value) == "table" then
@@ -183,10 +186,10 @@ local function keys_of(object)
     return keys
 end
 
---- Return the elements of a list, or the keys of an object that count as its elements.
+--- Return a JSON array as it is, and a JSON object as the list of its granted keys.
 local function elements_of(value)
     local is_object = value[1] == nil
-    return is_object and keys_of(value) or value
+    return is_object and granted_keys(value) or value
 end
 
 --- Report whether the value of the claim `name`, or one of its elements or words, is in the set `wanted`.
@@ -225,12 +228,12 @@ end
 -- @treturn function function(claims) reports whether each named claim has one of its values
 function _M.matcher(conditions, route)
     local matches = function(claims) return claims ~= nil end
-    for _, list in ipairs(conditions) do
-        local name = list[1]
-        local wanted = set_of(list)
+    for _, condition in ipairs(conditions) do
+        local name = condition[1]
+        local wanted = wanted_values(condition)
         if name == "email" then
             -- The email address is needed whole, because it is also matched against patterns such as "*@example.com".
-            record_needed_claim(route, name)
+            record_needed_claim(route, name, WHOLE_CLAIM)
         else
             record_needed_claim(route, name, wanted)
         end
@@ -239,8 +242,8 @@ function _M.matcher(conditions, route)
     return matches
 end
 
---- Return the claims that a route's filters need. The result is complete once the route serves requests.
--- @treturn table for each claim name, true if the whole claim is needed, or else the set of values that are checked for
+--- Return the claims that a route's filters need. Call this only after all filters of the route have been built.
+-- @treturn table such as { email = WHOLE_CLAIM, groups = { admin = true } }
 function _M.needed_by(route)
     return route.named_claims or NONE
 end
@@ -251,7 +254,7 @@ function _M.reduce(claims, needed)
     local kept = { sub = claims.sub, iss = claims.iss }
     for name, wanted in pairs(needed) do
         local value = find_claim(claims, name)
-        if wanted ~= true and type(value) == "table" then
+        if wanted ~= WHOLE_CLAIM and type(value) == "table" then
             local list = {}
             for _, element in ipairs(elements_of(value)) do
                 local text = text_of(element)
@@ -263,7 +266,7 @@ function _M.reduce(claims, needed)
         end
         kept[name] = value
     end
-    user.keep(claims, kept) -- adds the claims that describe the user
+    user.keep(claims, kept) -- adds the claims that describe the user, such as the email address
     return kept
 end
 

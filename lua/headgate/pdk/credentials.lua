@@ -1,23 +1,28 @@
 --- Keeps sensitive request headers away from filters, variables and backends.
 --
--- A "check" is a filter that decides whether a request is allowed. It does not remove such a header itself. It declares the
--- header in its "build" hook, and route/entry.lua removes it before any filter runs. There are two kinds:
+-- A "check" is a filter that decides whether a request is allowed. When a route is configured, the check's "build" hook declares the
+-- sensitive headers with this module. For each request, route/entry.lua then removes them before any filter runs. There are two kinds:
 --
 --   identity header   The backend trusts it, so a value from the client is forged. Example: X-User.
---   credential        The client proves who it is with it. Example: X-Api-Key. Its value moves to
---                     r.withheld, where checks find it.
+--   credential        It proves who the client is. Example: X-Api-Key.
 --
--- A "policy" is an EdgePolicy. Its `forward` block lists the headers in which the backend gets the verified identity.
--- `r` is the request object. All header names in this module are in lower case.
+-- A credential goes through these steps:
+--   1. withhold() moves it from the request's headers to the table r.withheld, where `r` is the request object.
+--   2. The check gets it with read(). with_disclosed() can put it back briefly, to show it to an authentication server.
+--   3. If the policy (an EdgePolicy) says that the backend needs it, a function from declare_handover() sets it again after all checks.
+--
+-- All header names in this module are in lower case.
 local cookies = require "headgate.pdk.cookies"
 local span = require "headgate.ffi.span"
 
 local _M = {}
 
 local NONE = {}
+local NO_HEADER_LIMIT = 0 -- makes ngx.req.get_headers return all headers
 
 --- Declare a header that only the gateway may set on a route.
--- @tparam string setter "policy" if a policy's `forward` block sets it, or "server" if an authentication server does
+-- @tparam string setter who provides the value: "server" for an external authentication server, or "policy" for a policy whose
+--   `forward` block sends the verified identity to the backend in this header
 function _M.declare_identity(route, name, setter)
     route.identity_headers = route.identity_headers or {}
     -- If both declare the header, "policy" wins.
@@ -31,7 +36,8 @@ function _M.identity_setter(route, name)
     return (route.identity_headers or NONE)[name]
 end
 
---- Has an earlier policy put a verified identity into a header? Later checks must not replace it.
+--- Report whether an earlier policy has put a verified identity into a header, which later checks must not replace.
+-- The client's value was removed at the start, so any value that is present comes from the gateway.
 function _M.holds_identity(r, name)
     return _M.identity_setter(r.route, name) == "policy" and r:header(name) ~= nil
 end
@@ -39,7 +45,8 @@ end
 --- Declare a header that carries the credential of a check.
 -- @tparam table check
 --   id: the name of its policy or filter
---   owner: the level at which the check is attached, as passed to "build"; a Gateway has a lower number than its routes
+--   owner: a number for the level at which the check is attached. It grows from the outer to the inner level: global configuration,
+--     Gateway, ListenerSet, route.
 --   recognizes: an optional function(r) for a header that may also be meant for the backend, such as Authorization.
 --     The header is then withheld only if the function returns true.
 --   forwarded: true if the check later passes the header to the backend (see declare_handover)
@@ -50,15 +57,14 @@ function _M.declare_credential(route, name, check)
 end
 
 --- Register a function that passes a credential to the backend, for policies that ask for that. It runs after all checks have
--- allowed the request, and before the "send" hooks. So neither other checks nor a Service that renders error pages see the credential.
+-- allowed the request, just before it is proxied. So neither other checks nor a Service that renders error pages see the credential.
 -- @tparam function hand_over function(r), which sets request headers
 function _M.declare_handover(route, hand_over)
     route.handovers = route.handovers or {}
     table.insert(route.handovers, hand_over)
 end
 
---- May a check give a withheld header to the backend? It may not if another check of the route has
--- declared the same header, and keeps it away from backends.
+--- Report whether a check may pass a withheld header to the backend. If several checks have declared that header, all must agree.
 -- @tparam string id of the check, as for declare_credential()
 function _M.may_forward(route, name, id)
     for _, check in ipairs(route.credential_headers[name]) do
@@ -71,7 +77,7 @@ end
 
 --- @treturn string|nil the first value of a withheld header
 -- @treturn number how often the client sent it
-local function withheld(r, name)
+local function read_withheld(r, name)
     local value = r.withheld and r.withheld[name]
     if type(value) == "table" then
         return value[1], #value
@@ -80,12 +86,12 @@ local function withheld(r, name)
     end
     return nil, 0
 end
-_M.withheld = withheld
+_M.withheld = read_withheld
 
 --- Read a credential, whether or not it has been withheld.
 -- @return the first value of the header or nil, and how often the client sent it
 function _M.read(r, name)
-    local value, count = withheld(r, name)
+    local value, count = read_withheld(r, name)
     if not value then
         value, count = r:header(name)
     end
@@ -100,26 +106,28 @@ function _M.withhold(r, name)
     local value, count = r:header(name)
     if value then
         r.withheld = r.withheld or {}
-        -- Store a repeated header as a list. The argument 0 lifts the limit on the number of headers.
-        r.withheld[name] = count == 1 and value or ngx.req.get_headers(0)[name]
+        -- r:header returns only the first value. For a repeated header, store the list of all values.
+        r.withheld[name] = count == 1 and value or ngx.req.get_headers(NO_HEADER_LIMIT)[name]
         ngx.req.clear_header(name)
     end
 end
 
---- Report whether the running check may show a withheld header to an authentication server or a plugin. It may show its own
--- credential, and the credentials of checks at a more specific level: a route cannot hide anything from its Gateway. For example, the
--- Gateway's authentication server may see a route's API key, but a route's server must not see the Gateway's API key.
--- A header that a `forward` block sets is never shown, because the client's value is forged.
+--- Report whether the running check may show a withheld header to an authentication server or a plugin.
+-- It may show its own credential, and the credentials of checks at inner levels. For example, the Gateway's authentication server
+-- may see a route's API key, but a route's authentication server must not see the Gateway's API key.
 -- @tparam string|nil id of the running check, as for declare_credential()
 function _M.may_disclose(r, name, id)
-    local checks = (r.route.credential_headers or NONE)[name]
-    -- r.step is the step of the access checks that is running, or nil before they begin. r.step.owner is its level.
-    if not checks or not r.step or _M.identity_setter(r.route, name) == "policy" then
+    local declaring_checks = (r.route.credential_headers or NONE)[name]
+    local running_check = r.step -- nil before the checks begin
+    if not declaring_checks or not running_check then
         return false
     end
-    for _, check in ipairs(checks) do
-        -- The header belongs to another check at the same or a less specific level.
-        if check.id ~= id and check.owner <= r.step.owner then
+    if _M.identity_setter(r.route, name) == "policy" then
+        return false -- the header is also an identity header, so the server could mistake the client's value for a verified one
+    end
+    for _, check in ipairs(declaring_checks) do
+        -- Another check at the same level or at an outer level has declared the header.
+        if check.id ~= id and check.owner <= running_check.owner then
             return false
         end
     end
@@ -141,29 +149,30 @@ function _M.with_disclosed(r, id, callback, conf)
         end
     end
     local ok, result = pcall(callback, conf, r)
-    for _, name in ipairs(restored) do -- also after an error, which may lead to an error page
+    -- Remove the headers even if the callback has failed. Otherwise a Service that renders the error page would receive them.
+    for _, name in ipairs(restored) do
         ngx.req.clear_header(name)
     end
     if not ok or not result then
-        error(result, 0)
+        error(result, 0) -- raise the callback's error again, unchanged; a missing result counts as an error too
     end
     return result
 end
 
---- Read the Cookie header before its sessions are removed. $http_cookie is of no use here: nginx
--- may cache its value, and would then still show the sessions to filters.
+--- Read the Cookie header, including the gateway's login cookies, which are credentials too. This avoids $http_cookie, because nginx
+-- may cache that variable on its first read. Filters would then still find the login cookies in it after remove_sessions().
 -- @tparam function find_header takes a header name and a constructor for the value; returns the first value and the number of values
 -- @return a string, a span (a string-like view of nginx's memory, which avoids a copy), or nil
 function _M.cookie_header(find_header)
     local header, count = find_header("cookie", span.of)
     if count > 1 then
-        header = table.concat(ngx.req.get_headers(0).cookie, "; ")
+        header = table.concat(ngx.req.get_headers(NO_HEADER_LIMIT).cookie, "; ")
     end
     return header
 end
 
---- Remove the sessions of all logins from the Cookie header.
--- @return the header as the client sent it; nil if it had no session
+--- Remove the gateway's login cookies, whose names contain "headgate-session-", from the Cookie header.
+-- @return the header as the client sent it; nil if it had no such cookie
 function _M.remove_sessions(find_header)
     local header = _M.cookie_header(find_header)
     if not header or not header:find(cookies.SESSION, 1, true) then

@@ -2,16 +2,17 @@
 -- Backends interpret paths and methods in different ways. A request is exempt only if every interpretation is exempt, both
 -- before and after the route's rewrites. In case of doubt, the checks apply (fail closed).
 --
--- Terms: `entry` is the configuration of one check, with the fields policy and except. `r` is the request (pdk/request.lua).
--- A "target" is the path that the backend receives. route.steps holds the route's filters, where `rules` stands for nginx snippets.
--- readings.of_path() lists the interpretations of a path. For example, some backends read /admin;x as /admin.
--- readings.has_parent_segment() detects ".." traversal.
+-- Start with find() at the end of the file. For each exception, it asks three questions about the request `r`:
+--   1. Do the method, the host and the client IP match?
+--   2. Is the request path under the exception's path, however a backend interprets it?
+--   3. Is the backend path, which results from the route's rewrites, still exempt?
+-- In all functions, `check` is the configuration of one access check: check.policy names its policy, and check.except lists its exceptions.
 local escape = require("headgate.http.spelling").escape
 local readings = require "headgate.http.readings"
-local rewrite = require "headgate.http.rewrite"
-local rewrites = require "headgate.pdk.rewrites"
+local rewrite_annotation = require "headgate.http.rewrite"
+local reverse_routing = require "headgate.pdk.rewrites"
 local span = require "headgate.ffi.span"
-local targets = require "headgate.pdk.target"
+local uris = require "headgate.pdk.target"
 
 local byte, find, sub = string.byte, string.find, string.sub
 
@@ -30,31 +31,37 @@ end
 
 --- Report whether a rewrite could cause path traversal. It can turn two dots anywhere in the path into a ".." segment.
 -- For example, removing "/public/v" from /public/v../admin leaves ../admin.
--- A rewrite comes from the annotation rewrite-target (route.rewrite), from the rewrite filter, or from a snippet.
 local function may_traverse(route, path)
-    local may_rewrite = route.rewrite or route.steps.rewrite or route.steps.rules
+    local may_rewrite = route.rewrite -- the annotation rewrite-target
+        or route.steps.rewrite -- the rewrite filter; route.steps holds the route's filters by name
+        or route.steps.rules -- an nginx snippet
     return may_rewrite and find(path, "..", 1, true)
 end
 
---- Report whether the path is under the exempt prefix, both as the client sent it and after snippets have changed it.
-local function covers_path(prefix, r)
+--- Report whether the path is under the exempt prefix. This tests both r.path, which is normalized and which a snippet may have changed,
+-- and the path as the client sent it.
+local function matches_path(prefix, r)
     if not is_at_or_below(r.path, prefix) then
         return false
     end
     local request_uri = r.get("request_uri")
-    local paths = byte(request_uri) == SLASH and readings.of_path(request_uri)
-    if not paths then
+    if byte(request_uri) ~= SLASH then
         return false
     end
-    for _, path in ipairs(paths) do
+    -- For example, some backends interpret /public/..;/admin as /admin.
+    local interpretations = readings.of_path(request_uri)
+    if not interpretations then -- there are too many to test
+        return false
+    end
+    for _, path in ipairs(interpretations) do
         if not is_at_or_below(path, prefix) or may_traverse(r.route, path) then
             return false
         end
     end
-    return not readings.has_parent_segment(tostring(r.path))
+    return not readings.has_parent_segment(tostring(r.path)) -- a parent segment is ".."
 end
 
-local function covers_host(wanted, r)
+local function matches_host(wanted, r)
     local name = r.get("host") or ""
     if byte(wanted) ~= STAR then
         return name == wanted
@@ -81,7 +88,7 @@ local function has_method_parameter(query)
         --   ^[ +[]*     any number of leading spaces, "+" and "["
         --   [_.]method  "_method" or ".method"
         --   [][%z]      "]", "[" or a NUL byte. We append a "[", so that a name that simply ends here matches too.
-        if find(targets.decode(name):lower() .. "[", "^[ +[]*[_.]method[][%z]") then
+        if find(uris.decode(name):lower() .. "[", "^[ +[]*[_.]method[][%z]") then
             return true
         end
     end
@@ -97,11 +104,11 @@ function _M.overrides_method(r)
     elseif has_method_parameter(get("args", span.of)) then
         return true
     end
-    -- A snippet may have replaced the query, and may still send the original one.
+    -- A snippet (steps.rules) may have replaced $args, and may still send the client's original query. So check that query too.
     return r.route.steps.rules and has_method_parameter(get("request_uri"):match("%?(.*)"))
 end
 
-local function covers_method(methods, r)
+local function matches_method(methods, r)
     local method = r.get("request_method")
     for _, wanted in ipairs(methods) do
         if method == wanted then
@@ -111,25 +118,25 @@ local function covers_method(methods, r)
     return false
 end
 
---- Report whether a request matches an exception's client IP, host and method conditions.
--- An exception that is limited to client IPs stores its methods under "from" (see filter.Exception in Go).
-local function applies(exception, r)
-    local from = exception.from
-    local methods = (from or exception).methods
-    if methods and not covers_method(methods, r) then
+--- Report whether a request matches an exception's method, host and client IP.
+local function matches_apart_from_path(exception, r)
+    -- exception.from is set if the exception is limited to some client IPs. The methods are then stored in there too.
+    local client_limit = exception.from
+    local methods = (client_limit or exception).methods
+    if methods and not matches_method(methods, r) then
         return false
     end
-    if exception.host and not covers_host(exception.host, r) then
+    if exception.host and not matches_host(exception.host, r) then
         return false
     end
-    return not from or r:client_in(from.addresses) == true
+    return not client_limit or r:client_in(client_limit.addresses) == true -- nil, for a missing address list, exempts nobody
 end
-_M.applies = applies
+_M.matches_apart_from_path = matches_apart_from_path
 
 --- Report whether the request would be exempt if it had the given decoded path.
-local function is_exempt_path(entry, r, path)
-    for _, exception in ipairs(entry.except) do
-        if applies(exception, r) then
+local function is_exempt_path(check, r, path)
+    for _, exception in ipairs(check.except) do
+        if matches_apart_from_path(exception, r) then
             if not exception.path then
                 return true
             elseif is_at_or_below(path, exception.path) and not readings.has_parent_segment(path) then
@@ -141,22 +148,22 @@ local function is_exempt_path(entry, r, path)
 end
 _M.is_exempt_path = is_exempt_path
 
---- Report whether a target is protected: some request path that is not exempt may lead to the same target on the same upstream. For
--- example, if the exempt /public/admin is rewritten to /admin, it reaches the same target as the protected /admin.
-function _M.is_checked_target(entry, r, upstream, target)
-    if is_exempt_path(entry, r, target) then
+--- Report whether a backend path is protected, which means that a request path that is not exempt may lead to it on the same upstream.
+-- For example, the backend path /admin is protected if a request for /admin must pass the check. That stays true when the exempt
+-- /public/admin is rewritten to /admin, so such a request loses its exemption.
+function _M.is_protected_backend_path(check, r, upstream, backend_path)
+    if is_exempt_path(check, r, backend_path) then
         return false
     end
-    -- These are the hosts whose rules can match the request. `incomplete` is true if one of them could not be loaded.
-    local hosts, incomplete = r:hosts()
-    local paths = readings.of_path(escape(target))
-    if incomplete or not paths or readings.has_parent_segment(target) then
-        return true
+    local hosts, has_load_failure = r:hosts() -- the hosts whose rules can match the request
+    local interpretations = readings.of_path(escape(backend_path))
+    if has_load_failure or not interpretations or readings.has_parent_segment(backend_path) then
+        return true -- fail closed
     end
-    for _, path in ipairs(paths) do
-        -- rewrites.sources lists the request paths that the rules with this policy would turn into this backend path.
-        for _, source in ipairs(rewrites.sources(hosts, entry.policy, upstream, path)) do
-            if not is_exempt_path(entry, r, source.path) then
+    for _, path in ipairs(interpretations) do
+        -- Each source is a request path that a rule with this policy would turn into this backend path.
+        for _, source in ipairs(reverse_routing.sources(hosts, check.policy, upstream, path)) do
+            if not is_exempt_path(check, r, source.path) then
                 return true
             end
         end
@@ -165,13 +172,14 @@ function _M.is_checked_target(entry, r, upstream, target)
 end
 
 --- Report whether the rewrite only replaces a prefix, and keeps the part of the path that makes the request exempt.
--- With "except: /api/healthz", the result is true for a rewrite that strips "/api", and false for one that strips "/api/healthz".
-local function keeps_exempt_part(entry, r, upstream, target)
+-- Take "except: /api/healthz". A rewrite that strips "/api" keeps that part: exempt requests reach only /healthz on the backend,
+-- as the author intended. A rewrite that strips "/api/healthz" does not: /api/healthz/admin would reach /admin.
+local function keeps_exempt_part(check, r, upstream, backend_path)
     local path = tostring(r.path)
-    for _, source in ipairs(rewrites.sources(r:hosts(), entry.policy, upstream, target)) do
-        -- source.prefix is the part of the path that the rewrite replaces.
-        if source.path == path and not is_exempt_path(entry, r, source.prefix) then
-            return not readings.has_parent_segment(target)
+    for _, source in ipairs(reverse_routing.sources(r:hosts(), check.policy, upstream, backend_path)) do
+        -- Find the rule that rewrites this very request. source.prefix is the part that it replaces, which must not be exempt by itself.
+        if source.path == path and not is_exempt_path(check, r, source.prefix) then
+            return not readings.has_parent_segment(backend_path)
         end
     end
     return false
@@ -179,51 +187,52 @@ end
 
 --- Return the decoded path that the backend will receive.
 -- @treturn string
--- @treturn boolean|nil true if it comes from a rewrite that rewrites.lua can analyze
-function _M.planned_target(r)
+-- @treturn boolean|nil true if the path comes from a rewrite that reverse_routing can invert
+function _M.planned_backend_path(r)
     local route = r.route
-    -- A filter that will change the path later announces the result through its "target" hook.
-    local target_from_filter = route.plan and route.plan.target and route.plan.target(r)
-    if target_from_filter then
-        return targets.decoded_path(target_from_filter)
+    -- A filter that will change the path later announces the result through a hook. route.plan holds the hooks of the route's filters.
+    local uri_from_filter = route.plan and route.plan.target and route.plan.target(r)
+    if uri_from_filter then
+        return uris.decoded_path(uri_from_filter)
     elseif route.steps.rewrite then
-        return targets.decoded_path(targets.of(r, route.steps.rewrite.path)), true
+        return uris.decoded_path(uris.of(r, route.steps.rewrite.path)), true
     elseif route.rewrite and not route.origin and not r.keeps_path then
         -- Apply the annotation rewrite-target. It does not change the backend's path if it is a redirect to another URL (route.origin),
         -- or if a snippet has overridden it (r.keeps_path).
-        local rewritten = tostring(rewrite.path(route.rewrite, r.captures))
+        local rewritten = tostring(rewrite_annotation.path(route.rewrite, r.captures))
         return (rewritten:gsub("//+", "/")), true
     end
     return tostring(r.path)
 end
 
 --- Report whether a request with an exempt path is still exempt after its path has been rewritten.
-local function covers_target(entry, r)
-    local target, is_analyzable = _M.planned_target(r)
-    if not is_analyzable then
-        return r.path == target or is_exempt_path(entry, r, target)
+local function is_exempt_after_rewrite(check, r)
+    local backend_path, is_invertible = _M.planned_backend_path(r)
+    if not is_invertible then
+        -- Either nothing rewrites the path, or we cannot tell which other requests lead to the new path. It must then be exempt itself.
+        return r.path == backend_path or is_exempt_path(check, r, backend_path)
     end
     for _, upstream in ipairs(r.route.backends or { r.route.backend }) do
-        if not keeps_exempt_part(entry, r, upstream, target)
-            and _M.is_checked_target(entry, r, upstream, target) then
+        if not keeps_exempt_part(check, r, upstream, backend_path)
+            and _M.is_protected_backend_path(check, r, upstream, backend_path) then
             return false
         end
     end
     return true
 end
 
---- Find the exception that covers a request.
+--- Find the exception that exempts a request.
 -- @tparam table r see pdk/request.lua
--- @treturn table|nil an element of entry.except
+-- @treturn table|nil an element of check.except
 -- @treturn boolean|nil true if an exception matches the requested path, but the rewritten path is not exempt
-function _M.find(entry, r)
+function _M.find(check, r)
     local lost_by_rewrite
-    for _, exception in ipairs(entry.except) do
-        if applies(exception, r) then
+    for _, exception in ipairs(check.except) do
+        if matches_apart_from_path(exception, r) then
             if not exception.path then
                 return exception
-            elseif covers_path(exception.path, r) then
-                if covers_target(entry, r) then
+            elseif matches_path(exception.path, r) then
+                if is_exempt_after_rewrite(check, r) then
                     return exception
                 end
                 lost_by_rewrite = true

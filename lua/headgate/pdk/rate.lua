@@ -2,9 +2,12 @@
 -- For each client, all workers share one number: the time at which the client's bucket will be empty.
 -- A request advances that time with one atomic incr, and the key expires when the time is reached.
 --
--- Amounts are measured in microseconds of draining time. `step` is the amount that one request adds,
--- `depth` is the bucket's capacity, and `level` is its current content. For example, 10 requests per second with a burst of 4 give a
--- step of 100,000 and a depth of 500,000. Five requests at once fill the bucket, and 0.1 s later there is room for one more.
+-- Amounts are measured in microseconds of draining time. For example, at 10 requests per second, each request adds 100,000 to the
+-- bucket's level (bucket.step). With a burst of 4, the bucket holds 500,000 (bucket.depth). Five requests at once fill the bucket,
+-- and 0.1 s later there is room for one more.
+--
+-- Several edge hosts (gateway machines) can share a limit. Each has its own copy of the bucket. It reports the requests that it allows
+-- with group:rate(), and adds the requests of the other hosts with charge().
 --
 -- `store` has the interface of an nginx shared dict, and `key` identifies the client.
 local floor, max = math.floor, math.max
@@ -14,14 +17,15 @@ local _M = {}
 local MICROSECONDS = 1e6
 -- The store's TTLs have millisecond resolution, and a TTL of 0 would mean "never expire".
 local MIN_TTL = 0.001
-local OVERDUE = 0.01 * MICROSECONDS -- a key that outlives its empty time by more than this is reset
+local MAX_EXPIRY_DELAY = 0.01 * MICROSECONDS -- see fill()
 
--- If several edge hosts share a limit, they can together overfill a bucket. A key with this suffix then holds the number of hosts.
+-- Two more keys per client exist only for shared limits; see take_from_pacing_bucket().
+-- The first says that the hosts together have overfilled the client's bucket. Its value is the number of hosts.
 local OVERFILLED_SUFFIX = "!"
-local OVERFILLED_SECONDS = 2 -- how long that key outlives the overfill
--- A key with this suffix is a second bucket, which slows such a client down on this host.
-local PACE_SUFFIX = "/"
-local PACE_BURST = 0.05 * MICROSECONDS -- the burst that the second bucket allows
+local OVERFILLED_SECONDS = 2 -- how long that key remains after the level is back within the bucket's depth
+-- The second is the client's pacing bucket on this host.
+local PACING_SUFFIX = "/"
+local PACING_BURST = 0.05 * MICROSECONDS
 
 --- Make a bucket.
 -- @tparam number requests the number of requests allowed per period
@@ -29,7 +33,7 @@ local PACE_BURST = 0.05 * MICROSECONDS -- the burst that the second bucket allow
 -- @tparam number burst the number of additional requests that may arrive at once
 -- @tparam table|nil group pdk.group, if all edge hosts share the limit
 function _M.bucket(requests, seconds, burst, group)
-    -- Round to a multiple of 1/16, so that adding the step to a timestamp causes no floating-point error.
+    -- Round to a multiple of 1/16, which is exact in binary. Adding the step to a timestamp and subtracting it again then loses nothing.
     local step = floor(16 * seconds * MICROSECONDS / requests) / 16
     return { step = step, depth = (burst + 1) * step, group = group or nil }
 end
@@ -42,12 +46,12 @@ function _M.give_back(store, key, bucket)
     end
 end
 
---- Add `step` to a bucket, which postpones the time at which it is empty. `level` is the level before, and is negative if that time
--- has already passed.
+--- Add `step` to a bucket, which postpones the time at which it is empty. level_before is negative if that time has already passed.
 -- @treturn number|nil the new level; nil if the store has no room
-local function fill(store, key, step, level, now)
-    -- Keys expire by the wall clock, so they live too long if it is set back. Reset such a key, or idle time would become extra allowance.
-    if level < -OVERDUE then
+local function fill(store, key, step, level_before, now)
+    -- The key should have expired at level 0. But the store expires keys by the wall clock, while `now` is monotonic. If the wall clock
+    -- is set back by an hour, the key stays, and its level sinks to minus one hour. Delete it, or the client could spend that as a burst.
+    if level_before < -MAX_EXPIRY_DELAY then
         store:delete(key)
     end
     -- A missing key starts at `now`, which is an empty bucket. The last argument is the TTL of a new key.
@@ -79,34 +83,40 @@ local function try_take(store, key, step, depth, now)
     return true, level / step - 1
 end
 
---- Hosts learn each other's counts with a delay. If each host allowed the full rate meanwhile, a client would get large bursts with long
--- pauses in between. So after a client has overfilled its bucket, it gets at most twice this host's share of the rate
--- while the bucket is more than half full.
-local function within_host_share(store, key, bucket, requests_ahead, now)
+--- Spread out the requests of a client that exceeds a shared limit. Return false if this request must be rejected.
+-- Hosts learn each other's counts with a delay. Suppose that 4 hosts each see room for 10 requests, and together allow 40. The bucket is
+-- then overfilled, all hosts reject the client until it has drained, and the cycle of a burst and a long pause repeats.
+-- So after an overfill, and while the bucket is at least half full, a request must also fit into a small local "pacing" bucket.
+-- That bucket allows twice this host's fair share, which is 2/4 of the rate in the example.
+local function take_from_pacing_bucket(store, key, bucket, requests_ahead, now)
     local is_half_full = 2 * requests_ahead * bucket.step >= bucket.depth
-    local hosts = is_half_full and store:get(key .. OVERFILLED_SUFFIX)
-    if not hosts then
+    if not is_half_full then
         return true
     end
-    local step = bucket.step * hosts / 2 -- with 4 hosts, a request costs twice as much, so this host allows half the rate
-    return (try_take(store, key .. PACE_SUFFIX, step, step + PACE_BURST, now))
+    local host_count = store:get(key .. OVERFILLED_SUFFIX)
+    if not host_count then -- no recent overfill
+        return true
+    end
+    local pacing_step = bucket.step * host_count / 2
+    local fits = try_take(store, key .. PACING_SUFFIX, pacing_step, pacing_step + PACING_BURST, now)
+    return fits
 end
 
---- Add the requests that another host has allowed. The bucket may overflow, in which case the client has to wait longer.
--- @tparam table taken step is the total amount of those requests, and depth is the bucket's capacity
--- @tparam number seconds the monotonic time
--- @tparam number hosts the number of hosts that are currently counting
-function _M.charge(store, key, taken, seconds, hosts)
-    local now = floor(seconds * MICROSECONDS)
+--- Add the requests that another host has allowed. This may overfill the bucket, in which case the client has to wait longer.
+-- @tparam table report treats those requests like one large request: report.step is their sum, and report.depth is the bucket's depth
+-- @tparam number now_seconds the monotonic time
+-- @tparam number host_count the number of hosts that are currently counting
+function _M.charge(store, key, report, now_seconds, host_count)
+    local now = floor(now_seconds * MICROSECONDS)
     local level_before = (store:get(key) or now) - now
-    local level = fill(store, key, taken.step, level_before, now)
+    local level = fill(store, key, report.step, level_before, now)
     if not level then
         return
     end
     expire_when_empty(store, key, level)
-    if level > taken.depth then
-        local overfill_seconds = (level - taken.depth) / MICROSECONDS
-        store:set(key .. OVERFILLED_SUFFIX, hosts, overfill_seconds + OVERFILLED_SECONDS)
+    if level > report.depth then
+        local overfill_seconds = (level - report.depth) / MICROSECONDS
+        store:set(key .. OVERFILLED_SUFFIX, host_count, overfill_seconds + OVERFILLED_SECONDS)
     end
 end
 
@@ -114,15 +124,15 @@ end
 -- @tparam table store from pdk.store("rates", namespace)
 -- @tparam string key
 -- @tparam table bucket the result of bucket()
--- @tparam number seconds the monotonic time
+-- @tparam number now_seconds the monotonic time
 -- @treturn boolean true if the request is allowed
 -- @treturn number|nil how many requests are ahead of this one in the bucket; nil if it was
---   refused in a race with another worker or host
-function _M.take(store, key, bucket, seconds)
-    local now = floor(seconds * MICROSECONDS)
+--   rejected in a race with another worker or host
+function _M.take(store, key, bucket, now_seconds)
+    local now = floor(now_seconds * MICROSECONDS)
     local fits, requests_ahead = try_take(store, key, bucket.step, bucket.depth, now)
     if fits and bucket.group then
-        if not within_host_share(store, key, bucket, requests_ahead, now) then
+        if not take_from_pacing_bucket(store, key, bucket, requests_ahead, now) then
             store:incr(key, -bucket.step)
             return false
         end

@@ -13,7 +13,7 @@ local list_contains = require("headgate.http.address_list").admits
 local auth_reason = require "headgate.pdk.auth_reason"
 local exceptions = require "headgate.pdk.exceptions"
 local forwarded_host = require "headgate.http.forwarded_host"
-local label = require("headgate.telemetry.metrics").label
+local metrics_label = require("headgate.telemetry.metrics").label
 local real_status = require("headgate.upstream.balancer").real_status
 local reasons = require "headgate.telemetry.reason"
 local redirect = require "headgate.http.redirect"
@@ -51,11 +51,13 @@ local function add_read_methods(request, deps)
 
     -- Report whether the request body is passed to the backend without buffering.
     function request:streams()
-        -- Either this request was moved to a streaming copy of its nginx location, or the route's location (profile) always streams.
+        -- Buffering is a setting of the nginx location. route.profile names the route's location, which may always stream.
+        -- Otherwise, location_copy is set if this one request was moved to a copy of that location that streams.
         return self.location_copy ~= nil or deps.config.streaming[self.route.profile]
     end
 
-    -- Correct the 502 that nginx reports whenever the balancer refuses a try, for example after a timeout.
+    -- Return the status that the client should get. Whenever the balancer declines to try a backend, for example because the request
+    -- has timed out, nginx reports 502. This replaces such a 502 with the status that the balancer meant.
     function request:real_status(status)
         return real_status(self.get, status)
     end
@@ -77,9 +79,11 @@ local function add_read_methods(request, deps)
             return true
         end
         if list.addresses ~= nil then
-            local found = self:client_in(list.addresses)
-            if found ~= false then -- a match, or nil for a missing address list, is final
-                return found
+            local is_in_list = self:client_in(list.addresses)
+            if is_in_list == nil then -- the address list is missing
+                return nil
+            elseif is_in_list then
+                return is_in_list
             end
         end
         if not list.countries then
@@ -95,41 +99,43 @@ local function add_read_methods(request, deps)
         if not name then
             return true
         end
-        local list = self.phase.clients:get(name, self.stamp) -- `headgate explain` records this lookup
+        -- Unlike client_in(), this uses the routing phase's view of the lists, through which `headgate explain` records the lookup.
+        local list = self.phase.clients:get(name, self.stamp)
         return list and list_contains(list, self.get("binary_remote_addr"))
     end
 
-    -- Report whether a policy's `except` list exempts this request. `entry` is the configuration of one of the policy's checks.
-    function request:exempt(entry)
-        if not entry.except then
+    -- Report whether a policy's `except` list exempts this request. `check` is the configuration of one of the policy's access checks.
+    function request:exempt(check)
+        if not check.except then
             return false
-        elseif not self.step then -- No access check (step) has started yet, so search the list now.
-            return exceptions.find(entry, self) ~= nil
+        elseif not self.step then -- self.step is the running access check. None has started yet, so search the list now.
+            return exceptions.find(check, self) ~= nil
         end
         -- Before it starts the checks, route/access.lua stores the matching exceptions in self.exemptions, by policy.
-        return self.exemptions ~= nil and self.exemptions[entry.policy] ~= nil
+        return self.exemptions ~= nil and self.exemptions[check.policy] ~= nil
     end
 
     --- Return the client's claims for a policy. The authenticate filter stores them in the request, under the name of its policy.
-    function request:claims_of(entry)
+    function request:claims_of(check)
         -- A policy may use the claims that another policy has verified. With claims_from = { ["shop/admins"] = "shop/login" },
         -- the policy "shop/admins" reads self["shop/login"].
         local verifier_by_policy = self.route.claims_from
-        return verifier_by_policy and self[verifier_by_policy[entry.policy]]
+        return verifier_by_policy and self[verifier_by_policy[check.policy]]
     end
 
     -- Implements "satisfy: any": report whether the client may skip authentication because its IP address is allowed.
     function request:allowed_by_address(conf)
-        -- The address counts if the route's allow-list is meant for this (conf.byAddress), or a snippet's `allow` rule has matched
-        -- (address_allowed). The result is cached in self.by_address.
-        if conf.any and self.by_address == nil then
-            local address_counts = conf.byAddress or self.address_allowed
-            self.by_address = address_counts and self:admitted() or false
-            if self.by_address then
+        -- conf.any is true for "satisfy: any". admitted() alone is not enough, because it also accepts everyone on a route without
+        -- an allow-list. So the allow-list must be meant to replace authentication (conf.byAddress), or an `allow` rule in the route's
+        -- nginx snippet must have matched (address_allowed). The result is computed once per request.
+        if conf.any and self.may_skip_authentication == nil then
+            local address_may_suffice = conf.byAddress or self.address_allowed
+            self.may_skip_authentication = address_may_suffice and self:admitted() or false
+            if self.may_skip_authentication then
                 self:note("the client's address is allowed, so it need not sign in (satisfy: any)")
             end
         end
-        return self.by_address
+        return self.may_skip_authentication
     end
 
     -- Return an upstream for pdk.call, or nil if it has no endpoints.
@@ -141,7 +147,8 @@ local function add_read_methods(request, deps)
         return nil
     end
 
-    -- Return the route and the regex captures for another path on the same host, unless that path is closed (blocked).
+    -- Return the route and the regex captures for another path on the same host. Return nothing if no route matches, or if
+    -- router:closing() says that requests for this path must be rejected.
     function request:find_route(path)
         local route, captures = deps.router:match(self.host, path)
         if route and not deps.router:closing(route, path) then
@@ -149,15 +156,18 @@ local function add_read_methods(request, deps)
         end
     end
 
-    -- Return the request's host and the less specific hosts to which it can fall back, and true if one of them failed to load.
+    -- Return a list of the request's host and the hosts to which it can fall back, such as shop.example.com and *.example.com.
+    -- The second result is true if one of them has failed to load.
     function request:hosts()
         return deps.router:chain(self.host)
     end
 
-    -- Return the host's routes for which the named filter serves paths itself, such as a login callback.
+    -- Some filters respond to certain paths themselves. For example, "authenticate" serves the callback of a login.
+    -- Return the routes of this request's hosts on which the named filter has such paths.
     function request:routes_with_paths(filter)
         local routes = {}
-        for _, host in ipairs((self:hosts())) do
+        local hosts = self:hosts()
+        for _, host in ipairs(hosts) do
             local filter_paths = host["own " .. filter] -- route/own_paths.lua indexes them under keys such as "own authenticate"
             if filter_paths then
                 table.move(filter_paths.routes, 1, #filter_paths.routes, #routes + 1, routes) -- append them to routes
@@ -166,7 +176,7 @@ local function add_read_methods(request, deps)
         return self.runner.prepared(self.host, routes) -- builds their filters, and drops the routes for which that fails
     end
 
-    -- Switch to the newest configuration. Call this after waiting.
+    -- Make later lookups use the newest configuration. Call this after the request has yielded, because an update may have arrived.
     function request:refresh()
         self.stamp = deps.state:stamp()
     end
@@ -209,7 +219,8 @@ local function add_modify_methods(request, deps)
         return captures ~= nil
     end
 
-    -- Keep X-Forwarded-Host from naming another host of this gateway.
+    -- Reset X-Forwarded-Host if it names another host of this gateway. Otherwise a client could pass the checks of public.example,
+    -- while the backend believes that the request is for admin.example.
     function request:pin_host()
         forwarded_host.pin(self, deps.router, ngx.var)
     end
@@ -221,16 +232,18 @@ local function add_modify_methods(request, deps)
             or deps.bodies:reserve(self.host.name, length, route.maxBody, route.profile, route)
     end
 
-    -- Count the request under another backend in the metrics, for example a canary.
-    function request:count_as(target)
+    -- Count the request under another backend in the metrics, for example a canary. backend.source identifies its Kubernetes object.
+    function request:count_as(backend)
         if deps.config.metrics then
-            target.label = target.label or label(self.host.name, target.source)
-            deps.handover.set_label(target.label)
+            backend.label = backend.label or metrics_label(self.host.name, backend.source)
+            deps.handover.set_label(backend.label) -- the log phase counts the request under this label
         end
     end
 
-    --- Call change() after all response header hooks, so that no filter can undo it. It is called at once if no such hooks will run,
-    -- which is the case if all filters of the route run in the routing phase (plan.early), and for paths that a filter serves itself.
+    --- Call change(), which edits response headers, after the header hooks of all filters, so that no filter can undo it.
+    -- In two cases no header hook will run, and change() is called at once:
+    --   - The route has no plan, because a filter serves this path itself.
+    --   - plan.early is set, which means that all filters of the route finish their work in the routing phase.
     function request:after_filters(change)
         local plan = self.route.plan
         if not plan or plan.early then
@@ -253,13 +266,14 @@ local function add_response_methods(request, deps)
     local ngx = deps.ngx
     local send_redirect = redirect.sender(deps)
 
-    -- Respond with the route's error page.
+    -- Respond with the route's error page. `reason` says in logs and metrics why the request has failed, such as "forbidden".
     function request:answer(status, reason, retry_after)
         self.phase.answer(status, reason, retry_after, self)
         return true
     end
 
-    -- Respond with 503. On a route with a cache, return false instead, so that a cached response can be served.
+    -- Report that no backend is available. This normally responds with 503. On a route with a cache, it sends nothing and returns
+    -- false, so that the request goes on and may get a cached response.
     function request:lack_backend(reason, retry_after)
         return self.phase.lack_backend(self, reason, retry_after)
     end
@@ -297,7 +311,8 @@ local function add_response_methods(request, deps)
     -- Route the request again with a new path. `carried` is any data that the filter wants to keep, and the restarted request
     -- has it as r.carried. Return false if access control forbids the restart.
     function request:restart(path, carried)
-        if not self.runner.leave(self, carried) then
+        local may_leave_route = self.runner.leave(self, carried)
+        if not may_leave_route then
             return false
         end
         ngx.exec(path, self.get("args"))
@@ -313,13 +328,17 @@ local function add_response_methods(request, deps)
         return hook and hook(self)
     end
 
-    -- In an error hook, let another upstream respond. Return false if that is not permitted.
+    -- In an error hook, fetch the response from the upstream destination.id, at the path destination.target.
+    -- Return false if access control forbids that.
     function request:divert(destination)
         return self.runner.divert(self, destination)
     end
 
-    --- Decide whether a filter may send an HTTP call for this request, and store the result in the call. pdk.call sends only permitted
-    -- calls.
+    --- Decide whether a filter may send an HTTP request of its own (`call`), and record the result in it. pdk.call sends only permitted
+    -- calls, so that a filter cannot carry the client's request past access control. The purpose is one of:
+    --   "check"        a question to an authentication server
+    --   "copy"         a mirrored copy of the client's request; only this needs a destination, as for divert()
+    --   "own_request"  a request that the filter makes for itself, for example to an identity provider
     function request:permit(call, purpose, destination)
         call.permitted = self.runner.permits(self, purpose, destination)
         return call.permitted
@@ -355,13 +374,13 @@ end
 --- Create the metatable of the object that replaces `r` in timers. It permits only calls with the purpose "own_request",
 -- because a timer has no client request that could be forwarded.
 function _M.background_metatable(deps)
-    local readers = {}
-    add_read_methods(readers, deps)
+    local read_methods = {}
+    add_read_methods(read_methods, deps)
     local function permit(_, call, purpose)
         call.permitted = purpose == "own_request"
         return call.permitted
     end
-    return { __index = { upstream = readers.upstream, refresh = readers.refresh, permit = permit } }
+    return { __index = { upstream = read_methods.upstream, refresh = read_methods.refresh, permit = permit } }
 end
 
 return _M

@@ -1,10 +1,12 @@
---- Inverts the routing rules of a host, to find the request paths that lead to a given backend path (the "target").
--- exceptions.lua needs this, because rewrites can send a path that is exempt from a policy and a protected path to the same target.
+--- Inverts the routing rules of a host: given a path that a backend receives, it finds the request paths that lead there.
+-- exceptions.lua needs this to notice when a rewrite lets a path that is exempt from access checks reach a protected backend path.
 --
--- Each rule is reduced to a mapping of one literal prefix to another. For example, the path
--- "/api(/|$)(.*)" with "rewrite-target: /v1/$2" becomes { from = "/api", to = "/v1/" }. The rest of
--- a regular expression is taken to match anything, which can only cause more checks.
--- Inverting that mapping for the target "/v1/users" gives the request path "/api/users".
+-- Each rule is reduced to a mapping of one literal prefix to another. For example, the path "/api(/|$)(.*)" with
+-- "rewrite-target: /v1/$2" becomes { request_prefix = "/api", backend_prefix = "/v1/" }. Inverting that mapping for the backend path
+-- "/v1/users" gives the request path "/api/users".
+--
+-- The rest of a regular expression is assumed to match anything. That may list too many request paths, which is safe:
+-- at worst, a request loses its exemption and has to pass the access checks.
 local decoded_path = require("headgate.pdk.target").decoded_path
 
 local _M = {}
@@ -26,7 +28,7 @@ local function literal_prefix(pattern)
     plain = plain:gsub("\\([./_-])", "%1") -- unescape punctuation
     -- Take everything up to the first special character. For "/apis?/", prefix is "/apis" and following is "?".
     local prefix, following = plain:match("^([^\\^$*+?()[{]*)(.?)")
-    -- A quantifier applies to the last character, so that character is not certain.
+    -- A quantifier applies to the last character: "/apis?" also matches "/api". So leave that character out.
     if following:find("[*+?{]") then
         return prefix:sub(1, -2)
     end
@@ -44,6 +46,7 @@ local function rewritten_prefix(route)
         return nil
     end
     -- route.rewrite is the parsed annotation rewrite-target. For example, "/v1/$2" consists of a text and the number 2.
+    -- Collect the text up to the first capture group or the query, and merge repeated slashes in it.
     local literal = "/"
     for _, part in ipairs(route.rewrite) do
         if type(part) == "number" then -- a number stands for a capture group
@@ -63,20 +66,24 @@ function _M.service_of(upstream)
     return upstream:match("^[^/]*/[^/]*") or upstream
 end
 
---- Return the upstreams of a route. A closed route, which rejects all requests because it is misconfigured, has none. Its Service is
--- then taken from its source {kind, namespace, name, service, port}, or from its metrics label "host\nnamespace/name\nservice\n...".
+--- Return the upstream IDs of a route. A misconfigured route (`unavailable`) rejects all requests and has no upstream.
+-- For such a route, return the "namespace/service" that it was meant to reach.
 local function upstreams_of(route)
     if route.unavailable ~= true then
         return route.backends or { route.backend }
     elseif route.source then
-        local namespace, service = route.source[2], route.source[4]
+        local namespace, service = route.source[2], route.source[4] -- source is { kind, namespace, name, service, port }
         return { namespace .. "/" .. service }
     end
+    -- A route without `source` has the same facts in its metrics label: "HOST\nNAMESPACE/NAME\nSERVICE\n...".
     local namespace, service = (route.label or ""):match("\n([^/\n]*)/[^\n]*\n([^\n]*)")
-    return { namespace and namespace .. "/" .. service }
+    if not namespace then
+        return {}
+    end
+    return { namespace .. "/" .. service }
 end
 
--- Return the set of the route's policies that have an `except` list. route.steps holds the filters, which list their policies.
+-- Return the set of the route's policies that have an `except` list. A filter's conf.list has one entry for each policy that uses it.
 local function policies_with_exceptions(route)
     local policies = {}
     for _, conf in pairs(route.steps or NONE) do
@@ -89,9 +96,9 @@ local function policies_with_exceptions(route)
     return policies
 end
 
---- Call visit(type, path, route) for each rule of a host. Hosts of Gateway listeners and of Ingresses store their rules differently.
+--- Call visit(kind, path, route) for each rule of a host, where kind is "exact", "prefix" or "regex".
 local function each_rule(host, visit)
-    if host.listener then
+    if host.listener then -- a Gateway API host, which is a list of rules
         for _, rule in ipairs(host) do
             for _, route in ipairs(rule.variants or { rule.route }) do -- a rule that splits traffic has several routes
                 visit(rule.type, rule.path, route)
@@ -100,7 +107,7 @@ local function each_rule(host, visit)
         return
     end
     -- An Ingress host is a list of routes, and host.paths maps each path to an index in that list: { prefix = { ["/api"] = 1 } }.
-    -- The optional host.paths.elder has the same format. It holds the prefixes over which a regex of the host may take precedence.
+    -- The router keeps some paths in an optional second table of that format, `elder`. The difference only affects their precedence.
     for _, paths in ipairs({ host.paths, host.paths.elder }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do
@@ -108,8 +115,9 @@ local function each_rule(host, visit)
             end
         end
     end
-    for _, regex in ipairs(host.paths.regex or NONE) do -- each is { pattern, route index }
-        visit("regex", regex[1], host[regex[2]])
+    for _, regex in ipairs(host.paths.regex or NONE) do
+        local pattern, route_index = regex[1], regex[2]
+        visit("regex", pattern, host[route_index])
     end
 end
 
@@ -120,18 +128,19 @@ local function mappings_of(host)
     end
     local by_service = {}
     each_rule(host, function(kind, path, route)
-        local from = kind == "regex" and literal_prefix(path) or path
-        local to, is_whole_target = rewritten_prefix(route)
-        if not to then -- Without a rewrite, a rule maps its path to itself.
-            is_whole_target = kind == "exact"
+        local request_prefix = kind == "regex" and literal_prefix(path) or path
+        local backend_prefix, is_whole_path = rewritten_prefix(route)
+        local has_rewrite = backend_prefix ~= nil
+        if not has_rewrite then -- the rule maps its path to itself
+            backend_prefix, is_whole_path = request_prefix, kind == "exact"
         end
         local mapping = {
-            from = from,
-            to = (to or from):lower(), -- invert ignores case
-            whole = is_whole_target or false, -- whether `to` is the entire target, not just its prefix
-            rewrites = to ~= nil,
+            request_prefix = request_prefix,
+            backend_prefix = backend_prefix:lower(), -- invert ignores case
+            is_whole_path = is_whole_path, -- true if nothing can follow backend_prefix
+            has_rewrite = has_rewrite,
             policies = policies_with_exceptions(route),
-            closed = route.unavailable == true,
+            is_unavailable = route.unavailable == true,
         }
         for _, upstream in ipairs(upstreams_of(route)) do
             local service = _M.service_of(upstream)
@@ -143,34 +152,35 @@ local function mappings_of(host)
     return by_service
 end
 
---- @treturn string|nil the path that a mapping turns into the target
-local function invert(mapping, target)
-    local to = mapping.to
-    if target:sub(1, #to):lower() ~= to then
+--- @treturn string|nil the request path that a mapping turns into backend_path; nil if there is none
+local function invert(mapping, backend_path)
+    local backend_prefix = mapping.backend_prefix
+    if backend_path:sub(1, #backend_prefix):lower() ~= backend_prefix then
         return nil
-    elseif mapping.whole and #target > #to then
+    elseif mapping.is_whole_path and #backend_path > #backend_prefix then
         return nil
-    elseif not mapping.rewrites then
-        return target
+    elseif not mapping.has_rewrite then
+        return backend_path
     end
-    local path = mapping.from .. "/" .. target:sub(#to + 1)
+    local path = mapping.request_prefix .. "/" .. backend_path:sub(#backend_prefix + 1)
     return (path:gsub("//+", "/"))
 end
 
---- List the paths that lead to a target through rules with a policy, or through closed rules.
+--- List the request paths that lead to a backend path through a protected rule. A rule is protected if it has the given policy.
+-- An unavailable route counts as protected too (fail closed), because no request is supposed to get through it.
 -- @tparam table hosts the hosts whose rules can match the request
--- @tparam string policy the policy that a rule must have, unless it is closed
+-- @tparam string policy the name of a policy that has an `except` list
 -- @tparam string upstream the ID of the request's upstream; only rules for the same Service count
--- @tparam string target a decoded path, as the upstream gets it
--- @treturn table list of { path, prefix }; prefix is the part of the path that the rule spells out
-function _M.sources(hosts, policy, upstream, target)
+-- @tparam string backend_path a decoded path, as the upstream gets it
+-- @treturn table a list such as { { path = "/api/users", prefix = "/api" } }, where prefix is the rule's request_prefix
+function _M.sources(hosts, policy, upstream, backend_path)
     local sources = {}
     for _, host in ipairs(hosts) do
         for _, mapping in ipairs(mappings_of(host)[_M.service_of(upstream)] or NONE) do
-            local is_protected = mapping.policies[policy] or mapping.closed
-            local path = is_protected and invert(mapping, target)
+            local is_protected = mapping.policies[policy] or mapping.is_unavailable
+            local path = is_protected and invert(mapping, backend_path)
             if path then
-                sources[#sources + 1] = { path = path, prefix = mapping.from }
+                sources[#sources + 1] = { path = path, prefix = mapping.request_prefix }
             end
         end
     end

@@ -1,6 +1,6 @@
 --- Builds `pdk` (plugin development kit), the API object that each filter receives in new(). docs/internals/pdk.md is the full reference.
-local client = require "headgate.upstream.client"
-local covers = require("headgate.telemetry.tracing").covers
+local http_client = require "headgate.upstream.client"
+local is_route_traced = require("headgate.telemetry.tracing").covers
 local filter_counters = require "headgate.telemetry.filter_counters"
 local forwarding = require "headgate.http.forwarding"
 local hmac = require "headgate.ffi.hmac"
@@ -26,10 +26,13 @@ function _M.new_stores(ngx, counters)
     local shared = ngx.shared
     return store.new({
         entries = shared.headgate_store, index = shared.headgate_store_index,
+        hash = new_signer(ngx), wall_clock = ngx.now,
         -- `previous` is the dict of release 0.3, whose entries are taken over after an upgrade.
-        previous = shared.headgate_limits, hash = new_signer(ngx), wall_clock = ngx.now,
-        -- Returns a number that changes whenever the counts of a dead worker have been cleared.
+        previous = shared.headgate_limits,
+        -- A worker that crashes never decrements its counts of active requests. This number changes after each crash,
+        -- which tells the stores of such counts to start afresh.
         lost_workers = function() return counters:losses() end,
+        -- Creates the metric for entries that a full store has evicted or refused.
         overflow_counter = function(kind, namespace)
             return filter_counters.new(shared.headgate_metrics, "store_overflows_total", kind,
                 namespace)
@@ -44,10 +47,11 @@ end
 --   now, random: return monotonic seconds and random numbers
 --   config, state: the settings from nginx.conf, and the configuration from the daemon
 --   counters, stores: counters and key-value stores that all workers share
---   handover: its function place() identifies the current request
+--   handover: keeps data between the phases of a request; used here only to get a key that identifies the current request
 --   group: sends state to the other edge hosts, or nil
 --   builtin: internals that only built-in filters use
---   later, defer: start a timer, and register a cleanup for the end of the request
+--   later: starts a timer
+--   defer: registers a cleanup for the end of the request
 --   upstreams: looks up upstreams
 --   report: the worker's status report
 --   send: replaces the HTTP client in tests
@@ -64,15 +68,17 @@ function _M.new(deps)
     pdk.reserved = forwarding.reserved(config.forwarding or {})
 
     local send = deps.send
-        or client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
+        or http_client.new({ tcp = ngx.socket.tcp, now = deps.now, socket = config.calls_socket })
 
-    -- Send an HTTP request to an upstream; `call` describes the request. The filter must first pass it to r:permit, where `r` is the
-    -- client's request. That method checks whether the call may be sent, and sets call.permitted.
-    function pdk.call(upstream, call)
-        if not call.permitted then
+    -- Send an HTTP request to an upstream, such as an authentication server. A filter must not carry a client's request `r` past
+    -- access control, so it first has to state its purpose:
+    --   r:permit(outgoing_request, "check") -- sets outgoing_request.permitted
+    --   local response, err = pdk.call(upstream, outgoing_request)
+    function pdk.call(upstream, outgoing_request)
+        if not outgoing_request.permitted then
             return nil, "the call has no permit; see r:permit in docs/internals/pdk.md"
         end
-        return send(upstream, call)
+        return send(upstream, outgoing_request)
     end
 
     local background_mt = request.background_metatable(deps)
@@ -87,14 +93,15 @@ function _M.new(deps)
         deps.report.failing_tasks = failures
     end
 
-    -- Return a cache of configuration objects that routes share. Each object is converted by build(decoded).
+    -- Give access to the "settings": named configuration objects that the daemon sends once, and to which many routes can refer.
+    -- On the result, :get(name, r.stamp) decodes such an object, converts it with build(decoded), and caches the converted value.
     function pdk.setting(build)
         return deps.state:kind("setting", build)
     end
 
     -- Return a key-value store that all workers share, such as pdk.store("rates", "shop") for the namespace shop.
-    function pdk.store(kind, owner)
-        return deps.stores:open(kind, owner)
+    function pdk.store(kind, namespace)
+        return deps.stores:open(kind, namespace)
     end
 
     -- Create a limiter of concurrent requests.
@@ -116,7 +123,7 @@ function _M.new(deps)
 
     -- Report whether tracing is enabled for a route.
     function pdk.traces(route)
-        return config.tracing and covers(config.tracing, route)
+        return config.tracing and is_route_traced(config.tracing, route)
     end
 
     return pdk

@@ -98,7 +98,7 @@ function _M.decide_exemption(entry, r)
         r.exemptions[entry.policy] = exception
         -- Record the path that the backend is going to receive, so that exit.lua notices if a filter changes it later.
         if exception.path and not r.exempt_path then
-            r.exempt_path = exceptions.planned_target(r)
+            r.exempt_path = exceptions.planned_backend_path(r)
         end
         if exception.host then
             -- The exemption is only for this hostname, so X-Forwarded-Host must not name another host of this gateway.
@@ -109,7 +109,7 @@ function _M.decide_exemption(entry, r)
         end
     elseif lost_by_rewrite and r.explaining then
         r:note("the except of EdgePolicy " .. entry.policy .. " does not apply, because the path "
-            .. "is rewritten to " .. exceptions.planned_target(r) .. ", which checked requests can "
+            .. "is rewritten to " .. exceptions.planned_backend_path(r) .. ", which checked requests can "
             .. "reach too; add that path to except if it is public")
     end
 end

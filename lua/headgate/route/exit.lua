@@ -32,7 +32,7 @@ local function exemptions_still_apply(r)
     for policy, exception in pairs(r.exemptions) do
         -- Either the original entry still matches, or the policy must exempt the new path too.
         local path_still_matches = path_is_approved or not exception.path
-        local other_conditions_match = exceptions.applies(exception, r) -- method, hostname and client IP
+        local other_conditions_match = exceptions.matches_apart_from_path(exception, r) -- method, hostname and client IP
         local still_matches = other_conditions_match and path_still_matches
         if not still_matches and not exceptions.is_exempt_path(r.route.plan.exceptions_by_policy[policy], r, path) then
             return false
@@ -88,7 +88,7 @@ function RULES.copy(r, destination)
     end
     for policy in pairs(r.exemptions or NONE) do
         local policy_exceptions = r.route.plan.exceptions_by_policy[policy]
-        if exceptions.is_checked_target(policy_exceptions, r, destination.id, path) then
+        if exceptions.is_protected_backend_path(policy_exceptions, r, destination.id, path) then
             return false
         end
     end
