@@ -1,30 +1,22 @@
 --- Implements the Gateway API's ExternalAuth filter with Envoy's ext_authz protocols (forwardauth.Filter in Go). Each `check` describes
 -- one authorization server that must allow the request `r`. If a server fails, the client gets a 500.
 --
--- An "edit" is a header change: { "set", "add" or "remove", name, value }. The route has its own edits, from its
--- RequestHeaderModifier filter, in route.steps.request_headers. check.after says how many of them are applied before the server is
--- called. check.to describes how to reach the server.
---
 -- The proxy calls hooks.access to decide about a request, hooks.send just before the request goes to the backend, and hooks.header for
 -- the response. A hook returns true if it has responded itself, as r:answer (an error page) and r:respond (a given body) do.
---
--- The modules for HTTP and gRPC each have two functions:
---   request(check, r, original)  converts the client's method, target, headers and body into the request for the server
---   result(check, response)      raises an error, or returns a table whose `response` lists edits for the client's response.
---                                If the request is allowed, it also has admitted, request (edits) and query.
---                                Otherwise it has status and body.
 local auth_reason = require "headgate.pdk.auth_reason"
 local read_body = require("headgate.pdk.body").whole
 local credentials = require "headgate.pdk.credentials"
-local over_grpc = require "headgate.filter.forwardauth.ext_authz_grpc"
+local grpc_protocol = require "headgate.filter.forwardauth.ext_authz_grpc"
 local headers = require "headgate.pdk.headers"
-local over_http = require "headgate.filter.forwardauth.ext_authz_http"
+local http_protocol = require "headgate.filter.forwardauth.ext_authz_http"
 local http = require "headgate.pdk.http"
 local target = require "headgate.pdk.target"
 
 local _M = {}
 
 local EMPTY = {}
+-- A server may ask for changes to headers. Each such edit is a list like { "set", "X-User", "ann" }. The other actions are "add" and
+-- "remove".
 local ACTION, NAME, VALUE = 1, 2, 3 -- the positions in an edit
 -- These limits apply to all servers of one request together. They bound the CPU time, because each edit scans all headers and may copy
 -- one.
@@ -37,18 +29,18 @@ end
 
 --- Report whether a server may make an edit. It may not change headers that control framing or routing.
 local function is_allowed_edit(edit)
-    local key = edit[NAME]:lower()
-    local is_valid_name = key:find("^[%w!#$%%&'*+.^_`|~-]+$")
-    return is_valid_name and not http.head.NOT_PASSED[key] and key ~= "cdn-loop"
+    local lower_name = edit[NAME]:lower()
+    local is_valid_name = lower_name:find("^[%w!#$%%&'*+.^_`|~-]+$")
+    return is_valid_name and not http.head.NOT_PASSED[lower_name] and lower_name ~= "cdn-loop"
 end
 
 --- Raise an error if the edits exceed the limits, or if a value could inject another header.
--- @tparam table used the request's running totals of edits and bytes
-local function validate_edits(edits, used)
+-- @tparam table totals the request's running totals of edits and bytes
+local function validate_edits(edits, totals)
     for _, edit in ipairs(edits) do
-        used.edits = used.edits + 1
-        used.bytes = used.bytes + #edit[NAME] + #edit[VALUE]
-        must(used.edits <= MAX_EDITS and used.bytes <= MAX_EDIT_BYTES,
+        totals.edit_count = totals.edit_count + 1
+        totals.edit_bytes = totals.edit_bytes + #edit[NAME] + #edit[VALUE]
+        must(totals.edit_count <= MAX_EDITS and totals.edit_bytes <= MAX_EDIT_BYTES,
             "it changes more than 256 headers or 64 KiB")
         must(not edit[VALUE]:find("[%z\r\n]"), "the value of a header has a line break or NUL")
     end
@@ -56,9 +48,10 @@ end
 
 --- Return the edits that copy the headers of a server's rejection to the client's response. This function may raise an error.
 function _M.rejection_header_edits(response)
-    local all = over_http.result(nil, response).response -- `check` is nil, because result() does not read it for a rejection
+    local no_check = nil -- parsing a rejection needs no settings
+    local all = http_protocol.parse_response(no_check, response).response_edits
     local edits = {}
-    validate_edits(all, { edits = 0, bytes = 0 })
+    validate_edits(all, { edit_count = 0, edit_bytes = 0 })
     for _, edit in ipairs(all) do
         if is_allowed_edit(edit) then
             edits[#edits + 1] = edit
@@ -76,19 +69,21 @@ local function sanitized_headers(check, r)
     for _, name in ipairs(http.DESCRIBING) do -- the headers that describe the original request
         overrides[name] = false -- false removes the header
     end
-    -- Behind a trusted proxy, the port may come from a request header. Drop it unless it is the port that the gateway itself determined.
+    -- With trusted proxies (the listener "forwarded"), $headgate_port may come from a request header. Drop the port unless it equals
+    -- the port that the gateway itself has determined.
     if r.listener == "forwarded" and get("headgate_port") ~= get("headgate_own_port") then
         overrides["x-forwarded-port"] = false
     end
-    -- The route's own edits of these headers take precedence.
+    -- The route may also edit headers, with a RequestHeaderModifier filter. check.after is the number of its edits that come before
+    -- this check. If one of them sets X-Forwarded-Host, for example, the server gets that value.
     for i = 1, check.after do
         local edit = r.route.steps.request_headers.edits[i]
-        local key = edit[NAME]:lower()
-        if overrides[key] ~= nil then
+        local lower_name = edit[NAME]:lower()
+        if overrides[lower_name] ~= nil then
             if edit[ACTION] == "remove" then
-                overrides[key] = false
+                overrides[lower_name] = false
             else
-                overrides[key] = edit[VALUE]
+                overrides[lower_name] = edit[VALUE]
             end
         end
     end
@@ -99,9 +94,9 @@ local function sanitized_headers(check, r)
 end
 
 -- Return the headers that the server receives: Host and the headers in check.headers, or all if that list is empty.
-local function headers_for(check, r)
+local function headers_for_server(check, r)
     local all = sanitized_headers(check, r)
-    if not check.headers[1] then
+    if #check.headers == 0 then
         return all
     end
     local chosen = { host = all.host }
@@ -129,13 +124,13 @@ local function change_query(r, changes)
     ngx.req.set_uri_args(table.concat(kept, "&"))
 end
 
---- Return one fingerprint for each server, so that the router can compare the protection of two routes. It includes the route's header
--- edits if the server sees their result. `describe` serializes a table as a string.
-function _M.checks(conf, route, describe)
+--- Return one fingerprint for each server. The router compares fingerprints to tell whether two routes have the same protection.
+-- Header edits before a check can change the server's decision, so the ID of the route's edits is then part of the fingerprint.
+function _M.checks(conf, route, serialize)
     local fingerprints = {}
     for i, check in ipairs(conf.checks) do
-        local edits = check.after > 0 and route.steps.request_headers or EMPTY
-        fingerprints[i] = describe(check) .. (edits.id or "")
+        local header_modifier = check.after > 0 and route.steps.request_headers or EMPTY
+        fingerprints[i] = serialize(check) .. (header_modifier.id or "")
     end
     return unpack(fingerprints)
 end
@@ -144,17 +139,19 @@ function _M.new(pdk)
     local ngx, get = ngx, pdk.get
     local hooks = {}
 
-    -- Ask one server, and return its validated result. Any failure raises an error.
+    -- Ask the server that check.to names. Any failure raises an error. The validated result has one of two forms:
+    --   { allowed = true, request_edits, response_edits, query_changes }
+    --   { status, body, response_edits } for a rejection
     local function call_server(check, r, body)
         r:refresh() -- the configuration may have changed during an earlier check
         local upstream = must(r:upstream(check.to.upstream), "it has no endpoints")
         -- $hg_loop is the next CDN-Loop header. It is empty if the request has passed through headgate too often.
         must(get("hg_loop") ~= "", "it leads back to the gateway")
-        local protocol = check.grpc and over_grpc or over_http
+        local protocol = check.grpc and grpc_protocol or http_protocol
         -- target.of returns the normalized path and query. check.path, if set, changes the path for the server.
-        local subrequest = protocol.request(check, r, {
+        local subrequest = protocol.build_request(check, r, {
             method = ngx.req.get_method(), target = target.of(r, check.path), body = body,
-            headers = headers_for(check, r),
+            headers = headers_for_server(check, r),
         })
         -- Only a server outside the cluster could lead back to a gateway, so only such a server gets CDN-Loop.
         subrequest.headers["cdn-loop"] = upstream.outside and get("hg_loop") or nil
@@ -163,39 +160,39 @@ function _M.new(pdk)
         request.repeatable = true -- safe to send again despite a body
         r:permit(request, "check") -- pdk.call sends only requests with a declared purpose
         local response = must(pdk.call(upstream, request))
-        -- Calls with HTTP/2 or verified TLS use an nginx proxy location instead of a Lua socket (request.through). nginx never
-        -- retries a POST, so retry once here.
+        -- Calls with HTTP/2 or verified TLS go through an internal proxy in nginx, and request.through is then set. That proxy responds
+        -- with 502 if its connection fails, and never retries a POST. So retry once here.
         if request.through and response.status == 502 then
             response = must(pdk.call(upstream, request))
         end
-        local result = protocol.result(check, response)
-        validate_edits(result.request or EMPTY, r.ext_authz)
-        validate_edits(result.response, r.ext_authz)
+        local result = protocol.parse_response(check, response)
+        validate_edits(result.request_edits or EMPTY, r.ext_authz)
+        validate_edits(result.response_edits, r.ext_authz)
         return result
     end
 
     local function apply_request_changes(r, result)
-        for _, edit in ipairs(result.request) do
+        for _, edit in ipairs(result.request_edits) do
             -- The server may not overwrite a header in which an earlier policy has put a verified identity.
             if is_allowed_edit(edit) and not credentials.holds_identity(r, edit[NAME]:lower()) then
                 headers.change(r, edit[ACTION], edit[NAME], edit[VALUE])
             end
         end
-        if result.query then
-            change_query(r, result.query)
+        if result.query_changes then
+            change_query(r, result.query_changes)
         end
     end
 
     --- Ask one server, and either reject the request or apply the server's changes to it.
     -- @treturn boolean|nil true if the request was rejected, and the response has been sent
     local function run_check(check, r)
-        headers.apply(r, check.after)
+        headers.apply(r, check.after) -- apply the route's header edits that come before this check
         local body, status
         if check.maxBody then -- the server also wants the request body
             body, status = read_body(r, check.maxBody)
             if not body then
-                -- 507 means that the disk has no room for the body. The second argument is the failure reason for the logs.
-                return r:answer(status, status == 507 and "no-body-space" or auth_reason(status))
+                local log_reason = status == 507 and "no-body-space" or auth_reason(status) -- 507: the disk has no room for the body
+                return r:answer(status, log_reason)
             end
         end
         local ok, result = pcall(call_server, check, r, body)
@@ -203,21 +200,21 @@ function _M.new(pdk)
             ngx.log(ngx.ERR, "ExternalAuth ", check.to.upstream, " failed: ", result)
             return r:answer(500, "auth-unavailable")
         end
-        for _, edit in ipairs(result.response) do
+        for _, edit in ipairs(result.response_edits) do
             if is_allowed_edit(edit) then
                 r.ext_authz[#r.ext_authz + 1] = edit
             end
         end
-        if not result.admitted then
+        if not result.allowed then
             return r:respond(result.status, auth_reason(result.status), result.body or "")
         end
         apply_request_changes(r, result)
     end
 
     function hooks.access(conf, r)
-        -- This table has two uses. Its named fields are the running totals for validate_edits, and its list elements are the edits
-        -- that hooks.header applies to the response.
-        r.ext_authz = { edits = 0, bytes = 0 }
+        -- run_check appends the servers' response edits to this list, and hooks.header applies them. To save a table for each request,
+        -- the list also carries the two totals for validate_edits.
+        r.ext_authz = { edit_count = 0, edit_bytes = 0 }
         r:pin_host() -- keep X-Forwarded-Host from naming another host of this gateway
         for _, check in ipairs(conf.checks) do
             if r.explaining then -- a dry run by `headgate explain`
@@ -229,11 +226,11 @@ function _M.new(pdk)
         end
     end
 
-    --- The backend must receive the normalized path that was checked, not the original path with dot segments.
+    --- Send the backend the same path that the servers have checked. For /admin/../public, both get the normalized path /public.
     function hooks.send(_, r)
-        local checked = target.of(r)
-        if checked ~= get("request_uri") then
-            target.send(r, checked)
+        local checked_target = target.of(r)
+        if checked_target ~= get("request_uri") then
+            target.send(r, checked_target)
         end
     end
 
