@@ -107,8 +107,8 @@ end
 --- Record that a route needs a claim.
 -- @param values the set of values that the route checks for, or WHOLE_CLAIM
 local function record_needed_claim(route, name, values)
-    local needed = route.named_claims or {}
-    route.named_claims = needed
+    local needed = route.needed_claims or {}
+    route.needed_claims = needed
     if values == WHOLE_CLAIM or needed[name] == WHOLE_CLAIM then
         needed[name] = WHOLE_CLAIM
         return
@@ -245,7 +245,7 @@ end
 --- Return the claims that a route's filters need. Call this only after all filters of the route have been built.
 -- @treturn table such as { email = WHOLE_CLAIM, groups = { admin = true } }
 function _M.needed_by(route)
-    return route.named_claims or NONE
+    return route.needed_claims or NONE
 end
 
 --- Return a reduced copy of the claims, with the claims that identify the user and the claims in `needed`, a result of needed_by().

@@ -221,7 +221,7 @@ describe("a login", function()
         }
         -- The route uses the claims groups and email. Its login comes from the policy a/b.
         route = {
-            named_claims = { groups = true, email = true }, claims_from = { ["a/b"] = "a/b" },
+            needed_claims = { groups = true, email = true }, claims_from = { ["a/b"] = "a/b" },
         }
         method.build(conf, route, { policy = "a/b" })
     end)

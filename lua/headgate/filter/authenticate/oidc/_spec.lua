@@ -164,8 +164,8 @@ describe("a session", function()
             -- needs "team", but from another policy. So "groups" is the only required claim in these tests.
             routes_with_paths = function()
                 return {
-                    { named_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
-                    { named_claims = { team = true }, claims_from = { ["c/d"] = "c/d" } },
+                    { needed_claims = { groups = true }, claims_from = { ["a/b"] = "a/b" } },
+                    { needed_claims = { team = true }, claims_from = { ["c/d"] = "c/d" } },
                 }
             end,
         }
