@@ -75,7 +75,8 @@ end
 function _M.new(deps)
     return setmetatable({
         space_kib = deps.total_bytes / KIB,
-        default_max_bytes = deps.default_max_bytes, counters = deps.counters, free_disk_bytes = deps.free_disk_bytes, request_key = deps.place,
+        default_max_bytes = deps.default_max_bytes, counters = deps.counters, free_disk_bytes = deps.free_disk_bytes,
+        request_key = deps.place,
         can_release = deps.can_release, watch = deps.watch_growth, meta = deps.meta,
         reservation_count = 0, -- of uploads, responses and files together
         -- The reservations of uploads, by request key: the size, the three counters that include it, and whether the body has outgrown

@@ -46,7 +46,7 @@ local worker_report = report.new({
     meta = meta_dict, now = monotonic_now, encode = cjson.encode,
     leaving = function() return ngx.worker.exiting() end,
 })
--- The counters that all workers share, for example of requests in flight. Their memory is allocated in `dict`. Its location is
+-- The counters that all workers share, for example of requests in flight. The address of their shared memory is
 -- recorded in `lossless_dict`, so that the workers find the same counters after a reload.
 local counters = assert(shared_counters.open({
     dict = ngx.shared.headgate_peers, lossless_dict = meta_dict, now = monotonic_now, random = math.random,

@@ -44,15 +44,15 @@ local router = routing.router
 local body_space -- stays nil if disk space is not limited
 if config.body_space then
     body_space = bodies.new({
-        space = config.body_space, -- the total disk space
+        total_bytes = config.body_space,
         default_max_bytes = config.body_most, -- the default limit for one body
         can_release = config.log_phase, -- whether Lua runs at the end of every request, which is needed to release the space
         -- Stops a body of unknown length, such as a chunked upload, when it outgrows the allowed space.
-        watch = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = start_timer }),
-        free = function() return bodies.free(config.body_folder) end, -- the free space of the disk
+        watch_growth = growing_bodies.new({ ngx = ngx, get_request = base.get_request, later = start_timer }),
+        free_disk_bytes = function() return bodies.free(config.body_folder) end,
         meta = core.meta, -- the shared dict for status information
         file_limit = descriptors.limit, -- returns the worker's limit of open files
-        counters = counters, place = handover.place,
+        counters = counters, place = current_request_key,
     })
 end
 
