@@ -18,7 +18,7 @@ local function find_rule(host, route)
         return "rest", ""
     end
     -- The router keeps the paths over which a regex may take precedence in a second, optional table of the same form.
-    local paths_competing_with_regexes = host.paths.elder
+    local paths_competing_with_regexes = host.paths.outrankable
     for _, paths in ipairs({ host.paths, paths_competing_with_regexes }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_key in pairs(paths[kind] or {}) do

@@ -21,7 +21,6 @@
 --   metrics    counts requests (telemetry/metrics.lua); nil to count nothing
 --   explain    records the decisions for `headgate explain` (explain.lua); nil for real clients
 --
--- A "stamp" is the version of the pushed configuration, and is 0 before the first push. Lookups take it to validate their caches.
 -- A "check" is any access control of a route, such as a login or an IP allow-list.
 local forwarded_host = require "headgate.http.forwarded_host"
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -31,7 +30,7 @@ local label = require("headgate.telemetry.metrics").label
 local login_hosts = require "headgate.route.protection.login_hosts"
 local previous_load = require "headgate.route.previous_load"
 local reasons = require "headgate.telemetry.reason"
-local span = require "headgate.ffi.span"
+local string_view = require "headgate.ffi.span" -- handles a long URL as a pointer and a length, without copying it
 
 local gsub = string.gsub
 local lower = string.lower
@@ -73,15 +72,14 @@ function _M.new(context, deps)
     local set = context.variables.set
     local read_path = context.variables.path
     local hsts = context.config.hsts
-    -- True if even an ordinary path must be checked for other interpretations (the setting guardLoosePaths).
-    local loose_paths = context.config.loose_paths
+    local guard_loose_paths = context.config.loose_paths -- if true, even an ordinary path is searched for other interpretations
     local state = context.state
     local router = context.router
     local set_label = context.metrics and context.handover.set_label
-    local respond = context.responses.send_error
+    local send_error = context.responses.send_error
     local redirect_to_https = context.responses.redirect_to_https
     local forward = deps.backend.forward
-    local guarded = deps.guarded
+    local run_checks_and_forward = deps.guarded
     local ambiguity = deps.ambiguity
     local misdirected = deps.misdirected
     local trace = deps.trace
@@ -97,6 +95,7 @@ function _M.new(context, deps)
 
     --- Correct the Host that the backend receives. A host in an absolute request target overrides the Host header (RFC 9112
     -- section 3.2.2). An HTTP/1.0 request may have neither, and then we use the server's IP address.
+    -- `name` is the hostname by which the request is routed, and `header` is the Host header.
     local function correct_host_header(name, header)
         if name == "" then
             if (header or "") == "" then
@@ -108,10 +107,10 @@ function _M.new(context, deps)
     end
 
     --- Respond to a request for which router:host() has found no host.
-    -- @param broken true if the host exists but failed to load
+    -- @param load_failed true if the host exists but failed to load
     -- @param reject_status the status with which a Gateway rejects the request, or nil
     -- @param listener the Gateway's listener; nil unless the request arrived on a Gateway's port
-    local function serve_unknown_host(stamp, broken, reject_status, listener)
+    local function serve_unknown_host(config_version, load_failed, reject_status, listener)
         if trace then
             trace(nil) -- there is no route
         end
@@ -119,24 +118,26 @@ function _M.new(context, deps)
             reasons.set(ngx, "no-listener")
             return deps.hang_up()
         elseif reject_status then
-            return respond(reject_status, reject_status == 421 and "misdirected" or "no-listener")
+            return send_error(reject_status, reject_status == 421 and "misdirected" or "no-listener")
         end
-        -- No host is known before the daemon's first push. Also test the stamp, because that push may have arrived after the lookup.
-        if broken or stamp == 0 or state:committed() == 0 then
-            return respond(503, "not-loaded")
+        -- Before the daemon's first push, no host is known, and 404 would be wrong. The version 0 shows that the lookup came before
+        -- that push, even if the push has been committed since.
+        if load_failed or config_version == 0 or state:committed() == 0 then
+            return send_error(503, "not-loaded")
         end
         local responded = not listener and serve_health_check()
         if not responded then
-            return respond(404, "unknown-host")
+            return send_error(404, "unknown-host")
         end
     end
 
-    --- Find the route for a path, and count the request for it.
-    -- @return the route and its captures; or nil, nil and the status to respond with
+    --- Find the route for a path, and attribute the request's metrics and trace to it.
+    -- @return the route, its regex captures, and the status to respond with in case there is no route
     local function find_route(host, path)
         local route, captures, err = router:match(host, path)
-        -- route.profile selects an nginx location with special proxy settings. After a reload, an old worker may lack that location.
-        -- It then takes the route from host.before, the previous version of the host, which only old workers have.
+        -- Suppose that a route gets new buffer sizes, which need a new nginx location (route.profile) and thus a reload. The old
+        -- workers still serve their open connections, but lack that location. They take the route from the host's previous version,
+        -- host.before, which only they have.
         if host.before and route and route.profile then
             route, captures = previous_load.route(worker_config, host.before, path, route, captures)
         end
@@ -159,22 +160,22 @@ function _M.new(context, deps)
 
     --- Ignore a trusted proxy's X-Forwarded-Host if it names a host with other checks. Otherwise a request for a public host
     -- could make a shared backend serve the pages of a protected host.
-    local function check_forwarded_host(host, route, stamp)
+    local function sanitize_forwarded_host(host, route, config_version)
         local forwarded_name = forwarded_host.claimed(get) -- set only if it differs from the routed hostname
-        if forwarded_name and ambiguity.guards_name(forwarded_name, host, route, stamp) then
+        if forwarded_name and ambiguity.guards_name(forwarded_name, host, route, config_version) then
             forwarded_host.restore(get, var) -- the backend gets the routed hostname instead
         end
     end
 
     --- Record whether browsers send a login's session cookie to this host, because guarded.lua must hide it from backends.
     -- The result is valid until the next push.
-    local function update_has_login(host, stamp)
-        host.has_login = login_hosts.includes(deps.settings:get("global", stamp), host.name) or nil
-        host.login_stamp = stamp
+    local function update_has_login(host, config_version)
+        host.has_login = login_hosts.includes(deps.settings:get("global", config_version), host.name) or nil
+        host.login_stamp = config_version
     end
 
     local function serve(scheme)
-        local stamp = state:stamp()
+        local config_version = state:stamp()
 
         -- Find the host. $host is the hostname as nginx has normalized it, and $headgate_host is the Host header for the backend.
         local name = get("host") or ""
@@ -182,68 +183,72 @@ function _M.new(context, deps)
         if header ~= name or name == "" then
             correct_host_header(name, header)
         end
-        local host, broken, reject_status, listener = router:host(name, stamp)
+        local host, load_failed, reject_status, listener = router:host(name, config_version)
         if not host then
-            return serve_unknown_host(stamp, broken, reject_status, listener)
-        -- /healthz is also served on the catch-all Ingress host, whose name is "".
-        elseif host.name == "" and not listener and serve_health_check(host) then
+            return serve_unknown_host(config_version, load_failed, reject_status, listener)
+        end
+        local is_catch_all_ingress = host.name == "" and not listener
+        if is_catch_all_ingress and serve_health_check(host) then -- responds only to /healthz
             return
-        elseif misdirected and host.paths.passthrough and misdirected(get, name) then
-            return respond(421, "misdirected")
+        end
+        if misdirected and host.paths.passthrough and misdirected(get, name) then
+            return send_error(421, "misdirected")
         end
         if hsts and scheme ~= "http" and host.paths.hsts then
             set("headgate_secure", "1") -- makes nginx.conf add Strict-Transport-Security
         end
-        if host.login_stamp ~= stamp then
-            update_has_login(host, stamp)
+        if host.login_stamp ~= config_version then
+            update_has_login(host, config_version)
         end
 
         -- Find the route. is_plain_path is true if nginx did not need to decode or normalize the path, and it has no ";" or "\".
         local path, is_plain_path = read_path()
         local route, captures, status = find_route(host, path)
         if not route then
-            return respond(status, status == 404 and "no-route" or "regex-failed")
+            return send_error(status, status == 404 and "no-route" or "regex-failed")
         end
         if route.noLog then
             var.headgate_log = "0"
         end
 
-        -- Make sure that the backend interprets the URL as the router did. For example, a backend that does not resolve dot segments
-        -- would serve "/admin/../open" from /admin, although the request skipped the checks of /admin. So we send the resolved path.
-        -- This applies to Gateway API hosts (host.listener), unless all their requests take the same route anyway (host.single_route).
-        -- The module `span` is unrelated to tracing: it handles a long URL as a pointer and a length instead of as a Lua string.
-        local may_need_resolving = not is_plain_path and host.listener and not host.single_route
-        if may_need_resolving and has_dot_segments(get("request_uri", span.of), path) then
-            span.pass_to_setter(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
-        end
-        -- The search for other interpretations of the URL is expensive, so it runs in only two cases:
-        --   1. A wildcard or catch-all host has matched an unusual hostname.
-        --   2. The path is suspicious, and another path of the host needs other checks than this route (ambiguity.possible).
-        --      If the route may rewrite with regex captures, any ".." is suspicious, because it could become a whole segment.
-        local maybe_ambiguous = host.name ~= name and not is_plain_name(name)
-        if not maybe_ambiguous then
-            local suspicious_path = not is_plain_path or loose_paths
-            if not suspicious_path and route.capturing then
-                suspicious_path = path:find("..", 1, true)
+        -- A backend that does not resolve dot segments would serve "/admin/../open" from /admin, although the request was routed as
+        -- /open and skipped the checks of /admin. So Gateway API hosts send the resolved path, unless they have only one route anyway.
+        if not is_plain_path then
+            local is_gateway_api_host = host.listener
+            if is_gateway_api_host and not host.single_route and has_dot_segments(get("request_uri", string_view.of), path) then
+                string_view.pass_to_setter(path, set_uri, get, "uri") -- like set_uri(path), but avoids copying the path into a Lua string
             end
-            maybe_ambiguous = suspicious_path and ambiguity.possible(host, route)
+        end
+
+        -- A URL is ambiguous if the backend might read it as another URL that needs other checks, such as "/admin;x" as "/admin".
+        -- guarded.lua searches for such readings. That is expensive, so first rule out the ordinary requests.
+        local matched_by_wildcard = host.name ~= name -- or by the catch-all host
+        local maybe_ambiguous = matched_by_wildcard and not is_plain_name(name)
+        if not maybe_ambiguous then
+            local is_suspicious_path = not is_plain_path or guard_loose_paths
+            if not is_suspicious_path and route.needs_captures then
+                -- A rewrite of "/files(.*)" to "/public/$1" would turn the harmless "/files.." into "/public/..".
+                is_suspicious_path = path:find("..", 1, true)
+            end
+            -- ambiguity.possible reports whether any other path of the host needs other checks than this route.
+            maybe_ambiguous = is_suspicious_path and ambiguity.possible(host, route)
         end
         if scheme == "forwarded" and get("http_x_forwarded_host") then
-            check_forwarded_host(host, route, stamp)
+            sanitize_forwarded_host(host, route, config_version)
         end
 
         if route.redirect and scheme ~= "https" then
-            local redirected = redirect_to_https(route.redirect, name, path, scheme, stamp)
+            local redirected = redirect_to_https(route.redirect, name, path, scheme, config_version)
             if redirected then
                 return
             end
         end
-        -- Pass the request on. route.unavailable means "do not forward directly": the route has a check or a filter,
-        -- or it rejects all requests.
-        if route.unavailable or maybe_ambiguous or host.has_login then
-            return guarded(host, route, captures, path, scheme, stamp, maybe_ambiguous)
+        -- route.unavailable is set both for a route that rejects all requests, and for a route with checks or filters.
+        local can_forward_directly = not (route.unavailable or maybe_ambiguous or host.has_login)
+        if not can_forward_directly then
+            return run_checks_and_forward(host, route, captures, path, scheme, config_version, maybe_ambiguous)
         end
-        return forward(host, route, captures, path, scheme, stamp)
+        return forward(host, route, captures, path, scheme, config_version)
     end
 
     -- backend.lua restarts routing if a push has deleted the route's upstream since the route was matched.

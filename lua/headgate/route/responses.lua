@@ -1,5 +1,5 @@
---- Sends the responses that the gateway makes itself: errors and redirects. Each of them ends the
--- request, so in nginx these functions do not return once they have responded.
+--- Sends the responses that the gateway makes itself: errors and redirects. Sending a response ends the request, so in nginx the
+-- call that sends it never returns. The results that say "a response was sent" only matter in tests, whose fake nginx does return.
 
 -- get(name, as_span) returns a long variable as a span (a pointer and a length), which avoids creating a Lua string.
 local as_span = require("headgate.ffi.span").of
@@ -75,11 +75,11 @@ function _M.new(deps)
     end
 
     --- Redirect a request that came over http to https, unless its path is exempt.
-    -- @tparam table rule the route's redirect settings, such as the status code
+    -- @tparam table redirect_settings the route's redirect settings, such as the status code
     -- @tparam string name the request's hostname; used if $headgate_host has no usable hostname
-    -- @tparam number stamp the version of the configuration from which the settings are read
+    -- @tparam number config_version the version of the configuration from which the settings are read
     -- @treturn boolean true if a response was sent
-    local function redirect_to_https(rule, name, path, scheme, stamp)
+    local function redirect_to_https(redirect_settings, name, path, scheme, config_version)
         -- The scheme "forwarded" means that a trusted proxy may be in front. $headgate_scheme then has the client's scheme.
         if scheme == "forwarded" then
             scheme = get("headgate_scheme")
@@ -87,7 +87,7 @@ function _M.new(deps)
         if scheme ~= "http" then
             return false
         end
-        local settings = deps.settings:get("global", stamp) or {}
+        local settings = deps.settings:get("global", config_version) or {}
         if redirect.exempt(path, settings.noTLSRedirect) then
             return false
         end
@@ -99,7 +99,7 @@ function _M.new(deps)
             return true
         end
         local target = get("request_uri", as_span)
-        send_redirect(redirect.location(rule, host, target, settings.redirectPort), rule.status)
+        send_redirect(redirect.location(redirect_settings, host, target, settings.redirectPort), redirect_settings.status)
         return true
     end
 
@@ -107,9 +107,9 @@ function _M.new(deps)
     -- example, route.origin is "https://new.example", and route.rewrite is the parsed template "/$1".
     -- @tparam table captures the groups that the route's regular expression has captured from the path
     local function redirect_to_origin(route, captures, path)
-        local _, query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
-        query = rewrite.join_query(query or "", get("args"))
-        -- Build the path with the percent-encoding that the client has used.
+        -- Take only the query from rewrite.build. The path is built separately, so that it keeps the client's percent-encoding.
+        local _, template_query = rewrite.build(route.rewrite, captures, ngx.escape_uri)
+        local query = rewrite.join_query(template_query or "", get("args"))
         local new_path = spelling.rewrite_for_redirect(route.rewrite, captures, get("request_uri"), path, deps.re_find)
         local location = route.origin .. new_path
         if query ~= "" then

@@ -4,19 +4,16 @@
 -- For the host, it tries the exact name, the wildcard for one label, and then the catch-all host "". For the path, it tries an exact
 -- match, the longest prefix, and then the regexes in order. User input is only compared or compiled as a regex, never run as code.
 --
--- A host is an array of routes. host.paths leads from a path to a position in that array:
---   exact, prefix  map a path to the position of its route
---   lengths        the lengths of the prefixes, the longest first
---   regex          a list of { pattern, position }
---   index          for many regexes, an index that skips those that cannot match (regexes.lua)
---   elder          a second table with the fields prefix and lengths, for the "outrankable" prefixes. Such a prefix gets a request
---                  unless a matching regex has a longer literal prefix: "/api/v[12]" outranks "/api".
---                  elder.under lists each regex's literal prefix.
---   rules          set on a Gateway API host
---   rest           the fallback route itself, for requests that match no path
+-- A host is an array of routes, and host.paths leads from a path to a position in that array. For example:
 --
--- "Pushed" data is the decoded JSON that the daemon has sent. A route's `steps` are its filters, and its `source` is the Kubernetes
--- object that defines it. A `stamp` identifies a version of the pushed configuration.
+--   { login_route, shop_route, api_route, name = "shop.test", paths = {
+--       exact = { ["/login"] = 1 },
+--       prefix = { ["/static"] = 2, ["/cart"] = 2 }, lengths = { 7, 5 }, -- the lengths of the prefixes, longest first
+--       regex = { { "^/api/v[12]", 3 } },
+--   } }
+--
+-- There is one exception to that order: the regex "/api/v[12]" is more specific than the prefix "/api", and "outranks" it. So "/api"
+-- would not be in paths.prefix, but in paths.outrankable.prefix, which only wins if no such regex matches.
 --
 -- A request's path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local checks = require "headgate.route.protection.checks"
@@ -48,40 +45,46 @@ local FIELDS = {
     "unavailable", "bounds", "redirect", "rewrite", "policy", "maxBody", "profile", "pool",
     "cookiePath", "peerHost", "noLog", "clients", "origin", "steps", "optional", "to_https",
     "mustBuffer", "fixedTimeout",
-    "capturing", "made_by", "invalid", "inline", "checks",
+    "needs_captures", "made_by", "invalid", "inline", "checks",
     "traceOn", "traceOff", "traceTrust", "traceName", "closings",
 }
 local PATTERN, REGEX_OPTIONS = rewrite.PATTERN, rewrite.REGEX_OPTIONS
 
---- Unwrap a route that has an IP allow-list ("guarded") or filters ("stepped"). The daemon nests such a route inside an unavailable
--- route, so that an older release fails closed. We set unavailable = "guarded", so that the fast path needs to test only one field.
+-- route.unavailable is true for a route that rejects all requests. It has this value for a route that must first run access checks
+-- or filters. One field covers both cases, so that a request for an ordinary route needs only one test.
+local GUARDED = "guarded"
+
+--- Return the real route from a route that the daemon has pushed. A route with an IP allow-list or with filters arrives wrapped, as in
+-- { unavailable = true, guarded = {...} }. An older release that cannot enforce those sees only the wrapper, and fails closed.
 local function unwrap_route(pushed)
-    local guarded = pushed.guarded or pushed.stepped
-    if not guarded then
-        pushed.capturing = pushed.rewrite and true -- the route needs the captures of its regex
+    local route = pushed.guarded or pushed.stepped -- the wrapper's field is `stepped` if the route has filters
+    if not route then
+        pushed.needs_captures = pushed.rewrite and true
         return pushed
     end
-    guarded.unavailable = "guarded"
-    guarded.source = pushed.source
-    guarded.capturing = (guarded.rewrite or guarded.steps) and true
-    guarded.made_by = guarded.steps and pushed.source -- filters need to know their object, and compact_route drops `source`
-    if guarded.steps and guarded.redirect then
-        -- Some filters run before the redirect, so filters.lua sends it.
-        guarded.to_https = guarded.redirect
-        guarded.redirect = nil
+    local has_filters = route.steps
+    route.unavailable = GUARDED
+    route.source = pushed.source -- the Kubernetes object that defines the route
+    route.needs_captures = (route.rewrite or has_filters) and true
+    route.made_by = has_filters and pushed.source -- filters need the object, so they get a copy that compact_route does not drop
+    if has_filters and route.redirect then
+        -- The request handler would send route.redirect at once, but some filters must run first. filters.lua sends route.to_https.
+        route.to_https = route.redirect
+        route.redirect = nil
     end
-    return guarded
+    return route
 end
 
---- Prepare a pushed route. A route with deny prefixes ("closings") is also marked as "guarded".
+--- Unwrap a pushed route, and add the fields that are computed from it.
 local function prepare(pushed)
     local route = unwrap_route(pushed)
+    -- `closings` lists the route's deny prefixes: paths that it must reject, because another rule protects them with an access check.
     if pushed.closings then
         route.closings = deny_prefixes.build(pushed.closings)
-        route.unavailable = route.unavailable or "guarded"
+        route.unavailable = route.unavailable or GUARDED
     end
     -- Summarize the route's access checks, so that they can be compared with the checks of other routes.
-    route.checks = route.unavailable == "guarded" and checks.build(route) or nil
+    route.checks = route.unavailable == GUARDED and checks.build(route) or nil
     if #(route.backends or NONE) > 1 then
         route.bounds = split.bounds(#route.backends, route.weights) -- cumulative weights
     end
@@ -166,28 +169,30 @@ local function add_routes(host, decoded)
     return positions
 end
 
---- Update the route numbers in the path indexes of a decoded host to the new positions.
-local function renumber(decoded, positions)
-    local elder = decoded.elder or NONE
+--- Make the paths of a decoded host point to the built routes.
+-- @tparam function position_of takes a route's number in the JSON, and returns its position in the host. It is called once per path.
+local function renumber(decoded, position_of)
+    local outrankable = decoded.elder or NONE
     for _, paths in ipairs({
-        decoded.exact or NONE, decoded.prefix or NONE, elder.exact or NONE, elder.prefix or NONE,
+        decoded.exact or NONE, decoded.prefix or NONE, outrankable.exact or NONE, outrankable.prefix or NONE,
     }) do
         for path, n in pairs(paths) do
-            paths[path] = positions[n] or error("a path names a route that is missing")
+            paths[path] = position_of(n) or error("a path names a route that is missing")
         end
     end
     for _, regex in ipairs(decoded.regex or NONE) do
-        regex[2] = positions[regex[2]] or error("a regex names a route that is missing")
+        regex[2] = position_of(regex[2]) or error("a regex names a route that is missing")
     end
 end
 
---- Build host.paths. The hsts flag is also stored there, because that table has a free slot.
--- @tparam function build builds the "rest" route, which handles requests that match no path
+--- Build host.paths. It also holds two flags of the host, hsts and passthrough, which take no extra memory there.
+-- @tparam function build builds the fallback route, paths.rest, which handles requests that match no path
 local function build_paths(decoded, build)
     local paths = {
         exact = decoded.exact, prefix = decoded.prefix, lengths = decoded.lengths,
-        regex = decoded.regex, elder = decoded.elder, hsts = decoded.hsts,
-        index = regexes.index(decoded.regex), passthrough = decoded.passthrough,
+        regex = decoded.regex, outrankable = decoded.elder, hsts = decoded.hsts,
+        index = regexes.index(decoded.regex), -- with many regexes, this skips those that cannot match
+        passthrough = decoded.passthrough,
     }
     -- LuaJIT sizes tables in powers of two. So `rest` is added only where needed: a ninth field above would double every host's table.
     if decoded.rest then
@@ -197,21 +202,22 @@ local function build_paths(decoded, build)
     return paths
 end
 
--- Hosts with equal paths share one index. Most hosts have only "/", or were created from the same template.
-local known_paths = setmetatable({}, { __mode = "v" }) -- weak values, so that unused indexes are collected
--- Larger indexes are not shared, because they are rarely equal.
+-- Hosts with equal paths share one `paths` table. Most hosts have only "/", or were created from the same template.
+local paths_by_sharing_key = setmetatable({}, { __mode = "v" }) -- weak values, so that unused tables are collected
+-- Larger tables are not shared, because they are rarely equal.
 local MAX_SHARED_PATHS = 32
 
---- Make a key for the paths of a host. It holds each path with its length, so it is unique.
+--- Serialize everything that build_paths uses, so that two hosts get the same key only if they can share the result.
 -- @treturn string|nil nil if the paths must not be shared
 local function sharing_key(decoded)
-    local rest = decoded.rest or NONE
-    if decoded.regex or decoded.passthrough or rest.stepped then
+    local fallback_route = decoded.rest or NONE
+    local fallback_has_filters = fallback_route.stepped
+    if decoded.regex or decoded.passthrough or fallback_has_filters then
         return nil
     end
     -- The letters stand for the fallback route's Redirect, Exact paths, Prefixes, and Strict-Transport-Security.
     local parts = {}
-    local redirect = rest.redirect
+    local redirect = fallback_route.redirect
     if redirect then
         parts[1] = "R" .. redirect.status .. (redirect.keepSlash and "/" or "") .. (redirect.withPort and ":" or "")
     end
@@ -229,10 +235,10 @@ end
 
 local function shared_paths(decoded)
     local key = sharing_key(decoded)
-    local known = key and known_paths[key]
+    local known = key and paths_by_sharing_key[key]
     local paths = known or build_paths(decoded, _M.build_route)
     if key then
-        known_paths[key] = paths
+        paths_by_sharing_key[key] = paths
     end
     return paths
 end
@@ -241,26 +247,25 @@ end
 function _M.build_host(decoded)
     local host = { name = decoded.name, paths = NONE }
     local positions = add_routes(host, decoded)
-    renumber(decoded, positions)
+    renumber(decoded, function(route_number) return positions[route_number] end)
     host.paths = shared_paths(decoded)
     return host
 end
 
 --- Build a host for `headgate explain`, in which each path has its own route with all pushed fields.
 function _M.build_whole_host(decoded)
-    local positions = {}
-    -- Each lookup by renumber() appends a fresh copy of the route and returns its position.
-    setmetatable(positions, { __index = function(_, n)
-        local pushed = decoded.routes[n]
+    local host = decoded -- the decoded table itself becomes the array of routes
+    local function append_copy_of_route(route_number)
+        local pushed = decoded.routes[route_number]
         if not pushed then
             return nil
         end
-        decoded[#decoded + 1] = _M.build_whole_route(decoded.name, pushed)
-        return #decoded
-    end })
-    renumber(decoded, positions)
-    decoded.paths = build_paths(decoded, _M.build_whole_route)
-    return decoded
+        host[#host + 1] = _M.build_whole_route(decoded.name, pushed)
+        return #host
+    end
+    renumber(decoded, append_copy_of_route)
+    host.paths = build_paths(decoded, _M.build_whole_route)
+    return host
 end
 
 --- @tparam table deps has the fields that matching.new() needs, and:
@@ -270,70 +275,71 @@ end
 function _M.new(deps)
     return setmetatable({
         hosts = deps.hosts, re_find = deps.re_find, re_match = deps.re_match,
-        -- young, old and count are the cache of hostnames (see cache_host). classes caches the results of in_class().
-        young = {}, old = {}, count = 0, rules = matching.new(deps), classes = {},
+        young = {}, old = {}, young_count = 0, -- the cache of hostnames; see cache_host
+        gateway_api = matching.new(deps), -- matches on Gateway API hosts, which have the field paths.rules
+        routers_by_class = {},
     }, mt)
 end
 
--- Find a host by its exact name, its wildcard, or the catch-all name. `broken` is true if that host exists but could not be loaded.
-local function find_host_uncached(self, name, stamp)
-    local host, broken = self.hosts:get(name, stamp)
-    if host or broken or name == "" then
-        return host, broken
+-- Find a host by its exact name, its wildcard, or the catch-all name.
+local function find_host_uncached(self, name, config_version)
+    local host, load_failed = self.hosts:get(name, config_version)
+    if host or load_failed or name == "" then
+        return host, load_failed
     end
     local dot = find(name, ".", 1, true)
     if dot and dot > 1 then
-        host, broken = self.hosts:get("*" .. sub(name, dot), stamp)
-        if host or broken then
-            return host, broken
+        host, load_failed = self.hosts:get("*" .. sub(name, dot), config_version)
+        if host or load_failed then
+            return host, load_failed
         end
     end
-    return self.hosts:get("", stamp)
+    return self.hosts:get("", config_version)
 end
 
 -- Cache the host of a name. The cache has two generations: when `young` is full, it replaces `old`.
 local function cache_host(self, name, found)
-    if self.count >= MAX_NAMES then
+    if self.young_count >= MAX_NAMES then
         self.old = self.young
         self.young = {}
-        self.count = 0
+        self.young_count = 0
     end
     if not self.young[name] then
-        self.count = self.count + 1
+        self.young_count = self.young_count + 1
     end
     self.young[name] = found
 end
 
 --- Find the host that serves a name.
 -- @tparam string name lower case, without port and trailing dot ($host)
--- @tparam number stamp identifies the version of the configuration
+-- @tparam number config_version identifies the version of the configuration
 -- @return[1] table the host
 -- @return[2] nil, true if the host exists but could not be loaded
 -- @return[3] nil when there is none
-function _M:host(name, stamp)
+function _M:host(name, config_version)
     if #name > MAX_NAME_BYTES or byte(name) == STAR then -- a client must not select a wildcard host by its literal name
-        return self.hosts:get("", stamp)
+        return self.hosts:get("", config_version)
     end
-    -- held() finds exact names in the collection's own cache. Caching them here too would allocate a table for
-    -- each request once there are more hosts than the cache holds.
-    local exact_host = self.hosts:held(name, stamp)
+    -- The collection of hosts has its own cache for exact names, which held() reads. So the router's cache only needs the names
+    -- that a wildcard or the catch-all host serves.
+    local exact_host = self.hosts:held(name, config_version)
     if exact_host then
         return exact_host
     end
     local found = self.young[name]
-    if found and found.stamp == stamp then
+    if found and found.config_version == config_version then
         return found.host
     end
     found = self.old[name]
-    if found and found.stamp == stamp then
+    if found and found.config_version == config_version then
         cache_host(self, name, found)
         return found.host
     end
-    local host, broken = find_host_uncached(self, name, stamp)
+    local host, load_failed = find_host_uncached(self, name, config_version)
     if host and host.name ~= name then
-        cache_host(self, name, { host = host, stamp = stamp })
+        cache_host(self, name, { host = host, config_version = config_version })
     end
-    return host, broken
+    return host, load_failed
 end
 
 --- Return a router whose host() finds only the hosts of one Ingress class.
@@ -342,12 +348,12 @@ function _M:in_class(class)
     if not class then
         return self
     end
-    local router = self.classes[class]
+    local router = self.routers_by_class[class]
     if not router then
         router = setmetatable({
-            hosts = class_hosts(self.hosts, class), young = {}, old = {}, count = 0,
+            hosts = class_hosts(self.hosts, class), young = {}, old = {}, young_count = 0,
         }, { __index = self })
-        self.classes[class] = router
+        self.routers_by_class[class] = router
     end
     return router
 end
@@ -355,15 +361,15 @@ end
 --- Find the host that serves a name on a listener of a Gateway.
 -- @tparam string listener its ID
 -- @return as host()
-function _M:host_on(listener, name, stamp)
-    return self.rules:host(listener, name, stamp)
+function _M:host_on(listener, name, config_version)
+    return self.gateway_api:host(listener, name, config_version)
 end
 
 --- Test the current request against the route's deny prefixes, which are paths that another rule protects.
 -- @tparam table|nil reading another interpretation of the URL to test instead; see deny_prefixes.lua
 -- @treturn table|nil a route that rejects the request; nil if no deny prefix matches
 function _M:closing(route, path, reading)
-    return route.closings and deny_prefixes.find(self.rules, route, path, reading)
+    return route.closings and deny_prefixes.find(self.gateway_api, route, path, reading)
 end
 
 -- Find the longest prefix. The loop is numeric: LuaJIT compiles an early exit from that, but not
@@ -393,7 +399,7 @@ end
 local function run_regex(self, host, regex, path)
     local pattern, route = regex[1], host[regex[2]]
     local found, err
-    if route.capturing then
+    if route.needs_captures then
         found, err = self.re_match(path, pattern, REGEX_OPTIONS)
         if found then
             found[PATTERN] = pattern -- a rewrite may have to run the regex again
@@ -408,32 +414,32 @@ local function run_regex(self, host, regex, path)
     return nil, nil, err
 end
 
---- Report whether a regex outranks an elder prefix of the given length. Its literal prefix must be longer and must match the path.
--- @tparam string literal the literal prefix of the regex; a trailing "/" also matches the end of the path
-local function outranks_prefix(literal, length, path)
-    local n = #literal
-    if byte(literal, n) == SLASH then
-        n = n - 1
+--- Report whether a regex outranks the prefix that matches the path. For that, the literal text at the start of the regex must be
+-- longer than the prefix, not counting a trailing slash, and must match the path too.
+local function outranks_prefix(literal, prefix_length, path)
+    local length_without_slash = #literal
+    if byte(literal, length_without_slash) == SLASH then
+        length_without_slash = length_without_slash - 1
     end
-    if n <= length then
+    if length_without_slash <= prefix_length then
         return false
     end
     -- For example, the literal "/api/" matches "/api/users", and also "/api" without the slash.
     local expected = literal
-    if #path == n then
-        expected = sub(literal, 1, n)
+    if #path == length_without_slash then
+        expected = sub(literal, 1, length_without_slash)
     end
     return path:sub(1, #literal) == expected
 end
 
 --- Run the regexes of a host that may match, in their order.
--- @tparam number|nil prefix_length the length of the matching prefix in paths.elder, if any; a regex must outrank it
+-- @tparam number|nil prefix_length the length of the matching prefix in paths.outrankable, if any; a regex must outrank it
 -- @return as match()
 local function match_regex(self, host, path, prefix_length)
     local paths = host.paths
     local index = paths.index
     local search = index and regexes.begin(index, path)
-    local literal_prefixes = prefix_length and paths.elder.under
+    local literal_prefixes = prefix_length and paths.outrankable.under -- for each regex, its literal start, such as "/api/v"
     local lower_path = literal_prefixes and path:lower()
     for i = 1, #paths.regex do -- numeric, as in match_prefix()
         -- Without an index, try every regex. With one, ask it for the next regex that may match.
@@ -445,30 +451,30 @@ local function match_regex(self, host, path, prefix_length)
             return nil
         end
         if not literal_prefixes or outranks_prefix(literal_prefixes[position], prefix_length, lower_path) then
-            local route, found, err, regex = run_regex(self, host, paths.regex[position], path)
+            local route, captures, err, regex = run_regex(self, host, paths.regex[position], path)
             -- After an error, going on could hand the request to a route that was not meant for it.
             if route or err then
-                return route, found, err, regex
+                return route, captures, err, regex
             end
         end
     end
 end
 
---- Match on a host with prefixes that a regex may outrank (paths.elder).
+--- Match on a host with prefixes that a regex may outrank (paths.outrankable).
 local function match_outrankable(self, host, path)
-    local elder = host.paths.elder
-    local position = elder.exact and look_up(elder.exact, path)
+    local outrankable = host.paths.outrankable
+    local position = outrankable.exact and look_up(outrankable.exact, path)
     if position then
         return host[position]
     end
     local length
-    if elder.lengths then
-        position, length = match_prefix(elder, path)
+    if outrankable.lengths then
+        position, length = match_prefix(outrankable, path)
     end
-    local route, found, err, regex = match_regex(self, host, path, length)
+    local route, captures, err, regex = match_regex(self, host, path, length)
     -- A regex that outranks the matching prefix wins. Otherwise that prefix does, if there is one.
     if route or err or not position then
-        return route, found, err, regex
+        return route, captures, err, regex
     end
     return host[position]
 end
@@ -490,9 +496,9 @@ function _M:match(host, path)
         return host[position]
     end
     if paths.rules then
-        return self.rules:match(host, path)
+        return self.gateway_api:match(host, path)
     end
-    if paths.elder then
+    if paths.outrankable then
         return match_outrankable(self, host, path)
     end
     if paths.regex then
@@ -516,17 +522,17 @@ end
 function _M:rule(host, path)
     local paths = host.paths
     if paths.rules then
-        return self.rules:rule(host, path)
+        return self.gateway_api:rule(host, path)
     end
     local route, captures, err, regex = self:match(host, path)
     if not route then
         return nil, err
     end
-    local elder = paths.elder or NONE
+    local outrankable = paths.outrankable or NONE
     local rule_type = "prefix"
     if regex then
         rule_type = "regex"
-    elseif look_up(paths.exact or NONE, path) or look_up(elder.exact or NONE, path) then
+    elseif look_up(paths.exact or NONE, path) or look_up(outrankable.exact or NONE, path) then
         rule_type = "exact"
     end
     return { type = rule_type, regex = regex, route = route, captures = captures }, err
@@ -537,7 +543,7 @@ end
 -- @treturn boolean|nil true if the next host in the list could not be loaded
 function _M:chain(host)
     if host.paths.rules then
-        return self.rules:chain(host)
+        return self.gateway_api:chain(host)
     end
     return { host }
 end
@@ -546,7 +552,7 @@ end
 function _M:with_regexes(re_find, re_match)
     return setmetatable({
         re_find = re_find, re_match = re_match,
-        rules = setmetatable({ path_find = re_find }, { __index = self.rules }),
+        gateway_api = setmetatable({ path_find = re_find }, { __index = self.gateway_api }),
     }, { __index = self })
 end
 

@@ -1,12 +1,12 @@
---- Decides how a large request body reaches the backend. nginx cannot change that for a single
--- request, so this chooses among the copies of a location that gateway/nginxconf/uploads.go writes:
+--- Decides how a large request body reaches the backend. nginx sets that per location, not per request. So nginx.conf has up to
+-- two copies of a location, and this module chooses a copy by the suffix of its name:
 --
---   "_streamed"  passes the body on as it arrives. It is for a body without room on the disk.
---   "_wide"      also has an HTTP/2 window of 1 MiB. With nginx's usual 64 KiB, a client that is
+--   "_streamed"  passes the body on as it arrives, instead of buffering it. It is for a body without room on the disk.
+--   "_wide"      streams too, and has an HTTP/2 flow-control window of 1 MiB. With nginx's usual 64 KiB, a client that is
 --                100 ms away can upload only 5 Mbit/s.
 --
 -- The window is how much a client may send before the proxy has passed it on, so a wide window costs memory. Each worker has budgets
--- for that memory. A route's "profile" is the name of its nginx location.
+-- for that memory.
 local SMALL_BODY_BYTES = require("headgate.route.bodies").SMALL
 local namespace_of = require "headgate.route.backend_namespace"
 local upload_memory = require "headgate.route.upload_memory"
@@ -15,26 +15,26 @@ local _M = {}
 
 local MIB = 1024 * 1024
 -- The size of the wide window. It must equal uploadWindowKiB in gateway/nginxconf.
-local WINDOW = MIB
+local WIDE_WINDOW_BYTES = MIB
 -- Beyond this budget, an HTTP/2 upload gets the usual window.
 local HTTP2_BUDGET = 64 * MIB
--- All HTTP/3 streams have the large window, so an upload beyond this budget must be refused.
+-- HTTP/3 always uses the wide window. An upload beyond this budget cannot fall back to a smaller one, so it is rejected.
 local HTTP3_BUDGET = 512 * MIB
 
---- A route without a profile is served by "location /". The copies of that location are named after this profile.
+--- route.profile names a route's nginx location. A route without it is served by "location /", whose copies have this base name.
 _M.DEFAULT_PROFILE = "headgate"
 
 --- Return how many bytes to reserve for a body. A body that is smaller than the window cannot fill it.
 local function window_for(length)
-    if length > 0 and length < WINDOW then
+    if length > 0 and length < WIDE_WINDOW_BYTES then
         return length
     end
-    return WINDOW
+    return WIDE_WINDOW_BYTES
 end
 
 --- @tparam table deps
---   config  the settings from nginx.conf. It has three sets of profiles: `streaming` never buffers bodies, `streamed_copies` has a
---           "_streamed" copy, and `wide_copies` has a "_wide" copy.
+--   config  the settings from nginx.conf. It has three sets of locations: those that always stream bodies (streaming), those with a
+--           "_streamed" copy (streamed_copies), and those with a "_wide" copy (wide_copies).
 --   get     reads an nginx variable
 --   bodies  reserves disk space for bodies (bodies.lua); nil if there is no limit
 --   defer   runs a callback when the current request ends
@@ -43,48 +43,52 @@ function _M.new(deps)
     local config, get, bodies = deps.config, deps.get, deps.bodies
     -- Each of these is a function(namespace, bytes) that reserves memory until the request ends, or returns false.
     -- Idle gRPC streams have no length and last for hours. They get a separate budget, so that they cannot starve file uploads.
-    local reserve_sized = upload_memory.new(HTTP2_BUDGET, deps.defer)
-    local reserve_unsized = upload_memory.new(HTTP2_BUDGET, deps.defer)
+    local reserve_http2_known_length = upload_memory.new(HTTP2_BUDGET, deps.defer)
+    local reserve_http2_unknown_length = upload_memory.new(HTTP2_BUDGET, deps.defer)
     local reserve_http3 = upload_memory.new(HTTP3_BUDGET, deps.defer)
     local self = {}
 
     --- Report whether the request uses the given protocol, and its body may be large enough for a wide window.
     -- nginx.conf must run Lua in the log phase (config.log_phase), because that phase releases the reservation.
-    local function needs_window(protocol, length)
+    local function needs_reservation(protocol, length)
         local may_be_large = length < 0 or length > SMALL_BODY_BYTES
         return may_be_large and config.log_phase and get("server_protocol") == protocol
     end
 
     --- Reserve memory for a wide window, if the location has a wide copy and the request needs it. Returns true on success.
-    local function reserve_wide_window(route, profile, length)
-        if not config.wide_copies[profile] or not needs_window("HTTP/2.0", length) then
+    local function reserve_wide_window(route, location, length)
+        if not config.wide_copies[location] or not needs_reservation("HTTP/2.0", length) then
             return false
         end
-        local reserve = length > 0 and reserve_sized or reserve_unsized
+        local reserve = length > 0 and reserve_http2_known_length or reserve_http2_unknown_length
         return reserve(namespace_of(route), window_for(length))
     end
 
     --- @treturn string|nil the suffix of the copy; nil for the route's usual location
     function self.choose_copy(host, route, length)
-        local profile = route.profile or _M.DEFAULT_PROFILE
+        local location = route.profile or _M.DEFAULT_PROFILE
         -- This location already streams every body, so only the window is left to choose.
-        if config.streaming[profile] then
-            local reserved = reserve_wide_window(route, profile, length)
+        if config.streaming[location] then
+            local reserved = reserve_wide_window(route, location, length)
             return reserved and "_wide" or nil
         end
-        -- Buffer the body as usual if it is small or of unknown length, if the user has asked for buffering, if the location has no
-        -- streaming copy, or if the body fits on the disk.
-        local may_stream = length > SMALL_BODY_BYTES and not route.mustBuffer and config.streamed_copies[profile]
-        if not may_stream or bodies:reserve_streamable(host.name, length, route.maxBody, route.profile, route) then
+        -- Buffering is the default. It is only given up for a large body of known length that does not fit on the disk.
+        local may_stream = length > SMALL_BODY_BYTES and not route.mustBuffer and config.streamed_copies[location]
+        if not may_stream then
             return nil
         end
-        local reserved = reserve_wide_window(route, profile, length)
+        local fits_on_disk = bodies:reserve_streamable(host.name, length, route.maxBody, route.profile, route)
+        if fits_on_disk then
+            return nil
+        end
+        local reserved = reserve_wide_window(route, location, length)
         return reserved and "_wide" or "_streamed"
     end
 
-    --- @treturn boolean false if the worker has no memory left for this streamed body
+    --- Reserve the memory for the window of a streamed HTTP/3 body. Other protocols are always admitted.
+    -- @treturn boolean false if the worker has no memory left for this body
     function self.admit_streamed(route, length)
-        if not (config.http3 and needs_window("HTTP/3.0", length)) then
+        if not (config.http3 and needs_reservation("HTTP/3.0", length)) then
             return true
         end
         -- Over HTTP/3, a GET seems to have a body until the end of its stream has arrived.

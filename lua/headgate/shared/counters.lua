@@ -9,9 +9,13 @@
 -- For example, a counter holds the requests in flight to one endpoint. If one worker calls set(counter, 3) and another calls
 -- set(counter, 2), then sum(counter) returns 5 in every worker.
 --
--- There are two memory mappings. The "base page" holds the parts of the first 256 workers. Its layout must not change, because
--- workers of older releases use it during an upgrade. The "extension page" holds the parts of any further workers, and
--- one free-form record for each counter.
+-- The memory is like a matrix with a row for each counter, and a column ("slot") for each worker. It is cut into "banks" of 256
+-- columns, which are spread over two memory mappings:
+--
+--   base mapping       a header | for each counter, the time of its last find() | bank 0
+--   extension mapping  for each counter, a free-form record | banks 1 to 8
+--
+-- The layout of the base mapping must not change, because workers of older releases use it during an upgrade.
 local ffi = require "ffi"
 
 local C, cast, tonumber = ffi.C, ffi.cast, tonumber
@@ -26,44 +30,44 @@ void *mmap(void *addr, size_t length, int prot, int flags, int fd, long offset);
 -- Flags for mmap, from Linux's sys/mman.h.
 local PROT_READ_WRITE = 3
 local MAP_SHARED_ANONYMOUS_NORESERVE = 0x4021
--- Each running worker has a slot, which is the index of its part in every counter. Slots are grouped into banks, and the first
--- bank is in the base page. Nine banks are enough for 256 workers and eight older generations that are still draining after reloads.
-local BANK_SLOTS = 256
+-- Nine banks are enough for 256 workers and eight older generations that are still draining after reloads.
+local SLOTS_PER_BANK = 256
 local BANKS = 9
-local SLOTS = BANK_SLOTS * BANKS
+local SLOTS = SLOTS_PER_BANK * BANKS
 local COUNTERS = 32768
 -- A bank is an array of 32-bit parts: first the 256 parts of counter 0, then those of counter 1, and so on.
-local BANK_SIZE = COUNTERS * BANK_SLOTS
+local PARTS_PER_BANK = COUNTERS * SLOTS_PER_BANK
 local RECORD_BYTES = 128
--- The dict keys for the pages' addresses. Each key describes the layout, because another release may use a different layout.
-local BASE_PAGE, EXTENSION_PAGE = "page/2/256/32768", "extension/1/2048/32768"
--- The indexes of the 32-bit fields at the start of the base page (self.head).
-local EVENTS = 0 -- the number of events about failing endpoints
-local USED_SLOTS = 1 -- how many slots of the base page were ever in use
-local STAMP = 2 -- the version of the pushed state
+-- The dict keys for the mappings' addresses. Each key describes the layout, because another release may use a different layout.
+local BASE_ADDRESS_KEY, EXTENSION_ADDRESS_KEY = "page/2/256/32768", "extension/1/2048/32768"
+-- The dict key for the number of counters that have been allocated, and the prefix of the entries that map a key to its counter.
+-- Older releases read these too, so the strings must not change.
+local ALLOCATED_COUNT_KEY, COUNTER_KEY_PREFIX = "cells", "cell/"
+-- The indexes of the header's 32-bit fields. Three of them belong to other modules, which keep them here to read them without a lock.
+local EJECTION_EVENTS = 0 -- the number of events about failing endpoints
+local USED_BASE_SLOTS = 1 -- how many slots of the base mapping were ever in use
+local CONFIG_VERSION = 2 -- the version of the configuration that the daemon has pushed
 local LOSSES = 3 -- changes when the counts of a dead worker are cleared
-local LOAD = 4 -- the sequence number of the active nginx configuration
-local USED_EXTENSION_SLOTS = 10 -- how many slots of the extension page were ever in use
+local LOAD_NUMBER = 4 -- the sequence number of the active nginx.conf
+local USED_EXTENSION_SLOTS = 10 -- how many slots of the extension mapping were ever in use
 local HEAD_FIELDS = 16
 local UINT32_RANGE = 2 ^ 32
--- The base page holds the head fields, the time of each counter's last lookup, and the first bank. The extension page holds the
--- records and the other banks.
-local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + BANK_SIZE)
-local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * BANK_SIZE * (BANKS - 1)
+local BASE_BYTES = 4 * (HEAD_FIELDS + COUNTERS + PARTS_PER_BANK)
+local EXTENSION_BYTES = RECORD_BYTES * COUNTERS + 4 * PARTS_PER_BANK * (BANKS - 1)
 local KEY_TTL_SECONDS = 600
 -- Wait this long after a key has expired before reusing its counter, because another worker may just have looked up the key.
 local REUSE_DELAY_SECONDS = 60
 -- How many counters are examined in the search for a reusable one.
-local PROBES = 64
--- The TTL of the keys that act as locks while a worker takes over a dead worker's slot or an expired counter.
-local TAKE_OVER_SECONDS = 10
+local MAX_REUSE_CANDIDATES = 64
+-- The TTL of the keys that act as locks while a worker clears a dead worker's slot or reuses an expired counter.
+local LOCK_SECONDS = 10
 
---- Find a page that an earlier load of the configuration has mapped, or map it.
-local function map_page(lossless_dict, key, bytes)
+--- Return the mapping whose address is stored under `key`. It exists after a reload, and is created otherwise.
+local function find_or_create_mapping(lossless_dict, key, bytes)
     local address = lossless_dict:get(key)
     if not address then
-        local page = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0) -- no file, and offset 0
-        address = tonumber(cast("intptr_t", page))
+        local mapping = C.mmap(nil, bytes, PROT_READ_WRITE, MAP_SHARED_ANONYMOUS_NORESERVE, -1, 0) -- no file, and offset 0
+        address = tonumber(cast("intptr_t", mapping))
         if address == -1 then
             return nil, "mmap of " .. bytes .. " bytes: errno " .. ffi.errno()
         end
@@ -78,27 +82,26 @@ end
 --- Map the counters' memory. Call this in nginx's master process. Physical memory is only used once it is written: 1 KiB per counter.
 -- @tparam table deps
 --   dict           the shared dict for endpoint state, which maps keys to counters. It may lose entries when it is full.
---   lossless_dict  a shared dict that never loses entries. It holds the pages' addresses, and each slot's owner as "slot/<n>" = PID.
+--   lossless_dict  a shared dict that never loses entries. It holds the mappings' addresses, and each slot's owner as "slot/<n>" = PID.
 --   now            function() returns monotonic seconds
 --   random         math.random
 -- @return the counters, or nil and an error message
 function _M.open(deps)
-    local base, err = map_page(deps.lossless_dict, BASE_PAGE, BASE_BYTES)
+    local base, err = find_or_create_mapping(deps.lossless_dict, BASE_ADDRESS_KEY, BASE_BYTES)
     if not base then
         return nil, err
     end
     local extension
-    extension, err = map_page(deps.lossless_dict, EXTENSION_PAGE, EXTENSION_BYTES)
+    extension, err = find_or_create_mapping(deps.lossless_dict, EXTENSION_ADDRESS_KEY, EXTENSION_BYTES)
     if not extension then
         return nil, err
     end
-    -- "cells" is the number of allocated counters. The keys "cells" and "cell/…" keep these names because older releases use them.
-    deps.lossless_dict:safe_add("cells", 0)
+    deps.lossless_dict:safe_add(ALLOCATED_COUNT_KEY, 0)
     local head = cast("uint32_t *", base)
     local banks = { [0] = cast("int32_t *", head + HEAD_FIELDS + COUNTERS) }
     local further_banks = cast("int32_t *", extension + RECORD_BYTES * COUNTERS)
     for bank = 1, BANKS - 1 do
-        banks[bank] = further_banks + (bank - 1) * BANK_SIZE
+        banks[bank] = further_banks + (bank - 1) * PARTS_PER_BANK
     end
     return setmetatable({
         dict = deps.dict, lossless_dict = deps.lossless_dict, now = deps.now, random = deps.random,
@@ -109,26 +112,26 @@ function _M.open(deps)
     }, mt)
 end
 
---- Return a pointer to the parts of a slot. The slot's part of a counter is at the index counter * BANK_SLOTS.
+--- Return a pointer to the parts of a slot. The slot's part of a counter is at the index counter * SLOTS_PER_BANK.
 local function parts_of(self, slot)
-    return self.banks[math.floor(slot / BANK_SLOTS)] + slot % BANK_SLOTS
+    return self.banks[math.floor(slot / SLOTS_PER_BANK)] + slot % SLOTS_PER_BANK
 end
 
 -- Set a slot's part of every counter to 0. LOSSES tells the other workers that counts have vanished.
 local function clear_slot(self, slot)
-    local counters = math.min(self.lossless_dict:get("cells") or 0, COUNTERS)
+    local counters = math.min(self.lossless_dict:get(ALLOCATED_COUNT_KEY) or 0, COUNTERS)
     local parts = parts_of(self, slot)
     for counter = 0, counters - 1 do
-        if parts[counter * BANK_SLOTS] ~= 0 then
-            parts[counter * BANK_SLOTS] = 0
+        if parts[counter * SLOTS_PER_BANK] ~= 0 then
+            parts[counter * SLOTS_PER_BANK] = 0
             self.head[LOSSES] = self.head[LOSSES] + 1
         end
     end
 end
 
---- Take the slot of a dead process. Only one of the workers that try succeeds.
-local function take_over(self, slot, owner, pid)
-    local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. owner, pid, TAKE_OVER_SECONDS)
+--- Clear the slot of a dead worker. If several workers try at once, only one of them does it and returns true.
+local function try_clear_slot(self, slot, owner, pid)
+    local won_lock = self.lossless_dict:safe_add("slot/" .. slot .. "/" .. owner, pid, LOCK_SECONDS)
     if not won_lock then
         return false
     end
@@ -164,11 +167,11 @@ end
 --- Raise the number of used slots, so that sums include a slot.
 -- @treturn boolean true if the number had to be raised
 local function include_slot(self, slot)
-    local in_base = math.min(slot + 1, BANK_SLOTS)
+    local in_base = math.min(slot + 1, SLOTS_PER_BANK)
     local in_extension = slot + 1 - in_base
     local raised = false
-    if self.head[USED_SLOTS] < in_base then
-        self.head[USED_SLOTS] = in_base
+    if self.head[USED_BASE_SLOTS] < in_base then
+        self.head[USED_BASE_SLOTS] = in_base
         raised = true
     end
     if self.head[USED_EXTENSION_SLOTS] < in_extension then
@@ -188,8 +191,8 @@ function _M:ensure_slot()
             return false
         end
     end
-    -- No lock protects the number of used slots, so this worker may overwrite a higher number from a worker that starts at the same
-    -- moment. After each write, check whether higher slots have an owner, and include them too.
+    -- No lock protects the number of used slots. Suppose that the workers with the slots 3 and 4 start together: the second writes 5,
+    -- the first overwrites that with 4, and sums would miss slot 4. So after each write, also include the higher slots that have an owner.
     local highest = self.slot
     while include_slot(self, highest) do
         while self.lossless_dict:get("slot/" .. (highest + 1)) do
@@ -201,19 +204,19 @@ end
 
 --- How many slots were ever in use. They are numbered from 0.
 function _M:slots()
-    return self.head[USED_SLOTS] + self.head[USED_EXTENSION_SLOTS]
+    return self.head[USED_BASE_SLOTS] + self.head[USED_EXTENSION_SLOTS]
 end
 
 --- Clear and give back the slots of workers that died.
 function _M:reap(pid, alive)
-    for slot = 0, math.max(self:slots(), BANK_SLOTS) - 1 do
+    for slot = 0, math.max(self:slots(), SLOTS_PER_BANK) - 1 do
         local owner = self.lossless_dict:get("slot/" .. slot)
         -- A slot is abandoned if its owner is not running. It is also abandoned if it has this worker's PID but is not this worker's
         -- slot: the kernel has then reused the PID of a dead worker.
         local pid_was_reused = owner == pid and self.slot ~= slot
         local abandoned = owner and (pid_was_reused or not alive(owner))
         if abandoned then
-            local cleared = take_over(self, slot, owner, pid)
+            local cleared = try_clear_slot(self, slot, owner, pid)
             if cleared then
                 self.lossless_dict:delete("slot/" .. slot)
             end
@@ -226,7 +229,7 @@ end
 -- @tparam number count
 function _M:set(counter, count)
     if self.slot then
-        self.own_parts[counter * BANK_SLOTS] = count
+        self.own_parts[counter * SLOTS_PER_BANK] = count
     else
         self.unpublished[counter] = count
     end
@@ -234,11 +237,11 @@ end
 
 --- One worker's part of a counter.
 function _M:part(counter, slot)
-    return parts_of(self, slot)[counter * BANK_SLOTS]
+    return parts_of(self, slot)[counter * SLOTS_PER_BANK]
 end
 
 local function sum_of_bank(bank, counter, slots)
-    local from = counter * BANK_SLOTS
+    local from = counter * SLOTS_PER_BANK
     local sum = 0
     for i = from, from + slots - 1 do
         sum = sum + bank[i]
@@ -248,11 +251,11 @@ end
 
 --- Return the value of a counter: the sum of the parts of all workers.
 function _M:sum(counter)
-    local sum = sum_of_bank(self.banks[0], counter, self.head[USED_SLOTS])
+    local sum = sum_of_bank(self.banks[0], counter, self.head[USED_BASE_SLOTS])
     local extension_slots = self.head[USED_EXTENSION_SLOTS]
-    for bank = 1, math.ceil(extension_slots / BANK_SLOTS) do
-        sum = sum + sum_of_bank(self.banks[bank], counter, math.min(extension_slots, BANK_SLOTS))
-        extension_slots = extension_slots - BANK_SLOTS
+    for bank = 1, math.ceil(extension_slots / SLOTS_PER_BANK) do
+        sum = sum + sum_of_bank(self.banks[bank], counter, math.min(extension_slots, SLOTS_PER_BANK))
+        extension_slots = extension_slots - SLOTS_PER_BANK
     end
     -- A worker without a slot has no part in shared memory, so it adds its own count here.
     if not self.slot then
@@ -271,26 +274,26 @@ end
 --- A memory barrier: makes this worker's writes visible before it reads those of other workers. Without it, two workers that
 -- increment at the same time may each miss the other's write. Taking the lock of a shared dict is the only barrier available in Lua.
 function _M:fence()
-    return self.lossless_dict:get("cells")
+    return self.lossless_dict:get(ALLOCATED_COUNT_KEY)
 end
 
 --- Return an unassigned counter: a new one if any is left, or else one whose key has expired. Returns nil if none is found.
 local function allocate_counter(self, now)
-    local allocated = self.lossless_dict:get("cells") or 0
+    local allocated = self.lossless_dict:get(ALLOCATED_COUNT_KEY) or 0
     if allocated < COUNTERS then
-        allocated = self.lossless_dict:incr("cells", 1)
+        allocated = self.lossless_dict:incr(ALLOCATED_COUNT_KEY, 1)
         if allocated and allocated <= COUNTERS then -- another worker may have taken the last counter
             return allocated - 1
         end
     end
     -- All counters have been assigned before. Examine a few of them, from a random position on.
     local start = self.random(COUNTERS)
-    for i = 0, PROBES - 1 do
+    for i = 0, MAX_REUSE_CANDIDATES - 1 do
         local counter = (start + i) % COUNTERS
         -- Reuse a counter only if its key has expired, no worker still counts in it, and this worker wins the lock for it.
         local expired = self.last_lookup[counter] + KEY_TTL_SECONDS + REUSE_DELAY_SECONDS < now
         if expired and self:sum(counter) == 0 then
-            local won_lock = self.dict:safe_add("taken/" .. counter, true, TAKE_OVER_SECONDS)
+            local won_lock = self.dict:safe_add("taken/" .. counter, true, LOCK_SECONDS)
             if won_lock then
                 ffi.fill(self:record(counter), RECORD_BYTES)
                 return counter
@@ -301,14 +304,14 @@ end
 
 --- Has any worker given this key a counter?
 function _M:exists(key)
-    return self.dict:get("cell/" .. key) ~= nil
+    return self.dict:get(COUNTER_KEY_PREFIX .. key) ~= nil
 end
 
 --- Find the counter of a key, or give it one. Call it again within ten minutes to keep it.
 -- @tparam string key
 -- @treturn number|nil nil when no counter is free
 function _M:find(key)
-    local name = "cell/" .. key
+    local name = COUNTER_KEY_PREFIX .. key
     local now = math.floor(self.now())
     local counter = self.dict:get(name)
     if counter then
@@ -339,30 +342,30 @@ end
 
 --- Return the number of events that ejections.lua has published about failing endpoints.
 function _M:events()
-    return self.head[EVENTS]
+    return self.head[EJECTION_EVENTS]
 end
 
 function _M:set_events(n)
-    self.head[EVENTS] = n
+    self.head[EJECTION_EVENTS] = n
 end
 
 --- Return the sequence number of the active nginx configuration (see load_number.lua), without taking a lock.
 function _M:load()
-    return self.head[LOAD]
+    return self.head[LOAD_NUMBER]
 end
 
 function _M:set_load(number)
-    self.head[LOAD] = math.max(self.head[LOAD], number)
+    self.head[LOAD_NUMBER] = math.max(self.head[LOAD_NUMBER], number)
 end
 
 --- Return the low 32 bits of the last published stamp, a number that changes with the pushed state (see state.lua).
 function _M:stamp()
-    return self.head[STAMP]
+    return self.head[CONFIG_VERSION]
 end
 
 --- @tparam number n a stamp; its low 32 bits are kept
 function _M:set_stamp(n)
-    self.head[STAMP] = n % UINT32_RANGE
+    self.head[CONFIG_VERSION] = n % UINT32_RANGE
 end
 
 return _M

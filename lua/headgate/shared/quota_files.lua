@@ -2,8 +2,10 @@
 -- across reloads and restarts, even while two nginx instances run, and do not depend on the daemon. As with the access log,
 -- a write only goes to the page cache.
 --
--- A file is a hash table with three levels of growing size. A key maps to one bucket in each level, and takes the first free slot
--- in these buckets, so the file stays small while there are few keys. A slot becomes free when its quota period ends.
+-- A file is a hash table with three levels of growing size. Each level is an array of buckets, and each bucket has 32 slots. A key,
+-- such as the digest of a user's name, maps to one bucket in each level. It only moves on to the next level if its bucket is full,
+-- so the file stays small while there are few keys. A slot becomes free when its quota period ends. If all three buckets are full,
+-- the key evicts the key with the lowest count.
 -- Later releases read these files, so the layout must not change.
 local ffi = require "ffi"
 
@@ -14,10 +16,10 @@ local C = ffi.C
 local _M = {}
 local mt = { __index = _M }
 
--- headgate_quota is one slot: the first 8 bytes of the key (high, low), the end of the period in Unix seconds, and the count.
+-- headgate_quota is one slot. key_high and key_low are the first 8 bytes of the key, and period_end is in Unix seconds.
 -- asm("open") binds a libc function under a private name, so that it cannot clash with another module's declaration.
 pcall(ffi.cdef, [[
-typedef struct { uint32_t high, low, ends, count; } headgate_quota;
+typedef struct { uint32_t key_high, key_low, period_end, count; } headgate_quota;
 int headgate_quota_open(const char *path, int flags, int mode) asm("open");
 int headgate_quota_mkdir(const char *path, int mode) asm("mkdir");
 int headgate_quota_close(int fd) asm("close");
@@ -34,13 +36,13 @@ local LOCK_UN = 8
 local EINTR = 4
 local FILE_MODE, FOLDER_MODE = tonumber("600", 8), tonumber("700", 8)
 
-local SLOTS = 32 -- in one bucket
+local SLOTS_PER_BUCKET = 32
 local SLOT_BYTES = 16
 local KEY_BYTES = 16
 local STORED_KEY_BYTES = 8 -- A slot holds only the beginning of the key.
-local BUCKET_BYTES = SLOTS * SLOT_BYTES
+local BUCKET_BYTES = SLOTS_PER_BUCKET * SLOT_BYTES
 -- The number of buckets in each level. The levels take 64 KiB, 1 MiB and 16 MiB.
-local LEVELS = { 128, 2048, 32768 }
+local BUCKETS_PER_LEVEL = { 128, 2048, 32768 }
 -- If a slot's period ends further in the future than this, the clock was wrong when it was written. The slot counts as free.
 local LONGEST_PERIOD = 32 * 86400 -- 32 days
 -- Files are reopened after OPEN_SECONDS, so that deleting a file resets its counts.
@@ -49,16 +51,16 @@ local MAX_OPEN_FILES = 256
 local SCAN_BYTES = 512 * 1024
 
 -- Scratch memory that all calls reuse: the bucket that was last read, and the slot that is being written.
-local bucket = new_array("headgate_quota[?]", SLOTS)
-local slot = ffi.new("headgate_quota")
+local bucket = new_array("headgate_quota[?]", SLOTS_PER_BUCKET)
+local new_slot = ffi.new("headgate_quota")
 -- The 16-byte key that update() is working on, as four words. Words 0 and 1 identify the key in its slot. Word 2 selects the buckets.
 local key_words = ffi.new("uint32_t[4]")
 
 --- @tparam string folder is created when it is needed
--- @tparam table|nil levels replaces LEVELS in tests
+-- @tparam table|nil levels replaces BUCKETS_PER_LEVEL in tests
 function _M.new(folder, levels)
     return setmetatable({
-        folder = folder, levels = levels or LEVELS,
+        folder = folder, levels = levels or BUCKETS_PER_LEVEL,
         files = {}, -- the open file descriptors, by file name
         open_count = 0,
         closed_all_at = 0, -- when open() last closed all files, in Unix seconds
@@ -72,7 +74,8 @@ end
 
 -- Return the descriptor of a file, which is created if necessary. Returns nil and leaves errno set if that fails.
 local function open(self, name, now)
-    if math.abs(now - self.closed_all_at) >= OPEN_SECONDS or self.open_count >= MAX_OPEN_FILES then
+    local is_time_to_reopen = math.abs(now - self.closed_all_at) >= OPEN_SECONDS -- abs, because the clock may have been set back
+    if is_time_to_reopen or self.open_count >= MAX_OPEN_FILES then
         for _, fd in pairs(self.files) do
             C.headgate_quota_close(fd)
         end
@@ -116,27 +119,29 @@ local function find_slot(self, fd, period_end, now)
         if C.headgate_quota_read(fd, bucket, BUCKET_BYTES, offset) < 0 then
             return nil, 0
         end
-        for i = 0, SLOTS - 1 do
-            local entry = bucket[i]
-            if entry.high == key_words[0] and entry.low == key_words[1] then
+        for i = 0, SLOTS_PER_BUCKET - 1 do
+            local slot = bucket[i]
+            if slot.key_high == key_words[0] and slot.key_low == key_words[1] then
                 -- This is the key's slot. A count from another period does not apply.
-                local own_count = entry.ends == period_end and entry.count or 0
+                local own_count = slot.period_end == period_end and slot.count or 0
                 return offset + i * SLOT_BYTES, own_count, false
             end
             -- The slot is empty or belongs to another key. Unless its period is still running, it is free, which equals a count of 0.
-            local period_is_running = entry.ends > now and entry.ends <= now + LONGEST_PERIOD
-            local count = period_is_running and entry.count or 0
+            local period_is_running = slot.period_end > now and slot.period_end <= now + LONGEST_PERIOD
+            local count = period_is_running and slot.count or 0
             if count < lowest_count then
                 best_offset = offset + i * SLOT_BYTES
                 lowest_count = count
             end
-            if entry.ends == 0 then -- never used, so the key is in no later slot
+            -- Slots are filled in search order. If this slot has never been used, neither has a later one, so the key is new.
+            if slot.period_end == 0 then
                 return best_offset, 0, false
             end
         end
         first_bucket = first_bucket + buckets
     end
-    return best_offset, 0, lowest_count > 0
+    local evicts_other_key = lowest_count > 0
+    return best_offset, 0, evicts_other_key
 end
 
 -- Return count + change, or false if the quota is already used up, or if a count of 0 would be decreased.
@@ -171,10 +176,10 @@ local function update(self, quota, key, next_count, operand, now)
         err = errno_message(self, "read", quota.file)
     end
     if new_count then
-        slot.high, slot.low = key_words[0], key_words[1]
-        slot.ends = quota.ends
-        slot.count = new_count
-        if C.headgate_quota_write(fd, slot, SLOT_BYTES, offset) ~= SLOT_BYTES then
+        new_slot.key_high, new_slot.key_low = key_words[0], key_words[1]
+        new_slot.period_end = quota.ends
+        new_slot.count = new_count
+        if C.headgate_quota_write(fd, new_slot, SLOT_BYTES, offset) ~= SLOT_BYTES then
             err = errno_message(self, "write", quota.file)
         end
     end
@@ -203,7 +208,7 @@ function _M:raise(quota, key, count, now)
 end
 
 --- Call `visit` for each unexpired count in the next SCAN_BYTES of a file, starting at an offset.
--- @tparam function visit function(first 8 bytes of the key, count, ends) returns whether to continue
+-- @tparam function visit function(first 8 bytes of the key, count, period_end) returns whether to continue
 -- @treturn number|nil the offset for the next call; nil at the end, or if the file cannot be read
 function _M:scan(file, offset, now, visit)
     local fd = open(self, file, now)
@@ -214,9 +219,9 @@ function _M:scan(file, offset, now, visit)
     local bytes = tonumber(C.headgate_quota_read(fd, slots, SCAN_BYTES, offset))
     C.headgate_quota_flock(fd, LOCK_UN)
     for i = 0, bytes / SLOT_BYTES - 1 do
-        local entry = slots[i]
-        if entry.ends > now and entry.count > 0 then
-            local wants_more = visit(ffi.string(entry, STORED_KEY_BYTES), entry.count, entry.ends)
+        local slot = slots[i]
+        if slot.period_end > now and slot.count > 0 then
+            local wants_more = visit(ffi.string(slot, STORED_KEY_BYTES), slot.count, slot.period_end)
             if not wants_more then
                 return offset + (i + 1) * SLOT_BYTES
             end

@@ -58,7 +58,7 @@ local function add_spellings(host, path, results)
     if host.paths.rules then -- a Gateway API host holds its indexes itself
         index_sets = { host }
     else -- an Ingress host has a second set (elder) for the paths that a regex can outrank
-        index_sets = { host.paths, host.paths.elder }
+        index_sets = { host.paths, host.paths.outrankable }
     end
     for _, paths in ipairs(index_sets) do
         add(paths.exact, #path)
