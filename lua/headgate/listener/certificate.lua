@@ -149,8 +149,8 @@ function _M.new(deps)
     end
 
     --- Set the certificate of the current handshake.
-    -- @tparam table|nil class_port if the client has connected to an address of an Ingress class, the name of that class (`class`) and the ID
-    -- of its default certificate (`certificate`)
+    -- @tparam table|nil class_port set if the client has connected to an address of an Ingress class. It has the name of that class
+    -- (`class`) and the ID of its default certificate (`certificate`)
     local function set_certificate(class_port)
         local config_version = deps.state:stamp()
         local settings = deps.settings:get("global", config_version)

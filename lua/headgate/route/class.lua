@@ -22,8 +22,8 @@ function _M.hosts(all, class)
     local suffix = _M.suffix(class)
     return {
         get = function(_, name, stamp) return all:get(name .. suffix, stamp) end,
-        -- held() is like get(), but looks only in this worker's cache.
-        held = function(_, name, stamp) return all:held(name .. suffix, stamp) end,
+        -- get_if_cached() is like get(), but looks only in this worker's cache.
+        get_if_cached = function(_, name, stamp) return all:get_if_cached(name .. suffix, stamp) end,
     }
 end
 

@@ -320,9 +320,9 @@ function _M:host(name, config_version)
     if #name > MAX_NAME_BYTES or byte(name) == STAR then -- a client must not select a wildcard host by its literal name
         return self.hosts:get("", config_version)
     end
-    -- The collection of hosts has its own cache for exact names, which held() reads. So the router's cache only needs the names
+    -- The collection of hosts has its own cache for exact names, which get_if_cached() reads. So the router's cache only needs the names
     -- that a wildcard or the catch-all host serves.
-    local exact_host = self.hosts:held(name, config_version)
+    local exact_host = self.hosts:get_if_cached(name, config_version)
     if exact_host then
         return exact_host
     end

@@ -1,11 +1,11 @@
 --- A worker's cache of the objects that the daemon pushes into nginx, such as hosts and upstreams.
 --
--- In the shared dict, each object has a "pointer" (KIND/NAME), whose value is a hash, and a JSON "body" (body/HASH).
--- A worker decodes an object on first use, and again when its pointer has changed.
+-- Each object has two entries in a shared dict. For example, the pointer "host/shop.test" holds the hash "3fa9...", and the entry
+-- "body/3fa9..." holds the host's JSON. A worker decodes the body on first use, and again when the pointer holds another hash.
 --
--- The "stamp" is a number that changes whenever a pointer may have changed. It is the revision of the last push plus the number of
--- deletes, because a push may delete objects after it has committed its revision. Both numbers are stored in a shared dict.
--- Each request reads the stamp twice, so it is also copied to shared memory (counters.lua), where reading needs no lock.
+-- Reading a shared dict takes a lock, so requests avoid it. They compare the stamp, a version number of the whole configuration. While
+-- the stamp stays the same, no pointer has changed, and the cached objects are current. The stamp's low 32 bits are published in
+-- lock-free shared memory for this comparison.
 local bit = require "bit"
 local buffer = require "string.buffer"
 local clear = require "table.clear"
@@ -26,8 +26,9 @@ local UINT32_RANGE = 2 ^ 32
 -- How many hexadecimal digits of a hash fit into a Lua number.
 local HASH_DIGITS = 13
 local SWEPT_PER_YIELD = 250
+local MAX_READ_ATTEMPTS = 3
 -- peek() keeps an object in the cache if its value has more list entries than this, such as a host with many routes.
-local LARGE_OBJECT = 16
+local LARGE_OBJECT_ENTRIES = 16
 
 --- Create the cache of a worker.
 -- @tparam table deps
@@ -55,15 +56,17 @@ end
 --   nil, err; previous is the value that it replaces, or nil
 -- @treturn table with get(name, stamp)
 function _M:kind(kind, build)
-    -- These fields are tables by object name:
-    --   values   the last decoded value, or false if no version of the object was ever usable
-    --   hashes   the hash of the body from which that value was built
-    --   fresh    the values that are known to be current at `stamp`
-    --   deleted  the last value of a deleted object; see collection:last()
-    -- A request reads only `fresh`. A separate table for each object would cost it two more CPU cache misses.
+    -- Each property of the objects has its own table, by object name. A request then needs only one lookup, in `fresh_values`. A record
+    -- for each object would be more usual, but would cost two more CPU cache misses.
     local objects = setmetatable({
-        state = self, prefix = kind .. "/", build = build, values = {}, hashes = {}, fresh = {},
-        stamp = 0, deleted = {},
+        state = self,
+        prefix = kind .. "/",
+        build = build,
+        values = {}, -- the last value that was built, or false if no version of the object was ever usable
+        hashes = {}, -- the hash of the body from which that value was built
+        fresh_values = {}, -- the part of `values` that is known to be current at `stamp`
+        stamp = 0,
+        deleted_values = {}, -- the last values of deleted objects
     }, collection_mt)
     self.collections[#self.collections + 1] = objects
     return objects
@@ -91,14 +94,15 @@ function _M:committed()
     return self.cached_revision
 end
 
--- Return the stamp and the revision from the shared dict.
+-- Return the stamp and the revision from the shared dict. The revision alone cannot serve as the stamp, because a push may delete
+-- objects after it has committed its revision.
 local function read_stamp(meta)
     local revision = meta:get("revision") or 0
     return revision + (meta:get("deletes") or 0), revision
 end
 
---- Read the committed revision from the dict, and publish the stamp to the other workers. Call this after a commit or delete.
--- Also call it before reporting the state of all workers, because the committing worker may have been killed before it published.
+--- Read the stamp from the dict, publish it to the other workers, and return the committed revision. Call this after a commit or delete.
+-- Also call it before reporting the state of all workers, because a worker may have been killed between its commit and its refresh().
 function _M:refresh()
     local counters, meta = self.counters, self.meta
     local stamp = read_stamp(meta)
@@ -107,7 +111,8 @@ function _M:refresh()
         if counters:stamp() ~= stamp % UINT32_RANGE then
             counters:set_stamp(stamp)
         end
-        -- The write may have replaced a later stamp from another worker. So read the dict again, until it matches the published stamp.
+        -- Two workers can race: this worker reads 5, another worker commits and publishes 6, and then this worker overwrites the 6 with
+        -- its 5. So read the dict again, and repeat until the published stamp is the current one.
         published = stamp
         stamp, revision = read_stamp(meta)
     until stamp == published
@@ -123,14 +128,16 @@ end
 
 local body_buffer = buffer.new()
 local bodies_read = 0
-local WHITESPACE = { [0] = " ", "\t", "\n", "\r" }
+local WHITESPACE_BY_DIGIT = { [0] = " ", [1] = "\t", [2] = "\n", [3] = "\r" }
 -- A buffer that has grown beyond this many bytes is freed after use.
 local MAX_RETAINED_BYTES = 65536
 
---- Read a body as a Lua string. LuaJIT keeps all strings in a hash table, and hashes only some bytes of a long string. The bodies of
--- similar hosts would collide and slow that table down. The last eight bytes are always hashed, and JSON may end in whitespace. This code
--- therefore appends a counter, written in base 4 as eight whitespace characters.
-local function body_of(dict, hash)
+--- Read a body as a Lua string, and append eight whitespace characters that differ from call to call.
+--
+-- The reason is that LuaJIT keeps all strings in a hash table, and hashes only a few bytes of a long string. The bodies of similar hosts
+-- would all get the same hash, which makes that table slow. The last eight bytes are always hashed, and JSON ignores trailing whitespace.
+-- So a counter is appended in base 4, with one of JSON's four whitespace characters for each digit.
+local function read_padded_body(dict, hash)
     body_buffer:reset()
     local found = dict_bytes.append(dict, "body/" .. hash, body_buffer) -- copies the dict's value into the buffer
     if not found then
@@ -139,7 +146,7 @@ local function body_of(dict, hash)
     bodies_read = (bodies_read + 1) % 4 ^ 8 -- the counter must fit into eight base-4 digits
     for shift = 0, 14, 2 do
         local digit = bit.band(bit.rshift(bodies_read, shift), 3) -- the next two bits
-        body_buffer:put(WHITESPACE[digit])
+        body_buffer:put(WHITESPACE_BY_DIGIT[digit])
     end
     local body = body_buffer:tostring()
     if #body > MAX_RETAINED_BYTES then
@@ -149,12 +156,12 @@ local function body_of(dict, hash)
 end
 
 --- Read the body that a pointer names. A push may have removed that body since the caller read the pointer. In that case, read the
--- pointer again, for up to three attempts in total.
+-- pointer again.
 -- @treturn string|nil the body
 -- @treturn string|nil the hash that the pointer has now; nil if the object was deleted
 local function read_body(dict, pointer, hash)
-    for _ = 1, 3 do
-        local body = body_of(dict, hash)
+    for _ = 1, MAX_READ_ATTEMPTS do
+        local body = read_padded_body(dict, hash)
         if body then
             return body, hash
         end
@@ -167,7 +174,7 @@ local function read_body(dict, pointer, hash)
 end
 
 -- Decode a body and pass it to the build function of the collection `self`. Returns the value, or nil and an error.
-local function decode(self, body, name, previous)
+local function build_value(self, body, name, previous)
     self.state.decoded_count = self.state.decoded_count + 1
     local decoded, err = self.state.decode(body)
     if type(decoded) ~= "table" then
@@ -189,7 +196,7 @@ end
 --- Cache an object's value for the current stamp, and return it in the same form as collection:get().
 -- @param value false if no version of the object was ever usable
 local function cache_value(self, name, value)
-    self.values[name], self.fresh[name] = value, value
+    self.values[name], self.fresh_values[name] = value, value
     if value then
         return value
     end
@@ -198,16 +205,16 @@ end
 
 -- Drop a deleted object from the cache, but keep its last value for collection:last().
 local function note_deleted(self, name)
-    local last = self.values[name] or self.deleted[name]
+    local last = self.values[name] or self.deleted_values[name]
     self:forget(name)
-    self.deleted[name] = last
+    self.deleted_values[name] = last
 end
 
 -- The slow path of collection:get(): read the pointer, and decode the body if it has changed.
 -- If the new version is unusable, the previous value stays in use.
 local function load(self, name, stamp)
     if self.stamp ~= stamp then
-        clear(self.fresh)
+        clear(self.fresh_values)
         self.stamp = stamp
     end
     local state = self.state
@@ -222,39 +229,42 @@ local function load(self, name, stamp)
         return cache_value(self, name, self.values[name])
     end
     -- The object is new to this worker, or it has changed.
-    local body, value, err
     local previous_value = self.values[name] or nil
-    body, hash = read_body(state.dict, pointer, hash)
-    if not hash then
+    local body, body_hash = read_body(state.dict, pointer, hash)
+    if not body_hash then
         note_deleted(self, name)
         return nil
     end
+    local value, err
     if body then
-        value, err = decode(self, body, name, previous_value)
+        value, err = build_value(self, body, name, previous_value)
     else
         err = "its body is missing"
     end
     if value == nil then
-        if body and state.dict:get(pointer) ~= hash then
-            return load(self, name, stamp) -- a concurrent push has removed data that the body refers to
+        -- A body can refer to other data in the dict. If a push has just replaced the object, that data may be gone. The failure is
+        -- then no real error, so start again with the new version.
+        local was_replaced = body and state.dict:get(pointer) ~= body_hash
+        if was_replaced then
+            return load(self, name, stamp)
         end
         state.report:failed(pointer, err or "unusable")
         return cache_value(self, name, previous_value or false)
     end
     state.report:clear_error(pointer)
-    self.hashes[name] = shorten_hash(hash)
+    self.hashes[name] = shorten_hash(body_hash)
     return cache_value(self, name, value)
 end
 
 --- Get the current version of an object.
 -- @tparam string name
--- @tparam number stamp the result of state:stamp(), read for this request or this choice of an endpoint
+-- @tparam number stamp the result of state:stamp()
 -- @return[1] the value that the build function made
 -- @return[2] nil, true if the object exists, but was never usable
 -- @return[3] nil if the object does not exist
 function collection:get(name, stamp)
     if self.stamp == stamp then
-        local value = self.fresh[name]
+        local value = self.fresh_values[name]
         if value then
             return value
         elseif value == false then
@@ -268,8 +278,8 @@ end
 -- @tparam string name
 -- @tparam number stamp as for get
 -- @treturn any|nil the value. After nil, call get() to learn whether the object exists.
-function collection:held(name, stamp)
-    return self.stamp == stamp and self.fresh[name] or nil
+function collection:get_if_cached(name, stamp)
+    return self.stamp == stamp and self.fresh_values[name] or nil
 end
 
 --- Like get(), but leave the object out of the cache unless it was cached already. This is for background work, which must not fill
@@ -279,9 +289,9 @@ end
 -- @tparam number stamp as for get
 -- @treturn table|nil
 function collection:peek(name, stamp)
-    local was_loaded = self.values[name] ~= nil or self.deleted[name] ~= nil
+    local was_loaded = self.values[name] ~= nil or self.deleted_values[name] ~= nil
     local value = self:get(name, stamp)
-    if value and not was_loaded and #value <= LARGE_OBJECT then
+    if value and not was_loaded and #value <= LARGE_OBJECT_ENTRIES then
         self:forget(name)
     end
     return value
@@ -290,15 +300,15 @@ end
 --- Drop an object from the cache.
 -- @tparam string name
 function collection:forget(name)
-    self.values[name], self.hashes[name], self.fresh[name] = nil, nil, nil
-    self.deleted[name] = nil
+    self.values[name], self.hashes[name], self.fresh_values[name] = nil, nil, nil
+    self.deleted_values[name] = nil
 end
 
 --- The last value of a deleted object, for requests that were already routed to it. It is kept
 -- until the next sweep.
 -- @tparam string name
 function collection:last(name)
-    return self.deleted[name]
+    return self.deleted_values[name]
 end
 
 --- Decode an object straight from the shared dict, bypassing the cache and the build function.
@@ -327,7 +337,7 @@ function _M:sweep()
     end
     self.deletes_at_sweep = deletes
     for _, objects in pairs(self.collections) do
-        clear(objects.deleted)
+        clear(objects.deleted_values)
         -- Copy the names first, because requests may add objects to the table while the loop below yields.
         local names = {}
         for name in pairs(objects.values) do

@@ -1,13 +1,14 @@
 --- The store holds the state that filters share between workers, such as rate limit buckets, bans,
 -- circuit breakers and logouts. Filters get it from pdk.store(kind, namespace).
 --
--- It is used like a shared dict. The difference is what happens when memory runs out: a shared
--- dict evicts anybody's entries, while here a namespace has a share (store_index.lua) and can only
--- displace its own. Values are numbers, booleans or strings of up to 20 bytes; only the kind
--- "texts" has room for longer ones. A key must be unique across namespaces, for example by
--- containing the name of its policy.
+-- It is used like a shared dict. The difference is what happens when memory runs out. A shared dict evicts anybody's entries. Here each
+-- Kubernetes namespace has a share, so a flood of requests to one tenant cannot displace the entries of another. To enforce the shares,
+-- a second dict, the index, has a list for each store with a reference to each of its entries (store_index.lua).
+--
+-- Values are numbers, booleans or strings of up to 20 bytes; only the kind "texts" has room for longer ones. A key must be unique across
+-- namespaces, for example by containing the name of its policy.
 local store_index = require "headgate.shared.store_index"
-local tally = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally"
 
 local LONGEST_KEY = store_index.LONGEST_KEY
 
@@ -20,44 +21,42 @@ local _M = {}
 --   "evict": it replaces another entry of that namespace.
 --   "refuse": it is not stored, and the filter rejects the request.
 --   "reset": all entries of the namespace are dropped, and reset_at() tells the filter when.
--- inherited: release 0.3 kept these entries in the dict headgate_limits, from which they are migrated on first use.
+-- has_legacy_entries: release 0.3 kept these entries in the dict headgate_limits, from which they are migrated on first use.
 -- counts_requests: the values count requests in progress, so they become obsolete when a worker dies.
 _M.KINDS = {
-    { name = "rates", capacity = 320000, when_full = "evict", inherited = true },
+    { name = "rates", capacity = 320000, when_full = "evict", has_legacy_entries = true },
     { name = "requests", capacity = 160000, when_full = "refuse", counts_requests = true },
-    { name = "plugins", capacity = 160000, when_full = "evict", inherited = true },
+    { name = "plugins", capacity = 160000, when_full = "evict", has_legacy_entries = true },
     -- An entry of this kind may fill a page of 4 KiB.
     { name = "texts", capacity = 2000, when_full = "refuse" },
-    { name = "breakers", capacity = 40000, when_full = "evict", inherited = true },
+    { name = "breakers", capacity = 40000, when_full = "evict", has_legacy_entries = true },
     { name = "passwords", capacity = 40000, when_full = "evict" },
     { name = "logouts", capacity = 80000, when_full = "reset" },
 }
 
 local ERR_FULL = "the namespace has used up its share of the store"
--- A worker records evictable entries in batches. Most buckets of rate limits have expired by then,
--- and never cost any work in the index.
+-- A worker adds evictable entries to the index in batches. Most buckets of rate limits have already expired when their batch is
+-- processed, so they never cost any work in the index.
 local BATCH_SIZE = 64
--- How many index items are checked for expiry whenever an entry is created. It is more than one, so that the sweep keeps up with any
--- rate of new entries.
+-- How many references in the index are checked for expiry whenever an entry is created. It is more than one, so that the sweep keeps up
+-- with any rate of new entries.
 local SWEPT_PER_NEW_ENTRY = 3
 local SWEPT_PER_SECOND = 1000
 local MAX_SWEEP_ROUNDS = 10
 -- The maximum number of expired entries that are freed at once when the dict is out of memory.
 local FLUSHED_AT_ONCE = 20000
 
--- A Store holds the entries of one kind in one namespace. Its main fields are:
---   registry  the Stores object (see _M.new) that opened it, with the state that is common to all stores
---   entries   the shared dict with the values
---   previous  the dict of release 0.3, if it may hold entries to migrate; otherwise false
---   evicts    whether a new entry may replace an older one, so that create() need not check for room
---   count_overflow()  counts an evicted or refused entry
---   account   the list of the store's entries in the index (store_index.lua), with these methods:
---               usage()           returns the number of entries and the namespace's limit
---               record(key, tag)  adds an entry to the list
---               sweep(n)          checks n items, drops the expired ones, and returns how many it dropped
---               evict()           frees one place, and returns true if that deleted a live entry
--- A "tag" is a random number that is stored both in an entry's dict flags and in the index. It tells an entry from an earlier entry
--- with the same key.
+-- A Store holds the entries of one kind in one namespace, such as "rates/shop". The Registry opens the stores, and has the state that
+-- they have in common. Their fields are described in new_store and _M.new. These are used most:
+--   store.entries  the shared dict with the values of all stores
+--   store.account  the store's list in the index, with these methods:
+--                    usage()                returns the number of entries and the namespace's limit
+--                    record(key, entry_id)  adds a reference to an entry
+--                    sweep(n)               checks n references, drops those to expired entries, and returns how many it dropped
+--                    evict()                frees one place, and returns true if that deleted a live entry
+--
+-- Each entry has a random ID, which tells it from an expired entry with the same key. The ID is stored as the entry's "flags", the
+-- number that a shared dict keeps beside each value and that get() returns second.
 local Store = {}
 local store_mt = { __index = Store }
 
@@ -67,11 +66,11 @@ local function has_room(self)
 end
 
 -- Add an entry to the index. If the namespace has reached its limit, evict one of its older entries first.
-local function record_evictable(self, key, tag)
+local function record_evictable(self, key, entry_id)
     local account = self.account
     local used, limit = account:usage()
     -- A namespace with a limit of 0 has no entry that a new one could replace, so create() must check for room and refuse.
-    self.evicts = limit > 0
+    self.can_evict = limit > 0
     if used < limit then
         account:sweep(SWEPT_PER_NEW_ENTRY)
     else
@@ -80,18 +79,18 @@ local function record_evictable(self, key, tag)
             self.count_overflow()
         end
     end
-    account:record(key, tag)
+    account:record(key, entry_id)
 end
 
--- Add the batched entries to the index. An entry whose random tag no longer matches has expired or was replaced, and is skipped.
+-- Add the batched entries to the index. If a key no longer has the same ID, its entry has expired or was replaced, and is skipped.
 local function record_batch(registry)
-    local tags, stores = registry.batch_tags, registry.batch_stores
-    for key, tag in pairs(tags) do
-        local _, current_tag = registry.entries:get(key)
-        if current_tag == tag then
-            record_evictable(stores[key], key, tag)
+    local entry_ids, stores = registry.batch_entry_ids, registry.batch_stores
+    for key, entry_id in pairs(entry_ids) do
+        local _, current_entry_id = registry.entries:get(key)
+        if current_entry_id == entry_id then
+            record_evictable(stores[key], key, entry_id)
         end
-        tags[key] = nil
+        entry_ids[key] = nil
         stores[key] = nil
     end
     registry.batch_size = 0
@@ -103,7 +102,7 @@ local function refuse(self)
     if self.kind.when_full == "reset" then
         self.registry.index:safe_set(self.reset_time_key, self.registry.wall_clock())
         -- Incrementing the number of resets makes all entries of the store obsolete; see `generation` in new_store().
-        tally(self.registry.index, self.resets_key)
+        increment(self.registry.index, self.resets_key)
     end
     return false, ERR_FULL
 end
@@ -111,20 +110,21 @@ end
 --- Create an entry, unless the key has one.
 local function create(self, key, value, seconds)
     local registry, entries = self.registry, self.entries
-    if not self.evicts then
+    -- A store that can evict always accepts the entry, and makes room later, in record_evictable. Other stores need room now.
+    if not self.can_evict then
         -- If the sweep finds an expired entry, the new entry takes its place, even if the namespace is at its limit.
         local freed = self.account:sweep(SWEPT_PER_NEW_ENTRY)
         if freed == 0 and not has_room(self) then
             return refuse(self)
         end
     end
-    local tag = math.random(store_index.TAGS - 1)
-    local ok, err = entries:safe_add(key, value, seconds, tag)
-    -- By itself, nginx only frees expired entries that are also the least recently used.
+    local entry_id = math.random(store_index.ENTRY_ID_RANGE - 1)
+    local ok, err = entries:safe_add(key, value, seconds, entry_id)
+    -- The dict may be full of expired entries, because nginx looks for them only among the least recently used. Free them, and retry.
     if err == "no memory" then
         local freed = entries:flush_expired(FLUSHED_AT_ONCE)
         if freed > 0 then
-            ok, err = entries:safe_add(key, value, seconds, tag)
+            ok, err = entries:safe_add(key, value, seconds, entry_id)
         end
     end
     if err == "exists" then
@@ -134,10 +134,10 @@ local function create(self, key, value, seconds)
     end
     -- Kinds that cannot evict need an exact count, so their entries go into the index at once. Other entries join the batch.
     if self.kind.when_full ~= "evict" then
-        self.account:record(key, tag)
+        self.account:record(key, entry_id)
         return true
     end
-    registry.batch_tags[key] = tag
+    registry.batch_entry_ids[key] = entry_id
     registry.batch_stores[key] = self
     registry.batch_size = registry.batch_size + 1
     if registry.batch_size >= BATCH_SIZE then
@@ -147,26 +147,26 @@ local function create(self, key, value, seconds)
 end
 
 --- Move an entry that a worker of release 0.3 has written, so that an upgrade lifts no ban.
-local function migrate_old_entry(self, key, short_key)
-    local value = self.previous:get(key)
-    local seconds = value and self.previous:ttl(key)
+local function migrate_legacy_entry(self, key, short_key)
+    local value = self.legacy_dict:get(key)
+    local seconds = value and self.legacy_dict:ttl(key)
     if seconds and seconds > 0 then
         create(self, short_key, value, seconds)
-        self.previous:delete(key)
+        self.legacy_dict:delete(key)
     end
 end
 
 --- Return the key under which an entry is stored: the key itself, or its hash if it is too long. This also migrates the key's entry
 -- from the dict of release 0.3. The last result is cached, because filters use the same key several times in a row.
 local function storage_key(self, key)
-    if #key <= LONGEST_KEY and not self.previous then
+    if #key <= LONGEST_KEY and not self.legacy_dict then
         return key
     end
     if key ~= self.last_key then
         self.last_key = key
         self.last_short_key = #key <= LONGEST_KEY and key or self.registry.hash(key)
-        if self.previous then
-            migrate_old_entry(self, key, self.last_short_key)
+        if self.legacy_dict then
+            migrate_legacy_entry(self, key, self.last_short_key)
         end
     end
     return self.last_short_key
@@ -192,10 +192,10 @@ end
 --- Store a value. The results are those of add().
 function Store:set(key, value, seconds)
     key = storage_key(self, key)
-    local _, tag = self.entries:get(key)
-    -- An existing entry keeps its tag, so that its item in the index stays valid.
-    if tag then
-        return self.entries:safe_set(key, value, seconds, tag)
+    local _, entry_id = self.entries:get(key)
+    -- An existing entry keeps its ID, so that the reference in the index stays valid.
+    if entry_id then
+        return self.entries:safe_set(key, value, seconds, entry_id)
     end
     local ok, err = create(self, key, value, seconds)
     if err == "exists" then
@@ -239,7 +239,7 @@ function Store:reset_at()
     return time
 end
 
-local Stores = {}
+local Registry = {}
 
 --- Create the object that opens and maintains the stores of all namespaces.
 -- @tparam table deps
@@ -252,17 +252,24 @@ local Stores = {}
 --   overflow_counter  function(kind, namespace) returns a function that counts an evicted or refused entry
 --   kinds             replaces KINDS in tests
 function _M.new(deps)
-    local has_old_entries = deps.previous and deps.previous:get_keys(1)[1]
+    local has_legacy_entries = deps.previous and deps.previous:get_keys(1)[1]
     local self = setmetatable({
-        entries = deps.entries, index = deps.index, hash = deps.hash, wall_clock = deps.wall_clock,
-        lost_workers = deps.lost_workers, overflow_counter = deps.overflow_counter,
-        -- Ignore the old dict if it is empty, which saves a lookup for each key.
-        previous = has_old_entries and deps.previous,
-        -- `opened` caches the stores by name. Its values are weak, so a store that no filter uses is collected.
-        kinds = {}, opened = setmetatable({}, { __mode = "v" }),
-        -- The batch of new entries that are not in the index yet: the tag and the store of each key.
-        batch_tags = {}, batch_stores = {}, batch_size = 0,
-    }, { __index = Stores })
+        entries = deps.entries,
+        index = deps.index,
+        hash = deps.hash,
+        wall_clock = deps.wall_clock,
+        lost_workers = deps.lost_workers,
+        overflow_counter = deps.overflow_counter,
+        -- Ignore the dict of release 0.3 if it is empty, which saves a lookup for each key.
+        legacy_dict = has_legacy_entries and deps.previous,
+        kinds = {},
+        -- The values are weak, so a store that no filter uses is collected.
+        stores_by_name = setmetatable({}, { __mode = "v" }),
+        -- The batch of new entries that are not in the index yet: the ID and the store of each key.
+        batch_entry_ids = {},
+        batch_stores = {},
+        batch_size = 0,
+    }, { __index = Registry })
     for _, kind in ipairs(deps.kinds or _M.KINDS) do
         self.kinds[kind.name] = kind
     end
@@ -276,10 +283,15 @@ local function new_store(registry, kind, namespace, name)
         return kind.when_full == "reset" and registry.index:get(resets_key) or 0
     end
     return setmetatable({
-        registry = registry, entries = registry.entries, kind = kind, namespace = namespace,
-        evicts = kind.when_full == "evict", previous = kind.inherited and registry.previous or false,
-        resets_key = resets_key, reset_time_key = "reset at " .. name,
-        count_overflow = registry.overflow_counter(kind.name, namespace),
+        registry = registry,
+        entries = registry.entries,
+        kind = kind,
+        namespace = namespace,
+        can_evict = kind.when_full == "evict",
+        legacy_dict = kind.has_legacy_entries and registry.legacy_dict or false,
+        resets_key = resets_key,
+        reset_time_key = "reset at " .. name,
+        count_overflow = registry.overflow_counter(kind.name, namespace), -- increments the metric of evicted and refused entries
         account = store_index.account({
             entries = registry.entries, index = registry.index, name = name, kind = kind,
             -- A function whose result changes when all entries become obsolete: after a worker has died, or after a reset.
@@ -291,14 +303,14 @@ end
 --- Get the store of one namespace for one kind of entries.
 -- @tparam string kind a name from KINDS
 -- @tparam string owner a namespace, or an object in it, such as "shop/login"
-function Stores:open(kind, owner)
+function Registry:open(kind, owner)
     local namespace = owner:match("^[^/]*")
     local name = kind .. "/" .. namespace
-    local store = self.opened[name]
+    local store = self.stores_by_name[name]
     if not store then
         local definition = assert(self.kinds[kind], "no such kind of store")
         store = new_store(self, definition, namespace, name)
-        self.opened[name] = store
+        self.stores_by_name[name] = store
     end
     return store
 end
@@ -316,19 +328,20 @@ local function stores_in_use(self)
 end
 
 --- Record this worker's new entries. Every worker calls it once a second.
-function Stores:flush()
+function Registry:flush()
     record_batch(self)
 end
 
---- Release the shares of namespaces whose traffic has ended. One worker calls it once a second.
-function Stores:sweep()
+--- Drop the references to expired entries. Creating an entry does that too, but a namespace whose traffic has ended creates none, and
+-- would hold on to its share. One worker calls this once a second.
+function Registry:sweep()
     local stores = stores_in_use(self)
-    local items = math.ceil(SWEPT_PER_SECOND / math.max(1, #stores))
+    local checks_per_round = math.ceil(SWEPT_PER_SECOND / math.max(1, #stores))
     for _, store in ipairs(stores) do
-        -- Keep sweeping a store while at least half of the checked items have expired.
+        -- Keep sweeping a store while at least half of the checked entries have expired.
         for _ = 1, MAX_SWEEP_ROUNDS do
-            local expired = store.account:sweep(items)
-            if expired < items / 2 then
+            local expired = store.account:sweep(checks_per_round)
+            if expired < checks_per_round / 2 then
                 break
             end
         end
@@ -337,10 +350,10 @@ end
 
 --- Report the namespace that is closest to its limit, for each kind.
 -- @treturn table by kind: used, limit, and namespace unless the kind has no entries
-function Stores:usage()
+function Registry:usage()
     local largest = {}
     for name in pairs(self.kinds) do
-        -- Start with the limit of a namespace without entries, for which the empty name stands.
+        -- If no namespace has entries, report the limit that a new namespace would get. The namespace "" stands in for it.
         local _, limit = self:open(name, "").account:usage()
         largest[name] = { used = 0, limit = limit }
     end

@@ -2,10 +2,9 @@
 -- namespace may have more. docs/design/finite-resources.md explains the design.
 -- The store is the shared dict in which filters keep their runtime state, such as the buckets of rate limits.
 --
--- An "account" is the entries of one kind in one namespace, such as "rates/shop". The index is a
--- shared dict with one list for each account, and one item in that list for each entry. nginx does
--- not report when an entry expires, so the lists are swept: an item is taken from the front, and
--- goes to the back again if its entry still exists.
+-- An account tracks the entries of one kind in one namespace, such as "rates/shop". It is a list in a second shared dict, the index,
+-- with one reference for each entry. So the length of the list is the namespace's usage. nginx does not report when an entry expires,
+-- so the lists are swept: a reference is taken from the front, and goes to the back again if its entry still exists.
 local increment = require "headgate.shared.tally"
 
 local byte, char, sub = string.byte, string.char, string.sub
@@ -14,19 +13,20 @@ local floor, max, min = math.floor, math.max, math.min
 local _M = {}
 local mt = { __index = _M }
 
---- Every new entry gets a random tag below this number, in its flags and in its item. If a key
--- expires and is used again, the tag shows that the older item no longer stands for an entry.
-_M.TAGS = 2 ^ 24
+--- Every new entry gets a random ID below this number. The ID is stored with the entry, and in the reference to it. Without it, a key
+-- that expires and is created again before the sweep would have two references that both look valid, and would be counted twice.
+_M.ENTRY_ID_RANGE = 2 ^ 24
 --- With keys up to this length, nginx allocates 128 bytes for every entry and at most 64 for every
--- item. Freed memory therefore always fits the next entry.
+-- reference. Freed memory therefore always fits the next entry.
 _M.LONGEST_KEY = 39
 
--- An account may hold four times as many entries as are still free. One namespace alone can use
--- 80 % of a kind, and two busy ones 44 % each.
-local SHARE_OF_FREE = 4
--- Small accounts may also use a reserve beyond the capacity.
+-- An account may use this percentage of the capacity that the other accounts leave. For example, with a capacity of 10,000, of which
+-- the others use 4,000, it may have 4,800 entries.
+local SHARE_PERCENT = 80
+-- Even if the others have used up the capacity, an account may have this many entries, so that a small namespace keeps working.
 local GUARANTEED_ENTRIES = 256
-local CAPACITY_WITH_RESERVE = 1.125
+-- The guarantee ends when all accounts together have reached this multiple of the capacity.
+local HARD_LIMIT_FACTOR = 1.125
 -- How many entries are compared to choose one for eviction.
 local EVICTION_SAMPLE = 5
 -- The TTL that a count of requests gets once it has dropped to zero.
@@ -51,22 +51,21 @@ end
 --- @treturn number how many entries the account has, including expired ones that await the sweep
 -- @treturn number how many it can reach, given what the other namespaces use now
 function _M:usage()
-    local own = self.index:llen(self.name) or 0
-    local others = max(0, (self.index:get(self.total_key) or 0) - own)
+    local used = self.index:llen(self.name) or 0
+    local used_by_others = max(0, (self.index:get(self.total_key) or 0) - used)
     local capacity = self.kind.capacity
-    -- This solves share = SHARE_OF_FREE * (capacity - others - share).
-    local share = (capacity - others) * SHARE_OF_FREE / (SHARE_OF_FREE + 1)
-    local guaranteed = min(GUARANTEED_ENTRIES, capacity * CAPACITY_WITH_RESERVE - others)
-    return own, floor(max(0, share, guaranteed))
+    local share = (capacity - used_by_others) * SHARE_PERCENT / 100
+    local guaranteed = min(GUARANTEED_ENTRIES, capacity * HARD_LIMIT_FACTOR - used_by_others)
+    return used, floor(max(0, share, guaranteed))
 end
 
---- Add an entry to the account. Its item consists of the tag (3 bytes), the generation (1 byte) and the key.
-function _M:record(key, tag)
-    local low = tag % 256
-    local middle = floor(tag / 256) % 256
-    local high = floor(tag / 65536)
-    local item = char(low, middle, high, self.generation() % 256) .. key
-    local pushed = self.index:rpush(self.name, item)
+--- Add an entry to the account. The reference is a string of the entry's ID (3 bytes), the generation (1 byte) and the key.
+function _M:record(key, entry_id)
+    local low = entry_id % 256
+    local middle = floor(entry_id / 256) % 256
+    local high = floor(entry_id / 65536)
+    local reference = char(low, middle, high, self.generation() % 256) .. key
+    local pushed = self.index:rpush(self.name, reference)
     if pushed then
         increment(self.index, self.total_key)
     end
@@ -76,14 +75,16 @@ local function decrement_total(self)
     self.index:incr(self.total_key, -1)
 end
 
-local function put_back(self, item)
-    if not self.index:rpush(self.name, item) then
+-- Return a reference to the back of the list. If the index has no memory for it, the entry is no longer counted.
+local function put_back(self, reference)
+    if not self.index:rpush(self.name, reference) then
         decrement_total(self)
     end
 end
 
---- Let a count of zero expire. Deleting it could lose a request that another worker is counting at
--- this moment. A worker that raises a count from zero cancels the expiry (pdk/in_flight.lua).
+--- Clean up a count of requests in progress that has dropped to zero. Such counts have no TTL, so they would stay forever. Deleting the
+-- entry is not safe, because another worker may raise it to 1 just before the deletion. So the entry gets a short TTL instead. A worker
+-- that raises a count from zero removes the TTL again (pdk/in_flight.lua).
 local function expire_zero_count(entries, key)
     if entries:ttl(key) == 0 then -- a TTL of 0 means that the entry never expires
         entries:expire(key, ZERO_COUNT_SECONDS)
@@ -94,20 +95,21 @@ local function expire_zero_count(entries, key)
     end
 end
 
---- Take the first item off the list. The caller must put it back or call decrement_total.
--- @treturn string|nil the item; nil if its entry is gone, or the list is empty
--- @treturn string|nil the key of its entry
-local function take_live_item(self)
-    local item = self.index:lpop(self.name)
-    if not item then
+--- Take the first reference off the list, and check its entry. There are two outcomes:
+--   - The entry is live. The function returns the reference and the entry's key. The entry still counts towards the total, and the
+--     caller either puts the reference back or evicts the entry.
+--   - The entry is gone, or the list is empty. The function returns nil, and there is nothing left to do for the caller.
+local function take_live_reference(self)
+    local reference = self.index:lpop(self.name)
+    if not reference then
         return nil
     end
-    local low, middle, high, generation = byte(item, 1, 4)
-    local key = sub(item, 5)
-    local item_tag = low + middle * 256 + high * 65536
-    local value, entry_tag = self.entries:get(key) -- the second result is the entry's flags
+    local low, middle, high, generation = byte(reference, 1, 4)
+    local key = sub(reference, 5)
+    local referenced_id = low + middle * 256 + high * 65536
+    local value, current_id = self.entries:get(key) -- store.lua keeps the ID in the dict's "flags", the second result
     -- The entry has expired, or its key now belongs to a newer entry.
-    if entry_tag ~= item_tag then
+    if current_id ~= referenced_id then
         decrement_total(self)
         return nil
     end
@@ -120,17 +122,17 @@ local function take_live_item(self)
     if value == 0 and self.kind.counts_requests then
         expire_zero_count(self.entries, key)
     end
-    return item, key
+    return reference, key
 end
 
---- Check some items, and remove those whose entries are gone.
+--- Check some references, and remove those whose entries are gone.
 -- @treturn number how many were removed
-function _M:sweep(max_items)
+function _M:sweep(max_references)
     local removed = 0
-    for _ = 1, min(max_items, self.index:llen(self.name) or 0) do
-        local item = take_live_item(self)
-        if item then
-            put_back(self, item)
+    for _ = 1, min(max_references, self.index:llen(self.name) or 0) do
+        local reference = take_live_reference(self)
+        if reference then
+            put_back(self, reference)
         else
             removed = removed + 1
         end
@@ -138,15 +140,15 @@ function _M:sweep(max_items)
     return removed
 end
 
---- Make room for one entry. Of a few entries, the one that would expire first is evicted: for
--- example the emptiest bucket of a rate limit, or a count of failures rather than a long ban.
+--- Make room for one entry. Look at a few entries, and evict the one that would expire first, because it is the smallest loss. For
+-- example, a failure count with 5 seconds left is evicted rather than a ban with an hour left.
 -- @treturn boolean false if an expired entry made room, so that nothing was lost
 function _M:evict()
-    -- `victim` is the item with the shortest TTL so far. It stays off the list, while all other items are put back.
+    -- `victim` is the reference to the entry with the shortest TTL so far. It stays off the list, while the others are put back.
     local victim, victim_key, shortest_ttl
     for _ = 1, min(EVICTION_SAMPLE, self.index:llen(self.name) or 0) do
-        local item, key = take_live_item(self)
-        if not item then
+        local reference, key = take_live_reference(self)
+        if not reference then
             -- This entry was already gone, which has made room. Spare the victim.
             if victim then
                 put_back(self, victim)
@@ -155,13 +157,13 @@ function _M:evict()
         end
         local seconds = self.entries:ttl(key) or 0
         if victim and seconds >= shortest_ttl then
-            put_back(self, item)
+            put_back(self, reference)
         else
             -- This entry expires sooner, so it replaces the previous victim.
             if victim then
                 put_back(self, victim)
             end
-            victim = item
+            victim = reference
             victim_key = key
             shortest_ttl = seconds
         end

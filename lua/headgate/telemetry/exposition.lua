@@ -19,51 +19,58 @@ local _M = {}
 
 -- The output is sent in chunks of this many routes, upstreams or series.
 local ITEMS_PER_CHUNK = 64
--- A series is a C struct with all counters of one route or upstream. Its array `slot` starts at 0, whereas the slot numbers
--- in metrics.lua start at 1, hence the "- 1" throughout. A histogram takes one slot for its sum, followed by its buckets.
+-- A series is a C struct with all counters of one route or upstream, in its array `slot`. That array starts at index 0, whereas the
+-- slot numbers in metrics.lua start at 1.
 local SERIES = ffi.typeof("headgate_series")
 local BUCKETS = metrics.BUCKETS
--- A route's label has fields that are separated by line feeds. The compact line separates them by tabs.
-local SEPARATORS = { ["\n"] = "\t", ["\t"] = " " }
+-- The label of a route is one string with its host, Ingress, Service and so on, separated by line feeds. The compact line separates
+-- these fields by tabs, so a tab within a field becomes a space.
+local LABEL_REPLACEMENTS = { ["\n"] = "\t", ["\t"] = " " }
 
 --- Write the sum of a histogram in milliseconds, which is the resolution of nginx's clock, and then
 -- its buckets. Empty buckets at the end are left out.
 local function write_histogram(buf, series, sum_slot)
     local slot = series.slot
+    local sum_index = sum_slot - 1 -- the buckets follow the sum
     local last_bucket = BUCKETS
-    while last_bucket > 0 and slot[sum_slot + last_bucket - 1] == 0 do
+    while last_bucket > 0 and slot[sum_index + last_bucket] == 0 do
         last_bucket = last_bucket - 1
     end
-    buf:put("\t", floor(slot[sum_slot - 1] * 1000 + 0.5))
+    buf:put("\t", floor(slot[sum_index] * 1000 + 0.5))
     for bucket = 1, last_bucket do
-        buf:put(" ", slot[sum_slot + bucket - 1])
+        buf:put(" ", slot[sum_index + bucket])
     end
 end
 
 --- Write the compact line of a route. For example, with | in place of each tab:
 --   #route|900|4000|12 2 1|9 3|GET/200=3 ||shop.example.com|shop/web|web|80
--- The fields are the bytes received and sent, the histograms of the request and upstream durations, the request counts, the failures
--- (none here), and the fields of the label. "12 2 1" means 12 ms in total, with two requests in the first bucket and one in the second.
+-- The fields are:
+--   900, 4000   the bytes received and sent
+--   12 2 1      the request durations: 12 ms in total, with two requests in the first bucket and one in the second
+--   9 3         the upstream durations, in the same form
+--   GET/200=3   the number of requests for each method and status
+--   (empty)     the failures
+--   the rest    the fields of the route's label
 local function write_route(buf, label, series, failures)
     buf:put("#route\t", series.slot[metrics.RECEIVED - 1], "\t", series.slot[metrics.SENT - 1])
     write_histogram(buf, series, metrics.DURATION)
     write_histogram(buf, series, metrics.UPSTREAM)
     buf:put("\t")
     -- Write the number of requests for each combination of method and status.
-    for k = 0, metrics.MAX_CODES do
-        if series.count[k] > 0 then
-            local status, method = metrics.decode(series, k)
-            buf:put(method, "/", status, "=", series.count[k], " ")
+    for code_index = 0, metrics.MAX_CODES do
+        if series.count[code_index] > 0 then
+            local status, method = metrics.decode(series, code_index)
+            buf:put(method, "/", status, "=", series.count[code_index], " ")
         end
     end
-    local label_fields = gsub(label, "[\n\t]", SEPARATORS)
+    local label_fields = gsub(label, "[\n\t]", LABEL_REPLACEMENTS)
     buf:put("\t", failures or "", "\t", label_fields, "\n")
 end
 
 --- Write the line of each route.
 -- @treturn table a list of { labels, series } for the upstreams that have counters, such as retries.
 --   They are collected here because the dict stores them together with the routes.
-local function write_routes(dict, buf, print, yield)
+local function write_routes(dict, buf, send_chunk, yield)
     local upstreams = {}
     local series = SERIES()
     -- Each route and upstream has a numeric ID in the dict. The key "next" holds the highest ID.
@@ -80,27 +87,27 @@ local function write_routes(dict, buf, print, yield)
             end
         end
         if id % ITEMS_PER_CHUNK == 0 then
-            print(buf:get())
+            send_chunk(buf:get())
             yield()
         end
     end
-    print(buf:get())
+    send_chunk(buf:get())
     return upstreams
 end
 
 -- Write the line of each upstream in use: the numbers of all, ejected and unhealthy endpoints, whether ejections are being ignored
 -- because there are too many (panic), the requests in flight, and the upstream's ID.
-local function write_used_upstreams(each_used, buf, print)
+local function write_used_upstreams(each_used, buf, send_chunk)
     local count = 0
     each_used(function(summary)
         buf:put("#upstream\t", summary.peers, "\t", summary.ejected, "\t", summary.down, "\t", summary.panic and 1 or 0)
         buf:put("\t", summary.inFlight or "", "\t", summary.upstream, "\n")
         count = count + 1
         if count % ITEMS_PER_CHUNK == 0 then
-            print(buf:get())
+            send_chunk(buf:get())
         end
     end)
-    print(buf:get())
+    send_chunk(buf:get())
 end
 
 -- A writer is a function(buf, scrape, item, metric_name) that appends the lines of one item, such as an upstream. `scrape` holds the
@@ -134,13 +141,13 @@ local SLOT = metrics.OF_UPSTREAM -- the slot number of each counter of an upstre
 
 -- Write the numbers of requests that an upstream has refused at its concurrency limit (broken), and in its queue (overflowed).
 local function write_refusals(buf, _, upstream_item, name)
-    local limit = upstream_item.series.slot[SLOT.broken - 1]
-    local queue = upstream_item.series.slot[SLOT.overflowed - 1]
-    if limit > 0 then
-        buf:put(name, "{", upstream_item.labels, ',reason="limit"} ', limit, "\n")
+    local refused_at_limit = upstream_item.series.slot[SLOT.broken - 1]
+    local refused_in_queue = upstream_item.series.slot[SLOT.overflowed - 1]
+    if refused_at_limit > 0 then
+        buf:put(name, "{", upstream_item.labels, ',reason="limit"} ', refused_at_limit, "\n")
     end
-    if queue > 0 then
-        buf:put(name, "{", upstream_item.labels, ',reason="queue"} ', queue, "\n")
+    if refused_in_queue > 0 then
+        buf:put(name, "{", upstream_item.labels, ',reason="queue"} ', refused_in_queue, "\n")
     end
 end
 
@@ -160,7 +167,8 @@ local function connection_count_writer(field)
     end
 end
 
--- For each metric name: the field of `scrape` that lists the items, and the writer. The list "once" has a single dummy item.
+-- How each metric is written. For example, for retries_total, `write` is called for each item of scrape.upstreams. A metric without
+-- labels uses the list scrape.once, whose single dummy item makes `write` run once.
 local WRITERS = {
     retries_total = { list = "upstreams", write = upstream_counter_writer(SLOT.retries) },
     retries_denied_total = { list = "upstreams", write = upstream_counter_writer(SLOT.refused) },
@@ -182,27 +190,34 @@ local function write_line(buf, _, line)
     buf:put(line)
 end
 
---- Write one metric family, given as { name, type, labels, help }. A family without series produces no output.
--- A family that is not in WRITERS is either a filter's counter, or is already covered by the compact lines. The items of a filter's
--- counter are finished lines of text. For the other families, filter_counters.lines() finds nothing.
-local function write_family(scrape, family, print, yield)
+--- Return the items of a metric, and the writer for one item.
+local function items_and_writer(scrape, name)
+    local definition = WRITERS[match(name, "^headgate_proxy_(.*)$")]
+    if definition then
+        return scrape[definition.list], definition.write
+    end
+    -- The counters of filters, such as logins_total, come as finished lines of text. For the remaining metrics, such as requests_total,
+    -- there are no such lines, because the compact lines already have their values.
+    return filter_counters.lines(scrape.dict, name), write_line
+end
+
+--- Write one metric family, given as { name, type, labels, help }. A family without values produces no output.
+local function write_family(scrape, family, send_chunk, yield)
     local name, metric_type, help = family[1], family[2], family[4]
     local buf = scrape.buf
-    local writer = WRITERS[match(name, "^headgate_proxy_(.*)$")]
-    local items = writer and scrape[writer.list] or filter_counters.lines(scrape.dict, name)
-    local write = writer and writer.write or write_line
+    local items, write = items_and_writer(scrape, name)
     local wrote_header = false
     for first = 1, #items, ITEMS_PER_CHUNK do
         for i = first, min(first + ITEMS_PER_CHUNK - 1, #items) do
             write(buf, scrape, items[i], name)
         end
-        local piece = buf:get()
-        if piece ~= "" then
+        local chunk = buf:get()
+        if chunk ~= "" then
             if not wrote_header then
                 wrote_header = true
-                piece = "# HELP " .. name .. " " .. help .. "\n# TYPE " .. name .. " " .. metric_type .. "\n" .. piece
+                chunk = "# HELP " .. name .. " " .. help .. "\n# TYPE " .. name .. " " .. metric_type .. "\n" .. chunk
             end
-            print(piece)
+            send_chunk(chunk)
         end
         if #items > ITEMS_PER_CHUNK then
             yield()
@@ -219,18 +234,18 @@ end
 --   each_used: function(visit), calls visit with the description of each upstream in use
 --   revision: the current configuration revision
 --   alive: function(pid), reports whether a worker is alive
--- @tparam function print takes a piece of text; it may yield
+-- @tparam function send_chunk takes a piece of text; it may yield
 -- @tparam function yield lets others run
-function _M.write(scrape, print, yield)
+function _M.write(scrape, send_chunk, yield)
     scrape.buf = buffer.new()
-    write_used_upstreams(scrape.each_used, scrape.buf, print)
-    scrape.upstreams = write_routes(scrape.dict, scrape.buf, print, yield)
+    write_used_upstreams(scrape.each_used, scrape.buf, send_chunk)
+    scrape.upstreams = write_routes(scrape.dict, scrape.buf, send_chunk, yield)
     scrape.workers, scrape.websockets = metrics.workers(scrape.dict, scrape.alive)
     scrape.dropped = scrape.dict:get("dropped") or 0
     scrape.states = { "active", "reading", "writing", "waiting" }
     scrape.once = { true }
     for _, family in ipairs(families) do
-        write_family(scrape, family, print, yield)
+        write_family(scrape, family, send_chunk, yield)
     end
 end
 

@@ -7,6 +7,8 @@ local _M = {}
 
 local SWITCHING_PROTOCOLS = 101
 local CLIENT_CLOSED = 499
+-- The value in $upstream_connect_time for a try that got no connection.
+local NO_CONNECTION = "-"
 -- nginx treats a response that is not valid HTTP as HTTP/0.9, and gives it this status.
 local NOT_HTTP = 9
 -- A pod refuses a connection within one round trip. A connect error that takes longer than this is blamed on the network.
@@ -16,7 +18,7 @@ local LONG_WAIT_SECONDS = 1
 
 -- The reason for each status that nginx generates when no endpoint is at fault. 0 means that no response was sent. 494 to 499 are
 -- nginx's internal codes.
-local BY_STATUS = {
+local REASON_BY_STATUS = {
     [0] = "client-closed",
     [403] = "firewall-denied",
     [404] = "no-route",
@@ -55,39 +57,45 @@ local function last_try(get)
     local statuses = split(get("upstream_status"))
     local connect_times = split(get("upstream_connect_time"))
     local index = #statuses
-    -- nginx also lists a retry that the balancer has denied, so skip that entry. The balancer marks the denial with a "-" at the end
-    -- of $headgate_peer. A connect time of "-" means that the try got no connection.
+    -- When a try fails, nginx adds the next try to its lists before it asks the Lua balancer for an endpoint. If the balancer denies
+    -- that retry, the last entry describes a try that never happened, and must be skipped. The balancer records a denial by appending
+    -- "-" to $headgate_peer.
     local retry_denied = (get("headgate_peer") or ""):sub(-1) == "-"
-    if retry_denied and index > 1 and connect_times[index] == "-" then
+    if retry_denied and index > 1 and connect_times[index] == NO_CONNECTION then
         index = index - 1
     end
     local function number_for_try(variable)
         return tonumber(split(get(variable))[index] or "")
     end
-    local received = number_for_try("upstream_bytes_received") or 0
+    local bytes_received = number_for_try("upstream_bytes_received") or 0
     local status = tonumber(statuses[index] or "") or 0
-    local failed_alike = {}
+
+    -- Collect the endpoints of this try and of the earlier tries that have failed in the same way.
+    local failed_endpoints = {}
+    local last_has_connected = connect_times[index] ~= NO_CONNECTION
     for i = 1, index do
-        local same_connect_result = (connect_times[i] == "-") == (connect_times[index] == "-")
-        if statuses[i] == statuses[index] and same_connect_result then
-            failed_alike[#failed_alike + 1] = addresses[i]
+        local has_connected = connect_times[i] ~= NO_CONNECTION
+        if statuses[i] == statuses[index] and has_connected == last_has_connected then
+            failed_endpoints[#failed_endpoints + 1] = addresses[i]
         end
     end
+
     local responded = number_for_try("upstream_header_time") ~= nil
-    -- nginx records no header time if the response's status has triggered a retry. Received bytes then indicate the response.
-    if not responded and received > 0 then
-        local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504 -- nginx uses these two for a failed try
+    -- If an endpoint responds with a status that triggers a retry, such as 503, nginx records no header time. The try has then received
+    -- bytes, but so has a try with a broken response. The status tells the two apart, because nginx gives a broken try 502 or 504.
+    -- After a denied retry, any received bytes count as a response.
+    if not responded and bytes_received > 0 then
+        local status_is_from_endpoint = status > 0 and status ~= 502 and status ~= 504
         responded = retry_denied or status_is_from_endpoint
     end
     return {
-        -- The endpoints of this try and of earlier tries that failed in the same way, in order.
-        endpoints = table.concat(failed_alike, " "),
+        failed_endpoints = table.concat(failed_endpoints, " "),
         -- Only "IP:port" counts. Without an endpoint, nginx uses a Unix socket or the name of the pool.
         address = (addresses[index] or ""):match("^[%x.:%[%]]+:%d+$"),
         status = status,
         seconds = number_for_try("upstream_response_time") or 0,
         connected = tonumber(connect_times[index] or "") ~= nil,
-        received = received,
+        bytes_received = bytes_received,
         responded = responded,
     }
 end
@@ -105,7 +113,7 @@ end
 --   outcome            reads the state of the connections from nginx's C structs (ffi/outcome.lua)
 --   lacks_source_port  function(address) says whether no source port is left for an endpoint
 --   report             function(status, reason) adds the request to the report of failures; false or nil to report nothing
--- @treturn table with the functions settle and finish
+-- @treturn table with the functions determine_reason and finish
 function _M.new(deps)
     local ngx = deps.ngx
     local get = deps.get
@@ -119,7 +127,7 @@ function _M.new(deps)
         elseif outcome.began_tls() then
             return "endpoint-tls-failed"
         elseif try.status == 504 or try.seconds > SLOWEST_REFUSAL_SECONDS
-            or outcome.never_connected() then
+            or outcome.never_connected() then -- connect() has failed at once, for example for lack of a route
             return "endpoint-unreachable"
         end
         return "connection-refused"
@@ -130,7 +138,7 @@ function _M.new(deps)
             return why_not_connected(try)
         elseif try.status == 504 then
             return "endpoint-timeout"
-        elseif try.received == 0 then
+        elseif try.bytes_received == 0 then
             return "endpoint-closed"
         elseif outcome.response_buffer_is_full() then
             return "response-header-too-large"
@@ -149,8 +157,9 @@ function _M.new(deps)
         return "response-aborted"
     end
 
-    --- Find the reason of a request to which an endpoint has responded.
-    local function after_response(status, try)
+    --- Find the reason of a request to which an endpoint has responded. `status` is the status that the client got, and try.status is
+    -- the status that the endpoint sent.
+    local function why_failed_after_response(status, try)
         if try.status >= 400 then
             return application_reason(try.status)
         elseif status == NOT_HTTP then
@@ -172,23 +181,29 @@ function _M.new(deps)
             return "request-header-too-large"
         end
         local fallback = status >= 500 and "internal-error" or "bad-request"
-        return BY_STATUS[status] or fallback
+        return REASON_BY_STATUS[status] or fallback
     end
 
     --- @treturn string|nil nil if the request has not failed after all
     local function infer_reason(status, try)
         if FROM_CACHE[get("upstream_cache_status") or ""] then
             return status >= 400 and application_reason(status) or nil
-        elseif try and not try.address and status > 500 then
-            -- The request was to be proxied, but the balancer had no endpoint for it.
-            return "no-endpoints"
-        elseif not try or not try.address then
+        end
+        if not try then -- the request was not proxied
             return nginx_reason(status)
-        elseif try.responded then
-            return after_response(status, try)
+        end
+        local is_proxy_error = status > 500 -- such as 502 or 504; a plain 500 is an internal error of nginx
+        if not try.address then -- the request was to be proxied, but the balancer has chosen no endpoint
+            if is_proxy_error then
+                return "no-endpoints"
+            end
+            return nginx_reason(status)
+        end
+        if try.responded then
+            return why_failed_after_response(status, try)
         elseif status == CLIENT_CLOSED and try.seconds > LONG_WAIT_SECONDS then
             return try.connected and "client-gave-up" or "endpoint-unreachable"
-        elseif status > 500 then -- 502 or 504 for a failed try; a plain 500 is nginx's own error
+        elseif is_proxy_error then
             return why_no_response(try)
         end
         return nginx_reason(status)
@@ -196,7 +211,7 @@ function _M.new(deps)
 
     --- Return the failure reason of the current request. If none is recorded yet, infer it, and record it in $headgate_reason.
     -- $headgate_failed_at then lists the endpoints involved.
-    function self.settle(status)
+    function self.determine_reason(status)
         local recorded = get("headgate_reason") or ""
         if recorded ~= "" then
             return recorded
@@ -206,7 +221,7 @@ function _M.new(deps)
         if reason then
             reasons.set(ngx, reason)
             local has_endpoint = try and try.address
-            ngx.var.headgate_failed_at = has_endpoint and try.endpoints or ""
+            ngx.var.headgate_failed_at = has_endpoint and try.failed_endpoints or ""
         end
         return reason
     end
@@ -216,11 +231,11 @@ function _M.new(deps)
     -- @treturn string|nil the reason; nil if the request has succeeded
     function self.finish(status, has_reason)
         -- Most requests end here: they have a successful status, no recorded reason, and a complete response.
-        local status_ok = status < 400 and status > NOT_HTTP
+        local status_ok = status < 400 and status > NOT_HTTP -- this also excludes 0, which means that no response was sent
         if status_ok and not has_reason and not is_incomplete() then
             return nil
         end
-        local reason = self.settle(status)
+        local reason = self.determine_reason(status)
         if reason and deps.report then
             deps.report(status, reason)
         end

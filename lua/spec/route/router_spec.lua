@@ -1,6 +1,6 @@
 local router = require "headgate.route.router"
 
---- A fake of the worker's host cache. get() counts as a lookup, and held() returns only hosts that were already looked up
+--- A fake of the worker's host cache. get() counts as a lookup, and get_if_cached() returns only hosts that were already looked up
 -- at the same configuration revision. The value false stands for a host that cannot be decoded, and the name "" for the catch-all.
 local function fake_host_cache(hosts)
     local cache = { lookups = 0, entries = {} }
@@ -12,7 +12,7 @@ local function fake_host_cache(hosts)
         end
         return hosts[name], nil
     end
-    function cache:held(name, revision)
+    function cache:get_if_cached(name, revision)
         local entry = self.entries[name]
         if entry and entry.revision == revision then
             return entry.value

@@ -58,7 +58,7 @@ end
 
 -- Everything that the PDK needs.
 local pdk_deps = {
-    settle_reason = telemetry.failures.settle, -- determines and records why the current request has failed
+    settle_reason = telemetry.failures.determine_reason, -- determines and records why the current request has failed
     get = get_variable,
     append = variables.append, -- appends the value of an nginx variable to a string buffer
     body = variables.body_length,

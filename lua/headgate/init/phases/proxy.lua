@@ -135,7 +135,7 @@ function _M.failed()
     if body_space:lacked_room() then
         return reasons.exit(ngx, 507, "no-body-space")
     end
-    return reasons.exit(ngx, 500, failures.settle(500)) -- settle() determines and records the reason
+    return reasons.exit(ngx, 500, failures.determine_reason(500))
 end
 
 -- Reserve disk space for the response. Space is accounted by Kubernetes namespace, such as "shop" for the upstream ID "shop/web/80".
