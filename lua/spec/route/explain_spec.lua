@@ -14,7 +14,7 @@ local function new_recorder(host, upstreams)
                 end
                 return name == host.name and host or nil
             end,
-            held = function() end, -- looks in the worker's cache, which is always empty here
+            get_if_cached = function() end, -- looks in the worker's cache, which is always empty here
         },
         re_find = function(path, pattern) return path:find(pattern) end,
     })

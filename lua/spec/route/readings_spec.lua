@@ -96,7 +96,7 @@ describe("a route with denied paths", function()
         })
         local nginx_variables = { host = name, request_uri = target }
         local function get(variable) return nginx_variables[variable] end
-        local hosts = { get = function() return host end, held = function() end }
+        local hosts = { get = function() return host end, get_if_cached = function() end }
         local detector = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,
         })
