@@ -5,7 +5,7 @@ local call_head = require "headgate.upstream.call_head"
 
 local C, ffi_string = ffi.C, ffi.string
 -- contains_name(set, pointer, length) looks up a header name. It creates a Lua string only if the set has a name of that length.
-local contains_name = call_head.among
+local contains_name = call_head.contains_name
 local lower, max, tonumber = string.lower, math.max, tonumber
 
 local _M = {}

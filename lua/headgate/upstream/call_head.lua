@@ -1,9 +1,9 @@
---- Writes the head (request line and headers) of an HTTP request for upstream/client.lua. Characters that would end a word
--- or a line early are percent-encoded, so no input can inject a header.
+--- Writes the head (request line and headers) of an HTTP request for upstream/client.lua. For example:
+--   head.begin("GET", "/check", "auth.example.com")
+--   head.add("X-User", "ann")
+--   request.head = head.finish()
 -- All requests share one buffer, so the caller must not yield between begin() and finish().
---
--- LuaJIT hashes only some bytes of a string of 128 bytes or more. Heads that differ only in a request ID or a cookie would collide
--- in its string table, so finish() returns the head as a list of shorter strings.
+-- Characters that would end a field early, such as a line feed in a value, are percent-encoded. So no input can inject a header.
 local buffer = require "string.buffer"
 local encode = require("headgate.http.text").encode
 local ffi = require "ffi"
@@ -17,9 +17,10 @@ local _M = {}
 -- strcspn returns the offset of the first character of `text` that is in `rejected`. pcall ignores a clash with an earlier declaration.
 pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 
---- The longest string that LuaJIT hashes whole.
-_M.PIECE = 127
-local PIECE = _M.PIECE
+--- finish() splits the head into strings of at most this size. LuaJIT keeps every string in a hash table, but hashes only some bytes
+-- of a longer string. Whole heads that differ only in a request ID would therefore collide, and make that table slow.
+_M.MAX_PIECE_BYTES = 127
+local MAX_PIECE_BYTES = _M.MAX_PIECE_BYTES
 local SLASH = ("/"):byte()
 
 --- The control characters, except NUL, at which strcspn stops anyway.
@@ -28,10 +29,10 @@ for code = 1, 31 do
     _M.CONTROLS = _M.CONTROLS .. string.char(code)
 end
 
--- The two kinds of fields: a header line, and a word of the request line. `ending` terminates the field. `stops` (for strcspn)
--- and `class` (a Lua pattern) both list the characters that must be encoded in it.
-local LINE = { ending = "\r\n", stops = "\r\n", class = "[%z\r\n]" }
-local WORD = { ending = " ", stops = _M.CONTROLS .. " #", class = "[%c #]" }
+-- The two kinds of fields. Each lists its forbidden characters twice: as plain bytes for a fast search with strcspn, and as a
+-- Lua pattern for encoding them (%z is NUL, and %c is any control character).
+local HEADER_LINE = { terminator = "\r\n", forbidden_bytes = "\r\n", forbidden_pattern = "[%z\r\n]" }
+local METHOD_OR_TARGET = { terminator = " ", forbidden_bytes = _M.CONTROLS .. " #", forbidden_pattern = "[%c #]" }
 
 --- Headers that are not forwarded, because they describe the client's connection or body (RFC 9110 section 7.6.1).
 _M.NOT_PASSED = {
@@ -43,22 +44,22 @@ _M.NOT_PASSED = {
 -- `out` holds the head that is being written. `target_copy` is a scratch buffer for begin().
 local out, target_copy = buffer.new(), buffer.new()
 
---- Terminate the WORD or LINE that begins at the offset `start` of the buffer, and percent-encode any forbidden characters in it.
+--- Terminate the field that begins at the offset `start` of the buffer, and percent-encode any forbidden characters in it.
 local function end_field(start, kind)
     local length = #out - start
-    out:put(kind.ending)
+    out:put(kind.terminator)
     -- In a clean field, the first forbidden character is the terminator itself. Otherwise, empty the buffer with get(), and write it
     -- again with the field encoded.
-    if C.strcspn(out:ref() + start, kind.stops) ~= length then
+    if C.strcspn(out:ref() + start, kind.forbidden_bytes) ~= length then
         local text = out:get()
         local before = sub(text, 1, start)
         local field = sub(text, start + 1, start + length)
-        out:put(before, encode(field, kind.class), kind.ending)
+        out:put(before, encode(field, kind.forbidden_pattern), kind.terminator)
     end
 end
 
---- Make a set of header names. The set also contains the names' lengths, so that among() can reject most other names
--- without creating a Lua string.
+--- Make a set of header names. The set also contains the names' lengths, as in { host = true, [4] = true }.
+-- That lets contains_name() reject most other names without creating a Lua string.
 -- @tparam table ... tables whose keys are names in lower case
 function _M.names(...)
     local set = {}
@@ -73,10 +74,10 @@ end
 
 --- Report whether a set that was built by names() contains a header name, ignoring case.
 -- @tparam cdata name a pointer to the name's bytes
-function _M.among(set, name, length)
+function _M.contains_name(set, name, length)
     return set[length] and set[lower(ffi_string(name, length))]
 end
-local among = _M.among
+local contains_name = _M.contains_name
 
 --- Write a header.
 -- @tparam string name
@@ -84,44 +85,45 @@ local among = _M.among
 function _M.add(name, value)
     local start = #out
     out:put(name, ": ", value)
-    end_field(start, LINE)
+    end_field(start, HEADER_LINE)
 end
 
 --- Begin a head. The target, a string or a string.buffer, gets a leading slash if it has none.
 function _M.begin(method, target, host)
     out:reset():put(method)
-    end_field(0, WORD)
+    end_field(0, METHOD_OR_TARGET)
     local start = #out
-    -- Copy the target to a buffer, so that its first byte can be read whatever its type. The space covers an empty target.
+    -- Copy the target to a buffer, so that its first byte can be read whatever its type.
+    -- The added space ensures that there is a first byte even if the target is empty.
     target_copy:reset():put(target, " ")
     local has_leading_slash = target_copy:ref()[0] == SLASH
     out:put(has_leading_slash and "" or "/", target)
-    end_field(start, WORD)
+    end_field(start, METHOD_OR_TARGET)
     out:put("HTTP/1.1\r\n")
     _M.add("Host", host)
 end
 
 --- Copy the client's headers into the head.
--- @tparam table dropped the headers to leave out: a result of names() that includes NOT_PASSED
+-- @tparam table excluded_names the headers to leave out: a result of names() that includes NOT_PASSED
 -- @tparam cdata headers the client's headers as a C array, indexed from 0. Each element has a key and a value, both with data and len.
--- @tparam number n the length of that array
-function _M.pass_on(dropped, headers, n)
-    for i = 0, n - 1 do
+-- @tparam number header_count the length of that array
+function _M.pass_on(excluded_names, headers, header_count)
+    for i = 0, header_count - 1 do
         local name, value = headers[i].key, headers[i].value
-        if not among(dropped, name.data, name.len) then
+        if not contains_name(excluded_names, name.data, name.len) then
             local start = #out
             out:putcdata(name.data, name.len):put(": "):putcdata(value.data, value.len)
-            end_field(start, LINE)
+            end_field(start, HEADER_LINE)
         end
     end
 end
 
 --- Take the finished head out of the buffer.
--- @treturn table a list of strings of at most PIECE bytes: the head without the empty line at its end
+-- @treturn table a list of strings of at most MAX_PIECE_BYTES bytes: the head without the empty line at its end
 function _M.finish()
     local pieces = new_table(8, 0) -- preallocates 8 list slots, which is enough for about 1 KB
-    for i = 1, math.ceil(#out / PIECE) do
-        pieces[i] = out:get(PIECE)
+    for i = 1, math.ceil(#out / MAX_PIECE_BYTES) do
+        pieces[i] = out:get(MAX_PIECE_BYTES)
     end
     return pieces
 end

@@ -1,7 +1,11 @@
 --- Builds "calls": requests that the proxy itself sends to a backend, such as an authentication server (call.Target in Go).
 --
--- Lua's cosockets support neither HTTP/2 nor TLS with a custom CA. Calls that need either have a "profile", which names an nginx
--- location with the right settings. They go to an internal nginx server on a Unix socket, which forwards them to the backend.
+-- A simple call goes straight to the backend over a cosocket. But cosockets support neither HTTP/2 nor TLS with a custom CA.
+-- A call that needs either takes a detour:
+--   1. request() adds the header X-Headgate-Call, which says where the call should go.
+--   2. The HTTP client sends the call to an internal nginx server on a Unix socket.
+--   3. That server, whose handlers come from server(), reads the header, and proxies the call from a suitable nginx location.
+-- The name of that location is the backend's `profile`.
 --
 -- The module `head` writes the request line and the headers into a shared buffer: begin() starts, add() appends, finish() returns them.
 local head = require "headgate.upstream.call_head"
@@ -28,7 +32,7 @@ end
 --- Build a request for upstream/client.lua.
 -- @tparam table backend the call's destination as the daemon pushed it
 --   upstream  the ID of the upstream
---   profile   the name of the profile, or nil if a cosocket can make the call
+--   profile   the nginx location on the internal server, or nil if a cosocket can make the call
 --   http2     true to use HTTP/2
 --   tls       the name of the pushed TLS settings, or nil
 -- @tparam table headers values by lower-case name, including host
@@ -36,7 +40,7 @@ function _M.request(backend, method, target, headers)
     local host = headers.host or ""
     head.begin(method, target, host)
     for name, values in pairs(headers) do
-        -- Leave out the hop-by-hop headers (NOT_PASSED), and a forged header for the internal server.
+        -- Leave out the hop-by-hop headers. Also leave out X-Headgate-Call, or a client could choose where the call goes.
         if not head.NOT_PASSED[name] and name ~= CALL_HEADER then
             local value_list = type(values) == "table" and values or { values }
             for _, value in ipairs(value_list) do
@@ -70,29 +74,34 @@ function _M.server(deps)
     local ngx, get, handover = deps.ngx, deps.get, deps.handover
 
     local function route()
-        handover.forget() -- clears any values that an earlier request at the same memory address has left
-        -- The header has the form "profile,h2,TLS settings,upstream ID". The second and third part may be empty.
+        -- handover keys its values by the request's memory address, which nginx reuses. Clear what an earlier request has left.
+        handover.forget()
+        -- The header has the form "PROFILE,PROTOCOL,TLS_NAME,UPSTREAM_ID". The protocol is "h2" or empty, and TLS_NAME may be empty.
         local header = get("http_x_headgate_call") or ""
-        local profile, version, tls, id = header:match("^(.-),(.-),(.-),(.+)$")
-        -- The stamp identifies the current version of the pushed configuration.
-        local upstream = deps.profiles[profile] and deps.upstreams:get(id, deps.state:stamp())
+        local profile, protocol, tls_name, upstream_id = header:match("^(.-),(.-),(.-),(.+)$")
+        if not deps.profiles[profile] then
+            return ngx.exit(503)
+        end
+        local config_version = deps.state:stamp()
+        local upstream = deps.upstreams:get(upstream_id, config_version)
         if not upstream then
             return ngx.exit(503)
         end
         local pool_name
-        if tls == "" then
-            -- A call without TLS settings only comes here for HTTP/2, so it uses the upstream's keepalive pool for gRPC.
+        if tls_name == "" then
+            -- Without TLS settings, HTTP/2 is the only reason for the detour. nginx speaks HTTP/2 to backends through its gRPC module,
+            -- so the call uses the upstream's keepalive pool for gRPC.
             pool_name = keepalive_pool_name(upstream, "_grpc")
         else
             -- secure() applies the TLS settings and returns their pool, or nil if they are unusable.
-            pool_name = deps.policy_tries.secure(tls, upstream, version == "h2")
+            pool_name = deps.policy_tries.secure(tls_name, upstream, protocol == "h2")
         end
         if not pool_name then
             return ngx.exit(503)
         end
         ngx.req.clear_header("X-Headgate-Call")
-        handover.set_upstream(id) -- the balancer phase will pick an endpoint of this upstream
-        ngx.var.hg_pool = pool_name
+        handover.set_upstream(upstream_id) -- the balancer phase will pick an endpoint of this upstream
+        ngx.var.hg_pool = pool_name -- the location proxies to the upstream block with this name
         return ngx.exec("@" .. profile)
     end
 

@@ -1,5 +1,6 @@
 --- Multi-probe consistent hashing (Appleton and O'Reilly, 2015). Each peer (endpoint) has a few points on a ring of 2^32 positions.
 -- A key probes the ring at many positions, and goes to the peer whose point follows one of the probes most closely.
+-- For example, peer A has a point at 100 and peer B has one at 500. A key with probes at 40 and 490 goes to B, because 10 is less than 60.
 --
 -- Adding a peer only moves keys to that peer, and the keys of a removed or unavailable peer spread evenly over the others.
 -- The result depends only on the current peers, so all workers and edge hosts agree. Eight points and 16 probes spread keys as evenly
@@ -8,7 +9,8 @@
 -- Rejected alternatives: Maglev moves keys needlessly, and needs a hundred table entries per peer. Jump hash can only remove its
 -- last peer. Rendezvous hashing scans all peers for every request.
 --
--- If an upstream must pick the same peers as ingress-nginx, the ring uses the points from ketama.lua and a single probe.
+-- If an upstream must pick the same peers as ingress-nginx, the ring uses that project's algorithm, "ketama", which has other points
+-- (ketama.lua) and a single probe.
 local bit = require "bit"
 local ffi = require "ffi"
 local eligible = require "headgate.upstream.algorithm.eligible"
@@ -28,8 +30,8 @@ local RESPECT_SLOW_START, IGNORE_SLOW_START = false, true
 local BASE_POINTS = 8 -- the number of points of each peer if all weights are equal
 local PROBES = 16
 local RING_SIZE = 4294967296 -- 2^32
--- The heaviest peer has at most this many times the points of an ordinary one.
-local MAX_UNITS = 32
+-- The heaviest peer has at most this many times BASE_POINTS points.
+local MAX_POINTS_FACTOR = 32
 -- The maximum number of points on the ring. It is exceeded only if that is needed to give each peer BASE_POINTS points.
 local MAX_POINTS = 131072
 -- Hash constants: 2^32 divided by the golden ratio, and the two multipliers of MurmurHash3's finalizer.
@@ -55,7 +57,8 @@ local function ring_position(h)
     return h < 0 and h + RING_SIZE or h
 end
 
---- A second hash of an address, so that two addresses practically never collide in both.
+--- The FNV-1a hash. The points of a peer depend on two different hashes of its address, so that one collision does not give two peers
+-- the same points.
 local function fnv(s)
     local h = tobit(FNV_START)
     for i = 1, #s do
@@ -85,22 +88,24 @@ local function point_counter(peers)
     if equal then
         return function() return BASE_POINTS end
     end
-    local limit = max(MAX_POINTS, BASE_POINTS * #peers)
-    -- `unit` is the weight that earns BASE_POINTS points. It is the weights' greatest common divisor, unless that would give the heaviest
-    -- peer more than MAX_UNITS units, or the ring more than `limit` points. For example, the weights 10 and 30 give 8 and 24 points.
-    local unit = max(divisor, largest / MAX_UNITS, sum * BASE_POINTS / limit)
+    local max_total_points = max(MAX_POINTS, BASE_POINTS * #peers)
+    -- base_weight is the weight that earns BASE_POINTS points. Normally it is the greatest common divisor, so the weights 10 and 30
+    -- give 8 and 24 points. It is raised if the heaviest peer or the whole ring would get too many points.
+    local minimum_for_heaviest_peer = largest / MAX_POINTS_FACTOR
+    local minimum_for_ring = sum * BASE_POINTS / max_total_points
+    local base_weight = max(divisor, minimum_for_heaviest_peer, minimum_for_ring)
     return function(peer)
-        return max(1, floor(peer.weight / unit * BASE_POINTS + 0.5))
+        return max(1, floor(peer.weight / base_weight * BASE_POINTS + 0.5))
     end
 end
 
-local function ketama_points()
+local function ketama_point_count()
     return ketama.POINTS
 end
 
 local function has_same_peers(self, previous)
     local peers = self.peers
-    if not previous or previous.ketama ~= self.ketama or #previous.peers ~= #peers then
+    if not previous or previous.is_ketama ~= self.is_ketama or #previous.peers ~= #peers then
         return false
     end
     for i = 1, #peers do
@@ -113,9 +118,9 @@ local function has_same_peers(self, previous)
     return true
 end
 
---- Finish sorting the points with an insertion sort. This is fast, because they are already ordered by slot (one of the equal
--- sections into which build_ring divides the ring), and a slot has about one point.
-local function sort_slots(self)
+--- Finish sorting the points with an insertion sort. This is fast, because they are already ordered by bucket (one of the equal
+-- sections into which build_ring divides the ring), and a bucket has about one point.
+local function sort_within_buckets(self)
     local points, owners, peers = self.points, self.owners, self.peers
     for i = 1, self.count - 1 do
         local point, owner = points[i], owners[i]
@@ -133,94 +138,95 @@ local function sort_slots(self)
 end
 
 --- Build the ring with a bucket sort. self.points holds the sorted positions, and self.owners the index of each point's peer.
--- For fast lookups, the ring is divided into equal slots, and self.starts holds the index of each slot's first point.
+-- For fast lookups, the ring is divided into equal buckets, and self.bucket_starts holds the index of each bucket's first point.
 -- These three are C arrays, whose indexes start at 0. The list of peers is a Lua table, and starts at 1.
 local function build_ring(self, hash)
     local peers = self.peers
-    local points_of = self.ketama and ketama_points or point_counter(peers)
+    local point_count_of = self.is_ketama and ketama_point_count or point_counter(peers)
     local count = 0
     for i = 1, #peers do
-        count = count + points_of(peers[i])
+        count = count + point_count_of(peers[i])
     end
-    -- Use about one slot per point, rounded up to a power of two.
-    local slots = 1
-    while slots < count do
-        slots = slots * 2
+    -- Use about one bucket per point, rounded up to a power of two.
+    local bucket_count = 1
+    while bucket_count < count do
+        bucket_count = bucket_count * 2
     end
-    -- First pass: compute the position of every point, and count the points of slot s in starts[s + 1].
+    -- First pass: compute the position of every point, and count the points of bucket s in bucket_starts[s + 1].
     local positions = new_array("uint32_t[?]", count)
     local point_index = 0
-    local starts = new_array("int32_t[?]", slots + 1)
+    local bucket_starts = new_array("int32_t[?]", bucket_count + 1)
     for i = 1, #peers do
         -- If the peer is a NodePort with one pod behind it, `pod` is that pod's address, and the peer takes the pod's place on the ring.
         local address = peers[i].pod or peers[i].address
-        local first, step = hash(address), fnv(address)
-        self.seeds[i] = step
+        local address_hash, second_hash = hash(address), fnv(address)
+        self.slow_start_seeds[i] = second_hash
         local point = 0
-        for j = 1, points_of(peers[i]) do
+        for j = 1, point_count_of(peers[i]) do
             -- ketama derives each point from the previous one. Otherwise, the j-th point comes from the address's two hashes.
-            if self.ketama then
-                point = ketama.point(first, point)
+            if self.is_ketama then
+                point = ketama.point(address_hash, point)
             else
-                local combined = tobit(first + multiply(step, j))
+                local combined = tobit(address_hash + multiply(second_hash, j))
                 point = ring_position(mix(combined))
             end
             positions[point_index] = point
             point_index = point_index + 1
-            local slot = floor(point / RING_SIZE * slots) + 1
-            starts[slot] = starts[slot] + 1
+            local bucket = floor(point / RING_SIZE * bucket_count)
+            bucket_starts[bucket + 1] = bucket_starts[bucket + 1] + 1
         end
     end
-    -- Sum up the counts, so that starts[s] becomes the index of the first point of slot s.
-    for i = 1, slots do
-        starts[i] = starts[i] + starts[i - 1]
+    -- Sum up the counts, so that bucket_starts[s] becomes the index of the first point of bucket s.
+    -- For example, with 2, 0 and 1 points in the first three, { 0, 2, 0, 1 } becomes { 0, 2, 2, 3 }.
+    for i = 1, bucket_count do
+        bucket_starts[i] = bucket_starts[i] + bucket_starts[i - 1]
     end
-    self.count, self.slots, self.starts = count, slots, starts
+    self.count, self.bucket_count, self.bucket_starts = count, bucket_count, bucket_starts
     self.points, self.owners = new_array("uint32_t[?]", count), new_array("int32_t[?]", count)
-    -- Second pass: put each point at the next free index of its slot.
-    local next_free = new_array("int32_t[?]", slots)
-    ffi.copy(next_free, starts, slots * 4) -- an int32_t has 4 bytes
+    -- Second pass: put each point at the next free index of its bucket.
+    local next_free = new_array("int32_t[?]", bucket_count)
+    ffi.copy(next_free, bucket_starts, bucket_count * 4) -- an int32_t has 4 bytes
     point_index = 0
     for i = 1, #peers do
-        for _ = 1, points_of(peers[i]) do
+        for _ = 1, point_count_of(peers[i]) do
             local point = positions[point_index]
-            local slot = floor(point / RING_SIZE * slots)
-            local index = next_free[slot]
+            local bucket = floor(point / RING_SIZE * bucket_count)
+            local index = next_free[bucket]
             self.points[index] = point
             self.owners[index] = i
-            next_free[slot] = index + 1
+            next_free[bucket] = index + 1
             point_index = point_index + 1
         end
     end
-    sort_slots(self)
+    sort_within_buckets(self)
 end
 
 --- Create a ring.
--- @tparam table peers a non-empty list of {address, weight, blocked, share}. The order does not affect the result.
+-- @tparam table peers a non-empty list, whose order does not affect the result. Each peer has an address and a weight.
 -- @tparam table|nil previous the ring that this one replaces. Its points are reused if the peers are unchanged.
 -- @tparam function hash function(string) returns a 32-bit number
 -- @tparam boolean|nil as_ketama true builds the same ring as ingress-nginx; hash must then be CRC-32
--- @tparam boolean|nil sticky true lets a peer keep its keys during a short hang, such as a garbage collection
+-- @tparam boolean|nil sticky true if the keys are sticky sessions; see may_receive_key
 -- @treturn table with the methods owner, winner and ranked
 function _M.new(peers, previous, hash, as_ketama, sticky)
     local self = setmetatable({
-        peers = peers, hash = hash, ketama = as_ketama or false, sticky = sticky or false,
+        peers = peers, hash = hash, is_ketama = as_ketama or false, sticky = sticky or false,
         -- Copies for has_same_peers(), because a later configuration update changes the peer tables in place.
         weights = {}, pods = {},
-        seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
-        -- Each lookup is a new round. ranked() excludes peer i by setting excluded_in_round[i] = round,
-        -- so no lookup needs to clear the table.
-        excluded_in_round = {}, round = 0,
+        slow_start_seeds = {}, -- a hash of each peer's address, which selects the keys that it gets during slow start
+        -- To find a key's second choice, ranked() must exclude the first choice, but only for that one lookup. So lookups are numbered,
+        -- and peer i is excluded while excluded_in_lookup[i] equals lookup_number. The next lookup thus needs no cleanup.
+        excluded_in_lookup = {}, lookup_number = 0,
     }, mt)
     for i = 1, #peers do
         self.weights[i] = peers[i].weight
-        self.excluded_in_round[i] = 0
+        self.excluded_in_lookup[i] = 0
         self.pods[i] = peers[i].pod
     end
     if has_same_peers(self, previous) then
-        self.count, self.slots, self.starts = previous.count, previous.slots, previous.starts
+        self.count, self.bucket_count, self.bucket_starts = previous.count, previous.bucket_count, previous.bucket_starts
         self.points, self.owners = previous.points, previous.owners
-        self.seeds = previous.seeds
+        self.slow_start_seeds = previous.slow_start_seeds
     else
         build_ring(self, hash)
     end
@@ -230,7 +236,7 @@ end
 --- Return the index of the first point at or after a position, wrapping around at the end of the ring.
 local function next_point(self, position)
     local points, count = self.points, self.count
-    local i = self.starts[floor(position / RING_SIZE * self.slots)]
+    local i = self.bucket_starts[floor(position / RING_SIZE * self.bucket_count)]
     while i < count and points[i] < position do
         i = i + 1
     end
@@ -243,8 +249,8 @@ local function distance(from, to)
 end
 
 --- Return a key's first probe position, the step between its probes (double hashing), and the number of probes.
-local function probes(self, key_hash)
-    if self.ketama then
+local function probe_sequence(self, key_hash)
+    if self.is_ketama then
         return key_hash, 0, 1
     end
     local first = mix(key_hash)
@@ -260,30 +266,30 @@ end
 --- Return the index of the peer that gets a key if all peers are available.
 local function closest_peer(self, key_hash)
     local points = self.points
-    local best, min_distance = 0, RING_SIZE
-    local position, step, probe_count = probes(self, key_hash)
+    local closest_point_index, min_distance = 0, RING_SIZE
+    local position, step, probe_count = probe_sequence(self, key_hash)
     for _ = 1, probe_count do
         local i = next_point(self, position)
         local d = distance(position, points[i])
         if d < min_distance then
-            best, min_distance = i, d
+            closest_point_index, min_distance = i, d
         end
         position = advance_on_ring(position, step)
     end
-    return self.owners[best]
+    return self.owners[closest_point_index]
 end
 
 --- Report whether a peer may receive a key. A peer in slow start receives only the fraction peer.share of its keys.
--- self.excluded_in_round excludes the peers that the current call of ranked() has already passed over.
-local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
+-- self.excluded_in_lookup excludes the peers that the current call of ranked() has already passed over.
+local function may_receive_key(self, peer_index, key_hash, ctx, ignore_slow_start)
     local peer = self.peers[peer_index]
-    -- A peer is eligible if this request has not tried it and it is not blocked, for example by an ejection. A resumable peer may be
-    -- blocked by a short hang, but still keeps its sticky sessions.
+    -- Normally a peer is available if this request has not tried it and it is not blocked, for example after failures (eligible).
+    -- A sticky session is more patient: it stays with a peer that only hangs briefly, as in a garbage collection (resumable).
     local available = eligible(peer, ctx)
     if not available and self.sticky then
         available = resumable(peer, ctx.tried)
     end
-    if self.excluded_in_round[peer_index] == self.round or not available then
+    if self.excluded_in_lookup[peer_index] == self.lookup_number or not available then
         return false
     end
     local share = peer.share
@@ -291,20 +297,20 @@ local function is_admitted(self, peer_index, key_hash, ctx, ignore_slow_start)
         return true
     end
     -- Hashing the key with the peer's seed selects a stable subset of the keys, which grows with the share.
-    local seeded_hash = mix(bxor(key_hash, self.seeds[peer_index]))
+    local seeded_hash = mix(bxor(key_hash, self.slow_start_seeds[peer_index]))
     return ring_position(seeded_hash) < share * RING_SIZE
 end
 
---- Like closest_peer, but skip the peers that is_admitted rejects. Returns nil if it rejects all of them.
-local function closest_admitted_peer(self, key_hash, ctx, ignore_slow_start)
+--- Like closest_peer, but skip the peers that may_receive_key rejects. Returns nil if it rejects all of them.
+local function closest_available_peer(self, key_hash, ctx, ignore_slow_start)
     local points, owners, count = self.points, self.owners, self.count
-    local best, min_distance = nil, RING_SIZE
-    local position, step, probe_count = probes(self, key_hash)
+    local closest_point_index, min_distance = nil, RING_SIZE
+    local position, step, probe_count = probe_sequence(self, key_hash)
     for _ = 1, probe_count do
-        -- Walk along the ring to the first point of an admitted peer, at most once around.
+        -- Walk along the ring to the first point of a peer that may receive the key, at most once around.
         local i = next_point(self, position)
         local points_left = count
-        while points_left > 0 and not is_admitted(self, owners[i], key_hash, ctx, ignore_slow_start) do
+        while points_left > 0 and not may_receive_key(self, owners[i], key_hash, ctx, ignore_slow_start) do
             i, points_left = i + 1, points_left - 1
             if i == count then
                 i = 0
@@ -315,21 +321,21 @@ local function closest_admitted_peer(self, key_hash, ctx, ignore_slow_start)
         end
         local d = distance(position, points[i])
         if d < min_distance then
-            best, min_distance = i, d
+            closest_point_index, min_distance = i, d
         end
         position = advance_on_ring(position, step)
     end
-    return best and owners[best]
+    return closest_point_index and owners[closest_point_index]
 end
 
 local function choose_peer(self, key_hash, ctx)
     local peer_index = closest_peer(self, key_hash)
-    if is_admitted(self, peer_index, key_hash, ctx, RESPECT_SLOW_START) then
+    if may_receive_key(self, peer_index, key_hash, ctx, RESPECT_SLOW_START) then
         return peer_index
     end
     -- If slow start rules out every available peer, ignore it rather than fail the request.
-    return closest_admitted_peer(self, key_hash, ctx, RESPECT_SLOW_START)
-        or closest_admitted_peer(self, key_hash, ctx, IGNORE_SLOW_START)
+    return closest_available_peer(self, key_hash, ctx, RESPECT_SLOW_START)
+        or closest_available_peer(self, key_hash, ctx, IGNORE_SLOW_START)
 end
 
 --- The peer that a key belongs to, even if it is unavailable.
@@ -346,7 +352,7 @@ end
 --   any    true if blocked peers may be chosen too
 -- @treturn table|nil peer; nil when no peer is available
 function _M:winner(key, ctx)
-    self.round = self.round + 1
+    self.lookup_number = self.lookup_number + 1
     local peer_index = choose_peer(self, self.hash(key), ctx)
     return peer_index and self.peers[peer_index]
 end
@@ -357,7 +363,7 @@ end
 -- @tparam number rank starts at 1. If it exceeds the number of available peers, the last choice is returned.
 -- @treturn table|nil peer; nil when no peer is available
 function _M:ranked(key, ctx, rank)
-    self.round = self.round + 1
+    self.lookup_number = self.lookup_number + 1
     local key_hash = self.hash(key)
     local last
     for _ = 1, min(rank, #self.peers) do
@@ -366,7 +372,7 @@ function _M:ranked(key, ctx, rank)
             break
         end
         last = peer_index
-        self.excluded_in_round[peer_index] = self.round
+        self.excluded_in_lookup[peer_index] = self.lookup_number
     end
     return last and self.peers[last]
 end

@@ -8,8 +8,8 @@ local buffer = require "string.buffer"
 local http_body = require "headgate.upstream.client_body"
 local pick = require("headgate.upstream.balancer").pick
 -- 127 bytes, the longest string that LuaJIT hashes completely.
-local SHORT_STRING_BYTES = require("headgate.upstream.call_head").PIECE
-local answer_head = require "headgate.upstream.answer_head"
+local SHORT_STRING_BYTES = require("headgate.upstream.call_head").MAX_PIECE_BYTES
+local response_head = require "headgate.upstream.answer_head"
 
 local find, format, lower, match = string.find, string.format, string.lower, string.match
 local concat, max = table.concat, math.max
@@ -17,28 +17,29 @@ local concat, max = table.concat, math.max
 local _M = {}
 
 local CONNECT_MS = 5000
-local TRIES = 3
-local MAX_HEAD = 64 * 1024
+local MAX_TRIES = 3
+local MAX_HEAD_BYTES = 64 * 1024
 -- An unwanted response body is read only so that the connection can be reused. Beyond these limits, the connection is closed instead.
-local MAX_BODY, BODY_SECONDS = 16 * 1024, 0.05
--- This many bytes of a response head are read in chunks of SHORT_STRING_BYTES. LuaJIT hashes only a part of a longer string, so
--- heads that differ only in a few bytes would collide in its string table, which is slow.
+local MAX_DISCARD_BYTES, MAX_DISCARD_SECONDS = 16 * 1024, 0.05
+local BODY_CHUNK_BYTES = 16 * 1024
+-- Each read creates a Lua string, which LuaJIT enters into a hash table. Long strings that differ only in a few bytes, as response heads
+-- do, would collide there. So the first 2 KiB of a head are read in chunks of SHORT_STRING_BYTES, and only the rest in large chunks.
 local SHORT_READ_BYTES = 2048
 local NEEDS_LENGTH = { PATCH = true, POST = true, PUT = true }
--- The maximum number of spare buffers, and the largest buffer that is kept as a spare.
-local MAX_SPARE, SPARE_BYTES = 128, 4096
+local MAX_SPARE_BUFFERS, MAX_SPARE_BUFFER_BYTES = 128, 4096
 
 -- Buffers for heads that no call is using.
 local spare_buffers = {}
 
--- A "call" is the state of one request. It is a table, because LuaJIT cannot compile the creation of closures. Its fields are:
+-- A "call" is the state of one request. The functions pass it around as a table, because LuaJIT cannot compile code that creates closures.
 --   request         see _M.new()
 --   now, deadline   the clock, and the time by which the response must have arrived
 --   socket          the connection of the current try
 --   socket_timeout  the timeout that update_timeout() last set on that socket, in seconds; false if it has set none
---   tries           how many tries have failed
---   tried           the set of addresses that have failed, which the balancer's pick() avoids
---   any             whether pick() may also return peers that were ejected after failures
+--   failed_tries    how many tries have failed
+-- The call also serves as the context for the balancer's pick(), which uses two more fields:
+--   tried           the set of addresses that have failed, and must be avoided
+--   any             whether peers that were ejected after failures may be picked too
 
 --- Set the socket's timeout to the time that remains until the call's deadline.
 -- @treturn boolean whether any time remains
@@ -55,38 +56,38 @@ end
 -- @tparam userdata input an empty string.buffer. Afterwards it holds the bytes that were read beyond the head.
 -- @return the response, or nil and an error
 local function read_head(call, input)
-    local bytes_read, searched = 0, 0
+    local bytes_read, bytes_searched = 0, 0
     local is_first_response = true
     while true do
         -- If new bytes have arrived, search them for the end of the head. `length` is only set once the head is complete.
-        local length = #input > searched and answer_head.length(input, searched)
+        local length = #input > bytes_searched and response_head.length(input, bytes_searched)
         if length then
-            local response = answer_head.parse(input, length, call.request.wanted)
+            local response = response_head.parse(input, length, call.request.wanted)
             -- The status 101 switches protocols, which this client never asks for.
             if not response or response.status == 101 then
                 return nil, "the answer is not valid HTTP"
             end
             input:skip(length)
             if response.status >= 200 then
-                -- Do not reuse the connection after a 1xx: nginx forwards everything after it as an endless body, and reads
-                -- no further request.
+                -- If a 1xx came first, do not reuse the connection. The server may be an nginx that proxies the request. Such an nginx
+                -- treats everything after the 1xx as an endless response body, and would never read our next request.
                 response.persistent = response.persistent and is_first_response
                 return response
             end
-            searched = 0
+            bytes_searched = 0
             is_first_response = false
-        elseif bytes_read >= MAX_HEAD then
+        elseif bytes_read >= MAX_HEAD_BYTES then
             return nil, "the headers of the answer are larger than 64 KiB"
         elseif not update_timeout(call) then
             return nil, "timeout"
         else
-            local max_bytes = bytes_read < SHORT_READ_BYTES and SHORT_STRING_BYTES or MAX_HEAD - bytes_read
+            local max_bytes = bytes_read < SHORT_READ_BYTES and SHORT_STRING_BYTES or MAX_HEAD_BYTES - bytes_read
             local chunk, err = call.socket:receiveany(max_bytes)
             if not chunk then
                 return nil, err
             end
             bytes_read = bytes_read + #chunk
-            searched = #input
+            bytes_searched = #input
             input:put(chunk)
         end
     end
@@ -106,7 +107,7 @@ end
 local function read_body(call, response, body_start)
     local function receive_chunk()
         if update_timeout(call) then
-            return call.socket:receiveany(MAX_BODY)
+            return call.socket:receiveany(BODY_CHUNK_BYTES)
         end
     end
     return http_body.read(response, body_start, receive_chunk, call.request.max_answer, call.request.sink)
@@ -115,7 +116,7 @@ end
 --- Read the rest of the response body.
 -- @treturn boolean whether the response is complete and no extra bytes were read after it.
 --   setkeepalive() itself rejects a socket that still has unread data.
-local function drain_body(call, response, input)
+local function read_or_discard_body(call, response, input)
     local chunked = response.headers["transfer-encoding"]
     local bytes_read = #input
     if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then
@@ -125,13 +126,17 @@ local function drain_body(call, response, input)
         return read_body(call, response, input:get())
     end
     -- The caller does not want the body. Read and discard it only if it has a known, small length and is still incomplete.
-    local length = not chunked and answer_head.content_length(response)
-    if not length or length > MAX_BODY or length <= bytes_read then
-        return length == bytes_read -- true only if exactly the whole body arrived together with the head
+    local length = not chunked and response_head.content_length(response)
+    if not length then
+        return false
+    elseif length == bytes_read then -- the whole body has arrived together with the head
+        return true
+    elseif length < bytes_read or length > MAX_DISCARD_BYTES then
+        return false
     end
-    call.deadline = call.now() + BODY_SECONDS
+    call.deadline = call.now() + MAX_DISCARD_SECONDS
     while bytes_read < length do
-        local chunk = update_timeout(call) and call.socket:receiveany(MAX_BODY)
+        local chunk = update_timeout(call) and call.socket:receiveany(BODY_CHUNK_BYTES)
         if not chunk then
             return false
         end
@@ -174,7 +179,7 @@ local function write_request(call)
     local ok, err = send(call, pieces)
     pieces[n + 1], pieces[n + 2] = nil, nil -- the request may be sent again
     if ok and is_streamed then
-        for piece in body do
+        for piece in body do -- calls body() until it returns nil
             ok, err = send(call, piece)
             if not ok then
                 break
@@ -191,7 +196,8 @@ local function exchange(call, reuse_count)
     local keepalive = request.keepalive
     local ok, err = true, nil
     if request.tls and reuse_count == 0 then
-        -- Like nginx's proxy_pass, this does not verify the certificate. The pattern leaves out SNI if the host is an IP address.
+        -- Like nginx's proxy_pass, this does not verify the certificate. The pattern takes "auth.example" from "auth.example:8443".
+        -- It requires a letter, so it gives nil for an IP address, which is not allowed as SNI.
         local server_name = match(request.host, "^[%d.-]*%a[%w.-]*")
         local reuse_session, verify_certificate = false, false
         ok, err = socket:sslhandshake(reuse_session, server_name, verify_certificate)
@@ -210,7 +216,7 @@ local function exchange(call, reuse_count)
         local reusable = keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
         -- Read the body only if the caller wants it, or to make the connection reusable.
         if reusable or request.max_answer then
-            local fully_read = drain_body(call, response, input)
+            local fully_read = read_or_discard_body(call, response, input)
             if reusable and fully_read then
                 pooled = socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)
             end
@@ -221,7 +227,7 @@ local function exchange(call, reuse_count)
     end
     -- Keep the buffer for another call, unless it has grown large. reserve(0) returns its capacity.
     local _, capacity = input:reset():reserve(0)
-    if #spare_buffers < MAX_SPARE and capacity <= SPARE_BYTES then
+    if #spare_buffers < MAX_SPARE_BUFFERS and capacity <= MAX_SPARE_BUFFER_BYTES then
         spare_buffers[#spare_buffers + 1] = input
     end
     return response, reason
@@ -234,24 +240,24 @@ local function new_socket(deps, call)
     return socket
 end
 
--- Caches the result of destination() for each peer. The keys are weak, so an entry disappears with its peer.
-local destinations = setmetatable({}, { __mode = "k" })
+-- Caches the result of connect_options() for each peer. The keys are weak, so an entry disappears with its peer.
+local connect_options_by_peer = setmetatable({}, { __mode = "k" })
 
 --- Return the arguments for connecting to a peer. Requests share a pool only if address, pool size and TLS server name are equal.
--- @treturn table address, port and pool; it also serves as the options of connect
-local function destination(peer, request)
-    local size = request.keepalive and request.keepalive.size or 0
-    local name = request.tls and request.host or ""
-    local target = destinations[peer]
-    if not target or target.size ~= size or target.name ~= name then
+-- @treturn table with address and port. socket:connect also takes the whole table as its options, of which it reads only `pool`.
+local function connect_options(peer, request)
+    local max_idle = request.keepalive and request.keepalive.size or 0
+    local tls_host = request.tls and request.host or ""
+    local options = connect_options_by_peer[peer]
+    if not options or options.max_idle ~= max_idle or options.tls_host ~= tls_host then
         local address, port = match(peer.address, "^(.*):(%d+)$")
-        target = {
-            address = address, port = tonumber(port), size = size, name = name,
-            pool = peer.address .. " " .. size .. " " .. name,
+        options = {
+            address = address, port = tonumber(port), max_idle = max_idle, tls_host = tls_host,
+            pool = peer.address .. " " .. max_idle .. " " .. tls_host,
         }
-        destinations[peer] = target
+        connect_options_by_peer[peer] = options
     end
-    return target
+    return options
 end
 
 -- Report whether a request may be sent again after an error, although the peer may already have received it.
@@ -261,10 +267,10 @@ end
 
 --- Send the request through the internal nginx server (calls.lua), which picks the peer. Each upstream has its own connection
 -- pool, so that stray bytes from one upstream cannot be mistaken for another upstream's response.
-local function send_through_nginx(deps, call, id)
+local function send_through_nginx(deps, call, upstream_id)
     while true do
         local socket = new_socket(deps, call)
-        local ok, err = socket:connect(deps.socket, { pool = "through " .. id })
+        local ok, err = socket:connect(deps.socket, { pool = "through " .. upstream_id })
         if not ok then
             return nil, err
         end
@@ -287,8 +293,8 @@ local function try_one_peer(deps, call, upstream)
         return nil, nil, false -- no peer is left, so there is no new error and no further try
     end
     local socket = new_socket(deps, call)
-    local target = destination(peer, call.request)
-    local connected, reason = socket:connect(target.address, target.port, target)
+    local options = connect_options(peer, call.request)
+    local connected, reason = socket:connect(options.address, options.port, options)
     local reuse_count = connected and socket:getreusedtimes() or 0
     local response
     if connected then
@@ -301,15 +307,15 @@ local function try_one_peer(deps, call, upstream)
         runtime:answered(peer) -- resets the peer's count of consecutive failures
         return response
     end
-    -- The peer may have closed a keepalive connection just now, which is not a failed try.
+    -- Count the failure only on a new connection. A reused one may have failed merely because the peer closed it while it was idle.
     if reuse_count == 0 then
-        call.tries = call.tries + 1
+        call.failed_tries = call.failed_tries + 1
         call.tried = call.tried or {}
         call.tried[peer.address] = true
     end
     -- Without a connection nothing was sent, so any request can be repeated.
     local repeatable = not connected or may_repeat(call.request, reason)
-    local may_retry = repeatable and call.tries < TRIES and call.now() < call.deadline
+    local may_retry = repeatable and call.failed_tries < MAX_TRIES and call.now() < call.deadline
     return nil, peer.address .. ": " .. reason, may_retry
 end
 
@@ -337,7 +343,7 @@ end
 function _M.new(deps)
     return function(upstream, request)
         local call = {
-            request = request, now = deps.now, deadline = deps.now() + request.timeout, tries = 0,
+            request = request, now = deps.now, deadline = deps.now() + request.timeout, failed_tries = 0,
             socket = false, socket_timeout = false, any = false,
         }
         if request.through then
@@ -345,9 +351,9 @@ function _M.new(deps)
         end
         local response, err, may_retry = try_one_peer(deps, call, upstream)
         while may_retry do
-            local reason
-            response, reason, may_retry = try_one_peer(deps, call, upstream)
-            err = reason or err -- if no peer was left to try, keep the previous error
+            local retry_err
+            response, retry_err, may_retry = try_one_peer(deps, call, upstream)
+            err = retry_err or err -- if no peer was left to try, keep the previous error
         end
         if response then
             return response, nil

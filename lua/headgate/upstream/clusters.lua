@@ -1,6 +1,8 @@
 --- Balances an upstream whose peers (endpoints) are in several Kubernetes clusters (model.Clusters). For each request, it first
--- chooses a cluster, and then one of that cluster's peers by the upstream's algorithm. A cluster with weight 0 is not "in use":
--- it only gets existing sticky sessions, and test requests, which select a cluster with the header Headgate-Cluster.
+-- chooses a cluster, and then one of that cluster's peers by the upstream's algorithm.
+--
+-- A cluster is unused (in_use is false) if it has weight 0 and is no standby, for example before or after a migration. It then gets only
+-- its existing sticky sessions, and test requests, which select a cluster with the header Headgate-Cluster.
 --
 -- The balancer phase does not know about clusters. attach() replaces the algorithm and the affinity
 -- of such an upstream, so all other upstreams pay nothing for this feature.
@@ -33,10 +35,10 @@ local function record_request(self, peer, in_session)
     local cluster = peer.cluster
     self.activity:record(cluster.name, in_session)
     if in_session and not cluster.in_use then
-        -- The session stays in a cluster with weight 0, which reachable_peers() needs to know. That is recorded for this
-        -- request in ngx.ctx. Reading ngx.ctx is slow, so kept_any_session says whether any request has had such a session yet.
-        self.kept_any_session = true
-        self.ngx.ctx.headgate_kept_session = true
+        -- Tell reachable_peer_count() that this request's session is in an unused cluster. ngx.ctx is slow to read,
+        -- so the first flag lets that function skip it on upstreams where this has never happened.
+        self.saw_session_in_unused_cluster = true
+        self.ngx.ctx.headgate_session_in_unused_cluster = true
     end
 end
 
@@ -52,44 +54,49 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     local peer = self.sticky:pick(upstream, ctx, pick_by_algorithm)
     ctx.cluster = false
     if peer then
-        record_request(self, peer, self.has_sessions and not test_cluster)
+        local in_session = self.has_sessions and not test_cluster
+        record_request(self, peer, in_session)
     end
     return peer
 end
 
---- Report whether a request may go to the peer that its route's session names (policy/tries.lua). If so, record the request.
+--- Report whether a request may go to the peer of its session. If so, record the request. This is for routes with session persistence
+-- (policy/tries.lua), which find the peer in their own token and so bypass pick(). Only a test request for another cluster is refused.
 function _M:resume_session(peer)
     local test_cluster = self:requested_test_cluster()
     if test_cluster and test_cluster ~= peer.cluster then
         return false
     end
-    record_request(self, peer, not test_cluster)
+    local in_session = not test_cluster
+    record_request(self, peer, in_session)
     return true
 end
 
---- Return how many peers the current request can try. Peers in a cluster with weight 0 count only for a test request or a sticky
--- session. Otherwise, for example, a canary whose only pods are in a new cluster would look available and get requests.
-local function reachable_peers(self)
+--- Return how many peers the current request can try. Other modules take a count of 0 to mean that the upstream is unavailable.
+-- Suppose that all pods of a canary are in an unused cluster. If they counted, the canary would get requests that no peer may serve.
+-- So peers in an unused cluster count only for a test request or a sticky session.
+local function reachable_peer_count(self)
     if self.ngx.get_phase() == "timer" then -- a timer has no request, and therefore no header and no session
         return self.peers_in_use
     end
     local test_cluster = self:requested_test_cluster()
     if test_cluster then
-        -- The header never lowers the count. It must not make an authentication server look absent.
+        -- The header never lowers the count. Suppose that this upstream is an authentication server without pods in the tested cluster.
+        -- It must still look available, because the test request has to be authenticated like any other.
         return math.max(self.peers_in_use, test_cluster.size)
     end
-    -- A session in a cluster with weight 0 can reach one more peer: its own.
-    local has_kept_session = self.kept_any_session and self.ngx.ctx.headgate_kept_session
-    return self.peers_in_use + (has_kept_session and 1 or 0)
+    -- A session in an unused cluster can reach one more peer: its own.
+    local has_session_in_unused_cluster = self.saw_session_in_unused_cluster and self.ngx.ctx.headgate_session_in_unused_cluster
+    return self.peers_in_use + (has_session_in_unused_cluster and 1 or 0)
 end
 
 -- Make upstream.count, the number of its peers, a computed field, because its value depends on the current request.
-local function count_for_each_request(self, upstream)
+local function make_count_depend_on_request(self, upstream)
     local defaults = getmetatable(upstream).__index
     upstream.count = nil
     setmetatable(upstream, {
         __index = function(_, field)
-            return field == "count" and reachable_peers(self) or defaults[field]
+            return field == "count" and reachable_peer_count(self) or defaults[field]
         end,
     })
 end
@@ -107,7 +114,7 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
         get = deps.get, ngx = deps.ngx, activity = deps.activity, by_name = {}, peers_in_use = 0,
         test_clients = test_clients and address_list.build(test_clients),
         has_sessions = (config.cookie or config.clientIP) ~= nil,
-        kept_any_session = previous_state.kept_any_session,
+        saw_session_in_unused_cluster = previous_state.saw_session_in_unused_cluster,
     }, mt)
     -- Each cluster has its own instances of the algorithm. They inherit their state, unless the kind of algorithm has changed.
     local same_algorithm = previous and previous.kind == upstream.kind
@@ -116,9 +123,11 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
         local old = previous_clusters[cluster.name] or {}
         cluster.ready_algorithm = new_algorithm(cluster.ready, old.ready_algorithm)
         cluster.draining_algorithm = new_algorithm(cluster.draining, old.draining_algorithm)
-        -- Hash rings for sticky sessions are built on demand. Pass on the latest ones, so that their points can be reused.
+        -- Hash rings for sticky sessions are built on first use, and faster from an earlier ring. Pass on the old cluster's rings,
+        -- or, if it never built any, the rings that it had inherited.
         cluster.earlier_rings = old.rings or old.earlier_rings
-        old.earlier_rings = nil -- old rings refer to older clusters through their peers, and would keep them all in memory
+        -- A ring refers to its peers, and they refer to their cluster. Cut this chain, or all past versions would stay in memory.
+        old.earlier_rings = nil
         self.by_name[cluster.name] = cluster
         if cluster.in_use then
             self.peers_in_use = self.peers_in_use + cluster.size
@@ -134,8 +143,8 @@ function _M.attach(upstream, config, previous, new_algorithm, deps)
     upstream.clusters = self
     upstream.affinity = self
     upstream.ready = self.choice -- `ready` is the algorithm that picks among the ready peers
-    if self.peers_in_use < upstream.count then -- some peers are in clusters with weight 0
-        count_for_each_request(self, upstream)
+    if self.peers_in_use < upstream.count then -- some peers are in unused clusters
+        make_count_depend_on_request(self, upstream)
     end
 end
 

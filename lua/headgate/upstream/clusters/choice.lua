@@ -3,31 +3,34 @@
 -- with the lowest rank share the traffic by weight. For example, east has the weight 90 and west has 10. Both have rank 0 for a first
 -- try, so east gets 90 %. After a failed try in east, its rank is 1 for that request, so the retry goes to west.
 --
--- This module has the same interface as an algorithm. ctx.tried is the set of addresses that have failed this request.
--- ctx.cluster, if set, is the only cluster that may be used. ctx.key is the text to hash, if any. ctx.any is true in the balancer's
--- last attempt, which also accepts ejected peers.
+-- The balancer calls pick(ctx), as it does for any algorithm. ctx describes the current try:
+--   tried    the set of addresses that have failed this request; nil for a first try
+--   cluster  if set, the only cluster that may be used
+--   key      the text to hash, if the upstream balances by hash
+--   any      true if the balancer has found no healthy peer, and asks again with ejected peers allowed
 --
 -- A cluster (runtime/clusters.lua) has these fields:
 --   name, weight, size  size is the number of its peers
 --   standby             it is a backup for the clusters that have a weight
 --   in_use              its weight is above 0, or it is a standby
 --   healthy             it has a usable peer that is neither ejected nor down
---   serving             it currently gets the first tries of requests
+--   serving             it gets first tries. The healthy clusters with a weight serve; failing that, the healthy standbys; else all in use.
 --   reserve             its draining peers are a backup for its ready peers
 --   ready_algorithm, draining_algorithm  pick among those peers; nil if there are none
 local bit = require "bit"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address
 
 local bxor, rshift = bit.bxor, bit.rshift
-local huge, log, max = math.huge, math.log, math.max
+local log, max = math.log, math.max
 
 local _M = {}
 local mt = { __index = _M }
 
--- One failed try may be the fault of one pod. After this many, a request suspects the whole cluster
--- and may go to a standby. So the last of the default three tries reaches the standby.
-local SUSPECT_AFTER = 2
+-- One failed try may be the fault of one pod. After this many, the whole cluster is assumed to be at fault, and the request
+-- may go to a standby. So the last of the default three tries reaches the standby.
+local MAX_FAILURES_PER_CLUSTER = 2
 local UNHEALTHY_RANK = 1000 -- worse than the rank of any healthy cluster
+local EXCLUDED_RANK = math.huge -- the cluster must not get this try
 -- A choice by weight needs a number in [0, 1). Instead of drawing a random number, each worker adds this step (1 / golden ratio)
 -- modulo 1: 0.62, 0.24, 0.85, 0.47, and so on. Such a sequence covers the interval evenly from any start. The traffic therefore
 -- matches the weights after a few requests, and workers need not coordinate.
@@ -56,10 +59,10 @@ end
 --   crc32   the hash function
 function _M.new(upstream, previous, deps)
     local self = {
-        -- upstream.reconnect is set if the peers are NodePorts, whose connections may be repeated; see should_reconnect().
-        runtime = upstream.runtime, reconnects = upstream.reconnect ~= nil, clusters = {},
+        runtime = upstream.runtime, clusters = {},
+        peers_are_node_ports = upstream.reconnect ~= nil, -- see should_retry_healthy_peers()
         random = deps.random, crc32 = deps.crc32,
-        position = previous and previous.position or deps.random(), -- the latest number of the GOLDEN_STEP sequence
+        last_fraction = previous and previous.last_fraction or deps.random(), -- the latest number of the GOLDEN_STEP sequence
         -- These lists are parallel to `clusters`. search() recomputes the ranks for each pick.
         weights = {}, seeds = {}, ranks = {},
     }
@@ -88,24 +91,23 @@ local function failed_tries(self, cluster, tried)
     return count
 end
 
---- Have so many tries of this request failed in a cluster that it should go elsewhere?
-function _M:suspects(cluster, ctx)
-    return ctx.tried and failed_tries(self, cluster, ctx.tried) >= SUSPECT_AFTER
+--- Report whether so many tries of this request have failed in a cluster that the request should go elsewhere.
+function _M:has_failed_repeatedly(cluster, ctx)
+    return ctx.tried and failed_tries(self, cluster, ctx.tried) >= MAX_FAILURES_PER_CLUSTER
 end
 
 --- Return a cluster's rank for the next try; lower is better. A retry prefers clusters in which the request has not failed.
--- @treturn number infinite if the cluster must not get the try
 local function rank_of(self, cluster, tried)
     if not tried or next(tried) == nil then
-        return cluster.serving and 0 or huge
+        return cluster.serving and 0 or EXCLUDED_RANK
     end
     local failures = failed_tries(self, cluster, tried)
     if not cluster.healthy then
         return UNHEALTHY_RANK + failures
     end
     if cluster.standby then
-        -- The 0.5 ranks a standby just ahead of a cluster with SUSPECT_AFTER failures.
-        return failures + SUSPECT_AFTER - 0.5
+        -- An untried standby gets the rank 1.5. So it loses to a cluster that has failed once, and beats one that has failed twice.
+        return failures + MAX_FAILURES_PER_CLUSTER - 0.5
     end
     return failures
 end
@@ -122,7 +124,8 @@ local function index_by_hash(self, rank, hash)
             mixed = bxor(mixed, rshift(mixed, 32)) * MULTIPLIER
             -- A Lua number has 53 bits of precision, so the top 53 bits give a uniform number u in [0, 1).
             local u = tonumber(rshift(mixed, 64 - 53)) / 2 ^ 53
-            -- With this formula, each cluster wins in proportion to its weight.
+            -- -log(u) / weight is like a random waiting time for an event with the rate `weight`. The score is its inverse, so the
+            -- cluster with the shortest wait wins, and that happens in proportion to its weight.
             local score = self.weights[i] / -log(u)
             if score > highest then
                 best, highest = i, score
@@ -135,6 +138,7 @@ end
 --- Choose among the clusters of the given rank by weight, and return the cluster's index. `point` lies between 0 and the sum of their
 -- weights. With the weights 90 and 10, a point below 90 selects the first cluster, and any other point selects the second.
 local function index_by_weight(self, rank, point)
+    -- Subtract each cluster's weight in turn. The cluster that takes `point` below 0 is the last one to be assigned to `found`.
     local found
     for i = 1, #self.clusters do
         if self.ranks[i] == rank and point >= 0 then
@@ -148,25 +152,25 @@ end
 --- @treturn number the lowest rank
 -- @treturn number the sum of the weights of its clusters
 local function best_rank(self)
-    local best, total = huge, 0
+    local best, total_weight = EXCLUDED_RANK, 0
     for i = 1, #self.clusters do
         local rank = self.ranks[i]
         if rank < best then
-            best, total = rank, self.weights[i]
+            best, total_weight = rank, self.weights[i]
         elseif rank == best then
-            total = total + self.weights[i]
+            total_weight = total_weight + self.weights[i]
         end
     end
-    return best, total
+    return best, total_weight
 end
 
 -- Return the next number in [0, 1) for a choice by weight.
-local function next_position(self, ctx)
+local function next_fraction(self, ctx)
     if ctx.tried then
         return self.random() -- retries must not disturb the sequence of first tries
     end
-    self.position = (self.position + GOLDEN_STEP) % 1
-    return self.position
+    self.last_fraction = (self.last_fraction + GOLDEN_STEP) % 1
+    return self.last_fraction
 end
 
 --- Ask the clusters for a peer, the best one first, until one of them has a peer.
@@ -180,18 +184,18 @@ function _M:search(ctx, key, pick_in)
     for i = 1, #clusters do
         ranks[i] = rank_of(self, clusters[i], ctx.tried)
     end
-    local rank, total = best_rank(self)
-    while rank < huge do
+    local rank, total_weight = best_rank(self)
+    while rank < EXCLUDED_RANK do
         local i = key and index_by_hash(self, rank, self.crc32(key))
         if not i then
-            i = index_by_weight(self, rank, next_position(self, ctx) * total)
+            i = index_by_weight(self, rank, next_fraction(self, ctx) * total_weight)
         end
         local peer = pick_in(clusters[i], ctx, key)
         if peer then
             return peer
         end
-        ranks[i] = huge -- this cluster has no peer to offer, so leave it out
-        rank, total = best_rank(self)
+        ranks[i] = EXCLUDED_RANK -- this cluster has no peer to offer, so leave it out
+        rank, total_weight = best_rank(self)
     end
     return nil
 end
@@ -200,7 +204,7 @@ local function pick_draining(cluster, ctx)
     return cluster.draining_algorithm and cluster.draining_algorithm:pick(ctx)
 end
 
-local function pick_ready(cluster, ctx)
+local function pick_ready_or_backup(cluster, ctx)
     local peer = cluster.ready_algorithm and cluster.ready_algorithm:pick(ctx)
     if peer then
         return peer
@@ -208,25 +212,27 @@ local function pick_ready(cluster, ctx)
     return cluster.reserve and pick_draining(cluster, ctx)
 end
 
---- Report whether the request has tried all healthy peers, and should try them again. A connection to a NodePort can fail by chance,
--- when it is passed to a dead pod. A second connection to a healthy NodePort is then better than a first one to a dead cluster.
-local function should_reconnect(self, ctx)
-    if not ctx.any or not self.reconnects or not ctx.tried then
+--- Report whether the request should try its healthy peers a second time, before it resorts to ejected peers.
+-- Suppose that east has one healthy NodePort, and west is down. The first try fails, because the node in east happens to forward it to
+-- a dead pod. Only peers in west are still untried, but a new connection to east will probably reach another pod, and is the better bet.
+local function should_retry_healthy_peers(self, ctx)
+    if not ctx.any or not self.peers_are_node_ports or not ctx.tried then
         return false
     end
     -- If the route allows only one try, balancer.lua gives ctx.tried a metatable that marks all other peers as tried.
     -- A fresh search would bypass that restriction.
-    return not getmetatable(ctx.tried)
+    local is_limited_to_one_try = getmetatable(ctx.tried)
+    return not is_limited_to_one_try
 end
 
 function _M:pick(ctx)
     local peer
-    if should_reconnect(self, ctx) then
+    if should_retry_healthy_peers(self, ctx) then
         -- Search with a fresh context, in which no peer counts as tried and ejected peers are not allowed.
-        peer = self:search({ key = ctx.key, cluster = ctx.cluster }, ctx.key, pick_ready)
+        peer = self:search({ key = ctx.key, cluster = ctx.cluster }, ctx.key, pick_ready_or_backup)
     end
-    -- Draining peers are only used if no cluster has a ready peer.
-    return peer or self:search(ctx, ctx.key, pick_ready) or self:search(ctx, ctx.key, pick_draining)
+    -- The draining peers of all clusters are the last resort.
+    return peer or self:search(ctx, ctx.key, pick_ready_or_backup) or self:search(ctx, ctx.key, pick_draining)
 end
 
 return _M
