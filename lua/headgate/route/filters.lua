@@ -1,22 +1,17 @@
---- Runs the filters of a route, such as CORS or authentication. The daemon's JSON calls them the route's "steps".
--- A route's "plan" (plan.lua) combines the hooks of all its filters, and `r` is the request object that every hook receives.
--- A request with filters takes this path:
+--- Runs the filters of a route, such as CORS or authentication.
 --
---   1. entry.lua removes forged identity headers and hides credentials.
+-- A filter is a set of hooks (docs/internals/pdk.md), and every hook receives the request object `r`. A route's plan chains the hooks of
+-- all its filters: plan.send(r), for example, calls each filter's "send" hook, and returns true if one of them has sent a response.
+-- A request goes through these stages:
+--
+--   1. enter() removes forged identity headers and hides credentials.
 --   2. The "first" hooks may respond without a backend, for example with a redirect.
---   3. access.lua runs the access checks of the host's configuration, the Gateway and the route.
+--   3. access.run runs the access checks at three levels: first those of headgate.yaml, then the Gateway's, then the route's.
 --   4. The "choose" and "send" hooks pick the backend and change the request.
---   5. exit.lua verifies that the passed checks still cover the request's final target.
+--   5. exit.permits verifies that the checks still cover the request, because a filter may have changed its path since then.
 --
--- From stage 2 on, the request is in an nginx location with three more Lua phases, unless all its filters can run
--- in the router's own phase. docs/internals/pdk.md describes the hooks.
---
--- These members of `r` are used throughout:
---   r.phase                   the router's functions, such as forward(), which prepares the request to the backend
---   r.step                    how far the access checks have got; nil or false before they begin
---   r.stamp                   identifies the version of the configuration
---   r:answer(status, reason)  sends an error response
---   r:note(text)              adds a line to the output of `headgate explain`
+-- Stage 1 runs while the request is routed. Stages 2 to 5 run after an internal redirect to the route's nginx location, which also calls
+-- header(), body() and log(). run_early() saves that redirect where it can.
 local access = require "headgate.route.access"
 local exit = require "headgate.route.exit"
 local filter_list = require "headgate.route.filter_list"
@@ -25,21 +20,23 @@ local plans = require "headgate.route.plan"
 
 local _M = {}
 
--- The value of r.step after exit.lua has rejected a request. It means that the request has passed no check.
--- Checks run in the order of their owner, from the host's configuration (1) to the route (access.ROUTE), so owner 0 precedes them all.
-local REFUSED_AT_EXIT = { owner = 0, position = 0 }
+-- r.step records how far the access checks have got: the level (`owner`, counted from 1) and the position within it. It is nil or false
+-- before they begin. This value comes before every real step, so a request that has it counts as having passed no check.
+local NO_CHECK_PASSED = { owner = 0, position = 0 }
+local LAST_LEVEL_BEFORE_ROUTE = access.ROUTE - 1
+local UNKNOWN_LENGTH = -1
 
 --- Make the hooks of all filters.
 -- @tparam table pdk the services that filters may use; see pdk/services.lua
 -- @treturn table list of { name, part, hooks }
 function _M.load(pdk)
-    local kinds = {}
+    local filter_kinds = {}
     for i, filter in ipairs(filter_list) do
         local handler = filter.handler
-        -- If `part` is set, the module runs only on routes whose filter configuration has that field.
-        kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
+        -- Two filters may share one configuration. `part` then names the field of it that must be set for this filter to run.
+        filter_kinds[i] = { name = filter.name, part = handler.part, hooks = handler.new(pdk) }
     end
-    return kinds
+    return filter_kinds
 end
 
 --- Send any response that precedes the access checks, such as a redirect to HTTPS. Returns true if a response was sent.
@@ -65,9 +62,10 @@ local function respond_before_checks(r, plan)
     end
 end
 
-local function refuse_at_exit(r, reason)
-    r.step = REFUSED_AT_EXIT
-    r:note(reason)
+--- Reject a request whose access checks have passed, but have turned out not to cover it.
+local function reject_after_checks(r, reason)
+    r.step = NO_CHECK_PASSED
+    r:note(reason) -- for the output of `headgate explain`
     return r:answer(403, "forbidden")
 end
 
@@ -75,12 +73,13 @@ end
 -- @tparam table destination has the upstream's `id`, the request `target`, and two flags: `protected` if access control protects its
 --   Service, and `of_administrator` if the administrator has configured it
 -- @treturn boolean true if the request was sent there, or was answered by a check
-local function divert(r, destination)
-    -- An error can occur before the checks, for example from "return 404" in a snippet. r.step is then nil. The checks of the
-    -- configuration and the Gateway (all owners before access.ROUTE) must run before a Service that the route has chosen receives the
-    -- request. That is unnecessary for the administrator's error backend, and for a protected Service, which exit.permits refuses.
-    local needs_outer_checks = not (r.step or destination.protected or destination.of_administrator)
-    local rejected = needs_outer_checks and access.run(r, access.ROUTE - 1)
+local function fetch_error_page(r, destination)
+    -- Suppose that a snippet says "return 404" before any check has run, and the route names a Service for its error pages. That Service
+    -- would get a request that has bypassed the Gateway's checks. So run the checks above the route's level first.
+    -- The administrator's own error backend needs no checks, and exit.permits refuses a protected Service anyway.
+    local checks_have_begun = r.step
+    local needs_outer_checks = not checks_have_begun and not destination.protected and not destination.of_administrator
+    local rejected = needs_outer_checks and access.run(r, LAST_LEVEL_BEFORE_ROUTE)
     if rejected then
         return true
     end
@@ -88,28 +87,28 @@ local function divert(r, destination)
         and r.phase.divert(r, destination.id, destination.target)
 end
 
---- Copy the state from a request's previous route into the new request object, after the request was routed again.
-local function resume(r, earlier)
+--- Copy the state that leave() has saved into the new request object. A request "restarts" when it is routed again, as after a rewrite.
+local function restore_after_restart(r, saved)
     r.restarted = true
-    r.carried = earlier.state -- the value that a filter has passed to leave()
-    r.removed = earlier.removed -- forged headers that were removed
-    r.withheld = earlier.withheld -- credential headers that were hidden
-    r.sent_cookies = earlier.sent_cookies -- the Cookie header before session cookies were removed
-    r.step_before_restart = earlier.step -- how far the access checks had got
+    r.carried = saved.state -- the value that a filter has passed to leave()
+    r.removed = saved.removed -- forged headers that were removed
+    r.withheld = saved.withheld -- credential headers that were hidden
+    r.sent_cookies = saved.sent_cookies -- the Cookie header before session cookies were removed
+    r.step_before_restart = saved.step -- how far the access checks had got
 end
 
---- Read a body of unknown length now, so that the router can reject it if it is too large. If the balancer rejected it later,
--- error_page would see a 502. The pcall is needed because lua-nginx-module 0.10.26 cannot read such a body over HTTP/2.
+--- Read a body of unknown length, so that its size can be checked before the request is forwarded. Otherwise a body that is too large
+-- would be noticed only in the balancer, and the client would get the custom error page for 502 instead of that for 413.
 -- @treturn boolean|nil true if the request was answered
-local function measure_body(r)
-    -- A length of -1 means unknown. A streamed body cannot be read in advance, and a dry run (`headgate explain`) needs no body.
-    local may_exceed_limit = r.route.maxBody and r.body_length() < 0
+local function read_body_of_unknown_length(r)
+    local may_exceed_limit = r.route.maxBody and r.body_length() < 0 -- the length is unknown
+    -- A streamed body cannot be read in advance, and a dry run (`headgate explain`) needs no body.
     if may_exceed_limit and not r:streams() and not r.explaining then
-        local reserved = r:reserve_body(-1) -- reserves disk space for a body of unknown length
-        if not reserved then
+        local has_disk_space = r:reserve_body(UNKNOWN_LENGTH)
+        if not has_disk_space then
             return r:answer(507, "no-body-space")
         end
-        pcall(r.phase.ngx.req.read_body)
+        pcall(r.phase.ngx.req.read_body) -- lua-nginx-module 0.10.26 raises an error for such a body over HTTP/2
     end
 end
 
@@ -127,13 +126,14 @@ end
 --   body() and log().
 function _M.new(deps)
     local request_key, request_mt = deps.place, deps.metatable
-    -- Request objects, and the saved state of restarting requests, by request key. ngx.exec and error_page would clear ngx.ctx.
-    local requests, restarting = {}, {}
-    local self = { permits = exit.permits, divert = divert }
+    -- Both tables are indexed by request key. They replace ngx.ctx, which every internal redirect would clear.
+    local requests = {}
+    local saved_for_restart = {}
+    local self = { permits = exit.permits, divert = fetch_error_page }
 
     --- Return the plan of the request's route, and build it on first use.
     -- @treturn table|false false if this worker cannot run the filters
-    local function plan_of(r)
+    local function get_or_build_plan(r)
         local route = r.route
         if route.plan == nil then
             local ok, plan = pcall(plans.build, deps.kinds, route, deps.odd_headers)
@@ -145,29 +145,30 @@ function _M.new(deps)
         return route.plan
     end
 
-    --- Report whether the route's filters would reject another interpretation of an ambiguous URL. See ambiguity.lua.
+    --- Report whether the route's filters would reject the hypothetical request r. For an ambiguous URL such as /public/..;/admin, the
+    -- router asks this about /admin, because a backend might read the URL that way.
     function self.refuses(r)
-        local plan = plan_of(r)
+        local plan = get_or_build_plan(r)
         if not plan then
             return true
         end
         return plan.refuses and plan.refuses(setmetatable(r, request_mt))
     end
 
-    --- Register a request object for the later phases. r must have the fields host, route, path, captures, stamp, listener and
-    -- explaining, and also phase, which holds the routing functions that guarded.lua provides to filters.
+    --- Register the request object that the router has created, so that nginx's later phases find it. r.phase holds the router's
+    -- functions, such as forward().
     -- @treturn boolean false if this worker cannot run the filters
     function self.begin(r)
-        if not plan_of(r) then
+        if not get_or_build_plan(r) then
             return false
         end
         local key = request_key()
-        local saved = restarting[key]
+        local saved = saved_for_restart[key]
         if saved then
-            restarting[key] = nil
+            saved_for_restart[key] = nil
             -- Request keys are reused, so the state may belong to an earlier request whose restart never happened.
             if r.phase.ngx.req.is_internal() and r.phase.get("hg_id") == saved.request_id then
-                resume(r, saved)
+                restore_after_restart(r, saved)
             end
         end
         r.runner = self
@@ -188,7 +189,7 @@ function _M.new(deps)
     function self.prepared(host, routes)
         local ready = {}
         for _, route in ipairs(routes) do
-            local plan = plan_of({ host = host, route = route })
+            local plan = get_or_build_plan({ host = host, route = route })
             if plan then
                 ready[#ready + 1] = route
             end
@@ -228,17 +229,19 @@ function _M.new(deps)
         end
     end
 
-    --- @tparam boolean|nil has_plain_headers true if no header needs special handling (request_head.lua); nil if filters may add headers
-    local function run(r, has_plain_headers)
+    --- Run stages 2 to 5.
+    -- @tparam boolean|nil has_plain_headers true if the request is known to have no header that needs special handling, such as Upgrade
+    local function run_request_hooks(r, has_plain_headers)
         local phase, route = r.phase, r.route
         local plan = route.plan
         local responded = respond_before_checks(r, plan) or access.run(r, access.ROUTE)
         if responded then
             return
         end
-        -- If the route was selected by an identity header, the client's value must equal the verified identity.
+        -- A rule may match on an identity header, such as "X-User: ann". The match has used the client's own value, so that value
+        -- must equal the identity that the checks have now verified.
         if route.matched_identity and matched_identity.is_forged(r) then
-            return refuse_at_exit(r, "the rule matches on a header of forward, and the client has "
+            return reject_after_checks(r, "the rule matches on a header of forward, and the client has "
                 .. "sent a value that the policy has not verified")
         end
         -- A route with an origin, such as "https://other.test", redirects to that origin instead of using a backend.
@@ -247,11 +250,11 @@ function _M.new(deps)
         end
         -- r.intercepts is the set of statuses that have custom error pages.
         local has_error_pages = r.intercepts and next(r.intercepts)
-        responded = has_error_pages and measure_body(r)
+        responded = has_error_pages and read_body_of_unknown_length(r)
         if responded then
             return
         end
-        r.stamp = deps.state:stamp() -- the configuration may have changed while a filter was waiting
+        r.stamp = deps.state:stamp() -- take the newest configuration version, because it may have changed while a filter was waiting
         responded = plan.choose and plan.choose(r) -- lets the filters choose the backend
         if responded then
             return
@@ -259,23 +262,25 @@ function _M.new(deps)
         -- Reject a URL that a backend could read as a path with other checks. That can only happen if the URL was suspicious from
         -- the start (r.judged), or if a snippet has rewritten it (r.rerouted).
         local maybe_ambiguous = r.judged or r.rerouted
-        responded = maybe_ambiguous and phase.ambiguous(r)
+        responded = maybe_ambiguous and phase.reject_if_ambiguous(r)
         if responded then
             return
         end
         -- This only prepares the backend request. nginx sends it after this phase, so the hooks below can still change or stop it.
         phase.forward(r.host, route, r.captures, r.path, r.listener, r.stamp, r)
         r.forwarded = true
-        responded = plan.send and plan.send(r) -- the response may be an error page from another Service
+        responded = plan.send and plan.send(r)
+        -- A policy may exempt /public from its check. If a filter has since changed the path to /admin, the exemption no longer applies.
         if not responded and not exit.permits(r, "backend") then
-            return refuse_at_exit(r, "a filter has changed the path or the method, so the except "
+            return reject_after_checks(r, "a filter has changed the path or the method, so the except "
                 .. "of a policy no longer holds")
         end
         -- The "ready" hooks see the final request. For example, the cache computes its key there.
         if not responded and plan.ready then
             plan.ready(r)
         end
-        if not r.cache then -- with caching, nginx writes the headers itself, and only on a miss
+        -- Write the headers of the backend request. With caching, nginx writes them itself, and only on a miss.
+        if not r.cache then
             phase.write_head(has_plain_headers, r)
         end
     end
@@ -284,7 +289,7 @@ function _M.new(deps)
         local r = requests[request_key()]
         -- r is nil if the route's filters were removed. Such a route keeps using this location until the next reload.
         if r then
-            run(r)
+            run_request_hooks(r)
         end
     end
 
@@ -297,10 +302,11 @@ function _M.new(deps)
         end
         requests[request_key()] = nil
         local has_plain_headers = r.has_plain_headers
-        run(r, has_plain_headers)
-        -- A plugin sets r.needs_profile for changes that only work in the route's location, such as a new body.
-        -- The filters do not run again there, because the request was unregistered above.
-        return not (r.needs_profile and r.forwarded)
+        run_request_hooks(r, has_plain_headers)
+        -- Some changes by a plugin, such as a new body, work only in the route's location. The filters do not run again there,
+        -- because the request was unregistered above.
+        local needs_route_location = r.needs_profile and r.forwarded
+        return not needs_route_location
     end
 
     --- Run the hooks for the response headers, in nginx's header filter phase.
@@ -349,7 +355,7 @@ function _M.new(deps)
         end
         self.log() -- runs the "log" hooks of the old route, and unregisters the request
         -- The request may end before it reaches the new route, so nothing here may point into its memory.
-        restarting[request_key()] = {
+        saved_for_restart[request_key()] = {
             state = state, removed = r.removed, withheld = r.withheld,
             sent_cookies = r.sent_cookies and tostring(r.sent_cookies),
             step = r.step or r.step_before_restart, request_id = r.get("hg_id"),

@@ -1,6 +1,16 @@
 --- Applies the administrator's rules for all hosts (model.GlobalRules in Go), such as blocked client IPs and extra response headers.
 -- Each feature wraps the request handler only if nginx.conf enables it, so unused features cost nothing.
--- The parameter `deps`, which most functions take, is described at _M.around().
+--
+-- Most functions take the table `deps`:
+--   ngx              the ngx API
+--   get              reads an nginx variable
+--   re               runs regexes, like ngx.re
+--   config           the settings from nginx.conf
+--   state            the configuration that the daemon pushes; its stamp() identifies the current version
+--   report           reports a regex that does not compile
+--   restart_regexes  resets the request's time budget for regexes
+--   rules            rules:get("global", stamp) returns the result of build(), or nil before the first push
+--   router           finds the host and the route of a request
 local address_list = require "headgate.http.address_list"
 local explain = require "headgate.route.explain"
 local forwarding = require "headgate.http.forwarding"
@@ -13,30 +23,31 @@ local lower, match = string.lower, string.match
 local _M = {}
 
 local NONE = {}
+-- The positions in route.source, which describes the Kubernetes object and the backend of a route.
+local SOURCE_NAMESPACE, SOURCE_NAME, SOURCE_SERVICE, SOURCE_PORT = 2, 3, 4, 5
 
--- Parse patterns in the syntax of nginx's map: "~regex", "~*case-insensitive regex", or plain text. The result lists
--- { regex, options } pairs, and has the set of lower-case plain texts in its field `texts`.
--- For example, { "~*bot", "Curl" } becomes { { "bot", "ijo" }, texts = { curl = true }, has_texts = true }.
+-- Parse patterns in the syntax of nginx's map: "~regex", "~*case-insensitive regex", or a literal text, whose case is ignored.
+-- For example, { "~*bot", "Curl" } gives regexes = { { regex = "bot", options = "ijo" } } and literals = { curl = true }.
 local function parse_patterns(list)
     if not list then
         return nil
     end
-    local built = { texts = {} }
+    local patterns = { regexes = {}, literals = {} }
     for _, pattern in ipairs(list) do
         local star, regex = match(pattern, "^~(%*?)(.*)$")
         if regex then
             -- The options of ngx.re: j enables the JIT, o caches the compiled regex, and i ignores case.
-            built[#built + 1] = { regex, star == "" and "jo" or "ijo" }
+            table.insert(patterns.regexes, { regex = regex, options = star == "" and "jo" or "ijo" })
         else
-            built.texts[lower(pattern)] = true
-            built.has_texts = true
+            patterns.literals[lower(pattern)] = true
+            patterns.has_literals = true
         end
     end
-    return built
+    return patterns
 end
 
--- Resolves every placeholder of a header template, such as $host, as an nginx variable.
--- template.compile() looks up each placeholder's name in this table, and gets a function that reads the value for the current request.
+-- template.compile() needs a table with a reader function for each placeholder. This table creates one for any name: for example,
+-- NGINX_VARIABLES.host reads $host. A reader receives the argument of the compiled template, which in this module is deps.get.
 local NGINX_VARIABLES = setmetatable({}, { __index = function(_, name)
     return function(get) return get(name) or "" end
 end })
@@ -46,15 +57,19 @@ function _M.build(decoded)
     local headers = {}
     for i, line in ipairs(decoded.setHeaders or NONE) do
         local name, value = match(line, "^(.-): (.*)$") -- for example "X-Served-For: $host"
-        local hsts = lower(name) == "strict-transport-security"
-        headers[i] = { name = name, fill = template.compile(value, NGINX_VARIABLES), hsts = hsts }
+        headers[i] = {
+            name = name,
+            expand_value = template.compile(value, NGINX_VARIABLES),
+            is_hsts = lower(name) == "strict-transport-security",
+        }
     end
     return {
-        -- `admitted` is the list of allowed client IPs. `unlogged` has the patterns of URLs that are left out of the access log.
-        admitted = decoded.admitted and address_list.build(decoded.admitted),
-        user_agents = parse_patterns(decoded.userAgents), referers = parse_patterns(decoded.referers),
-        unlogged = parse_patterns(decoded.unlogged),
-        headers = headers, hidden = decoded.hiddenHeaders or NONE,
+        allowed_ips = decoded.admitted and address_list.build(decoded.admitted),
+        blocked_user_agents = parse_patterns(decoded.userAgents),
+        blocked_referers = parse_patterns(decoded.referers),
+        unlogged_urls = parse_patterns(decoded.unlogged),
+        headers_to_set = headers,
+        headers_to_hide = decoded.hiddenHeaders or NONE,
     }
 end
 
@@ -63,33 +78,37 @@ local function with_request_rules(handler, deps, on_blocked)
     local ngx, get = deps.ngx, deps.get
 
     --- Test an nginx variable, such as "http_referer", against a result of parse_patterns().
-    -- @return true for a match; an error message if a regex fails, which also blocks the request (fail closed)
-    local function matches(list, variable)
-        if not list then
+    -- @return true for a match; nil or false for no match; an error message if a regex fails
+    local function matches(patterns, variable)
+        if not patterns then
             return false
         end
         -- A span points into nginx's memory, which avoids a copy. span.look_up(table, span) is the equivalent of table[text].
         local text = get(variable, span.of) or ""
-        local regex_count = text == "" and 0 or #list -- as in nginx, no regex matches the empty text
+        local regexes = patterns.regexes
+        local regex_count = text == "" and 0 or #regexes -- as in nginx, no regex matches the empty text
         for i = 1, regex_count do
-            local regex, options = list[i][1], list[i][2]
-            local found, _, err = deps.re.find(text, regex, options)
-            if err and match(err, "compile") then
-                deps.report:failed("setting/global", "regex: " .. err)
+            local found, _, err = deps.re.find(text, regexes[i].regex, regexes[i].options)
+            if err then
+                if match(err, "compile") then
+                    deps.report:failed("setting/global", "regex: " .. err)
+                end
+                return err
             end
-            if found or err then
-                return err or true
+            if found then
+                return true
             end
         end
-        return list.has_texts and span.look_up(list.texts, text:lower())
+        return patterns.has_literals and span.look_up(patterns.literals, text:lower())
     end
 
+    -- Return why the request is blocked, or nil. The error message of a failed regex counts as a match, so this fails closed.
     local function block_reason(rules)
-        if rules.admitted and not address_list.admits(rules.admitted, get("binary_remote_addr")) then
+        if rules.allowed_ips and not address_list.admits(rules.allowed_ips, get("binary_remote_addr")) then
             return "the client's address is blocked for all hosts (block.cidrs, block-cidrs)"
-        elseif matches(rules.user_agents, "http_user_agent") then
+        elseif matches(rules.blocked_user_agents, "http_user_agent") then
             return "the User-Agent is blocked for all hosts (block.userAgents, block-user-agents)"
-        elseif matches(rules.referers, "http_referer") then
+        elseif matches(rules.blocked_referers, "http_referer") then
             return "the Referer is blocked for all hosts (block.referers, block-referers)"
         end
     end
@@ -100,7 +119,7 @@ local function with_request_rules(handler, deps, on_blocked)
             return reasons.exit(ngx, 503, "not-loaded")
         end
         -- Compare with true, so that a request is still logged if a regex fails.
-        if matches(rules.unlogged, "request_uri") == true then
+        if matches(rules.unlogged_urls, "request_uri") == true then
             ngx.var.headgate_log = "0"
         end
         deps.restart_regexes() -- the regexes for logging must not use up the request's regex time
@@ -115,7 +134,7 @@ local function with_request_rules(handler, deps, on_blocked)
     end
 end
 
--- Set the $headgate_route_* variables. A route's source is { kind, namespace, name, service, port }.
+-- Wrap the handler so that the nginx variables $headgate_route_* describe the request's route.
 local function with_route_variables(handler, deps)
     local var, get, router = deps.ngx.var, deps.get, deps.router
     return function(scheme)
@@ -128,8 +147,10 @@ local function with_route_variables(handler, deps)
                 local _, path = explain.rule(host, route)
                 route.rule_path = path or ""
             end
-            var.headgate_route_namespace, var.headgate_route_name = source[2], source[3]
-            var.headgate_route_service, var.headgate_route_port = source[4], source[5]
+            var.headgate_route_namespace = source[SOURCE_NAMESPACE]
+            var.headgate_route_name = source[SOURCE_NAME]
+            var.headgate_route_service = source[SOURCE_SERVICE]
+            var.headgate_route_port = source[SOURCE_PORT]
             var.headgate_route_path = route.rule_path == "" and "/" or route.rule_path
         end
         return handler(scheme)
@@ -138,31 +159,22 @@ end
 
 -- Remove alternative spellings of trusted headers, such as X_Real_IP, which a backend could mistake for X-Real-IP.
 local function without_lookalikes(handler, deps)
+    -- The trusted headers are headgate's own, the forwarding headers, and the headers that the administrator has configured.
     local names = { "cdn-loop", "headgate-cluster", "x-headgate-call" }
     for _, list in ipairs({ deps.config.forwarding, deps.config.configured_headers }) do
         for _, name in ipairs(list) do
             names[#names + 1] = name
         end
     end
-    local reserved = forwarding.reserved(names)
+    local is_reserved = forwarding.reserved(names)
     return function(scheme)
-        forwarding.clear_lookalikes(deps.ngx.req, reserved)
+        forwarding.clear_lookalikes(deps.ngx.req, is_reserved)
         return handler(scheme)
     end
 end
 
 --- Wrap the request handler with the enabled rules.
 -- @tparam function handler function(scheme), see request.lua
--- @tparam table deps
---   ngx              the ngx API
---   get              reads an nginx variable
---   re               runs regexes, like ngx.re
---   config           the settings from nginx.conf
---   state            the pushed configuration; its stamp() identifies the current version
---   report           reports a regex that does not compile
---   restart_regexes  resets the request's time budget for regexes; see regex_time.lua
---   rules            the collection that holds the result of build()
---   router           a router whose hosts have all their fields (router.build_whole_host)
 -- @tparam function|nil on_blocked on_blocked(reason) is called for each blocked request
 -- @treturn function
 function _M.around(handler, deps, on_blocked)
@@ -179,7 +191,6 @@ function _M.around(handler, deps, on_blocked)
 end
 
 --- Make the function that sets the headers of every response. The filters of a route run after it.
--- @tparam table deps the same as for around()
 function _M.header_filter(deps)
     local ngx, get = deps.ngx, deps.get
     return function()
@@ -188,18 +199,18 @@ function _M.header_filter(deps)
             return
         end
         -- Hide headers only in the responses of backends. The exception is Server, which nginx also adds to its own responses.
-        local has_hidden_headers = rules.hidden[1] ~= nil
+        local has_hidden_headers = rules.headers_to_hide[1] ~= nil
         local is_proxied = has_hidden_headers and get("upstream_addr")
-        for _, name in ipairs(rules.hidden) do
+        for _, name in ipairs(rules.headers_to_hide) do
             if is_proxied or lower(name) == "server" then
                 ngx.header[name] = nil
             end
         end
-        for _, header in ipairs(rules.headers) do
-            local value = header.fill(get)
+        for _, header in ipairs(rules.headers_to_set) do
+            local value = header.expand_value(get)
             ngx.header[header.name] = value ~= "" and value or nil
             -- nginx.conf adds its default Strict-Transport-Security header while $headgate_secure is "1".
-            if header.hsts and get("headgate_secure") == "1" then
+            if header.is_hsts and get("headgate_secure") == "1" then
                 ngx.var.headgate_secure = "" -- otherwise nginx would add a second HSTS header
             end
         end

@@ -1,29 +1,20 @@
 --- The slow path of routing, for requests that cannot go straight to a backend. Their route has filters or an IP allow-list, is closed
 -- (it fails closed because of a configuration error), or their URL is ambiguous. request.lua handles all other requests itself.
 --
--- These fields of a route are used here:
---   steps        the configuration of its filters, by name; steps.rules holds its nginx snippets
---   profile      the name of the nginx location that serves it
---   unavailable  true if it is closed
---   rest         true for the fallback route, which gets the requests that match no rule
---   clients      the name of its IP allow-list
---   origin       the origin to which it redirects
---   own          the filter that serves this path itself
---   closings     path prefixes that it must reject, because another rule protects them
+-- A URL such as /public/..;/admin is ambiguous: the gateway routes it as a path below /public, but some backends read it as /admin.
 --
--- host.has_login is true if browsers send a login's session cookie to the host. Backends must not see that cookie.
---
--- `r` is the request object that filters receive; see new_request below. A URL such as /public/..;/admin is ambiguous: the gateway
--- routes it as a path below /public, but some backends read it as /admin.
-local OVERLOAD_RETRY = require("headgate.overload.shedding").RETRY_AFTER
+-- The entry point is the function at the end of this file. `r` is the request object that filters receive; see new_request.
+local OVERLOAD_RETRY_AFTER = require("headgate.overload.shedding").RETRY_AFTER
 local admits = require("headgate.http.address_list").admits
 local matched_identity = require "headgate.route.matched_identity"
-local remove_sessions = require("headgate.pdk.credentials").remove_sessions
+local remove_session_cookies = require("headgate.pdk.credentials").remove_sessions
 local span = require "headgate.ffi.span"
 
 local _M = {}
 
-local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other access rules\n"
+local AMBIGUOUS_URL_BODY = "400 Bad Request: the URL can be read as one that has other access rules\n"
+-- The first argument of remove_forged_headers says whether to skip the headers that nginx.conf can clear itself. This module skips none.
+local SKIP_NONE = false
 
 --- @tparam table context the dependencies that all routing modules share; see request.lua
 -- @tparam table deps
@@ -31,20 +22,20 @@ local AMBIGUOUS = "400 Bad Request: the URL can be read as one that has other ac
 --   backend      forwards a request; see backend.lua
 --   ambiguity    detects URLs that could bypass access control; see protection/ambiguity.lua
 --   clients      the IP allow-lists that the daemon has pushed
---   plain_steps  the profile whose simple filters may run without a change of location, or nil
+--   plain_steps  the name of the nginx location that equals "location /" except that it runs filters, or nil
 -- @treturn function function(host, route, captures, path, scheme, stamp, maybe_ambiguous). stamp identifies the version of the
 --   configuration. maybe_ambiguous is true if a backend might interpret the URL as a path with other access checks.
 function _M.new(context, deps)
     local ngx = context.ngx
     local get = context.variables.get
     local body_length = context.variables.body_length
-    local profiles = context.config.profiles
+    local loaded_profiles = context.config.profiles
     local concurrency_limits = context.limited
     local uploads = context.uploads
     local router = context.router
     local responses = context.responses
-    local respond = responses.send_error -- function(status, reason, retry_after, r, body); the last three are optional
-    local remove_forged = context.headers.remove_forged
+    local send_error = responses.send_error -- function(status, reason, retry_after, r, body); the last three are optional
+    local remove_forged_headers = context.headers.remove_forged
     local set_request_id = context.headers.set_request_id
     local find_header = context.headers.find
     local explain = context.explain -- records decisions for `headgate explain`; not set for real requests
@@ -62,14 +53,14 @@ function _M.new(context, deps)
         elseif explain then
             explain.ambiguous(reason)
         end
-        respond(400, "ambiguous-url", nil, nil, AMBIGUOUS)
+        send_error(400, "ambiguous-url", nil, nil, AMBIGUOUS_URL_BODY)
         return true
     end
 
     -- filters.lua and the plugin API (pdk) reach these functions as r.phase.
     local phase = {
         ngx = ngx, get = get, set = context.variables.set, clients = deps.clients,
-        answer = respond, lack_backend = responses.reject_unavailable, ambiguous = reject_if_ambiguous,
+        answer = send_error, lack_backend = responses.reject_unavailable, reject_if_ambiguous = reject_if_ambiguous,
         redirect_to_https = responses.redirect_to_https, redirect_to_origin = responses.redirect_to_origin,
         forward = forward, divert = deps.backend.divert, write_head = context.headers.write,
         note = explain and explain.note,
@@ -85,47 +76,52 @@ function _M.new(context, deps)
         }
     end
 
-    --- Move the request to the nginx location that runs the route's filters. As a shortcut, the request stays in "location /" if
-    -- the route's location differs only by Lua phases that this request does not need.
+    --- Prepare the request for its filters, and redirect it internally to the nginx location that runs them. Routes with equal nginx
+    -- settings share a named location, which is called a profile.
     local function enter_filters(r, maybe_ambiguous)
         local route = r.route
-        if route.steps.rules and type(r.path) ~= "string" then -- snippets need Lua strings, not spans of nginx's memory
+        local has_snippets = route.steps.rules
+        if has_snippets and type(r.path) ~= "string" then -- snippets need Lua strings, not spans of nginx's memory
             r.path = tostring(r.path)
             span.make_strings(r.captures or {})
         end
-        local can_run_filters = profiles[route.profile] and filters.begin(r)
+        -- A new profile exists only after nginx has been reloaded. filters.begin fails if the route's filters cannot be built.
+        local can_run_filters = loaded_profiles[route.profile] and filters.begin(r)
         if not can_run_filters then
-            return respond(503, "not-loaded")
+            return send_error(503, "not-loaded")
         end
         set_request_id()
-        -- The route was selected by an identity header. Save the client's value, so that it can be verified after the checks.
+        -- The route's rule matches on an identity header, such as X-User. Save the client's value, to verify it after the checks.
         if route.matched_identity then
             matched_identity.remember(r)
         end
-        -- Remove forged forwarding headers. Passing r saves their values for the ambiguity check and for snippets.
-        -- The result is true if no header needs special handling, such as Upgrade.
-        local needs_original_values = maybe_ambiguous or route.steps.rules
-        r.has_plain_headers = remove_forged(false, needs_original_values and r) -- false: nginx.conf does not clear them here
-        filters.enter(r)
+        -- Remove forged forwarding headers, such as X-Real-IP. The ambiguity check and snippets still need their values, which are then
+        -- saved in r. The same pass over the headers also finds out whether any of them needs special handling, such as Upgrade.
+        local save_values_in = (maybe_ambiguous or has_snippets) and r
+        r.has_plain_headers = remove_forged_headers(SKIP_NONE, save_values_in)
+        filters.enter(r) -- removes the headers that no filter may read
         if r.host.has_login and not r.sent_cookies then
-            -- Save the original Cookie header, because a snippet may rewrite the request to a path that needs the login.
-            r.sent_cookies = remove_sessions(find_header)
+            -- Hide the login's session cookie from the backend. Save the original Cookie header, because a snippet may still rewrite
+            -- the request to a path that needs the login.
+            r.sent_cookies = remove_session_cookies(find_header)
         end
         if maybe_ambiguous then
             ambiguity.judge(r) -- records the other interpretations of the URL, before a filter changes it
         end
-        -- Choose the location. Each profile may have a copy that streams large bodies, and a copy for concurrency limits.
+        -- Choose the location. A profile may have a copy that streams large bodies. choose_copy returns the suffix of its name, or nil.
         local profile = route.profile
         local length = body_length()
         if length ~= 0 and uploads then
             r.location_copy = uploads.choose_copy(r.host, route, length)
             profile = profile .. (r.location_copy or "")
         end
-        local location = concurrency_limits and concurrency_limits.location_for_filters(route, profile, r.stamp)
-        if location then
-            return ngx.exec(location)
+        -- A backend with a concurrency limit needs yet another copy of the location.
+        local limiting_location = concurrency_limits and concurrency_limits.location_for_filters(route, profile, r.stamp)
+        if limiting_location then
+            return ngx.exec(limiting_location)
         end
-        -- Try the shortcut: run the filters here. That works for a request without a body, if no filter needs a later phase.
+        -- If the location has no special settings and the request has no body, try to save the redirect by running the filters here.
+        -- That works unless a filter needs a later phase of nginx.
         if profile == deps.plain_steps and length == 0 then
             local finished = filters.run_early(r)
             if finished then
@@ -136,43 +132,46 @@ function _M.new(context, deps)
     end
 
     --- Let a filter serve a path that it owns, such as a login callback (own_paths.lua).
-    local function enter_own_path(r)
+    local function serve_by_filter(r)
         set_request_id()
         local responded = filters.serve(r)
         if not responded then
-            return respond(503, "not-loaded")
+            return send_error(503, "not-loaded")
         end
     end
 
     --- Respond if the route is closed, does not allow this client IP, or is a redirect. Returns true if a response was sent.
     local function respond_without_backend(route, captures, path, stamp)
-        if route.unavailable == true then
-            if route.rest then
-                respond(404, "no-route")
+        local is_closed = route.unavailable == true -- the field can also hold a string, which does not close the route
+        if is_closed then
+            local is_fallback_route = route.rest -- it gets the requests that match no rule
+            if is_fallback_route then
+                send_error(404, "no-route")
             else
                 -- Gateway API requires 500 for an invalid route. An Ingress gets 503.
-                respond(route.invalid and 500 or 503, "route-closed")
+                send_error(route.invalid and 500 or 503, "route-closed")
             end
             return true
         end
-        if route.clients then
-            local list = deps.clients:get(route.clients, stamp)
-            if not list then
-                respond(503, "not-loaded")
+        local allow_list_name = route.clients
+        if allow_list_name then
+            local allow_list = deps.clients:get(allow_list_name, stamp)
+            if not allow_list then
+                send_error(503, "not-loaded")
                 return true
-            elseif not admits(list, get("binary_remote_addr")) then
-                respond(403, "ip-denied")
+            elseif not admits(allow_list, get("binary_remote_addr")) then
+                send_error(403, "ip-denied")
                 return true
             end
         end
-        if route.origin then
+        if route.origin then -- the route redirects to an origin such as "https://other.test"
             responses.redirect_to_origin(route, captures, path)
             return true
         end
         return false
     end
 
-    --- Do too many requests of this route's Service already wait in filters?
+    --- Report whether too many requests of the route's first Service already wait in filters. Routes without a Service count by host.
     local function is_overloaded(host, route)
         local backend = route.backend
         if not backend and route.backends then
@@ -182,27 +181,31 @@ function _M.new(context, deps)
     end
 
     return function(host, route, captures, path, scheme, stamp, maybe_ambiguous)
-        if route.closings and router:closing(route, path) then
-            return respond(503, "route-closed")
+        -- A route must reject the path prefixes that another rule protects.
+        local has_deny_prefixes = route.closings
+        if has_deny_prefixes and router:closing(route, path) then
+            return send_error(503, "route-closed")
         end
-        local runs_filters = route.steps or route.own
-        if runs_filters and is_overloaded(host, route) then
-            return respond(503, "overloaded", OVERLOAD_RETRY)
-        elseif route.steps then
+        local has_filters = route.steps
+        local is_served_by_filter = route.own -- for example, a login callback
+        if (has_filters or is_served_by_filter) and is_overloaded(host, route) then
+            return send_error(503, "overloaded", OVERLOAD_RETRY_AFTER)
+        end
+        if has_filters then
             return enter_filters(new_request(host, route, captures, path, scheme, stamp), maybe_ambiguous)
-        elseif route.own then
-            return enter_own_path(new_request(host, route, captures, path, scheme, stamp))
+        elseif is_served_by_filter then
+            return serve_by_filter(new_request(host, route, captures, path, scheme, stamp))
         end
         local responded = respond_without_backend(route, captures, path, stamp)
         if responded then
             return
         end
-        if host.has_login then
-            remove_sessions(find_header)
+        if host.has_login then -- another route of the host has a login, and this backend must not see its session cookie
+            remove_session_cookies(find_header)
         end
         if maybe_ambiguous then
             local r = new_request(host, route, captures, path, scheme, stamp)
-            remove_forged(false, r)
+            remove_forged_headers(SKIP_NONE, r)
             local rejected = reject_if_ambiguous(ambiguity.judge(r)) -- judge() stores its verdict in r, and returns r
             if rejected then
                 return

@@ -1,18 +1,11 @@
 --- Finds the route of a request on a Gateway API listener. Hostnames are tried from the most to the least specific, until one has a
 -- matching rule: a.example.com, then *.example.com, then *.com, then the catch-all host, whose name is "".
 --
--- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins.
--- matching/hosts.lua builds it, and adds these fields:
---   exact, prefix  map a path to the position of its first rule
---   lengths        the lengths of the prefixes, the longest first
---   root           the position of the first rule for the prefix "/"
---   same_path      maps the position of such a first rule to the positions of the other rules for that path
---   regex          a list of { pattern, position }
---   paths.exact    maps a path that a filter serves itself to the position of its route
---
--- A rule's `holds` function, if any, tests its other conditions, such as headers. A host is "broken" if it exists but could not be
--- loaded. `stamp` identifies the version of the configuration. A path may be a span of nginx's memory instead of a Lua string,
--- so look_up(table, path) stands in for table[path].
+-- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins. Its named
+-- fields are indexes that lead from a path to a position. For example, with the exact path /login and the prefixes /api and /:
+--   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, prefix_lengths = { 4 }, root = 3 }
+
+-- A path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local look_up = require("headgate.ffi.span").look_up
 local regexes = require "headgate.route.regexes"
 local REGEX_OPTIONS = require("headgate.route.matching.conditions").REGEX_OPTIONS
@@ -25,11 +18,12 @@ local mt = { __index = _M }
 
 local SLASH = byte("/")
 -- Clients control the hostnames, so the cache of lookups needs limits.
-local MAX_NAMES = 32768
+local MAX_CACHED_HOSTS = 32768
 local MAX_NAME_BYTES = 253
 
 --- @tparam table deps
---   hosts     the collection of pushed hosts, with IDs of the form "hostname/listener"
+--   hosts     hosts:get("hostname/listener", stamp) returns a host that the daemon has pushed; stamp is the configuration's version.
+--             If the host exists but cannot be loaded, it returns nil and true ("broken").
 --   re_find   works like ngx.re.find
 --   get       reads an nginx variable
 --   args      returns the query parameters; see ffi/query.lua
@@ -40,15 +34,17 @@ function _M.new(deps)
         hosts = deps.hosts, get = deps.get, args = deps.args, random = deps.random, sessions = deps.sessions,
         -- Path regexes have their own field, so that router.lua can replace the function for them alone.
         re_find = deps.re_find, path_find = deps.re_find,
-        -- The cache of host(): names[listener][hostname], its number of entries, and the version for which it is valid.
-        names = {}, count = 0, stamp = 0,
-        -- Scratch state of the current request: the last header that a condition has read and its value, the parsed query, and the
-        -- message of an error. Requests can share it, because no other request runs during a match.
-        header = false, value = false, query = false, failure = false,
+        -- host_cache[listener][hostname] caches the results of host() for the configuration version `stamp`.
+        host_cache = {}, host_cache_size = 0, stamp = 0,
+        -- Scratch state of the current request, mostly for the rules' conditions. No other request runs during a match.
+        header = false, value = false, -- the last nginx variable that a condition has read, and its value
+        query = false, -- the parsed query
+        failure = false, -- the message of an error
     }, mt)
 end
 
---- Find the most specific wildcard host whose suffix starts at or after byte `from` of the name. Falls back to the catch-all host.
+--- Find the most specific wildcard host for a name, or else the catch-all host. Each dot at or after byte `from` gives one candidate.
+-- For a.example.com and from = 2, they are *.example.com and *.com.
 local function find_wildcard_host(self, listener, name, from)
     local dot = find(name, ".", from, true)
     while dot do
@@ -62,9 +58,9 @@ local function find_wildcard_host(self, listener, name, from)
 end
 
 local function find_and_cache_host(self, listener, name, stamp)
-    if self.stamp ~= stamp or self.count >= MAX_NAMES then
-        self.names = {}
-        self.count = 0
+    if self.stamp ~= stamp or self.host_cache_size >= MAX_CACHED_HOSTS then
+        self.host_cache = {}
+        self.host_cache_size = 0
         self.stamp = stamp
     end
     if #name > MAX_NAME_BYTES then
@@ -77,10 +73,10 @@ local function find_and_cache_host(self, listener, name, stamp)
         host, broken = find_wildcard_host(self, listener, name, 2)
     end
     if host then
-        local names = self.names[listener] or {}
-        names[name] = host
-        self.names[listener] = names
-        self.count = self.count + 1
+        local hosts_by_name = self.host_cache[listener] or {}
+        hosts_by_name[name] = host
+        self.host_cache[listener] = hosts_by_name
+        self.host_cache_size = self.host_cache_size + 1
     end
     return host, broken
 end
@@ -88,8 +84,8 @@ end
 --- Find the most specific host of a listener for a name.
 -- @return the host, or nil; and whether the host is broken
 function _M:host(listener, name, stamp)
-    local names = self.stamp == stamp and self.names[listener]
-    local host = names and names[name]
+    local hosts_by_name = self.stamp == stamp and self.host_cache[listener]
+    local host = hosts_by_name and hosts_by_name[name]
     if host then
         return host
     end
@@ -97,24 +93,24 @@ function _M:host(listener, name, stamp)
 end
 
 --- Return the next less specific host, and whether it is broken. The result is cached in the host until the configuration changes.
-local function next_wider_host(self, host)
-    if host.wider_stamp ~= self.stamp and host.name ~= "" then
+local function next_less_specific_host(self, host)
+    if host.less_specific_stamp ~= self.stamp and host.name ~= "" then
         -- Skip the "*." of a wildcard host, or the search would find that same host again. Otherwise skip one character.
         local from = sub(host.name, 1, 1) == "*" and 3 or 2
-        host.wider, host.wider_broken = find_wildcard_host(self, host.listener, host.name, from)
-        host.wider_stamp = self.stamp
+        host.less_specific, host.less_specific_broken = find_wildcard_host(self, host.listener, host.name, from)
+        host.less_specific_stamp = self.stamp
     end
-    return host.wider, host.wider_broken
+    return host.less_specific, host.less_specific_broken
 end
 
---- Among the rules with the same path as the rule at `position`, return the position of the first whose conditions hold.
--- Return nil if there is no such rule, or if `position` is nil.
-local function first_matching(self, host, position)
+--- Several rules may have the same path, and differ in their conditions on the method, headers and query. Given the position of the first
+-- such rule, return the position of the first whose conditions hold. Return nil if there is none, or if `position` is nil.
+local function match_conditions(self, host, position)
     local holds = position and host[position].holds
     if not holds or holds(self) then
         return position
     end
-    local same_path = host.same_path and host.same_path[position]
+    local same_path = host.same_path and host.same_path[position] -- the positions of the other rules for this path
     if not same_path then
         return nil
     end
@@ -129,13 +125,14 @@ end
 
 -- Return the position of the rule with the longest matching prefix. A prefix matches whole segments: "/a" matches "/a/b", not "/ab".
 local function match_prefix(self, host, path)
-    local path_length, lengths = #path, host.lengths
+    local path_length = #path
+    local lengths = host.prefix_lengths -- the longest first
     for i = 1, #lengths do
         local prefix_length = lengths[i]
         local slash_follows = prefix_length < path_length and path:byte(prefix_length + 1) == SLASH
         if slash_follows or prefix_length == path_length then
             local first_position = look_up(host.prefix, path:sub(1, prefix_length))
-            local position = first_matching(self, host, first_position)
+            local position = match_conditions(self, host, first_position)
             if position then
                 return position
             end
@@ -147,15 +144,15 @@ end
 --- Return the position of the first matching regex rule that precedes position `best`, or else `best`.
 local function match_regex(self, host, path, best)
     -- A host with many regexes has an index, which skips the regexes that cannot match. Without an index, try each in turn.
-    local list, index = host.regex, host.index
-    local search = index and regexes.begin(index, path)
+    local list, regex_index = host.regex, host.regex_index
+    local search = regex_index and regexes.begin(regex_index, path)
     for i = 1, #list do
         local candidate = i
-        if index then
+        if regex_index then -- the index picks the candidates, and i only limits their number
             candidate = regexes.next(search, path, self.path_find, REGEX_OPTIONS)
         end
         local regex = candidate and list[candidate]
-        if not regex then
+        if not regex then -- the index has no more candidates
             break
         end
         local pattern, position = regex[1], regex[2]
@@ -188,29 +185,31 @@ local function covers(rule, path)
 end
 _M.covers = covers
 
---- Find a placeholder that applies to this request. A placeholder stands for an invalid rule, and rejects the requests that the rule
--- may have been meant to match. host.placeholders lists the positions of the placeholders.
+--- Find a placeholder that overrides the winning rule.
+--
+-- Suppose that a rule for /admin has an invalid match. Without it, requests for /admin would fall through to the rule for "/", which
+-- may have no login. So the daemon replaces the invalid rule by a placeholder, which rejects every request that it may have meant.
 -- @tparam table|nil winner the rule that would otherwise win; only a placeholder from the same namespace can override it
--- @tparam number|nil position the position of the winner, if it belongs to this host
-local function find_placeholder(self, host, path, winner, position)
-    local placeholders = host.placeholders
-    for i = 1, #placeholders do
-        local rule = host[placeholders[i]]
-        if position and placeholders[i] > position then
+-- @tparam number|nil winner_position its position, if it belongs to this host
+local function find_placeholder(self, host, path, winner, winner_position)
+    local positions = host.placeholders
+    for i = 1, #positions do
+        local placeholder = host[positions[i]]
+        if winner_position and positions[i] > winner_position then
             break
         end
-        local may_override = not winner or winner.namespace == rule.namespace
-        if may_override and covers(rule, path) then
-            if not rule.holds or rule.holds(self) then
-                return rule
+        local may_override = not winner or winner.namespace == placeholder.namespace
+        if may_override and covers(placeholder, path) then
+            if not placeholder.holds or placeholder.holds(self) then
+                return placeholder
             end
         end
     end
     return nil
 end
 
---- Return a rule for a path that a filter serves itself (own_paths.lua). This is needed only for wider hosts, because
--- the router has already checked the most specific host.
+--- Return a rule for a path that a filter serves itself, such as a login callback. host.paths.exact indexes these paths. This is needed
+-- only for less specific hosts, because the router has already checked the most specific one.
 local function find_filter_path_rule(host, path)
     local position = look_up(host.paths.exact, path)
     return position and { type = "exact", path = path, route = host[position] }
@@ -219,11 +218,11 @@ end
 --- Return the position of the winning rule within one host, or nil. An exact match wins at once. Otherwise the longest prefix wins,
 -- unless a matching regex has a lower position.
 local function best_position(self, host, path)
-    local position = host.exact and first_matching(self, host, look_up(host.exact, path))
+    local position = host.exact and match_conditions(self, host, look_up(host.exact, path))
     if not position then
         position = host.prefix and match_prefix(self, host, path)
         if not position then
-            position = first_matching(self, host, host.root)
+            position = match_conditions(self, host, host.root)
         end
         if host.regex then
             position = match_regex(self, host, path, position)
@@ -246,31 +245,36 @@ local function find_matching_prefix(prefixes, path)
     return nil
 end
 
---- A prefix such as "/" may enclose paths that a policy delegates to other namespaces, such as "/pay".
--- rule.delegated_paths lists these paths. The other namespaces' rules for them go first, even on a less specific hostname.
--- For example, the namespace shop has "/" on a.example.com, and the namespace payments has "/pay" on *.example.com. If "/pay" is
--- delegated, a request for a.example.com/pay goes to payments.
--- @treturn table|nil the rule that overrides `rule`
-local function delegated_rule(self, host, path, rule)
-    local wider_host, broken = next_wider_host(self, host)
-    -- Look for a delegated path only if a less specific host exists, even a broken one.
-    local prefix = (wider_host or broken) and find_matching_prefix(rule.delegated_paths, path)
-    while prefix and wider_host do
-        local position = best_position(self, wider_host, path)
-        local found = position and wider_host[position]
-        -- Accept a rule of another namespace, unless it is a prefix that is shorter than the delegated path.
-        local too_short = found and found.type == "prefix" and #found.path < #prefix
+--- Find a rule of another namespace that overrides `rule`, because a policy delegates the request's path to that namespace.
+--
+-- For example, the namespace shop has "/" on a.example.com, and the namespace payments has "/pay" on *.example.com. Normally shop would
+-- get a.example.com/pay, because its hostname is more specific. If "/pay" is in the delegated_paths of shop's rule, payments gets it.
+-- @treturn table|nil the overriding rule
+local function find_delegated_rule(self, host, path, rule)
+    local less_specific_host, broken = next_less_specific_host(self, host)
+    if not less_specific_host and not broken then
+        return nil
+    end
+    local delegated_path = find_matching_prefix(rule.delegated_paths, path)
+    if not delegated_path then
+        return nil
+    end
+    while less_specific_host do
+        local position = best_position(self, less_specific_host, path)
+        local found = position and less_specific_host[position]
+        -- A rule for "/" on *.example.com also matches /pay, but it is not a rule for the delegated path.
+        local too_short = found and found.type == "prefix" and #found.path < #delegated_path
         if found and found.namespace ~= rule.namespace and not too_short then
             -- That rule may in turn be overridden by a further delegation, or by a placeholder.
-            local override = found.delegated_paths and delegated_rule(self, wider_host, path, found)
-            if not override and wider_host.placeholders then
-                override = find_placeholder(self, wider_host, path, found, position)
+            local override = found.delegated_paths and find_delegated_rule(self, less_specific_host, path, found)
+            if not override and less_specific_host.placeholders then
+                override = find_placeholder(self, less_specific_host, path, found, position)
             end
             return override or found
         end
-        wider_host, broken = next_wider_host(self, wider_host)
+        less_specific_host, broken = next_less_specific_host(self, less_specific_host)
     end
-    if prefix and broken then
+    if broken then -- the overriding rule may be on the host that could not be loaded
         self.failure = BROKEN_HOST_ERROR
     end
     return nil
@@ -281,16 +285,16 @@ local function find_rule(self, host, path)
     local position = best_position(self, host, path)
     local rule = position and host[position]
     if not rule then
-        local wider_host, broken = next_wider_host(self, host)
+        local less_specific_host, broken = next_less_specific_host(self, host)
         if broken then
             self.failure = BROKEN_HOST_ERROR
         end
-        if wider_host then
-            local filter_rule = wider_host.paths.exact and find_filter_path_rule(wider_host, path)
-            rule = filter_rule or find_rule(self, wider_host, path)
+        if less_specific_host then
+            local filter_rule = less_specific_host.paths.exact and find_filter_path_rule(less_specific_host, path)
+            rule = filter_rule or find_rule(self, less_specific_host, path)
         end
     elseif rule.delegated_paths then
-        local delegated = delegated_rule(self, host, path, rule)
+        local delegated = find_delegated_rule(self, host, path, rule)
         if delegated then
             return delegated
         end
@@ -316,7 +320,7 @@ function _M:chain(host)
     local chain, broken = {}, nil
     while host do
         chain[#chain + 1] = host
-        host, broken = next_wider_host(self, host)
+        host, broken = next_less_specific_host(self, host)
     end
     return chain, broken
 end
@@ -340,7 +344,7 @@ function _M:match(host, path)
     end
     -- The rule has several weighted routes (variants). An existing sticky session decides.
     -- Otherwise the choice is random, by the cumulative weights in rule.bounds.
-    local sticky_route = rule.persistent and self.sessions.variant(rule.variants)
+    local sticky_route = rule.has_sticky_sessions and self.sessions.variant(rule.variants)
     return sticky_route or split.pick(rule.variants, rule.bounds, self.random)
 end
 

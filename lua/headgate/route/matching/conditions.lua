@@ -10,11 +10,14 @@ local concat, ipairs = table.concat, ipairs
 local _M = {}
 
 local NONE = {}
+-- The daemon sends a header or query condition as a list, such as { "version", "=", "2" }. VALUE is the text that the user wrote. If
+-- matching needs another form of it, such as a regex whose end is anchored, that form follows as MATCH_VALUE.
+local NAME, OPERATOR, VALUE, MATCH_VALUE = 1, 2, 3, 4
+local EQUALS, IS_PRESENT, MATCHES_REGEX = "=", "", "~" -- the operators
 --- The ngx.re options: anchor at the start, use PCRE's JIT, and compile once. The daemon has already anchored the end.
 _M.REGEX_OPTIONS = "ajo"
 
--- Return the value of an nginx variable, or false. matcher.header names the cached variable, and matcher.value holds its value.
--- span.of avoids copying a long value out of nginx's memory.
+-- Return the value of an nginx variable, or false, and cache it. span.of avoids copying a long value out of nginx's memory.
 local function read_variable(matcher, variable)
     if matcher.header ~= variable then
         matcher.value = matcher.get(variable, span.of) or false
@@ -23,8 +26,8 @@ local function read_variable(matcher, variable)
     return matcher.value
 end
 
---- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team on the hostname could find
--- out the cookie one character at a time, by watching which of its rules gets the request.
+--- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team on the hostname could add
+-- rules for "the session begins with a", "with b", and so on. By watching which rule gets a user's requests, it would learn the session.
 local function read_cookies(matcher, variable)
     if matcher.header ~= variable then
         local header = read_variable(matcher, variable)
@@ -35,23 +38,23 @@ local function read_cookies(matcher, variable)
     return matcher.value
 end
 
--- Return the value of a query parameter. matcher.args(name) parses the query into a table, which is cached in matcher.query.
--- That table omits all parameters with very long names except `name`. So the cache cannot be used to look up a very long name.
+-- Return the value of a query parameter. matcher.args parses the whole query into a table, which is cached in matcher.query.
 local function read_parameter(matcher, name)
+    -- The parser skips parameters with very long names, unless it is asked for exactly that name. So the cached table may lack them.
     if not matcher.query or #name >= span.LONG then
         matcher.query = matcher.args(name)
     end
     return matcher.query[name]
 end
 
--- Build one test. kind is "=" for equality, "" for presence, or "~" for a regex match.
-local function condition(read, name, kind, wanted)
-    if kind == "=" then
+-- Return a function(matcher) that tests one condition. `read` is one of the three functions above.
+local function compile_condition(read, name, operator, wanted)
+    if operator == EQUALS then
         return function(matcher) return read(matcher, name) == wanted end
-    elseif kind == "" then
+    elseif operator == IS_PRESENT then
         return function(matcher) return read(matcher, name) and true end
-    elseif kind ~= "~" then
-        error("unknown comparison " .. tostring(kind), 0)
+    elseif operator ~= MATCHES_REGEX then
+        error("unknown comparison " .. tostring(operator), 0)
     end
     return function(matcher)
         -- matcher.failure holds the error of an earlier regex. The request will then be rejected, so run no further regexes.
@@ -78,36 +81,35 @@ local function both(a, b)
     end
 end
 
---- @tparam table rule from the daemon. A header or query condition is { name, kind, value as the user wrote it }.
---   An optional fourth element replaces the value for matching, for example with a regex whose end is anchored.
+--- @tparam table rule from the daemon, with the optional fields method, headers and query
 -- @treturn function|nil function(matcher) reports whether all conditions hold; nil if the rule has no conditions
 function _M.compile(rule)
-    local holds = rule.method and condition(read_variable, "request_method", "=", rule.method)
+    local all_hold = rule.method and compile_condition(read_variable, "request_method", EQUALS, rule.method)
     for _, header_match in ipairs(rule.headers or NONE) do
-        local name, kind = header_match[1], header_match[2]
-        local wanted = header_match[4] or header_match[3]
+        local name, operator = header_match[NAME], header_match[OPERATOR]
+        local wanted = header_match[MATCH_VALUE] or header_match[VALUE]
         -- HTTP/3 has no Host header, so use $headgate_host, which has the requested host for every protocol.
         local variable = name == "host" and "headgate_host" or header_variable(name)
         local read = variable == "http_cookie" and read_cookies or read_variable
-        holds = both(holds, condition(read, variable, kind, wanted))
+        all_hold = both(all_hold, compile_condition(read, variable, operator, wanted))
     end
     for _, query_match in ipairs(rule.query or NONE) do
-        local name, kind = query_match[1], query_match[2]
-        local wanted = query_match[4] or query_match[3]
-        holds = both(holds, condition(read_parameter, name, kind, wanted))
+        local name, operator = query_match[NAME], query_match[OPERATOR]
+        local wanted = query_match[MATCH_VALUE] or query_match[VALUE]
+        all_hold = both(all_hold, compile_condition(read_parameter, name, operator, wanted))
     end
-    return holds
+    return all_hold
 end
 
 --- Describe the conditions of a rule as text, such as "method GET, header version=2".
 function _M.describe(rule)
     local parts = { rule.method and "method " .. rule.method }
-    -- The elements 1 to 3 of a condition are joined, so { "version", "=", "2" } becomes version=2.
+    -- Join each condition's elements from NAME to VALUE, so that { "version", "=", "2" } becomes version=2.
     for _, header_match in ipairs(rule.headers or NONE) do
-        parts[#parts + 1] = "header " .. concat(header_match, "", 1, 3)
+        parts[#parts + 1] = "header " .. concat(header_match, "", NAME, VALUE)
     end
     for _, query_match in ipairs(rule.query or NONE) do
-        parts[#parts + 1] = "query " .. concat(query_match, "", 1, 3)
+        parts[#parts + 1] = "query " .. concat(query_match, "", NAME, VALUE)
     end
     return concat(parts, ", ")
 end

@@ -1,11 +1,18 @@
 --- Builds the virtual hosts of Gateway API listeners from the daemon's JSON (luastate/rule_host.go), for use by matching.lua.
 --
--- A host is an array of rules in order of precedence, with indexes that map paths to positions in that array. A rule that splits
--- traffic has several routes, its "variants". The daemon pushes a large host in pages, and we decode only the pages that changed.
+-- A host is an array of rules in order of precedence, with indexes that map paths to positions in that array. For example, a host with
+-- the exact path /login and the prefixes /api and / looks like this:
+--   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, prefix_lengths = { 4 }, root = 3 }
 --
--- For example, a host with the exact path /login and the prefixes /api and / looks like this:
---   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
--- The parameter `deps` of the functions below is described at _M.builder.
+-- A rule says which requests match, and its route says what happens to them. The daemon pushes the rules of a large host in pages, so
+-- that a worker decodes only the pages that have changed.
+--
+-- The building functions take the table `deps`:
+--   build_ingress_host  builds the host of an Ingress
+--   route               route(hostname, pushed_route) builds one route
+--   for_explain         true to keep the details that `headgate explain` needs
+--   dict                the shared dict that holds the pushed configuration
+--   decode              decodes JSON
 local class_of = require("headgate.route.class").of
 local conditions = require "headgate.route.matching.conditions"
 local label = require("headgate.telemetry.metrics").label
@@ -25,16 +32,15 @@ local _M = {}
 local NONE = {}
 -- This value of host.paths tells router:match() that the host belongs to a Gateway API listener.
 local GATEWAY_PATHS = { rules = true }
--- The fields of a host that build_indexes() sets. They hold positions, not rules:
---   exact, prefix  the first rule for each path
---   lengths        the lengths of the prefixes, the longest first
---   root           the first rule for the prefix "/", which the daemon sends as ""
---   same_path      the further rules for a path
---   regex, index   the regex rules, and an index that speeds up their search (regexes.lua)
---   placeholders   the rules that stand for invalid rules, and reject their requests
---   page_starts    the first rule of each page
+-- The fields of a host that build_indexes() sets. They refer to rules by position.
 local INDEXES = {
-    "exact", "prefix", "lengths", "root", "same_path", "regex", "index", "placeholders", "page_starts",
+    "exact", "prefix", -- the first rule for each path
+    "prefix_lengths", -- the longest first
+    "root", -- the first rule for the prefix "/"
+    "same_path", -- the further rules for a path
+    "regex", "regex_index", -- the regex rules, and an index that speeds up their search
+    "placeholders", -- the rules that stand for invalid rules, and reject their requests
+    "page_starts", -- the first rule of each page
 }
 local HOST_FIELDS = 16 -- the number of named fields to preallocate
 
@@ -46,28 +52,28 @@ local function copy(route)
     return other
 end
 
--- route.profile names the nginx location that proxies a route's requests, and getting there costs an internal redirect. If that
--- location differs from "location /" only in how it handles large bodies, route.inline is set. The name is then moved to
--- route.large_profile, so that only requests with a large body are redirected.
-
---- Return the route to use for a request with a large body: a cached copy whose profile is set again.
-function _M.for_large_body(route)
-    if not route.large then
-        local large = copy(route)
-        large.profile = route.large_profile
-        route.large = large
-    end
-    return route.large
-end
-
---- Return the route without its profile, if only requests with a large body need that profile.
+--- Let ordinary requests skip a route's nginx location, if only requests with a large body need it.
+--
+-- route.profile names the location with the route's nginx settings, and getting there costs an internal redirect. The daemon sets
+-- route.inline if that location differs from "location /" only in how it handles large bodies. This function then returns the route
+-- without a profile, and for_large_body restores the profile when a large body arrives.
 local function hide_body_profile(route)
     if route.inline then
         route.large_profile = route.profile
         route.profile = nil
-        route = copy(route) -- the copy is half the size, which saves CPU cache misses
+        route = copy(route) -- a fresh table needs half the memory of the modified one, which saves CPU cache misses
     end
     return route
+end
+
+--- Return the route to use for a request with a large body: a cached copy whose profile is set again.
+function _M.for_large_body(route)
+    if not route.large_body_route then
+        local large_body_route = copy(route)
+        large_body_route.profile = route.large_profile
+        route.large_body_route = large_body_route
+    end
+    return route.large_body_route
 end
 
 --- Return a copy of the route that also describes its rule, for `headgate explain`.
@@ -80,13 +86,13 @@ local function with_rule(route, host, rule)
     return route
 end
 
--- Convert a rule from the daemon's JSON. In the result, `holds` tests the method, headers and query, if the rule has such conditions.
+-- Convert a rule from the daemon's JSON. `variants` lists its routes: usually one, or several if the rule splits traffic by weight.
 local function build_rule(rule, variants, namespace)
     local built = {
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
     built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
-    built.holds = conditions.compile(rule)
+    built.holds = conditions.compile(rule) -- tests the method, headers and query; nil if the rule has no such conditions
     if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
         built.delegated_paths = rule.yields
     end
@@ -97,10 +103,9 @@ local function build_rule(rule, variants, namespace)
         built.variants = variants
         built.route = nil
         built.bounds = split.bounds(#variants, rule.weights) -- cumulative weights
-        -- The rule is persistent if any of its routes has sticky sessions.
         for _, variant in ipairs(variants) do
             if sessions.of(variant) then
-                built.persistent = true
+                built.has_sticky_sessions = true
                 break
             end
         end
@@ -166,15 +171,17 @@ local function index_page(host, page)
         elseif rule.type == "exact" then
             add_to_index(host, ensure_table(host, "exact"), rule.path, position)
         elseif rule.type == "regex" then
+            -- The index needs to know how much literal text the regex starts with, and whether "|" may join it with other regexes.
             local pattern, literal_prefix_length, may_be_joined = rule.regex[1], rule.regex[3], rule.regex[4]
             append(host, "regex", { pattern, position, literal_prefix_length, may_be_joined })
         elseif rule.type ~= "prefix" then
             error("unknown type of path " .. tostring(rule.type), 0)
-        elseif rule.path == "" then
+        elseif rule.path == "" then -- the daemon sends the prefix "/" as ""
             add_to_index(host, host, "root", position) -- the host itself is the index here, so this sets host.root
         else
             add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
-            local lengths = ensure_table(host, "lengths") -- the longest come first
+            -- The rules are sorted by precedence, so prefixes of equal length follow each other. Do not repeat their length.
+            local lengths = ensure_table(host, "prefix_lengths")
             if lengths[#lengths] ~= #rule.path then
                 lengths[#lengths + 1] = #rule.path
             end
@@ -182,7 +189,7 @@ local function index_page(host, page)
     end
 end
 
-local function longer(a, b)
+local function descending(a, b)
     return a > b
 end
 
@@ -193,8 +200,8 @@ local function build_indexes(host, pages)
         end
         index_page(host, page)
     end
-    sort(host.lengths or NONE, longer)
-    host.index = regexes.index(host.regex)
+    sort(host.prefix_lengths or NONE, descending)
+    host.regex_index = regexes.index(host.regex)
 end
 
 -- Report whether two pages would give the same indexes. A page with a regex rule always counts as changed.
@@ -223,7 +230,7 @@ local function reuse_indexes(host, previous)
         end
     end
     -- Copy all previous rules, and then overwrite those of the changed pages. This avoids reading the unchanged pages, which are not in
-    -- the CPU cache.
+    -- the CPU cache. The arguments are move(source, first, last, destination_start, destination).
     move(previous, 1, #previous, 1, host)
     for i, page in ipairs(pages) do
         if page ~= previous_pages[i] then
@@ -239,62 +246,72 @@ end
 --- Build the pages with the given content hashes, reusing those that the previous version of the host has.
 -- @treturn table has each page twice: under its position, and under its hash
 local function build_pages(deps, host, hashes, previous_pages)
-    -- All are fetched before any is decoded, because the next push may drop them.
-    local pages = new_table(#hashes, #hashes)
-    for i, hash in ipairs(hashes) do
-        pages[i] = previous_pages[hash] or deps.dict:get("body/" .. hash) or error("a page is missing", 0)
-    end
+    -- Fetch the JSON of all new pages before decoding any. Decoding takes time, and the next push may remove them from the dict.
+    local json_by_position = {}
     for i, hash in ipairs(hashes) do
         if not previous_pages[hash] then
-            local decoded = assert(deps.decode(pages[i])) -- so far, pages[i] is JSON text
-            pages[i] = build_page(deps, host, decoded)
+            json_by_position[i] = deps.dict:get("body/" .. hash) or error("a page is missing", 0)
         end
-        pages[hash] = pages[i]
+    end
+    local pages = new_table(#hashes, #hashes)
+    for i, hash in ipairs(hashes) do
+        local page = previous_pages[hash]
+        if not page then
+            local decoded = assert(deps.decode(json_by_position[i]))
+            json_by_position[i] = nil -- lets the garbage collector free the text
+            page = build_page(deps, host, decoded)
+        end
+        pages[i] = page
+        pages[hash] = page
     end
     return pages
 end
 
+local function build_ingress_host(deps, decoded, id, previous)
+    for _, pushed in ipairs(decoded.routes or NONE) do
+        stored_checks.resolve(deps, pushed)
+    end
+    local fallback_route = decoded.rest
+    stored_checks.resolve(deps, fallback_route)
+    local host, err = deps.build_ingress_host(decoded, id, previous)
+    -- If the Ingress class has its own IP addresses, the ID names the class, as in "shop.example/@internal".
+    local class = host and id and class_of(id)
+    if class then
+        host.id, host.class = id, class
+    end
+    return host, err
+end
+
+local function build_gateway_host(deps, decoded, id, previous)
+    local name, listener = match(id, "^([^/]*)/(.*)$") -- the ID is "<hostname>/<listener>"
+    local page_hashes = decoded.pages -- nil for a small host, whose JSON is itself the only page
+    -- Preallocate a large host. Its length rarely changes, and the table would otherwise be resized a dozen times.
+    local host = page_hashes and previous and new_table(#previous, HOST_FIELDS) or {}
+    host.id, host.name, host.listener, host.paths = id, name, listener, GATEWAY_PATHS
+    if page_hashes then
+        host.pages = build_pages(deps, host, page_hashes, previous and previous.pages or NONE)
+        if not reuse_indexes(host, previous) then
+            build_indexes(host, host.pages)
+        end
+    else
+        build_indexes(host, { build_page(deps, host, decoded) })
+    end
+    -- On most hosts, the first rule is for "/" and takes every request. host.single_route then saves two table lookups.
+    local first_rule = host[1]
+    if host.root == 1 and not first_rule.holds and not first_rule.delegated_paths then
+        host.single_route = first_rule.route
+    end
+    return host
+end
+
 --- Return the function that builds any host from its decoded JSON, its ID and its previous version.
--- @tparam table deps
---   build_ingress_host  builds the host of an Ingress
---   route               route(hostname, pushed_route) builds one route
---   for_explain         true to keep the details that `headgate explain` needs
---   dict                the shared dict that holds the pushed configuration
---   decode              decodes JSON
 function _M.builder(deps)
     -- The wrapper adds the paths that filters serve themselves, such as login callbacks.
     return own_paths.with_own_paths(function(decoded, id, previous)
-        -- A host with neither rules nor pages belongs to an Ingress. decoded.rest is its fallback route.
-        if not decoded.rules and not decoded.pages then
-            for _, pushed in ipairs(decoded.routes or NONE) do
-                stored_checks.resolve(deps, pushed)
-            end
-            stored_checks.resolve(deps, decoded.rest)
-            local host, err = deps.build_ingress_host(decoded, id, previous)
-            -- If the Ingress class has its own IP addresses, the ID names the class, as in "shop.example/@internal".
-            local class = host and id and class_of(id)
-            if class then
-                host.id, host.class = id, class
-            end
-            return host, err
+        if decoded.rules or decoded.pages then
+            return build_gateway_host(deps, decoded, id, previous)
         end
-        local name, listener = match(id, "^([^/]*)/(.*)$") -- the ID is "<hostname>/<listener>"
-        -- Preallocate a large host. Its length rarely changes, and the table would otherwise be resized a dozen times.
-        local host = decoded.pages and previous and new_table(#previous, HOST_FIELDS) or {}
-        host.id, host.name, host.listener, host.paths = id, name, listener, GATEWAY_PATHS
-        if decoded.pages then
-            host.pages = build_pages(deps, host, decoded.pages, previous and previous.pages or NONE)
-        end
-        local reused = host.pages and reuse_indexes(host, previous)
-        if not reused then
-            build_indexes(host, host.pages or { build_page(deps, host, decoded) })
-        end
-        -- Most hosts send every request to one route. host.single_route is a shortcut to that route, which saves two table lookups.
-        local first_rule = host[1]
-        if host.root == 1 and not first_rule.holds and not first_rule.delegated_paths then
-            host.single_route = first_rule.route
-        end
-        return host
+        return build_ingress_host(deps, decoded, id, previous)
     end)
 end
 
@@ -315,9 +332,9 @@ end
 --   hosts      the collection of pushed hosts
 --   listeners  finds the listeners for a hostname; see listener/listeners.lua
 function _M.label_finder(deps)
-    return function(name, wanted)
+    return function(name, wanted_label)
         -- A label's lines are host, object, Service and port. Objects other than Ingresses add their kind as a fifth line.
-        local has_four_lines = match(wanted, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
+        local has_four_lines = match(wanted_label, "^[^\n]*\n[^\n]+\n[^\n]*\n[^\n]*$")
         if has_four_lines then
             return false -- the label belongs to an Ingress
         end
@@ -326,7 +343,7 @@ function _M.label_finder(deps)
             local host = deps.hosts:peek(name .. "/" .. id, stamp)
             if host then
                 host.labels = host.labels or labels_of(host)
-                if host.labels[wanted] then
+                if host.labels[wanted_label] then
                     return true
                 end
             end
