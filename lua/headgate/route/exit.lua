@@ -60,7 +60,7 @@ local function could_request_directly(r, upstream_id, path)
         may_have_same_service = service_of(direct_route.backend) == service_of(upstream_id)
     end
     -- cover() is true if the first set of checks includes the second.
-    return not may_have_same_service or checks.cover(checks.of(r.route), checks.of(direct_route))
+    return not may_have_same_service or checks.includes(checks.of(r.route), checks.of(direct_route))
 end
 
 -- For each purpose, function(r, destination) says whether the request may be sent.

@@ -260,8 +260,8 @@ function _M.new(deps)
             return
         end
         -- Reject a URL that a backend could read as a path with other checks. That can only happen if the URL was suspicious from
-        -- the start (r.judged), or if a snippet has rewritten it (r.rerouted).
-        local maybe_ambiguous = r.judged or r.rerouted
+        -- the start (r.readings_examined), or if a snippet has rewritten it (r.rerouted).
+        local maybe_ambiguous = r.readings_examined or r.rerouted
         responded = maybe_ambiguous and phase.reject_if_ambiguous(r)
         if responded then
             return

@@ -45,9 +45,9 @@ function _M.new(context, deps)
     local forward = deps.backend.forward
 
     --- Reject a request that has passed the checks of its route, if a backend could interpret its URL as a path that needs other checks.
-    -- Call this after ambiguity.judge(r), or after the request was rerouted. Returns true if the request was rejected.
+    -- Call this after ambiguity.examine(r), or after the request was rerouted. Returns true if the request was rejected.
     local function reject_if_ambiguous(r)
-        local reason = ambiguity.refusal(r)
+        local reason = ambiguity.rejection_reason(r)
         if not reason then
             return false
         elseif explain then
@@ -106,7 +106,7 @@ function _M.new(context, deps)
             r.sent_cookies = remove_session_cookies(find_header)
         end
         if maybe_ambiguous then
-            ambiguity.judge(r) -- records the other interpretations of the URL, before a filter changes it
+            ambiguity.examine(r) -- records the other interpretations of the URL, before a filter changes it
         end
         -- Choose the location. A profile may have a copy that streams large bodies. choose_copy returns the suffix of its name, or nil.
         local profile = route.profile
@@ -206,7 +206,7 @@ function _M.new(context, deps)
         if maybe_ambiguous then
             local r = new_request(host, route, captures, path, scheme, stamp)
             remove_forged_headers(SKIP_NONE, r)
-            local rejected = reject_if_ambiguous(ambiguity.judge(r)) -- judge() stores its verdict in r, and returns r
+            local rejected = reject_if_ambiguous(ambiguity.examine(r)) -- examine() stores its verdict in r, and returns r
             if rejected then
                 return
             end

@@ -1,35 +1,37 @@
 --- Compiles the filters of a route (route.steps) into a "plan", which has one function per hook. filters.lua calls these functions
 -- for each request. A worker builds the plan when the route receives its first request.
 --
--- The "owner" of a filter is the place where it was configured: the host's configuration, a Gateway, a ListenerSet or the route.
+-- The "owner" of a filter is the place where it was configured: headgate's configuration file, a Gateway, a ListenerSet or the route.
 -- Owners are numbered in that order, from access.CONFIGURATION (1) to access.ROUTE (4).
 local access = require "headgate.route.access"
+-- chain(earlier, hook, conf) returns a function(r) that calls earlier(r), if there is one. Unless that returns true, it then calls
+-- hook(conf, r). `r` is the request.
 local chain = require "headgate.route.chain"
 local entry = require "headgate.route.entry"
 
 local _M = {}
 
--- A hook is a point in a request's life at which filters can act. For example, "choose" runs before the backend is chosen, and "header"
--- runs for the response headers. For each hook below, the filters run in one fixed order (filter/order.lua).
--- The hooks of access checks are not listed, because access.lua orders them by owner.
+-- A hook is a point in a request's life at which filters can act. For example, "choose" runs before the backend is chosen, "send" just
+-- before the request goes to it, and "header" runs for the response headers. This file treats all the hooks below alike: it chains
+-- the filters' functions in one fixed order (filter/order.lua). The hooks of access checks are not listed, because access.lua orders
+-- them by owner.
 local HOOKS = {
     "arrived", "first", "target", "choose", "send", "ready", "error", "received", "header", "body",
     "log", "refuses",
 }
--- These filters implement Ingress annotations. A Gateway API route can get them only from the host's configuration.
+-- These filters implement Ingress annotations. A Gateway API route can get them only from the configuration file.
 local ANNOTATION_FILTERS = { auth = true, rules = true, limits = true }
 
 --- Return the owner of annotation-style settings. An Ingress can override defaults such as globalAuth, so the route owns them.
--- An HTTPRoute cannot override them, so the host's configuration owns them.
+-- An HTTPRoute cannot override them, so the configuration file owns them.
 local function owner_of_annotations(route)
     -- route.made_by describes the object that defines the route. Its first element is the object's kind.
     local is_ingress = not route.made_by or route.made_by[1] == "Ingress"
     return is_ingress and access.ROUTE or access.CONFIGURATION
 end
 
---- Split the settings of a filter by their owners. The daemon sends the checks of all EdgePolicies in one list, conf.list, sorted by
--- owner. The filter is built once for each owner's part of that list. For example, one check from a Gateway's policy and two from the
--- route's policies make two parts. is_from_policy is true for a part that comes from policies.
+--- Create one instance of a filter for each owner that has configured it. The daemon sends the checks of all EdgePolicies in one list,
+-- conf.list, sorted by owner. For example, one check from a Gateway's policy and two from the route's policies make two instances.
 -- @treturn table list of { owner, conf, is_from_policy }
 local function split_by_owner(name, conf, route)
     -- Settings that do not come from policies have a single owner.
@@ -38,31 +40,34 @@ local function split_by_owner(name, conf, route)
         local owner = ANNOTATION_FILTERS[name] and owner_of_annotations(route) or access.ROUTE
         return { { owner = owner, conf = conf } }
     end
-    local parts = {}
+    local instances = {}
+    local instance
     for _, check in ipairs(conf.list) do
         local owner = check.owner or access.ROUTE
         assert(owner >= access.CONFIGURATION and owner <= access.ROUTE, "unknown owner of a check")
-        if #parts == 0 or parts[#parts].owner ~= owner then
-            parts[#parts + 1] = { owner = owner, conf = { list = {} }, is_from_policy = true }
+        if not instance or instance.owner ~= owner then
+            instance = { owner = owner, conf = { list = {} }, is_from_policy = true }
+            instances[#instances + 1] = instance
         end
-        table.insert(parts[#parts].conf.list, check)
+        table.insert(instance.conf.list, check)
     end
-    return parts
+    return instances
 end
 
---- List the filters of a route. An unknown filter raises an error (fail closed), because it may be an access check.
+--- List the filter instances of a route. An unknown filter raises an error (fail closed), because it may be an access check.
 -- @treturn table list of { hooks, owner, conf, is_from_policy }
-local function filters_of(kinds, route)
-    local filters = {}
+local function instances_of(modules, route)
+    local instances = {}
     local known = {}
-    for _, kind in ipairs(kinds) do
-        local conf = route.steps[kind.name]
-        -- A filter may consist of several modules. A module with a `part` runs only if the settings contain that field.
-        if conf and (not kind.part or conf[kind.part]) then
-            known[kind.name] = true
-            for _, filter in ipairs(split_by_owner(kind.name, conf, route)) do
-                filter.hooks = kind.hooks
-                filters[#filters + 1] = filter
+    for _, filter_module in ipairs(modules) do
+        local conf = route.steps[filter_module.name]
+        -- Several modules can share one name and its settings. For example, "auth" has one module for Basic authentication and one
+        -- for an external server. Such a module names its `part` of the settings, and runs only if that field is present.
+        if conf and (not filter_module.part or conf[filter_module.part]) then
+            known[filter_module.name] = true
+            for _, instance in ipairs(split_by_owner(filter_module.name, conf, route)) do
+                instance.hooks = filter_module.hooks
+                instances[#instances + 1] = instance
             end
         end
     end
@@ -71,11 +76,11 @@ local function filters_of(kinds, route)
             error("unknown step " .. name, 0)
         end
     end
-    return filters
+    return instances
 end
 
---- Record the policies that have an `except` list, which exempts requests such as GET /health from the policy's checks.
--- Every check of a policy carries the same list, so we keep only the first check.
+--- A policy's `except` list exempts requests such as GET /health from its checks. Make plan.decide_exemptions evaluate these lists.
+-- Every check of a policy carries a copy of the same list, so only the policy's first check is recorded.
 local function add_exceptions(plan, checks)
     for _, check in ipairs(checks) do
         if check.except and not plan.exceptions_by_policy then
@@ -83,13 +88,13 @@ local function add_exceptions(plan, checks)
         end
         if check.except and not plan.exceptions_by_policy[check.policy] then
             plan.exceptions_by_policy[check.policy] = check
-            -- Append the call access.decide_exemption(check, r) to the calls that plan.decide_exemptions(r) already makes.
             plan.decide_exemptions = chain(plan.decide_exemptions, access.decide_exemption, check)
         end
     end
 end
 
---- Run the route's handovers before its "send" hooks. A handover passes a credential on to the backend (pdk/credentials.lua).
+--- Return a "send" hook that first runs route.handovers. headgate removes credentials from a request while the filters run. Each of
+-- these functions, which filters register when they are built, passes one credential on to the backend (pdk/credentials.lua).
 local function with_handovers(route, send)
     local handovers = route.handovers
     if not handovers then
@@ -104,45 +109,44 @@ local function with_handovers(route, send)
 end
 
 --- Make the plan of a route. It raises an error if a filter cannot be built.
--- @tparam table kinds all filters, as returned by filters.load()
+-- @tparam table modules the loaded modules of all filters that headgate has, each with its `name` and `hooks`
 -- @tparam boolean allows_nonstandard_headers true if nginx accepts header names such as X_User
 -- @treturn table has a function(r) for each name in HOOKS that some filter implements, and these fields:
 --   enter              removes sensitive headers; see entry.lua
 --   first_step         the first step of the access checks; see access.lua
 --   decide_exemptions  evaluates the `except` lists of the route's policies
 --   exceptions_by_policy  maps each policy with an `except` list to one of its checks
---   early              true if the router can run all filters itself, a fast path that skips the hooks after "send"
-function _M.build(kinds, route, allows_nonstandard_headers)
+--   early              true if all filters can run in the routing phase. That is a fast path, which skips the hooks after "send".
+function _M.build(modules, route, allows_nonstandard_headers)
     local plan = { early = true }
-    local filters = filters_of(kinds, route)
-    -- route.clients names the route's IP allow-list.
+    local instances = instances_of(modules, route)
+    -- The route's IP allow-list (route.clients) is no filter. access.build adds a check for it, unless this owner is nil.
     local allow_list_owner = route.clients and owner_of_annotations(route)
-    for _, filter in ipairs(filters) do
-        local hooks = filter.hooks
-        if filter.is_from_policy then
-            add_exceptions(plan, filter.conf.list)
+    for _, instance in ipairs(instances) do
+        local hooks = instance.hooks
+        if instance.is_from_policy then
+            add_exceptions(plan, instance.conf.list)
         end
         if hooks.build then
-            filter.conf = hooks.build(filter.conf, route, filter.owner) or filter.conf
+            instance.conf = hooks.build(instance.conf, route, instance.owner) or instance.conf
         end
         -- With "satisfy: any", either the allow-list or authentication is enough, so the filter checks the list itself.
-        if filter.conf.judges_clients then
+        if instance.conf.checks_allow_list then
             allow_list_owner = nil
         end
         if plan.early then
-            local can_run_early = hooks.early and hooks.early(filter.conf)
+            local can_run_early = hooks.early and hooks.early(instance.conf)
             plan.early = can_run_early or false
         end
         for _, name in ipairs(HOOKS) do
             if hooks[name] then
-                -- chain returns a function(r) that calls the earlier hooks and then this hook, until a hook returns true.
-                plan[name] = chain(plan[name], hooks[name], filter.conf)
+                plan[name] = chain(plan[name], hooks[name], instance.conf)
             end
         end
     end
     plan.send = with_handovers(route, plan.send)
     plan.enter = entry.build(route, allows_nonstandard_headers)
-    plan.first_step = access.build(filters, allow_list_owner)
+    plan.first_step = access.build(instances, allow_list_owner)
     return plan
 end
 

@@ -11,7 +11,8 @@ local find, match, sub = string.find, string.match, string.sub
 local _M = {}
 
 local CALLOUT = "(?C)"
--- When a repeat backtracks, it retries the following items at each byte. So we insert a callout after at most this many plain items.
+-- In ".*abc", PCRE gives back one byte of ".*" at a time, and compares "abc" again each time. A long run of plain items can thus take
+-- a long time too, so we insert a callout after at most this many.
 local MAX_PLAIN_ITEMS = 64
 
 -- The following lists hold Lua patterns that recognize pieces of PCRE syntax. If a Lua pattern has a capture, only the captured text
@@ -24,7 +25,7 @@ local GROUP_OPENINGS = {
     "^(%()[^?*]", -- a plain "("
 }
 -- A back reference, such as \1, may scan the whole subject, as a repeat does. %f[%D] requires that no further digit follows.
-local REFERENCE = "^\\[1-9]%f[%D]"
+local BACK_REFERENCE = "^\\[1-9]%f[%D]"
 local ITEMS = {
     "^[^\\[({*+?]", -- an ordinary character, ")" or "|"
     "^\\[AbBdDfhHnrsStvVwWzZ]", -- an escape such as \d
@@ -32,7 +33,7 @@ local ITEMS = {
     "^\\x%x%x", -- a byte such as \x2f
     "^%(%?[-ims]+%)", -- flags such as (?i)
     "^({)[^%s%d,]", -- a literal "{"
-    REFERENCE,
+    BACK_REFERENCE,
 }
 local QUANTIFIERS = {
     "^[*+?][+?]?", -- such as * or +?
@@ -55,22 +56,22 @@ local function character_class(pattern, from)
     -- Skip the "[", an optional "^", and an optional "]", which is a literal in that place. "()" captures the next position.
     local position = match(pattern, "^%[%^?%]?()", from)
     while position do
-        -- Go to the next "]", "\" or "[". `special` is a POSIX class such as "[:alpha:]", or else the two bytes found there.
-        position = find(pattern, "[]\\[]", position)
+        position = find(pattern, "[]\\[]", position) -- the next "]", "\" or "["
         if not position then
             return nil -- the class never ends
         end
-        local posix_class = match(pattern, "^%[:%^?%l+:%]", position)
-        local special = posix_class or sub(pattern, position, position + 1)
-        -- Give up at \Q, \E, \c, \p, \P, or a "[:", "[." or "[=" that is no POSIX class.
-        if find(special, "^\\[QEcpP]") or find(special, "^%[[:.=]$") then
-            return nil
-        elseif find(special, "^%]") then
+        local posix_class = match(pattern, "^%[:%^?%l+:%]", position) -- such as "[:alpha:]"
+        local two_bytes = sub(pattern, position, position + 1)
+        if posix_class then
+            position = position + #posix_class
+        elseif find(two_bytes, "^\\[QEcpP]") then
+            return nil -- \Q, \E, \c, \p and \P are unsupported
+        elseif find(two_bytes, "^%[[:.=]") then
+            return nil -- so are "[:", "[." and "[=", unless they begin a POSIX class
+        elseif find(two_bytes, "^%]") then
             return sub(pattern, from, position)
-        end
-        local is_escape = find(special, "^\\")
-        if is_escape or posix_class then
-            position = position + #special
+        elseif find(two_bytes, "^\\") then
+            position = position + #two_bytes -- an escaped character
         else
             position = position + 1 -- a literal "["
         end
@@ -80,14 +81,14 @@ end
 
 --- @tparam string pattern
 -- @treturn table|nil nil if the pattern has unsupported syntax; otherwise these fields:
---   watched   the same pattern with a callout wherever matching can branch; "/a.*" becomes "(?C)/a(?C).*"
---   repeats   the highest number of repeats in one top-level alternative
---   anchored  true if the pattern begins with "^" and has only one top-level alternative
+--   with_callouts  the same pattern with a callout wherever matching can branch; "/a.*" becomes "(?C)/a(?C).*"
+--   repeats        the highest number of repeats in one top-level alternative; "a*b*|c+" has 2
+--   anchored       true if the pattern begins with "^" and has only one top-level alternative
 function _M.of(pattern)
     local parts = { CALLOUT }
     local position = 1
     local depth = 0 -- the nesting of groups
-    local since_callout = 0 -- the number of plain items after the last callout
+    local plain_items_left = MAX_PLAIN_ITEMS -- how many may still follow before a callout is due
     local repeats, max_repeats = 0, 0
     -- A "^" that is followed by a quantifier does not count as an anchor.
     local anchored = find(pattern, "^%^[^*+?{]") ~= nil
@@ -102,7 +103,7 @@ function _M.of(pattern)
             quantifier = match_any(QUANTIFIERS, pattern, position + #item) or ""
         end
         position = position + #item + #quantifier
-        local may_scan_subject = find(quantifier, "^[*+{]") or find(item, REFERENCE)
+        local may_scan_subject = find(quantifier, "^[*+{]") or find(item, BACK_REFERENCE)
         if may_scan_subject then
             repeats = repeats + 1
         end
@@ -111,25 +112,25 @@ function _M.of(pattern)
         if opening then
             item = opening .. CALLOUT
             depth = depth + 1
-            since_callout = 0
+            plain_items_left = MAX_PLAIN_ITEMS
         elseif item == ")" then
             depth = depth - 1
-            since_callout = MAX_PLAIN_ITEMS -- forces a callout before the next item
+            plain_items_left = 0 -- the group may backtrack, so the item after it gets a callout
         elseif item == "|" then
-            since_callout = 0
+            plain_items_left = MAX_PLAIN_ITEMS
             if depth == 0 then -- a new top-level alternative begins
                 repeats = 0
                 anchored = false
             end
-        elseif may_scan_subject or quantifier ~= "" or since_callout >= MAX_PLAIN_ITEMS then
+        elseif may_scan_subject or quantifier ~= "" or plain_items_left == 0 then
             item = CALLOUT .. item
-            since_callout = 0
+            plain_items_left = MAX_PLAIN_ITEMS
         else
-            since_callout = since_callout + 1
+            plain_items_left = plain_items_left - 1
         end
         parts[#parts + 1] = item .. quantifier
     end
-    return { watched = concat(parts), repeats = max_repeats, anchored = anchored }
+    return { with_callouts = concat(parts), repeats = max_repeats, anchored = anchored }
 end
 
 return _M

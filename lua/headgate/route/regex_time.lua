@@ -1,7 +1,8 @@
 --- Limits the time that one request may spend in regexes, because a running regex blocks the whole nginx worker.
 --
--- A short subject is first matched with a step limit so low that even the most expensive steps finish quickly. If the match hits that
--- limit, or if the subject is long, the match is "watched": PCRE callouts read the clock, and abort the match when the time is used up.
+-- There are two ways to run a match. A fast match has a step limit so low that even the most expensive steps finish quickly. We try it
+-- first for a short subject. If it hits that limit, or if the subject is long, we run an interruptible match: PCRE calls us back at
+-- "callouts" in the pattern, where we read the clock, and abort the match when the time is used up.
 --
 -- The "shape" of a pattern is the result of analyzing it: whether it is anchored, how many repeats such as * and + it has, and a copy
 -- of the pattern with callouts inserted.
@@ -14,9 +15,11 @@ local NO_MATCH, STOPPED = pcre.NO_MATCH, pcre.STOPPED
 
 local _M = {}
 
--- We first measure wall-clock time, which is cheap to read but includes waiting for a CPU. After this long, we also measure CPU time.
+-- The budget is CPU time, so that a request is not blamed for the time that the worker waits for a CPU. But reading the CPU clock is a
+-- system call. So we start with the cheap wall clock, and read the CPU clock only once a request has spent this long in regexes.
 local CPU_CLOCK_AFTER_MS = 1
--- The budget of CPU time from then on. Even with an unwatched match at the start and at the end, the total stays below 20 ms.
+local CPU_CLOCK_INTERVAL_MS = 1 -- callouts read the CPU clock at most this often
+-- The budget of CPU time from then on. A fast match of 3 ms may come before and after it, so the total stays below 20 ms.
 local MAX_CPU_MS = 10
 local TOO_SLOW = "the regular expressions took more than " .. MAX_CPU_MS .. " ms for one request"
 local TOO_MANY_STEPS = "a regular expression took too many steps for one request; "
@@ -26,95 +29,95 @@ local ERRORS = {
     [pcre.PCRE_MATCH_LIMIT] = TOO_MANY_STEPS, [pcre.PCRE2_MATCH_LIMIT] = TOO_MANY_STEPS,
 }
 
--- The longest subject of an unwatched match.
-local SHORT_SUBJECT = 256
--- The number of bytes that an unwatched match may compare: 3 ms at 2 ns per byte.
+-- The longest subject of a fast match.
+local SHORT_SUBJECT_BYTES = 256
+-- The number of bytes that a fast match may compare: 3 ms at 2 ns per byte.
 local MAX_COMPARED_BYTES = 1500000
 -- Without its JIT, PCRE recurses on the worker's stack.
 local RECURSION_LIMIT = "(*LIMIT_RECURSION=4000)"
 
---- Compute the match limit, which PCRE applies per starting position. In one step, each repeat may scan the whole subject.
--- shape.repeats is the number of repeats. An anchored pattern, or the option "a", has only one starting position.
-local function match_limit(pattern, options, shape)
+--- Compute the step limit of a fast match. PCRE applies it to each starting position, of which an anchored pattern (or the option "a")
+-- has only one. In one step, each repeat may scan the whole subject. For example, "^/a.*" compares at most 2 * 256 + 5 bytes per step,
+-- so its limit is 2901 steps.
+local function step_limit(pattern, options, shape)
     local anchored = shape.anchored or find(options, "a", 1, true)
-    local starts = anchored and 1 or SHORT_SUBJECT
-    local bytes_per_step = (shape.repeats + 1) * SHORT_SUBJECT + #pattern
+    local starts = anchored and 1 or SHORT_SUBJECT_BYTES
+    local bytes_per_step = (shape.repeats + 1) * SHORT_SUBJECT_BYTES + #pattern
     return floor(MAX_COMPARED_BYTES / (starts * bytes_per_step))
 end
 
 --- @tparam table deps
---   pcre    creates the regex engine from a callback, which returns false to abort a match; see ffi/pcre.lua
---   data    returns the pointer to the bytes of a subject
---   place   returns a key that identifies the current request
---   clocks  has the functions wall() and cpu(), which return milliseconds
+--   new_engine   creates the regex engine from a callback, which returns false to abort a match; see ffi/pcre.lua
+--   data_of      returns the pointer to the bytes of a subject
+--   request_key  returns a key that identifies the current request
+--   clocks       has the functions wall() and cpu(), which return milliseconds
 -- @treturn table with these functions:
 --   run(subject, pattern, options)  returns the compiled regex, which holds the captures, and the number of captures.
 --                                   It returns nil if there is no match, and nil and a message after an error.
 --   timed(phase)                    wraps the first phase of a request, so that each request starts with a full budget
 --   restart()                       resets the budget of the current request
 function _M.new(deps)
-    local data_of = deps.data
-    local request_key = deps.place
+    local data_of, request_key = deps.data_of, deps.request_key
     local wall, cpu = deps.clocks.wall, deps.clocks.cpu
     -- We track only the request that last ran a regex. If it yields and another request runs a regex, its budget starts again.
     local current_request = 0 -- the request's key, or 0 for none
-    local elapsed, cpu_used = 0, 0 -- its milliseconds in regexes, by the wall clock and by the CPU clock
-    -- The last readings of the clocks.
-    local wall_read, cpu_read = 0, 0
+    local wall_used, cpu_used = 0, 0 -- its milliseconds in regexes, by the wall clock and by the CPU clock
+    local last_wall_reading, last_cpu_reading = 0, 0
 
     local function read_clocks()
-        wall_read = wall()
-        if elapsed >= CPU_CLOCK_AFTER_MS then
-            cpu_read = cpu()
+        last_wall_reading = wall()
+        if wall_used >= CPU_CLOCK_AFTER_MS then
+            last_cpu_reading = cpu()
         end
     end
 
-    --- Count the time since the last reading.
+    --- Add the time since the clocks were last read to the request's totals. The call that crosses CPU_CLOCK_AFTER_MS only takes the first
+    -- reading of the CPU clock, because there is no earlier one to subtract.
     local function add_elapsed(now)
-        local was_measuring_cpu = elapsed >= CPU_CLOCK_AFTER_MS
-        elapsed = elapsed + now - wall_read
-        wall_read = now
-        if elapsed >= CPU_CLOCK_AFTER_MS then
-            local before = cpu_read
-            cpu_read = cpu()
+        local was_measuring_cpu = wall_used >= CPU_CLOCK_AFTER_MS
+        wall_used = wall_used + now - last_wall_reading
+        last_wall_reading = now
+        if wall_used >= CPU_CLOCK_AFTER_MS then
+            local before = last_cpu_reading
+            last_cpu_reading = cpu()
             if was_measuring_cpu then
-                cpu_used = cpu_used + (cpu_read - before)
+                cpu_used = cpu_used + (last_cpu_reading - before)
             end
         end
     end
 
-    -- PCRE calls this function at each callout of a watched match. Returning false aborts the match.
-    local engine = deps.pcre(function()
+    -- PCRE calls this function at each callout. Returning false aborts the match.
+    local function has_time_left()
         local now = wall()
-        if now - wall_read >= CPU_CLOCK_AFTER_MS then -- the CPU clock is a system call
+        if now - last_wall_reading >= CPU_CLOCK_INTERVAL_MS then
             add_elapsed(now)
         end
         return cpu_used < MAX_CPU_MS
-    end)
+    end
+    local engine = deps.new_engine(has_time_left)
 
-    -- A cache entry holds up to two compiled forms of a pattern: `limited` has the low step limit, and `watched` has callouts.
-    -- A pattern that shape_of cannot analyze is always watched.
-    -- Compiling does not count towards the time budget: it happens once, and must not fail a request after a change.
-    local get_compiled = cache.new(function(pattern, options)
+    -- Create the cache entry of a pattern, with its compiled form for fast matches. There is no such form if shape_of cannot analyze the
+    -- pattern, or if even one step could take too long. Compiling does not count towards the budget. Otherwise the first request
+    -- after a change of the routes could fail, only because it has to compile many patterns.
+    local function new_cache_entry(pattern, options)
         local shape = shape_of(pattern)
-        local limit = shape and match_limit(pattern, options, shape) or 0
-        return {
-            limited = limit > 0
-                and engine.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options),
-        }
-    end, wall)
+        local limit = shape and step_limit(pattern, options, shape) or 0
+        return { fast = limit > 0 and engine.compile(format("(*LIMIT_MATCH=%d)", limit) .. pattern, options) }
+    end
+    local get_cache_entry = cache.new(new_cache_entry, wall)
 
-    local function compile_watched(entry, pattern, options)
-        if not entry.watched and not entry.err then
+    -- Return the compiled form for interruptible matches. Most patterns never need it, so it is added to the entry on first use.
+    local function compile_interruptible(entry, pattern, options)
+        if not entry.interruptible and not entry.err then
             local shape = shape_of(pattern)
             if shape then
-                pattern = shape.watched -- has callouts only where they are needed
+                pattern = shape.with_callouts -- has callouts only where they are needed
             else
                 options = options .. "C" -- puts a callout before every item
             end
-            entry.watched, entry.err = engine.compile(RECURSION_LIMIT .. pattern, options)
+            entry.interruptible, entry.err = engine.compile(RECURSION_LIMIT .. pattern, options)
         end
-        return entry.watched
+        return entry.interruptible
     end
 
     local function timed_run(run, regex, subject)
@@ -130,16 +133,16 @@ function _M.new(deps)
         local key = request_key()
         if current_request ~= key then
             current_request = key
-            elapsed, cpu_used = 0, 0
+            wall_used, cpu_used = 0, 0
         elseif cpu_used >= MAX_CPU_MS then
             return nil, TOO_SLOW
         end
-        local entry = get_compiled(pattern, options)
-        local regex = #subject <= SHORT_SUBJECT and entry.limited
+        local entry = get_cache_entry(pattern, options)
+        local regex = #subject <= SHORT_SUBJECT_BYTES and entry.fast
         local result = regex and timed_run(engine.run, regex, subject)
-        -- Results below NO_MATCH are errors, such as hitting the step limit. Then, or if there was no first try, run a watched match.
+        -- There was no fast match, or it has failed. Results below NO_MATCH are errors, such as hitting the step limit.
         if not result or result < NO_MATCH then
-            regex = compile_watched(entry, pattern, options)
+            regex = compile_interruptible(entry, pattern, options)
             if not regex then
                 return nil, entry.err
             end

@@ -10,16 +10,16 @@ local ipairs, pairs = ipairs, pairs
 
 local _M = {}
 
--- Up to this many regexes are simply tried one by one, which is cheaper than an index.
-_M.FEW = 4
+-- Up to this many regexes are simply tried one by one, which is cheaper than an index or a group.
+local MAX_TRIED_SINGLY = 4
 -- The longest literal text that is indexed. Each distinct length costs one table lookup.
 local MAX_PREFIX_BYTES = 48
 -- The most patterns and bytes in one group. These limits keep the compiled group below 64 KiB.
-_M.JOINED = 64
-local JOINED_BYTES = 4000
+local MAX_GROUP_PATTERNS = 64
+local MAX_GROUP_BYTES = 4000
 
--- A host's regexes are a list in the order of their priority, and the "position" of a regex is its index in that list. Each regex is
--- an array: { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }.
+-- A host's regexes are a list in the order of their priority. The "rank" of a regex is its place in that list, so the lowest rank wins.
+-- Each regex is an array: { pattern, route, length of the literal prefix within the pattern, 1 if the regex may be joined }.
 local PATTERN, LITERAL_LENGTH, JOINABLE = 1, 3, 4
 
 --- Return the literal prefix of a regex, unescaped and in lower case.
@@ -31,73 +31,73 @@ local function literal_prefix(regex)
     return sub(lower(prefix), 1, MAX_PREFIX_BYTES)
 end
 
---- Join consecutive patterns into groups. For example, if entries 2 to 7 of `list` form a group, the result is
--- { [2] = { pattern = "(?:a)|(?:b)|...", after = 8 } }.
--- @tparam table list the positions of the regexes that share one literal prefix
--- @treturn table maps the list index at which a group starts to its joined `pattern` and to the index `after` its end
-local function join_patterns(regexes, list)
-    local groups = {}
+--- Join consecutive patterns of a bucket into groups. A "bucket" lists the ranks of the regexes that share one literal prefix, and a
+-- "cursor" is a place in a bucket. For example, if bucket[2] to bucket[7] form a group, the result is
+-- { [2] = { pattern = "(?:a)|(?:b)|...", next_cursor = 8 } }.
+local function join_patterns(regexes, bucket)
+    local group_by_cursor = {}
     local parts, bytes = {}, 0
-    local function finish_group(after)
-        if #parts > _M.FEW then
-            groups[after - #parts] = { pattern = concat(parts, "|"), after = after }
+    local function finish_group(next_cursor)
+        if #parts > MAX_TRIED_SINGLY then
+            local first_cursor = next_cursor - #parts
+            group_by_cursor[first_cursor] = { pattern = concat(parts, "|"), next_cursor = next_cursor }
         end
         parts, bytes = {}, 0
     end
-    for i, position in ipairs(list) do
-        local regex = regexes[position]
+    for cursor, rank in ipairs(bucket) do
+        local regex = regexes[rank]
         local pattern = regex[PATTERN]
         local joinable = regex[JOINABLE] == 1
-        if not joinable then
-            finish_group(i)
-        else
-            if #parts == _M.JOINED or bytes + #pattern > JOINED_BYTES then
-                finish_group(i)
-            end
+        local group_is_full = #parts == MAX_GROUP_PATTERNS or bytes + #pattern > MAX_GROUP_BYTES
+        if not joinable or group_is_full then
+            finish_group(cursor)
+        end
+        if joinable then
             parts[#parts + 1] = "(?:" .. pattern .. ")"
             bytes = bytes + #pattern
         end
     end
-    finish_group(#list + 1)
-    return groups
+    finish_group(#bucket + 1)
+    return group_by_cursor
 end
 
 --- Make the index of a host's patterns.
--- @treturn table|nil nil for few regexes. `positions` maps each prefix to the positions of its regexes.
---   `lengths` lists the lengths of the prefixes, shortest first. For example:
---   { positions = { ["/api/"] = { 1, 2, 5, groups = {} }, ["/v1"] = { 3, 4, groups = {} } }, lengths = { 3, 5 } }
+-- @treturn table|nil nil if there are too few regexes. Otherwise it has these fields:
+--   bucket_by_prefix  such as { ["/api/"] = { 1, 2, 5 }, ["/v1"] = { 3, 4 } }. Each bucket also has the field group_by_cursor.
+--   lengths           the lengths of the prefixes, shortest first, such as { 3, 5 }
 function _M.index(regexes)
-    if not regexes or #regexes <= _M.FEW then
+    if not regexes or #regexes <= MAX_TRIED_SINGLY then
         return nil
     end
-    local positions, lengths, length_set = {}, {}, {}
-    for i, regex in ipairs(regexes) do
+    local bucket_by_prefix, lengths, length_set = {}, {}, {}
+    for rank, regex in ipairs(regexes) do
         local prefix = literal_prefix(regex)
-        local list = positions[prefix]
-        if not list then
-            list = {}
-            positions[prefix] = list
+        local bucket = bucket_by_prefix[prefix]
+        if not bucket then
+            bucket = {}
+            bucket_by_prefix[prefix] = bucket
         end
-        list[#list + 1] = i
+        bucket[#bucket + 1] = rank
         length_set[#prefix] = true
     end
-    for _, list in pairs(positions) do
-        list.groups = join_patterns(regexes, list)
+    for _, bucket in pairs(bucket_by_prefix) do
+        bucket.group_by_cursor = join_patterns(regexes, bucket)
     end
     for length in pairs(length_set) do
         lengths[#lengths + 1] = length
     end
     sort(lengths)
-    return { positions = positions, lengths = lengths }
+    return { bucket_by_prefix = bucket_by_prefix, lengths = lengths }
 end
 
--- The candidate lists for the current path, and a cursor into each. Requests can share them, because matching never yields.
-local lists, cursors = {}, {}
+-- The state of the current search: the buckets whose prefix the path begins with, and a cursor into each. For /api/v1/x, these may be
+-- the buckets of "/api/" and "/api/v1". Requests can share this state, because matching never yields.
+local buckets, cursors = {}, {}
 
 --- Start a search for a path. Then call next() until it returns nil.
--- @treturn number the number of candidate lists, which next() needs
+-- @treturn number the number of buckets to search, which next() needs
 function _M.begin(index, path)
-    local list_count = 0
+    local bucket_count = 0
     local path_length = #path
     local lengths = index.lengths
     local prefix = lower(path:sub(1, MAX_PREFIX_BYTES))
@@ -105,14 +105,14 @@ function _M.begin(index, path)
         if lengths[i] > path_length then
             break
         end
-        local list = index.positions[sub(prefix, 1, lengths[i])]
-        if list then
-            list_count = list_count + 1
-            lists[list_count] = list
-            cursors[list_count] = 1
+        local bucket = index.bucket_by_prefix[sub(prefix, 1, lengths[i])]
+        if bucket then
+            bucket_count = bucket_count + 1
+            buckets[bucket_count] = bucket
+            cursors[bucket_count] = 1
         end
     end
-    return list_count
+    return bucket_count
 end
 
 --- Return true if no pattern of a group matches. After a regex error, return false, so that the patterns are tried one by one.
@@ -127,30 +127,30 @@ local function rules_out(group, path, re_find, options)
     return not from and not err
 end
 
---- Return the position of the next regex that may match. This merges the candidate lists in order.
--- @tparam number list_count the result of begin()
+--- Return the rank of the next regex that may match. This merges the buckets in the order of rank.
+-- @tparam number bucket_count the result of begin()
 -- @param path the path that was passed to begin()
 -- @tparam function re_find works like ngx.re.find, and is called with `options`
 -- @treturn number|nil
-function _M.next(list_count, path, re_find, options)
+function _M.next(bucket_count, path, re_find, options)
     while true do
-        local lowest, best_list
-        for i = 1, list_count do
-            local position = lists[i][cursors[i]]
-            if position and (not lowest or position < lowest) then
-                lowest, best_list = position, i
+        local lowest_rank, best_bucket
+        for i = 1, bucket_count do
+            local rank = buckets[i][cursors[i]]
+            if rank and (not lowest_rank or rank < lowest_rank) then
+                lowest_rank, best_bucket = rank, i
             end
         end
-        if not lowest then
+        if not lowest_rank then
             return nil
         end
         -- If a group starts at this regex and its joined pattern does not match, skip the whole group.
-        local group = lists[best_list].groups[cursors[best_list]]
+        local group = buckets[best_bucket].group_by_cursor[cursors[best_bucket]]
         if not group or not rules_out(group, path, re_find, options) then
-            cursors[best_list] = cursors[best_list] + 1
-            return lowest
+            cursors[best_bucket] = cursors[best_bucket] + 1
+            return lowest_rank
         end
-        cursors[best_list] = group.after
+        cursors[best_bucket] = group.next_cursor
     end
 end
 

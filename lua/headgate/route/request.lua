@@ -162,7 +162,7 @@ function _M.new(context, deps)
     -- could make a shared backend serve the pages of a protected host.
     local function sanitize_forwarded_host(host, route, config_version)
         local forwarded_name = forwarded_host.claimed(get) -- set only if it differs from the routed hostname
-        if forwarded_name and ambiguity.guards_name(forwarded_name, host, route, config_version) then
+        if forwarded_name and ambiguity.is_stricter_host(forwarded_name, host, route, config_version) then
             forwarded_host.restore(get, var) -- the backend gets the routed hostname instead
         end
     end
@@ -230,8 +230,8 @@ function _M.new(context, deps)
                 -- A rewrite of "/files(.*)" to "/public/$1" would turn the harmless "/files.." into "/public/..".
                 is_suspicious_path = path:find("..", 1, true)
             end
-            -- ambiguity.possible reports whether any other path of the host needs other checks than this route.
-            maybe_ambiguous = is_suspicious_path and ambiguity.possible(host, route)
+            -- ambiguity.has_stricter_path reports whether any other path of the host needs other checks than this route.
+            maybe_ambiguous = is_suspicious_path and ambiguity.has_stricter_path(host, route)
         end
         if scheme == "forwarded" and get("http_x_forwarded_host") then
             sanitize_forwarded_host(host, route, config_version)

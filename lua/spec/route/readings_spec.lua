@@ -42,7 +42,7 @@ describe("checks", function()
     -- Report whether passing the access checks of the route `passed` also satisfies those of `wanted`. route.steps holds the filters.
     local function implies(passed, wanted)
         local function set(route) return checks.of({ checks = checks.build(route) }) end
-        return checks.cover(set(passed), set(wanted))
+        return checks.includes(set(passed), set(wanted))
     end
     -- Build a route with an authentication filter, and optionally with the name of an IP allow-list.
     local function auth(conf, clients) return { steps = { auth = conf }, clients = clients } end
@@ -100,8 +100,8 @@ describe("a route with denied paths", function()
         local detector = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,
         })
-        -- judge() examines all readings of the request, and refusal() returns the resulting reason. host[1] is the host's first route.
-        return detector.refusal(detector.judge({
+        -- examine() examines all readings of the request, and refusal() returns the resulting reason. host[1] is the host's first route.
+        return detector.rejection_reason(detector.examine({
             host = host, route = host[1], path = target,
             phase = { get = get, ngx = { req = { is_internal = function() end } } },
         }))

@@ -1,6 +1,6 @@
 local shape_of = require("headgate.route.regex_shape").of
 
--- regex_shape analyzes a regex so that its run time can be limited. The field `watched` is the pattern with PCRE callouts "(?C)"
+-- regex_shape analyzes a regex so that its run time can be limited. The field `with_callouts` is the pattern with PCRE callouts "(?C)"
 -- inserted, at which the proxy checks the elapsed time. The expected values below write a callout as "#".
 describe("regex_shape", function()
     it("puts a callout wherever matching can branch", function()
@@ -18,7 +18,7 @@ describe("regex_shape", function()
             ["(a)b\\1"] = "#(#a)#b#\\1", -- a back reference may scan the whole text
             [("a"):rep(66)] = "#" .. ("a"):rep(64) .. "#aa", -- at most 64 plain items lie between two callouts
         }) do
-            local with_marks = shape_of(pattern).watched:gsub("%(%?C%)", "#")
+            local with_marks = shape_of(pattern).with_callouts:gsub("%(%?C%)", "#")
             assert.equal(want, with_marks)
         end
     end)

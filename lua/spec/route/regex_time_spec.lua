@@ -2,7 +2,7 @@ local pcre = require "headgate.ffi.pcre"
 local regex_time = require "headgate.route.regex_time"
 
 -- regex_time limits the regex matching of a request to 10 ms of CPU time. A short subject first gets a fast run with a low step limit.
--- A long subject, or one that hits that limit, gets a "watched" run, in which PCRE callouts "(?C)" check the time.
+-- A long subject, or one that hits that limit, gets an interruptible run, in which PCRE callouts "(?C)" check the time.
 -- The CPU clock is expensive to read, so the 10 ms start only after the request has spent 1 ms of wall time in regexes.
 --
 -- limiter.run(subject, pattern, options) returns the compiled regex and the number of captures, nil without a match, or nil and an error.
@@ -18,8 +18,8 @@ describe("regex_time", function()
         fake.wall = fake.wall + ms + fake.wait
     end
 
-    -- A fast run takes fake.run ms. A watched run makes fake.callouts callouts, each after 0.25 ms.
-    -- fake.ran and fake.watched record the regex of the last fast run and of the last watched run.
+    -- A fast run takes fake.run ms. An interruptible run makes fake.callouts callouts, each after 0.25 ms.
+    -- fake.ran and fake.interruptible record the regex of the last fast run and of the last interruptible run.
     local function fake_pcre(may_continue)
         return {
             compile = function(pattern, options)
@@ -32,26 +32,26 @@ describe("regex_time", function()
                 return fake.result
             end,
             run_interruptible = function(regex)
-                fake.watched = regex
+                fake.interruptible = regex
                 for _ = 1, fake.callouts do
                     spend(0.25)
                     if not may_continue() then
                         return pcre.STOPPED
                     end
                 end
-                return fake.watch_result or 1
+                return fake.interruptible_result or 1
             end,
         }
     end
 
     before_each(function()
         fake = {
-            place = 1, -- identifies the current request
+            request_key = 1, -- identifies the current request
             wall = 0, cpu = 0, run = 0, compile = 0, wait = 0, callouts = 1,
             result = pcre.NO_MATCH,
         }
         limiter = regex_time.new({
-            pcre = fake_pcre, data = tostring, place = function() return fake.place end,
+            new_engine = fake_pcre, data_of = tostring, request_key = function() return fake.request_key end,
             clocks = {
                 wall = function() return fake.wall end, cpu = function() return fake.cpu end,
             },
@@ -86,7 +86,7 @@ describe("regex_time", function()
         assert.is_nil(fake.ran)
     end)
 
-    it("repeats a fast run as a watched run when it hits the step limit", function()
+    it("repeats a fast run as an interruptible run when it hits the step limit", function()
         fake.result = MATCH_LIMIT
         local regex, count = limiter.run("/path", "a*b", "ajo")
         assert.equal(1, count)
@@ -95,9 +95,9 @@ describe("regex_time", function()
         assert.equal("(*LIMIT_RECURSION=4000)(?C)(?C)a*b", regex.pattern)
     end)
 
-    it("gives a readable error when a watched run hits the step limit", function()
+    it("gives a readable error when an interruptible run hits the step limit", function()
         for _, result in ipairs({ MATCH_LIMIT, -47 }) do -- -47 is the same error in PCRE2
-            fake.watch_result = result
+            fake.interruptible_result = result
             local regex, err = limiter.run(LONG_SUBJECT, "p", "jo")
             assert.is_nil(regex)
             assert.matches("too many steps", err)
@@ -112,7 +112,7 @@ describe("regex_time", function()
     it("uses automatic callouts (option C) for a pattern that it cannot analyze", function()
         limiter.run("/path", "(a*)(?1)", "jo")
         assert.is_nil(fake.ran)
-        assert.equal("joC", fake.watched.options)
+        assert.equal("joC", fake.interruptible.options)
     end)
 
     it("does not count compiling", function()
@@ -129,7 +129,7 @@ describe("regex_time", function()
     it("gives each request its own time", function()
         fake.run = 3
         runs_until_error()
-        fake.place = 2 -- switch to another request
+        fake.request_key = 2 -- switch to another request
         assert.equal(5, runs_until_error())
         -- timed() wraps the first phase of a request. It resets the budget, even if the request has the same key as the previous request.
         local as_new_request = limiter.timed(runs_until_error)

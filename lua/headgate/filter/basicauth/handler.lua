@@ -6,9 +6,9 @@ local passwords = require "headgate.filter.basicauth.passwords"
 local _M = { part = "password", followed_by = "forwardauth.handler" }
 
 local function build(conf)
-    -- conf.any is "satisfy: any": an allowed client IP or a password is enough. judges_clients tells the router that this filter
+    -- conf.any is "satisfy: any": an allowed client IP or a password is enough. checks_allow_list tells the router that this filter
     -- checks the route's IP allow-list itself.
-    conf.judges_clients = conf.any
+    conf.checks_allow_list = conf.any
     passwords.build(conf.password)
 end
 

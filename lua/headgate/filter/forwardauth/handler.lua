@@ -90,7 +90,7 @@ function _M.new(pdk)
     function hooks.build(conf, route, owner)
         -- With "satisfy: any", a client outside the IP allow-list may still sign in. This flag tells the proxy to leave the
         -- allow-list to hooks.access, instead of rejecting such a client.
-        conf.judges_clients = conf.any
+        conf.checks_allow_list = conf.any
         auth_url.build(conf.external)
         -- Protect the headers that are copied from the server's response to the backend request, such as x-user.
         for _, name in ipairs(conf.external.normalized_copied_names) do

@@ -11,6 +11,6 @@ describe("inspection", function()
         local route = { steps = { inspection = {} } } -- "steps" holds the configuration of the route's filters
         local required_checks = checks.build(route)
         local passed_checks = {}
-        assert.is_false(checks.cover(passed_checks, required_checks))
+        assert.is_false(checks.includes(passed_checks, required_checks))
     end)
 end)

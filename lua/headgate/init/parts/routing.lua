@@ -51,9 +51,9 @@ local read_query = query.reader({ get_request = base.get_request, nginx = ffi.C 
 ngx_re.opt("jit_stack_size", pcre.STACK_BYTES)
 -- All regexes of routes run through this object, which limits the CPU time that they may take for one request.
 local regex_budget = regex_time.new({
-    pcre = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
-    data = span.data_of, -- returns a pointer to the bytes of the text to match
-    place = handover.place, -- returns a key that identifies the current request
+    new_engine = function(may_continue) return pcre.new({ nginx = ffi.C, should_continue = may_continue }) end,
+    data_of = span.data_of, -- returns a pointer to the bytes of the text to match
+    request_key = handover.place, -- returns a key that identifies the current request
     clocks = stall.CLOCKS, -- wall time and CPU time
 })
 local re = regex.new(regex_budget.run) -- has find and match, like ngx.re

@@ -2,22 +2,13 @@
 --
 -- For example, /public/..;/admin matches the route /public, but a servlet container serves /admin. Each such interpretation is called
 -- a "reading". We route every reading, and reject the request if one of them needs an access check that the request's own route lacks.
--- The check_* functions return the reason for rejecting, or a false value. See design page 0026 in docs/design.
+-- The examine_* functions return the reason for rejecting, or a false value. See docs/design/path-normalization.md.
 --
--- checks.of(route) is the set of a route's access checks, such as a login or an IP allow-list. checks.cover(passed, required) is true
--- if the first set includes the second. It ignores "bans": checks that depend on the path, such as a deny prefix. Bans are
--- therefore evaluated again for each reading.
+-- checks.of(route) is the set of a route's access checks, such as a login or an IP allow-list. Most checks have the same result for every
+-- path, so it is enough to compare two such sets. Deny rules are the exception, and we evaluate them again for each reading. They are
+-- the deny prefixes of a route (paths that it must not serve, because another rule protects them), and the rules of an nginx snippet.
 --
--- `r` is the request object. `stamp` is the version of the configuration, which host lookups need. A "snippet" is an Ingress
--- annotation with nginx directives, such as `rewrite`. These fields come from the router:
---   host.listener      set if the host belongs to a Gateway API listener instead of an Ingress
---   host.single_route  set if every request of the host goes to that one route
---   rule.route         the route of a rule; a rule that splits traffic has the list rule.variants instead
---   route.steps        the route's filters, by name
---   route.closings     the route's deny prefixes, which are paths that another rule protects
---   route.unavailable  true if the route is "closed", which means that it rejects every request
---
--- The router calls a host "broken" if it exists but could not be loaded. Its checks are unknown, so we fail closed.
+-- `r` is the request. A host has rules, and a rule has one route, or several weighted ones (rule.variants) if it splits traffic.
 local checks = require "headgate.route.protection.checks"
 local escape = require("headgate.http.spelling").escape
 local has_dot_segments = require("headgate.pdk.target").has_dot_segments
@@ -30,14 +21,15 @@ local format, gsub, ipairs, pairs = string.format, string.gsub, ipairs, pairs
 local _M = {}
 
 local NONE = {}
--- Only a rule for all paths, such as the prefix "/", matches this path.
-local ANY_PATH = "/\1"
+-- No rule's path contains this byte. So only a rule for all paths, such as the prefix "/", matches UNLISTED_PATH.
+local UNUSED_BYTE = "\1"
+local UNLISTED_PATH = "/" .. UNUSED_BYTE
 local UNDECIDED = "the path has too many readings, or a regular expression cannot be run on one, "
     .. "and other paths of the host have checks that this route lacks"
 
---- Return the distinct non-empty sets of checks that the routes of a host have, as table keys. The result is cached in host.checks.
+--- Return the distinct non-empty sets of checks that the routes of a host have, as table keys. The result is cached in host.check_sets.
 local function get_check_sets(host)
-    if not host.checks then
+    if not host.check_sets then
         local sets = {}
         -- A Gateway API host is a list of rules, and an Ingress host is a list of routes.
         for _, entry in ipairs(host) do
@@ -49,12 +41,12 @@ local function get_check_sets(host)
                 end
             end
         end
-        host.checks = next(sets) and sets or NONE
+        host.check_sets = next(sets) and sets or NONE
     end
-    return host.checks
+    return host.check_sets
 end
 
---- Is a rule the redirect of an Ingress, such as that of app-root?
+--- Report whether a rule is the redirect of an Ingress, such as that of the annotation app-root. route.steps holds a route's filters.
 local function is_ingress_redirect(rule)
     local steps = rule and rule.route and rule.route.steps
     return steps and steps.redirect and steps.redirect.to
@@ -66,14 +58,15 @@ local function describe_rejection(reading, route)
     local name = reading.name or reading.host.name
     local shown_path = gsub(reading.path, "[^!-~]", escape)
     local shown_name = name == "" and "*" or name
-    local obstacle = route.unavailable == true and "is closed" or "has a check that this request does not pass"
+    local is_closed = route.unavailable == true -- a closed route rejects every request
+    local obstacle = is_closed and "is closed" or "has a check that this request does not pass"
     local object = source and format(" (%s %s/%s)", source[1], source[2], source[3]) or ""
     return format('a backend may read the request as one for "%s" of host "%s", which %s%s', shown_path, shown_name, obstacle, object)
 end
 
 --- @tparam table deps
 --   router   the real router, not the recording wrapper of `headgate explain`
---   filters  evaluates the bans of a route's filters; see filters.lua
+--   filters  evaluates the deny rules of a route's filters; see filters.lua
 --   loose    true to also consider backends that ignore letter case and a trailing slash; see loose.lua
 function _M.new(deps)
     local router = deps.router
@@ -82,30 +75,31 @@ function _M.new(deps)
 
     --- Could any path of a host refuse a request that has passed the checks of a route?
     local function has_stricter_path(host, route)
-        -- Shortcut: the host has no other route and no deny prefix.
+        -- Shortcut: the host has no other route, and this route has no deny prefixes (closings).
         if host.single_route == route and not route.closings then
             return false
         end
-        -- Shortcut: this Ingress host is known to have no checks.
-        if host.checks == NONE and not host.listener then
+        -- Shortcut: the host is known to have no checks. That is not enough for a Gateway API host, which has a `listener`, because its
+        -- requests can fall back to other hosts.
+        if host.check_sets == NONE and not host.listener then
             return false
         end
         local passed = checks.of(route)
-        -- The chain is the host itself and the less specific hosts to which its requests can fall back.
-        local chain, broken = router:chain(host)
+        -- The chain is the host itself and the less specific hosts to which its requests can fall back, such as *.example.com.
+        local chain, load_failed = router:chain(host)
         for _, candidate_host in ipairs(chain) do
             for set in pairs(get_check_sets(candidate_host)) do
-                if checks.has_bans(set) or not checks.cover(passed, set) then
+                if checks.has_deny_rules(set) or not checks.includes(passed, set) then
                     return true
                 end
             end
         end
-        return broken
+        return load_failed -- the checks of a host that could not be loaded are unknown, so fail closed
     end
 
-    --- Would a route refuse a reading because of its path?
+    --- Evaluate the deny rules of a route for a reading.
     -- @treturn table|nil the route that rejects the reading
-    local function find_ban(r, route, reading, captures)
+    local function find_denying_route(r, route, reading, captures)
         local deny_prefix_route = router:closing(route, reading.path, reading)
         if deny_prefix_route then
             return deny_prefix_route
@@ -129,13 +123,13 @@ function _M.new(deps)
             local required = checks.of(route)
             if route.unavailable == true then
                 closed_route = route
-            -- r.rule is the rule that the request has matched. Its routes need only be tested for bans.
-            elseif rule ~= r.rule and not checks.cover(passed, required) then
+            -- The request is entitled to every route of the rule that it has really matched, so only their deny rules matter.
+            elseif rule ~= r.matched_rule and not checks.includes(passed, required) then
                 return route
             else
-                local refusal = checks.has_bans(required) and find_ban(r, route, reading, rule.captures)
-                if refusal then
-                    return refusal
+                local denying_route = checks.has_deny_rules(required) and find_denying_route(r, route, reading, rule.captures)
+                if denying_route then
+                    return denying_route
                 end
                 has_open_route = true
             end
@@ -146,7 +140,7 @@ function _M.new(deps)
     --- Route one reading, and return a reason to reject the request if a matching rule would block that reading.
     -- @tparam table reading has the fields host and path, and also name if the hostname differs from $host
     -- @tparam boolean is_routed_path true if the router used this reading, so that its checks run anyway
-    local function check_reading(r, reading, is_routed_path)
+    local function examine_reading(r, reading, is_routed_path)
         local rule, err = router:rule(reading.host, reading.path)
         local loose_rules = NONE
         if find_loose_rules then
@@ -155,26 +149,28 @@ function _M.new(deps)
         if err or not loose_rules then
             return UNDECIDED
         end
-        local route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
-        if not route and reading.path == "/" and is_ingress_redirect(rule) then
-            -- The backend does not know about the app-root redirect, so "/" needs the checks of the rule that covers all other paths.
-            local fallback_rule, failed = router:rule(reading.host, ANY_PATH)
+        local blocking_route = rule and not is_routed_path and find_blocking_route(r, rule, reading)
+        if not blocking_route and reading.path == "/" and is_ingress_redirect(rule) then
+            -- With app-root, the gateway redirects "/" without any check. But a backend that reads /public/..;/ as "/" serves its own
+            -- start page. So this reading needs the checks of the rule that would match "/" if there were no redirect.
+            local fallback_rule, failed = router:rule(reading.host, UNLISTED_PATH)
             if failed then
                 return UNDECIDED
             end
-            route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
+            blocking_route = fallback_rule and find_blocking_route(r, fallback_rule, reading)
         end
-        -- Also try the rules that match only if letter case and a trailing slash are ignored. The flag makes bans match that way too.
-        reading.loose = true
-        for _, other in ipairs(loose_rules) do
-            route = route or find_blocking_route(r, other, reading)
+        -- Also try the rules that match only if letter case and a trailing slash are ignored.
+        reading.loose = true -- makes deny rules match in that way too
+        for _, loose_rule in ipairs(loose_rules) do
+            blocking_route = blocking_route or find_blocking_route(r, loose_rule, reading)
         end
-        return route and describe_rejection(reading, route)
+        return blocking_route and describe_rejection(reading, blocking_route)
     end
 
-    --- Check the readings in which an escape such as "%20" stays encoded, but only against rules whose own path has that escape.
-    -- Otherwise "/my%20files" would miss the public rule "/my files", match a protected "/", and be rejected.
-    local function check_raw_readings(r, host, target, name)
+    --- Examine the readings of a backend that does not decode escapes such as "%20". They matter if a protected rule is written as
+    -- "/my%20files". We ignore rules whose path has no such escape. Suppose that "/my files" is public, and "/" is protected. The undecoded
+    -- reading "/my%20files" matches only "/", but that is no reason to reject an ordinary request for the public path.
+    local function examine_undecoded_readings(r, host, target, name)
         local keep_escapes = true
         local paths = readings.of_path(target, keep_escapes) -- nil if there are too many readings
         if not paths then
@@ -183,16 +179,15 @@ function _M.new(deps)
         for _, path in ipairs(paths) do
             if readings.has_harmless_escapes(path) then
                 local rule, err = router:rule(host, path)
-                -- Match again with each "%" replaced by a byte that no rule contains. A different result means that the rule has the
-                -- escape.
-                local rule_without_escapes = router:rule(host, (gsub(path, "%%", "\1"))) or NONE
+                -- To learn whether the rule's path has the escape, destroy the escapes and match again. Such a rule no longer matches.
+                local rule_without_escapes = router:rule(host, (gsub(path, "%%", UNUSED_BYTE))) or NONE
                 if err then
                     return UNDECIDED
                 end
-                -- Compare the routes of the two rules. A rule that splits traffic has no single route, and stands for itself.
+                -- For an Ingress, each lookup returns a new rule table. So compare the rules by their routes, where they have one.
                 local other_match = rule_without_escapes.route or rule_without_escapes
                 local rule_has_escape = rule and (rule.route or rule) ~= other_match
-                local reason = rule_has_escape and check_reading(r, { host = host, path = path, name = name })
+                local reason = rule_has_escape and examine_reading(r, { host = host, path = path, name = name })
                 if reason then
                     return reason
                 end
@@ -200,8 +195,9 @@ function _M.new(deps)
         end
     end
 
-    -- Check every reading of a request target on one host. `name` is set only while the readings of a hostname are checked.
-    local function check_all_readings(r, host, target, name)
+    -- Examine every reading of a request target (the path and query) on one host.
+    -- @tparam string|nil name the hostname that the backend may see; set only if the request's hostname is unusual
+    local function examine_all_readings(r, host, target, name)
         if not has_stricter_path(host, r.route) then
             return nil
         end
@@ -209,10 +205,10 @@ function _M.new(deps)
         if not paths then
             return UNDECIDED
         end
-        r.rule = r.rule or router:rule(r.host, r.path)
+        r.matched_rule = r.matched_rule or router:rule(r.host, r.path)
         for i, path in ipairs(paths) do
             local is_routed_path = i == 1 and not name and path == r.path
-            local reason = check_reading(r, { host = host, path = path, name = name }, is_routed_path)
+            local reason = examine_reading(r, { host = host, path = path, name = name }, is_routed_path)
             if reason then
                 return reason
             end
@@ -221,11 +217,11 @@ function _M.new(deps)
         if not readings.has_harmless_escapes(without_query) then
             return nil
         end
-        return check_raw_readings(r, host, target, name) or nil
+        return examine_undecoded_readings(r, host, target, name) or nil
     end
 
-    --- Check each reading of an unusual hostname, such as "a@b.example".
-    local function check_hostnames(r, name, target)
+    --- Examine each reading of an unusual hostname. For example, a backend may read "a@b.example" as "b.example".
+    local function examine_hostnames(r, name, target)
         local names, path_prefix = readings.of_name(name)
         if not names then
             return "the host name is too long, and has characters that no name may have"
@@ -233,24 +229,25 @@ function _M.new(deps)
         -- A backend that joins Host and target into one URL reads the end of a name such as "a.example\admin" as the start of the path.
         -- With the target "/x", that gives "/admin/x". The gsub drops the leading backslash.
         local joined_target = path_prefix and gsub("/" .. path_prefix, "^/\\", "/") .. target
-        local reason = joined_target and check_all_readings(r, r.host, joined_target, name)
+        local reason = joined_target and examine_all_readings(r, r.host, joined_target, name)
         for _, other in ipairs(names) do
-            -- reject_status is set if the gateway refuses requests for this hostname.
-            local host, broken, reject_status = router:host(other, r.stamp)
-            if not reason and (broken or reject_status) then
+            -- reject_status is set if the gateway refuses requests for this hostname. r.stamp is the version of the configuration.
+            local host, load_failed, reject_status = router:host(other, r.stamp)
+            if not reason and (load_failed or reject_status) then
                 reason = format('a backend may read the host name as "%s", which is refused', other)
             elseif not reason and host then
-                reason = check_all_readings(r, host, target, other)
+                reason = examine_all_readings(r, host, target, other)
                 if not reason and joined_target then
-                    reason = check_all_readings(r, host, joined_target, other)
+                    reason = examine_all_readings(r, host, joined_target, other)
                 end
             end
         end
         return reason
     end
 
-    --- Reject ".." in a rewritten path. The rules describe paths before the rewrite, so we cannot tell where it leads.
-    local function check_rewrite(r)
+    --- Reject ".." in a rewritten path. For example, a rewrite turns /public/..;/x into /static/..;/x, which a backend may read as /x.
+    -- The host's rules describe paths before the rewrite, so they cannot tell whether the backend's /x is protected.
+    local function examine_rewrite(r)
         local route, snippet, path = r.route, r.snippet, r.path
         local has_rewrite_filter = route.steps and route.steps.rewrite
         -- snippet.is_internal_request is set after a rewrite. snippet.scope.target is the path of a proxy_pass directive.
@@ -267,28 +264,28 @@ function _M.new(deps)
         end
     end
 
-    --- self.possible(host, route) is a cheap first test. If it is false, no reading of a path can bypass a check on that host.
-    self.possible = has_stricter_path
+    --- This is a cheap first test for the caller. If it is false, no reading of a path can bypass a check on that host.
+    self.has_stricter_path = has_stricter_path
 
-    --- Could the host of another name refuse a request that has passed the checks of a route?
+    --- A backend may believe X-Forwarded-Host. Could the host that this header names refuse a request that has passed a route's checks?
     -- @tparam string|boolean name the hostname from X-Forwarded-Host, or true if that header is malformed
-    function self.guards_name(name, host, route, stamp)
+    function self.is_stricter_host(name, host, route, stamp)
         if name == true then
             return true
         end
-        local other, broken, reject_status = router:host(name, stamp)
-        if broken or reject_status then
-            return broken or reject_status
+        local other, load_failed, reject_status = router:host(name, stamp)
+        if load_failed or reject_status then
+            return load_failed or reject_status
         end
         -- Another name of the same host matters only with deny prefixes, because they can depend on the hostname.
         local may_differ = other ~= host or route.closings
         return other and may_differ and has_stricter_path(other, route)
     end
 
-    --- Check all readings of a request, and store any reason to reject it in r.ambiguity. Call this before the filters run.
+    --- Examine all readings of a request, and store any reason to reject it in r.ambiguity_reason. Call this before the filters run.
     -- @tparam table r host, route, captures, path, listener, stamp and phase, as in filters.lua
     -- @treturn table r
-    function self.judge(r)
+    function self.examine(r)
         r.path = tostring(r.path)
         -- r.carried is the state of a request that was routed again, in this case to fetch an error page.
         if r.carried and r.carried.fetches_error_page then
@@ -296,8 +293,8 @@ function _M.new(deps)
         end
         local get = r.phase.get -- reads an nginx variable
         local name, target = get("host") or "", get("request_uri")
-        -- In two cases, the backend gets the normalized path instead of the client's target: after an internal redirect, and after
-        -- request.lua has resolved the dot segments for a Gateway API host.
+        -- In two cases, the backend gets the normalized path instead of the client's target. One is an internal redirect. The other is a
+        -- path such as /a/../b on a Gateway API host with several routes, where request.lua has already resolved it to /b.
         local is_normalized = r.phase.ngx.req.is_internal()
         if not is_normalized and r.host.listener and not r.host.single_route then
             is_normalized = has_dot_segments(target, r.path)
@@ -305,28 +302,28 @@ function _M.new(deps)
         if is_normalized then
             target = escape(r.path) -- as nginx will write it
         end
-        r.judged = true -- tells filters.lua to call refusal()
-        r.ambiguity = check_all_readings(r, r.host, target)
-        if not r.ambiguity then
-            r.ambiguity = not readings.is_plain_name(name) and check_hostnames(r, name, target)
+        r.readings_examined = true -- tells filters.lua to call rejection_reason()
+        r.ambiguity_reason = examine_all_readings(r, r.host, target)
+        if not r.ambiguity_reason then
+            r.ambiguity_reason = not readings.is_plain_name(name) and examine_hostnames(r, name, target)
         end
         return r
     end
 
-    --- Return the reason why the request must not reach a backend. Call this after self.judge() and after the filters.
+    --- Return the reason why the request must not reach a backend. Call this after self.examine() and after the filters.
     -- @treturn string|nil
-    function self.refusal(r)
-        local reason = r.ambiguity
+    function self.rejection_reason(r)
+        local reason = r.ambiguity_reason
         -- A snippet has rewritten the path to r.rerouted, which has its own readings. The paths of error pages are trusted.
         if not reason and r.rerouted and not r.fetches_error_page then
-            reason = check_all_readings(r, r.host, escape(r.rerouted))
+            reason = examine_all_readings(r, r.host, escape(r.rerouted))
         end
         -- The snippet filter adds the method r:evades() when it examines a reading. The method is true if a rewrite or a limit
         -- applies to that reading, but not to the real request.
         if not reason and r.evades and r:evades() then
             reason = "a backend may read the path as one that a snippet limits or rewrites"
         end
-        return reason or check_rewrite(r)
+        return reason or examine_rewrite(r)
     end
 
     return self

@@ -4,12 +4,7 @@
 -- For example, if /admin has the set { login, allow-list } and /docs has { login }, a request that was admitted to /admin has also
 -- passed the checks of /docs, but not the other way round.
 --
--- The checks come from these fields of a route:
---   steps        the settings of its filters, by name
---   steps.auth   authentication by Ingress annotations; `any` is true for "satisfy any"
---   steps.rules  its nginx snippet; `restricts` is true if the snippet rejects some requests
---   clients      the name of its IP allow-list
---   closings     its deny prefixes, which are paths that another rule protects
+-- Most checks come from the route's filters, whose settings are in route.steps, by name.
 local filter_list = require "headgate.route.filter_list"
 
 local concat, format, sort = table.concat, string.format, table.sort
@@ -19,9 +14,9 @@ local _M = {}
 
 local NONE = {}
 local CLOSED = { closed = true }
--- This entry marks a route with deny prefixes or with a snippet's deny rules. Such "bans" depend on the path, so they cannot be
--- compared as strings. The caller must evaluate them for each path.
-local BANS = "bans"
+-- Deny rules, such as a snippet's "location /admin { deny all; }", give a different result for each path. Passing them for one path
+-- proves nothing about another, so they are not described. This entry only marks a route that has some.
+local HAS_DENY_RULES = "bans"
 
 --- Serialize a value canonically, so that equal values give equal strings.
 -- @tparam table ignored set of the fields that do not change who is admitted
@@ -29,7 +24,8 @@ local function serialize(value, ignored)
     if type(value) ~= "table" then
         return format("%q", tostring(value))
     elseif value.stored then
-        return value.stored -- a large check is pushed separately, under this name, which contains a hash of its content
+        -- The daemon sends a large check separately, and leaves only its name here. That name contains a hash of the content.
+        return value.stored
     end
     local parts = {}
     for key, inner in pairs(value) do
@@ -41,28 +37,33 @@ local function serialize(value, ignored)
     return "{" .. concat(parts, ",") .. "}"
 end
 
---- Return a function(conf, route) that returns one string for each check of a filter. A filter may supply its own function.
+--- Return a function(conf, route) that describes the checks of one filter module, with one string result per check. By default, all the
+-- module's settings are one check. A module can instead supply the function handler.checks, for example to return one string per policy.
 local function new_describer(filter)
-    local ignored = { owner = true } -- a policy is the same check, whoever has attached it
     local custom_describer = filter.handler.checks
     local part = filter.handler.part -- if set, the module handles only this field of the filter's settings
+    -- `owner` says whether a policy is attached to the Gateway or to the route. It is the same check in both cases.
+    local ignored = { owner = true }
     for _, field in ipairs(filter.ignored or NONE) do
         ignored[field] = true
     end
-    local function describe(value) return serialize(value, ignored) end
+    local function serialize_settings(value) return serialize(value, ignored) end
     return function(conf, route)
         if part then
             conf = conf[part]
         end
-        if conf then
-            -- A filter's own describer gets `describe` as a helper. `describe` itself ignores the further arguments.
-            local describer = custom_describer or describe
-            return describer(conf, route, describe)
+        if not conf then
+            return
         end
+        if custom_describer then
+            return custom_describer(conf, route, serialize_settings)
+        end
+        return serialize_settings(conf)
     end
 end
 
--- Maps the name of a filter to its describing functions. An unknown filter counts as one check that consists of all its settings.
+-- Maps the name of a filter to a list with one describer for each of its modules. An unknown filter counts as one check that consists
+-- of all its settings.
 local DESCRIBERS = {}
 local UNKNOWN_FILTER_DESCRIBERS = { function(conf) return serialize(conf, NONE) end }
 for _, filter in ipairs(filter_list) do
@@ -72,27 +73,31 @@ for _, filter in ipairs(filter_list) do
     end
 end
 
+--- Describe authentication with the annotation "satisfy: any". A client needs to pass only one of the alternatives, so being admitted
+-- does not prove that it has passed any particular one. Together they are therefore a single check.
+-- @tparam table alternatives the descriptions of the authentication methods; this function adds the ways to be admitted by client IP
+local function describe_satisfy_any(alternatives, auth, route)
+    alternatives.byAddress = auth.byAddress -- whether an allowed client IP is enough
+    alternatives.clients = route.clients -- the name of the IP allow-list
+    local snippet = route.steps.rules or NONE
+    if snippet.restricts then -- the snippet rejects some requests, so it may have allow and deny directives
+        alternatives.lists = snippet.id
+    end
+    return serialize(alternatives, NONE)
+end
+
 --- Return a list with one string for each check of the filter `name`, whose settings on the route are `conf`.
 local function describe_checks(name, conf, route)
-    local texts = {}
+    local descriptions = {}
     for _, describer in ipairs(DESCRIBERS[name] or UNKNOWN_FILTER_DESCRIBERS) do
-        for _, check in ipairs({ describer(conf, route) }) do
-            texts[#texts + 1] = check
+        for _, description in ipairs({ describer(conf, route) }) do
+            descriptions[#descriptions + 1] = description
         end
     end
-    if name ~= "auth" or not conf.any then
-        return texts
+    if name == "auth" and conf.any then
+        return { describe_satisfy_any(descriptions, conf, route) }
     end
-    -- With "satisfy any", passing one alternative is enough, so all alternatives together form a single check.
-    local snippet = route.steps.rules or NONE
-    -- Add the alternatives that admit a client by its IP address, including the allow and deny rules of a snippet.
-    -- They become named fields of the list, which serialize() writes along with its elements.
-    texts.byAddress = conf.byAddress
-    texts.clients = route.clients
-    if snippet.restricts then
-        texts.lists = snippet.id
-    end
-    return { serialize(texts, NONE) }
+    return descriptions
 end
 
 -- Routes with the same checks share one set.
@@ -109,14 +114,18 @@ function _M.build(route)
             descriptions[#descriptions + 1] = name .. " " .. check
         end
     end
-    -- With "satisfy any", the allow-list is already part of the authentication check.
-    if route.clients and not (filters.auth or NONE).any then
-        descriptions[#descriptions + 1] = route.clients
+    -- With "satisfy: any", the allow-list is already part of the authentication check.
+    local allow_list_name = route.clients
+    if allow_list_name and not (filters.auth or NONE).any then
+        descriptions[#descriptions + 1] = allow_list_name
     end
-    if route.closings or (filters.rules or NONE).restricts then
-        descriptions[#descriptions + 1] = BANS
+    local deny_prefixes = route.closings -- paths that this route must not serve, because another rule protects them
+    local snippet = filters.rules or NONE
+    if deny_prefixes or snippet.restricts then
+        descriptions[#descriptions + 1] = HAS_DENY_RULES
     end
-    -- The app-root redirect has replaced a protected rule for "/". This entry stands for that rule's checks.
+    -- The annotation app-root has replaced a protected rule for "/" with a redirect, which has no checks. The backend's "/" must stay
+    -- protected, for example against /public/..;/. So the redirect gets a check that no other kind of route has.
     if (filters.redirect or NONE).hidesChecks then
         descriptions[#descriptions + 1] = "hidden by app-root"
     end
@@ -141,15 +150,15 @@ function _M.of(route)
     return route.checks or NONE
 end
 
---- Report whether a set has bans. cover() ignores them, so the caller must then evaluate them for the request's path.
-function _M.has_bans(set)
-    return set[BANS] == true
+--- Report whether a set has deny rules. includes() ignores them, so the caller must then evaluate them for the request's path.
+function _M.has_deny_rules(set)
+    return set[HAS_DENY_RULES] == true
 end
 
---- Report whether the set `passed` includes every check of the set `required`, apart from bans.
-function _M.cover(passed, required)
+--- Report whether the set `passed` includes every check of the set `required`, apart from deny rules.
+function _M.includes(passed, required)
     for check in pairs(required) do
-        if not passed[check] and check ~= BANS then
+        if not passed[check] and check ~= HAS_DENY_RULES then
             return false
         end
     end

@@ -16,20 +16,21 @@ local ipairs, tonumber = ipairs, tonumber
 local _M = {}
 
 local DEFAULT_READING = {} -- the URL as nginx interprets it; see _M.find
-local STAR, UNIX = byte("*"), byte("u")
+local STAR, LETTER_U = byte("*"), byte("u")
 -- These options ignore letter case. The regex of a Gateway API route switches that off with "(?-i)".
 local REGEX_OPTIONS = rewrite.REGEX_OPTIONS
 
 --- Prepare the deny prefixes of a route. Each gets two more fields:
---   holds  a function(matcher) that tests the conditions on the method, headers and query; not set if there are none
---   route  a substitute route that rejects the request. Its fields `source` and `rule` describe the deny prefix for diagnostics.
+--   meets_conditions  a function(matcher) that tests the conditions on the method, headers and query; not set if there are none
+--   rejecting_route   takes the place of the request's route if the deny prefix matches. It is `unavailable`, so it serves nothing.
+--                     Its other fields tell diagnostics that the path is protected, and by which object and rule.
 function _M.build(list)
     for _, deny_prefix in ipairs(list) do
-        deny_prefix.holds = conditions.compile(deny_prefix)
-        for _, except in ipairs(deny_prefix.except) do
-            except.holds = conditions.compile(except)
+        deny_prefix.meets_conditions = conditions.compile(deny_prefix)
+        for _, exception in ipairs(deny_prefix.except) do
+            exception.meets_conditions = conditions.compile(exception)
         end
-        deny_prefix.route = {
+        deny_prefix.rejecting_route = {
             unavailable = true, protected = true, source = deny_prefix.source,
             rule = {
                 type = deny_prefix.type, path = deny_prefix.path, when = conditions.describe(deny_prefix),
@@ -49,20 +50,20 @@ local function matches(matcher, rule, path)
     else
         found = matches_path(rule, path)
     end
-    return found and (not rule.holds or rule.holds(matcher))
+    return found and (not rule.meets_conditions or rule.meets_conditions(matcher))
 end
 
---- Return the port to which the client connected. On a Unix socket ($server_addr starts with "u"), a PROXY header supplies it.
+--- Return the port to which the client connected. If the request has come through a Unix socket, a PROXY header supplies it.
 local function port_of(get)
-    local unix = byte(get("server_addr") or "") == UNIX
-    local variable = unix and "proxy_protocol_server_port" or "server_port"
+    local is_unix_socket = byte(get("server_addr") or "") == LETTER_U -- as in "unix:/path"; no IP address begins with "u"
+    local variable = is_unix_socket and "proxy_protocol_server_port" or "server_port"
     return tonumber(get(variable) or "")
 end
 
 -- Match while ignoring letter case and a trailing slash.
 local function matches_loosely(matcher, rule, path)
     local caseless = {
-        type = rule.type, holds = rule.holds,
+        type = rule.type, meets_conditions = rule.meets_conditions,
         path = rule.type == "regex" and loose.caseless(rule.path) or lower(rule.path),
     }
     return matches(matcher, caseless, lower(path))
@@ -78,6 +79,7 @@ local function matches_hostname(wanted, name)
     return name == wanted or sub(name, -#suffix) == suffix
 end
 
+-- Report whether a deny prefix rejects the request: its port, hostname and path match, and none of its exceptions does.
 local function applies(matcher, deny_prefix, path, reading)
     local match = reading.loose and matches_loosely or matches
     -- A deny prefix may be limited to one port or hostname. If the request's port is unknown, it applies (fail closed).
@@ -96,8 +98,8 @@ local function applies(matcher, deny_prefix, path, reading)
     if not match(matcher, deny_prefix, path) then
         return false
     end
-    for _, except in ipairs(deny_prefix.except) do
-        if match(matcher, except, path) then
+    for _, exception in ipairs(deny_prefix.except) do
+        if match(matcher, exception, path) then
             return false
         end
     end
@@ -106,14 +108,15 @@ end
 
 --- Return a rejecting route if a deny prefix matches the current request, or if a regex fails (fail closed).
 -- @tparam table matcher reads the current request; see matching.lua
--- @tparam table|nil reading another interpretation of the URL. Its field `name` replaces $host, and `loose` selects matches_loosely.
+-- @tparam table|nil reading set to test the URL as a backend might interpret it, instead of as nginx does. reading.name then replaces
+--   the request's hostname, and reading.loose says to ignore letter case and a trailing slash.
 -- @treturn table|nil
 function _M.find(matcher, route, path, reading)
     -- Clear the header, the query and the regex error that the matcher has kept from its last use.
     matcher.header, matcher.query, matcher.failure = false, false, false
     for _, deny_prefix in ipairs(route.closings) do
         if applies(matcher, deny_prefix, path, reading or DEFAULT_READING) or matcher.failure then
-            return deny_prefix.route
+            return deny_prefix.rejecting_route
         end
     end
     return nil

@@ -1,6 +1,9 @@
 --- Finds the rules that match a path "loosely", which means ignoring letter case and a trailing slash. Frameworks such as Express
 -- route that way, so a request for "/Admin/" could bypass the checks of "/admin". The setting guardLoosePaths enables this search.
 --
+-- The router's indexes are case-sensitive. So we first respell the path in the letter case of the host's rules ("/ADMIN/x" becomes
+-- "/admin/x"), and then let the router match each spelling. We repeat both steps with the trailing slash added or removed.
+--
 -- A `host` is a virtual host, and host[1], host[2], ... are its rules. It has path indexes for its exact and its prefix rules, which map
 -- a path to the position of its rule, as in { ["/admin"] = 3 }.
 local toggle_trailing_slash = require("headgate.http.text").toggle_trailing_slash
@@ -13,20 +16,20 @@ local _M = {}
 local NONE = {}
 local SLASH = byte("/")
 
--- A cache that maps each path index of a host to its keys, grouped by their lower-case form.
-local lowercase_keys = setmetatable({}, { __mode = "k" })
+-- Caches for each path index its paths, grouped by their lower-case form: { ["/admin"] = { "/admin", "/Admin" } }.
+local grouped_paths_by_index = setmetatable({}, { __mode = "k" })
 
-local function find_keys_ignoring_case(index, lower_path)
-    if not lowercase_keys[index] then
-        local keys = {}
-        for key in pairs(index) do
-            local list = keys[lower(key)] or {}
-            list[#list + 1] = key
-            keys[lower(key)] = list
+local function find_paths_ignoring_case(index, lower_path)
+    if not grouped_paths_by_index[index] then
+        local grouped = {}
+        for rule_path in pairs(index) do
+            local group = grouped[lower(rule_path)] or {}
+            group[#group + 1] = rule_path
+            grouped[lower(rule_path)] = group
         end
-        lowercase_keys[index] = keys
+        grouped_paths_by_index[index] = grouped
     end
-    return lowercase_keys[index][lower_path] or NONE
+    return grouped_paths_by_index[index][lower_path] or NONE
 end
 
 --- Append to `results` each spelling of the path that a rule of the host would match, the most specific first.
@@ -35,37 +38,40 @@ end
 local function add_spellings(host, path, results)
     local lower_path = lower(path)
     local has_unconditional_rule = false
-    -- Add the keys of an index that equal the first `length` bytes of the path.
-    local function add(index, length)
-        local keys = find_keys_ignoring_case(index or NONE, sub(lower_path, 1, length))
-        for _, key in ipairs(keys) do
-            results[#results + 1] = key .. sub(path, length + 1)
-            local rule = host[index[key]]
-            -- A rule may still lose if it has conditions such as headers (holds), or has delegated some paths to other namespaces.
+    -- Respell the first `length` bytes of the path like each rule of the index that has them as its path.
+    local function add_from_index(index, length)
+        local rule_paths = find_paths_ignoring_case(index or NONE, sub(lower_path, 1, length))
+        for _, rule_path in ipairs(rule_paths) do
+            results[#results + 1] = rule_path .. sub(path, length + 1)
+            local rule = host[index[rule_path]]
+            -- A rule does not take every request for its path if it also tests headers, the method or the query (in the function
+            -- rule.holds), or if it has delegated some paths to other namespaces.
             if not rule.holds and not rule.delegated_paths then
                 has_unconditional_rule = true
             end
         end
     end
-    -- A placeholder stands in for an invalid rule. It is tested here as a plain string prefix of the path.
+    -- A placeholder stands in for an invalid rule, and rejects the requests that the rule may have been meant to protect. We do not look
+    -- it up in an index, but test whether the path begins with the placeholder's path.
     for _, position in ipairs(host.placeholders or NONE) do
-        local key = host[position].path
-        if sub(lower_path, 1, #key) == lower(key) then
-            results[#results + 1] = key .. sub(path, #key + 1)
+        local rule_path = host[position].path
+        if sub(lower_path, 1, #rule_path) == lower(rule_path) then
+            results[#results + 1] = rule_path .. sub(path, #rule_path + 1)
         end
     end
+    -- An index set has the indexes `exact` and `prefix`, and the `lengths` of the prefixes, the longest first.
     local index_sets
     if host.paths.rules then -- a Gateway API host holds its indexes itself
         index_sets = { host }
-    else -- an Ingress host has a second set (elder) for the paths that a regex can outrank
+    else -- an Ingress host has a second set for the paths that a regex can outrank
         index_sets = { host.paths, host.paths.outrankable }
     end
-    for _, paths in ipairs(index_sets) do
-        add(paths.exact, #path)
-        for _, length in ipairs(paths.lengths or NONE) do -- the lengths of the prefixes, the longest first
+    for _, index_set in ipairs(index_sets) do
+        add_from_index(index_set.exact, #path)
+        for _, length in ipairs(index_set.lengths or NONE) do
             local ends_segment = length == #path or byte(path, length + 1) == SLASH
             if ends_segment and not has_unconditional_rule then
-                add(paths.prefix, length)
+                add_from_index(index_set.prefix, length)
             end
         end
     end
@@ -77,6 +83,7 @@ function _M.caseless(pattern)
     return (gsub(pattern, "%(%?%-i%)", "(?i)"))
 end
 
+-- Wrap a regex function, such as ngx.re.find, so that it ignores letter case.
 local function ignoring_case(run)
     return function(subject, pattern, options)
         return run(subject, _M.caseless(pattern), options)
@@ -101,15 +108,18 @@ function _M.new(router)
         return results
     end
 
-    --- Report whether a rule matches only after the trailing slash was added or removed. A rule that matches both forms
-    -- is irrelevant, because it has already lost to strict_rule.
+    --- `rule` matches the path with its trailing slash toggled. Report whether the toggling is what made it match. For example, take a
+    -- request for "/admin/". The exact rule "/admin" counts. The prefix "/" does not: it matches "/admin/" too, so the router has
+    -- already weighed it against strict_rule.
     local function matches_only_toggled(rule, path, strict_rule)
         if rule.type == "exact" then
             return true -- an exact rule matches only one form
         end
-        local exact_rule_has_won = strict_rule and strict_rule.type == "exact"
-        if rule.type ~= "regex" or exact_rule_has_won then
-            return false
+        if rule.type ~= "regex" then
+            return false -- a prefix matches both forms
+        end
+        if strict_rule and strict_rule.type == "exact" then
+            return false -- an exact rule for the real path takes precedence over the regex
         end
         -- rule.regex[1] is the pattern. The options mean: anchored, ignore case, use the JIT, compile once.
         local matches_original = re_find(path, rule.regex[1], "aijo")
