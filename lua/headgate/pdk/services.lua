@@ -1,6 +1,6 @@
 --- Builds `pdk` (plugin development kit), the API object that each filter receives in new(). docs/internals/pdk.md is the full reference.
 local http_client = require "headgate.upstream.client"
-local is_route_traced = require("headgate.telemetry.tracing").covers
+local is_route_traced = require("headgate.telemetry.tracing").is_route_traced
 local filter_counters = require "headgate.telemetry.filter_counters"
 local forwarding = require "headgate.http.forwarding"
 local hmac = require "headgate.ffi.hmac"

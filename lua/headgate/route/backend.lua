@@ -227,9 +227,9 @@ function _M.new(context, deps)
             set_request_id()
             write_head(not sends_connection_close and has_plain_headers)
         end
-        -- metrics:opened() counts a protocol upgrade, such as a WebSocket. Skip it if a restarted request has been dispatched before.
+        -- Count a protocol upgrade, such as a WebSocket. Skip it if a restarted request has been dispatched before.
         if metrics and not has_plain_headers and not handover.upstream() then
-            metrics:opened()
+            metrics:track_upgrade()
         end
         if body_bytes < 0 and route.maxBody then
             route = for_unknown_length(route)

@@ -344,7 +344,7 @@ function _M:match(host, path)
     end
     -- The rule has several weighted routes (variants). An existing sticky session decides.
     -- Otherwise the choice is random, by the cumulative weights in rule.bounds.
-    local sticky_route = rule.has_sticky_sessions and self.sessions.variant(rule.variants)
+    local sticky_route = rule.has_sticky_sessions and self.sessions.find_sticky_route(rule.variants)
     return sticky_route or split.pick(rule.variants, rule.bounds, self.random)
 end
 

@@ -52,9 +52,9 @@ end
 --   (empty)     the failures
 --   the rest    the fields of the route's label
 local function write_route(buf, label, series, failures)
-    buf:put("#route\t", series.slot[metrics.RECEIVED - 1], "\t", series.slot[metrics.SENT - 1])
-    write_histogram(buf, series, metrics.DURATION)
-    write_histogram(buf, series, metrics.UPSTREAM)
+    buf:put("#route\t", series.slot[metrics.RECEIVED_SLOT - 1], "\t", series.slot[metrics.SENT_SLOT - 1])
+    write_histogram(buf, series, metrics.DURATION_SLOT)
+    write_histogram(buf, series, metrics.UPSTREAM_TIME_SLOT)
     buf:put("\t")
     -- Write the number of requests for each combination of method and status.
     for code_index = 0, metrics.MAX_CODES do
@@ -137,7 +137,7 @@ local function dict_writer(method)
     end
 end
 
-local SLOT = metrics.OF_UPSTREAM -- the slot number of each counter of an upstream, by name
+local SLOT = metrics.UPSTREAM_COUNTER_SLOTS -- the slot number of each counter of an upstream, by name
 
 -- Write the numbers of requests that an upstream has refused at its concurrency limit (broken), and in its queue (overflowed).
 local function write_refusals(buf, _, upstream_item, name)

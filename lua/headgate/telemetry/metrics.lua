@@ -1,12 +1,14 @@
---- Collects the request metrics. Each worker counts in local tables ("entries") during the log phase, and adds them to a shared dict
--- once a second. So a counter never decreases, and a killed worker loses at most one second of counts.
--- Clients cannot create series: hostnames come from routes, methods come from a fixed list, and each route has a limit on statuses.
+--- Collects the request metrics of routes and upstreams. The counts of a route are kept in two places:
+--   1. In the log phase, a worker counts the request in an "entry", a Lua table that only this worker sees.
+--   2. Once a second, the worker flushes the entry: it adds the counts to the route's "series", a C struct in a shared dict.
+-- So a counter never decreases, and a killed worker loses at most one second of counts. Clients cannot inflate the metrics:
+-- hostnames come from routes, methods come from a fixed list, and each route has a limit on statuses.
 --
 -- A "label" is one string that identifies a route or an upstream (see _M.label). Each label gets a numeric ID. The dict's keys are:
 --   next                    the highest ID
 --   free                    a list of IDs that can be reused
 --   id/<label>, label/<id>  the mapping between labels and IDs
---   v/<id>                  all counters of a label as one fixed-size struct, which nginx updates in place
+--   v/<id>                  the series, which has a fixed size, so that nginx updates it in place
 --   f/<id>                  a route's failures, such as "no-route=3 forbidden=1"
 --   gone/<id>               the time at which the route was found to be deleted
 --   lock                    the number of the worker that is adding its counts
@@ -16,7 +18,8 @@
 --   sweeping                exists for a minute after a worker has started to remove the series of deleted routes
 --   dropped                 the number of updates that were lost because the dict was full
 --
--- With a key for each counter, a scrape of 10,000 hosts would create 300,000 strings, and pause LuaJIT for 30 to 60 ms.
+-- The counters share one struct because, with a key for each counter, a scrape of 10,000 hosts would create 300,000 strings.
+-- That would pause LuaJIT for 30 to 60 ms.
 local ffi = require "ffi"
 local new_table = require "table.new"
 
@@ -30,7 +33,7 @@ local mt = { __index = _M }
 
 --- The upper bounds of the histogram buckets, in seconds. An additional bucket holds larger values.
 _M.BOUNDS = { 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10 }
---- The methods that get their own series. A method is stored as its index in this list.
+--- The methods that are counted separately. A method is stored as its index in this list.
 _M.METHODS = {
     "GET", "HEAD", "POST", "PUT", "DELETE", "PATCH", "OPTIONS", "CONNECT", "TRACE", "OTHER",
 }
@@ -38,35 +41,39 @@ _M.METHODS = {
 -- upstream duration. Each histogram is a sum followed by its buckets:
 --   1 received, 2 sent, 3 duration sum, 4 to 15 duration buckets, 16 upstream sum, 17 to 28 upstream buckets
 local BUCKETS = #_M.BOUNDS + 1
-local RECEIVED, SENT, DURATION = 1, 2, 3
-local UPSTREAM = DURATION + BUCKETS + 1
-local SLOTS = UPSTREAM + BUCKETS
--- The number of named fields in an entry: label, changed, codes and failures.
+local RECEIVED_SLOT, SENT_SLOT, DURATION_SLOT = 1, 2, 3
+local UPSTREAM_TIME_SLOT = DURATION_SLOT + BUCKETS + 1
+local ROUTE_SLOTS = UPSTREAM_TIME_SLOT + BUCKETS
+-- The number of named fields in an entry: label, is_dirty, codes and failures.
 local ENTRY_FIELDS = 4
-_M.RECEIVED = RECEIVED
-_M.SENT = SENT
-_M.DURATION = DURATION
-_M.UPSTREAM = UPSTREAM
+_M.RECEIVED_SLOT = RECEIVED_SLOT
+_M.SENT_SLOT = SENT_SLOT
+_M.DURATION_SLOT = DURATION_SLOT
+_M.UPSTREAM_TIME_SLOT = UPSTREAM_TIME_SLOT
 _M.BUCKETS = BUCKETS
---- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses. `refused` counts denied retries, and
--- `returns` counts ejected endpoints that are used again. `broken` and `overflowed` count the requests that the upstream's
--- concurrency limit and its queue have rejected.
-_M.OF_UPSTREAM = {
-    retries = 1, refused = 2, ejections = 3, returns = 4, broken = 5, overflowed = 6,
+--- The slots of an upstream's counters, keyed by the names that peers:take_counts() uses.
+_M.UPSTREAM_COUNTER_SLOTS = {
+    retries = 1,
+    refused = 2, -- retries that were denied
+    ejections = 3,
+    returns = 4, -- ejected endpoints that are used again
+    broken = 5, -- requests that the circuit breaker (the upstream's concurrency limit) has rejected
+    overflowed = 6, -- requests that the upstream's queue has rejected
 }
 --- The prefix of an upstream's label. A route's label begins with a hostname instead.
-_M.UPSTREAM_LABEL = "\1"
+_M.UPSTREAM_LABEL_PREFIX = "\1"
 
 local SWITCHING_PROTOCOLS = 101
--- A "code" packs a status and a method into one number: status * RADIX + the method's index. A POST with 200 is 200 * 16 + 3.
-local RADIX = 16
-_M.RADIX = RADIX
---- A backend can send arbitrary statuses. Only this many codes of a route get their own series, and the remaining codes share one.
+-- Requests are counted by status and method. A "code" packs both into one number: status * CODES_PER_STATUS + the method's index.
+-- For example, a POST with the status 200 has the code 200 * 16 + 3.
+local CODES_PER_STATUS = 16
+_M.CODES_PER_STATUS = CODES_PER_STATUS
+--- A backend can send arbitrary statuses. Only this many codes of a route are counted separately, and the others are counted together.
 _M.MAX_CODES = 64
 local OTHER_CODES_INDEX = _M.MAX_CODES
 
 -- The value of v/<id>. count[k] is the number of requests with code[k]. With its key, the struct fits into 1 KiB of the dict.
--- The array sizes are SLOTS and MAX_CODES + 1. Increase FORMAT whenever the struct changes.
+-- The array sizes are ROUTE_SLOTS and MAX_CODES + 1. Increase FORMAT whenever the struct changes.
 ffi.cdef [[
 typedef struct {
     double slot[28];
@@ -88,7 +95,7 @@ local SWEEP_SECONDS = 60
 --- The series of a deleted route are kept for this long, so that a scrape still sees their final values.
 _M.GONE_SECONDS = 300
 -- The pool of unused entries is emptied after this many flushes. Otherwise it would stay as large as in the busiest second.
-local RENEW_FLUSHES = 600
+local FLUSHES_PER_POOL_RESET = 600
 
 local method_number = {}
 for i, name in ipairs(_M.METHODS) do
@@ -116,25 +123,25 @@ _M.bucket = bucket
 --- Return the label of a route, such as "shop.example.com\nshop/web\nweb\n80".
 -- Valid names contain no line feed. If one occurs anyway, it is replaced by a space.
 -- @tparam string host
--- @tparam table|nil source {kind, namespace, name, service, port}; nil: the host alone
+-- @tparam table|nil source the route's origin, such as { "Ingress", "shop", "web", "web", "80" }; nil for the label of the host itself
 function _M.label(host, source)
-    local function plain(s)
+    local function one_line(s)
         return (tostring(s or ""):gsub("\n", " "))
     end
     if not source then
-        return plain(host) .. "\n\n\n"
+        return one_line(host) .. "\n\n\n"
     end
     local kind, namespace, object_name, service, port = source[1], source[2], source[3], source[4], source[5]
     local name = ""
     if object_name and object_name ~= "" then
         name = namespace .. "/" .. object_name
     end
-    local label = format("%s\n%s\n%s\n%s", plain(host), plain(name), plain(service), plain(port))
+    local label = format("%s\n%s\n%s\n%s", one_line(host), one_line(name), one_line(service), one_line(port))
     -- Omit the kind for Ingresses, so that the counters of older releases, which had no kind, continue after an upgrade.
     if name == "" or kind == "Ingress" then
         return label
     end
-    return label .. "\n" .. plain(kind)
+    return label .. "\n" .. one_line(kind)
 end
 
 --- Create a worker's collector. The worker sets the field pid when it starts.
@@ -156,9 +163,9 @@ function _M.new(deps)
         bytes_sent = deps.fields.bytes_sent, response_time = deps.fields.response_time,
         yield = deps.yield, peers = deps.peers, exists = deps.exists, traffic = deps.traffic,
         entries = {}, -- the entries in use, by label
-        idle = {}, -- the pool of unused entries
-        changed = {}, count_changed = 0, -- the list of entries that have counts to flush
-        spare_list = {}, -- an empty list, which each flush swaps with `changed`
+        entry_pool = {}, -- unused entries
+        dirty_entries = {}, dirty_count = 0, -- the list of entries that have counts to flush
+        spare_list = {}, -- an empty list, which each flush swaps with dirty_entries
         open_upgrades = 0, upgraded = {}, -- the number of open WebSockets and the like, and the set of their request keys
         flushes = 0, exiting = false,
     }, mt)
@@ -180,7 +187,7 @@ end
 local function new_entry(slots)
     local entry = new_table(slots, ENTRY_FIELDS)
     entry.codes = {}
-    entry.changed = false
+    entry.is_dirty = false
     entry.label = ""
     for i = 1, slots do
         entry[i] = 0
@@ -190,13 +197,13 @@ end
 
 --- Assign an entry to a label, reusing one from the pool if possible. Permanent entries for 10,000 hosts took 6 MiB per worker.
 local function acquire_entry(self, label)
-    local idle = self.idle
-    local n = #idle
-    local entry = idle[n]
+    local entry_pool = self.entry_pool
+    local n = #entry_pool
+    local entry = entry_pool[n]
     if entry then
-        idle[n] = nil
+        entry_pool[n] = nil
     else
-        entry = new_entry(SLOTS)
+        entry = new_entry(ROUTE_SLOTS)
     end
     entry.label = label
     self.entries[label] = entry
@@ -207,17 +214,17 @@ end
 local function recycle(self, entry)
     self.entries[entry.label] = nil
     -- Pool only the entries of routes. The entries of upstreams have fewer slots.
-    if #entry == SLOTS then
-        self.idle[#self.idle + 1] = entry
+    if #entry == ROUTE_SLOTS then
+        self.entry_pool[#self.entry_pool + 1] = entry
     end
 end
 
-local function mark_changed(self, entry)
-    if not entry.changed then
-        entry.changed = true
-        local n = self.count_changed + 1
-        self.count_changed = n
-        self.changed[n] = entry
+local function mark_dirty(self, entry)
+    if not entry.is_dirty then
+        entry.is_dirty = true
+        local n = self.dirty_count + 1
+        self.dirty_count = n
+        self.dirty_entries[n] = entry
     end
 end
 
@@ -233,7 +240,7 @@ local function last_upstream_time(self)
 end
 
 --- Call this when a request is first sent to a backend. It counts open protocol upgrades, such as WebSockets.
-function _M:opened()
+function _M:track_upgrade()
     if self.is_set("headgate_upgrade") then
         local request_key = self.handover.place()
         self.upgraded[request_key] = true
@@ -256,27 +263,27 @@ function _M:count(status, reason)
     local get, get_integer = self.get, self.get_integer
     local label = self.handover.label() or ""
     local entry = self.entries[label] or acquire_entry(self, label)
-    mark_changed(self, entry)
+    mark_dirty(self, entry)
     if reason then
         entry.failures = entry.failures or {}
         entry.failures[reason] = (entry.failures[reason] or 0) + 1
     end
     local codes = entry.codes
-    local code = status * RADIX + (method_number[get("request_method")] or OTHER_METHOD)
+    local code = status * CODES_PER_STATUS + (method_number[get("request_method")] or OTHER_METHOD)
     codes[code] = (codes[code] or 0) + 1
-    entry[RECEIVED] = entry[RECEIVED] + (get_integer("request_length") or 0)
-    entry[SENT] = entry[SENT] + (self.bytes_sent() or get_integer("bytes_sent") or 0)
+    entry[RECEIVED_SLOT] = entry[RECEIVED_SLOT] + (get_integer("request_length") or 0)
+    entry[SENT_SLOT] = entry[SENT_SLOT] + (self.bytes_sent() or get_integer("bytes_sent") or 0)
     -- The lifetime of a WebSocket is no response time, so keep it out of the histograms.
     if status ~= SWITCHING_PROTOCOLS then
         -- The wall clock may be set back, but a counter must not decrease.
         local seconds = math.max(0, self.age())
-        local bucket_slot = DURATION + bucket(seconds)
-        entry[DURATION] = entry[DURATION] + seconds
+        local bucket_slot = DURATION_SLOT + bucket(seconds)
+        entry[DURATION_SLOT] = entry[DURATION_SLOT] + seconds
         entry[bucket_slot] = entry[bucket_slot] + 1
-        seconds = last_upstream_time(self)
-        if seconds then
-            bucket_slot = UPSTREAM + bucket(seconds)
-            entry[UPSTREAM] = entry[UPSTREAM] + seconds
+        local upstream_seconds = last_upstream_time(self)
+        if upstream_seconds then
+            bucket_slot = UPSTREAM_TIME_SLOT + bucket(upstream_seconds)
+            entry[UPSTREAM_TIME_SLOT] = entry[UPSTREAM_TIME_SLOT] + upstream_seconds
             entry[bucket_slot] = entry[bucket_slot] + 1
         end
     end
@@ -376,7 +383,7 @@ end
 
 --- Reset an entry to zero, after passing its counts to `traffic` if that is not nil.
 local function reset_entry(entry, traffic)
-    entry.changed = false
+    entry.is_dirty = false
     entry.failures = nil
     for code, n in pairs(entry.codes) do
         if traffic then
@@ -384,7 +391,7 @@ local function reset_entry(entry, traffic)
         end
         entry.codes[code] = 0
     end
-    if traffic and #entry == SLOTS then -- only routes, not upstreams
+    if traffic and #entry == ROUTE_SLOTS then -- only routes, not upstreams
         traffic.route(entry)
     end
     for i = 1, #entry do
@@ -427,14 +434,14 @@ end
 
 local function collect_upstream_counters(self)
     self.peers:take_counts(function(id, counts)
-        local label = _M.UPSTREAM_LABEL .. id
+        local label = _M.UPSTREAM_LABEL_PREFIX .. id
         local entry = self.entries[label] or new_entry(0) -- the loop below creates the slots
         entry.label = label
         self.entries[label] = entry
-        for name, slot in pairs(_M.OF_UPSTREAM) do
+        for name, slot in pairs(_M.UPSTREAM_COUNTER_SLOTS) do
             entry[slot] = (entry[slot] or 0) + (counts[name] or 0)
         end
-        mark_changed(self, entry)
+        mark_dirty(self, entry)
     end)
 end
 
@@ -443,7 +450,7 @@ local function report_worker(self)
     local dict = self.dict
     local key = "w/" .. self.worker_number
     -- An exiting worker has no timer to renew the key, so it uses a TTL of 0, which never expires.
-    local ttl = not self.exiting and WORKER_TTL_SECONDS or 0
+    local ttl = self.exiting and 0 or WORKER_TTL_SECONDS
     if self.exiting and self.open_upgrades == 0 then
         dict:delete(key)
     else
@@ -451,18 +458,9 @@ local function report_worker(self)
     end
 end
 
---- Add this worker's counts to the dict. Counts that cannot be added now are kept for the next flush.
--- @tparam function yield lets other requests run
-function _M:flush(yield)
-    self.worker_number = self.worker_number or self.dict:incr("workers", 1) or 0
-    if self.peers then
-        collect_upstream_counters(self)
-    end
-    -- Swap the lists, because requests that end while this function yields must go into a new list.
-    local list, entry_count = self.changed, self.count_changed
-    self.changed = self.spare_list
-    self.spare_list = list
-    self.count_changed = 0
+--- Add the first entry_count entries of a list to the dict. Between two batches, release the lock and let requests run.
+-- @treturn number how many entries were added; fewer than entry_count if the lock could not be taken
+local function add_in_batches(self, list, entry_count, yield)
     local next_index = 1
     while next_index <= entry_count do
         if not lock(self, yield) then
@@ -482,28 +480,46 @@ function _M:flush(yield)
             yield()
         end
     end
-    -- The entries from next_index on were not flushed, so queue them again. Recycle the others, unless they have new counts.
+    return next_index - 1
+end
+
+--- Add this worker's counts to the dict. Counts that cannot be added now are kept for the next flush.
+-- @tparam function yield lets other requests run
+function _M:flush(yield)
+    -- At its first flush, a worker draws a number that no earlier worker has had.
+    self.worker_number = self.worker_number or self.dict:incr("workers", 1) or 0
+    if self.peers then
+        collect_upstream_counters(self)
+    end
+    -- Swap the lists, because requests that end while this function yields must go into a new list.
+    local list, entry_count = self.dirty_entries, self.dirty_count
+    self.dirty_entries = self.spare_list
+    self.spare_list = list
+    self.dirty_count = 0
+
+    local added_count = add_in_batches(self, list, entry_count, yield)
     for k = 1, entry_count do
         local entry = list[k]
-        if k >= next_index then
-            entry.changed = false -- otherwise mark_changed() would assume that the entry is already queued
-            mark_changed(self, entry)
-        elseif not entry.changed then
+        if k > added_count then
+            -- Move the entry to the new list. Clear its flag first, or mark_dirty() would assume that it is there already.
+            entry.is_dirty = false
+            mark_dirty(self, entry)
+        elseif not entry.is_dirty then -- no request has used the entry since it was added
             recycle(self, entry)
         end
         list[k] = nil
     end
     report_worker(self)
     self.flushes = self.flushes + 1
-    if self.flushes % RENEW_FLUSHES == 0 then
-        self.idle = {}
+    if self.flushes % FLUSHES_PER_POOL_RESET == 0 then
+        self.entry_pool = {}
     end
 end
 
 --- Call this once a second, in a timer.
--- @tparam boolean premature the worker is exiting: from now on each request is added at once
-function _M:tick(premature)
-    if premature then
+-- @tparam boolean is_worker_exiting true in the last call of the timer. From then on, each request is flushed at once.
+function _M:tick(is_worker_exiting)
+    if is_worker_exiting then
         self.exiting = true
         return self:flush(function() end)
     end
@@ -521,7 +537,7 @@ end
 
 -- Removing the series of deleted routes
 
-local function delete(dict, id, label)
+local function delete_series(dict, id, label)
     dict:delete("id/" .. label)
     dict:delete("v/" .. id)
     dict:delete("f/" .. id)
@@ -530,23 +546,31 @@ local function delete(dict, id, label)
     dict:lpush("free", id)
 end
 
+-- Handle a label whose route or upstream no longer exists. The first sweep records the time, and a later sweep deletes the series.
+local function expire_series(dict, id, label, now)
+    local gone_since = dict:get("gone/" .. id)
+    if not gone_since then
+        local is_recorded = dict:safe_set("gone/" .. id, now)
+        if not is_recorded then
+            delete_series(dict, id, label) -- the dict is full, so free the space at once
+        end
+    elseif now - gone_since >= _M.GONE_SECONDS then
+        delete_series(dict, id, label)
+    end
+end
+
 --- Delete the series whose route or upstream was deleted a while ago.
 function _M:sweep()
     local dict, now = self.dict, self.now()
     for id = 1, dict:get("next") or 0 do
-        local label = dict:get("label/" .. id)
-        if label and label ~= "" and not self.exists(label) then -- the empty label counts the requests without a route
-            local since = dict:get("gone/" .. id)
-            if since and now - since >= _M.GONE_SECONDS then
-                delete(dict, id, label)
-            elseif not since then
-                local marked = dict:safe_set("gone/" .. id, now)
-                if not marked then
-                    delete(dict, id, label) -- the dict is full, so free the space at once
-                end
+        local label = dict:get("label/" .. id) -- nil for a free ID
+        if label then
+            local is_in_use = label == "" or self.exists(label) -- the empty label counts the requests without a route
+            if is_in_use then
+                dict:delete("gone/" .. id) -- the route may have been deleted and created again
+            else
+                expire_series(dict, id, label, now)
             end
-        elseif label then
-            dict:delete("gone/" .. id)
         end
         if id % SWEPT_PER_YIELD == 0 then
             self.yield()
@@ -554,7 +578,7 @@ function _M:sweep()
     end
 end
 
--- For exposition.lua
+-- Reading labels and series, for scrapes and for the test whether a label is still in use
 
 --- The host of a route's label.
 function _M.host_of(label)
@@ -564,8 +588,8 @@ end
 
 --- Return the upstream ID in a label, or nil if the label belongs to a route.
 function _M.upstream_of(label)
-    if label:sub(1, #_M.UPSTREAM_LABEL) == _M.UPSTREAM_LABEL then
-        return label:sub(#_M.UPSTREAM_LABEL + 1)
+    if label:sub(1, #_M.UPSTREAM_LABEL_PREFIX) == _M.UPSTREAM_LABEL_PREFIX then
+        return label:sub(#_M.UPSTREAM_LABEL_PREFIX + 1)
     end
 end
 
@@ -596,7 +620,7 @@ function _M.decode(series, k)
         return "other", "OTHER"
     end
     local code = series.code[k]
-    return math.floor(code / RADIX), _M.METHODS[code % RADIX] or "OTHER"
+    return math.floor(code / CODES_PER_STATUS), _M.METHODS[code % CODES_PER_STATUS] or "OTHER"
 end
 
 --- Sum up what the live workers reported.
@@ -605,16 +629,16 @@ end
 -- @treturn number the number of live workers
 -- @treturn number the number of their open protocol upgrades, such as WebSockets
 function _M.workers(dict, alive)
-    local count, open = 0, 0
+    local live_workers, open_upgrades = 0, 0
     local last = dict:get("workers") or 0
-    -- "first" lets later calls skip the low numbers, whose workers have all exited.
+    -- Worker numbers grow with each reload. "first" lets later calls skip the low numbers, whose workers have all exited.
     local first = dict:get("first") or 1
     local all_dead_so_far = true
     for i = first, last do
-        local pid, n = match(dict:get("w/" .. i) or "", "^(%d+) (%d+)$")
+        local pid, upgrades = match(dict:get("w/" .. i) or "", "^(%d+) (%d+)$")
         if pid and alive(tonumber(pid)) then
-            count = count + 1
-            open = open + tonumber(n)
+            live_workers = live_workers + 1
+            open_upgrades = open_upgrades + tonumber(upgrades)
             all_dead_so_far = false
         elseif pid then
             dict:delete("w/" .. i)
@@ -624,7 +648,7 @@ function _M.workers(dict, alive)
         end
     end
     dict:safe_set("first", first)
-    return count, open
+    return live_workers, open_upgrades
 end
 
 return _M

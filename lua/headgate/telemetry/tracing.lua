@@ -1,5 +1,6 @@
---- Distributed tracing. This module decides which requests are sampled, sets their traceparent header, and queues a record of each
--- sampled request. The daemon turns the records into spans and exports them (see docs/design/traces-and-traffic.md).
+--- Distributed tracing. This module decides which requests are sampled, and sets their traceparent header. While such a request runs,
+-- a `span` table collects its data. At the end, the span is serialized and queued for the daemon, which exports it to the collector
+-- (see docs/design/traces-and-traffic.md).
 --
 -- The `reason` for exporting a request is "share" (random sampling), "parent" (the client's trace is sampled), "error" or "slow".
 -- The fields of `deps` are described at _M.new.
@@ -19,7 +20,7 @@ local SWITCHING_PROTOCOLS = 101
 -- Length limits for values that clients control.
 local PATH_BYTES = 512
 local VARIABLE_BYTES = 1024
-local CONTEXT_BYTES = 55 -- the standard fields of a traceparent header
+local TRACEPARENT_BYTES = 55 -- the standard fields of a traceparent header
 
 pcall(ffi.cdef, [[
 typedef struct { long seconds, micros; } headgate_timeval;
@@ -35,13 +36,13 @@ end
 
 --- Report whether the requests of a route are traced. A route can override the global setting with traceOn or traceOff.
 -- @tparam table settings config.tracing
-function _M.covers(settings, route)
+function _M.is_route_traced(settings, route)
     return not route.traceOff and (settings.all_routes or route.traceOn)
 end
-local covers = _M.covers
+local is_route_traced = _M.is_route_traced
 
---- Make function(route, reason), which reports whether one more request may be exported in this
--- second. Each namespace has its own count, so that one outage does not hide another.
+--- Return function(route, reason), which reports whether one more span may be exported in this second. Each reason and Kubernetes
+-- namespace has its own count, so that a flood of errors in one namespace does not suppress the spans of another.
 local function new_rate_limiter(deps)
     local second, counts
     return function(route, reason)
@@ -57,17 +58,18 @@ local function new_rate_limiter(deps)
         if n <= deps.settings.per_second then
             return true
         end
-        outbox.drop(deps.dict) -- counts the record as lost
+        outbox.drop(deps.dict) -- counts the span as lost
         return false
     end
 end
 
---- Return function(trace, route, status), which queues the record of a request. sync/telemetry/tracing/record.go parses it.
--- A CR separates the fields and a NUL ends the record, because nginx accepts neither byte in a request. The record contains neither
--- the query nor any header with credentials. `out` is the queue's buffer, and item_written must be called after each record.
-local function new_recorder(deps, out, item_written)
+--- Return function(span, route, status), which serializes a span into the queue's buffer `out`, and then calls item_written.
+-- sync/telemetry/tracing/record.go parses the result. A CR separates the fields and a NUL ends the span, because nginx accepts neither
+-- byte in a request. The query and headers with credentials are never included.
+local function new_span_writer(deps, out, item_written)
     local get, append, handover = deps.get, deps.append, deps.handover
 
+    -- Write an nginx variable as one field. The field stays empty if the value is longer than max_bytes.
     local function add(name, max_bytes)
         append(out:put("\r"), name, max_bytes or VARIABLE_BYTES)
     end
@@ -95,22 +97,28 @@ local function new_recorder(deps, out, item_written)
         add("headgate_reason")
     end
 
-    return function(trace, route, status)
+    return function(span, route, status)
         local start = deps.started()
-        local target = get("request_uri") or ""
-        local query_start = find(target, "?", 1, true) or #target + 1
-        -- The text fields are our traceparent, the client's traceparent, the reason, the matched route's label, the label under which
-        -- the request was counted, the span name, the upstream, the connection pool and the path.
-        out:put(sub(trace.context, 1, CONTEXT_BYTES), "\r", sub(trace.parent or "", 1, CONTEXT_BYTES), "\r",
-            trace.reason, "\r", route.label, "\r", handover.label() or "", "\r", route.traceName or "",
-            "\r", handover.upstream() or "", "\r", route.pool or "", "\r",
-            sub(target, 1, min(query_start - 1, PATH_BYTES)), "\r")
-        -- The numbers are the status, the start in Unix milliseconds, nginx's duration in nanoseconds, and the precise duration in
-        -- microseconds. The times of the balancer calls follow, in microseconds since the start.
-        out:putf("%d %d %d %d", status, start * 1000 + 0.5, deps.age() * 1e9,
-            (deps.clock() - start) * 1e6)
-        for i = 1, trace.n do
-            out:putf(" %d", (trace[i] - start) * 1e6)
+        local request_uri = get("request_uri") or ""
+        local query_start = find(request_uri, "?", 1, true) or #request_uri + 1
+        out:put(
+            sub(span.traceparent, 1, TRACEPARENT_BYTES), "\r",
+            sub(span.parent or "", 1, TRACEPARENT_BYTES), "\r",
+            span.reason, "\r",
+            route.label, "\r", -- the metrics label of the matched route
+            handover.label() or "", "\r", -- the label under which the request was counted; it differs for a canary
+            route.traceName or "", "\r", -- the configured name of the span
+            handover.upstream() or "", "\r",
+            route.pool or "", "\r", -- the pool of backend connections
+            sub(request_uri, 1, min(query_start - 1, PATH_BYTES)), "\r") -- the path
+
+        -- The next field is a list of integers.
+        local start_unix_ms = start * 1000 + 0.5 -- %d truncates, so this rounds
+        local nginx_duration_ns = deps.age() * 1e9 -- by nginx's cached clock, as in the metrics
+        local precise_duration_us = (deps.clock() - start) * 1e6
+        out:putf("%d %d %d %d", status, start_unix_ms, nginx_duration_ns, precise_duration_us)
+        for i = 1, span.timestamp_count do
+            out:putf(" %d", (span[i] - start) * 1e6) -- when a balancer call began or ended, in microseconds since the start
         end
         add_variables()
         out:put("\r\0")
@@ -137,22 +145,21 @@ function _M.new(deps)
     local get_request_key = deps.handover.place
     local sample_ratio = settings.per_million / 1e6
     local export_errors = settings.errors -- also export unsampled requests that get a 5xx
-    local trust_clients = settings.trust -- continue the traces that clients send
+    local trust_on_all_routes = settings.trust -- continue the traces that clients send
     local slow_seconds = settings.slow_ms > 0 and settings.slow_ms / 1000
     local out, item_written = outbox.batch(deps.dict, deps.later)
     local within_rate_limit = new_rate_limiter(deps)
-    local queue_record = new_recorder(deps, out, item_written)
+    local queue_span = new_span_writer(deps, out, item_written)
     local propagate_unsampled = settings.unsampled -- give unsampled requests a traceparent header too
     local may_have = deps.may_have
-    -- Maps each open request to its route or, if its traceparent header was replaced, to a trace record. A record has these fields:
-    --   context  the traceparent header that the backend receives
-    --   parent   the client's header, if its trace is continued
-    --   reason   why the request is sampled, or false
-    -- The array part of a record holds n timestamps: the start and the end of each balancer call. The first two are preallocated.
-    local open_requests = {}
+    -- Every open request on a traced route has an entry in routes_by_request. It also has a span only if we have replaced its
+    -- traceparent header, so most unsampled requests allocate nothing.
+    local routes_by_request = {}
+    local spans_by_request = {}
     local self = {}
 
-    --- @treturn string|nil why the request is sampled
+    --- @tparam string|nil parent the client's traceparent header, if it is valid and trusted
+    -- @treturn string|nil why the request is sampled; nil if it is not
     local function sampling_reason(route, parent)
         if parent and settings.parent_based then
             -- Follow the parent's decision. Beyond the normal ratio, a rate limit keeps clients from having everything sampled.
@@ -165,10 +172,17 @@ function _M.new(deps)
         return random() < sample_ratio and "share" or nil
     end
 
-    local function replace_traceparent(request_key, route, parent, reason)
-        local header = deps.ids.make(parent, reason)
-        open_requests[request_key] = {
-            0, 0, n = 0, route = route, context = header, parent = parent or false,
+    -- Create the request's span, and send its traceparent header to the backend.
+    local function start_span(request_key, parent, reason)
+        local sampled = reason ~= nil
+        local header = deps.ids.make(parent, sampled)
+        spans_by_request[request_key] = {
+            -- To save a second table, span[1], span[2] and so on hold the start and end times of the balancer calls.
+            -- The two zeros reserve room for the first call.
+            0, 0,
+            timestamp_count = 0,
+            traceparent = header,
+            parent = parent or false,
             reason = reason or false,
         }
         deps.req.set_header("traceparent", header)
@@ -183,15 +197,14 @@ function _M.new(deps)
         route = route or NO_ROUTE
         local request_key = get_request_key()
         -- X-Accel-Redirect brings a request here again.
-        if open_requests[request_key] or not covers(settings, route) then
+        if routes_by_request[request_key] or not is_route_traced(settings, route) then
             return
         end
-        open_requests[request_key] = route
+        routes_by_request[request_key] = route
         local header = may_have("traceparent") and get("http_traceparent")
         local filters = route.steps
         local forces_new_trace = filters and filters.new_trace
-        local trusts_clients = trust_clients or route.traceTrust -- globally, or on this route
-        local trusted = trusts_clients and not forces_new_trace
+        local trusted = (trust_on_all_routes or route.traceTrust) and not forces_new_trace
         local parent
         if header and trusted and valid(header) then
             parent = header
@@ -200,55 +213,52 @@ function _M.new(deps)
         if parent and not reason then
             return -- keep the header, because the backend's span must not refer to a parent span that we do not export
         end
-        -- Write our own header if the request is sampled, if the client's header is invalid or untrusted, if every request must have
-        -- a header, or if an untrusted tracestate must be removed.
-        local must_replace = reason or header or propagate_unsampled
-        if not must_replace and not trusted then
-            must_replace = get("http_tracestate")
-        end
+        local must_replace = reason -- the request is sampled
+            or header -- the client's header has not become the parent, so it is invalid or untrusted
+            or propagate_unsampled
+            or (not trusted and get("http_tracestate")) -- start_span removes an untrusted tracestate
         if must_replace then
-            replace_traceparent(request_key, route, parent, reason)
+            start_span(request_key, parent, reason)
         end
     end
 
-    --- Wrap the balancer, so that the start and the end of each call are added to the request's trace record.
+    --- Wrap the balancer, so that the start and the end of each call are added to the request's span.
     function self.timed(balance)
         return function()
-            local trace = open_requests[get_request_key()]
-            if not trace or not trace.context then
+            local span = spans_by_request[get_request_key()]
+            if not span then
                 return balance()
             end
-            local n = trace.n
-            trace[n + 1] = deps.clock()
-            trace.n = n + 1
+            local count = span.timestamp_count
+            span[count + 1] = deps.clock()
+            span.timestamp_count = count + 1
             balance()
-            trace[n + 2] = deps.clock()
-            trace.n = n + 2
+            span[count + 2] = deps.clock()
+            span.timestamp_count = count + 2
         end
     end
 
-    --- Create a trace record after the fact, for a failed or slow request whose traceparent header was not replaced.
-    local function late_record()
+    --- Create a span after the fact, for a failed or slow request that has none.
+    local function new_late_span()
         local header = get("http_traceparent")
         local parent = header and valid(header) and header or nil
         local sampled = true
-        return { n = 0, context = deps.ids.make(parent, sampled), parent = parent }
+        return { timestamp_count = 0, traceparent = deps.ids.make(parent, sampled), parent = parent }
     end
 
+    --- Forget the current request, and queue its span if it is to be exported.
     function self.finish(status)
         local request_key = get_request_key()
-        local entry = open_requests[request_key]
-        if not entry then
+        local route = routes_by_request[request_key]
+        if not route then
             return
         end
-        open_requests[request_key] = nil
-        local route = entry
-        local trace
-        if entry.context then -- the entry is a trace record, not a route
-            trace = entry
-            route = trace.route
-            if trace.reason then
-                return queue_record(trace, route, status)
+        routes_by_request[request_key] = nil
+        local span = spans_by_request[request_key]
+        if span then
+            spans_by_request[request_key] = nil
+            if span.reason then
+                return queue_span(span, route, status)
             end
         end
         -- Export an unsampled request too if it has failed or was slow. A WebSocket is not slow just because it lasts long.
@@ -259,9 +269,9 @@ function _M.new(deps)
             reason = "slow"
         end
         if reason and within_rate_limit(route, reason) then
-            trace = trace or late_record()
-            trace.reason = reason
-            queue_record(trace, route, status)
+            span = span or new_late_span()
+            span.reason = reason
+            queue_span(span, route, status)
         end
     end
 

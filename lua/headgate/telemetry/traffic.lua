@@ -8,10 +8,10 @@ local outbox = require "headgate.telemetry.outbox"
 
 -- The positions of the counters in an entry, the array in which metrics.lua counts the traffic of one route.
 -- RECEIVED and SENT count bytes. The buckets of the duration histogram follow DURATION.
-local RECEIVED, SENT, DURATION = metrics.RECEIVED, metrics.SENT, metrics.DURATION
+local RECEIVED, SENT, DURATION = metrics.RECEIVED_SLOT, metrics.SENT_SLOT, metrics.DURATION_SLOT
 local BUCKETS = metrics.BUCKETS
 -- A "code" packs a status and a method into one number: status * RADIX + the method's index. So codes are ordered by status.
-local FIRST_4XX_CODE, FIRST_5XX_CODE = 400 * metrics.RADIX, 500 * metrics.RADIX
+local FIRST_4XX_CODE, FIRST_5XX_CODE = 400 * metrics.CODES_PER_STATUS, 500 * metrics.CODES_PER_STATUS
 
 local _M = {}
 

@@ -1,5 +1,7 @@
---- Enforces the concurrency limits of an upstream, across all nginx workers. A request is admitted while the upstream's peers
--- (endpoints) together have capacity. Otherwise it waits in the queue (queue.lua) or is refused.
+--- Enforces the concurrency limits of an upstream, across all nginx workers. There are two limits, and both are optional:
+--   - The limit per peer (endpoint). With 3 peers and a limit of 10, the 31st concurrent request waits in a queue (queue.lua).
+--   - The limit of the whole upstream. It acts as a circuit breaker: a request beyond it is rejected at once.
+--
 -- This runs while the request is routed, because code in nginx's balancer phase cannot wait.
 local queue = require "headgate.upstream.queue"
 
@@ -15,6 +17,7 @@ local DEFAULT_QUEUE_MS = 1000
 local FAST_POLL_SECONDS, SLOW_POLL_SECONDS = 0.001, 0.01
 -- The other waiting requests only check whether their client is still connected.
 local CLIENT_POLL_SECONDS = 0.5
+local MIN_RETRY_AFTER_SECONDS = 1
 
 --- Create the admission control of one upstream.
 -- @tparam table|nil runtime the upstream's health and load (runtime.lua); nil for the one instance that upstreams without limits share
@@ -42,8 +45,8 @@ end
 --   queue     how many requests may wait
 --   queueMs   how long a request may wait, in milliseconds
 function _M:configure(limits)
-    self.per_peer = limits.peer
-    self.max_requests = limits.requests
+    self.peer_limit = limits.peer
+    self.upstream_limit = limits.requests
     self.queue_size = limits.queue or 0
     self.queue_timeout = (limits.queueMs or DEFAULT_QUEUE_MS) / 1000
     self.bounded = (limits.peer or limits.requests) ~= nil
@@ -63,17 +66,18 @@ local function set_running(self, n)
     end
 end
 
---- Return how many requests may be in flight. Requests that are stuck on an ejected peer do not reduce the healthy peers' capacity.
+--- Return how many requests may be in flight.
 local function capacity(self)
-    local limit = self.max_requests or huge
-    if not self.per_peer then
+    local limit = self.upstream_limit or huge
+    if not self.peer_limit then
         return limit
     end
     local runtime = self.runtime
     runtime:sync_health() -- applies the ejections that other workers have published
-    -- runtime.open is the number of peers that accept new requests. load_of_unavailable() counts the requests in flight to all other
-    -- peers. It is added because total_in_flight() includes those requests.
-    return min(limit, self.per_peer * max(1, runtime.open) + runtime:load_of_unavailable())
+    -- Suppose that the limit per peer is 10, two peers are available, and 7 requests are stuck on a third, ejected peer.
+    -- total_in_flight() includes those 7. So the capacity is 2 * 10 + 7, which lets the available peers take their full 20.
+    local available_peers = max(1, runtime.open)
+    return min(limit, self.peer_limit * available_peers + runtime:load_of_unavailable())
 end
 
 --- Admit a request if there is capacity, without waiting and regardless of the queue.
@@ -93,29 +97,32 @@ end
 --- Admit this worker's oldest waiting request if there is capacity for it and for all requests ahead of it.
 -- @treturn boolean
 -- @treturn number seconds after which to check again
-local function take_turn(self)
+local function try_admit_first_waiter(self)
     local limit = capacity(self)
-    -- `ahead` estimates how many requests of other workers have waited longer. oldest_ticket identifies the first of them.
-    local ahead, oldest_ticket = self.queue:ahead()
-    local free = limit - total_in_flight(self)
-    -- If capacity is free, tell the queue that this worker leaves it to that older request. If the older request does not take the
-    -- capacity soon, the queue skips its worker, so that one stalled worker cannot block all others.
-    self.queue:yield_to(free > 0 and oldest_ticket or nil)
+    -- Waiting requests draw consecutive ticket numbers, which order them across workers. Find out how many requests of other workers
+    -- have waited longer than ours, and the oldest ticket among them.
+    local requests_ahead, oldest_ticket = self.queue:ahead()
+    local free_capacity = limit - total_in_flight(self)
+    -- If capacity is free, tell the queue that this worker leaves it to that ticket. If the ticket's worker does not take the
+    -- capacity soon, the queue skips that worker, so that one stalled worker cannot block all others.
+    self.queue:yield_to(free_capacity > 0 and oldest_ticket or nil)
     local admitted = false
-    if ahead < free then
+    if requests_ahead < free_capacity then
         admitted = self:try_enter()
     end
-    local rounds_to_wait = max(1, ahead / limit) -- in each round, `limit` requests finish
-    return admitted, min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * rounds_to_wait)
+    -- Poll less often while our turn is far away. With a capacity of 10 and 50 requests ahead, poll every 5 ms instead of every 1 ms.
+    local slowdown = max(1, requests_ahead / limit)
+    return admitted, min(SLOW_POLL_SECONDS, FAST_POLL_SECONDS * slowdown)
 end
 
---- @treturn string "admitted", "timeout" or "client closed"
+--- Poll until the request's turn has come. `waiter` is its entry in the queue; queue.first is this worker's oldest entry.
+-- @treturn string "admitted", "timeout" or "client closed"
 local function wait_for_turn(self, waiter)
     while not self.client_closed() do
         local poll_seconds = CLIENT_POLL_SECONDS
         if self.queue.first == waiter then
             local admitted
-            admitted, poll_seconds = take_turn(self)
+            admitted, poll_seconds = try_admit_first_waiter(self)
             if admitted then
                 return "admitted"
             end
@@ -124,6 +131,7 @@ local function wait_for_turn(self, waiter)
         if seconds_left <= 0 then
             return "timeout"
         end
+        -- Sleep until the next poll. When a request of this worker ends, leave() wakes the first waiter earlier.
         waiter.semaphore:wait(max(FAST_POLL_SECONDS, min(poll_seconds, seconds_left)))
     end
     return "client closed"
@@ -149,8 +157,8 @@ end
 -- @treturn[2] boolean false: the request gets 503
 -- @treturn[2] number after how many seconds the client may try again
 function _M:enter()
-    local at_limit = self.max_requests and total_in_flight(self) >= self.max_requests
-    if not at_limit then
+    local at_upstream_limit = self.upstream_limit and total_in_flight(self) >= self.upstream_limit
+    if not at_upstream_limit then
         -- A new request never takes capacity that a waiting one needs.
         local waiting = self:waiting()
         local has_spare_capacity = waiting == 0 or total_in_flight(self) + waiting < capacity(self)
@@ -159,15 +167,15 @@ function _M:enter()
             return true
         end
     end
-    -- Requests only queue for the limit per peer. The limit of the whole upstream acts as a circuit breaker, and rejects at once.
-    if at_limit or not self.per_peer then
+    -- Only the limit per peer has a queue. If there is no such limit, the request can only have met the upstream's limit.
+    if at_upstream_limit or not self.peer_limit then
         self.runtime:note("broken") -- the metric of requests that the circuit breaker has rejected
-        return false, 1
+        return false, MIN_RETRY_AFTER_SECONDS
     end
     if wait_in_queue(self) then
         return true
     end
-    return false, max(1, ceil(self.queue_timeout))
+    return false, max(MIN_RETRY_AFTER_SECONDS, ceil(self.queue_timeout))
 end
 
 --- Release the capacity of an admitted request that has ended.

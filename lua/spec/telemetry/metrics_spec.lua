@@ -322,7 +322,7 @@ describe("metrics", function()
         assert.equal(3, scraped["headgate_proxy_upstream_peers" .. upstream_label .. ',state="all"}'])
         assert.equal(5, scraped["headgate_proxy_upstream_requests" .. upstream_label .. "}"])
         assert.equal(1, scraped["headgate_proxy_upstream_panic" .. upstream_label .. "}"])
-        deleted_labels[metrics.UPSTREAM_LABEL .. "shop/cart/80#x"] = true
+        deleted_labels[metrics.UPSTREAM_LABEL_PREFIX .. "shop/cart/80#x"] = true
         worker:sweep()
         now = now + metrics.GONE_SECONDS
         worker:sweep()
@@ -338,10 +338,10 @@ describe("metrics", function()
         for i, collector in ipairs({ worker, worker2, worker2 }) do
             request_key = i
             vars = { headgate_upgrade = "websocket" }
-            collector:opened()
+            collector:track_upgrade()
             request_key = 0
             vars = { headgate_upgrade = "" }
-            collector:opened()
+            collector:track_upgrade()
         end
         worker:tick(false)
         worker2:tick(false)
@@ -408,7 +408,7 @@ describe("metrics", function()
 
     it("keeps only as many local entries as there are active routes per second", function()
         local function entries()
-            local n = #worker.idle -- the pool of unused entries
+            local n = #worker.entry_pool -- the pool of unused entries
             for _ in pairs(worker.entries) do
                 n = n + 1
             end

@@ -104,7 +104,7 @@ local function build_rule(rule, variants, namespace)
         built.route = nil
         built.bounds = split.bounds(#variants, rule.weights) -- cumulative weights
         for _, variant in ipairs(variants) do
-            if sessions.of(variant) then
+            if sessions.settings_of(variant) then
                 built.has_sticky_sessions = true
                 break
             end

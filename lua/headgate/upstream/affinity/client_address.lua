@@ -3,9 +3,9 @@
 --
 -- A consistent hash picks the peer of a new client. The binding is then stored in a shared dict, so that adding a peer does not move
 -- existing clients, and is replicated to the other edge hosts. If the dict evicts a binding, the hash usually picks the same peer again.
-local CLOCK_JUMP = require "headgate.shared.clock_jump" -- one day, in seconds
+local MAX_CLOCK_JUMP = require "headgate.shared.clock_jump" -- one day, in seconds
 local hashed = require "headgate.upstream.affinity.hashed"
-local resumable = require "headgate.upstream.affinity.resumable"
+local can_resume_session = require "headgate.upstream.affinity.resumable"
 local ring = require "headgate.upstream.affinity.ring"
 local unmap_ipv4 = require("headgate.http.text").unmapped -- turns ::ffff:10.0.0.1 into 10.0.0.1, in binary form
 
@@ -26,7 +26,7 @@ local REFRESHES_PER_TIMEOUT = 16
 --   key              builds a request's hash key for the load-balancing algorithm, or nil; only hashed.pick reads it
 --   timeout          the idle timeout of a binding, in seconds
 --   get              reads an nginx variable
---   now              function() returns seconds
+--   now              function() returns monotonic seconds
 --   crc32            the hash function
 --   dict             the shared dict for the bindings. It may evict entries.
 --   group            optional; replicates bindings to the other hosts; see group/sender.lua
@@ -36,43 +36,45 @@ function _M.new(options)
     local previous = options.previous
     local self = {
         kind = options.kind, key = options.key, get = options.get, now = options.now, dict = options.dict,
-        peers = {}, -- by address
+        peers_by_address = {},
         group = options.group,
         -- A binding's key is this prefix followed by the client IP, so each upstream has its own bindings.
         prefix = format("%08x", options.crc32(options.id)),
         refresh_seconds = max(1, floor(options.timeout / REFRESHES_PER_TIMEOUT)),
         ring = options.ring or ring.new(options.ready, options.draining, previous and previous.ring, options.crc32),
     }
-    -- The client's last request may be up to one refresh interval later than the last write, so add that interval.
+    -- With a timeout of 160 s, a binding is rewritten at most every 10 s. The client's last request may thus come 10 s after the last
+    -- write, so the binding must live for 170 s.
     self.ttl = options.timeout + self.refresh_seconds
     for _, list in ipairs({ options.ready, options.draining }) do
         for _, peer in ipairs(list) do
-            self.peers[peer.address] = peer
+            self.peers_by_address[peer.address] = peer
         end
     end
     return setmetatable(self, mt)
 end
 
---- Store a binding that this host or another host has made. nginx expires dict entries by the wall clock, which can jump, so the
--- entry's TTL has a generous margin. The entry's integer "flags" field holds the time of the write, from which find_binding computes
--- the real expiry.
-function _M.bind(dict, key, address, seconds, now)
-    dict:set(key, address, seconds + CLOCK_JUMP, floor(now))
+--- Store a binding that this host or another host has made.
+-- nginx expires dict entries by the wall clock, so setting that clock forward would drop live bindings. We therefore give nginx a TTL
+-- that is a day too long, and let find_binding check the real expiry against the monotonic time of the write.
+function _M.bind(dict, binding_key, address, ttl, now)
+    local written_at = floor(now) -- stored in the entry's integer field "flags"
+    dict:set(binding_key, address, ttl + MAX_CLOCK_JUMP, written_at)
 end
 
 -- Store a binding, and send it to the other edge hosts.
-local function bind_and_replicate(self, key, peer, now)
-    _M.bind(self.dict, key, peer.address, self.ttl, now)
+local function bind_and_replicate(self, binding_key, peer, now)
+    _M.bind(self.dict, binding_key, peer.address, self.ttl, now)
     if self.group then
-        self.group:copy("BINDING", key, peer.address, self.ttl)
+        self.group:copy("BINDING", binding_key, peer.address, self.ttl)
     end
 end
 
---- The peer that a client is bound to, and when the binding was written.
-local function find_binding(self, key, now)
-    local address, written_at = self.dict:get(key)
+--- Return the peer that a client is bound to, and when the binding was written. The peer is nil if it has left the upstream.
+local function find_binding(self, binding_key, now)
+    local address, written_at = self.dict:get(binding_key)
     if address and now - (written_at or 0) < self.ttl then
-        return self.peers[address], written_at
+        return self.peers_by_address[address], written_at
     end
 end
 
@@ -83,24 +85,25 @@ function _M:pick(upstream, ctx, pick_by_algorithm)
     ctx.any = false -- true would allow picking any peer, even an ejected one
     local client_ip = unmap_ipv4(self.get("binary_remote_addr") or "")
     local now = floor(self.now())
-    local key = self.prefix .. client_ip
-    local bound_peer, written_at = find_binding(self, key, now)
+    local binding_key = self.prefix .. client_ip
+    local bound_peer, written_at = find_binding(self, binding_key, now)
     if bound_peer then
         if now - written_at >= self.refresh_seconds then
-            bind_and_replicate(self, key, bound_peer, now)
+            bind_and_replicate(self, binding_key, bound_peer, now)
         end
         -- Use the bound peer unless it is ejected, down or at its concurrency limit, or has already failed this request.
-        if resumable(bound_peer, ctx.tried) then
+        if can_resume_session(bound_peer, ctx.tried) then
             return bound_peer
         end
     end
-    -- The client is new, or its peer is unavailable. Hash the client IP, and use the load-balancing algorithm as the last resort.
+    -- The client is new, or its peer is unavailable. Pick a peer by the hash of the client IP.
     local peer = self.ring:pick_ready(client_ip, ctx)
     if not peer then
+        -- Fall back to normal load balancing. hashed.pick reads self.key, in case the algorithm needs it, and calls pick_by_algorithm.
         return hashed.pick(self, upstream, ctx, pick_by_algorithm)
     end
-    if not bound_peer then
-        bind_and_replicate(self, key, peer, now)
+    if not bound_peer then -- otherwise keep the binding, so that the client returns to its peer when that recovers
+        bind_and_replicate(self, binding_key, peer, now)
     end
     return peer
 end

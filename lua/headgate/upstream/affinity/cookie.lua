@@ -1,8 +1,10 @@
 --- Reads the cookie of a sticky session from requests, and writes its Set-Cookie header (RFC 6265 section 4.1).
--- A value that a client has sent is only compared and hashed, and never sent back. A value has one of three formats:
+-- The cookie carries a session key, which determines the client's endpoint. A key that a client has sent is never sent back.
+-- The cookie's value has one of three formats:
 --
 --   <key>                         headgate's format
---   ~<mark><key>                  the same for a canary. The 8-character mark identifies the canary's upstream.
+--   ~<mark><key>                  the same for a canary. It shares the cookie with the main upstream, so an 8-character mark
+--                                 tells which upstream the session belongs to.
 --   <key>|<hash of backend name>  ingress-nginx's format. It is always accepted, and is written if `compatible` is set.
 
 -- With this as its second argument, get() may return a "span": a view of nginx's bytes that has the methods of a string.
@@ -21,8 +23,8 @@ local MAX_VALUE_BYTES = 128
 local MARK_END = 9
 local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 
---- Create the cookie handler of an upstream. Other modules store it in the field `jar`.
--- @tparam table cookie the pushed settings
+--- Create the cookie jar of an upstream: the object that reads and sets its sticky cookie.
+-- @tparam table settings
 --   name, path, domain, sameSite, secure  the cookie's name and attributes
 --   expires, maxAge  its lifetime in seconds, for the attributes of these names
 --   conditionalNone  true leaves out SameSite=None for browsers that mishandle it
@@ -33,25 +35,24 @@ local MAX_AGENT_BYTES, MAX_VERSION_BYTES = 512, 64
 --   ngx         the ngx API (var, time, http_time and md5)
 --   id          the upstream's ID, such as "shop/web/80"
 --   compatible  true to write values that ingress-nginx understands
--- @treturn table with compatible, backend(), read(), send(value)
-function _M.new(cookie, deps)
-    local name = cookie.name or DEFAULT_NAME
+function _M.new(settings, deps)
+    local name = settings.name or DEFAULT_NAME
     return setmetatable({
-        cookie = cookie, name = name, variable = "cookie_" .. name, get = deps.get, ngx = deps.ngx,
+        settings = settings, name = name, variable = "cookie_" .. name, get = deps.get, ngx = deps.ngx,
         id = deps.id, compatible = deps.compatible,
     }, mt)
 end
 
---- ingress-nginx's name for the upstream: "namespace-service-port".
-function _M:backend()
+--- Return ingress-nginx's name for the upstream, such as "shop-web-80" for the ID "shop/web/80". A "#" suffix of the ID is ignored.
+function _M:ingress_nginx_name()
     local namespace, service, port = match(self.id, "^([^/]*)/([^/]*)/([^#]*)")
-    return concat({ namespace, service, self.cookie.port or port }, "-")
+    return concat({ namespace, service, self.settings.port or port }, "-")
 end
 
 --- Return the suffix that ingress-nginx appends to the cookie values of this upstream.
 local function ingress_nginx_suffix(self)
     if not self.cached_suffix then
-        local md5, backend = self.ngx.md5, self:backend()
+        local md5, backend = self.ngx.md5, self:ingress_nginx_name()
         self.cached_suffix = "|" .. md5(md5(backend) .. backend)
     end
     return self.cached_suffix
@@ -65,7 +66,7 @@ function _M.is_for(upstream, value)
     return separator and value:sub(separator) == ingress_nginx_suffix(jar)
 end
 
---- Return the canary mark of a cookie value, or nil. A canary needs the mark because it shares the cookie with its main upstream.
+--- Return the canary mark of a cookie value, or nil.
 function _M.mark_of(value)
     return value:sub(1, 1) == "~" and value:sub(2, MARK_END) or nil
 end
@@ -75,16 +76,17 @@ end
 -- @treturn boolean|nil true if the cookie was in ingress-nginx's format
 function _M:read()
     local value = self.get(self.variable, without_copy)
-    if value and #value > 0 and #value <= MAX_VALUE_BYTES then
-        local mark = self.cookie.mark
-        local separator = value:find("|", 1, true)
-        if separator then
-            return value:sub(1, separator - 1), true
-        end
-        -- A canary accepts only values with its own mark. The main upstream accepts only values without a mark.
-        if _M.mark_of(value) == mark then
-            return mark and value:sub(MARK_END + 1) or value
-        end
+    if not value or #value == 0 or #value > MAX_VALUE_BYTES then
+        return
+    end
+    local separator = value:find("|", 1, true)
+    if separator then
+        return value:sub(1, separator - 1), true
+    end
+    -- A canary accepts only values with its own mark. The main upstream's mark is nil, so it accepts only values without a mark.
+    local own_mark = self.settings.mark
+    if _M.mark_of(value) == own_mark then
+        return own_mark and value:sub(MARK_END + 1) or value
     end
 end
 
@@ -109,7 +111,7 @@ local function mishandles_same_site_none(user_agent)
     if has("CPU iPhone OS 12_") or has("CPU OS 12_") then
         return true
     end
-    if has("Mac OS X 10_14") and not chrome and has("AppleWebKit/") then
+    if has("Mac OS X 10_14") and not chrome and has("AppleWebKit/") then -- Safari and embedded browsers on macOS 10.14
         return true
     end
     local major, minor, build = version("UCBrowser/", "^(%d+)%.(%d+)%.(%d+)")
@@ -123,7 +125,7 @@ end
 --- Return the cookie's Path. An invalid path becomes "/", because ";" or a control character would end the attribute.
 local function cookie_path(self)
     -- Without a configured path, use the one that the router has stored for the request's route.
-    local path = self.cookie.path or self.get("headgate_cookie_path")
+    local path = self.settings.path or self.get("headgate_cookie_path")
     if not path or sub(path, 1, 1) ~= "/" or find(path, "[%c;\127-\255]") then
         return "/"
     end
@@ -131,17 +133,17 @@ local function cookie_path(self)
 end
 
 local function is_secure(self)
-    if self.cookie.secure ~= nil then
-        return self.cookie.secure
+    if self.settings.secure ~= nil then
+        return self.settings.secure
     end
     -- $headgate_scheme is the client's original scheme, which a trusted proxy in front may have reported.
     return (self.get("headgate_scheme") or self.get("scheme")) == "https"
 end
 
 --- Set the cookie in the response to the current request.
--- @tparam string value must contain only characters that are valid in a cookie
-function _M:send(value)
-    local cookie, ngx = self.cookie, self.ngx
+-- @tparam string key the session key; it must contain only characters that are valid in a cookie
+function _M:send(key)
+    local settings, ngx = self.settings, self.ngx
     local parts = { self.name }
     local n = 1
     -- Append two pieces of text. They are joined only at the end, into a value such as "INGRESSCOOKIE=3fa9; Path=/; HttpOnly".
@@ -151,26 +153,26 @@ function _M:send(value)
         n = n + 2
     end
     if self.compatible then
-        add("=", value .. ingress_nginx_suffix(self))
-    elseif cookie.mark then
-        add("=~" .. cookie.mark, value)
+        add("=", key .. ingress_nginx_suffix(self))
+    elseif settings.mark then
+        add("=~" .. settings.mark, key)
     else
-        add("=", value)
+        add("=", key)
     end
-    if cookie.expires then
-        add("; Expires=", ngx.http_time(ngx.time() + cookie.expires))
+    if settings.expires then
+        add("; Expires=", ngx.http_time(ngx.time() + settings.expires))
     end
-    if cookie.maxAge then
-        add("; Max-Age=", cookie.maxAge)
+    if settings.maxAge then
+        add("; Max-Age=", settings.maxAge)
     end
-    if cookie.domain then
-        add("; Domain=", cookie.domain)
+    if settings.domain then
+        add("; Domain=", settings.domain)
     end
     add("; Path=", cookie_path(self))
     add(is_secure(self) and "; Secure" or "", "; HttpOnly")
     -- Leave out SameSite=None for a browser that mishandles it, if the settings ask for that.
-    local same_site = cookie.sameSite
-    local omit_same_site = same_site == "None" and cookie.conditionalNone
+    local same_site = settings.sameSite
+    local omit_same_site = same_site == "None" and settings.conditionalNone
         and mishandles_same_site_none(self.get("http_user_agent", without_copy))
     if same_site and not omit_same_site then
         add("; SameSite=", same_site)

@@ -23,7 +23,7 @@ local mt = { __index = _M }
 function _M.new(options)
     local ngx, previous = options.ngx, options.previous
     local secret = options.cookie.key or options.id
-    local backend = options.jar:backend() -- ingress-nginx's name for the upstream
+    local backend = options.jar:ingress_nginx_name()
     -- A directory caches the hashes, so keep the previous one unless the secret has changed.
     local reusable_directory = previous and previous.secret == secret and previous.directory
     return setmetatable({

@@ -1,9 +1,10 @@
---- Session persistence of Gateway API routes (model.Session). The client gets a token of the form "<peer>.<start time>.<signature>",
--- in a cookie or a header. <peer> is a keyed hash of an endpoint's address, so every edge host can read the token without storing it.
+--- Session persistence of Gateway API routes (model.Session). The client gets a token in a cookie or a header, which binds it to one
+-- peer (endpoint). The token has the form "<peer name>.<start time>.<signature>". The peer's name is a keyed hash of its address.
+-- That hides the address from the client, and lets every edge host find the peer without storing any sessions.
 local directory = require "headgate.upstream.affinity.directory"
 local header_variable = require("headgate.http.text").header_variable
 local without_copy = require("headgate.ffi.span").of
-local resumable = require "headgate.upstream.affinity.resumable"
+local can_resume_session = require "headgate.upstream.affinity.resumable"
 
 local gsub, match = string.gsub, string.match
 
@@ -17,7 +18,7 @@ local URL_SAFE = { ["+"] = "-", ["/"] = "_" }
 --   ngx               the ngx API
 --   get               reads an nginx variable; see variable.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
--- @treturn table the functions below. Their argument `session` holds a route's session settings, as the daemon pushed them:
+-- @treturn table the functions below. Their argument `settings` holds a route's session settings, as the daemon pushed them:
 --   name        the name of the cookie or header
 --   header      true if the token is in a header instead of a cookie
 --   sessionKey  the secret for the hashes
@@ -27,53 +28,55 @@ function _M.new(deps)
     local ngx = deps.ngx
     local self = {}
 
-    local function hash(session, text)
-        return (gsub(directory.hash(ngx, session.sessionKey, text), "[+/]", URL_SAFE))
+    -- Return a keyed hash in URL-safe base64. It serves both for peer names and for signatures.
+    local function hash(settings, text)
+        local url_safe = gsub(directory.hash(ngx, settings.sessionKey, text), "[+/]", URL_SAFE)
+        return url_safe
     end
 
-    local function new_directory(session)
-        return directory.new(function(address) return hash(session, address) end)
+    local function new_directory(settings)
+        return directory.new(function(address) return hash(settings, address) end)
     end
 
-    -- Return the mapping between peers and their hashed names (directory.lua). It is cached in the settings.
-    local function directory_of(session)
-        session.directory = session.directory or new_directory(session)
-        return session.directory
+    -- Return the directory, which maps each peer to its name and back. It is created once, and cached in the settings.
+    local function directory_of(settings)
+        settings.directory = settings.directory or new_directory(settings)
+        return settings.directory
     end
 
     --- Read and verify the request's token.
     -- @treturn string|nil the peer's name, which is the hash of its address; nil if the token is missing, forged or expired
-    function self.read(session)
+    function self.read(settings)
         -- Work out once which nginx variable holds the token.
-        if not session.variable then
-            session.variable = session.header and header_variable(session.name) or "cookie_" .. session.name
+        if not settings.variable then
+            settings.variable = settings.header and header_variable(settings.name) or "cookie_" .. settings.name
         end
         -- without_copy avoids copying a long value into a Lua string. Only its first bytes are copied below.
-        local value = deps.get(session.variable, without_copy) or ""
+        local value = deps.get(settings.variable, without_copy) or ""
         local token = value:sub(1, MAX_TOKEN_BYTES)
-        -- `signed` is the part "<peer>.<start time>".
-        local signed, name, start_ms, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
-        if not signed or signature ~= hash(session, signed) then
+        -- The outer capture, `payload`, is "<peer name>.<start time>". The two captures inside it are its parts.
+        local payload, peer_name, start_ms, signature = match(token, "^(([%w_-]+)%.(%d+))%.(.+)$")
+        if not payload or signature ~= hash(settings, payload) then
             return nil
         end
-        local lifetime_ms = session.lifetimeMs
+        local lifetime_ms = settings.lifetimeMs
         if lifetime_ms and ngx.now() * 1000 - tonumber(start_ms) >= lifetime_ms then
             return nil
         end
-        return name
+        return peer_name
     end
 
-    --- Return the peer with a name from a token, or nil. `runtime` is the upstream's state, with the lists of its peers.
-    function self.peer(session, runtime, name)
-        return directory_of(session):find(runtime, name)
+    --- Return the peer that a token names, or nil. `runtime` is the upstream's state, with the lists of its peers.
+    function self.find_peer(settings, runtime, peer_name)
+        return directory_of(settings):find(runtime, peer_name)
     end
 
     --- Start a session, by adding a token for the peer to the response. Call this in the header filter.
-    function self.begin(session, peer, scheme)
-        local signed = string.format("%s.%d", directory_of(session):name(peer), ngx.now() * 1000)
-        local token = signed .. "." .. hash(session, signed)
-        if session.header then
-            ngx.header[session.name] = token
+    function self.begin(settings, peer, scheme)
+        local payload = string.format("%s.%d", directory_of(settings):name(peer), ngx.now() * 1000)
+        local token = payload .. "." .. hash(settings, payload)
+        if settings.header then
+            ngx.header[settings.name] = token
             return
         end
         local cookies = ngx.header["Set-Cookie"]
@@ -81,28 +84,28 @@ function _M.new(deps)
         if type(cookies) ~= "table" then
             cookies = { cookies }
         end
-        local max_age = session.permanent and "; Max-Age=" .. math.ceil(session.lifetimeMs / 1000) or ""
+        local max_age = settings.permanent and "; Max-Age=" .. math.ceil(settings.lifetimeMs / 1000) or ""
         local secure = scheme == "https" and "; Secure" or ""
-        cookies[#cookies + 1] = session.name .. "=" .. token .. "; Path=/" .. max_age .. secure .. "; HttpOnly; SameSite=Lax"
+        cookies[#cookies + 1] = settings.name .. "=" .. token .. "; Path=/" .. max_age .. secure .. "; HttpOnly; SameSite=Lax"
         ngx.header["Set-Cookie"] = cookies
     end
 
-    --- For a rule that splits traffic between backends, find the backend to which the request's session belongs.
-    -- @tparam table routes one variant of the route for each backend
-    -- @treturn table|nil the variant whose backend contains the session's peer
-    function self.variant(routes)
-        local name
+    --- Keep a session on its backend when a rule splits traffic. A rule that sends 90% to web-v1 and 10% to web-v2 has one route for
+    -- each of them. A client whose token names a pod of web-v2 must always get the second route, whatever the weights are.
+    -- @treturn table|nil the route whose backend contains the session's peer; nil if the weights should decide
+    function self.find_sticky_route(routes)
+        local peer_name
         for _, route in ipairs(routes) do
-            local session = _M.of(route)
-            if session then
-                name = name or self.read(session)
-                if not name then
+            local settings = _M.settings_of(route)
+            if settings then
+                peer_name = peer_name or self.read(settings) -- read the token only once
+                if not peer_name then
                     return nil
                 end
-                local upstream = deps.upstreams:get(route.backend, deps.state:stamp())
-                local peer = upstream and self.peer(session, upstream.runtime, name)
+                local upstream = deps.upstreams:get(route.backend, deps.state:stamp()) -- the stamp is the configuration's version
+                local peer = upstream and self.find_peer(settings, upstream.runtime, peer_name)
                 -- Stay with this backend if the peer can serve the session, or if it is merely at its concurrency limit (`full`).
-                if peer and (resumable(peer) or peer.full) then
+                if peer and (can_resume_session(peer) or peer.full) then
                     return route
                 end
             end
@@ -113,7 +116,7 @@ function _M.new(deps)
 end
 
 --- @treturn table|nil the session settings of a route
-function _M.of(route)
+function _M.settings_of(route)
     -- route.steps holds the settings of the route's filters. Sessions belong to the filter "delivery".
     local delivery = route.backend and route.steps and route.steps.delivery
     return delivery and delivery.session

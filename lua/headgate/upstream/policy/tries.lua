@@ -115,7 +115,7 @@ function _M.new(deps)
     -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
     -- `ctx` is the balancer's state for this choice; ctx.tried is the set of addresses to avoid.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
-        local bound_peer = policy.bound_name and deps.sessions.peer(policy.session, upstream.runtime, policy.bound_name)
+        local bound_peer = policy.bound_name and deps.sessions.find_peer(policy.session, upstream.runtime, policy.bound_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer
         if bound_peer and resumable(bound_peer, ctx.tried) then

@@ -128,7 +128,7 @@ function runtime:may_retry()
 end
 
 --- Count an event for the metrics.
--- @tparam string event a name from metrics.OF_UPSTREAM, such as "retries"
+-- @tparam string event a name from metrics.UPSTREAM_COUNTER_SLOTS, such as "retries"
 function runtime:note(event)
     local counts = self.counts
     if not counts then
