@@ -100,7 +100,7 @@ describe("a route with denied paths", function()
         local detector = ambiguity.new({
             router = router.new({ hosts = hosts, get = get }), loose = loose,
         })
-        -- examine() examines all readings of the request, and refusal() returns the resulting reason. host[1] is the host's first route.
+        -- examine() tests all readings of the request, and rejection_reason() returns the result. host[1] is the host's first route.
         return detector.rejection_reason(detector.examine({
             host = host, route = host[1], path = target,
             phase = { get = get, ngx = { req = { is_internal = function() end } } },
