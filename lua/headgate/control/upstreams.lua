@@ -89,7 +89,7 @@ function _M.new(deps, http)
 
     --- Call visit with the summary of each upstream that recently had requests or has an ejected peer.
     local function each_used_upstream(visit)
-        local ids, has_ejected_peer_by_id = deps.peers:used(deps.yield)
+        local ids, has_ejected_peer_by_id = deps.peers:list_used_upstreams(deps.yield)
         for i, id in ipairs(ids) do
             local summary = describe_upstream(id, has_ejected_peer_by_id[id])
             if summary then

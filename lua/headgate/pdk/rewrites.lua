@@ -107,7 +107,7 @@ local function each_rule(host, visit)
         return
     end
     -- An Ingress host is a list of routes, and host.paths maps each path to an index in that list: { prefix = { ["/api"] = 1 } }.
-    -- The router keeps some paths in an optional second table of that format, `elder`. The difference only affects their precedence.
+    -- The router keeps some paths in an optional second table of that format, `outrankable`. The difference only affects their precedence.
     for _, paths in ipairs({ host.paths, host.paths.outrankable }) do
         for _, kind in ipairs({ "exact", "prefix" }) do
             for path, route_index in pairs(paths[kind] or NONE) do

@@ -8,17 +8,10 @@
 -- Consecutive failures are also counted in the dict, and a success in any worker must reset the count. To keep successes cheap,
 -- workers report them only for peers that an event has asked them to "watch".
 --
--- The argument `key` identifies a peer, as in "shop/web/80|10.0.0.1:8080". The dict has the following entries. Some store a second
--- number in the entry's integer "flags", which dict:get returns as its second result.
---   ejected/KEY       when the ejection ends; flags: PAUSED, HUNG or 0
---   times/KEY         the number of recent ejections; flags: when that number is forgotten
---   failures/KEY      the number of consecutive failures; flags: the time of the first
---   watch/KEY         until when workers report successes
---   responded/KEY     when the peer last responded while it was watched
---   silent since/KEY  when the peer stopped responding to probes
---   silences/KEY      how often that has happened recently
---   returned/KEY/MS   exists once a worker has reported the end of the ejection that ended at MS milliseconds
---   events, event/N   the number of the latest event, and the key that event N is about
+-- A peer can also be ejected because it is "silent": it accepts connections, but does not respond to probes (hang_detector.lua).
+--
+-- A peer_key looks like "shop/web/80|10.0.0.1:8080". Besides its value, an entry of a shared dict has an integer called "flags",
+-- which is the last argument of safe_set and the second result of get. Some entries use it for a second number.
 
 -- Extra seconds of TTL, so that a jump of the wall clock does not expire a key early. Such keys store their real end time.
 local CLOCK_JUMP = require "headgate.shared.clock_jump"
@@ -30,6 +23,15 @@ local ceil, floor, match = math.ceil, math.floor, string.match
 local _M = {}
 local mt = { __index = _M }
 
+-- The prefixes of a peer's entries in the dict. Each is followed by the peer_key.
+local EJECTED_UNTIL = "ejected/" -- flags: PAUSED, HUNG or 0
+local EJECTION_COUNT = "times/" -- flags: when the count is forgotten
+local FAILURE_COUNT = "failures/" -- flags: the time of the first failure
+local WATCHED_UNTIL = "watch/"
+local RESPONDED_AT = "responded/"
+local SILENT_SINCE = "silent since/"
+local SILENCE_COUNT = "silences/"
+
 -- Consecutive failures are forgotten this long after the first of them.
 local FAILURE_SECONDS = 600
 local EVENT_SECONDS = 60
@@ -40,11 +42,11 @@ local MAX_EVENTS = 256
 -- A back-off is randomly extended by up to this fraction, so that peers that were ejected together do not return together.
 local JITTER = 0.2
 local MAX_DOUBLINGS = 20
--- How long to remember that a peer has been "silent", which means that it did not respond to probes.
+-- How long to remember that a peer has been silent.
 local SILENCE_SECONDS = 600
 
---- The two stages of a peer that does not respond to probes (hang_detector.lua). A paused peer
--- keeps its sticky sessions, and a hung one does not. An ejection after failures has no stage.
+--- The two stages of a silent peer. At first it may only be PAUSED, as for a garbage collection, and keeps its sticky sessions.
+-- Later it counts as HUNG, and loses them.
 _M.PAUSED = 1
 _M.HUNG = 2
 
@@ -57,46 +59,46 @@ _M.HUNG = 2
 function _M.new(deps)
     return setmetatable({
         dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
-        seen = 0, -- the number of the last event that this worker has read
+        last_read_event = 0,
     }, mt)
 end
 
---- Tell all workers that something about a key has changed. They learn it from the numbered events.
-function _M:publish(key)
+--- Tell all workers that a peer's state has changed. The entry "events" holds the latest number, and "event/N" the peer of event N.
+function _M:publish(peer_key)
     local n = tally(self.dict, "events")
     if n then
-        self.dict:safe_set("event/" .. n, key, EVENT_SECONDS)
+        self.dict:safe_set("event/" .. n, peer_key, EVENT_SECONDS)
         self.counters:set_events(n)
     end
 end
 
 --- Ask all workers to report the successes of a peer.
-function _M:watch(key)
-    if self.dict:safe_set("watch/" .. key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
-        self:publish(key)
+function _M:watch(peer_key)
+    if self.dict:safe_set(WATCHED_UNTIL .. peer_key, self.now() + WATCH_SECONDS, FAILURE_SECONDS) then
+        self:publish(peer_key)
     end
 end
 
 --- @treturn number|nil the time at which the peer's latest watch ends, which may be in the past
-function _M:watched_until(key)
-    return (self.dict:get("watch/" .. key))
+function _M:watched_until(peer_key)
+    return (self.dict:get(WATCHED_UNTIL .. peer_key))
 end
 
 --- Note that a watched peer has just responded to a client, so it does not hang.
-function _M:note_response(key)
-    self.dict:safe_set("responded/" .. key, self.now(), EVENT_SECONDS)
+function _M:note_response(peer_key)
+    self.dict:safe_set(RESPONDED_AT .. peer_key, self.now(), EVENT_SECONDS)
 end
 
-function _M:responded_since(key, time)
+function _M:responded_since(peer_key, time)
     -- Each worker caches the clock, so another worker's time may be a little behind.
     local clock_skew = 0.1
-    return (self.dict:get("responded/" .. key) or -math.huge) >= time - clock_skew
+    return (self.dict:get(RESPONDED_AT .. peer_key) or -math.huge) >= time - clock_skew
 end
 
 --- Return the number of a peer's consecutive failures, and whether they are too old to count.
 -- The time of the first failure is stored in the entry's flags.
-local function failures_of(self, key)
-    local n, first_failure_at = self.dict:get("failures/" .. key)
+local function failures_of(self, peer_key)
+    local n, first_failure_at = self.dict:get(FAILURE_COUNT .. peer_key)
     if not n then
         return 0, false
     end
@@ -105,25 +107,24 @@ local function failures_of(self, key)
 end
 
 --- Count a failure.
--- @tparam string key of the peer
--- @treturn number failures in a row, of all workers; 1 when they cannot be counted
-function _M:failure(key)
+-- @treturn number the consecutive failures in all workers; 1 when they cannot be counted
+function _M:record_failure(peer_key)
     local dict = self.dict
-    local name = "failures/" .. key
-    local _, expired = failures_of(self, key)
+    local dict_key = FAILURE_COUNT .. peer_key
+    local _, expired = failures_of(self, peer_key)
     if expired then
-        dict:delete(name)
+        dict:delete(dict_key)
     end
-    -- Renew the watch a second early, so that no worker stops watching just before this failure.
-    if (self:watched_until(key) or 0) < self.now() + 1 then
-        self:watch(key)
+    -- Make sure that all workers watch the peer, so that their next success resets the count. A watch that is about to end is renewed.
+    if (self:watched_until(peer_key) or 0) < self.now() + 1 then
+        self:watch(peer_key)
     end
-    return tally(dict, name, FAILURE_SECONDS, floor(self.now())) or 1
+    return tally(dict, dict_key, FAILURE_SECONDS, floor(self.now())) or 1
 end
 
---- Reset the failures in a row.
-function _M:success(key)
-    self.dict:delete("failures/" .. key)
+--- Reset the count of consecutive failures.
+function _M:record_success(peer_key)
+    self.dict:delete(FAILURE_COUNT .. peer_key)
 end
 
 --- Return the duration of an ejection, which doubles with each recent ejection.
@@ -136,9 +137,9 @@ function _M:back_off(ejection_count, policy)
 end
 
 --- How often a peer was ejected recently. The count ends after a long healthy time.
-local function recent_ejections(self, key)
+local function recent_ejections(self, peer_key)
     -- The entry's flags hold the time at which the count is forgotten.
-    local ejection_count, forget_at = self.dict:get("times/" .. key)
+    local ejection_count, forget_at = self.dict:get(EJECTION_COUNT .. peer_key)
     if ejection_count and self.now() < (forget_at or 0) then
         return ejection_count
     end
@@ -146,66 +147,64 @@ local function recent_ejections(self, key)
 end
 
 --- Eject a peer.
--- @tparam string key
--- @tparam table policy base, max: seconds
--- @tparam number now
+-- @tparam table policy the first and the longest duration of an ejection, base and max, in seconds
 -- @treturn number the time at which the ejection ends
 -- @treturn number|nil how often it was ejected recently; nil when another worker has already ejected it
-function _M:eject(key, policy, now)
+function _M:eject(peer_key, policy, now)
     local dict = self.dict
-    local name = "ejected/" .. key
-    local ejection_count = recent_ejections(self, key) + 1
+    local dict_key = EJECTED_UNTIL .. peer_key
+    local ejection_count = recent_ejections(self, peer_key) + 1
     local seconds = self:back_off(ejection_count, policy)
     local ends_at = now + seconds
-    local stored, err = dict:safe_add(name, ends_at, seconds + CLOCK_JUMP)
+    local stored, err = dict:safe_add(dict_key, ends_at, seconds + CLOCK_JUMP)
     if not stored and err == "exists" then
-        local existing_end = self:ejected(key)
+        local existing_end = self:ejected_until(peer_key)
         if existing_end then
             return existing_end, nil
         end
-        stored = dict:safe_set(name, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
+        stored = dict:safe_set(dict_key, ends_at, seconds + CLOCK_JUMP) -- the stored ejection has already ended
     end
     -- Remember the count until the peer has been back for as long as the longest back-off.
     local remember_seconds = seconds + policy.max
-    dict:safe_set("times/" .. key, ejection_count, remember_seconds + CLOCK_JUMP, ceil(now + remember_seconds))
-    dict:delete("failures/" .. key)
+    dict:safe_set(EJECTION_COUNT .. peer_key, ejection_count, remember_seconds + CLOCK_JUMP, ceil(now + remember_seconds))
+    dict:delete(FAILURE_COUNT .. peer_key)
     -- If the dict is full, the ejection is not published and applies only in this worker.
     if stored then
-        self:publish(key)
+        self:publish(peer_key)
     end
     return ends_at, ejection_count
 end
 
 --- Note that a peer has stopped responding to probes. This does not raise its back-off.
-function _M:begin_silence(key)
-    self.dict:safe_set("silent since/" .. key, self.now(), SILENCE_SECONDS + CLOCK_JUMP)
-    tally(self.dict, "silences/" .. key, SILENCE_SECONDS)
+function _M:begin_silence(peer_key)
+    self.dict:safe_set(SILENT_SINCE .. peer_key, self.now(), SILENCE_SECONDS + CLOCK_JUMP)
+    tally(self.dict, SILENCE_COUNT .. peer_key, SILENCE_SECONDS)
 end
 
 --- @treturn number seconds since begin_silence(); infinite if the dict had no room for the time
-function _M:silent_for(key)
-    return self.now() - (self.dict:get("silent since/" .. key) or -math.huge)
+function _M:silent_for(peer_key)
+    return self.now() - (self.dict:get(SILENT_SINCE .. peer_key) or -math.huge)
 end
 
 --- Set when the ejection of a silent peer ends. To end it at once, pass the current time.
 -- @tparam number stage PAUSED or HUNG
-function _M:set_silence(key, ends_at, stage)
+function _M:set_silence(peer_key, ends_at, stage)
     local lifetime = math.max(0, ends_at - self.now()) + CLOCK_JUMP
-    if self.dict:safe_set("ejected/" .. key, ends_at, lifetime, stage) then
-        self:publish(key)
+    if self.dict:safe_set(EJECTED_UNTIL .. peer_key, ends_at, lifetime, stage) then
+        self:publish(peer_key)
     end
 end
 
 --- @treturn number|nil the end of the peer's latest ejection, which may be in the past
 -- @treturn number|nil its stage, if the peer was silent
-function _M:latest(key)
-    local ends_at, stage = self.dict:get("ejected/" .. key) -- the stage is stored in the entry's flags
+function _M:latest(peer_key)
+    local ends_at, stage = self.dict:get(EJECTED_UNTIL .. peer_key) -- the stage is stored in the entry's flags
     return ends_at, stage ~= 0 and stage or nil
 end
 
 --- Return the time at which a peer's ejection ends, or nil if the peer is not ejected now.
-function _M:ejected(key)
-    local ends_at = self.dict:get("ejected/" .. key)
+function _M:ejected_until(peer_key)
+    local ends_at = self.dict:get(EJECTED_UNTIL .. peer_key)
     if ends_at and ends_at > self.now() then
         return ends_at
     end
@@ -214,27 +213,27 @@ end
 
 --- Elect one worker to report that an ejection has ended.
 -- @treturn boolean true only for the first worker that calls this
-function _M:returned(key, ends_at)
-    local name = ("returned/%s/%d"):format(key, ends_at * 1000)
-    return self.dict:safe_add(name, true, EVENT_SECONDS) == true
+function _M:claim_return_report(peer_key, ends_at)
+    local dict_key = ("returned/%s/%d"):format(peer_key, ends_at * 1000)
+    return self.dict:safe_add(dict_key, true, EVENT_SECONDS) == true
 end
 
 --- Return a peer's history for status output.
 -- @treturn number the number of recent ejections
 -- @treturn number the number of consecutive failures
-function _M:history(key)
-    local failures, expired = failures_of(self, key)
-    local silences = self.dict:get("silences/" .. key) or 0
-    return recent_ejections(self, key) + silences, expired and 0 or failures
+function _M:history(peer_key)
+    local failures, expired = failures_of(self, peer_key)
+    local silences = self.dict:get(SILENCE_COUNT .. peer_key) or 0
+    return recent_ejections(self, peer_key) + silences, expired and 0 or failures
 end
 
 --- Read the events that were published since the last call.
--- @tparam function on_event function(key), called for each published key
+-- @tparam function on_event function(peer_key), called for each published peer_key
 -- @treturn boolean false if events were missed. The caller must then read the state of every peer again.
 function _M:read_events(on_event)
     local last = self.dict:get("events") or 0
-    local from = self.seen + 1
-    self.seen = last
+    local from = self.last_read_event + 1
+    self.last_read_event = last
     -- Repair the copy in shared memory. Two workers that publish at once may have written their numbers in the wrong order.
     if self.counters:events() ~= last then
         self.counters:set_events(last)
@@ -243,11 +242,11 @@ function _M:read_events(on_event)
         return false
     end
     for n = from, last do
-        local key = self.dict:get("event/" .. n)
-        if not key then
+        local peer_key = self.dict:get("event/" .. n)
+        if not peer_key then
             return false
         end
-        on_event(key)
+        on_event(peer_key)
     end
     return true
 end
@@ -260,8 +259,8 @@ end
 --- Split the key of a peer.
 -- @treturn string the upstream's ID
 -- @treturn string the peer's address
-function _M.split(key)
-    return match(key, "^(.*)|([^|]*)$")
+function _M.split(peer_key)
+    return match(peer_key, "^(.*)|([^|]*)$")
 end
 
 return _M

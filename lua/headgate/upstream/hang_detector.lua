@@ -5,14 +5,11 @@
 -- peer is hung if it responds neither to the probe nor to any client in the meantime. A hung peer
 -- is ejected if another peer of the upstream responds to the same probe.
 --
--- The peer may only be pausing, as for a garbage collection. So it keeps its sticky sessions at
--- first, and it returns as soon as it responds to a probe.
+-- The peer may only be pausing, as for a garbage collection. So it keeps its sticky sessions at first (peer.silence is PAUSED), and
+-- loses them only later (HUNG). It returns as soon as it responds to a probe. peer.silence is nil unless this module has ejected it.
 --
--- A `runtime` is this worker's state of one upstream (runtime.lua). Its lists `ready` and `draining` hold peers with these fields:
---   blocked        true if the peer gets no new requests, for example because it is ejected or at its concurrency limit
---   ejected_until  when its ejection ends; nil if it is not ejected
---   silence        set if this module has ejected it: PAUSED while it keeps its sticky sessions, and HUNG after that
---   gone           true if it was removed from the upstream
+-- A probe is one request. A "check" of a suspect consists of its probe and the probes of the peers that it is compared with.
+-- A `runtime` is this worker's state of one upstream (runtime.lua), with the lists of its `ready` and `draining` peers.
 local HUNG = require("headgate.upstream.ejections").HUNG
 local PAUSED = require("headgate.upstream.ejections").PAUSED
 local base = require "headgate.upstream.runtime"
@@ -51,37 +48,37 @@ local TIMER_BUDGET_SECONDS = 1
 --   later      starts a timer; see shared/timers.lua
 function _M.new(deps)
     return setmetatable({
-        peers = deps.peers, ngx = deps.ngx, semaphore = deps.semaphore, send = deps.send, later = deps.later,
-        upstreams = {}, -- the pending work for each runtime; see work_of()
-        running = 0, -- the number of timers that are running checks
+        registry = deps.peers, ngx = deps.ngx, semaphore = deps.semaphore, send = deps.send, later = deps.later,
+        work_by_runtime = {},
+        running_timers = 0,
     }, mt)
 end
 
---- Return the pending work for one upstream:
---   queue    the suspects that await a check, oldest first
---   targets  for each of them, the protocol and Host of its probe (probe.target)
---   hung     the same for the peers that were found to hang, which are checked again and again
---   running  the number of timers that are checking this upstream
--- start_checks() adds started_at, the time at which the last of these timers was started.
+--- Return the pending checks of one upstream. A probe's "target" is the protocol and Host of the request that raised the suspicion.
 local function work_of(self, runtime)
-    local work = self.upstreams[runtime]
+    local work = self.work_by_runtime[runtime]
     if not work then
-        work = { targets = {}, queue = {}, hung = {}, running = 0 }
-        self.upstreams[runtime] = work
+        work = {
+            queue = {}, -- the suspects that await a check, oldest first
+            target_by_suspect = {},
+            target_by_ejected_peer = {}, -- the peers that this module has ejected, and checks until they recover
+            running_timers = 0,
+        }
+        self.work_by_runtime[runtime] = work
     end
     return work
 end
 
 local function schedule(work, peer, target)
-    if not work.targets[peer] then
-        work.targets[peer] = target
+    if not work.target_by_suspect[peer] then
+        work.target_by_suspect[peer] = target
         work.queue[#work.queue + 1] = peer
     end
 end
 
 local function add_suspect(self, runtime, peer, get)
     local work = work_of(self, runtime)
-    schedule(work, peer, work.targets[peer] or probe.target(get))
+    schedule(work, peer, work.target_by_suspect[peer] or probe.target(get))
 end
 
 -- Report whether ejections are enabled for the upstream, and another peer could take over.
@@ -102,14 +99,14 @@ end
 -- @tparam string id of the upstream
 -- @treturn boolean
 function _M:is_hung(id, get)
-    local runtime = self.peers.runtimes[id]
+    local runtime = self.registry.runtimes[id]
     local peer = runtime and runtime:last_peer(get)
     if not peer then
         return false
     end
     add_suspect(self, runtime, peer, get)
-    local found_at = self.peers.dict:get("hung/" .. key_of(runtime, peer))
-    return found_at ~= nil and self.peers.now() - found_at < VERDICT_SECONDS
+    local found_at = self.registry.dict:get("hung/" .. key_of(runtime, peer))
+    return found_at ~= nil and self.registry.now() - found_at < VERDICT_SECONDS
 end
 
 --- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
@@ -119,7 +116,7 @@ local function send_within_limits(self, runtime, peer, target)
         return self.send(peer.address, target)
     end
     local result = "skipped"
-    -- Take a place within the limit of the whole upstream, and then within the limit of the peer.
+    -- Take a slot of the whole upstream's limit, and then a slot of the peer's limit.
     if runtime.admission:try_enter() then
         if runtime:enter(peer) then
             result = self.send(peer.address, target)
@@ -136,7 +133,8 @@ local function probe_others(self, runtime, suspect, target)
     local others = {}
     for _, peers in ipairs({ runtime.ready, runtime.draining }) do
         for _, peer in ipairs(peers) do
-            -- Compare only with peers that get traffic. In a multi-cluster upstream, a cluster with weight 0 is not in use.
+            -- Compare only with peers that get traffic. A peer gets none if it is blocked, for example by its concurrency limit,
+            -- or if its upstream spans several clusters and its own cluster has the weight 0.
             local in_use = not peer.cluster or peer.cluster.in_use
             local gets_traffic = in_use and not peer.blocked and not peer.ejected_until
             if peer ~= suspect and gets_traffic then
@@ -146,7 +144,7 @@ local function probe_others(self, runtime, suspect, target)
     end
     local outcome = { responded = false }
     for _ = 1, math.min(COMPARED_PEERS, #others) do
-        local random_index = math.floor(self.peers.random() * #others) + 1
+        local random_index = math.floor(self.registry.random() * #others) + 1
         local peer = table.remove(others, random_index)
         self.ngx.thread.spawn(function()
             if send_within_limits(self, runtime, peer, target) == "responded" then
@@ -175,8 +173,8 @@ local function probe_suspect(self, runtime, peer, target)
         return result
     end
     -- Stage 2: probe other peers too, and ask all workers to report if the suspect responds to a client.
-    local ejections = self.peers.ejections
-    local watched_since = self.peers.now()
+    local ejections = self.registry.ejections
+    local watched_since = self.registry.now()
     ejections:watch(key_of(runtime, peer))
     local others
     if may_eject(runtime) then
@@ -185,7 +183,7 @@ local function probe_suspect(self, runtime, peer, target)
     if probe_done:wait(COMPARE_SECONDS) then
         return result
     end
-    -- Stage 3: extra time for the suspect. Responses of other peers no longer count.
+    -- Stage 3: extra time for the suspect. Read the others' result first, so that the suspect is only blamed if it is clearly slower.
     local other_responded = others and others.responded
     if probe_done:wait(EXTRA_SECONDS) then
         return result
@@ -214,13 +212,14 @@ end
 
 -- Check a suspect, unless another worker has done so in this period, and eject or restore it according to the result.
 local function check_suspect(self, runtime, work, peer, target)
-    local registry = self.peers
+    local registry = self.registry
     local key = key_of(runtime, peer)
     local period = math.floor(registry.now() / INTERVAL_SECONDS)
     -- A peer that was ejected after failed requests needs no check until shortly before it returns.
-    local stays_ejected = peer.ejected_until and not peer.silence
-        and peer.ejected_until - registry.now() > RECHECK_SECONDS
-    if peer.gone or stays_ejected then
+    local is_ejected_for_failures = peer.ejected_until and not peer.silence
+    local stays_ejected = is_ejected_for_failures and peer.ejected_until - registry.now() > RECHECK_SECONDS
+    local was_removed = peer.gone
+    if was_removed or stays_ejected then
         return
     end
     -- Only the first worker that adds this period's key runs the check.
@@ -240,38 +239,38 @@ local function check_suspect(self, runtime, work, peer, target)
     end
     if result == "responded" and peer.silence then
         -- The peer has recovered. Reset its failures, let its ejection end now, and apply that end in this worker.
-        registry.ejections:success(key)
+        registry.ejections:record_success(key)
         runtime:set_silence(peer, registry.now(), peer.silence)
         runtime:sync_health()
     end
     -- While the peer is ejected for hanging, tick() schedules further checks.
-    work.hung[peer] = peer.silence and target
+    work.target_by_ejected_peer[peer] = peer.silence and target
 end
 
 --- A timer that checks suspects of one upstream. It ends after a check that took long, so that an
 -- upstream with many hung peers cannot keep the timers from the other upstreams. The unused first argument is nginx's `premature`.
 local function run_checks(_, self, runtime, work)
-    local deadline = self.peers.now() + TIMER_BUDGET_SECONDS
-    while #work.queue > 0 and self.peers.now() < deadline and not self.ngx.worker.exiting() do
+    local deadline = self.registry.now() + TIMER_BUDGET_SECONDS
+    while #work.queue > 0 and self.registry.now() < deadline and not self.ngx.worker.exiting() do
         local peer = table.remove(work.queue, 1)
-        local ok, err = pcall(check_suspect, self, runtime, work, peer, work.targets[peer])
-        work.targets[peer] = nil
+        local ok, err = pcall(check_suspect, self, runtime, work, peer, work.target_by_suspect[peer])
+        work.target_by_suspect[peer] = nil
         if not ok then
             self.ngx.log(self.ngx.ERR, "failed to run the probe of ", peer.address, ": ", err)
         end
     end
-    work.running = work.running - 1
-    self.running = self.running - 1
+    work.running_timers = work.running_timers - 1
+    self.running_timers = self.running_timers - 1
 end
 
 local function start_checks(self, runtime, work)
-    local timers = math.min(#work.queue, MAX_CHECKS_PER_UPSTREAM - work.running,
-        MAX_CHECKS - self.running)
+    local timers = math.min(#work.queue, MAX_CHECKS_PER_UPSTREAM - work.running_timers,
+        MAX_CHECKS - self.running_timers)
     for _ = 1, timers do
         if self.later(0, run_checks, self, runtime, work) then
-            work.running = work.running + 1
-            work.started_at = self.peers.now()
-            self.running = self.running + 1
+            work.running_timers = work.running_timers + 1
+            work.last_timer_started_at = self.registry.now()
+            self.running_timers = self.running_timers + 1
         end
     end
 end
@@ -279,27 +278,27 @@ end
 --- Start the checks that are due. Call it once a second.
 function _M:tick()
     local due = {}
-    for runtime, work in pairs(self.upstreams) do
-        for peer, target in pairs(work.hung) do
+    for runtime, work in pairs(self.work_by_runtime) do
+        for peer, target in pairs(work.target_by_ejected_peer) do
             -- Stop checking when the ejection is over, or when the upstream was deleted.
-            if peer.ejected_until and self.peers.runtimes[runtime.id] == runtime then
+            if peer.ejected_until and self.registry.runtimes[runtime.id] == runtime then
                 schedule(work, peer, target)
             else
-                work.hung[peer] = nil
+                work.target_by_ejected_peer[peer] = nil
             end
         end
         if #work.queue > 0 then
             due[#due + 1] = runtime
-        elseif work.running == 0 then
-            self.upstreams[runtime] = nil
+        elseif work.running_timers == 0 then
+            self.work_by_runtime[runtime] = nil
         end
     end
     -- If timers are scarce, the upstream that has waited longest goes first.
     table.sort(due, function(a, b)
-        return (self.upstreams[a].started_at or 0) < (self.upstreams[b].started_at or 0)
+        return (self.work_by_runtime[a].last_timer_started_at or 0) < (self.work_by_runtime[b].last_timer_started_at or 0)
     end)
     for _, runtime in ipairs(due) do
-        start_checks(self, runtime, self.upstreams[runtime])
+        start_checks(self, runtime, self.work_by_runtime[runtime])
     end
 end
 

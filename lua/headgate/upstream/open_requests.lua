@@ -18,9 +18,9 @@ local STREAM_TIMEOUT_MS = 3600 * 1000
 local ABANDONED_TIMEOUT_MS = 60 * 1000
 
 --- Report whether a response is a stream. Server-sent events always are.
--- @tparam string kind "unsized" if every response without a Content-Length also counts, or else "events"
-local function is_stream(request, kind)
-    if kind == "unsized" and not proxied.variable(request, "upstream_http_content_length") then
+-- @tparam string stream_rule "unsized" if every response without a Content-Length also counts, or else "events"
+local function is_stream(request, stream_rule)
+    if stream_rule == "unsized" and not proxied.variable(request, "upstream_http_content_length") then
         return true
     end
     local content_type = proxied.variable(request, "sent_http_content_type") or ""
@@ -37,16 +37,15 @@ end
 --   limited        whether some nginx locations ignore a client that disconnects; see route/limited.lua
 -- @treturn table with tick() and drain()
 function _M.new(deps)
-    local upstreams = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
-    -- The stream state of each request, also by memory address (`request_key` below):
-    --   nil                    the read timeout is left alone
-    --   "unsized" or "events"  the response has not been examined yet; the string is the `kind` for is_stream()
-    --   a number               the response is a stream; the number is the read deadline that extend_stream() has last set
+    local upstream_id_by_request = deps.handover.upstreams -- the upstream ID of each request, by the request's memory address
+    -- The requests whose read timeout may be extended, also by memory address (`request_key` below). An entry starts as a string,
+    -- the route's rule for is_stream(). Once the response has turned out to be a stream, the entry becomes a number: the read
+    -- deadline that extend_stream() has last set.
     local streams = deps.handover.long_streams
     local self = {}
 
     -- Report the peer of a request that has no response yet. `runtime` is this worker's state of the request's upstream.
-    local function report_silence(request, upstream_id)
+    local function report_suspect(request, upstream_id)
         local runtime = deps.peers.runtimes[upstream_id]
         local peer = runtime and peers_by_address(runtime)[proxied.peer_address(request)]
         if peer then
@@ -59,8 +58,8 @@ function _M.new(deps)
 
     --- Extend a stream's read timeout. This is repeated, because nginx restores the route's timeout whenever data arrives.
     local function extend_stream(request, request_key)
-        -- A string means that this is the first look at the response. Forget the request if the response is not a stream.
-        if type(streams[request_key]) == "string" and not is_stream(request, streams[request_key]) then
+        local is_first_look = type(streams[request_key]) == "string"
+        if is_first_look and not is_stream(request, streams[request_key]) then
             streams[request_key] = nil
         elseif proxied.client_has_left(request.connection) then
             proxied.shorten_read_timeout(request, ABANDONED_TIMEOUT_MS)
@@ -85,7 +84,7 @@ function _M.new(deps)
                     extend_stream(request, request_key)
                 end
             elseif proxied.age_ms(request) >= SUSPECT_AFTER_MS then
-                report_silence(request, upstreams[request_key])
+                report_suspect(request, upstream_id_by_request[request_key])
             end
             any_stream = any_stream or streams[request_key] ~= nil
         end
@@ -93,17 +92,17 @@ function _M.new(deps)
     end
 
     -- List a batch of the requests that wait for a peer, starting at the cursor `from`. Without arguments, list all of them.
-    local function list(from, limit)
-        return proxied.list_waiting(upstreams, from, limit)
+    local function list_open_requests(from, limit)
+        return proxied.list_waiting(upstream_id_by_request, from, limit)
     end
 
-    --- Look at all open requests. It may yield.
-    self.tick = timer_scan.new(list, inspect, deps.sleep)
+    --- Inspect all open requests in batches, and sleep between the batches so that the worker can serve requests.
+    self.tick = timer_scan.new(list_open_requests, inspect, deps.sleep)
 
     --- After a reload, nginx runs no more periodic timers in the old worker. This keeps ticking
     -- until that worker's last stream has ended.
     function self.drain()
-        while inspect(list()) do
+        while inspect(list_open_requests()) do
             deps.sleep(1)
         end
     end

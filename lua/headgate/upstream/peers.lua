@@ -2,15 +2,10 @@
 -- and load of its peers (runtime.lua). It also applies the ejections that other workers publish, and does the periodic maintenance.
 --
 -- An ejection temporarily takes a failing peer out of service. Workers announce such changes as numbered events (ejections.lua).
--- counters:events() is the number of the latest event, and ejections.seen is the number of the last one that this worker has read.
---
--- The registry calls these methods of a runtime:
---   refresh_peer(peer)  reads a peer's ejection from the shared dict, and returns whether it has changed
---   update_blocked()    decides again which peers may be picked
---   join_budget()       starts using the upstream's shared retry budget, if another worker has created it
 
--- An event about a retry budget has this name in the place of a peer's address.
-local BUDGET = require("headgate.upstream.budget").NAME
+-- The retry budget limits the retries of all workers to one upstream. The worker that creates it publishes an event with this name in
+-- place of a peer's address, and the other workers then join the budget.
+local RETRY_BUDGET_EVENT = require("headgate.upstream.budget").NAME
 local ejections = require "headgate.upstream.ejections"
 local base = require "headgate.upstream.runtime"
 require "headgate.upstream.runtime.describe" -- adds the method describe() to all runtimes
@@ -80,7 +75,7 @@ function _M.new(deps)
             dict = deps.dict, counters = deps.counters, now = deps.now, random = deps.random,
         }),
     }
-    -- To save memory, the reference to the registry is stored once in the runtimes' metatable, and not in each runtime.
+    -- Each runtime needs runtime.registry. To save memory, that field is stored once, next to the runtimes' methods (base.class).
     local class = { registry = self }
     for name, value in pairs(base.class) do
         class[name] = value
@@ -95,8 +90,8 @@ function _M.new(deps)
 end
 
 local function new_runtime(self, id)
-    -- `requests` counts this worker's requests from the time `since`. Set only these four fields, because a fifth would double the
-    -- table's size.
+    -- `requests` is the number of requests that this worker has sent to the upstream, and `since` is when it began to count them.
+    -- Set only these four fields here, because a fifth would double the table's size.
     return setmetatable({ id = id, ready = EMPTY_LIST, requests = 0, since = self.now() }, self.runtime_metatable)
 end
 
@@ -117,7 +112,7 @@ end
 --- Summarize the health of an upstream that has no runtime in this worker, in the same format as runtime:describe().
 -- @tparam string id
 -- @tparam table config the pushed upstream
--- @tparam boolean|nil has_ejection one of its peers is ejected; see used()
+-- @tparam boolean|nil has_ejection one of its peers is ejected; see list_used_upstreams()
 -- @treturn table|nil nil if the pushed upstream is invalid
 function _M:describe_unloaded(id, config, has_ejection)
     -- If peers may be ejected or down, or requests may be queued, only a runtime can work out the numbers, so build a temporary one.
@@ -151,15 +146,15 @@ function _M:apply_events()
     local read_all_events = self.ejections:read_events(function(key)
         local id, address = ejections.split(key) -- The key has the form "ID|address".
         local runtime = self.runtimes[id]
-        if runtime and address == BUDGET then
+        if runtime and address == RETRY_BUDGET_EVENT then
             runtime:join_budget()
             return
         end
         local peer = runtime and peers_by_address(runtime)[address]
         if peer and not peer.gone then -- `gone`: removed from the upstream
-            local changed = runtime:refresh_peer(peer)
+            local changed = runtime:refresh_peer(peer) -- reads the peer's ejection from the shared dict
             if changed then
-                runtime:update_blocked()
+                runtime:update_blocked() -- decides again which peers may be picked
             end
         end
     end)
@@ -174,7 +169,7 @@ end
 -- @tparam function get reads an nginx variable
 function _M:finished(id, status, get)
     -- Another worker may have seen the peer fail while this request was in flight.
-    if self.counters:events() ~= self.ejections.seen then
+    if self.counters:events() ~= self.ejections.last_read_event then
         self:apply_events()
     end
     local runtime = self.runtimes[id]
@@ -193,7 +188,7 @@ local function has_new_requests(self, runtime)
     return runtime.requests ~= (self.reported_requests[runtime.id] or 0)
 end
 
--- Keep the shared counters of the upstreams from expiring, and mark the upstreams with new requests in the shared dict for used().
+-- Keep the shared counters of the upstreams from expiring, and mark the upstreams with new requests in the shared dict for list_used_upstreams().
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]
@@ -210,19 +205,32 @@ local function renew(self, ids, yield)
     end
 end
 
+-- Drop the runtimes of deleted upstreams, except for those that still have requests in flight.
+local function forget_deleted(self, ids, exists, yield)
+    for i, id in ipairs(ids) do
+        local runtime = self.runtimes[id]
+        if runtime and not exists(id) and runtime:idle() then
+            self.runtimes[id], self.reported_requests[id] = nil, nil
+        end
+        if i % SWEPT_PER_YIELD == 0 then
+            yield()
+        end
+    end
+end
+
 --- Apply expired ejections, forget deleted upstreams, and renew the shared counters. Runs in a timer.
 -- @tparam function|nil exists function(id) reports whether an upstream still exists. Pass nil if nothing was deleted.
 -- @tparam function yield lets requests run
 function _M:sweep(exists, yield)
     self.counters:ensure_slot() -- claims this worker's place in the shared counters, if none was free before
-    if self.counters:events() ~= self.ejections.seen then
+    if self.counters:events() ~= self.ejections.last_read_event then
         self:apply_events()
     end
     local now = self.now()
-    local renewing = now - self.renewed_at >= RENEW_SECONDS
-    -- The later loops yield, and requests may then add runtimes. So they iterate over a copy of the IDs, which is only made if needed.
+    local is_renewal_due = now - self.renewed_at >= RENEW_SECONDS
+    -- forget_deleted and renew yield, and requests may then add runtimes. So they need a copy of the IDs to iterate over.
     local ids
-    if exists or renewing then
+    if exists or is_renewal_due then
         ids = {}
     end
     for id, runtime in pairs(self.runtimes) do
@@ -234,18 +242,9 @@ function _M:sweep(exists, yield)
         end
     end
     if exists then
-        for i, id in ipairs(ids) do
-            local runtime = self.runtimes[id]
-            -- Keep the runtime of a deleted upstream until its last request has ended.
-            if runtime and not exists(id) and runtime:idle() then
-                self.runtimes[id], self.reported_requests[id] = nil, nil
-            end
-            if i % SWEPT_PER_YIELD == 0 then
-                yield()
-            end
-        end
+        forget_deleted(self, ids, exists, yield)
     end
-    if renewing then
+    if is_renewal_due then
         self.renewed_at = now
         renew(self, ids, yield)
     end
@@ -255,7 +254,7 @@ end
 -- @tparam function|nil yield lets others run
 -- @treturn table list of their IDs. It is not sorted, because a sort cannot yield.
 -- @treturn table set of the IDs that have an ejected peer
-function _M:used(yield)
+function _M:list_used_upstreams(yield)
     yield = yield or noop
     local is_used, used_ids, with_ejection = {}, {}, {}
     for id, runtime in pairs(self.runtimes) do
@@ -268,13 +267,13 @@ function _M:used(yield)
         if i % LISTED_PER_YIELD == 0 then
             yield()
         end
-        local _, prefix_end = find(key, "^used/")
-        if prefix_end then
-            is_used[key:sub(prefix_end + 1)] = true
+        local _, used_prefix_end = find(key, "^used/")
+        if used_prefix_end then
+            is_used[key:sub(used_prefix_end + 1)] = true
         end
-        _, prefix_end = find(key, "^ejected/")
-        local peer_key = prefix_end and key:sub(prefix_end + 1) -- "ID|address"
-        if peer_key and self.ejections:ejected(peer_key) then
+        local _, ejected_prefix_end = find(key, "^ejected/")
+        local peer_key = ejected_prefix_end and key:sub(ejected_prefix_end + 1)
+        if peer_key and self.ejections:ejected_until(peer_key) then
             local id = ejections.split(peer_key) or ""
             is_used[id] = true
             with_ejection[id] = true

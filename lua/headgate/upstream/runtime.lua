@@ -261,7 +261,7 @@ local function end_ejection(self, peer)
         peer.share = LEAST_SHARE
     end
     -- Every worker ends the ejection, but returned() is true only for the first one, which counts and logs it.
-    if registry.ejections:returned(key_of(self, peer), ended_at) then
+    if registry.ejections:claim_return_report(key_of(self, peer), ended_at) then
         self:note("returns") -- counts the event in the metrics
         registry.log("endpoint ", peer.address, " of ", self.id, " is back after its ejection")
     end
@@ -329,7 +329,7 @@ end
 function runtime:sync_health()
     local registry = self.registry
     -- Workers announce health changes to each other as numbered events. Compare the latest number with the last one read here.
-    if registry.counters:events() ~= registry.ejections.seen then
+    if registry.counters:events() ~= registry.ejections.last_read_event then
         registry:apply_events()
     end
     if self.busy then

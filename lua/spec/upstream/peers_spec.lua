@@ -43,7 +43,7 @@ local function response_from(address, seconds)
 end
 
 local function used_upstreams(worker)
-    local ids = worker:used()
+    local ids = worker:list_used_upstreams()
     table.sort(ids)
     return ids
 end
@@ -153,7 +153,7 @@ describe("peers", function()
             runtime:sync_health()
             assert.equal(4, #unblocked(runtime))
             assert.equal(4, #unblocked(new_worker():runtime("u", FOUR_PEERS)))
-            assert.is_nil(worker.ejections:ejected("u|b:1"))
+            assert.is_nil(worker.ejections:ejected_until("u|b:1"))
             assert.same({}, used_upstreams(new_worker()))
             -- The number of recent ejections survives the jump, and still expires on time.
             fail_requests(worker, "b:1")
@@ -168,13 +168,13 @@ describe("peers", function()
 
     it("forget old failures even if the wall clock was put back", function()
         local worker = new_worker()
-        assert.equal(1, worker.ejections:failure("u|b:1")) -- records a failure, and returns the number of failures in a row
+        assert.equal(1, worker.ejections:record_failure("u|b:1")) -- records a failure, and returns the number of failures in a row
         clock.jumped = -86400
         clock.at = clock.at + 599 -- failures are remembered for 600 seconds
-        assert.equal(2, worker.ejections:failure("u|b:1"))
+        assert.equal(2, worker.ejections:record_failure("u|b:1"))
         clock.at = clock.at + 1
         assert.same({ 0, 0 }, { worker.ejections:history("u|b:1") })
-        assert.equal(1, worker.ejections:failure("u|b:1"))
+        assert.equal(1, worker.ejections:record_failure("u|b:1"))
     end)
 
     it("are ejected for at most the maximum time plus jitter", function()
@@ -289,8 +289,8 @@ describe("peers", function()
     it("are ejected in only one worker when the shared dict is full", function()
         local worker, other = new_worker(), new_worker()
         local runtime, other_runtime = worker:runtime("u", FOUR_PEERS), other:runtime("u", FOUR_PEERS)
-        worker.ejections:failure("u|a:1")
-        worker.ejections:failure("u|a:1")
+        worker.ejections:record_failure("u|a:1")
+        worker.ejections:record_failure("u|a:1")
         proxy.dict.full = true
         fail_requests(worker, "a:1", 1)
         other:runtime("u", FOUR_PEERS)
@@ -648,7 +648,7 @@ describe("peers", function()
         clock.at = clock.at + 61
         worker1:sweep(nil, function() yields = yields + 1 end)
         assert.equal(20, yields) -- once for every 100 upstreams
-        assert.equal(2000, #new_worker():used())
+        assert.equal(2000, #new_worker():list_used_upstreams())
     end)
 
     it("list upstreams that any worker used or that have an ejection", function()
@@ -683,7 +683,7 @@ describe("peers", function()
             for _, address in ipairs(case.ejected or {}) do
                 fail_requests(serving, address)
             end
-            local _, with_ejection = scraped:used()
+            local _, with_ejection = scraped:list_used_upstreams()
             local description = scraped:describe_unloaded("u", case.pushed, with_ejection.u)
             assert.same(runtime:describe(), description)
             assert.same({}, scraped.runtimes)

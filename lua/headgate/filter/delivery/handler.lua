@@ -81,7 +81,7 @@ function _M.new(pdk)
             codes = conf.retry_statuses,
             backoff = seconds(conf.backoffMs or 0), -- the pause before a retry
             session = conf.session,
-            bound_name = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
+            session_peer_name = conf.session and sessions.read(conf.session), -- identifies the endpoint of the client's sticky session
             request = r,
         }
     end

@@ -5,26 +5,28 @@
 -- An "owner" is one combination of TLS settings and protocol. A "lease" reserves the addresses of one upstream in one pool for an
 -- owner. It lasts until the last idle connection that the owner may have left in the pool has timed out.
 --
+-- For example, two routes reach 10.0.0.1:443, and trust different CAs. The first leases that address in pool 1, so the second gets
+-- pool 2. A third route with yet another CA can share either pool, as long as its backend has other addresses.
+--
 -- `runtime` is the state of one upstream: its `id`, and its lists of `ready` and `draining` peers (endpoints).
 local _M = {}
 local mt = { __index = _M }
 
--- POOLS must match nginxconf.dynamicTLSPools. IDLE_SECONDS must be longer than the keepalive timeout of these pools.
-local POOLS, IDLE_SECONDS = 32, 65
+-- POOL_COUNT must match nginxconf.dynamicTLSPools. IDLE_SECONDS must be longer than the keepalive timeout of these pools.
+local POOL_COUNT, IDLE_SECONDS = 32, 65
 local SWEEP_SECONDS = 10
 
 --- @tparam function now monotonic seconds
 function _M.new(now)
     local pools = {}
-    for i = 1, POOLS do
-        -- For each address, `owners` holds its owner, and `lease_counts` the number of leases that reserve it.
-        pools[i] = { name = "headgate_https_" .. i, number = i, owners = {}, lease_counts = {} }
+    for i = 1, POOL_COUNT do
+        pools[i] = { name = "headgate_https_" .. i, number = i, owner_by_address = {}, lease_count_by_address = {} }
     end
     return setmetatable({
         now = now, pools = pools,
         leases = {}, -- the set of all leases
-        newest = {}, -- the current lease for each pair of an owner and an upstream
-        turn = 0, -- grows with each lease, so that new leases are spread over the pools
+        current_leases = {}, -- by owner and upstream ID
+        created_leases = 0, -- selects the pool that a new lease tries first, so that leases are spread over the pools
         swept_at = now(),
     }, mt)
 end
@@ -37,12 +39,12 @@ function _M.claim(lease, address)
     if not pool or lease.addresses[address] then
         return true
     end
-    local current_owner = pool.owners[address]
+    local current_owner = pool.owner_by_address[address]
     if current_owner and current_owner ~= lease.owner then
         return false
     end
-    pool.owners[address] = lease.owner
-    pool.lease_counts[address] = (pool.lease_counts[address] or 0) + 1
+    pool.owner_by_address[address] = lease.owner
+    pool.lease_count_by_address[address] = (pool.lease_count_by_address[address] or 0) + 1
     lease.addresses[address] = true
     return true
 end
@@ -50,19 +52,19 @@ end
 local function drop_lease(self, lease)
     local pool = lease.pool
     for address in pairs(lease.addresses) do
-        pool.lease_counts[address] = pool.lease_counts[address] - 1
-        if pool.lease_counts[address] == 0 then
-            pool.owners[address], pool.lease_counts[address] = nil, nil
+        pool.lease_count_by_address[address] = pool.lease_count_by_address[address] - 1
+        if pool.lease_count_by_address[address] == 0 then
+            pool.owner_by_address[address], pool.lease_count_by_address[address] = nil, nil
         end
     end
     self.leases[lease] = nil
-    if self.newest[lease.key] == lease then
-        self.newest[lease.key] = nil
+    if self.current_leases[lease.key] == lease then
+        self.current_leases[lease.key] = nil
     end
 end
 
---- Drop idle leases. Their age is measured at the previous sweep and not now: if the worker has just stalled,
--- nginx has not yet run the timers that close the expired connections.
+--- Drop the leases whose connections have timed out. A lease must already have been too old at the previous sweep. Using the current
+-- time would be unsafe: after the worker has stalled, a connection can be past its timeout although nginx has not closed it yet.
 local function sweep(self)
     for lease in pairs(self.leases) do
         local expired = lease.active_requests == 0 and self.swept_at - lease.last_used_at > IDLE_SECONDS
@@ -88,21 +90,21 @@ end
 
 -- Create a lease in the first pool in which no other owner has any of the upstream's addresses.
 local function new_lease(self, key, owner, runtime)
-    local previous = self.newest[key]
+    local previous = self.current_leases[key]
     local lease = {
         key = key, owner = owner, ready = runtime.ready, draining = runtime.draining,
         addresses = {}, active_requests = 0, name = "headgate_https_unkept", -- the pool without keepalive, unless one is found below
     }
-    self.turn = self.turn + 1
+    self.created_leases = self.created_leases + 1
     -- Prefer the pool of the previous lease, which may still have idle connections for this owner.
-    local first = self.turn
+    local first = self.created_leases
     if previous and previous.pool then
         first = previous.pool.number
     end
-    for i = first, first + POOLS - 1 do
-        local pool = self.pools[(i - 1) % POOLS + 1] -- wraps around from the last pool to pool 1
+    for i = first, first + POOL_COUNT - 1 do
+        local pool = self.pools[(i - 1) % POOL_COUNT + 1] -- wraps around from the last pool to pool 1
         local function is_free_or_ours(address)
-            return pool.owners[address] == nil or pool.owners[address] == owner
+            return pool.owner_by_address[address] == nil or pool.owner_by_address[address] == owner
         end
         if every_peer(runtime, is_free_or_ours) then
             lease.pool, lease.name = pool, pool.name
@@ -111,7 +113,7 @@ local function new_lease(self, key, owner, runtime)
     end
     -- Reserve all addresses. This cannot fail, because the loop above has chosen a pool without conflicts, or no pool.
     every_peer(runtime, function(address) return _M.claim(lease, address) end)
-    self.newest[key] = lease
+    self.current_leases[key] = lease
     self.leases[lease] = true
     return lease
 end
@@ -125,7 +127,7 @@ function _M:take(owner, runtime)
         sweep(self)
     end
     local key = owner .. runtime.id
-    local lease = self.newest[key]
+    local lease = self.current_leases[key]
     -- Every change of the upstream creates new lists of peers, and then needs a new lease.
     if not lease or lease.ready ~= runtime.ready or lease.draining ~= runtime.draining then
         lease = new_lease(self, key, owner, runtime)

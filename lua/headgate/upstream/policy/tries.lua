@@ -3,14 +3,19 @@
 -- which calls retry() to wait, and then proxies the request again. A "peer" is an endpoint of the upstream.
 --
 -- A request calls begin() or secure() once, balance() before each try, retry() after a try that ended in error_page, and finish() at
--- its end. Its "mark" is the value of $headgate_peer, such as "10.0.0.1:80". The mark records in which counters of active requests
--- the current try is included, so that they can be decremented when it ends.
+-- its end. For example, with one retry on status 503:
+--
+--   1. balance() passes the status 503 to our hooks in nginx's C code (ffi/hooks.lua), and the balancer picks peer A.
+--   2. A responds with 503. The hooks discard the response, and nginx goes to the error_page location.
+--   3. retry() counts the failure of A, and sleeps for the back-off.
+--   4. nginx proxies the request again, as if it were new. balance() runs again, and makes the balancer avoid A.
 local balancer = require "headgate.upstream.balancer"
 local layout_matches = require("headgate.ffi.layout").fits
 local native = require "headgate.ffi.native"
 local pools = require "headgate.upstream.policy.pools"
--- The balancer appends this suffix to $headgate_peer when it gives up. It means that the failed try has already been counted.
-local REFUSED = require("headgate.upstream.peers").REFUSED
+-- $headgate_peer names the peer for which the current try is counted, such as "10.0.0.1:80". The balancer appends this suffix when it
+-- gives up, so that the log phase does not count the failed try again.
+local FAILURE_COUNTED_SUFFIX = require("headgate.upstream.peers").REFUSED
 local reasons = require "headgate.telemetry.reason"
 local respond = require "headgate.http.respond"
 local resumable = require "headgate.upstream.affinity.resumable"
@@ -71,15 +76,9 @@ function _M.new(deps)
     --   codes       the response statuses that cause a retry
     --   streamed    true if the request body can be sent only once
     --   session     the route's session settings
-    --   bound_name  the peer's name from the request's session token
+    --   session_peer_name  the peer's name from the request's session token
     --   request     the filters' request object, for custom error pages
-    -- This module sets these fields:
-    --   new_peer    the peer with which a new session must be started, if any
-    --   tls, lease  the TLS settings, and the reservation of a keepalive pool for them (pools.lua)
-    --   deadline    when the total timeout ends
-    --   runtime     the health state of the upstream. It is only set once the balancer has run for the current try.
-    --   address     the peer of the current try
-    --   tried       the set of addresses that failed before a back-off
+    -- This module adds further fields to the table, to keep the request's state from one try to the next.
     function self.begin(policy)
         self.finish() -- releases any earlier policy with the same request key
         self.used = true
@@ -115,11 +114,11 @@ function _M.new(deps)
     -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
     -- `ctx` is the balancer's state for this choice; ctx.tried is the set of addresses to avoid.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
-        local bound_peer = policy.bound_name and deps.sessions.find_peer(policy.session, upstream.runtime, policy.bound_name)
+        local session_peer = policy.session_peer_name and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer
-        if bound_peer and resumable(bound_peer, ctx.tried) then
-            peer = bound_peer
+        if session_peer and resumable(session_peer, ctx.tried) then
+            peer = session_peer
         end
         -- With several clusters, a tester may ask for a specific cluster. A session in another cluster is then not resumed.
         if peer and upstream.clusters and not upstream.clusters:resume_session(peer) then
@@ -131,30 +130,32 @@ function _M.new(deps)
             peer = pick_by_algorithm(upstream, ctx)
         end
         -- Start a new session if another peer was picked, unless the session's peer is merely at its concurrency limit (`full`).
-        local bound_peer_is_full = bound_peer and bound_peer.full
-        local starts_session = policy.session and peer ~= bound_peer and not bound_peer_is_full
+        -- The filter that owns the policy then gives the client a token for new_peer.
+        local session_peer_is_full = session_peer and session_peer.full
+        local starts_session = policy.session and peer ~= session_peer and not session_peer_is_full
         policy.new_peer = starts_session and peer
         return peer
     end
 
-    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() hands it a "view": a table
-    -- that inherits all fields of the upstream, but has this picker as its affinity. view.upstream is the real upstream.
+    -- The balancer chooses a peer by calling upstream.affinity:pick(). To take over that choice, balance() hands it a wrapper that
+    -- inherits all fields of the upstream, but has this picker as its affinity.
     local picker = {}
-    function picker.pick(_, view, ctx, pick_by_algorithm)
+    function picker.pick(_, wrapper, ctx, pick_by_algorithm)
         local policy = policies[request_key()]
-        local tried = ctx.tried
-        -- After a back-off, the balancer sees a first try and leaves ctx.tried empty. Lend it the failed addresses for this choice.
-        ctx.tried = tried or policy.tried
-        local peer = choose_peer(policy, view.upstream, ctx, pick_by_algorithm)
-        ctx.tried = tried
-        -- If only blocked peers are left, forget those failures. A peer that was tried is better than one that is known to be down.
-        local follows_backoff = policy.tried and not tried
+        -- After a back-off, the request looks new to the balancer, so ctx.tried is not set. Fill it in for the duration of this choice.
+        local tried_by_balancer = ctx.tried
+        ctx.tried = tried_by_balancer or policy.tried
+        local peer = choose_peer(policy, wrapper.upstream, ctx, pick_by_algorithm)
+        ctx.tried = tried_by_balancer
+        -- If only blocked peers are left, choose again without avoiding any. A peer that has failed once is better than one that is
+        -- known to be down.
+        local follows_backoff = policy.tried and not tried_by_balancer
         local only_blocked_left = not peer or peer.blocked
         if follows_backoff and only_blocked_left then
             policy.tried = nil
-            peer = choose_peer(policy, view.upstream, ctx, pick_by_algorithm)
+            peer = choose_peer(policy, wrapper.upstream, ctx, pick_by_algorithm)
         end
-        policy.address = peer and peer.address
+        policy.current_address = peer and peer.address
         if not peer then
             return nil
         end
@@ -202,26 +203,27 @@ function _M.new(deps)
 
     --- Prepare a try. The balancer calls this before it picks a peer.
     -- @tparam string|nil failure how the last try failed, as ngx.balancer reports it; nil if this is nginx's first try
-    -- @tparam boolean|nil dropped whether the last try failed on a keepalive connection that the peer had closed
+    -- @tparam boolean|nil was_stale_connection whether the last try failed on a keepalive connection that the peer had closed
     -- @treturn table the upstream to pick from
     -- @treturn boolean|nil true if the balancer must give up, because only retry() may repeat the failed try
-    function self.balance(upstream, failure, dropped)
+    function self.balance(upstream, failure, was_stale_connection)
         local policy = policies[request_key()]
         if not policy then
             return upstream
         end
-        policy.runtime = upstream.runtime
-        -- retry() would choose another peer, but a dropped connection must not move a session.
-        local keeps_peer = dropped and (policy.bound_name or is_sticky(upstream))
-        -- A try that reached the peer is left to retry(), which applies the back-off and the route's number of retries.
+        policy.runtime = upstream.runtime -- the upstream's health state, in which retry() records a failure
+        -- After a failure, nginx would retry at once. If the request has reached the peer, leave the retry to retry() instead, which
+        -- applies the back-off and the route's number of retries.
+        -- The exception is a sticky session on a stale keepalive connection. Its peer is fine, but retry() would choose another one.
+        local must_keep_peer = was_stale_connection and (policy.session_peer_name or is_sticky(upstream))
         local retries_with_backoff = failure and policy.retries and request_was_sent()
-        if retries_with_backoff and not keeps_peer then
+        if retries_with_backoff and not must_keep_peer then
             return upstream, true
         end
         begin_try(policy)
-        upstream.view = upstream.view
+        upstream.policy_wrapper = upstream.policy_wrapper
             or setmetatable({ affinity = picker, upstream = upstream }, { __index = upstream })
-        return upstream.view
+        return upstream.policy_wrapper
     end
 
     -- Send an error response directly. nginx's own error handling would lead to retry() again.
@@ -249,10 +251,10 @@ function _M.new(deps)
     --- Count a failed try against its peer, unless the balancer has already done so.
     -- @treturn string the new value for $headgate_peer, which no longer names the peer (upstream/runtime/requests.lua)
     local function record_failure(policy, status)
-        local mark = get("headgate_peer") or ""
-        local already_counted = mark:sub(-1) == REFUSED
-        local address = not already_counted and policy.address or nil
-        return policy.runtime:failed(address, status, get("upstream_header_time"), mark)
+        local peer_variable = get("headgate_peer") or ""
+        local already_counted = peer_variable:sub(-1) == FAILURE_COUNTED_SUFFIX
+        local address = not already_counted and policy.current_address or nil
+        return policy.runtime:failed(address, status, get("upstream_header_time"), peer_variable)
     end
 
     --- Sleep in steps of a second, and check the client in between. Returns false if the client has left.
@@ -277,7 +279,8 @@ function _M.new(deps)
         if status ~= GATEWAY_TIMEOUT then
             status = balancer.real_status(get, BAD_GATEWAY)
         end
-        if not policy or not policy.runtime then
+        local balancer_has_run = policy and policy.runtime
+        if not balancer_has_run then
             return fail(status, policy)
         end
         -- If the hooks have discarded a response because of policy.codes, this is its status. Otherwise it is 0.
@@ -292,14 +295,14 @@ function _M.new(deps)
         end
         local runtime = policy.runtime
         local failed_status = discarded_status > 0 and discarded_status or status
-        local mark = record_failure(policy, failed_status)
+        local peer_variable = record_failure(policy, failed_status)
         -- If the request ends during the back-off, the suffix keeps the log phase from counting this failure again.
-        ngx.var.headgate_peer = mark .. REFUSED
+        ngx.var.headgate_peer = peer_variable .. FAILURE_COUNTED_SUFFIX
         -- Avoid this peer in the next try, unless it is the session's peer and has responded, although with an error.
-        local session_peer_responded = policy.bound_name and discarded_status > 0
-        if policy.address and not session_peer_responded then
+        local session_peer_responded = policy.session_peer_name and discarded_status > 0
+        if policy.current_address and not session_peer_responded then
             policy.tried = policy.tried or {}
-            policy.tried[policy.address] = true
+            policy.tried[policy.current_address] = true
         end
         local pause = policy.backoff * (1 + JITTER * deps.random())
         local seconds_left = policy.deadline - now()
@@ -312,8 +315,8 @@ function _M.new(deps)
         end
         runtime:note("retries") -- for the metrics
         policy.retries = policy.retries - 1
-        policy.runtime = nil
-        ngx.var.headgate_peer = mark
+        policy.runtime = nil -- until the balancer runs for the next try
+        ngx.var.headgate_peer = peer_variable
     end
 
     return self

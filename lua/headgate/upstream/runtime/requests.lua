@@ -213,7 +213,7 @@ local function count_failure(self, peer)
         return
     end
     self:set_watched(peer, true)
-    local failures = self.registry.ejections:failure(key_of(self, peer))
+    local failures = self.registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
@@ -226,7 +226,7 @@ local function count_failure_of_paused(self, peer)
     if connected then
         return
     end
-    local failures = registry.ejections:failure(key_of(self, peer))
+    local failures = registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:set_silence(peer, peer.ejected_until, ejections.HUNG)
     end
@@ -299,7 +299,7 @@ local function count_success(self, peer, age)
     end
     local registry = self.registry
     local key = key_of(self, peer)
-    registry.ejections:success(key)
+    registry.ejections:record_success(key)
     -- The hang detector may be probing this peer, and wants to know that it still responds to clients.
     if peer.response_wanted and age < RECENT_SECONDS then
         peer.response_wanted = false
