@@ -11,7 +11,7 @@ return {
     -- call. It adds them to the request that `head` is writing.
     direct = require("headgate.upstream.calls").add_routing_headers,
     -- The size limit for the body of a response, in bytes.
-    MAX_ANSWER = require("headgate.upstream.calls").MAX_ANSWER,
+    MAX_RESPONSE_BYTES = require("headgate.upstream.calls").MAX_RESPONSE_BYTES,
     -- The lower-case names of headers with which proxies describe the original request. An authentication server would trust them, so a
     -- filter must never copy them from the client.
     DESCRIBING = require("headgate.http.forwarded_host").DESCRIBING,

@@ -17,7 +17,7 @@ local _M = {}
 local KEEPALIVE = { size = 128, requests = 1000, seconds = 4 }
 local TIMEOUT_SECONDS = 10
 -- The size limit for the body of a response, in bytes.
-_M.MAX_ANSWER = 256 * 1024
+_M.MAX_RESPONSE_BYTES = 256 * 1024
 local CALL_HEADER = "x-headgate-call"
 
 --- Add the headers that tell the internal server where to forward the call. The request head that is being written
@@ -55,7 +55,7 @@ function _M.request(backend, method, target, headers)
         method = method, host = host, head = head.finish(),
         timeout = TIMEOUT_SECONDS, keepalive = KEEPALIVE,
         through = backend.profile ~= nil, -- makes the client send the request through the internal server
-        max_answer = _M.MAX_ANSWER,
+        max_response_bytes = _M.MAX_RESPONSE_BYTES,
     }
 end
 

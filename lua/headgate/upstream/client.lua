@@ -110,7 +110,7 @@ local function read_body(call, response, body_start)
             return call.socket:receiveany(BODY_CHUNK_BYTES)
         end
     end
-    return http_body.read(response, body_start, receive_chunk, call.request.max_answer, call.request.sink)
+    return http_body.read(response, body_start, receive_chunk, call.request.max_response_bytes, call.request.sink)
 end
 
 --- Read the rest of the response body.
@@ -122,7 +122,7 @@ local function read_or_discard_body(call, response, input)
     if call.request.method == "HEAD" or response.status == 204 or response.status == 304 then
         return bytes_read == 0 and not chunked
     end
-    if call.request.max_answer then -- the caller wants the body, up to this size
+    if call.request.max_response_bytes then -- the caller wants the body, up to this size
         return read_body(call, response, input:get())
     end
     -- The caller does not want the body. Read and discard it only if it has a known, small length and is still incomplete.
@@ -215,7 +215,7 @@ local function exchange(call, reuse_count)
     if response then
         local reusable = keepalive and reuse_count + 1 < keepalive.requests and allows_keepalive(response)
         -- Read the body only if the caller wants it, or to make the connection reusable.
-        if reusable or request.max_answer then
+        if reusable or request.max_response_bytes then
             local fully_read = read_or_discard_body(call, response, input)
             if reusable and fully_read then
                 pooled = socket:setkeepalive(keepalive.seconds * 1000, keepalive.size)
@@ -337,7 +337,7 @@ end
 --   body        a string, or a function that returns chunks and then nil
 --   length      the size of a body that is a function
 --   repeatable  true if the request may be sent again although it has a body
---   max_answer  read up to this many bytes of the response body into response.body
+--   max_response_bytes  read up to this many bytes of the response body into response.body
 --   sink        receives the response body instead; see client_body.lua
 --   through     true to send the request through the internal nginx server; see calls.lua
 function _M.new(deps)

@@ -156,7 +156,7 @@ function _M.new(pdk)
             timeout = conf.timeoutMs / 1000,
             keepalive = conf.pool,
             wanted = conf.headers_to_parse,
-            max_answer = conf.relays and http.MAX_ANSWER, -- the size limit for a response body that is relayed
+            max_response_bytes = conf.relays and http.MAX_RESPONSE_BYTES, -- the size limit for a response body that is relayed
         }
         local upstream_id = conf.upstream
         local err

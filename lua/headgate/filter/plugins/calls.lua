@@ -198,7 +198,7 @@ function _M.new(pdk)
             local request = request_or_error
             local splitter = new_splitter(wrap_item_callback(pdk, state, callback), decode_json)
             local splitter_error
-            request.max_answer = math.huge -- no limit on the size of the response; the timeout ends an endless one
+            request.max_response_bytes = math.huge -- no limit on the size of the response; the timeout ends an endless one
             -- The sink receives the body in chunks, and returns whether to continue.
             function request.sink(chunk, response)
                 if response.status >= 300 then
