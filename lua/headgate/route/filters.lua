@@ -6,7 +6,7 @@
 --
 --   1. enter() removes forged identity headers and hides credentials.
 --   2. The "first" hooks may respond without a backend, for example with a redirect.
---   3. access.run runs the access checks at three levels: first those of headgate.yaml, then the Gateway's, then the route's.
+--   3. access.run runs the access checks level by level: those of headgate.yaml, the Gateway, the ListenerSet and the route.
 --   4. The "choose" and "send" hooks pick the backend and change the request.
 --   5. exit.permits verifies that the checks still cover the request, because a filter may have changed its path since then.
 --

@@ -3,7 +3,7 @@
 --
 -- A host is an array of rules, which the daemon has sorted by precedence, so the matching rule with the lowest position wins. Its named
 -- fields are indexes that lead from a path to a position. For example, with the exact path /login and the prefixes /api and /:
---   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, prefix_lengths = { 4 }, root = 3 }
+--   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
 
 -- A path may be a span of nginx's memory instead of a Lua string, so look_up(table, path) stands in for table[path].
 local look_up = require("headgate.ffi.span").look_up
@@ -126,7 +126,7 @@ end
 -- Return the position of the rule with the longest matching prefix. A prefix matches whole segments: "/a" matches "/a/b", not "/ab".
 local function match_prefix(self, host, path)
     local path_length = #path
-    local lengths = host.prefix_lengths -- the longest first
+    local lengths = host.lengths -- the lengths of the prefixes, the longest first
     for i = 1, #lengths do
         local prefix_length = lengths[i]
         local slash_follows = prefix_length < path_length and path:byte(prefix_length + 1) == SLASH

@@ -2,7 +2,7 @@
 --
 -- A host is an array of rules in order of precedence, with indexes that map paths to positions in that array. For example, a host with
 -- the exact path /login and the prefixes /api and / looks like this:
---   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, prefix_lengths = { 4 }, root = 3 }
+--   { login_rule, api_rule, root_rule, exact = { ["/login"] = 1 }, prefix = { ["/api"] = 2 }, lengths = { 4 }, root = 3 }
 --
 -- A rule says which requests match, and its route says what happens to them. The daemon pushes the rules of a large host in pages, so
 -- that a worker decodes only the pages that have changed.
@@ -35,7 +35,7 @@ local GATEWAY_PATHS = { rules = true }
 -- The fields of a host that build_indexes() sets. They refer to rules by position.
 local INDEXES = {
     "exact", "prefix", -- the first rule for each path
-    "prefix_lengths", -- the longest first
+    "lengths", -- the lengths of the prefixes, the longest first
     "root", -- the first rule for the prefix "/"
     "same_path", -- the further rules for a path
     "regex", "regex_index", -- the regex rules, and an index that speeds up their search
@@ -181,7 +181,7 @@ local function index_page(host, page)
         else
             add_to_index(host, ensure_table(host, "prefix"), rule.path, position)
             -- The rules are sorted by precedence, so prefixes of equal length follow each other. Do not repeat their length.
-            local lengths = ensure_table(host, "prefix_lengths")
+            local lengths = ensure_table(host, "lengths")
             if lengths[#lengths] ~= #rule.path then
                 lengths[#lengths + 1] = #rule.path
             end
@@ -200,7 +200,7 @@ local function build_indexes(host, pages)
         end
         index_page(host, page)
     end
-    sort(host.prefix_lengths or NONE, descending)
+    sort(host.lengths or NONE, descending)
     host.regex_index = regexes.index(host.regex)
 end
 
