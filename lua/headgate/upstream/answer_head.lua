@@ -16,10 +16,14 @@ pcall(ffi.cdef, "size_t strcspn(const char *text, const char *rejected);")
 pcall(ffi.cdef, "size_t strspn(const char *text, const char *accepted);")
 pcall(ffi.cdef, "const uint8_t *memmem(const void *text, size_t n, const void *wanted, size_t m);")
 
-local CR, LF, SPACE, COLON, ZERO = ("\r\n :0"):byte(1, 5)
+local CR, LF, SPACE, COLON, ZERO = ("\r"):byte(), ("\n"):byte(), (" "):byte(), (":"):byte(), ("0"):byte()
+local CRLF_BYTES = 2
+local HEAD_END = "\r\n\r\n"
+local HEAD_END_BYTES = #HEAD_END
+local STATUS_DIGITS = 3
 local DIGITS = "0123456789"
--- NOT_IN_NAME lists the characters that end a header name: control characters, the space and the colon.
-local NOT_IN_NAME = call_head.CONTROLS .. " :"
+-- A header name ends at a control character, a space or a colon. Only the colon is valid there.
+local NAME_DELIMITERS = call_head.CONTROLS .. " :"
 local KEEPALIVE_BY_VERSION = { ["HTTP/1.0 "] = false, ["HTTP/1.1 "] = true }
 local VERSION_BYTES = #"HTTP/1.1 "
 local FRAMING_HEADERS = { connection = true, ["content-length"] = true, ["transfer-encoding"] = true }
@@ -31,16 +35,16 @@ function _M.wanted(...)
 end
 
 --- Search for the empty line that ends the head.
--- @tparam userdata text a string.buffer that starts with the response
--- @tparam number searched how many bytes an earlier call has already searched
+-- @tparam userdata buffer a string.buffer that starts with the response
+-- @tparam number searched_bytes how many bytes an earlier call has already searched
 -- @treturn number|nil the length of the head, including the empty line; nil if the head is incomplete
-function _M.length(text, searched)
-    local start, n = text:ref()
-    -- Go back three bytes, because the four bytes of the terminator may have arrived in two reads.
-    local from = max(searched - 3, 0)
-    local stop = C.memmem(start + from, n - from, "\r\n\r\n", 4)
-    if stop ~= nil then
-        return tonumber(stop - start) + 4
+function _M.length(buffer, searched_bytes)
+    local start, buffered_bytes = buffer:ref()
+    -- Step back a little, because the earlier call may have seen all but the last byte of HEAD_END.
+    local offset = max(searched_bytes - (HEAD_END_BYTES - 1), 0)
+    local head_end = C.memmem(start + offset, buffered_bytes - offset, HEAD_END, HEAD_END_BYTES)
+    if head_end ~= nil then -- a NULL pointer equals nil
+        return tonumber(head_end - start) + HEAD_END_BYTES
     end
     return nil
 end
@@ -54,9 +58,9 @@ local function line_length(line)
     return nil
 end
 
--- Parse a status line of n bytes, such as "HTTP/1.1 200 OK". Returns nil if it is invalid.
-local function parse_status(line, n)
-    if n < VERSION_BYTES + 3 then
+-- Parse a status line, such as "HTTP/1.1 200 OK". Return a response without headers, or nil if the line is invalid.
+local function parse_status(line, line_bytes)
+    if line_bytes < VERSION_BYTES + STATUS_DIGITS then
         return nil
     end
     local persistent = KEEPALIVE_BY_VERSION[ffi_string(line, VERSION_BYTES)]
@@ -65,22 +69,22 @@ local function parse_status(line, n)
     end
     -- The status code must be exactly three digits, followed by a space or the end of the line.
     local code = line + VERSION_BYTES
-    if C.strspn(code, DIGITS) ~= 3 then
+    if C.strspn(code, DIGITS) ~= STATUS_DIGITS then
         return nil
     end
-    if code[3] ~= SPACE and code[3] ~= CR then
+    if code[STATUS_DIGITS] ~= SPACE and code[STATUS_DIGITS] ~= CR then
         return nil
     end
     local status = (code[0] - ZERO) * 100 + (code[1] - ZERO) * 10 + code[2] - ZERO
     return { status = status, headers = {}, persistent = persistent }
 end
 
--- Append the value of a header line to the list headers[name]. `line` is a pointer, and `colon` is the offset of the colon in it.
-local function store_header(headers, line, colon, line_bytes)
-    local name = lower(ffi_string(line, colon))
-    -- The value begins after the colon and any spaces or tabs.
-    local from = colon + 1 + tonumber(C.strspn(line + colon + 1, " \t"))
-    local value = ffi_string(line + from, line_bytes - from)
+-- Append the value of a header line to the list headers[name]. `line` is a pointer to text such as "Vary: Accept".
+local function store_header(headers, line, name_bytes, line_bytes)
+    local name = lower(ffi_string(line, name_bytes))
+    local after_colon = name_bytes + 1
+    local value_offset = after_colon + tonumber(C.strspn(line + after_colon, " \t")) -- skips spaces and tabs
+    local value = ffi_string(line + value_offset, line_bytes - value_offset)
     local values = headers[name]
     if values then
         values[#values + 1] = value
@@ -90,30 +94,31 @@ local function store_header(headers, line, colon, line_bytes)
 end
 
 --- Parse a complete head.
--- @tparam userdata text a string.buffer
--- @tparam number length the result of length(). The head's final CRLF keeps the C string functions from reading past the buffer.
+-- @tparam userdata buffer a string.buffer. It has no terminating NUL, but the C string functions stop at the head's final CRLF.
+-- @tparam number head_bytes the result of length()
 -- @tparam table|nil wanted the result of wanted(); nil keeps all headers
--- @treturn table|nil status, headers and persistent (whether the version allows keepalive); nil if the head is not valid HTTP/1
-function _M.parse(text, length, wanted)
-    local start = text:ref()
-    local line_bytes = line_length(start)
-    local response = line_bytes and parse_status(start, line_bytes)
+-- @treturn table|nil for example { status = 200, headers = { vary = { "Accept" } }, persistent = true }, where `persistent` means that
+--   the HTTP version allows keepalive; nil if the head is not valid HTTP/1
+function _M.parse(buffer, head_bytes, wanted)
+    local start = buffer:ref()
+    local status_line_bytes = line_length(start)
+    local response = status_line_bytes and parse_status(start, status_line_bytes)
     if not response then
         return nil
     end
-    -- Parse the header lines up to the final empty line. Each 2 is the length of a CRLF.
-    local offset = line_bytes + 2
-    while offset < length - 2 do
+    local offset = status_line_bytes + CRLF_BYTES
+    local empty_line_offset = head_bytes - CRLF_BYTES
+    while offset < empty_line_offset do
         local line = start + offset
-        local colon = tonumber(C.strcspn(line, NOT_IN_NAME))
-        line_bytes = line_length(line)
-        if not line_bytes or colon == 0 or line[colon] ~= COLON then
+        local name_bytes = tonumber(C.strcspn(line, NAME_DELIMITERS))
+        local line_bytes = line_length(line)
+        if not line_bytes or name_bytes == 0 or line[name_bytes] ~= COLON then
             return nil
         end
-        if not wanted or contains_name(wanted, line, colon) then
-            store_header(response.headers, line, colon, line_bytes)
+        if not wanted or contains_name(wanted, line, name_bytes) then
+            store_header(response.headers, line, name_bytes, line_bytes)
         end
-        offset = offset + line_bytes + 2
+        offset = offset + line_bytes + CRLF_BYTES
     end
     return response
 end

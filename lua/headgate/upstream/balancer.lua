@@ -4,31 +4,12 @@
 -- A retry must be granted in advance: nginx calls the balancer again only if the balancer has called set_more_tries() before the try
 -- that fails. So first_try() and retry() each pick a peer, and also decide whether another try may follow. Start reading at _M.new().
 --
--- Terms in this file (see also docs/internals/data-plane.md):
---   algorithm  a module with new(peers, previous, options), which returns a table with peers and pick(ctx)
---   picker     that table: an instance of an algorithm for one list of peers
---   runtime    the health, load and retry budget of an upstream's peers (runtime.lua)
---   budget     the retry budget, which limits the retries of all requests to an upstream together
---   policy     the timeouts and the number of tries of a route, encoded in $headgate_policy
---   mark       the value of $headgate_peer. It tells later phases which peer the request uses, or why the balancer gave up.
---   reconnect  a short connect timeout, which quickly abandons a connection that a NodePort has passed to a dead pod
---   dropped    a try that failed because the peer had already closed the keepalive connection
---   spare try  the extra try that most nginx builds grant by themselves after a dropped try
---   unsent     a try that failed before it sent any byte, for example because the connection was refused
---
--- The balancer uses these fields and methods of the runtime:
---   ready, draining     the lists of normal peers, and of the peers that get new requests only if no ready peer can
---   limited             true if there is a concurrency limit per peer
---   tracked             true if the requests in flight are counted per peer
---   policies            true if requests may have their own timeouts and retries
---   sync_health()       applies the ejections (temporary removals of failing peers) that other workers have published
---   enter(peer)         counts a request to a peer, or returns false if the peer is at its limit; leave(peer) undoes it
---   began()             counts a new request, and returns whether the retry budget promises it a retry
---   may_retry()         returns whether the retry budget promises one more retry
---   retry(is_free)      charges a retry to the budget unless it is free, and returns whether the retry is allowed
---   mark(peer, mark)    returns the new mark for a try that goes to the peer
---   failed(...)         records a failed try, and returns the new mark
---   has_left(address)   returns whether the peer was removed from the upstream
+-- The balancer works with three other pieces of state (see also docs/internals/data-plane.md):
+--   * A route's policy has its timeouts and its number of tries. The balancer reads it from $headgate_policy.
+--   * An upstream's runtime (runtime.lua) tracks the health and load of the peers. It also has the retry budget, which limits the
+--     retries of all requests together.
+--   * A request's mark is the value of $headgate_peer, such as "10.0.0.1:80". It tells the log phase which peer's count of requests in
+--     flight to decrement. If the balancer gives up, a suffix of the mark says which status the client gets.
 local affinity = require "headgate.upstream.affinity"
 local chash = require "headgate.upstream.algorithm.chash"
 local clusters = require "headgate.upstream.clusters"
@@ -37,8 +18,8 @@ local least_conn = require "headgate.upstream.algorithm.least_conn"
 local p2c = require "headgate.upstream.algorithm.p2c"
 local random = require "headgate.upstream.algorithm.random"
 local round_robin = require "headgate.upstream.algorithm.round_robin"
--- The parts of a mark's suffix. REFUSED is "-" and always comes last. TIMED_OUT is "t", and TOO_LARGE is "l".
-local REFUSED = require("headgate.upstream.peers").REFUSED
+-- The parts of a mark's suffix. GAVE_UP is "-" and always comes last. TIMED_OUT is "t", and TOO_LARGE is "l".
+local GAVE_UP = require("headgate.upstream.peers").REFUSED
 local TIMED_OUT = require("headgate.upstream.peers").TIMED_OUT
 local TOO_LARGE = require("headgate.upstream.peers").TOO_LARGE
 
@@ -48,6 +29,7 @@ local huge, max, min, tonumber = math.huge, math.max, math.min, tonumber
 
 local _M = {}
 
+-- An algorithm's new(peers, previous, options) returns a picker for a list of peers. picker:pick(ctx) chooses one of them.
 local ALGORITHMS = {
     chash = chash, ewma = ewma, least_conn = least_conn, p2c = p2c, random = random,
     round_robin = round_robin,
@@ -67,30 +49,36 @@ local CONTENT_TOO_LARGE = 413
 local UNAVAILABLE = 503
 -- When the balancer gives up, it appends a suffix to the mark that says which status the client gets.
 local SUFFIX_BY_STATUS = {
-    [GATEWAY_TIMEOUT] = TIMED_OUT .. REFUSED, [CONTENT_TOO_LARGE] = TOO_LARGE .. REFUSED,
+    [GATEWAY_TIMEOUT] = TIMED_OUT .. GAVE_UP, [CONTENT_TOO_LARGE] = TOO_LARGE .. GAVE_UP,
 }
 -- The statuses for which nginx can retry. writeDeclinedRetryHandler in gateway/nginxconf has the same list.
 for _, status in ipairs({ 403, 404, 429, 500, 503 }) do
-    SUFFIX_BY_STATUS[status] = status .. REFUSED
+    SUFFIX_BY_STATUS[status] = status .. GAVE_UP
 end
 local STATUS_BY_SUFFIX = {}
 for status, suffix in pairs(SUFFIX_BY_STATUS) do
     STATUS_BY_SUFFIX[suffix] = status
 end
--- This many refused connections of a request do not count as tries. Without a limit, 2000 refusing
--- peers would block the worker for seconds.
-local FREE_TRIES = 8
--- This many tries over keepalive connections that the peer has dropped do not count. Each uses up
--- one such connection. There is a limit, because the request itself may make the peer hang up.
+-- Three kinds of failed tries are free, which means that they do not count against the tries of the route's policy.
+-- Each kind has its own limit per request.
+--
+-- 1. An unsent try failed before it sent any byte, usually because the connection was refused. In a rollout, half of the peers may
+--    refuse connections before their removal is pushed. Without a limit, 2000 such peers would block the worker for seconds.
+local MAX_FREE_UNSENT_TRIES = 8
+-- 2. A dropped try used a keepalive connection that the peer had already closed. A limit is needed, because the request itself may be
+--    what makes the peer hang up.
 local MAX_DROPPED_TRIES = 32
+-- 3. An early timeout ended at a deliberately short connect timeout. If a peer is a NodePort that has passed the connection to a dead
+--    pod, waiting is useless, but a new connection may reach another pod. If a third of the pods are dead, only 1 of 6500 requests
+--    reaches this limit.
+local MAX_EARLY_TIMEOUTS = 8
 -- ngx.ctx.headgate_dropped counts a request's dropped tries, and how many of those sent no bytes. This is its default.
 local NO_DROPPED_TRIES = { tries = 0, unsent = 0 }
+-- The kinds of failure that ngx.balancer.get_last_failure() reports: an error or timeout, or a response whose status calls for a retry.
+local TRY_FAILED, RETRYABLE_RESPONSE = "failed", "next"
 local MAX_ACQUIRE_ROUNDS = 5
 -- A metatable for a set of tried addresses. It makes every address that is not listed count as tried.
 local ALL_TRIED = { __index = function() return true end }
--- With reconnect, this many connection attempts of a request time out early, and do not count. If a
--- third of the pods behind a NodePort are dead, 1 of 6500 requests needs more.
-local RECONNECTS = 8
 -- proxy_connect_timeout of nginx.conf, in seconds.
 local DEFAULT_CONNECT_SECONDS = 5
 -- The minimum idle timeout of an upgraded connection, such as a WebSocket.
@@ -157,7 +145,8 @@ end
 local DEFAULT_KIND = "round_robin"
 local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 
---- Return the function that builds an upstream from its pushed configuration, for state:kind("upstream").
+--- Return the function that builds an upstream from its pushed configuration. Its arguments are the configuration, the upstream's ID,
+-- and the previous version of the upstream, if there is one.
 -- @tparam table deps
 --   crc32                  function(string) returns a number
 --   random                 math.random
@@ -170,7 +159,8 @@ local upstream_mt = { __index = { kind = DEFAULT_KIND } }
 --   count            the number of peers
 --   pool             the name of the keepalive pool
 --   runtime          see runtime.lua
---   ready, draining  the algorithm's instances for these peers; nil if there are no such peers
+--   ready            the picker for the normal peers, or nil if there are none
+--   draining         the picker for the peers that get new requests only if no ready peer can, or nil if there are none
 --   affinity         nil without session affinity
 --   outside          true if some peers may not be pods; otherwise nil
 --   reconnect        the short connect timeout in seconds, or nil; see model.Upstream
@@ -183,13 +173,13 @@ function _M.builder(deps)
         return pool_name((upstreams_seen - 1) % POOLS)
     end
 
-    return function(config, name, previous)
+    return function(config, id, previous)
         local kind = config.algorithm or DEFAULT_KIND
         local algorithm = ALGORITHMS[kind]
         if not algorithm then
             return nil, "unknown algorithm " .. kind
         end
-        local runtime = deps.peers:runtime(name, config)
+        local runtime = deps.peers:runtime(id, config)
         local opts = algorithm_options(deps, config)
         -- The new pickers inherit the state of the old ones, unless the algorithm has changed or the upstream spanned several clusters.
         local inherits = previous and previous.kind == kind and not previous.clusters
@@ -214,9 +204,9 @@ function _M.builder(deps)
             upstream.reconnect = config.reconnectMs / 1000
         end
         if config.clusters then
-            upstream.id = name
-            clusters.attach(upstream, config, previous, function(peers, before)
-                return new_picker(algorithm, peers, before, opts)
+            upstream.id = id
+            clusters.attach(upstream, config, previous, function(peers, previous_picker)
+                return new_picker(algorithm, peers, previous_picker, opts)
             end, deps)
             runtime:set_observer(upstream.ready) -- passes response times to the algorithm, if it uses them
             return upstream
@@ -226,7 +216,7 @@ function _M.builder(deps)
         end
         runtime:set_observer(upstream.ready)
         if config.cookie or config.clientIP or config.hash then
-            upstream.id = name
+            upstream.id = id
             upstream.affinity = affinity.new(config, upstream, {
                 previous = previous and previous.affinity, ngx = deps.ngx, random = deps.random,
                 get = deps.get, now = deps.now, crc32 = deps.crc32, dict = deps.dict, group = deps.group,
@@ -237,7 +227,7 @@ function _M.builder(deps)
 end
 
 --- Pick a ready peer, or else a draining peer.
-local function pick_in_order(upstream, ctx)
+local function pick_ready_or_draining(upstream, ctx)
     local ready, draining = upstream.ready, upstream.draining
     local peer = ready and ready:pick(ctx)
     if not peer and draining then
@@ -254,12 +244,12 @@ end
 function _M.pick(upstream, ctx)
     -- ctx.any tells the algorithm whether it may pick blocked peers.
     ctx.any = false
-    local peer = pick_in_order(upstream, ctx)
-    if peer or upstream.runtime.limited then
+    local peer = pick_ready_or_draining(upstream, ctx)
+    if peer or upstream.runtime.limited then -- with a concurrency limit, a blocked peer may be full, and must not get more requests
         return peer
     end
     ctx.any = true
-    return pick_in_order(upstream, ctx)
+    return pick_ready_or_draining(upstream, ctx)
 end
 
 --- Pick the peer to which the client's session is bound, or else pick by the algorithm.
@@ -281,11 +271,11 @@ local function try_acquire_peer(upstream, ctx)
     end
 end
 
---- Call try_acquire_peer up to MAX_ACQUIRE_ROUNDS times. Two workers that enter the same peers at the same time may both
--- find them full, although there is capacity: admission.lua has checked that before.
+--- Like try_acquire_peer, but repeat the search if the peers have a concurrency limit. The request was admitted, so some peer has room.
+-- However, two workers that count a request against the same peer at the same moment may both find it full, and both back off.
 local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
-    runtime:sync_health()
+    runtime:sync_health() -- learns which failing peers the other workers have ejected
     local peer = try_acquire_peer(upstream, ctx)
     if peer or not runtime.limited then
         return peer
@@ -383,7 +373,7 @@ function _M.count_unsent_tries(bytes)
     return count, last_was_unsent == true
 end
 
---- How many tries timed out without a connection.
+--- Count the tries that timed out while connecting. For example, the statuses "504, 502" with the connect times "-, 0.001" give 1, false.
 -- @tparam string statuses $upstream_status
 -- @tparam string connect_times $upstream_connect_time
 -- @treturn number
@@ -420,7 +410,7 @@ end
 --   get               reads an nginx variable
 --   handover          knows which upstream the router has chosen; see route/handover.lua
 --   state, upstreams  the pushed state and its upstreams; see shared/state.lua
---   spare             spare.given says whether nginx grants an extra try for a dropped keepalive connection; see spare_try.lua
+--   spare             spare.given is true if this build of nginx grants a spare try by itself after each dropped try
 --   used_keepalive    function() reports whether the last try reused a connection, or nil if unknown; see ffi/peer.lua
 --   policy_tries      optional; applies a route's backend policy (back-off, sessions, TLS) to each try; see policy/tries.lua
 --   claim             optional; returns the upstream of a request that goes through the cache; see cached.lua
@@ -438,7 +428,7 @@ function _M.new(deps)
     local ctx = { any = false, tried = false, key = false, cluster = false }
 
     local function policy_of(runtime)
-        if not runtime.policies then
+        if not runtime.policies then -- no request to this upstream has timeouts or retries of its own
             return DEFAULT_POLICY
         end
         local text = get("headgate_policy") or ""
@@ -450,7 +440,8 @@ function _M.new(deps)
         return policy
     end
 
-    -- Make nginx send the next try to a peer. The mark remembers the peer, so that its count is decremented when the try ends.
+    -- Make nginx send the next try to a peer. If the upstream tracks its requests in flight, acquire_peer() has counted this request.
+    -- That count is undone here after an error. Otherwise the mark names the peer, so that the count is decremented when the try ends.
     local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
@@ -467,8 +458,8 @@ function _M.new(deps)
 
     --- Give up on the request. nginx responds with 502 for the exit code BUSY, and with 500 for any other code.
     -- An error_page in nginx.conf then replaces the 502 with the status that the mark's suffix stands for.
-    local function refuse(mark, status)
-        ngx.var.headgate_peer = mark .. (SUFFIX_BY_STATUS[status] or REFUSED)
+    local function give_up(mark, status)
+        ngx.var.headgate_peer = mark .. (SUFFIX_BY_STATUS[status] or GAVE_UP)
         return ngx.exit(BUSY)
     end
 
@@ -478,22 +469,24 @@ function _M.new(deps)
         local length = policy.max_body and tonumber(get("content_length"))
         if length and length > policy.max_body then
             ngx.log(ngx.ERR, "client sent too large chunked body: ", length, " bytes")
-            return refuse(get("headgate_peer") or "", CONTENT_TOO_LARGE)
+            return give_up(get("headgate_peer") or "", CONTENT_TOO_LARGE)
         end
         ctx.tried, ctx.key = nil, nil
         local peer = acquire_peer(upstream, ctx)
         if not peer then
-            -- Without a peer, nginx normally uses the pool's fallback server, which responds with 503. Several clusters are an exception.
-            -- An administrator's test request may select, by a header, a cluster that has no peers. Refuse it here, because over TLS
-            -- the pool's fallback server would cause a 502 instead of a 503.
-            return upstream.clusters and refuse(get("headgate_peer") or "", UNAVAILABLE)
+            -- With several clusters, an administrator's test request may select a cluster that has no peers. Send the 503 explicitly,
+            -- because the pool's fallback server would cause a 502 if the route uses TLS to its backend.
+            if upstream.clusters then
+                return give_up(get("headgate_peer") or "", UNAVAILABLE)
+            end
+            return nil -- nginx uses the pool's fallback server, which responds with 503
         end
         local short_timeout = upstream.reconnect and short_connect_timeout(upstream, policy)
         if short_timeout or policy.connect then
             api.set_timeouts(short_timeout or policy.connect, policy.send, policy.read)
         end
-        -- Grant one more try at a time. If no try is left, nginx passes the peer's response to the client. If a granted retry is
-        -- refused later, only the status of that response is preserved.
+        -- Decide whether a second try may follow. It is better to say no now than to give up later. If no try is left, nginx passes
+        -- the peer's error response to the client. Once nginx has asked for a retry, it has discarded all but the response's status.
         local budget_allows_retry = runtime:began()
         local may_try_other_peer = policy.tries > 1 and upstream.count > 1
         -- Without a spare try, nginx would not repeat a dropped try by itself.
@@ -509,7 +502,7 @@ function _M.new(deps)
     -- The peer had then closed or forgotten that connection, which says nothing about the peer's health.
     local function was_dropped(failure, status)
         local earlier_drops = (ngx.ctx.headgate_dropped or NO_DROPPED_TRIES).tries
-        local is_connection_error = failure == "failed" and status == BAD_GATEWAY
+        local is_connection_error = failure == TRY_FAILED and status == BAD_GATEWAY
         if not is_connection_error or earlier_drops >= MAX_DROPPED_TRIES then
             return false
         end
@@ -518,16 +511,16 @@ function _M.new(deps)
             return false
         end
         local was_reused = deps.used_keepalive()
-        if was_reused == nil then
-            -- Reuse is unknown, so assume it if the try had a connection (its connect time is not "-"). Guess only once per request,
-            -- and only if this nginx does not grant the extra try by itself.
-            if earlier_drops > 0 or spare.given then
-                return false
-            end
-            local last_connect_time = (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$")
-            return last_connect_time ~= "-"
+        if was_reused ~= nil then
+            return was_reused
         end
-        return was_reused
+        -- This build of nginx does not reveal whether the connection was reused. Assume so if the try had a connection at all
+        -- (its connect time is not "-"). Guess only once per request, and only if nginx grants no spare try by itself.
+        if earlier_drops > 0 or spare.given then
+            return false
+        end
+        local last_connect_time = (get("upstream_connect_time") or ""):match("([%d.-]+)[%s,:]*$")
+        return last_connect_time ~= "-"
     end
 
     --- Repeat a try that failed on a dropped connection. It does not count as a try, against the retry budget, or as a peer's failure.
@@ -547,7 +540,7 @@ function _M.new(deps)
             peer = acquire_peer(upstream, ctx)
         end
         if not peer then
-            return refuse(mark, BAD_GATEWAY)
+            return give_up(mark, BAD_GATEWAY)
         end
         runtime:note("retries") -- for the metrics
         if not spare.given then
@@ -558,40 +551,43 @@ function _M.new(deps)
 
     -- Handle a failed try: pick the next peer, or give up. Not every try counts against the policy. For example, a request meets a
     -- dropped connection, then a refused connection, and then a read timeout. It has used only one of its tries.
-    --   failure       "failed" or "next", from ngx.balancer.get_last_failure(); "next" means that a response's status caused the retry
+    --   failure       TRY_FAILED or RETRYABLE_RESPONSE
     --   last_dropped  the result of was_dropped()
     --   must_give_up  true if the backend policy forbids another try
     local function retry(upstream, failure, status, last_dropped, must_give_up)
         local runtime = upstream.runtime
-        local tried, last_address, tries = _M.parse_tried_addresses(get("upstream_addr"))
-        local dropped = ngx.ctx.headgate_dropped or NO_DROPPED_TRIES
-        -- Record the failure, which may eject the peer. For a dropped try, pass no address, because the peer is not at fault.
+        local tried, last_address, total_tries = _M.parse_tried_addresses(get("upstream_addr"))
+        local earlier_dropped = ngx.ctx.headgate_dropped or NO_DROPPED_TRIES -- does not include the last try
+        local got_response = failure == RETRYABLE_RESPONSE
+
+        -- Step 1: record the failure, which may eject the peer. For a dropped try, pass no address, because the peer is not at fault.
         local blamed_address
         if not last_dropped then
             blamed_address = last_address
         end
         local mark = runtime:failed(blamed_address, status, get("upstream_header_time"), get("headgate_peer") or "")
         if must_give_up then
-            return refuse(mark, status)
+            return give_up(mark, status)
         end
         local policy = policy_of(runtime)
         local out_of_time = policy.total and _M.sum_response_times(get("upstream_response_time")) >= policy.total
-        local unsent, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
+        local unsent_tries, last_unsent = _M.count_unsent_tries(get("upstream_bytes_sent"))
         -- Some requests must not be repeated after a read timeout. The pod has the request and may still be working on it, unless the
         -- pod is known to be gone.
         local was_read_timeout = status == GATEWAY_TIMEOUT and not last_unsent
         local must_not_repeat = was_read_timeout and deps.timeout_is_final and deps.timeout_is_final()
         if must_not_repeat and not runtime:has_left(last_address) then
-            return refuse(mark, status)
+            return give_up(mark, status)
         end
+
+        -- Step 2: a dropped try is simply repeated.
         if last_dropped and not out_of_time then
             ngx.ctx.headgate_dropped = {
-                tries = dropped.tries + 1, unsent = dropped.unsent + (last_unsent and 1 or 0),
+                tries = earlier_dropped.tries + 1, unsent = earlier_dropped.unsent + (last_unsent and 1 or 0),
             }
-            -- A dropped connection is no reason to leave a session's peer, or a cluster. So the last peer does not count as tried. If
-            -- all tries so far were dropped, no peer does.
+            -- A dropped connection is no reason to move a session to another peer or cluster. So the last peer may be picked again.
             if upstream.affinity then
-                local all_tries_dropped = tries <= dropped.tries + 1 -- `dropped` does not include the last try
+                local all_tries_dropped = total_tries <= earlier_dropped.tries + 1
                 if all_tries_dropped then
                     tried = {}
                 end
@@ -599,82 +595,83 @@ function _M.new(deps)
             end
             return repeat_dropped(upstream, tried, last_address, mark)
         end
-        -- Work out which of the tries so far count against the policy. Dropped tries and early timeouts are subtracted from `unsent`,
-        -- so that no try is discounted twice.
-        unsent = unsent - dropped.unsent
-        -- An "early timeout" is a connection attempt that ended at the short connect timeout. It does not count as a try.
+
+        -- Step 3: subtract the free tries. A dropped try or an early timeout can also be an unsent try, but is subtracted only once.
+        local other_unsent_tries = unsent_tries - earlier_dropped.unsent
         local short_timeout = short_connect_timeout(upstream, policy)
-        local early_timeouts, last_was_early = 0, false
+        local early_timeouts, last_was_early_timeout = 0, false
         if short_timeout then
-            early_timeouts, last_was_early = _M.count_connect_timeouts(get("upstream_status"), get("upstream_connect_time"))
-            -- Only the first RECONNECTS of them are exempt.
-            if early_timeouts > RECONNECTS then
-                early_timeouts = RECONNECTS
-                last_was_early = false
+            early_timeouts, last_was_early_timeout = _M.count_connect_timeouts(get("upstream_status"), get("upstream_connect_time"))
+            if early_timeouts > MAX_EARLY_TIMEOUTS then -- the later tries had the full timeout
+                early_timeouts = MAX_EARLY_TIMEOUTS
+                last_was_early_timeout = false
             end
-            unsent = max(0, unsent - early_timeouts)
+            other_unsent_tries = max(0, other_unsent_tries - early_timeouts)
         end
-        -- A refused connection put no load on a peer and sent nothing, so it counts neither as a
-        -- try nor against the budget. In a rollout, half of the peers may refuse before their
-        -- removal is pushed.
-        unsent = min(unsent, FREE_TRIES)
-        local is_free_refusal = last_unsent and status == BAD_GATEWAY and unsent < FREE_TRIES
-        local is_free = last_was_early or is_free_refusal
-        -- counted_tries still includes the refused connections, because each of them has used up a peer. So the code below compares
-        -- counted_tries with the number of peers, and subtracts `unsent` before it compares with the policy. In the example above
-        -- this function, tries is 3, counted_tries is 2 and unsent is 1.
-        local counted_tries = tries - early_timeouts - dropped.tries
+        local free_unsent_tries = min(other_unsent_tries, MAX_FREE_UNSENT_TRIES)
+        -- In the example above this function, total_tries is 3. The refused connection and the read timeout each rule out a peer, so
+        -- failed_peers is 2. Only the read timeout counts against the policy, so charged_tries is 1.
+        local failed_peers = total_tries - early_timeouts - earlier_dropped.tries
+        local charged_tries = failed_peers - free_unsent_tries
+
+        -- Step 4: check the policy. Normally, nginx only gets here if the policy allowed this retry when it was granted. But a retry
+        -- may also have been granted as a precaution against an early timeout or a dropped try, and other failures must not use it.
+        -- The exception is a failure with a response: nginx has discarded that response, so the client needs the retry to get one.
         local peer_removed = upstream.reconnect and runtime:has_left(last_address)
-        -- first_try() asks for one more try regardless of the policy if the timeout is short, or if nginx grants no extra try for a
-        -- dropped connection. Other kinds of failure must not use that try, so check the policy's limit here.
-        local got_extra_try = short_timeout or not spare.given
-        -- With "next", the response's status caused the retry, and nginx has already discarded that response.
-        -- The retry must then go ahead, so that the client gets a response.
-        if got_extra_try and not last_was_early and failure ~= "next" then
-            local earlier_unsent = last_unsent and unsent - 1 or unsent
-            local none_untried = counted_tries >= upstream.count and not peer_removed
-            if none_untried or counted_tries - earlier_unsent >= policy.tries then -- no peer is left, or the policy has no try left
-                return refuse(mark, status)
+        local granted_as_precaution = short_timeout or not spare.given
+        if granted_as_precaution and not last_was_early_timeout and not got_response then
+            local no_peer_left = failed_peers >= upstream.count and not peer_removed
+            -- Apply the rule of a normal grant. That is decided before a try, and so cannot know that the try will be free.
+            local tries_including_last = last_unsent and charged_tries + 1 or charged_tries
+            if no_peer_left or tries_including_last >= policy.tries then
+                return give_up(mark, status)
             end
         end
-        -- When pods are found to be unreachable, all requests that wait for them are aborted at once. These retries do not use the
-        -- budget, because a removed peer gets no further requests and so cannot cause more retries.
-        is_free = is_free or peer_removed
-        if out_of_time or not runtime:retry(is_free) then
-            return refuse(mark, status)
+
+        -- Step 5: charge the retry budget. An early timeout or a refused connection is exempt, because it put no load on a peer.
+        -- A try to a removed peer is exempt too. All requests that wait for an unreachable pod are aborted at once, which would exhaust
+        -- the budget. And the pod gets no further requests, so it cannot cause more retries.
+        local last_was_free_refusal = last_unsent and status == BAD_GATEWAY and free_unsent_tries < MAX_FREE_UNSENT_TRIES
+        local exempt_from_budget = last_was_early_timeout or last_was_free_refusal or peer_removed
+        if out_of_time or not runtime:retry(exempt_from_budget) then
+            return give_up(mark, status)
         end
-        -- The retry is allowed. Pick a peer that has not been tried.
+
+        -- Step 6: pick a peer that has not been tried.
         ctx.tried, ctx.key = tried, nil
         local peer = acquire_peer(upstream, ctx)
-        if not peer and tries >= upstream.count then
+        if not peer and total_tries >= upstream.count then
             -- All peers have been tried. Allow them again, because some of those tries may only have been dropped.
             ctx.tried = nil
             peer = acquire_peer(upstream, ctx)
         end
         if not peer then
-            return refuse(mark, status)
+            return give_up(mark, status)
         end
-        -- Decide whether yet another try may follow this one. Even the last untried peer may need a further try, because it may be a
-        -- NodePort that passes the connection to a dead pod.
-        local may_reconnect = short_timeout and early_timeouts < RECONNECTS and failure ~= "next"
-        local policy_has_try_left = counted_tries - unsent + 1 < policy.tries -- the 1 is the try that starts now
-        local allow_more = last_was_early and failure ~= "next" -- An early timeout always allows another try.
-        if not allow_more and policy_has_try_left then
-            local untried_peer_remains = counted_tries + 1 < upstream.count
+
+        -- Step 7: decide whether yet another try may follow. Each "+ 1" is the try that starts now.
+        local may_time_out_early = short_timeout and early_timeouts < MAX_EARLY_TIMEOUTS
+        local policy_has_try_left = charged_tries + 1 < policy.tries
+        local grant_another_try = false
+        if last_was_early_timeout and not got_response then
+            grant_another_try = true
+        elseif policy_has_try_left then
+            local untried_peer_remains = failed_peers + 1 < upstream.count
             if untried_peer_remains then
-                -- After a free retry, the budget's earlier promise is still unused.
-                allow_more = is_free or runtime:may_retry()
+                -- The budget has promised this request one retry. If the current retry was exempt, that promise is still unused.
+                grant_another_try = exempt_from_budget or runtime:may_retry()
             end
-            if may_reconnect and upstream.count > 1 then
-                allow_more = true
+            -- Even the last untried peer needs a further try in case it is a NodePort that passes the connection to a dead pod.
+            if may_time_out_early and not got_response and upstream.count > 1 then
+                grant_another_try = true
             end
         end
-        if allow_more then
+        if grant_another_try then
             api.set_more_tries(1)
         end
         if short_timeout then
             -- Keep the short timeout only while another try can follow. The last try gets the full connect timeout.
-            if allow_more and early_timeouts < RECONNECTS then
+            if grant_another_try and may_time_out_early then
                 api.set_timeouts(short_timeout)
             else
                 api.set_timeouts(policy.connect or DEFAULT_CONNECT_SECONDS)

@@ -2,17 +2,17 @@
 -- per second, so that they cannot multiply an overload. With the default of 20 %, each request
 -- earns a credit of 0.2, and each retry costs 1.
 --
--- All workers use one account in shared memory. They update it without a lock, so an update is
--- lost now and then; the error does not add up, because the credit is capped every second. While
--- nothing is retried the account is inactive, and each worker only counts its own requests.
+-- A retry takes two steps, because nginx must know before a try whether another try may follow:
+--   1. Before the try, the budget promises a retry: began() does so for a request's first try, and promise() for later tries.
+--   2. If the try fails, spend() pays for the retry.
 --
--- nginx must know before a try whether another may follow, because it discards the failed response
--- before it asks for the next peer. So a retry is promised first, and paid for when it is made.
--- While more requests fail than the budget covers, a promise reserves its expected cost. Otherwise,
--- thousands of requests that wait for a timeout would all be promised the same few retries.
--- For example, if half of the recent promises led to a retry, each new promise reserves a credit of 0.5.
+-- Most tries succeed, so a promise normally costs nothing. But suppose that a backend hangs, and thousands of requests wait for their
+-- timeout. They would all be promised the same few retries. So while more tries fail than the budget covers, each promise reserves its
+-- expected cost. For example, if half of the recent promises led to a retry, each new promise reserves a credit of 0.5.
 --
--- The balancer calls began() for a new request, spend() when it retries, and promise() to learn whether a further retry may follow.
+-- All workers use one account in shared memory. They update it without a lock, so an update is lost now and then. The error does not
+-- add up, because the credit is capped every second. While nothing is retried, the account is inactive: every request is promised
+-- a retry, and each worker only counts its own requests.
 local ffi = require "ffi"
 local tally = require "headgate.shared.tally"
 
@@ -24,23 +24,23 @@ local mt = { __index = _M }
 -- The account must fit into the 128 bytes of shared memory that shared/counters.lua provides as a "record". Workers of different
 -- releases share it during an upgrade, so add new fields at the end.
 local ACCOUNT = ffi.typeof([[struct {
-    double second;        /* the current second of the monotonic clock */
-    double requests;      /* the requests in that second */
-    double credit;        /* the credit that is available */
-    double reserved;      /* the credit that is set aside for promises */
-    double promised;      /* recent promises; halved each second */
-    double used;          /* recent retries; halved each second */
-    double min_reserved;  /* how much of this second's minimum is set aside for promises */
-    double min_used;      /* how much of this second's minimum is spent */
-    bool active;          /* there have been retries recently */
+    double second;            /* the current second of the monotonic clock */
+    double requests;          /* the requests in that second */
+    double free_credit;
+    double reserved_credit;   /* set aside for promises */
+    double recent_promises;   /* halved each second */
+    double recent_retries;    /* halved each second */
+    double minimum_reserved;  /* how much of this second's minimum is set aside for promises */
+    double minimum_spent;     /* how much of this second's minimum is spent */
+    bool active;              /* there have been retries recently */
 }]])
 local ACCOUNT_POINTER = ffi.typeof("$ *", ACCOUNT)
 
 -- These must match the defaults of RetryBudget in gateway/model.
 local DEFAULT_PERCENT, DEFAULT_MIN = 20, 3
 -- The account becomes inactive when its count of recent retries has decayed below this value.
-local NEGLIGIBLE = 0.01
--- The failure rate is estimated from at least this many requests, so that one failure is not 100 %.
+local NEGLIGIBLE_RETRIES = 0.01
+-- The failure rate is estimated from at least this many promises, so that one failure is not 100 %.
 local MIN_SAMPLE = 10
 
 --- Shared state is normally keyed by upstream and peer address, as in "shop/web/80|10.0.0.1:8080". The budget belongs to no peer,
@@ -58,7 +58,7 @@ function _M.new(deps, id, requests, since)
     local self = setmetatable({
         deps = deps, id = id, account = ACCOUNT(),
         -- The requests that this worker has counted but not yet added to the account, and when it began to count them.
-        unreported = requests, unreported_since = since,
+        unreported_requests = requests, unreported_since = since,
     }, mt)
     self:configure(nil) -- the defaults
     return self
@@ -74,8 +74,8 @@ end
 function _M:configure(pushed)
     pushed = pushed or {}
     self.unlimited = pushed.unlimited == true
-    self.rate = (pushed.percent or DEFAULT_PERCENT) / 100 -- the credit that one request earns
-    self.minimum = pushed.min or DEFAULT_MIN -- retries per second that are allowed without credit
+    self.credit_per_request = (pushed.percent or DEFAULT_PERCENT) / 100
+    self.minimum_per_second = pushed.min or DEFAULT_MIN -- these retries are allowed even without credit
 end
 
 -- Start a new second: let the recent counts decay, cap the credit, and reset the per-second counts.
@@ -84,42 +84,42 @@ local function begin_second(self, second)
     -- Halve the counts once for each second that has passed. The limit of 64 keeps the power finite.
     local decay = 2 ^ min(second - account.second, 64)
     account.second = second
-    account.promised = account.promised / decay
-    account.used = account.used / decay
+    account.recent_promises = account.recent_promises / decay
+    account.recent_retries = account.recent_retries / decay
     -- Retries have stopped. Release the reservations, and let the workers count on their own again.
-    if account.used < NEGLIGIBLE then
-        account.credit = account.credit + account.reserved
-        account.reserved = 0
+    if account.recent_retries < NEGLIGIBLE_RETRIES then
+        account.free_credit = account.free_credit + account.reserved_credit
+        account.reserved_credit = 0
         account.active = false
     end
-    -- Saved credit is capped at what one second of requests earns.
-    local earned = account.active and self.rate * account.requests or 0
-    account.credit = min(account.credit, max(1, earned))
+    -- Carry over no more credit than the last second has earned. A quiet upstream may still save up for one retry.
+    local earned = account.active and self.credit_per_request * account.requests or 0
+    account.free_credit = min(account.free_credit, max(1, earned))
     account.requests = 0
-    account.min_reserved = 0
-    account.min_used = 0
+    account.minimum_reserved = 0
+    account.minimum_spent = 0
 end
 
 local function earn(self, requests)
     local account = self.account
     account.requests = account.requests + requests
-    account.credit = account.credit + self.rate * requests
+    account.free_credit = account.free_credit + self.credit_per_request * requests
 end
 
---- Move the account to the current second, and add one second's worth of the requests that this
--- worker has counted while the account was inactive.
-local function update(self)
+--- Move the account to the current second, and report the requests that this worker has counted while the account was inactive.
+-- Credit cannot be saved up for long, so only their rate counts: 6000 requests in 60 seconds earn the credit of 100 requests.
+local function catch_up(self)
     local account = self.account
     local now = self.deps.now()
     if floor(now) > account.second then
         begin_second(self, floor(now))
     end
-    if self.unreported > 0 then
-        local per_second = self.unreported / max(1, now - self.unreported_since)
+    if self.unreported_requests > 0 then
+        local per_second = self.unreported_requests / max(1, now - self.unreported_since)
         earn(self, per_second)
         -- Each of these requests was promised a retry, because an inactive account refuses none.
-        account.promised = account.promised + per_second
-        self.unreported = 0
+        account.recent_promises = account.recent_promises + per_second
+        self.unreported_requests = 0
     end
     self.unreported_since = now
 end
@@ -128,10 +128,10 @@ end
 -- @treturn boolean whether the request is promised one retry
 function _M:began()
     if self.unlimited or not self.account.active then
-        self.unreported = self.unreported + 1
+        self.unreported_requests = self.unreported_requests + 1
         return true
     end
-    update(self)
+    catch_up(self)
     earn(self, 1)
     return self:promise()
 end
@@ -143,19 +143,21 @@ function _M:promise()
     if self.unlimited or not account.active then
         return true
     end
-    -- The expected cost of a promise is the probability that it is used. It is reserved only if failures outrun the earned credit.
-    local failure_rate = min(1, account.used / max(MIN_SAMPLE, account.promised))
-    local cost = failure_rate > self.rate and failure_rate or 0
-    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum.
-    if account.credit >= 1 then
-        account.credit = account.credit - cost
-        account.reserved = account.reserved + cost
-    elseif max(account.min_used, account.min_reserved) < self.minimum then
-        account.min_reserved = account.min_reserved + cost
+    -- The expected cost of a promise is the probability that it leads to a retry. While each request earns at least that much,
+    -- the credit cannot run out, and nothing is reserved.
+    local failure_rate = min(1, account.recent_retries / max(MIN_SAMPLE, account.recent_promises))
+    local cost = failure_rate > self.credit_per_request and failure_rate or 0
+    -- Cover the promise from the credit if possible, and otherwise from the per-second minimum. A retry that was promised from the
+    -- minimum and then made is in both minimum_reserved and minimum_spent, so the larger count is used instead of their sum.
+    if account.free_credit >= 1 then
+        account.free_credit = account.free_credit - cost
+        account.reserved_credit = account.reserved_credit + cost
+    elseif max(account.minimum_spent, account.minimum_reserved) < self.minimum_per_second then
+        account.minimum_reserved = account.minimum_reserved + cost
     else
         return false
     end
-    account.promised = account.promised + 1
+    account.recent_promises = account.recent_promises + 1
     return true
 end
 
@@ -166,9 +168,9 @@ local function spend_minimum(self)
     local key = "retry/" .. self.id .. "/" .. account.second
     local ttl_seconds = 2
     -- tally() increments the key. It returns nil if the dict is full.
-    local used = tally(self.deps.dict, key, ttl_seconds) or account.min_used + 1
-    account.min_used = used
-    return used <= self.minimum
+    local spent = tally(self.deps.dict, key, ttl_seconds) or account.minimum_spent + 1
+    account.minimum_spent = spent
+    return spent <= self.minimum_per_second
 end
 
 --- Pay for a retry.
@@ -178,16 +180,16 @@ function _M:spend()
         return true
     end
     local account = self.account
-    update(self)
-    account.used = account.used + 1
+    catch_up(self)
+    account.recent_retries = account.recent_retries + 1
     account.active = true
-    if account.reserved + account.credit < 1 then
+    if account.reserved_credit + account.free_credit < 1 then
         return spend_minimum(self)
     end
     -- Pay from the reserved credit first, and take the remainder from the free credit.
-    local from_reserve = min(1, account.reserved)
-    account.reserved = account.reserved - from_reserve
-    account.credit = account.credit - (1 - from_reserve)
+    local from_reserve = min(1, account.reserved_credit)
+    account.reserved_credit = account.reserved_credit - from_reserve
+    account.free_credit = account.free_credit - (1 - from_reserve)
     return true
 end
 

@@ -1,13 +1,14 @@
 --- Connects the `cache` filter to nginx's response cache and to the load balancer.
 --
--- Normally the router stores a request's upstream in `handover`, where the balancer reads it. During a cache lookup, this module
--- withholds the upstream. If nginx then needs the backend, the balancer finds no upstream and calls claim() to get it.
+-- nginx does not tell Lua when a cache lookup has missed. It just runs the balancer. This module needs that moment, for example to
+-- enable stale-if-error, or to keep a cache-only request away from the backend. So it hides the request's upstream from the balancer:
 --
--- The balancer also calls claim() for a background update of a stale entry. Such an update is a subrequest: it has its own
--- request key, has no log phase, shares the variables of the client's request, and ends before that request.
+--   1. The router stores the upstream's ID in `handover`, where the balancer normally reads it.
+--   2. begin() removes the ID from there, and nginx looks up the request in the cache.
+--   3. On a miss, the balancer finds no ID and calls claim(), which puts it back. On a hit, the filter calls resume() to put it back.
 --
--- A "request key" identifies a request or subrequest within the worker; it is unrelated to the cache key. native.hooks() returns
--- functions that hook into nginx's C code.
+-- The balancer also calls claim() when nginx refreshes a stale entry in the background. Such an update is a subrequest of the client's
+-- request. It has no log phase, and ends before the client's request.
 local download = require "headgate.ffi.download"
 local entry = require "headgate.ffi.cache_entry"
 local ffi = require "ffi"
@@ -18,13 +19,14 @@ local native = require "headgate.ffi.native"
 local _M = {}
 
 local WATCH_SECONDS = 0.2
+local NO_RESPONSE_STATUS = 0
 
 --- Create the functions of pdk.builtin.cache.
 -- @tparam table deps
 --   ngx       the ngx API
 --   get, set  read and write nginx variables; see variable.lua
 --   handover  passes values between the nginx phases of a request (route/handover.lua): set_upstream(id) stores the upstream's ID,
---             upstream() reads it, and place() returns the key of the current request
+--             upstream() reads it, and place() returns an ID of the current request or subrequest, which is unique in this worker
 --   peers     counts the requests in flight to each upstream; see peers.lua
 --   tries     holds each request's backend policy (timeouts, retries and TLS); see policy/tries.lua
 --   space     the size of the cache in bytes
@@ -37,18 +39,19 @@ local WATCH_SECONDS = 0.2
 --   upstream_id   the ID of the request's upstream
 --   upstream_is_hidden  true while that ID is removed from `handover`
 --   drops_errors  true if nginx discards a 5xx response of the backend, and serves a stale entry instead
---   update_key    the request key of the background update, if there is one
+--   update_request_id    the request ID of the background update, if there is one
 function _M.new(deps)
-    local ngx, handover, request_key = deps.ngx, deps.handover, deps.handover.place
-    local lookups = {} -- by request key
+    local ngx, handover, current_request_id = deps.ngx, deps.handover, deps.handover.place
+    local lookups = {} -- by request ID
     local downloads = {} -- the downloads that watch() has registered, by lookup
     local timer_pending = false
     local self = {
-        -- stored_at() returns when the cached response was stored. keep() makes nginx store the current response, and stream() makes
-        -- it forward the response without storing it. See ffi/cache_entry.lua.
-        -- backend() returns the ID of the request's upstream.
-        space = deps.space, free = deps.free, stored_at = entry.stored_at, keep = entry.keep,
-        stream = entry.stream, backend = handover.upstream,
+        space = deps.space,
+        free = deps.free,
+        stored_at = entry.stored_at, -- returns when the cached response was stored
+        keep = entry.keep, -- makes nginx store the current response
+        stream = entry.stream, -- makes nginx forward the current response without storing it
+        backend = handover.upstream, -- returns the ID of the request's upstream
     }
 
     -- Report whether nginx's cache structs have the memory layout that the FFI code expects.
@@ -62,13 +65,13 @@ function _M.new(deps)
         return sum
     end
 
-    --- Make nginx look up the current request in a cache zone, and withhold the request's upstream.
-    function self.begin(lookup, zone, key)
+    --- Make nginx look up the current request in a cache zone, and hide the request's upstream.
+    function self.begin(lookup, zone, cache_key)
         deps.set("hg_cache", zone)
-        deps.set("hg_cache_key", key)
+        deps.set("hg_cache_key", cache_key)
         lookup.upstream_id = handover.upstream()
         lookup.upstream_is_hidden = true
-        lookups[request_key()] = lookup
+        lookups[current_request_id()] = lookup
         handover.set_upstream(nil)
     end
 
@@ -83,23 +86,24 @@ function _M.new(deps)
     --- The balancer calls this when a request or its background update needs the backend.
     -- @treturn string|nil the upstream's ID; nil if there is no lookup, or if the request must not reach a backend
     function self.claim()
-        -- entry.owner() returns the key of the client's request, even when it is called in a background update.
-        local parent_key = layout_matches.cache and entry.owner()
-        local lookup = lookups[parent_key]
-        local current_key = request_key()
+        -- entry.owner() returns the ID of the client's request, even when it is called in a background update.
+        local main_request_id = layout_matches.cache and entry.owner()
+        local lookup = lookups[main_request_id]
+        local request_id = current_request_id()
         if not lookup then
             return nil
         end
-        -- If the cache has an expired entry that may be served on errors (stale-if-error), make nginx prefer it to a 5xx response.
+        -- If the cache has an expired entry that may be served on errors (stale-if-error), install a hook in nginx's C code.
+        -- The hook discards a 5xx response of the backend, so that nginx serves the expired entry instead.
         if entry.may_serve_stale_on_error(ngx.time()) then
             lookup.drops_errors = native.hooks().drop_errors(get_request())
         end
-        if current_key == parent_key then
+        if request_id == main_request_id then
             self.resume(lookup)
         else
             -- This is a background update. It shares the backend policy of the client's request.
-            lookup.update_key = current_key
-            deps.tries.lend(parent_key, current_key)
+            lookup.update_request_id = request_id
+            deps.tries.share_policy(main_request_id, request_id)
         end
         if lookup.cache_only then
             return nil
@@ -110,7 +114,8 @@ function _M.new(deps)
     --- If a server error was discarded in favour of a cached response, put its status back into $upstream_status.
     function self.restore_status(lookup)
         if lookup.drops_errors then
-            native.hooks().dropped(get_request())
+            local restore_dropped_status = native.hooks().dropped
+            restore_dropped_status(get_request())
         end
     end
 
@@ -118,7 +123,7 @@ function _M.new(deps)
     -- and then lets the cache filter decide whether to store the new response.
     function self.header()
         local lookup = layout_matches.cache and lookups[entry.owner()]
-        if lookup and lookup.update_key == request_key() then
+        if lookup and lookup.update_request_id == current_request_id() then
             lookup.conf.on_background_update(lookup)
         end
     end
@@ -157,17 +162,18 @@ function _M.new(deps)
 
     --- Clean up at the end of the current request.
     function self.finish(lookup)
-        lookups[request_key()] = nil
+        lookups[current_request_id()] = nil
         if downloads[lookup] then -- assigning nil to a missing key would add the key, and rehash the table
             downloads[lookup] = nil
         end
-        if lookup.update_key then
-            deps.tries.lend(nil, lookup.update_key) -- stops sharing the backend policy
+        if lookup.update_request_id then
+            deps.tries.stop_sharing_policy(lookup.update_request_id)
         end
-        -- The upstream is still withheld if the client left while another request was filling the cache. The log phase then sees no
-        -- upstream, so release the request's place in the concurrency limit here. $headgate_peer records that place.
+        -- Suppose that this request waited while another request filled the cache, and that its client disconnected meanwhile.
+        -- Nothing has put the upstream back, so the log phase does not know which upstream's concurrency slot to release.
+        -- Release the slot here, and clear the variable that says that the request holds one.
         if lookup.upstream_is_hidden and not lookup.cache_only then
-            deps.peers:finished(lookup.upstream_id, 0, deps.get) -- the status is 0, because no backend has responded
+            deps.peers:finished(lookup.upstream_id, NO_RESPONSE_STATUS, deps.get)
             ngx.var.headgate_peer = ""
         end
     end

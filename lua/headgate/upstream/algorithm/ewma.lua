@@ -1,5 +1,7 @@
 --- The load-balancing algorithm "ewma". It draws two random peers (endpoints) by weight, and picks the one with the lower cost.
--- The cost is the exponentially weighted moving average (EWMA) of the response time, multiplied by the requests in flight.
+-- The cost is the exponentially weighted moving average (EWMA) of the response time, multiplied by the requests in flight,
+-- including the new request. For example, an idle peer that takes 30 ms (cost 30) beats a peer that takes 10 ms and is busy with
+-- three requests (cost 40).
 -- Each worker has its own averages, because they decay within 10 s and so are not worth a lock.
 local weighted_random = require "headgate.upstream.algorithm.random"
 
@@ -17,15 +19,15 @@ local MIN_SECONDS = 0.0001
 
 --- Return what is left of a value at the time `now`. It decays towards 0, so a peer that was slow is eventually tried again.
 local function decayed(value, updated_at, now)
-    local idle = now - updated_at
-    if idle <= 0 then
+    local elapsed = now - updated_at
+    if elapsed <= 0 then
         return value
     end
-    return value * exp(-idle / DECAY_SECONDS)
+    return value * exp(-elapsed / DECAY_SECONDS)
 end
 
 --- Return the mean of the averages of all peers that have one, or 0 if none has.
-local function mean(self, peers, now)
+local function mean_over_peers(self, peers, now)
     local sum, count = 0, 0
     for _, peer in ipairs(peers) do
         local value = self.averages[peer.address]
@@ -42,12 +44,12 @@ end
 -- `previous` is the instance that this one replaces, or nil.
 function _M.new(peers, previous, options)
     local self = {
-        peers = peers, random_picker = weighted_random.new(peers, nil, options),
-        load = options.load, now = options.now,
+        peers = peers, random_picker = weighted_random.new(peers, nil, options), -- it needs no previous instance
+        in_flight = options.load, now = options.now,
         averages = {}, updated_at = {}, -- by the peer's address
-        -- The longest recent response time of a successful request, and when it was measured.
-        slowest = previous and previous.slowest or 0,
-        slowest_at = previous and previous.slowest_at or 0,
+        -- The longest recent response time of a successful request to any peer, and when it was measured.
+        slowest_success = previous and previous.slowest_success or 0,
+        slowest_success_at = previous and previous.slowest_success_at or 0,
     }
     local now = options.now()
     local total_weight = 0
@@ -61,7 +63,7 @@ function _M.new(peers, previous, options)
         end
     end
     self.mean_weight = total_weight / #peers
-    local initial_average = mean(self, peers, now)
+    local initial_average = mean_over_peers(self, peers, now)
     for _, peer in ipairs(peers) do
         if not self.averages[peer.address] then
             self.averages[peer.address] = initial_average
@@ -79,11 +81,13 @@ function _M:average(peer)
     return value and decayed(value, self.updated_at[peer.address], self.now()) or 0
 end
 
---- Return the cost of using a peer. Its requests in flight are scaled by its weight. During slow start, they are also scaled by
--- peer.share, the fraction of its normal traffic that the peer should get.
+--- Return the cost of sending a request to a peer.
 local function cost(self, peer)
-    local queued = self.load(peer) * self.mean_weight / (peer.weight * (peer.share or 1))
-    return max(self:average(peer), MIN_SECONDS) * (queued + 1) -- the 1 is the request that is being assigned
+    -- peer.share is only set during slow start, and is the fraction of its normal traffic that the peer should get.
+    local effective_weight = peer.weight * (peer.share or 1)
+    -- On a peer with twice the mean weight, four requests in flight count as two.
+    local weighted_in_flight = self.in_flight(peer) * self.mean_weight / effective_weight
+    return max(self:average(peer), MIN_SECONDS) * (weighted_in_flight + 1) -- the 1 is the new request
 end
 
 --- Add a response time to a peer's average.
@@ -92,21 +96,22 @@ end
 -- @tparam boolean|nil failed true if the peer did not respond, or responded with an error
 function _M:observe(peer, seconds, failed)
     local address = peer.address
-    local value, now = self.averages[address], self.now()
-    if not value then
+    local old_average, now = self.averages[address], self.now()
+    if not old_average then
         return -- the peer was removed while the request was in flight
     end
-    local slowest = decayed(self.slowest, self.slowest_at, now)
+    local slowest_success = decayed(self.slowest_success, self.slowest_success_at, now)
+    local sample = seconds
     if failed then
-        -- A failure must count as worse than the slowest recent success.
-        seconds = max(seconds, FAILURE_SECONDS, 2 * slowest)
-    elseif seconds > slowest then
-        self.slowest, self.slowest_at = seconds, now
+        -- A failure must count as worse than any recent success. If healthy peers take 3 s, a failure counts as at least 6 s.
+        sample = max(seconds, FAILURE_SECONDS, 2 * slowest_success)
+    elseif seconds > slowest_success then
+        self.slowest_success, self.slowest_success_at = seconds, now
     end
     -- The longer ago the last update was, the less the old average counts.
-    local idle = max(now - self.updated_at[address], 0)
-    local old_fraction = exp(-idle / DECAY_SECONDS)
-    self.averages[address] = value * old_fraction + seconds * (1 - old_fraction)
+    local elapsed = max(now - self.updated_at[address], 0)
+    local old_fraction = exp(-elapsed / DECAY_SECONDS)
+    self.averages[address] = old_average * old_fraction + sample * (1 - old_fraction)
     self.updated_at[address] = now
 end
 

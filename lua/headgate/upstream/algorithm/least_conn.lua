@@ -1,95 +1,97 @@
 --- The load-balancing algorithm "least_conn". It picks the peer (endpoint) with the fewest requests in flight relative to its weight.
 -- Ties are broken by round robin. Otherwise the first peer would get all requests of a quiet upstream.
+--
+-- A new peer may be in slow start. peer.share is then the fraction of its normal traffic that it should get, such as 0.25.
 local eligible = require "headgate.upstream.algorithm.eligible"
 local weighted_random = require "headgate.upstream.algorithm.random"
 
 local _M = {}
 local mt = { __index = _M }
 
--- Scanning 10,000 peers would dominate the cost of a request. So at most this many are scanned,
--- from where the last scan ended.
-local WINDOW = 128
+-- Scanning 10,000 peers would dominate the cost of a request. So a pick normally scans only a window of this many peers,
+-- which begins where the previous window ended.
+local WINDOW_SIZE = 128
 
 -- Create the algorithm for a list of peers. `previous` is the instance that this one replaces, or nil.
 -- options.load(peer) returns the number of requests in flight to a peer, and options.random is math.random.
 function _M.new(peers, previous, options)
     local self = {
-        peers = peers, load = options.load,
-        weighted = false, -- whether the peers' weights differ
+        peers = peers, in_flight = options.load,
+        weights_differ = false,
         balances = {}, -- each peer's accumulated weight in the round robin, by address
         scores = {}, -- a scratch list for pick_weighted()
     }
     local previous_balances = previous and previous.balances or {}
     for _, peer in ipairs(peers) do
-        self.weighted = self.weighted or peer.weight ~= peers[1].weight
+        self.weights_differ = self.weights_differ or peer.weight ~= peers[1].weight
         self.balances[peer.address] = previous_balances[peer.address] or 0
     end
     self.random_picker = weighted_random.new(peers, nil, options)
     -- The next scan begins after this index. It starts at random, so that the workers do not all begin with the same peer.
-    self.last = options.random(#peers) - 1
+    self.scan_offset = options.random(#peers) - 1
     return setmetatable(self, mt)
 end
 
 --- Return a peer's requests in flight divided by its weight, or nil if the peer may not be picked.
--- peer.share is only set during slow start, and is the fraction of its normal traffic that the peer should get.
 local function load_score(self, peer, ctx)
     if not eligible(peer, ctx) then -- it is ejected, down or at its limit, or has already failed this request
         return nil
     end
-    local load = self.load(peer)
+    local load = self.in_flight(peer)
     if peer.share then
-        -- Count the new request, too. Otherwise an idle peer in slow start would always win.
-        -- Subtract it again after scaling, as the other peers do not count it. An idle peer with a share of 0.25 thus has a load of 3.
+        -- Dividing by the share makes a peer in slow start look busier, but would leave an idle peer at 0. So the new request is added
+        -- before the division, and subtracted afterwards. With a share of 0.25, an idle peer competes as if it had 3 requests.
         load = (load + 1) / peer.share - 1
-        self.saw_slow_start = true -- tells pick() to make its random draw for peers in slow start
+        self.saw_slow_start = true -- read by pick()
     end
     return load / peer.weight
 end
 
--- Scan the next `width` peers, which all have the same weight, and return the first one with the lowest score.
-local function pick_unweighted(self, ctx, width)
-    local peers, n, index = self.peers, #self.peers, self.last
+-- Scan the next `window_size` peers, which all have the same weight, and return the first one with the lowest score.
+local function pick_unweighted(self, ctx, window_size)
+    local peers, peer_count, index = self.peers, #self.peers, self.scan_offset
     local best, min_score, best_index
-    for _ = 1, width do
-        index = index % n + 1 -- the next peer; after peer n comes peer 1
+    for _ = 1, window_size do
+        index = index % peer_count + 1 -- the next peer; after the last peer comes the first
         local score = load_score(self, peers[index], ctx)
         if score and (not min_score or score < min_score) then
             best, min_score, best_index = peers[index], score, index
         end
     end
     if best then
-        if width == n then
-            self.last = best_index -- All peers were scanned. Continue after the winner, so that tied peers take turns.
+        if window_size == peer_count then
+            self.scan_offset = best_index -- All peers were scanned. Continue after the winner, so that tied peers take turns.
         else
-            self.last = index -- Continue after the window.
+            self.scan_offset = index -- Continue after the window.
         end
     end
     return best
 end
 
--- Scan the next `width` peers. Among those with the lowest score, choose by smooth weighted round robin.
-local function pick_weighted(self, ctx, width)
+-- Scan the next `window_size` peers. Among those with the lowest score, choose by smooth weighted round robin.
+local function pick_weighted(self, ctx, window_size)
     local peers, scores = self.peers, self.scores
-    local n = #peers
-    local from = self.last -- The window begins after this index, and wraps around.
+    local peer_count = #peers
+    local offset = self.scan_offset -- The window begins after this index, and wraps around.
     -- First pass: compute the scores, and find the lowest.
     local min_score
-    for i = 1, width do
-        local peer = peers[(from + i - 1) % n + 1] -- the i-th peer of the window
+    for i = 1, window_size do
+        local peer = peers[(offset + i - 1) % peer_count + 1] -- the i-th peer of the window
         local score = load_score(self, peer, ctx) or false -- nil would leave a hole in the list
         scores[i] = score
         if score and (not min_score or score < min_score) then
             min_score = score
         end
     end
-    -- Second pass: each peer with that score adds its weight to its balance. The highest balance wins, and pays the sum of the weights.
+    -- Second pass: each peer with that score adds its weight to its balance. The highest balance wins, and the sum of the weights is
+    -- subtracted from it. With the weights 2 and 1, the winners are a, b, a, after which both balances are 0 again.
     local balances = self.balances
-    local total = 0
+    local total_weight = 0
     local best
-    for i = 1, width do
+    for i = 1, window_size do
         if min_score and scores[i] == min_score then
-            local peer = peers[(from + i - 1) % n + 1]
-            total = total + peer.weight
+            local peer = peers[(offset + i - 1) % peer_count + 1]
+            total_weight = total_weight + peer.weight
             balances[peer.address] = balances[peer.address] + peer.weight
             if not best or balances[peer.address] > balances[best.address] then
                 best = peer
@@ -97,37 +99,39 @@ local function pick_weighted(self, ctx, width)
         end
     end
     if best then
-        balances[best.address] = balances[best.address] - total
-        if width < n then -- the window only moves if it does not cover all peers
-            self.last = from + width
+        balances[best.address] = balances[best.address] - total_weight
+        if window_size < peer_count then -- the window only moves if it does not cover all peers
+            self.scan_offset = offset + window_size
         end
     end
     return best
 end
 
-local function scan(self, ctx, width)
-    if self.weighted then
-        return pick_weighted(self, ctx, width)
+local function scan(self, ctx, window_size)
+    if self.weights_differ then
+        return pick_weighted(self, ctx, window_size)
     end
-    return pick_unweighted(self, ctx, width)
+    return pick_unweighted(self, ctx, window_size)
 end
 
 --- Return the peer for a request, or nil if none is eligible. `ctx` is the request's state, such as the addresses that it has tried.
 function _M:pick(ctx)
-    local n = #self.peers
+    local peer_count = #self.peers
     self.saw_slow_start = false
     local best
-    if n > WINDOW then
-        best = scan(self, ctx, WINDOW)
+    if peer_count > WINDOW_SIZE then
+        best = scan(self, ctx, WINDOW_SIZE)
     end
     -- If there are few peers, or no peer in the window is available, scan all peers.
     if not best then
-        best = scan(self, ctx, n)
+        best = scan(self, ctx, peer_count)
     end
     if self.saw_slow_start then
-        -- Under light load a peer in slow start never wins, so it gets its share by a random draw.
+        -- Under light load, some normal peer is always idle and wins the scan, so a peer in slow start would never warm up.
+        -- Therefore also draw a peer at random, which respects weights and shares. Use it if it is in slow start and idle.
         local drawn = self.random_picker:pick(ctx)
-        if drawn and drawn.share and self.load(drawn) == 0 then
+        local drawn_is_in_slow_start = drawn and drawn.share
+        if drawn_is_in_slow_start and self.in_flight(drawn) == 0 then
             return drawn
         end
     end

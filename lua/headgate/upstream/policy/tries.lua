@@ -85,9 +85,14 @@ function _M.new(deps)
         policies[request_key()] = policy
     end
 
-    --- Share the parent request's policy with a subrequest. Pass nil as the parent to remove it.
-    function self.lend(parent_key, subrequest_key)
-        policies[subrequest_key] = parent_key and policies[parent_key]
+    --- Share the parent request's policy with a subrequest.
+    function self.share_policy(parent_key, subrequest_key)
+        policies[subrequest_key] = policies[parent_key]
+    end
+
+    --- Undo share_policy() after the subrequest has ended.
+    function self.stop_sharing_policy(subrequest_key)
+        policies[subrequest_key] = nil
     end
 
     --- Like begin(), but also connect to the backend with the pushed TLS settings of the given name.
