@@ -145,7 +145,7 @@ describe("request", function()
         local options = {
             var = { host = "h", http_host = "h" }, host = HOST, upstream = UPSTREAM,
             route = { backend = "u", label = "l" },
-            metrics = { opened = function() opened = opened + 1 end },
+            metrics = { track_upgrade = function() opened = opened + 1 end },
         }
         assert.equal("l", run(options).label)
         assert.equal(1, opened)
