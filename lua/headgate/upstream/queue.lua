@@ -4,15 +4,17 @@
 -- Each worker publishes the length of that list and its oldest ticket in shared counters, from
 -- which every worker can estimate how many requests are ahead of its own. If a worker dies, its
 -- counters are cleared, and so its requests leave the queue.
-local tally = require "headgate.shared.tally"
+local increment = require "headgate.shared.tally"
 
 local max, min = math.max, math.min
 
 local _M = {}
 local mt = { __index = _M }
 
--- Tickets run from 1 to this number and then wrap around. 0 means that a worker has no ticket.
+-- Tickets run from 1 to this number and then wrap around.
 local TICKETS = 2 ^ 30
+-- A worker publishes this as its oldest ticket if none of its requests are waiting.
+local NO_TICKET = 0
 -- A request that does not use its turn for this long is skipped: its worker is probably stuck.
 local STALL_SECONDS = 0.5
 
@@ -23,14 +25,14 @@ local STALL_SECONDS = 0.5
 --   dict       the shared dict from which tickets are drawn
 --   now        function() returns monotonic seconds
 --   semaphore  ngx.semaphore
--- @treturn table Its fields length and oldest each hold this worker's `value`, and the shared `counter` in which the value
---   is published. runtime/members.lua assigns these counters.
 function _M.new(id, deps)
     return setmetatable({
         deps = deps,
         ticket_key = "ticket/" .. id,
+        -- The two numbers that this worker publishes: how many of its requests wait, and the oldest ticket among them.
+        -- runtime/members.lua adds the field `counter` to both tables, which is the shared counter that receives the value.
         length = { value = 0 },
-        oldest = { value = 0 },
+        oldest = { value = NO_TICKET },
         -- While requests wait in this worker, the fields first and last are the ends of their doubly linked list.
     }, mt)
 end
@@ -69,8 +71,8 @@ function _M:join(limit, deadline)
         publish(self, self.length, self.length.value - 1)
         return nil
     end
-    -- tally() increments the shared ticket number. If the dict is full, all tickets are equal, and only each worker's own order is kept.
-    local tickets_drawn = tally(self.deps.dict, self.ticket_key) or 0
+    -- increment fails if the dict is full. All tickets are then equal, and only the order within each worker is kept.
+    local tickets_drawn = increment(self.deps.dict, self.ticket_key) or 0
     local waiter = {
         ticket = tickets_drawn % TICKETS + 1,
         deadline = deadline,
@@ -105,47 +107,51 @@ function _M:remove(waiter)
         waiter.previous.next = waiter.next
     else
         self.first = waiter.next
-        publish(self, self.oldest, self.first and self.first.ticket or 0)
+        publish(self, self.oldest, self.first and self.first.ticket or NO_TICKET)
         self:wake()
     end
     publish(self, self.length, self.length.value - 1)
 end
 
---- Estimate how many requests of other workers are ahead of this worker's oldest one. The estimate
--- is never too low, and it is 0 for the oldest request of the host. For example, our oldest ticket is 10, and another worker has five
--- requests, starting with ticket 7. At most three of them are ahead.
--- @treturn number
--- @treturn number|nil the oldest ticket among them
+--- Estimate how many requests of other workers are ahead of this worker's oldest request. Two upper bounds are known, and the result is
+-- the smaller one. For example, this worker's oldest ticket is 10, and another worker has five requests, starting with ticket 7:
+--   - At most five requests are ahead, because the workers with an older ticket have no more.
+--   - At most three are ahead, because only the tickets 7, 8 and 9 come before 10.
+-- @treturn number the estimate; it is 0 if this worker has the oldest request of all
+-- @treturn number|nil the oldest ticket that is ahead
 function _M:ahead()
     local counters = self.deps.counters
     if not (self.oldest.counter and self.length.counter) then -- without shared counters, no other worker is visible
         return 0
     end
-    local requests, widest_gap = 0, 0
-    local oldest, still_stalled
-    -- Each slot belongs to one worker. `gap` is positive if that worker's oldest ticket is older than this worker's.
+    local requests_in_older_workers, widest_gap = 0, 0
+    local oldest_ticket, still_stalled_ticket
+    -- Each slot of a shared counter holds the value of one worker.
     for slot = 0, counters:slots() - 1 do
         local ticket = counters:part(self.oldest.counter, slot)
-        local gap = ticket ~= 0 and distance(ticket, self.first.ticket) or 0
-        -- self.stalled_ticket has not used its turn for STALL_SECONDS. Skip a worker whose oldest ticket is that ticket or an even older
-        -- one, because the worker is stuck. For any other worker with an older ticket, assume that all its waiting requests are ahead.
-        if gap > 0 and self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0 then
-            still_stalled = self.stalled_ticket
-        elseif gap > 0 then
-            requests = requests + counters:part(self.length.counter, slot)
-            if gap > widest_gap then
-                oldest = ticket
+        local gap = ticket ~= NO_TICKET and distance(ticket, self.first.ticket) or 0
+        if gap > 0 then -- that worker has an older ticket than this worker
+            -- self.stalled_ticket has missed its turn (see the next function). A worker that still holds that ticket, or an even older
+            -- one, is stuck, and its requests are not waited for.
+            local is_stuck = self.stalled_ticket and distance(ticket, self.stalled_ticket) >= 0
+            if is_stuck then
+                still_stalled_ticket = self.stalled_ticket
+            else
+                requests_in_older_workers = requests_in_older_workers + counters:part(self.length.counter, slot)
+                if gap > widest_gap then
+                    oldest_ticket = ticket
+                end
+                widest_gap = max(widest_gap, gap)
             end
-            widest_gap = max(widest_gap, gap)
         end
     end
-    self.stalled_ticket = still_stalled -- nil once the stuck worker has moved on
-    -- No more requests can be ahead than tickets were drawn since the oldest one.
-    return min(requests, widest_gap), oldest
+    self.stalled_ticket = still_stalled_ticket -- nil once the stuck worker has moved on
+    return min(requests_in_older_workers, widest_gap), oldest_ticket
 end
 
---- Record that this worker leaves free capacity to an older ticket of another worker. Pass nil if it does not.
--- If the same ticket stays unused for STALL_SECONDS, ahead() stops counting that worker's requests.
+--- Detect a stuck worker. For example, the upstream has room for a request, but this worker waits, because ticket 7 of another worker
+-- comes first. If that is still so after STALL_SECONDS, ticket 7 counts as stalled, and this worker's requests overtake it.
+-- @tparam number|nil ticket the ticket for which this worker leaves free room unused; nil if there is no free room or no older ticket
 function _M:yield_to(ticket)
     local now = self.deps.now()
     if ticket ~= self.yielding_to then

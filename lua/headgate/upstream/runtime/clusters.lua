@@ -11,7 +11,7 @@
 --   ready, draining, size  the lists of its ready and of its draining peers, and their total number
 --   in_use                 its weight is above 0, or it is a standby
 --   healthy                it has a ready peer that is neither ejected (peer.ejected_until) nor down
---   reserve                its draining peers are a backup for its ready peers
+--   draining_is_backup     its draining peers take over when no ready peer is available
 --   serving                it currently gets the first tries of requests
 local base = require "headgate.upstream.runtime"
 
@@ -20,6 +20,7 @@ local base = require "headgate.upstream.runtime"
 --   available   a set that receives the peers that accept new requests, or false to collect none
 -- It returns whether the list is in panic mode (see update_blocked below), and how many of its peers accept new requests.
 local update_blocked_in_list = base.update_blocked_in_list
+local DO_NOT_COLLECT = false
 
 local _M = {}
 local methods = {}
@@ -40,7 +41,7 @@ local function choose_serving(clusters)
     local any_weighted_healthy, any_standby_healthy = false, false
     for _, cluster in ipairs(clusters) do
         cluster.healthy = any_healthy(cluster.ready)
-        if not cluster.healthy and cluster.reserve then
+        if not cluster.healthy and cluster.draining_is_backup then
             cluster.healthy = any_healthy(cluster.draining)
         end
         if cluster.healthy then
@@ -63,19 +64,20 @@ end
 --- Recompute which peers are blocked. Panic mode, in which ejections are ignored because most peers are ejected, is decided per
 -- cluster. Otherwise a dead cluster that has most of the pods would trigger panic mode, and get requests again.
 function methods:update_blocked()
-    local some_healthy = choose_serving(self.clusters)
+    local any_cluster_healthy = choose_serving(self.clusters)
     local has_concurrency_limits = self.admission ~= base.UNLIMITED_ADMISSION
     local available = has_concurrency_limits and {} -- false without limits, because only the limits need this set
     local any_panic, total_available = false, 0
     for _, cluster in ipairs(self.clusters) do
-        local others_take_over = some_healthy and not cluster.healthy
+        local other_clusters_take_over = any_cluster_healthy and not cluster.healthy
+        local ready_peers_have_backup = other_clusters_take_over or cluster.draining_is_backup
         -- Only the peers of serving clusters add to the upstream's capacity.
-        local available_if_serving = cluster.serving and available
-        local panic, available_count = update_blocked_in_list(cluster.ready, others_take_over or cluster.reserve, available_if_serving)
+        local collect_into = cluster.serving and available or DO_NOT_COLLECT
+        local panic, available_count = update_blocked_in_list(cluster.ready, ready_peers_have_backup, collect_into)
         if available_count == 0 then -- the draining peers take over
-            panic, available_count = update_blocked_in_list(cluster.draining, others_take_over, available_if_serving)
+            panic, available_count = update_blocked_in_list(cluster.draining, other_clusters_take_over, collect_into)
         else -- the draining peers are updated too, but do not count as available
-            update_blocked_in_list(cluster.draining, others_take_over, false)
+            update_blocked_in_list(cluster.draining, other_clusters_take_over, DO_NOT_COLLECT)
         end
         if cluster.serving then
             any_panic = any_panic or panic
@@ -85,7 +87,8 @@ function methods:update_blocked()
     self:store_availability(any_panic, total_available, available)
 end
 
---- Report whether a peer is gone. That includes the peers of an unreachable cluster, which are only marked as down.
+--- Report whether a peer has left the upstream. When a whole cluster becomes unreachable, the daemon does not remove its peers, but marks
+-- them as down. They count as having left, too.
 function methods:has_left(address)
     local peer = base.peers_by_address(self)[address or ""]
     if not peer or peer.gone then -- a push has removed the peer
@@ -106,7 +109,7 @@ end
 
 -- Build the list of clusters, and put each peer of the runtime into its cluster. Each pushed cluster lists its peers' addresses.
 local function group_peers(runtime, pushed_clusters)
-    local clusters, by_address = {}, {}
+    local clusters, cluster_by_address = {}, {}
     for i, pushed in ipairs(pushed_clusters) do
         local weight = pushed.weight or 0
         local standby = pushed.standby == true
@@ -115,18 +118,18 @@ local function group_peers(runtime, pushed_clusters)
             ready = {}, draining = {},
         }
         for _, address in ipairs(pushed.peers) do
-            by_address[address] = clusters[i]
+            cluster_by_address[address] = clusters[i]
         end
     end
     for _, list_name in ipairs({ "ready", "draining" }) do
         for _, peer in ipairs(runtime[list_name]) do
-            peer.cluster = assert(by_address[peer.address], "an endpoint is in no cluster")
+            peer.cluster = assert(cluster_by_address[peer.address], "an endpoint is in no cluster")
             table.insert(peer.cluster[list_name], peer)
         end
     end
     for _, cluster in ipairs(clusters) do
         cluster.size = #cluster.ready + #cluster.draining
-        cluster.reserve = runtime.reserve and #cluster.ready > 0 and #cluster.draining > 0
+        cluster.draining_is_backup = runtime.draining_is_backup and #cluster.ready > 0 and #cluster.draining > 0
     end
     return clusters
 end
@@ -138,7 +141,8 @@ function _M.update(runtime, pushed)
         peer.cluster = nil
     end
     runtime.clusters = pushed and group_peers(runtime, pushed.shares)
-    -- is_test() recognizes requests that select a cluster by a header. upstream/clusters.lua sets it again.
+    -- Drop the function that recognizes test requests, which select a cluster by a header. It belongs to the old settings, and
+    -- upstream/clusters.lua installs a new one if needed.
     runtime.is_test = nil
     -- Install this file's methods on the runtime. Without clusters, assigning nil restores the normal methods.
     for name, method in pairs(methods) do

@@ -30,7 +30,7 @@ function runtime:describe_peer(peer, draining)
         address = peer.address, weight = peer.weight, draining = draining, down = peer.down,
         cluster = peer.cluster and peer.cluster.name,
         ejectedMs = ceil(seconds_left * 1000), ejections = ejections, failures = failures,
-        inFlight = self.tracked and registry.load(peer) or nil, share = peer.share or 1,
+        inFlight = self.counts_per_peer and registry.load(peer) or nil, share = peer.share or 1,
         ewmaMs = average_ms,
     }
 end
@@ -70,7 +70,7 @@ function runtime:describe()
         for _, peer in ipairs(peers) do
             down = down + (peer.down and 1 or 0)
             ejected = ejected + (peer.ejected_until and 1 or 0)
-            if self.tracked then
+            if self.counts_per_peer then
                 in_flight = (in_flight or 0) + self.registry.load(peer)
             end
         end

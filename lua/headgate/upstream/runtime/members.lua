@@ -1,21 +1,11 @@
 --- Applies the configuration that the daemon pushes to the runtime state of an upstream: its peers (endpoints), weights and limits.
--- The entry point is runtime:update(). `self` is always the runtime, whose fields upstream/runtime.lua describes.
--- set(table, field, value) assigns only if the value differs, so that default values take no memory.
+-- The entry point is runtime:update(), at the end of this file.
 --
--- The main fields are:
---   self.registry   the worker's registry (peers.lua), with the shared dict, the shared counters and the ejections of all workers
---   self.admission  enforces the concurrency limits; NO_LIMITS if the upstream never had any
---   self.tracked    whether the requests in flight are counted per peer
---   self.known      the peers by address, including removed peers that still have requests in flight
---   peer.gone       a push has removed the peer
---   peer.down       the daemon has marked it as down
---   peer.full       it is at its concurrency limit
---   peer.share      during slow start, the fraction of its normal traffic that it gets
---
--- An "ejection" takes a peer out of service for a while after failed requests. The workers cooperate in two ways:
+-- `self` is always the runtime state of one upstream in this worker. Through self.registry, it cooperates with the other workers:
 --   * Each worker writes its own count into a shared counter, so that a limit of 100 requests applies to all workers together.
 --     ejections.key(id, name) builds the key of such a counter, as in "shop/web/80|queue".
---   * A worker publishes an "event" to tell the others about an ejection or a new retry budget.
+--   * A worker publishes an event to tell the others that it has created a retry budget, or has ejected a peer (taken it out of service
+--     for a while after failed requests).
 local admission = require "headgate.upstream.admission"
 local budget = require "headgate.upstream.budget"
 local clusters = require "headgate.upstream.runtime.clusters"
@@ -28,8 +18,10 @@ local ipairs, min, pairs = ipairs, math.min, pairs
 
 local _M = {}
 local runtime = base.class
-local by_address, key_of, peers_by_address, set = base.by_address, base.key_of, base.peers_by_address, base.set
-local LEAST_SHARE, EMPTY, NO_LIMITS = base.LEAST_SHARE, base.NONE, base.UNLIMITED_ADMISSION
+local build_peer_index, key_of, peers_by_address = base.build_peer_index, base.key_of, base.peers_by_address
+local set = base.set -- set(table, field, value) assigns only if the value differs, so that default values take no memory
+local LEAST_SHARE, EMPTY = base.LEAST_SHARE, base.NONE
+local UNLIMITED_ADMISSION = base.UNLIMITED_ADMISSION -- the value of self.admission for upstreams that never had a concurrency limit
 local CLIENT_CLOSED = base.CLIENT_CLOSED -- nginx's status 499; the log phase always examines responses with this status or a higher one
 
 -- These must match the defaults of Ejection in gateway/model.
@@ -47,9 +39,11 @@ local function read_ejection(pushed)
         lowest_status = min(lowest_status, status)
     end
     return {
-        off = pushed.off == true, failures = pushed.failures or DEFAULT_FAILURES,
-        base = (pushed.baseMs or DEFAULT_BASE_MS) / 1000,
-        max = (pushed.maxMs or DEFAULT_MAX_MS) / 1000, statuses = statuses,
+        off = pushed.off == true,
+        failures = pushed.failures or DEFAULT_FAILURES, -- this many consecutive failures eject a peer
+        base = (pushed.baseMs or DEFAULT_BASE_MS) / 1000, -- the length of the first ejection, in seconds
+        max = (pushed.maxMs or DEFAULT_MAX_MS) / 1000, -- the longest ejection
+        statuses = statuses,
     }, lowest_status
 end
 
@@ -66,21 +60,24 @@ end
 --- Return how many keepalive connections to one peer each worker may have. Their total stays below the peer's concurrency limit,
 -- so that the peer always has a free thread for a new connection. For example, a limit of 100 and 32 workers give 3 each.
 local function keepalive_share(limit, workers)
+    -- A single worker may use the whole limit, because no other worker needs a connection.
     return workers == 1 and limit or math.floor((limit - 1) / workers)
 end
 
 --- Return the existing peer with this address, or create one.
-local function get_or_create_peer(self, known, address)
-    local peer = known[address]
+local function get_or_create_peer(self, peer_index, address)
+    local peer = peer_index[address]
     if peer and not peer.gone then
         return peer
     end
     local registry = self.registry
     if peer then -- it was removed, and comes back before its last request has ended
-        peer.gone, peer.down, peer.full = false, false, false
+        peer.gone = false
+        peer.down = false
+        peer.full = false -- it is not at its concurrency limit
     else
         peer = base.peer(address)
-        known[address] = peer
+        peer_index[address] = peer
     end
     -- Read the peer's ejection from the shared dict. If no worker has published any event yet, no peer can be ejected.
     if registry.counters:events() ~= 0 then
@@ -89,7 +86,8 @@ local function get_or_create_peer(self, known, address)
     return peer
 end
 
--- Start the ramp-up of a peer that a recent push has added, unless a later ramp-up is already running.
+-- Begin the slow start of a peer that a recent push has added, unless a later slow start is already running. The peer first gets only a
+-- small share of its normal traffic.
 local function begin_slow_start(self, peer)
     local added_at = slow_start.added_at(self.registry.dict, self.id, peer.address)
     if added_at and added_at > (peer.slow_start_at or 0) then
@@ -101,15 +99,15 @@ end
 --- Convert a list of addresses to a list of peers.
 -- @tparam table|nil addresses
 -- @tparam table|nil weights nil gives every peer the weight 1
--- @tparam table known the existing peers by address. New peers are added to it.
--- @tparam table current receives all peers of this list, by address
-local function build_peer_list(self, addresses, weights, known, current)
+-- @tparam table peer_index the existing peers by address. New peers are added to it.
+-- @tparam table pushed_peers receives all peers of this list, by address
+local function build_peer_list(self, addresses, weights, peer_index, pushed_peers)
     if not addresses or #addresses == 0 then
         return EMPTY
     end
     local list = new_table(#addresses, 0)
     for i, address in ipairs(addresses) do
-        local peer = get_or_create_peer(self, known, address)
+        local peer = get_or_create_peer(self, peer_index, address)
         set(peer, "weight", weights and weights[i] or 1)
         -- runtime:update() sets these two fields again if the push has values for them.
         set(peer, "down", false)
@@ -117,18 +115,18 @@ local function build_peer_list(self, addresses, weights, known, current)
         if self.slow_start then
             begin_slow_start(self, peer)
         end
-        current[address] = peer
+        pushed_peers[address] = peer
         list[i] = peer
     end
     return list
 end
 
---- Mark the peers that are not in `current` as gone, and forget those that have no requests in flight.
+--- Mark the peers that are not in `pushed_peers` as gone, and forget those that have no requests in flight.
 -- Returns whether any removed peer still has requests in flight.
-local function drop_removed_peers(self, known, current)
+local function drop_removed_peers(self, peer_index, pushed_peers)
     local any_in_flight = false
-    for address, peer in pairs(known) do
-        if not current[address] then
+    for address, peer in pairs(peer_index) do
+        if not pushed_peers[address] then
             -- Forget the peer's ejection and its slow start.
             peer.gone = true
             peer.ejected_until = nil
@@ -138,7 +136,7 @@ local function drop_removed_peers(self, known, current)
             self:set_watched(peer, false) -- stop reporting its successful requests to the other workers
             local requests_in_flight = self.registry.load(peer)
             if requests_in_flight <= 0 then
-                known[address] = nil
+                peer_index[address] = nil
             else
                 any_in_flight = true
             end
@@ -148,6 +146,7 @@ local function drop_removed_peers(self, known, current)
 end
 
 --- Set holder.counter to the shared counter of a key, and publish this worker's count in it. A nil key releases the counter.
+-- `holder` is the table that the count belongs to, such as a peer.
 local function assign_counter(counters, holder, key, count)
     local counter = key and counters:find(key)
     if counter ~= holder.counter then
@@ -180,18 +179,18 @@ end
 function _M.find_counters(self)
     local counters, admission_control = self.registry.counters, self.admission
     -- If a push has switched counting off, the peers still have counters, which the nil key releases.
-    if self.tracked or self.has_peer_counters then
+    if self.counts_per_peer or self.has_peer_counters then
         for _, peer in pairs(peers_by_address(self)) do
-            local key = self.tracked and key_of(self, peer) or nil
+            local key = self.counts_per_peer and key_of(self, peer) or nil
             assign_counter(counters, peer, key, peer.own_in_flight)
         end
-        self.has_peer_counters = self.tracked
+        self.has_peer_counters = self.counts_per_peer
     end
-    if admission_control ~= NO_LIMITS then
-        -- While any limit is configured (`bounded`), share the number of admitted requests. With a queue, also share its length and
-        -- its oldest ticket, which is the sequence number of the request that has waited longest.
+    if admission_control ~= UNLIMITED_ADMISSION then
+        -- While any limit is configured, share the number of admitted requests.
         local admitted_key = admission_control.bounded and self.id or nil
         assign_counter(counters, admission_control, admitted_key, admission_control.running)
+        -- With a queue, also share its length and its oldest ticket, which is the sequence number of the request that has waited longest.
         for name, field in pairs({ queue = admission_control.queue.length, ticket = admission_control.queue.oldest }) do
             local key = admission_control.queue_size > 0 and ejections.key(self.id, name) or nil
             assign_counter(counters, field, key, field.value)
@@ -223,21 +222,20 @@ function runtime:join_budget()
     end
 end
 
--- Apply the pushed concurrency limits, or remove them if `limits` is nil. Afterwards, self.limited says whether there is a limit per
--- peer, and self.bounded whether there is any limit.
+-- Apply the pushed concurrency limits, or remove them if `limits` is nil.
 local function apply_limits(self, limits)
-    if not limits and self.admission == NO_LIMITS then
+    if not limits and self.admission == UNLIMITED_ADMISSION then
         return
     end
     limits = limits or EMPTY
-    if self.admission == NO_LIMITS then
+    if self.admission == UNLIMITED_ADMISSION then
         self.admission = admission.new(self, self.registry)
     end
     self.admission:configure(limits)
     self.peer_limit = limits.peer
-    self.limited = limits.peer ~= nil
+    self.has_peer_limit = limits.peer ~= nil
     self.keepalive_share = limits.peer and keepalive_share(limits.peer, self.registry.workers())
-    self.bounded = self.admission.bounded
+    self.has_concurrency_limit = self.admission.bounded
 end
 
 --- Does a pushed upstream need to know how many requests each of its peers has in flight?
@@ -245,11 +243,8 @@ function _M.tracks_requests(config)
     return config.limits ~= nil or LOAD_AWARE_ALGORITHMS[config.algorithm] == true
 end
 
--- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
-function runtime:update(config)
-    local known = self.known or by_address(self) -- builds the index of the old peers if it was not kept
-    local current = {} -- the peers that this push lists, by address
-    -- Apply the settings.
+-- Apply the settings of a pushed upstream, other than its peers.
+local function apply_settings(self, config)
     set(self, "pushed_budget", config.budget)
     if self.budget then
         self.budget:configure(config.budget)
@@ -259,18 +254,22 @@ function runtime:update(config)
     set(self, "ejection", ejection)
     set(self, "min_examined_status", lowest_status)
     set(self, "slow_start", config.slowStartMs and config.slowStartMs / 1000)
-    set(self, "tracked", _M.tracks_requests(config))
+    set(self, "counts_per_peer", _M.tracks_requests(config))
     apply_limits(self, config.limits)
     -- any_counted tells the router that some upstream counts its requests. It is never reset, because a counted request may still be
     -- running.
-    self.registry.any_counted = self.registry.any_counted or self.tracked or self.bounded
-    -- Build the new lists of peers. With `reserve`, the draining peers are a backup that takes over if no ready peer is available.
-    self.ready = build_peer_list(self, config.peers, config.weights, known, current)
-    set(self, "draining", build_peer_list(self, config.draining, nil, known, current))
-    set(self, "reserve", config.reserve == true and #self.draining > 0)
+    self.registry.any_counted = self.registry.any_counted or self.counts_per_peer or self.has_concurrency_limit
+end
+
+-- Replace the lists of ready and draining peers, and add new peers to peer_index. Return the peers that the push lists, by address.
+local function apply_peers(self, config, peer_index)
+    local pushed_peers = {}
+    self.ready = build_peer_list(self, config.peers, config.weights, peer_index, pushed_peers)
+    set(self, "draining", build_peer_list(self, config.draining, nil, peer_index, pushed_peers))
+    set(self, "draining_is_backup", config.reserve == true and #self.draining > 0)
     for _, address in ipairs(config.down or EMPTY) do
-        if current[address] then
-            current[address].down = true
+        if pushed_peers[address] then
+            pushed_peers[address].down = true
         end
     end
     -- config.pods has one entry for each ready peer and then for each draining peer. If the peer is a NodePort with a single pod
@@ -279,14 +278,26 @@ function runtime:update(config)
         local peer = self.ready[i] or self.draining[i - #self.ready]
         peer.pod = pod ~= "" and pod or nil
     end
-    local any_in_flight = drop_removed_peers(self, known, current)
-    -- find_counters() needs the index of the peers. Afterwards, keep the index only if requests are counted, to save memory.
-    if self.tracked or self.has_peer_counters or any_in_flight then
-        self.known = known
+    return pushed_peers
+end
+
+-- Apply a pushed upstream. Peers that remain keep their state, such as ejections and requests in flight.
+function runtime:update(config)
+    -- The index has the peers by address, including removed peers that still have requests in flight.
+    local peer_index = self.peer_index or build_peer_index(self)
+    apply_settings(self, config)
+    local pushed_peers = apply_peers(self, config, peer_index)
+    local removed_peers_have_requests = drop_removed_peers(self, peer_index, pushed_peers)
+
+    -- To save memory, the index is kept only if requests will need it to decrement the counts of their peers.
+    local keeps_index = self.counts_per_peer or removed_peers_have_requests
+    -- If this push has switched counting off, the index is needed one last time, to release the counters of the peers.
+    if keeps_index or self.has_peer_counters then
+        self.peer_index = peer_index
     end
     _M.find_counters(self)
-    local keeps_index = self.tracked or any_in_flight
-    set(self, "known", keeps_index and known or nil)
+    set(self, "peer_index", keeps_index and peer_index or nil)
+
     if config.clusters or self.clusters then
         clusters.update(self, config.clusters)
     end

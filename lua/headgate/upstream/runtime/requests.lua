@@ -6,22 +6,11 @@
 --   "+"             the count for the upstream's concurrency limit
 --   "10.0.0.1:80"   the count of that peer
 --   "+10.0.0.1:80"  both
+-- When the balancer gives up on a request, it appends a suffix that ends in "-", such as "t-" after a timeout. nginx.conf chooses the
+-- status of the error response by that suffix.
 --
--- nginx must know before a try whether another one may follow. So the retry budget "promises" a retry in advance, and is charged when
--- the retry happens. `self` is always the upstream's runtime state, and `get` reads an nginx variable.
---
--- The methods rely on these fields:
---   self.registry    the worker's registry (peers.lua), with the clock, the shared counters and the ejections of all workers
---   self.tracked     whether the requests in flight are counted per peer; self.counted is this worker's total of those counts
---   self.peer_limit  the concurrency limit of each peer, or nil
---   self.admission   enforces the upstream's limits; admission.running is the number of requests that this worker has admitted
---   self.ejection    the settings: `off`, the number of consecutive `failures` that eject a peer, and `statuses` that count as failures
---   self.budget      the retry budget; false before the first retry
---   self.observer    the load-balancing algorithm, if it measures response times
---   peer.counter     the shared counter of its requests in flight in all workers, or nil
---   peer.gone        a configuration update has removed it
---   peer.silence     PAUSED or HUNG if it was ejected for not responding to probes
---   peer.watched     its successes must be reported to the other workers
+-- In all functions, `self` is the upstream's runtime state in this worker, and `get` reads an nginx variable. self.registry has the
+-- clock, and the counters and ejections that all workers share.
 local base = require "headgate.upstream.runtime"
 local budget_of = require("headgate.upstream.runtime.members").budget_of
 local ejections = require "headgate.upstream.ejections"
@@ -32,8 +21,9 @@ local ceil, tonumber = math.ceil, tonumber
 local _M = {}
 local runtime = base.class
 local key_of, peers_by_address, eject_locally = base.key_of, base.peers_by_address, base.eject_locally
-local CLIENT_CLOSED, INTERNAL_SERVER_ERROR = base.CLIENT_CLOSED, base.OWN_STATUS
+local CLIENT_CLOSED = base.CLIENT_CLOSED
 
+local INTERNAL_SERVER_ERROR = 500
 local BAD_GATEWAY = 502
 -- Response headers that are older than this do not show that the peer still responds.
 local RECENT_SECONDS = 1
@@ -55,13 +45,14 @@ _M.NO_HTTP = NO_HTTP
 --- Count a new request to a peer, unless that exceeds the peer's concurrency limit.
 -- @treturn boolean false if the peer is at its limit. It is then blocked.
 function runtime:enter(peer)
-    if not self.tracked then
+    if not self.counts_per_peer then
         return true
     end
-    local counters, counter = self.registry.counters, peer.counter
+    local counters = self.registry.counters
+    local counter = peer.counter -- the shared counter of the peer's requests in all workers, or nil
     -- Count first and check afterwards, so that two workers cannot both take the last place.
     peer.own_in_flight = peer.own_in_flight + 1
-    self.counted = self.counted + 1
+    self.total_own_in_flight = self.total_own_in_flight + 1
     if not counter then -- only this worker's requests are known
         if not self.peer_limit or peer.own_in_flight <= self.peer_limit then
             return true
@@ -86,34 +77,42 @@ end
 --- Undo enter() when the request to the peer has ended.
 function runtime:leave(peer)
     peer.own_in_flight = peer.own_in_flight - 1
-    self.counted = self.counted - 1
+    self.total_own_in_flight = self.total_own_in_flight - 1
     if peer.counter then
         self.registry.counters:set(peer.counter, peer.own_in_flight)
     end
     -- After the last request to a removed peer, drop the peer from the index by address.
-    if peer.gone and peer.own_in_flight <= 0 and self.known then
-        self.known[peer.address] = nil
+    if peer.gone and peer.own_in_flight <= 0 and self.peer_index then
+        self.peer_index[peer.address] = nil
     end
 end
 
---- Report whether the request that was just admitted could give this worker more connections to a peer than it may keep alive
--- (self.keepalive_share). The request's keepalive pool is chosen before its peer, so this assumes that it goes to the busiest peer.
+--- Report whether the request that was just admitted could give this worker more connections to a peer than it may keep alive.
+--
+-- With a concurrency limit per peer, the workers divide the keepalive connections among them. For example, with a limit of 100 and
+-- 32 workers, self.keepalive_share is 3. nginx must know whether to keep a connection alive before the peer is chosen. So assume the
+-- worst case: all admitted requests that have no peer yet, including this one, go to the same peer.
 function runtime:exceeds_keepalive_share()
     local share = self.keepalive_share
-    if share >= self.peer_limit or self.admission.running <= share then
+    if share >= self.peer_limit then -- the concurrency limit already keeps the worker within its share
         return false
     end
-    local without_peer = self.admission.running - self.counted -- admitted requests that have no peer yet
+    local admitted_requests = self.admission.running
+    if admitted_requests <= share then
+        return false
+    end
+    local requests_without_peer = admitted_requests - self.total_own_in_flight
     local peers = #self.ready > 0 and self.ready or self.draining
     for _, peer in ipairs(peers) do
-        if peer.own_in_flight + without_peer > share then
+        if peer.own_in_flight + requests_without_peer > share then
             return true
         end
     end
     return false
 end
 
---- Count the first try of a request.
+--- Count the first try of a request. nginx must know before a try whether another one may follow. So the retry budget promises a retry
+-- in advance, and is charged only when the retry happens. self.budget is false until the upstream's first retry.
 -- @treturn boolean whether the retry budget promises it a retry
 function runtime:began()
     self.requests = self.requests + 1
@@ -139,14 +138,14 @@ function runtime:note(event)
 end
 
 --- Charge a retry to the retry budget.
--- @tparam boolean free true if this retry is exempt from the budget
+-- @tparam boolean is_exempt true if this retry is exempt from the budget
 -- @treturn boolean whether the retry is allowed
-function runtime:retry(free)
-    if free or budget_of(self):spend() then
-        self:note("retries")
+function runtime:retry(is_exempt)
+    if is_exempt or budget_of(self):spend() then
+        self:count_event("retries")
         return true
     end
-    self:note("refused")
+    self:count_event("refused")
     return false
 end
 
@@ -200,7 +199,7 @@ function runtime:eject(peer, reason)
     local now = registry.now()
     local ejected_until, recent_ejections = registry.ejections:eject(key_of(self, peer), self.ejection, now)
     if recent_ejections then -- nil if another worker has already ejected the peer
-        self:note("ejections")
+        self:count_event("ejections")
         registry.log("endpoint ", peer.address, " of ", self.id, " ", reason, ": ejected for ",
             ceil((ejected_until - now) * 1000), " ms (", recent_ejections, " of late)")
     end
@@ -212,14 +211,16 @@ local function count_failure(self, peer)
     if self.ejection.off or peer.ejected_until then
         return
     end
-    self:set_watched(peer, true)
+    self:set_watched(peer, true) -- from now on, count_success reports the peer's successes, which end the series of failures
     local failures = self.registry.ejections:record_failure(key_of(self, peer))
     if failures >= self.ejection.failures then
         self:eject(peer, "failed " .. self.ejection.failures .. " times in a row")
     end
 end
 
---- A PAUSED peer does not respond to probes, but keeps its sticky sessions. It loses them early if connections to it keep failing.
+--- Count a failure of a PAUSED peer. A peer that stops responding to probes is first PAUSED: it gets only the requests of its sticky
+-- sessions, in the hope that it recovers. If it stays silent, it becomes HUNG, and loses those sessions too. If even connecting to it
+-- keeps failing, there is no point in waiting, so it becomes HUNG at once.
 local function count_failure_of_paused(self, peer)
     local registry = self.registry
     local connected = last_try_value(registry.get("upstream_connect_time")) ~= "-"
@@ -245,6 +246,7 @@ local function count_failed_try(self, peer)
 end
 
 --- Split a mark into whether the request counts against the upstream's limit, and the address of the peer for which it is counted.
+-- Without such a peer, the second result is "" or the balancer's suffix, and looking it up as an address finds nothing.
 local function read_mark(mark)
     local admitted = byte(mark) == PLUS
     return admitted, admitted and sub(mark, 2) or mark
@@ -255,18 +257,18 @@ end
 -- @tparam string mark the current mark
 -- @treturn string|nil nil if the upstream does not count requests
 function runtime:mark(peer, mark)
-    if not self.tracked then
+    if not self.counts_per_peer then
         return nil
     end
     if byte(mark) ~= PLUS then
         return peer.address
     end
-    local marked = peer.marked -- cached, to avoid a concatenation for each request
-    if not marked then
-        marked = _M.ADMITTED .. peer.address
-        peer.marked = marked
+    local admitted_mark = peer.admitted_mark -- cached, to avoid a concatenation for each request
+    if not admitted_mark then
+        admitted_mark = _M.ADMITTED .. peer.address
+        peer.admitted_mark = admitted_mark
     end
-    return marked
+    return admitted_mark
 end
 
 --- Record a failed try when nginx asks for another peer.
@@ -277,32 +279,33 @@ end
 -- @treturn string the request's new mark
 function runtime:failed(address, status, header_time, mark)
     local admitted, counted_address = read_mark(mark)
-    local known = peers_by_address(self)
-    if known[counted_address] then
-        self:leave(known[counted_address])
+    local peer_index = peers_by_address(self)
+    if peer_index[counted_address] then
+        self:leave(peer_index[counted_address])
     end
-    local peer = known[address or ""]
+    local peer = peer_index[address or ""]
     if peer and is_failure(self, status, header_time) and not lacked_port(self, peer, status) then
         count_failed_try(self, peer)
-        if self.observer then
+        if self.observer then -- the load-balancing algorithm, if it measures response times
             self.observer:observe(peer, 0, true) -- no response time (0 seconds), and the try has failed
         end
     end
     return admitted and _M.ADMITTED or ""
 end
 
---- Reset a peer's consecutive failures in all workers. This is only needed while it is watched, after a failure or during a probe.
--- @tparam number age seconds since the response headers arrived
-local function count_success(self, peer, age)
+--- Reset a peer's consecutive failures in all workers. Writing to shared memory after every success would be slow. So it is done only
+-- while the peer is watched, which it is for a short time after a failure, and while the hang detector probes it.
+-- @tparam number header_age seconds since the response headers arrived
+local function count_success(self, peer, header_age)
     if not peer.watched then
         return
     end
     local registry = self.registry
     local key = key_of(self, peer)
     registry.ejections:record_success(key)
-    -- The hang detector may be probing this peer, and wants to know that it still responds to clients.
-    if peer.response_wanted and age < RECENT_SECONDS then
-        peer.response_wanted = false
+    -- Tell the hang detector once that the peer still responds to clients.
+    if peer.must_report_response and header_age < RECENT_SECONDS then
+        peer.must_report_response = false
         registry.ejections:note_response(key)
     end
     if registry.now() >= (peer.watched_until or 0) then
@@ -325,7 +328,7 @@ end
 --- Record how the last try of a request ended.
 local function record_outcome(self, peer, status, get)
     local header_time = tonumber(last_try_value(get("upstream_header_time")) or "")
-    -- Without a response, 500 means that nginx itself lacked something, such as a socket.
+    -- Do not blame the peer for a problem of this host. Without a response, 500 means that nginx itself lacked something, such as a socket.
     if not header_time then
         if status == INTERNAL_SERVER_ERROR or lacked_port(self, peer, status) then
             return
@@ -358,24 +361,24 @@ end
 --- Release a request's counts and record its outcome. The log phase calls this.
 function _M.finish(self, status, get)
     local mark = get("headgate_peer") or ""
-    local refused = byte(mark, -1) == MINUS
+    local balancer_gave_up = byte(mark, -1) == MINUS
     local admitted, counted_address = read_mark(mark)
-    local known = peers_by_address(self)
-    if known[counted_address] then
-        self:leave(known[counted_address])
+    local peer_index = peers_by_address(self)
+    if peer_index[counted_address] then
+        self:leave(peer_index[counted_address])
     end
     -- Release the upstream's count after the peer's, so that the next admitted request finds a peer with capacity.
     if admitted then
         self.admission:leave()
     end
     -- If the balancer has given up, it has already recorded the last try.
-    local peer = not refused and self:last_peer(get)
+    local peer = not balancer_gave_up and self:last_peer(get)
     if peer then
         record_outcome(self, peer, status, get)
     end
-    -- If requests are not counted per peer, the log phase handles successful ones only for special reasons, such as a watched peer.
-    -- This request may have ended such a reason, so check again.
-    if not self.tracked then
+    -- The log phase skips this function for successful requests if there is nothing to do for them. That may be so from now on, for
+    -- example if this request has ended the watching of a peer. With counts per peer, there is always something to do.
+    if not self.counts_per_peer then
         self:update_log_phase_needs()
     end
 end
