@@ -18,7 +18,7 @@ local _M = {}
 --- Report whether the connection to the endpoint must be closed after this request. That is the case if the upstream limits its
 -- connections, and this worker would otherwise keep more than its share open.
 local function is_single_use(runtime)
-    return runtime.limited and runtime:exceeds_keepalive_share()
+    return runtime.has_peer_limit and runtime:exceeds_keepalive_share()
 end
 
 -- Seconds after which a client may try a large body again.
@@ -89,7 +89,7 @@ function _M.new(context, deps)
             peers:finished(handover.upstream() or "", NO_STATUS, get)
             var.headgate_peer = ""
         end
-        local has_concurrency_limit = upstream.runtime.bounded
+        local has_concurrency_limit = upstream.runtime.has_concurrency_limit
         if not has_concurrency_limit then
             return true
         end
@@ -203,7 +203,7 @@ function _M.new(context, deps)
             local rejected = not ok and reject_unavailable(r, "backend-busy", retry_after)
             if rejected then
                 return
-            elseif route.rewrite and upstream.runtime.bounded then
+            elseif route.rewrite and upstream.runtime.has_concurrency_limit then
                 release_unless_dispatched(upstream_id)
             end
         end

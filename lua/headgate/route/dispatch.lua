@@ -71,7 +71,7 @@ function _M.new(context)
         end
         -- An upstream with a concurrency limit (`bounded`) may need a pool without keepalive, and a special location.
         -- limited.pool and limited.location return nil if the normal pool or location will do.
-        local has_limits = limited and upstream.runtime.bounded
+        local has_limits = limited and upstream.runtime.has_concurrency_limit
         local single_use_pool = has_limits and single_use and limited.pool(route)
         local pool = single_use_pool or pool_for(upstream, route.pool)
         set("hg_pool", proxy_pass(pool, target)) -- the proxy_pass directive in nginx.conf reads $hg_pool

@@ -33,7 +33,7 @@ function _M.new(config, upstreams)
     -- Report whether an upstream has a concurrency limit. `stamp` identifies the version of the configuration.
     local function has_limits(id, stamp)
         local upstream = id and upstreams:get(id, stamp)
-        return upstream and upstream.runtime.bounded
+        return upstream and upstream.runtime.has_concurrency_limit
     end
 
     -- Report whether any backend of the route has a limit: a weighted backend, a canary (a filter in route.steps), or the only backend.

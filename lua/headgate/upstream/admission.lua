@@ -76,7 +76,7 @@ local function capacity(self)
     runtime:sync_health() -- applies the ejections that other workers have published
     -- Suppose that the limit per peer is 10, two peers are available, and 7 requests are stuck on a third, ejected peer.
     -- total_in_flight() includes those 7. So the capacity is 2 * 10 + 7, which lets the available peers take their full 20.
-    local available_peers = max(1, runtime.open)
+    local available_peers = max(1, runtime.available_count)
     return min(limit, self.peer_limit * available_peers + runtime:load_of_unavailable())
 end
 
@@ -147,7 +147,7 @@ local function wait_in_queue(self)
         leave_queue()
     end
     if outcome == "full" or outcome == "timeout" then
-        self.runtime:note("overflowed") -- the metric of requests that the queue has rejected
+        self.runtime:count_event("overflowed") -- the metric of requests that the queue has rejected
     end
     return outcome == "admitted"
 end
@@ -169,7 +169,7 @@ function _M:enter()
     end
     -- Only the limit per peer has a queue. If there is no such limit, the request can only have met the upstream's limit.
     if at_upstream_limit or not self.peer_limit then
-        self.runtime:note("broken") -- the metric of requests that the circuit breaker has rejected
+        self.runtime:count_event("broken") -- the metric of requests that the circuit breaker has rejected
         return false, MIN_RETRY_AFTER_SECONDS
     end
     if wait_in_queue(self) then

@@ -245,7 +245,7 @@ function _M.pick(upstream, ctx)
     -- ctx.any tells the algorithm whether it may pick blocked peers.
     ctx.any = false
     local peer = pick_ready_or_draining(upstream, ctx)
-    if peer or upstream.runtime.limited then -- with a concurrency limit, a blocked peer may be full, and must not get more requests
+    if peer or upstream.runtime.has_peer_limit then -- with a concurrency limit, a blocked peer may be full, and must not get more requests
         return peer
     end
     ctx.any = true
@@ -277,7 +277,7 @@ local function acquire_peer(upstream, ctx)
     local runtime = upstream.runtime
     runtime:sync_health() -- learns which failing peers the other workers have ejected
     local peer = try_acquire_peer(upstream, ctx)
-    if peer or not runtime.limited then
+    if peer or not runtime.has_peer_limit then
         return peer
     end
     for _ = 2, MAX_ACQUIRE_ROUNDS do
@@ -445,13 +445,13 @@ function _M.new(deps)
     local function use_peer(runtime, peer, mark)
         local ok, err = api.set_current_peer(peer.address)
         if not ok then
-            if runtime.tracked then
+            if runtime.counts_per_peer then
                 runtime:leave(peer)
             end
             ngx.log(ngx.ERR, "endpoint ", peer.address, " of ", routed_upstream(), ": ", err)
             return
         end
-        if runtime.tracked then
+        if runtime.counts_per_peer then
             ngx.var.headgate_peer = runtime:mark(peer, mark or get("headgate_peer") or "")
         end
     end
@@ -542,7 +542,7 @@ function _M.new(deps)
         if not peer then
             return give_up(mark, BAD_GATEWAY)
         end
-        runtime:note("retries") -- for the metrics
+        runtime:count_event("retries") -- for the metrics
         if not spare.given then
             api.set_more_tries(1)
         end

@@ -112,7 +112,7 @@ end
 --- Send a probe, which counts against the concurrency limits like any request. A peer at its limit
 -- is not probed: it may be merely busy, and it gets no further requests anyway.
 local function send_within_limits(self, runtime, peer, target)
-    if not runtime.bounded then -- the upstream has no concurrency limit
+    if not runtime.has_concurrency_limit then -- the upstream has no concurrency limit
         return self.send(peer.address, target)
     end
     local result = "skipped"
@@ -205,7 +205,7 @@ local function eject_or_extend(registry, runtime, peer)
     end
     registry.ejections:begin_silence(key)
     runtime:set_silence(peer, ejected_until, PAUSED)
-    runtime:note("ejections") -- for the metrics
+    runtime:count_event("ejections") -- for the metrics
     registry.log("endpoint ", peer.address, " of ", runtime.id, " does not respond to a probe, ",
         "while other endpoints do: it gets only the requests of its sticky sessions")
 end

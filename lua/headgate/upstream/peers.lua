@@ -234,7 +234,7 @@ function _M:sweep(exists, yield)
         ids = {}
     end
     for id, runtime in pairs(self.runtimes) do
-        if runtime.busy then -- some peer is ejected, in slow start or at its concurrency limit
+        if runtime.has_temporary_states then -- some peer is ejected, in slow start or at its concurrency limit
             runtime:advance_temporary_states()
         end
         if ids then

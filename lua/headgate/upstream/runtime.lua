@@ -57,8 +57,8 @@ runtime.has_temporary_states = false -- whether any peer is in a temporary state
 runtime.panic = false -- whether ejections are ignored, because too many peers are ejected
 
 runtime.admission = UNLIMITED_ADMISSION -- enforces the concurrency limits; see admission.lua
-runtime.limited = false -- whether there is a concurrency limit per peer
-runtime.bounded = false -- whether there is any concurrency limit
+runtime.has_peer_limit = false -- whether there is a concurrency limit per peer
+runtime.has_concurrency_limit = false -- whether there is any concurrency limit
 runtime.available_count = 0 -- how many peers accept new requests; only maintained for admission control
 runtime.unavailable_peers = EMPTY_LIST -- the peers that accept no new requests; only maintained for admission control
 runtime.counts_per_peer = false -- whether requests in flight are counted per peer

@@ -191,7 +191,7 @@ describe("several clusters", function()
         local gateway = new_gateway({ limits = { peer = 1 } })
         gateway.push(cluster("blue", 99, 1), cluster("green", 1, 1), cluster("spare", "standby", 5))
         local runtime = gateway.upstream.runtime
-        assert.equal(2, runtime.open) -- the number of usable peers
+        assert.equal(2, runtime.available_count) -- the number of usable peers
         -- Fill blue's only peer, and then green's. The standby must not take the excess requests.
         for i, expected in ipairs({ { green = 5 }, { none = 5 } }) do
             local peer = runtime.ready[i]

@@ -345,7 +345,7 @@ describe("peers", function()
             runtime:sync_health()
             assert.is_nil(c.share)
             assert.is_nil(runtime.ready[1].share)
-            assert.is_false(runtime.busy) -- no periodic work is left
+            assert.is_false(runtime.has_temporary_states) -- no periodic work is left
         end)
 
         it("include peers that return from an ejection", function()
@@ -416,7 +416,7 @@ describe("peers", function()
             runtime = worker:runtime("u", { peers = { "b:1" } })
             worker:finished("u", 200, reader({ headgate_peer = "a:1" }))
             assert.equal(0, a.own_in_flight)
-            assert.is_nil(runtime.known["a:1"])
+            assert.is_nil(runtime.peer_index["a:1"])
             assert.is_false(runtime.examines_all_requests)
         end)
 

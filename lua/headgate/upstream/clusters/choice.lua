@@ -209,7 +209,7 @@ local function pick_ready_or_backup(cluster, ctx)
     if peer then
         return peer
     end
-    return cluster.reserve and pick_draining(cluster, ctx)
+    return cluster.draining_is_backup and pick_draining(cluster, ctx)
 end
 
 --- Report whether the request should try its healthy peers a second time, before it resorts to ejected peers.

@@ -318,7 +318,7 @@ function _M.new(deps)
         if now() >= policy.deadline then
             return fail(GATEWAY_TIMEOUT, policy)
         end
-        runtime:note("retries") -- for the metrics
+        runtime:count_event("retries") -- for the metrics
         policy.retries = policy.retries - 1
         policy.runtime = nil -- until the balancer runs for the next try
         ngx.var.headgate_peer = peer_variable

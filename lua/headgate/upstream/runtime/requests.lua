@@ -128,7 +128,7 @@ end
 
 --- Count an event for the metrics.
 -- @tparam string event a name from metrics.UPSTREAM_COUNTER_SLOTS, such as "retries"
-function runtime:note(event)
+function runtime:count_event(event)
     local counts = self.counts
     if not counts then
         counts = {}
