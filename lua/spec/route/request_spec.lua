@@ -203,7 +203,7 @@ describe("request", function()
             local test_upstream = {
                 count = 1, pool = "07_http",
                 runtime = {
-                    bounded = not options.unlimited,
+                    has_concurrency_limit = not options.unlimited,
                     -- enter() returns whether the request is admitted, and otherwise the seconds for Retry-After.
                     admission = { enter = function() return not options.full, options.full and 7 end },
                 },

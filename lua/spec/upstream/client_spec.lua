@@ -27,7 +27,7 @@ describe("the client", function()
         }
         local peer = { address = "192.0.2.1:80" }
         local upstream = { -- it offers its only endpoint once, so there is no retry
-            runtime = { sync_health = noop, answered = noop, limited = true },
+            runtime = { sync_health = noop, answered = noop, has_peer_limit = true },
             ready = { pick = function(_, ctx) return not ctx.tried and peer end },
         }
         local send = client.new({ tcp = function() return socket end, now = function() return 0 end })

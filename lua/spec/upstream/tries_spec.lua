@@ -29,7 +29,7 @@ local function outcome(method, bytes_sent)
         request = { error_page = function(_, status) return status end },
     }
     -- `runtime` tracks the health of an upstream's endpoints. This fake ignores all reports.
-    local upstream = { runtime = { failed = function() return "" end, note = noop } }
+    local upstream = { runtime = { failed = function() return "" end, count_event = noop } }
     -- Call the handler as nginx does: at the start of the request, before the first try, and after that try has ended with 502.
     handler.begin(policy)
     handler.balance(upstream)

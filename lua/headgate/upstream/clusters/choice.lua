@@ -15,7 +15,7 @@
 --   in_use              its weight is above 0, or it is a standby
 --   healthy             it has a usable peer that is neither ejected nor down
 --   serving             it gets first tries. The healthy clusters with a weight serve; failing that, the healthy standbys; else all in use.
---   reserve             its draining peers are a backup for its ready peers
+--   draining_is_backup  its draining peers are a backup for its ready peers
 --   ready_algorithm, draining_algorithm  pick among those peers; nil if there are none
 local bit = require "bit"
 local peers_by_address = require("headgate.upstream.runtime").peers_by_address

@@ -6,7 +6,6 @@
 --   registry   the worker's clock, the ejections of all workers, and load(peer), which is the number of requests in flight
 --   ready      the normal peers
 --   draining   the peers that get new requests only if no ready peer can
---   tracked    whether requests in flight are counted at all
 --   observer   the load-balancing algorithm, if it measures response times
 --   admission  enforces the concurrency limits, and has the queue
 local base = require "headgate.upstream.runtime"
