@@ -62,7 +62,7 @@ type Config struct {
 // State is the current state of the cluster and the host, against which a change is validated.
 type State struct {
 	Objects *snapshot.Snapshot
-	// Served is the last build of the daemon. It may be a little older than Objects.
+	// Served is the build that the daemon currently serves. It may be a little older than Objects.
 	Served *compose.Result
 	// OwnAddresses and APIServers are the IP addresses of the gateway itself and of the Kubernetes API servers. No backend may use them.
 	OwnAddresses, APIServers []netip.Addr
@@ -129,14 +129,14 @@ func (v *Validator) Review(ctx context.Context, state State, change Change, now 
 	before, _ := v.trialBuild(ctx, state, change.Kind, key, change.Old, now)
 	after, verdict := v.trialBuild(ctx, state, change.Kind, key, change.New, now)
 	verdict.Built = after
-	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata())
-	// relevantProblems picks problems from its first build: all problems of the subject, and any others in the subject's namespace that
-	// the second build does not have. pathTypeProblems adds the violations of Config.StrictPathTypes.
+	subject := problem.ObjectOf(change.Kind.Name, change.New.Metadata()) // the object under review
+	// From each build, take the subject's problems, and those problems in its namespace that the other build does not have.
+	// Then add the violations of Config.StrictPathTypes, which a build does not check.
 	problemsBefore := append(relevantProblems(before, after, subject), v.pathTypeProblems(before, change.Old)...)
 	problemsAfter := append(relevantProblems(after, before, subject), v.pathTypeProblems(after, change.New)...)
 	verdict.Problems = diffProblems(classify(problemsBefore), classify(problemsAfter), subject)
-	// A shadowed object belongs to another controller, and headgate only serves it alongside that controller.
-	// Such an object is never rejected, because the other controller may be able to serve it.
+	// During a migration, headgate may serve ("shadow") the objects of another controller, such as ingress-nginx, alongside it.
+	// Such an object is never rejected, because its own controller may be able to serve it.
 	if after.IsShadowed(subject) {
 		for i := range verdict.Problems {
 			verdict.Problems[i].Warning = true
@@ -169,20 +169,21 @@ func (v *Validator) trialBuild(
 			objects = withFetched
 			continue
 		}
-		refused := v.testSettings(ctx, result.Model, &verdict)
-		if len(refused) == 0 {
+		rejected := v.testSettings(ctx, result.Model, &verdict)
+		if len(rejected) == 0 {
 			break
 		}
 		// Tell the Builder which settings nginx has rejected, so that the next round reports them as problems of the object.
-		for name, why := range refused {
-			v.builder.RejectProfileOfChanges(name, why)
+		// Unlike RejectProfile, this does not rebuild all hosts. The object's hosts are rebuilt anyway, because it gets a fresh UID.
+		for name, reason := range rejected {
+			v.builder.RejectProfileOfChanges(name, reason)
 		}
 	}
 	return result, verdict
 }
 
-// copyWithFreshUID returns a copy of the object with a fresh UID, so that the Builder treats it as new. The Builder then rebuilds the
-// object's hosts, and cannot hide a mistake by falling back to the last good version.
+// copyWithFreshUID returns a copy of the object with a fresh UID, so that the Builder treats it as new and rebuilds its hosts.
+// With the same UID, the Builder would respond to a broken edit by using the object's last good version, and so hide the mistake.
 func (v *Validator) copyWithFreshUID(object snapshot.Object) snapshot.Object {
 	if object == nil {
 		return nil
@@ -209,12 +210,12 @@ func (v *Validator) ReviewAll(ctx context.Context, s *snapshot.Snapshot, now tim
 		if needsRebuild {
 			continue
 		}
-		refused := v.testSettings(ctx, result.Model, &verdict)
-		if len(refused) == 0 {
+		rejected := v.testSettings(ctx, result.Model, &verdict)
+		if len(rejected) == 0 {
 			break
 		}
-		for name, why := range refused {
-			v.builder.RejectProfile(name, why)
+		for name, reason := range rejected {
+			v.builder.RejectProfile(name, reason)
 		}
 	}
 	problems := slices.Clone(result.Problems)
@@ -231,13 +232,16 @@ type objectID struct {
 }
 
 // references lists the Secrets and ConfigMaps that a build needs, and that are only watched once something references them.
-// peerSecrets are for TLS to backends and for authentication, and certificates are for TLS to clients.
-type references struct{ peerSecrets, certificates, configMaps []snapshot.Key }
+type references struct {
+	backendSecrets []snapshot.Key // for TLS to backends and for authentication
+	certificates   []snapshot.Key // Secrets for TLS to clients
+	configMaps     []snapshot.Key
+}
 
 // referencesOf returns the references of a build. It only includes the TLS certificates of the reviewed object: when many Ingresses
 // are created at once, the missing certificates of the others would use up maxLookups.
 func referencesOf(result *compose.Result, object snapshot.Object) references {
-	refs := references{peerSecrets: result.BackendSecrets, configMaps: result.ConfigMaps}
+	refs := references{backendSecrets: result.BackendSecrets, configMaps: result.ConfigMaps}
 	if in, isIngress := object.(*snapshot.Ingress); isIngress {
 		for _, section := range in.Spec.TLS {
 			key := snapshot.Key{Namespace: in.Namespace, Name: section.SecretName}
@@ -252,14 +256,17 @@ func referencesOf(result *compose.Result, object snapshot.Object) references {
 
 // fetchUnwatched fetches the referenced objects that are not watched yet, and returns a copy of the snapshot that includes them.
 // It returns nil if it found nothing new. lookedUp records the lookups so far, so that none is repeated.
+//
+// The daemon watches what its live build references. Suppose that a new Ingress is the first to name the Secret "basic-auth".
+// That Secret may exist without being in the snapshot, so it is fetched. A watched Secret that is not in the snapshot does not exist.
 func (v *Validator) fetchUnwatched(
-	ctx context.Context, objects *snapshot.Snapshot, served *compose.Result, refs references, lookedUp map[objectID]bool,
+	ctx context.Context, objects *snapshot.Snapshot, liveBuild *compose.Result, refs references, lookedUp map[objectID]bool,
 ) (withFetched *snapshot.Snapshot) {
 	if v.config.Lookup == nil {
 		return nil
 	}
 	fetch := func(kindName string, keys, watched []snapshot.Key) {
-		if slices.Equal(keys, watched) {
+		if slices.Equal(keys, watched) { // the usual case: the change references nothing new
 			return
 		}
 		kind, _ := snapshot.KindNamed(kindName)
@@ -280,8 +287,8 @@ func (v *Validator) fetchUnwatched(
 			}
 		}
 	}
-	fetch("Secret", refs.peerSecrets, served.BackendSecrets)
-	fetch("ConfigMap", refs.configMaps, served.ConfigMaps)
-	fetch("Secret", refs.certificates, served.CertificateSecrets)
+	fetch("Secret", refs.backendSecrets, liveBuild.BackendSecrets)
+	fetch("ConfigMap", refs.configMaps, liveBuild.ConfigMaps)
+	fetch("Secret", refs.certificates, liveBuild.CertificateSecrets)
 	return withFetched
 }

@@ -33,20 +33,27 @@ func classify(problems []problem.Problem) []problem.Problem {
 	kinds := Kinds()
 	for i := range problems {
 		p := &problems[i]
-		switch {
-		case p.Reason == problem.ConfigRejected: // A setting that nginx rejects is an error, even if the host can be served without it.
-			p.Warning = false
-		case isMissingDependency(*p):
-			p.Warning = true
-		case !slices.Contains(kinds, p.Object.Kind):
-			// Unreadable input, such as a broken YAML file, has none of the validated kinds either, but must stay an error.
-			if p.Reason != problem.UnreadableInput {
-				p.Warning = true
-			}
-		}
+		p.Warning = isWarningForAdmission(*p, kinds)
 	}
 	slices.SortFunc(problems, problem.Compare)
 	return problems
+}
+
+// isWarningForAdmission reports whether an object may be stored despite the problem.
+func isWarningForAdmission(p problem.Problem, validatedKinds []string) bool {
+	if p.Reason == problem.ConfigRejected {
+		return false // A setting that nginx rejects is an error, even if the host can be served without it.
+	}
+	if isMissingDependency(p) {
+		return true
+	}
+	if p.Reason == problem.UnreadableInput {
+		return p.Warning // A broken YAML file has no validated kind, but the next rule must not excuse it.
+	}
+	if !slices.Contains(validatedKinds, p.Object.Kind) {
+		return true
+	}
+	return p.Warning
 }
 
 // isMissingDependency reports whether creating another object, such as a Service, would resolve the problem.
@@ -56,8 +63,10 @@ func isMissingDependency(p problem.Problem) bool {
 	case problem.BackendNotFound, problem.PortNotFound, problem.SecretNotFound, problem.ClassNotFound, problem.CanaryUnmatched,
 		problem.UnresolvedExternalName, problem.GeoIPUnavailable, problem.PolicyNotFound, problem.PolicyNotShared, problem.PolicyNotReady,
 		problem.PluginNotFound, problem.MappingNotConfirmed,
-		"RefNotPermitted",      // Gateway API's reason for a missing ReferenceGrant.
-		"NoValidCACertificate": // This reason of Gateway API only summarizes the problems of the individual CA references.
+		"RefNotPermitted": // Gateway API's reason for a missing ReferenceGrant.
+		return true
+	case "NoValidCACertificate":
+		// This reason of Gateway API is only a summary. Each CA reference has its own problem, which decides about the rejection.
 		return true
 	default:
 		return !p.Missing.IsZero() // Missing names a referenced object that does not exist
@@ -76,21 +85,26 @@ func relevantProblems(build, other *compose.Result, subject problem.Object) []pr
 		if p.Object.Namespace != subject.Namespace {
 			continue
 		}
-		// The next problem is usually the same in both lists, so try that before a binary search.
-		index := 0
-		inBoth := len(otherProblems) > 0 && otherProblems[0] == *p
-		if !inBoth {
-			index, inBoth = slices.BinarySearchFunc(otherProblems, *p, problem.Compare)
-		}
-		otherProblems = otherProblems[index:]
-		if inBoth {
-			otherProblems = otherProblems[1:]
-		}
+		var inBoth bool
+		otherProblems, inBoth = skipPastProblem(otherProblems, p)
 		if !inBoth || isAbout(*p, subject) {
 			found = append(found, *p)
 		}
 	}
 	return found
+}
+
+// skipPastProblem searches a sorted list for p, and returns the part of the list that follows p's position.
+func skipPastProblem(sorted []problem.Problem, p *problem.Problem) (remaining []problem.Problem, found bool) {
+	// Two builds mostly have the same problems, so p is usually the first element, and no search is needed.
+	if len(sorted) > 0 && sorted[0] == *p {
+		return sorted[1:], true
+	}
+	index, found := slices.BinarySearchFunc(sorted, *p, problem.Compare)
+	if found {
+		return sorted[index+1:], true
+	}
+	return sorted[index:], false
 }
 
 // isAbout reports whether a problem belongs to the subject. The caller must already have compared the namespaces.
@@ -101,11 +115,29 @@ func isAbout(p problem.Problem, subject problem.Object) bool {
 // diffProblems compares the problems before and after a change. It returns all current problems of the subject, and the new problems
 // of other objects. Only the subject's new problems can remain errors; all others become warnings.
 func diffProblems(before, after []problem.Problem, subject problem.Object) []problem.Problem {
-	// An existing problem can look different after an edit: inserting a path shifts the index in its field, and replacing a bad value
-	// with another bad value changes its message. So match in three passes: exactly, ignoring the field, and ignoring the message.
-	// Each old problem is matched with at most one current problem.
+	existedBefore := matchWithOldProblems(before, after)
+	var reported []problem.Problem
+	for i, p := range after {
+		isAboutOtherObject := !isAbout(p, subject)
+		if isAboutOtherObject && existedBefore[i] {
+			continue // The problem has nothing to do with the change.
+		}
+		if isAboutOtherObject || existedBefore[i] {
+			p.Warning = true
+		}
+		reported = append(reported, p)
+	}
+	return reported
+}
+
+// matchWithOldProblems reports for each problem in after whether it already existed in before.
+//
+// An existing problem can look different after an edit. Inserting a path changes its field from paths[0] to paths[1], and replacing
+// a bad value with another bad value changes its message. So there are three passes: exactly, ignoring the field, and ignoring the
+// message. Each old problem is matched only once, so a second copy of an old mistake counts as new.
+func matchWithOldProblems(before, after []problem.Problem) []bool {
 	existedBefore := make([]bool, len(after))
-	matched := make([]bool, len(before))
+	oldIsMatched := make([]bool, len(before))
 	exactly := func(p problem.Problem) problem.Problem { return p }
 	ignoringField := func(p problem.Problem) problem.Problem {
 		p.Field = ""
@@ -115,39 +147,27 @@ func diffProblems(before, after []problem.Problem, subject problem.Object) []pro
 		return problem.Problem{Object: p.Object, Field: p.Field, Reason: p.Reason, Warning: p.Warning}
 	}
 	for _, normalize := range []func(problem.Problem) problem.Problem{exactly, ignoringField, ignoringMessage} {
-		identity := func(p problem.Problem) problem.Problem {
+		matchKey := func(p problem.Problem) problem.Problem {
 			p.Object.UID = "" // each trial build gives the object another UID
 			return normalize(p)
 		}
-		unmatched := map[problem.Problem][]int{} // the values are indexes into before
+		unmatchedOld := map[problem.Problem][]int{} // the values are indexes into before
 		for i, p := range before {
-			if !matched[i] {
-				unmatched[identity(p)] = append(unmatched[identity(p)], i)
+			if !oldIsMatched[i] {
+				unmatchedOld[matchKey(p)] = append(unmatchedOld[matchKey(p)], i)
 			}
 		}
 		for i, p := range after {
-			id := identity(p)
-			candidates := unmatched[id]
+			key := matchKey(p)
+			candidates := unmatchedOld[key]
 			if !existedBefore[i] && len(candidates) > 0 {
 				existedBefore[i] = true
-				matched[candidates[0]] = true
-				unmatched[id] = candidates[1:]
+				oldIsMatched[candidates[0]] = true
+				unmatchedOld[key] = candidates[1:]
 			}
 		}
 	}
-	var found []problem.Problem
-	for i, p := range after {
-		isAboutSubject := isAbout(p, subject)
-		isNew := !existedBefore[i]
-		switch {
-		case isAboutSubject && isNew:
-			found = append(found, p)
-		case isAboutSubject || isNew:
-			p.Warning = true
-			found = append(found, p)
-		}
-	}
-	return found
+	return existedBefore
 }
 
 // plainPath matches the paths that ingress-nginx accepts when its option strict-validate-path-type is on.

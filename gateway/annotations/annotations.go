@@ -72,8 +72,8 @@ type Of[S any] struct {
 	// Needs names another annotation that this one depends on. This annotation is ignored if the other one is missing,
 	// or if its own value is empty.
 	Needs string
-	// ImpliesRestriction marks a dependent annotation whose presence shows that access is meant to be restricted.
-	// If the annotation in Needs is missing, the paths fail closed.
+	// ImpliesRestriction makes the paths fail closed if the annotation in Needs is missing. For example, an Ingress with auth-secret
+	// but no auth-type was clearly meant to require a password, so merely ignoring auth-secret would expose it.
 	ImpliesRestriction bool
 	// DefaultIfInvalid means that an invalid value causes a warning, and the default is used.
 	// It is set where ingress-nginx also uses the default.
@@ -87,9 +87,10 @@ type Of[S any] struct {
 	CheckConflict func(*S) error
 	// NoEffectReason explains why the annotation has no effect given the other annotations, or returns "" if it has one. May be nil.
 	NoEffectReason func(*S) string
-	// Incomplete reports that the annotation asks for an access check, but has no effect. The paths then fail closed. May be nil.
+	// Incomplete reports that the annotation asks for an access check that cannot work, such as verifying client certificates without
+	// a CA. The paths then fail closed. NoEffectReason must be set too, because it provides the message. May be nil.
 	Incomplete func(*S) bool
-	// Skipped returns the warning about ignored entries (List.Skipped), if the annotation's value is a List. May be nil.
+	// Skipped is for an annotation whose value is a list. It returns a warning if some entries were ignored, and otherwise "". May be nil.
 	Skipped func(*S) string
 }
 
@@ -157,7 +158,7 @@ type Values struct {
 	SourceRanges *SourceRanges
 	// Addresses narrows which IP addresses the object gets from the address pools.
 	Addresses claim.AddressWish
-	// Families holds the parsed annotations of filters, keyed by their Go type. See Family.
+	// Families holds the parsed annotations of each filter, such as CORS. The key is the Go type of the filter's settings.
 	Families map[reflect.Type]any
 }
 
@@ -193,8 +194,11 @@ func (v *Values) peerTLS() *claim.PeerTLS {
 }
 
 // Reader reads the annotations of one kind of object under one prefix. For example, it turns the Ingress annotation
-// nginx.ingress.kubernetes.io/use-regex: "true" into Values.UseRegex. It reports a problem with an annotation as a Fault, whose kind is
-// Invalid, Unknown, NoEffect, or Defaulted if a bad value was ignored.
+// nginx.ingress.kubernetes.io/use-regex: "true" into Values.UseRegex. It reports each problem as a Fault of one of these kinds:
+//   - Invalid: the value cannot be used.
+//   - Defaulted: the value or a part of it is bad, and was ignored.
+//   - NoEffect: the annotation does nothing, given the other annotations.
+//   - Unknown: no such annotation exists for this kind of object.
 type Reader struct {
 	prefix             string                // with "/"
 	known              map[string]Annotation // by name, without the prefix
@@ -260,17 +264,15 @@ func (r *Reader) Read(annotations map[string]string) (Values, []Fault) {
 }
 
 // isParsedElsewhere reports whether Read must skip an annotation. That applies to:
-//   - the "typed" annotations, such as headgate.io/deny-paths, which headgate offers in place of raw nginx snippets;
-//   - ignore-foreign-access-control;
+//   - the annotations that headgate offers in place of raw nginx snippets, such as headgate.io/deny-paths;
+//   - ignore-foreign-access-control, by which an author accepts that headgate does not enforce the policies of other products;
 //   - on an Ingress, the annotations for ACME and for policies.
 func (r *Reader) isParsedElsewhere(fullName string) bool {
 	if r.isTyped(fullName) || fullName == snapshot.IgnoreForeign {
 		return true
 	}
-	if isIngress := r.headgateReader != nil; !isIngress {
-		return false
-	}
-	return fullName == claim.ACMEAnnotation || fullName == snapshot.PoliciesAnnotation
+	readsIngresses := r.headgateReader != nil
+	return readsIngresses && (fullName == claim.ACMEAnnotation || fullName == snapshot.PoliciesAnnotation)
 }
 
 // readAnnotation parses one of an object's annotations into values.
@@ -308,7 +310,8 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 		return ""
 	}
 	_, setOnObject := annotations[r.prefix+annotation.Needs]
-	if !setOnObject && r.preset.values[annotation.Needs] == "" { // The administrator's defaults do not set it either.
+	setByDefault := r.preset.values[annotation.Needs] != ""
+	if !setOnObject && !setByDefault {
 		if annotation.RestrictsAccess {
 			return annotation.Needs + " is not set, so this one keeps nobody out; add it"
 		}
@@ -325,35 +328,45 @@ func (r *Reader) ignoredReason(annotation Annotation, annotations map[string]str
 func (r *Reader) checkCombinations(annotations map[string]string, values *Values, earlierFaults []Fault) []Fault {
 	var faults []Fault
 	for fullName := range annotations {
-		annotation, ok := r.known[strings.TrimPrefix(fullName, r.prefix)]
-		if !ok || !strings.HasPrefix(fullName, r.prefix) {
+		name, hasPrefix := strings.CutPrefix(fullName, r.prefix)
+		annotation, isKnown := r.known[name]
+		if !isKnown || !hasPrefix {
 			continue
 		}
-		if annotation.Incomplete != nil && annotation.Incomplete(values) {
-			faults = append(faults, Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: fmt.Sprintf(
-				"annotation %s: %s, or remove this one to open the paths to everybody", fullName, annotation.NoEffectReason(values))})
-			continue
-		}
-		if annotation.CheckConflict != nil {
-			if err := annotation.CheckConflict(values); err != nil {
-				faults = append(faults, annotation.invalidFault(fullName, err))
-				continue
-			}
-		}
-		if annotation.NoEffectReason != nil && !slices.ContainsFunc(earlierFaults, func(f Fault) bool { return f.Name == fullName }) {
-			if reason := annotation.NoEffectReason(values); reason != "" {
-				faults = append(faults, Fault{
-					Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason),
-				})
-			}
+		if fault, hasFault := combinationFault(annotation, fullName, values, earlierFaults); hasFault {
+			faults = append(faults, fault)
 		}
 	}
 	return faults
 }
 
-// AccessFingerprint returns a fingerprint of the annotations that restrict access, or "" if there are none.
-// After an invalid edit, the last good version of an Ingress is served only if it has the same fingerprint. The lists of client IPs
-// are left out, because the lists of the two versions can be intersected instead.
+// combinationFault checks one annotation against the values of all annotations, and returns the most serious fault.
+func combinationFault(annotation Annotation, fullName string, values *Values, earlierFaults []Fault) (fault Fault, hasFault bool) {
+	if annotation.Incomplete != nil && annotation.Incomplete(values) {
+		message := fmt.Sprintf(
+			"annotation %s: %s, or remove this one to open the paths to everybody", fullName, annotation.NoEffectReason(values))
+		return Fault{Name: fullName, Kind: Invalid, FailsClosed: true, Message: message}, true
+	}
+	if annotation.CheckConflict != nil {
+		if err := annotation.CheckConflict(values); err != nil {
+			return annotation.invalidFault(fullName, err), true
+		}
+	}
+	hasSameName := func(f Fault) bool { return f.Name == fullName }
+	if annotation.NoEffectReason == nil || slices.ContainsFunc(earlierFaults, hasSameName) {
+		return Fault{}, false
+	}
+	if reason := annotation.NoEffectReason(values); reason != "" {
+		return Fault{Name: fullName, Kind: NoEffect, Message: fmt.Sprintf("annotation %s has no effect: %s", fullName, reason)}, true
+	}
+	return Fault{}, false
+}
+
+// AccessFingerprint returns a text that changes whenever an annotation that restricts access changes, or "" if there are none.
+//
+// After an invalid edit, headgate normally keeps serving the last good version of an Ingress. But suppose that the edit has also added
+// auth-url: the old version would let in clients that the author wants to keep out. So it is only served if the fingerprints are equal.
+// The lists of client IPs are left out, because the old version can be limited to the clients that both versions allow.
 func (r *Reader) AccessFingerprint(annotations map[string]string) string {
 	var restrictions []string
 	for fullName, value := range annotations {

@@ -20,7 +20,7 @@ const (
 	minCheckTimeout      = 50 * time.Millisecond
 	maxCheckTimeout      = time.Minute
 	defaultCheckTimeout  = time.Second
-	maxCheckCount        = 100
+	maxChecksInARow      = 100
 	maxCheckPathBytes    = 1024
 	maxStatusRanges      = 16
 )
@@ -28,13 +28,15 @@ const (
 // ensureHealthCheck returns the health check that these annotations fill in, and allocates it if necessary. Only the annotation
 // health-check sets its Protocol, and a check without a Protocol is disabled.
 func (v *Values) ensureHealthCheck() *model.HealthCheck {
-	if b := v.balancing(); b.Check == nil {
-		b.Check = &model.HealthCheck{}
+	balancing := v.balancing() // allocates v.Balancing if necessary
+	if balancing.Check == nil {
+		balancing.Check = &model.HealthCheck{}
 	}
-	return v.Balancing.Check
+	return balancing.Check
 }
 
 // requiresHealthCheck explains that an annotation has no effect because health checks are off. Otherwise it returns "".
+// It runs after the annotation was parsed, which has allocated v.Balancing.Check.
 func requiresHealthCheck(v *Values) string {
 	if v.Balancing.Check.Protocol == "" {
 		return `there is no headgate.io/health-check; write it, or remove this one`
@@ -42,7 +44,7 @@ func requiresHealthCheck(v *Values) string {
 	return ""
 }
 
-// requiresHTTPCheck is like requiresHealthCheck, for the annotations that do not apply to a TCP check.
+// requiresHTTPCheck is like reasonIfHealthCheckOff, for the annotations that do not apply to a TCP check.
 func requiresHTTPCheck(v *Values) string {
 	if v.Balancing.Check.Protocol == model.ProtocolTCP {
 		return `headgate.io/health-check is "tcp", which asks nothing over the connection`
@@ -138,24 +140,24 @@ func healthCheckFamily() []Annotation {
 	}, {
 		Name:    "health-check-rise",
 		Doc:     "Number of successful health checks in a row after which a failed endpoint gets requests again.",
-		Values:  NumberValues(1, maxCheckCount),
+		Values:  NumberValues(1, maxChecksInARow),
 		Default: "2",
 		Example: "2",
 		Risk:    Low,
 		Scope:   Service,
-		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
+		Parse: Number(1, maxChecksInARow, func(v *Values, n int) {
 			v.ensureHealthCheck().Rise = uint8(n)
 		}),
 		NoEffectReason: requiresHealthCheck,
 	}, {
 		Name:    "health-check-fall",
 		Doc:     "Number of failed health checks in a row after which an endpoint gets no more requests.",
-		Values:  NumberValues(1, maxCheckCount),
+		Values:  NumberValues(1, maxChecksInARow),
 		Default: "3",
 		Example: "3",
 		Risk:    Low,
 		Scope:   Service,
-		Parse: Number(1, maxCheckCount, func(v *Values, n int) {
+		Parse: Number(1, maxChecksInARow, func(v *Values, n int) {
 			v.ensureHealthCheck().Fall = uint8(n)
 		}),
 		NoEffectReason: requiresHealthCheck,
@@ -187,13 +189,16 @@ func checkRequestTarget(value string) error {
 		return fmt.Errorf("the path has %d bytes; write at most %d", len(value), maxCheckPathBytes)
 	}
 	for i := range len(value) {
-		if c := value[i]; c <= ' ' || c > '~' || c == '#' {
+		c := value[i]
+		isVisibleASCII := c > ' ' && c <= '~'
+		if !isVisibleASCII || c == '#' {
 			return fmt.Errorf("%s holds %q, which a request cannot; write it percent-encoded", problem.Quote(value), value[i:i+1])
 		}
 	}
 	return nil
 }
 
+// parseStatusRanges parses a list such as "200-299,404". A single status becomes a range of one, here 404 to 404.
 func parseStatusRanges(value string) ([]model.StatusRange, error) {
 	words := strings.FieldsFunc(value, isListSeparator)
 	switch {

@@ -16,7 +16,8 @@ const (
 	maxTempBytes             = 1024 * gib
 	maxBodyBytes             = 1024 * gib
 	defaultBuffers           = 4
-	noTemporaryFile          = -1 // stands for "0", because the zero value means that the annotation is not set
+	// noTemporaryFile is stored for proxy-max-temp-file-size: "0". A stored 0 would mean that the annotation is not set.
+	noTemporaryFile = -1
 )
 
 // bufferFamily declares the Ingress annotations for the buffering of requests and responses, the HTTP version and the body size.
@@ -64,14 +65,7 @@ func bufferFamily() []Annotation {
 		Parse: sizeParser(kib, maxBufferBytes, func(v *Values, n int64) {
 			v.proxying().BufferSize = uint16(divideRoundingUp(n, kib))
 		}),
-		CheckConflict: func(v *Values) error {
-			sizeKiB, number := buffersOf(v.Proxying)
-			if totalBytes := int64(sizeKiB) * kib * int64(number); totalBytes > maxConnectionBufferBytes {
-				return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
-					number, sizeKiB, maxConnectionBufferBytes/mib)
-			}
-			return nil
-		},
+		CheckConflict: checkTotalBufferSize,
 	}, {
 		Name:             "proxy-buffers-number",
 		Doc:              "Number of buffers of proxy-buffer-size for an answer, if proxy-buffering is on.",
@@ -98,18 +92,7 @@ func bufferFamily() []Annotation {
 		Parse: sizeParser(kib, maxConnectionBufferBytes, func(v *Values, n int64) {
 			v.proxying().BusyBuffers = uint16(divideRoundingUp(n, kib))
 		}),
-		CheckConflict: func(v *Values) error {
-			if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
-				return nil // the default is used
-			}
-			sizeKiB, number := buffersOf(v.Proxying)
-			busy := int(v.Proxying.BusyBuffers)
-			maxBusy := int(sizeKiB) * (int(number) - 1)
-			if busy > maxBusy {
-				return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busy, number, sizeKiB, sizeKiB, maxBusy)
-			}
-			return nil
-		},
+		CheckConflict: checkBusyBuffersSize,
 	}, {
 		Name:             "proxy-max-temp-file-size",
 		Doc:              "Maximum size of the temporary file for an answer, if proxy-buffering is on; 0 means no file. Rounded up to whole MiB.",
@@ -121,9 +104,10 @@ func bufferFamily() []Annotation {
 		DefaultIfInvalid: true,
 		ClampToMax:       true,
 		Parse: sizeParser(0, maxTempBytes, func(v *Values, n int64) {
-			v.proxying().MaxTempFile = noTemporaryFile
 			if n > 0 {
 				v.proxying().MaxTempFile = int32(divideRoundingUp(n, mib))
+			} else {
+				v.proxying().MaxTempFile = noTemporaryFile
 			}
 		}),
 	}, {
@@ -140,10 +124,9 @@ func bufferFamily() []Annotation {
 			v.proxying().HTTP10 = &isHTTP10
 		}),
 		NoEffectReason: func(v *Values) string {
-			switch v.Proxying.Protocol {
-			case model.ProtocolGRPC, model.ProtocolGRPCS, model.ProtocolFastCGI:
+			protocol := v.Proxying.Protocol
+			if protocol == model.ProtocolGRPC || protocol == model.ProtocolGRPCS || protocol == model.ProtocolFastCGI {
 				return "backend-protocol is neither HTTP nor HTTPS"
-			case "", model.ProtocolHTTP, model.ProtocolHTTPS, model.ProtocolTCP:
 			}
 			return ""
 		},
@@ -162,6 +145,32 @@ func bufferFamily() []Annotation {
 	}}
 }
 
+// checkTotalBufferSize limits the product of proxy-buffer-size and proxy-buffers-number. For example, 256 buffers of 1 MiB are
+// too much for one connection, although each value is allowed by itself.
+func checkTotalBufferSize(v *Values) error {
+	sizeKiB, number := buffersOf(v.Proxying)
+	if totalBytes := int64(sizeKiB) * kib * int64(number); totalBytes > maxConnectionBufferBytes {
+		return fmt.Errorf("%d buffers of %dk are more than a connection may hold; write sizes whose product is at most %dm",
+			number, sizeKiB, maxConnectionBufferBytes/mib)
+	}
+	return nil
+}
+
+// checkBusyBuffersSize enforces nginx's rule that one buffer must stay free for reading from the backend, while the "busy" buffers
+// are being sent to the client. With 4 buffers of 32 KiB, proxy-busy-buffers-size may be at most 96 KiB.
+func checkBusyBuffersSize(v *Values) error {
+	if v.Proxying == nil || v.Proxying.BusyBuffers == 0 {
+		return nil // The annotation's value was invalid, so the default is used.
+	}
+	sizeKiB, number := buffersOf(v.Proxying)
+	busyKiB := int(v.Proxying.BusyBuffers)
+	maxBusyKiB := int(sizeKiB) * (int(number) - 1)
+	if busyKiB > maxBusyKiB {
+		return fmt.Errorf("%dk does not fit %d buffers of %dk; write a size from %dk to %dk", busyKiB, number, sizeKiB, sizeKiB, maxBusyKiB)
+	}
+	return nil
+}
+
 // buffersOf returns the size in KiB and the number of the response buffers, with defaults for values that are not set.
 func buffersOf(p *claim.Proxying) (sizeKiB, number uint16) {
 	if p != nil {
@@ -171,6 +180,7 @@ func buffersOf(p *claim.Proxying) (sizeKiB, number uint16) {
 	if number == 0 {
 		number = defaultBuffers
 	}
-	// BufferKiB gives the size that nginx really uses, such as the default for 0.
+	// BufferKiB gives the size that nginx really uses. That is headgate's default of 32 KiB if no size is set, and also for 5 to 31 KiB:
+	// an author who wrote "8k" wanted more than ingress-nginx's default of 4 KiB, not less than ours.
 	return model.Profile{BufferSize: sizeKiB}.BufferKiB(), number
 }

@@ -35,9 +35,9 @@ func requiresTLSBackend(v *Values) string {
 	return `the backend is not reached over TLS; write backend-protocol: "HTTPS" or "GRPCS"`
 }
 
-// proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the endpoints (its "peers").
-// Each Parse stores its result in Values, the parsed annotations of one Ingress. peerTLS() returns Values.PeerTLS, and creates it on
-// first use.
+// proxySSLFamily declares the Ingress annotations that configure TLS from the proxy to the backend.
+// Each Parse validates one annotation, and stores it in the field PeerTLS of the Ingress's parsed annotations. The helpers OnOff and
+// Number create such a function from a setter. After all annotations are parsed, NoEffectReason may give a warning for the author.
 func proxySSLFamily() []Annotation {
 	return []Annotation{{
 		Name: "proxy-ssl-secret",
@@ -52,12 +52,12 @@ func proxySSLFamily() []Annotation {
 		Risk:    Medium,
 		Scope:   Paths,
 		Parse: func(value string, into *Values) error {
-			namespace, name, found := strings.Cut(value, "/")
-			if !found {
-				namespace = ""
+			namespace, name, hasNamespace := strings.Cut(value, "/")
+			if !hasNamespace {
+				namespace = "" // stands for the namespace of the Ingress
 				name = value
 			}
-			invalidNamespace := found && !IsObjectName(namespace)
+			invalidNamespace := hasNamespace && !IsObjectName(namespace)
 			if invalidNamespace || !IsObjectName(name) {
 				// do not quote the value: a user may have pasted the private key
 				return errors.New("the value names no Secret; write namespace/name")
@@ -161,13 +161,14 @@ func IsObjectName(s string) bool {
 		return false
 	}
 	for i := range len(s) {
-		switch c := s[i]; {
-		case c >= 'a' && c <= 'z', c >= '0' && c <= '9': // allowed anywhere
-		case c == '-' || c == '.':
-			if i == 0 || i == len(s)-1 {
-				return false
-			}
-		default:
+		c := s[i]
+		isLetterOrDigit := (c >= 'a' && c <= 'z') || (c >= '0' && c <= '9')
+		if isLetterOrDigit {
+			continue
+		}
+		isSeparator := c == '-' || c == '.'
+		isFirstOrLast := i == 0 || i == len(s)-1
+		if !isSeparator || isFirstOrLast {
 			return false
 		}
 	}

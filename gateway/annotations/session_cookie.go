@@ -19,8 +19,9 @@ const (
 )
 
 // sessionCookieFamily declares the Ingress annotations that configure the cookie for sticky sessions (`affinity: cookie`).
-// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use. NoEffectReason returns the reason
-// why an annotation is ignored, or ""; requiresAffinity gives such a reason if cookie affinity is off.
+// Each Parse validates one annotation, and stores it in the Ingress's parsed annotations, where balancing() allocates the field Balancing.
+// With DefaultIfInvalid, a bad value only causes a warning, and the default applies. With ClampToMax, a value that is too large becomes
+// the maximum. NoEffectReason returns a warning if the annotation does nothing, for example without `affinity`, and otherwise "".
 func sessionCookieFamily() []Annotation {
 	return []Annotation{{
 		Name: "session-cookie-name",
@@ -201,8 +202,10 @@ func cookieAgeParser(set func(*Values, time.Duration)) func(string, *Values) err
 	return Number(1, maxSeconds, setSeconds)
 }
 
+// cookieAgeValues describes the allowed lifetimes for the manual.
 func cookieAgeValues() string { return "seconds, " + NumberValues(1, int(maxCookieAge/time.Second)) }
 
+// sessionCookieSameSite declares the annotation for the cookie's SameSite attribute. It ignores case, so "lax" is stored as "Lax".
 func sessionCookieSameSite() Annotation {
 	words := []string{string(model.SameSiteNone), string(model.SameSiteLax), string(model.SameSiteStrict)}
 	return Annotation{
