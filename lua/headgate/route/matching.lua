@@ -37,7 +37,7 @@ function _M.new(deps)
         -- host_cache[listener][hostname] caches the results of host() for the configuration version `stamp`.
         host_cache = {}, host_cache_size = 0, stamp = 0,
         -- Scratch state of the current request, mostly for the rules' conditions. No other request runs during a match.
-        header = false, value = false, -- the last nginx variable that a condition has read, and its value
+        cached_variable = false, cached_value = false, -- the last nginx variable that a condition has read, and its value
         query = false, -- the parsed query
         failure = false, -- the message of an error
     }, mt)
@@ -106,8 +106,8 @@ end
 --- Several rules may have the same path, and differ in their conditions on the method, headers and query. Given the position of the first
 -- such rule, return the position of the first whose conditions hold. Return nil if there is none, or if `position` is nil.
 local function match_conditions(self, host, position)
-    local holds = position and host[position].holds
-    if not holds or holds(self) then
+    local meets_conditions = position and host[position].meets_conditions
+    if not meets_conditions or meets_conditions(self) then
         return position
     end
     local same_path = host.same_path and host.same_path[position] -- the positions of the other rules for this path
@@ -115,8 +115,8 @@ local function match_conditions(self, host, position)
         return nil
     end
     for i = 1, #same_path do
-        holds = host[same_path[i]].holds
-        if not holds or holds(self) then
+        meets_conditions = host[same_path[i]].meets_conditions
+        if not meets_conditions or meets_conditions(self) then
             return same_path[i]
         end
     end
@@ -164,8 +164,8 @@ local function match_regex(self, host, path, best)
             self.failure = self.failure or err
             return position -- the caller discards the result, because self.failure is set
         end
-        local holds = host[position].holds
-        if found and (not holds or holds(self)) then
+        local meets_conditions = host[position].meets_conditions
+        if found and (not meets_conditions or meets_conditions(self)) then
             return position
         end
     end
@@ -200,7 +200,7 @@ local function find_placeholder(self, host, path, winner, winner_position)
         end
         local may_override = not winner or winner.namespace == placeholder.namespace
         if may_override and covers(placeholder, path) then
-            if not placeholder.holds or placeholder.holds(self) then
+            if not placeholder.meets_conditions or placeholder.meets_conditions(self) then
                 return placeholder
             end
         end
@@ -306,7 +306,7 @@ end
 --- Find the rule for a path of the current request.
 -- @return the rule, or nil; and an error message if matching has failed
 function _M:rule(host, path)
-    self.header, self.query, self.failure = false, false, false
+    self.cached_variable, self.query, self.failure = false, false, false
     local rule = find_rule(self, host, path)
     -- Fail closed: after an error, the rule that we found may not be the rule that should have won.
     if self.failure then

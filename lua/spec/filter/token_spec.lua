@@ -32,7 +32,8 @@ local function verify_token(text)
         assert(rejection:find("^[%a ]+$"), rejection) -- the message must be plain words, without content from the token
         return nil
     end
-    local is_authentic = keys.fits(KEY, parsed.header) and keys.verify(KEY, parsed.header.alg, parsed.signed, parsed.signature)
+    local is_authentic = keys.matches_header(KEY, parsed.header)
+        and keys.verify(KEY, parsed.header.alg, parsed.signed, parsed.signature)
     if not is_authentic then
         return nil
     end
@@ -104,7 +105,7 @@ describe("a JWT", function()
             local damaged_set = fixture.decode(mutate(set))
             for _, key in ipairs(keys.parse_published(damaged_set)) do
                 for _, alg in ipairs({ "RS256", "PS512", "ES256", "EdDSA", "HS256" }) do
-                    if keys.fits(key, { alg = alg }) then
+                    if keys.matches_header(key, { alg = alg }) then
                         tried = tried + 1
                         assert(not keys.verify(key, alg, "text", random_bytes(key.signature_bytes)))
                     end

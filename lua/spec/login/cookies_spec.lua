@@ -12,7 +12,7 @@ local function fake_request(header)
 end
 
 -- An OpenID Connect session can be too large for one cookie, so it is split over several.
--- cookies.set(kind, r, value, max_age) writes a value, and cookies.sent(kind, r) returns the reassembled values that a request carries.
+-- cookies.set(kind, r, value, max_age) writes a value, and cookies.read(kind, r) returns the reassembled values that a request carries.
 -- A "kind" gives the name and path of the cookie. A long name leaves less room for the value, so the tests also use a very long one.
 describe("a long session value", function()
     local longest_domain = ("d"):rep(128)
@@ -38,7 +38,7 @@ describe("a long session value", function()
                     assert.is_true(#cookie <= 4096 + #"=", length) -- The limit counts only the name and the value.
                 end
                 local next_request = fake_request(table.concat(set_cookies, "; "))
-                assert.same({ value }, cookies.sent(kind, next_request))
+                assert.same({ value }, cookies.read(kind, next_request))
             end
         end
     end)

@@ -203,7 +203,7 @@ function _M.supports_algorithm(alg)
 end
 
 --- Report whether a key matches the algorithm and key ID in a token's header. header.alg must be a supported algorithm.
-function _M.fits(key, header)
+function _M.matches_header(key, header)
     local algorithm = ALGORITHMS[header.alg]
     local type_matches = algorithm.kty == key.kty and algorithm.crv == key.crv
     -- The key's algorithm and the key IDs are optional, and are compared only if they are present.
@@ -260,7 +260,7 @@ local function verify_with_public_key(key, algorithm, text, signature)
     return ok
 end
 
---- Verify the signature of a text. The caller must have checked the key with _M.fits.
+--- Verify the signature of a text. The caller must have checked the key with _M.matches_header.
 -- @treturn boolean
 function _M.verify(key, alg, text, signature)
     local algorithm = ALGORITHMS[alg]

@@ -86,7 +86,7 @@ function _M.new(pdk)
     local function verify_with_keys(jwt, key_list)
         local failed_attempts = 0
         for _, key in ipairs(key_list) do
-            if keys.fits(key, jwt.header) then
+            if keys.matches_header(key, jwt.header) then
                 if keys.verify(key, jwt.header.alg, jwt.signed, jwt.signature) then
                     return true, failed_attempts
                 end

@@ -19,23 +19,23 @@ _M.REGEX_OPTIONS = "ajo"
 
 -- Return the value of an nginx variable, or false, and cache it. span.of avoids copying a long value out of nginx's memory.
 local function read_variable(matcher, variable)
-    if matcher.header ~= variable then
-        matcher.value = matcher.get(variable, span.of) or false
-        matcher.header = variable
+    if matcher.cached_variable ~= variable then
+        matcher.cached_value = matcher.get(variable, span.of) or false
+        matcher.cached_variable = variable
     end
-    return matcher.value
+    return matcher.cached_value
 end
 
 --- Like read_variable for the Cookie header, but without headgate's session cookies. Otherwise another team on the hostname could add
 -- rules for "the session begins with a", "with b", and so on. By watching which rule gets a user's requests, it would learn the session.
 local function read_cookies(matcher, variable)
-    if matcher.header ~= variable then
+    if matcher.cached_variable ~= variable then
         local header = read_variable(matcher, variable)
         if header and header:find(cookies.SESSION, 1, true) then
-            matcher.value = cookies.without_sessions(tostring(header)) or false
+            matcher.cached_value = cookies.without_sessions(tostring(header)) or false
         end
     end
-    return matcher.value
+    return matcher.cached_value
 end
 
 -- Return the value of a query parameter. matcher.args parses the whole query into a table, which is cached in matcher.query.

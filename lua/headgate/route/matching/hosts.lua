@@ -92,7 +92,7 @@ local function build_rule(rule, variants, namespace)
         type = rule.type, path = rule.path, namespace = namespace, route = variants[1],
     }
     built.is_placeholder = rule.vague -- the JSON calls a placeholder "vague"
-    built.holds = conditions.compile(rule) -- tests the method, headers and query; nil if the rule has no such conditions
+    built.meets_conditions = conditions.compile(rule) -- tests the method, headers and query; nil without such conditions
     if rule.yields then -- the paths below this rule that a policy delegates to other namespaces
         built.delegated_paths = rule.yields
     end
@@ -298,7 +298,7 @@ local function build_gateway_host(deps, decoded, id, previous)
     end
     -- On most hosts, the first rule is for "/" and takes every request. host.single_route then saves two table lookups.
     local first_rule = host[1]
-    if host.root == 1 and not first_rule.holds and not first_rule.delegated_paths then
+    if host.root == 1 and not first_rule.meets_conditions and not first_rule.delegated_paths then
         host.single_route = first_rule.route
     end
     return host

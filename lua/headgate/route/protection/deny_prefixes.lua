@@ -113,7 +113,7 @@ end
 -- @treturn table|nil
 function _M.find(matcher, route, path, reading)
     -- Clear the header, the query and the regex error that the matcher has kept from its last use.
-    matcher.header, matcher.query, matcher.failure = false, false, false
+    matcher.cached_variable, matcher.query, matcher.failure = false, false, false
     for _, deny_prefix in ipairs(route.closings) do
         if applies(matcher, deny_prefix, path, reading or DEFAULT_READING) or matcher.failure then
             return deny_prefix.rejecting_route

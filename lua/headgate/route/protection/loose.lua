@@ -45,8 +45,8 @@ local function add_spellings(host, path, results)
             results[#results + 1] = rule_path .. sub(path, length + 1)
             local rule = host[index[rule_path]]
             -- A rule does not take every request for its path if it also tests headers, the method or the query (in the function
-            -- rule.holds), or if it has delegated some paths to other namespaces.
-            if not rule.holds and not rule.delegated_paths then
+            -- rule.meets_conditions), or if it has delegated some paths to other namespaces.
+            if not rule.meets_conditions and not rule.delegated_paths then
                 has_unconditional_rule = true
             end
         end

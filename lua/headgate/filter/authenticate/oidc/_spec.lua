@@ -139,7 +139,7 @@ describe("a session", function()
     -- Log in on the proxy "one" with the nonce "n". Returns the session, or nil and a failure.
     local function login()
         local client = new_proxy("one")
-        return client.session(CONF, provider, r, responses.token.body, { id = "id", began = now, nonce = "n" })
+        return client.build_session(CONF, provider, r, responses.token.body, { id = "id", began = now, nonce = "n" })
     end
 
     before_each(function()

@@ -145,7 +145,7 @@ function _M.new(deps)
     -- function probes the JWKS endpoint itself. Errors of the other endpoints do not mark the provider as down: those calls contain
     -- input from a visitor, such as an authorization code, so a visitor could provoke the errors.
     -- @treturn table|nil
-    function self.reach(conf, r)
+    function self.reachable_provider(conf, r)
         local provider = providers.get(conf.provider, r)
         -- The endpoints are missing until the daemon has fetched the discovery document.
         if not (provider and provider.authorizationURL) then
@@ -234,7 +234,7 @@ function _M.new(deps)
     --   a recheck     the old session, plus the `nonce` of the redirect
     --   a new login   only `id`, `began` (the time of the login) and `nonce`
     -- @return the session; or nil and a failure
-    function self.session(conf, provider, r, tokens, previous)
+    function self.build_session(conf, provider, r, tokens, previous)
         -- Verify the tokens, and collect the user's claims from them and from the userinfo endpoint.
         local user, failure = identity.read(conf, provider, r, tokens, previous)
         if not user then

@@ -60,7 +60,7 @@ local function join_parts(header, name, first)
 end
 
 --- @treturn table all values that the client sent for the cookie. A browser can hold several cookies with the same name.
-function _M.sent(spec, r)
+function _M.read(spec, r)
     local header, name = cookie_header(r), _M.name(spec, r)
     local values = {}
     for i, first in ipairs(parser.values(header, name)) do

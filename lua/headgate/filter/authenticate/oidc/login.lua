@@ -151,7 +151,7 @@ function _M.new(deps)
         if not origin then
             return r:answer(400, "bad-request")
         end
-        local provider = client.reach(conf, r) -- nil if the provider is down
+        local provider = client.reachable_provider(conf, r) -- nil if the provider is down
         if not provider then
             return r:answer(503, "auth-unavailable", RETRY_AFTER_SECONDS)
         end
@@ -344,10 +344,10 @@ function _M.new(deps)
         if tokens then
             -- A recheck keeps the ID and the start time of its session. A new login gets new ones.
             local base_session = rechecked or { id = seal.random(12), began = ngx.time() }
-            -- client.session verifies the tokens and builds the new session. It reads the expected nonce from the base session, so
+            -- client.build_session verifies the tokens and builds the new session. It reads the expected nonce from the base session, so
             -- pass a view that adds this field.
             local base_with_nonce = setmetatable({ nonce = attempt.nonce }, { __index = base_session })
-            session, failure = client.session(conf, provider, r, tokens, base_with_nonce)
+            session, failure = client.build_session(conf, provider, r, tokens, base_with_nonce)
         end
         if not session and attempt.recheck then
             return handle_failed_recheck(conf, r, attempt, rechecked, failure)
@@ -378,7 +378,7 @@ function _M.new(deps)
     local function handle_callback(conf, r, attempt, args)
         local cookie = attempt_cookie(attempt)
         local same_browser = false
-        for _, value in ipairs(cookies.sent(cookie, r)) do
+        for _, value in ipairs(cookies.read(cookie, r)) do
             same_browser = same_browser or crypto.equal(value, attempt.browser)
         end
         if same_browser and ngx.time() < attempt.ends then

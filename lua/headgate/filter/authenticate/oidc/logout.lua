@@ -123,7 +123,7 @@ function _M.new(deps)
             return nil
         end
         self.end_session(conf, r, session)
-        local provider = deps.client.reach(conf, r)
+        local provider = deps.client.reachable_provider(conf, r)
         if not provider then
             return nil, true -- keep the cookie with the ID token, so the user can retry
         end

@@ -52,8 +52,8 @@ function _M.decide(client, conf, r, session)
     elseif is_suspended(conf, session) then
         verdict = _M.REFUSE
     end
-    -- client.reach reports whether the provider is reachable. An outage must not lock out users who have a session.
-    if verdict ~= _M.PASS and not client.reach(conf, r) then
+    -- An outage must not lock out users who have a session.
+    if verdict ~= _M.PASS and not client.reachable_provider(conf, r) then
         return _M.PASS
     end
     return verdict

@@ -56,7 +56,7 @@ function _M.new(deps)
             { { "grant_type", "refresh_token" }, { "refresh_token", session.token } })
         local refreshed
         if tokens then
-            refreshed, failure = client.session(conf, provider, r, tokens, session) -- verifies the tokens and builds the next version
+            refreshed, failure = client.build_session(conf, provider, r, tokens, session) -- verifies the tokens and builds the next version
         end
         if refreshed then
             local cookie_value = sessions.seal(conf, r, refreshed)
@@ -106,7 +106,7 @@ function _M.new(deps)
         local key = "oidc next " .. session.id .. " " .. session.late
         local has_started = dict:get(key) ~= nil
         if not has_started then
-            local provider = client.reach(conf, r) -- nil if the provider is down
+            local provider = client.reachable_provider(conf, r) -- nil if the provider is down
             local has_lock = provider and dict:add(key, IN_PROGRESS, LOCK_SECONDS) -- dict:add succeeds for only one request
             if has_lock then
                 return refresh_and_share(conf, provider, r, session, key, associated_data)

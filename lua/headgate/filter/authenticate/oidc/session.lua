@@ -87,7 +87,7 @@ end
 -- @tparam function is_unexpired takes the decrypted value and conf, and reports whether the value is unexpired
 local function decrypt_first_valid(conf, r, purpose, is_unexpired)
     for _, cookie_pair in ipairs(cookie_pairs_for_host(conf, r)) do
-        for _, value in ipairs(cookies.sent(cookie_pair[purpose], r)) do
+        for _, value in ipairs(cookies.read(cookie_pair[purpose], r)) do
             local decrypted = seal.decrypt(conf.secret, _M.associated_data(conf, r, purpose, cookie_pair.domain), value)
             if decrypted and is_unexpired(decrypted, conf) then
                 return decrypted
@@ -187,7 +187,7 @@ end
 -- @tparam table|nil except_pair a cookie pair to leave alone
 function _M.delete(conf, r, purpose, except_pair)
     for _, cookie_pair in ipairs(cookie_pairs_for_host(conf, r)) do
-        if cookie_pair ~= except_pair and cookies.sent(cookie_pair[purpose], r)[1] then
+        if cookie_pair ~= except_pair and cookies.read(cookie_pair[purpose], r)[1] then
             cookies.set(cookie_pair[purpose], r, "", 0) -- a Max-Age of 0 deletes the cookie
         end
     end
