@@ -29,7 +29,8 @@ func hashVariables() []string {
 }
 
 // hashFamily declares the Ingress annotations for consistent hashing. The default subset size is the same as in ingress-nginx.
-// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use.
+// Each Parse function stores its result in Values.Balancing, which balancing() creates on first use. Risk is the annotation's level
+// for ingress-nginx's setting annotations-risk-level.
 func hashFamily() []Annotation {
 	return []Annotation{{
 		Name: "upstream-hash-by",
@@ -135,21 +136,9 @@ func ParseHashBy(s string) ([]model.HashPart, error) {
 // cutVariable parses the variable at the start of s, which is the text after a "$", and also returns the remaining text.
 // For example, both "host-a" and "{host}-a" give the variable host and "-a".
 func cutVariable(s string) (model.HashPart, string, error) {
-	name := s
-	rest := ""
-	if braced, ok := strings.CutPrefix(s, "{"); ok {
-		var closed bool
-		name, rest, closed = strings.Cut(braced, "}")
-		if !closed {
-			return model.HashPart{}, "", fmt.Errorf("%s lacks the closing brace; write ${name}", problem.Quote("$"+s))
-		}
-		if strings.IndexFunc(name, endsVariableName) >= 0 {
-			return model.HashPart{}, "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces",
-				problem.Quote("${"+name+"}"))
-		}
-	} else if i := strings.IndexFunc(s, endsVariableName); i >= 0 {
-		name = s[:i]
-		rest = s[i:]
+	name, rest, err := cutHashVariableName(s)
+	if err != nil {
+		return model.HashPart{}, "", err
 	}
 	part, ok := hashPart(name)
 	if !ok {
@@ -159,11 +148,30 @@ func cutVariable(s string) (model.HashPart, string, error) {
 	return part, rest, nil
 }
 
+// cutHashVariableName splits the text after a "$" into the variable's name, without any braces, and the remaining text.
+func cutHashVariableName(s string) (name, rest string, err error) {
+	afterBrace, isBraced := strings.CutPrefix(s, "{")
+	if !isBraced {
+		if end := strings.IndexFunc(s, endsVariableName); end >= 0 {
+			return s[:end], s[end:], nil
+		}
+		return s, "", nil
+	}
+	name, rest, isClosed := strings.Cut(afterBrace, "}")
+	if !isClosed {
+		return "", "", fmt.Errorf("%s lacks the closing brace; write ${name}", problem.Quote("$"+s))
+	}
+	if strings.ContainsFunc(name, endsVariableName) {
+		return "", "", fmt.Errorf("%s is not a variable; write letters, digits and \"_\" between the braces", problem.Quote("${"+name+"}"))
+	}
+	return name, rest, nil
+}
+
 // hashPart converts the name of a variable, including the variables that ingress-nginx defines. As in nginx, the name is
 // case-insensitive. It returns false if the variable cannot be hashed.
 func hashPart(name string) (model.HashPart, bool) {
 	lower := strings.ToLower(name)
-	switch lower {
+	switch lower { // These variants of $remote_addr and $http_host are accepted, although the error messages do not suggest them.
 	case "binary_remote_addr":
 		return model.HashPart{Kind: model.HashVariable, Name: lower}, true
 	case "the_real_ip":
@@ -174,15 +182,15 @@ func hashPart(name string) (model.HashPart, bool) {
 	if slices.Contains(hashVariables(), lower) {
 		return model.HashPart{Kind: model.HashVariable, Name: lower}, true
 	}
-	for prefix, kind := range map[string]model.HashKind{"http_": model.HashHeader, "cookie_": model.HashCookie, "arg_": model.HashArgument} {
-		rest, found := strings.CutPrefix(lower, prefix)
-		if !found || rest == "" {
-			continue
-		}
-		if kind == model.HashHeader {
-			return model.HashPart{Kind: kind, Name: strings.ReplaceAll(rest, "_", "-")}, true
-		}
-		return model.HashPart{Kind: kind, Name: name[len(prefix):]}, true // cookies and query parameters keep their letter case
+	if header, found := strings.CutPrefix(lower, "http_"); found && header != "" {
+		return model.HashPart{Kind: model.HashHeader, Name: strings.ReplaceAll(header, "_", "-")}, true
+	}
+	// Cookies and query parameters keep their letter case, so their names come from the original spelling.
+	if cookie, found := strings.CutPrefix(lower, "cookie_"); found && cookie != "" {
+		return model.HashPart{Kind: model.HashCookie, Name: name[len("cookie_"):]}, true
+	}
+	if argument, found := strings.CutPrefix(lower, "arg_"); found && argument != "" {
+		return model.HashPart{Kind: model.HashArgument, Name: name[len("arg_"):]}, true
 	}
 	return model.HashPart{}, false
 }

@@ -26,7 +26,7 @@ const (
 )
 
 // Plan is the complete BGP configuration. It is immutable, and is the same on all gateway hosts that share addresses.
-// Peers are the routers. Each Advertisement selects addresses (Ranges), and says which hosts announce them (From, a Mode).
+// Peers are the routers. Each Advertisement selects ranges of addresses, and gives them a Mode.
 type Plan struct {
 	Peers          []Peer          `json:"peers,omitempty"`
 	Advertisements []Advertisement `json:"advertisements,omitempty"`
@@ -41,7 +41,9 @@ func (p Plan) Empty() bool { return len(p.Peers)+len(p.Advertisements) == 0 }
 func (p Plan) Equal(o Plan) bool { return reflect.DeepEqual(p, o) }
 
 // Mode returns how the hosts share an address: ARP, Owner or All. Owner wins if advertisements disagree.
-// For an ARPOwner address it returns ARP, because its election and failover work exactly as with ARP. Use UsesARPAndBGP to tell them apart.
+//
+// It never returns ARPOwner. The hosts elect the owner of such an address and fail over exactly as they do without BGP, so the result
+// is ARP. Use UsesARPAndBGP to find out whether that owner also announces the address to routers.
 func (p Plan) Mode(a netip.Addr) Mode {
 	mode := ARP
 	for i := range p.Advertisements {
@@ -60,7 +62,7 @@ func (p Plan) Mode(a netip.Addr) Mode {
 // UsesARPAndBGP reports whether an address is announced both by ARP and by BGP.
 func (p Plan) UsesARPAndBGP(a netip.Addr) bool {
 	selected := slices.ContainsFunc(p.Advertisements, func(ad Advertisement) bool { return ad.From == ARPOwner && ad.Ranges.Contain(a) })
-	return selected && p.Mode(a) == ARP
+	return selected && p.Mode(a) == ARP // Another advertisement with Owner or All turns ARP off for the address.
 }
 
 // ReplacesARP reports whether any address is announced by BGP alone.
@@ -127,7 +129,7 @@ type Peer struct {
 	RouterID netip.Addr `json:"routerID,omitzero"`
 	Source   netip.Addr `json:"source,omitzero"`
 	Multihop bool       `json:"multihop,omitempty"` // the router may be more than one hop away
-	// Families are offered to the router; empty means both.
+	// Families are the address families that are offered to the router. Empty means IPv4 and IPv6.
 	Families []Family      `json:"families,omitempty"`
 	HoldTime time.Duration `json:"holdTime"`
 	// HoldTimeIsDefault is set if the user has not chosen HoldTime. A router that refuses it is then offered a longer one.

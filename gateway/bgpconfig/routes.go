@@ -57,16 +57,22 @@ func (a Attributes) String() string {
 	return strings.Join(parts, " ")
 }
 
+// normalized returns the attributes with their communities sorted and without duplicates.
+func (a Attributes) normalized() Attributes {
+	sortedCopy := slices.Sorted(slices.Values(a.Communities))
+	a.Communities = slices.Compact(sortedCopy)
+	return a
+}
+
 // merge returns the sorted union of both lists of communities. For each other attribute, the receiver's value wins if it is set.
 func (a Attributes) merge(other Attributes) Attributes {
-	both := slices.Concat(a.Communities, other.Communities)
-	sortedCommunities := slices.Sorted(slices.Values(both))
-	return Attributes{
-		Communities: slices.Compact(sortedCommunities),
+	merged := Attributes{
+		Communities: slices.Concat(a.Communities, other.Communities),
 		LocalPref:   cmp.Or(a.LocalPref, other.LocalPref),
 		MED:         cmp.Or(a.MED, other.MED),
 		Prepend:     cmp.Or(a.Prepend, other.Prepend),
 	}
+	return merged.normalized()
 }
 
 // Routes returns the routes that a host announces to a peer while it serves the given addresses.
@@ -78,12 +84,12 @@ func (a Attributes) merge(other Attributes) Attributes {
 // The community no-export keeps that route inside the router's AS.
 func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix]Attributes {
 	routes := make(map[netip.Prefix]Attributes, len(addresses))
-	var ownedInAggregates []netip.Addr
+	var needHostRoutes []netip.Addr
 	for _, ad := range p.Advertisements {
 		if !selects(ad.Hosts, host) || !selects(ad.Peers, peer) {
 			continue
 		}
-		attributes := ad.merge(Attributes{}) // Merging with nothing sorts and deduplicates the communities.
+		attributes := ad.normalized()
 		for _, addr := range addresses {
 			if !ad.Ranges.Contain(addr) {
 				continue
@@ -95,11 +101,11 @@ func (p Plan) Routes(host, peer string, addresses []netip.Addr) map[netip.Prefix
 				routes[prefix] = attributes
 			}
 			if ad.From == ARPOwner && !prefix.IsSingleIP() {
-				ownedInAggregates = append(ownedInAggregates, addr)
+				needHostRoutes = append(needHostRoutes, addr)
 			}
 		}
 	}
-	for _, addr := range ownedInAggregates {
+	for _, addr := range needHostRoutes {
 		hostRoute := netip.PrefixFrom(addr, addr.BitLen())
 		if _, found := routes[hostRoute]; !found {
 			routes[hostRoute] = Attributes{Communities: []Community{noExport}}
@@ -151,13 +157,18 @@ type Ranges []Range
 // Join sorts the ranges, and merges overlapping or adjacent ranges.
 func Join(list []Range) Ranges {
 	var joined Ranges
-	for _, r := range slices.SortedFunc(slices.Values(list), func(a, b Range) int { return a.First.Compare(b.First) }) {
-		last := len(joined) - 1
-		switch {
-		case last < 0 || joined[last].Last.Less(r.First.Prev()): // r is the first range, or starts after a gap
+	sortedByStart := slices.SortedFunc(slices.Values(list), func(a, b Range) int { return a.First.Compare(b.First) })
+	for _, r := range sortedByStart {
+		if len(joined) == 0 {
 			joined = append(joined, r)
-		case joined[last].Last.Less(r.Last): // r extends the previous range
-			joined[last].Last = r.Last
+			continue
+		}
+		previous := &joined[len(joined)-1]
+		startsAfterGap := previous.Last.Less(r.First.Prev())
+		if startsAfterGap {
+			joined = append(joined, r)
+		} else if previous.Last.Less(r.Last) {
+			previous.Last = r.Last
 		}
 	}
 	return joined
@@ -186,11 +197,11 @@ func ParseCommunity(text string) (Community, error) {
 	if c, found := known[text]; found {
 		return c, nil
 	}
-	digits, large := strings.CutPrefix(text, "large:")
+	digits, hasLargePrefix := strings.CutPrefix(text, "large:")
 	switch numbers := Community(digits).Numbers(); {
 	case len(numbers) == 3:
 		return Community(fmt.Sprintf("%d:%d:%d", numbers[0], numbers[1], numbers[2])), nil
-	case len(numbers) == 2 && !large:
+	case len(numbers) == 2 && !hasLargePrefix:
 		return Community(fmt.Sprintf("%d:%d", numbers[0], numbers[1])), nil
 	}
 	return "", fmt.Errorf("%.60q is not a community: write two numbers up to 65535 (64512:100), three for a large one (64512:1:100), "+
@@ -200,10 +211,13 @@ func ParseCommunity(text string) (Community, error) {
 // Numbers returns the two or three parts, or nil if the community is invalid.
 func (c Community) Numbers() []uint32 {
 	parts := strings.Split(string(c), ":")
-	bits := 16
-	if len(parts) == 3 {
+	var bits int
+	switch len(parts) {
+	case 2:
+		bits = 16
+	case 3: // a large community
 		bits = 32
-	} else if len(parts) != 2 {
+	default:
 		return nil
 	}
 	numbers := make([]uint32, len(parts))

@@ -21,8 +21,8 @@ type Key struct {
 // String gives "Kind namespace/name".
 func (k Key) String() string { return k.Kind + " " + k.Key.String() }
 
-// Claim is the routing that one version of a Kubernetes object requests. It is immutable. Unless Derived is set, it depends only on
-// that version and on the configuration of the translator.
+// Claim is the routing that one version of a Kubernetes object requests. It is immutable. Unless DependsOnOtherObjects is set, it
+// depends only on that version and on the configuration of the translator.
 //
 // If an edit makes an object invalid, the gateway normally keeps serving its previous claim, the "last good version".
 type Claim struct {
@@ -32,22 +32,24 @@ type Claim struct {
 	// Object is the version that the claim was read from.
 	Object Object
 	// Derived is set if the claim also depends on permissions from other objects, as an HTTPRoute depends on its Gateway.
-	// An earlier claim is never served instead, because it could rely on a permission that has been withdrawn.
+	// The previous claim of such an object is never served, because it could rely on a permission that has been withdrawn.
+	// The translator itself makes a new claim from the last good version instead.
 	Derived bool
-	// Newest is set if this claim was made from an earlier version, because the newest version cannot be served.
-	// It is the claim of the newest version, and determines which paths must be protected.
+	// Newest is usually nil. Suppose that an edit adds /admin with a login, but also makes the object invalid. The translator may then
+	// make this claim from the earlier version. Newest is the claim of the edited version, and shows that /admin must be protected.
 	Newest *Claim
 
 	// ListedClass is the class of an Ingress, if headgate's configuration lists that class in ingressClasses.
 	ListedClass string
-	// Class equals ListedClass if that class has IP addresses of its own, and is otherwise empty. It is part of the keys of Hosts.
+	// Class is the class of an Ingress only if that class has IP addresses of its own. Each such class has its own set of hosts, so the
+	// class is also part of the keys in Hosts.
 	Class model.ClassName
 
 	// Listener holds the TLS settings of an Ingress.
 	Listener Listener
 	// Hosts is sorted and has no duplicate keys. Either all hosts belong to a Gateway listener, or none does.
 	Hosts []Host
-	// Root serves exactly "/" of each host, ahead of the paths of all claims; may be nil.
+	// Root is the redirect of the annotation app-root, or nil. It serves exactly "/" of each host, ahead of the paths of all claims.
 	Root *Path
 	// UnmatchedFilters are the filters for requests that no path matches, on hosts where this is the oldest claim; may be nil.
 	UnmatchedFilters *Filters
@@ -66,15 +68,16 @@ type Claim struct {
 	StringPrefixes bool
 	// OnlyDenyList is set if IPAllowList comes from a deny-list, without an allow-list.
 	OnlyDenyList bool
-	// DenyRulesFingerprint is a fingerprint of the access rules that only reject some paths, methods or user agents, and so are no substitute
-	// for a login. Guards includes these rules too.
+	// DenyRulesFingerprint identifies the access rules that only reject some paths, methods or user agents. They have a fingerprint of
+	// their own, because they are no substitute for a login. AccessFingerprint covers them too.
 	DenyRulesFingerprint string
 	// AccessFingerprint is a fingerprint of all access control other than IPAllowList, or "" if there is none.
 	// A last good version with a different fingerprint is not served: it might lack a login that the invalid edit has added.
 	AccessFingerprint string
 	// Policies are the EdgePolicies that the object references for all its paths.
 	Policies []PolicyRef
-	// Redirects is set if a redirect keeps clients away from the backends. A last good version without a redirect is not served.
+	// Redirects is set if the object redirects its requests. If an invalid edit adds a redirect, the last good version is not served,
+	// because it would expose the backend that the redirect is meant to hide.
 	Redirects bool
 	// SnippetPatterns are the regular expressions in the object's nginx snippets.
 	SnippetPatterns []Pattern
@@ -128,17 +131,16 @@ func (c *Claim) Warning(field string, reason problem.Reason, message string) pro
 	return c.Problem(field, reason, message).AsWarning()
 }
 
-// CompareAge sorts the oldest claim first. Claims of the same age are ordered by kind, and then by name. Ingresses use descending order,
-// as in ingress-nginx. Derived claims use ascending "namespace/name", as Gateway API requires.
+// CompareAge sorts the oldest claim first. Claims of the same age are ordered by kind, and then by name.
 func CompareAge(a, b *Claim) int {
-	order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind))
-	switch {
-	case order != 0:
+	if order := cmp.Or(a.Meta.Created.Compare(b.Meta.Created), cmp.Compare(a.Kind, b.Kind)); order != 0 {
 		return order
-	case !a.Derived:
-		return b.Meta.Compare(a.Meta.Key)
-	case a.Meta.Namespace != b.Meta.Namespace:
-		// Include the slash, so that the order equals that of "namespace/name": "a-b/x" sorts before "a/x".
+	}
+	if isGatewayAPI := a.Derived; !isGatewayAPI {
+		return b.Meta.Compare(a.Meta.Key) // Descending order, as in ingress-nginx.
+	}
+	// Gateway API requires the ascending order of "namespace/name". The slash matters: "a-b/x" sorts before "a/x".
+	if a.Meta.Namespace != b.Meta.Namespace {
 		return cmp.Compare(a.Meta.Namespace+"/", b.Meta.Namespace+"/")
 	}
 	return cmp.Compare(a.Meta.Name, b.Meta.Name)

@@ -52,7 +52,7 @@ import (
 type Builder struct {
 	state *core.State
 
-	// The stages of a build. The package comment says what each of them does.
+	// The stages of a build. The package comment describes them by the name of their package.
 	certs     *certs.Stage
 	upstreams *upstream.Stage
 	routing   *routing.Stage
@@ -88,7 +88,7 @@ func New(o Options) *Builder {
 // Build translates a snapshot. The time only decides which certificates are valid; see Result.NextCertificateChange.
 func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// Before the first build, preallocate the large maps.
-	if first := b.state.Presize(s); first {
+	if isFirstBuild := b.state.Presize(s); isFirstBuild {
 		b.intake.Reserve(len(s.Ingresses))
 		collection.Reserve(&b.ingresses.Hosts, len(s.Ingresses))
 	}
@@ -107,10 +107,10 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	// them as a backend.
 	b.placement.AllocateAddresses()
 	changedHosts := b.buildHosts()
-	if changed := b.placement.PlaceListeners(changedHosts); changed {
+	if listenersChanged := b.placement.PlaceListeners(changedHosts); listenersChanged {
 		b.conflicts.UpdateListeners()
 	}
-	if tlsRoutes := b.streams.Build(); tlsRoutes != nil {
+	if tlsRoutes := b.streams.Build(); tlsRoutes != nil { // nil means that nothing has changed.
 		b.conflicts.UpdateTLSRoutes(tlsRoutes)
 	}
 
@@ -131,19 +131,22 @@ func (b *Builder) Build(s *snapshot.Snapshot, now time.Time) *Result {
 	return b.collectResult(s)
 }
 
-// buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose objects may have changed.
+// buildHosts rebuilds the virtual hosts that the changes affect. It returns the hosts whose Ingresses or routes may have changed.
 func (b *Builder) buildHosts() []model.HostKey {
+	// Copy the dirty hosts before MarkDependents adds more. It adds those for which only a Service or Secret has changed.
 	changedHosts := make([]model.HostKey, 0, len(b.state.Inputs.DirtyHosts))
 	changedHosts = slices.AppendSeq(changedHosts, maps.Keys(b.state.Inputs.DirtyHosts))
-	b.routing.MarkDependents() // Marks the hosts and routes that depend on a changed Service or Secret as dirty.
-	changedHosts = slices.AppendSeq(changedHosts, b.buildMarkedHosts())
+	b.routing.MarkDependents()
+	rebuiltGatewayHosts := b.buildMarkedHosts()
+	changedHosts = slices.AppendSeq(changedHosts, rebuiltGatewayHosts)
 
-	// Each namespace may add only a limited number of server blocks and proxy profiles to nginx.conf. Its demand is known only after the
-	// hosts are built, so a host is built a second time if the limits change its share.
-	// A profile is a set of proxy directives, such as buffer sizes, that needs its own nginx location.
+	// Special TLS settings need a server block of their own in nginx.conf. Special proxy directives, such as buffer sizes, need a location
+	// of their own, called a profile. Each namespace may add only a limited number of both. Only now is it known how many each one wants.
+	// So the two Limit calls mark the hosts that gain or lose a server block or a profile as dirty, and build them again.
 	rebuild := func() { b.buildMarkedHosts() }
 	b.ingresses.LimitServers(rebuild)
-	b.routing.LimitProfiles(len(b.ingresses.HostTLS().Servers), b.units, rebuild)
+	extraServerBlocks := len(b.ingresses.HostTLS().Servers) // Each of them repeats all profiles.
+	b.routing.LimitProfiles(extraServerBlocks, b.units, rebuild)
 	return changedHosts
 }
 

@@ -24,6 +24,9 @@ import (
 	"headgate/gateway/translate/ingress"
 )
 
+// defaultMaxBodyBytes is the limit for request bodies in a case that sets none.
+const defaultMaxBodyBytes = 1 << 20
+
 // Now is the time at which every case is built.
 func Now() time.Time { return time.Date(2026, time.July, 1, 12, 0, 0, 0, time.UTC) }
 
@@ -48,7 +51,8 @@ type Step struct {
 	objects *objects
 }
 
-// settings is the file options.yaml of a case.
+// settings is the content of a case's options.yaml. RegexErrors and SkipRegexValidation are copied to the Case. The other fields stand
+// for settings of headgate.yaml.
 type settings struct {
 	TakeOver            bool              `json:"takeOver"`
 	WatchWithoutClass   bool              `json:"watchWithoutClass"`
@@ -108,12 +112,13 @@ func Defaults() compose.Options {
 }
 
 func (s *settings) options() compose.Options {
-	maxBody := int64(1 << 20)
+	maxBody := int64(defaultMaxBodyBytes)
 	if s.MaxBodySize != nil {
 		maxBody = *s.MaxBodySize
 	}
 	return compose.Options{
 		AllowedResponseHeaders: s.AllowedHeaders,
+		// A source translates the objects of one API. Golden cases use only Ingresses.
 		Sources: []claim.Source{ingress.Source{
 			IngressClass:      "headgate",
 			ControllerNames:   []string{"headgate.io/ingress"},
@@ -150,11 +155,11 @@ func (c *Case) Run(shuffle *rand.Rand) []*compose.Result {
 		r := b.Build(s, Now())
 		// Act as the daemon does: report which regexes the proxy can compile, and build again.
 		if len(r.UnknownRegexes) > 0 && !c.SkipRegexValidation {
-			verdicts := map[string]string{}
+			compileErrors := map[string]string{}
 			for _, pattern := range r.UnknownRegexes {
-				verdicts[pattern] = c.RegexErrors[pattern] // "" means that the regex is valid
+				compileErrors[pattern] = c.RegexErrors[pattern] // "" means that the regex is valid
 			}
-			b.LearnRegexes(verdicts)
+			b.LearnRegexes(compileErrors)
 			r = b.Build(s, Now())
 		}
 		results = append(results, r)
@@ -191,14 +196,14 @@ func (c *Case) SetFile(name string, data []byte) {
 	}
 	// Insert the new file after the other files of the same step.
 	dir, _ := filepath.Split(name)
-	at := len(c.archive.Files)
+	insertAt := len(c.archive.Files)
 	for i, f := range slices.Backward(c.archive.Files) {
 		if otherDir, _ := filepath.Split(f.Name); otherDir == dir {
-			at = i + 1
+			insertAt = i + 1
 			break
 		}
 	}
-	c.archive.Files = slices.Insert(c.archive.Files, at, txtar.File{Name: name, Data: data})
+	c.archive.Files = slices.Insert(c.archive.Files, insertAt, txtar.File{Name: name, Data: data})
 }
 
 // Bytes returns the case as a txtar archive.

@@ -30,13 +30,13 @@ func Dump(r *compose.Result) []byte {
 	for u := range r.Model.Upstreams.All() {
 		dumpUpstream(&w, u)
 	}
-	for _, s := range r.Model.Streams {
+	for _, s := range r.Model.Streams { // forwarded TCP and UDP ports
 		fmt.Fprintf(&w, "stream %s %s %q of %s/%s upstream=%q sources=%v\n",
 			s.Transport, s.Address, s.ServerName, s.Namespace, s.Name, s.Upstream, s.Sources)
-		if s.Listener != "" {
+		if s.Listener != "" { // The stream belongs to a Gateway listener. InKernel means that the kernel forwards it instead of nginx.
 			fmt.Fprintf(&w, "  on %s kernel=%t names=%v certificates=%v\n", s.Listener, s.InKernel(), s.ServerNames, s.Certificates)
 		}
-		for _, b := range s.Backends {
+		for _, b := range s.Backends { // "proxy" is the version of the PROXY protocol.
 			fmt.Fprintf(&w, "  to %q weight=%d proxy=%d tls=%t\n", b.Upstream, b.Weight, b.SendProxy, b.TLS != nil)
 		}
 	}
@@ -109,10 +109,11 @@ func dumpHost(w io.Writer, h *model.Host) {
 	for _, r := range h.Routes {
 		dumpRoute(w, r)
 	}
-	if h.Rest != nil { // the route for requests that match no path
-		rest := *h.Rest
-		rest.Match.Path.Type = "rest"
-		dumpRoute(w, &rest)
+	if h.Rest != nil {
+		// The route for requests that match no path. Print it like the others, with "rest" in place of a path type.
+		fallback := *h.Rest
+		fallback.Match.Path.Type = "rest"
+		dumpRoute(w, &fallback)
 	}
 }
 
@@ -140,7 +141,7 @@ func dumpRoute(w io.Writer, r *model.Route) {
 	for _, f := range r.Inline {
 		fmt.Fprintf(w, " %s", formatInlineFilter(f))
 	}
-	if r.MaxBodyBytes != 1<<20 { // 1 MiB is the default.
+	if r.MaxBodyBytes != defaultMaxBodyBytes {
 		fmt.Fprintf(w, " body=%d", r.MaxBodyBytes)
 	}
 	if r.Profile.BodyClass != model.Body1M {
@@ -186,40 +187,40 @@ func dumpProxySettings(w io.Writer, r *model.Route) {
 		fmt.Fprintf(w, " clients=%s", r.Clients)
 	}
 	// The profile holds the route's remaining nginx settings. Omit the fields that other parts of the dump already show.
-	p := r.Profile
-	p.BodyClass = ""
-	p.RunsFilters = false
-	p.Filters = false
-	writeNonZeroFields(w, " ", p)
+	profile := r.Profile
+	profile.BodyClass = ""
+	profile.RunsFilters = false
+	profile.Filters = false
+	writeNonZeroFields(w, profile)
 }
 
-// writeNonZeroFields writes the fields of a struct that are not zero.
-func writeNonZeroFields(w io.Writer, separator string, v any) {
+// writeNonZeroFields writes " Name=value" for each field of a struct that is not zero. To hide a field, callers clear it in a copy.
+func writeNonZeroFields(w io.Writer, v any) {
 	value := reflect.ValueOf(v)
 	for i := range value.NumField() {
 		if f := value.Field(i); !f.IsZero() {
 			if f.Kind() == reflect.Pointer {
 				f = f.Elem()
 			}
-			fmt.Fprintf(w, "%s%s=%+v", separator, value.Type().Field(i).Name, f.Interface())
+			fmt.Fprintf(w, " %s=%+v", value.Type().Field(i).Name, f.Interface())
 		}
 	}
 }
 
 func dumpUpstream(w io.Writer, u *model.Upstream) {
 	fmt.Fprintf(w, "upstream %s", u.ID)
-	policy := *u
-	policy.ID, policy.Peers, policy.Check = "", nil, nil // These are printed separately.
-	if policy.Algorithm == model.RoundRobin {
-		policy.Algorithm = ""
+	shown := *u
+	shown.ID, shown.Peers, shown.Check = "", nil, nil // These are printed separately.
+	if shown.Algorithm == model.RoundRobin {          // the default
+		shown.Algorithm = ""
 	}
-	if policy.Cookie != nil {
+	if shown.Cookie != nil {
 		fmt.Fprint(w, " cookie(")
-		writeNonZeroFields(w, " ", *policy.Cookie)
+		writeNonZeroFields(w, *shown.Cookie)
 		fmt.Fprint(w, ")")
-		policy.Cookie = nil
+		shown.Cookie = nil
 	}
-	writeNonZeroFields(w, " ", policy)
+	writeNonZeroFields(w, shown)
 	fmt.Fprintln(w)
 	for _, p := range u.Peers {
 		fmt.Fprintf(w, "  %s", p.Address)
@@ -235,15 +236,15 @@ func dumpUpstream(w io.Writer, u *model.Upstream) {
 
 // dumpIdentity writes the TLS settings for a backend. It shows whether there is a private key, but never the key itself.
 func dumpIdentity(w io.Writer, identity *model.Identity) {
-	shown := *identity
+	pemHeader := []byte("BEGIN CERTIFICATE")
 	fmt.Fprintf(w, "identity %s certificates=%d key=%v ca=%d", identity.ID,
-		bytes.Count(identity.Certificate, []byte("BEGIN CERTIFICATE")), len(identity.Key) > 0,
-		bytes.Count(identity.CA, []byte("BEGIN CERTIFICATE")))
+		bytes.Count(identity.Certificate, pemHeader), len(identity.Key) > 0, bytes.Count(identity.CA, pemHeader))
+	shown := *identity
 	shown.ID = ""
 	shown.Certificate = nil
 	shown.Key = nil
 	shown.CA = nil
-	writeNonZeroFields(w, " ", shown)
+	writeNonZeroFields(w, shown)
 	fmt.Fprintln(w)
 }
 

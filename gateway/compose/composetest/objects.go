@@ -17,7 +17,7 @@ import (
 	"headgate/internal/sorted"
 )
 
-// objects holds the parsed input file (in.yaml) of a golden test.
+// objects holds the parsed input file (in.yaml) of a golden test. It collects them in a Snapshot, which has one list for each kind.
 type objects struct{ snapshot.Snapshot }
 
 // parseObjects parses YAML documents. Besides Kubernetes objects, it accepts three kinds that exist only in tests: TestCertificate (a
@@ -36,12 +36,13 @@ func parseObjects(text []byte) (*objects, error) {
 	return o, nil
 }
 
+// add parses one YAML document, and appends its object to the list for its kind.
 func (o *objects) add(document []byte) error {
-	var head metav1.TypeMeta
-	if err := yaml.Unmarshal(document, &head); err != nil {
+	var typeMeta metav1.TypeMeta
+	if err := yaml.Unmarshal(document, &typeMeta); err != nil {
 		return err
 	}
-	switch head.Kind {
+	switch typeMeta.Kind {
 	case "Ingress":
 		return decode(document, func(in *networkingv1.Ingress) { o.Ingresses = append(o.Ingresses, snapshot.FromIngress(in)) })
 	case "IngressClass":
@@ -76,9 +77,10 @@ func (o *objects) add(document []byte) error {
 			o.Faults = append(o.Faults, snapshot.Fault{Origin: in.Origin, Message: in.Message, Warning: in.Warning})
 		})
 	}
-	return fmt.Errorf("unknown kind %q", head.Kind)
+	return fmt.Errorf("unknown kind %q", typeMeta.Kind)
 }
 
+// decode parses a document as a T, rejecting unknown fields, and passes the result to add.
 func decode[T any](document []byte, add func(*T)) error {
 	object := new(T)
 	if err := yaml.UnmarshalStrict(document, object); err != nil {
@@ -88,7 +90,8 @@ func decode[T any](document []byte, add func(*T)) error {
 	return nil
 }
 
-// snapshot returns the objects as a Snapshot. Its lists are sorted, or in random order if shuffle is not nil.
+// snapshot returns a copy of the Snapshot. Its lists are sorted, or in random order if shuffle is not nil. That lets tests check that
+// the order does not affect a build. The list of EndpointSlices is always sorted, so only the endpoints within each slice are shuffled.
 func (o *objects) snapshot(shuffle *rand.Rand) *snapshot.Snapshot {
 	return &snapshot.Snapshot{
 		Ingresses:      sortOrShuffle(o.Ingresses, shuffle, func(v *snapshot.Ingress) string { return v.String() }),
@@ -123,8 +126,9 @@ func sortOrShuffle[T any](in []*T, shuffle *rand.Rand, key func(*T) string) []*T
 		shuffle.Shuffle(len(out), func(i, j int) { out[i], out[j] = out[j], out[i] })
 		return out
 	}
-	// Sort by namespace first. "-" and "." sort before "/", so "a-b/x" would precede "a/x" unless "/" is replaced by NUL.
-	order := func(v *T) string { return strings.Replace(key(v), "/", "\x00", 1) }
-	slices.SortFunc(out, func(a, b *T) int { return strings.Compare(order(a), order(b)) })
+	// A key is "namespace/name", and the namespace a must sort before a-b. But "-" sorts before "/", so "a-b/x" would precede "a/x".
+	// Replace the slash by the lowest byte to avoid that.
+	sortKey := func(v *T) string { return strings.Replace(key(v), "/", "\x00", 1) }
+	slices.SortFunc(out, func(a, b *T) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return out
 }

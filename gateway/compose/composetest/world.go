@@ -40,8 +40,8 @@ type World struct {
 // NewWorld returns a World that serves Ingresses on port 80, and assigns addresses to Gateways starting at 192.0.2.10.
 func NewWorld() *World {
 	w := &World{Options: Defaults(), Snapshot: &snapshot.Snapshot{}}
-	// A source translates the objects of one API. Keep the default source for Ingresses at index 0, and put the Gateway API's at index 1.
-	w.Options.Sources = append(w.Options.Sources[:1], gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
+	// A source translates the objects of one API. The defaults have only the source for Ingresses, so this one gets index 1.
+	w.Options.Sources = append(w.Options.Sources, gatewayapi.Source{ControllerNames: []string{"headgate.io/ingress"}})
 	w.Options.Listeners = []model.Listener{{Scheme: model.HTTP, Address: netip.MustParseAddrPort("0.0.0.0:80")}}
 	w.Options.Addresses.Pools = []ipam.Pool{
 		{Name: "edge", Ranges: []ipam.Range{{First: netip.MustParseAddr("192.0.2.10"), Last: netip.MustParseAddr("192.0.2.99")}}},
@@ -52,18 +52,23 @@ func NewWorld() *World {
 
 // UseACME configures automatic certificates. Call it before the first Build.
 func (w *World) UseACME(a claim.ACME) {
-	ingresses := w.Options.Sources[0].(ingress.Source)
-	gateways := w.Options.Sources[1].(gatewayapi.Source)
 	w.Options.ACME = a
-	ingresses.ACME = a
-	gateways.ACME = a
-	w.Options.Sources[0] = ingresses
-	w.Options.Sources[1] = gateways
+
+	// Each source has its own copy of the settings. The sources are stored by value, so each must be put back after the change.
+	const ingressIndex, gatewayIndex = 0, 1
+	ingressSource := w.Options.Sources[ingressIndex].(ingress.Source)
+	ingressSource.ACME = a
+	w.Options.Sources[ingressIndex] = ingressSource
+
+	gatewaySource := w.Options.Sources[gatewayIndex].(gatewayapi.Source)
+	gatewaySource.ACME = a
+	w.Options.Sources[gatewayIndex] = gatewaySource
 }
 
-// splitName parses "Kind namespace/name" or "Kind name". It returns the accessor for the snapshot's list of that kind, and the key.
-func splitName(name string) (snapshot.List, snapshot.Key) {
-	kindName, rest, _ := strings.Cut(name, " ")
+// splitName parses "Kind namespace/name" or "Kind name". Besides the key, it returns a snapshot.List, which holds no objects itself:
+// it has the operations that create, find and store objects of that kind in any snapshot.
+func splitName(kindAndName string) (snapshot.List, snapshot.Key) {
+	kindName, rest, _ := strings.Cut(kindAndName, " ")
 	kind, _ := snapshot.KindNamed(kindName)
 	if namespace, name, found := strings.Cut(rest, "/"); found {
 		return kind.List, snapshot.Key{Namespace: namespace, Name: name}
@@ -78,12 +83,12 @@ func (w *World) Spec(name string, entries ...string) snapshot.Object {
 
 // Apply creates or replaces an object from YAML.
 func (w *World) Apply(name, text string) snapshot.Object {
-	list, _ := splitName(name)
-	apiObject := list.New()
+	kindAccessor, _ := splitName(name)
+	apiObject := kindAccessor.New()
 	if err := yaml.UnmarshalStrict([]byte(text), apiObject); err != nil {
 		panic(fmt.Sprintf("%s: %v\n%s", name, err, text))
 	}
-	o, err := list.Trim(apiObject) // Converts the Kubernetes object to the smaller form that snapshots hold.
+	o, err := kindAccessor.Trim(apiObject) // Converts the Kubernetes object to the smaller form that snapshots hold.
 	if err != nil {
 		panic(err)
 	}
@@ -93,16 +98,17 @@ func (w *World) Apply(name, text string) snapshot.Object {
 
 // Put stores an object, or deletes it if o is nil. Each call increases the generation, and a new object gets the latest creation time.
 func (w *World) Put(name string, o snapshot.Object) {
-	list, key := splitName(name)
+	kindAccessor, key := splitName(name)
 	w.edits++
 	if o != nil {
 		*o.Metadata() = snapshot.Meta{Key: key, Generation: w.edits, Created: Now().Add(time.Duration(w.edits) * time.Second), Origin: w.Origin}
-		if old := list.Find(w.Snapshot, key); old != nil {
+		if old := kindAccessor.Find(w.Snapshot, key); old != nil {
 			o.Metadata().Created = old.Metadata().Created
 		}
 	}
-	w.Snapshot = new(*w.Snapshot) // Edit a copy, because the Builder compares the new snapshot with the previous one.
-	list.Patch(w.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
+	snapshotCopy := *w.Snapshot // Edit a copy, because the Builder compares the new snapshot with the previous one.
+	w.Snapshot = &snapshotCopy
+	kindAccessor.Patch(w.Snapshot, map[snapshot.Key]snapshot.Object{key: o})
 }
 
 // Build builds the current objects. It reuses the Builder of the previous call with its caches, as the daemon does.
@@ -123,12 +129,13 @@ func (w *World) ReportTakenUDP(taken map[netip.AddrPort]compose.TakenPort) {
 func (w *World) FromScratch() *compose.Result { return w.buildWith(w.builder.Renew(w.Options)) }
 
 // Restart simulates a restart of the daemon: a new Builder gets only the state that is stored on disk. It returns that state.
-func (w *World) Restart() (state compose.PersistentState) {
-	text, err := json.Marshal(w.builder.LastGood())
-	if err == nil {
-		err = json.Unmarshal(text, &state)
-	}
+func (w *World) Restart() compose.PersistentState {
+	stored, err := json.Marshal(w.builder.LastGood())
 	if err != nil {
+		panic(err)
+	}
+	var state compose.PersistentState
+	if err := json.Unmarshal(stored, &state); err != nil {
 		panic(err)
 	}
 	w.builder = compose.New(w.Options)
