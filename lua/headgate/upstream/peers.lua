@@ -188,7 +188,7 @@ local function has_new_requests(self, runtime)
     return runtime.requests ~= (self.reported_requests[runtime.id] or 0)
 end
 
--- Keep the shared counters of the upstreams from expiring, and mark the upstreams with new requests in the shared dict for list_used_upstreams().
+-- Keep the shared counters of the upstreams from expiring, and mark the upstreams with new requests as used.
 local function renew(self, ids, yield)
     for i, id in ipairs(ids) do
         local runtime = self.runtimes[id]

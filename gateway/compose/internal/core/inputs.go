@@ -44,11 +44,11 @@ type Inputs struct {
 	TrustedHeaders map[snapshot.Key]map[IdentityHeader]int
 	// The embedded struct tracks how much proxy memory all objects need.
 	stateShares
-	// Served lists the keys of the objects that are meant for this gateway. Unlike Entry.Served, it says nothing about versions.
+	// Served lists the keys of the objects that are meant for this gateway.
 	Served servedKeys
-	// ListedClasses has the class of each served Ingress whose class the configuration lists.
+	// ListedClasses maps each served Ingress to its Ingress class, if headgate.yaml lists that class.
 	ListedClasses listedClasses
-	// Shadowed lists the served objects that another controller still owns.
+	// Shadowed lists the objects that headgate serves while another controller still writes their status, as during a migration.
 	Shadowed servedKeys
 	// Foreign holds the policies and filters of other gateway products.
 	Foreign *foreign.Objects
@@ -72,7 +72,8 @@ type Inputs struct {
 	entryRemoved   bool // set if an object was deleted in this build
 }
 
-// TakeObjectsChanged reports whether anything besides endpoints has changed. Call it once per build, before the stages empty the sets.
+// TakeObjectsChanged reports whether anything besides endpoints has changed, and resets entryRemoved. Call it once per build, before
+// the stages of the build empty the dirty sets.
 func (in *Inputs) TakeObjectsChanged() bool {
 	marked := len(in.DirtyEntries) + len(in.DirtyHosts) + len(in.DirtyWildcards) + len(in.DirtyRoutes) +
 		len(in.DirtyServices) + len(in.DirtySecrets) + len(in.DirtyPolicies)
@@ -81,7 +82,7 @@ func (in *Inputs) TakeObjectsChanged() bool {
 	return changed
 }
 
-// linkAliases inserts the aliases of one host of an Ingress into ByAlias, ordered by age, and marks them for rebuilding.
+// linkAliases inserts the aliases of one host of an Ingress into AliasClaimsByHost, ordered by age, and marks them for rebuilding.
 func (in *Inputs) linkAliases(e *Entry, host *claim.Host) {
 	for _, alias := range host.Aliases {
 		key := alias.Name.In(host.Class) // a host's key consists of its name and its ingress class
@@ -129,8 +130,8 @@ func (in *Inputs) indexOf(e *Entry) map[model.HostKey][]*Entry {
 	return in.ByHost
 }
 
-// markWildcardTLS is called when an object enters or leaves a host. A wildcard host lends its certificate to the hosts that it covers,
-// so it is marked if the object has TLS settings.
+// markWildcardTLS is called when an Ingress is added to a host or removed from it. If that host is *.example.com and the Ingress has
+// TLS settings, then shop.example.com may be using its certificate. Marking the wildcard gets such hosts rebuilt.
 func (in *Inputs) markWildcardTLS(e *Entry, key model.HostKey) {
 	if key.Name.Wildcard() && e.AsksForTLS() {
 		collection.Store(&in.DirtyWildcards, key, struct{}{})
@@ -159,7 +160,8 @@ func (in *Inputs) UpdateVersionIndexes(e *Entry) {
 	collection.Mark(in.WithRegexes, e, e.Parsed.HasPatterns() || lastGoodHasRegexes)
 }
 
-// ReplaceEndpointSlice replaces one version of an EndpointSlice by another, in the index of its cluster. Either may be nil.
+// ReplaceEndpointSlice replaces one version of an EndpointSlice by another. Either may be nil. The index byService is a parameter
+// because each Kubernetes cluster has its own.
 func (in *Inputs) ReplaceEndpointSlice(byService map[snapshot.Key][]*snapshot.EndpointSlice, old, slice *snapshot.EndpointSlice) {
 	if old != nil {
 		list := slices.DeleteFunc(slices.Clone(byService[old.Service]), func(s *snapshot.EndpointSlice) bool { return s == old })
@@ -187,7 +189,7 @@ func (in *Inputs) Link(e *Entry) {
 	if e.Served == nil || e.QuotaVerdict == fairshare.Omitted { // The object is not ours, or is left out for lack of memory.
 		return
 	}
-	if e.Served.IsHTTPOrGRPCRoute() { // an HTTPRoute or GRPCRoute
+	if e.Served.IsHTTPOrGRPCRoute() {
 		name := versions.ObjectNameOf(e.Served)
 		in.RoutesByName[name] = e
 		in.DirtyRoutes[name] = struct{}{}
@@ -204,7 +206,7 @@ func (in *Inputs) Link(e *Entry) {
 	}
 }
 
-// Unlink undoes Link, and marks the hosts that the object leaves.
+// Unlink undoes AddToIndexes, and marks the hosts that the object leaves.
 func (in *Inputs) Unlink(e *Entry) {
 	if _, linked := in.WithStreams[e]; linked {
 		delete(in.WithStreams, e)
@@ -213,7 +215,7 @@ func (in *Inputs) Unlink(e *Entry) {
 	if e.Served == nil {
 		return
 	}
-	if e.Served.IsHTTPOrGRPCRoute() { // an HTTPRoute or GRPCRoute
+	if e.Served.IsHTTPOrGRPCRoute() {
 		name := versions.ObjectNameOf(e.Served)
 		delete(in.RoutesByName, name)
 		in.DirtyRoutes[name] = struct{}{}
@@ -238,7 +240,8 @@ func (in *Inputs) UpdateProviders(providers []*snapshot.Provider) {
 	keyOf := func(p *snapshot.Provider) snapshot.Key { return KeyOfProvider(p.ID) }
 	snapshot.EachChange(in.LastSnapshot.Providers, providers, keyOf, func(key snapshot.Key, _, p *snapshot.Provider) {
 		collection.PutOrDelete(in.Providers, key.Name, p)
-		in.DirtyServices[key] = struct{}{} // Policies watch a provider like a Service, under a special key.
+		// A policy lists its provider among the Services that it depends on, under a made-up key. So this marks those policies.
+		in.DirtyServices[key] = struct{}{}
 	})
 }
 

@@ -8,9 +8,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// stateSize is the proxy memory, in bytes, that an object needs when it is served, and when it is closed and its paths only return
-// 503. Both are upper bounds that depend on the object alone, so other objects and quota decisions cannot change them.
-type stateSize struct{ Served, Closed int64 }
+// stateSize is the proxy memory, in bytes, that an object needs. Both sizes are upper bounds that depend on the object alone, so other
+// objects and quota decisions cannot change them.
+type stateSize struct {
+	Served int64 // if the object is served normally
+	Closed int64 // if it fails closed, so that its paths only return 503
+}
 
 // EmptyHostBytes is the memory that a host without routes uses in nginx.
 const EmptyHostBytes = 1024
@@ -21,23 +24,23 @@ func SizeOf(v *versions.Version) stateSize {
 	if v == nil {
 		return size
 	}
-	if v.IsHTTPOrGRPCRoute() { // an HTTPRoute or GRPCRoute
+	if v.IsHTTPOrGRPCRoute() {
 		return sizeOfRules(v)
 	}
-	seen := map[model.BackendTLSID]bool{}
+	countedTLS := map[model.BackendTLSID]bool{}
 	for i := range v.Hosts {
-		host := HostSize(v, &v.Hosts[i])
-		// Add the settings for connections to the backends, which only a served object needs.
-		filters, tls := deliveryBytes(v.Hosts[i].Paths, seen)
-		size.Served += filters + tls
-		size.Served += host.Served
-		size.Closed += host.Closed
+		hostSize := HostSize(v, &v.Hosts[i])
+		// An object that fails closed makes no connections to its backends, so it needs no settings for them.
+		settingsBytes, tlsBytes := deliveryBytes(v.Hosts[i].Paths, countedTLS)
+		size.Served += hostSize.Served + settingsBytes + tlsBytes
+		size.Closed += hostSize.Closed
 		for _, alias := range v.Hosts[i].Aliases {
 			// An alias is a further name for the host. It either redirects, which needs only a tiny host, or copies the whole host.
 			if alias.Redirect {
-				size.Served += 2 * EmptyHostBytes
+				const redirectHostBytes = 2 * EmptyHostBytes
+				size.Served += redirectHostBytes
 			} else {
-				size.Served += host.Served + AliasAllowance
+				size.Served += hostSize.Served + AliasAllowance
 			}
 		}
 	}
@@ -46,14 +49,14 @@ func SizeOf(v *versions.Version) stateSize {
 
 // sizeOfRules estimates a Gateway API route. Its rules count once per host, because nginx workers build them separately for each host.
 func sizeOfRules(v *versions.Version) (size stateSize) {
-	seen := map[model.BackendTLSID]bool{}
+	countedTLS := map[model.BackendTLSID]bool{}
 	// Hosts that have the same rules share one list, so each list is measured once.
 	for _, list := range versions.RuleLists(v.Hosts) {
-		host := HostSize(v, &claim.Host{Paths: list.Paths})
-		hosts := int64(len(list.Hosts))
-		filters, tls := deliveryBytes(list.Paths, seen)
-		size.Served += hosts*(host.Served+filters) + tls
-		size.Closed += hosts * host.Closed
+		hostSize := HostSize(v, &claim.Host{Paths: list.Paths})
+		hostCount := int64(len(list.Hosts))
+		settingsBytes, tlsBytes := deliveryBytes(list.Paths, countedTLS)
+		size.Served += hostCount*(hostSize.Served+settingsBytes) + tlsBytes
+		size.Closed += hostCount * hostSize.Closed
 	}
 	return size
 }
@@ -74,11 +77,16 @@ func HostSize(v *versions.Version, host *claim.Host) stateSize {
 	}
 	for i := range host.Paths {
 		p := &host.Paths[i]
-		// Escaping can double the length of a string, and the path may be stored a second time as a cookie path. Hence the factor 4.
-		size.Served += int64(perRoute + 4*len(p.Value) + 2*len(p.Filters.Rewrite.Text) + p.Filters.Bytes)
-		size.Closed += int64(perClosedRoute + 2*len(p.Value))
-		// A route needs its match conditions (such as headers) and the prefixes that it leaves to other namespaces even while it is closed.
-		conditions := int64(4*len(p.When.String()) + p.DelegatedPrefixes.Size())
+		const escapingFactor = 2 // Escaping can double the length of a string.
+		pathBytes := escapingFactor * len(p.Value)
+		cookiePathBytes := pathBytes // A sticky-session cookie may store the path a second time.
+		rewriteBytes := escapingFactor * len(p.Filters.Rewrite.Text)
+		size.Served += int64(perRoute + pathBytes + cookiePathBytes + rewriteBytes + p.Filters.Bytes)
+		size.Closed += int64(perClosedRoute + pathBytes)
+		// A route that fails closed must still match the same requests. So both sizes include its match conditions, such as headers,
+		// and the prefixes that it leaves to other namespaces.
+		const bytesPerConditionCharacter = 4
+		conditions := int64(bytesPerConditionCharacter*len(p.When.String()) + p.DelegatedPrefixes.Size())
 		size.Served += conditions
 		size.Closed += conditions
 	}
@@ -105,19 +113,18 @@ func (in *Inputs) CountSize(e *Entry, size stateSize) {
 // OverMemoryQuota is the reason for closing an object whose namespace exceeds its share of the proxy's memory.
 const OverMemoryQuota = "the memory of the proxy has no room for it"
 
-// deliveryBytes estimates the memory for the backend connection settings (model.Delivery) of the paths. TLS settings are shared, so
-// they count only if they are not in seen yet.
-func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filters, tls int64) {
-	// The fixed bytes of the filter that carries the settings, and of the server names in one set of TLS settings.
-	const perFilter, perNames = 1024, 2048
+// deliveryBytes estimates the memory for the settings with which the paths connect to their backends (model.Delivery). Equal TLS
+// settings are stored only once, so the function skips those in countedTLS, and adds the others to it.
+func deliveryBytes(paths []claim.Path, countedTLS map[model.BackendTLSID]bool) (settingsBytes, tlsBytes int64) {
+	const bytesPerBackend, serverNamesBytes = 1024, 2048
 	count := func(d *model.Delivery) {
 		if d == nil {
 			return
 		}
-		filters += perFilter
-		if t := d.TLS; t != nil && !seen[t.ID] {
-			seen[t.ID] = true
-			tls += int64(perNames + len(t.CA) + len(t.Certificate) + len(t.Key))
+		settingsBytes += bytesPerBackend
+		if t := d.TLS; t != nil && !countedTLS[t.ID] {
+			countedTLS[t.ID] = true
+			tlsBytes += int64(serverNamesBytes + len(t.CA) + len(t.Certificate) + len(t.Key))
 		}
 	}
 	for i := range paths {
@@ -127,10 +134,11 @@ func deliveryBytes(paths []claim.Path, seen map[model.BackendTLSID]bool) (filter
 			count(callee.Settings.Delivery)
 		}
 	}
-	return filters, tls
+	return settingsBytes, tlsBytes
 }
 
-// RespondingFilters returns the filters that can respond without a backend: redirects, and snippet rules such as "return".
+// RespondingFilters returns the filters that should also run for a request that matches no path of its host. Those are the filters
+// that can respond without a backend: redirects, and snippet rules such as "return".
 func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	if f, found := model.FilterOf[redirect.Filter](list); found {
 		filters = append(filters, f)
@@ -146,6 +154,6 @@ func RespondingFilters(list []model.Filter) (filters []model.Filter) {
 	return filters
 }
 
-// AliasAllowance limits the memory for the paths of other Ingresses, which an alias copies along with its host. It has room
-// for about a hundred paths, and counts towards the size of the Ingress that requests the alias.
+// AliasAllowance is the extra memory that an Ingress is charged for each alias. An alias copies the whole host, including the paths of
+// other Ingresses. Those may take up to this many bytes, which is enough for about a hundred paths.
 const AliasAllowance = 64 << 10

@@ -27,11 +27,12 @@ type Options struct {
 	// Deny refuses more networks as upstream addresses; Allow makes exceptions (see reach.Config).
 	Deny  []netip.Prefix `json:"Deny"`
 	Allow []netip.Prefix `json:"Allow"`
-	// OwnAddresses of this host, APIServers and VIPs are refused as upstream addresses.
+	// The addresses of this host, of the Kubernetes API servers and of the VIPs are refused as upstream addresses.
 	OwnAddresses []netip.Addr `json:"OwnAddresses"`
 	APIServers   []netip.Addr `json:"APIServers"`
 	VIPs         []netip.Addr `json:"VIPs"`
-	// ControlPlane has the addresses of the Kubernetes control plane, which cluster objects may not use. Its VIP is not in VIPs.
+	// ControlPlane has the addresses of the Kubernetes control plane, which cluster objects may not use. If the control plane has a VIP,
+	// that is listed here and not in VIPs.
 	ControlPlane reach.ControlPlane `json:"ControlPlane,omitzero"`
 	// EdgeAddresses are the discovered addresses of the other edge hosts. PublicAddresses are the configured addresses at which clients
 	// reach the gateway. Both are refused as upstream addresses, but only on the GatewayPorts (see reach.Config).
@@ -53,8 +54,8 @@ type Options struct {
 	Policies []edgepolicy.Default `json:"Policies,omitempty"`
 	// ClassPolicies lists additional policies for the Ingresses of each class, by class name (claim.Claim.ListedClass).
 	ClassPolicies map[string][]edgepolicy.Default `json:"ClassPolicies,omitempty"`
-	// Mappings attach policies in place of another gateway's access control. The build applies them to Services; each source applies them
-	// to its own kinds.
+	// Mappings support a migration from another gateway product. Where an object refers to that product's access control, which headgate
+	// cannot enforce, a mapping names the policy that applies instead.
 	Mappings foreign.Mappings `json:"Mappings,omitzero"`
 	// ExclusiveAddresses reserves HTTP and TLS on an address for the listed Gateways, even while those Gateways do not exist.
 	ExclusiveAddresses map[netip.Addr][]snapshot.Key `json:"ExclusiveAddresses,omitempty"`
@@ -64,9 +65,10 @@ type Options struct {
 	ErrorBackend snapshot.Key `json:"ErrorBackend"`
 	// Listeners are the configured HTTP and HTTPS listeners. They are sorted and copied into the model.
 	Listeners []model.Listener `json:"Listeners"`
-	// Addresses configures the address pools for Gateways and load balancers. HostPorts are reserved on the edge hosts' own addresses.
+	// Addresses configures the address pools for Gateways and load balancers.
 	Addresses ipam.Config `json:"Addresses"`
-	HostPorts []HostPort  `json:"HostPorts"`
+	// HostPorts are in use on the edge hosts' own addresses, so objects cannot listen on them there.
+	HostPorts []HostPort `json:"HostPorts"`
 	// DirectReturn makes direct server return the default for load balancers with externalTrafficPolicy: Local.
 	DirectReturn bool `json:"DirectReturn,omitzero"`
 	// DefaultMaxBodyBytes caps request bodies; 0 means no limit.
@@ -84,10 +86,10 @@ type Options struct {
 	Dashboard Dashboard `json:"Dashboard"`
 	// Reach says how pods are reached if their Service has no annotation for that. For example, it can allow only pod IPs or NodePorts.
 	Reach model.ReachMode `json:"Reach"`
-	// Reconnect is a short connect timeout after which the proxy opens a new connection. It applies to the upstreams whose network paths
-	// are probed.
+	// Reconnect is a short connect timeout after which the proxy opens a new connection. It helps if a NodePort has sent the first
+	// connection to a dead pod. It applies to the upstreams for which the daemon probes whether to use pod IPs or NodePorts.
 	Reconnect time.Duration `json:"Reconnect"`
-	// ProfileName returns the name of a profile in nginx.conf. RejectProfile uses it to find the profile that nginx has rejected.
+	// ProfileName returns the name of a profile in nginx.conf. If nginx rejects a location, that name identifies the faulty profile.
 	ProfileName func(model.Profile) string `json:"ProfileName"`
 }
 
@@ -120,7 +122,7 @@ type Defaults struct {
 	SameEndpoints bool `json:"SameEndpoints,omitzero"`
 	// Timeouts that are zero default to 5 s for connecting, and 60 s for sending and reading.
 	Timeouts model.Timeouts `json:"Timeouts"`
-	// Retry.Tries is 3 where it is zero. Retry.NonIdempotent follows Settings.DefaultProfile.RetryNonIdempotent.
+	// Retry.Tries defaults to 3. Retry.NonIdempotent is always copied from Settings.DefaultProfile.RetryNonIdempotent.
 	Retry model.Retry `json:"Retry"`
 	// ExplicitReadTimeout is true if the administrator has explicitly set Timeouts.Read to its default of 60 s. That differs from
 	// leaving it unset, which allows a streamed response of a Gateway API route to be idle for an hour.

@@ -31,35 +31,48 @@ func (st *Stage) chooseAlias(key model.HostKey, ingressesWithRule []*core.Entry)
 		if alias.Entry.ClosedReason == core.OverMemoryQuota { // The Ingress exceeds its memory quota, which is reported elsewhere.
 			continue
 		}
-		why := "" // the reason for refusing the alias
-		switch {
-		case key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.ExcludesNamespaceOf(alias.Entry.Served):
-			why = "it is reserved for the dashboard of the gateway; write another name"
-		case len(ingressesWithRule) > 0:
-			why = fmt.Sprintf("%s has a rule for it; remove one of the two", ingressesWithRule[0].Served.Key())
-		case winner == nil:
+		why := st.whyAliasNameIsTaken(key, alias, ingressesWithRule, winner)
+		if why == "" && winner == nil {
 			why = st.WhyAliasRefused(alias)
-			if why == "" {
-				winner = &alias
-			}
-		// A younger request is no conflict if it means the same as the winner: the same original host, and the same kind of alias.
-		case winner.OriginalHost != alias.OriginalHost || winner.Redirect != alias.Redirect:
-			why = fmt.Sprintf("the older %s uses it for host %q; remove one of the two", winner.Entry.Served.Key(), winner.OriginalHost.Name)
 		}
 		if why == "" {
+			if winner == nil {
+				winner = &alias
+			}
 			continue
 		}
 		problems = append(problems, aliasConflict(alias, why))
-		// If an Ingress with access checks, such as a login, loses its alias, the winner might serve those requests without the checks.
-		// Record the conflict in st.Gaps, so that a later stage looks for such a protection gap. That is unnecessary if the alias only
-		// redirects, or if the newest version of the Ingress no longer has the alias.
-		if !alias.Redirect && !alias.Withdrawn && alias.Entry.Checks != "" {
+		// Suppose that an Ingress with a login loses its alias to a public Ingress for the same Service. The Service would then be open
+		// under that name. Record the conflict, so that a later stage looks for such a gap in the protection.
+		wouldServeContent := !alias.Redirect && !alias.Withdrawn // Withdrawn: the newest version no longer has the alias.
+		hasAccessChecks := alias.Entry.Checks != ""
+		if wouldServeContent && hasAccessChecks {
 			conflicts = append(conflicts, core.HostConflict{Winner: key, Loser: alias.OriginalHost, LosingObject: alias.Entry.Served.Key()})
 		}
 	}
 	st.Gaps.SetConflicts("alias", key, conflicts)
 	st.AllProblems.Set("alias", key.Text(), problems)
 	return winner
+}
+
+// whyAliasNameIsTaken says who else uses the hostname of an alias, or returns "". olderAlias is an accepted request for it, or nil.
+func (st *Stage) whyAliasNameIsTaken(
+	key model.HostKey, alias core.AliasClaim, ingressesWithRule []*core.Entry, olderAlias *core.AliasClaim,
+) string {
+	if key.Name == st.Options.Dashboard.Host && st.Options.Dashboard.ExcludesNamespaceOf(alias.Entry.Served) {
+		return "it is reserved for the dashboard of the gateway; write another name"
+	}
+	if len(ingressesWithRule) > 0 {
+		return fmt.Sprintf("%s has a rule for it; remove one of the two", ingressesWithRule[0].Served.Key())
+	}
+	if olderAlias == nil {
+		return ""
+	}
+	if olderAlias.OriginalHost == alias.OriginalHost && olderAlias.Redirect == alias.Redirect {
+		return "" // Both Ingresses ask for the same thing.
+	}
+	return fmt.Sprintf("the older %s uses it for host %q; remove one of the two",
+		olderAlias.Entry.Served.Key(), olderAlias.OriginalHost.Name)
 }
 
 func aliasConflict(a core.AliasClaim, why string) problem.Problem {
@@ -87,7 +100,7 @@ func (st *Stage) WhyAliasRefused(alias core.AliasClaim) string {
 	for _, e := range entries {
 		if e != alias.Entry {
 			ingress := e.Served
-			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).Served // the size when all paths are served normally
+			hostBytes := core.HostSize(ingress, ingress.Host(alias.OriginalHost)).Served
 			bytesOfOtherIngresses += hostBytes - core.EmptyHostBytes
 		}
 	}
@@ -127,18 +140,21 @@ func (ib *ingressBuild) buildAlias(alias *core.AliasClaim, routeCache aliasRoute
 		out.Host.Routes = routeCache.deduplicate(ib.key, out.Host.Routes)
 	}
 	out.Host.Name = alias.Name
-	// Choose a certificate for the alias, using only the Ingresses in the namespace that requested it.
+	// The alias needs its own certificate. Choose it as for a separate host with the alias's name, whose Ingresses are those of the
+	// original host that are in the namespace that has requested the alias.
 	namespace := alias.Entry.Served.Meta.Namespace
-	aliasBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
-	aliasBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool { return e.Served.Meta.Namespace != namespace })
-	if certificate, _ := aliasBuild.chooseCertificate(); certificate != "" {
+	certificateBuild := ib.stage.newIngressBuild(alias.Name.In(ib.key.Class), nil)
+	certificateBuild.entries = slices.DeleteFunc(slices.Clone(ib.entries), func(e *core.Entry) bool {
+		return e.Served.Meta.Namespace != namespace
+	})
+	if certificate, _ := certificateBuild.chooseCertificate(); certificate != "" {
 		out.Host.Certificate = certificate
 		out.Host.TLS = true
-		out.Host.HSTS = out.Host.HSTS || aliasBuild.tls.isEnabled()
+		out.Host.HSTS = out.Host.HSTS || certificateBuild.tls.isEnabled()
 	}
-	out.acmeOrder = aliasBuild.acmeOrder // the ACME order for the alias, or nil
-	ib.Problems = append(ib.Problems, aliasBuild.Problems...)
-	out.Secrets = collection.SortedUnique(append(aliasBuild.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
+	out.acmeOrder = certificateBuild.acmeOrder // the ACME order for the alias, or nil
+	ib.Problems = append(ib.Problems, certificateBuild.Problems...)
+	out.Secrets = collection.SortedUnique(append(certificateBuild.SeenSecrets, out.Secrets...), snapshot.Key.Compare)
 	return out
 }
 

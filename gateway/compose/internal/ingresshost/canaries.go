@@ -22,9 +22,7 @@ import (
 // has the same path with the annotations canary: "true" and canary-weight: "10". shop-next gets no route of its own. Instead, shop's
 // route gets a filter that sends a tenth of its requests to shop-next's Service.
 //
-// An ingressBuild holds the state while that host is built. A candidate is one path of one Ingress: its Entry identifies the Ingress,
-// Version is the served version of that Ingress, and Fields() locates the path for problem reports. Guards and PolicyGuards are
-// fingerprints of the access checks from annotations and from EdgePolicies, and are empty if there are none.
+// An ingressBuild holds the state while that host is built. A candidate is one path of one Ingress, and its Version is that Ingress.
 
 const (
 	// maxCanaries limits the canaries of one path, because each request is checked against all of them.
@@ -55,6 +53,7 @@ func (c *candidate) canaryKey() canaryKey {
 func (c *candidate) isPublic() bool {
 	hasAllowList := c.Entry.AllowedClients != nil && !c.Version.OnlyDenyList
 	hasAnnotationChecks := c.Version.AccessFingerprint != ""
+	// The strength Selects stands for a login or an allow-list. Rate limits and deny-lists are weaker.
 	policyAdmitsOnlyKnownClients := protection.StrengthOf(c.Version.PolicyGuards) >= claim.Selects
 	return !hasAnnotationChecks && !hasAllowList && !policyAdmitsOnlyKnownClients
 }
@@ -146,39 +145,47 @@ func (ib *ingressBuild) addCanaries(main *candidate, route *model.Route) {
 	}
 }
 
-// buildCanary resolves one canary, and returns false if it cannot be used. A canary's requests pass only the access control of the
-// main Ingress, so a canary that needs more protection is left out.
-func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
-	// A canary that restricts access itself, for example with an nginx snippet, must not get the requests of a public path.
+// checkCanaryAccessControl returns false, and reports a problem, if a canary asks for more protection than its main path has.
+// A canary's requests pass only the access control of the main Ingress, so using such a canary would expose its backend.
+func (ib *ingressBuild) checkCanaryAccessControl(c, main *candidate) bool {
 	if c.Version.Canary.SnippetRestrictsAccess && main.isPublic() {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.Unsupported, fmt.Sprintf(
 			"a canary cannot restrict access, and %s does not; move the snippet or annotation there",
 			main.Version.Key())).WithOutcome(problem.CanaryUnused))
-		return canary.Canary{}, false
+		return false
 	}
-	// Every policy with access checks that the canary references must also apply to the main path.
-	if !protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards) {
+	mainHasAllAccessPolicies := protection.Includes(main.Version.PolicyGuards, c.Version.PolicyGuards)
+	if !mainHasAllAccessPolicies {
 		ib.Problems = append(ib.Problems, c.Version.Problem(c.Fields().Whole, problem.ClosedForProtection, fmt.Sprintf(
 			"a canary gets only the policies of %s, which lacks one that this one names; name it there, too",
 			main.Version.Key())).WithOutcome(problem.CanaryUnused))
+		return false
+	}
+	return true
+}
+
+// buildCanary resolves the canary c of a main path, and returns false if it cannot be used.
+func (ib *ingressBuild) buildCanary(c, main *candidate, route *model.Route) (canary.Canary, bool) {
+	if !ib.checkCanaryAccessControl(c, main) {
 		return canary.Canary{}, false
 	}
 	service, port := ib.canaryService(c)
 	if service == nil {
 		return canary.Canary{}, false
 	}
-	// If the Service leads into another namespace, the route must strip the identity headers that the backend trusts. Leave the canary
-	// out if that is not possible.
+	// The canary's Service may lead to a backend in another namespace, which trusts a header such as X-User because its own routes set
+	// that header after a login. Through this route, a client could forge it. So strip such headers, or else leave the canary out.
 	forgeableHeaders := ib.FindForgeableHeaders(route, service.Key)
 	whyNotStripped := ib.StripForgeableHeaders(&c.ClaimedPath, route, forgeableHeaders)
 	if whyNotStripped != "" {
 		return canary.Canary{}, false
 	}
-	// Choose how the canary's endpoints are balanced. A sticky cookie is limited to the main path, unless that path is a regex.
-	// The cookie also depends on the port as the user wrote it, such as "http" or 80, as it does in ingress-nginx.
+	// Choose how the canary's endpoints are balanced. As in ingress-nginx, a sticky cookie depends on whether the user has written the
+	// port as a name or as a number, so pass that spelling along.
 	balancing := routing.WithWrittenPort(canaryBalancing(c, main), c.Path.Backend, port)
 	choice := ib.ChooseBalancing(balancing, service)
-	if choice.Cookie && main.matching != byPattern {
+	mainPathIsRegex := main.matching == byPattern
+	if choice.Cookie && !mainPathIsRegex { // A regex cannot be the Path attribute of a cookie.
 		route.CookiePath = routing.CookiePath(main.Value)
 	}
 	ref := upstream.Ref{Service: service.Key, Port: port, Variant: choice.Variant}

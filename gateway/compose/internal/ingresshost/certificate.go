@@ -16,15 +16,14 @@ import (
 // This file chooses the certificate of one virtual host. For example, if two Ingresses name different Secrets for shop.example.com,
 // the Secret of the older Ingress is used, and the newer Ingress gets a warning.
 //
-// An ingressBuild builds that host: ib.Name is the hostname, and ib.entries holds the Ingresses that use it. In each entry, Parsed is
-// the Ingress as it is in the cluster, and Served is the version in effect, which is the last valid one after an invalid edit.
-// The Listener.TLS of a version is its spec.tls list. A Stage holds the state that all hosts share, such as the default certificates.
+// An ingressBuild builds that host: ib.Name is the hostname, and ib.entries holds the Ingresses that use it, oldest first. Served is the
+// version of each that is in effect. A "section" is one element of an Ingress's spec.tls list, which is in Listener.TLS.
 
-// maxSectionsTried limits the spec.tls entries that are searched for a matching certificate when no entry lists the host. Without a
-// limit, one Ingress with thousands of hosts and entries could take seconds to build.
+// maxSectionsTried limits the sections that are searched for a matching certificate when no section lists the host. Without a
+// limit, one Ingress with thousands of hosts and sections could take seconds to build.
 const maxSectionsTried = 64
 
-// tlsCandidate is the spec.tls entry ("section") of one Ingress that applies to the host.
+// tlsCandidate is the section of one Ingress that applies to the host.
 type tlsCandidate struct {
 	ingress           *versions.Version
 	section           *claim.TLS
@@ -38,7 +37,7 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 		ib.warnOfCatchAllSecrets()
 		return "", false // No certificate is valid for every hostname.
 	}
-	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first. ib.tls collects all Ingresses with one.
+	// The first Ingress with a matching section wins, because ib.entries is sorted oldest first.
 	var winner tlsCandidate
 	for _, e := range ib.entries {
 		c, ok := ib.findTLSSection(e.Served)
@@ -71,8 +70,9 @@ func (ib *ingressBuild) configuredCertificate() (model.CertificateID, bool) {
 	return ib.certificateOf(winner), true
 }
 
-// mustKeepDefaultCertificate reports whether the host's oldest Ingress already has working HTTPS through the default certificate, and c
-// would replace that certificate from another namespace.
+// mustKeepDefaultCertificate keeps one namespace from replacing the working certificate of another. For example, shop/web has no
+// spec.tls, and serves its host with a default certificate that is valid for it. A newer Ingress blog/web for the same host, here c,
+// names its own Secret. That Secret is then ignored.
 func (ib *ingressBuild) mustKeepDefaultCertificate(oldest *core.Entry, c tlsCandidate) bool {
 	id := ib.Options.Settings.DefaultCertificateOf(ib.key.Class)
 	// There is nothing to protect if there is no default certificate, if c names that same Secret, or if both are in one namespace.
@@ -125,8 +125,8 @@ func (c tlsCandidate) secret() snapshot.Key {
 	return snapshot.Key{Namespace: c.ingress.Meta.Namespace, Name: c.section.Secret}
 }
 
-// findTLSSection returns the spec.tls entry that applies to the host. In order of preference, that is an entry that lists the host, an
-// entry whose certificate is valid for it (as in ingress-nginx), an entry without hosts, or an entry with a matching wildcard.
+// findTLSSection returns the section that applies to the host. In order of preference, that is a section that lists the host, a
+// section whose certificate is valid for it (as in ingress-nginx), a section without hosts, or a section with a matching wildcard.
 func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsCandidate, bool) {
 	if section := ingress.Listener.TLSForHost(ib.Name); section != nil {
 		return tlsCandidate{ingress: ingress, section: section, appliesExplicitly: true}, true
@@ -138,7 +138,7 @@ func (ib *ingressBuild) findTLSSection(ingress *versions.Version) (tlsCandidate,
 			return c, true
 		}
 	}
-	// UnmatchedTLS holds the entries that list only hosts for which the Ingress has no rule.
+	// A section that lists only hosts for which the Ingress has no rule is kept separately. Its certificate may still fit this host.
 	for i := range min(len(ingress.Listener.UnmatchedTLS), maxSectionsTried) {
 		c := tlsCandidate{ingress: ingress, section: &ingress.Listener.UnmatchedTLS[i]}
 		if ib.hasCertificateForHost(c) {
@@ -187,7 +187,7 @@ func (ib *ingressBuild) certificateOf(c tlsCandidate) model.CertificateID {
 				"write a certificate for the host",
 			key, cert.FormatNames(), ib.Name)))
 		return ""
-	case err != nil:
+	case err != nil: // Keep the Secret's ID, because the proxy may still have its last good certificate.
 		ib.Problems = append(ib.Problems, c.ingress.Warning(field, problem.InvalidCertificate, fmt.Sprintf(
 			"Secret %s cannot be used: %v; its last good certificate is served, or the default one if there is none", key, err)))
 	}

@@ -12,84 +12,95 @@ import (
 
 // chooseCertificate returns the host's certificate ("" for the default certificate), and whether the host has TLS.
 //
-// There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The stored
-// certificates are those that headgate has obtained through ACME. A host that requests ACME prefers the stored certificates, and any
-// other host prefers the configured ones. The preference only breaks ties between candidates of the same Rank. From worst to best, the
-// ranks are: absent, expired, from a staging CA, unknown, about to expire (Expiring), and then valid. For example, a host that requests
-// ACME falls back to its Secret when the ACME certificate has expired.
+// There are two groups of candidates. The configured certificates are the host's Secret and the default certificate. The ACME
+// certificates are those that headgate has obtained and stored itself. The most usable certificate wins: for example, a valid one beats
+// an expired one. In a tie, a host that requests ACME prefers the ACME certificates, and any other host prefers the configured ones.
 //
 // ib builds one virtual host. ib.entries lists the host's Ingresses, oldest first, and Served is the version of each that is in use.
 func (ib *ingressBuild) chooseCertificate() (model.CertificateID, bool) {
-	// configuredCertificate appends to both lists. Their lengths from before show later which entries it has added.
-	problemsBefore := len(ib.Problems)
+	// configuredCertificate appends its warnings and the Secrets that it reads to these lists.
+	firstNewProblem := len(ib.Problems)
 	secretsBefore := len(ib.SeenSecrets)
 	configured, hasTLS := ib.configuredCertificate()
 	if len(ib.entries) == 0 {
 		return configured, hasTLS
 	}
-	// The host has no certificate source if it references no Secret and the default certificate does not cover it.
-	unconfigured := len(ib.SeenSecrets) == secretsBefore && !ib.stage.defaultCovers(ib.key)
-	acmeRequester := ib.findACMERequester(unconfigured) // the Ingress that requests an ACME certificate, or nil
-	// Stored certificates are candidates unless the host's oldest Ingress has opted out of ACME.
-	var stored []snapshot.Key
+	hasReadSecret := len(ib.SeenSecrets) != secretsBefore
+	lacksCertificateSource := !hasReadSecret && !ib.stage.defaultCovers(ib.key)
+	acmeRequester := ib.findACMERequester(lacksCertificateSource) // the Ingress that requests an ACME certificate, or nil
+	// ACME certificates are candidates unless the host's oldest Ingress has opted out of ACME.
+	var acmeKeys []snapshot.Key
 	if acmeRequester != nil || ib.entries[0].Served.Listener.ACME != claim.ACMERefused {
-		stored = ib.Options.ACME.StoredFor(ib.Name)
+		acmeKeys = ib.Options.ACME.StoredFor(ib.Name)
 	}
 	configuredKeys := ib.configuredCandidates(configured)
 
 	var choice certs.Choice
 	if acmeRequester != nil {
 		ib.orderCertificate(acmeRequester)
-		choice = ib.choose(stored, configuredKeys)
+		choice = ib.choose(acmeKeys, configuredKeys)
 		// Once ACME has issued a certificate, the requesting Ingress counts as if it listed the host in spec.tls.
 		if choice.SawACMECertificate {
 			ib.tls.add(acmeRequester)
 			hasTLS = true
 		}
 	} else {
-		choice = ib.choose(configuredKeys, stored)
-		// A host that has not requested ACME gets a stored certificate only if clients accept it.
-		clientsRejectIt := choice.Rank < certs.Expiring
-		if choice.IsFromACME() && clientsRejectIt {
-			choice = ib.choose(configuredKeys, nil)
-		}
+		choice = ib.chooseWithoutACMERequest(configuredKeys, acmeKeys)
 	}
-
-	// Remove the warnings that ACME makes obsolete. A missing Secret is fine once a certificate is ordered or a stored one is chosen. An
-	// unusable Secret is fine only if a stored certificate is chosen.
-	superseded := func(p problem.Problem) bool {
-		if p.Reason == problem.SecretNotFound {
-			return ib.acmeOrder != nil || choice.IsFromACME()
-		}
-		secretUnusable := p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate
-		return secretUnusable && choice.IsFromACME()
-	}
-	newWarnings := ib.Problems[problemsBefore:]
-	keptWarnings := slices.DeleteFunc(newWarnings, superseded) // edits ib.Problems in place
-	ib.Problems = ib.Problems[:problemsBefore+len(keptWarnings)]
-	// The host references a Secret if it has a configured certificate, or if a warning about its Secret was just removed.
-	referencesSecret := len(keptWarnings) < len(newWarnings) || configured != ""
+	hadSecretWarning := ib.dropSecretWarningsSolvedByACME(firstNewProblem, choice)
 
 	// The configured result stands if no candidate fits, or if the choice is the default certificate that the host would get anyway.
 	choseDefault := configured == "" && !choice.IsFromACME()
 	if choice.Rank == certs.Absent || choseDefault {
 		return configured, hasTLS
 	}
-	// If another certificate has beaten the host's own Secret, tell the user why, for example because it has expired.
-	if acmeRequester == nil && configured != "" && certs.ID(choice.Key) != configured {
+	chosen := certs.ID(choice.Key)
+	if acmeRequester != nil {
+		return chosen, true
+	}
+
+	// If another certificate has beaten the host's own Secret, tell the user why, for example because the Secret's has expired.
+	if configured != "" && chosen != configured {
 		ib.Problems = append(ib.Problems, ib.stage.certs.ReplacementWarnings(certs.KeyOf(configured))...)
 	}
-	// A stored certificate is not renewed for a host that has not requested ACME, so warn about it. The exception is a host without a
-	// Secret that uses a wildcard from the ACME configuration, which is meant for all hosts that it covers.
-	listedWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
-	reliesOnListedWildcard := listedWildcard && !referencesSecret
-	if acmeRequester == nil && choice.IsFromACME() && !reliesOnListedWildcard {
+	// This host has not requested ACME, so nothing renews an ACME certificate for it. The exception is a wildcard that the administrator
+	// has ordered in headgate.yaml, which is meant for all hosts that name no Secret.
+	namesSecret := configured != "" || hadSecretWarning
+	isAdministratorsWildcard := ib.Options.ACME.On && slices.Contains(ib.Options.ACME.Wildcards, choice.Key.Name)
+	isMeantForHost := isAdministratorsWildcard && !namesSecret
+	if choice.IsFromACME() && !isMeantForHost {
 		ib.warnNotRenewed(choice)
 	}
-	return certs.ID(choice.Key), true
+	return chosen, true
 }
 
-// warnNotRenewed warns the host's oldest Ingress that it depends on a stored certificate that is no longer renewed.
+// chooseWithoutACMERequest chooses for a host that has not requested ACME. It only gets an ACME certificate that clients accept.
+func (ib *ingressBuild) chooseWithoutACMERequest(configuredKeys, acmeKeys []snapshot.Key) certs.Choice {
+	choice := ib.choose(configuredKeys, acmeKeys)
+	clientsRejectIt := choice.Rank < certs.Expiring // The lower ranks include expired certificates and those of a staging CA.
+	if choice.IsFromACME() && clientsRejectIt {
+		return ib.choose(configuredKeys, nil)
+	}
+	return choice
+}
+
+// dropSecretWarningsSolvedByACME removes the warnings about the host's Secret that no longer matter, and reports whether there were any.
+// A missing Secret is fine once an ACME certificate is ordered or chosen. An unusable Secret is fine only once one is chosen.
+func (ib *ingressBuild) dropSecretWarningsSolvedByACME(firstNewProblem int, choice certs.Choice) bool {
+	isSolved := func(p problem.Problem) bool {
+		if p.Reason == problem.SecretNotFound {
+			return ib.acmeOrder != nil || choice.IsFromACME()
+		}
+		secretUnusable := p.Reason == problem.CertificateMismatch || p.Reason == problem.InvalidCertificate
+		return secretUnusable && choice.IsFromACME()
+	}
+	newWarnings := ib.Problems[firstNewProblem:]
+	keptWarnings := slices.DeleteFunc(newWarnings, isSolved) // edits ib.Problems in place
+	ib.Problems = ib.Problems[:firstNewProblem+len(keptWarnings)]
+	return len(keptWarnings) < len(newWarnings)
+}
+
+// warnNotRenewed warns the host's oldest Ingress that it depends on an ACME certificate that is no longer renewed.
 func (ib *ingressBuild) warnNotRenewed(choice certs.Choice) {
 	fix := `set the annotation to "true"`
 	if !ib.Options.ACME.On {

@@ -78,37 +78,41 @@ func (ib *ingressBuild) requireCertificate(c *candidate, r *model.Route) string 
 		return "its authorities for client certificates cannot be used"
 	}
 	// Start with the weakest verification. Tighten merges in the settings of an Ingress, and the stricter ones win.
-	check := clientcertificate.Filter{Authority: ib.handshake.authority, Verify: model.VerifyAnyCA, Cleartext: ib.servedInCleartext(c, r)}
-	requested := ownSettings != nil
-	if requested {
-		check.Tighten(ownSettings)
+	verification := clientcertificate.Filter{
+		Authority: ib.handshake.authority, Verify: model.VerifyAnyCA,
+		Cleartext: ib.servedInCleartext(c, r), // lets requests over plain HTTP through
 	}
-	if hostWideIngress := ib.hostWideRequester(c.Entry); hostWideIngress != nil && hostWideIngress != c.Entry {
-		requested = true
-		check.Tighten(hostWideIngress.Served.Listener.ClientCertificates)
-		// If that Ingress's CA is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
-		if !ib.handshake.usesHostCA[hostWideIngress] {
-			why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
-			if !check.Cleartext {
-				return why
-			}
-			check.Authority = noAuthority
+	if ownSettings != nil {
+		verification.Tighten(ownSettings)
+	}
+	hostWideIngress := ib.hostWideRequester(c.Entry)
+	inheritsSettings := hostWideIngress != nil && hostWideIngress != c.Entry
+	if inheritsSettings {
+		verification.Tighten(hostWideIngress.Served.Listener.ClientCertificates)
+	}
+	// If the CA of the other Ingress is unusable, fail closed. A path that is also served over plain HTTP fails only its HTTPS requests.
+	if inheritsSettings && !ib.handshake.usesHostCA[hostWideIngress] {
+		why := ib.reportUnusableHostCA(c, hostWideIngress.Served)
+		if !verification.Cleartext {
+			return why
 		}
+		verification.Authority = noAuthority
 	}
-	if requested {
-		r.Filters = append(r.Filters, check)
+	if ownSettings != nil || inheritsSettings {
+		r.Filters = append(r.Filters, verification)
 	}
 	return ""
 }
 
-// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil. A younger
-// Ingress of another namespace does not affect them. An Ingress whose CA is unusable counts only if it makes certificates mandatory.
+// hostWideRequester returns the oldest Ingress whose request for client certificates applies to the paths of e, or nil.
 func (ib *ingressBuild) hostWideRequester(e *core.Entry) *core.Entry {
 	for _, requester := range ib.handshake.requesters {
-		applies := requester.Served.Meta.Namespace == e.Served.Meta.Namespace || core.CompareAge(requester, e) <= 0
-		if !applies {
+		// Another namespace must not be able to lock the clients out of an existing Ingress.
+		isYounger := core.CompareAge(requester, e) > 0
+		if isYounger && requester.Served.Meta.Namespace != e.Served.Meta.Namespace {
 			continue
 		}
+		// If the requester's CA is unusable, a mandatory certificate must still fail closed, but an optional one can be ignored.
 		if ib.handshake.usesHostCA[requester] || requester.Served.Listener.ClientCertificates.Required() {
 			return requester
 		}
@@ -140,8 +144,8 @@ func (ib *ingressBuild) reportUnusableHostCA(c *candidate, requester *versions.V
 		requester.Key(), ib.Name, requester.Object.Setting("auth-tls-secret").Name)
 	p := c.Version.Problem(c.Version.Object.RulesField(), problem.HostConflict,
 		why+"; requests over https get 503; fix the problems of that object, or use another host")
-	// WaitsFor makes the admission webhook accept this Ingress. It may be the ACME solver that cert-manager needs to create the other
-	// Ingress's Secret.
+	// The other Ingress's Secret may be missing because cert-manager has yet to issue it, and this Ingress may be the ACME solver for
+	// exactly that. WaitsFor marks the problem as temporary, so that the admission webhook does not reject the solver.
 	secret := requester.Listener.ClientCertificates.Secret.In(requester.Meta.Namespace)
 	ib.Problems = append(ib.Problems, p.WithEffect(problem.Refused).WaitsFor("Secret", secret))
 	return why

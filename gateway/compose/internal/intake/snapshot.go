@@ -80,7 +80,7 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	if c != nil {
 		next = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
-			// Carry over these flags, so that they agree with the lists inputs.Served and inputs.Shadowed. A later step,
+			// Carry over these flags, so that they agree with the lists OurObjects and ShadowedObjects. A later step,
 			// ChooseVersions, updates the flags and the lists together.
 			next.Ours = old.Ours         // meant for this gateway
 			next.Shadowed = old.Shadowed // still owned by another controller

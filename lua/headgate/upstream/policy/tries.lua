@@ -119,7 +119,8 @@ function _M.new(deps)
     -- Return the peer of the route's session if it is available. Otherwise let the upstream's own affinity or its algorithm pick one.
     -- `ctx` is the balancer's state for this choice; ctx.tried is the set of addresses to avoid.
     local function choose_peer(policy, upstream, ctx, pick_by_algorithm)
-        local session_peer = policy.session_peer_name and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
+        local session_peer = policy.session_peer_name
+            and deps.sessions.find_peer(policy.session, upstream.runtime, policy.session_peer_name)
         ctx.any = false -- do not pick blocked peers, such as ejected ones
         local peer
         if session_peer and resumable(session_peer, ctx.tried) then
