@@ -21,21 +21,18 @@ import (
 
 // attacher applies EdgePolicies to the paths and TCP or UDP streams of one version of an object, such as an Ingress or HTTPRoute. For
 // example, if a Gateway references a policy with an IP allow-list, and its HTTPRoute references a policy with a login, then each path
-// of the route gets both filters. Each such feature is a "block" of its policy.
-// If a policy cannot be applied, the path is "closed": it rejects all requests. See docs/design/policies.md.
-//
-// "The configuration" is the file headgate.yaml, and a "host" is a virtual host. In a claim.PolicyRef, By is the object that has the
-// reference, and is empty for a reference in the configuration. policy.status.Served is the version of a policy that is in use, or nil
-// if it has no valid version.
+// of the route gets both filters. If a policy cannot be applied, the path fails closed: it rejects all requests.
+// See docs/design/policies.md.
 type attacher struct {
 	*Stage
+	// version is the input at first. When attachToVersion returns, it is the copy with the policies applied.
 	version *versions.Version
-	// defaults are the policies that the configuration applies to the object.
+	// defaults are the policies that headgate.yaml applies to the object.
 	defaults []claim.PolicyRef
-	// backendPolicies are the policies that the configuration attaches to Services.
+	// backendPolicies are the policies that headgate.yaml attaches to Services.
 	backendPolicies map[snapshot.Key][]claim.PolicyRef
-	// These caches save memory: hosts that shared a list of paths or filters also share its copy. A list is identified by the address of
-	// its first element.
+	// These caches save memory. An HTTPRoute with ten hostnames has ten virtual hosts that share one slice of paths. The caches let them
+	// also share one copy with the policies applied, instead of getting ten copies.
 	pathCache   map[pathCacheKey][]claim.Path
 	filterCache map[filterCacheKey]*claim.Filters
 
@@ -43,10 +40,10 @@ type attacher struct {
 	problems           []problem.Problem
 	// accessFingerprint comes from the first path that has access checks, and closedReason from the first path that is closed.
 	accessFingerprint, closedReason string
-	// delegatingPolicies are the policies that restrict the hostnames of an Ingress. acmeDeniedHosts lists the hosts on which the
-	// object's namespace may not respond to ACME challenges. Both are copied into the new version.
+	// delegatingPolicies are the policies that say which namespaces may use which hostnames. They are recorded only for an Ingress.
 	delegatingPolicies []*edgepolicy.Policy
-	acmeDeniedHosts    []model.HostKey
+	// acmeDeniedHosts lists the virtual hosts on which the object's namespace may not respond to ACME challenges.
+	acmeDeniedHosts []model.HostKey
 }
 
 type pathCacheKey struct {
@@ -70,7 +67,7 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 		policyKeys = served.referencedPolicies
 		problems = served.problems
 		// An Ingress is closed as a whole, because all its paths have the same policies.
-		if isGatewayAPI := entry.Served.Derived; !isGatewayAPI {
+		if !entry.Served.Derived {
 			entry.ClosedReason = cmp.Or(entry.ClosedReason, served.closedReason)
 		}
 	}
@@ -89,16 +86,10 @@ func (st *Stage) Attach(entry *core.Entry) (problems []problem.Problem) {
 // attachToVersion applies policies to a copy of the version, and returns the attacher that holds the copy. It returns nil if no policy
 // applies.
 func (st *Stage) attachToVersion(original *versions.Version) *attacher {
-	// Normally an object references its policies. Also add a reference for each policy that names the object as its target instead.
-	// That form is not supported, but must not be ignored silently.
+	// Normally an object references its policies. A policy that instead selects the object with targetRefs is invalid. Treat it as if
+	// the object referenced it, so that the object fails closed and does not stay unprotected.
 	version := st.withTargetingPolicies(original)
-	// The default policies of the configuration apply to objects with HTTP hosts, or with streams on a Gateway.
-	var defaults []claim.PolicyRef
-	if len(version.Hosts) > 0 || slices.ContainsFunc(version.Streams, func(s claim.Stream) bool { return s.On == claim.OnGateway }) {
-		defaults = edgepolicy.RefsForNamespace(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
-		// During a migration, an edit to the previous gateway's objects can add a placeholder reference that closes this object.
-		defaults = append(defaults, st.oldGatewayEdits.FailClosedRefs(version.Claim)...)
-	}
+	defaults := st.defaultPoliciesFor(version)
 	backendPolicies := st.policiesOfBackends(version)
 	if defaults == nil && backendPolicies == nil && !version.ReferencesPolicies() {
 		return nil
@@ -107,10 +98,33 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 		Stage: st, version: version, defaults: defaults, backendPolicies: backendPolicies,
 		pathCache: map[pathCacheKey][]claim.Path{}, filterCache: map[filterCacheKey]*claim.Filters{},
 	}
-	// Work on a copy of the claim, which lists the hosts, paths and streams that the object asks for.
-	claimCopy := *version.Claim
-	claimCopy.Hosts = slices.Clone(version.Hosts)
-	claimCopy.Streams = slices.Clone(version.Streams)
+	attachedClaim := a.attachToClaim()
+	a.version = &versions.Version{
+		Claim: attachedClaim, Regexes: version.Regexes, ImplicitRegexes: version.ImplicitRegexes, Written: original,
+		PolicyGuards: a.accessFingerprint, Delegators: a.delegatingPolicies, ACMEDeniedHosts: a.acmeDeniedHosts,
+	}
+	slices.SortFunc(a.problems, problem.Compare)
+	a.problems = slices.Compact(a.problems)
+	return a
+}
+
+// defaultPoliciesFor returns the policies that headgate.yaml applies to an object with HTTP hosts, or with streams on a Gateway.
+func (st *Stage) defaultPoliciesFor(version *versions.Version) []claim.PolicyRef {
+	isOnGateway := func(s claim.Stream) bool { return s.On == claim.OnGateway }
+	if len(version.Hosts) == 0 && !slices.ContainsFunc(version.Streams, isOnGateway) {
+		return nil
+	}
+	refs := edgepolicy.RefsForNamespace(st.Options.PoliciesOf(version.ListedClass), version.Meta.Namespace)
+	// During a migration, someone may still edit the old gateway's objects, for example to add a login. If headgate cannot apply that
+	// edit, FailClosedRefs returns a reference that never resolves, which makes this object fail closed.
+	return append(refs, st.oldGatewayEdits.FailClosedRefs(version.Claim)...)
+}
+
+// attachToClaim returns a copy of the object's claim (the hosts, paths and streams that it asks for) with the policies applied.
+func (a *attacher) attachToClaim() *claim.Claim {
+	claimCopy := *a.version.Claim
+	claimCopy.Hosts = slices.Clone(a.version.Hosts)
+	claimCopy.Streams = slices.Clone(a.version.Streams)
 	for i := range claimCopy.Hosts {
 		host := &claimCopy.Hosts[i]
 		host.Paths = a.attachToPaths(host.Paths, host.Policies)
@@ -119,28 +133,22 @@ func (st *Stage) attachToVersion(original *versions.Version) *attacher {
 			host.Fallback = &attached[0]
 		}
 		a.warnOfLoginLoop(host) // warns if an identity provider's login page itself requires a login at that provider
-		// A policy can delegate hostnames and paths to certain namespaces. Enforce that per host for a Gateway API route, whose hosts have a
-		// listener, and after the loop for an Ingress.
-		if host.Listener != "" {
+		// A policy can delegate paths to namespaces, as in "only the namespace blog may serve /blog".
+		if isGatewayRoute := host.Listener != ""; isGatewayRoute {
 			a.restrictRules(host)
 		}
 	}
-	if !version.IsHTTPOrGRPCRoute() { // not an HTTPRoute or GRPCRoute
+	if !a.version.IsHTTPOrGRPCRoute() {
 		claimCopy.Hosts = a.restrictIngress(claimCopy.Hosts)
 	}
 	for i := range claimCopy.Streams {
 		a.attachToStream(&claimCopy.Streams[i])
 	}
-	if len(version.Hosts)+len(version.Streams) == 0 { // A Gateway has no paths, but its own broken references must be reported.
-		a.combinePolicies(version.Policies)
+	if len(a.version.Hosts) == 0 && len(a.version.Streams) == 0 {
+		// A Gateway has nothing to attach policies to. This call only reports its broken references.
+		a.combinePolicies(a.version.Policies)
 	}
-	a.version = &versions.Version{
-		Claim: &claimCopy, Regexes: version.Regexes, ImplicitRegexes: version.ImplicitRegexes,
-		Written: original, PolicyGuards: a.accessFingerprint, Delegators: a.delegatingPolicies, ACMEDeniedHosts: a.acmeDeniedHosts,
-	}
-	slices.SortFunc(a.problems, problem.Compare)
-	a.problems = slices.Compact(a.problems)
-	return a
+	return &claimCopy
 }
 
 // sliceIdentity returns the address of the first element, which identifies the slice in a cache key.
@@ -161,7 +169,7 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	for i := range paths {
 		p := &paths[i]
 		p.Filters = a.withPolicies(a.withBackendPolicies(p), gatewayPolicies)
-		if urlmatch.IsSolver(*p) { // The path responds to an ACME HTTP-01 challenge.
+		if urlmatch.IsSolver(*p) {
 			a.warnOfCheckedChallenge(p)
 		}
 	}
@@ -169,9 +177,9 @@ func (a *attacher) attachToPaths(original []claim.Path, gatewayPolicies []claim.
 	return paths
 }
 
-// withPolicies returns a path's filters with the policies of the configuration, the Gateway, the object and the rule added.
+// withPolicies returns a path's filters with the policies of headgate.yaml, the Gateway, the object and the rule added.
 func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim.PolicyRef) *claim.Filters {
-	key := filterCacheKey{original, sliceIdentity(gatewayPolicies)}
+	key := filterCacheKey{filters: original, gatewayPolicies: sliceIdentity(gatewayPolicies)}
 	if a.filterCache[key] != nil {
 		return a.filterCache[key]
 	}
@@ -188,31 +196,21 @@ func (a *attacher) withPolicies(original *claim.Filters, gatewayPolicies []claim
 	return f
 }
 
-// combinePolicies looks up the policies and merges their blocks. refs is ordered from least to most specific. If a policy is
-// referenced twice, its access checks run only once.
+// combinePolicies looks up the policies and merges their blocks, which are the sections of a policy, such as "authenticate" or "cache".
+// refs is ordered from least to most specific. If a policy is referenced twice, its access checks run only once.
 func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	out := &claim.Attached{}
 	var blocks edgepolicy.Combination
 	for _, ref := range refs {
-		// After a migration, an entry of the configuration may name no policy, and only confirm that some objects of the old gateway can
-		// be ignored.
+		// In a migration, the administrator can waive an access rule of the old gateway. That yields a reference without a policy.
 		if a.needsNoPolicy(ref) {
 			continue
 		}
 		policy, closedReason := a.lookUpPolicy(ref)
-		// Mentions has one entry per reference, whereas Policies and Names have one per policy.
-		out.Mentions = append(out.Mentions, ref.String())
+		out.Mentions = append(out.Mentions, ref.String()) // unlike out.Policies, this list keeps repeated references
 		firstReference := !slices.Contains(out.Policies, ref.Key)
-		// Add each policy that restricts access to out.AccessFingerprint, the fingerprint by which the protection of two paths is compared.
-		// An unusable (nil) policy might restrict access too, and strength rates it as the strictest.
-		mayRestrictAccess := policy == nil || policy.status.Served.HasChecks()
-		if firstReference && mayRestrictAccess {
-			out.AccessFingerprint += protection.Entry(ref.String(), policy.strength())
-		}
-		// Do not list a reference that is malformed or names no policy.
-		if firstReference && ref.Invalid == "" && ref.Name != "" {
-			out.Policies = append(out.Policies, ref.Key)
-			out.Names = append(out.Names, ref.String())
+		if firstReference {
+			recordPolicy(out, ref, policy)
 		}
 		out.ClosedReason = cmp.Or(out.ClosedReason, closedReason)
 		if policy != nil {
@@ -232,8 +230,23 @@ func (a *attacher) combinePolicies(refs []claim.PolicyRef) *claim.Attached {
 	return out
 }
 
+// recordPolicy lists a policy in attached. If the policy restricts access, it also becomes part of the access fingerprint, which tells
+// whether two paths are equally protected. policy is nil if it cannot be applied, and is then assumed to restrict access.
+func recordPolicy(attached *claim.Attached, ref claim.PolicyRef, policy *resolvedPolicy) {
+	if policy == nil || policy.status.Served.HasChecks() {
+		attached.AccessFingerprint += protection.Entry(ref.String(), policy.strength())
+	}
+	if hasValidName := ref.Invalid == "" && ref.Name != ""; hasValidName {
+		attached.Policies = append(attached.Policies, ref.Key)
+		attached.Names = append(attached.Names, ref.String())
+	}
+}
+
+// isFromConfigFile reports whether a reference is written in headgate.yaml, and not in a Kubernetes object.
+func isFromConfigFile(ref claim.PolicyRef) bool { return ref.By.Kind == "" }
+
 // lookUpPolicy returns the referenced policy. If the policy cannot be applied, it records a problem and returns nil and the reason.
-func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why string) {
+func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (policy *resolvedPolicy, closedReason string) {
 	if ref.Invalid != "" {
 		a.reportProblem(ref, problem.InvalidPolicy, ref.Invalid)
 		return nil, "the name of one of its policies cannot be read"
@@ -241,45 +254,49 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 	if ref.Name != "" {
 		a.referencedPolicies = collection.AppendChanged(a.referencedPolicies, ref.Key)
 	}
-	// A policy may replace access rules of another gateway product. Fail closed if those rules have changed since the administrator
+	// A policy may replace access rules of the old gateway. Fail closed if those rules have changed since the administrator
 	// confirmed the replacement.
 	if mismatch := a.fingerprintMismatch(ref); mismatch != "" {
 		unconfirmed := a.version.Problem(a.version.Object.RulesField(), problem.MappingNotConfirmed, mismatch).WithOutcome(a.outcome())
-		if ref.By.Kind != "" { // The object was converted from another gateway's object, which is missing.
-			unconfirmed = unconfirmed.WaitsFor(ref.By.Kind, ref.By.Key)
+		// If the change was the deletion of one of the old gateway's objects, the reference names that object as its origin.
+		if deletedObject := ref.By; deletedObject.Kind != "" {
+			unconfirmed = unconfirmed.WaitsFor(deletedObject.Kind, deletedObject.Key)
 		}
 		a.problems = append(a.problems, unconfirmed)
 		return nil, "access control of another product has changed or cannot be read, and its replacement is not confirmed"
 	}
-	policy := a.policies.byKey[ref.Key]
-	name := snapshot.KindEdgePolicy + " " + ref.String()
-	reason := problem.PolicyNotFound
-	advice := "create it, or correct the name"
-	switch {
-	case policy == nil && a.policies.readError != "":
-		why = "there is no " + name
-		advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
-	case policy == nil:
-		why = "there is no " + name
-	// An object needs the policy to be shared with its namespace, while the configuration may use any policy. If the policy has no
-	// valid version, its newest version decides.
-	case ref.By.Kind != "" && !cmp.Or(policy.status.Served, policy.newest).SharedWith(ref.By.Namespace):
-		reason = problem.PolicyNotShared
-		why = name + " is not shared with namespace " + ref.By.Namespace
-		advice = "have that added to its shareWith"
-	case policy.status.Served == nil || policy.quotaProblem.Reason != "": // The policy has no valid version, or exceeds a memory quota.
-		reason = problem.PolicyNotReady
-		why = name + " cannot be served"
-		advice = "fix what its status and its Events report"
-	case a.version.LosesClientIP && policy.status.Served.ChecksClientIP(): // A proxy in front of headgate hides the client IP.
-		reason = problem.ClosedForProtection
-		why = name + " cannot be applied"
-		advice = a.version.WhyNoClientIP()
-	default:
-		return policy, ""
+	policy = a.policies.byKey[ref.Key]
+	if reason, message, advice := a.whyUnusable(ref, policy); message != "" {
+		a.reportProblem(ref, reason, message+"; "+advice)
+		return nil, message
 	}
-	a.reportProblem(ref, reason, why+"; "+advice)
-	return nil, why
+	return policy, ""
+}
+
+// whyUnusable explains why the object cannot use a policy, or returns empty strings. policy is nil if it does not exist.
+func (a *attacher) whyUnusable(ref claim.PolicyRef, policy *resolvedPolicy) (reason problem.Reason, message, advice string) {
+	name := snapshot.KindEdgePolicy + " " + ref.String()
+	if policy == nil {
+		advice = "create it, or correct the name"
+		if a.policies.readError != "" {
+			advice = "apply the output of 'headgate crd' and 'headgate rbac', because policies cannot be read: " + a.policies.readError
+		}
+		return problem.PolicyNotFound, "there is no " + name, advice
+	}
+	served := policy.status.Served // the version of the policy that is in effect, or nil if no version is usable
+	// headgate.yaml may use any policy, but an object needs the policy to be shared with its namespace.
+	servedOrNewest := cmp.Or(served, policy.newest)
+	if !isFromConfigFile(ref) && !servedOrNewest.SharedWith(ref.By.Namespace) {
+		return problem.PolicyNotShared, name + " is not shared with namespace " + ref.By.Namespace, "have that added to its shareWith"
+	}
+	exceedsMemoryQuota := policy.quotaProblem.Reason != ""
+	if served == nil || exceedsMemoryQuota {
+		return problem.PolicyNotReady, name + " cannot be served", "fix what its status and its Events report"
+	}
+	if a.version.LosesClientIP && served.ChecksClientIP() { // A proxy in front of headgate hides the client IP.
+		return problem.ClosedForProtection, name + " cannot be applied", a.version.WhyNoClientIP()
+	}
+	return "", "", ""
 }
 
 // reportProblem records a problem with a policy reference. If the reference is inherited, for example from the Gateway, the message
@@ -287,7 +304,7 @@ func (a *attacher) lookUpPolicy(ref claim.PolicyRef) (_ *resolvedPolicy, why str
 func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, message string) {
 	field := ref.Field
 	switch {
-	case ref.By.Kind == "":
+	case isFromConfigFile(ref):
 		field = a.version.Object.RulesField()
 		message = "the gateway's configuration names a policy: " + message
 	case ref.By.Kind == snapshot.KindEdgePolicy:
@@ -304,8 +321,7 @@ func (a *attacher) reportProblem(ref claim.PolicyRef, reason problem.Reason, mes
 	a.problems = append(a.problems, p)
 }
 
-// outcome is what happens to the traffic of the object while one of its policies cannot be served. Problem.WithOutcome adds it to a
-// problem's message, to tell the user what happens until the problem is fixed.
+// outcome returns what happens to the object's traffic while one of its policies cannot be applied. It becomes part of a problem's message.
 func (a *attacher) outcome() problem.Outcome {
 	switch {
 	case a.version.Canary != nil:

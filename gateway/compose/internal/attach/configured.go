@@ -11,29 +11,29 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// During a migration from another gateway, the host's configuration can attach an EdgePolicy in place of that gateway's own
-// ("foreign") access-control objects. The administrator confirms each replacement with a fingerprint of the foreign objects. If they
-// change later, the fingerprint no longer matches, and the affected routes fail closed.
+// This file supports the migration from another gateway product, the "old gateway". For example:
 //
-// This file verifies the fingerprints, and attaches such policies to Services. Policies for Ingresses, routes and Gateways are attached
-// by the packages that translate those objects.
+//  1. A Traefik Middleware protects a route with a password. headgate cannot enforce such a foreign object.
+//  2. The administrator writes an equivalent EdgePolicy, and adds a mapping to headgate.yaml (st.Options.Mappings). The mapping attaches
+//     the policy to the route, and contains a fingerprint of the Middleware, as confirmation of what the policy replaces.
+//  3. Someone edits the Middleware. The fingerprint no longer matches, so the route fails closed until it is confirmed again.
 //
-// Stage is the step of a configuration build that attaches policies. st.Options.Mappings has the replacements from headgate.yaml.
-// An object that is added to one of the Dirty sets in st.Inputs is evaluated again. An attacher does the work for one object.
+// This file verifies the fingerprints. It also applies the mappings whose target is a Service. Mappings for Ingresses, routes and
+// Gateways are applied by the packages that translate those objects.
 
-// updateForeignObjects reads the foreign objects of a snapshot. In the rare case that a fingerprint starts or stops matching, it marks
-// all objects for re-evaluation.
+// updateForeignObjects reads the foreign objects of a snapshot, and marks whatever depends on them as dirty, so that this build of the
+// proxy's configuration evaluates it again.
 func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	objects, changed := st.Inputs.Foreign.Update(s)
 	st.Inputs.Foreign = objects
-	// With the setting followOldGateway, look for edits whenever any object of the old gateway differs from the previous snapshot.
+	// With followOldGateway, headgate watches for edits not only to access rules, but also to the originals of converted routes.
 	if st.Options.Mappings.Following {
 		oldGatewayChanged := changed || !foreign.SameOriginals(st.Inputs.LastSnapshot, s)
 		if oldGatewayChanged {
 			st.followEdits(s)
 		}
 	}
-	// Adopting is set if headgate serves objects that were written for another controller.
+	// Foreign access rules matter only if headgate adopts (serves) objects that were written for the old gateway.
 	if !changed || !st.Options.Mappings.Adopting {
 		return
 	}
@@ -42,7 +42,7 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 			st.Inputs.DirtyServices[service.Key] = struct{}{}
 		}
 	}
-	// mismatches caches the result of verifying each set of confirmed fingerprints. Drop the cache if any result is out of date.
+	// In the rare case that a fingerprint has started or stopped matching, drop the cached results, and evaluate everything again.
 	for fingerprints, cachedResult := range st.policies.mismatches {
 		if objects.Verify(fingerprints) != cachedResult {
 			st.policies.mismatches = nil
@@ -52,15 +52,14 @@ func (st *Stage) updateForeignObjects(s *snapshot.Snapshot) {
 	}
 }
 
-// followEdits detects edits to the old gateway's objects. Some edits make the routes converted from those objects, or the Ingresses
-// taken over from that gateway, fail closed.
+// followEdits detects edits to the old gateway's objects. If headgate cannot apply an edit, the affected routes may have to fail closed.
 func (st *Stage) followEdits(s *snapshot.Snapshot) {
 	edits := foreign.DetectEdits(s, st.Inputs.Foreign, st.Options.Mappings.Entries)
 	if !edits.HasSameEffect(st.oldGatewayEdits) {
 		st.reevaluateAllObjects()
 	}
 	st.oldGatewayEdits = edits
-	// Problems are stored under a step and a name within that step. This step has only one list, which the call replaces.
+	// Replace the problems of the category "old gateway". The empty string means that the category is not divided by object.
 	st.AllProblems.Set("old gateway", "", edits.Problems)
 }
 
@@ -72,8 +71,8 @@ func (st *Stage) reevaluateAllObjects() {
 
 // fingerprintMismatch explains how the foreign objects that a policy replaces differ from their confirmed state, or returns "".
 func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
-	// Replaces holds the confirmed fingerprints. Without them, the only possible mismatch is an edit to the old gateway's objects that
-	// headgate cannot apply. Unfollowed describes such an edit, and is usually "".
+	// Replaces holds the confirmed fingerprints. An ordinary reference has none, and its UnappliedEdit is "" too. UnappliedEdit is set
+	// only in the placeholder references that make a route fail closed after followEdits has detected an edit.
 	if ref.Replaces == "" {
 		return ref.UnappliedEdit
 	}
@@ -85,18 +84,17 @@ func (st *Stage) fingerprintMismatch(ref claim.PolicyRef) string {
 	return why
 }
 
-// needsNoPolicy reports whether a reference names no policy and only confirms that some foreign objects can be ignored. It returns
-// false if those objects have changed since.
+// needsNoPolicy reports whether a reference comes from a mapping that drops foreign access rules without naming a policy in their place.
+// It returns false if those rules have changed since the administrator confirmed that.
 func (st *Stage) needsNoPolicy(ref claim.PolicyRef) bool {
 	namesNoPolicy := ref.Key == snapshot.Key{}
 	isValid := ref.Invalid == ""
 	return namesNoPolicy && isValid && st.fingerprintMismatch(ref) == ""
 }
 
-// policiesOfBackends returns the policies that the configuration attaches to the backend Services of v, or nil if there are none. v is
-// one version of an Ingress or a route.
+// policiesOfBackends returns the policies that mappings attach to the backend Services of an Ingress or route, or nil if there are none.
 func (st *Stage) policiesOfBackends(v *versions.Version) (byService map[snapshot.Key][]claim.PolicyRef) {
-	if len(st.Options.Mappings.Entries) == 0 { // Each entry of the configuration maps target objects to a policy.
+	if len(st.Options.Mappings.Entries) == 0 {
 		return nil
 	}
 	// Collect the Services behind the object's HTTP paths, and behind its TCP and UDP streams on Gateways.

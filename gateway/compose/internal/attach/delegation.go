@@ -39,18 +39,15 @@ func (a *attacher) findDelegatingPolicies(gatewayPolicies []claim.PolicyRef) (po
 	return policies
 }
 
-// restrictRules disables the matches of a route that lie outside the paths delegated to its namespace. They are treated like invalid
-// matches: they take no requests from other namespaces, but the requests that they protect do not fall through to less protected rules
-// of their own namespace. For example, if the namespace blog has only /blog, its rule for /shop is disabled.
+// restrictRules disables the matches of a route that lie outside the paths delegated to its namespace.
+//
+// For example, the namespace blog has only /blog, but writes a match for /shop. That match must take no requests from the namespace shop.
+// It is marked as invalid instead of being deleted, because it may carry an access check. Deleting it could let its requests fall through
+// to a less protected match of the namespace blog.
 func (a *attacher) restrictRules(host *claim.Host) {
 	delegations := protection.DelegationsOn(a.findDelegatingPolicies(host.Policies), host.Name)
 	namespace := a.version.Meta.Namespace
-	// The namespace may respond to ACME challenges only if the challenge path is known to be delegated to it.
-	// FindDenial returns the delegation that forbids some of the given paths, and one such path. That path is "" if all are allowed.
-	_, deniedChallengePath := protection.FindDenial(delegations, namespace, edgepolicy.Extent{Path: urlmatch.ACMEChallenges})
-	inheritedPolicies := slices.Concat(a.defaults, host.Policies)
-	if deniedChallengePath != "" || slices.ContainsFunc(inheritedPolicies, a.hasUnknownDelegation) {
-		// Forbid the namespace's ACME solvers, the temporary Ingresses that respond to challenges, on this host.
+	if !a.maySolveACMEChallenges(host, delegations) {
 		a.acmeDeniedHosts = append(a.acmeDeniedHosts, host.HostKey)
 	}
 	if delegations == nil {
@@ -66,6 +63,7 @@ func (a *attacher) restrictRules(host *claim.Host) {
 		paths := slices.Clone(host.Paths)
 		for i := range paths {
 			matchedPaths := protection.ExtentOf(&paths[i].Match)
+			// deniedPath is an example of a matched path that the namespace may not serve, or "" if it may serve all of them.
 			delegation, deniedPath := protection.FindDenial(delegations, namespace, matchedPaths)
 			if deniedPath != "" {
 				a.refuseMatch(&paths[i], delegation, deniedPath, host.Name)
@@ -78,11 +76,25 @@ func (a *attacher) restrictRules(host *claim.Host) {
 	host.Paths = a.pathCache[key]
 }
 
-// maxExcludedPrefixBytes limits the excluded prefixes of a rule, so that the rule fits into one record of the proxy's state.
+// maySolveACMEChallenges reports whether the object's namespace may serve /.well-known/acme-challenge/ on a host, and could thus obtain
+// a certificate for it. The result is false if an inherited policy cannot be read, because that policy might forbid it.
+func (a *attacher) maySolveACMEChallenges(host *claim.Host, delegations []protection.DelegationRule) bool {
+	challengePaths := edgepolicy.Extent{Path: urlmatch.ACMEChallenges}
+	if _, deniedPath := protection.FindDenial(delegations, a.version.Meta.Namespace, challengePaths); deniedPath != "" {
+		return false
+	}
+	inheritedPolicies := slices.Concat(a.defaults, host.Policies)
+	return !slices.ContainsFunc(inheritedPolicies, a.hasUnknownDelegation)
+}
+
+// maxExcludedPrefixBytes limits the excluded prefixes of a match, so that the match fits into one record of the proxy's state.
 const maxExcludedPrefixBytes = 128 << 10
 
-// excludeDelegatedSubpaths records which paths below a prefix belong to other namespaces. Gateway API ranks hostnames above paths, so
-// without this the owner of "/" on shop.example.com would take the requests for /pay from a route for *.example.com.
+// excludeDelegatedSubpaths makes a prefix match skip the paths below it that belong to other namespaces.
+//
+// For example, /pay is delegated to the namespace payments, whose route is for *.example.com. The namespace shop has a route for "/" on
+// shop.example.com. Gateway API prefers the exact hostname to the longer path, so shop would get the requests for shop.example.com/pay.
+// Excluding /pay from its match prevents that.
 func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protection.DelegationRule) {
 	if p.Exact || p.Regex {
 		return
@@ -106,7 +118,7 @@ func (a *attacher) excludeDelegatedSubpaths(p *claim.Path, delegations []protect
 
 // hasUnknownDelegation reports whether a policy is missing or invalid, so that its delegations are unknown.
 func (a *attacher) hasUnknownDelegation(ref claim.PolicyRef) bool {
-	if a.needsNoPolicy(ref) { // The reference names no policy. It only confirms that another product's objects may be ignored.
+	if a.needsNoPolicy(ref) { // The reference names no policy. It only waives an access rule of a gateway that headgate replaces.
 		return false
 	}
 	policy := a.policies.byKey[ref.Key]
@@ -166,9 +178,9 @@ func NeedsWholeHost(ingress *versions.Version, why string, name model.HostName) 
 		why, name))
 }
 
-// WhyIngressLosesHost explains why delegation makes an Ingress lose a hostname to a route even if the Ingress is older, or returns "".
-// ingress may be nil. Only policies of Gateways in headgate's own namespace count, because otherwise any tenant could take any
-// hostname. While a policy is invalid, its last good version applies.
+// WhyIngressLosesHost decides a conflict in which an Ingress and a Gateway API route want the same hostname. Normally the older object
+// wins. But if a policy of the route's Gateway does not delegate the whole hostname to the Ingress's namespace, the Ingress loses even
+// if it is older. The result explains that, and is "" in all other cases. ingress may be nil.
 func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host model.HostKey) string {
 	if ingress == nil {
 		return ""
@@ -182,9 +194,10 @@ func (st *Stage) WhyIngressLosesHost(ingress, route *versions.Version, host mode
 	}
 	var policies []*edgepolicy.Policy
 	for _, ref := range refs {
-		fromTrustedGateway := ref.By.Namespace == st.Options.OwnNamespace // By is the Gateway that references the policy.
-		restrictsIngress := ref.Namespace != ingress.Meta.Namespace       // A policy does not restrict its own namespace.
-		p := st.lastGoodPolicies[ref.Key]
+		// Trust only Gateways in headgate's own namespace. Otherwise any tenant could take any hostname with a Gateway and a policy.
+		fromTrustedGateway := ref.By.Namespace == st.Options.OwnNamespace
+		restrictsIngress := ref.Namespace != ingress.Meta.Namespace // A policy does not restrict its own namespace.
+		p := st.lastGoodPolicies[ref.Key]                           // While a policy is invalid, its last valid version applies.
 		if p != nil && fromTrustedGateway && restrictsIngress {
 			policies = append(policies, p)
 		}

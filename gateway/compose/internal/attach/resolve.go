@@ -24,13 +24,16 @@ import (
 // An EdgePolicy is headgate's custom resource for access control and other request processing. Ingresses and routes reference it by name.
 //
 // The proxy's configuration is built incrementally from snapshots of the Kubernetes objects, and Stage is the build step for policies.
-// The Mark methods add changed policies to st.Inputs.DirtyPolicies. Resolve processes those policies, and adds the affected Ingresses
-// and routes (one core.Entry each) to st.Inputs.DirtyEntries for the later steps. st.Inputs.LastSnapshot is still the previous snapshot
-// while changes are being detected, and is the new snapshot when Resolve runs.
+// Each build has two phases:
 //
-// Most maps here start as nil. collection.Store(&m, key, value) creates the map m if necessary, and then sets the key.
+//  1. The Mark methods compare the new snapshot with the previous one, and add the changed policies to st.Inputs.DirtyPolicies.
+//  2. Resolve processes those policies. It adds the Ingresses and routes that reference them (one core.Entry each) to
+//     st.Inputs.DirtyEntries, so that later steps attach the policies again.
+//
+// Between the two phases, the new snapshot becomes st.Inputs.LastSnapshot.
 
-// edgePolicies holds the resolved EdgePolicies of the snapshot, and the objects that reference them ("users").
+// edgePolicies holds the resolved EdgePolicies of the snapshot, and the objects that reference them.
+// Its maps start as nil, and collection.Store creates a map when it sets the first key.
 //
 // To resolve a policy means to look up the Secrets, ConfigMaps and URLs that it names. For example, when the Secret with a policy's
 // passwords changes, the policy is resolved again, and the Ingresses and routes that use it are marked for re-evaluation.
@@ -41,7 +44,7 @@ type edgePolicies struct {
 	// targets holds the objects that policies select with targetRefs, by the policy's namespace and name. It is usually empty:
 	// headgate does not support targetRefs, so such a policy is invalid and its targets fail closed.
 	targets map[string]map[string][]snapshot.PolicyTarget
-	// sizes caches the size in bytes of each key set, page and IP list that policies use, by namespace and name of the value.
+	// sizes caches the size in bytes of each shared value and IP list (see resolvedPolicy), by namespace and name, for the memory quota.
 	sizes map[string]map[string]int64
 	// mismatches is a cache for migrations, in which a policy replaces the access rules of another gateway product. The key holds
 	// the hashes of the rules that the administrator confirmed. The value says how the current rules differ, or is "" if they match.
@@ -60,7 +63,8 @@ type resolvedPolicy struct {
 	quotaProblem problem.Problem
 	// blocks holds the resolved sections of the served version, such as "authenticate" or "cache".
 	blocks []edgepolicy.Block
-	// sharedValues (keys, pages) and ipLists are sent to the proxy only if a route uses the policy.
+	// sharedValues holds data, such as API keys, that the proxy stores once and that routes refer to by name.
+	// These values and ipLists are sent to the proxy only if a route uses the policy.
 	sharedValues map[string]*model.Shared
 	ipLists      map[model.IPAllowListID]*model.IPAllowList
 	// otherDependencies records the remaining objects that the policy needs, such as Secrets and Services.
@@ -73,7 +77,7 @@ type resolvedPolicy struct {
 // strength returns how strongly the policy restricts access. p is nil for an unusable policy, which counts as the strictest.
 func (p *resolvedPolicy) strength() claim.Strength {
 	if p == nil {
-		return claim.Selects // the highest strength
+		return claim.Selects // the highest strength: it admits only known clients, as a login does
 	}
 	return p.status.Served.Strength
 }
@@ -106,8 +110,12 @@ func (st *Stage) MarkChangedPolicies(s *snapshot.Snapshot) {
 	}
 	st.recheckTargetsIfGatewaysChanged(s)
 	st.updateForeignObjects(s) // the access rules of other gateway products, which policies can replace
-	// s.Unread lists the kinds that could not be read from the cluster. The error is quoted in the problems of objects that reference a
-	// policy, so those objects are evaluated again when it changes.
+	st.updateReadError(s)
+}
+
+// updateReadError records why EdgePolicies cannot be read from the cluster, for example because their CRD is missing. The error is quoted
+// in the problems of the objects that reference a policy, so those objects are evaluated again when it changes.
+func (st *Stage) updateReadError(s *snapshot.Snapshot) {
 	readError := ""
 	for _, u := range s.Unread {
 		if u.Kind == snapshot.KindEdgePolicy {
@@ -127,7 +135,7 @@ func keyOfPolicy(o *snapshot.EdgePolicy) snapshot.Key { return o.Key }
 // Resolve looks up the Secrets, ConfigMaps and URLs of each policy that a change affects. If the result differs, the objects that use
 // the policy are marked for re-evaluation.
 func (st *Stage) Resolve() {
-	// Mark the policies whose dependencies, such as Secrets and Services, have changed. A unit is a host, a route or a policy.
+	// Mark the policies whose Secrets or Services have changed. EachDependent also visits hosts and routes, which are skipped here.
 	if len(st.policies.byKey) > 0 {
 		st.routing.EachDependent(func(u core.Unit) {
 			if key, ok := u.Policy(); ok {
@@ -139,23 +147,8 @@ func (st *Stage) Resolve() {
 	for key := range st.Inputs.DirtyPolicies {
 		collection.Store(&changedNamespaces, key.Namespace, struct{}{})
 		previous := st.policies.byKey[key]
-		unit := core.PolicyUnit(key)
 		next, problems := st.resolvePolicy(key, previous)
-		st.setTargets(key, next)
-		st.setLoginDomains(key, next) // the domains of the policy's OIDC session cookies
-		// Register the new dependencies before releasing the old ones, so that the reference counts of unchanged ones never drop to zero.
-		var dependencies *routing.Output
-		delete(st.policies.byKey, key)
-		if next != nil {
-			dependencies = next.otherDependencies
-			collection.Store(&st.policies.byKey, key, next)
-			st.routing.Use(unit, dependencies)
-			st.providers.Use(next.providers)
-		}
-		if previous != nil {
-			st.routing.Release(unit, previous.otherDependencies, dependencies)
-			st.providers.Release(previous.providers)
-		}
+		st.replacePolicy(key, previous, next)
 		if !next.hasSameEffect(previous) {
 			maps.Copy(st.Inputs.DirtyEntries, st.policies.users[key])
 		}
@@ -165,6 +158,28 @@ func (st *Stage) Resolve() {
 	st.Inputs.DirtyPolicies = nil
 	for namespace := range changedNamespaces {
 		st.enforceMemoryQuota(namespace)
+	}
+}
+
+// replacePolicy stores a newly resolved policy, and updates the indexes that refer to it. previous is nil for a new policy, and next is
+// nil for a deleted policy.
+func (st *Stage) replacePolicy(key snapshot.Key, previous, next *resolvedPolicy) {
+	st.setTargets(key, next)
+	st.setLoginDomains(key, next) // the domains of the policy's OIDC session cookies
+	delete(st.policies.byKey, key)
+
+	// Register the new dependencies before releasing the old ones, so that the reference counts of unchanged ones never drop to zero.
+	dependent := core.PolicyUnit(key)
+	var stillNeeded *routing.Output
+	if next != nil {
+		stillNeeded = next.otherDependencies
+		collection.Store(&st.policies.byKey, key, next)
+		st.routing.Use(dependent, next.otherDependencies)
+		st.providers.Use(next.providers)
+	}
+	if previous != nil {
+		st.routing.Release(dependent, previous.otherDependencies, stillNeeded)
+		st.providers.Release(previous.providers)
 	}
 }
 
@@ -212,25 +227,38 @@ func (st *Stage) resolvePolicy(key snapshot.Key, previous *resolvedPolicy) (*res
 
 // choosePolicyVersion returns the newest version if it is valid, or else the last good version if that is a safe substitute, or nil.
 func (st *Stage) choosePolicyVersion(newest *edgepolicy.Policy) *edgepolicy.Policy {
-	switch last := st.lastGoodPolicies[newest.Key]; {
-	case !newest.Invalid:
+	if !newest.Invalid {
 		st.lastGoodPolicies[newest.Key] = newest
 		return newest
-	case last != nil && last.UID == newest.UID && last.CanBeFallbackFor(newest):
-		return last
+	}
+	// A substitute is not safe if the policy was deleted and created again, or if the invalid edit changes who has access.
+	lastGood := st.lastGoodPolicies[newest.Key]
+	if lastGood != nil && lastGood.UID == newest.UID && lastGood.CanBeFallbackFor(newest) {
+		return lastGood
 	}
 	return nil
+}
+
+// newPolicyEnv returns the environment through which the filters of a policy look up Secrets and report problems. The builder creates
+// an environment only for a path of an object, so it gets an empty placeholder path that belongs to the policy.
+func newPolicyEnv(builder *routing.Builder, policyObject *versions.Version) *filter.Env {
+	placeholder := &routing.ClaimedPath{
+		Entry:   &core.Entry{Parsed: policyObject, Served: policyObject},
+		Version: policyObject,
+		Path:    &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}},
+	}
+	env := builder.Env(placeholder, nil) // nil: there is no route either
+	env.Path = nil                       // Do not expose the placeholder to the filters.
+	return env
 }
 
 // resolveBlocks resolves the references in each block of a policy. If an access check fails to resolve, the whole policy fails closed;
 // any other block is only left out. It continues after an error, so that all referenced objects are watched and all problems reported.
 func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
-	// Filters are resolved in the context of a path. A policy has none, so use a placeholder.
-	v := &versions.Version{Claim: &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyDialect{}}}
-	noPath := &claim.Path{Filters: &claim.Filters{}, Settings: &claim.Settings{}}
-	placeholder := &routing.ClaimedPath{Entry: &core.Entry{Parsed: v, Served: v}, Version: v, Path: noPath}
-	env := builder.Env(placeholder, nil) // nil: there is no route either
-	env.Path = nil                       // Do not expose the placeholder to the filters.
+	// Wrap the policy in the type that represents Ingresses and routes, so that problems can be reported against it in the same way.
+	policyClaim := &claim.Claim{Kind: snapshot.KindEdgePolicy, Meta: &policy.newest.Meta, Object: policyDialect{}}
+	policyObject := &versions.Version{Claim: policyClaim}
+	env := newPolicyEnv(builder, policyObject)
 	// Register the IP lists of the policy's "except" entries, so that they are sent to the proxy.
 	for _, networks := range policy.status.Served.ExemptNetworks {
 		env.ShareClients(networks)
@@ -245,7 +273,7 @@ func resolveBlocks(builder *routing.Builder, policy *resolvedPolicy) {
 		}
 		// Report the error, unless the filter has already reported one itself.
 		if firstError(builder.Problems[firstNewProblem:]).Reason == "" {
-			builder.Problems = append(builder.Problems, v.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
+			builder.Problems = append(builder.Problems, policyObject.Problem("spec."+block.Name, problem.InvalidPolicy, err.Error()))
 		}
 		updateErrors(builder.Problems[firstNewProblem:], func(p problem.Problem) problem.Problem {
 			if block.IsAccessCheck {
@@ -347,26 +375,27 @@ func (st *Stage) Statuses() []*edgepolicy.Status {
 }
 
 // LastGoodVersions returns the last good version of each policy whose newest version is invalid. The daemon stores them across restarts.
-func (st *Stage) LastGoodVersions() (kept []*snapshot.EdgePolicy) {
+func (st *Stage) LastGoodVersions() (lastGood []*snapshot.EdgePolicy) {
 	for key, last := range st.lastGoodPolicies {
 		if current := st.policies.byKey[key]; current == nil || current.newest != last {
-			kept = append(kept, last.EdgePolicy)
+			lastGood = append(lastGood, last.EdgePolicy)
 		}
 	}
-	return snapshot.SortedBy(kept, keyOfPolicy)
+	return snapshot.SortedBy(lastGood, keyOfPolicy)
 }
 
 // Restore takes back the policies that LastGoodVersions returned before a restart.
-func (st *Stage) Restore(kept []*snapshot.EdgePolicy) {
-	for _, object := range kept {
+func (st *Stage) Restore(lastGood []*snapshot.EdgePolicy) {
+	for _, object := range lastGood {
 		if p := edgepolicy.Read(object, all.Kinds()); !p.Invalid {
 			st.lastGoodPolicies[p.Key] = p
 		}
 	}
 }
 
-// policyDialect is a stub that lets the route builder process a policy, which has neither hosts nor paths. It also implements
-// claim.Object, and reports all problems at the field "spec".
+// policyDialect lets the route builder process a policy. The builder expects an Ingress or a route, and asks it about hostnames
+// (routing.Dialect) and field names (claim.Object). A policy has neither hosts nor paths, so this stub returns empty results, and
+// reports all problems at the field "spec".
 type policyDialect struct{}
 
 func (policyDialect) Finish(*routing.ClaimedPath, *model.Route) string { return "" }
@@ -402,11 +431,11 @@ func (p *resolvedPolicy) recordProviders(problems []problem.Problem) {
 		// Fetch is nil if the daemon has nothing to download for the provider.
 		if value, ok := s.Value.(provider.Provider); ok && value.Fetch != nil {
 			collection.Store(&p.providers, name, s)
-			// max keeps the state "pending" if an earlier provider has set it.
-			p.status.Provider = max(p.status.Provider, edgepolicy.ProviderReady)
+			state := edgepolicy.ProviderReady
 			if value.Pending {
-				p.status.Provider = edgepolicy.ProviderPending
+				state = edgepolicy.ProviderPending
 			}
+			p.status.Provider = max(p.status.Provider, state) // The status shows the worst state, which has the highest value.
 		}
 	}
 	if at := slices.IndexFunc(problems, func(p problem.Problem) bool { return p.Reason == problem.ProviderUnavailable }); at >= 0 {

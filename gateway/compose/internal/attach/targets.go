@@ -47,15 +47,19 @@ func (st *Stage) setTargets(key snapshot.Key, p *resolvedPolicy) {
 
 // recheckTargetsIfGatewaysChanged re-evaluates targets if a Gateway or ListenerSet has changed, because a selector may now match it.
 func (st *Stage) recheckTargetsIfGatewaysChanged(s *snapshot.Snapshot) {
+	if len(st.policies.targets) == 0 {
+		return
+	}
+	previous := st.Inputs.LastSnapshot
+	if slices.Equal(previous.Gateways, s.Gateways) && slices.Equal(previous.ListenerSets, s.ListenerSets) {
+		return
+	}
 	for namespace := range st.policies.targets {
-		previous := st.Inputs.LastSnapshot
-		if !slices.Equal(previous.Gateways, s.Gateways) || !slices.Equal(previous.ListenerSets, s.ListenerSets) {
-			st.reevaluateTargets(namespace)
-		}
+		st.reevaluateTargets(namespace)
 	}
 }
 
-// reevaluateTargets marks the objects of a namespace for re-evaluation. It also marks all Gateway API objects (Derived), because
+// reevaluateTargets marks the objects of a namespace for re-evaluation. It also marks all Gateway API objects, because
 // routes from any namespace may attach to a targeted Gateway.
 func (st *Stage) reevaluateTargets(namespace string) {
 	for key, e := range st.Inputs.Entries {
@@ -71,7 +75,7 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	if len(st.policies.targets) == 0 { // This is the usual case.
 		return v
 	}
-	// Only objects with HTTP hosts, and Gateway API objects (Derived), can be affected.
+	// Only objects with HTTP hosts and Gateway API objects can be affected.
 	if len(v.Hosts) == 0 && !v.Derived {
 		return v
 	}
@@ -81,10 +85,15 @@ func (st *Stage) withTargetingPolicies(v *versions.Version) *versions.Version {
 	for _, service := range backendServices(v.Claim) {
 		edited.Policies = append(edited.Policies, st.policiesTargeting(claim.Key{Kind: "Service", Key: service}, anyListener)...)
 	}
-	// All hosts of a listener must get the same slice, so that they can later share one copy of their paths.
+	// listenerPolicies adds the policies that target a listener to the policies that its Gateway references. The result is cached, because
+	// the hosts of one listener can later share a single copy of their paths only if they have the very same slice of policies.
 	byListener := map[model.ListenerID][]claim.PolicyRef{}
 	listenerPolicies := func(id model.ListenerID, referenced []claim.PolicyRef) []claim.PolicyRef {
-		if _, known := byListener[id]; !known && id != "" { // The hosts of an Ingress have no listener ID.
+		if id == "" { // The hosts of an Ingress have no listener, and so inherit no policies.
+			return nil
+		}
+		if _, known := byListener[id]; !known {
+			// Clip makes append copy the slice, which still belongs to the original version.
 			byListener[id] = append(slices.Clip(referenced), st.policiesTargetingListener(id)...)
 		}
 		return byListener[id]
@@ -140,24 +149,11 @@ func (st *Stage) policiesTargetingListener(id model.ListenerID) []claim.PolicyRe
 // policiesTargeting returns a reference to each policy that targets an object. If listener is set, the policies for the object's
 // other listeners are left out.
 func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []claim.PolicyRef) {
-	matches := func(t snapshot.PolicyTarget) bool {
-		// A target without a kind matches every kind except Service.
-		kindImplied := t.Kind == "" && object.Kind != "Service"
-		otherKind := t.Kind != object.Kind && !kindImplied
-		otherNamespace := t.Namespace != "" && t.Namespace != object.Namespace
-		otherListener := t.Section != "" && listener != "" && t.Section != listener
-		if otherKind || otherNamespace || otherListener {
-			return false
-		}
-		if t.Name != "" {
-			return t.Name == object.Name
-		}
-		return st.selects(t, object)
-	}
+	matches := func(target snapshot.PolicyTarget) bool { return st.matchesTarget(target, object, listener) }
 	for name, targets := range st.policies.targets[object.Namespace] {
 		if slices.ContainsFunc(targets, matches) {
 			key := snapshot.Key{Namespace: object.Namespace, Name: name}
-			// By is the object that contains the reference. Here that is the policy itself.
+			// Name the policy itself as the referrer. That tells the error message that the reference comes from a target.
 			refs = append(refs, claim.PolicyRef{Key: key, By: claim.Key{Kind: snapshot.KindEdgePolicy, Key: key}})
 		}
 	}
@@ -165,7 +161,22 @@ func (st *Stage) policiesTargeting(object claim.Key, listener string) (refs []cl
 	return refs
 }
 
-// selects applies a label selector. The snapshot has no labels of Ingresses and Services, so all of those count as selected.
+// matchesTarget reports whether one target of a policy covers an object, or the given listener of that object.
+func (st *Stage) matchesTarget(target snapshot.PolicyTarget, object claim.Key, listener string) bool {
+	// A target without a kind matches every kind except Service.
+	kindMatches := target.Kind == object.Kind || (target.Kind == "" && object.Kind != "Service")
+	namespaceMatches := target.Namespace == "" || target.Namespace == object.Namespace
+	listenerMatches := target.Section == "" || listener == anyListener || target.Section == listener
+	if !kindMatches || !namespaceMatches || !listenerMatches {
+		return false
+	}
+	if target.Name != "" {
+		return target.Name == object.Name
+	}
+	return st.selects(target, object)
+}
+
+// selects applies a label selector. The snapshot has no labels of Ingresses and Services. To fail closed, all of them count as selected.
 func (st *Stage) selects(selector snapshot.PolicyTarget, object claim.Key) bool {
 	kind, _ := snapshot.KindNamed(object.Kind)
 	switch o := kind.Find(st.Inputs.LastSnapshot, object.Key).(type) {

@@ -10,7 +10,7 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Rank says how usable a certificate is at the time of the build. A higher value is better.
+// Rank says how usable a certificate is at the time when the proxy's configuration is built. A higher value is better.
 type Rank uint8
 
 const (
@@ -20,7 +20,8 @@ const (
 	OutsideValidity
 	// Staging is a certificate from the staging environment of a CA, which no client trusts.
 	Staging
-	// Unknown is a broken Secret whose last good certificate the daemon has never seen. The proxy may still have that certificate.
+	// Unknown means that the Secret is broken, but the proxy may still have a working certificate from it. For example, the Secret was
+	// damaged, and then the daemon restarted and forgot its earlier content. That chance ranks above certificates that clients surely reject.
 	Unknown
 	// Expiring is a valid certificate in its last minutes. A host moves to another certificate now, so that neither the time to apply
 	// the change nor a client's fast clock causes an error.
@@ -39,10 +40,9 @@ type Choice struct {
 	Rank Rank
 	// Certificate is nil if Rank is Absent or Unknown.
 	Certificate *Certificate
-	// SawACMECertificate is set if Choose has seen a matching certificate that headgate's ACME client has stored,
-	// even if it chose another one.
+	// SawACMECertificate is set if an examined candidate is an ACME certificate that covers the host, even if it was not chosen.
 	SawACMECertificate bool
-	// Seen are the candidates that Choose has read. The caller must choose again when one of them changes.
+	// Seen are the candidates up to the first Valid one, or all if there is none. The caller must choose again when one of them changes.
 	Seen []snapshot.Key
 }
 
@@ -59,16 +59,9 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 	var best Choice
 	for i, key := range candidates {
 		best.Seen = candidates[:i+1]
-		isFromACME := key.Namespace == claim.IssuedNamespace
-		// Read returns nil, nil for a missing Secret. For a broken Secret, it returns an error and the last good certificate, if any.
-		cert, err := st.Read(key)
-		rank := Absent
-		switch {
-		case cert != nil && cert.Covers(host):
-			rank = st.RankOf(cert)
-			best.SawACMECertificate = best.SawACMECertificate || isFromACME
-		case cert == nil && err != nil && !isFromACME: // The user's Secret is broken, and has no last good version.
-			rank = Unknown
+		cert, rank := st.rankCandidate(host, key)
+		if key.Namespace == claim.IssuedNamespace && rank != Absent {
+			best.SawACMECertificate = true
 		}
 		if rank > best.Rank {
 			best.Key = key
@@ -80,6 +73,21 @@ func (st *Stage) Choose(host model.HostName, candidates []snapshot.Key) Choice {
 		}
 	}
 	return best
+}
+
+// rankCandidate reads the certificate of a Secret, and ranks it for a host. The certificate is nil if the rank is Absent or Unknown.
+func (st *Stage) rankCandidate(host model.HostName, key snapshot.Key) (*Certificate, Rank) {
+	// Read returns nil, nil for a missing Secret. For a broken Secret, it returns an error and the last good certificate, if any.
+	cert, err := st.Read(key)
+	if cert != nil && cert.Covers(host) {
+		return cert, st.RankOf(cert)
+	}
+	isBrokenWithoutFallback := cert == nil && err != nil
+	isUserSecret := key.Namespace != claim.IssuedNamespace
+	if isBrokenWithoutFallback && isUserSecret {
+		return nil, Unknown
+	}
+	return nil, Absent
 }
 
 // RankOf returns the Rank of a certificate at the time of the build.
