@@ -14,12 +14,10 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// Stage is the step of a configuration build that decides which TLS certificates the proxy gets. It keeps its state between builds.
-// Other steps call CountUsers when a host starts or stops using a Secret, and Collect then lists the used certificates for the model,
-// which is the result of the build. If a Secret becomes invalid, for example through a wrong key, its last good certificate stays in use.
-//
-// st.Inputs holds the current Secrets, and DirtySecrets names those that have changed since the previous build.
-// st.AllProblems.Set(step, name, problems) replaces the problems that were last reported under that step and name.
+// This file decides which TLS certificates the proxy gets. Each build turns the Kubernetes objects into the model, which is the proxy's
+// configuration, and the Stage keeps its state between builds. Other stages call AdjustUserCount when a host starts or stops using a
+// Secret. Collect then lists the certificates that have users. If a Secret becomes invalid, for example through a wrong key, its last
+// good certificate stays in use.
 
 // Read returns the certificate in a Secret, and parses each version only once. If the Secret is invalid, it returns the last good
 // certificate (or nil) together with the error. If the Secret does not exist, it returns nil, nil.
@@ -37,9 +35,10 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 		return lastGood, nil
 	}
 	if lastGood != nil && reflect.DeepEqual(lastGood, parsed.Value) {
-		parsed.Value = lastGood // Only the Secret's metadata has changed. Reuse the old pointer, so that the certificate counts as unchanged.
+		// Only the Secret's metadata has changed. Certificates are compared by pointer, so put the old pointer back into the cache entry.
+		parsed.Value = lastGood
 	}
-	st.narrowSteadyPeriod(parsed.Value) // Records when this certificate next becomes valid or expires.
+	st.narrowSteadyPeriod(parsed.Value)
 	st.lastGoodCertificates[key] = parsed.Value
 	return parsed.Value, nil
 }
@@ -47,7 +46,7 @@ func (st *Stage) Read(key snapshot.Key) (*Certificate, error) {
 // Collect lists the certificates in use, and reports those that are invalid, expired or not valid yet.
 func (st *Stage) Collect() {
 	st.resolveDefaultCertificates()
-	// The list must be rebuilt if a changed Secret is in use.
+	// The list must be rebuilt if a Secret in use has changed since the previous build.
 	for key := range st.Inputs.DirtySecrets {
 		st.certificatesChanged = st.certificatesChanged || st.certificateUsers[key] > 0
 	}
@@ -58,13 +57,13 @@ func (st *Stage) Collect() {
 	st.certificates = st.certificates[:0:0] // Capacity 0 forces a new array, because the previous model still uses the old one.
 	var problems []problem.Problem
 	for key := range st.certificateUsers {
-		c, p := st.certificateForModel(key)
-		st.certificates = append(st.certificates, c)
-		problems = append(problems, p...)
+		cert, secretProblems := st.certificateForModel(key)
+		st.certificates = append(st.certificates, cert)
+		problems = append(problems, secretProblems...)
 	}
 	slices.SortFunc(st.certificates, func(x, y *model.Certificate) int { return cmp.Compare(x.ID, y.ID) })
 	slices.SortFunc(problems, problem.Compare)
-	st.AllProblems.Set("certificates", "", problems)
+	st.AllProblems.Set("certificates", "", problems) // replaces all problems that were last reported under this label
 	st.certificatesChanged = false
 }
 
@@ -90,47 +89,57 @@ func (st *Stage) placeholder(key snapshot.Key) *model.Certificate {
 	return st.placeholders[key]
 }
 
-// resolveDefaultCertificates computes the model's settings, and leaves out each default certificate whose Secret is missing.
+// resolveDefaultCertificates copies the configured settings for the model. It leaves out each default certificate whose Secret is
+// missing, so that the proxy uses a generated one. There is a global default certificate, and each ingress class can have its own.
 func (st *Stage) resolveDefaultCertificates() {
+	const noClass = "" // selects the global default
 	st.settings = st.Options.Settings
-	st.settings.DefaultProfile = st.DefaultProfile
-	st.settings.DefaultCertificate = st.existingDefault("") // "" selects the global default.
+	st.settings.DefaultProfile = st.DefaultProfile // the nginx settings for routes that have none of their own
+	st.settings.DefaultCertificate = st.useDefaultCertificate(noClass)
 	st.settings.Classes = slices.Clone(st.settings.Classes)
 	for i, class := range st.settings.Classes {
-		st.settings.Classes[i].DefaultCertificate = st.existingDefault(class.Name)
+		st.settings.Classes[i].DefaultCertificate = st.useDefaultCertificate(class.Name)
 	}
 }
 
-// existingDefault returns the default certificate of an ingress class, and counts it as in use. If its Secret is missing, it records a
+// useDefaultCertificate returns the default certificate of an ingress class, and counts it as in use. If its Secret is missing, it records a
 // warning and returns "".
-func (st *Stage) existingDefault(class model.ClassName) model.CertificateID {
+func (st *Stage) useDefaultCertificate(class model.ClassName) model.CertificateID {
 	wanted := st.Options.Settings.DefaultCertificateOf(class)
 	if wanted == "" {
 		return ""
 	}
 	key := KeyOf(wanted)
-	if cert, err := st.Read(key); cert == nil && err == nil { // The Secret does not exist.
-		st.AllProblems.Set("default certificate", string(class), []problem.Problem{{
-			Object: problem.Object{Kind: "Secret", Namespace: key.Namespace, Name: key.Name},
-			Reason: problem.SecretNotFound,
-			Message: fmt.Sprintf("there is no Secret %s; a generated certificate is the default; create the Secret with type %s",
-				wanted, core.TLSSecretType),
-			Warning: true,
-			Missing: problem.Ref{Kind: "Secret", Key: key},
-		}})
-		// countedAsDefaultUser records whether this class is counted as a user of the Secret, so that it is counted only once.
-		if st.countedAsDefaultUser[class] {
+	cert, err := st.Read(key)
+	secretIsMissing := cert == nil && err == nil
+	// This function runs in every build, but the class must count as only one user of the Secret.
+	isCounted := st.countedAsDefaultUser[class]
+	if secretIsMissing {
+		st.AllProblems.Set("default certificate", string(class), []problem.Problem{missingDefaultWarning(wanted)})
+		if isCounted {
 			delete(st.countedAsDefaultUser, class)
 			st.CountUsers(key, -1)
 		}
 		return ""
 	}
 	st.AllProblems.Set("default certificate", string(class), nil)
-	if !st.countedAsDefaultUser[class] {
+	if !isCounted {
 		collection.Store(&st.countedAsDefaultUser, class, true)
 		st.CountUsers(key, 1)
 	}
 	return wanted
+}
+
+func missingDefaultWarning(id model.CertificateID) problem.Problem {
+	key := KeyOf(id)
+	return problem.Problem{
+		Object: problem.Object{Kind: "Secret", Namespace: key.Namespace, Name: key.Name},
+		Reason: problem.SecretNotFound,
+		Message: fmt.Sprintf("there is no Secret %s; a generated certificate is the default; create the Secret with type %s",
+			id, core.TLSSecretType),
+		Warning: true,
+		Missing: problem.Ref{Kind: "Secret", Key: key},
+	}
 }
 
 // LastGoodCertificate returns the newest valid certificate that Read has seen in a Secret, or nil.
@@ -145,10 +154,10 @@ func (st *Stage) ForgetSecret(key snapshot.Key) {
 }
 
 // restoreCertificates parses the last good certificates that were stored before a restart, and skips the invalid ones.
-func (st *Stage) restoreCertificates(kept []*LastGoodSecret) {
-	for _, k := range kept {
-		if c, err := Parse(k.toSecret()); err == nil {
-			st.lastGoodCertificates[k.Key] = c
+func (st *Stage) restoreCertificates(stored []*LastGoodSecret) {
+	for _, secret := range stored {
+		if cert, err := Parse(secret.toSecret()); err == nil {
+			st.lastGoodCertificates[secret.Key] = cert
 		}
 	}
 }
@@ -161,7 +170,7 @@ func (st *Stage) ForgetDeletedCertificates() {
 	}
 }
 
-// CountUsers adds delta to the reference count of a Secret. Only referenced certificates are included in the model.
+// CountUsers adds delta to the number of users of a Secret. Only certificates with users are included in the model.
 func (st *Stage) CountUsers(key snapshot.Key, delta int) {
 	before := st.certificateUsers[key]
 	after := before + delta

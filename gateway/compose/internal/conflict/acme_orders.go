@@ -12,9 +12,8 @@ import (
 	"headgate/gateway/problem"
 )
 
-// UpdateCertificateOrders decides for which hostnames to order ACME certificates, and stores the result in st.Orders.Sorted.
-// It runs in each build, which turns the Kubernetes objects into the proxy's configuration. st keeps its state between builds, and has
-// the results of earlier stages: the Gateways in st.placement, and the virtual hosts of Gateway API routes in st.rules.
+// UpdateCertificateOrders decides for which hostnames to order ACME certificates, and stores the result in st.CertificateOrders.Sorted.
+// It runs in each build, which turns the Kubernetes objects into the proxy's configuration. st keeps its state between builds.
 //
 // The CA's challenge succeeds for any hostname that points to the gateway, whichever namespace asks. Therefore only the namespace that
 // owns a hostname, on any address, may order its first certificate. Renewals are not restricted, because an older object could
@@ -25,35 +24,27 @@ import (
 func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	orders := &st.CertificateOrders
 	gateways := &st.placement.Gateways
-	// Orders come from Gateway listeners and from Ingress hosts. Ownership can be contested only if Gateways are in use.
+	// Orders come from Gateway listeners and from Ingress hosts. An order can conflict with an owner only if Gateways are in use.
 	hasOrders := len(gateways.Orders) > 0 || len(orders.ByIngressHost) > 0
-	gatewaysListen := len(gateways.Sites) > 0 // Sites holds the addresses of each Gateway.
-	contested := gatewaysListen && hasOrders
-	// Keep the previous list unless the orders have changed (Stale) or an owner may have. Any changed host or Secret can change an
-	// owner if ownership is contested now, or was in the previous build.
+	hasGateways := len(gateways.Sites) > 0 // Sites holds the addresses of each Gateway.
+	mayConflict := hasGateways && hasOrders
+	couldConflictInLastBuild := orders.MayConflict
+	// A changed host may give a hostname another owner, and a changed Secret may turn a first order into a renewal.
 	inputsChanged := len(changedHosts) > 0 || len(st.Inputs.DirtySecrets) > 0
-	contestedNowOrBefore := contested || orders.MayConflict
-	ownersMayDiffer := contestedNowOrBefore && inputsChanged
-	if !orders.Stale && !ownersMayDiffer {
+	conflictsMayHaveChanged := inputsChanged && (mayConflict || couldConflictInLastBuild)
+	if !orders.Stale && !conflictsMayHaveChanged { // Stale is set when the requested orders themselves change.
 		return
 	}
-	all := slices.Clone(gateways.Orders)
-	for _, order := range orders.ByIngressHost {
-		all = append(all, placement.ListenerOrder{Order: order})
-	}
-	slices.SortFunc(all, func(x, y placement.ListenerOrder) int {
-		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Field, y.Field))
-	})
 	// Index the hosts of Gateway API routes. One hostname can be served on several listeners.
 	routeHostsByName := map[model.HostName][]model.HostKey{}
-	if contested {
+	if mayConflict {
 		for key := range st.rules.Hosts {
 			routeHostsByName[key.Name] = append(routeHostsByName[key.Name], key)
 		}
 	}
 	var accepted []claim.Order
 	var refused []problem.Problem
-	for _, order := range all {
+	for _, order := range st.requestedOrders() {
 		owner := st.conflictingOwner(order, routeHostsByName[order.Name])
 		if owner == nil {
 			accepted = append(accepted, order.Order)
@@ -66,13 +57,24 @@ func (st *Stage) UpdateCertificateOrders(changedHosts []model.HostKey) {
 	}
 	orders.Sorted = slices.Compact(accepted)
 	orders.Stale = false
-	orders.MayConflict = contested
+	orders.MayConflict = mayConflict
 	st.AllProblems.Set("orders", "", slices.Compact(refused)) // Replaces the problems that this step reported in the previous build.
 }
 
-// conflictingOwner returns the object that blocks an order, or nil. That is the oldest Ingress or route that serves the hostname,
-// provided that no certificate has been issued yet. The owner consents to an order in two cases: the order comes from the owner's
-// namespace, or it comes from a Gateway to which that namespace has attached a route for the hostname.
+// requestedOrders returns the orders of all Gateways and Ingresses, sorted by hostname. The order of an Ingress has no Listener.
+func (st *Stage) requestedOrders() []placement.ListenerOrder {
+	all := slices.Clone(st.placement.Gateways.Orders)
+	for _, order := range st.CertificateOrders.ByIngressHost {
+		all = append(all, placement.ListenerOrder{Order: order})
+	}
+	slices.SortFunc(all, func(x, y placement.ListenerOrder) int {
+		return cmp.Or(cmp.Compare(x.Name, y.Name), cmp.Compare(x.Object.String(), y.Object.String()), cmp.Compare(x.Field, y.Field))
+	})
+	return all
+}
+
+// conflictingOwner returns the owner of the order's hostname if that owner blocks the order, and otherwise nil. routeHosts are the
+// virtual hosts in which Gateway API routes serve the hostname.
 func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []model.HostKey) *versions.Version {
 	isRenewal := st.Inputs.HasTLSSecret(claim.IssuedKey(order.Name))
 	if order.Name.Wildcard() || isRenewal {
@@ -83,34 +85,52 @@ func (st *Stage) conflictingOwner(order placement.ListenerOrder, routeHosts []mo
 	if !fromGateway && len(routeHosts) == 0 {
 		return nil
 	}
-	// Collect the candidates for the owner. The first is the oldest Ingress that has the hostname as a host, or else as an alias.
-	// Both indexes list the oldest first, and Served is the version of the Ingress that is in effect. sharedHostKey selects the host on
-	// the addresses that Ingresses share with Gateways.
-	var servingObjects []*versions.Version
-	if entries := st.Inputs.ByHost[sharedHostKey(order.Name)]; len(entries) > 0 {
-		servingObjects = append(servingObjects, entries[0].Served)
-	} else if aliases := st.Inputs.ByAlias[sharedHostKey(order.Name)]; len(aliases) > 0 {
-		servingObjects = append(servingObjects, aliases[0].Entry.Served)
-	}
-	consentingNamespaces := map[string]bool{order.Object.Namespace: true}
-	listeners := st.names.listeners
-	// Add the routes. Each part of a host holds the rules of one route.
-	for _, key := range routeHosts {
-		for _, part := range st.rules.Hosts[key].Parts {
-			servingObjects = append(servingObjects, part.Version)
-			if fromGateway && listeners[key.Listener].gateway == listeners[order.Listener].gateway {
-				consentingNamespaces[part.Version.Meta.Namespace] = true
-			}
-		}
-	}
-	if len(servingObjects) == 0 {
+	owner := st.ownerOfHostname(order.Name, routeHosts)
+	if owner == nil || owner.Meta.Namespace == order.Object.Namespace {
 		return nil
 	}
-	owner := slices.MinFunc(servingObjects, func(x, y *versions.Version) int {
-		return cmp.Or(x.Meta.Created.Compare(y.Meta.Created), cmp.Compare(versions.ObjectNameOf(x), versions.ObjectNameOf(y)))
-	})
-	if consentingNamespaces[owner.Meta.Namespace] {
+	// A Gateway in the namespace infra may order for the namespace shop, if shop has attached a route for the hostname to that Gateway.
+	if fromGateway && st.hasRouteOnSameGateway(owner.Meta.Namespace, order.Listener, routeHosts) {
 		return nil
 	}
 	return owner
+}
+
+// ownerOfHostname returns the oldest Ingress or Gateway API route that serves a hostname, or nil.
+func (st *Stage) ownerOfHostname(name model.HostName, routeHosts []model.HostKey) *versions.Version {
+	var candidates []*versions.Version
+	// Only Ingresses on the addresses that are shared with Gateways count. Take the oldest one that has the hostname in a rule, or else as
+	// an alias. Both indexes list the oldest first, and Served is the version of the Ingress that is in effect.
+	if ingresses := st.Inputs.ByHost[sharedHostKey(name)]; len(ingresses) > 0 {
+		candidates = append(candidates, ingresses[0].Served)
+	} else if aliases := st.Inputs.ByAlias[sharedHostKey(name)]; len(aliases) > 0 {
+		candidates = append(candidates, aliases[0].Entry.Served)
+	}
+	for _, key := range routeHosts {
+		for _, route := range st.rules.Hosts[key].Parts { // A host has one part for each route.
+			candidates = append(candidates, route.Version)
+		}
+	}
+	if len(candidates) == 0 {
+		return nil
+	}
+	return slices.MinFunc(candidates, func(x, y *versions.Version) int {
+		return cmp.Or(x.Meta.Created.Compare(y.Meta.Created), cmp.Compare(versions.ObjectNameOf(x), versions.ObjectNameOf(y)))
+	})
+}
+
+// hasRouteOnSameGateway reports whether a namespace has a route in one of the routeHosts that belong to the listener's Gateway.
+func (st *Stage) hasRouteOnSameGateway(namespace string, listener model.ListenerID, routeHosts []model.HostKey) bool {
+	gateway := st.names.listeners[listener].gateway
+	for _, key := range routeHosts {
+		if st.names.listeners[key.Listener].gateway != gateway {
+			continue
+		}
+		for _, route := range st.rules.Hosts[key].Parts {
+			if route.Version.Meta.Namespace == namespace {
+				return true
+			}
+		}
+	}
+	return false
 }

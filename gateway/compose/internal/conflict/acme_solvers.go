@@ -23,14 +23,8 @@ import (
 // placeSolvers copies the solver's route to the Gateway's HTTP listeners. competingIngress keeps the solver from taking the whole
 // hostname away from the HTTPRoute.
 //
-// A nameContest decides whether Ingresses or Gateway listeners get one hostname, c.name. It reads this state:
-//
-//   - c.ingresses.Hosts has the virtual hosts of Ingresses. sharedHostKey(name) is the key of such a host on the addresses that
-//     Ingresses share with Gateways.
-//   - c.rules.Hosts has the virtual hosts of Gateway API routes, with one for each hostname and listener.
-//   - c.names has the ports and listeners of the Gateways, and their TLSRoutes.
-//   - c.Inputs.ByHost and ByAlias list the Ingresses that have a hostname in a rule or as an alias, oldest first. The Served version
-//     of each is its newest version or, if that is invalid, its last good one.
+// A nameContest decides whether Ingresses or Gateway listeners get one hostname, c.name. The Ingresses have one virtual host for it,
+// under sharedHostKey(c.name). Gateway API routes have one on each listener, under c.name.On(listener).
 
 const (
 	challengePort = 80
@@ -39,36 +33,22 @@ const (
 	maxSolvers         = 16
 )
 
-// pathsOf returns the paths that the served version of an Ingress has for the hostname.
+// pathsOf returns the paths that an Ingress has for the hostname. Served is the version of the Ingress that is in effect: its newest
+// version or, if that is invalid, its last good one.
 func (c *nameContest) pathsOf(ingressEntry *core.Entry) *claim.Host {
 	return ingressEntry.Served.Host(model.HostKey{Name: c.name})
 }
 
 // placeSolvers adds the solvers for the hostname to the listeners that receive its challenges.
 func (c *nameContest) placeSolvers() {
-	// last and next hold the virtual hosts with solvers added, by listener, before and after this call.
 	last := c.solverHosts[c.name]
-	var next map[model.ListenerID]*model.Host
-	_, hasSolver := c.ingresses.SolverNames[c.name]
-	if hasSolver && c.names.gateways != nil {
-		for _, port := range c.names.gateways.Ports {
-			// Challenges arrive on port 80. A router may forward that port to another one, so also accept a port that is shared
-			// with Ingresses, and a port on an address that the administrator has reserved for certain Gateways.
-			getsChallenges := port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
-			if port.Scheme != model.HTTP || !getsChallenges || len(next) == maxSolverListeners {
-				continue
-			}
-			id := c.listenerOn(port)
-			if host := c.withSolvers(id, last[id]); host != nil {
-				collection.Store(&next, id, host) // next[id] = host, after creating the map if it is nil
-			}
-		}
-	}
+	next := c.hostsWithSolvers(last)
 	delete(c.solverHosts, c.name)
 	if next != nil {
 		c.solverHosts[c.name] = next
 	}
-	// Put the changed hosts into the model. If an earlier stage has rebuilt one of these hosts, replace it by the copy with the solvers.
+	// Each entry of ChangedHosts replaces a host in the proxy's configuration. Add the hosts whose solvers have changed. An earlier stage
+	// may also have put a rebuilt host there, which lacks the solvers, so overwrite such an entry too.
 	affectedListeners := slices.Collect(maps.Keys(last))
 	affectedListeners = slices.AppendSeq(affectedListeners, maps.Keys(next))
 	for _, id := range affectedListeners {
@@ -78,6 +58,35 @@ func (c *nameContest) placeSolvers() {
 			c.ChangedHosts[key] = c.builtHost(key) // the copy from c.solverHosts if there is one, and otherwise the host without solvers
 		}
 	}
+}
+
+// hostsWithSolvers returns the hostname's virtual hosts with the solvers added, by listener, or nil if there are none. last is the result
+// from the previous build.
+func (c *nameContest) hostsWithSolvers(last map[model.ListenerID]*model.Host) map[model.ListenerID]*model.Host {
+	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || c.names.gateways == nil {
+		return nil
+	}
+	var hosts map[model.ListenerID]*model.Host
+	for _, port := range c.names.gateways.Ports {
+		if !c.mayReceiveChallenges(port) || len(hosts) == maxSolverListeners {
+			continue
+		}
+		id := c.listenerOn(port)
+		if host := c.withSolvers(id, last[id]); host != nil {
+			collection.Store(&hosts, id, host) // hosts[id] = host, after creating the map if it is nil
+		}
+	}
+	return hosts
+}
+
+// mayReceiveChallenges reports whether the CA's requests may arrive on a port. The CA connects to port 80, but a NAT router may forward
+// that to a port such as 8080. So we also accept a port that is shared with Ingresses, and a port on an exclusive address, which the
+// administrator has reserved for certain Gateways.
+func (c *nameContest) mayReceiveChallenges(port *model.Port) bool {
+	if port.Scheme != model.HTTP {
+		return false
+	}
+	return port.Address.Port() == challengePort || port.Shared || c.Options.IsExclusive(port.Address.Addr())
 }
 
 // listenerOn returns the listener that serves the hostname on a port, or "". It uses a temporary contest, so no problems are recorded.
@@ -90,14 +99,14 @@ func (c *nameContest) listenerOn(port *model.Port) model.ListenerID {
 // last, it returns last.
 func (c *nameContest) withSolvers(id model.ListenerID, last *model.Host) *model.Host {
 	var listenerRoutes, solverRoutes []*model.Route
-	if r := c.rules.Hosts[c.name.On(id)]; r != nil {
-		listenerRoutes = r.Result.Routes
+	if listenerHost := c.rules.Hosts[c.name.On(id)]; listenerHost != nil {
+		listenerRoutes = listenerHost.Result.Routes
 	}
-	admitted := c.solverNamespaces(id)
+	permittedNamespaces := c.solverNamespaces(id)
 	// Go through the paths of all Ingresses that have the hostname.
 	for _, ingressEntry := range c.Inputs.ByHost[sharedHostKey(c.name)] {
 		for _, p := range c.pathsOf(ingressEntry).Paths {
-			if !admitted[ingressEntry.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(solverRoutes) == maxSolvers {
+			if !permittedNamespaces[ingressEntry.Served.Meta.Namespace] || !urlmatch.IsSolver(p) || len(solverRoutes) == maxSolvers {
 				continue
 			}
 			if r := c.solverRoute(ingressEntry, p.Value); r != nil && !c.hasExactRule(id, r.Match.Path) {
@@ -140,18 +149,17 @@ func (c *nameContest) solverRoute(ingressEntry *core.Entry, path string) *model.
 // hasExactRule reports whether a route on the listener already matches exactly this path. Such a route wins over the solver.
 func (c *nameContest) hasExactRule(id model.ListenerID, path model.PathMatch) bool {
 	for pattern := range model.ServerNamePatterns(string(c.name)) { // the hostname itself, then ever wider wildcards
-		r := c.rules.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
-		if r != nil && slices.ContainsFunc(r.Routes, func(r *model.Route) bool { return r.Match.Path == path }) {
+		host := c.rules.Hosts[urlmatch.HostOfServerName(pattern).On(id)]
+		if host != nil && slices.ContainsFunc(host.Routes, func(r *model.Route) bool { return r.Match.Path == path }) {
 			return true
 		}
 	}
 	return false
 }
 
-// solverNamespaces returns the namespaces whose solvers may be added to a listener. These are the namespaces of the routes that serve
-// the hostname, either on this listener or on a TLS listener of the same Gateway, plus the Gateway's namespace. The result is empty if
-// there is no such route. A route's namespace is left out if it may serve only certain ("delegated") paths of the hostname, and the
-// challenge path is not among them.
+// solverNamespaces returns the namespaces whose solvers may be added to an HTTP listener. A solver obtains a certificate, so only a
+// namespace that already serves the hostname qualifies. For example, an HTTPRoute in the namespace shop serves it through a Gateway in
+// infra. Then shop and infra qualify. The HTTPRoute may be attached to this listener, or to a TLS listener of the same Gateway.
 func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 	if id == "" {
 		return nil
@@ -168,7 +176,8 @@ func (c *nameContest) solverNamespaces(id model.ListenerID) map[string]bool {
 		routes, host := c.servingRoutes(other)
 		for _, route := range routes {
 			namespaces[gateway.Namespace] = true
-			// ACMEDeniedHosts lists the hosts on which the challenge path is not delegated to the route's namespace.
+			// A policy may delegate only some paths of a host to a namespace, such as /shop. If these do not include the challenge path,
+			// the host is in ACMEDeniedHosts.
 			if !slices.Contains(route.ACMEDeniedHosts, host.On(other)) {
 				namespaces[route.Meta.Namespace] = true
 			}
@@ -195,27 +204,33 @@ func (c *nameContest) servingRoutes(id model.ListenerID) (routes []*versions.Ver
 	return nil, model.AnyHost
 }
 
-// competingIngress returns the Ingress that competes with a listener for the hostname, ignoring the solvers that the listener permits.
-// That is the oldest other Ingress, or the alias or wildcard Ingress that the solvers have displaced. If there is no competitor, it
-// assigns the hostname to the listener and returns nil. oldest is the Ingress that would compete if solvers got no special treatment.
+// competingIngress returns the Ingress that competes with a listener for the hostname. Normally that is oldest, the oldest Ingress for
+// the hostname. But a permitted solver does not compete, because its path has been copied to the listener. If only such solvers are
+// left, competingIngress reserves the hostname for the listener, and returns nil.
 //
-// For example, a solver for shop.example.com "displaces" an Ingress for *.example.com, because an exact host wins over a wildcard.
+// A solver must not help the listener to win either. Suppose that an Ingress serves *.example.com. A solver for shop.example.com
+// "displaces" it, because an exact host wins over a wildcard. If we just ignored the solver, no Ingress would seem to want the hostname.
 func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, oldest *versions.Version) *versions.Version {
 	if _, hasSolver := c.ingresses.SolverNames[c.name]; !hasSolver || id == "" {
 		return oldest
 	}
-	// A solver must not help routes to get a hostname that an Ingress would serve without the solver. So the Ingresses still compete if
-	// no route matches, if the routes match only by wildcard while an Ingress is displaced, or if both sides are catch-alls.
 	routes, routePattern := c.servingRoutes(id)
 	displaced, alias := c.displacedIngress()
-	wildcardDisplacesIngress := routePattern != c.name && displaced != nil
-	bothAreCatchAlls := routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
-	if routes == nil || wildcardDisplacesIngress || bothAreCatchAlls {
+	// In these three cases, the listener would not serve the hostname even if there were no solver.
+	if routes == nil {
 		return oldest
 	}
+	if routePattern != c.name && displaced != nil {
+		return oldest // The routes match only by a wildcard, so the displaced Ingress takes precedence.
+	}
+	if routePattern == model.AnyHost && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil {
+		return oldest // A catch-all Ingress takes precedence over catch-all routes.
+	}
+
 	oldestRoute := slices.MinFunc(routes, func(a, b *versions.Version) int { return a.Meta.Created.Compare(b.Meta.Created) })
-	// If the hostname has only solver Ingresses, the real competitor is the displaced Ingress. It wins unless the route is older.
-	if displaced != nil && !slices.ContainsFunc(c.Inputs.ByHost[sharedHostKey(c.name)], c.hasNonSolverPaths) {
+	ingressesOldestFirst := c.Inputs.ByHost[sharedHostKey(c.name)]
+	// If all these Ingresses are solvers, the real competitor is the displaced Ingress. It wins unless the route is older.
+	if displaced != nil && !slices.ContainsFunc(ingressesOldestFirst, c.hasNonSolverPaths) {
 		if !oldestRoute.Meta.Created.Before(displaced.Meta.Created) {
 			return displaced
 		}
@@ -226,15 +241,14 @@ func (c *nameContest) competingIngress(port *model.Port, id model.ListenerID, ol
 			})
 		}
 	}
-	// Any Ingress that is more than a permitted solver competes. The list is sorted oldest first.
-	admitted := c.solverNamespaces(id)
-	for _, ingressEntry := range c.Inputs.ByHost[sharedHostKey(c.name)] {
-		if !admitted[ingressEntry.Served.Meta.Namespace] || c.hasNonSolverPaths(ingressEntry) {
+	permittedNamespaces := c.solverNamespaces(id)
+	for _, ingressEntry := range ingressesOldestFirst {
+		isPermittedSolver := permittedNamespaces[ingressEntry.Served.Meta.Namespace] && !c.hasNonSolverPaths(ingressEntry)
+		if !isPermittedSolver {
 			return ingressEntry.Served
 		}
 	}
-	// No Ingress competes, so reserve the hostname on this address for the listener.
-	c.reservations = append(c.reservations, reservation{port.Address, c.name, id, oldestRoute.Meta.Created})
+	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: id, since: oldestRoute.Meta.Created})
 	return nil
 }
 

@@ -22,12 +22,10 @@ import (
 // an HTTPRoute requires a login for /admin, but an older, public Ingress wins the hostname. This file closes such gaps by rejecting
 // the affected requests with 503.
 //
-// A "wider" host matches more hostnames, as *.example.com does compared with shop.example.com. A rule is "withdrawn" if it exists only
-// in the last good version of an invalid object.
+// A "wider" host matches more hostnames, as *.example.com does compared with shop.example.com.
 //
-// Earlier stages of the build have put the virtual hosts of Ingresses into st.ingresses.Hosts, and those of Gateway API routes into
-// st.rules.Hosts. Only the latter have a Listener. A host that is stored in st.ChangedHosts replaces its entry in the model, which is
-// the configuration for the proxy. A "closing" makes a route reject some of its requests, such as those below /admin.
+// A virtual host belongs either to Ingresses or to Gateway API routes, and only the latter kind has a Listener. A host that is stored in
+// st.ChangedHosts replaces its entry in the model, which is the configuration for the proxy.
 
 // closedHost caches a host with its gaps closed, together with the inputs from which it was computed.
 type closedHost struct {
@@ -46,30 +44,7 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 		return
 	}
 	state.Changed = false
-	// Collect the hosts that may have gaps, each with the hostname conflicts that it has won. Earlier stages have listed as suspects the
-	// hosts that can have a gap even without such a conflict, for example because of a withdrawn rule.
-	hostsToCheck := map[model.HostKey][]core.HostConflict{}
-	for key := range state.Suspects {
-		hostsToCheck[key] = nil
-	}
-	for _, conflicts := range state.Conflicts {
-		for _, conflict := range conflicts {
-			_, suspect := state.Suspects[conflict.Winner]
-			wonByLastGoodVersion := conflict.WonByLastGoodVersion
-			involvesClientCertificates := conflict.MutualTLSListener != ""
-			alwaysCheck := suspect || wonByLastGoodVersion || involvesClientCertificates
-			if !alwaysCheck && !st.hasOwnChecks(conflict.Loser) {
-				continue // The loser protects nothing. This is the common case during a migration.
-			}
-			hostsToCheck[conflict.Winner] = append(hostsToCheck[conflict.Winner], conflict)
-			for _, wider := range st.widerHosts(conflict.Winner) {
-				if conflict.Winner.Listener != "" { // On a Gateway listener, unmatched requests fall through to wider hosts.
-					conflict.Name = conflict.Winner.Name // Limit the conflict to the requests for this hostname.
-					hostsToCheck[wider.Key()] = append(hostsToCheck[wider.Key()], conflict)
-				}
-			}
-		}
-	}
+	hostsToCheck := st.hostsThatMayHaveGaps()
 	// Restore the hosts that no longer need checking.
 	for key := range st.closedHosts {
 		if _, needsCheck := hostsToCheck[key]; !needsCheck || st.builtHost(key) == nil {
@@ -80,9 +55,44 @@ func (st *Stage) CloseGaps(changedHosts []model.HostKey) {
 	}
 	for key, conflicts := range hostsToCheck {
 		if host := st.builtHost(key); host != nil {
-			st.closeHost(host, conflicts)
+			st.closeGapsOfHost(host, conflicts)
 		}
 	}
+}
+
+// hostsThatMayHaveGaps returns the hosts to check, each with the hostname conflicts through which it gets another host's requests.
+func (st *Stage) hostsThatMayHaveGaps() map[model.HostKey][]core.HostConflict {
+	conflictsByHost := map[model.HostKey][]core.HostConflict{}
+	// Earlier stages have listed as suspects the hosts that can have a gap without any such conflict, for example because a public rule
+	// and a protected rule have the same path.
+	for key := range st.Gaps.Suspects {
+		conflictsByHost[key] = nil
+	}
+	for _, conflicts := range st.Gaps.Conflicts {
+		for _, conflict := range conflicts {
+			if !st.mayOpenGap(conflict) {
+				continue
+			}
+			conflictsByHost[conflict.Winner] = append(conflictsByHost[conflict.Winner], conflict)
+			if conflict.Winner.Listener == "" {
+				continue
+			}
+			// On a Gateway listener, requests that the winner does not match fall through to wider hosts. Check these hosts too, but
+			// only for the winner's hostname.
+			conflict.Name = conflict.Winner.Name
+			for _, wider := range st.widerHosts(conflict.Winner) {
+				conflictsByHost[wider.Key()] = append(conflictsByHost[wider.Key()], conflict)
+			}
+		}
+	}
+	return conflictsByHost
+}
+
+// mayOpenGap reports whether a conflict needs checking. Most conflicts during a migration do not, because the loser protects nothing.
+func (st *Stage) mayOpenGap(conflict core.HostConflict) bool {
+	_, winnerIsSuspect := st.Gaps.Suspects[conflict.Winner]
+	involvesClientCertificates := conflict.MutualTLSListener != ""
+	return winnerIsSuspect || conflict.WonByLastGoodVersion || involvesClientCertificates || st.hasOwnChecks(conflict.Loser)
 }
 
 // hasOwnChecks reports whether any route of a host has access checks beyond the global ones from the configuration.
@@ -136,14 +146,14 @@ func (st *Stage) widerHosts(key model.HostKey) (hosts []*model.Host) {
 	return hosts
 }
 
-// closeHost finds and closes the gaps of one host. It reuses the previous result if the inputs have not changed.
-func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
+// closeGapsOfHost finds and closes the gaps of one host. It reuses the previous result if the inputs have not changed.
+func (st *Stage) closeGapsOfHost(host *model.Host, conflicts []core.HostConflict) {
 	slices.SortFunc(conflicts, func(x, y core.HostConflict) int {
 		return cmp.Or(x.Winner.Compare(y.Winner), x.Loser.Compare(y.Loser), cmp.Compare(x.Port, y.Port),
 			cmp.Compare(x.LosingObject.String(), y.LosingObject.String()))
 	})
 	key := host.Key()
-	// List every host that the result depends on. Lost holds the protected paths of Ingresses that are not served.
+	// List every host that the result depends on. The unserved protected paths are stored in the form of a host too.
 	inputs := append(st.widerHosts(key), host, st.ingressHost(key).UnservedProtectedPaths)
 	next := &closedHost{inputs: inputs, conflicts: slices.Compact(conflicts), host: host}
 	for _, conflict := range next.conflicts {
@@ -175,52 +185,65 @@ func (st *Stage) closeHost(host *model.Host, conflicts []core.HostConflict) {
 	st.AllProblems.Set("gaps", key.Text(), st.gapProblems(host.Name, next.gaps))
 }
 
-// hiddenRules lists all rules whose requests a host may be getting. served has the host's own rules. In each result, Why says
-// what hides the rules, and SameMatch is set if only a rule with an identical match does. A "rightful winner" may keep the requests.
-func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) (all []protection.Hidden) {
-	// 1. Protected paths of Ingresses that are not served, because an older Ingress has the same path or their regex is invalid.
-	lostPaths := cmp.Or(st.ingressHost(host.Key()).UnservedProtectedPaths, &model.Host{})
-	lost := protection.RulesOf(host.Key(), lostPaths.Routes)
-	for i := range lost { // Add each lost rule separately, because several may have the same path.
-		if lost[i].Match.Vague { // The regex is invalid.
-			all = append(all, protection.InvalidRegex(lost[i].Route))
-			continue
-		}
-		all = append(all, protection.Hidden{Rules: lost[i : i+1], Why: protection.ByConflict, SameMatch: true})
-	}
-	// 2. The rules that would get the requests of withdrawn rules: the host's other rules, followed by the rules of wider hosts.
-	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
-	if slices.ContainsFunc(served, isWithdrawn) {
-		rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
-		for _, wider := range st.widerHosts(host.Key()) {
-			// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only the first host with rules is tried.
-			if host.Listener == "" && len(rules) > 0 {
-				break
-			}
-			widerRules := protection.RulesOf(wider.Key(), wider.Routes)
-			for _, r := range slices.DeleteFunc(widerRules, isWithdrawn) {
-				r.Index = len(served) // Rank it behind all rules of this host.
-				rules = append(rules, r)
-			}
-		}
-		all = append(all, protection.Hidden{Rules: rules, Why: protection.ByWithdrawn})
-	}
-	// 3. Protected Gateway API rules with the same match as an earlier rule. The earlier rule may keep the requests.
+// hiddenRules lists all rules whose requests a host may be getting. served has the host's own rules.
+func (st *Stage) hiddenRules(host *model.Host, served []protection.Rule, conflicts []core.HostConflict) []protection.Hidden {
+	all := st.hiddenIngressPaths(host)
+	all = append(all, st.hiddenByWithdrawnRules(host, served)...)
+	// A protected Gateway API rule may have the same match as an earlier rule. The Gateway API gives the requests to the earlier rule,
+	// which is therefore the rightful winner, and may keep them.
 	if host.Listener != "" {
 		for _, i := range protection.Duplicates(host.Routes, st.CommonChecks) {
 			all = append(all, protection.Hidden{Rules: served[i : i+1], Why: protection.ByRightfulWinner, SameMatch: true})
 		}
 	}
-	// 4. The rules of the hosts that have lost a hostname to this host.
+	// Add the rules of the hosts that have lost a hostname to this host.
 	for _, conflict := range conflicts {
 		if loser := st.builtHost(conflict.Loser); loser != nil {
 			all = append(all, st.hiddenByConflict(host, loser, conflict))
 			all = append(all, st.hiddenTraefikPrefixes(loser, conflict.Name)...)
 		}
 	}
-	// 5. The additional paths that Traefik protected on this host itself.
 	const allHostnames = ""
 	return append(all, st.hiddenTraefikPrefixes(host, allHostnames)...)
+}
+
+// hiddenIngressPaths lists the protected paths of Ingresses that are not served, because their regex is invalid or because an older
+// Ingress has the same path. Each gets an entry of its own, because several may have the same path.
+func (st *Stage) hiddenIngressPaths(host *model.Host) (all []protection.Hidden) {
+	unserved := cmp.Or(st.ingressHost(host.Key()).UnservedProtectedPaths, &model.Host{})
+	rules := protection.RulesOf(host.Key(), unserved.Routes)
+	for i := range rules {
+		if hasInvalidRegex := rules[i].Match.Vague; hasInvalidRegex {
+			all = append(all, protection.InvalidRegex(rules[i].Route))
+			continue
+		}
+		all = append(all, protection.Hidden{Rules: rules[i : i+1], Why: protection.ByConflict, SameMatch: true})
+	}
+	return all
+}
+
+// hiddenByWithdrawnRules lists the rules that would get the requests of the host's withdrawn rules, if it has any.
+//
+// For example, an edit removes the public rule /reports, so that the protected rule "/" should take over. But the edit is invalid, so the
+// object's last good version stays in use. Its rule /reports is then "withdrawn", and hides "/".
+func (st *Stage) hiddenByWithdrawnRules(host *model.Host, served []protection.Rule) []protection.Hidden {
+	isWithdrawn := func(r protection.Rule) bool { return r.Withdrawn }
+	if !slices.ContainsFunc(served, isWithdrawn) {
+		return nil
+	}
+	rules := slices.DeleteFunc(slices.Clone(served), isWithdrawn)
+	for _, wider := range st.widerHosts(host.Key()) {
+		// On a Gateway listener, a request falls through all wider hosts. With Ingresses, only the first host with rules is tried.
+		if host.Listener == "" && len(rules) > 0 {
+			break
+		}
+		widerRules := protection.RulesOf(wider.Key(), wider.Routes)
+		for _, r := range slices.DeleteFunc(widerRules, isWithdrawn) {
+			r.Index = len(served) // Rank it behind all rules of this host.
+			rules = append(rules, r)
+		}
+	}
+	return []protection.Hidden{{Rules: rules, Why: protection.ByWithdrawn}}
 }
 
 // hiddenTraefikPrefixes lists the additional paths that Traefik protected before a migration: its prefix /admin also matches /admin.php. A
@@ -245,14 +268,15 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	for _, wider := range st.widerHostsOfLoser(conflict) {
 		hidden.Rules = append(hidden.Rules, protection.RulesOf(wider.Key(), wider.Routes)...)
 	}
+	winnerVerifiesClients := conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Winner.Listener
+	loserVerifiesClients := conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Loser.Listener
 	if conflict.WonByLastGoodVersion {
 		hidden.Why = protection.ByWithdrawnHost
-	} else if conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Winner.Listener {
-		// The winner requires client certificates.
-		hidden.Why = protection.ByRightfulWinner
+	} else if winnerVerifiesClients {
+		hidden.Why = protection.ByRightfulWinner // It admits only clients with a certificate, so it may keep the requests.
 	}
-	// If the loser's listener verifies client certificates, that counts as a check of each of its rules.
-	if conflict.MutualTLSListener != "" && conflict.MutualTLSListener == conflict.Loser.Listener {
+	// A required client certificate counts as a check of each of the loser's rules. Checks is a string that is used to compare routes.
+	if loserVerifiesClients {
 		for i := range hidden.Rules {
 			hidden.Rules[i].Route = new(*hidden.Rules[i].Route) // Copy the route, because the model shares it.
 			hidden.Rules[i].Checks += "client certificate"
@@ -271,8 +295,9 @@ func (st *Stage) hiddenByConflict(host, loser *model.Host, conflict core.HostCon
 	return hidden
 }
 
-// widerHostsOfLoser applies when a listener lost a hostname only because of an invalid object's last good version. It returns the
-// listener's wider hosts, which would also have received some of the requests.
+// widerHostsOfLoser returns further hosts whose rules the winner hides. For example, an invalid edit removes shop.example.com from an
+// Ingress, but its last good version still wins that hostname against a listener. Without it, the listener would get the requests, and
+// some would fall through to its host *.example.com. For all other kinds of conflict, the result is nil.
 func (st *Stage) widerHostsOfLoser(conflict core.HostConflict) []*model.Host {
 	if !conflict.WonByLastGoodVersion || conflict.Loser.Listener == "" {
 		return nil
@@ -300,8 +325,8 @@ func (st *Stage) withClosings(host *model.Host, findings protection.Findings) *m
 			closed.Routes[i].Closings = findings.Closings[r]
 		}
 	}
-	// A host of Ingresses must fit into one record of the proxy's state, whereas a listener's host can be split. If the closings make the
-	// record too large, reject all requests of those routes instead.
+	// The proxy stores a host of Ingresses as one entry of at most HostBytes, whereas a listener's host can be split. If the lists of
+	// requests to reject make the entry too large, let those routes reject all requests instead.
 	if len(findings.Closings) > 0 && host.Listener == "" && routing.BytesOf(closed.Routes, st.DefaultProfile) > st.HostBytes {
 		for r, closings := range findings.Closings {
 			findings.FullyClosed[r] = closings[0].For // For is the object that the closing protects.
@@ -318,40 +343,27 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 		served, protected claim.Key
 		closed            bool // The requests are rejected. Otherwise the gap is only reported.
 	}
-	// Keep the first gap of each pair. Iterating backwards lets earlier gaps overwrite later ones.
-	first := map[pair]protection.Gap{}
-	for _, gap := range slices.Backward(gaps) {
-		first[pair{versions.KeyOfSource(gap.Served.Source), versions.KeyOfSource(gap.Protected.Source), gap.Closed}] = gap
+	firstGapByPair := map[pair]protection.Gap{}
+	for _, gap := range gaps {
+		p := pair{served: versions.KeyOfSource(gap.Served.Source), protected: versions.KeyOfSource(gap.Protected.Source), closed: gap.Closed}
+		if _, seen := firstGapByPair[p]; !seen {
+			firstGapByPair[p] = gap
+		}
 	}
 	problems := map[problem.Problem]struct{}{}
-	for p, gap := range first {
+	for p, gap := range firstGapByPair {
 		served := st.Inputs.Entries[p.served].Parsed
 		protected := st.Inputs.Entries[p.protected].Parsed
-		message := fmt.Sprintf("%s restricts access to %s on host %q, but %s gets those requests",
-			p.protected, problem.Quote(gap.Protected.Match.Path.Value), name, p.served)
-		objects := []*versions.Version{served, protected}
-		reason := problem.ClosedForProtection
-		switch {
-		case gap.Served.Withdrawn:
-			objects = objects[:1] // Only the invalid object is at fault.
-			message += " by a rule of its last good version; fix its other problems; until then they get 503"
-		case gap.Why == protection.ByWithdrawnHost:
-			message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
-		case gap.Why == protection.ByWholeSegments:
-			reason, message = stringPrefixProblem(name, gap)
-		case gap.Why == protection.ByInvalidRegex:
-			message += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
-		case gap.Closed && gap.Served.Checks != "":
-			message += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
-		case gap.Closed:
-			message += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
-		default:
-			reason = problem.ProtectionNotInForce
-			message += ", so that check is not in force; write it there, or take the path or host out of it"
+		objects := []*versions.Version{served}
+		if !gap.Served.Withdrawn { // If a withdrawn rule gets the requests, only its invalid object is at fault.
+			objects = append(objects, protected)
 		}
+		reason, message := describeGap(name, gap)
 		for _, v := range objects {
 			gapProblem := v.Problem(v.Object.RulesField(), reason, message)
-			if !gap.Closed || gap.Why == protection.ByWholeSegments { // Both objects are valid, so the admission webhook must accept them.
+			// The admission webhook rejects objects with errors. It must accept them if the gap is only reported, or if it arises only
+			// from the way in which Traefik matched prefixes.
+			if !gap.Closed || gap.Why == protection.ByWholeSegments {
 				gapProblem = gapProblem.AsWarning()
 			}
 			problems[gapProblem] = struct{}{}
@@ -360,8 +372,33 @@ func (st *Stage) gapProblems(name model.HostName, gaps []protection.Gap) []probl
 	return slices.SortedFunc(maps.Keys(problems), problem.Compare)
 }
 
-// stringPrefixProblem describes a gap that arises because headgate matches prefixes by whole segments, and Traefik did not.
-func stringPrefixProblem(name model.HostName, gap protection.Gap) (problem.Reason, string) {
+// describeGap returns the reason and the message with which a gap is reported.
+func describeGap(name model.HostName, gap protection.Gap) (problem.Reason, string) {
+	message := fmt.Sprintf("%s restricts access to %s on host %q, but %s gets those requests",
+		versions.KeyOfSource(gap.Protected.Source), problem.Quote(gap.Protected.Match.Path.Value), name, versions.KeyOfSource(gap.Served.Source))
+	reason := problem.ClosedForProtection
+	switch {
+	case gap.Served.Withdrawn:
+		message += " by a rule of its last good version; fix its other problems; until then they get 503"
+	case gap.Why == protection.ByWithdrawnHost:
+		message += " because the last good version of an invalid object still holds the host; fix that object; until then they get 503"
+	case gap.Why == protection.ByWholeSegments:
+		reason, message = describeTraefikPrefixGap(name, gap)
+	case gap.Why == protection.ByInvalidRegex:
+		message += " because that regular expression is invalid; correct it; until then the requests that it may be meant for get 503"
+	case gap.Closed && gap.Served.Checks != "":
+		message += " and has only weaker checks; write the access control there, or take the path or host out of it; until then they get 503"
+	case gap.Closed:
+		message += " and checks nothing; write the access control there, or take the path or host out of it; until then they get 503"
+	default:
+		reason = problem.ProtectionNotInForce
+		message += ", so that check is not in force; write it there, or take the path or host out of it"
+	}
+	return reason, message
+}
+
+// describeTraefikPrefixGap describes a gap that arises because headgate matches prefixes by whole segments, and Traefik did not.
+func describeTraefikPrefixGap(name model.HostName, gap protection.Gap) (problem.Reason, string) {
 	message := fmt.Sprintf("in Traefik, %s also protects paths such as %s on host %q, which headgate gives to %s; "+
 		"run 'headgate migrate --in-place' again, or list such paths and end the prefix with a slash; until then ",
 		versions.KeyOfSource(gap.Protected.Source), problem.Quote(strings.TrimRight(gap.Protected.Match.Path.Value, "/")+".php"), name,

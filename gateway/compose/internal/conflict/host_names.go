@@ -22,12 +22,9 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides who serves a hostname that several objects claim on the same port. It uses these terms:
-//   - A "route" is a Gateway API object, such as an HTTPRoute or a TLSRoute.
-//   - A "host" is a virtual host, identified by a model.HostKey. The key of a route's host is name.On(listener), and the key of an
-//     Ingress's host has no listener. Stage.rules.Hosts holds the former, and Stage.ingresses.Hosts the latter.
-//   - A core.Entry holds the versions of one object. Newest is the latest edit. Served is the version in use, which is the last good
-//     version while the newest one is invalid.
+// This file decides who serves a hostname that several objects ask for on the same port. The objects are Ingresses and Gateway API
+// routes, such as HTTPRoutes and TLSRoutes. The routes have a virtual host ("host") on each listener, whose key is name.On(listener).
+// The key of an Ingress's host has no listener.
 
 // maxWarnedRules limits the warnings when an Ingress wins a hostname. A route is warned only if it has one of the losing host's first
 // 16 rules, or is the oldest route.
@@ -39,11 +36,12 @@ const maxWarnedRules = 16
 // older route. For example, an HTTPRoute serves shop.example.com, and another team later creates an Ingress for the same hostname. In
 // that case the hostname is reserved: the table model.Port.Kept tells the proxy to use the older route's listener.
 type hostNames struct {
-	// These are the inputs of the last assignment. stale is set when the assignment is out of date.
+	// These are the inputs of the last assignment.
 	gateways  *model.Gateways
 	listeners map[model.ListenerID]listenerOwner
-	tlsRoutes map[l4.RouteSlot]*core.Entry
-	stale     bool
+	tlsRoutes map[l4.RouteSlot]*core.Entry // by listener and server name
+	// stale is set if these inputs or the reservations have changed since result was computed.
+	stale bool
 
 	contested    []*model.Port                    // ports shared with Ingresses, or between namespaces
 	reservations map[model.HostName][]reservation // has an entry for each hostname with a conflict
@@ -118,14 +116,30 @@ func (st *Stage) UpdateTLSRoutes(routes map[l4.RouteSlot]*core.Entry) {
 
 // AssignHostNames resolves the conflicts over the hostnames whose objects have changed. If a listener or a wildcard host has changed,
 // it also revisits the other hostnames that this may affect.
-func (st *Stage) AssignHostNames(hostsToAssign []model.HostKey) {
+func (st *Stage) AssignHostNames(changedHosts []model.HostKey) {
 	names := &st.names
 	// Usually there is nothing to do: no port is contested, and no Ingress is an ACME solver (one that responds to a challenge).
 	hasSolvers := len(st.ingresses.SolverNames) > 0 || len(st.solverHosts) > 0
 	if len(names.contested) == 0 && !hasSolvers && !names.stale {
 		return
 	}
-	hostsToAssign = slices.AppendSeq(hostsToAssign, maps.Keys(st.ChangedHosts))
+	done := map[model.HostName]bool{}
+	for _, key := range st.hostsAffectedBy(changedHosts) {
+		if !done[key.Name] {
+			done[key.Name] = true
+			st.assignHostName(key.Name)
+		}
+	}
+	if names.stale {
+		names.result = collection.ReuseIfEqual(names.result, names.withReservations())
+		names.stale = false
+	}
+}
+
+// hostsAffectedBy lists the hosts whose hostnames must be assigned again. A hostname may appear several times.
+func (st *Stage) hostsAffectedBy(changedHosts []model.HostKey) []model.HostKey {
+	names := &st.names
+	hostsToAssign := slices.AppendSeq(changedHosts, maps.Keys(st.ChangedHosts)) // adds the hosts that earlier stages have rebuilt
 	isWildcard := func(k model.HostKey) bool { return k.Name == model.AnyHost || k.Name.Wildcard() }
 	// A change to any wildcard can alter which routes serve the hostname of a solver.
 	if names.stale || slices.ContainsFunc(hostsToAssign, isWildcard) {
@@ -144,17 +158,7 @@ func (st *Stage) AssignHostNames(hostsToAssign []model.HostKey) {
 			hostsToAssign = append(hostsToAssign, model.HostKey{Name: urlmatch.HostOfServerName(at.Name)})
 		}
 	}
-	done := map[model.HostName]bool{}
-	for _, key := range hostsToAssign {
-		if !done[key.Name] {
-			done[key.Name] = true
-			st.assignHostName(key.Name)
-		}
-	}
-	if names.stale {
-		names.result = collection.ReuseIfEqual(names.result, names.withReservations())
-		names.stale = false
-	}
+	return hostsToAssign
 }
 
 // nameContest resolves the conflicts over one hostname, and collects the results.
@@ -176,6 +180,8 @@ func (st *Stage) assignHostName(name model.HostName) {
 	}
 	names.stale = names.stale || !slices.Equal(names.reservations[name], c.reservations)
 	delete(names.reservations, name)
+	// Keep an entry, even an empty one, for a hostname with problems. It is then revisited when the listeners change, which clears
+	// problems that no longer apply.
 	if len(c.reservations)+len(c.problems) > 0 {
 		names.reservations[name] = c.reservations
 	}
@@ -198,15 +204,8 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 			return
 		}
 	}
-	// The proxy does not know the hostnames of TLSRoutes. If their listener has no hostname either, and shares its port with a catch-all
-	// Ingress, the proxy would choose that Ingress. Such a hostname must therefore be reserved.
-	sharesPortWithCatchAll := port.Shared && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
-	listenerHasNoHostname := listener == port.Listeners[model.AnyHost]
-	if sharesPortWithCatchAll && listenerHasNoHostname && c.tlsRoute(listener) != nil {
-		mustReserve = true
-	}
-	if ingress == nil && !mustReserve {
-		return
+	if ingress == nil && !mustReserve && !c.catchAllIngressHidesTLSRoute(port, listener) {
+		return // The proxy chooses this listener by default.
 	}
 	route := c.oldestRoute(listener)
 	if route == nil {
@@ -214,43 +213,68 @@ func (c *nameContest) assignOnPort(port *model.Port) {
 	}
 	// denialReason is set if a delegation policy denies the hostname to the Ingress.
 	denialReason := c.policies.WhyIngressLosesHost(ingress, route, c.name.On(listener))
-	switch {
-	case ingress != nil && denialReason == "" && !route.Meta.Created.Before(ingress.Meta.Created):
-		// The Ingress wins.
-		c.warnRoutes(port, listener, ingress)
-		conflict := core.HostConflict{
-			Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(listener),
-			Port: port.Address.Port(), MutualTLSListener: c.listenerIfMutualTLS(listener),
+	if ingress != nil {
+		routeWins := denialReason != "" || route.Meta.Created.Before(ingress.Meta.Created)
+		if !routeWins {
+			c.recordIngressWin(port, listener, ingress, ingressHostName)
+			return
 		}
-		if ingressHostName != c.name { // The Ingress is a wildcard, so limit the conflict to this hostname.
-			conflict.Name = c.name
+		if ingressHostName == c.name { // It is no conflict if a wildcard Ingress loses one hostname to a route that names it.
+			c.recordRouteWin(port, listener, route, ingress, denialReason)
 		}
-		conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(ingress, conflict)
-		c.conflicts = append(c.conflicts, conflict)
-		return
-	case ingress != nil && ingressHostName == c.name:
-		// The route wins against an Ingress that names exactly this hostname.
-		conflict := core.HostConflict{
-			Winner: c.name.On(listener), Loser: model.HostKey{Name: ingressHostName}, MutualTLSListener: c.listenerIfMutualTLS(listener),
-		}
-		conflict.WonByLastGoodVersion = denialReason == "" && c.winsByLastGoodVersion(route, conflict)
-		c.conflicts = append(c.conflicts, conflict)
-		ingressProblem := ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port))
-		if denialReason != "" {
-			ingressProblem = attach.NeedsWholeHost(ingress, denialReason, c.name) // report the policy's denial instead of the route's age
-		}
-		c.problems = append(c.problems, ingressProblem)
-		c.warnOfPassthrough(port, listener, ingress)
 	}
 	// The route has won, so tell the proxy to use its listener.
 	c.reservations = append(c.reservations, reservation{port: port.Address, name: c.name, listener: listener, since: route.Meta.Created})
 }
 
-// winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions were served. That happens when an
-// invalid edit moves the oldest object of the winning side to another hostname, and the next oldest object is on the losing side.
+// catchAllIngressHidesTLSRoute reports whether a TLSRoute needs a reservation to get its connections. For example, a TLSRoute for
+// db.example.com is attached to a listener without a hostname. The proxy does not know the hostnames of TLSRoutes, so it sees only a
+// catch-all listener. If a catch-all Ingress shares the port, the proxy prefers that Ingress.
+func (c *nameContest) catchAllIngressHidesTLSRoute(port *model.Port, listener model.ListenerID) bool {
+	sharesPortWithCatchAll := port.Shared && c.ingresses.Hosts[sharedHostKey(model.AnyHost)] != nil
+	listenerHasNoHostname := listener == port.Listeners[model.AnyHost]
+	return sharesPortWithCatchAll && listenerHasNoHostname && c.tlsRoute(listener) != nil
+}
+
+// recordIngressWin records the conflict and the warnings when an Ingress wins the hostname against the routes of a listener.
+func (c *nameContest) recordIngressWin(
+	port *model.Port, listener model.ListenerID, ingress *versions.Version, ingressHostName model.HostName,
+) {
+	c.warnRoutes(port, listener, ingress)
+	conflict := core.HostConflict{
+		Winner: model.HostKey{Name: ingressHostName}, Loser: c.name.On(listener),
+		Port: port.Address.Port(), MutualTLSListener: c.listenerIfMutualTLS(listener),
+	}
+	if ingressHostName != c.name { // The Ingress is a wildcard, so limit the conflict to this hostname.
+		conflict.Name = c.name
+	}
+	conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(ingress, conflict)
+	c.conflicts = append(c.conflicts, conflict)
+}
+
+// recordRouteWin records the conflict and the problems when a route wins against an Ingress that names exactly this hostname.
+func (c *nameContest) recordRouteWin(port *model.Port, listener model.ListenerID, route, ingress *versions.Version, denialReason string) {
+	conflict := core.HostConflict{
+		Winner: c.name.On(listener), Loser: model.HostKey{Name: c.name}, MutualTLSListener: c.listenerIfMutualTLS(listener),
+	}
+	if denialReason != "" {
+		c.problems = append(c.problems, attach.NeedsWholeHost(ingress, denialReason, c.name)) // reports the policy's denial
+	} else { // The route wins because it is older.
+		conflict.WonByLastGoodVersion = c.winsByLastGoodVersion(route, conflict)
+		c.problems = append(c.problems, ingress.Problem(ingress.Object.RulesField(), problem.HostConflict, c.conflictMessage(route, port)))
+	}
+	c.conflicts = append(c.conflicts, conflict)
+	c.warnOfPassthrough(port, listener, ingress)
+}
+
+// winsByLastGoodVersion reports whether a conflict would end the other way if the newest versions of all objects were served. oldest is
+// the served version of the oldest object on the winning side.
+//
+// For example, an old Ingress wins shop.example.com against an HTTPRoute. An edit moves the Ingress to another hostname, but is invalid.
+// The last good version stays in use, and keeps the hostname that should now go to the HTTPRoute.
 func (c *nameContest) winsByLastGoodVersion(oldest *versions.Version, conflict core.HostConflict) bool {
-	// This applies only if the served version has the host, and the newest version does not.
-	if oldest.Host(conflict.Winner) == nil || c.Inputs.Entries[oldest.Key()].Newest.Host(conflict.Winner) != nil {
+	editRemovesHost := oldest.Host(conflict.Winner) != nil && c.Inputs.Entries[oldest.Key()].Newest.Host(conflict.Winner) == nil
+	if !editRemovesHost {
 		return false
 	}
 	winner := c.oldestRemaining(conflict.Winner)
@@ -306,8 +330,11 @@ func (c *nameContest) conflictMessage(route *versions.Version, port *model.Port)
 }
 
 // chooseListener returns the Gateway listener that gets the hostname on a port. Normally that is the most specific listener, and
-// always so within one namespace. mustReserve is true if a less specific listener of another namespace wins because its route is
-// older.
+// always so within one namespace.
+//
+// There is one exception, for which mustReserve is true and a conflict is recorded. Team A serves shop.example.com with a route on its
+// listener *.example.com. Team B later adds a listener for exactly shop.example.com. A's route is older than B's Gateway, so A keeps
+// the hostname.
 func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID, mustReserve bool) {
 	var seenNamespaces []string
 	var winnerCreated time.Time
@@ -324,13 +351,13 @@ func (c *nameContest) chooseListener(port *model.Port) (winner model.ListenerID,
 			winnerCreated = owners[id].created
 			continue
 		}
-		// This listener takes over if it has a route for the hostname that is older than the current winner. It does not if that route is
-		// from the winner's own namespace, or is also the oldest route on the winner's listener.
+		// This less specific listener takes over only if its route for the hostname is older than the current winner.
 		route := c.oldestRoute(id)
 		if route == nil || !route.Meta.Created.Before(winnerCreated) {
 			continue
 		}
 		currentOwner := owners[winner]
+		// Nothing is taken from the route if its own namespace has added the more specific listener, or if it is the oldest route there too.
 		if route.Meta.Namespace == currentOwner.Namespace || route == c.oldestRoute(winner) {
 			continue
 		}
@@ -401,8 +428,8 @@ func (c *nameContest) warnRoutes(port *model.Port, id model.ListenerID, ingress 
 	}
 }
 
-// withReservations returns the Gateways with the reserved hostnames added to their ports. Each port must fit into one record of the
-// proxy's state, so the hostnames of the oldest routes are added first.
+// withReservations returns the Gateways with the reserved hostnames added to their ports. The proxy stores each port as one record of
+// limited size. If not all reservations fit, those of the newest routes are left out.
 func (n *hostNames) withReservations() *model.Gateways {
 	byPort := map[netip.AddrPort][]reservation{}
 	for _, list := range n.reservations {
@@ -417,10 +444,11 @@ func (n *hostNames) withReservations() *model.Gateways {
 	gateways.Ports = slices.Clone(gateways.Ports)
 	for i, port := range gateways.Ports {
 		list := byPort[port.Address]
-		bytesLeft := 2 * placement.MaxPortNameBytes // A record has room for twice the quota of listener hostnames.
 		if len(list) == 0 {
 			continue
 		}
+		// The listeners' own hostnames may take MaxPortNameBytes, which is half of a record. Reservations get all the rest.
+		bytesLeft := 2 * placement.MaxPortNameBytes
 		for name, id := range port.Listeners {
 			bytesLeft -= placement.NameBytes(name, id)
 		}

@@ -15,17 +15,11 @@ import (
 )
 
 // A check is a piece of access control, such as a login or an IP allow-list. To compare the protection of two routes, their checks are
-// summarized as a string: equal strings mean equal checks, and "" means none.
+// reduced to a fingerprint: equal strings mean equal checks, and "" means none.
 //
-// A parsed object (versions.Version) describes its checks in these fields:
-//   - Clients: its IP allow-list or deny-list, or nil
-//   - Guards: the joined fingerprints of all its other checks
-//   - DenyRulesFingerprint: the part of Guards that only rejects some paths, methods or user agents
-//   - FailClosedReason: why its access control cannot be enforced, or ""
-//
-// The "common" checks are the global ones from the configuration, which can differ between ingress classes.
+// The "common" checks are those that headgate's configuration gives to every route. They can differ between ingress classes.
 
-// ChecksOfObject returns the summary of the checks that apply to all paths of an object.
+// ChecksOfObject returns the fingerprint of the checks that apply to all paths of a parsed Kubernetes object.
 func (st *State) ChecksOfObject(v *versions.Version) string {
 	checks := fingerprintChecks(v.AccessFingerprint, v.FailClosedReason, v.IPAllowList)
 	if checks == "" || checks == st.CommonChecksIn(v.Class) {
@@ -33,45 +27,48 @@ func (st *State) ChecksOfObject(v *versions.Version) string {
 	}
 	checks = v.Meta.Namespace + "/" + checks // The same Secret name means different credentials in another namespace.
 	if st.hasOnlyBans(v) {
-		return protection.Entry(checks, claim.Bans) // Mark the checks as weak, because they only deny some clients.
+		return protection.Entry(checks, claim.Bans) // appends a mark, by which comparisons recognize these weaker checks
 	}
 	return checks
 }
 
-// hasOnlyBans reports whether an object adds only deny rules to the global checks, such as an IP deny-list. Those are weaker than
-// checks that admit only selected clients.
+// hasOnlyBans reports whether an object adds nothing but bans to the common checks. A ban is an IP deny-list, or a deny rule for some
+// paths, methods or user agents. It admits everyone else, so it is weaker than a check such as a login.
 func (st *State) hasOnlyBans(v *versions.Version) bool {
 	common := st.commonAccessIn(v.Class).restrictions
-	// A ban is an IP deny-list, or a rule that refuses some paths, methods or user agents (DenyRulesFingerprint).
 	hasBan := v.OnlyDenyList || v.DenyRulesFingerprint != ""
 	hasUnenforceableCheck := v.FailClosedReason != ""
 	if !hasBan || hasUnenforceableCheck {
 		return false
 	}
-	// The object may have no IP allow-list other than the global one.
+	// The field IPAllowList also holds a pure deny-list. A real allow-list is more than a ban, unless it is the common one.
 	if v.IPAllowList != nil && !v.OnlyDenyList {
 		if common.IPAllowList == nil || v.IPAllowList.ID != common.IPAllowList.ID {
 			return false
 		}
 	}
-	// Without the bans, only the global checks may be left.
+	if v.AccessFingerprint == common.ChecksFingerprint {
+		return true // Any deny rules belong to the common checks.
+	}
+	// AccessFingerprint joins the fingerprints of all checks except the IP list. Cut out that of the deny rules, and see what is left.
 	otherChecks := strings.Replace(v.AccessFingerprint, v.DenyRulesFingerprint, "", 1)
-	return otherChecks == "" || otherChecks == common.ChecksFingerprint || v.AccessFingerprint == common.ChecksFingerprint
+	return otherChecks == "" || otherChecks == common.ChecksFingerprint
 }
 
-// fingerprintChecks hashes all access control of an object. It returns "" if there is none.
-func fingerprintChecks(checks, unenforceableChecks string, ipList *model.IPAllowList) string {
-	if checks == "" && unenforceableChecks == "" && ipList == nil {
+// fingerprintChecks hashes all access control of an object. It returns "" if there is none. A check that cannot be enforced counts too,
+// so that the object's paths remain protected. It is represented by the text that says why it cannot be enforced.
+func fingerprintChecks(checks, failClosedReason string, ipList *model.IPAllowList) string {
+	if checks == "" && failClosedReason == "" && ipList == nil {
 		return ""
 	}
 	ipListID := ""
 	if ipList != nil {
 		ipListID = string(ipList.ID)
 	}
-	return HashOfTexts(checks, unenforceableChecks, ipListID)
+	return HashOfTexts(checks, failClosedReason, ipListID)
 }
 
-// ChecksOfPath returns the string for all checks of a path (model.Route.Checks). Policies are identified by their full names, so they
+// ChecksOfPath returns the fingerprint of all checks of one path of the object e. Policies are identified by their full names, so they
 // compare as equal across namespaces and kinds of objects.
 func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 	return p.Filters.AttachedPolicies().AccessFingerprint + st.checksWithoutPolicies(e, p)
@@ -82,7 +79,7 @@ func (st *State) ChecksOfPath(e *Entry, p *claim.Path) string {
 func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	isIngress := !e.Served.Derived // a Gateway API route is "derived", because it also depends on its Gateway
 	if isIngress {
-		// The path gets the summary for its whole Ingress (e.Checks) if it is invalid, has access control, or is subject to an IP list.
+		// e.Checks is the result of ChecksOfObject. It applies if the path is invalid, has access control, or is subject to an IP list.
 		if p.UnservableReason != "" || e.Served.ProtectsItself(p) || e.AllowedClients != nil {
 			return e.Checks
 		}
@@ -90,7 +87,7 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 	}
 	// Combine the fingerprint of the rule's own checks with the description of any checks that cannot be enforced.
 	ruleChecks := p.AccessFingerprint + p.Filters.UnenforceableReason
-	if ruleChecks == "" { // The rule has only the global checks.
+	if ruleChecks == "" { // The rule has only the common checks.
 		return st.CommonChecks
 	}
 	return e.Served.Meta.Namespace + "/" + ruleChecks
@@ -99,15 +96,21 @@ func (st *State) checksWithoutPolicies(e *Entry, p *claim.Path) string {
 // GuardsStringPrefix reports whether the gateway that headgate replaces applied a route's checks to more paths than the route matches
 // in headgate. For example, Traefik's prefix /admin also protects /admin.php.
 func (st *State) GuardsStringPrefix(r *model.Route) bool {
-	// This matters only with the setting followOldGateway, and only for a prefix whose checks are stronger than a rate limit.
-	if !st.Options.Mappings.Following || r.Match.Path.Type != model.PathPrefix || protection.StrengthOf(r.Checks) <= claim.Limits {
+	if !st.Options.Mappings.Following { // the setting followOldGateway
+		return false
+	}
+	if r.Match.Path.Type != model.PathPrefix {
+		return false
+	}
+	if protection.StrengthOf(r.Checks) <= claim.Limits { // The route has no check, or only rate limits.
 		return false
 	}
 	e := st.Inputs.Entries[versions.KeyOfSource(r.Source)]
 	if e == nil || !e.Parsed.StringPrefixes { // The object was not written for such a gateway.
 		return false
 	}
-	withoutSlash := strings.TrimRight(r.Match.Path.Value, "/") // a prefix that is written as /admin/ does not match /admin.php
+	// The route does not tell how its prefix was written, so look in the object. Only /admin matches /admin.php, and /admin/ does not.
+	withoutSlash := strings.TrimRight(r.Match.Path.Value, "/")
 	return slices.ContainsFunc(e.Parsed.Hosts, func(h claim.Host) bool {
 		return slices.ContainsFunc(h.Paths, func(p claim.Path) bool { return p.Value == withoutSlash })
 	})
@@ -118,8 +121,8 @@ func HashOfTexts(texts ...string) string {
 	return filter.Hash(fmt.Appendf(nil, "%q", texts))
 }
 
-// CountProtected records which Services are behind the protected paths of an object, replacing its previous list. A rejected request
-// must not reach such a Service as a request for a custom error page.
+// CountProtected records which Services are behind the protected paths of an object, replacing its previous list. Such a Service must
+// not serve custom error pages: the proxy forwards a rejected request to the error page's Service, which would bypass the check.
 func (in *Inputs) CountProtected(e *Entry, services []snapshot.Key) {
 	// Mark a Service as changed when it gains its first protected route or loses its last one.
 	for _, key := range services {
@@ -158,7 +161,7 @@ func (in *Inputs) CountTrusted(e *Entry, headers map[TrustedHeader]struct{}) {
 			collection.Store(&in.TrustedHeaders, t.Service, map[IdentityHeader]int{})
 		}
 		in.TrustedHeaders[t.Service][t.IdentityHeader]++
-		// Rebuild the routes that depend on the headers that the Service trusts. They watch a special key in DirtyServices.
+		// Routes that depend on the Service's trusted headers are registered under KeyOfTrust. Marking that key has them rebuilt.
 		in.DirtyServices[KeyOfTrust(t.Service)] = struct{}{}
 	}
 	// Subtract the object's previous headers.
