@@ -102,8 +102,8 @@ func (st *Stage) resolveDefaultCertificates() {
 	}
 }
 
-// useDefaultCertificate returns the default certificate of an ingress class, and counts it as in use. If its Secret is missing, it records a
-// warning and returns "".
+// useDefaultCertificate returns the default certificate of an ingress class, and counts it as in use. If its Secret is missing, it records
+// a warning and returns "".
 func (st *Stage) useDefaultCertificate(class model.ClassName) model.CertificateID {
 	wanted := st.Options.Settings.DefaultCertificateOf(class)
 	if wanted == "" {
