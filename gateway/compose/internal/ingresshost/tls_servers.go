@@ -11,11 +11,12 @@ import (
 	"headgate/gateway/model"
 )
 
-// A host with its own client CA or ciphers needs a separate server block in nginx.conf. Each block repeats every profile (set of proxy
-// settings), so the number of blocks is limited, and more blocks leave room for fewer profiles.
+// Most hosts share the default server block of nginx.conf. A host with its own client CA or ciphers needs a separate block, which it
+// shares with the hosts that have the same settings. Each block makes nginx.conf much larger, because it repeats the locations for
+// every profile (set of proxy settings). So the number of blocks is limited, and more blocks leave room for fewer profiles.
 const (
-	MaxServers      = 32     // server blocks per namespace
-	maxServerHosts  = 10_000 // hosts per namespace that use such blocks
+	MaxServers      = 32
+	maxServerHosts  = 10_000 // counts only the hosts that use a separate block
 	MaxTotalServers = 128
 )
 
@@ -24,8 +25,8 @@ type tlsServers struct {
 	wanted      map[model.HostKey]*serverRequest // the server block that each host requests
 	denied      map[model.HostKey]bool           // the hosts whose request exceeds a limit
 	authorities certs.Cache[*certs.Authority]    // the parsed Secrets with client CAs
-	changed     bool                             // set if list must be computed again
-	list        model.HostTLS                    // the result, for the model
+	changed     bool                             // set if result must be computed again
+	list        model.HostTLS                    // the granted blocks and their hosts
 }
 
 func newTLSServers() tlsServers {
@@ -37,12 +38,19 @@ func (s *tlsServers) recordRequest(key model.HostKey, host *Built) {
 	if host != nil && host.server != nil {
 		s.wanted[key] = host.server
 		s.changed = true
-	} else if len(s.wanted) > 0 {
-		// A host without a request still matters if it had one, or if it is below a wildcard that has one. In the second case, it must
-		// be listed with the default server, so that it does not inherit the wildcard's TLS settings.
-		s.changed = s.changed || s.wanted[key] != nil || s.wanted[wildcardAbove(key)] != nil
-		delete(s.wanted, key)
+		return
 	}
+	if len(s.wanted) == 0 {
+		return
+	}
+	hadRequest := s.wanted[key] != nil
+	// If *.example.com has its own block, then shop.example.com must be listed with the default block. Otherwise nginx would apply the
+	// wildcard's TLS settings to it. So adding or removing such a host changes the result too.
+	wildcardHasRequest := s.wanted[wildcardAbove(key)] != nil
+	if hadRequest || wildcardHasRequest {
+		s.changed = true
+	}
+	delete(s.wanted, key)
 }
 
 // wildcardAbove returns the wildcard that covers a host, such as *.example.com for shop.example.com.
@@ -67,16 +75,16 @@ func (st *Stage) LimitServers(rebuild func()) {
 	}
 	s.denied = denied
 	rebuild() // Rebuilding does not change the hosts' requests, so one pass is enough.
-	before := len(s.list.Servers)
+	previousCount := len(s.list.Servers)
 	s.list = st.listServers()
 	s.changed = false
-	if len(s.list.Servers) != before { // The number of blocks determines how many profiles fit.
+	if len(s.list.Servers) != previousCount { // The number of blocks determines how many profiles fit.
 		st.routing.MarkAllProfileQuotasChanged()
 	}
 }
 
-// hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds: first the oldest request of each namespace,
-// then the second oldest, and so on.
+// hostsOverLimit returns the hosts that get no server block. Blocks are granted in rounds, so that one namespace cannot take them all.
+// For example, if namespace A asks for three blocks and namespace B for one, the order is A1, B1, A2, A3.
 func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// Sort the hosts by the age of the Ingress that makes the request, oldest first.
 	keys := slices.SortedFunc(maps.Keys(s.wanted), func(x, y model.HostKey) int {
@@ -86,17 +94,17 @@ func (s *tlsServers) hostsOverLimit() map[model.HostKey]bool {
 	// hosts that use the n-th distinct block of their namespace.
 	var rounds [MaxServers][]model.HostKey
 	denied := map[model.HostKey]bool{}
-	hostCounts := map[string]int{}
-	serverIDs := map[string][]string{}
+	hostCountByNamespace := map[string]int{}
+	serverIDsByNamespace := map[string][]string{}
 	for _, key := range keys {
 		namespace := s.wanted[key].requester.Meta.Namespace
 		id := s.wanted[key].server.ID
-		if len(serverIDs[namespace]) < MaxServers && !slices.Contains(serverIDs[namespace], id) {
-			serverIDs[namespace] = append(serverIDs[namespace], id)
+		if len(serverIDsByNamespace[namespace]) < MaxServers && !slices.Contains(serverIDsByNamespace[namespace], id) {
+			serverIDsByNamespace[namespace] = append(serverIDsByNamespace[namespace], id)
 		}
-		round := slices.Index(serverIDs[namespace], id) // -1 if the namespace has used up its blocks
-		if round >= 0 && hostCounts[namespace] < maxServerHosts {
-			hostCounts[namespace]++
+		round := slices.Index(serverIDsByNamespace[namespace], id) // -1 if the namespace has used up its blocks
+		if round >= 0 && hostCountByNamespace[namespace] < maxServerHosts {
+			hostCountByNamespace[namespace]++
 			rounds[round] = append(rounds[round], key)
 		} else {
 			denied[key] = true
@@ -128,7 +136,8 @@ func (st *Stage) listServers() model.HostTLS {
 			hasWildcard = hasWildcard || key.Name.Wildcard()
 		}
 	}
-	// A specific host must not inherit the TLS settings of a wildcard that covers it, so list it explicitly with the default server.
+	// A specific host must not inherit the TLS settings of a wildcard that covers it. So list it without a Server, which selects the
+	// default block.
 	if hasWildcard {
 		for key := range st.Hosts {
 			wildcard, covered := hosts[wildcardAbove(key)]

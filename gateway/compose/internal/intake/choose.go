@@ -23,73 +23,90 @@ import (
 // For example, an edit adds an invalid timeout to an Ingress. Parsed is then the edited Ingress, and Served stays the last good
 // version. If the edit also adds a login, the last good version would bypass it, so the Ingress fails closed: its paths return 503.
 //
-// A version's Claim is its content: the hosts and paths that it asks for. entry.ClosedReason says why the object fails closed, or is "".
-// After the choice, policies.Attach applies the object's EdgePolicies, and enforceNewestProtection makes the paths fail closed that
-// the Newest version protects and the Served version does not.
+// A version's Claim is its content: the hosts and paths that it asks for.
 
 // chooseVersion decides whether an object is meant for this gateway, which version is served, and whether it fails closed. It stores
 // the results in entry, and returns the object's problems, except for those that are found when its hosts are built.
 func (st *Stage) chooseVersion(entry *core.Entry) []problem.Problem {
 	id := entry.Parsed.ID()
 	// One hostname can be reserved for headgate's dashboard. Drop a last good version that used it before it was reserved.
-	dashboard := st.Options.Dashboard
-	if dashboard.ConflictsWith(st.lastGood[id]) {
+	if st.Options.Dashboard.ConflictsWith(st.lastGood[id]) {
 		delete(st.lastGood, id)
 	}
 	lastGood := st.lastGood[id]
-	var lastGoodContents *claim.Claim
-	if lastGood != nil {
-		lastGoodContents = lastGood.Claim
-	}
-	// Ask the reader of this kind whether the object is ours, for example by its class.
-	var problems []problem.Problem
-	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastGoodContents)
-	if entry.Ours && dashboard.ConflictsWith(entry.Parsed) {
-		entry.Ours = false
-		problems = append(problems, dashboard.Conflict(entry.Parsed))
-	}
-	// Reset the results of the previous evaluation, including the IP allow-list and the fingerprint of the access checks.
-	newest := st.draftOrCurrent(entry)
-	entry.Served = nil
-	entry.Newest = newest
-	entry.ClosedReason = ""
-	entry.AllowedClients = entry.Parsed.IPAllowList
-	entry.Checks = ""
-	st.policies.SetUsedPolicies(entry, nil)
+	problems := st.decideOwnership(entry, lastGood)
+	st.resetChoice(entry)
 	if !entry.Ours {
 		delete(st.lastGood, id)
 		delete(st.lastVersionWithValidRegexes, id)
-		hasDraft := newest != entry.Parsed
+		hasDraft := entry.Newest != entry.Parsed
 		if !hasDraft {
 			return problems
 		}
-		// The draft moves the object to this gateway. Serve an empty version, so that the draft's protected paths can fail closed.
-		entry.Served = versions.New(&claim.Claim{Kind: newest.Kind, Meta: newest.Meta, Object: newest.Object, Derived: newest.Derived})
-		policyProblems := st.policies.Attach(entry)
-		protectionProblems := st.enforceNewestProtection(entry)
-		return slices.Concat(problems, policyProblems, protectionProblems)
+		return slices.Concat(problems, st.closeProtectedPathsOfDraft(entry))
 	}
-	problems = append(problems, entry.Parsed.Problems...) // Copy them, because the loop below changes their messages.
+	problems = append(problems, entry.Parsed.Problems...) // Copy them, because addOutcomeToErrors changes their messages.
 	problems = append(problems, st.regexProblems(entry.Parsed)...)
 	st.pickServed(entry, lastGood)
-	problems = append(problems, st.policies.Attach(entry)...)
+	problems = append(problems, st.policies.Attach(entry)...) // applies the object's EdgePolicies
+	// Make the paths fail closed that the Newest version protects and the Served version does not.
 	problems = append(problems, st.enforceNewestProtection(entry)...)
 	if entry.ClosedReason == "" {
 		entry.ClosedReason = st.annotationRegexError(entry.Served)
 	}
 	isGatewayAPIObject := entry.Served.Derived
-	if isGatewayAPIObject {
-		return problems
+	if !isGatewayAPIObject {
+		addOutcomeToErrors(entry, problems)
 	}
-	// Append to each error of an Ingress what happens until it is fixed, for example that the last good version is served.
+	return problems
+}
+
+// decideOwnership sets entry.Ours, which says whether the object is meant for this gateway. The reader of the object's kind decides
+// that, for example by the Ingress class. An object that asks for the dashboard's reserved hostname is not accepted.
+func (st *Stage) decideOwnership(entry *core.Entry, lastGood *versions.Version) (problems []problem.Problem) {
+	var lastGoodClaim *claim.Claim
+	if lastGood != nil {
+		lastGoodClaim = lastGood.Claim
+	}
+	entry.Ours, problems = st.readers[entry.Source].Owns(entry.Parsed.Claim, lastGoodClaim)
+	dashboard := st.Options.Dashboard
+	if entry.Ours && dashboard.ConflictsWith(entry.Parsed) {
+		entry.Ours = false
+		problems = append(problems, dashboard.Conflict(entry.Parsed))
+	}
+	return problems
+}
+
+// resetChoice clears the results of the previous choice, and sets entry.Newest.
+func (st *Stage) resetChoice(entry *core.Entry) {
+	entry.Newest = st.draftOrCurrent(entry)
+	entry.Served = nil
+	entry.ClosedReason = ""
+	entry.AllowedClients = entry.Parsed.IPAllowList
+	entry.Checks = ""
+	st.policies.SetUsedPolicies(entry, nil)
+}
+
+// closeProtectedPathsOfDraft handles an object of which only the draft is meant for this gateway. For example, a broken edit gives an
+// Ingress our class and a login for /admin. Nothing of that Ingress can be served, but /admin must not fall to a route of another
+// object that has no login. So an empty version is served, and the draft's protected paths are added to it as failing closed.
+func (st *Stage) closeProtectedPathsOfDraft(entry *core.Entry) []problem.Problem {
+	draft := entry.Newest
+	entry.Served = versions.New(&claim.Claim{Kind: draft.Kind, Meta: draft.Meta, Object: draft.Object, Derived: draft.Derived})
+	policyProblems := st.policies.Attach(entry)
+	protectionProblems := st.enforceNewestProtection(entry)
+	return slices.Concat(policyProblems, protectionProblems)
+}
+
+// addOutcomeToErrors appends to each annotation or regex error what happens until it is fixed, for example that the last good version
+// is served.
+func addOutcomeToErrors(entry *core.Entry, problems []problem.Problem) {
 	for i, p := range problems {
 		isAnnotationError := p.Reason == problem.InvalidAnnotation && !p.Warning
 		if isAnnotationError || p.Reason == problem.InvalidRegex {
-			consequence := entry.Outcome()
-			problems[i] = p.WithOutcome(consequence)
+			problems[i] = p.WithOutcome(entry.Outcome())
 		}
 	}
-	return problems
 }
 
 // pickServed serves the current version if it is valid. Otherwise it falls back to the last good version. If there is none, or if it
@@ -98,8 +115,9 @@ func (st *Stage) pickServed(entry *core.Entry, lastGood *versions.Version) {
 	id := entry.Parsed.ID()
 	accessControlError := entry.Parsed.FailClosedReason
 	whyInvalid := cmp.Or(accessControlError, entry.Parsed.InvalidReason)
+	isGatewayAPIObject := entry.Parsed.Derived
 	switch {
-	case entry.Parsed.Derived: // The Gateway API translator handles last good rules itself.
+	case isGatewayAPIObject: // Its translator has already put the last good rules in place of invalid ones.
 		entry.Served = entry.Parsed
 	case whyInvalid == "" && st.RegexesAccepted(entry.Parsed):
 		entry.Served = entry.Parsed
@@ -140,33 +158,43 @@ func (st *Stage) ChooseVersions() {
 		wasOurs := entry.Ours
 		problems := st.chooseVersion(entry)
 		st.AllProblems.Set("claim", entry.Parsed.Key().String(), problems)
-		// Update the totals that other objects depend on: proxy memory, Services behind access control, and identity headers.
+		// Update the totals that other objects depend on.
 		in.CountSize(entry, core.SizeOf(entry.Served))
-		in.CountProtected(entry, st.protectedServices(entry))
-		in.CountTrusted(entry, st.policies.TrustedHeaders(entry))
+		in.CountProtected(entry, st.protectedServices(entry))     // the Services behind access control
+		in.CountTrusted(entry, st.policies.TrustedHeaders(entry)) // the identity headers that the object sends to Services
 		// An object that exceeds its memory quota fails closed. chooseVersion has reset that, so apply it again.
 		entry.ReapplyQuota()
 		needsNoMemory := entry.Size.Served == 0
-		if needsNoMemory {
+		if needsNoMemory { // Such an object always fits, whatever was decided about its previous version.
 			const withinQuota = fairshare.Served
 			st.applyQuotaDecision(entry, withinQuota)
 		}
-		// Update the lists that tell the daemon whose status to write. A shadowed object is served, but another controller still owns it.
+		// Update the lists that tell the daemon whose status to write.
 		if entry.Ours != wasOurs {
 			in.Served.Set(entry.Parsed.Key(), entry.Ours)
 		}
-		// ListedClass is the Ingress's class if headgate.yaml lists that class. Setting "" removes the object from the list.
-		if entry.Ours {
-			in.ListedClasses.Set(entry.Parsed.Key(), entry.Parsed.ListedClass)
-		} else {
-			in.ListedClasses.Set(entry.Parsed.Key(), "")
-		}
-		if shadowed := entry.Ours && entry.Parsed.Shadow; shadowed != entry.Shadowed {
-			entry.Shadowed = shadowed
-			in.Shadowed.Set(entry.Parsed.Key(), shadowed)
-		}
+		st.recordListedClass(entry)
+		st.recordShadowMode(entry)
 		in.Link(entry)
 		in.UpdateVersionIndexes(entry)
 	}
 	collection.Reset(&in.DirtyEntries)
+}
+
+// recordListedClass records the class of an Ingress that is ours, if headgate.yaml lists that class.
+func (st *Stage) recordListedClass(entry *core.Entry) {
+	if entry.Ours {
+		st.Inputs.ListedClasses.Set(entry.Parsed.Key(), entry.Parsed.ListedClass)
+	} else {
+		st.Inputs.ListedClasses.Set(entry.Parsed.Key(), "") // removes the object from the list
+	}
+}
+
+// recordShadowMode records whether headgate serves the object while another controller still owns it and writes its status.
+func (st *Stage) recordShadowMode(entry *core.Entry) {
+	shadowed := entry.Ours && entry.Parsed.Shadow
+	if shadowed != entry.Shadowed {
+		entry.Shadowed = shadowed
+		st.Inputs.Shadowed.Set(entry.Parsed.Key(), shadowed)
+	}
 }

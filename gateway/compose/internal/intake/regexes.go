@@ -11,36 +11,35 @@ import (
 	"headgate/gateway/redact"
 )
 
-// nginx runs regexes with PCRE, so the proxy validates each pattern before it is served. Its result is called a verdict: the compile
-// error, or "" for a valid pattern. RegexVerdicts caches the verdicts.
-//
-// A versions.Version is one parsed version of an Ingress or a route. For each object e in st.Inputs.WithRegexes, e.Parsed is its newest
-// version, and e.Served is the version in use. They differ, for example, while an edit has an invalid regex.
+// nginx runs regexes with PCRE, whose syntax differs from Go's. So the proxy must compile each regex before it is served:
+//  1. UnknownRegexes lists the new regexes, and the daemon sends them to the proxy.
+//  2. StoreRegexVerdicts stores the proxy's verdict on each regex in st.RegexVerdicts: the compile error, or "" if it is valid.
+//  3. The next build serves the objects whose regexes are valid, and reports the others.
 
 // maxIdleVerdicts is how many unused verdicts may accumulate before they are evicted.
 const maxIdleVerdicts = 10_000
 
 // regexProblems reports which regexes of the version the proxy has rejected.
-func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
-	if len(v.Regexes) == 0 {
+func (st *Stage) regexProblems(version *versions.Version) []problem.Problem {
+	if len(version.Regexes) == 0 {
 		return nil
 	}
-	if v.Canary != nil { // The only regex that a canary runs is its header pattern.
-		setting := v.Object.Setting("canary-by-header-pattern")
-		return st.patternProblems(v, claim.Pattern{Text: v.Canary.Pattern, Field: setting.Field})
+	if version.Canary != nil { // The only regex that a canary runs is its header pattern.
+		setting := version.Object.Setting("canary-by-header-pattern")
+		return st.patternProblems(version, claim.Pattern{Text: version.Canary.Pattern, Field: setting.Field})
 	}
-	problems := st.patternProblems(v, v.SnippetPatterns...) // the regexes in annotations
-	if v.IsHTTPOrGRPCRoute() {                              // The object is an HTTPRoute or a GRPCRoute.
+	problems := st.patternProblems(version, version.SnippetPatterns...) // the regexes in annotations
+	if version.IsHTTPOrGRPCRoute() {
 		return problems // The Gateway API translator reports invalid regexes in route matches.
 	}
-	for i := range v.Hosts {
-		for j := range v.Hosts[i].Paths {
-			p := &v.Hosts[i].Paths[j]
-			verdict := st.RegexVerdicts[p.Value]
-			if p.Regex && verdict != "" {
-				field := v.Object.PathFields(p.Position).Match // where the path is in the manifest
-				message := fmt.Sprintf("the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(p.Value), verdict)
-				problems = append(problems, v.Problem(field, problem.InvalidRegex, message))
+	for i := range version.Hosts {
+		for j := range version.Hosts[i].Paths {
+			path := &version.Hosts[i].Paths[j]
+			compileError := st.RegexVerdicts[path.Value]
+			if path.Regex && compileError != "" {
+				field := version.Object.PathFields(path.Position).Match // where the path is in the manifest
+				message := fmt.Sprintf("the regular expression %s is not accepted: %s; write a PCRE", problem.Quote(path.Value), compileError)
+				problems = append(problems, version.Problem(field, problem.InvalidRegex, message))
 			}
 		}
 	}
@@ -48,9 +47,9 @@ func (st *Stage) regexProblems(v *versions.Version) []problem.Problem {
 }
 
 // rememberRegexes records a version as the latest one whose regexes are all valid.
-func (st *Stage) rememberRegexes(v *versions.Version) {
-	if len(v.Regexes) > 0 {
-		st.lastVersionWithValidRegexes[v.ID()] = v
+func (st *Stage) rememberRegexes(version *versions.Version) {
+	if len(version.Regexes) > 0 {
+		st.lastVersionWithValidRegexes[version.ID()] = version
 	}
 }
 
@@ -65,15 +64,16 @@ func (st *Stage) UnknownRegexes() []string {
 	return slices.Sorted(maps.Keys(unknown))
 }
 
-// eachPattern visits the regexes in the newest and the served version of each object that is meant for this gateway.
+// eachPattern visits the regexes of each object that is meant for this gateway. It covers both the current version (Parsed) and the
+// version in use (Served), which is an older one while an edit is invalid.
 func (st *Stage) eachPattern(visit func(string)) {
-	for e := range st.Inputs.WithRegexes {
-		if !e.Ours {
+	for entry := range st.Inputs.WithRegexes {
+		if !entry.Ours {
 			continue
 		}
-		e.Parsed.EachPattern(visit)
-		if e.Served != nil && e.Served != e.Parsed {
-			e.Served.EachPattern(visit)
+		entry.Parsed.EachPattern(visit)
+		if entry.Served != nil && entry.Served != entry.Parsed {
+			entry.Served.EachPattern(visit)
 		}
 	}
 }
@@ -85,13 +85,13 @@ func (st *Stage) EvictUnusedRegexVerdicts() {
 	}
 	used := map[string]struct{}{}
 	st.eachPattern(func(pattern string) { used[pattern] = struct{}{} })
-	// Let the slack grow with the number of patterns in use, so that evictions stay rare.
+	// The more regexes are in use, the more unused verdicts are tolerated, so that evictions stay rare in a large cluster.
 	if len(st.RegexVerdicts) <= 2*len(used)+maxIdleVerdicts {
 		return
 	}
 	maps.DeleteFunc(st.RegexVerdicts, func(pattern, _ string) bool {
-		_, keep := used[pattern]
-		return !keep
+		_, isUsed := used[pattern]
+		return !isUsed
 	})
 }
 
@@ -105,22 +105,22 @@ func (st *Stage) LearnRegexes(verdicts map[string]string) {
 		}
 	}
 	st.shareRegexVerdicts() // The Gateway API translator needs them too.
-	for e := range st.Inputs.WithRegexes {
+	for entry := range st.Inputs.WithRegexes {
 		markIfChanged := func(pattern string) {
 			if changed[pattern] {
-				st.Inputs.DirtyEntries[e] = struct{}{}
+				st.Inputs.DirtyEntries[entry] = struct{}{}
 			}
 		}
-		e.Parsed.EachPattern(markIfChanged)
-		if e.Served != nil {
-			e.Served.EachPattern(markIfChanged)
+		entry.Parsed.EachPattern(markIfChanged)
+		if entry.Served != nil {
+			entry.Served.EachPattern(markIfChanged)
 		}
 	}
 }
 
 // annotationRegexError explains why a regex in an annotation, such as a snippet, cannot be run, or returns "".
-func (st *Stage) annotationRegexError(v *versions.Version) string {
-	for _, pattern := range v.SnippetPatterns {
+func (st *Stage) annotationRegexError(version *versions.Version) string {
+	for _, pattern := range version.SnippetPatterns {
 		verdict, known := st.RegexVerdicts[pattern.Text]
 		switch {
 		case !known:
@@ -133,14 +133,14 @@ func (st *Stage) annotationRegexError(v *versions.Version) string {
 }
 
 // patternProblems reports each of the patterns that the proxy has rejected. It redacts them, because an annotation may contain a secret.
-func (st *Stage) patternProblems(v *versions.Version, patterns ...claim.Pattern) []problem.Problem {
+func (st *Stage) patternProblems(version *versions.Version, patterns ...claim.Pattern) []problem.Problem {
 	var problems []problem.Problem
 	for _, pattern := range patterns {
 		if verdict := st.RegexVerdicts[pattern.Text]; verdict != "" {
 			quoted := problem.Quote(redact.Pattern(pattern.Text))
 			reason := redact.RegexError(pattern.Text, verdict)
 			message := fmt.Sprintf("the regular expression %s is not accepted: %s; write a PCRE", quoted, reason)
-			problems = append(problems, v.Problem(pattern.Field, problem.InvalidRegex, message))
+			problems = append(problems, version.Problem(pattern.Field, problem.InvalidRegex, message))
 		}
 	}
 	return problems

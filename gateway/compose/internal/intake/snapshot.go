@@ -15,13 +15,13 @@ import (
 // st.policies are other stages. EachChange passes the old and the new version of each changed object; the new one is nil after a deletion.
 func (st *Stage) Read(s *snapshot.Snapshot) {
 	inputs := &st.Inputs
-	for kind, reader := range st.readers {
-		st.readClaims(kind, reader, s)
+	for source, reader := range st.readers {
+		st.readClaims(source, reader, s)
 	}
 	snapshot.EachChange(inputs.LastSnapshot.Services, s.Services, keyOfService, func(key snapshot.Key, old, service *snapshot.Service) {
 		collection.PutOrDelete(inputs.Services, key, service)
 		st.upstreams.UpdateService(key, service)
-		// If headgate has created this Service to give another ("original") Service a NodePort, that Service is affected too.
+		// headgate may create a helper Service to give a user's Service a NodePort. If the helper changes, mark the user's Service too.
 		st.upstreams.MarkOriginals(old, service)
 		inputs.DirtyServices[key] = struct{}{}
 	})
@@ -41,7 +41,8 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 			collection.PutOrDelete(inputs.ConfigMaps, key, configMap)
 			st.routing.MarkConfigMap(key)
 		})
-	// Resolutions are DNS results. Routes with a URL, such as an auth-url, watch its hostname like a Service, under a special key.
+	// Resolutions are DNS results, for example for the hostname of an auth-url. A route registers such a hostname among the Services
+	// that it depends on, under the key core.KeyOfName. Marking that key therefore rebuilds the route.
 	snapshot.EachChange(inputs.LastSnapshot.Resolutions, s.Resolutions, nameOfResolution,
 		func(key snapshot.Key, _, resolution *snapshot.Resolution) {
 			collection.PutOrDelete(inputs.Resolutions, key.Name, resolution)
@@ -60,13 +61,13 @@ func (st *Stage) Read(s *snapshot.Snapshot) {
 // readClaims reads the changed objects of one kind of source, such as Ingresses. A claim is the translated form of an object: the
 // hosts, paths and ports that it asks for. If a change, for example of an IngressClass, may affect which objects are meant for this
 // gateway, all objects of the source are re-evaluated.
-func (st *Stage) readClaims(kind string, reader claim.Reader, s *snapshot.Snapshot) {
-	ownersChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.replaceClaim(kind, key, c) })
-	if !ownersChanged {
+func (st *Stage) readClaims(source string, reader claim.Reader, s *snapshot.Snapshot) {
+	ownershipMayHaveChanged := reader.Read(s, func(key claim.Key, c *claim.Claim) { st.replaceClaim(source, key, c) })
+	if !ownershipMayHaveChanged {
 		return
 	}
 	for _, e := range st.Inputs.Entries {
-		if e.Source == kind {
+		if e.Source == source {
 			st.Inputs.DirtyEntries[e] = struct{}{}
 		}
 	}
@@ -76,18 +77,18 @@ func (st *Stage) readClaims(kind string, reader claim.Reader, s *snapshot.Snapsh
 func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	inputs := &st.Inputs
 	old := inputs.Entries[key]
-	var next *core.Entry
+	var replacement *core.Entry
 	if c != nil {
-		next = &core.Entry{Source: source, Parsed: versions.New(c)}
+		replacement = &core.Entry{Source: source, Parsed: versions.New(c)}
 		if old != nil {
 			// Carry over these flags, so that they agree with the lists OurObjects and ShadowedObjects. A later step,
 			// ChooseVersions, updates the flags and the lists together.
-			next.Ours = old.Ours         // meant for this gateway
-			next.Shadowed = old.Shadowed // still owned by another controller
+			replacement.Ours = old.Ours         // meant for this gateway
+			replacement.Shadowed = old.Shadowed // still owned by another controller
 		}
-		inputs.DirtyEntries[next] = struct{}{}
+		inputs.DirtyEntries[replacement] = struct{}{}
 	}
-	collection.PutOrDelete(inputs.Entries, key, next)
+	collection.PutOrDelete(inputs.Entries, key, replacement)
 	if old == nil {
 		return
 	}
@@ -97,19 +98,24 @@ func (st *Stage) replaceClaim(source string, key claim.Key, c *claim.Claim) {
 	st.AllProblems.Set("state", key.String(), nil) // the problems about its memory quota
 	// The last good version is served while an object's newest version is invalid. It must not outlive its object, or pass to a new
 	// object with the same name.
-	if id := old.Parsed.ID(); next == nil || next.Parsed.ID() != id {
+	if id := old.Parsed.ID(); replacement == nil || replacement.Parsed.ID() != id {
 		delete(st.lastGood, id)
 		delete(st.lastVersionWithValidRegexes, id)
 	}
-	if next == nil {
-		st.AllProblems.Set("claim", key.String(), nil)
-		inputs.ListedClasses.Set(key, "")
-		if old.Ours {
-			inputs.Served.Set(key, false)
-		}
-		if old.Shadowed {
-			inputs.Shadowed.Set(key, false)
-		}
+	if replacement == nil {
+		st.unlistDeletedObject(key, old)
+	}
+}
+
+// unlistDeletedObject removes the problems of a deleted object, and takes it off the lists that tell the daemon whose status to write.
+func (st *Stage) unlistDeletedObject(key claim.Key, entry *core.Entry) {
+	st.AllProblems.Set("claim", key.String(), nil)
+	st.Inputs.ListedClasses.Set(key, "")
+	if entry.Ours {
+		st.Inputs.Served.Set(key, false)
+	}
+	if entry.Shadowed {
+		st.Inputs.Shadowed.Set(key, false)
 	}
 }
 

@@ -17,16 +17,16 @@ import (
 	"headgate/gateway/snapshot"
 )
 
-// This file decides about direct server return in two steps. While the streams (forwarded TCP and UDP ports) are built,
-// collectDirectRequests records each address of a Service that asks for it. PlanDirectReturn then compares these requests with the
-// nodes and with the "verdicts", which are the results of probing the nodes.
+// With direct server return (DSR), the edge host forwards the packets for a LoadBalancer Service unchanged to a node, so that the pods
+// see the client IP. Without DSR, it uses NAT. Nodes accept the unchanged packets only if the Service's status lists the address with
+// "ipMode: VIP". An address therefore goes through these steps:
 //
-// A core.Entry is the state of one Kubernetes object, and its field Served is the translated version that is in force. A "lease"
-// is the assignment of IP addresses to such an object.
+//  1. The Service asks for DSR. collectDirectRequests records that while the streams (forwarded TCP and UDP ports) are built.
+//  2. The edge hosts probe the nodes. Once all hosts are ready, PlanDirectReturn asks for "ipMode: VIP" in the status.
+//  3. Once the status shows that mode, the ports switch to DSR.
+//  4. When DSR is turned off, new connections use NAT. The address is "draining": it keeps the mode until the old connections have ended.
 
-// DirectReturn says which load balancer ports use direct server return (DSR). With DSR, the edge host forwards packets unchanged to a
-// node, so pods see the client IP. Nodes accept those packets only if the Service's status lists the address with "ipMode: VIP".
-// DirectReturn is not part of the model, because only the kernel's rules need it.
+// DirectReturn says which load balancer ports use DSR. It is not part of the model, because only the kernel's rules need it.
 type DirectReturn struct {
 	// Ports holds the ports that request DSR and whose nodes are known.
 	Ports map[forward.Key]*forward.Direct
@@ -36,8 +36,7 @@ type DirectReturn struct {
 	Addresses map[snapshot.Key][]netip.Addr
 	// Draining marks the addresses that no longer use DSR, but keep "ipMode: VIP" until their open connections end.
 	Draining map[netip.Addr]bool
-	// faults holds the probe results of the ports for which some nodes fail. In a result, LeftOut lists those nodes, and Fallback means
-	// that all nodes fail, so that new connections use NAT instead.
+	// faults holds the probe results of the ports for which some nodes fail.
 	faults map[forward.Key]forward.Verdict
 }
 
@@ -109,9 +108,9 @@ const (
 
 // collectDirectRequests records the addresses of a load balancer that request DSR. It warns if the Service expects its pods to see
 // client IPs (externalTrafficPolicy: Local), but they will not.
-func (s *streamBuild) collectDirectRequests(e *core.Entry) {
-	service := s.Inputs.Services[e.Served.Meta.Key]
-	if e.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
+func (s *streamBuild) collectDirectRequests(entry *core.Entry) {
+	service := s.Inputs.Services[entry.Served.Meta.Key]
+	if entry.Served.Kind != "Service" || service == nil || service.LoadBalancer == nil {
 		return
 	}
 	s.services[service.Key] = struct{}{} // Rebuild the streams when the Service changes.
@@ -119,50 +118,66 @@ func (s *streamBuild) collectDirectRequests(e *core.Entry) {
 	if serviceAnnotations := s.upstreams.ServiceAnnotations[service.Key]; serviceAnnotations != nil {
 		options = serviceAnnotations.Stream
 	}
-	hasPortOf := func(t model.Transport) bool {
-		return slices.ContainsFunc(e.Served.Streams, func(c claim.Stream) bool { return c.Transport == t })
-	}
-	warn := func(advice string) {
-		s.problems = append(s.problems, e.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
-	}
-	// proxied means that the TCP ports need a feature of headgate's user-space proxy, such as retries, so the kernel cannot forward them.
-	proxied := hasPortOf(model.TCP) && options.NeedProcess()
-	wantsClientIPs := service.LocalTraffic
-	sendsProxyProtocol := options.SendProxy != 0
-	offByDefault := options.DirectReturn == claim.Unset && !s.Options.DirectReturn
-	switch {
-	case !wantsClientIPs && options.DirectReturn == claim.Yes:
-		s.problems = append(s.problems, e.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
-			"direct return needs "+policyField+": Local; write that, or remove the annotation"))
-	case !wantsClientIPs: // There is nothing to warn about.
-	case proxied && !sendsProxyProtocol:
-		warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
-			"do without them, or set " + annotations.ProxyProtocol + ": v2")
-	case proxied && hasPortOf(model.UDP):
-		warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
-	case proxied: // The PROXY protocol carries the client IP.
-	case options.DirectReturn == claim.No || offByDefault:
-		warn("set " + annotations.DirectReturn + `: "true", or write Cluster to end this warning`)
-	default:
-		s.addRequests(directRequest{entry: e, service: service, explicit: options.DirectReturn == claim.Yes})
+	if s.checkDirectReturnSettings(entry, service, options) {
+		s.addRequests(directRequest{entry: entry, service: service, explicit: options.DirectReturn == claim.Yes})
 		return
 	}
-	// DSR is not requested. If headgate has earlier written ipMode VIP into the status (status.Direct), drain the old DSR connections,
-	// unless the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients straight to the pods,
-	// without a PROXY header.
+	// The Service does not ask for DSR, but it may have done so before. Its old connections are then drained.
 	status := service.LoadBalancer.Status
-	if status.WrittenByHeadgate && len(status.Direct) > 0 && !sendsProxyProtocol {
-		s.addRequests(directRequest{entry: e, service: service, ending: true})
+	hadDirectReturn := status.WrittenByHeadgate && len(status.Direct) > 0
+	// Draining is not possible if the pods now expect the PROXY protocol. While ipMode is VIP, kube-proxy sends in-cluster clients
+	// straight to the pods, without a PROXY header.
+	sendsProxyProtocol := options.SendProxy != 0
+	if hadDirectReturn && !sendsProxyProtocol {
+		s.addRequests(directRequest{entry: entry, service: service, ending: true})
 	}
+}
+
+// checkDirectReturnSettings reports whether the settings of a Service ask for DSR and allow it. It warns about settings that contradict
+// each other.
+func (s *streamBuild) checkDirectReturnSettings(entry *core.Entry, service *snapshot.Service, options claim.StreamOptions) bool {
+	wantsClientIPs := service.LocalTraffic
+	if !wantsClientIPs {
+		if options.DirectReturn == claim.Yes {
+			s.problems = append(s.problems, entry.Served.Warning(annotations.Field(annotations.DirectReturn), problem.UnusedAnnotation,
+				"direct return needs "+policyField+": Local; write that, or remove the annotation"))
+		}
+		return false
+	}
+	hasPortOf := func(t model.Transport) bool {
+		return slices.ContainsFunc(entry.Served.Streams, func(c claim.Stream) bool { return c.Transport == t })
+	}
+	warn := func(advice string) {
+		s.problems = append(s.problems, entry.Served.Warning(policyField, problem.NoDirectReturn, hiddenClient+oneSource+advice))
+	}
+	// Features such as retries need headgate's user-space proxy, which rules out DSR. Only the PROXY protocol can then carry the client
+	// IP, and only on TCP ports.
+	if hasPortOf(model.TCP) && options.NeedProcess() {
+		sendsProxyProtocol := options.SendProxy != 0
+		if !sendsProxyProtocol {
+			warn("direct return cannot be combined with retries, the access log or the PROXY protocol: " +
+				"do without them, or set " + annotations.ProxyProtocol + ": v2")
+		} else if hasPortOf(model.UDP) {
+			warn("the PROXY protocol names them only on TCP ports; move the UDP ports to a Service with direct return")
+		}
+		return false
+	}
+	offByDefault := options.DirectReturn == claim.Unset && !s.Options.DirectReturn
+	if options.DirectReturn == claim.No || offByDefault {
+		warn("set " + annotations.DirectReturn + `: "true", or write Cluster to end this warning`)
+		return false
+	}
+	return true
 }
 
 // addRequests adds a copy of the request for each address on which the Service has ports.
 func (s *streamBuild) addRequests(template directRequest) {
 	served := template.entry.Served
-	for _, a := range ipam.Addresses(s.leases[served.Key()]) {
+	assignedAddresses := ipam.Addresses(s.leases[served.Key()])
+	for _, address := range assignedAddresses {
 		request := template
-		for _, c := range served.Streams {
-			stream := s.byKey[streamKey{address: netip.AddrPortFrom(a, c.Port), transport: c.Transport}]
+		for _, requested := range served.Streams {
+			stream := s.byKey[streamKey{address: netip.AddrPortFrom(address, requested.Port), transport: requested.Transport}]
 			if stream == nil { // The port is not served.
 				continue
 			}
@@ -171,7 +186,7 @@ func (s *streamBuild) addRequests(template directRequest) {
 				request.streams = append(request.streams, stream)
 			}
 		}
-		request.address = a
+		request.address = address
 		if len(request.streams) > 0 {
 			s.directReturnRequests = append(s.directReturnRequests, &request)
 		}
@@ -184,9 +199,9 @@ func (s *streamBuild) findSharers() {
 		return
 	}
 	owners := map[netip.Addr][]claim.Key{}
-	for _, l := range s.placement.Leases {
-		for _, a := range l.Served {
-			owners[a.Address] = append(owners[a.Address], l.Owner)
+	for _, lease := range s.placement.Leases { // A lease lists the addresses that one object has been assigned.
+		for _, assigned := range lease.Served {
+			owners[assigned.Address] = append(owners[assigned.Address], lease.Owner)
 		}
 	}
 	for _, request := range s.directReturnRequests {
@@ -213,17 +228,18 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 		st.AllProblems.Set("direct", "", nil) // removes the problems that this step has reported before
 		return DirectReturn{}
 	}
-	type lease struct {
+	type ownerAndAddress struct {
 		owner   claim.Key
 		address netip.Addr
 	}
 	// First decide each request on its own.
 	plans := make([]directPlan, len(st.built.directReturnRequests))
-	canUseDSR := map[lease]bool{}
+	canUseDSR := map[ownerAndAddress]bool{}
 	for i, request := range st.built.directReturnRequests {
 		plans[i] = st.planRequest(request)
 		plans[i].draining = plans[i].hasIPModeVIP() && st.mayHaveDirectConnections(request)
-		canUseDSR[lease{request.entry.Served.Key(), request.address}] = plans[i].obstacle == "" && !request.ending
+		key := ownerAndAddress{owner: request.entry.Served.Key(), address: request.address}
+		canUseDSR[key] = plans[i].obstacle == "" && !request.ending
 	}
 	out := DirectReturn{
 		Ports:     map[forward.Key]*forward.Direct{},
@@ -239,14 +255,14 @@ func (st *Stage) PlanDirectReturn() DirectReturn {
 			out.drain(p)
 			continue
 		}
-		lacksDirectReturn := func(sharer claim.Key) bool { return !canUseDSR[lease{sharer, p.address}] }
+		lacksDirectReturn := func(sharer claim.Key) bool { return !canUseDSR[ownerAndAddress{owner: sharer, address: p.address}] }
 		if at := slices.IndexFunc(p.sharers, lacksDirectReturn); at >= 0 {
 			p.refuseSharing(p.sharers[at].String() + ", which has no direct return")
 		} else if slices.Contains(st.Options.VIPs, p.address) { // Ingresses are served on the configured VIPs.
 			p.refuseSharing("the proxy")
 		}
-		// ByStatus is false if headgate writes no statuses, for example because it reads manifest files. ipMode can then never become VIP.
-		if p.ready && !p.hasIPModeVIP() && !st.Options.Addresses.ByStatus {
+		writesStatuses := st.Options.Addresses.ByStatus // false, for example, if headgate reads manifest files
+		if p.ready && !p.hasIPModeVIP() && !writesStatuses {
 			p.obstacle = cmp.Or(p.obstacle,
 				"nodes accept only an address with the ipMode VIP in the status of the Service, which headgate cannot write into a "+
 					"manifest: use kubeconfig")
@@ -265,7 +281,7 @@ func (st *Stage) mayHaveDirectConnections(request *directRequest) bool {
 	})
 }
 
-// drain keeps the ipMode VIP while connections are open. Cilium forgets an address as soon as its mode is Proxy, and drops them.
+// drain keeps the ipMode VIP while DSR connections are open. As soon as the mode changes, Cilium forgets the address and drops them.
 func (d DirectReturn) drain(p directPlan) {
 	if p.draining && p.service.LoadBalancer.Status.WrittenByHeadgate {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
@@ -311,29 +327,28 @@ func (p *directPlan) refuseSharing(otherUser string) {
 // addPlan records a decision. DSR starts in two steps: ipMode becomes VIP once all edge hosts are ready, and the ports switch once the
 // status shows that. While some hosts have not responded, ipMode stays as it is.
 func (d DirectReturn) addPlan(p directPlan) {
-	on := p.obstacle == "" && p.hasIPModeVIP()
+	isOn := p.obstacle == "" && p.hasIPModeVIP()
 	canStart := p.obstacle == "" && p.ready
-	if on || canStart {
+	if isOn || canStart {
 		d.Addresses[p.service.Key] = append(d.Addresses[p.service.Key], p.address)
 	} else {
 		d.drain(p)
 	}
 	for key, port := range p.ports {
-		port.On = on
+		port.On = isOn
 		d.Ports[key] = port
 	}
-	for key, verdict := range p.faults {
-		if on {
-			d.faults[key] = verdict
+	if !isOn {
+		reason := cmp.Or(p.obstacle, "it waits for all edge hosts, and then for the ipMode VIP in the status of the Service")
+		for _, stream := range p.streams {
+			d.Obstacles[forward.KeyOf(stream)] = reason
 		}
-		if on && verdict.Fallback {
-			d.Obstacles[key] = verdict.Fault
-		}
+		return
 	}
-	for _, s := range p.streams {
-		if !on {
-			d.Obstacles[forward.KeyOf(s)] = cmp.Or(p.obstacle,
-				"it waits for all edge hosts, and then for the ipMode VIP in the status of the Service")
+	for key, verdict := range p.faults {
+		d.faults[key] = verdict
+		if verdict.Fallback { // All nodes fail their probes.
+			d.Obstacles[key] = verdict.Fault
 		}
 	}
 }
@@ -365,9 +380,12 @@ func (st *Stage) planRequest(request *directRequest) directPlan {
 // clusterIPFor returns an IPv4 cluster IP to probe nodes with. It prefers the API server's Service, because all nodes have long known
 // that address, and one probe then covers all Services.
 func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
+	if request.address.Is6() {
+		return netip.Addr{}
+	}
 	apiServer := st.Inputs.Services[snapshot.Key{Namespace: "default", Name: "kubernetes"}]
 	for _, s := range []*snapshot.Service{apiServer, request.service} {
-		if s == nil || request.address.Is6() {
+		if s == nil {
 			continue
 		}
 		if at := slices.IndexFunc(s.ClusterIPs, netip.Addr.Is4); at >= 0 {
@@ -378,8 +396,10 @@ func (st *Stage) clusterIPFor(request *directRequest) netip.Addr {
 }
 
 // nodesOf returns the nodes for a stream, weighted by their number of pods. A pod counts even if it is not probed or cannot be reached
-// from this host, because DSR only needs to reach its node. controls maps nodes to a healthy endpoint. If a DSR probe fails, a normal
-// connection to that endpoint shows whether DSR is at fault.
+// from this host, because DSR only needs to reach its node.
+//
+// controls maps nodes to a healthy endpoint for a control experiment. If a node fails a DSR probe, the prober opens a normal connection
+// to that endpoint. If this connection works, DSR is at fault. If it fails too, the cause may be a NetworkPolicy.
 func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[netip.Addr]netip.AddrPort, obstacle string) {
 	if st.upstreams.ShiftedFromHome(s.Upstream) {
 		return nil, nil, "another cluster shares its traffic, and only nodes of the home cluster accept the address: " +
@@ -390,7 +410,8 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 	if backend == nil {
 		return nil, nil, ""
 	}
-	down := map[netip.Addr]bool{} // pods, or nodes whose NodePort is used
+	// The keys of both maps are pod IPs, or node IPs if this host connects through NodePorts.
+	down := map[netip.Addr]bool{}
 	healthy := map[netip.Addr]netip.AddrPort{}
 	for _, p := range peers {
 		if p.Down {
@@ -402,26 +423,28 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 	controls = map[netip.Addr]netip.AddrPort{}
 	// Make one entry for each pod, with the address of its node. NodesOf merges the entries of a node into a weight.
 	pods := make([]model.Peer, 0, len(backend.Endpoints))
+	unknownNodeObstacle := ""
 	for _, endpoint := range backend.Endpoints {
 		node := st.nodeNamed(endpoint.Node)
 		if node == nil {
-			obstacle = fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate "+
+			unknownNodeObstacle = fmt.Sprintf("the node of the endpoint %s is not known: name it in the EndpointSlice, and let headgate "+
 				"read Nodes (headgate rbac)", endpoint.Address.Addr())
 			if endpoint.Node == "" {
-				return nil, nil, obstacle
+				return nil, nil, unknownNodeObstacle
 			}
-			continue // the pods of a deleted Node stay listed for a while, which must not end direct return for the others
+			// The pods of a deleted Node stay listed for a while. That is an obstacle only if no other pod is left.
+			continue
 		}
-		address, why := st.nodeAddress(node, endpoint)
-		if why != "" {
-			return nil, nil, why
+		address, addressObstacle := st.nodeAddress(node, endpoint)
+		if addressObstacle != "" {
+			return nil, nil, addressObstacle
 		}
 		// Keep the node's existing control endpoint. Otherwise use this pod, or else the node's NodePort, if it is healthy.
 		control := cmp.Or(controls[address], healthy[endpoint.Address.Addr()], healthy[address])
 		if control.IsValid() && len(controls) < forward.MaxControls {
 			controls[address] = control
 		}
-		nodeProbe := st.upstreams.Reachability.Nodes[endpoint.Node] // Ways describes how, and whether, this host reaches each node
+		nodeProbe := st.upstreams.Reachability.Nodes[endpoint.Node]
 		nodeIsDead := nodeProbe != nil && nodeProbe.Dead
 		pods = append(pods, model.Peer{
 			Address: netip.AddrPortFrom(address, 0), Draining: endpoint.Draining,
@@ -429,7 +452,7 @@ func (st *Stage) nodesOf(s *model.Stream) (nodes []forward.Peer, controls map[ne
 		})
 	}
 	if len(pods) == 0 {
-		return nil, nil, obstacle
+		return nil, nil, unknownNodeObstacle
 	}
 	return forward.NodesOf(pods, s.Address.Addr()), controls, ""
 }
@@ -443,7 +466,8 @@ func (st *Stage) nodeNamed(name string) *snapshot.Node {
 }
 
 // nodeAddress returns an address of the node to which packets may be forwarded, in the endpoint's IP family.
-func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (a netip.Addr, obstacle string) {
+func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (address netip.Addr, obstacle string) {
+	// Prefer the addresses at which this host has probed the node.
 	var probed []netip.Addr
 	if state := st.upstreams.Reachability.Nodes[endpoint.Node]; state != nil {
 		probed = state.Addresses[:]
@@ -457,7 +481,7 @@ func (st *Stage) nodeAddress(node *snapshot.Node, endpoint reach.Endpoint) (a ne
 			return a, ""
 		}
 	}
-	return a, fmt.Sprintf("node %s has no %s address that packets may be sent to: it is an edge host, lies in "+
+	return netip.Addr{}, fmt.Sprintf("node %s has no %s address that packets may be sent to: it is an edge host, lies in "+
 		"upstreams.deny, or names none in its status",
 		endpoint.Node, snapshot.FamilyOf(endpoint.Address.Addr()))
 }

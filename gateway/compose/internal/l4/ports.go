@@ -72,63 +72,94 @@ func (s *streamBuild) listenerAddresses(entry *core.Entry, requested *claim.Stre
 	if at < 0 {
 		return addresses
 	}
-	// Keep the VIPs that one of the listeners covers (0.0.0.0 covers all of IPv4), or none if the hosts need the port on the VIPs too.
-	vips := slices.DeleteFunc(slices.Clone(s.Options.VIPs), func(vip netip.Addr) bool {
-		covered := slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) })
-		return s.Options.HostPorts[at].OnVIPs || !covered
-	})
+	reservedPort := s.Options.HostPorts[at]
+	var vips []netip.Addr
+	if !reservedPort.OnVIPs { // Otherwise the hosts need the port on the VIPs too.
+		for _, vip := range s.Options.VIPs {
+			// A listener must cover the VIP, either by name or with a wildcard address such as 0.0.0.0.
+			if slices.ContainsFunc(addresses, func(a netip.Addr) bool { return placement.Overlapping(a, vip) }) {
+				vips = append(vips, vip)
+			}
+		}
+	}
 	if len(vips) == 0 {
 		s.report(entry, requested, problem.PortConflict,
 			"the edge hosts need port %d themselves (%s), and there is no VIP to serve it on; write another port",
-			requested.Port, s.Options.HostPorts[at].Setting)
+			requested.Port, reservedPort.Setting)
 	}
 	return vips
 }
 
 // portIsFree returns false, and records a problem, if an older stream or a listener already uses the stream's port.
 func (s *streamBuild) portIsFree(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
-	address := stream.Address.Addr()
-	// A LoadBalancer Service has either an address from a pool or a configured VIP. A ConfigMap entry is on a VIP if it belongs to an
-	// Ingress class with dedicated addresses.
-	fromService := requested.On == claim.OnAllocated
-	fromConfigMap := requested.On == claim.OnListeners
-	onPoolAddress := fromService && !slices.Contains(s.Options.VIPs, address)
-	serviceOnVIP := fromService && !onPoolAddress
-	configMapOnVIP := fromConfigMap && requested.Class != ""
-	onVIP := serviceOnVIP || configMapOnVIP
+	return s.isFreeOfOlderStreams(entry, requested, stream) &&
+		s.isFreeOfGatewayListeners(entry, requested, stream) &&
+		s.isFreeOfHTTPListeners(entry, requested, stream)
+}
+
+// isOnPoolAddress reports whether the stream belongs to a LoadBalancer Service with an address from a pool, instead of a configured VIP.
+func (s *streamBuild) isOnPoolAddress(requested *claim.Stream, stream *model.Stream) bool {
+	return requested.On == claim.OnAllocated && !slices.Contains(s.Options.VIPs, stream.Address.Addr())
+}
+
+// olderStreamOnPort returns the accepted stream that already occupies the address and port of a new stream, or nil.
+func (s *streamBuild) olderStreamOnPort(requested *claim.Stream, stream *model.Stream) *model.Stream {
 	key := keyOfStream(stream)
-	if s.byKey[key] == nil && onVIP { // A stream on 0.0.0.0 or :: also occupies the configured VIPs, so look for one.
-		unspecified := netip.PrefixFrom(address, 0).Masked().Addr() // Masking with /0 gives 0.0.0.0 or ::.
-		key.address = netip.AddrPortFrom(unspecified, requested.Port)
+	if older := s.byKey[key]; older != nil {
+		return older
 	}
-	// 1. Conflicts with older streams.
-	if owner := s.byKey[key]; owner != nil {
-		reason := problem.PortConflict
-		subject := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
-		if stream.ServerName != "" {
-			reason = problem.HostConflict
-			subject = fmt.Sprintf("TLS for host %q", stream.ServerName)
-		}
-		s.report(entry, requested, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two",
-			subject, owner.Kind, owner.Namespace, owner.Name)
-		return false
+	// A stream on 0.0.0.0 or :: also occupies the configured VIPs. The dedicated addresses of an Ingress class are such VIPs.
+	isServiceOnVIP := requested.On == claim.OnAllocated && !s.isOnPoolAddress(requested, stream)
+	isConfigMapEntryOnVIP := requested.On == claim.OnListeners && requested.Class != ""
+	if !isServiceOnVIP && !isConfigMapEntryOnVIP {
+		return nil
 	}
-	// 2. Conflicts of Services and ConfigMap entries with the listeners of Gateways.
-	if fromService || fromConfigMap {
-		if owner := s.placement.Gateways.Slots.ListenerAt(stream, onPoolAddress); owner != "" {
-			s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port",
-				requested.Port, requested.Transport, owner)
-			return false
-		}
-	}
-	// 3. Conflicts with the configured HTTP and HTTPS listeners. TLS passthrough shares their port by design. On a pool address, the
-	// kernel takes the packets before any listener sees them.
-	bypassesListeners := onPoolAddress && stream.InKernel()
-	if requested.On == claim.OnHTTPS || bypassesListeners {
+	unspecified := netip.PrefixFrom(stream.Address.Addr(), 0).Masked().Addr() // Masking with /0 gives 0.0.0.0 or ::.
+	key.address = netip.AddrPortFrom(unspecified, requested.Port)
+	return s.byKey[key]
+}
+
+func (s *streamBuild) isFreeOfOlderStreams(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
+	owner := s.olderStreamOnPort(requested, stream)
+	if owner == nil {
 		return true
 	}
+	reason := problem.PortConflict
+	subject := fmt.Sprintf("%s://%s", stream.Transport, stream.Address)
+	if stream.ServerName != "" {
+		reason = problem.HostConflict
+		subject = fmt.Sprintf("TLS for host %q", stream.ServerName)
+	}
+	s.report(entry, requested, reason, "%s belongs to %s %s/%s, the oldest that names it; write another, or remove one of the two",
+		subject, owner.Kind, owner.Namespace, owner.Name)
+	return false
+}
+
+func (s *streamBuild) isFreeOfGatewayListeners(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
+	isServiceOrConfigMapEntry := requested.On == claim.OnAllocated || requested.On == claim.OnListeners
+	if !isServiceOrConfigMapEntry {
+		return true
+	}
+	owner := s.placement.Gateways.Slots.ListenerAt(stream, s.isOnPoolAddress(requested, stream))
+	if owner == "" {
+		return true
+	}
+	s.report(entry, requested, problem.PortConflict, "port %d/%s belongs to %s; write another port",
+		requested.Port, requested.Transport, owner)
+	return false
+}
+
+// isFreeOfHTTPListeners checks the stream against the HTTP and HTTPS listeners of the configuration.
+func (s *streamBuild) isFreeOfHTTPListeners(entry *core.Entry, requested *claim.Stream, stream *model.Stream) bool {
+	if requested.On == claim.OnHTTPS {
+		return true // TLS passthrough shares the HTTPS port by design.
+	}
+	onPoolAddress := s.isOnPoolAddress(requested, stream)
+	if onPoolAddress && stream.InKernel() {
+		return true // The kernel takes these packets before any listener sees them.
+	}
 	for _, l := range s.Options.Listeners {
-		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), address) {
+		if l.Address.Port() != requested.Port || !placement.Overlapping(l.Address.Addr(), stream.Address.Addr()) {
 			continue
 		}
 		if requested.Transport == model.UDP && !l.HTTP3 { // A listener uses UDP only for HTTP/3.
@@ -152,7 +183,7 @@ const (
 	maxSockets      = 256
 	maxSourceRanges = 65536
 	maxServerNames  = 65536
-	// A port with several backends counts as multiBackendCost ports, because it needs that many times the slots in the kernel.
+	// The kernel needs more table slots to split a port among several backends, so such a port counts as this many ports.
 	multiBackendCost = 8
 )
 
@@ -161,9 +192,10 @@ type streamUsage struct{ streams, sockets, sourceRanges, serverNames int }
 // chargeQuota counts a stream against its namespace's quota. If it does not fit, it records a problem and returns false.
 func (s *streamBuild) chargeQuota(entry *core.Entry, stream *model.Stream) bool {
 	used := s.usageByNamespace[stream.Namespace]
-	used.streams++
 	if len(stream.Backends) > 1 {
-		used.streams += multiBackendCost - 1
+		used.streams += multiBackendCost
+	} else {
+		used.streams++
 	}
 	used.serverNames += len(stream.ServerNames)
 	used.sourceRanges += len(stream.Sources)

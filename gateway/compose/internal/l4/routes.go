@@ -21,8 +21,6 @@ import (
 //   - entry is the build state of the route. entry.Served is the version in effect, and entry.ClosedReason says why it must fail closed.
 //   - requested is what the route asks for on one listener: its server names and its backends.
 //   - listener is that Gateway listener, with the addresses that it has been given.
-//
-// The hostname of headgate's own web dashboard is reserved, so that the TLSRoute of a tenant cannot receive its connections.
 
 // RouteSlot is the part of a Gateway listener that only one route can own: a server name on a TLS listener, or a whole TCP or UDP
 // listener if Name is "".
@@ -31,12 +29,15 @@ type RouteSlot struct {
 	Name     model.HostName
 }
 
-// routeBackend is a backend of a route. Port 0 means that it is unusable, and its share of the connections is refused.
+// routeBackend is a backend of a route, with its resolved Service and port.
 type routeBackend struct {
 	model.StreamBackend
 	service *snapshot.Service
 	port    uint16
 }
+
+// isUsable reports whether the backend could be resolved. If not, its share of the connections is refused.
+func (b routeBackend) isUsable() bool { return b.port != 0 }
 
 // addRouteStreams adds the streams of a TCPRoute, UDPRoute or TLSRoute, one for each address of its listener. Call it for the oldest
 // route first, because the first route wins a conflict.
@@ -45,14 +46,15 @@ func (s *streamBuild) addRouteStreams(entry *core.Entry, requested *claim.Stream
 	if listener == nil {
 		return // The listener is not served, and has a problem of its own that says why.
 	}
+	// The hostname of headgate's web dashboard, such as admin.example.com, is reserved. If a tenant's TLSRoute lists it, it is removed.
+	// If the route lists *.example.com, it would still get the dashboard's connections. To prevent that, a second stream without
+	// backends takes the exact hostname, and refuses them.
 	allowed := *requested
-	var blockedNames []model.HostName
+	var blockedNames []model.HostName // empty, or just the dashboard's hostname
 	allowed.ServerNames, blockedNames = s.excludeDashboardHost(entry, requested, requested.ServerNames)
-	// Block the dashboard's hostname if a remaining wildcard of this route could get its connections on this listener.
 	if len(blockedNames) > 0 && len(allowed.ServerNames) > 0 && !s.isShadowed(listener, blockedNames[0]) {
-		// A stream without backends refuses the connections for the dashboard's hostname.
-		refusing := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
-		s.addRoute(entry, refusing, listener, blockedNames)
+		withoutBackends := &claim.Stream{Field: requested.Field, On: requested.On, Transport: requested.Transport, Listener: requested.Listener}
+		s.addRoute(entry, withoutBackends, listener, blockedNames)
 	}
 	ownedNames := s.claimServerNames(entry, &allowed, listener)
 	s.addRoute(entry, requested, listener, ownedNames)
@@ -80,15 +82,16 @@ func (s *streamBuild) addRoute(entry *core.Entry, requested *claim.Stream, liste
 		template.Certificates = append(template.Certificates, certificate.ID)
 	}
 	backends := s.resolveBackends(entry, requested, &template)
-	reachable := func(a netip.AddrPort) bool {
-		return slices.ContainsFunc(backends, func(b routeBackend) bool { return b.port != 0 && hasFamily(b.service, a.Addr()) })
+	hasBackendInFamily := func(a netip.AddrPort) bool {
+		return slices.ContainsFunc(backends, func(b routeBackend) bool { return b.isUsable() && hasFamily(b.service, a.Addr()) })
 	}
 	for _, address := range listener.Addresses {
 		stream := template
 		stream.Address = address
-		// Skip an address whose IP family no backend has, provided that another address of the listener works.
-		if stream.InKernel() && !reachable(address) && slices.ContainsFunc(listener.Addresses, reachable) {
-			continue // the kernel does not translate between families
+		// The kernel cannot forward from IPv6 to IPv4. So if a dual-stack listener has only IPv4 backends, its IPv6 address is skipped,
+		// and the other way around. If no address has a backend, none is skipped.
+		if stream.InKernel() && !hasBackendInFamily(address) && slices.ContainsFunc(listener.Addresses, hasBackendInFamily) {
+			continue
 		}
 		// Once the route has exceeded its namespace's quota of streams, its remaining addresses are skipped.
 		if s.overQuota == entry || !s.canOpenSocket(entry, requested, &stream) {
@@ -139,18 +142,27 @@ func (s *streamBuild) claimServerNames(entry *core.Entry, requested *claim.Strea
 // only Gateways in the same namespace; the conflict stage decides between namespaces.
 // For example, a listener for shop.example.com shadows that name on a listener for *.example.com with the same address and port.
 func (s *streamBuild) isShadowed(listener *placement.Listener, name model.HostName) bool {
-	getsConnectionsOn := func(a netip.AddrPort) bool {
-		listeners := s.placement.Gateways.Slots.Sharing(listener, a.Addr()) // all listeners on this address and port, by hostname
-		if len(listeners) > 1 {
-			for pattern := range model.ServerNamePatterns(string(name)) { // most specific first
-				if winner := listeners[pattern]; winner != nil && winner.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
-					return winner == listener
-				}
-			}
+	for _, address := range listener.Addresses {
+		if s.winsServerName(listener, name, address.Addr()) {
+			return false
 		}
+	}
+	return true
+}
+
+// winsServerName reports whether the listener is the best match for a name on one address, among the listeners of its namespace.
+func (s *streamBuild) winsServerName(listener *placement.Listener, name model.HostName, address netip.Addr) bool {
+	listenersByHostname := s.placement.Gateways.Slots.Sharing(listener, address) // all listeners on this address and port
+	if len(listenersByHostname) <= 1 {
 		return true
 	}
-	return !slices.ContainsFunc(listener.Addresses, getsConnectionsOn)
+	for pattern := range model.ServerNamePatterns(string(name)) { // most specific first
+		match := listenersByHostname[pattern]
+		if match != nil && match.Gateway.Parsed.Meta.Namespace == listener.Gateway.Parsed.Meta.Namespace {
+			return match == listener
+		}
+	}
+	return true
 }
 
 // resolveBackends looks up the route's Services, and copies the options from their annotations to the stream. Upstreams are assigned
@@ -166,7 +178,8 @@ func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream
 		if entry.ClosedReason == "" { // Otherwise the whole route refuses connections.
 			backend.service, backend.port = s.backendOf(entry, &singleBackend)
 		}
-		if backend.port != 0 {
+		if backend.isUsable() {
+			// The PROXY protocol is set for each backend. Retries and the access log apply to the whole stream if any backend asks for them.
 			var options model.Stream
 			s.setOptions(&options, &singleBackend, backend.service)
 			backend.SendProxy = options.SendProxy
@@ -186,7 +199,7 @@ func (s *streamBuild) resolveBackends(entry *core.Entry, requested *claim.Stream
 // assignUpstreams sets the upstream of each backend, and merges backends with the same upstream by adding their weights.
 func (s *streamBuild) assignUpstreams(stream *model.Stream, backends []routeBackend) (list []model.StreamBackend) {
 	for _, b := range backends {
-		if b.port != 0 {
+		if b.isUsable() {
 			ref := upstream.StreamRef(b.service.Key, b.port, stream)
 			b.Upstream = ref.ID()
 			s.usedUpstreams[ref] = struct{}{}
@@ -216,12 +229,13 @@ func (s *streamBuild) canOpenSocket(entry *core.Entry, requested *claim.Stream, 
 	return false
 }
 
-// excludeDashboardHost removes the dashboard's reserved hostname from the server names of a TLSRoute in another namespace. A wildcard
-// of the route could still match it. Unless the dashboard's own route is on the same listener, the hostname is therefore returned in
-// refused, and the caller must block it. lua/headgate/route/protection/reserved.lua does the same for HTTP.
+// excludeDashboardHost keeps a TLSRoute from getting the connections for the dashboard's reserved hostname, unless the route is in the
+// dashboard's namespace. remaining is names without that hostname. toBlock holds the hostname if the caller must block it: one of the
+// names matches it, and the dashboard has no route of its own on this listener that would win over a wildcard.
+// lua/headgate/route/protection/reserved.lua does the same for HTTP.
 func (s *streamBuild) excludeDashboardHost(
 	entry *core.Entry, requested *claim.Stream, names []model.HostName,
-) (remaining, refused []model.HostName) {
+) (remaining, toBlock []model.HostName) {
 	dashboard := s.Options.Dashboard
 	isListedByRoute := func(pattern model.HostName) bool { return slices.Contains(names, pattern) }
 	if !dashboard.ExcludesNamespaceOf(entry.Served) { // The route's namespace may use the hostname.
