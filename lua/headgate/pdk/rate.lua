@@ -7,7 +7,7 @@
 -- and 0.1 s later there is room for one more.
 --
 -- Several edge hosts (gateway machines) can share a limit. Each has its own copy of the bucket. It reports the requests that it allows
--- with group:rate(), and adds the requests of the other hosts with charge().
+-- with group:add_rate_usage(), and adds the requests of the other hosts with charge().
 --
 -- `store` has the interface of an nginx shared dict, and `key` identifies the client.
 local floor, max = math.floor, math.max

@@ -39,7 +39,7 @@ local NO_RESPONSE_STATUS = 0
 --   upstream_id   the ID of the request's upstream
 --   upstream_is_hidden  true while that ID is removed from `handover`
 --   drops_errors  true if nginx discards a 5xx response of the backend, and serves a stale entry instead
---   update_request_id    the request ID of the background update, if there is one
+--   update_request_id  the request ID of the background update, if there is one
 function _M.new(deps)
     local ngx, handover, current_request_id = deps.ngx, deps.handover, deps.handover.place
     local lookups = {} -- by request ID
