@@ -14,153 +14,165 @@ import (
 // droppedPaths builds the routes that return 503 for paths that exceed a host's size quota. Without such routes, the requests for a
 // dropped path would fall through to a less specific path, which may lack its access control.
 //
-// To save space, one short prefix, called a cover, blocks many dropped paths. The cover extends prefixLength bytes beyond the longest
-// served path above it. For example, if /api is served and prefixLength is 3, the cover /api/ord blocks both /api/orders and
-// /api/ordinals. Paths that other namespaces have below a cover are still served.
+// The blocking routes need space too, so one short blocking prefix stands for many dropped paths. It consists of the longest served
+// Prefix path above them, a slash, and extraBytes more bytes. For example, if /api is served and extraBytes is 3, the blocking prefix
+// /api/ord blocks both /api/orders and /api/ordinals. Paths that other namespaces have below it are still served.
 type droppedPaths struct {
-	// hostQuota provides the host's routes in matching order. Its lists candidates (the Ingress paths) and sizes have the same indexes.
+	// hostQuota provides three parallel lists in matching order: the host's routes, the Ingress paths that they come from (candidates),
+	// and their sizes. Throughout this file, i is an index into these lists.
 	*hostQuota
-	dropped        []bool // by route index
-	prefixLength   int
-	servedPrefixes map[string]struct{}     // in lower case
-	lengths        []int                   // the distinct lengths of servedPrefixes, longest first
-	blockedInFull  map[int]struct{}        // indexes of the dropped routes that are so short that their own path blocks them, without a cover
-	covers         map[model.PathMatch]int // each cover, with the index of the oldest route that it blocks
-	regexCovers    map[string]*coverSet    // by namespace
+	dropped                  []bool // by route index
+	extraBytes               int
+	servedPrefixes           map[string]struct{}     // in lower case
+	servedPrefixLengths      []int                   // without duplicates, longest first
+	blockedByOwnPath         map[int]struct{}        // the dropped routes whose path is so short that a blocking prefix would save nothing
+	routeIndexByMatch        map[model.PathMatch]int // for the match of each blocking prefix, the oldest route that it blocks
+	regexPrefixesByNamespace map[string]*blockingPrefixSet
 }
 
-// coverSet holds the literal prefixes that block the dropped regexes of one namespace.
-type coverSet struct {
-	covers           map[string]struct{}
-	shortestByPrefix map[string]int // each proper prefix of a cover, with the length of the shortest cover that starts with it
+// blockingPrefixSet holds the blocking prefixes for the dropped regexes of one namespace.
+type blockingPrefixSet struct {
+	prefixes map[string]struct{}
+	// minLengthByStart has, for each incomplete start of a prefix, the length of the shortest prefix that starts that way.
+	// For the single prefix /adm, the keys "/", "/a" and "/ad" all have the value 4.
+	minLengthByStart map[string]int
 }
 
 // maxLiteralPrefix limits how many bytes of a regex's literal prefix are used.
 const maxLiteralPrefix = 1024
 
-func newDroppedPaths(quota *hostQuota, dropped []bool, prefixLength int) *droppedPaths {
-	c := &droppedPaths{
-		hostQuota: quota, dropped: dropped, prefixLength: prefixLength, servedPrefixes: map[string]struct{}{},
-		blockedInFull: map[int]struct{}{}, covers: map[model.PathMatch]int{}, regexCovers: map[string]*coverSet{},
+func newDroppedPaths(quota *hostQuota, dropped []bool, extraBytes int) *droppedPaths {
+	d := &droppedPaths{
+		hostQuota: quota, dropped: dropped, extraBytes: extraBytes, servedPrefixes: map[string]struct{}{},
+		blockedByOwnPath: map[int]struct{}{}, routeIndexByMatch: map[model.PathMatch]int{},
+		regexPrefixesByNamespace: map[string]*blockingPrefixSet{},
 	}
-	// Index the Prefix routes that are still served, except "/".
-	for i, r := range quota.routes {
-		text := model.Lower(urlmatch.TrimTrailingSlashes(r.Match.Path.Value))
-		if !dropped[i] && r.Match.Path.Type == model.PathPrefix && text != "/" {
-			c.servedPrefixes[text] = struct{}{}
-			c.lengths = append(c.lengths, len(text))
-		}
-	}
-	slices.SortFunc(c.lengths, func(a, b int) int { return cmp.Compare(b, a) })
-	c.lengths = slices.Compact(c.lengths)
-	// The routes are in matching order, so a dropped regex is blocked before the later regexes that could take its requests are examined.
+	d.indexServedPrefixes()
+	// Dropping a regex can force later regexes to be dropped too. The routes are in matching order, so one pass finds them all.
 	for i, r := range quota.routes {
 		if r.Match.Path.Type == model.PathRegex {
-			c.blockRegex(i, r.Match.Path)
+			d.blockRegexIfNeeded(i, r.Match.Path)
 		} else if dropped[i] {
-			c.blockPlainPath(i, urlmatch.TrimTrailingSlashes(r.Match.Path.Value))
+			d.blockPlainPath(i, urlmatch.TrimTrailingSlashes(r.Match.Path.Value))
 		}
 	}
-	return c
+	return d
 }
 
-// coverLength returns the length of the cover for a path, and the length of the longest served prefix above the path.
-func (d *droppedPaths) coverLength(text string) (coverBytes, servedPrefixBytes int) {
-	for _, n := range d.lengths {
-		endsInsideSegment := n < len(text) && text[n] != '/' // for example, /api in /apiary
-		if n > len(text) || endsInsideSegment {
+// indexServedPrefixes records the Prefix paths that are still served, except "/".
+func (d *droppedPaths) indexServedPrefixes() {
+	for i, r := range d.routes {
+		path := model.Lower(urlmatch.TrimTrailingSlashes(r.Match.Path.Value))
+		if !d.dropped[i] && r.Match.Path.Type == model.PathPrefix && path != "/" {
+			d.servedPrefixes[path] = struct{}{}
+			d.servedPrefixLengths = append(d.servedPrefixLengths, len(path))
+		}
+	}
+	slices.SortFunc(d.servedPrefixLengths, func(a, b int) int { return cmp.Compare(b, a) })
+	d.servedPrefixLengths = slices.Compact(d.servedPrefixLengths)
+}
+
+// prefixLengths returns the length of the blocking prefix for a path, and the length of the longest served prefix above the path.
+func (d *droppedPaths) prefixLengths(path string) (blockingLength, servedLength int) {
+	for _, n := range d.servedPrefixLengths {
+		endsInsideSegment := n < len(path) && path[n] != '/' // for example, /api in /apiary
+		if n > len(path) || endsInsideSegment {
 			continue
 		}
-		if _, served := d.servedPrefixes[text[:n]]; served {
-			servedPrefixBytes = n
+		if _, served := d.servedPrefixes[path[:n]]; served {
+			servedLength = n
 			break
 		}
 	}
-	return min(len(text), servedPrefixBytes+1+d.prefixLength), servedPrefixBytes // The 1 is for the slash after the served prefix.
+	return min(len(path), servedLength+len("/")+d.extraBytes), servedLength
 }
 
 // blockPlainPath blocks the dropped Exact or Prefix route with index i.
 func (d *droppedPaths) blockPlainPath(i int, path string) {
-	coverBytes, servedPrefixBytes := d.coverLength(model.Lower(path))
-	if coverBytes == len(path) { // The cover would be as long as the path itself.
-		d.blockedInFull[i] = struct{}{}
+	blockingLength, servedLength := d.prefixLengths(model.Lower(path))
+	if blockingLength == len(path) {
+		d.blockedByOwnPath[i] = struct{}{}
 		return
 	}
-	// Prefer a Prefix route as the cover. A host with regexes needs a regex instead, because precedence there depends on the type of match.
-	// For example, the cover text /api/v1/or is cut back to the Prefix /api/v1. With /api served, /api/ord cannot be cut, and needs a regex.
-	lastSlash := strings.LastIndexByte(path[:coverBytes], '/')
-	if lastSlash > servedPrefixBytes && !d.hasRegexes {
-		d.addCover(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
+	// Prefer a Prefix match. It can only match whole segments, so /api/v1/or is cut back to /api/v1. A regex is needed in two cases:
+	//   - Cutting would leave only the served prefix, as with /api/ord below /api.
+	//   - The host has regexes, which could take precedence over a Prefix match.
+	lastSlash := strings.LastIndexByte(path[:blockingLength], '/')
+	if lastSlash > servedLength && !d.hasRegexes {
+		d.addBlockingMatch(i, model.PathMatch{Type: model.PathPrefix, Value: path[:lastSlash]})
 		return
 	}
-	d.addTextCover(i, model.Lower(path[:coverBytes]))
+	d.addBlockingRegex(i, model.Lower(path[:blockingLength]))
 }
 
-// blockRegex blocks the regex route with index i if it is dropped, or if it could take the requests of a regex that was dropped.
-func (d *droppedPaths) blockRegex(i int, p model.PathMatch) {
-	literalPrefix, _ := model.LiteralStart(p.Value) // such as "/api/v" for the regex /api/v[0-9]+
+// blockRegexIfNeeded blocks the regex route with index i if it is dropped. It also drops and blocks a regex that could take the
+// requests of a dropped regex of the same namespace, because it might serve them without their access control.
+func (d *droppedPaths) blockRegexIfNeeded(i int, match model.PathMatch) {
+	literalPrefix, _ := model.LiteralStart(match.Value) // such as "/api/v" for the regex /api/v[0-9]+
 	if literalPrefix == "" {
 		literalPrefix = "/"
 	}
 	literalPrefix = literalPrefix[:min(len(literalPrefix), maxLiteralPrefix)]
-	namespaceCovers := d.regexCovers[d.namespaceOf(i)]
-	// Regexes are tried in the order of the length of their sortKey, longest first.
-	if !d.dropped[i] && !namespaceCovers.mayShadow(literalPrefix, len(d.candidates[i].sortKey)) {
+	blockingPrefixes := d.regexPrefixesByNamespace[d.namespaceOf(i)]
+	if !d.dropped[i] && !blockingPrefixes.mayLoseRequestsTo(literalPrefix, d.regexLength(i)) {
 		return
 	}
 	d.dropped[i] = true
-	// A short regex can block its own requests, unless it was dropped because the host has too many slow regexes.
-	if _, slow := d.droppedRegexes[i]; !slow && len(p.Value) <= d.prefixLength {
-		d.blockedInFull[i] = struct{}{}
+	// A short regex stays in place and returns 503 itself. That would not help if it was dropped for being slow to run.
+	if _, slow := d.droppedRegexes[i]; !slow && len(match.Value) <= d.extraBytes {
+		d.blockedByOwnPath[i] = struct{}{}
 		return
 	}
-	if namespaceCovers == nil {
-		namespaceCovers = &coverSet{covers: map[string]struct{}{}, shortestByPrefix: map[string]int{}}
-		d.regexCovers[d.namespaceOf(i)] = namespaceCovers
+	if blockingPrefixes == nil {
+		blockingPrefixes = &blockingPrefixSet{prefixes: map[string]struct{}{}, minLengthByStart: map[string]int{}}
+		d.regexPrefixesByNamespace[d.namespaceOf(i)] = blockingPrefixes
 	}
-	coverBytes, _ := d.coverLength(literalPrefix)
-	namespaceCovers.add(literalPrefix[:coverBytes])
-	d.addTextCover(i, literalPrefix[:coverBytes])
+	blockingLength, _ := d.prefixLengths(literalPrefix)
+	blockingPrefixes.add(literalPrefix[:blockingLength])
+	d.addBlockingRegex(i, literalPrefix[:blockingLength])
 }
 
-// addTextCover blocks all paths that start with the text, which must be in lower case.
-func (d *droppedPaths) addTextCover(i int, text string) {
-	// Under is the literal prefix of the regex. It makes the cover outrank shorter Prefix routes.
-	d.addCover(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
+// regexLength returns the length that decides the precedence of regex route i. Longer regexes are tried first.
+func (d *droppedPaths) regexLength(i int) int { return len(d.candidates[i].sortKey) }
+
+// addBlockingRegex blocks all paths that start with the text, which must be in lower case.
+func (d *droppedPaths) addBlockingRegex(i int, text string) {
+	// Under is the literal prefix of the regex. It makes the regex outrank shorter Prefix routes.
+	d.addBlockingMatch(i, model.PathMatch{Type: model.PathRegex, Value: regexp.QuoteMeta(text), Under: text})
 }
 
-// addCover records a cover for route i. If several routes share the cover, the oldest one is kept as its source.
-func (d *droppedPaths) addCover(i int, p model.PathMatch) {
-	if oldest, known := d.covers[p]; !known || compareCandidates(&d.candidates[i], &d.candidates[oldest]) < 0 {
-		d.covers[p] = i
+// addBlockingMatch records a match that blocks route i. If it blocks several routes, it is attributed to the oldest one.
+func (d *droppedPaths) addBlockingMatch(i int, match model.PathMatch) {
+	if oldest, known := d.routeIndexByMatch[match]; !known || compareCandidates(&d.candidates[i], &d.candidates[oldest]) < 0 {
+		d.routeIndexByMatch[match] = i
 	}
 }
 
-func (s *coverSet) add(text string) {
-	if _, known := s.covers[text]; known {
+func (s *blockingPrefixSet) add(text string) {
+	if _, known := s.prefixes[text]; known {
 		return
 	}
-	s.covers[text] = struct{}{}
+	s.prefixes[text] = struct{}{}
 	for n := 1; n < len(text); n++ {
-		if shortest, known := s.shortestByPrefix[text[:n]]; !known || len(text) < shortest {
-			s.shortestByPrefix[text[:n]] = len(text)
+		if shortest, known := s.minLengthByStart[text[:n]]; !known || len(text) < shortest {
+			s.minLengthByStart[text[:n]] = len(text)
 		}
 	}
 }
 
-// mayShadow reports whether a regex could take requests that a cover should block. That is the case if its literal prefix starts with
-// a cover, or if a cover starts with that prefix and the regex is long enough to be tried first.
-// For example, the cover /adm could lose requests to the regex /admin/.* (the first case), and to /a[a-z]+/list (the second case).
-func (s *coverSet) mayShadow(literalPrefix string, regexLength int) bool {
+// mayLoseRequestsTo reports whether a regex could take requests that one of the prefixes should block. For the prefix /adm, there are two ways:
+//   - The regex lies within the prefix, like /admin/.*.
+//   - The regex is broader than the prefix, and long enough to be tried first, like /a[a-z]+/list.
+func (s *blockingPrefixSet) mayLoseRequestsTo(literalPrefix string, regexLength int) bool {
 	if s == nil {
 		return false
 	}
 	for n := 1; n <= len(literalPrefix); n++ {
-		if _, found := s.covers[literalPrefix[:n]]; found {
+		if _, found := s.prefixes[literalPrefix[:n]]; found {
 			return true
 		}
 	}
-	shortest, found := s.shortestByPrefix[literalPrefix]
+	shortest, found := s.minLengthByStart[literalPrefix]
 	return found && regexLength >= shortest
 }
 
@@ -172,51 +184,53 @@ func (d *droppedPaths) minBytes() int64 {
 			sum += size
 		}
 	}
-	for i := range d.blockedInFull {
+	for i := range d.blockedByOwnPath {
 		sum += int64(len(d.routes[i].Match.Path.Value))
 	}
-	for p := range d.covers {
-		sum += int64(len(p.Value) + len(p.Under))
+	for match := range d.routeIndexByMatch {
+		sum += int64(len(match.Value) + len(match.Under))
 	}
 	return sum
 }
 
 // buildRoutes returns the served and the blocking routes of the host, in matching order.
 func (d *droppedPaths) buildRoutes() []*model.Route {
-	covers := make([]model.PathMatch, 0, len(d.covers))
-	for p := range d.covers {
-		covers = append(covers, p)
+	pending := make([]model.PathMatch, 0, len(d.routeIndexByMatch)) // the blocking matches that have no route yet
+	for match := range d.routeIndexByMatch {
+		pending = append(pending, match)
 	}
-	slices.SortFunc(covers, func(a, b model.PathMatch) int {
-		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value)) // longest first
+	// Sort the longest regexes first. Prefix matches have no literal prefix, so they come last.
+	slices.SortFunc(pending, func(a, b model.PathMatch) int {
+		return cmp.Or(cmp.Compare(len(b.Under), len(a.Under)), cmp.Compare(a.Value, b.Value))
 	})
-	list := make([]*model.Route, 0, len(d.routes))
+	routes := make([]*model.Route, 0, len(d.routes))
 	for i, r := range d.routes {
-		// Longer regexes are tried first, so insert the covers that are longer than this one.
-		for r.Match.Path.Type == model.PathRegex && len(covers) > 0 && len(covers[0].Under) > len(d.candidates[i].sortKey) {
-			longest := covers[0]
-			routeIndex := d.covers[longest]
-			list = append(list, d.blockingRoute(routeIndex, longest))
-			covers = covers[1:]
+		if r.Match.Path.Type == model.PathRegex {
+			// Longer regexes must come first, so insert the blocking regexes that are longer than this route's regex.
+			for len(pending) > 0 && len(pending[0].Under) > d.regexLength(i) {
+				match := pending[0]
+				routes = append(routes, d.blockingRoute(d.routeIndexByMatch[match], match))
+				pending = pending[1:]
+			}
 		}
-		if _, blockedInFull := d.blockedInFull[i]; blockedInFull {
-			r = d.blockingRoute(i, r.Match.Path)
-		} else if d.dropped[i] {
-			continue
+		if _, blocked := d.blockedByOwnPath[i]; blocked {
+			routes = append(routes, d.blockingRoute(i, r.Match.Path))
+		} else if !d.dropped[i] {
+			routes = append(routes, r)
 		}
-		list = append(list, r)
 	}
-	for _, p := range covers {
-		list = append(list, d.blockingRoute(d.covers[p], p))
+	for _, match := range pending {
+		routes = append(routes, d.blockingRoute(d.routeIndexByMatch[match], match))
 	}
-	return list
+	return routes
 }
 
 // blockingRoute returns a route with the given match that returns 503 in place of route i.
-func (d *droppedPaths) blockingRoute(i int, p model.PathMatch) *model.Route {
+func (d *droppedPaths) blockingRoute(i int, match model.PathMatch) *model.Route {
 	r := d.routes[i]
 	return &model.Route{
-		Match: model.Match{Path: p}, Unavailable: cmp.Or(r.Unavailable, routing.NoRoomInHost), Checks: r.Checks, Profile: d.DefaultProfile,
+		Match: model.Match{Path: match}, Unavailable: cmp.Or(r.Unavailable, routing.NoRoomInHost),
+		Checks: r.Checks, Profile: d.DefaultProfile,
 		Source: model.Source{Kind: r.Source.Kind, Namespace: r.Source.Namespace, Name: r.Source.Name},
 	}
 }

@@ -17,7 +17,7 @@ import (
 // shop.example, then blog/news cannot set other ciphers there. An Entry is one Ingress, and its Served field is the version in use.
 type handshake struct {
 	requesters []*core.Entry        // the Ingresses that request client certificates, oldest first
-	usesHostCA map[*core.Entry]bool // the requesters whose CA is the one in use; the paths of the others fail closed
+	usesHostCA map[*core.Entry]bool // those of them whose CA was chosen for the host; the paths of the others fail closed
 	authority  string               // a hash of the namespace and name of the CA's Secret
 	request    *serverRequest       // nil for the default handshake
 }
@@ -25,8 +25,8 @@ type handshake struct {
 // serverRequest is a host's request for an nginx server block with special TLS settings. A quota may deny it.
 type serverRequest struct {
 	server    *model.TLSServer
-	authority string
-	requester *versions.Version
+	authority string            // the same as in handshake
+	requester *versions.Version // the Ingress whose namespace is charged for the server block
 }
 
 // chooseHandshake chooses the host's client CA and ciphers, and requests a server block for them.
@@ -41,7 +41,7 @@ func (ib *ingressBuild) chooseHandshake() {
 	server := ib.newServer(clientCA, caIngress, ciphers)
 	// If nginx has rejected these settings, try again without the ciphers.
 	if why, rejected := ib.Rejected[server.ID]; rejected && cipherIngress != nil {
-		ib.ignoreCiphers(cipherIngress, problem.ConfigRejected,
+		ib.warnOfIgnoredCiphers(cipherIngress, problem.ConfigRejected,
 			"nginx does not accept the TLS settings: "+why+"; check the list with 'openssl ciphers'")
 		cipherIngress = nil
 		if caIngress == nil {
@@ -56,7 +56,8 @@ func (ib *ingressBuild) chooseHandshake() {
 	}
 	requester := cmp.Or(caIngress, cipherIngress)
 	ib.handshake.request = &serverRequest{server: server, authority: ib.handshake.authority, requester: requester}
-	// The quota on server blocks is applied after all hosts are built. A host that it denies is built again, and gets here.
+	// The quota on server blocks can only be applied after all hosts are built, so a host's first build assumes that it gets its block.
+	// If the quota then denies the block, the host is built a second time, and this check withdraws its TLS settings.
 	hostKey := ib.ServedName().In(ib.key.Class) // the hostname together with its ingress class
 	if ib.stage.servers.denied[hostKey] {
 		message := fmt.Sprintf("namespace %s asks for too many different client authorities and cipher lists (at most %d on "+
@@ -65,12 +66,13 @@ func (ib *ingressBuild) chooseHandshake() {
 			requester.Meta.Namespace, MaxServers, maxServerHosts, MaxTotalServers)
 		ib.rejectClientCA(problem.TooManySettings, message)
 		if cipherIngress != nil {
-			ib.ignoreCiphers(cipherIngress, problem.TooManySettings, message)
+			ib.warnOfIgnoredCiphers(cipherIngress, problem.TooManySettings, message)
 		}
 	}
 }
 
 // newServer describes a server block. Its ID is a hash of the settings, so that hosts with equal settings share the block.
+// clientCA and caIngress are nil if the host only sets ciphers.
 func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions.Version, ciphers model.Ciphers) *model.TLSServer {
 	s := &model.TLSServer{Ciphers: ciphers}
 	hashInputs := []string{ciphers.List, strconv.FormatBool(ciphers.ClientOrder)}
@@ -81,22 +83,24 @@ func (ib *ingressBuild) newServer(clientCA *certs.Authority, caIngress *versions
 		hashInputs = append(hashInputs, clientCA.Hash, strconv.Itoa(s.Depth))
 	}
 	if name := ib.ServedName(); name.Wildcard() {
-		// nginx tries wildcards one by one, which costs time. Giving each its own block makes each count against the quota.
+		// nginx tries wildcard names one by one, so their number must be limited. With the name in the hash, each wildcard host gets
+		// its own block, which counts against the quota.
 		hashInputs = append(hashInputs, string(name))
 	}
 	if ib.key.Class != "" {
-		hashInputs = append(hashInputs, "class "+string(ib.key.Class)) // Such a class has its own addresses, so it cannot share the block.
+		// The class is only set for an ingress class with dedicated addresses. Its blocks cannot serve the hosts of other classes.
+		hashInputs = append(hashInputs, "class "+string(ib.key.Class))
 	}
 	s.ID = core.HashOfTexts(hashInputs...)
 	return s
 }
 
 // whyCannotChangeTLS explains why an Ingress may not change the handshake, or returns "" if it may.
-func (ib *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
+func (ib *ingressBuild) whyCannotChangeTLS(ingress *versions.Version) string {
 	switch oldest := ib.entries[0].Served; {
 	case ib.Name == model.AnyHost:
 		return "TLS settings need a host name; write one into each rule"
-	case oldest.Meta.Namespace != v.Meta.Namespace:
+	case oldest.Meta.Namespace != ingress.Meta.Namespace:
 		return fmt.Sprintf("the TLS handshake of host %q belongs to the namespace of %s, the oldest that names the host; "+
 			"write the same settings there, or use another host", ib.Name, oldest.Key())
 	}
@@ -106,7 +110,7 @@ func (ib *ingressBuild) whyCannotChangeTLS(v *versions.Version) string {
 // chooseClientCA picks the client CA of the oldest Ingress that has a usable CA and may change the handshake. Other Ingresses that
 // request client certificates are served only if they use the same CA.
 func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *versions.Version) {
-	var requestedCAs []*certs.Authority // one for each requester; nil if its Secret is unusable
+	var requestedCAs []*certs.Authority // parallel to mutualTLSIngresses; nil if the Secret is unusable
 	for _, e := range ib.entries {
 		if e.Served.Listener.ClientCertificates == nil {
 			continue
@@ -121,11 +125,13 @@ func (ib *ingressBuild) chooseClientCA() (clientCA *certs.Authority, caIngress *
 			ib.handshake.usesHostCA = map[*core.Entry]bool{}
 		}
 	}
-	// Compare the CA of each requester with the chosen one.
+	// Compare the CA of each Ingress with the chosen one.
 	for i, e := range ib.handshake.requesters {
+		if requestedCAs[i] == nil {
+			continue // readClientCA has reported the problem.
+		}
 		switch {
-		case requestedCAs[i] == nil: // readClientCA has reported the problem.
-		case clientCA == nil:
+		case clientCA == nil: // This Ingress has a usable CA, so it was passed over because it may not change the handshake.
 			ib.reportClientCAProblem(e.Served, problem.HostConflict, ib.whyCannotChangeTLS(e.Served))
 		case requestedCAs[i].Hash != clientCA.Hash:
 			ib.reportClientCAProblem(e.Served, problem.HostConflict, fmt.Sprintf(
@@ -151,31 +157,34 @@ func (ib *ingressBuild) rejectClientCA(reason problem.Reason, message string) {
 // chooseCiphers picks the ciphers of the oldest Ingress that may change the handshake, and warns the Ingresses that disagree.
 func (ib *ingressBuild) chooseCiphers() (ciphers model.Ciphers, cipherIngress *versions.Version) {
 	for _, e := range ib.entries {
-		v := e.Served
-		if v.Listener.Ciphers == (model.Ciphers{}) || v.Listener.Ciphers == ciphers {
+		ingress := e.Served
+		setsNoCiphers := ingress.Listener.Ciphers == (model.Ciphers{})
+		agreesWithChoice := ingress.Listener.Ciphers == ciphers
+		if setsNoCiphers || agreesWithChoice {
 			continue
 		}
-		switch why := ib.whyCannotChangeTLS(v); {
-		case why != "":
-			ib.ignoreCiphers(v, problem.HostConflict, why)
-		case cipherIngress != nil:
-			ib.ignoreCiphers(v, problem.HostConflict, fmt.Sprintf(
-				"the ciphers of host %q are set by %s, which is older; write the same", ib.Name, cipherIngress.Key()))
-		default:
-			ciphers = v.Listener.Ciphers
-			cipherIngress = v
+		if why := ib.whyCannotChangeTLS(ingress); why != "" {
+			ib.warnOfIgnoredCiphers(ingress, problem.HostConflict, why)
+			continue
 		}
+		if cipherIngress != nil {
+			ib.warnOfIgnoredCiphers(ingress, problem.HostConflict, fmt.Sprintf(
+				"the ciphers of host %q are set by %s, which is older; write the same", ib.Name, cipherIngress.Key()))
+			continue
+		}
+		ciphers = ingress.Listener.Ciphers
+		cipherIngress = ingress
 	}
 	return ciphers, cipherIngress
 }
 
-// ignoreCiphers warns an Ingress that its cipher annotations are not applied.
-func (ib *ingressBuild) ignoreCiphers(v *versions.Version, reason problem.Reason, message string) {
+// warnOfIgnoredCiphers warns an Ingress that its cipher annotations are not applied.
+func (ib *ingressBuild) warnOfIgnoredCiphers(ingress *versions.Version, reason problem.Reason, message string) {
 	setting := "ssl-ciphers"
-	if v.Listener.Ciphers.List == "" {
+	if ingress.Listener.Ciphers.List == "" {
 		setting = "ssl-prefer-server-ciphers"
 	}
-	annotationField := v.Object.Setting(setting).Field
-	warning := v.Warning(annotationField, reason, message)
-	ib.Problems = append(ib.Problems, warning.WithOutcome(problem.SettingIgnored)) // Until adds what happens until the user fixes it.
+	annotationField := ingress.Object.Setting(setting).Field
+	warning := ingress.Warning(annotationField, reason, message)
+	ib.Problems = append(ib.Problems, warning.WithOutcome(problem.SettingIgnored))
 }

@@ -17,12 +17,7 @@ import (
 )
 
 // ingressBuild builds one virtual host from all Ingresses with its hostname. As in ingress-nginx, each Ingress can affect the paths of
-// the others. This file uses these terms:
-//
-//   - A candidate is one path of one Ingress. If several Ingresses have the same path, the oldest wins.
-//   - An alias is an additional hostname from the annotation server-alias or from-to-www-redirect.
-//   - A canary is an Ingress that takes part of the traffic of another Ingress's path.
-//   - A route is protected if it has access control. Its Checks are a fingerprint of that access control, or "" if it has none.
+// the others. For example, a regex in one Ingress can change how the paths of another are matched. Start reading at the method build.
 //
 // The embedded Builder makes the routes, and calls back the methods ServedName, HasName and Finish.
 type ingressBuild struct {
@@ -31,46 +26,46 @@ type ingressBuild struct {
 	key                model.HostKey
 	current            *candidate                // the path whose route is being made
 	entries            []*core.Entry             // the host's Ingresses, oldest first
-	alias              model.HostName            // set while building a copy of the host under an alias
-	aliasWithdrawn     bool                      // only the last good version of an invalid Ingress has that alias
+	alias              model.HostName            // set while building a copy of the host under another name, as server-alias requests
+	aliasWithdrawn     bool                      // an invalid edit has removed the alias, but the last good version is still served
 	losses             []loss                    // paths that have lost a conflict
 	hasRegexes         bool                      // some paths are regexes
 	hasUnaffectedPaths bool                      // some paths keep their normal matching despite those regexes
 	tls                hostWideSetting           // the Ingresses that configure TLS
 	acmeOrder          *claim.Order              // nil if no certificate is ordered
 	handshake          handshake                 // the host's client CA and ciphers, if they differ from the default
-	canaries           map[canaryKey][]candidate // the oldest first
+	canaries           map[canaryKey][]candidate // the paths that take a part of another path's traffic, oldest first
 }
 
 func (st *Stage) newIngressBuild(key model.HostKey, backends routing.BackendCache) *ingressBuild {
-	h := &ingressBuild{stage: st, key: key, entries: st.Inputs.ByHost[key]}
-	h.Builder = st.routing.NewBuilder(h, key.Name, backends)
-	return h
+	ib := &ingressBuild{stage: st, key: key, entries: st.Inputs.ByHost[key]}
+	ib.Builder = st.routing.NewBuilder(ib, key.Name, backends)
+	return ib
 }
 
 // Build rebuilds the hosts that are marked as dirty, and their aliases.
 func (st *Stage) Build(backends routing.BackendCache) {
-	st.markBorrowers() // Also rebuild the hosts that use the certificate of a changed wildcard host.
+	st.markBorrowers()
 	st.Inputs.MarkAliases()
-	copies := aliasRoutes{} // caches the routes that were built for the aliases of each host
+	aliasRouteCache := aliasRoutes{}
 	// Each Service and Secret has a sorted list of the hosts that use it. Building in sorted order appends to those lists, whereas
 	// inserting 10,000 hosts in random order would take quadratic time.
 	for _, key := range slices.SortedFunc(maps.Keys(st.Inputs.DirtyHosts), model.HostKey.Compare) {
-		h := st.newIngressBuild(key, backends)
-		alias := st.chooseAlias(key, h.entries) // not nil if this hostname is an alias of another host
+		ib := st.newIngressBuild(key, backends)
+		alias := st.chooseAlias(key, ib.entries) // not nil if this hostname is an alias of another host
 		switch {
 		case alias != nil:
-			h.matchCanaries(nil) // An alias has no paths of its own, so all canaries for this hostname are reported as unmatched.
+			ib.matchCanaries(nil) // An alias has no paths of its own, so all canaries for this hostname are reported as unmatched.
 			original := st.newIngressBuild(alias.OriginalHost, backends)
-			st.replaceHost(key, new(original.buildAlias(alias, copies)))
-			h.Problems = append(original.Problems, h.Problems...)
-		case len(h.entries) > 0:
-			st.replaceHost(key, new(h.build()))
+			st.replaceHost(key, new(original.buildAlias(alias, aliasRouteCache)))
+			ib.Problems = append(original.Problems, ib.Problems...)
+		case len(ib.entries) > 0:
+			st.replaceHost(key, new(ib.build()))
 		default: // No Ingress has this hostname any more, except perhaps canaries.
-			h.matchCanaries(nil)
+			ib.matchCanaries(nil)
 			st.replaceHost(key, nil)
 		}
-		st.AllProblems.Set("host", key.Text(), h.Problems)
+		st.AllProblems.Set("host", key.Text(), ib.Problems)
 	}
 	collection.Reset(&st.Inputs.DirtyHosts)
 }
@@ -90,29 +85,15 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	st.CertificateOrders.Set(key, order)
 	st.recordPassthrough(key, next)
 	st.recordSolvers(key)
-	// Flag the host if one of its routes might get requests that another route should protect. A later stage checks that. It can happen
-	// in three cases:
-	//   - A protected path is not served.
-	//   - A route exists only in the last good version of an invalid Ingress (Withdrawn).
-	//   - The previous gateway matched a protected prefix more widely. For example, Traefik's prefix /admin also protects /admin.php.
-	suspect := func(r *model.Route) bool { return r.Withdrawn || st.GuardsStringPrefix(r) }
-	mayBypassChecks := false
-	if next != nil {
-		mayBypassChecks = next.UnservedProtectedPaths != nil || slices.ContainsFunc(next.Host.Routes, suspect)
-	}
-	collection.Mark(st.Gaps.Suspects, key, mayBypassChecks) // adds the key to the set, or removes it
+	// Add the host to, or remove it from, the set of hosts that a later stage searches for gaps in access control.
+	collection.Mark(st.Gaps.Suspects, key, next != nil && st.mayBypassAccessControl(next))
 	previous := st.Hosts[key]
-	if next != nil {
-		if previous != nil && reflect.DeepEqual(previous.Host, next.Host) {
-			next.Host = previous.Host
-		}
-		if previous != nil && reflect.DeepEqual(previous.UnservedProtectedPaths, next.UnservedProtectedPaths) {
-			next.UnservedProtectedPaths = previous.UnservedProtectedPaths
-		}
+	if next == nil {
+		delete(st.Hosts, key)
+	} else {
+		reuseUnchangedParts(previous, next)
 		st.Hosts[key] = next
 		st.routing.Use(core.HostUnit(key), dependencies)
-	} else {
-		delete(st.Hosts, key)
 	}
 	// Release the old dependencies, such as Services and Secrets, only after the new ones are registered.
 	if previous != nil {
@@ -126,11 +107,44 @@ func (st *Stage) replaceHost(key model.HostKey, next *Built) {
 	}
 }
 
+// mayBypassAccessControl reports whether a route of the host might get requests that another route should protect.
+func (st *Stage) mayBypassAccessControl(built *Built) bool {
+	// For example, a protected /admin has lost a conflict to an older, public /admin.
+	if built.UnservedProtectedPaths != nil {
+		return true
+	}
+	for _, r := range built.Host.Routes {
+		// The user has removed this route, perhaps to protect its requests. It is still served, because that edit was invalid.
+		if r.Withdrawn {
+			return true
+		}
+		// The route was migrated from a gateway that matched it more widely. In Traefik, the prefix /admin also protects /admin.php.
+		if st.GuardsStringPrefix(r) {
+			return true
+		}
+	}
+	return false
+}
+
+// reuseUnchangedParts makes next share the equal parts of previous, which may be nil. Comparing pointers then detects a change.
+func reuseUnchangedParts(previous, next *Built) {
+	if previous == nil {
+		return
+	}
+	if reflect.DeepEqual(previous.Host, next.Host) {
+		next.Host = previous.Host
+	}
+	if reflect.DeepEqual(previous.UnservedProtectedPaths, next.UnservedProtectedPaths) {
+		next.UnservedProtectedPaths = previous.UnservedProtectedPaths
+	}
+}
+
 // build assigns each path to its oldest Ingress, puts the paths into matching order, chooses the TLS settings, and makes the routes.
 func (ib *ingressBuild) build() Built {
-	candidates := ib.assignPaths()
-	invalidRegexes := ib.invalidRegexes(candidates)
-	candidates = ib.withAppRoot(ib.orderPaths(candidates))
+	candidates := ib.assignPaths() // A candidate is one path of one Ingress.
+	protectedInvalidRegexes := ib.invalidRegexes(candidates)
+	candidates = ib.orderPaths(candidates)
+	candidates = ib.withAppRoot(candidates) // adds the redirect of an app-root annotation
 	host := &model.Host{Name: ib.Name, Regex: ib.hasRegexes}
 	// Remember which problems concern the certificate, because TLS passthrough removes them below.
 	beforeCertificate := len(ib.Problems)
@@ -150,21 +164,22 @@ func (ib *ingressBuild) build() Built {
 		host.Routes = append(host.Routes, r)
 	}
 	passthrough := ib.choosePassthrough(candidates, host.Routes)
-	if passthrough != nil { // Clients see the backend's certificate, so drop our order and our certificate warnings.
+	if passthrough != nil { // Clients see the backend's certificate, so drop our ACME order and our certificate warnings.
 		ib.acmeOrder = nil
 		host.Passthrough = true
 		ib.Problems = slices.Delete(ib.Problems, beforeCertificate, afterCertificate)
 	}
 	ib.enforceQuota(host, candidates) // limits the size of each namespace's routes, so that the host fits into the proxy's state
 	host.Rest = ib.routeForUnmatched(host, candidates)
-	out := Built{Output: ib.Done(host)}
+	out := Built{Output: ib.Done(host)} // the host, and the objects that it depends on
 	out.acmeOrder = ib.acmeOrder
 	out.server = ib.handshake.request
 	out.passthrough = passthrough
 	// Pass on the protected paths that are not served, so that a later stage can keep their requests from unprotected routes.
-	if lost := slices.Concat(ib.lostPaths(candidates), invalidRegexes); len(lost) > 0 {
-		out.UnservedProtectedPaths = &model.Host{Routes: lost}
+	if unserved := slices.Concat(ib.lostPaths(candidates), protectedInvalidRegexes); len(unserved) > 0 {
+		out.UnservedProtectedPaths = &model.Host{Routes: unserved}
 	}
+	// Checks is a fingerprint of a route's access control, or "" for a public route.
 	hasOwnAccessControl := func(r *model.Route) bool { return r.Checks != "" && r.Checks != ib.commonChecks() }
 	out.Protected = slices.ContainsFunc(host.Routes, hasOwnAccessControl)
 	return out
@@ -189,11 +204,12 @@ func (ib *ingressBuild) Finish(_ *routing.ClaimedPath, r *model.Route) string {
 	return ""
 }
 
-// warnOfHostWideSnippet warns if a server-snippet restricts access on a host that has several Ingresses. ingress-nginx applied such a
-// restriction to the whole host. f.HostWideField is the field path of that snippet, or "".
+// warnOfHostWideSnippet warns if a server-snippet restricts access on a host that has several Ingresses. ingress-nginx applies such a
+// restriction to the whole host, but headgate applies it only to the paths of the snippet's own Ingress.
 func (ib *ingressBuild) warnOfHostWideSnippet(c *candidate, r *model.Route) {
 	f, _ := model.FilterOf[snippet.Filter](r.Filters)
-	if f.HostWideField != "" && len(ib.entries) > 1 {
+	restrictsWholeHost := f.HostWideField != "" // The field locates such a snippet in the manifest.
+	if restrictsWholeHost && len(ib.entries) > 1 {
 		warning := c.Version.Warning(f.HostWideField, problem.HostConflict, fmt.Sprintf(
 			"the restrictions of this snippet hold only for the paths of this %s, and others serve host %q too; "+
 				"check that each has those that it needs",

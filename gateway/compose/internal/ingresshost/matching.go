@@ -13,12 +13,10 @@ import (
 	"headgate/gateway/model"
 )
 
-// This file decides how, and in which order, the Ingress paths of one hostname are matched. Each path is a candidate, with these fields:
+// This file decides how, and in which order, the Ingress paths of one hostname are matched. It imitates ingress-nginx, but never lets
+// that expose a protected path, and never lets a new Ingress change the older paths of another namespace.
 //
-//   - Path is the path as the user wrote it. Value is its text, without the trailing slash of a Prefix.
-//   - Entry is the build state of the path's Ingress. If the entry has a reason to be "closed", all of its paths return 503.
-//   - Version is the version of the Ingress that is served. While the newest version is invalid, that is the last good version.
-//   - matching, pattern (the regex that is run), sortKey and duplicate are the results, which orderPaths sets.
+// A candidate is one path (Path) of one Ingress (Entry). orderPaths sets its fields matching, pattern, sortKey and duplicate.
 //
 // Where two paths conflict, the older Ingress wins, and recordLoss reports the conflict on the other Ingress.
 
@@ -63,37 +61,8 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	}
 	ib.hasRegexes = true
 	regexMode := slices.ContainsFunc(candidates, ib.enablesRegexMode)
-	// Split the paths into the unaffected ones and those that are matched by a regex.
-	var unaffected, regexPaths []candidate
-	for _, c := range candidates {
-		// A default backend gets only unmatched requests, so it must not take precedence over a regex.
-		if !c.Path.IsFallback() && !regexes.appliesTo(c.Entry) {
-			unaffected = append(unaffected, c)
-			// Only a protected path also gets a duplicate. A path that is exempt from the login gets none, because a wider match would
-			// exempt more requests.
-			if !c.isProtected() || c.Path.SkipsLogin() {
-				continue
-			}
-			c.duplicate = true // ingress-nginx would also protect /ADMIN, so add a case-insensitive duplicate.
-		}
-		if asRegex, ok := ib.implicitRegex(c, regexMode); ok {
-			regexPaths = append(regexPaths, asRegex)
-		}
-		ib.convertToRegex(&c, regexMode)
-		regexPaths = append(regexPaths, c)
-	}
-	if slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact }) {
-		// An Exact path must still win over an unaffected Prefix, so also add it with normal matching.
-		for i := range regexPaths {
-			c := &regexPaths[i]
-			if c.Path.Exact && !c.Path.Regex && !c.duplicate {
-				c.duplicate = true
-				unaffected = append(unaffected, candidate{
-					ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value},
-				})
-			}
-		}
-	}
+	unaffected, regexPaths := ib.splitByMatching(candidates, &regexes, regexMode)
+	unaffected = withDuplicatesOfExactPaths(unaffected, regexPaths)
 	// Resolve the overlaps that the conversion to regexes has created.
 	regexPaths = ib.dropCoveredRegexes(unaffected, regexPaths)
 	anchorExactPaths(regexPaths)
@@ -110,21 +79,73 @@ func (ib *ingressBuild) orderPaths(candidates []candidate) []candidate {
 	return slices.Concat(unaffected[:exactCount], regexPaths, unaffected[exactCount:])
 }
 
+// splitByMatching separates the unaffected paths from the others, which it converts to regexes.
+func (ib *ingressBuild) splitByMatching(
+	candidates []candidate, regexes *hostWideSetting, regexMode bool,
+) (unaffected, regexPaths []candidate) {
+	for _, c := range candidates {
+		// A default backend is always converted, because as an unaffected Prefix "/" it could take precedence over a regex.
+		isUnaffected := !c.Path.IsFallback() && !regexes.appliesTo(c.Entry)
+		if isUnaffected {
+			unaffected = append(unaffected, c)
+			if !c.needsRegexDuplicate() {
+				continue
+			}
+			c.duplicate = true // c is a copy, so the path that was just appended stays as it is.
+		}
+		if asRegex, ok := ib.implicitRegex(c, regexMode); ok {
+			regexPaths = append(regexPaths, asRegex)
+		}
+		ib.convertToRegex(&c, regexMode)
+		regexPaths = append(regexPaths, c)
+	}
+	return unaffected, regexPaths
+}
+
+// needsRegexDuplicate reports whether an unaffected path must also match as a regex. In ingress-nginx, a protected /admin would now
+// also protect /ADMIN, so it must do so here. A path that is exempt from its Ingress's login must not match more requests.
+func (c *candidate) needsRegexDuplicate() bool {
+	return c.isProtected() && !c.Path.SkipsLogin()
+}
+
+// withDuplicatesOfExactPaths keeps Exact paths ahead of unaffected Prefix paths. An Exact path that was converted to a regex could
+// lose to such a Prefix. So it is also appended to the unaffected paths, and its regex is marked as the duplicate.
+func withDuplicatesOfExactPaths(unaffected, regexPaths []candidate) []candidate {
+	hasUnaffectedPrefix := slices.ContainsFunc(unaffected, func(c candidate) bool { return !c.Path.Exact })
+	if !hasUnaffectedPrefix {
+		return unaffected
+	}
+	for i := range regexPaths {
+		c := &regexPaths[i]
+		if c.Path.Exact && !c.Path.Regex && !c.duplicate {
+			c.duplicate = true
+			unaffected = append(unaffected, candidate{
+				ClaimedPath: routing.ClaimedPath{Entry: c.Entry, Version: c.Version, Path: c.Path, Value: c.Value},
+			})
+		}
+	}
+	return unaffected
+}
+
+// failsClosed reports whether all paths of the candidate's Ingress return 503, because headgate cannot serve the Ingress as written.
+func (c *candidate) failsClosed() bool { return c.Entry.ClosedReason != "" }
+
 // enablesRegexMode reports whether a path switches the host's other paths to regex mode. The path must be a valid regex.
-// The regex of a closed Ingress counts only if that Ingress has access control, because ingress-nginx would have served such an Ingress.
 func (ib *ingressBuild) enablesRegexMode(c candidate) bool {
 	if !c.Path.Regex {
 		return false
 	}
-	if c.Entry.ClosedReason != "" && !c.isProtected() {
+	// A broken Ingress normally has no effect on the others. But a protected Ingress may fail closed only because headgate cannot
+	// enforce its access control. ingress-nginx would have served it, so the other paths may rely on regex mode.
+	if c.failsClosed() && !c.isProtected() {
 		return false
 	}
 	return ib.WhyUnmatchable(c.Path) == "" && !ib.hasOnlyOutdatedRegexes(c)
 }
 
-// hasOnlyOutdatedRegexes reports whether only the last good version of the candidate's Ingress has regular expressions on this host. They
-// must no longer enable regex mode, which makes the paths of other Ingresses match more requests. For example, a request for
-// /admin/publish normally goes to the protected Prefix /admin. In regex mode, it would go to the public Prefix /admin/pub instead.
+// hasOnlyOutdatedRegexes reports whether the user has removed all regexes of the candidate's Ingress from this host, in an edit that
+// was invalid. The last good version, with its regexes, is then still served. But the user now expects normal matching, in which
+// /admin/publish goes to a protected Prefix /admin. In regex mode, a public Prefix /admin/pub would take that request.
 func (ib *ingressBuild) hasOnlyOutdatedRegexes(c candidate) bool {
 	if !c.Path.Withdrawn { // The newest version still has this path.
 		return false
@@ -139,53 +160,65 @@ func (c *candidate) isProtected() bool {
 	return hasUnenforceableAccessControl || c.Version.HasGuards() // A guard is an access check, such as a login.
 }
 
-// convertToRegex sets the pattern for a path in a host that has regexes. If none of those regexes is in effect (regexMode is false),
-// an ordinary path gets a pattern that is equivalent to its normal matching.
+// convertToRegex sets the pattern for a path in a host that has regexes. regexMode is false if none of those regexes is in effect,
+// for example because they are all invalid.
 func (ib *ingressBuild) convertToRegex(c *candidate, regexMode bool) {
 	c.sortKey = c.Path.Value
-	quoted := regexp.QuoteMeta(c.sortKey)
-	quotedWithoutSlash := regexp.QuoteMeta(urlmatch.TrimTrailingSlashes(c.sortKey))
 	switch {
 	case c.Path.Regex && ib.WhyUnmatchable(c.Path) != "":
+		literalPrefix := urlmatch.LiteralPrefix(c.Path.Value)
 		c.matching = byLiteralPrefix
-		c.sortKey = urlmatch.LiteralPrefix(c.sortKey)
-		c.pattern = regexp.QuoteMeta(c.sortKey)
+		c.sortKey = literalPrefix
+		c.pattern = regexp.QuoteMeta(literalPrefix)
 	case c.Path.Regex:
 		c.matching = byPattern
-		c.pattern = c.sortKey
-	case regexMode || c.Entry.ClosedReason != "": // A closed path blocks all requests that it would match in ingress-nginx.
+		c.pattern = c.Path.Value
+	case regexMode || c.failsClosed(): // A path that fails closed blocks all requests that it would match in ingress-nginx.
 		c.matching = byText
-		c.pattern = quoted
-		hasTrailingSlash := quotedWithoutSlash != quoted && quotedWithoutSlash != "/"
-		if !c.Path.Exact && hasTrailingSlash {
-			c.pattern = quotedWithoutSlash + endOfSegment // a Prefix /a/ serves /a, too
-		}
-	// The remaining cases imitate Kubernetes matching. The prefix MatchCase makes a pattern case-sensitive.
-	case c.Path.Exact:
-		c.matching = byText
-		c.pattern = urlmatch.MatchCase + quoted + `\z`
-	case quotedWithoutSlash == "/":
-		c.matching = byText
-		c.pattern = quotedWithoutSlash
+		c.pattern = regexModePattern(c.Path)
 	default:
 		c.matching = byText
-		c.pattern = urlmatch.MatchCase + quotedWithoutSlash + endOfSegment
+		c.pattern = kubernetesPattern(c.Path)
 	}
 }
 
+// regexModePattern returns a pattern that matches an ordinary path as a case-insensitive string prefix.
+func regexModePattern(path *claim.Path) string {
+	trimmed := urlmatch.TrimTrailingSlashes(path.Value)
+	hasTrailingSlash := trimmed != path.Value && trimmed != "/"
+	if !path.Exact && hasTrailingSlash {
+		return regexp.QuoteMeta(trimmed) + endOfSegment // a Prefix /a/ serves /a, too
+	}
+	return regexp.QuoteMeta(path.Value)
+}
+
+// kubernetesPattern returns a pattern that is equivalent to the normal, case-sensitive matching of an Exact or Prefix path.
+func kubernetesPattern(path *claim.Path) string {
+	if path.Exact {
+		return urlmatch.MatchCase + regexp.QuoteMeta(path.Value) + `\z`
+	}
+	trimmed := urlmatch.TrimTrailingSlashes(path.Value)
+	if trimmed == "/" {
+		return "/"
+	}
+	return urlmatch.MatchCase + regexp.QuoteMeta(trimmed) + endOfSegment
+}
+
 // implicitRegex handles a path with special characters, such as /v[0-9], whose Ingress does not enable regexes. In regex mode,
-// ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally. If
-// the path restricts access, the duplicate is closed until the proxy has validated the pattern.
+// ingress-nginx runs it as a regex anyway, so this returns a duplicate that does the same. The original still matches literally.
 func (ib *ingressBuild) implicitRegex(c candidate, regexMode bool) (candidate, bool) {
-	// The path restricts access if it is closed, has an IP list, or has other access control.
-	restrictsAccess := c.Entry.ClosedReason != "" || c.Entry.AllowedClients != nil || c.isProtected()
-	compileError, validated := ib.RegexVerdicts[c.Path.Value]
-	// There is nothing to add if the path is a regex already, has no special characters, or does not compile.
-	isImplicitRegex := !c.Path.Regex && !c.Path.HasOnlyPlainCharacters() && compileError == ""
-	// A public path gets its duplicate only in regex mode, and only after the proxy has validated the pattern.
-	neededIfPublic := regexMode && validated
-	isNeeded := restrictsAccess || neededIfPublic
-	if !isImplicitRegex || !isNeeded {
+	if c.Path.Regex || c.Path.HasOnlyPlainCharacters() {
+		return candidate{}, false
+	}
+	compileError, checkedByProxy := ib.RegexVerdicts[c.Path.Value]
+	if compileError != "" {
+		return candidate{}, false
+	}
+	// A path that restricts access always gets its duplicate, which rejects requests until the proxy has checked the pattern.
+	// A public path can wait for that check, and needs no duplicate outside regex mode.
+	restrictsAccess := c.failsClosed() || c.Entry.AllowedClients != nil || c.isProtected()
+	runsAsRegex := regexMode && checkedByProxy
+	if !restrictsAccess && !runsAsRegex {
 		return candidate{}, false
 	}
 	asRegex := *c.Path
@@ -238,29 +271,36 @@ func anchorExactPaths(candidates []candidate) {
 	for i := range candidates {
 		c := &candidates[i]
 		prefix := prefixes[c.Path.Value]
-		if prefix == nil || !c.Path.Exact {
-			continue
-		}
-		// Skip the path if it has an anchor already, stands in for an invalid regex, or is a regex with special characters, whose
-		// meaning an anchor would change.
-		hasRegexSyntax := c.matching == byPattern && !c.Path.HasOnlyPlainCharacters()
-		if c.matchesItselfOnly() || c.matching == byLiteralPrefix || hasRegexSyntax {
-			continue
-		}
-		onlyExactIsProtected := c.isProtected() && !prefix.isProtected()
-		isStricter := c.Entry.ClosedReason != "" || onlyExactIsProtected
-		// An Exact path is itself run as a regex if its Ingress enables regexes. An anchor would hand some of its requests to the less
-		// strict Prefix. So it stays unanchored if the Prefix is an invalid regex or belongs to a younger Ingress.
-		if isStricter && c.matching == byPattern {
-			if prefix.matching == byLiteralPrefix || core.CompareAge(c.Entry, prefix.Entry) < 0 {
-				continue
-			}
-		}
-		c.pattern += `\z`
-		if !isStricter && !strings.HasPrefix(c.pattern, urlmatch.MatchCase) {
-			c.pattern = urlmatch.MatchCase + c.pattern // Match case-sensitively, so that /a does not take /A.
+		if prefix != nil && c.Path.Exact {
+			anchorExactPath(c, prefix)
 		}
 	}
+}
+
+// anchorExactPath appends an end anchor to the pattern of an Exact path. For the path /a, a request for /a/b then goes to the Prefix.
+func anchorExactPath(exact, prefix *candidate) {
+	hasRegexSyntax := exact.matching == byPattern && !exact.Path.HasOnlyPlainCharacters() // An anchor would change its meaning.
+	if exact.matchesItselfOnly() || exact.matching == byLiteralPrefix || hasRegexSyntax {
+		return
+	}
+	onlyExactIsProtected := exact.isProtected() && !prefix.isProtected()
+	exactIsStricter := exact.failsClosed() || onlyExactIsProtected
+	if !exactIsStricter {
+		exact.pattern += `\z`
+		if !strings.HasPrefix(exact.pattern, urlmatch.MatchCase) {
+			exact.pattern = urlmatch.MatchCase + exact.pattern // Leave /A to the Prefix too, which may protect it.
+		}
+		return
+	}
+	// If its own Ingress enables regexes, the Exact path /a protects /a/b too. A younger Ingress or an invalid regex must not take
+	// those requests away from it.
+	if exact.matching == byPattern {
+		prefixIsYounger := core.CompareAge(exact.Entry, prefix.Entry) < 0
+		if prefixIsYounger || prefix.matching == byLiteralPrefix {
+			return
+		}
+	}
+	exact.pattern += `\z` // The pattern is not made case-sensitive, so that it still protects /A.
 }
 
 // supersedesStandIn reports whether c is a valid path, while other only stands in for an invalid regex.
@@ -280,11 +320,11 @@ func sortStandInsAfterOlderPaths(candidates []candidate) {
 		return
 	}
 	// Index the Ingresses of the valid paths that match more than one URL path.
-	owners := map[string][]*core.Entry{}
+	ingressesByPath := map[string][]*core.Entry{}
 	for i := range candidates {
 		if c := &candidates[i]; c.matching != byLiteralPrefix && !c.matchesItselfOnly() {
 			key := strings.ToLower(c.sortKey)
-			owners[key] = append(owners[key], c.Entry)
+			ingressesByPath[key] = append(ingressesByPath[key], c.Entry)
 		}
 	}
 	for i := range candidates {
@@ -296,7 +336,7 @@ func sortStandInsAfterOlderPaths(candidates []candidate) {
 			return e.Parsed.Meta.Namespace != c.Entry.Parsed.Meta.Namespace && core.CompareAge(e, c.Entry) < 0
 		}
 		trimmed := urlmatch.TrimTrailingSlashes(c.sortKey)
-		if slices.ContainsFunc(owners[strings.ToLower(trimmed)], isOlderInOtherNamespace) {
+		if slices.ContainsFunc(ingressesByPath[strings.ToLower(trimmed)], isOlderInOtherNamespace) {
 			c.sortKey = trimmed
 		}
 	}
@@ -307,19 +347,20 @@ func sortStandInsAfterOlderPaths(candidates []candidate) {
 func (ib *ingressBuild) dropEqualPatterns(candidates []candidate) []candidate {
 	winnerByPattern := make(map[string]candidate, len(candidates))
 	for _, c := range candidates {
-		owner, taken := winnerByPattern[c.pattern]
-		if !taken || c.supersedesStandIn(&owner) {
+		winner, taken := winnerByPattern[c.pattern]
+		if !taken || c.supersedesStandIn(&winner) {
 			winnerByPattern[c.pattern] = c
 		}
 	}
 	return slices.DeleteFunc(candidates, func(c candidate) bool {
-		owner := winnerByPattern[c.pattern]
-		if owner.Path == c.Path && owner.Entry == c.Entry && owner.duplicate == c.duplicate { // c is the winner itself.
+		winner := winnerByPattern[c.pattern]
+		isWinner := winner.Path == c.Path && winner.Entry == c.Entry && winner.duplicate == c.duplicate
+		if isWinner {
 			return false
 		}
 		// Report only the paths that the user wrote and that could have been served.
 		if !c.Path.IsFallback() && c.matching != byLiteralPrefix && !c.duplicate {
-			ib.recordLoss(c, owner)
+			ib.recordLoss(c, winner)
 		}
 		return true
 	})

@@ -30,48 +30,72 @@ type Passthrough struct {
 func (ib *ingressBuild) choosePassthrough(candidates []candidate, routes []*model.Route) *Passthrough {
 	var chosen *Passthrough
 	for _, e := range ib.entries {
-		ingress := e.Served
-		if !ingress.Listener.Passthrough {
+		if !e.Served.Listener.Passthrough {
 			continue
 		}
-		// The connections go to the backend of this Ingress's path "/". The redirect of an app-root annotation does not count.
-		rootIndex := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
-		reason := problem.HostConflict
-		why := ib.whyCannotPassThrough(e)
-		switch {
-		case why != "": // reported below
-		case !slices.ContainsFunc(ib.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS }):
-			reason = problem.UnusedAnnotation
-			why = "the gateway has no https listener; ask the administrator to set listeners.https"
-		// There is no backend to use if an older Ingress already passes the host through, or if "/" is missing or responds by itself.
-		case chosen != nil || rootIndex < 0 || routes[rootIndex].RespondsItself():
-			// Only a warning, because ingress-nginx ignores the annotation here, too, and charts rely on that.
-			ib.Problems = append(ib.Problems, ingress.Warning(ingress.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation, fmt.Sprintf(
-				"the annotation is ignored: connections would go to the backend of the path / of host %q, and this %s does not serve "+
-					"that path; add it, or remove the annotation", ib.Name, ingress.Kind)))
-			continue
-		default:
-			reason = problem.Unsupported
-			why = ib.bypassedAccessControl(e, candidates)
-		}
-		if why != "" {
-			ib.Problems = append(ib.Problems,
-				ingress.Problem(ingress.Object.Setting("ssl-passthrough").Field, reason, why).WithOutcome(problem.SettingIgnored))
+		if why := ib.whyCannotPassThrough(e); why != "" {
+			ib.reportRejectedPassthrough(e, problem.HostConflict, why)
 			continue
 		}
-		c := &candidates[rootIndex]
-		chosen = &Passthrough{Entry: e, Stream: claim.Stream{
-			Field: c.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: ib.ServedName(), Class: ib.key.Class,
-			Backend: c.Path.Backend, Options: claim.StreamOptions{Retry: true},
-		}}
-		// Refuse the connections if the Service expects access control from another gateway product.
-		backend := &chosen.Stream.Backend
-		service := snapshot.Key{Namespace: ingress.Meta.Namespace, Name: backend.Service}
-		refusal := ib.CheckForeignProtection(&c.ClaimedPath, service)
-		backend.Invalid = cmp.Or(backend.Invalid, refusal)
-		ib.warnOfHTTPOnlyFeatures(c, candidates)
+		hasHTTPSListener := slices.ContainsFunc(ib.Options.Listeners, func(l model.Listener) bool { return l.Scheme == model.HTTPS })
+		if !hasHTTPSListener {
+			ib.reportRejectedPassthrough(e, problem.UnusedAnnotation,
+				"the gateway has no https listener; ask the administrator to set listeners.https")
+			continue
+		}
+		root := rootPathWithBackend(e, candidates, routes)
+		olderIngressWasChosen := chosen != nil
+		if root == nil || olderIngressWasChosen {
+			ib.warnOfUnusedPassthrough(e)
+			continue
+		}
+		if why := ib.bypassedAccessControl(e, candidates); why != "" {
+			ib.reportRejectedPassthrough(e, problem.Unsupported, why)
+			continue
+		}
+		chosen = ib.newPassthrough(root)
+		ib.warnOfHTTPOnlyFeatures(root, candidates)
 	}
 	return chosen
+}
+
+// rootPathWithBackend returns the path "/" of an Ingress, whose backend gets the connections. It returns nil if there is no such path,
+// or if the gateway responds to it without a backend. The "/" that an app-root annotation adds for its redirect does not count.
+func rootPathWithBackend(e *core.Entry, candidates []candidate, routes []*model.Route) *candidate {
+	i := slices.IndexFunc(candidates, func(c candidate) bool { return c.Entry == e && c.Value == "/" && !c.isAppRoot })
+	if i < 0 || routes[i].RespondsItself() {
+		return nil
+	}
+	return &candidates[i]
+}
+
+// newPassthrough describes the TCP route from the HTTPS listener to the backend of the path "/".
+func (ib *ingressBuild) newPassthrough(root *candidate) *Passthrough {
+	stream := claim.Stream{
+		Field: root.Fields().Service, On: claim.OnHTTPS, Transport: model.TCP, ServerName: ib.ServedName(), Class: ib.key.Class,
+		Backend: root.Path.Backend, Options: claim.StreamOptions{Retry: true},
+	}
+	// The Service may have annotations that ask another gateway product for access control, which headgate does not enforce.
+	// The backend is then marked as invalid, so that the connections are refused.
+	service := snapshot.Key{Namespace: root.Entry.Served.Meta.Namespace, Name: stream.Backend.Service}
+	refusalReason := ib.CheckForeignProtection(&root.ClaimedPath, service)
+	stream.Backend.Invalid = cmp.Or(stream.Backend.Invalid, refusalReason)
+	return &Passthrough{Entry: root.Entry, Stream: stream}
+}
+
+// reportRejectedPassthrough reports a problem with the ssl-passthrough annotation of an Ingress, which is served without it.
+func (ib *ingressBuild) reportRejectedPassthrough(e *core.Entry, reason problem.Reason, message string) {
+	field := e.Served.Object.Setting("ssl-passthrough").Field
+	ib.Problems = append(ib.Problems, e.Served.Problem(field, reason, message).WithOutcome(problem.SettingIgnored))
+}
+
+// warnOfUnusedPassthrough tells an Ingress that it does not serve the path "/". This is only a warning, because ingress-nginx also
+// ignores the annotation in that case, and Helm charts rely on that.
+func (ib *ingressBuild) warnOfUnusedPassthrough(e *core.Entry) {
+	field := e.Served.Object.Setting("ssl-passthrough").Field
+	ib.Problems = append(ib.Problems, e.Served.Warning(field, problem.UnusedAnnotation, fmt.Sprintf(
+		"the annotation is ignored: connections would go to the backend of the path / of host %q, and this %s does not serve "+
+			"that path; add it, or remove the annotation", ib.Name, e.Served.Kind)))
 }
 
 // whyCannotPassThrough explains why an Ingress may not take all TLS connections of the host, or returns "" if it may.
@@ -93,21 +117,22 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 		if c.Version.Meta.Namespace != e.Served.Meta.Namespace || strings.HasPrefix(c.Path.Value, urlmatch.ACMEChallenges) {
 			continue
 		}
-		other := c.Entry
-		checksRequests := c.Version.HasGuards() // for example, with a login
-		otherHasUnenforceableCheck := other != e && other.Parsed.FailClosedReason != ""
-		if checksRequests || otherHasUnenforceableCheck {
+		pathOwner := c.Entry                      // may be e itself
+		inspectsRequests := c.Version.HasGuards() // for example, with a login
+		// An Ingress whose access control cannot be enforced returns 503. Another Ingress's passthrough must not get around that.
+		otherIngressFailsClosed := pathOwner != e && pathOwner.Parsed.FailClosedReason != ""
+		if inspectsRequests || otherIngressFailsClosed {
 			return fmt.Sprintf("%s controls access to host %q by what requests contain, and the gateway cannot see requests that "+
 				"it passes through; "+
 				"write backend-protocol: HTTPS instead, or let everybody in by removing that access control (for the global one, "+
 				"write enable-global-auth: \"false\")", c.Version.Key(), ib.Name)
 		}
-		if other.AllowedClients == nil { // That Ingress has no IP allow-list.
+		if pathOwner.AllowedClients == nil { // That Ingress has no IP allow-list.
 			continue
 		}
-		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the other Ingress's list.
+		// The connections are checked only against the IP allow-list of e, so that list must be a subset of the list of this path.
 		// It is a subset if intersecting leaves it unchanged. Lists with the same addresses have the same ID.
-		isSubset := e.AllowedClients != nil && e.AllowedClients.Intersect(other.AllowedClients).ID == e.AllowedClients.ID
+		isSubset := e.AllowedClients != nil && e.AllowedClients.Intersect(pathOwner.AllowedClients).ID == e.AllowedClients.ID
 		if !isSubset {
 			return fmt.Sprintf("%s has narrower source ranges for host %q, and the gateway cannot see the paths of requests that "+
 				"it passes through; "+
@@ -120,10 +145,10 @@ func (ib *ingressBuild) bypassedAccessControl(e *core.Entry, candidates []candid
 // warnOfHTTPOnlyFeatures warns about the features and paths that now apply only to plain HTTP, because the gateway cannot see inside TLS.
 func (ib *ingressBuild) warnOfHTTPOnlyFeatures(root *candidate, candidates []candidate) {
 	v := root.Version
-	needsRequests := func(f model.Filter) bool {
+	needsDecryptedRequests := func(f model.Filter) bool {
 		return slices.Contains([]string{ratelimit.Filter{}.Kind(), inspection.Filter{}.Kind(), mirror.Filter{}.Kind()}, f.Kind())
 	}
-	if slices.ContainsFunc(root.Path.Filters.List, needsRequests) || len(ib.canaries) > 0 {
+	if slices.ContainsFunc(root.Path.Filters.List, needsDecryptedRequests) || len(ib.canaries) > 0 {
 		ib.Problems = append(ib.Problems, v.Warning(v.Object.Setting("ssl-passthrough").Field, problem.UnusedAnnotation,
 			"rate limits, ModSecurity, mirrors and canaries do not apply to TLS that is passed through, so all connections reach the backend; "+
 				"write backend-protocol: HTTPS instead"))

@@ -16,10 +16,8 @@ import (
 // them define. For example, if two Ingresses have shop.test/admin, the older one wins. The loser is remembered, because it may require a
 // login that the winner lacks.
 //
-//   - ib.entries are the host's Ingresses, oldest first.
-//   - An entry's Served version is the one in use. While the newest version is invalid, that may be the last good version.
-//   - A path is Withdrawn if only the last good version has it.
-//   - The "checks" of a path are a string that identifies its access control. The string is empty for a public path.
+// If a user makes an invalid edit, the last good version of the Ingress may stay in use. So this file can meet paths that the user has
+// already removed. They are marked as Withdrawn.
 
 // candidate is an Ingress path that competes with the other paths of its host. If two are equal, the older Ingress wins.
 type candidate struct {
@@ -54,21 +52,21 @@ func (c *candidate) key() pathKey {
 // assignPaths gives each path to the oldest Ingress that has it. A default backend loses to any explicit path.
 func (ib *ingressBuild) assignPaths() []candidate {
 	candidates := make([]candidate, 0, len(ib.entries[0].Served.Host(ib.key).Paths)) // Most hosts have one Ingress.
-	owners := map[pathKey]candidate{}
-	for _, e := range ib.entries {
+	winners := map[pathKey]candidate{}
+	for _, e := range ib.entries { // the host's Ingresses, oldest first
 		paths := e.Served.Host(ib.key).Paths
 		for i := range paths {
 			c := ib.newCandidate(e, &paths[i])
 			key := c.key()
-			if owner, taken := owners[key]; taken {
-				ib.recordLoss(c, owner)
+			if winner, taken := winners[key]; taken {
+				ib.recordLoss(c, winner)
 				continue
 			}
-			owners[key] = c
+			winners[key] = c
 			candidates = append(candidates, c)
 		}
 	}
-	return ib.assignDefaultBackend(candidates, owners)
+	return ib.assignDefaultBackend(candidates, winners)
 }
 
 // newCandidate wraps a path of an Ingress. A Prefix loses its trailing slash, because /a/ and /a match the same requests.
@@ -81,27 +79,29 @@ func (ib *ingressBuild) newCandidate(e *core.Entry, p *claim.Path) candidate {
 }
 
 // assignDefaultBackend gives the unmatched requests to the oldest default backend, unless the host has a path "/".
-func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, owners map[pathKey]candidate) []candidate {
+func (ib *ingressBuild) assignDefaultBackend(candidates []candidate, winners map[pathKey]candidate) []candidate {
 	root := pathKey{value: "/"}
 	for _, e := range ib.entries {
-		fallback := e.Served.Host(ib.key).Fallback
-		if fallback == nil {
+		defaultBackend := e.Served.Host(ib.key).Fallback
+		if defaultBackend == nil {
 			continue
 		}
-		c := ib.newCandidate(e, fallback)
-		owner, taken := owners[root]
-		if taken {
-			if owner.Path.IsFallback() {
-				ib.recordLoss(c, owner)
-			} else if owner.Path.Withdrawn {
-				// The path "/" exists only in the last good version of an invalid Ingress. Report no conflict, but record the loss, so that the
-				// access checks of the default backend are not bypassed.
-				ib.losses = append(ib.losses, loss{candidate: c, winner: owner.Path})
-			}
+		c := ib.newCandidate(e, defaultBackend)
+		winner, taken := winners[root]
+		if !taken {
+			winners[root] = c
+			candidates = append(candidates, c)
 			continue
 		}
-		owners[root] = c
-		candidates = append(candidates, c)
+		if winner.Path.IsFallback() { // Two default backends conflict.
+			ib.recordLoss(c, winner)
+			continue
+		}
+		// Losing to an explicit "/" is normal, and is not reported. But if the user has removed that "/", they expect the access control
+		// of the default backend to apply. Remember the loss, so that this access control is not bypassed.
+		if winner.Path.Withdrawn {
+			ib.losses = append(ib.losses, loss{candidate: c, winner: winner.Path})
+		}
 	}
 	return candidates
 }
@@ -112,14 +112,14 @@ type loss struct {
 	winner *claim.Path
 }
 
-// lostPaths returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access checks.
-// These routes are not served. A later stage uses them to detect a winner that lacks those checks.
+// lostPaths returns a route for each protected path that has lost a conflict, with the winner's match and the loser's access control.
+// These routes are not served. A later stage uses them to detect a winner that lacks that access control.
 func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	var routes []*model.Route
 	var matchesByPath map[*claim.Path][]model.PathMatch
 	for i, lost := range ib.losses {
-		checks := ib.ChecksOfPath(lost.Entry, lost.Path)
-		if checks == "" || lost.Path.Withdrawn { // The loser is public, or its newest version has removed the path.
+		checks := ib.ChecksOfPath(lost.Entry, lost.Path) // a fingerprint of the path's access control, or "" if it has none
+		if checks == "" || lost.Path.Withdrawn {         // The loser is public, or its newest version has removed the path.
 			continue
 		}
 		// Index the matches of the served paths on first use. A path can have several.
@@ -129,19 +129,7 @@ func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
 				matchesByPath[served[j].Path] = append(matchesByPath[served[j].Path], ib.pathMatch(&served[j]))
 			}
 		}
-		// The winner has no matches if it has lost a later conflict itself. Then follow the chain of losses to a path that is served.
-		winnerMatches := matchesByPath[lost.winner]
-		winner := lost.winner
-		for _, next := range ib.losses[i:] {
-			if winnerMatches != nil {
-				break
-			}
-			if next.Path == winner {
-				winnerMatches = matchesByPath[next.winner]
-				winner = next.winner
-			}
-		}
-		for _, match := range winnerMatches {
+		for _, match := range matchesOfFinalWinner(lost.winner, ib.losses[i:], matchesByPath) {
 			routes = append(routes, &model.Route{
 				Match: model.Match{Path: match}, Checks: checks, SkipsLogin: lost.Path.SkipsLogin(), Source: lost.Version.Source(),
 			})
@@ -150,32 +138,51 @@ func (ib *ingressBuild) lostPaths(served []candidate) []*model.Route {
 	return routes
 }
 
-// invalidRegexes returns a route for each path that has its own access checks and a regex that the proxy has rejected. A later stage
-// blocks the requests that the regex may have been meant to protect.
-//
-// A regex such as "/(admin|metrics" could be meant for any request. If an earlier version of the Ingress had regexes, those are a
-// better guess and still apply. The invalid regex is then left out, so that a typo does not block the whole site.
-func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
-	hasEarlierRegex := map[*core.Entry]bool{}
-	for i := range candidates {
-		p := candidates[i].Path
-		// A path of an earlier version either belongs to the last good version, or was carried over only to block its requests.
-		fromEarlierVersion := p.Withdrawn || p.UnservableReason == versions.EarlierPath
-		if p.Regex && fromEarlierVersion {
-			hasEarlierRegex[candidates[i].Entry] = true
+// matchesOfFinalWinner returns the matches of the path that is served in the end. A winner can lose a later conflict itself:
+// if A loses to B, and B then loses to C, the requests for A go to C.
+func matchesOfFinalWinner(winner *claim.Path, laterLosses []loss, matchesByPath map[*claim.Path][]model.PathMatch) []model.PathMatch {
+	for _, later := range laterLosses {
+		if isServed := matchesByPath[winner] != nil; isServed {
+			break
+		}
+		if later.Path == winner {
+			winner = later.winner
 		}
 	}
+	return matchesByPath[winner]
+}
+
+// ingressesWithEarlierRegexes returns the Ingresses of which a regex from before the latest edit is still in effect.
+func ingressesWithEarlierRegexes(candidates []candidate) map[*core.Entry]bool {
+	ingresses := map[*core.Entry]bool{}
+	for i := range candidates {
+		p := candidates[i].Path
+		keptToBlockRequests := p.UnservableReason == versions.EarlierPath
+		if p.Regex && (p.Withdrawn || keptToBlockRequests) {
+			ingresses[candidates[i].Entry] = true
+		}
+	}
+	return ingresses
+}
+
+// invalidRegexes returns a route for each protected path whose regex is invalid. These routes are not served. A later stage uses them
+// to block the requests that the regex may have been meant to protect.
+func (ib *ingressBuild) invalidRegexes(candidates []candidate) (routes []*model.Route) {
+	hasEarlierRegex := ingressesWithEarlierRegexes(candidates)
 	for i := range candidates {
 		c := &candidates[i]
 		if !c.Path.Regex {
 			continue
 		}
-		rejectedByTranslator := c.Path.Unreadable != ""
+		rejectedWhenParsed := c.Path.Unreadable != ""
 		rejectedByProxy := ib.RegexVerdicts[c.Path.Value] != ""
-		if !rejectedByTranslator && !rejectedByProxy {
+		if !rejectedWhenParsed && !rejectedByProxy {
 			continue
 		}
-		if hasEarlierRegex[c.Entry] && urlmatch.LiteralPrefix(c.Path.Value) == "/" {
+		// Suppose that a user changes "/(admin)" to the invalid "/(admin|metrics". Only its prefix "/" is certain, so this typo would
+		// block the whole site. The earlier regex is a better guess at what needs protection, and it still applies.
+		couldMatchAnyPath := urlmatch.LiteralPrefix(c.Path.Value) == "/"
+		if couldMatchAnyPath && hasEarlierRegex[c.Entry] {
 			continue
 		}
 		checks := ib.ChecksOfPath(c.Entry, c.Path)

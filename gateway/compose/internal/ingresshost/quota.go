@@ -16,14 +16,15 @@ import (
 	"headgate/gateway/problem"
 )
 
-// hostQuota divides the size limit of one host fairly among the namespaces that have paths on it.
+// hostQuota divides the size limit of one host fairly among the namespaces that have paths on it. For example, if the limit is 1000 kB
+// and three namespaces need 100, 200 and 5000 kB, each may use 700 kB. Only the third namespace loses paths.
 type hostQuota struct {
 	*ingressBuild                 // the state while the host is built; its HostBytes is the size limit
 	candidates     []candidate    // the Ingress paths of the host
 	routes         []*model.Route // routes[i] belongs to candidates[i]
 	order          []int          // indexes of the candidates, oldest Ingress first
 	sizes          []int64        // bytes of each route
-	namespaceBytes int64          // the quota of each namespace
+	namespaceBytes int64          // the same for all namespaces; fairshare.Unlimited if all routes fit
 	// droppedRegexes holds the indexes of the routes that are dropped because the host has too many slow regexes.
 	droppedRegexes map[int]struct{}
 }
@@ -55,9 +56,9 @@ func (q *hostQuota) measure() {
 	pathBytes, otherBytes := luastate.RouteSizes(sorted, q.DefaultProfile)
 	q.sizes = make([]int64, len(q.order))
 	bytesByNamespace := map[string]int64{}
-	for n, i := range q.order { // n is a route's position in sorted, and i its position in q.routes.
-		q.sizes[i] = pathBytes[n] + otherBytes[n]
-		bytesByNamespace[q.namespaceOf(i)] += q.sizes[i]
+	for sortedIndex, routeIndex := range q.order {
+		q.sizes[routeIndex] = pathBytes[sortedIndex] + otherBytes[sortedIndex]
+		bytesByNamespace[q.namespaceOf(routeIndex)] += q.sizes[routeIndex]
 	}
 	demands := make([]int64, 0, len(bytesByNamespace))
 	for _, sum := range bytesByNamespace {
@@ -75,21 +76,22 @@ func (q *hostQuota) namespaceOf(i int) string { return q.candidates[i].Version.M
 // needs less space, but also blocks more requests that the other namespace should serve.
 type fitAttempt struct {
 	servedSixteenths int64 // the part of the quota for served routes; the remainder is left for the blocking routes
-	prefixLength     int   // how many bytes a blocking prefix extends beyond the longest served path above it
+	extraBytes       int   // how far a blocking prefix extends below the served path above it; 1 for "/api/v" below /api
 }
 
-// fitAttempts lists the attempts, best first.
+// fitAttempts lists the attempts, best first. The first attempt serves the most paths and blocks the others most precisely.
+// The later attempts save space by serving fewer paths, by using shorter prefixes, or both.
 func fitAttempts() []fitAttempt {
 	return []fitAttempt{
-		{servedSixteenths: 15, prefixLength: 48},
-		{servedSixteenths: 15, prefixLength: 12},
-		{servedSixteenths: 12, prefixLength: 48},
-		{servedSixteenths: 12, prefixLength: 12},
-		{servedSixteenths: 15, prefixLength: 6},
-		{servedSixteenths: 15, prefixLength: 3},
-		{servedSixteenths: 12, prefixLength: 3},
-		{servedSixteenths: 8, prefixLength: 1},
-		{servedSixteenths: 0, prefixLength: 1},
+		{servedSixteenths: 15, extraBytes: 48},
+		{servedSixteenths: 15, extraBytes: 12},
+		{servedSixteenths: 12, extraBytes: 48},
+		{servedSixteenths: 12, extraBytes: 12},
+		{servedSixteenths: 15, extraBytes: 6},
+		{servedSixteenths: 15, extraBytes: 3},
+		{servedSixteenths: 12, extraBytes: 3},
+		{servedSixteenths: 8, extraBytes: 1},
+		{servedSixteenths: 0, extraBytes: 1},
 	}
 }
 
@@ -99,7 +101,7 @@ func (q *hostQuota) fitRoutes() []*model.Route {
 	var plan *droppedPaths
 	for _, attempt := range fitAttempts() {
 		dropped := q.chooseDropped(sixteenth * attempt.servedSixteenths)
-		plan = newDroppedPaths(q, dropped, attempt.prefixLength)
+		plan = newDroppedPaths(q, dropped, attempt.extraBytes)
 		if plan.minBytes() > q.HostBytes { // a cheap check before the routes are built and measured
 			continue
 		}
@@ -114,8 +116,8 @@ func (q *hostQuota) fitRoutes() []*model.Route {
 	return plan.buildRoutes()
 }
 
-// chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to servedBytes.
-func (q *hostQuota) chooseDropped(servedBytes int64) []bool {
+// chooseDropped marks the routes to drop. A namespace that exceeds its quota keeps its oldest routes, up to maxServedBytes.
+func (q *hostQuota) chooseDropped(maxServedBytes int64) []bool {
 	dropped := make([]bool, len(q.routes))
 	for i := range q.droppedRegexes {
 		dropped[i] = true
@@ -124,25 +126,26 @@ func (q *hostQuota) chooseDropped(servedBytes int64) []bool {
 		return dropped
 	}
 	bytesByNamespace := map[string]int64{}
-	grantedBytes := map[string]int64{}
+	servedBytes := map[string]int64{}
 	for i, size := range q.sizes {
 		bytesByNamespace[q.namespaceOf(i)] += size
 	}
 	for _, i := range q.order {
-		owner := q.namespaceOf(i)
-		if bytesByNamespace[owner] <= q.namespaceBytes || dropped[i] {
+		namespace := q.namespaceOf(i)
+		if bytesByNamespace[namespace] <= q.namespaceBytes || dropped[i] {
 			continue
 		}
-		if grantedBytes[owner]+q.sizes[i] > servedBytes {
+		if servedBytes[namespace]+q.sizes[i] > maxServedBytes {
 			dropped[i] = true
 			continue
 		}
-		grantedBytes[owner] += q.sizes[i]
+		servedBytes[namespace] += q.sizes[i]
 	}
 	return dropped
 }
 
-// dropSlowRegexes limits the regexes that the proxy must run one by one for each request, because they cannot be combined with others.
+// dropSlowRegexes limits the number of slow regexes. The proxy combines most regexes of a host into one. A regex that cannot be combined
+// is slow, because it must be run separately for each request.
 func (q *hostQuota) dropSlowRegexes() {
 	if !q.hasRegexes {
 		return
@@ -163,6 +166,7 @@ func (q *hostQuota) dropSlowRegexes() {
 		items[n] = fairshare.Item{Owner: q.namespaceOf(i), Size: 1}
 	}
 	q.droppedRegexes = map[int]struct{}{}
+	// Divide gives each namespace a fair share, and returns for each item whether it fits into that share.
 	for n, verdict := range fairshare.Divide(items, q.SlowRegexes) {
 		if verdict != fairshare.Served {
 			q.droppedRegexes[slowIndexes[n]] = struct{}{}
