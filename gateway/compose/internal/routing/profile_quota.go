@@ -18,9 +18,9 @@ import (
 // A profile is a combination of proxy settings that needs its own location in nginx.conf. Each one slows down reloads, so this file
 // limits the number of profiles, and shares it fairly between namespaces.
 //
-// While a Builder makes the routes of one host, requestProfile records the profiles that they need. After all hosts are built, the
-// Stage, which lasts from build to build, computes the quota in LimitProfiles. It denies the newest requests of each namespace that is
-// over the quota, and has the affected hosts built again, so that these paths return 503.
+// Each route that needs a profile registers a "demand" for it. After all hosts are built, LimitProfiles computes the quota. For example,
+// if the quota is 8 and a namespace demands 10 profiles, the two that only its youngest objects need are denied. The affected hosts are
+// then built again, and those paths return 503.
 
 // profileRequest records that an object needs a profile.
 type profileRequest struct {
@@ -34,13 +34,13 @@ type profileKey struct {
 	profile   model.Profile
 }
 
-// profileRequests tracks which profiles each namespace requests, and which of them are denied.
+// profileRequests tracks which profiles each namespace demands, and which of them are denied.
 type profileRequests struct {
-	hostCounts map[string]map[model.Profile]int // namespace -> profile -> number of hosts that request it
+	hostCounts map[string]map[model.Profile]int // namespace -> profile -> number of hosts that demand it
 	denied     map[profileKey]struct{}
 	overQuota  map[string]struct{} // namespaces with denied profiles
 	changed    map[string]struct{} // namespaces with a rebuilt host
-	quota      int                 // the current number of profiles per namespace
+	quota      int                 // how many profiles each namespace may currently have
 }
 
 func newProfileRequests() profileRequests {
@@ -50,45 +50,50 @@ func newProfileRequests() profileRequests {
 	}
 }
 
-// use counts the requests of a host that has just been built.
+// use counts the demands of a host that has just been built.
 func (p *profileRequests) use(all []profileRequest) {
-	for _, request := range all {
-		p.changed[request.requester.Meta.Namespace] = struct{}{}
-		if p.hostCounts[request.requester.Meta.Namespace] == nil {
-			p.hostCounts[request.requester.Meta.Namespace] = map[model.Profile]int{}
+	for _, demand := range all {
+		namespace := demand.requester.Meta.Namespace
+		p.changed[namespace] = struct{}{}
+		if p.hostCounts[namespace] == nil {
+			p.hostCounts[namespace] = map[model.Profile]int{}
 		}
-		p.hostCounts[request.requester.Meta.Namespace][request.profile]++
+		p.hostCounts[namespace][demand.profile]++
 	}
 }
 
-// release subtracts the requests of a host that has been removed or replaced.
+// release subtracts the demands of a host that has been removed or replaced.
 func (p *profileRequests) release(all []profileRequest) {
-	for _, request := range all {
-		p.changed[request.requester.Meta.Namespace] = struct{}{}
-		counts := p.hostCounts[request.requester.Meta.Namespace]
-		counts[request.profile]--
-		if counts[request.profile] == 0 {
-			delete(counts, request.profile)
+	for _, demand := range all {
+		p.changed[demand.requester.Meta.Namespace] = struct{}{}
+		counts := p.hostCounts[demand.requester.Meta.Namespace]
+		counts[demand.profile]--
+		if counts[demand.profile] == 0 {
+			delete(counts, demand.profile)
 		}
 		if len(counts) == 0 {
-			delete(p.hostCounts, request.requester.Meta.Namespace)
+			delete(p.hostCounts, demand.requester.Meta.Namespace)
 		}
 	}
 }
 
-// requestProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "". A profile is free
-// if it differs from the default only in a common body size limit or in running filters, because there are few such profiles.
-func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
-	normalized := p
-	normalized.RunsFilters = false // Steps says whether the profile runs filters.
-	// BodyClass is the body size limit that nginx enforces. It is Shared if it is one of the few sizes to which limits are rounded up.
-	if p.BodyClass.Shared() || b.isDefaultBodyLimit(p.BodyClass.Bytes()) {
-		normalized.BodyClass = b.DefaultProfile.BodyClass
+// isExemptFromProfileQuota reports whether a profile differs from the default only in running filters, or in having one of the few
+// common limits for the body size. There are few such profiles, and all namespaces share them.
+func (b *Builder) isExemptFromProfileQuota(p model.Profile) bool {
+	p.RunsFilters = false
+	hasCommonBodyLimit := p.BodyClass.Shared() || b.isDefaultBodyLimit(p.BodyClass.Bytes())
+	if hasCommonBodyLimit {
+		p.BodyClass = b.DefaultProfile.BodyClass
 	}
-	if normalized == b.DefaultProfile {
+	return p == b.DefaultProfile
+}
+
+// requestProfile records that a route needs a profile. It returns a reason if the quota denies it, and otherwise "".
+func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
+	if b.isExemptFromProfileQuota(p) {
 		return ""
 	}
-	// Keep one request for each namespace and profile, on behalf of the oldest object.
+	// Keep one demand for each namespace and profile, on behalf of the oldest object.
 	namespace := c.Version.Meta.Namespace
 	key := profileKey{namespace, p}
 	at, known := b.requestIndexes[key]
@@ -112,26 +117,27 @@ func (b *Builder) requestProfile(c *ClaimedPath, p model.Profile) string {
 }
 
 // LimitProfiles decides which profiles each namespace gets, marks the units for which that has changed, and calls rebuild. A unit is
-// built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. servers counts the additional server blocks in nginx.conf,
-// which hosts with special TLS settings need. Each of these blocks repeats all profiles.
-func (st *Stage) LimitProfiles(servers int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
+// built as a whole: an Ingress host, a Gateway API route or an EdgePolicy. Hosts with special TLS settings need extra server blocks in
+// nginx.conf, and each of these blocks repeats all profiles.
+func (st *Stage) LimitProfiles(extraServerBlocks int, units iter.Seq2[core.Unit, *Output], rebuild func()) {
 	if len(st.requests.changed) == 0 {
 		return
 	}
-	if quota := st.profileQuota(servers); quota != st.requests.quota {
+	if quota := st.profileQuota(extraServerBlocks); quota != st.requests.quota {
 		st.requests.quota = quota
 		st.MarkAllProfileQuotasChanged()
 	}
 	for namespace := range st.requests.changed {
 		_, wasOverQuota := st.requests.overQuota[namespace]
 		switch {
-		case len(st.requests.hostCounts[namespace]) > st.requests.quota: // Deny the youngest requests.
-			st.setDenied(units, namespace, oldestRequests(units, namespace)[st.requests.quota:])
+		case len(st.requests.hostCounts[namespace]) > st.requests.quota:
+			youngestProfiles := oldestRequests(units, namespace)[st.requests.quota:]
+			st.setDenied(units, namespace, youngestProfiles)
 		case wasOverQuota:
 			st.setDenied(units, namespace, nil)
 		}
 	}
-	rebuild() // Rebuilding does not change the requests, so one pass is enough.
+	rebuild() // Rebuilding does not change the demands, so one pass is enough.
 	clear(st.requests.changed)
 }
 
@@ -143,27 +149,27 @@ func (st *Stage) MarkAllProfileQuotasChanged() {
 }
 
 // profileQuota returns how many profiles each namespace may have.
-func (st *Stage) profileQuota(servers int) int {
+func (st *Stage) profileQuota(extraServerBlocks int) int {
 	demands := make([]int64, 0, len(st.requests.hostCounts))
 	for _, profiles := range st.requests.hostCounts {
 		demands = append(demands, int64(min(len(profiles), st.MaxProfilesPerNamespace)))
 	}
-	// Three limits apply: the fixed limit per namespace, the size of nginx.conf, and a fair share of the total.
+	fitsNginxConf := profileQuotaForServers(st.requests.hostCounts, extraServerBlocks)
 	// ShareLimit returns the highest limit per namespace that fits a capacity: for the demands 90, 1 and 2 and the capacity 10, it is 7.
-	quota := min(st.MaxProfilesPerNamespace, profileQuotaForServers(st.requests.hostCounts, servers))
-	return int(min(int64(quota), fairshare.ShareLimit(demands, st.MaxTotalProfiles)))
+	fairShare := fairshare.ShareLimit(demands, st.MaxTotalProfiles)
+	return int(min(int64(st.MaxProfilesPerNamespace), int64(fitsNginxConf), fairShare))
 }
 
-// oldestRequests lists the profiles of a namespace, ordered by the oldest object that requests each.
+// oldestRequests lists the profiles of a namespace, ordered by the oldest object that demands each.
 func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []model.Profile {
 	oldest := map[model.Profile]*claim.Claim{}
 	for _, out := range units {
-		for _, request := range out.requestedProfiles {
-			if request.requester.Meta.Namespace != namespace {
+		for _, demand := range out.requestedProfiles {
+			if demand.requester.Meta.Namespace != namespace {
 				continue
 			}
-			if before := oldest[request.profile]; before == nil || claim.CompareAge(request.requester, before) < 0 {
-				oldest[request.profile] = request.requester
+			if before := oldest[demand.profile]; before == nil || claim.CompareAge(demand.requester, before) < 0 {
+				oldest[demand.profile] = demand.requester
 			}
 		}
 	}
@@ -172,7 +178,7 @@ func oldestRequests(units iter.Seq2[core.Unit, *Output], namespace string) []mod
 		if order := claim.CompareAge(oldest[x], oldest[y]); order != 0 {
 			return order
 		}
-		return cmp.Compare(x.Name(), y.Name()) // One object can request several, such as one for TLS to each Service.
+		return cmp.Compare(x.Name(), y.Name()) // One object can demand several, such as one for TLS to each Service.
 	})
 	return list
 }
@@ -200,9 +206,9 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 	if len(changed) == 0 {
 		return
 	}
-	isAffected := func(request profileRequest) bool {
-		_, hasChanged := changed[request.profile]
-		return hasChanged && request.requester.Meta.Namespace == namespace
+	isAffected := func(demand profileRequest) bool {
+		_, hasChanged := changed[demand.profile]
+		return hasChanged && demand.requester.Meta.Namespace == namespace
 	}
 	for u, out := range units {
 		if slices.ContainsFunc(out.requestedProfiles, isAffected) {
@@ -211,10 +217,10 @@ func (st *Stage) setDenied(units iter.Seq2[core.Unit, *Output], namespace string
 	}
 }
 
-// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. Namespaces that
-// request the same profile share its cost.
-func profileQuotaForServers(requests map[string]map[model.Profile]int, servers int) int {
-	if servers == 0 {
+// profileQuotaForServers returns how many profiles a namespace may have so that nginx.conf stays within maxLocations. A profile is
+// written only once, so if four namespaces demand the same profile, each is charged a quarter of it.
+func profileQuotaForServers(requests map[string]map[model.Profile]int, extraServerBlocks int) int {
+	if extraServerBlocks == 0 {
 		return core.MaxProfiles
 	}
 	namespaceCountByProfile := map[model.Profile]int64{}
@@ -223,7 +229,7 @@ func profileQuotaForServers(requests map[string]map[model.Profile]int, servers i
 			namespaceCountByProfile[p]++
 		}
 	}
-	const profileCost = 1 << 20 // large, so that integer division loses little
+	const profileCost = 1 << 20 // the cost of a whole profile; large, so that its fractions can be integers
 	demands := make([]int64, 0, len(requests))
 	for _, profiles := range requests {
 		var cost int64
@@ -233,7 +239,8 @@ func profileQuotaForServers(requests map[string]map[model.Profile]int, servers i
 		demands = append(demands, cost)
 	}
 	// Each profile appears once in the default server block, and once in each additional block.
-	costLimit := fairshare.ShareLimit(demands, profileCost*maxLocations/int64(1+servers))
+	capacity := profileCost * maxLocations / int64(1+extraServerBlocks)
+	costLimit := fairshare.ShareLimit(demands, capacity)
 	return int(min(core.MaxProfiles, max(minProfiles, costLimit/profileCost)))
 }
 

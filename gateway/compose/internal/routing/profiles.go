@@ -58,15 +58,16 @@ func (c *profileCounts) sorted() []model.Profile {
 	return c.list
 }
 
-// grpcBodyBufferKiB fits all data that an HTTP/2 client may send before nginx reads it. A gRPC call can be mirrored only from memory.
+// grpcBodyBufferKiB holds the 64 KiB that an HTTP/2 client may send before nginx starts to read. The mirror filter needs that, because
+// it can copy a gRPC call only from memory.
 const grpcBodyBufferKiB = 65
 
 // ForFilters returns the variant of a profile that can run any Gateway API filter.
 func ForFilters(p model.Profile) model.Profile {
-	p.RunsFilters = true        // the Lua phases that run filters
-	p.Filters = true            // the nginx directives that Gateway API filters need
-	p.Tuning.Headers = true     // the nginx directives that header edits need
-	if p.StreamsRequestBody() { // The request body is not buffered.
+	p.RunsFilters = true    // the Lua phases that run filters
+	p.Filters = true        // the nginx directives that Gateway API filters need
+	p.Tuning.Headers = true // the nginx directives that header edits need
+	if p.StreamsRequestBody() {
 		p.BodyBuffer = max(p.BodyBuffer, grpcBodyBufferKiB)
 	}
 	return p
@@ -75,19 +76,21 @@ func ForFilters(p model.Profile) model.Profile {
 // preloadedProfiles returns the profiles that stay in nginx.conf while there is a Gateway, so that adding a route or filter needs no
 // reload.
 func (st *Stage) preloadedProfiles() []model.Profile {
-	// Derive two variants of the default profile of HTTPRoutes: one for cleartext HTTP/2 backends, which nginx reaches with its gRPC
-	// module, and one that buffers the request body.
+	// HTTPRoutes stream request bodies by default. A rule that needs the whole body, for example to retry it, uses this variant.
+	buffered := st.httpRouteProfile()
+	buffered.RequestUnbuffered = false
+	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes // Only a streamed body needs a longer timeout.
+
+	// nginx reaches cleartext HTTP/2 backends with its gRPC module. That always streams, so the flag for streaming is left off.
 	h2c := st.httpRouteProfile()
 	h2c.Protocol = model.ProtocolGRPC
 	h2c.RequestUnbuffered = false
-	buffered := st.httpRouteProfile()
-	buffered.RequestUnbuffered = false
-	buffered.BodyMinutes = st.DefaultProfile.BodyMinutes // client_body_timeout, which is only raised for streamed bodies
-	// Redirects use the default profile, and rules that need the whole request body use the buffered one. The "supervised" variants of a
-	// profile are for rules with deadlines or retries.
+
+	// Redirects run as filters in the default profile. Rules with deadlines or retries need further variants, in which Lua controls
+	// each try.
 	all := []model.Profile{ForFilters(st.DefaultProfile), ForFilters(buffered)}
 	all = append(all, supervisedProfiles(ForFilters(buffered))...)
-	// Each protocol needs its plain profile, the variant for filters, and the supervised variants.
+	// Each protocol needs its plain profile, the variant for filters, and the variants for deadlines and retries.
 	for _, p := range []model.Profile{st.httpRouteProfile(), h2c, st.grpcProfile()} {
 		all = append(all, supervisedProfiles(ForFilters(p))...)
 		all = append(all, ForFilters(p))
@@ -102,23 +105,22 @@ func (st *Stage) preloadedProfiles() []model.Profile {
 func (st *Stage) modelProfiles(gateways *model.Gateways) []model.Profile {
 	counts := &st.profiles
 	hasGateways := gateways != nil
-	switch {
-	case hasGateways && counts.preloaded == nil:
-		counts.preloaded = st.preloadedProfiles()
-		counts.use(counts.preloaded)
-	case !hasGateways:
+	if !hasGateways {
 		counts.release(counts.preloaded)
 		counts.preloaded = nil
+	} else if counts.preloaded == nil {
+		counts.preloaded = st.preloadedProfiles()
+		counts.use(counts.preloaded)
 	}
-	// Policies can call servers over TLS even if there is no Gateway. Their TLS settings then appear among the shared values,
-	// which are the objects that are sent to the proxy once for all routes.
+	// Even without a Gateway, a policy may call a server over TLS. The settings for that are among the named values that routes share,
+	// so look for a name with their prefix.
 	hasTLSCalls := len(model.SharedWithPrefix(delivery.TLSPrefix, st.sharedValues.Sorted())) > 0
-	if hasTLSCalls && st.profiles.forTLSCalls == nil {
-		st.profiles.forTLSCalls = []model.Profile{call.VerifiedProfile()}
-		st.profiles.use(st.profiles.forTLSCalls)
-	} else if !hasTLSCalls {
-		st.profiles.release(st.profiles.forTLSCalls)
-		st.profiles.forTLSCalls = nil
+	if !hasTLSCalls {
+		counts.release(counts.forTLSCalls)
+		counts.forTLSCalls = nil
+	} else if counts.forTLSCalls == nil {
+		counts.forTLSCalls = []model.Profile{call.VerifiedProfile()}
+		counts.use(counts.forTLSCalls)
 	}
-	return st.profiles.sorted()
+	return counts.sorted()
 }

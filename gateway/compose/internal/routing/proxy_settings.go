@@ -44,7 +44,7 @@ func (b *Builder) applyProxySettings(r *model.Route, settings *claim.Proxying) {
 	ApplyToProfile(&r.Profile, settings)
 	r.Profile.BodyClass = b.bodyClass(r)
 	r.Retry.NonIdempotent = r.Profile.RetryNonIdempotent
-	// BodyMinutes is the idle timeout for reading the request body. A streamed body may pause for as long as the backend's timeouts allow.
+	// The client may pause a streamed body for as long as the backend's timeouts allow.
 	r.Profile.BodyMinutes = b.DefaultProfile.BodyMinutes
 	if r.Profile.StreamsRequestBody() {
 		r.Profile.BodyMinutes = bodyMinutes(max(r.Timeouts.Send, r.Timeouts.Read))
@@ -62,14 +62,18 @@ func (st *Stage) bodyClass(r *model.Route) model.BodyClass {
 	if st.isDefaultBodyLimit(limit) || limit == 0 { // 0 means no limit.
 		return model.ExactBody(limit)
 	}
-	// nginx must enforce the exact limit in two cases. A streamed body would reach the backend before Lua could check it. And in a
-	// Supervised profile, where Lua handles the retries, a rejection would be retried like a failed try.
-	if r.Profile.StreamsRequestBody() || r.Profile.Supervised {
+	// A streamed body would reach the backend before Lua could check it, so nginx must enforce the exact limit.
+	if r.Profile.StreamsRequestBody() {
+		return model.ExactBody(limit)
+	}
+	// The same goes for a route whose retries Lua controls: there, Lua's rejection would look like a failed try, and be retried.
+	if r.Profile.Supervised {
 		return model.ExactBody(limit)
 	}
 	class := sharedBodyClass(limit)
+	// With a default of 10 MiB, round 5 MiB up to 10 instead of 16, so that the route can use the default profile.
 	if limit < defaultLimit && class == sharedBodyClass(defaultLimit) {
-		return model.ExactBody(defaultLimit) // so that the default profile serves it
+		return model.ExactBody(defaultLimit)
 	}
 	return class
 }
@@ -149,23 +153,25 @@ const (
 // applyBufferSettings applies nginx's proxy_buffer_size, proxy_buffers and proxy_busy_buffers_size. Sizes are in KiB.
 func applyBufferSettings(profile *model.Profile, settings *claim.Proxying) {
 	if settings.BufferSize > 0 {
-		// BufferKiB returns the effective size. It raises a request for 8 or 16 KiB to headgate's larger default.
+		// A user who asks for 8 or 16 KiB wants more than ingress-nginx's 4 KiB. BufferKiB gives such a user headgate's default of 32 KiB.
 		requested := model.Profile{BufferSize: settings.BufferSize}
 		profile.BufferSize = zeroIfDefault(requested.BufferKiB(), model.DefaultBufferKiB)
 	}
 	if settings.Buffers > 0 {
 		profile.Buffers = zeroIfDefault(settings.Buffers, defaultBuffers)
 	}
-	size := profile.BufferKiB()
-	busy := settings.BusyBuffers
-	if busy < size {
-		busy = 0 // The value was meant for smaller buffers, so ignore it.
+	// nginx requires the busy size to be at least one buffer, and at most all buffers but one. Its default is two buffers.
+	bufferKiB := profile.BufferKiB()
+	defaultBusyKiB := 2 * bufferKiB
+	busyKiB := settings.BusyBuffers
+	if busyKiB < bufferKiB {
+		busyKiB = 0 // The value was meant for smaller buffers, so treat it as unset.
 	}
-	if busy == 0 && profile.Buffers == 2 {
-		busy = size // nginx's own default, twice the size, is more than it allows with two buffers
+	if busyKiB == 0 && profile.Buffers == 2 {
+		busyKiB = bufferKiB // The default would be too large.
 	}
-	if busy > 0 {
-		profile.BusyBuffers = zeroIfDefault(busy, 2*size)
+	if busyKiB > 0 {
+		profile.BusyBuffers = zeroIfDefault(busyKiB, defaultBusyKiB)
 	}
 }
 

@@ -26,21 +26,16 @@ type ClaimedPath struct {
 	Version *versions.Version // the version of the object that is served
 	Path    *claim.Path
 	Value   string // path of the route; without the slash at the end for a prefix
-	// usesErrorBackend is set if the backend does not exist, and the Service from the default-backend annotation replaces it.
+	// usesErrorBackend is set if the path's Service does not exist, and the Service from the default-backend annotation replaces it.
 	usesErrorBackend bool
 }
 
 // Fields returns the path's location in its object, for use in problem reports.
 func (c *ClaimedPath) Fields() claim.PathFields { return c.Version.Object.PathFields(c.Path.Position) }
 
-// Route makes the route of one path. A path that cannot be served still gets a route, with the reason in Unavailable, so that its
-// requests fail instead of falling through to another path. The steps that can fail return such a reason, or "" on success.
-// inline lists the HTTPS redirect and the rewrite, which the router applies without a filter.
-//
-// A route's Profile is the part of its proxy settings that needs a location in nginx.conf. Besides making routes, the Builder collects
-// problem reports for the user, and the Services and upstreams on which the routes depend (SeenServices and UsedUpstreams).
-// AppendChanged appends to such a list, unless the value equals the last element.
-func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
+// newRouteWithSettings returns a route with the settings of a path. Its Profile is the part of those settings that needs a location in
+// nginx.conf.
+func (b *Builder) newRouteWithSettings(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
 	route := &model.Route{
 		Match:        match,
 		Inline:       inline,
@@ -69,6 +64,16 @@ func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.
 	if b.Options.Defaults.ExplicitBuffering && !isGatewayAPI && !route.Profile.StreamsRequestBody() {
 		route.MustBuffer = true
 	}
+	return route
+}
+
+// Route makes the route of one path. inline lists the HTTPS redirect and the rewrite, which the router applies without a filter.
+//
+// A path that cannot be served still gets a route, with the reason in Unavailable, so that its requests get 503 instead of falling
+// through to another path. Each step that can fail returns such a reason, or "" on success. Along the way, the Builder collects problem
+// reports for the user, and the Services and upstreams on which the route depends.
+func (b *Builder) Route(claimed *ClaimedPath, match model.Match, inline []model.Inline) *model.Route {
+	route := b.newRouteWithSettings(claimed, match, inline)
 	// The route must fail if its whole object is blocked, or if it has a regex that the proxy has not compiled successfully.
 	closedReason := cmp.Or(claimed.Entry.ClosedReason, b.WhyUnmatchable(claimed.Path))
 	if route.RespondsItself() || hasFixedResponse(claimed.Path) {
@@ -198,8 +203,9 @@ func (b *Builder) whyProfileRejected(claimed *ClaimedPath, p model.Profile) stri
 	return "nginx does not accept the settings of the path"
 }
 
-// CheckForeignProtection returns a reason if an Ingress must not send requests to a Service, because the Service expects access
-// control from another product. Otherwise it returns "". Gateway API routes were already checked when they were translated.
+// CheckForeignProtection returns a reason if an Ingress must not send requests to a Service, and otherwise "". For example, an
+// annotation on the Service may tell another gateway product to require a login. headgate does not enforce that, so it fails closed
+// instead of exposing the Service. Gateway API routes were already checked when they were translated.
 func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key) string {
 	service := b.Inputs.Services[key]
 	isGatewayAPI := claimed.Version.Derived
@@ -220,7 +226,7 @@ func (b *Builder) CheckForeignProtection(claimed *ClaimedPath, key snapshot.Key)
 		foreign.AcceptRisk(findings)
 	}
 	for _, f := range findings {
-		// Skip a problem that the previous call has just recorded.
+		// Consecutive paths often lead to the same Service. Do not repeat a problem that was just recorded for the previous one.
 		p := f.Problem(claimed.Version.Claim, claimed.Fields().Whole)
 		recentStart := max(0, len(b.Problems)-len(findings))
 		if !slices.Contains(b.Problems[recentStart:], p) {

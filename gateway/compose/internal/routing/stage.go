@@ -29,20 +29,22 @@ type Stage struct {
 	unitsOfService   collection.Index[snapshot.Key, core.Unit]
 	unitsOfConfigMap collection.Index[snapshot.Key, core.Unit]
 	unitsOfSecret    collection.Index[snapshot.Key, core.Unit]
-	// secretsToFetchByName are referenced by hosts, but are missing or not of type kubernetes.io/tls. They must be fetched by name.
+	// headgate watches all Secrets of type kubernetes.io/tls. If a host names a Secret that is not among those, it may have another
+	// type, so the daemon must fetch it by name.
 	secretsToFetchByName map[snapshot.Key]struct{}
 
 	// A Catalog is a reference-counted set of values that several routes share.
 	allIdentities   collection.Catalog[model.IdentityID, model.Identity] // TLS settings for backends
 	allFastCGI      collection.Catalog[model.FastCGIID, model.FastCGI]
-	allIPAllowLists collection.Catalog[model.IPAllowListID, model.IPAllowList] // IP allow-lists
-	sharedValues    collection.Catalog[string, model.Shared]
-	memo            filter.Memo // data that filters have parsed from Secrets
+	allIPAllowLists collection.Catalog[model.IPAllowListID, model.IPAllowList]
+	sharedValues    collection.Catalog[string, model.Shared] // data that filters refer to by name, such as API keys
+
+	memo filter.Memo // data that filters have parsed from Secrets
 
 	// A profile is a combination of proxy settings with its own location in nginx.conf.
 	profiles profileCounts   // the profiles in use
 	requests profileRequests // the profiles that each namespace asks for, and which of them exceed its quota
-	// Rejected has nginx's error for each profile or TLS server that it did not accept, by name.
+	// Rejected has nginx's error for each profile or server block that it did not accept, by its name in nginx.conf.
 	Rejected map[string]string
 }
 
@@ -89,11 +91,12 @@ func (st *Stage) ConfigMaps() []snapshot.Key {
 	return slices.SortedFunc(maps.Keys(st.unitsOfConfigMap), snapshot.Key.Compare)
 }
 
-// RejectProfileWithoutRebuild records that nginx has rejected a profile. It marks nothing for rebuilding, so only the hosts that are
-// rebuilt for another reason are affected. The call is ignored for the default profile, whose name is "", and if the options have no
-// function that gives profiles their names.
+// RejectProfileWithoutRebuild records that nginx has rejected a profile. Routes that are built with this profile from now on return
+// 503. Existing routes stay as they are until their host is rebuilt for another reason.
 func (st *Stage) RejectProfileWithoutRebuild(profileName, why string) {
-	if profileName != "" && st.Options.ProfileName != nil {
+	isDefaultProfile := profileName == ""
+	canLookUpNames := st.Options.ProfileName != nil
+	if !isDefaultProfile && canLookUpNames {
 		st.Rejected[profileName] = why
 	}
 }

@@ -25,7 +25,7 @@ type Output struct {
 	// Profiles lists the distinct non-default profiles of the routes. It is nil for almost all hosts. A profile is a set of proxy
 	// settings, such as buffer sizes, that needs its own location in nginx.conf.
 	Profiles []model.Profile
-	// peerSecrets lists the Secrets for backend TLS or authentication.
+	// peerSecrets lists the Secrets for backend TLS or authentication. They may have any type, so the daemon fetches them by name.
 	peerSecrets []snapshot.Key
 }
 
@@ -67,13 +67,14 @@ type Builder struct {
 	SeenServices   []snapshot.Key
 	seenConfigMaps []snapshot.Key
 	SeenSecrets    []snapshot.Key
-	// calledUpstreams are the upstreams that filters call. They stay even if the path fails closed, so that DNS keeps resolving their names.
+	// calledUpstreams are the upstreams that filters call. One stays listed even if its route fails closed, for example because its
+	// hostname has a forbidden address. Otherwise the daemon would stop resolving the name, and the route could never recover.
 	calledUpstreams []upstream.Ref
-	// BackendSecretKeys are the Secrets that may have another type than kubernetes.io/tls.
+	// BackendSecretKeys lists the Secrets for backend TLS or authentication.
 	BackendSecretKeys []snapshot.Key
 	choices           map[choiceKey]balancingChoice // caches the results of ChooseBalancing
 	needs
-	requestIndexes map[profileKey]int // indexes into requestedProfiles
+	requestIndexes map[profileKey]int // indexes into demandedProfiles
 }
 
 // NewBuilder returns a Builder for one unit. name is "" unless the unit is a host of Ingresses.
@@ -125,8 +126,8 @@ func profilesOf(h *model.Host, defaultProfile model.Profile) []model.Profile {
 	return all
 }
 
-// TakeValues removes and returns the shared values collected so far. A policy uses it to keep them out of its own Output, because they
-// are sent to the proxy only while a route uses the policy.
+// TakeValues removes and returns the filter data and IP allow-lists collected so far. Everything in an Output is sent to the proxy. But
+// the API keys of a policy, for example, should only be sent while a route uses that policy, so the policy takes them out beforehand.
 func (b *Builder) TakeValues() (map[string]*model.Shared, map[model.IPAllowListID]*model.IPAllowList) {
 	values := b.shared
 	ipAllowLists := b.ipAllowLists

@@ -17,8 +17,9 @@ import (
 )
 
 // urlResolver finds the upstream for a URL that the proxy itself calls, such as an auth-url or a mirror target.
-// Through the Builder, it reads the cluster's objects (Inputs), and records its dependencies in SeenServices, so that the route is rebuilt
-// when they change. That list also takes special keys for DNS names and for the ReferenceGrants of a namespace.
+//
+// The route is rebuilt when an object in SeenServices changes. Despite its name, that list also takes made-up keys for other
+// dependencies: a DNS name (KeyOfName), or the ReferenceGrants of a namespace (KeyOfGrants).
 type urlResolver struct {
 	*Builder
 	version  *versions.Version // the object that contains the URL
@@ -84,8 +85,9 @@ func (r *urlResolver) useUpstream(ref upstream.Ref) model.UpstreamID {
 
 // serviceUpstream returns the upstream for a Service that the URL names, or the reason why there is none.
 func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, string) {
-	// A URL without a field is not the object's own. It comes from the administrator's configuration, as globalAuth.url does.
-	if r.Options.RequireReferenceGrants && r.field != "" && key.Namespace != r.version.Meta.Namespace {
+	// The administrator's URLs, such as globalAuth.url, are in no field of the object, and need no grant.
+	isWrittenInObject := r.field != ""
+	if r.Options.RequireReferenceGrants && isWrittenInObject && key.Namespace != r.version.Meta.Namespace {
 		r.SeenServices = append(r.SeenServices, core.KeyOfGrants(key.Namespace))
 		if from := core.Referrer(r.version.Kind, r.version.Meta.Namespace); !r.Inputs.Granted(from, key) {
 			return "", r.fail(problem.RefNotPermitted, core.MissingGrantMessage(key), core.GrantAdvice(from, key))
@@ -96,13 +98,14 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 	if service == nil {
 		why := r.fail(problem.BackendNotFound, fmt.Sprintf("the URL names Service %s, which does not exist", key),
 			"create it, in a namespace that headgate reads, or correct the URL")
-		r.problems[len(r.problems)-1].Missing = problem.Ref{Kind: "Service", Key: key}
+		r.problems[len(r.problems)-1].Missing = problem.Ref{Kind: "Service", Key: key} // Add it to the problem that was just recorded.
 		return "", why
 	}
 	backend := claim.Backend{PortNumber: r.url.Port}
 	port, why := upstream.FindPortOf(service, backend, "TCP")
-	if len(service.ClusterIPs) == 0 { // the name of a headless Service resolves to its pods, so the URL may have their port
-		port, why = upstream.FindPort(service, backend) // unlike FindPortOf, this also accepts a targetPort
+	if isHeadless := len(service.ClusterIPs) == 0; isHeadless {
+		// The name of a headless Service resolves to its pods, so the URL may also have their port, the targetPort.
+		port, why = upstream.FindPort(service, backend)
 	}
 	if why != "" {
 		return "", r.fail(problem.PortNotFound, why, "the URL needs the number")
@@ -110,8 +113,9 @@ func (r *urlResolver) serviceUpstream(key snapshot.Key) (model.UpstreamID, strin
 	return r.useUpstream(upstream.Ref{Service: key, Port: port}), ""
 }
 
-// externalUpstream returns the upstream for a hostname or IP address, or "" if it points to this gateway. Only DNS decides that. It is
-// not enough that some Ingress has the hostname, because any tenant could then impersonate the real server.
+// externalUpstream returns the upstream for a hostname or IP address, or the reason why there is none. Both results are empty if the
+// name resolves to this gateway. The mere existence of an Ingress with that hostname does not count. Otherwise any tenant could create
+// an Ingress for login.example.com, and receive the calls that are meant for the real authentication server.
 func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 	// Depend on the DNS result. Register the upstream even if it ends up unused, so that the daemon keeps resolving the name.
 	r.SeenServices = append(r.SeenServices, core.KeyOfName(name))
@@ -126,11 +130,11 @@ func (r *urlResolver) externalUpstream(name string) (model.UpstreamID, string) {
 		}
 	}
 	addresses := r.addressesOf(name)
-	// r.DeniedAddresses knows the addresses that the proxy must not call. The URL fails if all its addresses are refused, and gets a warning
-	// if only some are.
+	// The URL fails if the proxy may call none of its addresses, and gets a warning if it may call only some.
 	refused := upstream.Refusals{}
 	for _, a := range addresses {
-		if r.atGatewayPort() && r.DeniedAddresses.IsEdge(a) { // The address is this gateway's.
+		if leadsToThisGateway := r.atGatewayPort() && r.DeniedAddresses.IsEdge(a); leadsToThisGateway {
+			// Ingress classes can have separate addresses. Record which class's hosts are served at this one.
 			if classes := r.Options.Settings.Classes; len(classes) > 0 {
 				r.class = new(classes.ReachedBy(a))
 			}

@@ -38,10 +38,12 @@ type Host struct {
 	cost                 int64
 	Protected, withdrawn int
 
-	Order   []*rankedRoute // the routes by precedence, as of the last merge
+	// Order lists the routes by precedence, as of the last merge. Routes[i] is Order[i].route, in the form that the model needs. Earlier
+	// models share that slice, so it is replaced and never modified.
+	Order   []*rankedRoute
+	Routes  []*model.Route
 	pending []*rankedRoute // the routes that were added or removed since the last merge
-	Routes  []*model.Route // the same routes as Order; never changed in place
-	Result  *model.Host    // the result for the model, after the quota is applied
+	Result  *model.Host    // the host for the model, without the routes that exceed the quota
 }
 
 // buildParts rebuilds or removes the parts of an object, and adds the affected hosts to toMerge.
@@ -90,6 +92,7 @@ func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry)
 	// Each list holds one set of paths, and all the hosts that serve exactly these paths.
 	for _, list := range versions.RuleLists(entry.Served.Hosts) {
 		for i, host := range list.Hosts {
+			// The first host is always built. If none of its routes has read the hostname, the other hosts can share them.
 			if i > 0 && !b.dependsOnHost {
 				previous := parts[len(parts)-1]
 				parts = append(parts, previous.copyForHost(host))
@@ -105,7 +108,7 @@ func (b *ruleBuilder) buildObject(object versions.ObjectName, entry *core.Entry)
 		}
 	}
 	out := b.Done(temporaryHost)
-	temporaryHost.Routes = nil
+	temporaryHost.Routes = nil // The Output still points to the host, and must not keep the list alive.
 	return parts, &out
 }
 
@@ -201,22 +204,23 @@ func (h *Host) reorder() {
 	order := make([]*rankedRoute, 0, size)
 	routes := make([]*model.Route, 0, size)
 	// For each pending route, copy the old routes that precede it. Then either skip it in the old list, or insert it.
+	remainingOrder, remainingRoutes := h.Order, h.Routes
 	for _, ranked := range h.pending {
-		at, _ := slices.BinarySearchFunc(h.Order, ranked, comparePrecedence)
-		order = append(order, h.Order[:at]...)
-		routes = append(routes, h.Routes[:at]...)
+		precedingCount, _ := slices.BinarySearchFunc(remainingOrder, ranked, comparePrecedence)
+		order = append(order, remainingOrder[:precedingCount]...)
+		routes = append(routes, remainingRoutes[:precedingCount]...)
+		consumed := precedingCount
 		if ranked.Part.removed {
-			at++
+			consumed++
 		} else {
 			order = append(order, ranked)
 			routes = append(routes, ranked.route)
 		}
-		// Keep only the old routes that have not been copied or skipped yet.
-		h.Order = h.Order[at:]
-		h.Routes = h.Routes[at:]
+		remainingOrder, remainingRoutes = remainingOrder[consumed:], remainingRoutes[consumed:]
 	}
-	h.Order = append(order, h.Order...)
-	h.Routes = append(routes, h.Routes...)
+	order = append(order, remainingOrder...)
+	routes = append(routes, remainingRoutes...)
+	h.Order, h.Routes = order, routes
 	h.pending = nil
 }
 
@@ -224,13 +228,13 @@ func (h *Host) reorder() {
 func (st *Stage) mergeParts(key model.HostKey) {
 	host := st.Hosts[key]
 	host.reorder()
-	// Requests might bypass access control if the host has a withdrawn route, or if an earlier route has the same match as a protected
-	// route. Flag such a host, so that a later stage checks it.
-	needsCheck := host.withdrawn > 0
-	if !needsCheck && host.Protected > 0 {
-		needsCheck = protection.Duplicates(host.Routes, st.CommonChecks) != nil
+	// Flag the host for a later stage if requests might bypass access control. That can happen in two ways: an older public route for
+	// /admin hides a protected route with the same match, or a route that the user has deleted is still being served.
+	mayBypassProtection := host.withdrawn > 0
+	if !mayBypassProtection && host.Protected > 0 {
+		mayBypassProtection = protection.Duplicates(host.Routes, st.CommonChecks) != nil
 	}
-	collection.Mark(st.Gaps.Suspects, key, needsCheck) // adds the host to that stage's set, or removes it
+	collection.Mark(st.Gaps.Suspects, key, mayBypassProtection) // adds the host to that stage's set, or removes it
 
 	routes := st.enforceQuota(key, host)
 	switch {

@@ -22,7 +22,7 @@ const (
 	slowRegexCost = 64
 )
 
-// ruleCost returns the cost of one match. variants holds its routes, one for each backend.
+// ruleCost returns the cost of one match. The match has one route for each backend.
 func ruleCost(variants []*model.Route, filterBytes int) int64 {
 	m := variants[0].Match
 	// Large matches cost more. Count the bytes of the path, the other conditions (When), the filters and the excluded prefixes.
@@ -55,28 +55,35 @@ func (st *Stage) enforceQuota(key model.HostKey, host *Host) []*model.Route {
 		return host.Routes
 	}
 	routes := make([]*model.Route, 0, len(host.Order))
+	hasPlaceholder := map[*Part]bool{}
 	for _, ranked := range host.Order { // the same routes as host.Routes, by precedence, each with its Part
 		part := ranked.Part
-		switch overQuota[part] {
-		case fairshare.Served: // This is the zero value, so it covers the parts that are not in the map.
+		verdict, isOverQuota := overQuota[part]
+		if !isOverQuota {
 			routes = append(routes, ranked.route)
-		case fairshare.Closed:
-			overQuota[part] = fairshare.Omitted // The 503 route takes the position of the object's first route. Skip its others.
-			routes = append(routes, &model.Route{
-				// Vague marks the match as a placeholder, so that it never overrides a route of another namespace.
-				Match:       model.Match{Path: model.PathMatch{Type: model.PathBeginning, Value: part.commonPrefix()}, Vague: true},
-				Unavailable: routing.NoRoomInHost,  // the reason for the 503
-				Checks:      ranked.route.Checks,   // the fingerprint of the object's access control
-				Profile:     st.DefaultProfile,     // the default proxy settings
-				Source:      part.Version.Source(), // the HTTPRoute or GRPCRoute
-			})
-		case fairshare.Omitted: // The route is left out.
+		} else if verdict == fairshare.Closed && !hasPlaceholder[part] {
+			hasPlaceholder[part] = true // The placeholder takes the position of the part's first route, and its other routes are dropped.
+			routes = append(routes, st.overQuotaPlaceholder(ranked))
 		}
 	}
 	return routes
 }
 
-// partsOverQuota finds the objects that exceed the quota. Each is either Closed (it returns 503) or Omitted.
+// overQuotaPlaceholder returns the route that responds with 503 in place of all routes of a part, given the first of them.
+func (st *Stage) overQuotaPlaceholder(first *rankedRoute) *model.Route {
+	path := model.PathMatch{Type: model.PathBeginning, Value: first.Part.commonPrefix()}
+	return &model.Route{
+		// The common prefix may be as short as "/". Vague keeps such a match from taking the requests of other namespaces.
+		Match:       model.Match{Path: path, Vague: true},
+		Unavailable: routing.NoRoomInHost,        // the reason for the 503
+		Checks:      first.route.Checks,          // the fingerprint of the object's access control
+		Profile:     st.DefaultProfile,           // the default proxy settings
+		Source:      first.Part.Version.Source(), // the HTTPRoute or GRPCRoute
+	}
+}
+
+// partsOverQuota finds the parts that exceed the quota. Each is either Closed, and gets a placeholder that returns 503, or Omitted if
+// the namespace has no room even for that.
 func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairshare.Verdict, []problem.Problem) {
 	if host.cost <= fairshare.MaxPerOwner(hostCostBudget) { // even a single namespace may use this much
 		return nil, nil
@@ -101,7 +108,7 @@ func (st *Stage) partsOverQuota(key model.HostKey, host *Host) (map[*Part]fairsh
 	return overQuota, problems
 }
 
-// commonPrefix returns the longest prefix that all paths of a part share.
+// commonPrefix returns the longest prefix that all paths of a part share. It starts with the first path, and shortens that as needed.
 func (p *Part) commonPrefix() string {
 	var common string
 	for i, r := range p.routes {
